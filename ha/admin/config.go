@@ -15,8 +15,8 @@ import (
 	"github.com/pghad/pghad/internal/injected"
 )
 
-// ConfigView holds the cluster-wide configuration record and each running node's state with respect
-// to it.
+// ConfigView holds the cluster-wide configuration record and the configuration version that each
+// running node has applied.
 type ConfigView struct {
 	Record record.Rec[record.Config]
 	// Err is the error from decoding the record, in which case only Record's revision is set. It is
@@ -68,9 +68,9 @@ func (o *Operator) Config(ctx context.Context) (ConfigView, error) {
 	return ConfigOf(now), nil
 }
 
-// WriteConfig replaces all values in the record that was read as read.Record, and returns the new
-// record. The caller must validate the values. If the existing record has a newer format,
-// WriteConfig returns ErrRefused.
+// WriteConfig replaces all values in the configuration record and returns the new record. The read
+// argument is the view that the caller read earlier and based the change on. The caller must
+// validate the values. If the existing record has a newer format, WriteConfig returns ErrRefused.
 //
 // It returns dcs.ErrConflict, having changed nothing, if another client has written the record
 // since it was read. It returns dcs.ErrAmbiguous if the outcome is unknown.

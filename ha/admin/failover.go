@@ -33,7 +33,7 @@ type FailoverPreview struct {
 	Open     bool // an election is in progress; otherwise, call OpenElection
 	Election uint64
 	Recorded quorum.Config
-	Why      string // the result of the votes without operator intervention
+	Why      string // the outcome of the election if no operator intervenes
 	// Override is the result of deciding the election now. If that is not possible, Undecided gives
 	// the reason and Override is zero.
 	Override  election.Override
@@ -98,7 +98,9 @@ func previewFailover(now record.Cluster, req FailoverRequest) (FailoverPreview, 
 	if state.Phase == record.PhaseFencing {
 		p.Why = election.Choose(view).Why
 	}
-	// Only recorded nodes replace a winner that never takes over, and none of them may be left.
+	// An elected winner that never takes over can be replaced only by the nodes in the quorum
+	// record, and all of those may be gone. An operator may therefore override a winner that is not
+	// running.
 	winnerRuns := state.Phase == record.PhaseWon && slices.Contains(view.There, state.Winner)
 	if candidate, ok := unrecorded(now, req.Candidate); ok && !winnerRuns && view.LettingGo == "" {
 		p.Unrecorded = true
@@ -136,10 +138,10 @@ func knownOf(now record.Cluster, m quorum.Member) pg.Position {
 	return known
 }
 
-// OpenElection starts an election that the nodes have not started themselves, because the minimum
-// interval between failovers has not elapsed or because none of them can. It makes the nodes fence
-// themselves but decides nothing, and returns the election ID. It returns dcs.ErrConflict if the
-// records have changed since the preview.
+// OpenElection starts an election and returns its ID. Use it when the nodes have not started an
+// election themselves, because the minimum interval between failovers has not elapsed or because no
+// node is able to. The election makes the nodes fence themselves, but OpenElection does not choose
+// a winner. It returns dcs.ErrConflict if the records have changed since the preview.
 func (o *Operator) OpenElection(ctx context.Context, shown FailoverPreview, by string) (uint64, error) {
 	if shown.Open {
 		return 0, fmt.Errorf("failover %w: election %d is already in progress", ErrRefused, shown.Election)
@@ -183,9 +185,9 @@ func electionGuards(now record.Cluster, keys record.Keys) []dcs.Guard {
 	}
 }
 
-// DecideElection names the winner from the preview. It returns ErrRefused if the election cannot be
-// decided, or if commits may be lost and req does not allow that. It returns dcs.ErrConflict if the
-// election or any vote has changed since the preview.
+// DecideElection records the node that the preview shows as the winner of the election. It returns
+// ErrRefused if the election cannot be decided, or if commits may be lost and req does not allow
+// that. It returns dcs.ErrConflict if the election or any vote has changed since the preview.
 func (o *Operator) DecideElection(ctx context.Context, shown FailoverPreview, req FailoverRequest) error {
 	switch {
 	case shown.Undecided != nil:
@@ -211,7 +213,7 @@ func (o *Operator) DecideElection(ctx context.Context, shown FailoverPreview, re
 			txn.If = append(txn.If, dcs.Guard{Key: v.Key, Revision: v.Revision})
 		}
 	}
-	for _, m := range now.Quorum.Value.D() { // missing nodes must not have voted since
+	for _, m := range now.Quorum.Value.D() { // require that the missing nodes still have not voted
 		key := keys.Vote(state.ID, m.Node)
 		if !slices.ContainsFunc(now.Votes, func(v record.HeldVote) bool { return v.Key == key }) {
 			txn.If = append(txn.If, dcs.Guard{Key: key, Absent: true})
@@ -284,8 +286,8 @@ func (o *Operator) AwaitFailover(ctx context.Context, limit time.Duration, progr
 	})
 }
 
-// followElection watches the records until done returns true. It is not an error if only bounded
-// expires.
+// followElection watches the records until the done callback returns true. The context named
+// bounded carries the time limit. Its expiry is not an error as long as ctx is still active.
 func (o *Operator) followElection(bounded, ctx context.Context, progress func(FailoverProgress), done func(record.Cluster) bool) (record.Cluster, error) {
 	var last record.Cluster
 	var reported *FailoverProgress

@@ -33,10 +33,11 @@ type Replacement struct {
 	Timeline pg.Timeline `json:"timeline"`
 	Parent   pg.Timeline `json:"parent,omitempty"`
 	SwitchAt pg.LSN      `json:"switch_at,omitempty"`
-	// Promised is the highest term that the node has promised.
+	// Promised is the highest election term that the node has joined. The node has promised not to
+	// follow the primary of any earlier term.
 	Promised uint64 `json:"promised"`
-	// After is the generation of the node's old data. The new generation gets a higher number even if
-	// the store has lost the generation record.
+	// After is the generation number of the node's old data. The new generation gets a higher
+	// number even if the store has lost the generation record.
 	After uint64 `json:"after,omitempty"`
 	// Keeper is the node whose old data allows the replacement to be undone; see record.Generation.
 	Keeper string `json:"keeper,omitempty"`
@@ -113,7 +114,8 @@ func notReplaceable(now record.Cluster, r Replacement) string {
 	return ""
 }
 
-// replacing returns the transaction for a replacement and the generation that it starts.
+// replacing builds the transaction that records a data replacement. It also returns the new data
+// generation.
 func replacing(now record.Cluster, r Replacement, nonce, at string) (dcs.Txn, record.Generation) {
 	keys, recorded := now.Keys, now.Quorum.Value
 	next := recorded.Next(nonce, quorum.Config{Mode: recorded.Mode, Primary: r.Member})
@@ -160,8 +162,8 @@ func abridged(g record.Generation, n int) *record.Generation {
 	return &g
 }
 
-// Announce publishes, for display only, that a node's data is being replaced. If what is "", it
-// withdraws the announcement.
+// Announce publishes, for display only, that a node's data is being replaced. The what argument
+// describes the replacement; an empty string withdraws the announcement.
 func (o *Operator) Announce(ctx context.Context, node, what, by string) error {
 	at := o.now()
 	return o.commit(ctx, write{what: "announce a data replacement", plan: func(now record.Cluster) (dcs.Txn, error) {

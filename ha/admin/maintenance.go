@@ -92,8 +92,8 @@ func (o *Operator) Maintenance(ctx context.Context) (MaintenanceState, error) {
 // EnableMaintenance tells all nodes not to change roles and not to start, stop or promote a server
 // until DisableMaintenance is called. There are no elections either, so a cluster without a leader
 // stays without one. If maintenance mode is already on, the call has no effect and keeps the start
-// time. If it is ending, the call cancels that. The requesting user or program, by, is logged but
-// not recorded in the store.
+// time. If the end of maintenance has been requested, the call cancels that request. The by
+// argument names the requesting user or program; it is logged but not recorded in the store.
 //
 // It returns ErrRefused if the cluster does not exist, or if the primary has handed over in a
 // switchover and the target has not taken over yet.
@@ -153,7 +153,8 @@ func (o *Operator) DisableMaintenance(ctx context.Context) error {
 		if !m.On() || m.Mode.Value == record.MaintenanceLeaving && m.Master.Value != "" {
 			return dcs.Txn{}, nil
 		}
-		// Manually written records may not name the node that must confirm.
+		// If the maintenance records were written manually, they may lack the name of the node that
+		// must confirm the end of maintenance.
 		primary := cmp.Or(m.Master.Value, now.Quorum.Value.Primary.Node)
 		return o.writeMaintenance(m, record.MaintenanceLeaving, m.Since.Value, primary), nil
 	}})
@@ -235,9 +236,10 @@ func (o *Operator) AwaitMaintenance(ctx context.Context, on bool, progress func(
 	return state, nil
 }
 
-// AwaitPause waits until maintenance mode is on or off, as requested, and Config.Pause shows that
-// to Patroni's tools. It does not wait for Config.Pause while a node with an older version prevents
-// it from being set. If ctx is done, it returns the cause of ctx.
+// AwaitPause waits until maintenance mode is on or off, as requested, and Config.Pause, the flag
+// that Patroni's tools read, has the same state. It does not wait for the flag while a node that
+// runs an older version prevents the flag from being set. If ctx is done, it returns the cause of
+// ctx.
 func (o *Operator) AwaitPause(ctx context.Context, on bool) error {
 	err := o.watch(ctx, func(now record.Cluster, err error) bool {
 		return err == nil && now.Maintenance.On() == on && now.Config.Value.Pause == now.ShowsPause()

@@ -96,9 +96,10 @@ func (o *Operator) read(ctx context.Context) (record.Cluster, error) {
 	return o.reader.Parse(kvs), nil
 }
 
-// watch calls check with the records after every change under the cluster's prefix, and at least
-// once per Observe interval, until check returns true. Temporary read errors are passed to check.
-// It returns the cause of ctx if ctx is done, or the store's error if that is permanent.
+// watch calls the check callback with the current records after every change under the cluster's
+// prefix, and at least once per Timing.Observe, until the callback returns true. Temporary read
+// errors are passed to the callback. watch returns the cause of ctx if ctx is done, or the store's
+// error if that error is permanent.
 func (o *Operator) watch(ctx context.Context, check func(record.Cluster, error) (done bool)) error {
 	changed := make(chan struct{}, 1)
 	wake := func() {

@@ -19,7 +19,8 @@ type RebuildRequest struct {
 	Without []string
 }
 
-// RebuildProposal is a set of records that supersedes everything the nodes have cached.
+// RebuildProposal is a proposed set of cluster records that supersedes all records that the nodes
+// have cached.
 type RebuildProposal struct {
 	SystemID string
 	Quorum   record.Quorum
@@ -28,10 +29,10 @@ type RebuildProposal struct {
 	Config   *record.Config // the cluster-wide configuration, if the store has lost it
 	Said     []string       // the nodes that reported newer cached records, sorted
 	Silent   []string       // the recorded nodes that did not report, sorted
-	// Maintenance is the maintenance state according to the nodes, which is written too.
-	// Maintenance mode must not end unnoticed, because it allows a partitioned primary to keep
-	// accepting writes. Nor may it come back with a backup of the store that was taken during
-	// earlier maintenance.
+	// Maintenance is true if the nodes report that maintenance mode is on. It is written to the
+	// store along with the other records, for two reasons. Maintenance mode must not end unnoticed,
+	// because it allows a partitioned primary to keep accepting writes. It also must not be turned
+	// on again by restoring a backup of the store that was taken during earlier maintenance.
 	Maintenance bool
 
 	now record.Cluster // the store contents that the proposal is based on
@@ -56,9 +57,9 @@ func (p RebuildProposal) txn(keys record.Keys) dcs.Txn {
 // publish as soon as they find that the store is stale. It writes nothing.
 //
 // It returns ErrRefused if there is nothing to rebuild, if the cached copies conflict, or if too
-// few nodes have reported. Enough recorded nodes must report to include one that has seen the
-// newest record and a copy of every commit. All of them must report if the recorded primary has
-// not, or if a node has voted since.
+// few nodes have reported. The nodes that report must be numerous enough to include a node that has
+// seen the newest quorum record and a copy of every commit. All nodes in the quorum record must
+// report if the recorded primary has not reported, or if a node has voted in a later election.
 func (o *Operator) ProposeRecords(ctx context.Context, req RebuildRequest) (RebuildProposal, error) {
 	now, err := o.read(ctx)
 	if err != nil {

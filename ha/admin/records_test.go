@@ -96,7 +96,8 @@ func TestRebuildRecords(t *testing.T) {
 			change: func(w *world) { delete(w.info, "c"); delete(w.info, "b") },
 			refuse: "1 of quorum a.1 + ANY 1 (b.1, c.1) reported, 2 required; start the agents on b, c, or exclude nodes that are permanently down with pghad rebuild-records --without",
 		},
-		// The primary may have lowered k since, and committed with other offline nodes.
+		// The primary may have reduced the number of required acknowledgments since then, and
+		// acknowledged commits that only offline nodes have.
 		"the primary does not report": {
 			change: func(w *world) { delete(w.info, "a") },
 			refuse: "2 of quorum a.1 + ANY 1 (b.1, c.1) reported, 3 required; start the agents on a, or exclude nodes that are permanently down with pghad rebuild-records --without",

@@ -11,8 +11,9 @@ import (
 	"github.com/pghad/pghad/internal/injected"
 )
 
-// unrecorded returns the candidate's position if its data is not in the quorum record. Without a
-// candidate, it returns the best such node, but only if no recorded data is left.
+// unrecorded returns the candidate's WAL position if the candidate's data is not in the quorum
+// record. If candidate is "", it returns the best node with such data, but only if none of the
+// copies in the quorum record is left.
 func unrecorded(now record.Cluster, candidate string) (clusterstate.NodePosition, bool) {
 	if candidate == "" && !clusterstate.NoRecordedDataLeft(now) {
 		return clusterstate.NodePosition{}, false
@@ -25,9 +26,9 @@ func unrecorded(now record.Cluster, candidate string) (clusterstate.NodePosition
 	return clusterstate.NodePosition{}, false
 }
 
-// replace records the previewed winner as the primary and only copy. Its vote alone decides the
-// next election, and the other nodes rejoin it. The history entry records the data loss; no node is
-// the leader in that term.
+// replace records the winner from the preview as the primary and as the only copy of the data. That
+// node's vote alone decides the next election, and the other nodes rejoin as its replicas. The new
+// history entry records the data loss; no node is the leader in the entry's term.
 func (o *Operator) replace(ctx context.Context, shown FailoverPreview, by string) error {
 	nonce, err := injected.Nonce(o.cfg.Rand)
 	if err != nil {

@@ -94,7 +94,8 @@ func mayLoseWAL(nodes []string) error {
 		ErrRefused, strings.Join(nodes, ", "))
 }
 
-// promotionLoss describes the WAL that is lost with the nodes that may hold more than the voters.
+// promotionLoss describes the WAL that may be lost by promoting the cluster without the given
+// nodes, which may hold more WAL than the voters.
 func promotionLoss(now record.Cluster, nodes []string) *record.Loss {
 	loss := &record.Loss{Unknown: true}
 	for _, node := range nodes {
@@ -151,8 +152,8 @@ func (o *Operator) promotionTxn(now record.Cluster, nonce string, req PromotionR
 	return txn, nil
 }
 
-// initialQuorum returns the nodes that elect the first primary, and their newest timeline. These
-// are all running nodes that have complete data and can be synchronous standbys.
+// initialQuorum returns the nodes that elect the first primary, and their newest timeline. It
+// selects every running node that has complete data and can be a synchronous standby.
 func initialQuorum(now record.Cluster) (quorum.Config, pg.Timeline, error) {
 	able := slices.DeleteFunc(slices.Clone(now.Members), func(h record.Host) bool {
 		info := h.Value

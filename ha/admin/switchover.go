@@ -26,16 +26,17 @@ type SwitchoverRequest struct {
 	To   string // the target; "" lets the primary choose the best candidate
 	By   string // the requesting user or program
 
-	// At is the scheduled start time; zero means immediately. For a scheduled switchover, From is
-	// checked only when the request is made. Whichever node is the primary at that time hands over,
-	// if To is still eligible. That node's wall clock determines the start, so a wrong clock makes
-	// it start early or late.
+	// At is the scheduled start time; zero means immediately. For a scheduled switchover, the From
+	// field is checked only when the request is made. Whichever node is the primary at the
+	// scheduled time hands over, provided that the target is still eligible. That node's wall clock
+	// determines the start, so a wrong clock makes the switchover start early or late.
 	At time.Time
-	// Tolerance is how long after At the switchover may still start, for example if there was no
-	// leader at that time. After that it fails. Zero means switchover.DefaultTolerance.
+	// Tolerance is the maximum delay between the scheduled time and the start of the switchover,
+	// for example if there was no leader at that time. A switchover that would start later fails.
+	// Zero means switchover.DefaultTolerance.
 	Tolerance time.Duration
 
-	// Prepare is how long the primary may wait for the target to catch up while writes continue.
+	// Prepare is the timeout for the target to catch up while the primary still accepts writes.
 	// Zero means the election timeout. A large checkpoint or a lagging replica needs more time.
 	Prepare time.Duration
 }
@@ -44,8 +45,8 @@ type SwitchoverRequest struct {
 // primary, so a retry may succeed shortly. It is returned together with ErrRefused.
 var ErrNoStream = errors.New("no eligible replica is streaming from the primary")
 
-// CutCopy is a clone or rewind from the primary that a switchover would interrupt. It must then
-// start over.
+// CutCopy describes a running clone or rewind that reads from the primary. A switchover would
+// interrupt the operation, which would then have to start over.
 type CutCopy struct {
 	Node     string
 	Progress record.Progress
@@ -59,7 +60,7 @@ type SwitchoverPreview struct {
 	Timeline   pg.Timeline
 	Target     string                 // the node that would take over
 	Candidates []switchover.Candidate // all quorum members except the primary, sorted by name
-	Copies     []CutCopy              // the copies that would be interrupted, sorted by node
+	Copies     []CutCopy              // the clones and rewinds that would be interrupted, sorted by node
 	// Standby is true in a standby cluster. From is then the standby leader, there is no term, and
 	// no server is promoted.
 	Standby bool
@@ -440,8 +441,9 @@ func switchoverResult(now record.Cluster) SwitchoverResult {
 	return result
 }
 
-// unchanged reports whether the switchover records and the leader lock all had the values in now at
-// a single point in time. A listing alone is not a snapshot.
+// unchanged reports whether the switchover records and the leader lock in the now argument form a
+// consistent snapshot, that is, whether they all had those values at the same point in time. A
+// single List call does not guarantee that.
 func (o *Operator) unchanged(ctx context.Context, now record.Cluster) bool {
 	keys := o.cfg.Keys
 	lock, holder := leaderLock(now)

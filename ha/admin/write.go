@@ -21,15 +21,16 @@ type write struct {
 	// revisions of the records that it replaces, so that it is applied at most once however often
 	// it is sent. A transaction without operations means that no change is needed.
 	plan func(now record.Cluster) (dcs.Txn, error)
-	// applied reports whether the records show the write or its consequences. If it is nil, an
-	// empty plan means that the write was applied.
+	// applied reports whether the records show the write or its consequences. If this field is nil,
+	// the write counts as applied when the plan function returns a transaction without operations.
 	applied func(now record.Cluster) bool
-	// lost reports whether records that do not show the write prove that it was never applied. The
-	// before argument holds the records that it was planned from. If lost is nil, there is never
-	// such proof.
+	// lost reports whether the current records prove that the write was never applied. It applies
+	// to records that do not show the write. The before argument holds the records that the
+	// transaction was built from. If this field is nil, no such proof is possible.
 	lost func(before, now record.Cluster) bool
-	// previewed is true if the transaction is based on a preview that the operator saw. It is then
-	// never planned again; dcs.ErrConflict means that the records have changed since the preview.
+	// previewed is true if the transaction is based on a preview that the operator saw. Such a
+	// transaction is never rebuilt after a conflict; dcs.ErrConflict means that the records have
+	// changed since the preview.
 	previewed bool
 }
 
@@ -47,7 +48,7 @@ func (o *Operator) commit(ctx context.Context, w write) error {
 			return preferAmbiguous(ambiguous, err)
 		}
 		unanswered, err := o.send(ctx, w.what, txn)
-		refused := errors.Is(err, dcs.ErrConflict) // no copy of the transaction can be applied anymore
+		refused := errors.Is(err, dcs.ErrConflict) // a delayed duplicate cannot be applied either
 		if err == nil || unanswered == nil && !refused {
 			return err
 		}
@@ -80,8 +81,8 @@ func (w write) isApplied(now record.Cluster) bool {
 	return err == nil && len(txn.Then) == 0
 }
 
-// send retries a transaction until it gets a response, at most maxAttempts times. It returns as
-// unanswered the error of an attempt that got no response, if there was one.
+// send retries a transaction until it gets a response, at most maxAttempts times. If an attempt got
+// no response, its error is returned in the unanswered result.
 func (o *Operator) send(ctx context.Context, what string, txn dcs.Txn) (unanswered, err error) {
 	for try := 1; ; try++ {
 		err := o.sendOnce(ctx, what, txn)
@@ -120,5 +121,5 @@ func preferAmbiguous(ambiguous, err error) error {
 	if ambiguous == nil || err == nil {
 		return err
 	}
-	return fmt.Errorf("%w; retry failed: %v", ambiguous, err) //nolint:errorlint // err must not be matchable
+	return fmt.Errorf("%w; retry failed: %v", ambiguous, err) //nolint:errorlint // %v, so that errors.Is does not match err
 }

@@ -57,7 +57,7 @@ func BenchmarkHealthCheck(b *testing.B) {
 }
 
 // checkHealth sends health checks to address, reusing the connection while the server keeps it
-// open. Set own if the server runs in this process.
+// open. The own argument must be true if the server runs in this process.
 func checkHealth(b *testing.B, address string, own bool) {
 	b.Helper()
 	var (

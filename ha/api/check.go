@@ -28,9 +28,10 @@ type checkResults struct {
 // check defines the health check at one path.
 type check struct {
 	passes func(checkResults) bool
-	// untagged checks ignore tag filters in the query.
+	// untagged is true if the check ignores tag filters in the query.
 	untagged bool
-	// bare checks are meant for process supervisors and have no response body.
+	// bare is true if the check has no response body. Such checks are meant for process
+	// supervisors.
 	bare bool
 }
 

@@ -133,8 +133,8 @@ func (c *Client) ProbePeer(ctx context.Context, peer ha.Peer, cluster string) er
 	})
 }
 
-// exchange calls ask with the peer's base URL and the client's timeout. It adds the URL to any
-// error.
+// exchange calls the ask function with the peer's base URL and a context that has the client's
+// timeout. It adds the URL to any error.
 func (c *Client) exchange(ctx context.Context, peer ha.Peer, ask func(ctx context.Context, where string) error) error {
 	where, err := c.address(peer.APIURL)
 	if err != nil {

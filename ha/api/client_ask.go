@@ -116,10 +116,10 @@ func statusError(status int, text []byte) error {
 // errStreamEnded is returned by Follow when the node closes the stream.
 var errStreamEnded = errors.New("the node closed the event stream")
 
-// Follow streams cluster events from a node and calls tell for each one. It starts after the event
-// whose Event.ID is after; pass "" if there is no previous event. It returns when ctx is done, the
-// connection is closed, or tell returns an error. To resume, call it again with the last ID
-// received.
+// Follow streams cluster events from a node and passes each event to the tell callback. The after
+// argument is the Event.ID of the last event received, or "" if there is no previous event. Follow
+// returns when ctx is done, the connection is closed, or the callback returns an error. To resume,
+// call Follow again with the last ID received.
 func (c *Client) Follow(ctx context.Context, peer ha.Peer, after string, tell func(Event) error) error {
 	where, err := c.address(peer.APIURL)
 	if err != nil {

@@ -84,7 +84,8 @@ type renewalConn struct {
 	used        time.Time
 }
 
-// closeOnDone closes the connection if ctx is done before stop is called.
+// closeOnDone closes the connection when ctx is done, unless the returned stop function is called
+// first.
 func (r *renewalConn) closeOnDone(ctx context.Context) (stop func() bool) {
 	return context.AfterFunc(ctx, func() { _ = r.Close() })
 }
@@ -147,7 +148,7 @@ func (r *renewalPool) put(key renewalKey, c *renewalConn) {
 	r.idle[key] = append(r.idle[key], c)
 }
 
-// close closes the connections that have not been used after since.
+// close closes the idle connections that have not been used since the given time.
 func (r *renewalPool) close(since time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

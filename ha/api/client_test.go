@@ -64,8 +64,8 @@ func fakePeer(t *testing.T, answer http.HandlerFunc) ha.Peer {
 	return ha.Peer{Name: "b", APIURL: server.URL}
 }
 
-// promiseHandler returns a handler that sends a valid promise response, with the fields in change
-// overridden.
+// promiseHandler returns a handler that sends a valid promise response. The change map overrides
+// individual fields of the response.
 func promiseHandler(change map[string]any) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var q map[string]any

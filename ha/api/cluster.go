@@ -178,7 +178,8 @@ func historyOf(history record.History) [][]any {
 // noRecordsYet is the error message for a node that has not read the store yet.
 const noRecordsYet = "the cluster records have not been read yet; retry when the store is available"
 
-// cluster returns a handler that responds with body's view of the most recently read records.
+// cluster returns a handler that passes the most recently read records to the body function and
+// sends the result as the response.
 func (h *Handler) cluster(body func(ctx context.Context, name string, records *record.Cluster, read time.Time) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		name, records, read := h.cfg.Cluster.Cluster()

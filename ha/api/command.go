@@ -54,8 +54,8 @@ func refused(status int, format string, args ...any) error {
 	return &commandError{status: status, outcome: outcomeRefused, text: fmt.Sprintf(format, args...)}
 }
 
-// asCommandError assigns an HTTP status and an outcome to err. It uses the status refusal for
-// admin.ErrRefused.
+// asCommandError assigns an HTTP status and an outcome to err. The refusal argument is the HTTP
+// status to use for admin.ErrRefused.
 func asCommandError(err error, refusal int) *commandError {
 	if e, ok := errors.AsType[*commandError](err); ok {
 		return e
@@ -162,8 +162,9 @@ func describeJSONError(err error) string {
 	return fmt.Sprintf("%s: expected %s, got %s", wrong.Field, cmp.Or(wanted, "another type"), wrong.Value)
 }
 
-// commandRoute returns a handler that runs execute. The body is limited to maxSize bytes, and
-// admin.ErrRefused is reported with the status refusal.
+// commandRoute returns a handler that runs the execute function. The most argument limits the size
+// of the request body in bytes, and the refusal argument is the HTTP status to use for
+// admin.ErrRefused.
 func (h *Handler) commandRoute(most int64, refusal int, execute func(context.Context, command) (commandResult, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if err := h.origin.Check(r); err != nil {

@@ -83,7 +83,8 @@ func (h *Handler) writeConfig(replace bool) http.HandlerFunc {
 		if body.pause != nil && *body.pause != maintenance.On() {
 			return commandResult{}, refused(http.StatusBadRequest, "%s is currently %t; to change it, send a PATCH with no other keys", pauseKey, maintenance.On())
 		}
-		// A program that has its own rules also has its own way to apply the configuration.
+		// Refuse a change that the node would not apply. A program that supplies its own
+		// ConfigRules is assumed to apply the configuration itself.
 		if node, is := h.cfg.Promiser.(*ha.Node); is && h.cfg.ConfigRules == nil && !node.AppliesConfig() {
 			return commandResult{}, refused(http.StatusConflict,
 				"this agent does not apply cluster-wide settings; its program must handle ha.Events.Config or use package agent")

@@ -27,7 +27,8 @@ type credentialSet struct {
 	until  time.Time // when the previous password expires
 }
 
-// inheritPassword carries over the previous password for the duration of Overlap.
+// inheritPassword keeps the previous password valid for CredentialsConfig.Overlap after a password
+// change.
 func (m *credentialSet) inheritPassword(before *credentialSet, now time.Time) {
 	switch {
 	case m.cfg.Username != before.cfg.Username || m.cfg.Overlap <= 0:
@@ -43,9 +44,9 @@ func (m *credentialSet) accepts(password string, now time.Time) bool {
 	return secureEqual(password, m.password) || now.Before(m.until) && secureEqual(password, m.former)
 }
 
-// mayRetry reports whether a client that sends this password will probably retry with the current
-// one. A node that changed its password later than this one keeps sending the previous password
-// first, for up to one more Overlap.
+// mayRetry reports whether a client that sent this password will probably retry with the current
+// password. A node that changed its password later than this node keeps trying the previous
+// password first, for up to one more CredentialsConfig.Overlap period.
 func (m *credentialSet) mayRetry(password string, now time.Time) bool {
 	return !m.until.IsZero() && now.Before(m.until.Add(m.cfg.Overlap)) && secureEqual(password, m.former)
 }

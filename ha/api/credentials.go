@@ -50,8 +50,9 @@ type CredentialsConfig struct {
 	// password.
 	Password     string
 	PasswordFile string
-	// Overlap is how long after a password change the previous password is still accepted and is
-	// sent first. It lets nodes change their password one at a time. The default is no overlap.
+	// Overlap is the grace period after a password change. During it, the previous password is
+	// still accepted, and the Client tries it first. This lets nodes change their password one at a
+	// time. The default is no overlap.
 	Overlap time.Duration
 
 	// Allow lists the client addresses that may send requests, in addition to any other

@@ -2,7 +2,8 @@ package api
 
 import "github.com/pghad/pghad/ha/record"
 
-// failsafeOf returns the API URLs of the nodes that take part in promises during a store outage.
+// failsafeOf builds the response to GET /failsafe. It returns the API URLs of the nodes that keep
+// the primary writable during a store outage by exchanging promises not to elect another primary.
 func failsafeOf(records *record.Cluster) map[string]string {
 	nodes := map[string]string{}
 	for _, m := range records.Quorum.Value.D() {

@@ -43,22 +43,22 @@ const (
 	EventState EventType = "state"
 	// EventLeader reports that the leader changed or that there is none. State is "".
 	EventLeader EventType = "leader"
-	// EventRole reports a role change. State is primary, replica or uninitialized, or "" if the
-	// node has stopped publishing its status.
+	// EventRole reports a role change. State is "primary", "replica" or "uninitialized", or "" if
+	// the node has stopped publishing its status.
 	EventRole EventType = "role"
-	// EventElection reports the phase of an election. State is fencing (collecting votes), won, or
-	// taken (the winner is the leader).
+	// EventElection reports the phase of an election. State is "fencing" (collecting votes), "won",
+	// or "taken" (the winner is the leader).
 	EventElection EventType = "election"
 	// EventSwitchover reports the phase of a switchover. State is scheduled, preparing, stopping,
 	// committed, done or failed.
 	EventSwitchover EventType = "switchover"
-	// EventOutage reports write availability. State is begun when no primary is known to accept
-	// connections, and over when one does again.
+	// EventOutage reports write availability. State is "begun" when no primary is known to accept
+	// connections, and "over" when a primary accepts them again.
 	EventOutage EventType = "outage"
-	// EventMaintenance reports maintenance mode. State is on, leaving or off.
+	// EventMaintenance reports maintenance mode. State is "on", "leaving" or "off".
 	EventMaintenance EventType = "maintenance"
-	// EventStore reports this node's access to the store. State is away when the node cannot read
-	// the store, during which it observes no other events, and back when it can again.
+	// EventStore reports this node's access to the store. State is "away" when the node cannot read
+	// the store, and "back" when access is restored. The node observes no other events in between.
 	EventStore EventType = "store"
 )
 

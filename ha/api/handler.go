@@ -33,7 +33,8 @@ var (
 // maxConcurrentPromises is the maximum number of concurrent calls to the Promiser.
 const maxConcurrentPromises = 16
 
-// Promiser gives promises on behalf of a node. *ha.Node implements it.
+// Promiser handles a primary's requests for a promise, by which a node agrees not to elect another
+// primary for a limited time. *ha.Node implements it.
 type Promiser interface {
 	// Promise gives or refuses a promise. An error means that no decision was made. It is called
 	// concurrently and should not block. The context is canceled when the client disconnects.
@@ -93,7 +94,7 @@ type Handler struct {
 	limiter      *limiter
 	checks       map[string]check // health checks by path
 	checked      *limiter         // rate limiter for health checks
-	heartbeats   *limiter         // rate limiter for promise requests, which reads must not starve
+	heartbeats   *limiter         // separate rate limiter for promise requests, so that reads cannot starve them
 	promiseSlots chan struct{}    // semaphore for promise requests
 	commandSlots chan struct{}    // semaphore for commands
 	streams      chan struct{}    // semaphore for event streams

@@ -44,8 +44,9 @@ type Health struct {
 	Hangs bool
 
 	Maintenance bool
-	// SeenStore is when the store was last read, or zero if never. TTL is how long that information
-	// stays valid; after that, it is unknown whether commits wait for this node.
+	// SeenStore is when the store was last read, or zero if never. TTL is the period for which the
+	// information from the store stays valid. Once it has elapsed, it is unknown whether commits
+	// wait for this node.
 	SeenStore time.Time
 	TTL       time.Duration
 	Leader    string // the leader's name; "" if there is none

@@ -136,7 +136,7 @@ func template(name string) *x509.Certificate {
 	}
 }
 
-// expired makes a template expired.
+// expired modifies a certificate template so that the certificate has already expired.
 func expired(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) }
 
 // sign returns a certificate and its key in PEM format.

@@ -79,8 +79,8 @@ func (l *listener) Close() error {
 	return l.close()
 }
 
-// enter registers a connection if there is room for it. If that evicts another connection, the
-// caller must close it.
+// enter registers a connection if the limits allow it. If another connection is evicted to make
+// room, the caller must close the evicted connection.
 func (l *listener) enter(c *trackedConn) (evicted *trackedConn, ok bool) {
 	if !l.limiter.allow(c.source) {
 		return nil, false

@@ -53,8 +53,8 @@ func (n *countingNode) Status() ha.NodeStatus {
 	return n.Node.Status()
 }
 
-// checksVariable makes BenchmarkLoop send health checks to the address in its value until the
-// process is killed.
+// checksVariable names an environment variable. If it is set, BenchmarkLoop only sends health
+// checks to the address in the variable, until the process is killed.
 const checksVariable = "PGHAD_BENCH_CHECKS"
 
 // BenchmarkLoop measures a reconcile step of an idle primary, alternately without health checks and

@@ -21,7 +21,7 @@ const (
 
 	maxBody = 16 << 10  // maximum size of a request or response, in bytes
 	maxID   = 64        // maximum length of a request ID, in bytes
-	maxFor  = time.Hour // longer than any lease
+	maxFor  = time.Hour // maximum duration of a promise; longer than any lease
 )
 
 // wireRequest is the body of a promise request.

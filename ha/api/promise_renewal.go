@@ -13,10 +13,10 @@ import (
 )
 
 // renewalProtocol is the protocol to which a connection is upgraded after a promise is given. A
-// primary sends its members the same request several times per second, and most of the cost of an
-// HTTP request is the same each time, so the client sends a single byte instead. The server
-// authorizes the client and calls the node as for a full request. It echoes the byte if the promise
-// is renewed; otherwise it sends an HTTP response and closes the connection.
+// primary sends each quorum member the same request several times per second. To avoid the overhead
+// of a full HTTP request, the client sends a single byte instead. The server authorizes the client
+// and calls the node as for a full request. It echoes the byte if the promise is renewed; otherwise
+// it sends an HTTP response and closes the connection.
 const renewalProtocol = "pghad-promise/1"
 
 // wantsRenewal reports whether the client requested an upgrade to renewalProtocol.

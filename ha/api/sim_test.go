@@ -232,7 +232,8 @@ func TestScheduledSwitchover(t *testing.T) {
 		require.Equal(t, 404, s.ask("c", http.MethodDelete, "/switchover", "").status)
 		s.await("the record for Patroni's tools to be empty", func() bool { return s.records().PatroniFailover.Value == "" })
 
-		// patronictl writes to the store if it reaches no node. That request is removed, not executed.
+		// patronictl writes its request directly to the store if it cannot reach any node. The
+		// cluster removes such a request instead of executing it.
 		s.write(s.records().PatroniFailover.Guard(s.keys.PatroniFailover()), dcs.Op{Key: s.keys.PatroniFailover(), Value: []byte(`{"leader": "a", "member": "b"}`)})
 		s.await("the request to be removed", func() bool { return s.records().PatroniFailover.Value == "" })
 		require.Equal(t, "a", s.records().Leader.Holder)

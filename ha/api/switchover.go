@@ -104,8 +104,8 @@ func successMessage(how, wanted, leader string) string {
 	return fmt.Sprintf("Successfully %s over to %q", how, leader)
 }
 
-// abandonSwitchover tries to cancel a switchover after waiting for it failed. That is possible only
-// if the primary has not started it.
+// abandonSwitchover tries to cancel a switchover when the wait for its result has failed.
+// Cancellation is possible only if the primary has not started the switchover.
 func (h *Handler) abandonSwitchover(ctx context.Context, id, by string, cause error) error {
 	cancelCtx, cancel := h.request(ctx, h.cfg.Operator.SwitchoverBound(), "canceling the switchover")
 	defer cancel()

@@ -10,9 +10,9 @@ import (
 	"github.com/benbjohnson/clock"
 )
 
-// A frequent event is logged once per minLogInterval at first. While it continues, the interval
-// doubles up to maxLogInterval. For example, a node with the wrong password keeps sending requests
-// for as long as it runs.
+// A frequent event is logged once per minLogInterval at first. While the event keeps recurring, the
+// interval doubles up to maxLogInterval. Such an event can last indefinitely: a node with the wrong
+// password keeps sending requests for as long as it runs.
 const (
 	minLogInterval = time.Minute
 	maxLogInterval = time.Hour

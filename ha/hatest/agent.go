@@ -41,7 +41,8 @@ type Env struct {
 	// requests to this agent, which stays registered until the agent exits.
 	Peers ha.Peers
 	Serve func(handler PromiseHandler)
-	// Obey registers the target of operators' restart and re-clone requests, until the agent exits.
+	// Obey registers the node that receives operators' restart and re-clone requests. The
+	// registration lasts until the agent exits.
 	Obey    func(node Obedient)
 	APIURL  string
 	Logger  *slog.Logger
@@ -64,7 +65,8 @@ type agent struct {
 	hung  []*simworld.Task // the blocked status checks
 	serve PromiseHandler   // guarded by World.Mu
 	obeys Obedient
-	// foreign is the key prefix of another cluster's store, if the agent is configured to use that.
+	// foreign is the key prefix of another cluster's records. It is set if the agent is
+	// misconfigured to use that cluster's store.
 	foreign string
 }
 

@@ -31,8 +31,8 @@ const clientTimeout = 10 * time.Second
 // above.
 var levels = []pgtest.Level{pgtest.LevelLocal, pgtest.LevelRemoteWrite, pgtest.LevelRemoteApply}
 
-// promised reports whether the durability guarantee covers a commit. Lowering synchronous_commit
-// waives the guarantee for that commit only.
+// promised reports whether the durability guarantee covers a commit. A client that lowers
+// synchronous_commit gives up the guarantee for that commit only.
 func promised(row pgtest.Commit) bool {
 	return row.Level != pgtest.LevelLocal && row.Level != pgtest.LevelRemoteWrite
 }
@@ -98,8 +98,9 @@ func (c *client) leave() {
 	}
 }
 
-// done counts an operation. It ignores clients with a special level, and pinned clients, which are
-// rejected most of the time.
+// done adds an operation to the statistics. It ignores clients that set their own
+// synchronous_commit level, and clients that are pinned to one server, which are rejected most of
+// the time.
 func (c *client) done(ok bool) {
 	if c.pinned != "" || c.level != "" {
 		return

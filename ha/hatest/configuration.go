@@ -67,7 +67,8 @@ func validConfigValue(i Incident) bool {
 const reconfigureDelay = time.Millisecond
 
 // applyConfig returns an Events.Config callback that applies the cluster configuration to a node
-// asynchronously, as the daemon does. The remaining settings come from own.
+// asynchronously, as the daemon does. The own argument holds the node's local settings, which
+// supply all other values.
 func applyConfig(clk clock.Clock, name string, own ha.Settings, node func() *ha.Node) func(ha.ConfigInfo) {
 	return func(info ha.ConfigInfo) {
 		if info.Err != nil {

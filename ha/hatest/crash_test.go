@@ -34,8 +34,8 @@ type scenario struct {
 	points []string      // crash points that the incidents cause agents to pass
 }
 
-// newScenario loads a plan and finds its crash points, which are those that are passed more often
-// with the plan's incidents than without them.
+// newScenario loads a plan and finds its crash points. It selects the crash points that agents
+// reach more often with the plan's incidents than without them.
 func newScenario(t *testing.T, name string) scenario {
 	t.Helper()
 	s := scenario{plan: readPlan(t, name)}
@@ -131,7 +131,8 @@ func TestCrashPoints(t *testing.T) {
 	}
 }
 
-// sample returns up to some distinct indexes below all. The selection depends on -first.
+// sample returns distinct indexes in the range [0, all). The some argument limits their number. The
+// selection depends on the -first flag.
 func sample(all, some int) []int {
 	return rand.New(rand.NewPCG(*first, 0)).Perm(all)[:min(some, all)]
 }

@@ -63,7 +63,7 @@ import (
 //	writes 5s           the longest permitted interval without an acknowledged commit
 type Expectation struct {
 	At              time.Duration // zero means the end of the run, unless an interval is set
-	From, Until, By time.Duration // an interval: always true until Until, or true once by By
+	From, Until, By time.Duration // an interval: must hold throughout From..Until, or at least once in From..By
 	What            string
 	Of              string // the node to check; empty for the cluster
 	Want            string
@@ -378,7 +378,8 @@ func (s *simulation) observe(e Expectation) string {
 	return cmp.Or(probes[e.What].got(s, e.Of), "nobody")
 }
 
-// unlessSuspended returns "suspended" if the server of a node is suspended, and otherwise state.
+// unlessSuspended returns "suspended" if the server of a node is suspended, and otherwise returns
+// the state argument.
 func (s *simulation) unlessSuspended(node, state string) string {
 	if s.servers.cluster.Server(node).Suspended {
 		return "suspended"

@@ -47,7 +47,8 @@ type Fixture struct {
 	nodes []*FixtureNode
 }
 
-// FixtureNode holds the dependencies that the pieces need on one node of a [Fixture].
+// FixtureNode holds the dependencies that the components of package ha need on one node of a
+// [Fixture].
 type FixtureNode struct {
 	Name     string
 	Member   quorum.Member

@@ -99,7 +99,8 @@ func drawTorn(p *Plan, r *rand.Rand) {
 	}
 }
 
-// drawDated gives some plans a store whose watches report when their state was current.
+// drawDated gives some plans a store whose watch updates carry the time at which their contents
+// were known to be current; see Network.Dated.
 func drawDated(p *Plan, r *rand.Rand) {
 	if r.IntN(4) == 0 {
 		p.Network.Dated = pick(r, 0.5, 1)
@@ -393,7 +394,7 @@ func drawOutages(p *Plan, r *rand.Rand) {
 	}
 }
 
-// planned are operator actions, some of them followed by a fault.
+// planned lists generators of operator actions. Some of the actions are followed by a fault.
 var planned = []func(p *Plan, r *rand.Rand) []Incident{
 	func(p *Plan, r *rand.Rand) []Incident {
 		return []Incident{switchTo(p, r)}
@@ -463,7 +464,8 @@ func drawPlanned(p *Plan, r *rand.Rand) {
 	}
 }
 
-// guardFaults are faults of the guard, or of the agent's requests to it.
+// guardFaults are faults of the guard (the watchdog process that stops a primary at its deadline),
+// or of the agent's requests to the guard.
 var guardFaults = []func(p *Plan, r *rand.Rand) Incident{
 	func(p *Plan, r *rand.Rand) Incident {
 		return Incident{Verb: "pause-guard", Args: []string{target(p, r)}, For: span(p, r)}

@@ -46,7 +46,7 @@ func drawBudget(p *Plan, r *rand.Rand) {
 	p.Length = max(p.Length, 8*p.Timing.TTL)
 }
 
-// bounded are faults that may delay writes briefly but must not cause a failover.
+// bounded lists generators of faults that may delay writes briefly but must not cause a failover.
 var bounded = []func(p *Plan, r *rand.Rand) Incident{
 	func(p *Plan, r *rand.Rand) Incident { // ends before the lease runs out
 		return Incident{Verb: pick(r, "dcs-down", "dcs-stall"), For: shortOutage(p, r)}
@@ -81,8 +81,8 @@ var bounded = []func(p *Plan, r *rand.Rand) Incident{
 	},
 }
 
-// shortOutage returns a duration that the lease survives even if the outage starts just before a
-// renewal.
+// shortOutage returns a random outage duration that is too short to make the lease expire, even if
+// the outage starts just before a renewal.
 func shortOutage(p *Plan, r *rand.Rand) time.Duration {
 	left := leftOfLease(p) - p.Timing.Request
 	return max(time.Duration(r.Float64()*0.9*float64(left)), 50*time.Millisecond).Round(time.Millisecond)

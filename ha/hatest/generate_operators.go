@@ -38,9 +38,9 @@ func drawRestores(p *Plan, r *rand.Rand) {
 	}
 }
 
-// drawOverrides crashes the primary and so many replicas that the rest may be unable to elect a
-// leader. An operator then requests a failover, and permits data loss only if all missing nodes are
-// really down.
+// drawOverrides crashes the primary together with enough replicas that the remaining nodes may be
+// unable to elect a leader. An operator then requests a failover, and permits data loss only if all
+// missing nodes are really down.
 func drawOverrides(p *Plan, r *rand.Rand) {
 	if r.IntN(6) > 0 || p.Nodes < 3 || p.Budget || len(p.Core)+len(p.Expect) > 0 || p.Leaves != "" {
 		return

@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// drawPartitions extends one plan in eight by a period with up to three faults that do not end. The
-// period is long enough for the oracle of ruleProgress to judge whether the other nodes take over.
+// drawPartitions appends a period with up to three persistent faults to one plan in eight. The
+// period is long enough for the oracle to check that the unaffected nodes take over; see
+// ruleProgress.
 func drawPartitions(p *Plan, r *rand.Rand) {
 	if r.IntN(8) > 0 || p.Nodes < 3 || len(p.Core)+len(p.Expect) > 0 || p.Leaves != "" {
 		return

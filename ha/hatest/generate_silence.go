@@ -7,9 +7,10 @@ import (
 	"github.com/pghad/pghad/ha"
 )
 
-// drawSilence disables fast failover in a quarter of the plans. Nodes with their own timing get
-// their own silence timeout, or none, like earlier versions. A third of the plans in which all
-// nodes survive also get faults that last about as long as that timeout.
+// drawSilence varies the silence timeout (Timing.Silence), which controls fast failover. It
+// disables fast failover in a quarter of the plans. A node with its own timing gets its own silence
+// timeout, or has none, as in earlier versions. A third of the plans in which all nodes survive
+// also get faults that last about as long as the timeout.
 func drawSilence(p *Plan, r *rand.Rand) {
 	draw := func(t *ha.Timing, off int) {
 		most := t.TTL / 2

@@ -55,9 +55,9 @@ func drawTails(p *Plan, r *rand.Rand) {
 	}
 }
 
-// drawWALDamage crashes a server with a damaged WAL tail, without a reboot, in a quarter of the
-// plans that tolerate it. Often a standby lags or another node fails at the same time, so that few
-// intact copies of the last commits are left.
+// drawWALDamage crashes a server and corrupts the end of its WAL, without rebooting the host. It
+// applies to a quarter of the plans that can tolerate this fault. Often a standby lags or another
+// node fails at the same time, so that few intact copies of the last commits are left.
 func drawWALDamage(p *Plan, r *rand.Rand) {
 	if r.IntN(4) > 0 || len(p.Expect) > 0 {
 		return

@@ -23,8 +23,8 @@ func drawUntrue(p *Plan, r *rand.Rand) {
 	}
 }
 
-// drawObject gives some plans a single-object store, unless their incidents need a store with
-// native sessions.
+// drawObject gives some plans a store that keeps all keys in a single object (Plan.Object), unless
+// their incidents need a store with native sessions.
 func drawObject(p *Plan, r *rand.Rand) {
 	bounded := p.Expect != nil && p.hasIncident("dcs-slow") // such a store serializes writes, so leases expire sooner than drawGroup assumes
 	p.Object = r.IntN(8) == 0 && !bounded && !slices.ContainsFunc([]string{"expire", "dcs-wipe", "dcs-restore", "dcs-relapse", "namesake"}, p.hasIncident)

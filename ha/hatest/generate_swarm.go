@@ -98,7 +98,7 @@ func atStep(how string, p *Plan, r *rand.Rand) []Incident {
 	switch step := all[0].Args[1]; {
 	case strings.HasPrefix(step, "clone/"): // trigger a clone
 		why = Incident{Verb: "lose-disk", Args: all[0].Args[:1], For: lasts / 4}
-	case strings.HasPrefix(step, "yield/"): // only the old primary of a switchover yields
+	case strings.HasPrefix(step, "yield/"): // only the old primary of a switchover runs these steps
 		all[0].Args[0] = "leader"
 	case r.IntN(3) > 0:
 		why = leaderFaults[r.IntN(len(leaderFaults))].draw(p, r)

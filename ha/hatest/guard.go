@@ -11,9 +11,10 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// guard models pghad-guard on one host. It tracks the server's write deadline on two clocks and
-// stops the server as soon as either one passes it, regardless of the agent's state. Like any
-// process, the guard can be paused, alone or with its host.
+// guard models pghad-guard, the watchdog process on one host. It tracks the server's write deadline
+// on the boot clock and the wall clock, and stops the server as soon as either clock reaches the
+// deadline, regardless of the agent's state. Like any process, the guard can be paused, alone or
+// with its host.
 type guard struct {
 	host   *host
 	set    bool
@@ -22,7 +23,7 @@ type guard struct {
 	life   uint64        // generation of the server that is or will be writable; zero if none
 	paused int
 	thawed time.Duration // when the last pause ended
-	passed bool          // the deadline has passed, and stopping this server cannot be canceled
+	passed bool          // the deadline has passed, so the server will be stopped regardless
 	late   bool          // a stop became due while the guard was paused
 	armed  uint64
 }
@@ -115,8 +116,9 @@ func (g *guard) runs() error {
 	return err
 }
 
-// launches is called immediately before a server starts. Only then is the generation of a declared
-// primary known, because the previous server may still have been shutting down at the declaration.
+// launches is called immediately before a server starts. If the server starts as a primary,
+// launches records its generation. The generation is not known earlier, when the agent calls
+// declare, because the previous server may still be shutting down at that time.
 func (g *guard) launches() error {
 	server := g.server()
 	if server.Signal {
@@ -185,7 +187,7 @@ func (g *guard) check() {
 	})
 }
 
-// stop kills the server, unless it has been replaced by another generation.
+// stop kills the server, unless a new server process has been started in its place.
 func (g *guard) stop() {
 	w := g.host.world
 	if g.host.Halted || g.paused > 0 {

@@ -30,7 +30,8 @@ type scene struct{ *simulation }
 
 var _ simworld.Scene = scene{}
 
-// Aim implements simworld.Scene. It resolves placeholders such as "leader" and checks the budget.
+// Aim implements simworld.Scene. It resolves placeholders such as "leader" and checks the limit on
+// simultaneous faults; see Plan.Budget.
 func (s scene) Aim(i simworld.Incident) (simworld.Incident, bool) {
 	aimed := i
 	aimed.Args = make([]string, len(i.Args))
@@ -56,7 +57,7 @@ func (s scene) Note(i, aimed simworld.Incident, undo func()) func() {
 // Touch implements simworld.Scene.
 func (s scene) Touch() { s.servers.touch() }
 
-// withinBudget reports whether an incident may start. If the plan has a budget, enough hosts must
+// withinBudget reports whether an incident may start. If Plan.Budget is set, enough hosts must
 // remain unaffected to elect a primary and commit.
 func (s *simulation) withinBudget(i Incident) bool {
 	if !s.plan.Budget || i.isManual() {
@@ -213,7 +214,8 @@ func (s *simulation) fail(i Incident, h *host) (undo func()) {
 	}
 }
 
-// hang blocks server operations with the name prefix effect until a given time.
+// hang describes an injected hang. Server operations whose name starts with the effect field block
+// until a given time.
 type hang struct {
 	effect string
 	until  time.Duration
@@ -284,8 +286,8 @@ func (s *simulation) leader() string {
 	return "a"
 }
 
-// loseDisk crashes a host and erases its local state and, if data is true, its data directory. It
-// does nothing if mayDestroy forbids the loss.
+// loseDisk crashes a host and erases its local state. If the data argument is true, it also erases
+// the data directory. It does nothing if mayDestroy forbids the loss.
 func (s *simulation) loseDisk(h *host, data bool) func() {
 	if h.Down || !s.mayDestroy() {
 		return nil
@@ -299,8 +301,9 @@ func (s *simulation) loseDisk(h *host, data bool) func() {
 	return undo
 }
 
-// mayDestroy reports whether the durability guarantee still applies if one more copy is destroyed.
-// The guarantee covers the loss of at most k recorded copies.
+// mayDestroy reports whether the durability guarantee still applies if one more copy of the data is
+// destroyed. The guarantee covers the loss of at most k copies in the quorum record, where k is the
+// number of acknowledgments that a commit requires.
 func (s *simulation) mayDestroy() bool {
 	recorded, lost := s.records.Quorum.Value, 0
 	for _, m := range recorded.D() {
@@ -347,13 +350,14 @@ func (s *simulation) kept() []dcs.KV {
 	return slices.DeleteFunc(kvs, func(kv dcs.KV) bool { return kv.Session != "" })
 }
 
-// replaceStore expires all sessions and replaces the contents of the store with copied. If that
-// changes the quorum or election record, nodes must not trust the store until its records are
-// rebuilt.
+// replaceStore expires all sessions and replaces the contents of the store with the given records.
+// If that changes the quorum or election record, nodes must not trust the store until its records
+// are rebuilt.
 func (s *simulation) replaceStore(copied []dcs.KV) func() {
 	for _, h := range s.world.machines() {
 		h.Expire()
-		// The host keeps serving until it notices, while others can become leader immediately.
+		// The host keeps serving until it notices that its locks are gone, while another node can
+		// become leader immediately.
 		h.revokedUntil = s.world.Now() + 2*s.timing.TTL
 		h.reliableAt = max(h.reliableAt, h.revokedUntil)
 	}

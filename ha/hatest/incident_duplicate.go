@@ -46,7 +46,7 @@ func skipDuplicate(hook func(*simworld.Agent, string)) func(*simworld.Agent, str
 }
 
 // trackMemberRecords records when each member record appears and disappears. It ignores a record
-// that existed too briefly for a polling duplicate to be sure to see it.
+// that existed so briefly that a duplicate node may have missed it between two polls.
 func (o *oracle) trackMemberRecords(changed []string) {
 	for _, key := range changed {
 		name, ok := strings.CutPrefix(key, o.sim.keys.Member(""))
@@ -89,7 +89,7 @@ func (o *oracle) checkDuplicateWrite(txn dcs.Txn) {
 		// completed.
 		seen := lastPoll + s.timing.Observe + 2*s.timing.Request
 		early := !free || left > seen && s.world.Now()-left < s.plan.shortestTTL()/2
-		tookName := o.tookName[name] // an earlier duplicate on this host held the name, so this one may resume it
+		tookName := o.tookName[name] // an earlier duplicate on this host held the name, so this duplicate may reuse it
 		if !tookName && (early || op.Key != s.keys.Member(name)) {
 			s.violatef(ruleDuplicate, "duplicate of node %s wrote %s without owning the name (write required an absent member record: %t; original node left at %s)", name, op.Key, free, left)
 			return

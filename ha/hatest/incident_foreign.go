@@ -20,8 +20,8 @@ const ruleForeign = "foreign records obeyed"
 // the name, the node names and the namespace of the simulated cluster.
 var foreignKinds = []string{
 	"young",    // just created from a backup, so it has the same system identifier and lower terms
-	"clone",    // the same, with higher terms
-	"restored", // the same, after pghad restore --finish, so it has a higher data generation
+	"clone",    // like "young", but with higher terms
+	"restored", // like "clone", after pghad restore --finish, so it has a higher data generation
 	"other",    // like "restored", with a different system identifier
 }
 
@@ -85,7 +85,8 @@ func knowsItsCluster(state localstate.LocalState) bool {
 	return state.SystemID != "" && record.Origin(kept.History, kept.Quorum) != ""
 }
 
-// checkReplacement runs the decisions that the daemon makes before it starts a node.
+// checkReplacement runs the safeguard checks that the daemon makes before it starts a node. It
+// reports a violation if another cluster's records would allow the node's data to be replaced.
 func (s *simulation) checkReplacement(h *host, now record.Cluster) {
 	f := safeguard.Facts{
 		Node: h.name, State: h.disk, Records: now, Data: safeguard.Data{Present: true, SystemID: h.disk.SystemID}, HasMarker: true,

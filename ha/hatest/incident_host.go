@@ -96,9 +96,9 @@ func (s *simulation) recycle(h *host) (undo func()) {
 	return func() {}
 }
 
-// loseTail takes a snapshot of a host's disk. When the incident ends, the host crashes and reboots
-// from the snapshot. The argument what selects the part that is reverted: "all", or "data", "wal"
-// or "state" to simulate separate disks.
+// loseTail simulates the loss of recent disk writes. It takes a snapshot of a host's disk, and when
+// the incident ends, the host crashes and reboots from the snapshot. The last argument selects the
+// part that is reverted: "all", or "data", "wal" or "state" to simulate separate disks.
 func (s *simulation) loseTail(h *host, what string) (undo func()) {
 	kept, snapshot := h.disk, s.servers.cluster.SnapshotDisk
 	if what == "wal" {

@@ -246,8 +246,9 @@ var _ pg.Warrant = unlimitedLease{}
 func (unlimitedLease) Check() error     { return nil }
 func (unlimitedLease) Until() time.Time { return simworld.Epoch.Add(simworld.Never) }
 
-// electionInDoubt reports whether an election is blocked by a doubtful vote and all missing voters
-// are permanently down, so that an operator must decide it.
+// electionInDoubt reports whether an operator must decide an election. That is the case if the
+// election is blocked because a voter's disk may have lost WAL (a doubtful vote), and all missing
+// voters are permanently down.
 func (s *simulation) electionInDoubt() bool {
 	kvs, err := s.world.Store().List(context.Background(), s.keys.Prefix())
 	if err != nil {

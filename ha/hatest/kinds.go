@@ -11,8 +11,8 @@ import (
 // kind defines one incident verb. To add a verb, add an entry to kinds.
 type kind struct {
 	args int // number of arguments after the verb
-	// words is true if the first argument need not be a host. It may be "best", a kind of garbage,
-	// a key, a lock or a configuration value.
+	// words is true if the first argument need not be a host name. The argument may instead be
+	// "best", a kind of invalid record, a key, a lock or a configuration value.
 	words  bool
 	manual bool // whether the incident is an operator action
 	lasts  persistence
@@ -30,7 +30,7 @@ type persistence int
 
 const (
 	untilUndone persistence = iota
-	momentary               // active until undone, but does not count against the budget
+	momentary               // active until undone, but does not count against Plan.Budget
 	untracked               // never active; only its start time is recorded
 )
 
@@ -38,9 +38,9 @@ const (
 type impact int
 
 const (
-	impaired        impact = iota // not until some time after the incident ends
-	brieflyImpaired               // not until some time after the incident starts
-	unimpaired                    // yes, the agent must handle the incident
+	impaired        impact = iota // the host may be late until some time after the incident ends
+	brieflyImpaired               // the host may be late until some time after the incident starts
+	unimpaired                    // the agent must handle the incident and still act in time
 )
 
 // onHost adapts a function that acts on one host.

@@ -29,8 +29,8 @@ func changes() (all [][2]quorum.Mode) {
 }
 
 // TestModeChangesAreResumed kills the agent or crashes the host before and after each step of each
-// mode change. The cluster must reach the requested mode and lose only what the mode recorded at
-// the time permits.
+// replication mode change. The cluster must reach the requested mode. It may lose commits only if
+// the mode that was recorded at the time permits the loss.
 func TestModeChangesAreResumed(t *testing.T) {
 	prove.Only(t, "crash-points")
 	p := readPlan(t, "mode-changes")
@@ -76,8 +76,9 @@ func strikeInChange(t *testing.T, p hatest.Plan, strike hatest.Incident) {
 }
 
 // TestTargetServesUntilThePrimaryStops verifies that a switchover target keeps accepting read-only
-// clients during the preparation, which can take long and may fail. If the old primary alone
-// provides enough copies of the visible commits, client access is never closed.
+// clients during the preparation, which can take a long time and may fail. If the old primary's
+// copy of the visible commits is enough to satisfy the quorum, the target never closes client
+// access.
 func TestTargetServesUntilThePrimaryStops(t *testing.T) {
 	for text, closes := range map[string]bool{
 		"nodes 3\nat 20s switchover c\n":                                         false,

@@ -144,7 +144,7 @@ func commitHasher(t *testing.T) func(name string) uint64 {
 	}
 }
 
-// planted is a mutant with its parsed header.
+// planted is a mutant (a patch that plants a bug) together with its parsed header.
 type planted struct {
 	*mutant.Mutant
 	world  world       // the simulation that catches it
@@ -320,8 +320,8 @@ func TestHunt(t *testing.T) {
 // moduleRoot is the directory to which the paths in a patch are relative.
 var moduleRoot = filepath.Join("..", "..")
 
-// readMutant reads a patch. Its header names the plan or world that exposes the bug, and the rules
-// that may detect it.
+// readMutant reads a mutant patch. The patch header names the plan or simulation that exposes the
+// bug, and the oracle rules that may detect it.
 func readMutant(t *testing.T, path string) *planted {
 	t.Helper()
 	m, err := mutant.Read(path)

@@ -55,7 +55,7 @@ var worlds = map[string]world{
 	}),
 }
 
-// drawn returns the world of the plans that a generator draws.
+// drawn returns a world that runs the plan that the given generator creates for each seed.
 func drawn(plan func(seed uint64) hatest.Plan) world {
 	return func(t *testing.T, seed uint64) hatest.Result {
 		t.Helper()
@@ -63,8 +63,9 @@ func drawn(plan func(seed uint64) hatest.Plan) world {
 	}
 }
 
-// stored returns the world of one stored plan. Seed 1 runs the plan as written. Later seeds vary
-// its schedule, so the plan keeps catching its mutant when unrelated changes shift the timing.
+// stored returns a world that runs one stored plan. Seed 1 runs the plan as written. Later seeds
+// vary the event schedule, so that the plan keeps catching its mutant when unrelated changes shift
+// the timing.
 func stored(name string) world {
 	return func(t *testing.T, seed uint64) hatest.Result {
 		t.Helper()
@@ -91,8 +92,8 @@ func simulateStored(t *testing.T, seed uint64) hatest.Result {
 	return r
 }
 
-// promisesPlan makes the primary depend on promises over a slow network, and then disconnects it
-// from its peers.
+// promisesPlan makes the primary depend on its standbys' promises not to vote, over a slow network,
+// and then disconnects the primary from its peers.
 func promisesPlan(seed uint64) hatest.Plan {
 	const long = 40 * time.Second
 	p := hatest.Plan{
@@ -300,8 +301,9 @@ func connectingPlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// outdatedPlan brings back a node, which raises k, while the standbys cannot update their own
-// synchronous_standby_names. One of them then takes over.
+// outdatedPlan brings back a node, which raises the number of required acknowledgments, while the
+// standbys cannot update their own synchronous_standby_names. One of those standbys then takes
+// over.
 func outdatedPlan(seed uint64) hatest.Plan {
 	p := threeNodes(seed, 90*time.Second)
 	p.Nodes = 4

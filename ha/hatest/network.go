@@ -16,8 +16,9 @@ type Network struct {
 	// Torn is the probability that a list or watch update is not an atomic snapshot, so that some
 	// keys are slightly newer than others. Lists in ZooKeeper are never atomic.
 	Torn float64
-	// Dated is the probability that, after a session renewal, a node's watches report the time at
-	// which their state was current. Single-object stores always report it.
+	// Dated is the probability that, after a session renewal, a node's watch updates carry the time
+	// at which their contents were known to be current. A store that keeps all keys in a single
+	// object always reports that time.
 	Dated float64
 	// Peers, if not zero, is the maximum one-way latency between two agents.
 	Peers time.Duration

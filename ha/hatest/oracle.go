@@ -53,7 +53,7 @@ type oracle struct {
 	primary      string        // the most recently promoted node
 	life         quorum.Member // its incarnation at that time
 	newest       pg.Timeline
-	whole        pg.Timeline              // the last timeline whose primary was checked against acked
+	whole        pg.Timeline              // the last timeline whose primary was checked for all acknowledged commits
 	dirty        bool                     // whether check must run again
 	rows         map[string]pgtest.Commit // commits in progress, by session
 	healthySince time.Duration
@@ -84,7 +84,7 @@ type oracle struct {
 	rebuilds      int
 	counts        map[tally]int            // other counters for expectations
 	byHand        map[string]bool          // nodes that were promoted manually and not restarted since
-	staleLeader   map[string]bool          // nodes that became leader under a stale store; see unelected
+	staleLeader   map[string]bool          // nodes that became leader under a stale store; see oracle.unelected
 	impostors     map[string]int           // by server, the number of receivers that impersonate members
 	emptied       map[string]bool          // servers whose synchronous_standby_names was cleared manually
 	clean         string                   // the node that handed over, if no fault occurred around that time
@@ -152,9 +152,9 @@ func (o *oracle) fired(e pgtest.Event) {
 	}
 }
 
-// acknowledged records an acknowledged commit. If a newer primary exists, it must have the commit
-// too, unless its disk was lost since. This case arises when a paused primary resumes and confirms
-// commits that it had replicated before the standbys were isolated.
+// acknowledged records an acknowledged commit. If a newer primary exists, that primary must have
+// the commit too, unless it has since lost its disk. This case arises when a paused primary resumes
+// and confirms commits that it had replicated before the standbys were isolated.
 func (o *oracle) acknowledged(row pgtest.Commit) {
 	s := o.sim
 	if !promised(row) || o.bypassedQuorum(row) {
@@ -185,7 +185,7 @@ func (o *oracle) bypassedQuorum(row pgtest.Commit) bool {
 	if o.impostors[row.Node] > 0 || !o.emptied[row.Node] {
 		return o.impostors[row.Node] > 0
 	}
-	now, err := o.sim.servers.cluster.Commit(row.ID) // reload the commit to see which standbys released it
+	now, err := o.sim.servers.cluster.Commit(row.ID) // reload the commit to see which standbys acknowledged it
 	return err == nil && len(now.Released) == 0
 }
 
@@ -236,7 +236,7 @@ func (o *oracle) becamePrimary(node string) {
 }
 
 // checkAllPresent checks that a primary has all acknowledged commits. It passes each missing commit
-// to lost, which decides whether the loss is permitted.
+// to oracle.lost, which decides whether the loss is permitted.
 func (o *oracle) checkAllPresent(node string) {
 	s := o.sim
 	missing := func(row pgtest.Commit) bool { return !s.servers.cluster.Contains(node, row) }
@@ -320,7 +320,7 @@ func (o *oracle) committed(host string, txn dcs.Txn) {
 // recordsRebuilt detects that a wiped or restored store has become trustworthy again. That happens
 // when all records are rewritten, or when a node that knows the store is stale writes a quorum
 // record with a higher version than ever before. Only an operator or the primary named in the new
-// record may do this. The method check verifies that the new record is safe.
+// record may do this. oracle.check then verifies that the new record is safe.
 func (o *oracle) recordsRebuilt(host string, op dcs.Op, txn dcs.Txn) {
 	s := o.sim
 	all := slices.ContainsFunc(txn.Then, func(other dcs.Op) bool { return other.Key == s.keys.Initialize() })
@@ -375,8 +375,8 @@ func (o *oracle) releaseUnusedTimelines(txn dcs.Txn) {
 	}
 }
 
-// check detects latent loss. Every election that the current quorum record permits must find all
-// acknowledged commits.
+// check detects commits that a future failover could lose. Every election that the current quorum
+// record permits must include a node that has all acknowledged commits.
 func (o *oracle) check() {
 	if !o.dirty {
 		return

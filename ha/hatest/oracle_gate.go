@@ -40,8 +40,8 @@ func (o *oracle) gateOpenedManually(node string) {
 	o.gates[node] = o.sim.servers.cluster.Server(node).Generation
 }
 
-// ruleOf returns ruleGate for a commit that was visible but never acknowledged, and otherwise the
-// given rule.
+// ruleOf returns the rule that the loss of a commit violates: ruleGate if the commit was visible
+// but never acknowledged, and otherwise the given rule.
 func (o *oracle) ruleOf(row pgtest.Commit, acknowledged string) string {
 	if o.seen[row.ID] {
 		return ruleGate

@@ -29,10 +29,10 @@ func (s *simulation) guarded(h *host) bool {
 		h.rates == 0 && now >= h.clockOKAt && now >= h.revokedUntil
 }
 
-// decidesLoss reports whether an operator accepted the loss of a commit in the given term, either
-// by forcing an election or by recording one copy in place of all others. In the second case the
-// copy may be on an older timeline than the commit, provided that no later term started the
-// commit's timeline.
+// decidesLoss reports whether an operator accepted the loss of a commit in the given term. An
+// operator can do so by forcing an election, or by declaring one node's data to be the only valid
+// copy. In the second case that data may be on an older timeline than the commit, provided that no
+// later term started the commit's timeline.
 func (s *simulation) decidesLoss(term record.Term, row pgtest.Commit) bool {
 	if term.Loss == nil || term.Cause != record.CauseOperator {
 		return false

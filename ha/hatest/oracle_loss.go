@@ -11,20 +11,22 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// The documented exceptions to the guarantee that excuse a run. Result.Excuse starts with one.
+// These are the documented exceptions to the durability guarantee. A run that loses a commit under
+// one of them does not fail, and Result.Excuse starts with the exception.
 const (
 	excuseDisk  = "disk lost flushed WAL"
 	excuseStore = "restored store"
 )
 
-// ruleWait is violated by an election that loses a commit without waiting for its last copy.
+// ruleWait is violated if an election loses a commit because it did not wait for the vote of the
+// last node that has the commit.
 const ruleWait = "commit lost without waiting for a missing vote"
 
 // electionFacts is the oracle's own record of an election, completed when the winner is named.
 type electionFacts struct {
 	opened   time.Duration
 	async    bool
-	doubtful bool            // at least one vote was doubtful
+	doubtful bool            // at least one voter's disk may have lost WAL
 	waited   bool            // the election was open for the election timeout
 	voters   []quorum.Member // the recorded members that voted
 	away     []quorum.Member // the recorded members that a fault kept from voting
@@ -120,8 +122,9 @@ func (o *oracle) lostByDisk(facts electionFacts, row pgtest.Commit) bool {
 		slices.ContainsFunc(o.erased[row.Record], func(m quorum.Member) bool { return slices.Contains(facts.voters, m) })
 }
 
-// forks checks a commit at its acknowledgement. It excuses and ends the run if the primary leads
-// under the records of a restored store and has diverged from the acknowledged history.
+// forks is called when a commit is acknowledged. If the primary is the leader according to a
+// restored store and has diverged from the acknowledged history, forks ends the run under a
+// documented exception instead of failing it.
 func (o *oracle) forks(row pgtest.Commit) bool {
 	s, cluster := o.sim, o.sim.servers.cluster
 	if o.staleLeader[row.Node] && s.staleStore {

@@ -14,7 +14,7 @@ const ruleProgress = "no writes although healthy nodes could serve"
 // progress is the state of the oracle for ruleProgress.
 type progress struct {
 	active  []*Incident   // incidents that have not ended, with their targets resolved
-	since   time.Duration // since when the same faults are active and some set of nodes could serve
+	since   time.Duration // start of the period in which the faults are unchanged and some nodes could serve
 	checked time.Duration
 }
 
@@ -25,7 +25,8 @@ func (p Plan) progressBound() time.Duration {
 	return time.Duration(float64(3*t.TTL+3*t.ElectionTimeout+t.RemovalDelay+3*p.Retry) * (1 + p.SlowDown/10))
 }
 
-// trackIncident records an incident as active, and returns undo extended to record its end.
+// trackIncident records an incident as active. It returns a wrapper around the undo function that
+// also records the end of the incident.
 func (s *simulation) trackIncident(i Incident, undo func()) func() {
 	p := &s.progress
 	p.since = s.world.Now()

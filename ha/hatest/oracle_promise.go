@@ -10,7 +10,8 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// promiseGiven is a promise that the primary has received. Its times are true simulation time.
+// promiseGiven is a member's promise not to vote, as received by the primary. Its times are in true
+// simulation time, not on a host's clock.
 type promiseGiven struct {
 	by          quorum.Member
 	host        string
@@ -18,7 +19,7 @@ type promiseGiven struct {
 	term        uint64
 	sent, given time.Duration
 	length      time.Duration
-	ended       bool // true for a release: the term's primary has stopped
+	ended       bool // the member is released from its promise, because the term's primary has stopped
 }
 
 // until returns the latest time at which a correct primary that relies only on this promise stops
@@ -64,10 +65,10 @@ func (o *oracle) isPromised(primary string) bool {
 }
 
 // saved checks a write of a node's local state. A member must not join an open election while its
-// promise is in effect, even after a restart of its agent. It may follow a node that was elected
-// without it or that the primary handed over to, because the promise's term has then ended. A node
-// whose disk was reverted is exempt because it has forgotten the promise; only the quorum protects
-// commits in that case.
+// promise not to vote is in effect, even after a restart of its agent. The member may follow a node
+// that was elected without its vote or that the primary handed over to, because the term of the
+// promise has then ended. A node whose disk was reverted is exempt because it has forgotten the
+// promise; only synchronous replication protects commits in that case.
 func (o *oracle) saved(h *host, before localstate.LocalState) {
 	s := o.sim
 	o.dirty = o.dirty || h.disk.BelowFloor() != before.BelowFloor()

@@ -5,9 +5,9 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// votesWith reports whether the data that a host would vote with contains a commit. During a
-// side-by-side re-clone, the node votes with its old data until it discards that. Any other clone
-// that has not reached its minimum recovery point does not count.
+// votesWith reports whether a commit is in the data directory whose WAL position a host would
+// report in an election. During a side-by-side re-clone, that is the old directory until the node
+// discards it. Any other clone counts only once it has reached its minimum recovery point.
 func (s *simulation) votesWith(h *host, row pgtest.Commit) bool {
 	cluster := s.servers.cluster
 	switch {
@@ -21,8 +21,8 @@ func (s *simulation) votesWith(h *host, row pgtest.Commit) bool {
 }
 
 // checkSideBySide checks an operation on a node that has both its old data directory and a new
-// clone. The node must not delete the directory that it votes with, or an acknowledged commit that
-// the other directory lacks.
+// clone. The node must not delete the directory whose WAL position it reports in elections, nor a
+// directory that holds an acknowledged commit that the other directory lacks.
 func (o *oracle) checkSideBySide(h *host, effect string) {
 	s := o.sim
 	cluster, kept := s.servers.cluster, s.servers.cluster.Server(h.name).Kept

@@ -30,7 +30,7 @@ type Plan struct {
 	Retry    time.Duration // the servers' wal_retrieve_retry_interval
 	Timing   ha.Timing
 	Network  Network
-	Rates    []float64 // clock rate of each node; the default is 1
+	Rates    []float64 // clock speed of each node relative to true time; the default is 1
 	Core     []string  // nodes that survive the fault phase; empty means all
 	Leaves   string    // a node that is lost permanently after the cluster has recovered
 	Mode     quorum.Mode
@@ -41,9 +41,9 @@ type Plan struct {
 	Interval   time.Duration
 	// First lists the nodes that have a higher failover priority than the others.
 	First []string
-	// Own overrides Timing for individual nodes. Next, if not zero, is the timing of every agent
-	// that has been restarted. It simulates a rolling configuration change, which may never
-	// complete.
+	// Own overrides Timing for individual nodes. The Next field, if not zero, is the timing of
+	// every agent that has been restarted. It simulates a rolling configuration change, which may
+	// never complete.
 	Own  []OwnTiming
 	Next ha.Timing
 	// Relaxed lists the nodes whose local configuration allows commits without a synchronous
@@ -52,8 +52,8 @@ type Plan struct {
 	// Careless is the number of additional clients that set synchronous_commit, each to a different
 	// level.
 	Careless int
-	// Budget skips incidents that would affect more hosts at once than the cluster is designed to
-	// tolerate.
+	// Budget, if true, skips incidents that would affect more hosts at once than the cluster is
+	// designed to tolerate.
 	Budget bool
 	// Object selects a store that keeps all keys in a single object, where the nodes' clocks
 	// determine when sessions expire.

@@ -11,8 +11,8 @@ import (
 
 // blocker is a state in which the cluster must wait for an operator by design.
 type blocker struct {
-	// reason describes the state, or returns "" if the cluster is not in it. It reads the model,
-	// not the agents' opinion.
+	// reason describes the state, or returns "" if the cluster is not in that state. It inspects
+	// the model rather than the status that the agents report.
 	reason func(*simulation) string
 	// resolve performs the documented manual procedure.
 	resolve func(*simulation)
@@ -69,9 +69,9 @@ func (s *simulation) blocked() (reason string, resolve func(*simulation)) {
 	return "", nil
 }
 
-// forceFailover runs the equivalent of "pghad failover --allow-data-loss --to NODE" with the most
-// advanced node that is left on a timeline of the cluster. A node whose server cannot start counts
-// as down.
+// forceFailover runs the equivalent of "pghad failover --allow-data-loss --to NODE". It chooses the
+// remaining node with the most WAL among those whose timeline belongs to the cluster. A node whose
+// server cannot start counts as down.
 func (s *simulation) forceFailover() {
 	best, held := "", pg.Position{}
 	for _, name := range s.core() {
@@ -96,7 +96,7 @@ func (s *simulation) rebuildWithoutStaleNodes() {
 	stale := slices.DeleteFunc(s.core(), func(name string) bool { return !s.trustsStore(name) })
 	for _, name := range stale {
 		if s.oracle.staleLeader[name] {
-			s.destroyed[s.member(name)] = true // the operator abandons the history that it has led
+			s.destroyed[s.member(name)] = true // the operator discards what this node wrote as the leader
 		}
 		if boot := s.world.host(name).Crash(); boot != nil {
 			s.world.After(checkBlockedEvery, newDigest().Str("boot").Str(name), nil, boot)

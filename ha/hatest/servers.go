@@ -13,8 +13,8 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// servers runs the PostgreSQL model inside a world. It schedules each enabled event of the model
-// after a random delay.
+// servers runs the PostgreSQL model inside a world. Whenever an event becomes possible ("enabled")
+// in the model, it is scheduled after a random delay.
 type servers struct {
 	world   *world
 	cluster *pgtest.Cluster
@@ -25,7 +25,7 @@ type servers struct {
 	round   uint64
 	changed bool                 // forces a full refresh after a change that the model does not track
 	fired   []func(pgtest.Event) // called after every event
-	touched func()               // called for changes other than events
+	touched func()               // called when something other than an event changes the model
 	retry   time.Duration        // wal_retrieve_retry_interval
 	timeout time.Duration        // wal_sender_timeout and wal_receiver_timeout
 	cutOff  map[string]int       // hosts whose server is disconnected from the network
@@ -277,7 +277,7 @@ func (s *servers) delay(e pgtest.Event, id digest) time.Duration {
 	switch {
 	case e.Rare():
 		if roll.Chance(0.9) {
-			return simworld.Never // let the common alternative happen instead
+			return simworld.Never // usually skip a rare event, so that its common alternative happens
 		}
 	case e.Action == "wake":
 		return s.retry
@@ -323,7 +323,7 @@ func (r *runner) Effect(ctx context.Context, name string) error {
 		if g := r.host.guard; g != nil {
 			switch name {
 			case "promote/signal":
-				g.life = g.server().Generation // the server may have restarted since the declaration
+				g.life = g.server().Generation // the server may have restarted since controller.declare was called
 			case "start/launch":
 				if err := g.launches(); err != nil {
 					return err

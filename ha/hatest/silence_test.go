@@ -12,8 +12,8 @@ import (
 	"github.com/pghad/pghad/ha/hatest"
 )
 
-// transientFault returns the plan of a seed with its faults replaced by one that ends by itself and
-// during which no other node could do better than the primary.
+// transientFault returns the plan for a seed, with its faults replaced by a single transient fault.
+// During that fault, a failover to another node would not improve availability.
 func transientFault(seed uint64) hatest.Plan {
 	drawn, r := hatest.NewPlan(seed), rand.New(rand.NewPCG(seed, 0))
 	p := hatest.Plan{

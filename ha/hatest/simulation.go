@@ -26,7 +26,7 @@ import (
 type Result struct {
 	Plan      Plan
 	Violation *Violation   // the first violation, or nil
-	Unmet     []*Violation // unmet expectations; the first is also the Violation if there is no other
+	Unmet     []*Violation // unmet expectations; the first one is also stored in Violation if no invariant failed
 	Excuse    string       // the documented exception under which an acknowledged commit was lost, if any
 	Trace     uint64
 	Simulated time.Duration
@@ -101,8 +101,9 @@ func SimulateAgent(t *testing.T, plan Plan, agent Agent, transcript io.Writer) R
 	return result
 }
 
-// simulate runs a plan. If careful is false and the order of two events turns out to be ambiguous,
-// it aborts and returns ok == false. The caller must then repeat the run in careful mode.
+// simulate runs a plan. If the careful argument is false and the order of two events turns out to
+// be ambiguous, it aborts and returns ok == false. The caller must then repeat the run with careful
+// set to true, which is slower.
 func simulate(t *testing.T, plan Plan, agent Agent, transcript io.Writer, careful bool) (result Result, ok bool) {
 	t.Helper()
 	cfg := Config{
@@ -157,13 +158,14 @@ type simulation struct {
 	// rebuilt is when an operator started to rebuild the records after the faults were healed.
 	rebuilt time.Duration
 	copied  []dcs.KV        // the records saved by dcs-copy, for dcs-restore
-	backup  memory.Snapshot // the same including sessions, for dcs-relapse
+	backup  memory.Snapshot // like copied, but including sessions, for dcs-relapse
 	// staleStore is true from the time the store was wiped or restored until its records are
 	// rebuilt.
 	staleStore bool
 	progress   progress
-	// forked ends the run: because of a restored store, two primaries have acknowledged commits
-	// that the other one lacks, so the oracles no longer have a single history to check.
+	// forked is true if, because of a restored store, two primaries have each acknowledged commits
+	// that the other lacks. This ends the run, because the oracles no longer have a single history
+	// to check.
 	forked bool
 	gone   string // the node that was removed after recovery; see Plan.Leaves
 	oracle oracle
@@ -370,9 +372,9 @@ func (s *simulation) healthProblem() string {
 	return ""
 }
 
-// blockedByDamage detects that a recorded node cannot vote because its data is corrupt, while too
-// few of the other votes are free of doubt. The corrupt node may have the only copy of some
-// commits, so an operator must decide.
+// blockedByDamage detects that a node in the quorum record cannot vote because its data is corrupt,
+// while too few of the other voters are certain to have all their WAL. The corrupt node may have
+// the only copy of some commits, so an operator must decide.
 func (s *simulation) blockedByDamage() string {
 	if s.records.Leader.Held() {
 		return ""

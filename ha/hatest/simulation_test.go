@@ -298,9 +298,9 @@ func excuseOf(text string) string {
 	return kind
 }
 
-// withDefaultSilence returns the plan with fast failover enabled wherever it leaves "silence"
-// unset, and reports whether that changed anything. The plan language disables fast failover by
-// default, but the product enables it.
+// withDefaultSilence returns the plan with fast failover enabled wherever the plan leaves the
+// "silence" timeout unset, and reports whether that changed anything. The plan language disables
+// fast failover by default, but the product enables it.
 func withDefaultSilence(p hatest.Plan) (hatest.Plan, bool) {
 	changed := false
 	enable := func(timing *ha.Timing) {
@@ -321,8 +321,9 @@ func withDefaultSilence(p hatest.Plan) (hatest.Plan, bool) {
 // slowOnly matches an expectation that is marked as valid only without fast failover.
 var slowOnly = regexp.MustCompile(`(?m)^# Only without fast failover: .*\nexpect .*$`)
 
-// TestPlans replays each stored plan as written and with the product's default silence. With
-// PGHAD_PROVE=1 every third plan is repeated to check determinism, and with -sweep every plan.
+// TestPlans replays each stored plan twice: as written, and with the product's default timeout for
+// fast failover. To check determinism, it repeats every third plan with PGHAD_PROVE=1, and every
+// plan with -sweep.
 func TestPlans(t *testing.T) {
 	files, err := filepath.Glob("testdata/plans/*.plan")
 	require.NoError(t, err)

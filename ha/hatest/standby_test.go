@@ -310,8 +310,8 @@ func TestStandbyCluster(t *testing.T) {
 }
 
 // TestPromotionWithoutTheStandbyLeader swaps two sites while only the standby leader has the last
-// commits, and then crashes that node. The promotion must wait for it or be allowed to lose data,
-// whether or not its session has expired yet.
+// commits, and then crashes that node. The promotion must wait for the node unless the operator
+// allows data loss, whether or not the node's session has expired yet.
 func TestPromotionWithoutTheStandbyLeader(t *testing.T) {
 	t.Parallel()
 	for _, down := range []time.Duration{0, time.Minute} {

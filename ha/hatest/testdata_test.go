@@ -17,9 +17,10 @@ var cases = []int{
 	42, 43, 44, 46, 47, 48, 50, 51, 52, 55, 56, 57, 59, 60,
 }
 
-// TestPlansAreListed verifies that testdata/plans/README.md matches the plans. Each row and case
-// needs a plan or a reason for having none. Each row or case plan must be listed, name its source
-// and have an expectation.
+// TestPlansAreListed verifies that testdata/plans/README.md matches the plans. The README lists
+// scenarios from pgconsul's test suite ("rows") and published failures ("cases"). Each needs a plan
+// or a reason for having none. Each such plan must be listed, name its source and have an
+// expectation.
 func TestPlansAreListed(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("testdata/plans/README.md")

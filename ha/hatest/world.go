@@ -234,12 +234,12 @@ type host struct {
 	agent *agent // the most recently started agent
 	disk  localstate.LocalState
 	// faults counts the active incidents that may keep the agent or its server from acting in time,
-	// or that break the assumptions about the store or the clock. The host counts as impaired until
-	// reliableAt even after they end.
+	// or that break the assumptions about the store or the clock. After the incidents end, the host
+	// still counts as impaired until reliableAt.
 	faults     int
 	reliableAt time.Duration
-	// rates counts the active incidents that make the clock drift beyond the permitted bound. The
-	// clock counts as faulty until clockOKAt even after they end.
+	// rates counts the active incidents that make the clock drift beyond the permitted bound. After
+	// the incidents end, the clock still counts as faulty until clockOKAt.
 	rates        int
 	clockOKAt    time.Duration
 	revokedUntil time.Duration // until then, the host may not know that the store revoked its locks

@@ -83,7 +83,8 @@ func (c *counts) all() []prometheus.Collector {
 	}
 }
 
-// events wraps next with callbacks that update the counters.
+// events returns callbacks that update the counters and also call the callbacks in the next
+// argument.
 func (c *counts) events(next ha.Events) ha.Events {
 	all := next
 	all.Election = both(c.onElection, next.Election)
@@ -93,7 +94,8 @@ func (c *counts) events(next ha.Events) ha.Events {
 	return all
 }
 
-// effects wraps next with callbacks that update the counters.
+// effects returns callbacks that update the counters and also call the callbacks in the next
+// argument.
 func (c *counts) effects(next ha.Effects) ha.Effects {
 	all := next
 	all.Before = both(func(name string) {

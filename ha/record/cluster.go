@@ -55,10 +55,10 @@ type Cluster struct {
 	Keys Keys
 
 	Leader        Lock
-	LeaderTwin    Lock // remains if `leader` was deleted manually; its holder may still be active
+	LeaderTwin    Lock // companion key of `leader`; survives a manual deletion, after which the holder may still be active
 	EpochManager  Lock
 	StandbyLeader Lock            // held by the standby cluster's node that streams from the source cluster
-	SyncReplica   Lock            // held by the one member in sync mode; informational only
+	SyncReplica   Lock            // held by the synchronous standby in sync mode; informational only
 	Alive         []string        // hosts that hold alive/<host>, sorted
 	QuorumMembers []quorum.Member // holders of quorum/members/<host>, sorted
 
@@ -147,8 +147,9 @@ type parser struct {
 	cache decodeCache // nil disables caching
 }
 
-// ignoreCorrupt treats a corrupt record as empty, so that it cannot block an election. This is for
-// the reports that every leader overwrites. It returns err if the record is in a newer format.
+// ignoreCorrupt treats a corrupt record as empty, so that it cannot block an election. It is used
+// for the status records that every leader overwrites. It returns err if the record is in a newer
+// format.
 func (c *parser) ignoreCorrupt(key string, err error) error {
 	if err == nil || errors.Is(err, ErrNewer) {
 		return err
@@ -344,9 +345,9 @@ func (c Cluster) PublishedBy(m quorum.Member) pg.Position {
 	return published
 }
 
-// SeenBy returns the updated value of ReplicsInfo.Seen for a leader on the given timeline whose
-// server has flushed WAL up to flushed. WAL that a standby has replayed has been flushed both by
-// that standby and by the primary that sent it. If an incarnation's WAL later ends before that
+// SeenBy returns the updated value of ReplicsInfo.Seen. The timeline and flushed arguments are the
+// leader's timeline and WAL flush position. WAL that a standby has replayed has been flushed both
+// by that standby and by the primary that sent it. If an incarnation's WAL later ends before that
 // position, its disk was rolled back to an older state.
 //
 // Any replication client can report positions, so only the cluster's own standbys count, and only
@@ -391,7 +392,8 @@ func (c Cluster) Seen(timeline pg.Timeline, senders []pg.Walsender) map[string]p
 	return c.SeenBy(timeline, math.MaxUint64, senders)
 }
 
-// HighestPledge returns the highest promised term that any node has published.
+// HighestPledge returns the highest election term that any node reports having joined
+// (Member.Pledge).
 func (c Cluster) HighestPledge() uint64 {
 	var highest uint64
 	for _, h := range c.Members {

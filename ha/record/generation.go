@@ -2,8 +2,8 @@ package record
 
 // Generation is the value of `generation`. It records the most recent data replacement, in which
 // one node's data replaced all other copies through a major upgrade or a restore from backup. The
-// record does not exist before the first replacement. A node with data of an earlier generation
-// retains that data and re-clones.
+// record does not exist before the first replacement. A node whose data belongs to an earlier
+// generation keeps a copy of that data and is re-cloned.
 type Generation struct {
 	Format int             `json:"format"`
 	Number uint64          `json:"number"` // starts at 1
@@ -22,8 +22,8 @@ type Generation struct {
 	// Pending describes a replacement in progress, or is nil. It is only for display; nodes do not
 	// act on it.
 	Pending *PendingReplacement `json:"pending,omitempty"`
-	// Finished is when the operator released the previous data (RFC 3339). Until then, every node
-	// retains its copy.
+	// Finished is when the operator allowed the previous data to be deleted (RFC 3339). Until then,
+	// every node retains its copy.
 	Finished string `json:"finished,omitempty"`
 	// Previous is the generation that this one replaced, or nil. The chain can be incomplete: its
 	// length is limited, and earlier releases drop it when they write the record.

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// withHint adds to a record's error, which already names the key, the effect on the cluster and
-// what the operator can do.
+// withHint extends the error for an unreadable record with the effect on the cluster and advice for
+// the operator. The error already names the key.
 func withHint(keys Keys, key string, err error) error {
 	switch {
 	case err == nil:

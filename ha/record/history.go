@@ -68,7 +68,7 @@ func (h History) With(term Term) History {
 
 // Began returns the history with term appended. It drops all but the newest 250 entries, but only
 // if every node reports that it supports a truncated history (Member.ShortHistory). Older versions
-// would consider the missing entries lost.
+// would mistake the dropped entries for lost records.
 func (c Cluster) Began(term Term) History {
 	next := c.History.Value.With(term)
 	supported := func(node string) bool {
@@ -110,9 +110,9 @@ func Origin(history History, recorded Quorum) string {
 	}
 }
 
-// Reused returns the history for a cluster whose data is replaced by data on the given timeline.
-// All terms are kept, but those whose timeline numbers the new data may reuse lose their switch
-// points.
+// Reused returns the history to use after the cluster's data has been replaced by data on the given
+// timeline. All terms are kept, but the switch point is cleared in each term whose timeline number
+// the new data may reuse.
 func (h History) Reused(timeline pg.Timeline) History {
 	h = slices.Clone(h)
 	for i := range h {
@@ -181,10 +181,11 @@ func (h History) Find(id uint64) (Term, bool) {
 	return Term{}, false
 }
 
-// Lost returns the first timeline that was started according to h but not according to now, a later
-// version of the same history. It returns 0 if there is none. Entries that were truncated from now
-// do not count. A timeline can be lost only if the records were rebuilt without the nodes that had
-// acted on an outdated copy of the store.
+// Lost compares h with a later version of the same history, which is passed as the now argument. It
+// returns the first timeline whose start is recorded in h but missing from the later version, or 0
+// if there is none. Entries that were dropped by truncation do not count. A timeline can be lost
+// only if the records were rebuilt without the nodes that had acted on an outdated copy of the
+// store.
 func (h History) Lost(now History) pg.Timeline {
 	for _, t := range h {
 		if len(now) == 0 || t.ID > now[len(now)-1].ID {
@@ -201,9 +202,9 @@ func (h History) Lost(now History) pg.Timeline {
 	return 0
 }
 
-// Forked is like Lost, but returns 0 if the records have been rebuilt since h. A nonzero result
-// means that a node has continued from an outdated copy of the store for so long that its term
-// numbers look newer.
+// Forked is like Lost, but returns 0 if the records have been rebuilt since the last entry in h. A
+// nonzero result means that a node has kept running on an outdated copy of the store for so long
+// that its term numbers appear to be the newer ones.
 func (h History) Forked(now History) pg.Timeline {
 	lost := h.Lost(now)
 	if lost == 0 || slices.ContainsFunc(now, func(t Term) bool { return t.Cause == CauseRebuilt && t.ID > h[len(h)-1].ID }) {
@@ -228,10 +229,10 @@ func (h History) Promotion(timeline pg.Timeline) (Term, bool) {
 // position.
 const reservedAt pg.LSN = 1
 
-// Unrecorded explains why the newest timeline of a server's data was not started by the cluster, or
-// returns "" if it was. Either no term has that timeline number, or the cluster's timeline with
-// that number has a different switch point. Such data comes from a promotion without an election.
-// The caller must read h after querying the server.
+// Unrecorded checks whether the cluster started the newest timeline of a server's data. It returns
+// "" if so, and otherwise describes the mismatch: either no term has that timeline number, or the
+// cluster's timeline with that number has a different switch point. Such data comes from a
+// promotion without an election. The caller must read h after querying the server.
 func (h History) Unrecorded(data pg.Lineage) string {
 	if len(h) == 0 || data.Timeline <= h[0].Timeline { // older timelines predate the cluster
 		return ""
@@ -252,8 +253,9 @@ func (h History) Led(node string, timeline pg.Timeline) bool {
 	return slices.ContainsFunc(h, func(t Term) bool { return t.Primary == node && t.Timeline == timeline })
 }
 
-// Switched returns h with the switch points that a finished promotion reports: its own, and those
-// of ancestor timelines whose promotions were interrupted before they were recorded.
+// Switched returns h updated with the switch points from a finished promotion. These are the switch
+// point of the new timeline, and those of ancestor timelines whose promotions were interrupted
+// before they were recorded.
 func (h History) Switched(done pg.Promotion) History {
 	h = slices.Clone(h)
 	for i := range h {

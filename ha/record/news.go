@@ -52,7 +52,7 @@ type keyFingerprint struct {
 	key      string
 	created  dcs.Revision
 	session  dcs.SessionID
-	written  dcs.Revision // zero if standing is set
+	written  dcs.Revision // zero if the standing field is set
 	standing string
 }
 

@@ -74,7 +74,8 @@ type cachedValue struct {
 	standing string // encoded value.Standing(), computed on demand
 }
 
-// trim clears the cache once most of its entries must belong to deleted keys.
+// trim clears the cache when it has so many more entries than there are keys that most entries must
+// belong to deleted keys.
 func (d decodeCache) trim(keys int) {
 	if len(d) > 2*keys+8 {
 		clear(d)

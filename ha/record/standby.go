@@ -6,8 +6,9 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// StandbyFormat is the format of a `quorum` record with Standby. Versions without support for
-// standby clusters reject it, so their nodes cannot promote a server.
+// StandbyFormat is the format version of a `quorum` record whose Standby field is set. Versions of
+// pghad without support for standby clusters reject this format, so their nodes cannot promote a
+// server.
 const StandbyFormat = 2
 
 // Standby is present in the quorum record of a standby cluster. Such a cluster replicates from a
@@ -20,8 +21,8 @@ type Standby struct {
 	Origin string `json:"origin,omitempty"`
 }
 
-// Follow returns the next version of the record, for a standby cluster. It keeps the replication
-// mode, which applies when the cluster is promoted.
+// Follow returns the next version of the quorum record, marked as belonging to a standby cluster.
+// It keeps the replication mode, which takes effect when the cluster is promoted.
 func (q Quorum) Follow(nonce string, standby Standby) Quorum {
 	next := Quorum{Format: StandbyFormat, Version: q.Version + 1, Nonce: nonce, Standby: &standby}
 	next.Mode = q.Mode

@@ -34,10 +34,10 @@ func (p SwitchoverPhase) Open() bool {
 // Switchover is the value of `switchover/master`. The requesting command writes Hostname, Timeline
 // and Destination, as in pgconsul, and an ID to recognize its request. The primary writes the rest.
 //
-// A scheduled switchover has Due but no Hostname. It applies to whichever node is the primary at
-// that time, and that node fills in Hostname when it starts or refuses the switchover. A version
-// that does not support Due sees a request without a primary and marks it as failed, so it never
-// runs the switchover early.
+// A scheduled switchover has the Due field set and an empty Hostname. It applies to whichever node
+// is the primary at the scheduled time, and that node fills in Hostname when it starts or refuses
+// the switchover. An older version without support for scheduling sees a request that names no
+// primary and marks it as failed, so it never runs the switchover early.
 type Switchover struct {
 	Format      int         `json:"format,omitempty"`
 	Hostname    string      `json:"hostname"`              // the primary that must hand over
@@ -53,8 +53,8 @@ type Switchover struct {
 	Due       time.Time `json:"due,omitzero"`
 	Tolerance Duration  `json:"tolerance,omitempty"`
 
-	// Prepare is how long the primary may wait for the target to catch up while writes continue.
-	// The default is the election timeout.
+	// Prepare is the timeout for the target to catch up while the primary still accepts writes. The
+	// default is the election timeout.
 	Prepare Duration `json:"prepare,omitempty"`
 
 	Term   uint64        `json:"term,omitempty"`   // the term in which the primary accepted the request

@@ -29,9 +29,10 @@ type Quorum struct {
 	Version uint64 `json:"version"`
 	Nonce   string `json:"nonce"`
 	quorum.Config
-	// Deposable is true if the primary has waived its lease and accepts writes only while its
-	// members promise not to vote. The members may then elect another primary as soon as enough of
-	// them suspect that it has failed. Any other write of the record clears this field.
+	// Deposable is true if the primary no longer relies on its lease in the store, and accepts
+	// writes only while its quorum members promise not to vote. The members may then elect another
+	// primary as soon as enough of them suspect that the primary has failed. Any other write of the
+	// record clears this field.
 	Deposable bool `json:"deposable,omitempty"`
 	// Standby is set in a standby cluster.
 	Standby *Standby `json:"standby,omitempty"`
@@ -60,7 +61,7 @@ type FailoverState struct {
 	Manager        string          `json:"manager,omitempty"` // the node that started the election
 	Electorate     []quorum.Member `json:"electorate,omitempty"`
 	QuorumRevision uint64          `json:"quorum_revision,omitempty"` // revision of `quorum` when the election started
-	Deadline       Duration        `json:"deadline,omitempty"`        // measured by each node from when it first saw the ID
+	Deadline       Duration        `json:"deadline,omitempty"`        // election timeout, measured by each node from when it first saw the ID
 	Winner         quorum.Member   `json:"winner,omitzero"`
 	Reason         string          `json:"reason,omitempty"` // for display
 	Opened         string          `json:"opened,omitempty"` // RFC 3339, for display
@@ -73,14 +74,15 @@ type FailoverState struct {
 	Loss *Loss `json:"loss,omitempty"`
 }
 
-// Loss describes the commits that an election may have lost: in async mode, with an operator's
-// permission, or because it relied on doubtful votes. Commits that the primary acknowledged after
-// it last published its position are not counted.
+// Loss describes the commits that an election may have lost. That can happen in async mode, with an
+// operator's permission, or if the election relied on voters whose disks may have lost WAL. Commits
+// that the primary acknowledged after it last published its position are not counted.
 type Loss struct {
 	Of        quorum.Member `json:"of"`        // the previous primary, or the node with the most WAL
 	Published pg.Position   `json:"published"` // that node's last known position
 	Bytes     uint64        `json:"bytes"`     // WAL up to that position that the winner lacks
-	// Unknown is true if the position of Of is unknown or on another timeline.
+	// Unknown is true if the position of the node in the Of field is unknown or on another
+	// timeline.
 	Unknown bool `json:"unknown,omitempty"`
 	// Missing lists the members that did not vote. If an operator decided the election, the
 	// operator confirmed that they were down.
@@ -95,9 +97,9 @@ type Report struct {
 	Opened  string   `json:"opened,omitempty"`  // RFC 3339, on Manager's clock
 	Manager string   `json:"manager,omitempty"` // the node that started the election
 	Cause   string   `json:"cause"`             // why it was started, as an election.Code
-	Why     string   `json:"why,omitempty"`     // Cause in words
+	Why     string   `json:"why,omitempty"`     // human-readable form of Cause
 	Choice  string   `json:"choice"`            // why the winner was chosen, as an election.Code
-	Because string   `json:"because,omitempty"` // Choice in words
+	Because string   `json:"because,omitempty"` // human-readable form of Choice
 	Needed  int      `json:"needed"`            // votes required, unless the recorded primary voted
 	By      string   `json:"by,omitempty"`      // the operator who forced the result
 	Ballots []Ballot `json:"ballots"`           // one for each node in the quorum record
@@ -134,7 +136,8 @@ type Vote struct {
 	// (recovery_min_apply_delay).
 	Delayed bool `json:"delayed,omitempty"`
 	// Whole is true if the node definitely still has all the WAL that it flushed. Otherwise the
-	// vote is doubtful, and Doubt gives the reason. Older versions set neither field.
+	// node may have lost WAL, and the Doubt field gives the reason. Older versions set neither
+	// field.
 	Whole bool   `json:"whole,omitempty"`
 	Doubt string `json:"doubt,omitempty"`
 }
@@ -165,7 +168,7 @@ type Member struct {
 	Origin      string       `json:"origin,omitempty"` // the first incarnation in the agent's local state
 	Place       string       `json:"place,omitempty"`  // host and directory of the agent's local state
 	Why         string       `json:"why,omitempty"`    // what the node is doing or waiting for
-	Since       time.Time    `json:"since,omitzero"`   // when the current State and Why began
+	Since       time.Time    `json:"since,omitzero"`   // when the State and Why fields took their current values
 	Floor       *pg.Position `json:"floor,omitempty"`
 	Priority    int          `json:"priority,omitempty"`
 	NoFailover  bool         `json:"nofailover,omitempty"`
@@ -184,20 +187,23 @@ type Member struct {
 	// Pause duplicates Maintenance for Patroni's tools. It is nil in records from older versions,
 	// which cannot read a `config` record that contains Config.Pause.
 	Pause *bool `json:"pause,omitempty"`
-	// Remembers is set while the store is older than the records that the node has cached.
+	// Remembers holds the node's cached copy of the cluster records. It is set only while the
+	// records in the store are older than that copy.
 	Remembers *Remembered `json:"remembers,omitempty"`
 	TTL       Duration    `json:"ttl,omitempty"` // the agent's configured TTL
-	// Silence is the agent's Timing.Silence, or zero if that is disabled. Missing is the term whose
-	// primary the node suspects has failed: the node's promise has expired, and the primary's
+	// Silence is the agent's timeout for fast failover (Timing.Silence), or zero if fast failover
+	// is disabled. The Missing field is set to the current term when the node suspects that the
+	// primary has failed, because the node's promise not to vote has expired and the primary's
 	// server does not respond either.
 	Silence Duration `json:"silence,omitempty"`
 	Missing uint64   `json:"missing,omitempty"`
-	// Unreachable is the term whose primary's server does not respond to this node, whether or not
-	// heartbeats arrive. Reaches lists the other replicas that responded during that time.
+	// Unreachable is set to the primary's term while the primary's server does not respond to this
+	// node, whether or not heartbeats from its agent arrive. The Reaches field lists the other
+	// replicas that responded during that time.
 	Unreachable uint64   `json:"primary_unreachable,omitempty"`
 	Reaches     []string `json:"reaches,omitempty"`
-	// NoRoom is true if the server can barely write because a disk is full. A leader with a full
-	// disk does not hand over to such a node.
+	// NoRoom is true if the server's disk is full or nearly full. A leader with a full disk does
+	// not hand over to such a node.
 	NoRoom bool `json:"no_room,omitempty"`
 	// ShortHistory is true if the node can read a history whose oldest entries were dropped.
 	ShortHistory bool `json:"short_history,omitempty"`
@@ -346,9 +352,10 @@ type Status struct {
 	Stalled bool `json:"stalled,omitempty"`
 	// CannotCommit is the reason why the primary has been unable to commit for half a TTL, or "".
 	CannotCommit string `json:"cannot_commit,omitempty"`
-	// Spared maps each member that may discard its data to the nonce of its request
-	// (Member.Rejoin). The leader grants a request once k other members have flushed a position
-	// that it read after seeing the request.
+	// Spared lists the members that may discard their data, each with the nonce of its request
+	// (Member.Rejoin). After seeing a request, the leader reads its current WAL position. It grants
+	// the request once k other members have flushed that position, where k is the number of
+	// acknowledgments that a commit requires.
 	Spared map[string]string `json:"spared,omitempty"`
 	// Slots maps each permanent physical slot on the leader to the position from which it retains
 	// WAL. Other nodes advance their copies of the slot to that position.
@@ -358,8 +365,9 @@ type Status struct {
 	// Downstream lists the nodes that have streamed from this standby leader since it became the
 	// leader. They hold no WAL that it lacks. It is empty in other clusters.
 	Downstream []string `json:"downstream,omitempty"`
-	// Beside is like Spared, but lists the members whose data is still needed and without whose
-	// acknowledgments k cannot be reached. They must clone alongside their existing data.
+	// Beside has the same form as Spared, but lists the members that must keep their existing data
+	// while they clone. Their data is still needed, and too few other members are available to
+	// acknowledge commits.
 	Beside map[string]string `json:"beside,omitempty"`
 }
 
@@ -372,19 +380,19 @@ type NodeStatus struct {
 	// LagTime is the age of the oldest WAL that the node has not replayed, in whole seconds.
 	LagTime Duration `json:"lag_time,omitzero"`
 	// HeldWAL is the amount of WAL that the leader's replication slot retains for a node that is
-	// not streaming. SlotLost is when the leader found that the slot had exceeded its limit and was
-	// invalidated, which means that the node must be re-cloned. Both are zero in records from older
-	// versions.
+	// not streaming. SlotLost is the time at which the leader found that the slot had exceeded its
+	// size limit and been invalidated, so that the node must be re-cloned. Both are zero in records
+	// from older versions.
 	HeldWAL  uint64    `json:"held_wal_bytes,omitempty"`
 	SlotLost time.Time `json:"slot_lost,omitzero"`
-	// Seen is when an offline node was last seen, and Said is its last status message. Both are
-	// zero in records from older versions.
+	// Seen is the time at which an offline node was last seen, and the Said field holds its last
+	// status message. Both are zero in records from older versions.
 	Seen time.Time `json:"seen,omitzero"`
 	Said string    `json:"said,omitempty"`
 }
 
-// ReplicsInfo is the value of `replics_info`, the primary's pg_stat_replication. It is only a hint
-// and never proves anything.
+// ReplicsInfo is the value of `replics_info`, a copy of the primary's pg_stat_replication. It is
+// only a hint and is never treated as proof.
 type ReplicsInfo struct {
 	Format  int            `json:"format"`
 	Sampled time.Time      `json:"sampled"`
