@@ -93,7 +93,7 @@ func previewFailover(now record.Cluster, req FailoverRequest) (FailoverPreview, 
 	view := clusterstate.Election(now)
 	view.MaxLag = clusterstate.DefaultMaxLag
 	for _, m := range recorded.D() {
-		p.Known[m] = knownOf(now, m)
+		p.Known[m] = lastKnownPosition(now, m)
 	}
 	if state.Phase == record.PhaseFencing {
 		p.Why = election.Choose(view).Why
@@ -114,9 +114,9 @@ func previewFailover(now record.Cluster, req FailoverRequest) (FailoverPreview, 
 	return p, nil
 }
 
-// knownOf returns the last known position of a node that has not voted, from its own record or from
-// the primary's last report.
-func knownOf(now record.Cluster, m quorum.Member) pg.Position {
+// lastKnownPosition returns the last known position of a node that has not voted, from its own
+// record or from the primary's last report.
+func lastKnownPosition(now record.Cluster, m quorum.Member) pg.Position {
 	known := now.PublishedBy(m)
 	status := now.Status.Value
 	term, ok := now.History.Value.Find(status.Term)

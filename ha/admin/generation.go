@@ -33,8 +33,8 @@ type Replacement struct {
 	Timeline pg.Timeline `json:"timeline"`
 	Parent   pg.Timeline `json:"parent,omitempty"`
 	SwitchAt pg.LSN      `json:"switch_at,omitempty"`
-	// Promised is the highest election term that the node has joined. The node has promised not to
-	// follow the primary of any earlier term.
+	// Promised is the highest term that the node has voted in, followed or chosen for a
+	// transaction of its own; see localstate.LocalState.Pledge.
 	Promised uint64 `json:"promised"`
 	// After is the generation number of the node's old data. The new generation gets a higher
 	// number even if the store has lost the generation record.
@@ -69,7 +69,7 @@ func (o *Operator) ReplaceData(ctx context.Context, r Replacement) (record.Gener
 		if why := notReplaceable(now, r); why != "" {
 			return dcs.Txn{}, fmt.Errorf("data replacement %w: %s", ErrRefused, why)
 		}
-		txn, generation := replacing(now, r, nonce, at)
+		txn, generation := replacementTxn(now, r, nonce, at)
 		made = generation
 		return txn, nil
 	}})
@@ -114,9 +114,9 @@ func notReplaceable(now record.Cluster, r Replacement) string {
 	return ""
 }
 
-// replacing builds the transaction that records a data replacement. It also returns the new data
-// generation.
-func replacing(now record.Cluster, r Replacement, nonce, at string) (dcs.Txn, record.Generation) {
+// replacementTxn builds the transaction that records a data replacement. It also returns the new
+// data generation.
+func replacementTxn(now record.Cluster, r Replacement, nonce, at string) (dcs.Txn, record.Generation) {
 	keys, recorded := now.Keys, now.Quorum.Value
 	next := recorded.Next(nonce, quorum.Config{Mode: recorded.Mode, Primary: r.Member})
 	state := record.FailoverState{
@@ -126,7 +126,7 @@ func replacing(now record.Cluster, r Replacement, nonce, at string) (dcs.Txn, re
 	generation := record.Generation{
 		Format: record.Format, Number: max(now.Generation.Value.Number, r.After) + 1, Nonce: r.Nonce, Cause: r.Cause, Node: r.Member.Node, Term: state.ID,
 		Major: r.Major, Former: now.Initialize.Value, Keeper: r.Keeper, What: r.What, By: r.By, At: at,
-		Previous: abridged(now.Generation.Value, keptGenerations),
+		Previous: newestGenerations(now.Generation.Value, keptGenerations),
 	}
 	history := now.History.Value.Reused(r.Timeline).With(record.Term{
 		ID: state.ID, Primary: r.Member.Node, Timeline: r.Timeline, Parent: r.Parent, SwitchAt: r.SwitchAt, At: at, Cause: record.CauseReplaced,
@@ -151,13 +151,14 @@ func replacing(now record.Cluster, r Replacement, nonce, at string) (dcs.Txn, re
 // keptGenerations limits how many earlier generations the generation record lists.
 const keptGenerations = 16
 
-// abridged returns the newest n generations in the chain that starts with g, or nil if there is none.
-func abridged(g record.Generation, n int) *record.Generation {
+// newestGenerations returns the newest n generations in the chain that starts with g, or nil if
+// there is none.
+func newestGenerations(g record.Generation, n int) *record.Generation {
 	if g.Number == 0 || n == 0 {
 		return nil
 	}
 	if g.Pending = nil; g.Previous != nil {
-		g.Previous = abridged(*g.Previous, n-1)
+		g.Previous = newestGenerations(*g.Previous, n-1)
 	}
 	return &g
 }

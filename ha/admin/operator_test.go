@@ -642,17 +642,17 @@ func TestCancelSwitchoverRace(t *testing.T) {
 	}
 }
 
-// awaited is the result of running AwaitSwitchover in the background.
-type awaited struct {
+// awaitResult is the result of running AwaitSwitchover in the background.
+type awaitResult struct {
 	result   admin.SwitchoverResult
 	err      error
 	reported []admin.SwitchoverProgress
 }
 
-func await(ctx context.Context, o *admin.Operator, id string) <-chan awaited {
-	ended := make(chan awaited, 1)
+func await(ctx context.Context, o *admin.Operator, id string) <-chan awaitResult {
+	ended := make(chan awaitResult, 1)
 	go func() {
-		var a awaited
+		var a awaitResult
 		a.result, a.err = o.AwaitSwitchover(ctx, id, func(p admin.SwitchoverProgress) { a.reported = append(a.reported, p) })
 		ended <- a
 	}()

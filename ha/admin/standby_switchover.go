@@ -31,7 +31,7 @@ func previewStandby(c record.Cluster, req SwitchoverRequest) (SwitchoverPreview,
 	case c.SwitchoverErr != nil:
 		return refuse("the records of the previous switchover are unreadable: %v", c.SwitchoverErr)
 	case state.Open():
-		return refuse("another switchover %s is in phase %s", fromTo(c.Switchover.Value), state)
+		return refuse("another switchover %s is in phase %s", describeSwitchover(c.Switchover.Value), state)
 	}
 	p.Candidates = standbyCandidates(c)
 	target, ok := switchover.Choose(p.Candidates, req.To)

@@ -138,7 +138,7 @@ func previewSwitchover(c record.Cluster, req SwitchoverRequest) (SwitchoverPrevi
 	case c.SwitchoverErr != nil:
 		return refuse("the records of the previous switchover are unreadable: %v", c.SwitchoverErr)
 	case state.Open():
-		return refuse("another switchover %s is in phase %s", fromTo(c.Switchover.Value), state)
+		return refuse("another switchover %s is in phase %s", describeSwitchover(c.Switchover.Value), state)
 	case c.Maintenance.On():
 		return refuse("maintenance mode is on")
 	}
@@ -182,8 +182,8 @@ func copiesFrom(c record.Cluster, node string) []CutCopy {
 	return copies
 }
 
-// fromTo describes a switchover by its nodes and scheduled time.
-func fromTo(s record.Switchover) string {
+// describeSwitchover describes a switchover by its nodes and scheduled time.
+func describeSwitchover(s record.Switchover) string {
 	from := s.Hostname
 	if from == "" && !s.Due.IsZero() {
 		from = "the leader at that time"
@@ -340,7 +340,7 @@ func (o *Operator) cancelling(now record.Cluster, id, reason string) (dcs.Txn, e
 		return dcs.Txn{}, fmt.Errorf("cancellation %w: %w", ErrRefused, ErrNoSwitchover)
 	case state != record.SwitchoverScheduled:
 		return dcs.Txn{}, fmt.Errorf("cancellation %w: the switchover %s is already in phase %s; only the primary can end it",
-			ErrRefused, fromTo(request), state)
+			ErrRefused, describeSwitchover(request), state)
 	}
 	request.Format, request.Reason = record.Format, reason
 	return dcs.Txn{

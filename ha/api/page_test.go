@@ -15,18 +15,20 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// unread is a node that has not read any records.
-type unread struct{}
+// nodeWithoutRecords is a node that has not read any records.
+type nodeWithoutRecords struct{}
 
-func (unread) Promise(context.Context, ha.PromiseRequest) (ha.Promise, error) {
+func (nodeWithoutRecords) Promise(context.Context, ha.PromiseRequest) (ha.Promise, error) {
 	return ha.Promise{}, nil
 }
-func (unread) Cluster() (string, *record.Cluster, time.Time) { return "orders", nil, time.Time{} }
+func (nodeWithoutRecords) Cluster() (string, *record.Cluster, time.Time) {
+	return "orders", nil, time.Time{}
+}
 
-// explained sends a GET request to a Handler with the given Explainer.
-func explained(t *testing.T, explain api.Explainer, path, accept string) (status int, header http.Header, text string) {
+// getWithExplainer sends a GET request to a Handler with the given Explainer.
+func getWithExplainer(t *testing.T, explain api.Explainer, path, accept string) (status int, header http.Header, text string) {
 	t.Helper()
-	handler, err := api.NewHandler(api.HandlerConfig{Promiser: unread{}, Cluster: unread{}, Feed: api.NewFeed(), Explain: explain})
+	handler, err := api.NewHandler(api.HandlerConfig{Promiser: nodeWithoutRecords{}, Cluster: nodeWithoutRecords{}, Feed: api.NewFeed(), Explain: explain})
 	require.NoError(t, err)
 	defer handler.Close()
 	server := httptest.NewServer(handler)
@@ -48,7 +50,7 @@ func TestPageIsSelfContained(t *testing.T) {
 	t.Parallel()
 	explain := func() (any, string) { return nil, "" }
 	for path, kind := range map[string]string{"/ui": "text/html", "/ui/page.js": "javascript", "/ui/events.js": "javascript", "/ui/page.css": "text/css"} {
-		status, header, text := explained(t, explain, path, "*/*")
+		status, header, text := getWithExplainer(t, explain, path, "*/*")
 		require.Equal(t, http.StatusOK, status, path)
 		require.Contains(t, header.Get("Content-Type"), kind)
 		require.Contains(t, header.Get("Content-Security-Policy"), "default-src 'none'")
@@ -59,14 +61,14 @@ func TestPageIsSelfContained(t *testing.T) {
 func TestWhy(t *testing.T) {
 	t.Parallel()
 	explain := func() (any, string) { return map[string]string{"verdict": "a leads"}, "a leads\n" }
-	status, header, text := explained(t, explain, "/why", "*/*")
+	status, header, text := getWithExplainer(t, explain, "/why", "*/*")
 	require.Equal(t, http.StatusOK, status)
 	require.Contains(t, header.Get("Content-Type"), "text/plain")
 	require.Equal(t, "a leads\n", text)
-	_, header, text = explained(t, explain, "/why", "application/json")
+	_, header, text = getWithExplainer(t, explain, "/why", "application/json")
 	require.Contains(t, header.Get("Content-Type"), "application/json")
 	require.JSONEq(t, `{"verdict": "a leads"}`, text)
-	status, _, text = explained(t, func() (any, string) { return nil, "" }, "/why", "*/*")
+	status, _, text = getWithExplainer(t, func() (any, string) { return nil, "" }, "/why", "*/*")
 	require.Equal(t, http.StatusServiceUnavailable, status)
 	require.Contains(t, text, "have not been read yet")
 }

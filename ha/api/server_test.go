@@ -61,8 +61,8 @@ func dial(t *testing.T, server *Server) net.Conn {
 	return conn
 }
 
-// onWire returns a raw HTTP promise request with the given body.
-func onWire(body string) string {
+// rawPromiseRequest returns a raw HTTP promise request with the given body.
+func rawPromiseRequest(body string) string {
 	return fmt.Sprintf("POST /peer/promise HTTP/1.1\r\nHost: b\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
 }
 
@@ -112,8 +112,8 @@ func TestServerClosesSlowConnections(t *testing.T) {
 	for name, begun := range map[string]string{
 		"nothing":       "",
 		"half a header": "POST /peer/pro",
-		"half a body":   onWire(wireBody)[:190],
-		"pause":         onWire(wireBody),
+		"half a body":   rawPromiseRequest(wireBody)[:190],
+		"pause":         rawPromiseRequest(wireBody),
 	} {
 		conn := dial(t, server)
 		_, err := io.WriteString(conn, begun)
@@ -136,7 +136,7 @@ func TestServerLimitsConnections(t *testing.T) {
 	}))
 	busy := []net.Conn{dial(t, server), dial(t, server)}
 	for _, conn := range busy {
-		_, err := io.WriteString(conn, onWire(wireBody))
+		_, err := io.WriteString(conn, rawPromiseRequest(wireBody))
 		require.NoError(t, err)
 		<-arrived
 	}
@@ -149,7 +149,7 @@ func TestServerLimitsConnections(t *testing.T) {
 
 	require.Eventually(t, func() bool { // the server marks a connection idle after it has responded
 		conn := dial(t, server)
-		_, _ = io.WriteString(conn, onWire(wireBody))
+		_, _ = io.WriteString(conn, rawPromiseRequest(wireBody))
 		response, err := http.ReadResponse(bufio.NewReader(conn), nil)
 		return err == nil && response.Body.Close() == nil && response.StatusCode == http.StatusOK
 	}, idleTimeout/2, 10*time.Millisecond)
@@ -169,7 +169,7 @@ func TestIdleConnectionsAreEvicted(t *testing.T) {
 		return conn
 	}
 	talk := func(conn net.Conn) int {
-		_, err := io.WriteString(conn, onWire(wireBody))
+		_, err := io.WriteString(conn, rawPromiseRequest(wireBody))
 		require.NoError(t, err)
 		return status(t, conn)
 	}
@@ -194,7 +194,7 @@ func TestServerFlood(t *testing.T) {
 	served := 0
 	for range int(connectionsPerAddress.burst) + 20 {
 		conn := dial(t, server)
-		_, _ = io.WriteString(conn, onWire(wireBody))
+		_, _ = io.WriteString(conn, rawPromiseRequest(wireBody))
 		if response, err := http.ReadResponse(bufio.NewReader(conn), nil); err == nil {
 			served++
 			require.NoError(t, response.Body.Close())
@@ -224,7 +224,7 @@ func TestServerClose(t *testing.T) {
 			var wait sync.WaitGroup
 			wait.Go(func() { require.NoError(t, server.Serve(handler)) })
 			conn := dial(t, server)
-			_, err = io.WriteString(conn, onWire(wireBody))
+			_, err = io.WriteString(conn, rawPromiseRequest(wireBody))
 			require.NoError(t, err)
 			<-entered
 			ctx, cancel := context.WithCancel(t.Context())
@@ -267,7 +267,7 @@ func TestServerSurvivesAcceptErrors(t *testing.T) {
 	server.listener.Listener = &brokenListener{Listener: server.listener.Listener, failures: 2}
 	serve(t, server, alwaysPromise)
 	conn := dial(t, server)
-	_, err := io.WriteString(conn, onWire(wireBody))
+	_, err := io.WriteString(conn, rawPromiseRequest(wireBody))
 	require.NoError(t, err)
 	require.Equal(t, 200, status(t, conn))
 }

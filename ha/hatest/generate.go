@@ -28,27 +28,27 @@ func NewPlan(seed uint64) Plan {
 	drawModes(&p, newRand(seed, streamModes))
 	drawSwarm(&p, newRand(seed, streamSwarm))
 	drawBudget(&p, newRand(seed, streamBudget))
-	drawLosses(&p, newRand(seed, streamLosses))
-	drawGroup(&p, newRand(seed, streamGroup))
+	drawStateLoss(&p, newRand(seed, streamLosses))
+	drawStabilityTest(&p, newRand(seed, streamGroup))
 	drawCascades(&p, newRand(seed, streamCascades))
 	drawSchedules(&p, newRand(seed, streamSchedules))
 	drawDuplicates(&p, newRand(seed, streamNamesakes))
 	drawSkew(&p, newRand(seed, streamSkew))
 	drawNoFailover(&p, newRand(seed, streamNoFailover))
-	drawCareless(&p, newRand(seed, streamCareless))
+	drawCommitLevels(&p, newRand(seed, streamCareless))
 	drawOverrides(&p, newRand(seed, streamOverrides))
 	drawRestores(&p, newRand(seed, streamRestores))
-	drawTorn(&p, newRand(seed, streamTorn))
-	drawOrders(&p, newRand(seed, streamOrders))
-	drawDated(&p, newRand(seed, streamDated))
-	drawUntrue(&p, newRand(seed, streamUntrue))
-	drawObject(&p, newRand(seed, streamObject))
+	drawNonAtomicLists(&p, newRand(seed, streamTorn))
+	drawServerRequests(&p, newRand(seed, streamOrders))
+	drawTimestampedWatches(&p, newRand(seed, streamDated))
+	drawFalseFailures(&p, newRand(seed, streamUntrue))
+	drawSingleObjectStore(&p, newRand(seed, streamObject))
 	drawInterference(&p, newRand(seed, streamMeddling))
-	drawRelapses(&p, newRand(seed, streamRelapses))
-	drawTails(&p, newRand(seed, streamTails))
+	drawStoreRollbacks(&p, newRand(seed, streamRelapses))
+	drawPowerFailure(&p, newRand(seed, streamTails))
 	drawWALDamage(&p, newRand(seed, streamWALDamage))
-	drawForeign(&p, newRand(seed, streamForeign))
-	drawSilence(&p, newRand(seed, streamSilence))
+	drawWrongStore(&p, newRand(seed, streamForeign))
+	drawFastFailover(&p, newRand(seed, streamSilence))
 	drawPartitions(&p, newRand(seed, streamPartitions))
 	p.Incidents = slices.DeleteFunc(p.Incidents, func(i Incident) bool { return p.unknownNode(i) != "" }) // a two-node cluster has no replica2
 	return p
@@ -92,16 +92,16 @@ func drawTopology(p *Plan, r *rand.Rand) {
 	}
 }
 
-// drawTorn gives some plans a store whose lists are not atomic.
-func drawTorn(p *Plan, r *rand.Rand) {
+// drawNonAtomicLists gives some plans a store whose lists are not atomic.
+func drawNonAtomicLists(p *Plan, r *rand.Rand) {
 	if r.IntN(4) == 0 {
 		p.Network.Torn = pick(r, 0.1, 0.5, 1)
 	}
 }
 
-// drawDated gives some plans a store whose watch updates carry the time at which their contents
-// were known to be current; see Network.Dated.
-func drawDated(p *Plan, r *rand.Rand) {
+// drawTimestampedWatches gives some plans a store whose watch updates carry the time at which their
+// contents were known to be current; see Network.Dated.
+func drawTimestampedWatches(p *Plan, r *rand.Rand) {
 	if r.IntN(4) == 0 {
 		p.Network.Dated = pick(r, 0.5, 1)
 	}

@@ -6,7 +6,7 @@ import (
 )
 
 // drawDuplicates starts a duplicate node in one plan in ten. That includes the stability tests of
-// drawGroup, because a duplicate must not affect clients.
+// drawStabilityTest, because a duplicate must not affect clients.
 func drawDuplicates(p *Plan, r *rand.Rand) {
 	if r.IntN(10) > 0 {
 		return

@@ -58,7 +58,7 @@ var bounded = []func(p *Plan, r *rand.Rand) Incident{
 		return Incident{Verb: "pause-agent", Args: []string{"leader"}, For: shortOutage(p, r)}
 	},
 	func(p *Plan, _ *rand.Rand) Incident { // the four messages of a renewal still fit into the remaining lease
-		slow := min(leftOfLease(p)/4-p.Network.Tail, p.Timing.Request*3/10)
+		slow := min(remainingLease(p)/4-p.Network.Tail, p.Timing.Request*3/10)
 		return Incident{Verb: "dcs-slow", Args: []string{max(slow, time.Millisecond).String()}, For: 3 * p.Timing.TTL}
 	},
 	func(p *Plan, r *rand.Rand) Incident {
@@ -84,18 +84,18 @@ var bounded = []func(p *Plan, r *rand.Rand) Incident{
 // shortOutage returns a random outage duration that is too short to make the lease expire, even if
 // the outage starts just before a renewal.
 func shortOutage(p *Plan, r *rand.Rand) time.Duration {
-	left := leftOfLease(p) - p.Timing.Request
+	left := remainingLease(p) - p.Timing.Request
 	return max(time.Duration(r.Float64()*0.9*float64(left)), 50*time.Millisecond).Round(time.Millisecond)
 }
 
-// leftOfLease returns the remaining lease time when a renewal is due.
-func leftOfLease(p *Plan) time.Duration {
+// remainingLease returns the remaining lease time when a renewal is due.
+func remainingLease(p *Plan) time.Duration {
 	return time.Duration(0.97*float64(p.Timing.TTL)) - p.Timing.Margin - p.Timing.RenewEvery
 }
 
-// drawGroup turns some plans into stability tests. They have no fault or a single tolerable one,
-// and they expect no failover and only short write outages.
-func drawGroup(p *Plan, r *rand.Rand) {
+// drawStabilityTest turns some plans into stability tests. They have no fault or a single tolerable
+// one, and they expect no failover and only short write outages.
+func drawStabilityTest(p *Plan, r *rand.Rand) {
 	group := r.IntN(100)
 	if group >= 18 {
 		return

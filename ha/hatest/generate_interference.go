@@ -71,9 +71,9 @@ func drawInterference(p *Plan, r *rand.Rand) {
 	}
 }
 
-// drawRelapses reverts the store to a snapshot, including its sessions, in some plans in which all
-// nodes survive with their local state.
-func drawRelapses(p *Plan, r *rand.Rand) {
+// drawStoreRollbacks reverts the store to a snapshot, including its sessions, in some plans in
+// which all nodes survive with their local state.
+func drawStoreRollbacks(p *Plan, r *rand.Rand) {
 	if r.IntN(12) > 0 || p.forgets() || p.hasIncident("spoil") || len(p.Core)+len(p.Expect) > 0 || p.Leaves != "" {
 		return
 	}

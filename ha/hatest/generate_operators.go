@@ -61,8 +61,8 @@ func drawOverrides(p *Plan, r *rand.Rand) {
 	})
 }
 
-// drawOrders adds restart and re-clone requests to a fifth of the plans.
-func drawOrders(p *Plan, r *rand.Rand) {
+// drawServerRequests adds restart and re-clone requests to a fifth of the plans.
+func drawServerRequests(p *Plan, r *rand.Rand) {
 	if r.IntN(5) > 0 || len(p.Expect) > 0 {
 		return
 	}

@@ -7,11 +7,11 @@ import (
 	"github.com/pghad/pghad/ha"
 )
 
-// drawSilence varies the silence timeout (Timing.Silence), which controls fast failover. It
+// drawFastFailover varies the silence timeout (Timing.Silence), which controls fast failover. It
 // disables fast failover in a quarter of the plans. A node with its own timing gets its own silence
 // timeout, or has none, as in earlier versions. A third of the plans in which all nodes survive
 // also get faults that last about as long as the timeout.
-func drawSilence(p *Plan, r *rand.Rand) {
+func drawFastFailover(p *Plan, r *rand.Rand) {
 	draw := func(t *ha.Timing, off int) {
 		most := t.TTL / 2
 		t.Silence = pick(r, min(ha.DefaultSilence, t.TTL/4), logUniform(r, most/8, most))

@@ -55,8 +55,8 @@ func otherTiming(r *rand.Rand) (t ha.Timing, ok bool) {
 	return t, t.Validate() == nil
 }
 
-// drawCareless adds clients that change synchronous_commit to a fifth of the plans.
-func drawCareless(p *Plan, r *rand.Rand) {
+// drawCommitLevels adds clients that change synchronous_commit to a fifth of the plans.
+func drawCommitLevels(p *Plan, r *rand.Rand) {
 	if r.IntN(5) == 0 {
 		p.Careless = 1 + r.IntN(len(levels))
 	}

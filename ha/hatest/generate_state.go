@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// drawLosses makes a node lose its local state, and thus its incarnation, but not its data. It
+// drawStateLoss makes a node lose its local state, and thus its incarnation, but not its data. It
 // applies to some of the plans in which all nodes survive.
-func drawLosses(p *Plan, r *rand.Rand) {
+func drawStateLoss(p *Plan, r *rand.Rand) {
 	disks := slices.ContainsFunc(p.Incidents, func(i Incident) bool { return i.Verb == "lose-disk" })
 	if r.IntN(6) > 0 || len(p.Core) > 0 || p.Leaves != "" || disks {
 		return
@@ -32,9 +32,9 @@ func drawSchedules(p *Plan, r *rand.Rand) {
 	})
 }
 
-// drawTails adds a power failure of all hosts to some plans. One disk loses its last seconds of
-// writes, and the hosts reboot at different times.
-func drawTails(p *Plan, r *rand.Rand) {
+// drawPowerFailure adds a power failure of all hosts to some plans. One disk loses its last seconds
+// of writes, and the hosts reboot at different times.
+func drawPowerFailure(p *Plan, r *rand.Rand) {
 	if r.IntN(5) > 0 || len(p.Core)+len(p.Expect) > 0 || p.Leaves != "" {
 		return
 	}

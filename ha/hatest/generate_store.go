@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// drawUntrue makes the store report failure for single writes that it has applied, mostly writes
-// that decide leadership.
-func drawUntrue(p *Plan, r *rand.Rand) {
+// drawFalseFailures makes the store report failure for single writes that it has applied, mostly
+// writes that decide leadership.
+func drawFalseFailures(p *Plan, r *rand.Rand) {
 	if r.IntN(6) != 0 || len(p.Incidents) == 0 || len(p.Expect) > 0 {
 		return
 	}
@@ -23,9 +23,9 @@ func drawUntrue(p *Plan, r *rand.Rand) {
 	}
 }
 
-// drawObject gives some plans a store that keeps all keys in a single object (Plan.Object), unless
-// their incidents need a store with native sessions.
-func drawObject(p *Plan, r *rand.Rand) {
-	bounded := p.Expect != nil && p.hasIncident("dcs-slow") // such a store serializes writes, so leases expire sooner than drawGroup assumes
+// drawSingleObjectStore gives some plans a store that keeps all keys in a single object
+// (Plan.Object), unless their incidents need a store with native sessions.
+func drawSingleObjectStore(p *Plan, r *rand.Rand) {
+	bounded := p.Expect != nil && p.hasIncident("dcs-slow") // such a store serializes writes, so leases expire sooner than drawStabilityTest assumes
 	p.Object = r.IntN(8) == 0 && !bounded && !slices.ContainsFunc([]string{"expire", "dcs-wipe", "dcs-restore", "dcs-relapse", "namesake"}, p.hasIncident)
 }

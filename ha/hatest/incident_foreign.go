@@ -25,8 +25,8 @@ var foreignKinds = []string{
 	"other",    // like "restored", with a different system identifier
 }
 
-// drawForeign restarts one node, or all of them, with the wrong store in every eighth plan.
-func drawForeign(p *Plan, r *rand.Rand) {
+// drawWrongStore restarts one node, or all of them, with the wrong store in every eighth plan.
+func drawWrongStore(p *Plan, r *rand.Rand) {
 	// The foreign records share the simulated store, so dcs-relapse would delete them.
 	if r.IntN(8) > 0 || len(p.Expect) > 0 || p.Object || p.hasIncident("dcs-relapse") {
 		return

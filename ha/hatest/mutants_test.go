@@ -147,20 +147,20 @@ func commitHasher(t *testing.T) func(name string) uint64 {
 // planted is a mutant (a patch that plants a bug) together with its parsed header.
 type planted struct {
 	*mutant.Mutant
-	world  world       // the simulation that catches it
-	seeds  int         // the number of seeds within which it must be caught
-	expect []string    // the rules whose violation counts as detection
-	found  []lowerTier // other tests that also detect it
+	world  world            // the simulation that catches it
+	seeds  int              // the number of seeds within which it must be caught
+	expect []string         // the rules whose violation counts as detection
+	found  []detectingTests // other tests that also detect it
 }
 
-// lowerTier names the tests in one package that detect a mutant.
-type lowerTier struct {
+// detectingTests names the tests in one package that detect a mutant.
+type detectingTests struct {
 	dir   string
 	tests []string
 }
 
 // needsServers reports whether the tests start PostgreSQL. Those fail only after long timeouts.
-func (l lowerTier) needsServers() bool {
+func (l detectingTests) needsServers() bool {
 	return l.dir == "./internal/integration" || strings.HasPrefix(l.dir, "./examples/")
 }
 
@@ -209,7 +209,7 @@ func (m *planted) namesTests(t *testing.T) {
 }
 
 // isFoundBelow verifies that the given tests detect the mutant without the simulator.
-func (m *planted) isFoundBelow(t *testing.T, overlay string, tiers []lowerTier) {
+func (m *planted) isFoundBelow(t *testing.T, overlay string, tiers []detectingTests) {
 	t.Helper()
 	for _, below := range tiers {
 		cmd := exec.CommandContext(t.Context(), "go", "test", "-count=1", "-vet=off", "-overlay", overlay, "-run", "^("+strings.Join(below.tests, "|")+")$", below.dir)
@@ -348,7 +348,7 @@ func readMutant(t *testing.T, path string) *planted {
 	for _, found := range m.Header["Found"] {
 		words := strings.Fields(found)
 		require.Greater(t, len(words), 1, "%s: Found: %s: expected a package and test names", path, found)
-		p.found = append(p.found, lowerTier{words[0], words[1:]})
+		p.found = append(p.found, detectingTests{words[0], words[1:]})
 	}
 	require.NotEmpty(t, p.expect, "%s has no Expect header", path)
 	return p

@@ -29,18 +29,18 @@ var worlds = map[string]world{
 	"promises":   drawn(promisesPlan),
 	"silent":     drawn(silentPlan),
 	"changes":    drawn(changesPlan),
-	"bereft":     drawn(bereftPlan),
-	"numb":       drawn(numbPlan),
-	"stubborn":   drawn(stubbornPlan),
-	"hasty":      drawn(hastyPlan),
-	"denied":     drawn(deniedPlan),
-	"unsure":     drawn(unsurePlan),
-	"forgotten":  drawn(forgottenPlan),
+	"bereft":     drawn(lostReplicaDiskPlan),
+	"numb":       drawn(frozenCheckpointersPlan),
+	"stubborn":   drawn(hungShutdownPlan),
+	"hasty":      drawn(restartBeforeElectionPlan),
+	"denied":     drawn(failedPromotionsPlan),
+	"unsure":     drawn(ambiguousQuorumWritePlan),
+	"forgotten":  drawn(lostLocalStatePlan),
 	"connecting": drawn(connectingPlan),
-	"outdated":   drawn(outdatedPlan),
-	"undecided":  drawn(undecidedPlan),
-	"unready":    drawn(unreadyPlan),
-	"ahead":      drawn(aheadPlan),
+	"outdated":   drawn(staleSyncSettingPlan),
+	"undecided":  drawn(lossySwitchoversPlan),
+	"unready":    drawn(lateSyncSettingPlan),
+	"ahead":      drawn(divergedPrimaryPlan),
 	"plans":      simulateStored,
 	"beside": func(t *testing.T, seed uint64) hatest.Result {
 		t.Helper()
@@ -164,8 +164,8 @@ func changesPlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// stubbornPlan makes both the primary's self-check and its shutdown hang.
-func stubbornPlan(seed uint64) hatest.Plan {
+// hungShutdownPlan makes both the primary's self-check and its shutdown hang.
+func hungShutdownPlan(seed uint64) hatest.Plan {
 	p := hatest.Plan{
 		Seed: seed, Nodes: 3, Clients: 2, Every: 200 * time.Millisecond, Length: 2 * time.Minute, SlowDown: 1, Retry: time.Second, Guard: true,
 		Timing:  ha.Timing{}.Defaults(),
@@ -182,9 +182,10 @@ func stubbornPlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// bereftPlan destroys the disk of the only acknowledging replica and crashes the primary during the
-// re-clone. The latest commits then exist only on the primary, so no other node may take over.
-func bereftPlan(seed uint64) hatest.Plan {
+// lostReplicaDiskPlan destroys the disk of the only acknowledging replica and crashes the primary
+// during the re-clone. The latest commits then exist only on the primary, so no other node may take
+// over.
+func lostReplicaDiskPlan(seed uint64) hatest.Plan {
 	p := hatest.Plan{
 		Seed: seed, Nodes: 3, Clients: 2, Every: 200 * time.Millisecond, Length: 2 * time.Minute, SlowDown: 10, Retry: time.Second,
 		Timing:  ha.Timing{RemovalDelay: time.Minute}.Defaults(),
@@ -211,9 +212,9 @@ func threeNodes(seed uint64, length time.Duration) hatest.Plan {
 	}
 }
 
-// numbPlan freezes the standbys' checkpointers before a failover, so that the new primary's
-// checkpointer has outdated settings.
-func numbPlan(seed uint64) hatest.Plan {
+// frozenCheckpointersPlan freezes the standbys' checkpointers before a failover, so that the new
+// primary's checkpointer has outdated settings.
+func frozenCheckpointersPlan(seed uint64) hatest.Plan {
 	p := threeNodes(seed, time.Minute)
 	const at = 20 * time.Second
 	p.Incidents = []hatest.Incident{
@@ -224,9 +225,9 @@ func numbPlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// hastyPlan restarts the only up-to-date standby just before an election and delays its WAL replay.
-// The other standby lags.
-func hastyPlan(seed uint64) hatest.Plan {
+// restartBeforeElectionPlan restarts the only up-to-date standby just before an election and delays
+// its WAL replay. The other standby lags.
+func restartBeforeElectionPlan(seed uint64) hatest.Plan {
 	p := threeNodes(seed, 90*time.Second)
 	p.Timing = ha.Timing{RemovalDelay: time.Minute}.Defaults()
 	const at = 20 * time.Second
@@ -240,9 +241,9 @@ func hastyPlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// deniedPlan destroys the primary's disk, so that both standbys must vote, and makes their
-// promotions fail after they have reserved a timeline.
-func deniedPlan(seed uint64) hatest.Plan {
+// failedPromotionsPlan destroys the primary's disk, so that both standbys must vote, and makes
+// their promotions fail after they have reserved a timeline.
+func failedPromotionsPlan(seed uint64) hatest.Plan {
 	p := threeNodes(seed, 2*time.Minute)
 	const at = 20 * time.Second
 	draw := rand.New(rand.NewPCG(seed, 8))
@@ -255,10 +256,10 @@ func deniedPlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// unsurePlan disconnects the primary from the store while it removes a cascading standby from the
-// quorum, so that the outcome of the write is unknown. The removed standby still gives promises,
-// but the other standby can now win an election alone.
-func unsurePlan(seed uint64) hatest.Plan {
+// ambiguousQuorumWritePlan disconnects the primary from the store while it removes a cascading
+// standby from the quorum, so that the outcome of the write is unknown. The removed standby still
+// gives promises, but the other standby can now win an election alone.
+func ambiguousQuorumWritePlan(seed uint64) hatest.Plan {
 	p := threeNodes(seed, 80*time.Second)
 	p.Guard = true
 	const at, long = 20 * time.Second, 50 * time.Second
@@ -271,9 +272,9 @@ func unsurePlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// forgottenPlan erases the primary's local state while one standby is down, so that only one
+// lostLocalStatePlan erases the primary's local state while one standby is down, so that only one
 // running node is still recorded.
-func forgottenPlan(seed uint64) hatest.Plan {
+func lostLocalStatePlan(seed uint64) hatest.Plan {
 	p := threeNodes(seed, 80*time.Second)
 	p.Timing = ha.Timing{RemovalDelay: time.Minute}.Defaults()
 	const at = 20 * time.Second
@@ -301,10 +302,10 @@ func connectingPlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// outdatedPlan brings back a node, which raises the number of required acknowledgments, while the
-// standbys cannot update their own synchronous_standby_names. One of those standbys then takes
-// over.
-func outdatedPlan(seed uint64) hatest.Plan {
+// staleSyncSettingPlan brings back a node, which raises the number of required acknowledgments,
+// while the standbys cannot update their own synchronous_standby_names. One of those standbys then
+// takes over.
+func staleSyncSettingPlan(seed uint64) hatest.Plan {
 	p := threeNodes(seed, 90*time.Second)
 	p.Nodes = 4
 	const at = 15 * time.Second
@@ -319,9 +320,9 @@ func outdatedPlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// undecidedPlan requests repeated switchovers on a network that loses store replies and applies
-// some writes late.
-func undecidedPlan(seed uint64) hatest.Plan {
+// lossySwitchoversPlan requests repeated switchovers on a network that loses store replies and
+// applies some writes late.
+func lossySwitchoversPlan(seed uint64) hatest.Plan {
 	p := threeNodes(seed, 3*time.Minute)
 	p.Network = hatest.Network{LatencyMin: time.Millisecond, LatencyMax: 20 * time.Millisecond, Tail: time.Second, Loss: 0.1}
 	for at := 15 * time.Second; at < p.Length; at += 12 * time.Second {
@@ -330,18 +331,18 @@ func undecidedPlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// unreadyPlan freezes a new primary's checkpointer while the first standbys connect. Commits do not
-// wait for standbys until the checkpointer has loaded the setting.
-func unreadyPlan(seed uint64) hatest.Plan {
+// lateSyncSettingPlan freezes a new primary's checkpointer while the first standbys connect.
+// Commits do not wait for standbys until the checkpointer has loaded the setting.
+func lateSyncSettingPlan(seed uint64) hatest.Plan {
 	p := threeNodes(seed, 30*time.Second)
 	at := time.Duration(rand.New(rand.NewPCG(seed, 12)).Int64N(int64(200 * time.Millisecond)))
 	p.Incidents = []hatest.Incident{{At: at, Verb: "freeze", Args: []string{"a", "checkpointer"}, For: 5 * time.Second}}
 	return p
 }
 
-// aheadPlan isolates a busy primary, and later needs its vote after the others have moved to a new
-// timeline. Its LSN is then higher than theirs, although its timeline is older.
-func aheadPlan(seed uint64) hatest.Plan {
+// divergedPrimaryPlan isolates a busy primary, and later needs its vote after the others have moved
+// to a new timeline. Its LSN is then higher than theirs, although its timeline is older.
+func divergedPrimaryPlan(seed uint64) hatest.Plan {
 	p := threeNodes(seed, 2*time.Minute)
 	p.Timing = ha.Timing{RemovalDelay: time.Minute}.Defaults()
 	const at = 20 * time.Second

@@ -30,7 +30,7 @@ func (p *keyPairs) observe(t *testing.T, kvs []dcs.KV, last map[string]int) {
 	}
 }
 
-func seePairs(t *testing.T, torn float64) (lists, watches keyPairs) {
+func observeKeyPairs(t *testing.T, torn float64) (lists, watches keyPairs) {
 	t.Helper()
 	agent := func(ctx context.Context, env hatest.Env) error {
 		if env.Name == "writer" {
@@ -66,15 +66,15 @@ func seePairs(t *testing.T, torn float64) (lists, watches keyPairs) {
 // TestTornLists verifies that Network.Torn makes lists and watch updates non-atomic, as in
 // ZooKeeper, while each key stays monotonic and runs stay deterministic.
 func TestTornLists(t *testing.T) {
-	lists, watches := seePairs(t, 0)
+	lists, watches := observeKeyPairs(t, 0)
 	require.NotZero(t, lists.seen)
 	require.NotZero(t, watches.seen)
 	require.Zero(t, lists.torn+watches.torn)
 
-	lists, watches = seePairs(t, 0.5)
+	lists, watches = observeKeyPairs(t, 0.5)
 	require.NotZero(t, lists.torn)
 	require.NotZero(t, watches.torn)
-	again, watchedAgain := seePairs(t, 0.5)
+	again, watchedAgain := observeKeyPairs(t, 0.5)
 	require.Equal(t, lists, again)
 	require.Equal(t, watches, watchedAgain)
 }

@@ -127,8 +127,9 @@ func TestCustomAgentIsDeterministic(t *testing.T) {
 	}
 }
 
-// twins repeatedly makes identical store calls from two call sites at the same instant.
-func twins(ctx context.Context, env hatest.Env) error {
+// identicalCallsAgent repeatedly makes identical store calls from two call sites at the same
+// instant.
+func identicalCallsAgent(ctx context.Context, env hatest.Env) error {
 	for ctx.Err() == nil {
 		var both sync.WaitGroup
 		both.Go(func() {
@@ -147,7 +148,7 @@ func twins(ctx context.Context, env hatest.Env) error {
 func TestSimultaneousCallsAreOrdered(t *testing.T) {
 	run := func() string {
 		var text strings.Builder
-		cfg := hatest.Config{Seed: 1, Hosts: []string{"a"}, Agent: twins, Transcript: &text}
+		cfg := hatest.Config{Seed: 1, Hosts: []string{"a"}, Agent: identicalCallsAgent, Transcript: &text}
 		hatest.Run(t, cfg, func(w *hatest.World) {
 			w.Start()
 			w.RunFor(5 * time.Second)

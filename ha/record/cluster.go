@@ -392,8 +392,8 @@ func (c Cluster) Seen(timeline pg.Timeline, senders []pg.Walsender) map[string]p
 	return c.SeenBy(timeline, math.MaxUint64, senders)
 }
 
-// HighestPledge returns the highest election term that any node reports having joined
-// (Member.Pledge).
+// HighestPledge returns the highest term that any node reports having voted in, followed or chosen
+// for a transaction of its own (Member.Pledge).
 func (c Cluster) HighestPledge() uint64 {
 	var highest uint64
 	for _, h := range c.Members {
