@@ -37,7 +37,8 @@ func (s *simulation) newPrimary(host string, txn dcs.Txn) quorum.Member {
 // checkLeaderAcquired checks a write of the leader lock against the records before the transaction.
 // The writer must meet one of these conditions:
 //
-//   - It won an election with R votes of isolated nodes, or with the vote of the recorded primary.
+//   - It won an election with the required number of votes from isolated nodes, or with the vote of
+//     the recorded primary.
 //   - The previous primary handed over to it.
 //   - It is the recorded primary, and its server never stopped.
 //   - It already holds the lock.
@@ -132,22 +133,23 @@ func (o *oracle) stillPrimary(host, what string, self quorum.Member) {
 	}
 }
 
-// catchesUp reports whether a voter is receiving WAL from another voter that neither receives nor
-// writes WAL. That is safe, because it cannot get beyond the source's vote, even if the source has
-// since lost its local state. The source must not be the winner, which is about to write. The
-// exception is a winner that had stepped aside earlier, when the other node did not catch up before
-// the deadline.
+// catchesUp reports whether a voter is receiving WAL from a source that has also voted and that
+// neither receives nor writes WAL. That is safe, because the voter cannot advance beyond the
+// position in the source's vote, even if the source has since lost its local state. The source must
+// not be the winner, which is about to write WAL. The exception is a winner that had earlier
+// stepped aside for another node, which then failed to catch up before the deadline.
 func (s *simulation) catchesUp(server pgtest.Server, winner string) bool {
 	up := s.servers.cluster.Server(server.Upstream)
 	gaveWay := slices.ContainsFunc(s.records.History.Value.Unpromoted(), func(t record.Term) bool { return t.Primary == winner })
-	gaveWay = gaveWay || winner == s.records.Quorum.Value.Primary.Node && s.world.host(winner).disk.Doubt != "" // it stepped aside because its vote is doubtful
+	gaveWay = gaveWay || winner == s.records.Quorum.Value.Primary.Node && s.world.host(winner).disk.Doubt != "" // it stepped aside because its disk may have lost WAL
 	return s.world.host(server.Upstream) != nil && (server.Upstream != winner || gaveWay) && !up.Receiving && !up.Writable && slices.ContainsFunc(s.records.ValidVotes(), func(v record.Vote) bool {
 		return v.Member.Node == server.Upstream
 	})
 }
 
-// elected checks that the winner has R votes that are not ahead of it, or the vote of the recorded
-// primary. No voter may still be receiving WAL from a source that is not isolated.
+// elected checks that the winner has the required number of votes from nodes that are not ahead of
+// it, or the vote of the recorded primary. No voter may still be receiving WAL from a source that
+// is not isolated.
 func (o *oracle) elected(host string) {
 	s := o.sim
 	recorded := s.records.Quorum.Value
@@ -187,7 +189,7 @@ func (o *oracle) elected(host string) {
 	if report := s.records.Failover.Value.Report; report != nil && report.By != "" {
 		s.world.Reach(markDecided)
 		if s.records.Failover.Value.Loss != nil {
-			return // the operator accepted the loss; see lost
+			return // the operator accepted the loss; see oracle.lost
 		}
 	}
 	if votes < need && !byPrimary {
@@ -263,10 +265,10 @@ func (o *oracle) checkHandoverWAL(host string, h record.Handover) {
 }
 
 // checkNoOtherPrimary checks that no other server accepts writes when a node becomes leader. This
-// is not guaranteed for a host with a faulty clock, or with a dead or impaired agent and no working
-// guard; there only the quorum protects commits. A manually promoted server is exempt because it
-// never had a lease. After a fast failover, the old leader's guard acts only when its lease
-// expires.
+// is not guaranteed for a host with a faulty clock, or for a host with a dead or impaired agent and
+// no working guard. In those cases, only synchronous replication protects commits. A manually
+// promoted server is exempt because it never had a lease. After a fast failover, the old leader's
+// guard acts only when its lease expires.
 func (o *oracle) checkNoOtherPrimary(host string) {
 	s := o.sim
 	leased := o.deposed == 0 || s.world.Now() > o.deposed+s.timing.TTL
@@ -289,7 +291,8 @@ func serves(server pgtest.Server) bool {
 }
 
 // mayServe checks a server that starts as a primary. Its node must hold the leader lock (even if
-// the key was deleted manually), or have enough promises to prevent an election.
+// the key was deleted manually), or enough members must have promised not to vote that no election
+// can succeed.
 func (o *oracle) mayServe(node string) {
 	s := o.sim
 	holder := cmp.Or(s.records.Leader.Holder, s.records.LeaderTwin.Holder)
