@@ -62,8 +62,8 @@ func Election(now record.Cluster) election.View {
 	return view
 }
 
-// LeaderSuspected reports whether enough quorum members suspect that the leader has failed to replace it
-// before its lease expires.
+// LeaderSuspected reports whether enough quorum members suspect a leader failure to allow a
+// failover before the leader's lease expires.
 func LeaderSuspected(now record.Cluster) bool {
 	if !now.Leader.Held() || !now.Quorum.Value.Deposable {
 		return false

@@ -66,10 +66,10 @@ func mayBeStreaming(info record.Member) bool {
 	return info.State == stateStreaming || info.State == stateUnknown
 }
 
-// DisconnectedReplicas detects a leader that has probably failed or been partitioned. If every
-// replica that is streaming according to the leader's last report says that it is not, it returns
-// those whose servers are running, and the earliest time of disconnection. A healthy leader would
-// have reported the disconnection almost immediately.
+// DisconnectedReplicas detects a leader that has probably failed or been partitioned. It examines
+// the replicas that the leader last reported as streaming. If all of them report that they are not
+// streaming, it returns the replicas whose servers are running, and the earliest time of
+// disconnection. A healthy leader would have reported the disconnections almost immediately.
 func DisconnectedReplicas(now record.Cluster) (replicas []string, since time.Time) {
 	report, ok := LeaderReport(now)
 	if !ok {
@@ -114,8 +114,8 @@ func Lag(now record.Cluster, node string) (uint64, bool) {
 	return uint64(max(report.Flushed, has) - has), true
 }
 
-// justConnected reports whether a node has connected to the leader but has not reported a position
-// yet. Leaders running older versions treat that as position zero.
+// justConnected reports whether a node has connected to the leader but has not reported a WAL
+// position yet. Leaders that run older versions treat the missing position as zero.
 func justConnected(now record.Cluster, node string) bool {
 	return slices.ContainsFunc(now.Replics.Value.Senders, func(s pg.Walsender) bool {
 		m, err := quorum.ParseMember(s.Name)

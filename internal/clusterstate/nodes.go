@@ -33,7 +33,7 @@ func Nodes(now record.Cluster) []string {
 	if now.Leader.Held() {
 		found[now.Leader.Holder] = true
 	}
-	for host := range now.Status.Value.Nodes { // includes a former leader's last report, so that nodes outlive it
+	for host := range now.Status.Value.Nodes { // may be a former leader's report, so that nodes stay listed
 		if !slices.Contains(now.Removed(), host) {
 			found[host] = true
 		}

@@ -71,8 +71,8 @@ func (a Probes) Inconclusive() bool {
 	return a.By == "" && len(a.Errors) > 1
 }
 
-// reachable removes the members that did not respond to the leader's probes. It returns members
-// unchanged if another node or a command did the probing.
+// reachable filters out the members that did not respond to the leader's probes. If the probes came
+// from another node or from a CLI command, it returns the list unchanged.
 func (r Reading) reachable(members []quorum.Member) []quorum.Member {
 	if r.Probes.By != r.Leader.Holder {
 		return members

@@ -8,9 +8,9 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// walCovered reports whether the last standby leader is one of the voters and is known to hold all
-// WAL that the node holds. That is the case if the node gets its WAL from that leader, or if the
-// leader has caught up with the primary of the source cluster.
+// walCovered reports whether the last standby leader is a voter and is known to have all WAL that
+// the given node has. This is true if the node receives its WAL from the standby leader, or if the
+// standby leader has caught up with the primary of the source cluster.
 func walCovered(now record.Cluster, voters quorum.Config, node string) bool {
 	status := now.Status.Value
 	if node == status.Leader || node == now.StandbyLeader.Holder || !hasNode(voters, status.Leader) {
@@ -46,9 +46,10 @@ func MayHoldMore(now record.Cluster, voters quorum.Config) []string {
 	return nodes
 }
 
-// requiredVoters returns the members without whose votes the first election of a promoted standby
-// cluster could lose WAL. No quorum has acknowledged that WAL, so a number of votes proves nothing.
-// If an earlier winner has failed to promote, only that winner is required: it had the most WAL.
+// requiredVoters returns the members that must vote in the first election of a promoted standby
+// cluster so that no WAL is lost. A standby cluster's WAL was never acknowledged by a quorum, so
+// counting votes is not sufficient. If an earlier winner has failed to promote, only that winner is
+// required, because it had the most WAL.
 func requiredVoters(now record.Cluster) []quorum.Member {
 	recorded := now.Quorum.Value.Config
 	retry := len(now.History.Value.Unpromoted()) > 0

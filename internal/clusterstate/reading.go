@@ -13,8 +13,8 @@ type Reading struct {
 	record.Cluster
 	At     time.Time // the current time on the reader's clock
 	MaxLag uint64    // the cluster's maximum_lag_on_failover
-	// Stale is the time at which the records were read, if that is so long ago that another node
-	// may have been elected since. Otherwise it is zero.
+	// Stale is the time at which the records were read. It is set only if the records are so old
+	// that another leader may have been elected in the meantime.
 	Stale time.Time
 	// ServingPrimary is the name of the local node if it is the primary and may accept writes without the
 	// store. It is used only if Stale is set.

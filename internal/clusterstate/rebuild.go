@@ -32,8 +32,8 @@ type Rebuild struct {
 const rebuildGap = 1000
 
 // ProposeRebuild reconstructs the records of a cluster from the copies that its nodes have cached.
-// It ignores the nodes in without, which are either permanently down or have acted as the leader on
-// an outdated copy of the store.
+// The without argument lists nodes to ignore, which are either permanently down or have acted as
+// the leader on an outdated copy of the store.
 func ProposeRebuild(now record.Cluster, without []string) (Rebuild, error) {
 	p := Rebuild{Now: now}
 	var all []record.Remembered
@@ -106,8 +106,8 @@ func checkConsistent(names []string, all []record.Remembered) error {
 	return nil
 }
 
-// checkStoredQuorum verifies that the quorum record in the store is not one that the nodes have yet
-// to see. It may have been written just before another record was corrupted.
+// checkStoredQuorum returns an error if the store contains a quorum record that the nodes have not
+// seen yet. Such a record may have been written just before another record was corrupted.
 func (p *Rebuild) checkStoredQuorum(newest record.Quorum) error {
 	stored, key := p.Now.Quorum.Value, p.Now.Keys.Quorum()
 	switch {
@@ -122,15 +122,16 @@ func (p *Rebuild) checkStoredQuorum(newest record.Quorum) error {
 	}
 }
 
-// checkEnoughReports verifies that enough recorded nodes have reported their cached records. Any W
-// nodes include a voter of every election that was won, and any R nodes include a copy of every
-// commit. Only a primary changes the quorum, and it never uses a weaker quorum record before saving
-// that record to its own disk, unless the TTL was too short to do so. Therefore, if the primary has
-// reported and no node has voted since, the newest quorum that acknowledged any commit is known.
+// checkEnoughReports verifies that enough nodes in the quorum record have reported their cached
+// records. With R and W as defined by quorum.Config, any W nodes include a voter of every election
+// that was won, and any R nodes include a copy of every commit. Only a primary changes the quorum
+// record, and it saves a weaker record to its own disk before using it, unless the TTL was too
+// short to do so. Therefore, if the primary has reported and no node has voted since, the newest
+// quorum that acknowledged any commit is known.
 //
-// If the primary has not reported, or a node has voted in an election that is in no history, there
-// may be a newer quorum that requires fewer acknowledgments. In that case every node must either
-// report or be declared down.
+// If the primary has not reported, or a node has voted in an election that no history contains,
+// there may be a newer quorum that requires fewer acknowledgments. In that case every node must
+// either report or be declared down.
 func (p *Rebuild) checkEnoughReports(recorded quorum.Config, last uint64, without []string) error {
 	count, off, need := 0, 0, max(recorded.R(), recorded.W())
 	for _, m := range recorded.D() {
@@ -156,8 +157,9 @@ func (p *Rebuild) checkEnoughReports(recorded quorum.Config, last uint64, withou
 	return nil
 }
 
-// hint tells the operator what to do about the nodes that have not reported. If such a node's agent
-// is running and reporting, the node has a new incarnation and the recorded one is gone.
+// hint returns advice for the operator about the quorum members that have not reported. If a node
+// with such a member's name has reported, the node has a new incarnation, and the data of the
+// recorded incarnation has been replaced.
 func (p *Rebuild) hint(without []string) string {
 	var off, recloned []string
 	for _, name := range p.Silent {
@@ -246,8 +248,8 @@ func (p *Rebuild) mergeHistories(all []record.Remembered) error {
 	return nil
 }
 
-// Sign completes the records with the requesting node or user, the time, and a nonce that
-// distinguishes them from records of any other origin.
+// Sign adds the requesting node or user, the time, and a nonce to the records. The nonce
+// distinguishes these records from all others. No cryptographic signature is involved.
 func (p *Rebuild) Sign(by, nonce, at string) {
 	p.Quorum.Nonce, p.Failover.Nonce, p.Failover.Opened, p.Failover.Manager = nonce, nonce, at, by
 	p.History[len(p.History)-1].At = at
@@ -255,7 +257,7 @@ func (p *Rebuild) Sign(by, nonce, at string) {
 
 // Txn returns a transaction that writes the records, provided that the leader lock and the records
 // that the rebuild is based on have not changed. It marks any switchover in progress as failed,
-// because that switchover may be long over.
+// because that switchover may have finished long ago.
 func (p *Rebuild) Txn(keys record.Keys) dcs.Txn {
 	now := p.Now
 	timeline := pg.Timeline(0)
@@ -287,8 +289,9 @@ func (p *Rebuild) Txn(keys record.Keys) dcs.Txn {
 		},
 	}
 	if now.Leader.Held() {
-		// The leader key comes from an outdated copy of the store. Its companion key remains until
-		// the holder releases it, so no other node can become leader before then.
+		// The leader key comes from an outdated copy of the store, so delete it. The lock's
+		// companion key remains until the holder releases it, so no other node can become leader
+		// before then.
 		txn.Then = append(txn.Then, dcs.Op{Key: keys.Leader(), Delete: true})
 	}
 	if now.SwitchoverState.Value.Open() {

@@ -10,10 +10,11 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// TestRebuildRequiresEnoughReports verifies that the reporting nodes must include a witness of
-// every election and a copy of every commit. With k = 1 and two members, an election needs two
-// votes and a commit has two copies. With k = 2, a single vote decides an election, so only all
-// three nodes are certain to include that voter.
+// TestRebuildRequiresEnoughReports verifies that the reporting nodes must include a voter of every
+// election and a copy of every commit. Let k be the number of standbys that acknowledge a commit.
+// With k = 1 and two standbys, an election needs two votes and a commit has two copies. With k = 2,
+// a single vote decides an election, so all three nodes must report to be certain of including that
+// voter.
 func TestRebuildRequiresEnoughReports(t *testing.T) {
 	t.Parallel()
 	d := []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}, {Node: "c", Incarnation: "1"}}

@@ -18,7 +18,7 @@ type LeaderState struct {
 	Term     uint64
 	Nonce    string
 	Timeline pg.Timeline
-	Quorum   quorum.Config // if a write has an unknown outcome, either version is safe
+	Quorum   quorum.Config // while a quorum write has an unknown outcome, the old or new value is safe
 	Local    localstate.LocalState
 }
 
@@ -46,8 +46,8 @@ func (l LeaderState) DamagedRecords(now record.Cluster) []string {
 	return names
 }
 
-// repairVersionGap is the number of quorum versions that a leader may have written since it last
-// saved one locally. A repaired record skips that many.
+// repairVersionGap is the maximum number of quorum versions that a leader may have written since it
+// last saved the quorum record locally. A repaired record skips this number of versions.
 const repairVersionGap = 10
 
 // Repair returns a transaction that restores the named records to the values that the leader last
@@ -78,7 +78,7 @@ func (l LeaderState) Repair(now record.Cluster, names []string, nonce string) (d
 		{keys.History(), now.History.Guard, record.Encode(kept.History)},
 		{keys.CurrentPromotingHost(), now.Promoting.Guard, record.Encode(record.Promoting{Host: l.Self.Node, Term: l.Term})},
 		{keys.Timeline(), now.Timeline.Guard, []byte(l.Timeline.String())},
-		{keys.Status(), now.Status.Guard, nil}, // the leader republishes these two shortly
+		{keys.Status(), now.Status.Guard, nil}, // the leader soon republishes this record and the next
 		{keys.ReplicsInfo(), now.Replics.Guard, nil},
 	} {
 		if slices.Contains(names, r.key[len(keys.Prefix()):]) {

@@ -17,7 +17,8 @@ func NodesAheadOfStore(now record.Cluster) []string {
 		if r == nil || system != "" && r.SystemID != system {
 			continue
 		}
-		// A node keeps reporting this for a short time after a rebuild, so compare the records.
+		// A node still reports a stale store for a short time after a rebuild, so compare its
+		// cached records with the store.
 		if r.Term > state.ID || r.Term == state.ID && r.TermNonce != state.Nonce ||
 			r.Quorum.Version > recorded.Version || r.Quorum.Version == recorded.Version && r.Quorum.Nonce != recorded.Nonce ||
 			r.History.Forked(now.History.Value) != 0 {

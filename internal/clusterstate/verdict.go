@@ -450,8 +450,9 @@ func (r Reading) extraDetails(v Verdict, hasLeader bool) (texts []string) {
 	return texts
 }
 
-// promisedLaterTerm returns the nodes whose promised term is higher than the term in the store. It
-// omits a primary that is about to hand over, for which that is normal.
+// promisedLaterTerm returns the nodes whose promised term (the highest term that they have
+// committed to) is higher than the term in the store. It omits a primary that is stopping for a
+// switchover, because a higher term is normal in that case.
 func promisedLaterTerm(now record.Cluster) []string {
 	var nodes []string
 	for _, h := range now.Members {
@@ -501,7 +502,8 @@ func SwitchoverTolerance(s record.Switchover) time.Duration {
 	return cmp.Or(time.Duration(s.Tolerance), switchover.DefaultTolerance)
 }
 
-// anyOf describes k out of the given members.
+// anyOf formats a requirement such as "1 of b, c". If k equals the number of members, it returns
+// only their names.
 func anyOf(k int, members []quorum.Member) string {
 	if k == len(members) {
 		return Names(members)

@@ -9,7 +9,7 @@ import (
 	"syscall"
 )
 
-// agent is a connected agent.
+// agent is the guard's side of a connection from an agent.
 type agent struct {
 	conn     *net.UnixConn
 	requests chan incoming

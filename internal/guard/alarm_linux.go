@@ -9,8 +9,8 @@ import (
 
 const timerAbsolute = 1 // TFD_TIMER_ABSTIME
 
-// alarm wakes the guard when either of the two clocks reaches an instant, even if the host was
-// suspended or the wall clock was set in the meantime.
+// alarm wakes the guard when either the boot clock or the wall clock reaches a given instant, even
+// if the host was suspended or the wall clock was changed in the meantime.
 type alarm struct {
 	fired chan struct{}
 	boot  *os.File

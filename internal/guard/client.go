@@ -143,7 +143,7 @@ func readMessage(lines *bufio.Scanner) (message, error) {
 // read dispatches the guard's messages until the connection is closed.
 func (c *Client) read(lines *bufio.Scanner) {
 	defer close(c.events)
-	defer close(c.done) // closed before events: callers check it when the events channel closes
+	defer close(c.done) // closed first, because callers check Done when the events channel closes
 	for {
 		m, err := readMessage(lines)
 		if err != nil {

@@ -28,18 +28,19 @@ type Config struct {
 	Log io.Writer
 }
 
-// WatchdogConfig configures the second layer of protection, for a host that freezes entirely. The
-// device is opened when the server is declared writable, and is disarmed and closed when all server
-// processes have exited. In between, it is fed only while its timeout would expire before deadline
-// + Margin, even if the host froze immediately afterwards. A server that is still running after
-// that time is reset together with its host.
+// WatchdogConfig configures the watchdog device, which is a second layer of protection for a host
+// that freezes entirely. The guard opens the device when the server is declared writable, and
+// disarms and closes it when all server processes have exited. In between, the guard feeds the
+// device only if the resulting timeout would expire before the deadline plus Margin. The device
+// therefore resets the host if the server is still running at that time, even if the host freezes
+// immediately after a feed.
 type WatchdogConfig struct {
 	// Device is the path of the device, for example /dev/watchdog. Its driver must support magic
 	// close (nowayout off). Default: none.
 	Device string
 	// Timeout is the time after which the device resets the host, in whole seconds. It must be well
-	// below the shortest deadline, because a deadline too close to feed the device even once is
-	// rejected. Default: 5 s.
+	// below the shortest deadline, because the guard rejects a deadline that is too close to allow
+	// feeding the device even once. Default: 5 s.
 	Timeout time.Duration
 	// Margin is the maximum time between the deadline and the reset of the host. The guard uses
 	// this time to stop the server itself. Default: KillAfter + 1 s.

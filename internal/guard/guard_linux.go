@@ -37,7 +37,7 @@ type Guard struct {
 	stopping      bool
 	killAt        Instant // valid if killScheduled: time of the next round of SIGKILL
 	killScheduled bool
-	killed        int     // number of processes in the last round
+	killed        int     // number of processes that the last round of SIGKILL found
 	idleDeadline  Instant // when to exit if there is no server and no agent
 
 	children chan os.Signal // SIGCHLD
@@ -231,10 +231,10 @@ func (g *Guard) scheduleKill(now Instant) {
 	}
 }
 
-// kill sends SIGKILL to the remaining processes. The postmaster is first, so that it cannot start
-// more. Its children are killed in the same round, because the postmaster may be blocked in the
-// kernel on a failed disk without having signaled them. Their own children are adopted by the guard
-// and killed in the next round.
+// kill sends SIGKILL to the remaining server processes. It kills the postmaster first, so that no
+// new processes are started. It kills the postmaster's children in the same round, because the
+// postmaster may be blocked in the kernel on a failed disk and may not have signaled them. Any
+// grandchildren are adopted by the guard and killed in the next round.
 func (g *Guard) kill() {
 	g.server.signal(syscall.SIGKILL)
 	left := g.server.descendants()
@@ -243,8 +243,8 @@ func (g *Guard) kill() {
 		g.logMessage("killing remaining processes: " + strconv.Itoa(len(left)))
 	}
 	for _, pid := range left {
-		// The PID cannot be reused until the process is reaped. Its parent is either this process,
-		// or one that was just killed and can no longer reap it.
+		// The PID cannot be reused until the process is reaped. Its parent is either the guard, or
+		// a process that was just killed and can no longer reap its children.
 		_ = syscall.Kill(pid, syscall.SIGKILL)
 	}
 }
@@ -385,7 +385,8 @@ func (g *Guard) declare(d Deadline, now Instant) *Error {
 	return g.arm(d.until(now), now)
 }
 
-// arm marks the server writable until deadline, and arms the watchdog if one is configured.
+// arm marks the server as writable until the given deadline, and arms the watchdog if one is
+// configured.
 func (g *Guard) arm(deadline, now Instant) *Error {
 	if !g.writable {
 		if deadline.Reached(now) {

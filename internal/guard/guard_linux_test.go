@@ -26,8 +26,9 @@ import (
 // waitTimeout bounds every wait in these tests. It expires only on failure.
 const waitTimeout = 60 * time.Second
 
-// Deadlines used by the tests. A test waits for soon to pass. It completes a quick operation before
-// later, even on a busy host. It does not reach never.
+// These constants are the deadlines that the tests use. Tests wait for the "soon" deadline to pass.
+// The "later" deadline leaves enough time for a quick operation, even on a busy host. No test
+// reaches the "never" deadline.
 const (
 	soon  = guard.Duration(300 * time.Millisecond)
 	later = guard.Duration(2 * time.Second)
@@ -47,7 +48,8 @@ type child struct {
 	err    error // result of Wait; valid once exited is closed
 }
 
-// startProcess starts the test binary in a role. A negative uid means the current user.
+// startProcess starts the test binary as a child process in the given role (see roleVariable). A
+// negative uid means the current user.
 func startProcess(tb testing.TB, role string, o roleOptions, uid int) *child {
 	tb.Helper()
 	p := &child{tb: tb, cmd: exec.Command(executable(tb)), log: filepath.Join(tb.TempDir(), role+".log"), exited: make(chan struct{})}
@@ -90,8 +92,8 @@ func executable(tb testing.TB) string {
 	if os.Geteuid() != 0 {
 		return self
 	}
-	// Other users need access to the directory, and a hard link must be on the file system where go
-	// builds.
+	// Other users need access to the directory, and the hard link must be on the same file system
+	// as the test binary.
 	dir, err := os.MkdirTemp(os.Getenv("GOTMPDIR"), "guard") //nolint:usetesting // see above
 	require.NoError(tb, err)
 	tb.Cleanup(func() { require.NoError(tb, os.RemoveAll(dir)) })
@@ -218,8 +220,8 @@ func (h *host) dial() *guard.Client {
 	return client
 }
 
-// startRequest returns the request that starts the server. If left is zero, the server is not
-// writable.
+// startRequest returns the request that starts the server. The left argument is the time until the
+// deadline; if it is zero, the server is not writable.
 func (h *host) startRequest(what string, left guard.Duration) guard.Start {
 	h.tb.Helper()
 	start := guard.Start{
@@ -233,8 +235,8 @@ func (h *host) startRequest(what string, left guard.Duration) guard.Start {
 	return start
 }
 
-// start starts a server, waits until it is ready, sets a deadline of left, and returns its process
-// ID. If left is zero, the server is not writable.
+// start starts a server, waits until it is ready, sets its deadline, and returns its process ID.
+// The left argument is the time until the deadline; if it is zero, the server is not writable.
 func (h *host) start(client *guard.Client, what string, left guard.Duration) int {
 	h.tb.Helper()
 	from := guard.Duration(0)
@@ -252,7 +254,7 @@ func (h *host) start(client *guard.Client, what string, left guard.Duration) int
 	return pid
 }
 
-// awaitServer waits until the server log contains what.
+// awaitServer waits until the server log contains the given text.
 func (h *host) awaitServer(what string) {
 	h.tb.Helper()
 	require.Eventually(h.tb, func() bool { return strings.Contains(h.serverLog(), what) }, waitTimeout, 2*time.Millisecond, what)
@@ -365,7 +367,8 @@ func TestDeadlineIsExtended(t *testing.T) {
 	require.Equal(t, 0, h.code())
 }
 
-// TestStaleDeadline verifies that a delayed request grants only the time that remains of it.
+// TestStaleDeadline verifies that the delay of a request is subtracted from the time that the
+// request grants.
 func TestStaleDeadline(t *testing.T) {
 	t.Parallel()
 	h := startGuard(t)

@@ -52,8 +52,8 @@ type Credential struct {
 	Groups []uint32 `json:"groups,omitempty"`
 }
 
-// Deadline is the time until which the server may be writable. As a request of its own, it declares
-// the running server writable, or moves its deadline in either direction.
+// Deadline is the time until which the server may accept writes. When sent as a request, it
+// declares the running server writable, or extends or shortens the existing deadline.
 type Deadline struct {
 	// Left is the time remaining until the deadline. Zero or less revokes the permission to write,
 	// and immediately stops a server that was declared writable.
@@ -181,7 +181,7 @@ func (e *Error) Is(target error) bool {
 	return ok && other.Code == e.Code
 }
 
-// newError returns an error with the code of reason and the given text.
+// newError returns an error with the given text and the same code as the reason argument.
 func newError(reason *Error, text string) *Error { return &Error{Code: reason.Code, Text: text} }
 
 // message is one line sent by the guard. Only one of its parts is set.

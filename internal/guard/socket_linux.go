@@ -15,7 +15,8 @@ import (
 // acceptPause is the delay after a failed accept, for example when file descriptors are exhausted.
 const acceptPause = 100 * time.Millisecond
 
-// Retry settings for the lock, which a guard that just exited may still hold.
+// These constants control the retries for the socket's lock file, which a guard that just exited
+// may still hold.
 const (
 	lockTries = 25
 	lockPause = 10 * time.Millisecond
@@ -30,8 +31,8 @@ type socket struct {
 	closing   sync.Once
 }
 
-// listen opens the socket, accessible only to this user, and accepts connections until quit is
-// closed.
+// listen opens the socket, which only this user can access, and accepts connections until the quit
+// channel is closed.
 func listen(path string, quit <-chan struct{}) (*socket, error) {
 	if !filepath.IsAbs(path) {
 		return nil, fmt.Errorf("socket %s must be an absolute path", path)

@@ -19,7 +19,7 @@ type watchdog struct {
 	next    Instant // time of the next feed
 }
 
-// openWatchdog arms the device. It fails if left, the time until the deadline, is too short for the
+// openWatchdog arms the device. It fails if the time until the deadline (left) is too short for the
 // device's timeout.
 func openWatchdog(cfg WatchdogConfig, left time.Duration) (*watchdog, error) {
 	w := &watchdog{timeout: cfg.Timeout, margin: cfg.Margin}
@@ -49,9 +49,9 @@ func openWatchdog(cfg WatchdogConfig, left time.Duration) (*watchdog, error) {
 // period returns the interval at which the device is fed.
 func (w *watchdog) period() time.Duration { return min(w.timeout/4, time.Second) }
 
-// feed writes to the device if a feed is due, and returns the time of the next one. Each feed
-// postpones the reset by timeout, so feeding stops once that could delay the reset beyond deadline
-// + margin.
+// feed writes to the device if a write is due, and returns the time of the next write. Each write
+// postpones the host reset by the device's timeout, so the writes stop as soon as another one could
+// postpone the reset beyond the deadline plus the margin.
 func (w *watchdog) feed(now, deadline Instant) Instant {
 	if !w.next.Reached(now) {
 		return w.next

@@ -17,8 +17,8 @@ import (
 	"github.com/pghad/pghad/internal/prove"
 )
 
-// exitingVoter makes a node exit right after it votes, once armed. The node's vote counts, but it
-// never follows the winner.
+// exitingVoter is a trigger that, once armed, makes a node exit right after it votes. The node's
+// vote counts, but the node never follows the winner.
 type exitingVoter struct {
 	c     *cluster
 	name  string

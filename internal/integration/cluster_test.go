@@ -25,8 +25,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// timing is short enough to replace a failed node within seconds, and long enough for servers that
-// share a few CPUs with the clusters of other tests.
+// timing uses timeouts that are short enough to replace a failed node within seconds, and long
+// enough for servers that share a few CPUs with the clusters of other tests.
 var timing = ha.Timing{
 	TTL: 6 * time.Second, RenewEvery: time.Second, Margin: 2 * time.Second, Observe: 300 * time.Millisecond,
 	Request: time.Second, RemovalDelay: time.Second, ElectionTimeout: 5 * time.Second,

@@ -18,8 +18,8 @@ import (
 	"github.com/pghad/pghad/internal/prove"
 )
 
-// occupySlot takes over a standby's replication slot until leave is called, so that the standby
-// cannot stream although the primary is up.
+// occupySlot takes over a standby's replication slot until the returned function is called, so that
+// the standby cannot stream although the primary is up.
 func (c *cluster) occupySlot(primary, standby string) (leave func()) {
 	c.t.Helper()
 	slot := record.SlotName(standby)

@@ -30,9 +30,9 @@ type message struct {
 	text []byte
 }
 
-// New returns a Writer that buffers up to limit messages for to, and drops any further messages. In
-// their place it writes the text that formatLost returns for their number. The caller must call
-// Close.
+// New returns a Writer that forwards messages to the given destination. It buffers at most limit
+// messages and drops any further ones. In place of the dropped messages, it writes the text that
+// formatLost returns for their count. The caller must call Close.
 func New(to io.Writer, limit int, formatLost func(lost int) string) *Writer {
 	w := &Writer{to: to, formatLost: formatLost, done: make(chan struct{}), waiting: make(chan message, limit)}
 	go w.write()

@@ -14,11 +14,11 @@ type Lease interface {
 	Remaining() time.Duration
 	// OnRenewal registers f to be called after each renewal. f must not block.
 	OnRenewal(f func())
-	// Yield lets the same Locker's next acquisition of the key replace this ended, unreleased
-	// lease. The work that it protects continues under the new lease.
+	// Yield allows the same Locker to reacquire the key while this lease has ended but has not been
+	// released. The work that this lease protected continues under the new lease.
 	Yield()
-	// Discard abandons a lease that has ended and protects nothing. Unlike Release, it does not
-	// wait for the store.
+	// Discard abandons a lease that has ended and no longer protects any work. Unlike Release, it
+	// does not wait for the store.
 	Discard()
 }
 
@@ -34,8 +34,8 @@ type Locker interface {
 	Lasting(ctx context.Context) (left func() time.Duration, err error)
 }
 
-// LeaseOf and LockerOf take a *lock.Lease and a *lock.Locker. Package lock sets them, because this
-// package cannot import it.
+// LeaseOf and LockerOf convert a *lock.Lease and a *lock.Locker to the interfaces above. Package
+// lock sets these variables, because this package cannot import package lock.
 var (
 	LeaseOf  func(lease any) Lease
 	LockerOf func(locker any) Locker

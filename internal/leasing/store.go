@@ -6,7 +6,8 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// GuardLimiter is an optional interface of a dcs.Session whose store can verify many guards at once.
+// GuardLimiter is an optional interface of a dcs.Session whose store can verify many guards
+// (transaction conditions) in one request.
 type GuardLimiter interface {
 	// MaxGuards returns the number of guards that a Locker should send in one request.
 	MaxGuards() int

@@ -15,8 +15,8 @@ const (
 	DefaultMaxDrift   = 0.01
 )
 
-// maxMaxDrift far exceeds the drift of any real clock. A larger value was probably meant as a
-// percentage.
+// maxMaxDrift is the upper limit for Timing.MaxDrift. It far exceeds the drift of any real clock,
+// so a larger value was probably meant as a percentage.
 const maxMaxDrift = 0.2
 
 // Timing defines the duration and renewal interval of a lease. The fields correspond to those of
@@ -110,8 +110,8 @@ func (t Timing) validateRequest() error {
 	return nil
 }
 
-// safeTTL returns the local duration within which ttl cannot have elapsed in the store, if both
-// clocks drift by at most MaxDrift.
+// safeTTL converts a TTL on the store's clock to a duration on the local clock. The TTL cannot
+// expire in the store within that duration if both clocks drift by at most MaxDrift.
 func (t Timing) safeTTL(ttl time.Duration) time.Duration {
 	return time.Duration(float64(ttl) * (1 - t.MaxDrift) / (1 + t.MaxDrift))
 }

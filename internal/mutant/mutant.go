@@ -81,7 +81,7 @@ type filePatch struct {
 	hunks []change
 }
 
-// change replaces whole lines.
+// change is a hunk of a patch. It replaces whole lines.
 type change struct{ before, after string }
 
 // parse parses a unified diff whose paths are prefixed with a/ and b/.

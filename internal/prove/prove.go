@@ -10,8 +10,9 @@ import (
 // Enabled reports whether the slow tests were requested.
 func Enabled() bool { return os.Getenv("PGHAD_PROVE") != "" }
 
-// Only skips the test unless the slow tests were requested. scripts/prove finds the tests of a part
-// by searching for this call, so it must be in the test function itself and part must be a literal.
+// Only skips the test unless the slow tests were requested. scripts/prove selects tests by
+// searching the source for this call, so the call must be in the test function itself and the part
+// argument must be a string literal.
 func Only(tb testing.TB, part string) {
 	tb.Helper()
 	if !Enabled() {

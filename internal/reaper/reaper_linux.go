@@ -16,9 +16,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Sweep intervals. An orphan is skipped while another part of this process holds a pidfd for it,
-// and the sweep is then retried soon. Otherwise SIGCHLD triggers the sweep, and periodic sweeps are
-// rare.
+// These constants are the intervals between sweeps for exited orphans. A sweep skips an orphan
+// while another part of this process holds a pidfd for it, and is then retried soon. Otherwise
+// SIGCHLD triggers the sweeps, and periodic sweeps are rare.
 const (
 	retryInterval = time.Second
 	sweepInterval = time.Minute

@@ -12,13 +12,13 @@ import (
 	"strings"
 )
 
-// file accumulates uses of an API. Each use is a statement in a blank function, which is never
-// called.
+// file builds the generated source file, which uses every name of an API. Each use is a statement
+// in a function named _, which is never called.
 type file struct {
 	body    bytes.Buffer
 	imports map[string]string // the local name for each import path
 	kinds   map[string]bool   // the basic types that need a helper function; see useType
-	unnamed bool              // the last type written has a part that users cannot name
+	unnamed bool              // the last type written includes a type that users cannot refer to
 }
 
 func newFile() *file { return &file{imports: map[string]string{}, kinds: map[string]bool{}} }
@@ -166,8 +166,8 @@ func (f *file) useType(o *types.TypeName) {
 	})
 }
 
-// useInterface emits checks that an interface still has its methods and, if users can implement it,
-// has gained none.
+// useInterface emits checks that an interface still has all its methods and, if users can implement
+// the interface, that it has no new methods.
 func (f *file) useInterface(i *types.Interface) {
 	if !i.IsMethodSet() {
 		return

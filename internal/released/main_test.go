@@ -43,7 +43,8 @@ type List[T any] struct{ All []T }
 func (l *List[V]) Add(v V) { l.All = append(l.All, v) }
 `
 
-// change returns released with the given old and new pairs replaced.
+// change returns the released source with replacements applied. The arguments are pairs of old and
+// new text.
 func change(pairs ...string) string { return strings.NewReplacer(pairs...).Replace(released) }
 
 func TestIncompatibleChangesAreNamed(t *testing.T) {

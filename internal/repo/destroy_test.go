@@ -22,12 +22,12 @@ var destructive = []string{
 	"RemoveAll", "Rename", "RemoveContent", "MoveContent", // os and host.User
 }
 
-// testPrograms work only on directories that they have created themselves.
+// testPrograms lists the packages that work only on directories that they have created themselves.
 var testPrograms = []string{"./test/...", "./internal/testbed/...", "./internal/app/demo", "./pg/pgtest/...", "./ha/hatest/...", "./dcs/..."}
 
-// unchecked lists, by package, the destructive calls that do not follow a call of safeguard.Check in
-// the same function, with the reason why they are safe. Before you add one, try to add the check
-// instead, and update the table in docs/safeguards.md.
+// unchecked lists, by package, the destructive calls that are not preceded by safeguard.Check in
+// the same function, with the reason why they are safe. Prefer adding the check to adding an entry.
+// If you add an entry, update the table in docs/safeguards.md.
 var unchecked = map[string]struct{ calls, reason string }{
 	"internal/app/succession": {"Rename:2 SetAside:1 TakeBack:1", "Proceed requires the work file that Start writes after the check; the renames move single files"},
 	"internal/app/daemon":     {"RemoveAll:3 Rename:2", "the scratch directory of pg_upgrade --check; a directory that was empty when Grow started; a cached file and a log file"},

@@ -57,7 +57,8 @@ func TestNolintIsRead(t *testing.T) {
 	}, silencesNothing(src, []string{"wrapcheck", "lll"}))
 }
 
-// silencesNothing returns a finding for each suppression of a linter in off.
+// silencesNothing returns a finding for each suppression of a disabled linter. The off argument
+// lists the disabled linters.
 func silencesNothing(src string, off []string) []string {
 	var findings []string
 	for n, line := range strings.Split(src, "\n") {

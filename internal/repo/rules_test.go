@@ -14,7 +14,7 @@ import (
 type rule struct {
 	description string   // shown when the rule is violated
 	from        []string // the packages that the rule applies to
-	except      []string // exceptions to from
+	except      []string // packages that are exempt from the rule
 
 	never []string // forbidden dependencies, direct or indirect
 	only  []string // the only allowed dependencies; nil allows all
@@ -212,7 +212,8 @@ func (r rule) violations(packages []listed) []string {
 	return found
 }
 
-// bad returns the paths that match never, or that do not match only if it is set.
+// bad returns the forbidden paths: paths that match a pattern in the never list and, if the only
+// list is not nil, paths that match none of its patterns.
 func bad(paths, never, only []string) []string {
 	return slices.DeleteFunc(slices.Clone(paths), func(path string) bool {
 		return !matches(never, path) && (only == nil || matches(only, path))

@@ -15,13 +15,15 @@ type Action string
 
 // These actions depend on the records in the store.
 const (
-	// Overwrite rewinds or re-clones the data directory, or clones alongside it.
+	// Overwrite rewinds or re-clones the data directory, or creates a second clone alongside that
+	// directory.
 	Overwrite Action = "overwrite the data directory"
 	// Replace is an operator's upgrade, restore or undo on this node.
 	Replace Action = "replace the data"
 	// Retire renames the data directory because the data was replaced on another node.
 	Retire Action = "retire the data directory"
-	// ReuseRetired builds the upgraded data from hard links to retired data, which ruins the latter.
+	// ReuseRetired builds the upgraded data directory from hard links to the retired (renamed) data
+	// directory, which makes the retired data unusable.
 	ReuseRetired Action = "reuse the files of retired data"
 	// DeleteRetired deletes all retired data after --finish.
 	DeleteRetired Action = "delete retired data"
@@ -29,9 +31,11 @@ const (
 
 // These actions delete one of two local copies and depend only on the node's state.
 const (
-	// DeleteSuperseded deletes the old data after a clone alongside it has caught up.
+	// DeleteSuperseded deletes the old data directory after the clone that was created alongside it
+	// has caught up.
 	DeleteSuperseded Action = "delete the old data directory"
-	// DeleteClone deletes a clone that was made alongside the data and has not caught up.
+	// DeleteClone deletes a clone that was created alongside the data directory and has not caught
+	// up.
 	DeleteClone Action = "delete the new clone"
 	// Abandon deletes the new data of a replacement that has not taken effect.
 	Abandon Action = "abandon the data replacement"
@@ -66,8 +70,8 @@ type Facts struct {
 	HasMarker bool
 	// Replacing is the incarnation of the new data while a replacement is in progress on this node.
 	Replacing string
-	// Released is true if the primary has confirmed, in its current term, that this node may discard
-	// its copy or must clone alongside it.
+	// Released is true if the primary has confirmed, in its current term, that this node may
+	// discard its data, or that this node must create a clone alongside its existing data.
 	Released bool
 	// Ordered is true if an operator has asked this node to re-clone its data.
 	Ordered bool
@@ -113,8 +117,9 @@ func require(ok bool, sentinel error, format string, args ...any) error {
 	return fmt.Errorf("%w: %s", sentinel, fmt.Sprintf(format, args...))
 }
 
-// trust verifies that the records are complete, not foreign and not stale. It reports whether they
-// are proven to be the node's own, which is impossible for a node that has no state.
+// trust verifies that the records are complete, do not belong to another cluster, and are not
+// stale. It also reports whether the records are proven to belong to the node's cluster. A node
+// without local state can never prove that.
 func (f Facts) trust() (proven bool, err error) {
 	now, kept := f.Records, Remembered(f.State)
 	ownership := Identify(f.Node, f.State, kept, now)
@@ -135,15 +140,16 @@ func (f Facts) trust() (proven bool, err error) {
 	return ownership == Own, nil
 }
 
-// overwrite accepts the system identifier as proof for a node without state. Such a node belongs to
-// the cluster that it is configured for; that is how a replica with existing data joins.
+// overwrite checks the Overwrite action. For a node without local state, a matching system
+// identifier is sufficient proof of ownership. Such a node belongs to the cluster that it is
+// configured for, which is how a replica with existing data joins.
 func (f Facts) overwrite() error {
 	if _, err := f.trust(); err != nil {
 		return err
 	}
 	now := f.Records
 	switch {
-	case !f.Data.Present || f.State.Creating: // Data from a lost bootstrap race has never had a client.
+	case !f.Data.Present || f.State.Creating: // No client has used the data of a node that lost the bootstrap race.
 		return nil
 	case f.Data.SystemID != "" && f.Data.SystemID != now.Initialize.Value:
 		return f.otherSystem()
@@ -159,7 +165,8 @@ func (f Facts) overwrite() error {
 	return require(!counted || f.Released, ErrNeeded, "the primary has not confirmed that enough other nodes hold every commit")
 }
 
-// replace needs no other copies: the operator runs the command on this node, for this data.
+// replace checks the Replace action. It does not require other copies of the data, because the
+// operator runs the command on this node and for this data directory.
 func (f Facts) replace() error {
 	proven, err := f.trust()
 	if err != nil {
@@ -171,8 +178,8 @@ func (f Facts) replace() error {
 	return f.sameBranch()
 }
 
-// retire requires a replacement that an operator ordered in this cluster after the node's data was
-// last known to be current.
+// retire checks the Retire action. An operator must have ordered a data replacement in this cluster
+// after the node's data was last known to be current.
 func (f Facts) retire() error {
 	proven, err := f.trust()
 	if err != nil {
@@ -196,7 +203,8 @@ func (f Facts) retire() error {
 	return nil
 }
 
-// reuseRetired requires that another node keeps a usable copy of the old data.
+// reuseRetired checks the ReuseRetired action. Another node must keep a usable copy of the old
+// data.
 func (f Facts) reuseRetired() error {
 	if err := f.current(); err != nil {
 		return err
@@ -205,9 +213,10 @@ func (f Facts) reuseRetired() error {
 	return require(keeper != "" && keeper != f.Node, ErrNeeded, "no other node is known to keep the data from before the upgrade")
 }
 
-// deleteRetired requires --finish for the node's own generation, and evidence that the new data still
-// exists: a complete copy on this node, or a running primary to clone. The latter lets a node free
-// the disk space that it needs for the clone.
+// deleteRetired checks the DeleteRetired action. An operator must have run --finish for the node's
+// data generation, and the new data must still exist, either as a complete copy on this node or on
+// a running primary. Accepting a running primary lets a node free the disk space that it needs to
+// clone that primary.
 func (f Facts) deleteRetired() error {
 	if err := f.current(); err != nil {
 		return err
@@ -234,8 +243,9 @@ func (f Facts) current() error {
 	return f.sameBranch()
 }
 
-// sameBranch detects records that descend from a copy of the node's own records: a store that was
-// restored and then used, or a test cluster that was built from a snapshot of the store.
+// sameBranch returns an error if the records have diverged from the records that the node last
+// used. This happens if the store was restored and then used, or if a test cluster was built from a
+// snapshot of the store.
 func (f Facts) sameBranch() error {
 	if forked(Remembered(f.State).History, f.Records.History.Value) {
 		return fmt.Errorf("%w: its history lacks the last term that this node has seen", ErrStale)

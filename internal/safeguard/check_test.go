@@ -136,7 +136,7 @@ func permitted(action safeguard.Action) safeguard.Facts {
 	return f
 }
 
-// TestCheck starts from facts that permit an action and removes one proof at a time.
+// TestCheck starts with facts that permit an action, and invalidates one precondition at a time.
 func TestCheck(t *testing.T) {
 	t.Parallel()
 	type facts = safeguard.Facts
@@ -228,7 +228,8 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// A marker must not hide the replacements of a cluster that was re-created with lower terms.
+// TestMarkerOfAFormerCluster verifies that an old marker does not hide the data replacements of a
+// cluster that was re-created with lower term numbers.
 func TestMarkerOfAFormerCluster(t *testing.T) {
 	t.Parallel()
 	f := nodeB(cluster("ours", failover))

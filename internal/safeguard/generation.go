@@ -10,8 +10,9 @@ import (
 // Marker records which data generation a node's data belongs to. It is stored as generation.json.
 // Earlier releases write only Number and Deleted.
 type Marker struct {
-	// Number names the directory that the data gets when it is retired. It always increases, so it
-	// can exceed the number in the store if the store has lost the generation record.
+	// Number determines the name to which the data directory is renamed when it is retired. Number
+	// always increases, so it can exceed the number in the store if the store has lost the
+	// generation record.
 	Number uint64 `json:"number"`
 	// Deleted is the value of Number when the node last deleted its retired data.
 	Deleted uint64 `json:"deleted,omitempty"`
@@ -23,13 +24,14 @@ type Marker struct {
 	Prefix string `json:"prefix,omitempty"`
 }
 
-// Joined returns the marker of a node whose data belongs to generation g from now on.
+// Joined returns the marker that a node saves when its data becomes part of generation g.
 func (m Marker) Joined(g record.Generation, keys record.Keys) Marker {
 	return Marker{Number: max(m.Number+1, g.Number), Deleted: m.Deleted, Term: g.Term, Prefix: keys.Prefix()}
 }
 
-// Reset returns the state of a node whose data was replaced. The node keeps its promises and its
-// knowledge of the cluster, and forgets everything about the old data.
+// Reset returns the local state for a node whose data was replaced. It keeps the node's election
+// state, such as its promised term, and its knowledge of the cluster. It discards all state that
+// describes the old data.
 func Reset(state localstate.LocalState, incarnation string, now record.Cluster) localstate.LocalState {
 	kept := Remembered(state)
 	kept.SystemID, kept.Quorum, kept.History = now.Initialize.Value, now.Quorum.Value, now.History.Value
@@ -44,9 +46,9 @@ func Reset(state localstate.LocalState, incarnation string, now record.Cluster) 
 	return next
 }
 
-// Step is the next step of a node that follows the data replacements of its cluster. The node
-// performs Action, if there is one, and then saves Marker, if it differs from the current marker.
-// A step can be repeated after a crash.
+// Step describes what a node must do next to catch up with the data replacements in its cluster.
+// The node performs Action, if set, and then saves Marker, if it differs from the current marker. A
+// step can be repeated after a crash.
 type Step struct {
 	Action Action // Retire, DeleteRetired or empty
 	Marker Marker
@@ -66,7 +68,8 @@ func Next(f Facts) Step {
 	}
 	now, marker := f.Records, f.Marker
 	g := LastReplacement(now)
-	// A marker from a later term than the store's is left from before the cluster was re-created.
+	// If the marker's term is later than the store's term, the marker was written before the
+	// cluster was re-created.
 	if marker.Term == 0 || marker.Term > max(now.Failover.Value.ID, 1) {
 		if !proven && f.Data.Present && f.Data.SystemID != now.Initialize.Value {
 			return Step{Marker: marker, Wait: f.otherSystem()}
@@ -101,8 +104,9 @@ func Next(f Facts) Step {
 func (f Facts) firstMarker() Marker {
 	now, marker := f.Records, f.Marker
 	g := LastReplacement(now)
-	// A node promises a primary's term before it follows or clones that primary. Standby clusters
-	// have no terms.
+	// A node saves a primary's term as its promised term before it follows or clones that primary.
+	// Standby clusters have no primary terms, so their nodes use the last term that they read from
+	// the store.
 	promised := f.State.Pledge
 	if now.Follows() {
 		promised = Remembered(f.State).Term
@@ -127,10 +131,11 @@ func (f Facts) behind() bool {
 
 // LastReplacement returns the most recent data replacement, or the zero value if there was none.
 //
-// A replacement writes the generation record and a history entry in one transaction, and the entry
-// takes precedence. A record without its entry was left behind by another cluster and is ignored. An
-// entry without its record remains after the records were rebuilt; it yields a generation that has
-// no number and is not finished.
+// A replacement writes the generation record and a history entry in one transaction, and the
+// history entry takes precedence. A generation record without a matching history entry was left
+// behind by another cluster and is ignored. A history entry without a matching generation record
+// remains after the records were rebuilt. In that case the result has no number and is not marked
+// as finished.
 func LastReplacement(now record.Cluster) record.Generation {
 	g, history := now.Generation.Value, now.History.Value
 	for _, t := range slices.Backward(history) {

@@ -8,7 +8,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// Ownership is the relation between the records in a store and a node.
+// Ownership indicates whether the records in a store belong to a node's cluster.
 type Ownership int
 
 const (
@@ -17,7 +17,7 @@ const (
 	Unknown Ownership = iota
 	// Own means that the records belong to the node's cluster. They may still be stale.
 	Own
-	// Foreign means that the records identify a cluster, and nothing connects it to the node.
+	// Foreign means that the records identify a cluster that has no known connection to the node.
 	Foreign
 )
 
@@ -32,8 +32,9 @@ func Remembered(state localstate.LocalState) record.Remembered {
 
 // Identify compares the records in a store with the records that the named node last accepted.
 //
-// The origin of a cluster normally decides. Releases that predate the origin drop it when they
-// rewrite a record, so any other random or timestamped value that both sides share is accepted too.
+// It normally compares the origin, which identifies a cluster. Releases that predate the origin
+// field drop it when they rewrite a record, so Identify also accepts any other random or
+// timestamped value that both sets of records share.
 func Identify(name string, state localstate.LocalState, kept record.Remembered, now record.Cluster) Ownership {
 	history, recorded := now.History.Value, now.Quorum.Value
 	switch {
@@ -52,8 +53,9 @@ func Identify(name string, state localstate.LocalState, kept record.Remembered, 
 		return Own
 	case kept.Quorum.Standby != nil && len(history) > 0 && history[0].Cause == record.CausePromoted && history[0].Origin == "" &&
 		history[0].ID > kept.Term && now.Initialize.Value == kept.SystemID:
-		// An earlier release promoted the standby cluster and left no link to its past. The nodes
-		// of a standby cluster hold no commits of their own, so little is at stake.
+		// An earlier release promoted the standby cluster without recording its origin. The nodes
+		// of a standby cluster hold no commits of their own, so the risk of accepting the records
+		// is low.
 		return Own
 	default:
 		return Foreign
@@ -75,8 +77,8 @@ func ForeignRecords(now record.Cluster) error {
 		ErrForeign, now.Keys.Prefix())
 }
 
-// Stale describes how the store is behind the records that a node has already read. It returns ""
-// if the store is not behind. kept is the history that the node last accepted.
+// Stale returns a message if the store is older than the records that a node has already read, and
+// "" otherwise. The kept argument is the history that the node last accepted.
 func Stale(state localstate.LocalState, kept record.History, now record.Cluster) string {
 	const cause = "it was restored or is another one"
 	election, recorded, history := now.Failover.Value, now.Quorum.Value, now.History.Value
@@ -98,8 +100,9 @@ func Stale(state localstate.LocalState, kept record.History, now record.Cluster)
 	return ""
 }
 
-// forked reports whether history continues from an older copy of the store, which lacks the last
-// term in kept. Entries that were trimmed, or left out when the records were rebuilt, do not count.
+// forked reports whether the store's history continues from an older copy of the store, that is,
+// whether it lacks the last term of the node's cached history (kept). Entries that were trimmed, or
+// omitted when the records were rebuilt, do not count as missing.
 func forked(kept, history record.History) bool {
 	if len(kept) == 0 || len(history) == 0 {
 		return false

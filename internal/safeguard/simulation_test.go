@@ -48,11 +48,11 @@ type dataset struct {
 	generation int
 }
 
-// site is a cluster's records.
+// site holds the records of one cluster.
 type site struct {
 	name string
 	now  record.Cluster
-	data dataset // of its primary
+	data dataset // the data of the cluster's primary
 }
 
 type node struct {
@@ -74,9 +74,9 @@ type simulation struct {
 	own      *site
 	others   []*site
 	nodes    []*node
-	finished map[int]bool // the generations of own for which an operator has run --finish
+	finished map[int]bool // generations of s.own for which an operator has run --finish
 	backup   record.Cluster
-	// healthy is what the store of own held before it was restored from backup, or nil.
+	// healthy holds the records of s.own from before its store was restored from a backup, or nil.
 	healthy *record.Cluster
 }
 
@@ -154,8 +154,8 @@ func (s *simulation) facts(n *node) safeguard.Facts {
 	return f
 }
 
-// run starts the agent. With faults it may crash after any write, and its main loop may see the
-// records before the replacement is noticed.
+// run starts the agent. If faults is true, the agent may crash after any write, and its main loop
+// may read the records before the agent notices the data replacement.
 func (s *simulation) run(n *node, faults bool) {
 	s.logf("%s runs with the records of %s", n.name, n.uses.name)
 	crashes := func() bool {
@@ -213,7 +213,8 @@ func (s *simulation) setAside(n *node, number uint64) {
 	n.retired[number], n.data = *n.data, nil
 }
 
-// reconcile models ha.Node: it remembers records that it trusts, and tries to clone the primary.
+// reconcile models ha.Node: it caches the records if they are trusted, and tries to clone the
+// primary.
 func (s *simulation) reconcile(n *node) {
 	now, kept := n.uses.now, safeguard.Remembered(n.state)
 	switch {
@@ -239,7 +240,7 @@ func (s *simulation) reconcile(n *node) {
 	n.state.Bind(now.Failover.Value.ID, now.Failover.Value.Nonce)
 }
 
-// elect starts a new term, leap terms after the last one.
+// elect starts a new term whose number is the last term's number plus leap.
 func (s *simulation) elect(at *site, cause record.Cause, leap uint64) {
 	now, nonce := &at.now, s.nonce()
 	primary := quorum.Member{Node: "a", Incarnation: nonce}
@@ -303,7 +304,7 @@ func (s *simulation) replaceOn(n *node) {
 		return
 	}
 	s.assert(n.uses == s.own, "the data of a foreign cluster was replaced")
-	if s.healthy != nil { // The node cannot know that the store is stale unless it has seen more.
+	if s.healthy != nil { // The node can detect a stale store only if it has read newer records.
 		s.assert(n.state.SeenTerm <= s.own.now.Failover.Value.ID, "data replaced on a store that the node knows to be stale")
 		return
 	}
@@ -348,7 +349,8 @@ func (s *simulation) disturbStore() {
 	}
 }
 
-// rebuild writes everything that the nodes remember, which excludes the generation record.
+// rebuild writes the records that the nodes have cached. Those do not include the generation
+// record.
 func (s *simulation) rebuild() {
 	s.logf("the records are rebuilt")
 	generation := s.own.now.Generation

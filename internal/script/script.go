@@ -15,8 +15,9 @@ import (
 
 var update = flag.Bool("update", false, "update the expected results in testdata")
 
-// Cases runs a file of cases separated by empty lines. A case consists of "case: " and a name,
-// input lines for decide, and "-> " followed by the expected result.
+// Cases runs a file of test cases separated by empty lines. A case consists of "case: " and a name,
+// the input lines that are passed to the decide function, and "-> " followed by the expected
+// result.
 func Cases(t *testing.T, file string, decide func(t *testing.T, body string) string) {
 	t.Helper()
 	text, err := os.ReadFile(file) //nolint:gosec // test data
@@ -46,9 +47,9 @@ func Cases(t *testing.T, file string, decide func(t *testing.T, body string) str
 	}
 }
 
-// Stories runs each file that matches pattern, line by line. The function that begin returns is
-// called for every line that is not empty and does not start with "#". Its output is expected below
-// that line, indented by two spaces.
+// Stories runs each file that matches pattern, line by line. The begin callback returns a function
+// that executes one line. That function is called for every line that is not empty and does not
+// start with "#". Its expected output follows the line, indented by two spaces.
 func Stories(t *testing.T, pattern string, begin func(t *testing.T) (line func(words []string) string)) {
 	t.Helper()
 	files, err := filepath.Glob(pattern)

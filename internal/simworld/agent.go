@@ -42,21 +42,21 @@ type Host struct {
 	clock  *Clock
 	frozen []*Item // timers waiting for the monotonic clock to resume
 	parked []*Item // pending actions of its other processes while halted
-	// startPending means that the next agent starts when the host resumes.
+	// startPending means that a new agent will be started when the host resumes.
 	startPending bool
-	// Ongoing incidents; see incident_network.go.
+	// The following fields describe ongoing incidents; see incident_network.go.
 	slow, starved  time.Duration // maximum extra latency
 	watchesDelayed int
 	delayedWatches []*watch
 	// sessions lists all sessions granted to agents of this host.
 	sessions []dcs.SessionID
-	// While positive, these drop the agents' writes to the store and their watch updates,
-	// respectively.
+	// While unwritable is positive, the agents' writes to the store are dropped. While muted is
+	// positive, their watch updates are withheld.
 	unwritable, muted int
 	falseFailures     int // number of upcoming writes that are applied but reported as failed
 }
 
-// Attached represents what runs on a host besides agents: servers and their guards.
+// Attached represents the processes on a host other than agents, that is, servers and their guards.
 type Attached interface {
 	// Ends is called when the host crashes, before its clocks resume. Ended is called afterwards.
 	Ends()
@@ -104,9 +104,9 @@ type Task struct {
 // Over reports whether the agent has stopped waiting for the task.
 func (t *Task) Over() bool { return t.over }
 
-// Exchange submits an operation to the bus. It waits until the world has finished the operation,
-// the agent is killed, or ctx is done, in which case it returns gaveUp and the cause. The driver
-// calls begin.
+// Exchange submits an operation to the bus and waits until the world has finished it or the agent
+// is killed. If ctx is done first, Exchange returns true and the context's cause. The driver starts
+// the operation by calling the begin function.
 func (a *Agent) Exchange(ctx context.Context, kind, key string, begin func(t *Task, id ID)) (gaveUp bool, err error) {
 	w := a.world
 	t := &Task{agent: a, done: make(chan struct{})}
@@ -147,8 +147,8 @@ func (a *Agent) forget(t *Task) {
 	}
 }
 
-// Finish schedules the end of a task. The agent's goroutine then continues with the error that
-// result returns.
+// Finish schedules the end of a task. At that time the result function is called, and the agent's
+// goroutine continues with the returned error.
 func (t *Task) Finish(due time.Duration, id ID, label func() string, result func() error) {
 	t.agent.world.Schedule(&Item{Due: due, ID: id.Str("finish"), agent: t.agent, Label: label, Run: func() {
 		t.End(result())
@@ -287,8 +287,8 @@ func (a *Agent) Mark(name, when string) {
 	}
 }
 
-// Save simulates a write to the host's disk by calling write, which has happened when Save returns.
-// A crash before then leaves either the old state or the new one.
+// Save simulates a write to the host's disk. It calls the write function at a random time before it
+// returns, so a crash during Save leaves either the old state or the new state.
 func (a *Agent) Save(says func() string, write func()) error {
 	h, w := a.Host, a.world
 	_, err := a.Exchange(context.Background(), "disk", "save", func(t *Task, id ID) {

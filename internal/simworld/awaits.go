@@ -32,7 +32,8 @@ func (w *World) wakeAwaits() {
 	w.awaits = kept
 }
 
-// Await waits until cond holds. If limit is not zero, it returns late after that long.
+// Await waits until cond returns true. If limit is not zero and expires first, Await returns the
+// error given in the late argument.
 func (a *Agent) Await(ctx context.Context, what string, cond func() bool, limit time.Duration, late error) error {
 	w := a.world
 	_, err := a.Exchange(ctx, "await", what, func(t *Task, id ID) {
@@ -45,9 +46,9 @@ func (a *Agent) Await(ctx context.Context, what string, cond func() bool, limit 
 }
 
 // Effect simulates an operation of the agent on another process. The operation takes a random time,
-// and at least what longer returns. The driver calls due immediately before the agent continues,
-// and the agent receives its error. If the agent has abandoned the operation, due is not called and
-// the effect does not happen.
+// but at least the duration that the "longer" callback returns. The driver calls the "due" callback
+// immediately before the agent continues, and Effect returns that callback's error. If the agent
+// has abandoned the operation, the callback is not called and the operation has no effect.
 func (a *Agent) Effect(ctx context.Context, name string, longer func() time.Duration, due func() error) error {
 	w := a.world
 	_, err := a.Exchange(ctx, "effect", name, func(t *Task, id ID) {

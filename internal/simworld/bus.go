@@ -19,7 +19,7 @@ type Identity struct {
 	Key  string
 	Nth  int // index among the operations that one caller submits together
 
-	after time.Duration // duration of a timer; Key is then its purpose
+	after time.Duration // duration of a timer; for a timer, Key holds its purpose
 	// stack is the caller's stack. It breaks the tie when two goroutines of an agent submit the
 	// same operation at the same instant from different places. Ties are common for timers and rare
 	// otherwise, so for other operations it is recorded only with Config.Careful.
@@ -85,12 +85,12 @@ type Item struct {
 	quiet bool   // wakes no goroutine and does not change the store
 }
 
-// Process is a possible action of a process other than an agent. It is delayed while its host is
-// halted, and dropped if it is no longer possible. It never wakes an agent.
+// Process is a pending action of a process other than an agent. The action is delayed while its
+// host is halted, and dropped if it is no longer possible. It never wakes an agent.
 type Process interface {
 	Machine() *Host
 	Gone() bool   // reports whether the action is no longer possible
-	Forget()      // called once the action is gone or has happened
+	Forget()      // called after the action was dropped or performed
 	Happen() bool // performs the action and reports whether it was possible
 	String() string
 }
@@ -108,8 +108,8 @@ func (it *Item) text() string {
 	return ""
 }
 
-// Arrive submits an operation to the bus. It may be called from any goroutine in the bubble, and
-// does not block.
+// Arrive submits an operation to the bus. It may be called from any goroutine in the synctest
+// bubble, and does not block.
 func (w *World) Arrive(a *Arrival) {
 	if w.cfg.Careful || a.Kind == kindTimer {
 		a.stack = new([stackDepth]uintptr)
@@ -181,8 +181,8 @@ func (w *World) Quietly(d time.Duration, id ID, run func()) {
 	w.Schedule(&Item{Due: w.Now() + max(d, 0), ID: id, Run: run, quiet: true})
 }
 
-// step runs the next item that is due at or before until. If there is none, it advances the time to
-// until and returns false.
+// step runs the next item that is due no later than the given time. If there is none, it advances
+// the world to that time and returns false.
 func (w *World) step(until time.Duration) bool {
 	for {
 		it := w.next(until)
@@ -196,8 +196,8 @@ func (w *World) step(until time.Duration) bool {
 	}
 }
 
-// next removes and returns the earliest item that is due at or before until. If there is none, it
-// advances the time to until and returns nil.
+// next removes and returns the earliest item that is due no later than the given time. If there is
+// none, it advances the world to that time and returns nil.
 func (w *World) next(until time.Duration) *Item {
 	if w.queue.Len() == 0 || w.queue.Next() > until {
 		w.time = max(w.time, until)
@@ -268,8 +268,8 @@ func (w *World) do(it *Item) bool {
 	return true
 }
 
-// passTime advances the bubble's clock to world time. The bubble's clock does not advance while
-// only servers are active.
+// passTime advances the clock of the synctest bubble to world time. That clock is not advanced
+// while only servers are active.
 func (w *World) passTime() {
 	if wait := w.time - w.base.Since(w.began); wait > 0 {
 		time.Sleep(wait)
@@ -316,8 +316,8 @@ func (w *World) Settle() {
 	w.follow()
 }
 
-// follow resumes the goroutines whose condition now holds, schedules the servers' next possible
-// actions, and runs the oracles.
+// follow resumes the goroutines whose awaited condition now holds, schedules the servers' next
+// possible actions, and runs the oracles (invariant checks).
 func (w *World) follow() {
 	w.wakeAwaits()
 	for _, f := range w.Background {

@@ -164,7 +164,7 @@ func (c *Clock) Ticker(d time.Duration) *clock.Ticker {
 	return t
 }
 
-// fastest exceeds the highest possible rate of a host's clock.
+// fastest is a clock rate that is higher than the rate of any host's clock.
 const fastest = 12
 
 func (c *Clock) WithTimeout(parent context.Context, d time.Duration) (context.Context, context.CancelFunc) {

@@ -26,7 +26,7 @@ type report struct {
 }
 
 // Record reports an effect to the world without blocking. Effects of a killed agent are ignored.
-// There is a crash point immediately before and after it.
+// There are crash points immediately before and after the effect.
 func (a *Agent) Record(value any, starts int) {
 	a.Mark("effect", "before")
 	a.queueReport(fmt.Sprintf("%+v", value), &Effect{At: a.world.Now(), Host: a.Host.Name, Starts: starts, Value: value})

@@ -9,7 +9,8 @@ import (
 	"github.com/pghad/pghad/internal/simworld/hosttime"
 )
 
-// slowness returns the extra latency of one leg between a host and the store or another agent.
+// slowness returns the extra latency of one leg (a request or a reply) between a host and the store
+// or another agent.
 func (w *World) slowness(leg string, id ID, hosts ...string) time.Duration {
 	var longer time.Duration
 	for _, name := range hosts {
@@ -20,8 +21,8 @@ func (w *World) slowness(leg string, id ID, hosts ...string) time.Duration {
 	return longer
 }
 
-// delayWatches silences the watches of the host's agent, including their errors. They deliver the
-// missed changes when the incident ends.
+// delayWatches withholds all updates and errors from the watches of the host's agent. The watches
+// deliver the missed changes when the incident ends.
 func (h *Host) delayWatches() (undo func()) {
 	h.watchesDelayed++
 	return func() {
@@ -78,7 +79,7 @@ func (w *World) beginOnNetwork(i Incident, h *Host) (undo func(), known bool) {
 		return w.Part(h.Name, i.Args[1], i.Verb == "part"), true
 	case "dcs-cut":
 		return w.Part(h.Name, StoreHost, true), true
-	case "ring": // each host reaches only one of its neighbors
+	case "ring": // cuts the one-way link from each host to the next
 		return w.ring(), true
 	case "peers-cut":
 		w.CutPeers(h.Name)
@@ -156,7 +157,8 @@ func (w *World) Isolate(h *Host) func() {
 	return all(undo)
 }
 
-// ring lets each host reach only one of its neighbors.
+// ring arranges the agents' hosts in a ring and cuts the link from each host to the next, in that
+// direction only. With three hosts, each host can then reach only one of its neighbors.
 func (w *World) ring() func() {
 	var undo []func()
 	agentHosts := w.Machines()
@@ -168,7 +170,7 @@ func (w *World) ring() func() {
 	return all(undo)
 }
 
-// all returns a function that calls each of the given functions.
+// all combines several undo functions into one.
 func all(undo []func()) func() {
 	return func() {
 		for _, f := range undo {
@@ -190,5 +192,6 @@ func (w *World) loseStore() func() {
 	}
 }
 
-// Slowness returns the most that incidents currently add to one leg of the host's messages.
+// Slowness returns the maximum latency that ongoing incidents add to a request or reply of the
+// host.
 func (h *Host) Slowness() time.Duration { return h.slow }

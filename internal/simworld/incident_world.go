@@ -10,9 +10,9 @@ import (
 	"github.com/pghad/pghad/internal/simworld/hosttime"
 )
 
-// Begin starts an incident that applies to any program: one that affects its process, its host, its
-// connections or the store. It returns a function that ends the incident, or nil if the incident
-// could not be started, and reports whether the verb is known.
+// Begin starts a generic incident, that is, one that affects an agent's process, host, connections
+// or store, regardless of the program. It returns a function that ends the incident, or nil if the
+// incident could not be started. It also reports whether the incident's verb is known.
 func (w *World) Begin(i Incident, h *Host) (undo func(), known bool) {
 	nothing := func() {}
 	switch i.Verb {
@@ -94,7 +94,8 @@ func (h *Host) PauseAgent() (undo func()) {
 	return a.Resume
 }
 
-// StopAgent asks the host's agent to exit. undo starts the next agent once it has exited.
+// StopAgent asks the host's agent to exit. The returned function starts a new agent once the old
+// agent has exited.
 func (h *Host) StopAgent(cause error) (undo func()) {
 	if !h.Alive() || h.Agent.paused {
 		return nil
@@ -166,7 +167,8 @@ func (h *Host) ChangeTime(change func(*hosttime.Time)) {
 	}
 }
 
-// requeue reschedules items that were waiting for a host, no earlier than now.
+// requeue reschedules items that were waiting for a host. Overdue items are scheduled for the
+// current time.
 func (w *World) requeue(items []*Item) {
 	for _, it := range items {
 		it.Due = max(it.Due, w.Now())

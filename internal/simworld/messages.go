@@ -9,9 +9,10 @@ import (
 // ErrRefused indicates that no agent accepted a message, so it definitely had no effect.
 var ErrRefused = errors.New("connection refused")
 
-// Message is a request to the agent on another host, and its reply. The request travels, the agent
-// that is running on arrival answers it, and the reply travels back. At each step the link may be
-// cut or the agent dead, and then no reply arrives. A paused agent answers after it resumes.
+// Message represents a request to the agent on another host, and the reply. The request crosses the
+// network, the agent that is running when it arrives handles it, and the reply crosses the network
+// again. If the link is cut or the agent is dead at any step, no reply arrives. A paused agent
+// replies after it resumes.
 type Message struct {
 	To   string // destination host
 	Key  string // content of the request; orders messages sent at the same instant
@@ -23,7 +24,8 @@ type Message struct {
 	Answer func(to *Agent)
 	// Answered, if not nil, is called by the driver after the agent has answered.
 	Answered func(m *Message)
-	// Says formats the reply for the transcript. refused is ErrRefused if there is no reply.
+	// Says formats the reply for the transcript. Its argument is ErrRefused if no agent accepted
+	// the message.
 	Says func(refused error) string
 	// Heard is called by the driver immediately before the sender continues, and returns the
 	// sender's error.
@@ -42,8 +44,8 @@ type Message struct {
 // Over reports whether the sender has stopped waiting.
 func (m *Message) Over() bool { return m.task.over }
 
-// Ask sends a message and waits for the reply. If ctx is done first, it returns gaveUp and the
-// cause, and it is unknown whether the message arrived.
+// Ask sends a message and waits for the reply. If ctx is done first, Ask returns true and the
+// context's cause, and it is unknown whether the message arrived.
 func (a *Agent) Ask(ctx context.Context, m *Message) (gaveUp bool, err error) {
 	m.sender = a
 	return a.Exchange(ctx, "peer", m.Key, m.send)
@@ -60,7 +62,7 @@ func (m *Message) send(t *Task, id ID) {
 	w.After(w.peerLatency("request", id)+w.slowness("request", id, m.sender.Host.Name, m.To), id, m.label(m.Asks), m.arrive)
 }
 
-// arrive runs when the request would reach the destination host.
+// arrive runs at the time when the request is due at the destination host.
 func (m *Message) arrive() {
 	w, from := m.sender.world, m.sender.Host.Name
 	if !w.peersReach(from, m.To) || (!m.late && w.Network.Of("lost request", m.id).Chance(w.cfg.Network.Loss)) {

@@ -10,8 +10,8 @@ import (
 // Network describes how the network behaves while no link is cut. The zero value is a reliable
 // network.
 type Network struct {
-	// The latency of one leg of a store call, or of a watch update, lies between LatencyMin and
-	// LatencyMax (default 0.2 to 2 ms). One leg in a hundred takes up to Tail.
+	// LatencyMin and LatencyMax bound the latency of a store request, a reply or a watch update
+	// (default 0.2 to 2 ms). One message in a hundred takes up to Tail.
 	LatencyMin, LatencyMax, Tail time.Duration
 	// Loss is the probability that a request or reply is lost. Half of the lost requests arrive
 	// later, after their senders have given up.
@@ -22,10 +22,11 @@ type Network struct {
 	// values from the start of the call, and others from slightly later. ZooKeeper lists always
 	// behave this way.
 	Torn float64
-	// Dated is the probability that, after a node renews its session, its watches report how recent
-	// their state is (Update.AsOf). Single-object stores always do.
+	// Dated is the probability that, after a node renews its session, its watches report the time
+	// as of which their state is current (Update.AsOf). Single-object stores always report that
+	// time.
 	Dated float64
-	// Peers, if not zero, is the maximum latency of one leg between two agents.
+	// Peers, if not zero, is the maximum one-way latency between two agents.
 	Peers time.Duration
 }
 
@@ -67,7 +68,7 @@ func (n Network) defaults() Network {
 // link is one direction of the connection between two hosts.
 type link struct{ from, to string }
 
-// latency returns the latency of one leg.
+// latency returns the one-way latency of a request, reply or watch update.
 func (w *World) latency(leg string, id ID) time.Duration {
 	n := w.cfg.Network
 	roll := w.Network.Of(leg, id)
@@ -77,7 +78,7 @@ func (w *World) latency(leg string, id ID) time.Duration {
 	return roll.Spread(n.LatencyMin, n.LatencyMax)
 }
 
-// peerLatency returns the latency of one leg between two agents.
+// peerLatency returns the one-way latency of a message between two agents.
 func (w *World) peerLatency(leg string, id ID) time.Duration {
 	if longest := w.cfg.Network.Peers; longest > 0 {
 		return w.Network.Of(leg, id).Between(w.cfg.Network.LatencyMin, longest)

@@ -28,8 +28,8 @@ type authority interface {
 	Close()
 }
 
-// cell is the single object on which each client runs its own store with dcs/object. Sessions
-// expire by the clients' clocks.
+// cell is the object of a single-object store. Each client runs its own dcs/object store on top of
+// the object, and sessions expire according to the clients' clocks.
 type cell struct {
 	world *World
 
@@ -187,8 +187,8 @@ func (s *objectStore) Watch(ctx context.Context, prefix string) <-chan dcs.Updat
 	return updates
 }
 
-// notifyApplied notifies the oracles of the transactions that a replacement applied. It is called
-// by the driver.
+// notifyApplied notifies the oracles of the transactions that were applied by replacing the
+// object's content. It is called by the driver.
 func (s *objectStore) notifyApplied(before, now map[string]entry) {
 	s.mu.Lock()
 	var done []dcs.Txn

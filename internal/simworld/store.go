@@ -13,8 +13,8 @@ import (
 )
 
 // store is an agent's connection to the simulated store. Each call has three steps: the request
-// travels, the authority applies it, and the reply travels back. At each step the link may be cut,
-// and the caller may have given up or died.
+// crosses the network, the shared store state (the authority) applies it, and the reply crosses the
+// network. At each step the link may be cut, and the caller may have stopped waiting or died.
 type store struct {
 	agent  *Agent
 	client dcs.Store
@@ -23,8 +23,8 @@ type store struct {
 
 var _ dcs.Store = (*store)(nil)
 
-// do performs a call. traced adds its content to the trace, and the driver calls apply at the
-// authority.
+// do performs a store call. The "traced" callback adds the content of the call to the trace. The
+// driver runs the "apply" callback when the request reaches the store.
 func (s *store) do(ctx context.Context, kind, key string, write bool, traced func(ID) ID, apply func(context.Context) error) error {
 	return s.perform(ctx, &storeCall{kind: kind, key: key, write: write, traced: traced, apply: apply})
 }
@@ -113,7 +113,7 @@ func (c *storeCall) send(t *Task, id ID) {
 	w.After(delay, id, c.label("sends"), c.arrive)
 }
 
-// arrive runs when the request would reach the authority.
+// arrive runs at the time when the request is due at the store.
 func (c *storeCall) arrive() {
 	w := c.world()
 	if c.write && c.store.agent.Host.unwritable > 0 {
@@ -198,7 +198,7 @@ func Share(shared dcs.Store) {
 	}
 }
 
-// list is called by the driver.
+// list lists the keys under prefix. It is called by the driver.
 func (s *store) list(ctx context.Context, prefix string) ([]dcs.KV, error) {
 	w := s.agent.world
 	if s.shares && w.listed != nil && w.listedUnder == prefix {
@@ -233,7 +233,7 @@ func (s *store) tear(id ID, prefix string) *tornList {
 	return &tornList{world: w, id: id, began: began}
 }
 
-// takes returns how much longer the list takes than a snapshot.
+// takes returns the extra duration of the torn list compared with a snapshot.
 func (l *tornList) takes() time.Duration {
 	if l == nil {
 		return 0
@@ -241,7 +241,7 @@ func (l *tornList) takes() time.Duration {
 	return l.world.Network.Of("how torn", l.id).Spread(time.Millisecond, 300*time.Millisecond)
 }
 
-// with returns the result of the list, given the state at its end.
+// with returns the result of the list call, given the store's keys at the end of the call.
 func (l *tornList) with(now []dcs.KV) []dcs.KV {
 	if l == nil {
 		return now
@@ -298,9 +298,9 @@ func (s *store) Commit(ctx context.Context, txn dcs.Txn) (rev dcs.Revision, err 
 	return rev, err
 }
 
-// txnName names a transaction by the keys that it writes or, failing that, by the keys in its
-// conditions. The twin keys of locks are left out. A call therefore takes as long as it would
-// without them, and stored plans keep the schedules they were written for.
+// txnName names a transaction by the keys that it writes or, if there are none, by the keys in its
+// conditions. It omits the companion keys of locks. The name determines the latency of the call, so
+// omitting these keys preserves the schedules that stored plans were written for.
 func txnName(txn dcs.Txn) string {
 	var names []string
 	for _, op := range txn.Then {
@@ -355,8 +355,8 @@ func (s *session) Renew(ctx context.Context) error {
 	})
 }
 
-// date makes the agent's watches report, with probability Network.Dated, that their state is no
-// older than the request being answered. It is called by the driver.
+// date makes each of the agent's watches report, with probability Network.Dated, that its state is
+// current as of the time at which the request was sent. It is called by the driver.
 func (s *store) date(sent time.Time) {
 	w := s.agent.world
 	for _, wa := range w.watches {

@@ -60,15 +60,15 @@ type Config struct {
 	Transcript io.Writer
 	// Detailed includes reads and renewals in the transcript.
 	Detailed bool
-	// Object selects a single-object store; see cell.
+	// Object selects a single-object store; see the cell type.
 	Object bool
 	// Writes adds the crash point "after write", which is reached after a write to the store has
 	// been applied and before the agent receives the reply.
 	Writes bool
-	// Careful makes the world wait for all goroutines after every event, even if none can have been
-	// woken, and record the stack of every arrival. Without it, World.Ambiguous reports whether a
-	// run was one of the few in which this would have made a difference. Runs are otherwise the
-	// same, but slower.
+	// Careful makes the world wait for all goroutines after every event, even if the event cannot
+	// have woken any, and record the stack of every arrival. This slows a run down and rarely
+	// changes it. If Careful is not set, World.Ambiguous reports whether it would have made a
+	// difference.
 	Careful bool
 }
 
@@ -104,12 +104,12 @@ type World struct {
 	// with Config.Careful.
 	RealTimerUse  string
 	AgentsChanged bool // an agent was started or stopped since the last Settle
-	Ambiguous     bool // two arrivals differed at most in their stacks, which were not recorded
+	Ambiguous     bool // two arrivals could be ordered only by their stacks, which were not recorded
 
 	cfg   Config
 	base  clock.Clock // the bubble's clock
 	began time.Time
-	time  time.Duration // time since began; changed by the driver while all goroutines are blocked
+	time  time.Duration // elapsed world time; changed by the driver while all goroutines are blocked
 	cell  *cell         // set with Config.Object; otherwise the store has its own clock and sessions
 	store dcs.Store     // used by the oracles
 	hosts []*Host
@@ -137,8 +137,8 @@ type World struct {
 	drained  time.Duration // time up to which the timers of dead agents have fired
 }
 
-// Run creates a world in its own bubble and calls drive, which decides what happens and for how
-// long. When drive returns, Run shuts everything down.
+// Run creates a world in its own synctest bubble and calls the drive function, which controls the
+// simulation. When that function returns, Run shuts everything down.
 func Run(t *testing.T, cfg Config, drive func(w *World) error) {
 	t.Helper()
 	defer useSingleProc()()
@@ -258,7 +258,8 @@ func (w *World) Start(hosts ...string) {
 	w.Settle()
 }
 
-// RunUntil runs the world until done returns true, for at most d, and reports whether it did.
+// RunUntil runs the world until the done function returns true or d has elapsed. It reports whether
+// the done function returned true.
 func (w *World) RunUntil(d time.Duration, done func() bool) bool {
 	until := w.Now() + d
 	for !done() {
@@ -348,8 +349,9 @@ func (w *World) end() {
 		w.requeue(h.frozen)
 		h.frozen = nil
 	}
-	// Timers that an agent created after it was killed include deadClockJump. Remove that offset,
-	// or they would be queued behind every timer that its other goroutines create until then.
+	// The due times of timers that an agent created after it was killed include deadClockJump.
+	// Remove that offset, or those timers would be queued behind every timer that the agent's other
+	// goroutines create in the meantime.
 	w.queue.Reorder(func(it *Item) time.Duration {
 		if it.timer != nil && it.timer.deadline >= deadClockJump {
 			it.Due = max(it.timer.host.Time.When(it.timer.deadline-deadClockJump), w.time)

@@ -27,7 +27,8 @@ type Call struct {
 	Txn  dcs.Txn // the transaction of a commit, or the guards of a renewal
 }
 
-// Proves reports whether the call can verify leases.
+// Proves reports whether the call can verify that leases are still held, that is, whether it is a
+// commit or a conditional renewal.
 func (c Call) Proves() bool {
 	return c.Kind == Commit || c.Kind == Renew && len(c.Txn.If) > 0
 }
@@ -50,8 +51,9 @@ type Fault struct {
 	Mute    bool          // the reply never arrives
 	Fail    bool          // report an unknown outcome immediately
 	Late    time.Duration // with Fail or Refuse: additional request delay
-	// Refuse is an error that claims that nothing was done, which is false unless Lost is set. It
-	// is returned after the request has been applied, or immediately if Late or Lost is set.
+	// Refuse is an error that tells the caller that the request had no effect. Unless Lost is set,
+	// the request is applied anyway. The error is returned after the request has been applied, or
+	// immediately if Late or Lost is set.
 	Refuse error
 }
 

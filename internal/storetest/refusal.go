@@ -24,8 +24,9 @@ type Refusal struct {
 	text   string
 }
 
-// Refuse returns a Refusal with the given status and body. The store's error must wrap want and
-// contain text. If want is dcs.ErrAmbiguous, reads must return dcs.ErrUnavailable instead.
+// Refuse returns a Refusal with the given status and body. The store's error must wrap the want
+// error and contain the given text. If want is dcs.ErrAmbiguous, reads must return
+// dcs.ErrUnavailable instead.
 func Refuse(status int, body string, want error, text string) Refusal {
 	return Refusal{status, body, want, text}
 }
@@ -41,8 +42,8 @@ func gateways() map[string]Refusal {
 }
 
 // Refused verifies how a store reports each refusal, and each gateway error, for reads and writes.
-// The request must be sent only once, and the error must be a single line. absent must answer a
-// read as if the object did not exist, and return false for all other requests.
+// The request must be sent only once, and the error must be a single line. The absent callback must
+// respond to a read as if the object did not exist, and must return false for all other requests.
 func Refused(t *testing.T, open func(t *testing.T, endpoint string) dcs.Store, absent func(http.ResponseWriter, *http.Request) bool, refusals map[string]Refusal) {
 	t.Helper()
 	maps.Copy(refusals, gateways())

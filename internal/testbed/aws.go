@@ -2,7 +2,7 @@ package testbed
 
 import (
 	"context"
-	_ "embed" // of dynamodb.py
+	_ "embed" // for dynamodb.py
 	"fmt"
 	"os"
 	"os/exec"

@@ -84,7 +84,8 @@ type Cluster struct {
 	password    string // client role password
 	replication string // replication role password
 	api         string // API password, used when the API is not on loopback
-	// files is the certificate of the embedded store. It is nil on loopback, where TLS is not used.
+	// files holds the certificate files of the embedded store. It is nil on loopback, where TLS is
+	// not used.
 	files *Certificate
 	// servers is the certificate for replication connections. It is created on first use.
 	servers *Certificate
@@ -531,7 +532,7 @@ func (c *Cluster) KillAgent(name string) error {
 	return c.onAgent(name, func(n *clusterNode) error { return n.process.kill() })
 }
 
-// onAgent calls do with the node locked. It fails if the agent is not running.
+// onAgent calls the given function with the node locked. It fails if the agent is not running.
 func (c *Cluster) onAgent(name string, do func(*clusterNode) error) error {
 	node, err := c.node(name)
 	if err != nil {
@@ -834,8 +835,8 @@ func (c *Cluster) PlantWriter(ctx context.Context, primary string, clients *work
 	})
 }
 
-// Twin starts a writable copy of the primary outside the cluster, which is the split brain that
-// pghad must prevent. The caller must kill it.
+// Twin starts a writable copy of the primary outside the cluster, to simulate the split brain that
+// pghad must prevent. The caller must kill the copy.
 func (c *Cluster) Twin(ctx context.Context, primary string) (*PostgresServer, error) {
 	node, err := c.node(primary)
 	if err != nil {

@@ -103,8 +103,8 @@ func (c *Cluster) Logs(name string) ([]string, error) {
 }
 
 // StartDuplicate starts a second agent with the name of an existing node but its own host,
-// directory and ports, as happens when a configuration file is copied. Calling stop kills the
-// duplicate and its children and removes its files.
+// directory and ports, as happens when a configuration file is copied. The returned function kills
+// the duplicate and its children and removes its files.
 func (c *Cluster) StartDuplicate(name string) (stop func() error, err error) {
 	node, err := c.node(name)
 	if err != nil {

@@ -218,14 +218,14 @@ func TestComeback(t *testing.T) {
 	}
 }
 
-// cloned replaces the data directory.
+// cloned simulates a clone by replacing the data directory.
 func cloned(t *testing.T, data string) {
 	t.Helper()
 	require.NoError(t, os.Rename(data, data+".old"))
 	require.NoError(t, os.Mkdir(data, 0o700))
 }
 
-// rewound creates the file that remains after pg_rewind and a server start.
+// rewound simulates a rewind by creating the file that remains after pg_rewind and a server start.
 func rewound(t *testing.T, data string) {
 	t.Helper()
 	require.NoError(t, os.WriteFile(filepath.Join(data, "backup_label.old"), []byte("x"), 0o600))

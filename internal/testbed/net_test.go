@@ -18,7 +18,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// ownerVariable makes the test binary run owner instead of the tests.
+// ownerVariable names the environment variable that makes the test binary run the owner function
+// instead of the tests.
 const ownerVariable = "TESTBED_OWNER"
 
 func TestMain(m *testing.M) {
@@ -317,7 +318,8 @@ func TestSlow(t *testing.T) {
 	require.NoError(t, err)
 	healBack, err := n.Slow(t.Context(), back, back/10, Cut{From: []string{"b"}, To: []string{"a", Clients}, OneWay: true, Ports: PostgresTraffic()})
 	require.NoError(t, err)
-	// takes returns the minimum of several attempts, because load can only add delay.
+	// takes measures the latency. It returns the minimum of several attempts, because load can only
+	// add delay.
 	takes := func(from, to net.Conn) time.Duration {
 		least := waitTimeout
 		for range 5 {

@@ -24,7 +24,8 @@ type objectServer struct {
 	command          func() *exec.Cmd
 	// open creates a client for an object through the given endpoint.
 	open func(endpoint, object string) (dcs.Store, error)
-	// ready checks the server once and creates any required resources. If nil, read is used.
+	// ready checks the server once and creates any required resources. If it is nil, the read
+	// method is used.
 	ready func(ctx context.Context, endpoint string) error
 }
 

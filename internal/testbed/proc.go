@@ -206,8 +206,8 @@ func Running(dir string) []string {
 	return lines
 }
 
-// Sweep cleans up after a caller that has died. It waits for the processes that use dir (see
-// Running) to exit, kills them once grace is done, and removes dir.
+// Sweep cleans up after a process that has died. It waits for the processes that use dir (see
+// Running) to exit, kills them when the grace context is done, and removes dir.
 func Sweep(grace context.Context, dir string) error {
 	ticker := time.NewTicker(20 * time.Millisecond)
 	defer ticker.Stop()

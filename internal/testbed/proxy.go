@@ -33,10 +33,10 @@ type proxied struct {
 	lossy          bool // data from the server has been dropped; guarded by Proxy.mu
 }
 
-// NewProxy listens on a free loopback port and forwards connections to target, a host:port. inspect
-// is called once per connection. The function it returns receives each chunk that the server sends
-// and returns the number of responses that the chunk completes. If inspect is nil, every chunk
-// counts as one response.
+// NewProxy listens on a free loopback port and forwards connections to target, a host:port. The
+// inspect callback is called once per connection and returns a function that counts responses:
+// given a chunk of data from the server, it returns the number of responses that the chunk
+// completes. If inspect is nil, every chunk counts as one response.
 func NewProxy(target string, inspect func() func([]byte) int) (*Proxy, error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -61,8 +61,8 @@ func (p *Proxy) Cut() {
 	p.begin()
 }
 
-// DropReplies discards everything that the server sends and calls dropped for each discarded
-// response. dropped runs with the proxy's lock held and must not call the proxy.
+// DropReplies discards everything that the server sends and calls the given function for each
+// discarded response. The function runs with the proxy's lock held and must not call the proxy.
 func (p *Proxy) DropReplies(dropped func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

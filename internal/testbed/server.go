@@ -143,7 +143,7 @@ func (s *Server) ReplaceData(from string) error {
 // server allows Server and the types that embed it to be members of a group.
 func (s *Server) server() *Server { return s }
 
-// stopped calls do with the lock held. It fails if the server is running.
+// stopped calls the given function with the lock held. It fails if the server is running.
 func (s *Server) stopped(do func() error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -156,7 +156,7 @@ func (s *Server) stopped(do func() error) error {
 	return nil
 }
 
-// running calls do with the lock held. It fails if the server is not running.
+// running calls the given function with the lock held. It fails if the server is not running.
 func (s *Server) running(do func(*process) error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -226,7 +226,7 @@ func (g group[S]) AwaitServing(ctx context.Context) error {
 	return g.Each(func(s *Server) error { return s.AwaitServing(ctx) })
 }
 
-// Each calls do for all members concurrently and joins the errors.
+// Each calls the given function for all members concurrently and joins the errors.
 func (g group[S]) Each(do func(*Server) error) error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(g.members))

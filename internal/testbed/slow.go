@@ -13,8 +13,8 @@ type lag struct {
 	ports      []int // see Cut.Ports
 }
 
-// delayRule is an active delay created by Slow. It lists the affected routes by the host whose link
-// applies the delay.
+// delayRule is an active delay created by Slow. It lists the affected routes, grouped by the host
+// whose link applies the delay.
 type delayRule struct {
 	lag
 
@@ -25,11 +25,12 @@ type delayRule struct {
 type route struct{ from, to place }
 
 // Slow delays the packets that the given cuts would drop, by a fixed time plus a random jitter.
-// With Cut.OneWay, only one direction is delayed. Packets of a connection stay in order. heal works
-// as for Cut; packets in flight at that moment are lost and retransmitted by their sender.
+// With Cut.OneWay, only one direction is delayed. Packets of a connection stay in order. The
+// returned heal function works as for Cut. Packets that are in flight when it is called are lost,
+// and their sender retransmits them.
 //
-// Until then, this process forwards all traffic of the affected hosts, preferring those in From.
-// This requires /dev/net/tun.
+// While the delay is active, this process forwards all traffic of the hosts that apply it, which
+// are normally the hosts in Cut.From. This requires /dev/net/tun.
 func (n *Net) Slow(ctx context.Context, by, jitter time.Duration, cuts ...Cut) (heal func() error, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -64,8 +65,8 @@ func (n *Net) Slow(ctx context.Context, by, jitter time.Duration, cuts ...Cut) (
 }
 
 // routes returns the distinct routes between two groups, keyed by the host whose link applies the
-// delay. That is the host in the first group, which is usually smaller, unless that place is this
-// process.
+// delay. It chooses the endpoint in the first group, which is usually the smaller group. If that
+// endpoint is this process, it chooses the other endpoint.
 func routes(from, to []place, oneWay bool) map[*Host][]route {
 	found, seen := map[*Host][]route{}, map[route]bool{}
 	add := func(at *Host, w route) {

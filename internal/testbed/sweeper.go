@@ -41,8 +41,9 @@ func (s *Sweeper) Stop() error {
 	return err
 }
 
-// Orphaned blocks in the sweeper until its parent has died, which it detects by EOF on parent, its
-// standard input. It returns false if ctx is done first.
+// Orphaned is called in the sweeper process and blocks until the parent process has died. The
+// parent argument is the sweeper's standard input, which reaches EOF at that point. Orphaned
+// returns false if ctx is done first.
 func Orphaned(ctx context.Context, parent io.Reader) bool {
 	orphaned := make(chan struct{})
 	go func() { // exits with the process

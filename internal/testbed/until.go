@@ -15,7 +15,8 @@ func (f FinalError) Error() string { return f.Err.Error() }
 // Unwrap returns the underlying error.
 func (f FinalError) Unwrap() error { return f.Err }
 
-// Until calls try at the given interval until it returns nil or ctx is done.
+// Until calls the try function at the given interval until that function returns nil or ctx is
+// done.
 func Until(ctx context.Context, every time.Duration, what string, try func(context.Context) error) error {
 	ticker := time.NewTicker(every)
 	defer ticker.Stop()

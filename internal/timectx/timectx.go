@@ -12,8 +12,8 @@ import (
 )
 
 // With returns a context that is canceled after d on clk. Its cause wraps context.DeadlineExceeded
-// and names the operation, what. If d is zero or negative, the context is canceled immediately. The
-// caller must call the cancel function.
+// and includes the what argument, which names the operation. If d is zero or negative, the context
+// is canceled immediately. The caller must call the cancel function.
 func With(ctx context.Context, clk clock.Clock, d time.Duration, what string) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	overdue := func() {

@@ -54,11 +54,11 @@ func OpenBurst(ctx context.Context, target Target, name string, n int) (*Burst, 
 	return b, nil
 }
 
-// Run starts writing on all sessions and then calls begun. Each session writes continuously until a
-// write is not acknowledged within the statement timeout. Run returns when all sessions have
-// stopped or ctx is done. It must be called only once.
+// Run starts writing on all sessions and then calls the begun callback. Each session writes
+// continuously until a write is not acknowledged within the statement timeout. Run returns when all
+// sessions have stopped or ctx is done. It must be called only once.
 //
-// The node may be frozen when Run is called, and begun may resume it.
+// The node may be frozen when Run is called, and the callback may resume the node.
 func (b *Burst) Run(ctx context.Context, begun func() error) (BurstResult, error) {
 	var (
 		mu      sync.Mutex

@@ -65,8 +65,8 @@ func (r Report) LostIDs() []uint64 {
 	return slices.Compact(ids)
 }
 
-// Verdict returns the most severe finding. Two writers take precedence over lost rows, because they
-// would explain the loss.
+// Verdict returns the most severe finding. A split brain (two writers) takes precedence over lost
+// rows, because it would explain the loss.
 func (r Report) Verdict() Verdict {
 	switch {
 	case len(r.Conflicts) > 0:
@@ -220,7 +220,8 @@ func (r *Report) checkStandby(
 	}
 }
 
-// compare records the acknowledged entries that node lacks and the failed entries that it has.
+// compare records the acknowledged writes that are missing on a node, and the failed writes that
+// are present on it.
 func (r *Report) compare(node string, entries []Entry, rows map[uint64]bool) {
 	for _, entry := range entries {
 		switch {

@@ -63,9 +63,9 @@ func (g *Gaps) All() []Gap {
 	return append([]Gap(nil), g.gaps...)
 }
 
-// Longest returns the longest gap that ended after since, or the zero Gap if there is none. If
-// since is the time of a fault, this is the resulting outage, measured from the last acknowledgment
-// before it.
+// Longest returns the longest gap that ended after the given time, or the zero Gap if there is
+// none. Given the time of a fault, it returns the resulting outage, measured from the last
+// acknowledgment before the outage.
 func (g *Gaps) Longest(since time.Duration) Gap {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -90,8 +90,8 @@ func (g *Gaps) Between(from, to time.Duration) []Gap {
 	return found
 }
 
-// Open returns the length of the current gap at now. It returns 0 if that is below GapFloor, before
-// the first acknowledgment, and after End.
+// Open returns the length of the ongoing gap at the given time. It returns 0 if the gap is shorter
+// than GapFloor, before the first acknowledgment, and after End.
 func (g *Gaps) Open(now time.Duration) time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()

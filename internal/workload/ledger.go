@@ -128,7 +128,8 @@ func (l *Ledger) Begin(e Entry) (Entry, error) {
 	return e, nil
 }
 
-// End records the outcome of a write. seen is the ledger time at which the outcome became known.
+// End records the outcome of a write. The seen argument is the ledger time at which the outcome
+// became known.
 func (l *Ledger) End(e Entry, seen time.Duration, outcome Outcome, reason string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -44,9 +44,9 @@ type RegistersConfig struct {
 	Now    func() time.Duration // must be monotonic
 	Count  int                  // number of clients; default 4
 	Every  time.Duration        // interval between a client's operations; default 50 ms
-	// Clients move to the next register after Ops operations or after Unknown operations with an
-	// unknown outcome, because the cost of checking a history grows with both. The defaults are 300
-	// and 12.
+	// Ops and Unknown limit the total number of operations on a register, and the number of
+	// operations with an unknown outcome. At either limit, the clients move to the next register,
+	// because the cost of checking a history grows with both numbers. The defaults are 300 and 12.
 	Ops, Unknown int
 }
 
@@ -60,8 +60,8 @@ type Registers struct {
 
 	mu       sync.Mutex
 	number   int // current register
-	ops      int // operations on it
-	unknown  int // those with an unknown outcome
+	ops      int // operations on the current register
+	unknown  int // number of those operations with an unknown outcome
 	lastSeen int64
 	history  []RegisterOp
 }

@@ -27,7 +27,7 @@ type WritersConfig struct {
 type Writers struct {
 	ledger *Ledger
 	gaps   Gaps
-	newest atomic.Int64 // ledger time at which the newest session with an acknowledgment was opened
+	newest atomic.Int64 // ledger time at which the newest session that has had a write acknowledged was opened
 	workerGroup
 }
 
@@ -110,9 +110,9 @@ func StartWriters(config WritersConfig) (*Writers, error) {
 // Gaps returns the gaps between the acknowledgments of all writers.
 func (w *Writers) Gaps() *Gaps { return &w.gaps }
 
-// Resumed reports whether a write was acknowledged on a session that was opened after since. This
-// shows that clients have found a primary again, as opposed to receiving the last responses of the
-// old one.
+// Resumed reports whether a write was acknowledged on a session that was opened after the given
+// time. This shows that clients have found a primary again, as opposed to receiving the last
+// responses of the old primary.
 func (w *Writers) Resumed(since time.Duration) bool { return w.newest.Load() > int64(since) }
 
 // Stop stops writing and measuring, and waits for at most the statement timeout. It returns an

@@ -3,7 +3,8 @@ package pgtest
 import "github.com/pghad/pghad/pg"
 
 // checkpointer models the checkpointer process. Besides writing checkpoints, it is the only process
-// that turns synchronous commit waits on or off for the whole server (X4, X8).
+// that turns synchronous commit waits on or off for the whole server (rules X4 and X8 in the
+// package documentation).
 type checkpointer struct {
 	alive     bool
 	frozen    bool

@@ -16,7 +16,7 @@ const (
 	Waiting Outcome = "waiting" // the client has not received a response yet
 	Acked   Outcome = "acked"
 	// Cancelled means that the client received success with a warning that the commit may not have
-	// been replicated. Treat it as an unknown outcome (P1).
+	// been replicated. Treat it as an unknown outcome (rule P1 in the package documentation).
 	Cancelled Outcome = "cancelled"
 	Unknown   Outcome = "unknown" // the connection was lost
 )
@@ -94,7 +94,7 @@ func (s *Session) do(what string, change func() error) error {
 	return s.p.s.c.doOn(s.p.s, s.label, what, change)
 }
 
-// SetLevel sets synchronous_commit for the session (P5).
+// SetLevel sets synchronous_commit for the session (rule P5 in the package documentation).
 func (s *Session) SetLevel(l Level) {
 	_ = s.do(" sets synchronous_commit", func() error { s.level = l; return nil })
 }
@@ -164,12 +164,13 @@ func (s *Session) Busy() bool { return locked(s.p.s.c, func() bool { return s.co
 func (s *Session) Name() string { return s.label }
 
 // Cancel sends a cancel request. If a commit is waiting for standbys, the client then receives
-// success with a warning (P1).
+// success with a warning (rule P1 in the package documentation).
 func (s *Session) Cancel() {
 	_ = s.do(" is cancelled", func() error { s.sendSignal(signalCancel); return nil })
 }
 
-// Terminate models pg_terminate_backend. It does not roll back a commit in progress (P2).
+// Terminate models pg_terminate_backend. It does not roll back a commit in progress (rule P2 in the
+// package documentation).
 func (s *Session) Terminate() {
 	_ = s.do(" is terminated", func() error { s.sendSignal(signalTerminate); return nil })
 }
@@ -193,7 +194,7 @@ func (s *Session) Close() {
 
 // GiveUp sends a cancel request and closes the connection, as pgx and other drivers do when the
 // caller's context expires. The commit becomes visible even though no standby has it, and the
-// client never learns the outcome (P1).
+// client never learns the outcome (rule P1 in the package documentation).
 func (s *Session) GiveUp() {
 	s.Close()
 	s.Cancel()

@@ -163,7 +163,7 @@ func (c *Cluster) passes(from, to string) bool {
 	return from == to || c.cfg.Reachable(from, to)
 }
 
-// do runs change under the cluster's lock as one step, then calls Config.OnStep.
+// do runs the change function under the cluster's lock as one step, then calls Config.OnStep.
 func (c *Cluster) do(what string, change func() error) error { return c.doOn(nil, "", what, change) }
 
 // doOn is like do, for a change that only the processes of server s can observe (see View). A nil s

@@ -21,8 +21,8 @@ var conformance embed.FS
 
 const conformanceDir = "testdata/conformance"
 
-// Factory creates the servers for one recipe, with one empty host per name. It must register its
-// cleanup with t.Cleanup.
+// Factory creates the servers for one recipe (a conformance test script), with one empty host per
+// name. It must register its cleanup with t.Cleanup.
 type Factory func(t *testing.T, names []string) Servers
 
 // An Option configures Run.
@@ -180,7 +180,7 @@ type Servers interface {
 	Prepare(ctx context.Context) error
 	// Control returns a node's controller.
 	Control(node string) Control
-	// Route returns the host and port at which node reaches the node named to.
+	// Route returns the host and port that the first node uses to connect to the second node.
 	Route(node, to string) pg.Upstream
 
 	Time

@@ -116,8 +116,8 @@ func (k *Controller) effect(ctx context.Context, name string, change func() erro
 	})
 }
 
-// await waits until done, which is called with the cluster's lock held, returns true. It skips the
-// Runner if the condition already holds.
+// await waits until the done callback returns true. The callback runs with the cluster's lock held.
+// If the condition already holds, await does not call the Runner.
 func (k *Controller) await(ctx context.Context, what string, done func() bool) error {
 	if locked(k.c, done) {
 		return nil
@@ -130,7 +130,7 @@ func (k *Controller) await(ctx context.Context, what string, done func() bool) e
 }
 
 // session waits until the server accepts or rejects a new connection. If the connection is
-// accepted, it calls use with the cluster's lock held.
+// accepted, it calls the given function with the cluster's lock held.
 func (k *Controller) session(ctx context.Context, name string, use func(*process) error) error {
 	if err := k.run.Effect(ctx, name); err != nil {
 		return err
@@ -280,8 +280,8 @@ func (k *Controller) answers() bool {
 	return true
 }
 
-// status samples the server's state. A non-nil unanswered is the reason why the query got no
-// response.
+// status samples the server's state. If the status query got no response, the unanswered argument
+// is the reason.
 func (s *server) status(unanswered error) pg.Status {
 	status := pg.Status{Generation: s.generation, Process: s.ended, Health: pg.HealthDead, Boot: fmt.Sprintf("%s.%d", s.Name, s.boots)}
 	p := s.proc

@@ -91,7 +91,8 @@ func (k *Controller) dropFutureHistories(ctx context.Context, held pg.Position, 
 	return err
 }
 
-// futureTimelines returns the timelines between held and next that have a real history file.
+// futureTimelines returns the timelines that lie between the server's position (held) and the new
+// timeline (next) and have a real history file.
 func (d *disk) futureTimelines(held pg.Position, next pg.Timeline) []pg.Timeline {
 	var timelines []pg.Timeline
 	for t := held.Timeline + 1; t < next; t++ {
@@ -140,8 +141,8 @@ func (k *Controller) signalPromotion(ctx context.Context, warrant pg.Warrant, he
 	return k.awaitPromotion(ctx, next)
 }
 
-// reserve forces the server to choose timeline next by writing placeholder history files for the
-// unused IDs below it. It reports whether it wrote any.
+// reserve forces the server to choose the given timeline ID by writing placeholder history files
+// for the unused IDs below that ID. It reports whether it wrote any files.
 func (d *disk) reserve(held pg.Position, next pg.Timeline) (bool, error) {
 	if d.hasHistory(next) {
 		return false, fmt.Errorf("history file for timeline %d already exists: %w", next, pg.ErrWrongTimeline)
@@ -210,7 +211,7 @@ func (k *Controller) untilStop(ctx context.Context) (context.Context, context.Ca
 }
 
 // promoted finalizes a completed promotion. The placeholders are kept, because a standby on an
-// older timeline requests every intermediate history file (X5).
+// older timeline requests every intermediate history file (rule X5 in the package documentation).
 func (k *Controller) promoted(ctx context.Context, next pg.Timeline) (pg.Promotion, error) {
 	promotion := pg.Promotion{Timeline: next}
 	err := k.effect(ctx, "promote/note", func() error {

@@ -124,7 +124,8 @@ func (k *Controller) lagging(p *process) bool {
 }
 
 // planRewind finds the last checkpoint before the fork point. Like pg_rewind, it trusts control
-// files and timeline IDs, so it finds nothing to do if two diverged timelines share an ID (X7).
+// files and timeline IDs, so it finds nothing to do if two diverged timelines share an ID (rule X7
+// in the package documentation).
 func (k *Controller) planRewind(p *process) (common pg.LSN, nothing bool, err error) {
 	if err := k.checkRewindable(p); err != nil {
 		return 0, false, err
@@ -196,7 +197,7 @@ func forkOf(a, b lineage) (pg.LSN, error) {
 }
 
 // takeCopy replaces the server's data with a copy of the data of p. Recovery will start at the
-// checkpoint from.
+// checkpoint with the given LSN.
 func (s *server) takeCopy(p *process, from pg.LSN) {
 	d, other := &s.disk, &p.s.disk
 	d.wal = other.wal.clone()

@@ -63,8 +63,8 @@ func (k *Controller) StartStandby(ctx context.Context, up pg.Upstream) error {
 }
 
 // startStandby starts the server as a standby of up. If it is already running, it is reconfigured,
-// or restarted if it has run with placeholder history files (X13). The caller must hold the
-// operation lock.
+// or restarted if it has run with placeholder history files (rule X13 in the package
+// documentation). The caller must hold the operation lock.
 func (k *Controller) startStandby(ctx context.Context, up pg.Upstream) error {
 	edit := func(s *settings) { s.Upstream, s.GateOpen = up, true }
 	if !k.running() {

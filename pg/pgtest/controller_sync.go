@@ -49,7 +49,7 @@ func (k *Controller) Ping(ctx context.Context, up pg.Upstream) error {
 	return k.remote(ctx, "look/ping", up, func(*process) error { return nil })
 }
 
-// remote connects to another server and calls use with the cluster's lock held.
+// remote connects to another server and calls the given function with the cluster's lock held.
 func (k *Controller) remote(ctx context.Context, name string, up pg.Upstream, use func(*process) error) error {
 	if err := k.run.Effect(ctx, name); err != nil {
 		return err

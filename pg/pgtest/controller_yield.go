@@ -96,8 +96,8 @@ func (y *handover) serves(w *sender) bool { return w.name == y.to && !y.lags(w) 
 
 func (y *handover) lags(w *sender) bool { return !w.flushKnown || w.flush < y.mark.End }
 
-// stop shuts the server down and terminates walsenders that delay the shutdown. Those known to lag
-// are terminated immediately. After a timeout, so are all others except the target's.
+// stop shuts the server down and terminates walsenders that delay the shutdown. It terminates
+// walsenders that are known to lag immediately, and all others except the target's after a timeout.
 func (y *handover) stop(ctx context.Context) error {
 	k := y.k
 	err := k.effect(ctx, "yield/signal", func() error {

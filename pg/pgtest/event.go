@@ -63,8 +63,8 @@ func (a *eventCollector) concerns(process string) bool {
 	return !a.wanted || !a.fired && a.event.Process == process
 }
 
-// may declares an event of a process. If the event is enabled, may lists it, or runs act if it is
-// the event to fire.
+// may declares an event of a process. If the event is enabled, the collector either lists it or, if
+// it is the event to fire, runs the act function.
 func (a *eventCollector) may(enabled bool, process, action string, act func()) {
 	if !enabled || a.fired {
 		return

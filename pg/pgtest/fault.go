@@ -264,7 +264,7 @@ func (c *Cluster) ForgetConnections(node string) error {
 }
 
 // FillDisk prevents a node from creating new WAL files. Existing files remain writable. A primary
-// that needs a new file crashes (C21).
+// that needs a new file crashes (rule C21 in the package documentation).
 func (c *Cluster) FillDisk(node string) error {
 	return c.do("disk of "+node+" is full", func() error {
 		s := c.server(node)
@@ -319,8 +319,8 @@ func (c *Cluster) Restore(node string, image Image) error {
 }
 
 // AddReceiver connects a tool such as pg_receivewal --synchronous from a node or client, using name
-// as its application_name. The tool acknowledges everything that it receives (P12). The returned
-// function disconnects it.
+// as its application_name. The tool acknowledges everything that it receives (rule P12 in the
+// package documentation). The returned function disconnects it.
 func (c *Cluster) AddReceiver(from, node, name string) (end func(), err error) {
 	return c.AddReceiverAhead(from, node, name, 0)
 }
@@ -356,7 +356,7 @@ func (c *Cluster) AddReceiverAhead(from, node, name string, ahead pg.LSN) (end f
 }
 
 // WriteHistory writes a timeline history file into a node's pg_wal, like one left behind by a tool
-// or an interrupted promotion (X13, X14).
+// or an interrupted promotion (rules X13 and X14 in the package documentation).
 func (c *Cluster) WriteHistory(node string, t pg.Timeline, h pg.History) error {
 	return c.do(fmt.Sprintf("history file of timeline %d on %s", t, node), func() error {
 		s := c.server(node)

@@ -11,7 +11,8 @@ import (
 )
 
 // TestControlFileLagsAfterPromotion verifies that the control file names the old timeline until the
-// first checkpoint after a promotion completes, and that a rewind must wait for it (C10).
+// first checkpoint after a promotion completes, and that a rewind must wait for it (rule C10 in the
+// package documentation).
 func TestControlFileLagsAfterPromotion(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -51,7 +52,8 @@ func TestWithoutLateCheckpoint(t *testing.T) {
 }
 
 // TestCrashInsidePromotion crashes a server after each step of a promotion and checks its state
-// when it restarts in the role that its data directory indicates (C11).
+// when it restarts in the role that its data directory indicates (rule C11 in the package
+// documentation).
 func TestCrashInsidePromotion(t *testing.T) {
 	t.Parallel()
 	steps := []struct {
@@ -103,7 +105,8 @@ func TestCrashInsidePromotion(t *testing.T) {
 }
 
 // TestFastStopShipsEverything verifies that a fast shutdown ships all WAL, including the shutdown
-// checkpoint, to every connected standby, and waits for a frozen walreceiver (P20, C16).
+// checkpoint, to every connected standby, and waits for a frozen walreceiver (rules P20 and C16 in
+// the package documentation).
 func TestFastStopShipsEverything(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -133,7 +136,7 @@ func TestFastStopShipsEverything(t *testing.T) {
 }
 
 // TestImmediateStopShipsNothing verifies that an immediate shutdown ships no further WAL and is not
-// a clean shutdown (C16).
+// a clean shutdown (rule C16 in the package documentation).
 func TestImmediateStopShipsNothing(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -161,7 +164,7 @@ func TestUnflushedCommitIsGone(t *testing.T) {
 }
 
 // TestOrphans verifies that child processes keep running briefly after the postmaster is killed,
-// and that a start waits for them to exit (C17, C19).
+// and that a start waits for them to exit (rules C17 and C19 in the package documentation).
 func TestOrphans(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -183,7 +186,7 @@ func TestOrphans(t *testing.T) {
 }
 
 // TestRewind verifies the preconditions of pg_rewind and the state that an interrupted rewind
-// leaves behind (C14).
+// leaves behind (rule C14 in the package documentation).
 func TestRewind(t *testing.T) {
 	t.Parallel()
 	diverged := func(t *testing.T) *world {
@@ -297,7 +300,7 @@ func TestRewind(t *testing.T) {
 
 // TestCrashRecoveryOfAStandby verifies that a standby started without standby.signal becomes a
 // primary on the old timeline and diverges. For this reason, only a former primary may be started
-// as a primary (C15).
+// as a primary (rule C15 in the package documentation).
 func TestCrashRecoveryOfAStandby(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -310,7 +313,7 @@ func TestCrashRecoveryOfAStandby(t *testing.T) {
 }
 
 // TestRetention verifies that checkpoints remove WAL that a disconnected standby still needs,
-// unless a slot retains it (C20, P26).
+// unless a slot retains it (rules C20 and P26 in the package documentation).
 func TestRetention(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -366,7 +369,7 @@ func TestSlots(t *testing.T) {
 }
 
 // TestClone verifies that an interrupted clone leaves the old data intact, and that a clone fails
-// if its source restarts (C22).
+// if its source restarts (rule C22 in the package documentation).
 func TestClone(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")

@@ -317,7 +317,7 @@ func (t *modelTask) ready() bool {
 	return t.waits == nil || t.impatient || t.ctx.Err() != nil || t.waits()
 }
 
-// pause returns control to the scheduler until waits returns true.
+// pause returns control to the scheduler until the given condition is true.
 func (t *modelTask) pause(waits func() bool) {
 	t.waits = waits
 	t.back <- struct{}{}

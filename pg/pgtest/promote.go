@@ -79,7 +79,7 @@ func (u *startup) promotionStep(p *process) {
 }
 
 // becomePrimary makes the server writable and requests a checkpoint. The control file names the old
-// timeline until that checkpoint completes (C10).
+// timeline until that checkpoint completes (rule C10 in the package documentation).
 func (p *process) becomePrimary() {
 	p.phase, p.startup = phasePrimary, nil
 	if p.s.c.without(RuleSessionsGoOn) {

@@ -93,7 +93,7 @@ func list(names []string) string {
 	return strings.Join(names, " ")
 }
 
-// of builds a question that is answered from a node's status.
+// of builds an observation that is computed from a node's status.
 func of(say func(pg.Status) string) func(*player, []string) string {
 	return func(p *player, a []string) string { return say(p.status(a[0])) }
 }

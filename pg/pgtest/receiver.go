@@ -65,7 +65,7 @@ type conn struct {
 
 func newReceiver(p *process, up pg.Upstream, start pg.LSN, t pg.Timeline) *receiver {
 	// As in PostgreSQL, all replayed WAL is reported as flushed from the first reply on, regardless
-	// of where it came from (X7).
+	// of where it came from (rule X7 in the package documentation).
 	return &receiver{p: p, label: p.s.name(processReceiver), up: up, start: start, timeline: t, written: p.replayed, flushed: p.replayed}
 }
 
@@ -270,7 +270,7 @@ func (r *receiver) handshake(upstream *server) error {
 }
 
 // fetchHistories copies the history files for all timelines from the walreceiver's up to the
-// upstream's. It fails if the upstream lacks one (X5).
+// upstream's. It fails if the upstream lacks one (rule X5 in the package documentation).
 func (r *receiver) fetchHistories(upstream *server) error {
 	own, newest := &r.p.s.disk, upstream.proc.current()
 	for t := max(2, r.timeline); t <= newest; t++ {
@@ -286,7 +286,8 @@ func (r *receiver) fetchHistories(upstream *server) error {
 }
 
 // startable performs the checks of START_REPLICATION. Because the requested position is the start
-// of a segment, a standby that is past the fork point may pass them (C13).
+// of a segment, a standby that is past the fork point may pass them (rule C13 in the package
+// documentation).
 func (r *receiver) startable(upstream *server) error {
 	up := upstream.proc
 	if r.timeline != up.current() {

@@ -150,7 +150,7 @@ func (s *server) exitState() pg.Process {
 }
 
 // startError returns an error if recovery cannot start, because the data is corrupt or the target
-// timeline's history does not contain this server's WAL (X13).
+// timeline's history does not contain this server's WAL (rule X13 in the package documentation).
 func (s *server) startError() error {
 	d := &s.disk
 	if d.damaged {
@@ -228,7 +228,7 @@ func (p *process) insert(kind Kind, commits []string) *Record {
 }
 
 // flush makes the primary's buffered WAL durable. The server crashes if it cannot create a WAL file
-// (C21).
+// (rule C21 in the package documentation).
 func (p *process) flush() {
 	d := &p.s.disk
 	w := &d.wal

@@ -10,7 +10,8 @@ import (
 )
 
 // TestReceiverOutlivesItsConninfo verifies that, while replay is paused, the walreceiver keeps
-// acknowledging commits after primary_conninfo is cleared, and that Fence stops it (X1, C8).
+// acknowledging commits after primary_conninfo is cleared, and that Fence stops it (rules X1 and C8
+// in the package documentation).
 func TestReceiverOutlivesItsConninfo(t *testing.T) {
 	t.Parallel()
 	for rule, want := range map[pgtest.Rule]pgtest.Outcome{"": pgtest.Acked, pgtest.RuleReceiverOutlivesReload: pgtest.Waiting} {
@@ -33,7 +34,7 @@ func TestReceiverOutlivesItsConninfo(t *testing.T) {
 }
 
 // TestConnectingReceiverIsHidden verifies that a connecting walreceiver is missing from
-// pg_stat_wal_receiver but can still connect (X2).
+// pg_stat_wal_receiver but can still connect (rule X2 in the package documentation).
 func TestConnectingReceiverIsHidden(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -64,7 +65,7 @@ func TestConnectingReceiverIsHidden(t *testing.T) {
 
 // TestVoterNeedsASetting verifies that a standby that started with an empty
 // synchronous_standby_names acknowledges commits on its own after promotion, until its checkpointer
-// reads the new value (X4).
+// reads the new value (rule X4 in the package documentation).
 func TestVoterNeedsASetting(t *testing.T) {
 	t.Parallel()
 	for before, want := range map[string]pgtest.Outcome{"": pgtest.Acked, "ANY 1 (c)": pgtest.Waiting} {
@@ -84,7 +85,7 @@ func TestVoterNeedsASetting(t *testing.T) {
 }
 
 // TestReservedTimeline verifies that placeholder history files force the reserved timeline ID, and
-// that standbys can follow the new timeline (X5).
+// that standbys can follow the new timeline (rule X5 in the package documentation).
 func TestReservedTimeline(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -103,7 +104,8 @@ func TestReservedTimeline(t *testing.T) {
 }
 
 // TestPositionAfterRestart verifies that after a restart, the receive position is unknown and the
-// replay position is behind acknowledged commits until local replay finishes (X6, C9).
+// replay position is behind acknowledged commits until local replay finishes (rules X6 and C9 in
+// the package documentation).
 func TestPositionAfterRestart(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{Batch: 1}, "a", "b")
@@ -123,7 +125,7 @@ func TestPositionAfterRestart(t *testing.T) {
 }
 
 // TestPartialRecord verifies that a partial record counts as received, is never replayed, and is
-// excluded from a fenced standby's position (C9).
+// excluded from a fenced standby's position (rule C9 in the package documentation).
 func TestPartialRecord(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -166,8 +168,8 @@ func TestFenceSeesTwoSleeps(t *testing.T) {
 }
 
 // TestTwinTimelines promotes two servers to the same timeline ID. A standby of the first then
-// acknowledges commits of the second that it does not have, and pg_rewind finds nothing to do (X7,
-// C12).
+// acknowledges commits of the second that it does not have, and pg_rewind finds nothing to do
+// (rules X7 and C12 in the package documentation).
 func TestTwinTimelines(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c", "d")
@@ -197,7 +199,7 @@ func TestTwinTimelines(t *testing.T) {
 }
 
 // TestAlignedTwins verifies that a standby splices WAL from two diverged timelines with the same ID
-// if their record boundaries match (C12).
+// if their record boundaries match (rule C12 in the package documentation).
 func TestAlignedTwins(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c", "d")
@@ -221,7 +223,7 @@ func TestAlignedTwins(t *testing.T) {
 }
 
 // TestCascadeAcrossPromotion verifies that a cascading standby acknowledges commits after its
-// upstream is promoted (X9, C24).
+// upstream is promoted (rules X9 and C24 in the package documentation).
 func TestCascadeAcrossPromotion(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -239,7 +241,7 @@ func TestCascadeAcrossPromotion(t *testing.T) {
 }
 
 // TestDropSenders verifies that DropSenders terminates a standby's walsenders and that the
-// cascading standby reconnects (C4).
+// cascading standby reconnects (rule C4 in the package documentation).
 func TestDropSenders(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -252,7 +254,8 @@ func TestDropSenders(t *testing.T) {
 }
 
 // TestHistoryFileLeftBehind verifies the effect of a stray history file. A past switch point
-// prevents startup, and a future one prevents following the real timeline (X13, X14).
+// prevents startup, and a future one prevents following the real timeline (rules X13 and X14 in the
+// package documentation).
 func TestHistoryFileLeftBehind(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -288,7 +291,8 @@ func TestHistoryFileLeftBehind(t *testing.T) {
 }
 
 // TestInterruptedReservation verifies that if the agent dies between writing placeholders and
-// promoting, the next start as a standby removes them and restarts the running server (X14).
+// promoting, the next start as a standby removes them and restarts the running server (rule X14 in
+// the package documentation).
 func TestInterruptedReservation(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -316,7 +320,7 @@ func TestInterruptedReservation(t *testing.T) {
 }
 
 // TestStandbyAheadOfTheFork verifies that a standby past the fork point cannot follow the new
-// timeline until it is rewound (C13).
+// timeline until it is rewound (rule C13 in the package documentation).
 func TestStandbyAheadOfTheFork(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -345,7 +349,7 @@ func TestStandbyAheadOfTheFork(t *testing.T) {
 }
 
 // TestPromotionOfPausedStandby verifies that a paused standby replays all WAL before it is promoted
-// (P14).
+// (rule P14 in the package documentation).
 func TestPromotionOfPausedStandby(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -363,7 +367,7 @@ func TestPromotionOfPausedStandby(t *testing.T) {
 }
 
 // TestCascade verifies that a standby forwards WAL, and that a cascading standby notices when its
-// upstream stops and reconnects when it returns (C24).
+// upstream stops and reconnects when it returns (rule C24 in the package documentation).
 func TestCascade(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -481,7 +485,7 @@ func TestFenceOfAFrozenStartup(t *testing.T) {
 
 // TestReceiverExitsAfterDiskFull verifies that a walreceiver that could not create a WAL file does
 // nothing but exit, even if space is freed first. Otherwise it would acknowledge WAL beyond a gap
-// (C21).
+// (rule C21 in the package documentation).
 func TestReceiverExitsAfterDiskFull(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")

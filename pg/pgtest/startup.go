@@ -22,7 +22,7 @@ const (
 )
 
 // startup models the startup process. It replays WAL and is the only process that starts, stops, or
-// redirects the walreceiver (X1).
+// redirects the walreceiver (rule X1 in the package documentation).
 type startup struct {
 	state    startupState
 	frozen   bool
@@ -129,7 +129,8 @@ func (u *startup) read(up pg.Upstream) pg.Upstream {
 	return up
 }
 
-// held reports whether the next record is available but blocked by a conflicting query (C23).
+// held reports whether the next record is available but blocked by a conflicting query (rule C23 in
+// the package documentation).
 func (u *startup) held(p *process) bool {
 	if !u.conflicts(p, p.replayed) {
 		return false
@@ -209,7 +210,7 @@ func (u *startup) sleep(p *process) {
 }
 
 // rescan switches to a newer timeline if a history file exists for one that contains all replayed
-// WAL (C13).
+// WAL (rule C13 in the package documentation).
 func (u *startup) rescan(p *process) bool {
 	d := &p.s.disk
 	if p.s.c.without(RuleHistoryIsRemembered) {
@@ -294,7 +295,8 @@ func (u *startup) requestReceiver(p *process) {
 }
 
 // finishCrashRecovery ends recovery without standby.signal. The server becomes a primary on its
-// current timeline, and every flushed commit becomes visible (P3).
+// current timeline, and every flushed commit becomes visible (rule P3 in the package
+// documentation).
 func (p *process) finishCrashRecovery(u *startup) {
 	d := &p.s.disk
 	d.wal.cut(p.replayed)

@@ -10,7 +10,7 @@ import (
 )
 
 // TestWaitingCommitIsHidden verifies that a waiting commit is invisible on the primary but may be
-// visible on a standby (C1).
+// visible on a standby (rule C1 in the package documentation).
 func TestWaitingCommitIsHidden(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -30,7 +30,7 @@ func TestWaitingCommitIsHidden(t *testing.T) {
 }
 
 // TestCancelIsNoAcknowledgement verifies that a cancel request ends the wait and reports success
-// although no standby has the commit (P1).
+// although no standby has the commit (rule P1 in the package documentation).
 func TestCancelIsNoAcknowledgement(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -46,7 +46,7 @@ func TestCancelIsNoAcknowledgement(t *testing.T) {
 }
 
 // TestTerminateLeavesUnknown verifies that terminating a waiting backend makes the row visible and
-// leaves the client without an outcome (P2).
+// leaves the client without an outcome (rule P2 in the package documentation).
 func TestTerminateLeavesUnknown(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -61,7 +61,7 @@ func TestTerminateLeavesUnknown(t *testing.T) {
 
 // TestClientDisconnects verifies that a backend keeps waiting after its client disconnects. If the
 // client sends a cancel request first, as drivers do, the commit becomes visible without the client
-// knowing (C2).
+// knowing (rule C2 in the package documentation).
 func TestClientDisconnects(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -83,7 +83,7 @@ func TestClientDisconnects(t *testing.T) {
 }
 
 // TestRestartShowsWaitingCommits verifies that waiting commits become visible after a crash and
-// restart, although no standby has them (P3, C3).
+// restart, although no standby has them (rules P3 and C3 in the package documentation).
 func TestRestartShowsWaitingCommits(t *testing.T) {
 	t.Parallel()
 	for name, end := range map[string]func(*world){
@@ -110,7 +110,7 @@ func TestRestartShowsWaitingCommits(t *testing.T) {
 }
 
 // TestEmptySettingReleases verifies that clearing synchronous_standby_names reports success for all
-// waiting commits (P7).
+// waiting commits (rule P7 in the package documentation).
 func TestEmptySettingReleases(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -124,7 +124,7 @@ func TestEmptySettingReleases(t *testing.T) {
 }
 
 // TestWalsenderReloadsLater verifies that a walsender can still acknowledge commits under the old
-// setting after the postmaster has reloaded (P8).
+// setting after the postmaster has reloaded (rule P8 in the package documentation).
 func TestWalsenderReloadsLater(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -176,7 +176,8 @@ func TestAdoptionShowsUnderFirst(t *testing.T) {
 	require.Equal(t, pgtest.Acked, w.commit("a", "one"))
 }
 
-// TestOneNameTwice verifies that two walsenders with the same name count as two standbys (P12).
+// TestOneNameTwice verifies that two walsenders with the same name count as two standbys (rule P12
+// in the package documentation).
 func TestOneNameTwice(t *testing.T) {
 	t.Parallel()
 	for rules, want := range map[pgtest.Rule]pgtest.Outcome{"": pgtest.Acked, pgtest.RuleNamesCountTwice: pgtest.Waiting} {
@@ -196,7 +197,7 @@ func TestOneNameTwice(t *testing.T) {
 
 // TestCommitsWaitOnceTheCheckpointerKnows verifies that commits do not wait until the checkpointer
 // has read the new setting, even if walsenders already show it, and that two checkpoints guarantee
-// that it has (X8).
+// that it has (rule X8 in the package documentation).
 func TestCommitsWaitOnceTheCheckpointerKnows(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -216,7 +217,8 @@ func TestCommitsWaitOnceTheCheckpointerKnows(t *testing.T) {
 }
 
 // TestRunningCheckpointProvesNothing verifies that a checkpoint that started before a reload does
-// not apply the new setting, so a single CHECKPOINT is not sufficient (X8).
+// not apply the new setting, so a single CHECKPOINT is not sufficient (rule X8 in the package
+// documentation).
 func TestRunningCheckpointProvesNothing(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -232,7 +234,8 @@ func TestRunningCheckpointProvesNothing(t *testing.T) {
 }
 
 // TestWhoCounts verifies that standby names are case-insensitive, that FIRST counts only the
-// highest-priority connected standbys, and that cascading standbys never count (C4).
+// highest-priority connected standbys, and that cascading standbys never count (rule C4 in the
+// package documentation).
 func TestWhoCounts(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -257,7 +260,7 @@ func TestWhoCounts(t *testing.T) {
 }
 
 // TestCatchupDoesNotCount verifies that a standby in the catchup state does not acknowledge commits
-// (P11).
+// (rule P11 in the package documentation).
 func TestCatchupDoesNotCount(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{Batch: 1}, "a", "b")
@@ -301,7 +304,7 @@ func TestLevels(t *testing.T) {
 }
 
 // TestPowerFailureLosesWhatIsNotFlushed verifies that a standby loses a remote_write commit if its
-// host crashes before the flush (P6, C25).
+// host crashes before the flush (rules P6 and C25 in the package documentation).
 func TestPowerFailureLosesWhatIsNotFlushed(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -321,7 +324,7 @@ func TestPowerFailureLosesWhatIsNotFlushed(t *testing.T) {
 }
 
 // TestSelfCheckDoesNotWait verifies that a local commit returns while other commits wait for
-// standbys (X12).
+// standbys (rule X12 in the package documentation).
 func TestSelfCheckDoesNotWait(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -331,7 +334,7 @@ func TestSelfCheckDoesNotWait(t *testing.T) {
 }
 
 // TestFrozenPostmaster verifies that a frozen postmaster blocks new connections but does not affect
-// existing sessions (C18).
+// existing sessions (rule C18 in the package documentation).
 func TestFrozenPostmaster(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -358,7 +361,7 @@ func TestFrozenPostmaster(t *testing.T) {
 }
 
 // TestFrozenBackendAcknowledgesLate verifies that a commit released before the standby was fenced
-// can be acknowledged to the client afterward (C18).
+// can be acknowledged to the client afterward (rule C18 in the package documentation).
 func TestFrozenBackendAcknowledgesLate(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")

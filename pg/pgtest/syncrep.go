@@ -40,7 +40,7 @@ func (s *syncRep) releasedFor(session *Session) pg.LSN {
 }
 
 // define models SyncRepUpdateSyncStandbysDefined. Clearing the setting releases all waiting commits
-// with success (P7).
+// with success (rule P7 in the package documentation).
 func (s *syncRep) define(p *process, defined bool) {
 	if s.defined && !defined && p.s.c.without(RuleEmptySettingReleases) {
 		return
@@ -86,7 +86,7 @@ func firstOfName(senders []*sender) []*sender {
 }
 
 // release models SyncRepReleaseWaiters. A walsender that has received a reply releases commits
-// according to its own copy of the setting (P8).
+// according to its own copy of the setting (rule P8 in the package documentation).
 func (s *syncRep) release(w *sender) {
 	p := w.p
 	if w.visiblePriority() == 0 || !w.counts() {

@@ -46,7 +46,8 @@ const firstLSN pg.LSN = 0x1000000
 const bulk pg.LSN = 64 << 10
 
 // length returns the length of a record in bytes. Commit records vary in length, so that the record
-// boundaries of diverged servers occasionally line up but usually do not (X7).
+// boundaries of diverged servers occasionally line up but usually do not (rule X7 in the package
+// documentation).
 func length(kind Kind, commits []string) pg.LSN {
 	switch kind {
 	case KindCommit:

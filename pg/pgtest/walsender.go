@@ -132,7 +132,7 @@ func (w *sender) events(a *eventCollector) {
 }
 
 // finished reports whether the walsender may exit during a fast shutdown, because the last record
-// has been written, sent, and flushed by the standby (P20).
+// has been written, sent, and flushed by the standby (rule P20 in the package documentation).
 func (w *sender) finished() bool {
 	p := w.p
 	switch {
@@ -180,7 +180,7 @@ func (w *sender) shipEvents(a *eventCollector) {
 	a.may(partial, w.label, actionShipPart, func() { w.ship(limit, true) })
 	a.may(w.sent >= limit && w.state == senderCatchup, w.label, "caught up", func() { w.state = senderStreaming })
 	// Replies keep counting until the walreceiver confirms the end of the timeline, even if the
-	// standby is past the fork point (C13).
+	// standby is past the fork point (rule C13 in the package documentation).
 	a.may(w.sent >= limit && w.historic && w.state == senderStreaming && !w.conn.ended, w.label, "end of timeline",
 		func() { w.conn.ended = true })
 	a.may(w.conn.answered && len(w.conn.reports) == 0, w.label, "timeline left", func() {
@@ -190,7 +190,7 @@ func (w *sender) shipEvents(a *eventCollector) {
 }
 
 // promotionEvents lets a cascading walsender notice that its timeline has ended, after its server
-// was promoted or has replayed its upstream's promotion (X9).
+// was promoted or has replayed its upstream's promotion (rule X9 in the package documentation).
 func (w *sender) promotionEvents(a *eventCollector) {
 	streams := w.state == senderCatchup || w.state == senderStreaming
 	followed := streams && !w.historic && w.p.phase != phasePrimary && w.timeline != w.p.current()

@@ -119,8 +119,8 @@ func newFlags(name string, stderr io.Writer) *flag.FlagSet {
 	return flags
 }
 
-// parse parses the flags and checks that between least and most arguments follow. A negative most
-// means no limit.
+// parse parses the flags and checks the number of positional arguments against a minimum (least)
+// and a maximum (most). A negative maximum means no limit.
 func parse(flags *flag.FlagSet, args []string, least, most int) error {
 	err := flags.Parse(args)
 	if errors.Is(err, flag.ErrHelp) {

@@ -27,14 +27,15 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// timing is short enough to replace a failed node within seconds, and long enough for a busy host.
+// timing uses timeouts that are short enough to replace a failed node within seconds, and long
+// enough for a busy host.
 var timing = ha.Timing{
 	TTL: ttl, RenewEvery: time.Second, Margin: 1500 * time.Millisecond, Observe: 500 * time.Millisecond, Request: time.Second,
 	RemovalDelay: 2 * time.Second, ElectionTimeout: 5 * time.Second,
 }
 
 const (
-	// ttl is the lease TTL in timing.
+	// ttl is the lease TTL that the timing variable specifies.
 	ttl = 5 * time.Second
 	// waitTimeout limits the wait for events that normally occur within seconds.
 	waitTimeout = 90 * time.Second

@@ -54,8 +54,8 @@ func (c *cluster) snapshot(name string) (restore func()) {
 }
 
 // TestKilledPrimaryWaitsForSecondNode verifies that a primary whose processes were killed is not
-// elected by its own vote alone, even if its host has not rebooted. Its vote is doubtful, so the
-// election needs a second node.
+// elected by its own vote alone, even if its host has not rebooted. Its disk may have lost WAL, so
+// the election needs the vote of a second node.
 func TestKilledPrimaryWaitsForSecondNode(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")

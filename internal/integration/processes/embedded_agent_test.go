@@ -15,9 +15,9 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// TestEmbeddedAgent runs examples/policy in a cluster from pghad init, without pghad-guard. When the
-// primary's agent is killed, its guard must stop PostgreSQL, and the failover must wait for the
-// example's policy.
+// TestEmbeddedAgent runs examples/policy as the agent of a cluster created by `pghad init`, without
+// the pghad-guard binary. When the primary's agent is killed, its guard must stop PostgreSQL, and
+// the failover must wait for the example's policy.
 func TestEmbeddedAgent(t *testing.T) {
 	testbed.NeedPostgres(t)
 	dir := testbed.Dir(t)

@@ -56,7 +56,7 @@ func (s site) must(node string, args ...string) string {
 	return out
 }
 
-// start starts a node with the command that init and join print.
+// start starts a node with the command that `pghad init` and `pghad join` print.
 func (s site) start(node string) *exec.Cmd {
 	s.t.Helper()
 	cmd := s.account.Command(s.binary, "run", "-c", s.file(node))
@@ -65,7 +65,7 @@ func (s site) start(node string) *exec.Cmd {
 	return cmd
 }
 
-// connect connects with the connection string that pghad dsn prints on a host.
+// connect opens a connection using the connection string that `pghad dsn` prints on a host.
 func (s site) connect(ctx context.Context, node string, args ...string) (*pgconn.PgConn, error) {
 	dsn, err := s.run(node, append([]string{"dsn", "--url"}, args...)...)
 	if err != nil {
@@ -74,9 +74,9 @@ func (s site) connect(ctx context.Context, node string, args ...string) (*pgconn
 	return pgconn.Connect(ctx, dsn)
 }
 
-// TestInitAndJoin creates a three-node cluster with init and join, and writes to it using the
-// output of dsn. It also verifies superuser access from every node, certificate renewal without a
-// restart, and that a fourth node can join.
+// TestInitAndJoin creates a three-node cluster with `pghad init` and `pghad join`, and writes to it
+// using the output of `pghad dsn`. It also verifies superuser access from every node, certificate
+// renewal without a restart, and that a fourth node can join.
 func TestInitAndJoin(t *testing.T) {
 	t.Parallel()
 	testbed.NeedPostgres(t)

@@ -82,8 +82,8 @@ func requireRefused(t *testing.T, err error) {
 	require.Equal(t, 1, exit.ExitCode(), err)
 }
 
-// requireForcedTerm asserts that pghad history has a term in which an operator promoted the given
-// node with a possible data loss, and returns that loss.
+// requireForcedTerm asserts that `pghad history` shows a term in which an operator promoted the
+// given node despite a possible data loss. It returns the recorded details of the loss.
 func (c *cluster) requireForcedTerm(primary string) *clusterview.HistoryLoss {
 	c.t.Helper()
 	out, err := c.Command(c.waitCtx(), "history", "-o", "json")

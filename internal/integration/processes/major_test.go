@@ -209,8 +209,9 @@ func TestMajorUpgradeOfAll(t *testing.T) {
 	c.check(grown)
 }
 
-// TestMajorUpgradeWithLogicalSlots checks that unread changes block an upgrade, whether their
-// consumer is disconnected or stalled, and that a refused upgrade keeps unlogged tables too.
+// TestMajorUpgradeWithLogicalSlots verifies that unconsumed changes in a logical slot block an
+// upgrade, whether the consumer is disconnected or stalled. It also verifies that a refused upgrade
+// preserves unlogged tables.
 func TestMajorUpgradeWithLogicalSlots(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "guides")
@@ -264,7 +265,7 @@ func TestMajorUpgradeWithLogicalSlots(t *testing.T) {
 	run("pghad maintenance enable --wait", "systemctl stop pghad", "pghad upgrade --yes --allow-data-loss", "systemctl start pghad")
 	requireUnlogged()
 	require.Equal(t, "17", c.version(leader))
-	c.moveTo(c.other(leader)) // pg_upgrade returned to timeline 1, so this promotion skips numbers
+	c.moveTo(c.other(leader)) // pg_upgrade reset the timeline to 1, so this promotion skips timeline IDs
 	c.awaitWrites()
 	c.awaitHealthy("")
 }

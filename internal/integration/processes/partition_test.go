@@ -33,8 +33,8 @@ func (p *partition) cut(cuts ...testbed.Cut) (heal func()) {
 	}
 }
 
-// TestPrimaryCutOffFromStore verifies that a primary that cannot renew its lease keeps serving,
-// because its quorum members promise not to vote.
+// TestPrimaryCutOffFromStore verifies that a primary that cannot renew its lease keeps accepting
+// writes, because its synchronous standbys promise not to vote for a new leader.
 func TestPrimaryCutOffFromStore(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")

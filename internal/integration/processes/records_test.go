@@ -32,9 +32,9 @@ func (c *cluster) awaitRebuilt(nth int) {
 }
 
 // TestStoreRestoredAndEmptied restores the store, within one lease period, to its state before a
-// switchover. The restored `leader` record belongs to a session that its node still renews. Later
-// the store restarts empty. In both cases the nodes ignore the stale store, and the cluster
-// continues once the primary has rebuilt the records.
+// switchover. The restored `leader` record belongs to a session that the former leader still
+// renews. Later the test restarts the store without any data. In both cases the nodes must ignore
+// the stale store, and the cluster must continue once the primary has rebuilt the records.
 func TestStoreRestoredAndEmptied(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")

@@ -20,14 +20,15 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// initCluster is a cluster from pghad init and join, with an archive and a base backup. Commands run
-// as the user of the test, which is root under sudo, and the agents run as PostgreSQL's user.
+// initCluster is a cluster created by `pghad init` and `pghad join`, with a WAL archive and a base
+// backup. Commands run as the test's user, which is root under sudo, and the agents run as the
+// PostgreSQL user.
 type initCluster struct {
 	site
 	agent  string // the executable of the agents
 	agents map[string]*exec.Cmd
 	backup string
-	env    []string // for the agents that are started next
+	env    []string // environment of agents that are started later
 }
 
 var initNodes = []string{"n1", "n2", "n3"}
@@ -153,8 +154,8 @@ func (c *initCluster) await(statement, want string) {
 	})
 }
 
-// listenAsSystemd collects the notifications of the agents that are started next. The returned
-// function stops collecting and returns them.
+// listenAsSystemd collects the systemd notifications of agents that are started after this call.
+// The returned function stops collecting and returns the notifications.
 func (c *initCluster) listenAsSystemd() func() string {
 	path := filepath.Join(c.dir, "notify")
 	conn, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path})
@@ -181,8 +182,9 @@ func (c *initCluster) retired(node string) []string {
 	return dirs
 }
 
-// TestRestoreWithEmbeddedStore runs restore, --undo, --finish and forget, all but --finish while the
-// store is down because the agents are stopped.
+// TestRestoreWithEmbeddedStore runs `pghad restore`, its --undo and --finish options, and `pghad
+// forget`. All commands except --finish run while the agents are stopped, so the embedded store is
+// down.
 func TestRestoreWithEmbeddedStore(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "guides")

@@ -57,7 +57,7 @@ func TestStoreLost(t *testing.T) {
 }
 
 // TestStoreAndReplicasLost (scenario 20) verifies that the primary is stopped when its lease has
-// expired and it holds no promises.
+// expired and no standby has promised to refrain from voting.
 func TestStoreAndReplicasLost(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")

@@ -58,7 +58,8 @@ func TestSettings(t *testing.T) {
 	}
 }
 
-// source is one way to set parameters.
+// source is a method of setting PostgreSQL parameters, such as the configuration file or ALTER
+// SYSTEM.
 type source struct {
 	name    string
 	takes   func(parameter) bool

@@ -14,10 +14,10 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// TestSubscriberWasAhead covers a logical subscriber that received WAL that no synchronous standby
-// had when the primary failed, and that reports this position to the next primary. That primary is
-// then killed, and its only quorum member loses its disk. The primary restarts with intact data and
-// must become the leader again without an operator.
+// TestSubscriberWasAhead covers a logical subscriber that is ahead of all synchronous standbys when
+// the primary fails, and that reports its position to the new primary. The test then kills the new
+// primary and removes the disk of its only synchronous standby. The new primary restarts with
+// intact data and must become the leader again without an operator.
 func TestSubscriberWasAhead(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")

@@ -70,8 +70,8 @@ func (p parameter) values() []string {
 	return nil
 }
 
-// chosenValues lists values for string parameters, and for parameters whose limits exceed any
-// host's resources or would amount to injecting a different fault. {dir} is replaced with the
+// chosenValues lists the test values for string parameters, and for parameters whose extreme values
+// would exhaust the host's resources or cause an unrelated failure. {dir} is replaced with the
 // cluster's directory.
 var chosenValues = map[string][]string{
 	// Limited by the host's memory, processes and file descriptors.

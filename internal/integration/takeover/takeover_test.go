@@ -124,7 +124,8 @@ func TestTakeOver(t *testing.T) {
 	clients.check("a")
 }
 
-// refused asserts that pghad check fails with the given reason why the node cannot be migrated yet.
+// refused asserts that `pghad check` fails and reports the given reason why the node cannot be
+// migrated yet.
 func (s *site) refused(m *machine, why string) {
 	s.t.Helper()
 	_, err := s.pghad(m, "check")

@@ -32,7 +32,8 @@ func (t *Time) BootAt(now time.Duration) time.Duration {
 	return t.boot + time.Duration(float64(now-t.base)*t.Rate)
 }
 
-// Rebase makes now the reference point of the clocks. It must be called before each change.
+// Rebase sets the reference point of the clocks to the given world time. It must be called before
+// each change to the clocks.
 func (t *Time) Rebase(now time.Duration) {
 	t.boot = t.BootAt(now)
 	t.mono, t.Wall = t.At(now)

@@ -40,7 +40,7 @@ func streamSeed(seed uint64, purpose string) uint64 {
 	return SplitMix(seed ^ uint64(digest.New().Str(purpose)))
 }
 
-// Of returns the random number for an identity and a purpose, what.
+// Of returns the random number for the given purpose (what) and identity.
 func (n Noise) Of(what string, id digest.Digest) Roll {
 	return Roll(SplitMix(n.seed ^ uint64(digest.New().Str(what).Num(uint64(id)))))
 }

@@ -3,9 +3,9 @@ package shrink
 
 import "slices"
 
-// Drop implements ddmin. It tries to drop halves, then quarters and so on, and then single elements
-// until none can be dropped. now returns the current list. still reports whether the failure
-// persists with only the elements in left.
+// Drop implements delta debugging (ddmin). It tries to drop halves of the list, then quarters and
+// so on, and then single elements until none can be dropped. The "now" callback returns the current
+// list. The "still" callback reports whether the failure persists with only the given elements.
 func Drop[T any](now func() []T, still func(left []T) bool) {
 	for size := max(len(now())/2, 1); ; {
 		dropped := false
