@@ -42,7 +42,7 @@ type View struct {
 	Unsaved     bool   // the store was read, but the node could not save its state; see StoreErr
 	Maintenance bool   // servers must not be started or stopped
 
-	// The leadership.
+	// The leadership as this node knows it.
 	Term         uint64
 	Lease        bool          // the lease of the leader lock is valid
 	Vanished     bool          // the lock's key has disappeared, but the write lease holds without it
@@ -284,8 +284,8 @@ func (s *State) tryWrite(v View, plan Plan) Plan {
 	return plan
 }
 
-// tolerate continues with the action meanwhile until the server has failed to respond or write for
-// a full TTL, and then resigns. A single failed check proves nothing.
+// tolerate returns the given action until the server has failed to respond or write for a full TTL,
+// and then resigns. A single failed check proves nothing.
 func (s *State) tolerate(v View, why string, meanwhile Action) Plan {
 	if s.failingSince.IsZero() {
 		s.failingSince = v.Now
@@ -298,8 +298,8 @@ func (s *State) tolerate(v View, why string, meanwhile Action) Plan {
 	return plan
 }
 
-// resign gives up the leadership because the server cannot serve. In maintenance mode, it keeps the
-// action of plan instead.
+// resign gives up the leadership because the server cannot serve. In maintenance mode, the leader
+// does not resign, and the given plan's action is kept.
 func (s *State) resign(v View, plan Plan) Plan {
 	if v.Maintenance {
 		return Plan{Action: plan.Action, Why: "maintenance mode is on, so no action is taken: " + plan.Why}
