@@ -269,7 +269,7 @@ func (k *Controller) answers() bool {
 		return false
 	}
 	if p == k.kept && !p.starting() && !k.c.without(RuleFrozenPostmaster) {
-		return true // C18: a frozen postmaster does not affect existing sessions
+		return true // rule C18: a frozen postmaster does not affect existing sessions
 	}
 	if p.postmaster.frozen {
 		return false

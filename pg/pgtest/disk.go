@@ -26,7 +26,7 @@ const (
 type control struct {
 	State      string
 	Checkpoint pg.LSN      // where recovery would start
-	Timeline   pg.Timeline // timeline of that checkpoint; stale right after a promotion (C10)
+	Timeline   pg.Timeline // timeline of that checkpoint; stale right after a promotion (rule C10)
 	// The minimum recovery point. Recovery is consistent and accepts connections from here on.
 	Minimum         pg.LSN
 	MinimumTimeline pg.Timeline

@@ -62,7 +62,7 @@ func TestCrashInsidePromotion(t *testing.T) {
 		primary pg.Timeline // timeline when started as a primary
 	}{
 		{"choose timeline", true, 1},
-		{"remove standby.signal", false, 1}, // C11: becomes a primary on the old timeline
+		{"remove standby.signal", false, 1}, // rule C11: becomes a primary on the old timeline
 		{"write history", false, 1},
 		{"end of recovery", false, 2},
 		{"writable", false, 2},

@@ -29,8 +29,8 @@ type server struct {
 
 	boots int // number of host reboots
 
-	unseen   []*Record // hidden commits from the previous run; used without RuleFlushedIsCommitted
-	received received  // receive position from the previous run; used without RuleReceivedIsForgotten
+	unseen   []*Record // hidden commits from the previous run; used only if RuleFlushedIsCommitted is disabled
+	received received  // receive position from the previous run; used only if RuleReceivedIsForgotten is disabled
 }
 
 // received is the position that walreceivers have flushed since the server started, and the
@@ -67,7 +67,7 @@ type process struct {
 	sessions     []*Session
 	backups      int // number of base backups in progress
 
-	received       received // kept in shared memory and lost on restart (X6)
+	received       received // kept in shared memory and lost on restart (rule X6)
 	replayed       pg.LSN
 	checkpointSeen pg.LSN // last replayed checkpoint record
 

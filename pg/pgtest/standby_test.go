@@ -404,7 +404,7 @@ func TestOneWayPartition(t *testing.T) {
 }
 
 // TestStandbyPastTheForkAcknowledgesFalsely verifies that a standby past the fork point reports its
-// replay position and so acknowledges commits that it does not have (C13, observed on 15.18).
+// replay position and so acknowledges commits that it does not have (rule C13, observed on 15.18).
 // Callers must therefore compare lineages before they change a standby's upstream.
 func TestStandbyPastTheForkAcknowledgesFalsely(t *testing.T) {
 	t.Parallel()

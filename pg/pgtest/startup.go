@@ -73,10 +73,10 @@ func (u *startup) events(a *eventCollector, p *process) {
 		a.may(true, processStartup, "consistent", func() { p.phase = phaseStandby })
 	}
 	if u.paused && (!u.promote || p.s.c.without(RulePromotionEndsPause)) {
-		return // X1: while paused, it neither reads WAL nor manages the walreceiver
+		return // rule X1: while paused, it neither reads WAL nor manages the walreceiver
 	}
 	if u.held(p) {
-		return // C23: the same applies while a query blocks replay
+		return // rule C23: the same applies while a query blocks replay
 	}
 	switch u.state {
 	case startupReading:

@@ -18,7 +18,8 @@ func (c *Cluster) View() *View {
 
 // Update recomputes the events of the servers that may have changed since the last call, and
 // returns their indexes in Cluster.Nodes. The slice is valid until the next call. The cluster
-// cannot detect changes in Config.Reachable, so pass true for all if reachability may have changed.
+// cannot detect changes in Config.Reachable, so pass true to recompute all servers if reachability
+// may have changed.
 func (v *View) Update(all bool) []int {
 	c := v.c
 	v.changed = v.changed[:0]

@@ -70,7 +70,7 @@ func length(kind Kind, commits []string) pg.LSN {
 }
 
 // wal is a server's WAL. It includes every record that the server has ever replayed, but only the
-// part starting at from still exists in files and can be sent.
+// part that starts at the LSN in the "from" field still exists in files and can be sent.
 type wal struct {
 	records []*Record
 	partial pg.LSN // length of the incomplete record after the last complete one
@@ -150,8 +150,9 @@ func (w *wal) loseUnflushed() {
 }
 
 // extend appends received records for as long as they continue the existing WAL. It skips records
-// that are already present and overwrites conflicting ones, except below kept, which has been
-// replayed. It reports whether everything up to upto is valid WAL afterward.
+// that are already present. It overwrites conflicting records, except below the "kept" position, up
+// to which the WAL has been replayed. It reports whether the WAL is then valid up to the "upto"
+// position.
 func (w *wal) extend(records []*Record, upto, kept pg.LSN) bool {
 	for _, r := range records {
 		switch {
@@ -176,8 +177,8 @@ func (w *wal) extend(records []*Record, upto, kept pg.LSN) bool {
 	return true
 }
 
-// follows reports whether a WAL reader would accept r as the record after before. The record must
-// start where before ends and point back to it.
+// follows reports whether a WAL reader would accept r as the successor of the given previous
+// record. The record r must start where the previous record ends and point back to it.
 func follows(before, r *Record) bool {
 	if before == nil {
 		return r.Start == firstLSN

@@ -36,7 +36,7 @@ type sender struct {
 
 	reload     bool
 	terminated bool
-	sync       pg.SyncSetting // the walsender's own copy of the setting (P8)
+	sync       pg.SyncSetting // the walsender's own copy of the setting (rule P8)
 	priority   int            // kept in shared memory, visible to other walsenders
 	cascading  bool           // started on a standby, so it cannot be synchronous
 
