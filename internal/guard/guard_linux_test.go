@@ -580,7 +580,7 @@ func TestWrongGuard(t *testing.T) {
 	require.ErrorIs(t, err, guard.ErrDenied)
 }
 
-func TestGarbage(t *testing.T) {
+func TestInvalidRequests(t *testing.T) {
 	t.Parallel()
 	h := startGuard(t)
 	client := h.dial()

@@ -37,7 +37,7 @@ func listen(path string, quit <-chan struct{}) (*socket, error) {
 	if !filepath.IsAbs(path) {
 		return nil, fmt.Errorf("socket %s must be an absolute path", path)
 	}
-	if err := ownDirectory(filepath.Dir(path)); err != nil {
+	if err := ensurePrivateDir(filepath.Dir(path)); err != nil {
 		return nil, err
 	}
 	lock, err := lockFile(path + ".lock")
@@ -59,9 +59,9 @@ func listen(path string, quit <-chan struct{}) (*socket, error) {
 	return s, nil
 }
 
-// ownDirectory creates the socket directory if necessary, and checks that other users cannot access
+// ensurePrivateDir creates the socket directory if necessary, and checks that other users cannot access
 // it.
-func ownDirectory(dir string) error {
+func ensurePrivateDir(dir string) error {
 	err := os.Mkdir(dir, 0o700)
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return fmt.Errorf("create socket directory: %w", err)

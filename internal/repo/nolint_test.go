@@ -36,15 +36,15 @@ func TestNolint(t *testing.T) {
 		for _, file := range files {
 			src, err := os.ReadFile(file)
 			require.NoError(t, err)
-			for _, finding := range silencesNothing(string(src), config.Linters.Disable) {
+			for _, finding := range uselessSuppressions(string(src), config.Linters.Disable) {
 				t.Errorf("%s:%s", strings.TrimPrefix(file, top+"/"), finding)
 			}
 		}
 	}
 }
 
-// TestNolintIsRead tests silencesNothing.
-func TestNolintIsRead(t *testing.T) {
+// TestUselessSuppressions tests uselessSuppressions.
+func TestUselessSuppressions(t *testing.T) {
 	t.Parallel()
 	src := strings.Join([]string{
 		"f() //" + "nolint:errcheck // the wrapcheck is elsewhere",
@@ -54,12 +54,12 @@ func TestNolintIsRead(t *testing.T) {
 	require.Equal(t, []string{
 		"2: wrapcheck is disabled in .golangci.yml; remove it from the nolint comment",
 		"3: lll is disabled in .golangci.yml; remove it from the nolint comment",
-	}, silencesNothing(src, []string{"wrapcheck", "lll"}))
+	}, uselessSuppressions(src, []string{"wrapcheck", "lll"}))
 }
 
-// silencesNothing returns a finding for each suppression of a disabled linter. The off argument
+// uselessSuppressions returns a finding for each suppression of a disabled linter. The off argument
 // lists the disabled linters.
-func silencesNothing(src string, off []string) []string {
+func uselessSuppressions(src string, off []string) []string {
 	var findings []string
 	for n, line := range strings.Split(src, "\n") {
 		match := silenced.FindStringSubmatch(line)

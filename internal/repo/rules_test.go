@@ -202,19 +202,19 @@ func (r rule) violations(packages []listed) []string {
 		if !matches(r.from, p.ImportPath) || matches(r.except, p.ImportPath) {
 			continue
 		}
-		for _, imported := range bad(p.Imports, r.neverDirectly, r.onlyDirectly) {
+		for _, imported := range forbiddenPaths(p.Imports, r.neverDirectly, r.onlyDirectly) {
 			found = append(found, fmt.Sprintf("%s imports %s: %s", p.ImportPath, imported, r.description))
 		}
-		for _, linked := range bad(p.Deps, r.never, r.only) {
+		for _, linked := range forbiddenPaths(p.Deps, r.never, r.only) {
 			found = append(found, fmt.Sprintf("%s depends on %s (see go mod why): %s", p.ImportPath, linked, r.description))
 		}
 	}
 	return found
 }
 
-// bad returns the forbidden paths: paths that match a pattern in the never list and, if the only
+// forbiddenPaths returns the forbidden paths: paths that match a pattern in the never list and, if the only
 // list is not nil, paths that match none of its patterns.
-func bad(paths, never, only []string) []string {
+func forbiddenPaths(paths, never, only []string) []string {
 	return slices.DeleteFunc(slices.Clone(paths), func(path string) bool {
 		return !matches(never, path) && (only == nil || matches(only, path))
 	})

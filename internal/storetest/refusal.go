@@ -31,9 +31,9 @@ func Refuse(status int, body string, want error, text string) Refusal {
 	return Refusal{status, body, want, text}
 }
 
-// gateways returns responses that come from a gateway rather than the store, possibly after the
+// gatewayResponses returns responses that come from a gateway rather than the store, possibly after the
 // store has applied the request.
-func gateways() map[string]Refusal {
+func gatewayResponses() map[string]Refusal {
 	all := map[string]Refusal{}
 	for _, status := range []int{408, 429, 499, 502, 503, 504} {
 		all[fmt.Sprintf("gateway %d", status)] = Refuse(status, "upstream connect error or disconnect/reset before headers", dcs.ErrAmbiguous, "upstream connect error")
@@ -46,7 +46,7 @@ func gateways() map[string]Refusal {
 // respond to a read as if the object did not exist, and must return false for all other requests.
 func Refused(t *testing.T, open func(t *testing.T, endpoint string) dcs.Store, absent func(http.ResponseWriter, *http.Request) bool, refusals map[string]Refusal) {
 	t.Helper()
-	maps.Copy(refusals, gateways())
+	maps.Copy(refusals, gatewayResponses())
 	for name, tt := range refusals {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -48,7 +48,7 @@ run)
 esac
 `
 
-func standInCluster(t *testing.T) (*Cluster, string) {
+func fakeCluster(t *testing.T) (*Cluster, string) {
 	t.Helper()
 	dir := Dir(t)
 	program := filepath.Join(dir, "agent.sh")
@@ -70,7 +70,7 @@ func server(t *testing.T, c *Cluster) []proc {
 
 func TestClusterConfigurations(t *testing.T) {
 	t.Parallel()
-	c, _ := standInCluster(t)
+	c, _ := fakeCluster(t)
 	require.Equal(t, []string{"a", "b", "c"}, c.Names())
 	ports := make(map[string]bool)
 	for _, name := range c.Names() {
@@ -101,7 +101,7 @@ func TestClusterConfigurations(t *testing.T) {
 
 func TestClusterFaults(t *testing.T) {
 	t.Parallel()
-	c, dir := standInCluster(t)
+	c, dir := fakeCluster(t)
 	require.NoError(t, c.Start())
 	require.NoError(t, c.Start(), "running nodes should be left alone")
 	server(t, c)
@@ -142,7 +142,7 @@ func TestOrphanedServerIsTakenOver(t *testing.T) {
 		t.Skipf("NOT TESTED: %v", err)
 	}
 	t.Cleanup(orphans.Stop)
-	c, dir := standInCluster(t)
+	c, dir := fakeCluster(t)
 	require.NoError(t, c.StartNode("a"))
 	before := server(t, c)[0]
 	traces, err := c.Traces("a")
@@ -196,7 +196,7 @@ func TestComeback(t *testing.T) {
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c, _ := standInCluster(t)
+			c, _ := fakeCluster(t)
 			node := c.nodes[0]
 			require.NoError(t, os.Mkdir(node.data(), 0o700))
 			require.NoError(t, os.WriteFile(node.log(), []byte("msg=rebuilding how=clone\n"), 0o600), "entries from before the baseline")
@@ -233,7 +233,7 @@ func rewound(t *testing.T, data string) {
 
 func TestCommand(t *testing.T) {
 	t.Parallel()
-	c, _ := standInCluster(t)
+	c, _ := fakeCluster(t)
 	out, err := c.Command(t.Context(), "move", "--to", "b")
 	require.Equal(t, "move --to b -c "+c.nodes[0].config()+"\n", out)
 	exit, ok := errors.AsType[*exec.ExitError](err)
@@ -250,7 +250,7 @@ func TestCommand(t *testing.T) {
 
 func TestSweep(t *testing.T) {
 	t.Parallel()
-	c, dir := standInCluster(t)
+	c, dir := fakeCluster(t)
 	require.NoError(t, c.StartNode("a"))
 	server(t, c)
 	grace, cancel := context.WithCancel(t.Context())

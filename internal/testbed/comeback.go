@@ -48,7 +48,7 @@ var comebackStep = regexp.MustCompile(`\bmsg=(?:(following)\b|rebuilding\b.*\bho
 type Traces struct {
 	node *clusterNode
 	log  int64  // log size
-	data string // result of copyMark
+	data string // result of copyFingerprint
 }
 
 // Traces records the current state of a node's log and data directory.
@@ -65,7 +65,7 @@ func (c *Cluster) Traces(name string) (Traces, error) {
 	case !errors.Is(err, os.ErrNotExist):
 		return Traces{}, fmt.Errorf("log of node %s: %w", name, err)
 	}
-	if t.data, err = copyMark(node.data()); err != nil {
+	if t.data, err = copyFingerprint(node.data()); err != nil {
 		return Traces{}, fmt.Errorf("data of node %s: %w", name, err)
 	}
 	return t, nil
@@ -73,7 +73,7 @@ func (c *Cluster) Traces(name string) (Traces, error) {
 
 // Comeback reports how the node has rejoined since the baseline was taken.
 func (t Traces) Comeback() (Comeback, error) {
-	mark, err := copyMark(t.node.data())
+	mark, err := copyFingerprint(t.node.data())
 	if err != nil {
 		return Comeback{}, fmt.Errorf("data of node %s: %w", t.node.name, err)
 	}
@@ -103,10 +103,10 @@ func (t Traces) Comeback() (Comeback, error) {
 	return back, nil
 }
 
-// copyMark returns a fingerprint that changes after a clone or rewind. A clone creates a new
+// copyFingerprint returns a fingerprint that changes after a clone or rewind. A clone creates a new
 // directory, and both pg_rewind and pg_basebackup write a backup_label, which PostgreSQL renames at
 // startup.
-func copyMark(data string) (string, error) {
+func copyFingerprint(data string) (string, error) {
 	var mark strings.Builder
 	for _, path := range []string{data, filepath.Join(data, "backup_label"), filepath.Join(data, "backup_label.old")} {
 		info, err := os.Stat(path)

@@ -12,9 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// standInMachine returns a Machine with a fake agent, identified by its command line, and a fake
+// fakeMachine returns a Machine with a fake agent, identified by its command line, and a fake
 // postmaster and backend, identified by their working directory.
-func standInMachine(t *testing.T) Machine {
+func fakeMachine(t *testing.T) Machine {
 	t.Helper()
 	dir := Dir(t)
 	m := Machine{Dir: dir, Data: filepath.Join(dir, "data")}
@@ -36,7 +36,7 @@ func TestMachine(t *testing.T) {
 	t.Parallel()
 	t.Run("usage separates agents from the server", func(t *testing.T) {
 		t.Parallel()
-		m := standInMachine(t)
+		m := fakeMachine(t)
 		agents, err := m.AgentUsage()
 		require.NoError(t, err)
 		all, err := m.Usage()
@@ -46,7 +46,7 @@ func TestMachine(t *testing.T) {
 	})
 	t.Run("KillAgents spares the server", func(t *testing.T) {
 		t.Parallel()
-		m := standInMachine(t)
+		m := fakeMachine(t)
 		servers := serverProcesses(m.Data)
 		require.NoError(t, m.KillAgents(t.Context()))
 		require.Empty(t, m.agents())
@@ -55,7 +55,7 @@ func TestMachine(t *testing.T) {
 	})
 	t.Run("KillPostmaster kills only the postmaster", func(t *testing.T) {
 		t.Parallel()
-		m := standInMachine(t)
+		m := fakeMachine(t)
 		servers := serverProcesses(m.Data)
 		require.NoError(t, m.KillPostmaster())
 		require.Eventually(t, func() bool { return !servers[0].alive() }, waitTimeout, time.Millisecond)
@@ -64,7 +64,7 @@ func TestMachine(t *testing.T) {
 	})
 	t.Run("freeze and thaw", func(t *testing.T) {
 		t.Parallel()
-		m := standInMachine(t)
+		m := fakeMachine(t)
 		state := func(want byte) func() bool {
 			return func() bool {
 				p, found := readProc(serverProcesses(m.Data)[1].pid)
@@ -78,7 +78,7 @@ func TestMachine(t *testing.T) {
 	})
 	t.Run("Kill includes suspended processes", func(t *testing.T) {
 		t.Parallel()
-		m := standInMachine(t)
+		m := fakeMachine(t)
 		require.NoError(t, signalAll(m.agents(), syscall.SIGSTOP))
 		require.NoError(t, m.Kill(t.Context()))
 		require.Empty(t, processesIn(m.Dir))

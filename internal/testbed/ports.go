@@ -42,7 +42,7 @@ func FreePorts(n int) ([]int, error) {
 	if handedOut.ports == nil {
 		handedOut.ports = make(map[int]net.Listener)
 	}
-	end := outgoingStart()
+	end := firstEphemeralPort()
 	ports := make([]int, 0, n)
 	var last error
 	for tries := 0; len(ports) < n && tries < 1000; tries++ {
@@ -72,8 +72,8 @@ func FreePorts(n int) ([]int, error) {
 	return ports, nil
 }
 
-// outgoingStart returns the first port of the kernel's ephemeral range.
-func outgoingStart() int {
+// firstEphemeralPort returns the first port of the kernel's ephemeral range.
+func firstEphemeralPort() int {
 	data, err := os.ReadFile("/proc/sys/net/ipv4/ip_local_port_range")
 	if err != nil {
 		return usualRangeStart

@@ -46,7 +46,7 @@ func TestFreePorts(t *testing.T) {
 		require.False(t, seen[port], "port allocated twice")
 		seen[port] = true
 		require.GreaterOrEqual(t, port, lowestPort)
-		require.Less(t, port, outgoingStart(), "the port should be below the ephemeral range")
+		require.Less(t, port, firstEphemeralPort(), "the port should be below the ephemeral range")
 	}
 }
 

@@ -74,9 +74,9 @@ func TestModelAllowsWhatServersDid(t *testing.T) {
 // pinBudget is the number of schedules tried when a rule is disabled.
 const pinBudget = 150
 
-// TestRecipesPinTheirRules verifies that disabling any rule named by a recipe makes the recipe's
+// TestRecipesFailWithoutTheirRules verifies that disabling any rule named by a recipe makes the recipe's
 // trace impossible to reproduce, and that every rule is named by some recipe.
-func TestRecipesPinTheirRules(t *testing.T) {
+func TestRecipesFailWithoutTheirRules(t *testing.T) {
 	t.Parallel()
 	traces := recordedTraces(t)
 	recipes, err := loadRecipes()

@@ -483,8 +483,8 @@ func TestWriteLease(t *testing.T) {
 	require.Equal(t, pg.RoleStandby, w.Server("b").Role)
 }
 
-// TestStopWins verifies that Stop cancels the running operation and prevents its remaining effects.
-func TestStopWins(t *testing.T) {
+// TestStopCancelsRunningOperation verifies that Stop cancels the running operation and prevents its remaining effects.
+func TestStopCancelsRunningOperation(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
 	w.kill("a")

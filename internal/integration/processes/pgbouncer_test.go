@@ -21,8 +21,8 @@ import (
 
 const poolerExample = "../../../examples/haproxy/"
 
-// inReadme returns the text between two markers in the example's README.
-func inReadme(t *testing.T, before, after string) string {
+// readmeExcerpt returns the text between two markers in the example's README.
+func readmeExcerpt(t *testing.T, before, after string) string {
 	t.Helper()
 	text, err := os.ReadFile(poolerExample + "README.md")
 	require.NoError(t, err)
@@ -66,7 +66,7 @@ func startPgBouncer(c *cluster, program string, node workload.Node, users string
 	})
 
 	var settings struct{ Pooler map[string][]string }
-	require.NoError(t, yaml.Unmarshal([]byte(replace.Replace(inReadme(t, "```yaml\n", "```"))), &settings))
+	require.NoError(t, yaml.Unmarshal([]byte(replace.Replace(readmeExcerpt(t, "```yaml\n", "```"))), &settings))
 	require.Len(t, settings.Pooler, 2)
 	if os.Geteuid() == 0 { // the agent and PgBouncer then run as different users
 		for action, command := range settings.Pooler {
@@ -94,7 +94,7 @@ func TestPgBouncer(t *testing.T) {
 	program := testbed.Need(t, "pgbouncer", "apt-get install pgbouncer")
 	testbed.NeedHAProxy(t)
 	c := start(t, "etcd", 3)
-	sql := regexp.MustCompile(`\\(.)`).ReplaceAllString(inReadme(t, `psql -Atc "`, "\"\n"), "$1")
+	sql := regexp.MustCompile(`\\(.)`).ReplaceAllString(readmeExcerpt(t, `psql -Atc "`, "\"\n"), "$1")
 	users, err := c.Query(c.waitCtx(), "a", strings.ReplaceAll(sql, "'app'", "'"+c.Target().User+"'"))
 	require.NoError(t, err)
 	require.Len(t, users, 1)

@@ -51,7 +51,7 @@ func TestSettings(t *testing.T) {
 				}
 				names := slices.Sorted(maps.Keys(chosen))
 				t.Logf("%d settings", len(names))
-				culprits, err := narrow(names, func(names []string) error { return try(t, from, pick(chosen, names)) })
+				culprits, err := bisectFailure(names, func(names []string) error { return try(t, from, pick(chosen, names)) })
 				require.NoError(t, err, "these settings fail with source %s: %.2000v", from.name, pick(chosen, culprits))
 			})
 		}
@@ -83,15 +83,15 @@ func inSession(p parameter) bool {
 	return inFile(p) && (p.Context == "user" || p.Context == "superuser")
 }
 
-// narrow bisects names to find a minimal failing subset. The error is nil if nothing fails.
+// bisectFailure bisects names to find a minimal failing subset. The error is nil if nothing fails.
 // Parameters that fail only in combination are returned together.
-func narrow(names []string, try func([]string) error) ([]string, error) {
+func bisectFailure(names []string, try func([]string) error) ([]string, error) {
 	err := try(names)
 	if err == nil || len(names) < 2 {
 		return names, err
 	}
 	for _, half := range [][]string{names[:len(names)/2], names[len(names)/2:]} {
-		if found, err := narrow(half, try); err != nil {
+		if found, err := bisectFailure(half, try); err != nil {
 			return found, err
 		}
 	}
