@@ -105,8 +105,8 @@ func TestCrashInsidePromotion(t *testing.T) {
 }
 
 // TestFastStopShipsEverything verifies that a fast shutdown ships all WAL, including the shutdown
-// checkpoint, to every connected standby, and waits for a frozen walreceiver (rules P20 and C16 in
-// the package documentation).
+// checkpoint, to every connected standby, and waits for a frozen walreceiver (rule P20 in the
+// package documentation; conformance recipe C16).
 func TestFastStopShipsEverything(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -136,7 +136,7 @@ func TestFastStopShipsEverything(t *testing.T) {
 }
 
 // TestImmediateStopShipsNothing verifies that an immediate shutdown ships no further WAL and is not
-// a clean shutdown (rule C16 in the package documentation).
+// a clean shutdown (conformance recipe C16).
 func TestImmediateStopShipsNothing(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")

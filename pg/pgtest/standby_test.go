@@ -10,8 +10,8 @@ import (
 )
 
 // TestReceiverOutlivesItsConninfo verifies that, while replay is paused, the walreceiver keeps
-// acknowledging commits after primary_conninfo is cleared, and that Fence stops it (rules X1 and C8
-// in the package documentation).
+// acknowledging commits after primary_conninfo is cleared, and that Fence stops it (rule X1 in the
+// package documentation; conformance recipe C8).
 func TestReceiverOutlivesItsConninfo(t *testing.T) {
 	t.Parallel()
 	for rule, want := range map[pgtest.Rule]pgtest.Outcome{"": pgtest.Acked, pgtest.RuleReceiverOutlivesReload: pgtest.Waiting} {

@@ -10,7 +10,7 @@ import (
 )
 
 // TestWaitingCommitIsHidden verifies that a waiting commit is invisible on the primary but may be
-// visible on a standby (rule C1 in the package documentation).
+// visible on a standby (conformance recipe C1).
 func TestWaitingCommitIsHidden(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -61,7 +61,7 @@ func TestTerminateLeavesUnknown(t *testing.T) {
 
 // TestClientDisconnects verifies that a backend keeps waiting after its client disconnects. If the
 // client sends a cancel request first, as drivers do, the commit becomes visible without the client
-// knowing (rule C2 in the package documentation).
+// knowing (conformance recipe C2).
 func TestClientDisconnects(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -83,7 +83,8 @@ func TestClientDisconnects(t *testing.T) {
 }
 
 // TestRestartShowsWaitingCommits verifies that waiting commits become visible after a crash and
-// restart, although no standby has them (rules P3 and C3 in the package documentation).
+// restart, although no standby has them (rule P3 in the package documentation; conformance recipe
+// C3).
 func TestRestartShowsWaitingCommits(t *testing.T) {
 	t.Parallel()
 	for name, end := range map[string]func(*world){
@@ -280,7 +281,7 @@ func TestCatchupDoesNotCount(t *testing.T) {
 }
 
 // TestLevels verifies which synchronous_commit levels block while the standby's startup process is
-// frozen (rules C6 and C7 in the package documentation).
+// frozen (rule C6 in the package documentation; conformance recipe C7).
 func TestLevels(t *testing.T) {
 	t.Parallel()
 	for level, want := range map[pgtest.Level]pgtest.Outcome{
@@ -304,7 +305,7 @@ func TestLevels(t *testing.T) {
 }
 
 // TestPowerFailureLosesWhatIsNotFlushed verifies that a standby loses a remote_write commit if its
-// host crashes before the flush (rules P6 and C25 in the package documentation).
+// host crashes before the flush (rule P6 in the package documentation; conformance recipe C25).
 func TestPowerFailureLosesWhatIsNotFlushed(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
