@@ -85,4 +85,10 @@ func WriteTable(w io.Writer) error {
 	return nil
 }
 
-func capital(text string) string { return strings.ToUpper(text[:1]) + text[1:] }
+// capital capitalizes a description, unless it starts with a name such as pg_hba.conf or libpq.
+func capital(text string) string {
+	if first, _, _ := strings.Cut(text, " "); strings.ContainsAny(first, "_.") || first == "libpq" {
+		return text
+	}
+	return strings.ToUpper(text[:1]) + text[1:]
+}
