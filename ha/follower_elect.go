@@ -78,7 +78,7 @@ func (f *follower) leaveElection(ctx context.Context) error {
 	return f.elector.Leave(ctx)
 }
 
-// stand keeps a standby running while it has no leader to follow, as decided by package follow.
+// stand executes the plan for a standby that has no leader to follow. It keeps the server running.
 func (f *follower) stand(ctx context.Context, v observation) (time.Duration, error) {
 	local := f.memory.State()
 	plan := follow.Stand(follow.Alone{

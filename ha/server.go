@@ -152,8 +152,8 @@ func (s *server) deleteOldData(ctx context.Context) error {
 	return s.memory.Update(func(s *LocalState) { s.Aside = rejoin.AsideNone })
 }
 
-// starts counts consecutive failures to start the server. After the first few, it applies a
-// backoff, because the cause rarely disappears quickly and each attempt costs CPU, I/O and log
+// starts is the backoff for starting the server. It applies after a few consecutive failures,
+// because the cause rarely disappears quickly and each attempt costs CPU, I/O and log
 // space.
 type starts struct {
 	failed int

@@ -47,8 +47,8 @@ func changeMode(r *rand.Rand) Incident {
 	return Incident{Verb: "mode", Args: []string{string(pick(r, quorum.ModeQuorum, quorum.ModeSync, quorum.ModeAsync))}}
 }
 
-// drawModes starts one plan in eight in sync mode, unless it already has a mode, and adds
-// configuration changes to a quarter of the plans.
+// drawModes sets the initial mode to sync with probability 1/8, unless the plan already has a mode.
+// With probability 1/4, it also adds configuration changes.
 func drawModes(p *Plan, r *rand.Rand) {
 	if sync := r.IntN(8) == 0; sync && p.Mode == "" {
 		p.Mode = quorum.ModeSync

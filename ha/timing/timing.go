@@ -104,7 +104,7 @@ func (t Timing) Validate() error {
 	return errors.Join(t.lease().Validate(), t.validateElection())
 }
 
-// validateElection checks that the timeouts for other nodes are longer than their work takes.
+// validateElection checks that the timeouts give other nodes enough time to act.
 func (t Timing) validateElection() error {
 	var errs []error
 	if t.Observe >= t.TTL {

@@ -63,7 +63,8 @@ returns to the data from before the first restore.`,
 	return cmd
 }
 
-// backup validates the flags, so that a mistake is found before the backup is copied.
+// backup converts the flags to a recovery target. It validates them, so that a mistake is found
+// before the backup is copied.
 func (f targetFlags) backup(now time.Time) (pgctl.Backup, error) {
 	backup := pgctl.Backup{Exclusive: f.exclusive, Timeline: f.timeline}
 	count := 0
