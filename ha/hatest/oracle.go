@@ -59,9 +59,10 @@ type oracle struct {
 	healthySince time.Duration
 	lastPoll     time.Duration
 
-	recorded  quorum.Config // the last quorum record; survives a wipe of the store
-	version   uint64        // the highest version that the quorum record ever had
-	taken     uint64        // the highest term in which a node became leader
+	recorded  quorum.Config        // the last quorum record; survives a wipe of the store
+	version   uint64               // the highest version that the quorum record ever had
+	taken     uint64               // the highest term in which a node became leader
+	handover  record.FailoverState // the latest handover, which stays valid if the store then loses its record
 	promises  []promiseGiven
 	confirmed map[string]bool   // nodes that have confirmed maintenance mode
 	gates     map[string]uint64 // by node, the server generation that last opened client access

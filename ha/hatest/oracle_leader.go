@@ -216,6 +216,7 @@ func (o *oracle) election(host string, value []byte) {
 		return
 	}
 	s.world.Reach(markCommitPoint)
+	o.handover = state
 	o.checkHandover(host, state)
 	o.clean = ""
 	if sinceFault := s.world.Now() - o.lastFault; o.faults == 0 && sinceFault > 3*s.timing.TTL {

@@ -79,8 +79,11 @@ func (o *oracle) saved(h *host, before localstate.LocalState) {
 	if pledge < state.ID || pledge == state.ID && state.Phase == record.PhaseTaken {
 		return
 	}
+	handsOver := func(to record.FailoverState, primary string) bool {
+		return to.ID == pledge && to.Handover != nil && to.Handover.From.Node == primary
+	}
 	for _, p := range o.promises {
-		over := p.term < o.taken || state.ID == pledge && state.Handover != nil && state.Handover.From.Node == p.primary
+		over := p.term < o.taken || handsOver(state, p.primary) || handsOver(o.handover, p.primary)
 		if p.host == h.name && p.by == h.disk.Member(h.name) && pledge > p.term && now < p.until(s.timing.MaxDrift) && !over {
 			s.violatef(rulePromise, "%s joined term %d despite its promise to %s in term %d, given at %s for %s",
 				h.name, pledge, p.primary, p.term, p.given, p.length)
