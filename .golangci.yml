@@ -213,6 +213,14 @@ linters:
       # These tests are quoted in docs/library.md. They check the cluster's state instead of the loops' results.
       - path: ^examples/pieces/pieces_test\.go$
         linters: [errcheck]
+      # This program is quoted in docs/library.md. Its operator chooses the file that it checks.
+      - path: ^examples/policy/main\.go$
+        linters: [gosec]
+        text: G703
+      # A deprecated alias needs only its deprecation notice.
+      - path: ^ha/deprecated\.go$
+        linters: [revive]
+        text: "^exported:"
       # Table tests and scenarios are long, repeat themselves and use numbers freely.
       - path: _test\.go$
         linters: [dupl, dupword, errname, gosec, nestif, unparam, forcetypeassert, noctx]

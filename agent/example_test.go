@@ -15,7 +15,7 @@ import (
 )
 
 // This program is "pghad run" with a policy, an event handler and an additional endpoint.
-func ExampleMain() {
+func ExampleMain() { //nolint:testableexamples // runs until it is stopped
 	var promotions atomic.Int64
 	agent.Main(agent.Config{
 		Policy: ha.Policy{Failover: func(record.Cluster) string {

@@ -13,8 +13,6 @@ const TwinSuffix = lock.TwinSuffix
 
 // These names have moved to package admin.
 type (
-	// Operator performs administrative actions.
-	//
 	// Deprecated: use admin.Operator.
 	Operator = admin.Operator
 	// Deprecated: use admin.OperatorConfig.

@@ -21,6 +21,7 @@ type nodeWithoutRecords struct{}
 func (nodeWithoutRecords) Promise(context.Context, ha.PromiseRequest) (ha.Promise, error) {
 	return ha.Promise{}, nil
 }
+
 func (nodeWithoutRecords) Cluster() (string, *record.Cluster, time.Time) {
 	return "orders", nil, time.Time{}
 }

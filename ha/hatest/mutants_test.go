@@ -321,7 +321,7 @@ func TestHunt(t *testing.T) {
 var moduleRoot = filepath.Join("..", "..")
 
 // readMutant reads a mutant patch. The patch header names the plan or simulation that exposes the
-// bug, and the oracle rules that may detect it.
+// defect, and the oracle rules that may detect it.
 func readMutant(t *testing.T, path string) *planted {
 	t.Helper()
 	m, err := mutant.Read(path)
