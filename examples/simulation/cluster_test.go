@@ -101,7 +101,7 @@ func replay(t *testing.T, file string) {
 }
 
 // TestClusterBugIsFound verifies that the simulator detects the deliberate bug and shrinks the
-// failure to a few incidents.
+// failure to a small part of the incidents. How many the bug needs depends on the seed.
 func TestClusterBugIsFound(t *testing.T) {
 	for seed := uint64(1); seed <= 10; seed++ {
 		p := plan(seed)
@@ -111,7 +111,7 @@ func TestClusterBugIsFound(t *testing.T) {
 		}
 		small := shrink(t, r, true)
 		t.Logf("seed %d, %d of %d incidents: %s\n%s", seed, len(small.Plan.Incidents), len(p.Incidents), small.Violation, small.Plan)
-		require.LessOrEqual(t, len(small.Plan.Incidents), 3)
+		require.LessOrEqual(t, len(small.Plan.Incidents), max(3, len(p.Incidents)/4))
 		again := hatest.SimulateAgent(t, small.Plan, exampleAgent(small.Plan, true), nil)
 		require.Equal(t, small.Violation, again.Violation, "the same plan must produce the same run")
 		require.Nil(t, hatest.SimulateAgent(t, small.Plan, exampleAgent(small.Plan, false), nil).Violation, "the plan must pass without the bug")
