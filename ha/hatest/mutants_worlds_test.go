@@ -164,11 +164,12 @@ func changesPlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// hungShutdownPlan makes both the primary's self-check and its shutdown hang.
+// hungShutdownPlan makes both the primary's self-check and its shutdown hang. Fast failover is off,
+// because its heartbeat promises would delay an election until the server has been suspended.
 func hungShutdownPlan(seed uint64) hatest.Plan {
 	p := hatest.Plan{
 		Seed: seed, Nodes: 3, Clients: 2, Every: 200 * time.Millisecond, Length: 2 * time.Minute, SlowDown: 1, Retry: time.Second, Guard: true,
-		Timing:  ha.Timing{}.Defaults(),
+		Timing:  ha.Timing{Silence: -1}.Defaults(),
 		Network: hatest.Network{LatencyMin: time.Millisecond, LatencyMax: 2 * time.Millisecond, Tail: 20 * time.Millisecond},
 	}
 	draw := rand.New(rand.NewPCG(seed, 4))
