@@ -20,7 +20,7 @@ const (
 	// transferred. A transfer drops the etcd writes in flight, so it must not coincide with a
 	// promotion.
 	colocationChecks = 3
-	// transferPause is the minimum time between two transfers.
+	// transferPause is the time to wait after a failed transfer.
 	transferPause = 30 * time.Second
 )
 
@@ -43,9 +43,9 @@ func moveLeaderOffPrimary(ctx context.Context, cfg *config.Config, server *etcds
 		checks = 0
 		if err := transferLeadership(ctx, cfg, server); err != nil {
 			logger.DebugContext(ctx, "could not move the etcd leadership away from the primary's host", "error", err)
-		}
-		if timectx.Pause(ctx, transferPause) != nil {
-			return
+			if timectx.Pause(ctx, transferPause) != nil {
+				return
+			}
 		}
 	}
 }
