@@ -176,8 +176,8 @@ func (a *adoption) readKey(ctx context.Context) (kv dcs.KV, again bool, err erro
 	return kv, false, nil
 }
 
-// readError wraps the error of a failed read. A bare context error would not tell the caller of a
-// write whether anything was applied, so it is reported as ErrUnavailable.
+// readError wraps the error of a failed read. It reports a context error as ErrUnavailable, because
+// the caller of a write would otherwise have to assume that the outcome is unknown.
 func readError(err error) error {
 	if errors.Is(err, dcs.ErrUnavailable) || errors.Is(err, dcs.ErrClosed) || errors.Is(err, dcs.ErrInvalid) {
 		return fmt.Errorf("read lock key: %w", err)

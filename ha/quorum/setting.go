@@ -125,7 +125,7 @@ func priority(s pg.SyncSetting, name string) int {
 // missing. The proof requires that the change is visible in the walsenders' priorities. A change
 // from ANY 1 to ANY 2 with the same names never is.
 //
-// Adopted says nothing about backends. If the old setting was empty, backends wait for standbys
+// Adopted does not check the backends. If the old setting was empty, backends wait for standbys
 // only after two CHECKPOINTs have finished.
 func Adopted(view pg.SyncView, from, to pg.SyncSetting) (bool, []string) {
 	if !view.Setting.Equal(to) {

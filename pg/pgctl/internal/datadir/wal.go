@@ -35,7 +35,7 @@ func (g Geometry) FileName(timeline pg.Timeline, at pg.LSN) string {
 // It selects the file with the highest timeline in which the page at that position has been
 // written. (A preallocated or recycled file has zeros or a different page address there.) If there
 // is none, it selects the highest timeline whose file has zeros there after a written page, which
-// is what a segment switch leaves behind (pg_switch_wal, or the end of a base backup).
+// indicates a segment switch (by pg_switch_wal, or at the end of a base backup).
 //
 // The beginning of a file may be a copy of the ancestor timeline's WAL, because a standby receives
 // the whole segment again when it switches timelines. A byte before the switch point belongs to the
