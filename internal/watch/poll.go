@@ -31,6 +31,9 @@ const (
 	// the probes succeed.
 	minProbeInterval = 250 * time.Millisecond
 	maxProbeInterval = 10 * time.Second
+	// stopGrace is the longest time that a primary is given to stop after its agent has announced a
+	// stop and become unreachable. Until then, its port responds and the other nodes report it as open.
+	stopGrace = 10 * time.Second
 )
 
 var (
@@ -144,9 +147,9 @@ type probe struct {
 	failed  bool // guarded by Watcher.mu
 }
 
-// probePort makes address the target of the probe, or stops probing if address is empty. The caller
-// must hold mu.
-func (w *Watcher) probePort(address string) {
+// probePort makes address the target of the probe, or stops probing if address is empty. If the
+// server is stopping, the first probe is delayed. The caller must hold mu.
+func (w *Watcher) probePort(address string, stopping bool) {
 	if w.probe != nil && w.probe.address != address {
 		w.probe.stop()
 		w.probe = nil
@@ -159,6 +162,9 @@ func (w *Watcher) probePort(address string) {
 	p := &probe{address: address, stop: stop, failed: current.State != Open || current.Address != address}
 	w.probe = p
 	w.tasks.Go(func() {
+		if stopping {
+			sleep(ctx, stopGrace)
+		}
 		for interval := minProbeInterval; ctx.Err() == nil; interval = min(3*interval, maxProbeInterval) {
 			failed := !w.responds(ctx, address)
 			w.update(func() { p.failed = failed })

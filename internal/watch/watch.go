@@ -3,7 +3,8 @@
 //
 // The report with the highest term wins, and within a term the primary's own report takes
 // precedence over those of the other nodes. PostgreSQL can outlive its agent, so a primary whose
-// agent is unreachable remains open for as long as its port responds.
+// agent is unreachable remains open for as long as its port responds. If that agent last reported
+// that the primary is draining or closed, the other nodes cannot reopen it for several seconds.
 //
 // The view is advisory. Fencing on the servers, not this package, prevents writes to a former
 // primary. The package imports only the standard library, because applications link it.
@@ -89,6 +90,7 @@ type Watcher struct {
 	agents   map[string]*agent // by URL
 	cluster  string            // the cluster name in the first report
 	reported Server            // the primary according to the best report so far
+	stopping uint64            // the term of a primary that last reported itself as not open, or 0
 	probe    *probe            // non-nil while the primary's agent is unreachable
 	changed  chan struct{}     // the Changed channel of the current view
 }
@@ -264,9 +266,15 @@ func (w *Watcher) primary(reports []Report) Server {
 	if i >= 0 && reports[i].Primary.Node != primary.Node {
 		primary.State = Closed // the node itself no longer claims to be the primary
 	}
+	if i >= 0 {
+		w.stopping = 0
+		if primary.State != Open {
+			w.stopping = primary.Term
+		}
+	}
 	if i >= 0 || primary.State != Open {
-		w.probePort("")
-	} else if w.probePort(primary.Address); w.probe.failed {
+		w.probePort("", false)
+	} else if w.probePort(primary.Address, primary.Term == w.stopping); w.probe.failed {
 		primary.State = Closed
 	}
 	return primary

@@ -194,6 +194,20 @@ func TestPrimaryOutlivesAgents(t *testing.T) {
 	awaitPrimary(t, w, a.server(1, Closed))
 }
 
+// The other nodes do not know that the primary is draining, so their reports must not reopen it as
+// soon as its agent stops responding. They do reopen it if it is still running some time later.
+func TestDrainingPrimaryLosesAgent(t *testing.T) {
+	t.Parallel()
+	a, b, w := startCluster(t)
+	b.reports(a.server(1, Open), a, b)
+	a.reports(a.server(1, Draining), a, b)
+	awaitPrimary(t, w, a.server(1, Draining))
+	killed := time.Now()
+	a.killAgent()
+	awaitPrimary(t, w, a.server(1, Open))
+	require.GreaterOrEqual(t, time.Since(killed), stopGrace/2)
+}
+
 func TestPrimaryWithOlderAgent(t *testing.T) {
 	t.Parallel()
 	old := httptest.NewServer(http.NotFoundHandler())
