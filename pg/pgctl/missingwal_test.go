@@ -27,6 +27,10 @@ func TestStandbyWithMissingWAL(t *testing.T) {
 		require.NoError(t, b.Stop(b.ctx(), pg.StopFast))
 		require.NoError(t, os.WriteFile(filepath.Join(b.cfg.DataDir, "pg_wal", file), make([]byte, 16<<20), 0o600))
 
+		if lost == "later" { // pg_rewind itself detects a missing checkpoint
+			_, err := b.Rewind(b.ctx(), a.up(lost))
+			require.ErrorIs(t, err, pg.ErrRewindImpossible)
+		}
 		require.ErrorIs(t, b.StartStandby(b.ctx(), pg.Upstream{}), pg.ErrCorrupt, lost)
 		require.True(t, b.status().Ended())
 	}

@@ -117,7 +117,10 @@ func (r *rewinder) dryRun(ctx context.Context, source pg.Upstream) (diagnose.Dry
 	if err != nil || !seen.NotRequired {
 		return seen, err
 	}
-	if err := r.launcher.startStandby(ctx, pg.Upstream{}); err != nil {
+	switch err := r.launcher.startStandby(ctx, pg.Upstream{}); {
+	case errors.Is(err, pg.ErrCorrupt): // a retry would fail in the same way
+		return seen, fmt.Errorf("%w: %w", pg.ErrRewindImpossible, err)
+	case err != nil:
 		return seen, err
 	}
 	if err := errors.Join(r.fencer.replayAll(ctx, nil), r.server.stopWithin(ctx, r.cfg.PromoteTimeout)); err != nil {
