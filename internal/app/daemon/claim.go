@@ -36,14 +36,18 @@ type claimPolicy struct {
 	// seenTerm is the last term that the node saw before it was restored.
 	seenTerm uint64
 	// oldLeaderSince is when the node first saw a leader lock whose term began before the current
-	// startup of the cluster.
+	// startup of the cluster, or after another node's restore.
 	oldLeaderSince time.Time
+	// rival is true once another node's restore has been seen to take effect during the current startup.
+	rival bool
 	// established is true once the cluster is known to be running without this node.
 	established bool
 }
 
 // storeUnavailable resets the policy, since the other agents may have been stopped.
-func (p *claimPolicy) storeUnavailable() { p.oldLeaderSince, p.established = time.Time{}, false }
+func (p *claimPolicy) storeUnavailable() {
+	p.oldLeaderSince, p.rival, p.established = time.Time{}, false, false
+}
 
 func (p *claimPolicy) allows(records record.Cluster, now time.Time) bool {
 	recent := func(text string) bool {
@@ -52,12 +56,12 @@ func (p *claimPolicy) allows(records record.Cluster, now time.Time) bool {
 	}
 	leads := records.Leader.Held() && records.Leader.Holder != p.node
 	history, generation := records.History.Value, records.Generation.Value
+	justReplaced := generation.Number > 0 && generation.Node != p.node && recent(generation.At) && generation.Term > p.seenTerm
+	p.rival = p.rival || justReplaced
 	switch {
 	case records.Maintenance.On() || records.Follows():
 		return false
-	case generation.Number > 0 && generation.Node != p.node && recent(generation.At) && generation.Term > p.seenTerm:
-		p.established = true // Another node was restored at the same time.
-	case leads && (len(history) == 0 || !recent(history[len(history)-1].At)):
+	case leads && (p.rival || len(history) == 0 || !recent(history[len(history)-1].At)):
 		// The leader lock may be stale: the last agent to stop cannot release it, because the
 		// embedded store has lost its majority by then. A stale lock expires, whereas a running
 		// leader keeps renewing its lock.
@@ -65,6 +69,8 @@ func (p *claimPolicy) allows(records record.Cluster, now time.Time) bool {
 			p.oldLeaderSince = now
 		}
 		p.established = p.established || now.Sub(p.oldLeaderSince) > 2*p.ttl
+		return false
+	case justReplaced: // The other node is about to become the leader, unless it has been stopped since.
 		return false
 	}
 	return !p.established

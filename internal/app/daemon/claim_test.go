@@ -41,6 +41,15 @@ func TestClaimPolicy(t *testing.T) {
 	rival := ledBy("b", start)
 	rival.Generation.Value = record.Generation{Number: 1, Node: "b", Term: 7, At: start.Format(time.RFC3339)}
 	require.False(t, newPolicy().allows(rival, start), "another node was restored too")
+	leaderless, muchLater := record.Cluster{Generation: rival.Generation}, start.Add(2*recentTerm)
+	p = newPolicy()
+	require.False(t, p.allows(leaderless, start), "the other node is about to become the leader")
+	require.False(t, p.allows(rival, start))
+	require.False(t, p.allows(rival, later))
+	require.False(t, p.allows(leaderless, muchLater), "the cluster has been running on the other node's data")
+	p = newPolicy()
+	require.False(t, p.allows(rival, start))
+	require.True(t, p.allows(leaderless, muchLater), "the cluster was stopped soon after the other restore")
 
 	var paused record.Cluster
 	paused.Maintenance.Mode.Value = record.MaintenanceOn
