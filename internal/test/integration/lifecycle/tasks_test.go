@@ -177,10 +177,10 @@ func (c *cluster) loseTwoHosts() {
 		survivor = primary
 	}
 	c.until("a surviving node to be the primary", func() error {
-		if slices.ContainsFunc(c.nodes, func(n *node) bool { return c.expect(n, "SELECT pg_is_in_recovery()", "f") == nil }) {
-			return nil
-		}
 		view, err := c.list(survivor)
+		if err == nil && slices.ContainsFunc(c.nodes, func(n *node) bool { return n.name == view.Leader }) {
+			return nil // it may accept no connections until it has a replica
+		}
 		if err == nil && view.Verdict.Code == clusterstate.Electing {
 			_, err = c.try(survivor, "pghad", "failover", "--allow-data-loss", "--yes", "--to", survivor.name) // refused if the election succeeds
 		}

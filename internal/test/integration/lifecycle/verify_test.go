@@ -15,6 +15,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/pg"
 )
 
 // verify compares the cluster with the model.
@@ -199,11 +200,12 @@ func (c *cluster) verifyAccess() {
 	c.check(err)
 }
 
-// verifyArchiving verifies that everything written so far reaches the WAL archive.
+// verifyArchiving verifies that everything written so far reaches the WAL archive, and that the
+// replicas then stop retaining it for the archive.
 func (c *cluster) verifyArchiving() {
 	c.t.Helper()
 	primary := c.primary()
-	segment := c.sql(primary, "SELECT pg_create_restore_point('archived'); SELECT pg_walfile_name(pg_switch_wal())")
+	segment, end, _ := strings.Cut(c.sql(primary, "SELECT pg_create_restore_point('archived'); SELECT pg_walfile_name(s) || ' ' || s FROM pg_switch_wal() s"), " ")
 	c.until("segment "+segment+" to be archived", func() error {
 		if err := c.expect(primary, "SELECT last_archived_wal >= '"+segment+"' FROM pg_stat_archiver", "t"); err != nil {
 			return err
@@ -217,6 +219,11 @@ func (c *cluster) verifyArchiving() {
 		})
 		return errors.Join(err, missing)
 	})
+	for _, n := range c.others(primary) {
+		c.until(n.name+" to release the archived WAL", func() error {
+			return c.expect(n, "SELECT restart_lsn >= '"+end+"' FROM pg_replication_slots WHERE slot_name = '"+pg.ArchiveSlot+"'", "t")
+		})
+	}
 }
 
 // verifyUnits verifies that systemd has never had to restart an agent, and that no command has left
