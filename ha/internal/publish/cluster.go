@@ -54,13 +54,14 @@ type clusterContent struct {
 }
 
 // stable rounds lags to multiples of smallMove. A replica that has caught up then counts as a
-// change, even if the primary writes nothing more.
+// change, even if the primary writes nothing more. So does the progress of archiving, because a
+// promoted replica reports a gap in the archive if it lacks WAL after the published position.
 func (c clusterContent) stable() any {
 	lags := map[string]uint64{}
 	for node, status := range c.status.Nodes {
 		lags[node] = status.Lag / smallMove
 	}
-	return []any{c.status.Standing(), record.ReplicsInfo{Senders: c.senders}.Standing(), lags}
+	return []any{c.status.Standing(), record.ReplicsInfo{Senders: c.senders}.Standing(), lags, c.status.Slots[pg.ArchiveSlot]}
 }
 
 // awaitedStatus names a change in status that other nodes are waiting for, or returns "".

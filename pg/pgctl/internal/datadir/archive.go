@@ -82,16 +82,16 @@ type ArchiveBacklog struct {
 	Gap   Gap
 }
 
-// Gap is a range of WAL that is neither in the archive nor on the new primary. A backup taken
-// before the gap cannot be recovered past it.
+// Gap is a range of WAL that is not known to be archived and is not on the new primary. If the
+// archive lacks it, a backup taken before the gap cannot be recovered past it.
 type Gap struct {
 	From, To pg.LSN // zero if there is no gap
 	Found    time.Time
 }
 
 func (g Gap) String() string {
-	return fmt.Sprintf("WAL from %s to %s is missing from the archive: the former primary did not archive it, and this server does not have it. "+
-		"Take a new base backup now; older backups cannot be restored to any time after %s", g.From, g.To, g.Found.UTC().Format(time.RFC3339))
+	return fmt.Sprintf("WAL from %s to %s may be missing from the archive: the former primary had not reported it as archived, and this server does not have it. "+
+		"Take a new base backup now; without that WAL, older backups cannot be restored to any time after %s", g.From, g.To, g.Found.UTC().Format(time.RFC3339))
 }
 
 // FindArchiveBacklog searches a WAL directory for complete segments of the lineage's ancestor
