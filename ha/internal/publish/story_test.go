@@ -138,6 +138,8 @@ func (s *story) execute(content []string) (string, error) {
 		return "", err
 	case "slot-lost":
 		v.Server.SlotsFrom[record.SlotName(rest)] = 0
+	case "archived": // all WAL has been archived
+		v.Server.SlotsFrom[pg.ArchiveSlot] = v.Server.Flushed
 	case "answers": // NODE QUESTION
 		s.status.Spared = map[string]string{content[1]: content[2]}
 	case "says-of":
