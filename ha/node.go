@@ -552,9 +552,14 @@ func (n *Node) shutdown(ctx context.Context) error {
 		n.leader.leaveServer(ctx, lock.ErrReleased, false)
 		return n.closeLocker(ctx)
 	}
-	n.drainAtExit(ctx)
+	mode := pg.StopFast
+	if n.leader.active() && n.leader.activeTerm.writeLease.Suspended() {
+		mode = pg.StopImmediate // a suspended server cannot shut down cleanly, and must not be resumed
+	} else {
+		n.drainAtExit(ctx)
+	}
 	bounded, cancel := timectx.With(ctx, n.cfg.Clock, n.cfg.Timing.TTL, "fast shutdown")
-	err := n.server.stop(bounded, pg.StopFast)
+	err := n.server.stop(bounded, mode)
 	cancel()
 	if err != nil {
 		n.cfg.Logger.WarnContext(ctx, "fast shutdown timed out; starting an immediate shutdown", "error", err)
