@@ -9,7 +9,9 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pghad/pghad/ha/timing"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/timectx"
 )
 
 // task is a procedure from the manual, with the failure that calls for it.
@@ -171,6 +173,7 @@ func (c *cluster) loseTwoHosts() {
 	c.destroy(lost...)
 	survivor := c.pick()
 	c.pghad(survivor, "store repair --yes")
+	c.check(timectx.Pause(c.t.Context(), timing.DefaultTTL))
 	if slices.Contains(lost, primary) {
 		c.client.mayLoseSince(replicated)
 	} else {
