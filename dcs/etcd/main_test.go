@@ -45,6 +45,7 @@ func raiseParallelism() {
 // newest returns the etcd binary of the version that this module depends on.
 func newest(t *testing.T) string {
 	t.Helper()
+	testbed.SkipIfShort(t)
 	if _, err := exec.LookPath("go"); err != nil {
 		if os.Getenv("CI") == "true" {
 			t.Fatalf("NOT TESTED: without the go command the newest etcd cannot be built: %v", err)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/lock"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/storefault"
 )
 
@@ -19,6 +20,7 @@ import (
 // on error paths. It is not parallel, so that no other test starts goroutines. For the in-memory
 // store, the synctest bubbles of the other tests perform the same check.
 func TestLockerLeavesNoGoroutine(t *testing.T) {
+	prove.SkipIfShort(t)
 	for _, backend := range lockBackends {
 		if backend.unreachable == nil {
 			continue

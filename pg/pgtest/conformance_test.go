@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/test/prove"
 )
 
 func TestConformance(t *testing.T) {
@@ -30,6 +32,7 @@ func TestConformanceInAnyOrder(t *testing.T) {
 // random event order, and that the schedule search reproduces the result.
 func TestRandomScripts(t *testing.T) {
 	t.Parallel()
+	prove.SkipIfShort(t)
 	for seed := range uint64(40) {
 		r, err := drawScript(seed + 1)
 		require.NoError(t, err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/pghad/pghad/ha/hatest"
 	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/internal/test/prove"
 )
 
 // TestNewPlan verifies that a plan contains every requested family, survives a round trip through
@@ -44,6 +45,7 @@ func TestOnlySimulated(t *testing.T) {
 
 // TestPlansRunInTheSimulator verifies that generated plans also pass in the simulator.
 func TestPlansRunInTheSimulator(t *testing.T) {
+	prove.SkipIfShort(t)
 	for seed := uint64(1); seed <= 3; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			p := newPlan(options{seed: seed, nodes: 3, duration: 3 * time.Minute, mode: quorum.ModeQuorum}, families())

@@ -37,6 +37,7 @@ func threeNodes(t *testing.T, scheme string, more ...string) []*config.Config {
 // nodeConfigs returns the configurations of the named nodes on this host. Each node uses two ports.
 func nodeConfigs(t *testing.T, scheme string, ports []int, names []string, more ...string) []*config.Config {
 	t.Helper()
+	testbed.SkipIfShort(t)
 	var endpoints, peers []string
 	for i, name := range names {
 		endpoints = append(endpoints, fmt.Sprintf("%s://127.0.0.1:%d", scheme, ports[2*i]))

@@ -17,6 +17,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/input"
+	"github.com/pghad/pghad/internal/test/prove"
 )
 
 var update = flag.Bool("update", false, "update the golden files")
@@ -119,6 +120,7 @@ func assign(doc document, keys []string, value any) {
 // random keys and values of all types at random positions.
 func TestNothingIsSilent(t *testing.T) {
 	t.Parallel()
+	prove.SkipIfShort(t)
 	site := newSite(t, nil)
 	run := func(doc document) (Result, error) {
 		data, err := json.Marshal(doc)

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/test/prove"
 )
 
 // released is the source of the first version of a library.
@@ -49,6 +51,7 @@ func change(pairs ...string) string { return strings.NewReplacer(pairs...).Repla
 
 func TestIncompatibleChangesAreNamed(t *testing.T) {
 	t.Parallel()
+	prove.SkipIfShort(t)
 	dir := t.TempDir()
 	put := func(path, text string) {
 		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, path)), 0o755))

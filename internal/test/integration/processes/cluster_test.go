@@ -5,6 +5,7 @@
 package processes_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -69,8 +70,16 @@ func TestMain(m *testing.M) {
 // programDir is the directory that contains the built binary.
 var programDir string
 
-// program builds pghad once and returns its path.
-var program = sync.OnceValues(func() (path string, err error) {
+// program returns the path of pghad, which is built on first use.
+func program(t *testing.T) string {
+	t.Helper()
+	testbed.SkipIfShort(t)
+	path, err := buildProgram()
+	require.NoError(t, err)
+	return path
+}
+
+var buildProgram = sync.OnceValues(func() (path string, err error) {
 	if programDir, err = testbed.MakeDir("pghad-processes-"); err != nil {
 		return "", err
 	}
@@ -101,9 +110,7 @@ func start(t *testing.T, kind string, nodes int) *cluster {
 // loopback.
 func startOn(t *testing.T, network *testbed.Net, kind string, nodes int) *cluster {
 	t.Helper()
-	binary, err := program()
-	require.NoError(t, err)
-	return startWith(t, binary, network, kind, nodes)
+	return startWith(t, program(t), network, kind, nodes)
 }
 
 // startWith is like startOn, but runs the given pghad binary.
@@ -116,9 +123,7 @@ func startWith(t *testing.T, binary string, network *testbed.Net, kind string, n
 func startAs(t *testing.T, cfg testbed.ClusterConfig, kind string, nodes int) *cluster {
 	t.Helper()
 	if cfg.Binary == "" {
-		binary, err := program()
-		require.NoError(t, err)
-		cfg.Binary = binary
+		cfg.Binary = program(t)
 	}
 	slots <- struct{}{}
 	t.Cleanup(func() { <-slots })
@@ -129,7 +134,7 @@ func startAs(t *testing.T, cfg testbed.ClusterConfig, kind string, nodes int) *c
 		servers = 3
 	}
 	c.store = testbed.StartStore(t, testbed.StoreConfig{Kind: kind, Servers: servers, Net: cfg.Net})
-	cfg.Dir, cfg.Names, cfg.Store, cfg.Timing = dir, []string{"a", "b", "c", "d"}[:nodes], c.store, timing
+	cfg.Dir, cfg.Names, cfg.Store, cfg.Timing = dir, []string{"a", "b", "c", "d"}[:nodes], c.store, cmp.Or(cfg.Timing, timing)
 	parameters := map[string]string{"shared_buffers": "16MB"}
 	maps.Copy(parameters, cfg.Parameters)
 	cfg.Parameters = parameters

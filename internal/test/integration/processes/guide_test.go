@@ -92,7 +92,7 @@ func (g *guide) run(node, command string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	binary, err := program()
+	binary, err := buildProgram()
 	if err != nil {
 		return "", err
 	}

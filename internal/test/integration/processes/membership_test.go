@@ -24,8 +24,7 @@ func TestMembership(t *testing.T) {
 	prove.Only(t, "clusters")
 	t.Parallel()
 	testbed.NeedPostgres(t)
-	binary, err := program()
-	require.NoError(t, err)
+	binary := program(t)
 	account, err := testbed.ServerAccount()
 	require.NoError(t, err)
 	s := site{t: t, dir: testbed.Dir(t), binary: binary, account: account}

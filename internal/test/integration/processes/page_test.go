@@ -18,6 +18,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -118,7 +119,8 @@ func (b *browser) await(text string) {
 func TestPage(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "page")
-	c := start(t, "etcd", 3)
+	// The browser can starve the nodes for longer than the short request timeout of the other tests.
+	c := startAs(t, testbed.ClusterConfig{Timing: ha.Timing{}.Defaults()}, "etcd", 3)
 	b := startBrowser(c)
 	records, err := c.Records(c.waitCtx())
 	require.NoError(t, err)

@@ -42,8 +42,7 @@ func newInitCluster(t *testing.T, subnet string) *initCluster {
 func newInitClusterOf(t *testing.T, subnet, agent string) *initCluster {
 	t.Helper()
 	binDir := testbed.NeedPostgres(t)
-	binary, err := program()
-	require.NoError(t, err)
+	binary := program(t)
 	account, err := testbed.ServerAccount()
 	require.NoError(t, err)
 	c := &initCluster{site: site{t: t, dir: testbed.Dir(t), binary: binary, account: account}, agents: map[string]*exec.Cmd{}}

@@ -120,8 +120,7 @@ func try(t *testing.T, from source, chosen map[string]string) (err error) {
 	t.Helper()
 	slots <- struct{}{}
 	defer func() { <-slots }()
-	binary, err := program()
-	require.NoError(t, err)
+	binary := program(t)
 	dir := testbed.Dir(t)
 	c := &trial{dir: dir, chosen: make(map[string]string, len(chosen))}
 	for name, value := range chosen {

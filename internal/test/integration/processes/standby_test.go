@@ -18,8 +18,7 @@ import (
 // startStandby starts a standby cluster that follows c and waits until all its nodes stream.
 func startStandby(c *cluster, names ...string) *cluster {
 	c.t.Helper()
-	binary, err := program()
-	require.NoError(c.t, err)
+	binary := program(c.t)
 	site := &cluster{t: c.t, path: filepath.Join(testbed.Dir(c.t), "ledger"), traces: map[string]testbed.Traces{}, servers: map[string]int{}}
 	site.store = testbed.StartStore(c.t, testbed.StoreConfig{Kind: "etcd", Servers: 1})
 	site.Cluster = testbed.PrepareCluster(c.t, testbed.ClusterConfig{

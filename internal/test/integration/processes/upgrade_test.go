@@ -60,8 +60,7 @@ func TestUpgrade(t *testing.T) {
 // release, which cannot read the pause flag that is written for Patroni's tools.
 func upgradeFrom(t *testing.T, before string, readsPause bool) {
 	t.Helper()
-	after, err := program()
-	require.NoError(t, err)
+	after := program(t)
 	c := startWith(t, before, nil, "etcd", 3)
 	change := func(name, binary string) {
 		t.Helper()
@@ -81,7 +80,7 @@ func upgradeFrom(t *testing.T, before string, readsPause bool) {
 	// Downgrade the leader in maintenance mode. The pause flag for Patroni's tools is published
 	// only while every node can read it.
 	c.moveTo("b")
-	_, err = c.Command(c.waitCtx(), "maintenance", "enable", "--wait")
+	_, err := c.Command(c.waitCtx(), "maintenance", "enable", "--wait")
 	require.NoError(t, err)
 	c.awaitRecords("config to show maintenance", func(now record.Cluster) bool { return now.Config.Value.Pause })
 	change("b", before)
