@@ -40,7 +40,7 @@ type archiver struct {
 	// unarchived is the start of the WAL that this primary has not archived yet. It is protected by
 	// mu.
 	unarchived         pg.LSN
-	upstreamUnarchived pg.LSN // the upstream's unarchived position; zero if unknown; protected by the operation lock
+	upstreamUnarchived pg.LSN // the last primary's unarchived position; zero if unknown; protected by the operation lock
 }
 
 // noteUnarchived records and returns the start of the WAL that a primary has not archived yet. It
@@ -191,6 +191,7 @@ func (a *archiver) withSlot(asked []pg.Slot) ([]pg.Slot, error) {
 	if !standby {
 		a.mu.Lock()
 		defer a.mu.Unlock()
+		a.upstreamUnarchived = a.unarchived // this server may step down and be promoted again
 		return append(slices.Clone(asked), pg.Slot{Name: pg.ArchiveSlot, Advance: a.unarchived, Absent: a.cfg.Archive.Command == ""}), nil
 	}
 	for _, slot := range asked {

@@ -208,7 +208,21 @@ func TestArchiveOutage(t *testing.T) {
 	require.NoError(t, os.Remove(out))
 	require.NoError(t, b.OpenGate(b.ctx()))
 	place.awaitArchived(b, first)
-	require.NotContains(t, b.log(), "missing from the archive")
+	gap := filepath.Join(b.cfg.StateDir, "archive-gap.json")
+	require.NoFileExists(t, gap)
+
+	for range 4 { // recycle the WAL that b had as a standby
+		place.awaitArchived(b, b.switchSegment())
+		b.status()
+		require.NoError(t, b.EnsureSlots(b.ctx(), nil))
+		b.sql("CHECKPOINT")
+	}
+	require.NoError(t, b.Stop(b.ctx(), pg.StopFast))
+	require.NoError(t, b.StartStandby(b.ctx(), pg.Upstream{}))
+	require.NoError(t, b.Fence(b.ctx()))
+	_, err = b.Promote(b.ctx(), warrant{}, 3, pg.Position{})
+	require.NoError(t, err)
+	require.NoFileExists(t, gap, "b is its own predecessor")
 }
 
 // TestArchiveHangs verifies that a hanging archive command does not block a shutdown.
