@@ -190,6 +190,8 @@ func TestArchiveOutage(t *testing.T) {
 		require.NoError(t, b.EnsureSlots(b.ctx(), []pg.Slot{{Name: pg.ArchiveSlot, Advance: at}}))
 		return at
 	}
+	place.awaitArchived(a, a.switchSegment()) // b does not have the WAL from before its clone
+	b.awaitStreaming(a)
 	follow()
 	require.NoError(t, os.WriteFile(out, nil, 0o600))
 	first := a.switchSegment()

@@ -171,10 +171,12 @@ func (n *node) status() pg.Status {
 }
 
 // await polls until the ok function returns true. Use it for conditions that provide no
-// notification.
+// notification. The interval grows, because most checks start a backend.
 func (n *node) await(what string, ok func() bool) {
 	n.tb.Helper()
-	require.Eventually(n.tb, ok, testTimeout, 5*time.Millisecond, what)
+	for began := time.Now(); !ok(); time.Sleep(5*time.Millisecond + time.Since(began)/10) {
+		require.Less(n.tb, time.Since(began), testTimeout, what)
+	}
 }
 
 // awaitStreaming waits until the standby is streaming and has replayed everything that the primary
