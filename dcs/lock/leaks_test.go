@@ -111,7 +111,7 @@ func useUnreachable(b *lockBench) {
 	store, err := b.connect(b.ctx)
 	require.NoError(t, err)
 	cfg := shortTTL
-	cfg.Store = store
+	cfg.Store, cfg.Request = store, 500*time.Millisecond // every request times out
 	l, err := lock.NewLocker(cfg)
 	require.NoError(t, err)
 	for range 2 {

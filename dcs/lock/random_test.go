@@ -35,8 +35,10 @@ var (
 //
 // The invariants are checked in real time after every event. A failure prints the command to
 // reproduce it and the incidents that it requires.
+//
+// The test is not parallel, because a simulation limits the process to one processor, which would
+// starve the tests that run in real time.
 func TestLockerRandom(t *testing.T) {
-	t.Parallel()
 	if *lockSeed != 0 {
 		p := newLockPlan(*lockSeed)
 		p.keep(t, *lockKeep)
