@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/base64"
@@ -29,6 +30,8 @@ type Access struct {
 	TLS          *tls.Config
 	CurrentRoots func() (*x509.CertPool, error)
 }
+
+func (a Access) namespace() string { return cmp.Or(a.Namespace, "default") }
 
 // accountDir is where Kubernetes mounts a pod's service account.
 const accountDir = "/var/run/secrets/kubernetes.io/serviceaccount"

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
@@ -129,11 +130,12 @@ func TestErrorClassification(t *testing.T) {
 	}
 	storetest.Refused(t, func(t *testing.T, endpoint string) dcs.Store {
 		t.Helper()
-		s, err := kubernetes.Open(kubernetes.Config{Access: kubernetes.Access{Server: endpoint, Namespace: "a"}, Name: "orders"})
+		s, err := kubernetes.Open(kubernetes.Config{Access: kubernetes.Access{Server: endpoint}, Name: "orders"})
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, s.Close()) })
 		return s
 	}, func(w http.ResponseWriter, r *http.Request) bool {
+		assert.Contains(t, r.URL.Path, "/namespaces/default/")
 		if r.Method != http.MethodGet {
 			return false
 		}

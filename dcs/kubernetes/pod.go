@@ -90,7 +90,7 @@ func (a Access) label(ctx context.Context, client *web.Client, pod metadata) err
 
 // pods returns the API path of a pod, or of all pods if the name is empty.
 func (a Access) pods(pod string) string {
-	path := "/api/v1/namespaces/" + url.PathEscape(a.Namespace) + "/pods"
+	path := "/api/v1/namespaces/" + url.PathEscape(a.namespace()) + "/pods"
 	if pod != "" {
 		path += "/" + url.PathEscape(pod)
 	}

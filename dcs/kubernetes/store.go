@@ -54,8 +54,8 @@ func Open(cfg Config) (*Store, error) {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	m := &configMap{client: client, cfg: cfg, ctx: ctx, path: "/api/v1/namespaces/" + url.PathEscape(cfg.Access.Namespace) + "/configmaps"}
-	store, err := object.Open(object.Config{Object: m, Name: "ConfigMap " + cfg.Access.Namespace + "/" + cfg.Name, Clock: cfg.Clock})
+	m := &configMap{client: client, cfg: cfg, ctx: ctx, path: "/api/v1/namespaces/" + url.PathEscape(cfg.Access.namespace()) + "/configmaps"}
+	store, err := object.Open(object.Config{Object: m, Name: "ConfigMap " + cfg.Access.namespace() + "/" + cfg.Name, Clock: cfg.Clock})
 	if err != nil {
 		cancel()
 		return nil, err
