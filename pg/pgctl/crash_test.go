@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -121,8 +122,8 @@ func TestStalePidFile(t *testing.T) {
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 
 	// The PID now belongs to an unrelated process, so PostgreSQL itself would refuse to start.
-	lines := append([]byte(strconv.Itoa(os.Getppid())), text[len(strconv.Itoa(a.status().Postgres)):]...)
-	a.place(path, string(lines))
+	_, rest, _ := strings.Cut(string(text), "\n")
+	a.place(path, strconv.Itoa(os.Getppid())+"\n"+rest)
 	require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}))
 }
 
