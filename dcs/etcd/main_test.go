@@ -2,7 +2,6 @@ package etcd_test
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -23,7 +22,7 @@ var programs struct {
 }
 
 func TestMain(m *testing.M) {
-	raiseParallelism()
+	testbed.SetParallelism(8)
 	code := m.Run()
 	if programs.dir != "" {
 		if err := os.RemoveAll(programs.dir); err != nil {
@@ -32,14 +31,6 @@ func TestMain(m *testing.M) {
 		}
 	}
 	os.Exit(code)
-}
-
-// raiseParallelism runs more tests concurrently than there are CPUs, because they mostly wait. The
-// -parallel flag overrides it.
-func raiseParallelism() {
-	if err := flag.Set("test.parallel", "8"); err != nil {
-		panic(err)
-	}
 }
 
 // newest returns the etcd binary of the version that this module depends on.

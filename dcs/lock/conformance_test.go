@@ -21,6 +21,11 @@ import (
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
+func TestMain(m *testing.M) {
+	testbed.SetParallelism(4)
+	m.Run()
+}
+
 // lockConnect opens a connection to a store.
 type lockConnect func(ctx context.Context) (dcs.Store, error)
 
@@ -209,8 +214,8 @@ func (b *lockBench) node(timing lock.LockerConfig, change ...func(*lock.LockerCo
 // until waits until the condition is true.
 func (b *lockBench) until(what string, is func() bool) {
 	b.t.Helper()
-	for !is() {
-		timer := time.NewTimer(5 * time.Millisecond)
+	for began := time.Now(); !is(); {
+		timer := time.NewTimer(min(5*time.Millisecond+time.Since(began)/10, 100*time.Millisecond))
 		select {
 		case <-timer.C:
 		case <-b.ctx.Done():

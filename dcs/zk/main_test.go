@@ -2,7 +2,6 @@ package zk_test
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"os"
 	"strings"
@@ -24,12 +23,8 @@ var common struct {
 	err    error
 }
 
-// TestMain runs more tests concurrently than there are CPUs, because they mostly wait. The
-// -parallel flag overrides this.
 func TestMain(m *testing.M) {
-	if err := flag.Set("test.parallel", "4"); err != nil {
-		panic(err)
-	}
+	testbed.SetParallelism(4)
 	code := m.Run()
 	if common.dir != "" {
 		if err := stopSharedServer(); err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/test/prove"
+	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -95,6 +96,7 @@ func TestMain(m *testing.M) {
 		runAgent(text)
 		os.Exit(0)
 	}
+	testbed.SetParallelism(4)
 	code := m.Run()
 	removeGuard()
 	_ = os.RemoveAll(initCache.dir) // best-effort cleanup
