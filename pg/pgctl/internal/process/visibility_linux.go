@@ -89,6 +89,12 @@ func readAsUser[T any](pid int, uid uint32, name string, read func(path string) 
 	case os.Geteuid() == 0:
 		asUser(int(user), int(group), func() { seen, err = read(path) })
 	}
+	// The kernel also reports a permission error if the process exits during the read.
+	if errors.Is(err, os.ErrPermission) {
+		if stat, unknown := readStat(pid); unknown == nil && !stat.Alive() {
+			return seen, os.ErrNotExist
+		}
+	}
 	return seen, err
 }
 

@@ -1,0 +1,25 @@
+package process
+
+import (
+	"os"
+	"os/exec"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// A process that exits while it is inspected must not be reported as a permission problem.
+func TestProcessExitsDuringRead(t *testing.T) {
+	t.Parallel()
+	cmd := exec.CommandContext(t.Context(), "sleep", "600")
+	require.NoError(t, cmd.Start())
+	reads := 0
+	_, err := readAsUser(cmd.Process.Pid, uint32(os.Geteuid()), "cwd", func(string) (string, error) {
+		if reads++; reads == 2 || os.Geteuid() != 0 { // root reads again as the process's user
+			require.NoError(t, cmd.Process.Kill())
+			require.Error(t, cmd.Wait())
+		}
+		return "", os.ErrPermission
+	})
+	require.True(t, isGone(err), "%v", err)
+}
