@@ -92,6 +92,21 @@ func awaitVoters(t *testing.T, cfg *config.Config, members int, gone ...uint64) 
 	return ids
 }
 
+// awaitApplied waits until a member has applied all committed writes, by sending it a linearizable
+// read.
+func awaitApplied(t *testing.T, cfg *config.Config) {
+	t.Helper()
+	client, err := clientv3.New(clientv3.Config{Endpoints: []string{cfg.DCS.Embedded.Listen}, Logger: zap.NewNop()})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, client.Close()) }()
+	ctx, cancel := context.WithTimeout(t.Context(), eventTimeout)
+	defer cancel()
+	require.NoError(t, testbed.Until(ctx, 50*time.Millisecond, "a read from "+cfg.Node, func(ctx context.Context) error {
+		_, err := client.Get(ctx, "/k")
+		return err
+	}))
+}
+
 func wipe(t *testing.T, cfg *config.Config) {
 	t.Helper()
 	require.NoError(t, os.RemoveAll(cfg.DCS.Embedded.DataDir))
@@ -126,6 +141,7 @@ func TestNoBootstrapWhileDataMayExist(t *testing.T) {
 	stops := []func(){run(t, all[0]), run(t, all[1]), run(t, all[2])}
 	openStore(t, all[0]).put("one")
 	awaitVoters(t, all[0], 3)
+	awaitApplied(t, all[0]) // the write may have been committed by the other two
 	for i, cfg := range all {
 		stops[i]()
 		if i > 0 {
