@@ -46,6 +46,8 @@ jobs:
           go-version-file: go.mod
       # Network namespaces and systemd containers need root.
       - run: sudo --preserve-env env "PATH=$PATH" sh -c 'scripts/install-deps test && make prove PART=${{ matrix.part }}'
+        env:
+          DEBIAN_MIRROR: ${{ vars.DEBIAN_MIRROR }} # see CONTRIBUTING.md
 
   vulnerabilities:
     runs-on: ubuntu-24.04
