@@ -69,9 +69,12 @@ func TestCallsStickToMember(t *testing.T) {
 				require.Zero(t, second.calls.Load())
 				return
 			}
-			for deadline := time.Now().Add(testTimeout); second.calls.Load() == 0; {
+			// A call that times out on the second member switches back, so wait for one that succeeds.
+			for deadline := time.Now().Add(testTimeout); ; {
 				require.True(t, time.Now().Before(deadline), "the second member was never used")
-				_, _ = dcs.Put(within(t, 200*time.Millisecond), s, "/k", nil)
+				if _, err := dcs.Put(within(t, 200*time.Millisecond), s, "/k", nil); err == nil {
+					break
+				}
 			}
 			before := first.calls.Load()
 			for range 5 {

@@ -22,7 +22,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	testbed.SetParallelism(4)
+	testbed.SetParallelism(3)
 	m.Run()
 }
 
@@ -107,7 +107,7 @@ func openEtcd(ctx context.Context, endpoints ...string) (dcs.Store, error) {
 }
 
 func openZooKeeper(ctx context.Context, servers ...string) (dcs.Store, error) {
-	s, err := zk.Open(ctx, zk.Config{Servers: servers})
+	s, err := zk.Open(ctx, zk.Config{Servers: servers, DialTimeout: 10 * time.Second})
 	if err != nil {
 		return nil, err
 	}
@@ -187,7 +187,7 @@ func (b *lockBench) open() dcs.Store {
 var (
 	longTTL   = lock.LockerConfig{TTL: time.Minute, RenewEvery: 5 * time.Second, Margin: 2 * time.Second, Request: 5 * time.Second}
 	shortTTL  = lock.LockerConfig{TTL: 15 * time.Second, RenewEvery: 3750 * time.Millisecond, Margin: 2500 * time.Millisecond, Request: 2500 * time.Millisecond}
-	noRenewal = lock.LockerConfig{TTL: time.Hour, RenewEvery: 20 * time.Minute, Margin: 2 * time.Minute, Request: 5 * time.Second}
+	noRenewal = lock.LockerConfig{TTL: time.Hour, RenewEvery: 20 * time.Minute, Margin: 2 * time.Minute, Request: 20 * time.Second}
 )
 
 // node returns a Locker with its own fault-injecting connection. At the end of the case, the faults

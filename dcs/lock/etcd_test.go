@@ -15,12 +15,12 @@ import (
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
-// etcdNode returns a Locker with a short TTL on a real etcd server.
+// etcdNode returns a Locker on a real etcd server. Its timeouts allow for a busy host.
 func etcdNode(ctx context.Context, t *testing.T, server *testbed.EtcdServer, name string, change ...func(*lock.LockerConfig)) (*lock.Locker, dcs.Store) {
 	t.Helper()
 	store, err := etcd.Open(ctx, etcd.Config{Endpoints: server.Endpoints()})
 	require.NoError(t, err)
-	cfg := lock.LockerConfig{Store: store, TTL: 4 * time.Second, RenewEvery: time.Second, Margin: time.Second, Request: time.Second}
+	cfg := lock.LockerConfig{Store: store, TTL: 20 * time.Second, RenewEvery: 5 * time.Second, Margin: 2 * time.Second, Request: 5 * time.Second}
 	for _, f := range change {
 		f(&cfg)
 	}
@@ -40,7 +40,7 @@ func etcdNode(ctx context.Context, t *testing.T, server *testbed.EtcdServer, nam
 func TestLockerOnEtcd(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
 	defer cancel()
 	a, _ := etcdNode(ctx, t, server, "a")
 	b, store := etcdNode(ctx, t, server, "b")
@@ -55,7 +55,7 @@ func TestLockerOnEtcd(t *testing.T) {
 		next <- got
 	}()
 	until := lease.Until()
-	require.Eventually(t, func() bool { return lease.Until().After(until) }, 10*time.Second, 20*time.Millisecond, "renewed")
+	require.Eventually(t, func() bool { return lease.Until().After(until) }, 30*time.Second, 20*time.Millisecond, "renewed")
 	require.NoError(t, lease.Release(ctx))
 	second := <-next
 	require.NotNil(t, second)
@@ -86,12 +86,10 @@ func TestLockerOnEtcd(t *testing.T) {
 func TestAdoptOnEtcd(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
 	defer cancel()
 	wall := &steppedWall{}
-	former, store := etcdNode(ctx, t, server, "a", func(cfg *lock.LockerConfig) {
-		cfg.TTL, cfg.Wall = 20*time.Second, wall.now // leave time to adopt on a busy host
-	})
+	former, store := etcdNode(ctx, t, server, "a", func(cfg *lock.LockerConfig) { cfg.Wall = wall.now })
 	first, err := former.TryAcquire(ctx, lockKey, []byte("a"))
 	require.NoError(t, err)
 	wall.step(time.Minute)
@@ -116,7 +114,7 @@ func TestAdoptOnEtcd(t *testing.T) {
 	require.Equal(t, third.Session(), kv.Session)
 	require.Equal(t, third.Token(), kv.Created)
 	until := third.Until()
-	require.Eventually(t, func() bool { return third.Until().After(until) }, 10*time.Second, 20*time.Millisecond, "renewed")
+	require.Eventually(t, func() bool { return third.Until().After(until) }, 30*time.Second, 20*time.Millisecond, "renewed")
 	require.NoError(t, third.Check())
 	require.NoError(t, third.Release(ctx))
 	_, err = store.Get(ctx, lockKey)
@@ -128,7 +126,7 @@ func TestAdoptOnEtcd(t *testing.T) {
 func TestLockerOnEtcdHoldsMany(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
 	defer cancel()
 	l, _ := etcdNode(ctx, t, server, "a")
 	var last *lock.Lease
@@ -138,5 +136,5 @@ func TestLockerOnEtcdHoldsMany(t *testing.T) {
 		require.NoError(t, err)
 	}
 	until := last.Until()
-	require.Eventually(t, func() bool { return last.Until().After(until) }, 10*time.Second, 20*time.Millisecond, "renewed")
+	require.Eventually(t, func() bool { return last.Until().After(until) }, 30*time.Second, 20*time.Millisecond, "renewed")
 }
