@@ -94,6 +94,7 @@ func (c *cluster) resume(first *node, saved rows) {
 func (c *cluster) undo() {
 	r := c.retained
 	c.stop(c.primaryLast()...)
+	c.installPostgres(r.major)
 	c.must(r.node, c.asAnyone("pghad "+r.command+" --undo --yes")...)
 	c.major = r.major
 	c.resume(r.node, r.rows)
@@ -123,14 +124,19 @@ func (c *cluster) finish() {
 	}
 }
 
+// installPostgres installs a major version on every host that lacks it.
+func (c *cluster) installPostgres(major int) {
+	for _, n := range c.nodes {
+		m, _ := n.machine.(*container) // only containers change their version
+		c.check(m.installPostgres(major))
+	}
+}
+
 // upgrade upgrades to the next major version, while a consumer reads the logical slot. If interrupt
 // is true, the first attempt is interrupted, and the cluster may stay on the old version.
 func (c *cluster) upgrade(interrupt bool) {
 	c.newest = max(c.newest, c.major+1)
-	for _, n := range c.nodes {
-		m, _ := n.machine.(*container) // only containers are upgraded
-		c.check(m.installPostgres(c.major + 1))
-	}
+	c.installPostgres(c.major + 1)
 	primary := c.primary()
 	c.sql(primary, "TRUNCATE scratch; INSERT INTO scratch VALUES (7)")
 	c.must(primary, strings.Fields(fmt.Sprintf("systemd-run --collect --uid=postgres /usr/lib/postgresql/%d/bin/pg_recvlogical "+
