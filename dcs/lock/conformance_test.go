@@ -122,8 +122,11 @@ type lockCase struct {
 	run     func(b *lockBench)
 }
 
+// concurrentCases keeps the cases from overloading a server on a busy host.
+const concurrentCases = 30
+
 // TestLockerConformance verifies the Locker's guarantees against every backend. The cases of a
-// backend all run concurrently regardless of -parallel, because they mostly wait.
+// backend run concurrently regardless of -parallel, because they mostly wait.
 func TestLockerConformance(t *testing.T) {
 	t.Parallel()
 	for _, backend := range lockBackends {
@@ -132,8 +135,13 @@ func TestLockerConformance(t *testing.T) {
 			store := backend.start(t)
 			var wg sync.WaitGroup
 			defer wg.Wait()
+			slots := make(chan struct{}, concurrentCases)
 			for _, c := range lockCases {
-				wg.Go(func() { t.Run(c.name, func(t *testing.T) { backend.run(t, store, c) }) })
+				slots <- struct{}{}
+				wg.Go(func() {
+					defer func() { <-slots }()
+					t.Run(c.name, func(t *testing.T) { backend.run(t, store, c) })
+				})
 			}
 		})
 	}
