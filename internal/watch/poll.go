@@ -31,8 +31,8 @@ const (
 	// the probes succeed.
 	minProbeInterval = 250 * time.Millisecond
 	maxProbeInterval = 10 * time.Second
-	// stopGrace is the longest time that a primary is given to stop after its agent has announced a
-	// stop and become unreachable. Until then, its port responds and the other nodes report it as open.
+	// stopGrace delays the first probe of a primary whose agent announced a stop and then became
+	// unreachable. Until the server stops, its port responds and the other nodes report it as open.
 	stopGrace = 10 * time.Second
 )
 

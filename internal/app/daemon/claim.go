@@ -38,7 +38,7 @@ type claimPolicy struct {
 	// oldLeaderSince is when the node first saw a leader lock whose term began before the current
 	// startup of the cluster, or after another node's restore.
 	oldLeaderSince time.Time
-	// rival is true once another node's restore has been seen to take effect during the current startup.
+	// rival is true once another node's restore has taken effect during the current startup.
 	rival bool
 	// established is true once the cluster is known to be running without this node.
 	established bool
