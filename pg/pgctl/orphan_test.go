@@ -96,7 +96,7 @@ func TestMain(m *testing.M) {
 		runAgent(text)
 		os.Exit(0)
 	}
-	testbed.SetParallelism(4)
+	testbed.SetParallelism(2)
 	code := m.Run()
 	removeGuard()
 	_ = os.RemoveAll(initCache.dir) // best-effort cleanup
