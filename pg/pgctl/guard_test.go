@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strconv"
 	"strings"
@@ -23,6 +24,7 @@ import (
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
+	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
 // shortDeadline is the deadline that the test agents set. It is long enough that an agent on a busy
@@ -415,6 +417,19 @@ func TestGuardDies(t *testing.T) {
 	}
 }
 
+// hasPendingConnection returns a check that succeeds once a Unix socket has a connection that has
+// not been accepted. The kernel lists such a connection with state 02 and inode 0.
+func hasPendingConnection(socket string) func(context.Context) error {
+	pending := regexp.MustCompile(` 02 +0 ` + regexp.QuoteMeta(socket) + "\n")
+	return func(context.Context) error {
+		table, err := os.ReadFile("/proc/net/unix")
+		if err == nil && !pending.Match(table) {
+			return errors.New("no pending connection")
+		}
+		return err
+	}
+}
+
 // TestGuardDiesBeforeFirstContact covers a new agent that finds an unresponsive guard. It must keep
 // retrying, and must stop the server when that guard dies.
 func TestGuardDiesBeforeFirstContact(t *testing.T) {
@@ -431,11 +446,16 @@ func TestGuardDiesBeforeFirstContact(t *testing.T) {
 				_ = syscall.Kill(guardPID, syscall.SIGKILL)
 			}
 			if meanwhile {
-				time.AfterFunc(500*time.Millisecond, die)
+				socket := process.GuardSocket(a.cfg.StateDir)
+				go func() {
+					if testbed.Until(t.Context(), 5*time.Millisecond, "the agent to connect", hasPendingConnection(socket)) == nil {
+						die()
+					}
+				}()
 			}
 			a.open()
-			require.Equal(t, postmaster, a.status().Postgres)
 			if !meanwhile {
+				require.Equal(t, postmaster, a.status().Postgres)
 				die()
 			}
 			a.awaitDead()

@@ -16,7 +16,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/test/prove"
-	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -96,7 +95,6 @@ func TestMain(m *testing.M) {
 		runAgent(text)
 		os.Exit(0)
 	}
-	testbed.SetParallelism(2)
 	code := m.Run()
 	removeGuard()
 	_ = os.RemoveAll(initCache.dir) // best-effort cleanup

@@ -3,6 +3,7 @@ package pgctl_test
 import (
 	"context"
 	"net"
+	"strconv"
 	"testing"
 	"time"
 
@@ -41,5 +42,7 @@ func TestPing(t *testing.T) {
 	defer cancel()
 	require.ErrorIs(t, pgctl.Ping(ctx, address), context.DeadlineExceeded)
 	require.NoError(t, listener.Close())
-	require.ErrorContains(t, pgctl.Ping(t.Context(), address), "connection refused")
+	// Use another port, because a child forked by a parallel test can keep the listener open.
+	unused := net.JoinHostPort("127.0.0.1", strconv.Itoa(freePort(t)))
+	require.ErrorContains(t, pgctl.Ping(t.Context(), unused), "connection refused")
 }
