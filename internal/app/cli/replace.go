@@ -81,5 +81,5 @@ func endReplacement(ctx context.Context, a *app, flags replaceFlags, upgrade boo
 	if err := o.FinishGeneration(ctx); err != nil {
 		return c.words(ctx, err)
 	}
-	return a.print("the running nodes are now deleting their old data; nodes that are down will delete theirs when they start\n")
+	return a.print("each node deletes its old data in the background; a node that is down does so when it starts\n")
 }

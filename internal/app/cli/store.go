@@ -198,7 +198,7 @@ start it. Otherwise several such nodes could form a second etcd with different r
 			return a.print("embedded etcd was " + result + cfg.Node + `; the other running nodes will rejoin
 
 Next steps:
-  1. Wait until the leader lock can have expired (timing.ttl), and run pghad why.
+  1. Wait for timing.ttl (10 s by default), and then run pghad why.
      If there is no leader, run pghad failover --allow-data-loss.
   2. Replace each lost node with pghad bundle and pghad join, or run pghad remove.
      Writes resume when the first replica is streaming.
