@@ -1,5 +1,6 @@
-// Package prove marks the tests that are too slow for `make test`. Each belongs to a named part of
-// `make prove`. To run one by hand, set PGHAD_PROVE=1.
+// Package prove assigns tests to tiers. `make check` runs the quick tests, `make test` adds real
+// servers and a fixed sample of the simulations, `make exhaustive` runs the deterministic tests at
+// full size, and `make prove` runs the slow tests in named parts.
 package prove
 
 import (
@@ -7,8 +8,20 @@ import (
 	"testing"
 )
 
-// Enabled reports whether the slow tests were requested.
+// Enabled reports whether the slow tests were requested with PGHAD_PROVE=1.
 func Enabled() bool { return os.Getenv("PGHAD_PROVE") != "" }
+
+// Exhaustive reports whether deterministic tests must run all of their cases instead of a sample.
+// PGHAD_EXHAUSTIVE=1 and PGHAD_PROVE=1 both request this.
+func Exhaustive() bool { return Enabled() || os.Getenv("PGHAD_EXHAUSTIVE") != "" }
+
+// Size returns full if [Exhaustive] is true, and otherwise sample.
+func Size[T any](sample, full T) T {
+	if Exhaustive() {
+		return full
+	}
+	return sample
+}
 
 // Only skips the test unless the slow tests were requested. scripts/prove selects tests by
 // searching the source for this call, so the call must be in the test function itself and the part
