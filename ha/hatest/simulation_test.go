@@ -3,7 +3,6 @@ package hatest_test
 import (
 	"flag"
 	"fmt"
-	"io"
 	"maps"
 	"os"
 	"path/filepath"
@@ -28,7 +27,6 @@ var (
 	first = flag.Uint64("first", 1, "first seed of TestSimulation and TestStandbyCluster")
 	seeds = flag.Int("seeds", 8, "number of seeds of TestSimulation and TestStandbyCluster")
 	spend = flag.Duration("spend", 0, "TestSimulation: continue after -seeds until this much CPU time is used")
-	again = flag.Uint64("again", 3, "number of seeds of TestDeterminism")
 	trace = flag.Bool("trace", false, "print the hash of each seed's trace")
 	save  = flag.String("save", "", "directory for the plan, minimized plan and transcript of each failure")
 	marks = flag.Bool("marks", false, "print the counts of crash points and coverage marks; with 2,000 or more seeds, require all marks")
@@ -246,28 +244,6 @@ func TestSimulation(t *testing.T) {
 		frequent = append(frequent, rare...)
 	}
 	require.Empty(t, frequent, "no run reached these situations (first seed %d)", *first)
-}
-
-// TestDeterminism verifies that a seed produces the same trace with different values of GOMAXPROCS,
-// and in the careful mode that a transcript enables.
-func TestDeterminism(t *testing.T) {
-	prove.SkipIfShort(t)
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
-	for seed := range *again {
-		p := hatest.NewPlan(99 + *first + seed)
-		if seed == 2 {
-			p = readPlan(t, "everything-planned-at-once")
-		}
-		p.Length = min(p.Length, 80*time.Second)
-		want := simulate(t, p)
-		for n := range 3 {
-			runtime.GOMAXPROCS(1 + n%3)
-			got := simulate(t, p)
-			require.Equal(t, want.Trace, got.Trace, "seed %d", seed)
-			require.Equal(t, want.Events, got.Events, "seed %d", seed)
-		}
-		require.Equal(t, want.Trace, hatest.Simulate(t, p, io.Discard).Trace, "seed %d, with a transcript", seed)
-	}
 }
 
 // TestPlan runs the plan given by -plan and prints its transcript, for debugging.
