@@ -90,14 +90,22 @@ func (p Place) Reload(ctx context.Context) (running bool, err error) {
 	return true, nil
 }
 
-// runningProcess returns the ID and arguments of the process whose ID is on the first line of a
-// file, provided that it is running and that it has the file open or works in the file's directory.
-// The ID may have been reused otherwise. The result is zero if there is no such process.
-func runningProcess(path string) (pid int, args []string) {
+// readPID returns the process ID on the first line of a file, or zero if there is none.
+func readPID(path string) int {
 	text, _ := readFile(path) // A missing file names no process.
 	line, _, _ := strings.Cut(text, "\n")
 	pid, err := strconv.Atoi(strings.TrimSpace(line))
 	if err != nil {
+		return 0
+	}
+	return pid
+}
+
+// runningProcess returns the ID and arguments of the process whose ID is on the first line of a
+// file, provided that it is running and that it has the file open or works in the file's directory.
+// The ID may have been reused otherwise. The result is zero if there is no such process.
+func runningProcess(path string) (pid int, args []string) {
+	if pid = readPID(path); pid == 0 {
 		return 0, nil
 	}
 	file, errFile := os.Stat(path)
@@ -126,25 +134,51 @@ const userObjects = `SELECT count(*) FROM (
 
 // StopDefaultServer ensures that no other server uses the node's socket. Debian starts a server
 // when PostgreSQL is installed. If that server contains no user objects, StopDefaultServer stops
-// and disables it and returns true. The server's data is retained.
+// and disables it, verifies that it has exited and that its port is free, and returns true. The
+// server's data is retained.
 func (p Place) StopDefaultServer(ctx context.Context) (stopped bool, err error) {
 	dir := p.socketDir()
 	if dir == "" {
 		return false, nil
 	}
-	conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "unix", filepath.Join(dir, ".s.PGSQL.5432"))
+	return p.stopDebianServer(ctx, "/etc/postgresql", dir, "5432")
+}
+
+// stopDebianServer implements StopDefaultServer. Debian keeps the configuration of each server in
+// configDir/VERSION/NAME.
+func (p Place) stopDebianServer(ctx context.Context, configDir, socketDir, port string) (stopped bool, err error) {
+	socket := filepath.Join(socketDir, ".s.PGSQL."+port)
+	conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "unix", socket)
 	if err != nil {
 		return false, nil //nolint:nilerr // no server is running
 	}
 	_ = conn.Close()
-	clusters, _ := filepath.Glob("/etc/postgresql/*/*/postgresql.conf") // The pattern is a valid constant.
-	if len(clusters) != 1 || !p.isEmptyServer(ctx, dir, "5432") {
-		return false, errors.New("a PostgreSQL server that may contain user data is already running on port 5432; to create the cluster from its data, " +
-			"see \"Bootstrapping a cluster\" in docs/configuration.md; otherwise change its port or stop it (on Debian: systemctl disable --now postgresql)")
+	clusters, _ := fs.Glob(os.DirFS(configDir), "*/*/postgresql.conf") // The pattern is a valid constant.
+	if len(clusters) != 1 || !p.isEmptyServer(ctx, socketDir, port) {
+		return false, fmt.Errorf("a PostgreSQL server that may contain user data is already running on port %s; to create the cluster from its data, "+
+			"see \"Bootstrapping a cluster\" in docs/configuration.md; otherwise change its port or stop it (on Debian: %s)",
+			port, "systemctl disable --now postgresql && systemctl stop 'postgresql@*'")
 	}
-	if err := p.Run(ctx, false, io.Discard, "systemctl", "disable", "--now", "postgresql.service"); err != nil {
-		return false, fmt.Errorf("could not stop the server on port 5432: systemctl disable --now postgresql: %w", err)
+	postmaster := readPID(socket + ".lock") // The server removes this file before it exits.
+
+	// postgresql.service starts the server's own unit at boot, so it must be disabled. Stopping it
+	// also stops that unit, but systemctl waits only for the units on its command line.
+	unit := "postgresql@" + strings.ReplaceAll(filepath.Dir(clusters[0]), "/", "-") + ".service"
+	args := []string{"disable", "--now", "postgresql.service", unit}
+	if err := p.Run(ctx, false, io.Discard, "systemctl", args...); err != nil {
+		return false, fmt.Errorf("could not stop the server on port %s: systemctl %s: %w", port, strings.Join(args, " "), err)
 	}
+
+	// systemctl also succeeds if the server was started without systemd and keeps running.
+	if process, _ := procfs.Read(postmaster); process.Alive() { // The result is zero after an error.
+		return false, fmt.Errorf("could not stop the server on port %s: process %d %w after %s was stopped; "+
+			"stop the server with pg_ctlcluster, and run the command again", port, postmaster, ErrRunning, unit)
+	}
+	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", net.JoinHostPort("127.0.0.1", port))
+	if err != nil {
+		return false, fmt.Errorf("port %s is unavailable after %s was stopped: %w; stop the program that uses it, and run the command again", port, unit, err)
+	}
+	_ = listener.Close()
 	return true, nil
 }
 
