@@ -126,6 +126,10 @@ func (a *app) prompt(ctx context.Context, in *bufio.Reader, value *string, flag,
 
 // plan builds the description of the new cluster from the flags and the user's answers to prompts.
 func (a *app) plan(ctx context.Context, flags initFlags) (cluster setup.Cluster, err error) {
+	// The store is optional, so a command line with all required flags runs without a prompt.
+	if flags.cluster != "" && len(flags.nodes) > 0 {
+		flags.store = cmp.Or(flags.store, config.StoreEmbedded)
+	}
 	in := bufio.NewReader(a.In)
 	if err := a.prompt(ctx, in, &flags.cluster, "cluster", "Cluster name", ""); err != nil {
 		return cluster, err
