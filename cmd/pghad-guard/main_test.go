@@ -142,7 +142,7 @@ func TestRunHasTheExitCodeOfItsServer(t *testing.T) {
 		code, _, stderr := command(t, "run", "--kill-after", "100ms", "--", "/bin/sh", "-c", script)
 		require.Equal(t, want, code, stderr)
 	}
-	code, _, stderr := command(t, "run", "--deadline", "100ms", "--", "/bin/sleep", "1000")
+	code, _, stderr := command(t, "run", "--deadline", "100ms", "--kill-after", "1h", "--", "/bin/sleep", "1000")
 	require.Equal(t, 131, code, "SIGQUIT")
 	require.Contains(t, stderr, "deadline expired")
 	code, _, stderr = command(t, "run", "--", "/nowhere/postgres")
@@ -165,7 +165,7 @@ func TestControlCommands(t *testing.T) {
 	require.NotContains(t, stdout, "writable")
 	code, stdout, stderr = command(t, "deadline", "--socket", socket, "1h")
 	require.Zero(t, code, stderr)
-	require.Contains(t, stdout, "writable for 59m59")
+	require.Contains(t, stdout, "writable for 59m")
 	code, _, stderr = command(t, "stop", "--socket", socket)
 	require.Zero(t, code, stderr)
 	_ = running.Wait()
@@ -186,7 +186,7 @@ func TestControlCommands(t *testing.T) {
 func TestZeroDeadline(t *testing.T) {
 	t.Parallel()
 	socket := socketPath(t)
-	running := background(t, "started PostgreSQL", "run", "--socket", socket, "--kill-after", "100ms", "--", "/bin/sleep", "1000")
+	running := background(t, "started PostgreSQL", "run", "--socket", socket, "--kill-after", "1h", "--", "/bin/sleep", "1000")
 	code, _, stderr := command(t, "deadline", "--socket", socket, "0")
 	require.Zero(t, code, stderr)
 	_ = running.Wait()

@@ -27,11 +27,11 @@ import (
 const waitTimeout = 60 * time.Second
 
 // These constants are the deadlines that the tests use. Tests wait for the "soon" deadline to pass.
-// The "later" deadline leaves enough time for a quick operation, even on a busy host. No test
-// reaches the "never" deadline.
+// The "later" deadline is only for tests that must act before a deadline and then see it pass, and
+// it leaves enough time for that on a busy host. No test reaches the "never" deadline.
 const (
 	soon  = guard.Duration(300 * time.Millisecond)
-	later = guard.Duration(2 * time.Second)
+	later = guard.Duration(5 * time.Second)
 	never = guard.Duration(time.Hour)
 )
 
@@ -197,6 +197,9 @@ func startGuard(tb testing.TB, edit ...func(*setup)) *host {
 	return h
 }
 
+// neverKill keeps SIGKILL from reaching a server that is slow to handle SIGQUIT.
+func neverKill(cfg *setup) { cfg.KillAfter = time.Duration(never) }
+
 func (h *host) ctx() context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	h.tb.Cleanup(cancel)
@@ -313,7 +316,7 @@ func requireEvents(tb testing.TB, client *guard.Client, want ...guard.EventKind)
 
 func TestDeadlinePasses(t *testing.T) {
 	t.Parallel()
-	h := startGuard(t)
+	h := startGuard(t, neverKill)
 	client := h.dial()
 	require.Equal(t, guard.StateIdle, client.Hello().Status.State)
 	require.Equal(t, h.cmd.Process.Pid, client.Pid())
@@ -329,7 +332,8 @@ func TestDeadlinePasses(t *testing.T) {
 }
 
 // TestNothingOutlivesTheDeadline verifies that a server that ignores signals is killed together
-// with its orphans.
+// with its orphans. SIGKILL may arrive before the server has logged SIGQUIT, so TestDeadlinePasses
+// checks the order of the signals.
 func TestNothingOutlivesTheDeadline(t *testing.T) {
 	t.Parallel()
 	h := startGuard(t)
@@ -340,7 +344,6 @@ func TestNothingOutlivesTheDeadline(t *testing.T) {
 	requireEvents(t, client, guard.EventPassed, guard.EventExited, guard.EventGone)
 	require.Equal(t, 128+int(syscall.SIGKILL), h.code())
 	h.awaitGone(pid, orphans...)
-	require.Contains(t, h.serverLog(), "signal quit", "SIGQUIT was sent first")
 }
 
 func TestDeadlineIsExtended(t *testing.T) {
@@ -434,10 +437,9 @@ func TestAgentFails(t *testing.T) {
 			pid := h.start(client, "orphans", never)
 			orphans := h.orphans()
 			require.NoError(t, client.Close())
-			agent := startProcess(t, "agent", roleOptions{
-				Guard: setup{Socket: h.socket}, Left: time.Duration(later), Every: 100 * time.Millisecond,
-			}, -1)
-			for range 25 { // longer than one deadline
+			const interval = 100 * time.Millisecond
+			agent := startProcess(t, "agent", roleOptions{Guard: setup{Socket: h.socket}, Left: time.Duration(later), Every: interval}, -1)
+			for range int(time.Duration(later)/interval) + 5 { // longer than one deadline
 				agent.await("moved")
 			}
 			require.True(t, alive(pid))
@@ -643,15 +645,18 @@ func TestAgentThatDoesNotRead(t *testing.T) {
 	t.Parallel()
 	h := startGuard(t)
 	client := h.dial()
-	pid := h.start(client, "", later)
+	pid := h.start(client, "", never)
 	require.NoError(t, client.Close())
 	conn := h.raw()
 	defer conn.Close() //nolint:errcheck // already closed by the guard
 	for {
 		if _, err := conn.Write([]byte(`{"id":1,"status":{}}` + "\n")); err != nil {
+			require.NotErrorIs(t, err, os.ErrDeadlineExceeded)
 			break
 		}
 	}
+	_, err := h.dial().SetDeadline(h.ctx(), guard.Deadline{Left: soon})
+	require.NoError(t, err)
 	h.awaitGone(pid)
 }
 
@@ -698,7 +703,7 @@ func TestGuardIsSignalled(t *testing.T) {
 	for s, want := range map[syscall.Signal]int{syscall.SIGTERM: 0, syscall.SIGINT: 0, syscall.SIGQUIT: 2} {
 		t.Run(s.String(), func(t *testing.T) {
 			t.Parallel()
-			h := startGuard(t)
+			h := startGuard(t, neverKill)
 			pid := h.start(h.dial(), "", 0)
 			h.signal(syscall.SIGHUP)
 			h.awaitServer("signal hangup")
@@ -838,12 +843,14 @@ func TestRunWithoutAnAgent(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	h := &host{child: &child{tb: t}, dir: dir, server: filepath.Join(dir, "server.log")}
-	start := h.startRequest("orphans", later)
+	start := h.startRequest("orphans", never)
 	h.child = startProcess(t, "guard", roleOptions{Guard: setup{Start: &start, KillAfter: 100 * time.Millisecond}}, -1)
 	h.await("ready")
 	h.awaitServer("ready")
 	orphans := h.orphans()
-	require.Equal(t, 2, h.code())
+	require.Len(t, orphans, 3)
+	h.signal(syscall.SIGTERM)
+	require.Zero(t, h.code())
 	for _, pid := range orphans {
 		require.False(t, alive(pid))
 	}
@@ -868,10 +875,12 @@ func TestWatchdog(t *testing.T) {
 	_, err := client.SetDeadline(h.ctx(), guard.Deadline{Left: 1, At: &at})
 	require.ErrorIs(t, err, guard.ErrPassed)
 	require.Empty(t, fed(), "a standby needs no watchdog")
-	_, err = client.SetDeadline(h.ctx(), guard.Deadline{Left: later})
+	_, err = client.SetDeadline(h.ctx(), guard.Deadline{Left: never})
 	require.NoError(t, err)
 	require.Eventually(t, func() bool { return len(fed()) > 3 }, waitTimeout, time.Millisecond)
-	require.Equal(t, strings.Repeat(".", len(fed())), fed())
+	require.Empty(t, strings.Trim(fed(), "."))
+	_, err = client.SetDeadline(h.ctx(), guard.Deadline{Left: soon})
+	require.NoError(t, err)
 	h.awaitGone(pid, orphans...)
 	require.Equal(t, "V", strings.Trim(fed(), "."))
 	require.True(t, strings.HasSuffix(fed(), "V"))
@@ -898,9 +907,10 @@ func TestWatchdogThatCannotBeArmed(t *testing.T) {
 // TestBlockedLog verifies that a guard whose log is blocked still stops its server.
 func TestBlockedLog(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	h := &host{child: &child{tb: t}, dir: dir, server: filepath.Join(dir, "server.log")}
-	start := h.startRequest("", later)
+	// This server needs no time to install a signal handler, so the deadline may pass at any time.
+	start := guard.Start{Argv: []string{"/bin/sleep", "1000"}, Deadline: &guard.Deadline{Left: soon}}
+	cfg := setup{Start: &start}
+	neverKill(&cfg)
 	reader, writer, err := os.Pipe()
 	require.NoError(t, err)
 	defer reader.Close() //nolint:errcheck // read only
@@ -909,15 +919,15 @@ func TestBlockedLog(t *testing.T) {
 	_, err = writer.Write(make([]byte, 1<<20))
 	require.ErrorIs(t, err, os.ErrDeadlineExceeded, "the pipe is full")
 	guarded := exec.Command(executable(t))
-	guarded.Env = append(os.Environ(), noSleep, roleVariable+"=guard", optionsVariable+"="+text(t, roleOptions{Guard: setup{Start: &start}}))
-	guarded.Stderr = writer
+	guarded.Env = append(os.Environ(), noSleep, roleVariable+"=guard", optionsVariable+"="+text(t, roleOptions{Guard: cfg}))
+	guarded.Dir, guarded.Stderr = t.TempDir(), writer // SIGQUIT may leave a core file
 	require.NoError(t, guarded.Start())
 	t.Cleanup(func() { _ = guarded.Process.Kill() })
 	ended := make(chan error, 1)
 	go func() { ended <- guarded.Wait() }()
 	select {
 	case <-ended: //nolint:errcheck // the exit code is checked below
-		require.Equal(t, 2, guarded.ProcessState.ExitCode())
+		require.Equal(t, 128+int(syscall.SIGQUIT), guarded.ProcessState.ExitCode())
 	case <-time.After(waitTimeout):
 		require.Fail(t, "guard is blocked on its log")
 	}

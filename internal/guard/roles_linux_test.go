@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/guard"
+	"github.com/pghad/pghad/internal/test/testbed"
 )
 
 // roleVariable selects the role in which the test binary runs as a child process.
@@ -42,6 +43,7 @@ type setup struct {
 func TestMain(m *testing.M) {
 	role := os.Getenv(roleVariable)
 	if role == "" {
+		testbed.SetParallelism(8) // the tests mostly wait for deadlines
 		os.Exit(m.Run())
 	}
 	var o roleOptions
