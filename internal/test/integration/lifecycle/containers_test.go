@@ -18,8 +18,12 @@ import (
 )
 
 const (
-	firstMajor = 15
+	repository = "../../../.."
+
+	firstMajor = 15 // the version in the Debian image
 	lastMajor  = 18
+	// defaultUnit runs the cluster that Debian's PostgreSQL package creates.
+	defaultUnit = "postgresql@15-main"
 )
 
 // shell runs a script on the test's own host, with the arguments as $1, $2 and so on.
@@ -31,56 +35,64 @@ func shell(ctx context.Context, script string, args ...string) error {
 	return nil
 }
 
-// image is the root file system that all containers share. It is the Debian image of
-// scripts/machines, with pghad, its unit and pgBackRest installed.
+// image is the root file system that all containers share.
 type image struct {
 	root    string
 	cache   string // the repository's .cache directory, which every container mounts
-	current string // the directory of the binaries under test
+	current string // the directory of the binaries under test, or empty
 	release string // the directory of the binaries of an earlier release, or empty
 	cgroup  string
 }
 
-func newImage(t *testing.T, release string) *image {
+// newStockImage unpacks the image of scripts/debian-image, which has PostgreSQL but not pghad.
+func newStockImage(t *testing.T) *image {
 	t.Helper()
-	const install = "scripts/prove lifecycle"
-	testbed.Need(t, "systemd-nspawn", install)
-	repository, err := filepath.Abs("../../../..")
-	require.NoError(t, err)
-	dir := testbed.Dir(t)
-	i := &image{
-		root: dir + "/root", cache: repository + "/.cache", current: dir + "/current", release: release,
-		cgroup: "/sys/fs/cgroup/" + filepath.Base(dir),
-	}
+	testbed.Need(t, "systemd-nspawn", "scripts/install-deps package")
 	if !testbed.Isolated() {
 		testbed.Skipf(t, "containers: %v", testbed.ErrNotIsolated)
 	}
-	for _, name := range []string{"debian.tar", "pgbackrest/unpacked", fmt.Sprintf("postgres/%d/installed", lastMajor)} {
-		require.FileExists(t, filepath.Join(i.cache, name), "install it with: %s", install)
-	}
-	i.cache, err = filepath.EvalSymlinks(i.cache) // the programs embed their real paths
+	require.FileExists(t, repository+"/.cache/debian.tar", "build it with: scripts/debian-image")
+	cache, err := filepath.Abs(repository + "/.cache")
 	require.NoError(t, err)
+	cache, err = filepath.EvalSymlinks(cache) // the programs embed their real paths
+	require.NoError(t, err)
+	dir := testbed.Dir(t)
+	i := &image{root: dir + "/root", cache: cache, cgroup: "/sys/fs/cgroup/" + filepath.Base(dir)}
+	// The mounts are private to this process; see testbed.Isolate.
+	require.NoError(t, shell(t.Context(), `mkdir "$1"; cd "$1"; tar -xf "$2/debian.tar" --numeric-owner
+		rm -rf etc/systemd/system/timers.target.wants etc/systemd/system/getty.target.wants
+		ln -s /dev/null etc/systemd/system/console-getty.service
+		mount -t tmpfs tmpfs /run; test -e /sys/fs/cgroup/cgroup.procs || mount -t cgroup2 cgroup2 /sys/fs/cgroup
+		mkdir "$3"`, i.root, i.cache, i.cgroup))
+	t.Cleanup(func() {
+		require.NoError(t, shell(context.WithoutCancel(t.Context()), `find "$1" -depth -type d -delete`, i.cgroup))
+	})
+	return i
+}
+
+// newImage returns a stock image with pghad, its unit and pgBackRest installed.
+func newImage(t *testing.T, release string) *image {
+	t.Helper()
+	i := newStockImage(t)
+	for _, name := range []string{"pgbackrest/unpacked", fmt.Sprintf("postgres/%d/installed", lastMajor)} {
+		require.FileExists(t, filepath.Join(i.cache, name), "install it with: scripts/prove lifecycle")
+	}
+	dir := filepath.Dir(i.root)
+	i.current, i.release = dir+"/current", release
 	require.NoError(t, shell(t.Context(), `cd "$1"; CGO_ENABLED=0 go build -o "$2/" ./cmd/pghad ./cmd/pghad-guard`, repository, i.current))
 	if release != "" && !filepath.IsAbs(release) {
 		i.release = dir + "/release"
 		require.NoError(t, shell(t.Context(), `mkdir "$3"; git -C "$1" archive "$2" | tar -xC "$3"; cd "$3"
 			CGO_ENABLED=0 go build -buildvcs=false -o ./ ./cmd/pghad ./cmd/pghad-guard`, repository, release, i.release))
 	}
-	// Debian's PostgreSQL is removed because its minor release can be too new for the pg_upgrade in
-	// the cache. The mounts are private to this process; see testbed.Isolate.
-	require.NoError(t, shell(t.Context(), `mkdir "$1"; cd "$1"; tar -xf "$6/debian.tar" --numeric-owner
-		rm -rf etc/postgresql/* var/lib/postgresql/* usr/lib/postgresql/*
-		rm -rf etc/systemd/system/timers.target.wants etc/systemd/system/getty.target.wants
-		ln -s /dev/null etc/systemd/system/console-getty.service
-		cp "$3/pghad" "$3/pghad-guard" usr/bin; cp "$2/examples/pghad.service" lib/systemd/system
-		ln -sf "$6/pgbackrest/usr/bin/pgbackrest" usr/bin
-		chroot . install -d -o postgres -g postgres -m 700 "$5" /var/log/pgbackrest
-		mount -t tmpfs tmpfs /run; mount -t cgroup2 cgroup2 /sys/fs/cgroup; mkdir "$4"`,
-		i.root, repository, i.current, i.cgroup, tablespaceDir, i.cache))
+	// Debian's PostgreSQL binaries are replaced because their minor release can be too new for the
+	// pg_upgrade in the cache. Debian's default cluster remains, and starts at boot.
+	require.NoError(t, shell(t.Context(), `cp "$2/examples/pghad.service" "$1/lib/systemd/system"; cd "$1"
+		rm -r "usr/lib/postgresql/$6"; ln -s "$5/postgres/$6" usr/lib/postgresql
+		cp "$3/pghad" "$3/pghad-guard" usr/bin; ln -sf "$5/pgbackrest/usr/bin/pgbackrest" usr/bin
+		chroot . install -d -o postgres -g postgres -m 700 "$4" /var/log/pgbackrest`,
+		i.root, repository, i.current, tablespaceDir, i.cache, strconv.Itoa(firstMajor)))
 	require.NoError(t, os.WriteFile(i.root+"/etc/pgbackrest.conf", []byte(pgBackRestConfig), 0o644))
-	t.Cleanup(func() {
-		require.NoError(t, shell(context.WithoutCancel(t.Context()), `find "$1" -depth -type d -delete`, i.cgroup))
-	})
 	return i
 }
 
@@ -105,11 +117,13 @@ type containers struct {
 	hosts  int
 }
 
+// newContainers returns a site whose hosts get the addresses from 10.0.NUMBER.11 upward.
 func newContainers(t *testing.T, i *image, number int) *containers {
 	t.Helper()
-	s := &containers{image: i, t: t, dir: testbed.Dir(t), bridge: fmt.Sprint("site", number), subnet: fmt.Sprintf("10.78.%d.", number)}
+	s := &containers{image: i, t: t, dir: testbed.Dir(t), bridge: fmt.Sprint("site", number), subnet: fmt.Sprintf("10.0.%d.", number)}
 	require.NoError(t, shell(t.Context(), `ip link add "$1" address 02:00:00:00:00:01 type bridge; ip address add "$2" dev "$1"; ip link set "$1" up
-		mkdir "$3"; chown --reference="$4" "$3"`, s.bridge, s.subnet+"1/24", s.archive(), i.root+tablespaceDir))
+		mkdir "$3"; chown --reference="$4" "$3"`, s.bridge, s.subnet+"1/24", s.archive(), i.root+"/var/lib/postgresql"))
+	t.Cleanup(func() { require.NoError(t, shell(context.WithoutCancel(t.Context()), `ip link delete "$1"`, s.bridge)) })
 	return s
 }
 
@@ -124,9 +138,13 @@ func (s *containers) newMachine(address string) (machine, string) {
 	address = cmp.Or(address, s.newAddress())
 	m := &container{site: s, name: fmt.Sprintf("%s-%d", s.bridge, s.hosts), address: address}
 	require.NoError(s.t, shell(s.t.Context(), `mkdir "$1" "$1.upper" "$1.work"
-		mount -t overlay overlay -o "lowerdir=$2,upperdir=$1.upper,workdir=$1.work" "$1"`, m.path(""), s.root))
+		mount -t overlay overlay -o "lowerdir=$2,upperdir=$1.upper,workdir=$1.work" "$1"
+		echo "$3" >"$1/etc/hostname"; echo "127.0.0.1 localhost $3" >"$1/etc/hosts"`, m.path(""), s.root, m.name))
 	s.t.Cleanup(func() { require.NoError(s.t, m.powerOff(context.WithoutCancel(s.t.Context()))) })
+	require.NoError(s.t, m.connect(s.t.Context()))
 	require.NoError(s.t, m.boot(s.t.Context()))
+	require.NoError(s.t, m.run(s.t.Context(), "sh", "-ec", `systemctl is-active "$0"; pg_isready --host 127.0.0.1`, defaultUnit),
+		"a new host must run Debian's default cluster")
 	return m, address
 }
 
@@ -155,11 +173,16 @@ func (m *container) move(ctx context.Context) error {
 	return m.assign(ctx)
 }
 
-// boot starts the container in a control group of its own.
+// connect creates the network namespace of the host and connects it to the bridge.
+func (m *container) connect(ctx context.Context) error {
+	err := shell(ctx, `ip netns add "$1"; ip link add "$1" type veth peer name eth0 netns "$1"
+		ip link set "$1" master "$2" up; ip -n "$1" link set lo up`, m.name, m.site.bridge)
+	return errors.Join(err, m.assign(ctx))
+}
+
+// boot starts the container in a new control group.
 func (m *container) boot(ctx context.Context) error {
-	err := shell(ctx, `mkdir "$3"; ip netns add "$1"; ip link add "$1" type veth peer name eth0 netns "$1"
-		ip link set "$1" master "$2" up; ip -n "$1" link set lo up`, m.name, m.site.bridge, m.cgroup())
-	if err := errors.Join(err, m.assign(ctx)); err != nil {
+	if err := shell(ctx, `test ! -e "$1" || find "$1" -depth -type d -delete; mkdir "$1"`, m.cgroup()); err != nil {
 		return err
 	}
 	m.nspawn = exec.Command("sh", "-ec", `echo $$ >"$0/cgroup.procs"; exec setpriv --pdeathsig KILL systemd-nspawn "$@" >"$CONSOLE" 2>&1`, m.cgroup(),
@@ -180,6 +203,16 @@ func (m *container) boot(ctx context.Context) error {
 		m.init = strings.Fields(string(pid))[0]
 		return m.run(ctx, "systemctl", "is-active", "multi-user.target")
 	})
+}
+
+// awaitShutdown waits until the host has shut down. It keeps its disk and can boot again.
+func (m *container) awaitShutdown(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
+	defer cancel()
+	if err := shell(ctx, `while grep -q 'populated 1' "$1/cgroup.events"; do sleep 0.1; done`, m.cgroup()); err != nil {
+		return err
+	}
+	return m.nspawn.Wait()
 }
 
 func (m *container) command(ctx context.Context, args ...string) *exec.Cmd {

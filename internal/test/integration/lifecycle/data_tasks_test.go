@@ -291,6 +291,8 @@ func (c *cluster) replaceAllHosts() {
 	for _, lost := range old {
 		n := c.newHost(lost.name, lost.address)
 		c.check(shell(c.t.Context(), `cp -a "$1"/* "$2"`, filepath.Join(saved, n.name), n.path("/etc")))
+		// This procedure runs neither init nor join, so the operator stops Debian's default cluster.
+		c.must(n, "sh", "-c", stopDefaultCluster)
 		c.must(n, "systemctl", "enable", "pghad")
 		c.nodes = append(c.nodes, n)
 		if lost == c.authority {

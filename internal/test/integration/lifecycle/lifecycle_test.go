@@ -1,6 +1,7 @@
 // Package lifecycle_test runs sequences of operator tasks on a cluster created by `pghad init`,
 // while a client writes. The tasks use only documented commands. After each task, the test compares
-// the cluster with a model.
+// the cluster with a model. The package also tests the installation instructions and the Debian
+// package.
 package lifecycle_test
 
 import (
@@ -29,6 +30,7 @@ var (
 	tasksFlag   = flag.Int("tasks", 25, "number of tasks per seed")
 	scriptFlag  = flag.String("script", "", "comma-separated kinds of task to run instead of random ones; a slash starts the list for the next seed")
 	releaseFlag = flag.String("release", "", "for odd seeds, create the cluster with this commit or directory of binaries, and then upgrade pghad")
+	debFlag     = flag.String("deb", "", "absolute path of the Debian package to test")
 	spendFlag   = flag.Duration("spend", 0, "start no further task after this time")
 	holdFlag    = flag.Duration("hold", 0, "keep the hosts running for this long after a failure")
 )
