@@ -17,9 +17,7 @@ func Build(ctx context.Context, dir string, programs ...string) (string, error) 
 		if built := os.Getenv("PGHAD_TEST_PROGRAMS"); built != "" {
 			cmd = exec.CommandContext(ctx, "cp", filepath.Join(built, name), dir) //nolint:gosec // our own programs
 		}
-		if name == "pghad-guard" {
-			cmd.Env = append(os.Environ(), "CGO_ENABLED=0") // as in release builds
-		}
+		cmd.Env = append(os.Environ(), "CGO_ENABLED=0") // as in release builds
 		if output, err := cmd.CombinedOutput(); err != nil {
 			return "", fmt.Errorf("build %s: %w: %s", name, err, output)
 		}
