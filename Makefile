@@ -1,6 +1,6 @@
 # Run `make` to list the targets. Most of them call a script in scripts/, which also installs missing dependencies.
 .DEFAULT_GOAL := help
-.PHONY: help demo chaos bench check test prove build package release vet lint fmt clean
+.PHONY: help demo chaos bench check test exhaustive prove build package release vet lint fmt clean
 
 # Arguments for demo, chaos and bench, for example: make demo ARGS="--script kill-node --json"
 ARGS ?=
@@ -15,14 +15,16 @@ demo: ## start a local three-node cluster and watch it fail over (ARGS=...)
 	@scripts/demo $(ARGS)
 
 chaos: ## inject faults into a real cluster and write a report (ARGS="-out DIR ..."; see docs/chaos.md)
-	@go run ./test/chaos $(ARGS)
+	@scripts/go run ./test/chaos $(ARGS)
 
-check: ## run go vet and the tests that need no server and no root
-	go vet -trimpath ./...
-	go test -trimpath -vet=off -short -p 4 ./...
+check: vet ## run go vet and the tests that need no server and no root
+	scripts/go test -vet=off -short -p 4 ./...
 
-test: ## run go vet and the tests, including those with real servers and clusters
+test: ## run the unit tests, a sample of the simulations, and real servers and clusters
 	@scripts/test
+
+exhaustive: ## run all stored plans and exhaustive searches, and the race detector
+	@scripts/test --exhaustive
 
 prove: ## run the slow tests (PART=... TIME=3m selects some; PART=--list lists them)
 	@scripts/prove $(if $(TIME),--for $(TIME)) $(PART)
@@ -30,11 +32,11 @@ prove: ## run the slow tests (PART=... TIME=3m selects some; PART=--list lists t
 bench: ## compare downtime with Patroni and pg_auto_failover, and write docs/benchmarks.md (ARGS=...)
 	@scripts/install-deps bench || echo 'bench: continuing without the missing dependencies' >&2
 	@patroni=$$(scripts/patroni) || echo "bench: continuing with the installed Patroni" >&2; \
-	go run ./test/bench $${patroni:+-patroni "$$patroni"} $(ARGS)
+	scripts/go run ./test/bench $${patroni:+-patroni "$$patroni"} $(ARGS)
 
 build: ## build bin/pghad and bin/pghad-guard
-	go build -o bin/pghad ./cmd/pghad
-	CGO_ENABLED=0 go build -trimpath -ldflags='-s -w' -o bin/pghad-guard ./cmd/pghad-guard
+	scripts/go build -o bin/pghad ./cmd/pghad
+	scripts/go build -ldflags='-s -w' -o bin/pghad-guard ./cmd/pghad-guard
 
 package: ## build bin/pghad_VERSION_ARCH.deb, an .rpm and a .tar.gz
 	@scripts/package
@@ -43,7 +45,7 @@ release: ## build a release from its tag into bin/TAG (TAG=v0.1.0)
 	@scripts/release $(TAG)
 
 vet: ## run go vet
-	go vet ./...
+	scripts/go vet ./...
 
 lint: ## run the pinned version of golangci-lint
 	@scripts/lint

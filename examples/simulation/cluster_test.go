@@ -19,9 +19,19 @@ import (
 var (
 	hurry     = flag.Bool("hurry", false, "enable the deliberate bug: a new primary accepts clients before synchronous replication is configured")
 	planFirst = flag.Uint64("first", 1, "first seed for TestClusters")
-	planSeeds = flag.Uint64("seeds", 8, "number of seeds for TestClusters")
+	planSeeds = flag.Uint64("seeds", defaultSeeds(), "number of seeds for TestClusters")
 	planFile  = flag.String("plan", "", "replay the plan in this file")
 )
+
+// exhaustive enables the slower checks, which continuous integration runs.
+var exhaustive = os.Getenv("PGHAD_EXHAUSTIVE") != ""
+
+func defaultSeeds() uint64 {
+	if exhaustive {
+		return 8
+	}
+	return 2
+}
 
 // exampleAgent runs examples/agent on a simulated host. It is the same code that examples/agent/run
 // uses with real servers.
@@ -114,6 +124,9 @@ func TestClusterBugIsFound(t *testing.T) {
 		r := hatest.SimulateAgent(t, p, exampleAgent(p, true), nil)
 		if r.Violation == nil {
 			continue
+		}
+		if !exhaustive {
+			return // shrinking takes up to 60 further runs
 		}
 		small := shrink(t, r, true)
 		t.Logf("seed %d, %d of %d incidents: %s\n%s", seed, len(small.Plan.Incidents), len(p.Incidents), small.Violation, small.Plan)

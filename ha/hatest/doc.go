@@ -175,7 +175,7 @@
 // Run the plans in testdata/plans (described in its README.md), all crash points and pairs of crash
 // points, the mutants, and the benchmark:
 //
-//	go test -v ./ha/hatest -run TestPlans
+//	PGHAD_EXHAUSTIVE=1 go test -v ./ha/hatest -run TestPlans
 //	PGHAD_PROVE=1 go test -v -timeout 0 ./ha/hatest -run CrashPoints -args -sweep
 //	PGHAD_PROVE=1 go test -v ./ha/hatest -run TestMutants
 //	go test ./ha/hatest -run '^$' -bench Simulation

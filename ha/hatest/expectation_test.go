@@ -20,7 +20,7 @@ func TestExpectationsCanFail(t *testing.T) {
 	require.NoError(t, err)
 	for n, file := range files {
 		name := strings.TrimSuffix(filepath.Base(file), ".plan")
-		if n%8 != 0 && !*sweep {
+		if n%prove.Size(64, 8) != 0 && !*sweep {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {

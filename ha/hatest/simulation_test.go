@@ -3,6 +3,7 @@ package hatest_test
 import (
 	"flag"
 	"fmt"
+	"hash/crc32"
 	"maps"
 	"os"
 	"path/filepath"
@@ -25,7 +26,7 @@ import (
 
 var (
 	first = flag.Uint64("first", 1, "first seed of TestSimulation and TestStandbyCluster")
-	seeds = flag.Int("seeds", 8, "number of seeds of TestSimulation and TestStandbyCluster")
+	seeds = flag.Int("seeds", prove.Size(3, 8), "number of seeds of TestSimulation and TestStandbyCluster")
 	spend = flag.Duration("spend", 0, "TestSimulation: continue after -seeds until this much CPU time is used")
 	trace = flag.Bool("trace", false, "print the hash of each seed's trace")
 	save  = flag.String("save", "", "directory for the plan, minimized plan and transcript of each failure")
@@ -298,18 +299,20 @@ func withDefaultSilence(p hatest.Plan) (hatest.Plan, bool) {
 // slowOnly matches an expectation that is marked as valid only without fast failover.
 var slowOnly = regexp.MustCompile(`(?m)^# Only without fast failover: .*\nexpect .*$`)
 
-// TestPlans replays each stored plan, or a sample with -short. With PGHAD_PROVE=1 it also replays
-// them with the product's default timeout for fast failover, and checks every third plan for
+// TestPlans replays a sample of the stored plans. With PGHAD_EXHAUSTIVE=1 it replays all of them,
+// also with the product's default timeout for fast failover, and checks every third plan for
 // determinism. With -sweep it checks all of them.
 func TestPlans(t *testing.T) {
 	files, err := filepath.Glob("testdata/plans/*.plan")
 	require.NoError(t, err)
 	require.NotEmpty(t, files)
 	for n, file := range files {
-		if testing.Short() && n%25 != 0 {
-			continue
-		}
-		t.Run(strings.TrimSuffix(filepath.Base(file), ".plan"), func(t *testing.T) {
+		name := strings.TrimSuffix(filepath.Base(file), ".plan")
+		t.Run(name, func(t *testing.T) {
+			// The sample depends on the names, so that a new plan does not change it.
+			if crc32.ChecksumIEEE([]byte(name))%16 != 0 && !prove.Exhaustive() && !*sweep {
+				t.Skip("not in the sample; run it with PGHAD_EXHAUSTIVE=1")
+			}
 			text, err := os.ReadFile(file)
 			require.NoError(t, err)
 			p, err := hatest.ParsePlan(string(text))
@@ -323,14 +326,14 @@ func TestPlans(t *testing.T) {
 				require.Nil(t, r.Violation, "%s", r.Violation)
 				kind, _, _ := strings.Cut(r.Excuse, ":")
 				require.Equal(t, excuseOf(string(text)), kind, r.Excuse)
-				if n%3 == 0 && prove.Enabled() || *sweep {
+				if n%3 == 0 && prove.Exhaustive() || *sweep {
 					require.Equal(t, r.Trace, simulate(t, p).Trace)
 				}
 			}
 			t.Run("as-written", func(t *testing.T) { check(t, p) })
 			general, err := hatest.ParsePlan(slowOnly.ReplaceAllString(string(text), ""))
 			require.NoError(t, err)
-			if fast, changed := withDefaultSilence(general); changed && (prove.Enabled() || *sweep) {
+			if fast, changed := withDefaultSilence(general); changed && (prove.Exhaustive() || *sweep) {
 				t.Run("default-silence", func(t *testing.T) { check(t, fast) })
 			}
 		})

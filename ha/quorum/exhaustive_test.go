@@ -94,7 +94,7 @@ func TestEveryStateOfSmallClusters(t *testing.T) {
 	t.Parallel()
 	prove.SkipIfShort(t)
 	for _, strict := range []bool{false, true} {
-		for n := 1; n <= 2; n++ {
+		for n := 1; n <= prove.Size(1, 2); n++ {
 			t.Run(fmt.Sprintf("standbys %d strict %t", n, strict), func(t *testing.T) {
 				t.Parallel()
 				u := newUniverse(testMembers("a.1", "b.1", "c.1")[:n+1]...)
@@ -115,7 +115,7 @@ func TestEveryChangeOfMode(t *testing.T) {
 	prove.SkipIfShort(t)
 	modes := []Mode{ModeQuorum, ModeSync, ModeAsync}
 	for _, mode := range modes {
-		for n := 1; n <= 2; n++ {
+		for n := 1; n <= prove.Size(1, 2); n++ {
 			t.Run(fmt.Sprintf("from %s, standbys %d", mode, n), func(t *testing.T) {
 				t.Parallel()
 				budgets := []state{{changes: 1, crashes: 1, writes: unlimited}, {changes: 1, toggles: 1, writes: unlimited}, {changes: 1, failovers: 1, writes: unlimited}}
@@ -148,7 +148,7 @@ func TestEveryChangeOfModeOfFiveStandbys(t *testing.T) {
 		t.Run(string(mode), func(t *testing.T) {
 			t.Parallel()
 			total := 0
-			for recorded := range 6 {
+			for recorded := range prove.Size(2, 6) {
 				for k := range recorded + 1 {
 					if mode == ModeAsync && k > 0 {
 						continue
@@ -186,7 +186,7 @@ func TestEveryRecordOfFiveStandbys(t *testing.T) {
 		t.Run(fmt.Sprintf("strict %t", strict), func(t *testing.T) {
 			t.Parallel()
 			total := 0
-			for recorded := range 6 {
+			for recorded := range prove.Size(2, 6) {
 				for k := range recorded + 1 {
 					for away := range 1 << 2 {
 						u := newUniverse(testMembers("a.1", "b.1", "c.1", "d.1", "e.1", "f.1")...)

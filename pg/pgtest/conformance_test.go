@@ -33,14 +33,15 @@ func TestConformanceInAnyOrder(t *testing.T) {
 func TestRandomScripts(t *testing.T) {
 	t.Parallel()
 	prove.SkipIfShort(t)
-	for seed := range uint64(40) {
+	scripts := prove.Size(5, 40)
+	for seed := range uint64(scripts) {
 		r, err := drawScript(seed + 1)
 		require.NoError(t, err)
 		again, err := drawScript(seed + 1)
 		require.NoError(t, err)
 		require.Equal(t, r, again)
 	}
-	Run(t, Model(7), Scripts(1, 40))
+	Run(t, Model(7), Scripts(1, scripts))
 }
 
 // recordedTraces returns the traces recorded from real servers.

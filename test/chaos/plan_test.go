@@ -46,7 +46,7 @@ func TestOnlySimulated(t *testing.T) {
 // TestPlansRunInTheSimulator verifies that generated plans also pass in the simulator.
 func TestPlansRunInTheSimulator(t *testing.T) {
 	prove.SkipIfShort(t)
-	for seed := uint64(1); seed <= 3; seed++ {
+	for seed := uint64(1); seed <= prove.Size[uint64](1, 3); seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			p := newPlan(options{seed: seed, nodes: 3, duration: 3 * time.Minute, mode: quorum.ModeQuorum}, families())
 			r := hatest.Simulate(t, p, nil)

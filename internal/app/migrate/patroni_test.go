@@ -155,7 +155,7 @@ func TestNothingIsSilent(t *testing.T) {
 	}
 	values := []any{"text", "12kB", int64(0), int64(42), 1.5, true, false, []any{"a"}, []any{document{"a": "b"}}, []any{}, ""}
 	random := rand.New(rand.NewPCG(1, 2))
-	for range 1000 {
+	for range prove.Size(50, 1000) {
 		doc, err := parseDocument(files[sortedKeys(files)[random.IntN(len(files))]])
 		require.NoError(t, err)
 		keys := slices.Clone(sections[random.IntN(len(sections))])

@@ -42,7 +42,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// TestFixedSequence runs the quickest tasks on hosts without systemd.
+// TestFixedSequence runs the quickest tasks on hosts without systemd, and ends with a failover.
 func TestFixedSequence(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, newDirectories(t), 0)
@@ -50,6 +50,8 @@ func TestFixedSequence(t *testing.T) {
 	for _, kind := range []string{"configure", "switch-over", "rotate-certificates", "add-node", "remove-node"} {
 		c.perform(kind)
 	}
+	c.survive(c.primary())
+	c.verifyRows()
 }
 
 // TestRandomTasks runs random tasks on containers with systemd, and prints how many of each kind
