@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -293,7 +292,8 @@ var storeDefects = []defect{
 		plant: in(func(f *flawed) {
 			f.list = func(ctx context.Context, prefix string) ([]dcs.KV, error) {
 				kvs, err := f.Store.List(ctx, prefix)
-				time.Sleep(time.Millisecond)
+				// The second list starts and ends strictly between commits, with a deletion in between.
+				time.Sleep(1300 * time.Microsecond)
 				for i, kv := range kvs {
 					if _, err := f.Store.Get(ctx, kv.Key); errors.Is(err, dcs.ErrNotFound) {
 						return kvs[:i], nil
@@ -476,9 +476,8 @@ var storeDefects = []defect{
 		plant: in(func(f *flawed) {
 			f.commit = func(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
 				rev, err := f.Store.Commit(ctx, txn)
-				for range 10_000 {
-					runtime.Gosched()
-				}
+				// Virtual time stands still until the goroutine that cancels the context has finished.
+				time.Sleep(time.Millisecond)
 				if err == nil && ctx.Err() != nil {
 					return 0, fmt.Errorf("%w: %w", dcs.ErrUnavailable, ctx.Err())
 				}

@@ -252,8 +252,11 @@ func contenderPartitioned(t *testing.T, e *env) {
 	heal := e.partition(t, other)
 	// A stalled host can also make the holder lose its lock.
 	const tolerable = 500 * time.Millisecond
+	// A lock that checks its peers once per TTL needs two checks to notice the partition. The case
+	// watches for longer than that, so that it does not end at the same instant as the second check.
+	watched := e.traits.clamp(minLockTTL) * 9 / 4
 	slowest := time.Duration(0)
-	for began := e.clk.Now(); e.clk.Since(began) < 2*e.traits.clamp(minLockTTL); {
+	for began := e.clk.Now(); e.clk.Since(began) < watched; {
 		asked := e.clk.Now()
 		e.awaitGet(t, c.admin, "lock")
 		e.sleep(t, tolerable/10)
