@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/dcs/dcstest"
 	"github.com/pghad/pghad/dcs/memory"
 	"github.com/pghad/pghad/internal/test/lockertest"
+	"github.com/pghad/pghad/internal/test/prove"
 )
 
 func TestTerms(t *testing.T) {
@@ -96,7 +97,7 @@ func TestTerms(t *testing.T) {
 // different history.
 func TestTermsOfLockersUnderNoise(t *testing.T) {
 	t.Parallel()
-	for seed := range 20 {
+	for seed := range prove.Size(5, 20) {
 		synctest.Test(t, func(t *testing.T) {
 			c := memory.New(memory.Config{})
 			terms := dcstest.NewTerms(nil)

@@ -20,6 +20,7 @@ import (
 	"github.com/pghad/pghad/dcs/lock"
 	"github.com/pghad/pghad/dcs/memory"
 	"github.com/pghad/pghad/internal/leasing"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/storefault"
 	"github.com/pghad/pghad/internal/test/testlog"
 )
@@ -134,7 +135,7 @@ func TestLockerTermsNeverOverlap(t *testing.T) {
 	for name, sc := range scenarios {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			for phase := range 16 {
+			for phase := 0; phase < 16; phase += prove.Size(5, 1) {
 				synctest.Test(t, func(t *testing.T) { overlap(t, sc.rates, sc.first, sc.then, time.Duration(phase)*197*time.Millisecond) })
 			}
 		})

@@ -1,6 +1,7 @@
 package lock_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -18,10 +19,11 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/lock"
 	"github.com/pghad/pghad/ha/hatest"
+	"github.com/pghad/pghad/internal/test/prove"
 )
 
 var (
-	lockSeeds = flag.Int("lock-seeds", 24, "TestLockerRandom: number of seeds to run")
+	lockSeeds = flag.Int("lock-seeds", 0, "TestLockerRandom: number of seeds to run (default 8, or 24 with PGHAD_EXHAUSTIVE=1)")
 	lockSeed  = flag.Uint64("lock-seed", 0, "TestLockerRandom: run only this seed and print its transcript")
 	lockKeep  = flag.String("lock-keep", "", "TestLockerRandom: with -lock-seed, the incidents to keep, such as 2,5 (default all)")
 )
@@ -48,8 +50,9 @@ func TestLockerRandom(t *testing.T) {
 		require.Empty(t, broken)
 		return
 	}
+	seeds := cmp.Or(*lockSeeds, prove.Size(8, 24))
 	var terms, adopted int
-	for seed := range uint64(*lockSeeds) {
+	for seed := range uint64(seeds) {
 		p := newLockPlan(seed + 1)
 		if broken := p.run(t, nil); broken != "" {
 			p = p.shrunk(t, broken)
@@ -59,8 +62,8 @@ func TestLockerRandom(t *testing.T) {
 		adopted += p.adopted
 	}
 	t.Logf("%d terms, %d of them adopted", terms, adopted)
-	require.Greater(t, terms, 5**lockSeeds, "the nodes rarely acquired the lock")
-	if *lockSeeds >= 200 { // a small sample may contain no adoption
+	require.Greater(t, terms, 5*seeds, "the nodes rarely acquired the lock")
+	if seeds >= 200 { // a small sample may contain no adoption
 		require.Positive(t, adopted)
 	}
 }

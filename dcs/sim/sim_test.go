@@ -15,6 +15,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/lock"
+	"github.com/pghad/pghad/internal/test/prove"
 )
 
 // counter increments a counter in the store while it holds a lock.
@@ -68,7 +69,7 @@ func withDefaults(t *testing.T, s Simulation) *Simulation {
 
 func TestSeedsAreDeterministic(t *testing.T) {
 	s := withDefaults(t, Simulation{Program: counter, Always: alwaysIncreases, Trouble: append(Usual(), Expire, Step, Drift)})
-	for seed := range uint64(15) {
+	for seed := range prove.Size[uint64](5, 15) {
 		require.NoError(t, s.brokenRule(t, s.run(t, s.plan(seed), nil), true))
 	}
 }
