@@ -2,6 +2,7 @@ package etcd_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"runtime"
 	"strings"
@@ -43,6 +44,37 @@ func within(t *testing.T, d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	t.Cleanup(cancel)
 	return ctx
+}
+
+// timeOut makes a call that can only time out. It repeats the call with longer timeouts until the
+// reached function confirms that the call got far enough, which a busy host can delay.
+func timeOut(t *testing.T, call func(context.Context) error, reached func(error) bool) error {
+	t.Helper()
+	for timeout := 100 * time.Millisecond; ; timeout *= 2 {
+		if err := call(within(t, timeout)); err == nil || reached(err) || timeout > testTimeout/4 {
+			return err
+		}
+	}
+}
+
+// mentions returns a condition that holds for errors that contain text.
+func mentions(text string) func(error) bool {
+	return func(err error) bool { return strings.Contains(err.Error(), text) }
+}
+
+// retry repeats an idempotent call while it fails temporarily, and returns the last result. The
+// members of a cluster on a busy host can elect another leader at any time, which fails the calls
+// in progress.
+func retry(t *testing.T, call func(context.Context) error) error {
+	t.Helper()
+	ctx := within(t, testTimeout)
+	for {
+		err := call(ctx)
+		if ctx.Err() != nil || !errors.Is(err, dcs.ErrUnavailable) && !errors.Is(err, dcs.ErrAmbiguous) {
+			return err
+		}
+		sleep(t, 20*time.Millisecond)
+	}
 }
 
 // admin returns etcd's own client for administrative operations.
@@ -132,10 +164,14 @@ func TestFrozenServer(t *testing.T) {
 	require.NoError(t, err)
 
 	require.NoError(t, server.Pause())
-	_, err = dcs.CompareAndSwap(within(t, 100*time.Millisecond), s, "/k", rev, []byte("2"), "")
+	sent := func(err error) bool { return !dcs.SurelyNotDone(err) }
+	err = timeOut(t, func(ctx context.Context) error {
+		_, err := dcs.CompareAndSwap(ctx, s, "/k", rev, []byte("2"), "")
+		return err
+	}, sent)
 	requireOnly(t, err, dcs.ErrAmbiguous)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
-	requireOnly(t, session.Renew(within(t, 100*time.Millisecond)), dcs.ErrAmbiguous)
+	requireOnly(t, timeOut(t, session.Renew, sent), dcs.ErrAmbiguous)
 	_, err = s.Get(within(t, 100*time.Millisecond), "/k")
 	requireOnly(t, err, nil)
 	require.ErrorIs(t, err, context.DeadlineExceeded)

@@ -24,6 +24,16 @@ func codesOf(warnings []dcs.Warning) string {
 	return strings.Join(all, ",")
 }
 
+// health calls Health until a member responds within its fixed timeout of one second.
+func health(t *testing.T, s *etcd.Store, prefix string) (warnings []dcs.Warning) {
+	t.Helper()
+	require.NoError(t, retry(t, func(ctx context.Context) (err error) {
+		warnings, err = s.Health(ctx, prefix)
+		return err
+	}))
+	return warnings
+}
+
 func TestHealth(t *testing.T) {
 	t.Parallel()
 	nothing := func(context.Context) error { return nil }
@@ -53,16 +63,14 @@ func TestHealth(t *testing.T) {
 			t.Parallel()
 			_, endpoint := startFake(t, &fakeServer{answer: tt.answer, status: tt.status})
 			s := open(t, etcd.Config{Endpoints: []string{endpoint}})
-			warnings, err := s.Health(t.Context(), "/service/orders/")
-			require.NoError(t, err)
+			warnings := health(t, s, "/service/orders/")
 			require.Equal(t, tt.want, codesOf(warnings), "%v", warnings)
 		})
 	}
 	_, there := startFake(t, &fakeServer{answer: compacted, status: &pb.StatusResponse{Header: at(1)}})
-	warnings, err := open(t, etcd.Config{Endpoints: []string{there, "127.0.0.1:1"}}).Health(t.Context(), "/")
-	require.NoError(t, err)
+	warnings := health(t, open(t, etcd.Config{Endpoints: []string{there, "127.0.0.1:1"}}), "/")
 	require.Equal(t, "silent", codesOf(warnings), "one of two members is down")
-	_, err = open(t, etcd.Config{Endpoints: []string{"127.0.0.1:1"}}).Health(t.Context(), "/")
+	_, err := open(t, etcd.Config{Endpoints: []string{"127.0.0.1:1"}}).Health(t.Context(), "/")
 	require.ErrorIs(t, err, dcs.ErrUnavailable)
 }
 
@@ -71,15 +79,12 @@ func TestHealthOfFullServer(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t, "--quota-backend-bytes=2000000")
 	s := open(t, etcd.Config{Endpoints: server.Endpoints()})
-	warnings, err := s.Health(t.Context(), "/")
-	require.NoError(t, err)
-	require.Empty(t, warnings)
+	require.Empty(t, health(t, s, "/"))
 	client := admin(t, server, clientv3.Config{})
+	var err error
 	for err == nil {
 		_, err = client.Put(t.Context(), "/k", strings.Repeat("x", 500_000))
 	}
 	require.ErrorIs(t, err, rpctypes.ErrNoSpace)
-	warnings, err = s.Health(t.Context(), "/")
-	require.NoError(t, err)
-	require.Contains(t, codesOf(warnings), "full")
+	require.Contains(t, codesOf(health(t, s, "/")), "full")
 }

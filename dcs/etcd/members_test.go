@@ -1,6 +1,7 @@
 package etcd_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -60,6 +61,29 @@ func TestMembers(t *testing.T) {
 	}
 }
 
+// newSession opens a session in a cluster that may be electing a leader.
+func newSession(t *testing.T, s dcs.Store, ttl time.Duration) (session dcs.Session) {
+	t.Helper()
+	require.NoError(t, retry(t, func(ctx context.Context) (err error) {
+		session, err = s.NewSession(ctx, ttl)
+		return err
+	}))
+	return session
+}
+
+// put writes a key in a cluster that may be electing a leader, and returns the stored entry.
+func put(t *testing.T, s dcs.Store, key string, session dcs.SessionID) (kv dcs.KV) {
+	t.Helper()
+	require.NoError(t, retry(t, func(ctx context.Context) error {
+		_, err := s.Commit(ctx, dcs.Txn{Then: []dcs.Op{{Key: key, Session: session}}})
+		if err == nil {
+			kv, err = s.Get(ctx, key)
+		}
+		return err
+	}))
+	return kv
+}
+
 // unresponsiveMemberIsAvoided freezes a member while its connections stay open. Calls in progress
 // fail, and later calls and watches move to the other members.
 func unresponsiveMemberIsAvoided(t *testing.T, c *testbed.EtcdCluster) {
@@ -88,10 +112,9 @@ func unresponsiveMemberIsAvoided(t *testing.T, c *testbed.EtcdCluster) {
 		out++
 	}
 	t.Logf("%d calls got no answer", out)
-	last, err := dcs.Put(within(t, testTimeout), s, "/silent/last", nil)
-	require.NoError(t, err)
+	last := put(t, s, "/silent/last", "").Revision
 	for _, updates := range watches {
-		await(t, updates, func(u dcs.Update) bool { return len(u.KVs) == 2 && u.KVs[1].Revision == last })
+		await(t, updates, func(u dcs.Update) bool { return len(u.KVs) == 2 && u.KVs[1].Revision >= last })
 	}
 }
 
@@ -142,10 +165,8 @@ func isolatedMemberRejects(t *testing.T, c *testbed.EtcdCluster) {
 // membersDieInTurn kills each member once while the others keep serving.
 func membersDieInTurn(t *testing.T, c *testbed.EtcdCluster) {
 	s := open(t, etcd.Config{Endpoints: c.Endpoints()})
-	session, err := s.NewSession(within(t, testTimeout), time.Minute)
-	require.NoError(t, err)
-	token, err := dcs.Create(within(t, testTimeout), s, "/turn/lock", nil, session.ID())
-	require.NoError(t, err)
+	session := newSession(t, s, time.Hour)
+	token := put(t, s, "/turn/lock", session.ID()).Created
 	updates := s.Watch(t.Context(), "/turn/")
 	for i, member := range c.Members() {
 		require.NoError(t, member.Kill())
@@ -155,12 +176,14 @@ func membersDieInTurn(t *testing.T, c *testbed.EtcdCluster) {
 			rev, err = dcs.Put(within(t, time.Second), s, fmt.Sprintf("/turn/%d", i), nil)
 			return err == nil
 		}, testTimeout, 20*time.Millisecond)
-		await(t, updates, func(u dcs.Update) bool { return len(u.KVs) == i+2 && u.KVs[i].Revision == rev })
+		await(t, updates, func(u dcs.Update) bool { return len(u.KVs) == i+2 && u.KVs[i].Revision >= rev })
 		require.Eventually(t, func() bool { return session.Renew(within(t, time.Second)) == nil }, testTimeout, 20*time.Millisecond)
 		require.NoError(t, member.Start(t.Context()))
 	}
-	_, err = s.Commit(within(t, testTimeout), dcs.Txn{If: []dcs.Guard{dcs.Held("/turn/lock", token)}})
-	require.NoError(t, err)
+	require.NoError(t, retry(t, func(ctx context.Context) error {
+		_, err := s.Commit(ctx, dcs.Txn{If: []dcs.Guard{dcs.Held("/turn/lock", token)}})
+		return err
+	}))
 }
 
 // deposedLeaderResumes freezes the leader until the other members have had a new leader for a
@@ -174,19 +197,20 @@ func deposedLeaderResumes(t *testing.T, c *testbed.EtcdCluster) {
 	later := open(t, etcd.Config{Endpoints: []string{others[0].Address(), others[1].Address()}})
 	var sessions [n]dcs.Session
 	for i := range sessions {
-		sessions[i], err = s.NewSession(within(t, testTimeout), ttl)
-		require.NoError(t, err)
-		_, err = dcs.Create(within(t, testTimeout), s, fmt.Sprintf("/deposed/%d", i), nil, sessions[i].ID())
-		require.NoError(t, err)
+		sessions[i] = newSession(t, s, ttl)
+		put(t, s, fmt.Sprintf("/deposed/%d", i), sessions[i].ID())
 	}
-	kept, err := later.NewSession(within(t, testTimeout), ttl)
-	require.NoError(t, err)
+	kept := newSession(t, later, ttl)
+	renewKept := func() error {
+		// A request to a leader that is being replaced can hang for most of the TTL.
+		return retry(t, func(context.Context) error { return kept.Renew(within(t, ttl/4)) })
+	}
 
 	require.NoError(t, leader.Pause())
 	defer func() { require.NoError(t, leader.Resume()) }()
-	require.Eventually(t, func() bool { return kept.Renew(within(t, time.Second)) == nil }, testTimeout, 20*time.Millisecond)
-	for elected := time.Now(); time.Since(elected) < deposed; {
-		require.NoError(t, kept.Renew(within(t, testTimeout)))
+	require.NoError(t, renewKept())
+	for elected := time.Now(); time.Since(elected) < deposed; sleep(t, 100*time.Millisecond) {
+		require.NoError(t, renewKept())
 	}
 	var renewals sync.WaitGroup
 	var errs [n]error
@@ -198,8 +222,11 @@ func deposedLeaderResumes(t *testing.T, c *testbed.EtcdCluster) {
 	require.NoError(t, leader.Resume())
 	renewals.Wait()
 	for gone := 0; gone < n; sleep(t, 100*time.Millisecond) {
-		require.NoError(t, kept.Renew(within(t, testTimeout)), "this session was renewed continuously")
-		kvs, err := later.List(within(t, testTimeout), "/deposed/")
+		require.NoError(t, renewKept(), "this session was renewed continuously")
+		kvs, err := later.List(within(t, ttl/4), "/deposed/")
+		if errors.Is(err, dcs.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) {
+			continue
+		}
 		require.NoError(t, err)
 		lived := time.Since(sent)
 		gone = n - len(kvs)

@@ -1,7 +1,6 @@
 package etcd_test
 
 import (
-	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -139,9 +138,8 @@ func TestCARotation(t *testing.T) {
 		require.NoError(t, os.WriteFile(to, text, 0o600))
 	}
 	require.NoError(t, server.Restart(t.Context()))
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
-	require.ErrorContains(t, h.session.Renew(ctx), "unknown authority", "the client does not trust the new CA yet")
+	err = timeOut(t, h.session.Renew, mentions("unknown authority"))
+	require.ErrorContains(t, err, "unknown authority", "the client does not trust the new CA yet")
 
 	second, _, _ := sign(t, after, "client")
 	ours.Store(&second)

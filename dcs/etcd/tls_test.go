@@ -66,7 +66,11 @@ func TestTLS(t *testing.T) {
 				require.NoError(t, session.Renew(t.Context()))
 				require.Len(t, (<-s.Watch(t.Context(), "/")).KVs, 1)
 
-				err = try(&tls.Config{MinVersion: tls.VersionTLS12, RootCAs: other.Pool()}, time.Second)
+				s = open(t, etcd.Config{Endpoints: server.Endpoints(), TLS: &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: other.Pool()}})
+				err = timeOut(t, func(ctx context.Context) error {
+					_, err := dcs.Put(ctx, s, "/k", nil)
+					return err
+				}, mentions("unknown authority"))
 				requireOnly(t, err, dcs.ErrUnavailable)
 				require.ErrorContains(t, err, "unknown authority", "the error must explain the connection failure")
 				requireOnly(t, try(nil, time.Second), dcs.ErrUnavailable)

@@ -118,8 +118,10 @@ func testReadOnlyTransaction(t *testing.T, dsn, tables string) {
 // testIdleTransaction verifies that the server ends an idle transaction without help from a waiter.
 func testIdleTransaction(t *testing.T, dsn, tables string) {
 	c := newClient(t, dsn, tables, 0)
-	session := c.newSession(t, 2*time.Second)
-	tx := c.beginFenced(t, c.create(t, mailer, session))
+	session := c.newSession(t, time.Hour)
+	lease := c.create(t, mailer, session)
+	c.shorten(t, tables, lease.session) // no client is watching or writing, so none expires the session
+	tx := c.beginFenced(t, lease)
 	require.NoError(t, session.Close(t.Context()))
 	require.Error(t, tx.Commit(t.Context()))
 }
@@ -154,7 +156,9 @@ func stallInCopy(t *testing.T, c client, lease postgres.Lease) (finish func() er
 func testStalledCopy(t *testing.T, dsn, tables string) {
 	a, b := newClient(t, dsn, tables, 0), newClient(t, dsn, tables, time.Minute)
 	healthy := stallInCopy(t, b, b.acquire(t, "/jobs/other"))
-	stalled := stallInCopy(t, a, a.create(t, mailer, a.newSession(t, 3*time.Second)))
+	lease := a.create(t, mailer, a.newSession(t, time.Hour))
+	stalled := stallInCopy(t, a, lease)
+	a.shorten(t, tables, lease.session)
 	b.acquire(t, mailer)
 	require.Error(t, stalled())
 	require.NoError(t, healthy(), "the transaction of a live session must not be terminated")
@@ -166,10 +170,11 @@ func testUnterminableHolder(t *testing.T, dsn, tables string) {
 	a := newClient(t, dsn, tables, 0)
 	b := openClient(t, a.newRole(t, dsn, tables), tables, time.Minute)
 	a.exec(t, "GRANT ALL ON "+tables+"_keys, "+tables+"_sessions, "+tables+"_head TO "+tables)
-	session := a.newSession(t, 3*time.Second)
+	session := a.newSession(t, time.Hour)
 	other := a.create(t, "/jobs/other", session)
 	lease := a.create(t, mailer, session)
 	finish := stallInCopy(t, a, lease)
+	a.shorten(t, tables, lease.session)
 
 	b.acquire(t, other.key)
 	_, err := b.locker.TryAcquire(t.Context(), mailer, nil)

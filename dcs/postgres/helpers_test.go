@@ -45,7 +45,8 @@ func openClient(tb testing.TB, dsn, tables string, ttl time.Duration) client {
 	require.NoError(tb, err)
 	store, err := postgres.Open(postgres.Config{Pool: pool, Tables: tables})
 	require.NoError(tb, err)
-	locker, err := lock.New(lock.Config{Store: store, TTL: ttl})
+	// With a long TTL, requests also get a timeout that is long enough for a busy host.
+	locker, err := lock.New(lock.Config{Store: store, TTL: ttl, RenewEvery: ttl / 4, Request: ttl / 4})
 	require.NoError(tb, err)
 	tb.Cleanup(func() {
 		require.NoError(tb, store.Close())
@@ -118,6 +119,12 @@ func (c client) newSession(tb testing.TB, ttl time.Duration) dcs.Session {
 	session, err := c.store.NewSession(tb.Context(), ttl)
 	require.NoError(tb, err)
 	return session
+}
+
+// shorten reduces the TTL of a session to one second. It lets a test do its setup under a long TTL.
+func (c client) shorten(tb testing.TB, tables string, session dcs.SessionID) {
+	tb.Helper()
+	c.exec(tb, "UPDATE "+tables+"_sessions SET ttl = '1s', ends = clock_timestamp() + '1s', renewals = renewals + 1 WHERE id = '"+string(session)+"'")
 }
 
 func (c client) create(tb testing.TB, key string, session dcs.Session) rawLease {

@@ -7,12 +7,20 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs/zk"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
+
+// longSessions makes a server grant every session at least a minute. Without it, a delay of less
+// than 3 s on a busy host breaks the connection that serves a store's calls outside of sessions.
+const longSessions = "minSessionTimeout=60000"
+
+// slowDial is a dial timeout that allows for a handshake with a slow server.
+const slowDial = 20 * time.Second
 
 // common is the server shared by all tests that do not disrupt it, because starting one takes
 // seconds of CPU time.
@@ -53,10 +61,10 @@ func sharedServerConfig(t *testing.T) zk.Config {
 		if common.dir, common.err = os.MkdirTemp("", "pghad-zk-*"); common.err != nil { //nolint:usetesting // The directory is shared by all tests.
 			return
 		}
-		if common.server, common.err = testbed.NewZooKeeperServer(testbed.ZooKeeperConfig{Dir: common.dir}); common.err == nil {
+		if common.server, common.err = testbed.NewZooKeeperServer(testbed.ZooKeeperConfig{Dir: common.dir, Settings: []string{longSessions}}); common.err == nil {
 			common.err = common.server.Start(context.Background())
 		}
 	})
 	require.NoError(t, common.err)
-	return zk.Config{Servers: []string{common.server.Address()}, Chroot: "/" + strings.ReplaceAll(t.Name(), "/", "-")}
+	return zk.Config{Servers: []string{common.server.Address()}, Chroot: "/" + strings.ReplaceAll(t.Name(), "/", "-"), DialTimeout: slowDial}
 }

@@ -191,7 +191,7 @@ func TestRaceBetweenReadAndCommit(t *testing.T) { //nolint:tparallel // the case
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			h, address := startDelayProxy(t, cfg.Servers[0])
-			s := open(t, zk.Config{Servers: []string{address}, Chroot: cfg.Chroot})
+			s := open(t, zk.Config{Servers: []string{address}, Chroot: cfg.Chroot, DialTimeout: slowDial})
 			for _, key := range []string{k, record} {
 				_, err := other.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{{Key: key, Delete: true}}})
 				require.NoError(t, err)

@@ -22,13 +22,13 @@ import (
 // passwords, the client switches to the new one, and the old ACLs are removed.
 func TestPasswordRotation(t *testing.T) {
 	t.Parallel()
-	server := testbed.StartZooKeeper(t)
+	server := testbed.StartZooKeeper(t, longSessions)
 	first, second := client.DigestACL(client.PermAll, "ha", "first"), client.DigestACL(client.PermAll, "ha", "second")
 	var present atomic.Pointer[string]
 	set := func(password string) { present.Store(&password) }
 	set("first")
 	s := open(t, zk.Config{
-		Servers: []string{server.Address()}, Chroot: "/pghad", Username: "ha", ACL: append(first, second...),
+		Servers: []string{server.Address()}, DialTimeout: slowDial, Chroot: "/pghad", Username: "ha", ACL: append(first, second...),
 		CurrentPassword: func() (string, error) {
 			if password := *present.Load(); password != "" {
 				return password, nil

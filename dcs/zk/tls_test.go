@@ -40,7 +40,7 @@ func TestTLS(t *testing.T) {
 	t.Parallel()
 	ca := testbed.NewAuthority(t, "authority")
 	keys, trust := stores(t, ca)
-	server := testbed.StartZooKeeper(t,
+	server := testbed.StartZooKeeper(t, longSessions,
 		"secureClientPort=${secure}",
 		"serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory",
 		"ssl.keyStore.location="+keys, "ssl.trustStore.location="+trust,

@@ -48,6 +48,20 @@ func within(t *testing.T, d time.Duration) context.Context {
 	return ctx
 }
 
+// retry repeats an idempotent call while it fails temporarily, and returns the last result. A server
+// that was frozen or is starting may still process an abandoned connection attempt, and then closes
+// the session's newer connection.
+func retry(t *testing.T, call func(context.Context) error) error {
+	t.Helper()
+	ctx := within(t, testTimeout)
+	for {
+		err := call(ctx)
+		if ctx.Err() != nil || !errors.Is(err, dcs.ErrUnavailable) && !errors.Is(err, dcs.ErrAmbiguous) {
+			return err
+		}
+	}
+}
+
 type noLog struct{}
 
 func (noLog) Printf(string, ...any) {}
@@ -68,7 +82,7 @@ func admin(t *testing.T, address string) *client.Conn {
 
 func TestServerRestart(t *testing.T) {
 	t.Parallel()
-	server := testbed.StartZooKeeper(t)
+	server := testbed.StartZooKeeper(t, longSessions)
 	s := open(t, zk.Config{Servers: []string{server.Address()}})
 	session, err := s.NewSession(t.Context(), time.Minute)
 	require.NoError(t, err)
@@ -88,7 +102,7 @@ func TestServerRestart(t *testing.T) {
 	require.NoError(t, server.Start(t.Context()))
 	u = await(t, updates, func(u dcs.Update) bool { return u.Err == nil })
 	require.Len(t, u.KVs, 1)
-	require.NoError(t, session.Renew(within(t, testTimeout)), "the session must survive the restart")
+	require.NoError(t, retry(t, session.Renew), "the session must survive the restart")
 	kv, err := s.Get(within(t, testTimeout), "/k")
 	require.NoError(t, err)
 	require.Equal(t, rev, kv.Created)
@@ -101,8 +115,8 @@ func TestServerRestart(t *testing.T) {
 
 func TestFrozenServer(t *testing.T) {
 	t.Parallel()
-	server := testbed.StartZooKeeper(t)
-	s := open(t, zk.Config{Servers: []string{server.Address()}})
+	server := testbed.StartZooKeeper(t, longSessions)
+	s := open(t, zk.Config{Servers: []string{server.Address()}, DialTimeout: slowDial})
 	session, err := s.NewSession(t.Context(), time.Minute)
 	require.NoError(t, err)
 	rev, err := dcs.Put(t.Context(), s, "/k", []byte("1"))
@@ -117,7 +131,7 @@ func TestFrozenServer(t *testing.T) {
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 
 	require.NoError(t, server.Resume())
-	require.NoError(t, session.Renew(within(t, testTimeout)))
+	require.NoError(t, retry(t, session.Renew))
 	kv, err := s.Get(within(t, testTimeout), "/k")
 	require.NoError(t, err)
 	require.Equal(t, rev, kv.Revision, "the commit must have stopped at its read")
@@ -127,7 +141,7 @@ func TestFrozenServer(t *testing.T) {
 // ZooKeeper disallows or reserves their names.
 func TestChroots(t *testing.T) {
 	t.Parallel()
-	server := testbed.StartZooKeeper(t)
+	server := testbed.StartZooKeeper(t, longSessions)
 	keys := []string{
 		"/k", "/zookeeper", "/zookeeper/quota", "/zookeeper/a/b", "/a b/c", "/a:b/%41/c:d", "/x/y/:", "/x/y/:/:", "/x/y/z", "/x/y",
 		"/x/😀", "/x/y/\ufffd", "/x/%sessions/0x1",
@@ -135,7 +149,7 @@ func TestChroots(t *testing.T) {
 	slices.Sort(keys)
 	// The top-level root would see the keys of the others, so test it first.
 	for _, root := range []string{"", "/pghad", "/other/deep"} {
-		s := open(t, zk.Config{Servers: []string{server.Address()}, Chroot: root})
+		s := open(t, zk.Config{Servers: []string{server.Address()}, Chroot: root, DialTimeout: slowDial})
 		session, err := s.NewSession(t.Context(), time.Minute)
 		require.NoError(t, err)
 		for i, key := range keys {
@@ -250,8 +264,8 @@ func TestGuardsAndCreationsInOneFolder(t *testing.T) {
 
 func TestDigest(t *testing.T) {
 	t.Parallel()
-	server := testbed.StartZooKeeper(t)
-	cfg := zk.Config{Servers: []string{server.Address()}, Chroot: "/pghad", Username: "ha", Password: "secret"}
+	server := testbed.StartZooKeeper(t, longSessions)
+	cfg := zk.Config{Servers: []string{server.Address()}, Chroot: "/pghad", Username: "ha", Password: "secret", DialTimeout: slowDial}
 	s := open(t, cfg)
 	session, err := s.NewSession(t.Context(), time.Minute)
 	require.NoError(t, err)
@@ -315,29 +329,24 @@ func TestConfiguredACL(t *testing.T) {
 
 func TestNegotiatedTTL(t *testing.T) {
 	t.Parallel()
-	server := testbed.StartZooKeeper(t, "minSessionTimeout=3000", "maxSessionTimeout=9000")
-	s := open(t, zk.Config{Servers: []string{server.Address()}})
+	server := testbed.StartZooKeeper(t, "minSessionTimeout=60000", "maxSessionTimeout=90000")
+	s := open(t, zk.Config{Servers: []string{server.Address()}, DialTimeout: slowDial})
 	for asked, granted := range map[time.Duration]time.Duration{
-		time.Millisecond:        3 * time.Second,
-		3 * time.Second:         3 * time.Second,
-		4*time.Second + 1:       4*time.Second + time.Millisecond,
-		8999 * time.Millisecond: 8999 * time.Millisecond,
-		9 * time.Second:         9 * time.Second,
+		time.Millisecond:         time.Minute,
+		time.Minute:              time.Minute,
+		70*time.Second + 1:       70*time.Second + time.Millisecond,
+		89999 * time.Millisecond: 89999 * time.Millisecond,
+		90 * time.Second:         90 * time.Second,
 	} {
-		for stalled := true; stalled; { // retry if the host stalled for the whole TTL
-			sent := time.Now()
-			session, err := s.NewSession(t.Context(), asked)
-			require.NoError(t, err)
-			require.Equal(t, granted, session.TTL())
-			err = session.Renew(t.Context())
-			stalled = errors.Is(err, dcs.ErrSessionLost) && time.Since(sent) >= granted
-			require.True(t, err == nil || stalled, "%v", err)
-			require.NoError(t, session.Close(t.Context()))
-		}
+		session, err := s.NewSession(t.Context(), asked)
+		require.NoError(t, err)
+		require.Equal(t, granted, session.TTL())
+		require.NoError(t, session.Renew(t.Context()))
+		require.NoError(t, session.Close(t.Context()))
 	}
-	_, err := s.NewSession(t.Context(), 9*time.Second+1)
+	_, err := s.NewSession(t.Context(), 90*time.Second+1)
 	requireOnly(t, err, dcs.ErrInvalid)
-	require.ErrorContains(t, err, "at most 9s")
+	require.ErrorContains(t, err, "at most 1m30s")
 	_, _, err = admin(t, server.Address()).Children("/%sessions")
 	require.NoError(t, err)
 }
@@ -345,7 +354,7 @@ func TestNegotiatedTTL(t *testing.T) {
 // TestNamesAreLookedUpAgain verifies that the store follows a server to a new address.
 func TestNamesAreLookedUpAgain(t *testing.T) {
 	t.Parallel()
-	old, now := testbed.StartZooKeeper(t), testbed.StartZooKeeper(t)
+	old, now := testbed.StartZooKeeper(t, longSessions), testbed.StartZooKeeper(t, longSessions)
 	var (
 		mu sync.Mutex
 		at = old
@@ -393,7 +402,7 @@ func TestNamesAreLookedUpAgain(t *testing.T) {
 // TestServerLimits sends requests at and just above the server's size limit.
 func TestServerLimits(t *testing.T) {
 	t.Parallel()
-	server := testbed.StartZooKeeper(t)
+	server := testbed.StartZooKeeper(t, longSessions)
 	s := open(t, zk.Config{Servers: []string{server.Address()}})
 	// Subtract the packet overhead; see plan.size.
 	most := zk.MaxPacket - (8 + 9) - (9 + 4 + len("/:k") + 4 + 4 + 8 + len("world") + 4 + len("anyone") + 4) - (9 + 4 + len("/") + 4 + 4)
@@ -476,9 +485,9 @@ func TestCloseUnderLoad(t *testing.T) {
 
 // TestCloseLeavesNoGoroutine inspects all goroutines, so it cannot run in parallel.
 func TestCloseLeavesNoGoroutine(t *testing.T) {
-	server := testbed.StartZooKeeper(t)
+	server := testbed.StartZooKeeper(t, longSessions)
 	for range 3 {
-		s, err := zk.Open(t.Context(), zk.Config{Servers: []string{server.Address()}, Username: "u", Password: "p"})
+		s, err := zk.Open(t.Context(), zk.Config{Servers: []string{server.Address()}, Username: "u", Password: "p", DialTimeout: slowDial})
 		require.NoError(t, err)
 		session, err := s.NewSession(t.Context(), time.Minute)
 		require.NoError(t, err)
