@@ -97,8 +97,9 @@ func TestTimeout(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
 	r := New(Config{}, slog.New(slog.NewTextHandler(&log, nil)))
-	err := r.run(t.Context(), 50*time.Millisecond, "on_start", []string{"sh", "-c", "echo why; sleep 3600"}, func(State) bool { return false })
+	err := r.run(t.Context(), 50*time.Millisecond, "on_start", []string{"sh", "-c", "sleep 3600; true"}, func(State) bool { return false })
 	require.EqualError(t, err, "killed: timed out after 50ms")
+	require.Error(t, r.run(t.Context(), time.Minute, "on_start", []string{"sh", "-c", "echo why; kill -KILL $$"}, func(State) bool { return false }))
 	require.Contains(t, log.String(), "output=why")
 	require.Error(t, r.run(t.Context(), time.Minute, "on_start", []string{"/nowhere"}, func(State) bool { return false }))
 	require.Contains(t, log.String(), "/nowhere: no such file")

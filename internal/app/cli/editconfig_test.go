@@ -217,9 +217,9 @@ func TestEditConfigInEditor(t *testing.T) {
 func TestEditConfigWaits(t *testing.T) {
 	t.Parallel()
 	s := newFakeCluster(t, testbed.StartEtcd(t), "orders")
-	got := s.run(t.Context(), "edit-config", "--yes", "--set", "strict=false", "--wait", "--timeout", "300ms")
+	got := s.interruptAt("waiting for a, b, c\n", "edit-config", "--yes", "--set", "strict=false", "--wait")
 	require.Equal(t, 3, got.code)
-	require.Contains(t, got.err, "pghad: timed out after 300ms; version 1 was written, but these nodes have not applied it yet: a, b, c\n")
+	require.Contains(t, got.err, "pghad: interrupted; version 1 was written, but these nodes have not applied it yet: a, b, c\n")
 	state := func(version uint64, problem string) record.Member {
 		return record.Member{Format: 1, Config: &record.ConfigState{Version: version, Problem: problem}}
 	}
@@ -237,6 +237,9 @@ func TestEditConfigWaits(t *testing.T) {
 	wait()
 	require.Equal(t, 3, got.code)
 	require.Contains(t, got.err, "pghad: version 3 was written, but node b could not apply it: version 3: no\n")
+	got = s.run(t.Context(), "edit-config", "--yes", "--set", "strict=true", "--wait", "--timeout", "1ms")
+	require.Equal(t, 3, got.code)
+	require.Contains(t, got.err, "pghad: timed out after 1ms; version 4 was written, but these nodes have not applied it yet: ")
 }
 
 // TestEditConfigTriesParameters verifies that, on a node's host, PostgreSQL validates parameters

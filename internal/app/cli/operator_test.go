@@ -143,6 +143,32 @@ func (s *fakeCluster) run(ctx context.Context, args ...string) result {
 	return pghadEnv(ctx, []string{"USER=jo"}, append(args, s.flags...)...)
 }
 
+// runAndReact is like run, but calls the react function once the command has written the given text
+// to standard error.
+func (s *fakeCluster) runAndReact(ctx context.Context, text string, react func(), args ...string) result {
+	var out bytes.Buffer
+	errs := &lineWriter{wanted: text, seen: make(chan struct{})}
+	ended := make(chan int, 1)
+	go func() {
+		ended <- cli.Run(ctx, append(args, s.flags...), cli.Streams{In: strings.NewReader(""), Out: &out, Err: errs, Env: []string{"USER=jo"}})
+	}()
+	select {
+	case <-errs.seen:
+		react()
+		return result{<-ended, out.String(), errs.text()}
+	case code := <-ended:
+		return result{code, out.String(), errs.text()}
+	}
+}
+
+// interruptAt runs a command and interrupts it once it has written the given text to standard
+// error. Unlike a short --timeout, this cannot end the command before it has read the store.
+func (s *fakeCluster) interruptAt(text string, args ...string) result {
+	ctx, interrupt := context.WithCancel(s.t.Context())
+	defer interrupt()
+	return s.runAndReact(ctx, text, interrupt, args...)
+}
+
 func TestSwitchoverUsage(t *testing.T) {
 	t.Parallel()
 	const where = " --cluster x --dcs-endpoints http://127.0.0.1:1"
@@ -359,41 +385,37 @@ func TestSwitchoverAbandoned(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
 
+	t.Run("not requested", func(t *testing.T) {
+		t.Parallel()
+		s := newFakeCluster(t, server, "timeout")
+		got := s.run(t.Context(), "switchover", "--yes", "--timeout", "1ns")
+		require.Equal(t, 1, got.code, got.err)
+		require.Equal(t, "pghad: timed out after 1ns: the switchover was not requested; nothing was changed", lastLine(got.err))
+		require.False(t, s.records().SwitchoverState.Exists())
+	})
+
 	t.Run("not started", func(t *testing.T) {
 		t.Parallel()
 		s := newFakeCluster(t, server, "waiting")
-		got := s.run(t.Context(), "switchover", "--yes", "--timeout", "1s")
-		require.Equal(t, 1, got.code, got.err)
-		require.Contains(t, got.err, "requested; waiting for a to start the switchover\n")
-		require.Equal(t, "pghad: timed out after 1s: canceled the switchover before it started; nothing was changed", lastLine(got.err))
-		now := s.records()
-		require.Equal(t, record.SwitchoverFailed, now.SwitchoverState.Value)
-		require.Contains(t, now.Switchover.Value.Reason, "canceled before it started, by jo@")
-	})
-
-	t.Run("interrupted", func(t *testing.T) {
-		t.Parallel()
-		s := newFakeCluster(t, server, "interrupted")
-		ctx, interrupt := context.WithCancel(t.Context())
-		wait := s.when(scheduled, interrupt)
-		got := s.run(ctx, "switchover", "--yes", "-o", "json")
-		wait()
+		got := s.interruptAt("requested; waiting for a to start the switchover\n", "switchover", "--yes", "-o", "json")
 		require.Equal(t, 1, got.code, got.err)
 		require.Contains(t, got.out, `"outcome": "cancelled"`)
 		require.Equal(t, "pghad: interrupted: canceled the switchover before it started; nothing was changed", lastLine(got.err))
-		require.Equal(t, record.SwitchoverFailed, s.records().SwitchoverState.Value)
+		now := s.records()
+		require.Equal(t, record.SwitchoverFailed, now.SwitchoverState.Value)
+		require.Contains(t, now.Switchover.Value.Reason, "canceled before it started, by jo@")
 	})
 
 	t.Run("in progress", func(t *testing.T) {
 		t.Parallel()
 		s := newFakeCluster(t, server, "underway")
 		wait := s.when(scheduled, func() { s.advance(record.SwitchoverPreparing, "b is far behind") })
-		got := s.run(t.Context(), "switchover", "--yes", "--timeout", "1s", "-o", "json")
+		got := s.interruptAt("b is far behind", "switchover", "--yes", "-o", "json")
 		wait()
 		require.Equal(t, 4, got.code, got.err)
 		require.Contains(t, got.out, `"outcome": "unknown"`)
 		require.Contains(t, got.out, `"phase": "preparing"`)
-		require.Equal(t, "pghad: timed out after 1s: the switchover continues in the background (phase: preparing); see pghad why", lastLine(got.err))
+		require.Equal(t, "pghad: interrupted: the switchover continues in the background (phase: preparing); see pghad why", lastLine(got.err))
 		require.Equal(t, record.SwitchoverPreparing, s.records().SwitchoverState.Value)
 	})
 }
@@ -436,10 +458,13 @@ func openTerminal(t *testing.T) (keyboard, terminal *os.File) {
 	return keyboard, terminal
 }
 
-// runInteractive runs a command on a terminal and types the answer, if any, at the prompt.
+// runInteractive runs a command on a terminal and types the answer at the prompt. If the answer is
+// empty, it interrupts the command instead.
 func (s *fakeCluster) runInteractive(ctx context.Context, answer string, args ...string) result {
 	s.t.Helper()
 	keyboard, terminal := openTerminal(s.t)
+	ctx, interrupt := context.WithCancel(ctx)
+	defer interrupt()
 	var out bytes.Buffer
 	errs := &lineWriter{wanted: "Type yes to continue: ", seen: make(chan struct{})}
 	ended := make(chan int, 1)
@@ -448,7 +473,9 @@ func (s *fakeCluster) runInteractive(ctx context.Context, answer string, args ..
 	}()
 	select {
 	case <-errs.seen:
-		if answer != "" {
+		if answer == "" {
+			interrupt()
+		} else {
 			_, err := keyboard.WriteString(answer)
 			require.NoError(s.t, err)
 		}
@@ -471,9 +498,7 @@ func TestSwitchoverConfirmation(t *testing.T) {
 		require.Equal(t, 1, got.code, answer)
 		require.Contains(t, got.err, "Switch over? Type yes to continue: pghad: not confirmed; nothing was changed\n")
 	}
-	ctx, interrupt := context.WithTimeout(t.Context(), time.Second)
-	defer interrupt()
-	got := s.runInteractive(ctx, "", "switchover")
+	got := s.runInteractive(t.Context(), "", "switchover")
 	require.Equal(t, 1, got.code)
 	require.Equal(t, "pghad: not confirmed; nothing was changed", lastLine(got.err))
 	require.False(t, s.records().SwitchoverState.Exists(), "nothing was written")
@@ -507,8 +532,11 @@ func TestMaintenance(t *testing.T) {
 	require.Regexp(t, `^maintenance mode is on since 20\d\d-\d\d-\d\dT\d\d:\d\d:\d\dZ \(primary at that time: a\)\n`, got.out)
 	since := s.records().Maintenance.Since.Value
 
-	got = s.run(t.Context(), "maintenance", "enable", "--wait", "--timeout", "500ms")
-	require.Equal(t, result{3, "", "waiting for a, b\npghad: timed out after 500ms; the request remains in effect: waiting for a, b\n"}, got)
+	got = s.run(t.Context(), "maintenance", "enable", "--wait", "--timeout", "1ms")
+	require.Equal(t, 3, got.code)
+	require.Contains(t, got.err, "pghad: timed out after 1ms; the request remains in effect: ")
+	got = s.interruptAt("waiting for a, b\n", "maintenance", "enable", "--wait")
+	require.Equal(t, result{3, "", "waiting for a, b\npghad: interrupted; the request remains in effect: waiting for a, b\n"}, got)
 	wait := s.when(func(now record.Cluster) bool { return now.Maintenance.On() }, func() { keep(true, "a", "b") })
 	got = s.run(t.Context(), "maintenance", "enable", "--wait", "-o", "json")
 	wait()

@@ -39,7 +39,9 @@ func TestWhyWithoutStore(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			file := filepath.Join(t.TempDir(), "pghad.yaml")
-			require.NoError(t, os.WriteFile(file, []byte("cluster: orders\nnode: a\ndcs: {endpoints: [\"http://127.0.0.1:1\"]}\ntiming: {request: 300ms}\n"+
+			// The Consul client fails at once. The etcd client would wait for the request timeout,
+			// which also limits the queries to the nodes.
+			require.NoError(t, os.WriteFile(file, []byte("cluster: orders\nnode: a\ndcs: {type: consul, endpoints: [\"http://127.0.0.1:1\"]}\n"+
 				"postgres: {connect_address: 127.0.0.1}\napi: {advertise: \""+tt.api+"\"}\n"), 0o600))
 			got := pghad(t.Context(), "why", "-c", file)
 			require.Equal(t, 3, got.code)

@@ -34,8 +34,10 @@ func probeStore(t *testing.T, cfg *config.Config) (warnings []config.Problem, st
 	return seen.warnings, seen.err, err
 }
 
-// longRequestTimeout is a request timeout that is long enough for a loaded host.
-const longRequestTimeout = "PGHAD_TIMING_REQUEST=3s"
+// longTimeouts appends a timing to env whose request timeout does not expire on a busy host.
+func longTimeouts(env ...string) []string {
+	return append(env, "PGHAD_TIMING_TTL=1m", "PGHAD_TIMING_RENEW=20s", "PGHAD_TIMING_REQUEST=20s", "PGHAD_TIMING_ELECTION_TIMEOUT=1m")
+}
 
 // TestUnusableStore verifies that each connection problem produces a one-line, actionable message.
 func TestUnusableStore(t *testing.T) {
@@ -49,33 +51,38 @@ func TestUnusableStore(t *testing.T) {
 	user := func(name, password string) []string {
 		return []string{"PGHAD_DCS_USERNAME=" + name, "PGHAD_DCS_PASSWORD=" + password}
 	}
-	right := load(t, t.TempDir(), append(append(at(zookeeper), user("pghad", "secret")...), "PGHAD_DCS_CHROOT=/ours", longRequestTimeout)...)
+	right := load(t, t.TempDir(), longTimeouts(append(append(at(zookeeper), user("pghad", "secret")...), "PGHAD_DCS_CHROOT=/ours")...)...)
 	warnings, storeErr, err := probeStore(t, right)
 	require.NoError(t, err)
 	require.Empty(t, storeErr)
 	require.Empty(t, warnings)
 
 	tests := []struct {
-		name string
-		env  []string
-		want string
+		name     string
+		env      []string
+		want     string
+		timesOut bool // the client keeps reconnecting until the request times out
 	}{
-		{"etcd not running", nil, "connect: connection refused"},
-		{"etcd with a wrong password", append(user("root", "wrong"), "PGHAD_DCS_ENDPOINTS="+etcd.Endpoints()[0]), "check the user name"},
-		{"etcd without a user", []string{"PGHAD_DCS_ENDPOINTS=" + etcd.Endpoints()[0]}, "configure a user name and password"},
-		{"ZooKeeper not running", []string{"PGHAD_DCS_TYPE=zookeeper", "PGHAD_DCS_ENDPOINTS=127.0.0.1:1"}, "connect: connection refused"},
+		{"etcd not running", nil, "connect: connection refused", true},
+		{"etcd with a wrong password", append(user("root", "wrong"), "PGHAD_DCS_ENDPOINTS="+etcd.Endpoints()[0]), "check the user name", false},
+		{"etcd without a user", []string{"PGHAD_DCS_ENDPOINTS=" + etcd.Endpoints()[0]}, "configure a user name and password", false},
+		{"ZooKeeper not running", []string{"PGHAD_DCS_TYPE=zookeeper", "PGHAD_DCS_ENDPOINTS=127.0.0.1:1"}, "connect: connection refused", true},
 		{
 			"ZooKeeper with a wrong password", append(append(at(zookeeper), user("pghad", "wrong")...), "PGHAD_DCS_CHROOT=/ours"),
-			"check the user name, the password and the ACLs",
+			"check the user name, the password and the ACLs", false,
 		},
-		{"ZooKeeper without a user", append(at(zookeeper), "PGHAD_DCS_CHROOT=/ours"), "check the user name"},
-		{"etcd in place of ZooKeeper", []string{"PGHAD_DCS_TYPE=zookeeper", "PGHAD_DCS_ENDPOINTS=" + etcd.Address()}, "not connected to ZooKeeper"},
-		{"ZooKeeper in place of etcd", []string{"PGHAD_DCS_ENDPOINTS=http://" + zookeeper.Address()}, "error reading server preface"},
+		{"ZooKeeper without a user", append(at(zookeeper), "PGHAD_DCS_CHROOT=/ours"), "check the user name", false},
+		{"etcd in place of ZooKeeper", []string{"PGHAD_DCS_TYPE=zookeeper", "PGHAD_DCS_ENDPOINTS=" + etcd.Address()}, "not connected to ZooKeeper", true},
+		{"ZooKeeper in place of etcd", []string{"PGHAD_DCS_ENDPOINTS=http://" + zookeeper.Address()}, "error reading server preface", true},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			_, storeErr, err := probeStore(t, load(t, t.TempDir(), append(tt.env, longRequestTimeout)...))
+			env := longTimeouts(tt.env...)
+			if tt.timesOut {
+				env = append(tt.env, "PGHAD_TIMING_REQUEST=3s")
+			}
+			_, storeErr, err := probeStore(t, load(t, t.TempDir(), env...))
 			require.NoError(t, err, "the node retries, so this is not fatal")
 			require.Contains(t, storeErr, tt.want)
 			require.NotContains(t, storeErr, "\n")
@@ -115,7 +122,7 @@ func TestStoreThatRefusesWrites(t *testing.T) {
 	testbed.NeedPostgres(t)
 	etcd := testbed.StartEtcd(t)
 	client := addReadOnlyUser(t, etcd)
-	env := []string{"PGHAD_DCS_USERNAME=pghad", "PGHAD_DCS_PASSWORD=secret", "PGHAD_BOOTSTRAP=false", longRequestTimeout}
+	env := longTimeouts("PGHAD_DCS_USERNAME=pghad", "PGHAD_DCS_PASSWORD=secret", "PGHAD_BOOTSTRAP=false")
 	cfg, _ := nodeConfig(t, etcd.Endpoints()[0], env...)
 	_, err := Check(t.Context(), cfg, quiet)
 	require.NoError(t, err, "authentication is off")
@@ -168,19 +175,19 @@ func enableAuth(t *testing.T, server *testbed.EtcdServer) {
 // anything is written.
 func TestSessionTTLLimits(t *testing.T) {
 	t.Parallel()
-	short := testbed.StartZooKeeper(t, "maxSessionTimeout=8000")
-	long := testbed.StartZooKeeper(t, "minSessionTimeout=20000")
+	short := testbed.StartZooKeeper(t, "maxSessionTimeout=50000")
+	long := testbed.StartZooKeeper(t, "minSessionTimeout=120000")
 	env := func(s *testbed.ZooKeeperServer) []string {
-		return []string{"PGHAD_DCS_TYPE=zookeeper", "PGHAD_DCS_ENDPOINTS=" + s.Address(), "PGHAD_TIMING_TTL=10s", longRequestTimeout}
+		return longTimeouts("PGHAD_DCS_TYPE=zookeeper", "PGHAD_DCS_ENDPOINTS="+s.Address())
 	}
 	_, _, err := probeStore(t, load(t, t.TempDir(), env(short)...))
-	require.EqualError(t, err, "PGHAD_TIMING_TTL: timing.ttl: rejected by the store: session ttl 10s is too long: the ensemble grants at most 8s "+
+	require.EqualError(t, err, "PGHAD_TIMING_TTL: timing.ttl: rejected by the store: session ttl 1m0s is too long: the ensemble grants at most 50s "+
 		"(maxSessionTimeout); lower it, or raise the limit on every store server")
 	warnings, storeErr, err := probeStore(t, load(t, t.TempDir(), env(long)...))
 	require.NoError(t, err)
 	require.Empty(t, storeErr)
 	require.Len(t, warnings, 1)
-	require.Equal(t, "PGHAD_TIMING_TTL: timing.ttl: 10s is below the store's minimum of 20s, "+
+	require.Equal(t, "PGHAD_TIMING_TTL: timing.ttl: 1m0s is below the store's minimum of 2m0s, "+
 		"so the locks of a failed node expire later than configured; raise it, or lower the store's minimum", warnings[0].String())
 }
 
@@ -200,9 +207,8 @@ func TestZooKeeperAsConfigured(t *testing.T) {
 		"PGHAD_DCS_TYPE=zookeeper", "PGHAD_DCS_ENDPOINTS=" + server.SecureAddress(), "PGHAD_DCS_CHROOT=/ours",
 		"PGHAD_DCS_USERNAME=pghad", "PGHAD_DCS_PASSWORD=secret", "PGHAD_DCS_ACL=auth::cdrwa,world:anyone:r",
 		"PGHAD_DCS_TLS_CA_FILE=" + files.CA, "PGHAD_DCS_TLS_CERT_FILE=" + files.Cert, "PGHAD_DCS_TLS_KEY_FILE=" + files.Key,
-		longRequestTimeout,
 	}
-	cfg := load(t, t.TempDir(), env...)
+	cfg := load(t, t.TempDir(), longTimeouts(env...)...)
 	store := openStore(t, cfg)
 	_, err = dcs.Put(t.Context(), store, "/service/orders/leader", []byte("a"))
 	require.NoError(t, err)
@@ -214,7 +220,7 @@ func TestZooKeeperAsConfigured(t *testing.T) {
 	_, err = dcs.Put(t.Context(), anonymous, "/service/orders/leader", []byte("b"))
 	require.ErrorIs(t, err, dcs.ErrUnavailable)
 
-	_, storeErr, err := probeStore(t, load(t, t.TempDir(), append(env, "PGHAD_DCS_TLS_SERVER_NAME=other.test")...))
+	_, storeErr, err := probeStore(t, load(t, t.TempDir(), append(env, "PGHAD_DCS_TLS_SERVER_NAME=other.test", "PGHAD_TIMING_REQUEST=3s")...))
 	require.NoError(t, err)
 	require.Contains(t, storeErr, "other.test")
 	require.Equal(t, 0, strings.Count(storeErr, "\n"))
