@@ -359,10 +359,16 @@ func (s *sourceCluster) choose(ctx context.Context, system string, own pg.Status
 	now, up := s.cfg.Clock.Now(), s.from.Upstream
 	listed := slices.Contains(s.servers(), up)
 	streams := listed && own.StreamsFrom(up)
+	searchInterval := reach.AccessEvery * s.cfg.Timing.TTL
+	if s.from.Remote.Standby {
+		// A standby is chosen only while the source has no primary, which rarely lasts long. The
+		// stream from that standby survives the next promotion, so nothing else prompts a search.
+		searchInterval = s.cfg.Timing.TTL
+	}
 	switch {
 	case streams && now.Sub(s.asked) < s.cfg.Timing.RenewEvery:
 		return up
-	case streams && now.Sub(s.searched) < reach.AccessEvery*s.cfg.Timing.TTL:
+	case streams && now.Sub(s.searched) < searchInterval:
 		if remote, err := s.identify(ctx, system, up); err == nil {
 			s.from.Remote, s.asked = remote, now
 		}
