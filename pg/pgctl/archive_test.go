@@ -70,8 +70,8 @@ func (n *node) switchSegment() string {
 func TestArchive(t *testing.T) {
 	t.Parallel()
 	place := newArchive(t)
-	a := newPrimary(t, "a", noInitSync, place.command)
-	b := newStandby(t, "b", a, noInitSync, place.command)
+	a := newPrimary(t, "a", place.command)
+	b := newStandby(t, "b", a, place.command)
 	first := a.switchSegment()
 	place.awaitArchived(a, first)
 
@@ -105,8 +105,8 @@ func TestArchive(t *testing.T) {
 func TestArchiveAfterAPromotionWithClients(t *testing.T) {
 	t.Parallel()
 	place := newArchive(t)
-	a := newPrimary(t, "a", noInitSync, place.command)
-	b := newStandby(t, "b", a, noInitSync, place.command)
+	a := newPrimary(t, "a", place.command)
+	b := newStandby(t, "b", a, place.command)
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	require.NoError(t, b.Fence(b.ctx()))
 	held, err := b.Position(b.ctx())
@@ -128,7 +128,7 @@ func TestArchiveAfterAPromotionWithClients(t *testing.T) {
 func TestArchivePermitExpires(t *testing.T) {
 	t.Parallel()
 	place := newArchive(t)
-	a := newPrimary(t, "a", noInitSync, place.command)
+	a := newPrimary(t, "a", place.command)
 	permit := filepath.Join(a.cfg.StateDir, "archive.permit")
 	require.FileExists(t, permit)
 	a.place(permit, "1")
@@ -143,8 +143,8 @@ func TestArchivePermitExpires(t *testing.T) {
 func TestArchivePermitUnderGuard(t *testing.T) {
 	t.Parallel()
 	place := newArchive(t)
-	a := newNode(t, "a", noInitSync, place.command, underGuard(t))
-	require.NoError(t, a.Init(a.ctx()))
+	a := newNode(t, "a", place.command, underGuard(t))
+	a.initialize()
 	left := func() time.Duration { return time.Minute }
 	require.NoError(t, a.SetDeadline(a.ctx(), left))
 	permit := filepath.Join(a.cfg.StateDir, "archive.permit")
@@ -179,10 +179,10 @@ func TestArchiveOutage(t *testing.T) {
 		cfg.Archive.Resend = 1
 		cfg.Parameters["wal_keep_size"], cfg.Parameters["min_wal_size"], cfg.Parameters["max_wal_size"] = "0", "32MB", "32MB"
 	}
-	a := newPrimary(t, "a", noInitSync, command)
+	a := newPrimary(t, "a", fullSegments, command)
 	members := []pg.Slot{{Name: "c"}}
 	require.NoError(t, a.EnsureSlots(a.ctx(), members))
-	b := newStandby(t, "b", a, noInitSync, command)
+	b := newStandby(t, "b", a, command)
 	follow := func() pg.LSN {
 		require.NoError(t, a.EnsureSlots(a.ctx(), members))
 		at := a.status().SlotsFrom[pg.ArchiveSlot]
@@ -232,7 +232,7 @@ func TestArchiveHangs(t *testing.T) {
 	t.Parallel()
 	place := newArchive(t)
 	begun := filepath.Join(string(place), "begun")
-	a := newPrimary(t, "a", noInitSync, func(cfg *pgctl.Config) {
+	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
 		cfg.Archive.Command = "touch " + begun + "; sleep 600; exit 1"
 	})
 	a.switchSegment()

@@ -72,7 +72,7 @@ func BenchmarkOperations(b *testing.B) {
 	})
 	b.Run("exit-known", benchmarkExitKnown)
 	b.Run("status", func(b *testing.B) {
-		n := newPrimary(b, "a", noInitSync)
+		n := newPrimary(b, "a")
 		require.NoError(b, n.Close())
 		n.open()
 		w := n.tap()
@@ -96,7 +96,7 @@ func BenchmarkOperations(b *testing.B) {
 // benchmarkExitKnown measures the time from killing the postmaster until WaitChange returns, which
 // includes the time that the process takes to exit. The target for "median-ms" is below 20.
 func benchmarkExitKnown(b *testing.B) {
-	n := newPrimary(b, "a", noInitSync)
+	n := newPrimary(b, "a")
 	var took []time.Duration
 	for b.Loop() {
 		if n.status().Process != pg.ProcessRunning {
@@ -115,7 +115,7 @@ func benchmarkExitKnown(b *testing.B) {
 // benchmarkPromoteReturns measures the time from the first query that sees a primary until Promote
 // returns. The target for "median-ms" is at most 150.
 func benchmarkPromoteReturns(b *testing.B) {
-	n := newPrimary(b, "a", noInitSync)
+	n := newPrimary(b, "a")
 	next := pg.Timeline(1)
 	var took []time.Duration
 	for b.Loop() {

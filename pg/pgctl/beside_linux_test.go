@@ -40,7 +40,7 @@ func onXFS(t *testing.T, path string) {
 func TestCloneBesideWithReflinks(t *testing.T) {
 	t.Parallel()
 	disk := ""
-	a, b := diverge(t, noInitSync, keepWAL, func(cfg *pgctl.Config) {
+	a, b := diverge(t, fullSegments, keepWAL, func(cfg *pgctl.Config) {
 		if cfg.Name == "a" {
 			disk = filepath.Join(filepath.Dir(cfg.DataDir), "disk")
 			onXFS(t, disk)

@@ -15,7 +15,7 @@ import (
 
 func TestCloneBeside(t *testing.T) {
 	t.Parallel()
-	a, b := diverge(t, noInitSync, keepWAL)
+	a, b := diverge(t, keepWAL)
 	_, err := a.CloneBeside(a.ctx(), b.up("a"))
 	require.ErrorContains(t, err, "stop it first", "a running primary must be rejected")
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
@@ -64,8 +64,8 @@ func TestCloneBeside(t *testing.T) {
 // running.
 func TestCloneBesideThatFails(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync)
-	b := newStandby(t, "b", a, noInitSync)
+	a := newPrimary(t, "a")
+	b := newStandby(t, "b", a)
 	require.NoError(t, b.Fence(b.ctx()))
 	process := b.status().Postgres
 	_, err := b.CloneBeside(b.ctx(), pg.Upstream{Host: "127.0.0.1", Port: freePort(t), Name: "b"})
@@ -95,11 +95,11 @@ func TestCopiesOnVolumes(t *testing.T) {
 	if !mayMount(t) {
 		return
 	}
-	a := newPrimary(t, "a", noInitSync, keepWAL)
+	a := newPrimary(t, "a", keepWAL)
 	space := a.tablespaceDir("space")
 	a.sql("CREATE TABLESPACE far LOCATION '" + space + "'")
 	a.sql("CREATE TABLE s(i int) TABLESPACE far; INSERT INTO s VALUES (1); GRANT ALL ON s TO client")
-	b := newNode(t, "b", noInitSync, keepWAL, func(cfg *pgctl.Config) {
+	b := newNode(t, "b", keepWAL, func(cfg *pgctl.Config) {
 		mountTmpfs(t, cfg.DataDir, 400)
 		cfg.CloneCommand = []string{
 			filepath.Join(cfg.BinDir, "pg_basebackup"), "-D", "{dir}", "-d", "{conninfo}", "-X", "stream", "-c", "fast", "-w",
@@ -168,8 +168,8 @@ func TestCloneBesideOnASmallDisk(t *testing.T) {
 	if !mayMount(t) {
 		return
 	}
-	a := newPrimary(t, "a", noInitSync)
-	b := newNode(t, "b", noInitSync, func(cfg *pgctl.Config) {
+	a := newPrimary(t, "a", fullSegments)
+	b := newNode(t, "b", func(cfg *pgctl.Config) {
 		root := filepath.Join(filepath.Dir(cfg.DataDir), "disk")
 		mountTmpfs(t, root, 100)
 		cfg.DataDir = filepath.Join(root, "data")

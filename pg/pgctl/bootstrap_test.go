@@ -42,14 +42,14 @@ func (n *node) baseBackup() string {
 func TestRestoreToAPointInTime(t *testing.T) {
 	t.Parallel()
 	place := newArchive(t)
-	a := newPrimary(t, "a", noInitSync, place.command)
+	a := newPrimary(t, "a", place.command)
 	backup := a.baseBackup()
 	a.sql("INSERT INTO t SELECT generate_series(1, 10)")
 	a.sql("SELECT pg_create_restore_point('before the mistake')")
 	a.sql("DELETE FROM t")
 	place.awaitArchived(a, a.switchSegment())
 
-	b := newNode(t, "b", noInitSync, func(cfg *pgctl.Config) {
+	b := newNode(t, "b", func(cfg *pgctl.Config) {
 		cfg.ReplicationPassword = "another"
 		cfg.Parameters["password_encryption"] = "md5" // the default in PostgreSQL 13
 	})
@@ -82,7 +82,7 @@ func TestRestoreToAPointInTime(t *testing.T) {
 	require.Equal(t, "10", b.sql("SELECT count(*) FROM t"))
 	require.Equal(t, pg.Timeline(2), b.status().Timeline)
 	require.Equal(t, "off", b.sql("SHOW archive_mode"))
-	c := newNode(t, "c", noInitSync, func(cfg *pgctl.Config) { cfg.ReplicationPassword = "another" })
+	c := newNode(t, "c", func(cfg *pgctl.Config) { cfg.ReplicationPassword = "another" })
 	_, err = c.Clone(c.ctx(), b.up("c"))
 	require.NoError(t, err, "the replication role must have the new cluster's password")
 }
@@ -92,13 +92,13 @@ func TestRestoreToAPointInTime(t *testing.T) {
 func TestRestoreCommandFails(t *testing.T) {
 	t.Parallel()
 	place := newArchive(t)
-	a := newPrimary(t, "a", noInitSync, place.command)
+	a := newPrimary(t, "a", place.command)
 	backup := a.baseBackup()
 	a.sql("INSERT INTO t SELECT generate_series(1, 10)")
 	place.awaitArchived(a, a.switchSegment())
 	bare := []string{"sh", "-c", `cp -a "$0/." "$1" && rm "$1"/pg_wal/0*`, backup, "{dir}"}
 
-	b := newNode(t, "b", noInitSync)
+	b := newNode(t, "b")
 	from := pgctl.Backup{Command: bare}
 	requireFault(t, b.Restore(b.ctx(), from), pg.ErrRestoreCommand, b.cfg.DataDir)
 	mark := filepath.Join(b.cfg.DataDir, "mark")
@@ -125,11 +125,11 @@ func TestAgentKilledInRestore(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
 	forEachRunner(t, false, func(t *testing.T, by runnerKind) {
-		a := newPrimary(t, "a", noInitSync)
+		a := newPrimary(t, "a")
 		a.sql("INSERT INTO t SELECT generate_series(1, 10)")
 		require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 		from := pgctl.Backup{Command: []string{"cp", "-a", a.cfg.DataDir + "/.", "{dir}"}}
-		b := newNode(t, "b", noInitSync)
+		b := newNode(t, "b")
 		b.useRunner(by)
 		killTest{n: b, by: by, agentJob: agentJob{Work: "restore", Backup: from}, finish: func() {
 			require.Equal(t, pg.HealthDead, b.status().Health, "the recovering server must have been stopped")
@@ -147,8 +147,8 @@ func TestAgentKilledInRestore(t *testing.T) {
 // become a node.
 func TestAdoptAnExistingServer(t *testing.T) {
 	t.Parallel()
-	a := newNode(t, "a", noInitSync, func(cfg *pgctl.Config) { cfg.MonitorUser = "watcher" })
-	before := newNode(t, "before", noInitSync, func(cfg *pgctl.Config) { cfg.ReplicationUser = "other" })
+	a := newNode(t, "a", func(cfg *pgctl.Config) { cfg.MonitorUser = "watcher" })
+	before := newNode(t, "before", func(cfg *pgctl.Config) { cfg.ReplicationUser = "other" })
 	require.NoError(t, before.Init(before.ctx()))
 	require.NoError(t, before.StartPrimary(before.ctx(), warrant{}, pg.SyncSetting{}))
 	before.sql("CREATE TABLE t(i int); INSERT INTO t VALUES (7)")
@@ -181,7 +181,7 @@ func TestAdoptAnExistingServer(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "host all all all md5\n", string(old))
 	require.ErrorContains(t, a.Adopt(a.ctx(), existing), "server is running")
-	b := newNode(t, "b", noInitSync)
+	b := newNode(t, "b")
 	_, err = b.Clone(b.ctx(), a.up("b"))
 	require.NoError(t, err)
 	require.ErrorContains(t, b.Adopt(b.ctx(), pgctl.Existing{}), "belongs to a standby")
@@ -189,7 +189,7 @@ func TestAdoptAnExistingServer(t *testing.T) {
 
 func TestAdoptRejectsExistingArchiveCommand(t *testing.T) {
 	t.Parallel()
-	a := newNode(t, "a", noInitSync)
+	a := newNode(t, "a")
 	require.NoError(t, a.Init(a.ctx()))
 	base := filepath.Join(a.cfg.DataDir, "postgresql.conf")
 	text, err := os.ReadFile(base)
@@ -214,7 +214,7 @@ func (n *node) read(name string) string {
 // and that Init applies valid ones.
 func TestCheckInit(t *testing.T) {
 	t.Parallel()
-	n := newNode(t, "n", noInitSync, func(cfg *pgctl.Config) {
+	n := newNode(t, "n", func(cfg *pgctl.Config) {
 		cfg.InitArgs = []string{"--encoding=UTF8", "--locale=C.UTF-8", "--no-data-checksums", "--wal-segsize=1"}
 	})
 	require.NoError(t, pgctl.CheckInit(n.cfg))
@@ -238,7 +238,7 @@ func TestCheckInit(t *testing.T) {
 func TestInitSQL(t *testing.T) {
 	t.Parallel()
 	statements := []string{"CREATE ROLE app LOGIN", "CREATE DATABASE orders OWNER nobody"}
-	n := newNode(t, "n", noInitSync, func(cfg *pgctl.Config) {
+	n := newNode(t, "n", func(cfg *pgctl.Config) {
 		cfg.InitSQL = func() ([]string, error) { return statements, nil }
 	})
 	require.ErrorContains(t, n.Init(n.ctx()), `role "nobody" does not exist`)

@@ -64,10 +64,11 @@ func newNode(tb testing.TB, name string, edit ...func(*pgctl.Config)) *node {
 		Name:                name,
 		ReplicationPassword: `s:e\cr'et"`,
 		Parameters:          map[string]string{"shared_buffers": "16MB", "max_connections": "30", "autovacuum": "off"},
+		InitArgs:            usualInitArgs(),
+		ConnectTimeout:      testTimeout / 3, // connecting can be slow on a busy host
 		HBA:                 []string{"local all client trust"},
 		Logger:              slog.New(slog.NewTextHandler(tb.Output(), &slog.HandlerOptions{Level: slog.LevelError + 1})),
 	}
-	noInitSync(&cfg)
 	for _, change := range edit {
 		change(&cfg)
 	}

@@ -90,7 +90,7 @@ func TestServerRunByCommands(t *testing.T) {
 func TestCommandsThatFail(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a", byCommands(t))
-	require.NoError(t, a.Init(a.ctx()))
+	a.initialize()
 	start := func(edit func(*pgctl.Commands)) error {
 		commands := *a.cfg.Commands
 		edit(&commands)
@@ -140,7 +140,7 @@ func TestCommandsThatFail(t *testing.T) {
 func TestStartCommandInterruptedEarly(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a", byCommands(t))
-	require.NoError(t, a.Init(a.ctx()))
+	a.initialize()
 	begun, proceed := filepath.Join(t.TempDir(), "begun"), filepath.Join(t.TempDir(), "proceed")
 	original := a.cfg.Commands.Start
 	a.cfg.Commands.Start = []string{"sh", "-c", "touch " + begun +

@@ -60,7 +60,7 @@ func TestBackendCrashStopsTheServer(t *testing.T) {
 // replay, and reports zero after a clean shutdown.
 func TestOnDiskReportsUnreplayedWAL(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a")
+	a := newPrimary(t, "a", fullSegments)
 	unreplayed := func() uint64 {
 		disk, err := a.OnDisk(a.ctx())
 		require.NoError(t, err)
@@ -190,7 +190,7 @@ func TestInterruptedFastStop(t *testing.T) {
 func TestFailedStartReportsCause(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a", func(cfg *pgctl.Config) { cfg.HBA = []string{"local all client nonsense"} })
-	require.NoError(t, a.Init(a.ctx()))
+	a.initialize()
 	require.ErrorContains(t, a.StartStandby(a.ctx(), pg.Upstream{}), "pg_hba.conf")
 	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
 	require.ErrorContains(t, a.OpenGate(a.ctx()), "nonsense")
@@ -200,7 +200,7 @@ func TestFailedStartReportsCause(t *testing.T) {
 func TestStartPrimaryRequiresWriteLease(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a")
-	require.NoError(t, a.Init(a.ctx()))
+	a.initialize()
 	require.ErrorIs(t, a.StartPrimary(a.ctx(), nil, pg.SyncSetting{}), pg.ErrNoWarrant)
 	for until := range 2 {
 		checks := 0

@@ -65,8 +65,8 @@ func TestDiskFullFault(t *testing.T) {
 	if !mayMount(t) {
 		return
 	}
-	a := newPrimary(t, "a", noInitSync)
-	b := newNode(t, "b", noInitSync, func(cfg *pgctl.Config) {
+	a := newPrimary(t, "a")
+	b := newNode(t, "b", func(cfg *pgctl.Config) {
 		disk := filepath.Join(filepath.Dir(cfg.DataDir), "disk")
 		mountTmpfs(t, disk, 12)
 		cfg.DataDir = filepath.Join(disk, "data")
@@ -84,7 +84,7 @@ func TestDiskFullFault(t *testing.T) {
 	require.NotContains(t, err.Error(), a.cfg.ReplicationPassword)
 
 	// Fill the state directory, so that the controller cannot write its state files.
-	c := newNode(t, "c", noInitSync, func(cfg *pgctl.Config) {
+	c := newNode(t, "c", func(cfg *pgctl.Config) {
 		mountTmpfs(t, cfg.StateDir, 1)
 	})
 	full := filepath.Join(c.cfg.StateDir, "full")
@@ -101,7 +101,7 @@ func TestDiskFullFault(t *testing.T) {
 func TestSelfCheckOfAFrozenDisk(t *testing.T) {
 	t.Parallel()
 	var disk string
-	a := newPrimary(t, "a", noInitSync, func(cfg *pgctl.Config) {
+	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
 		disk = filepath.Join(filepath.Dir(cfg.DataDir), "disk")
 		mountLoop(t, disk)
 		cfg.DataDir = filepath.Join(disk, "data")

@@ -229,16 +229,10 @@ func (n *node) requireNoTools() {
 // a new segment.
 func keepWAL(cfg *pgctl.Config) { cfg.Parameters["wal_keep_size"] = "8GB" }
 
-// noInitSync disables fsync in initdb. newNode applies it to every node.
-func noInitSync(cfg *pgctl.Config) {
-	cfg.InitArgs = []string{"--encoding=UTF8", "--locale=C", "--data-checksums", "--no-sync"}
-	cfg.ConnectTimeout = testTimeout / 3 // connecting can be slow on a busy host
-}
-
 func TestAgentKilledInInit(t *testing.T) {
 	t.Parallel()
 	forEachRunner(t, false, func(t *testing.T, by runnerKind) {
-		a := newNode(t, "a", noInitSync)
+		a := newNode(t, "a")
 		a.useRunner(by)
 		killTest{n: a, by: by, agentJob: agentJob{Work: "init"}, finish: func() {
 			if disk, err := a.OnDisk(a.ctx()); err != nil {
@@ -258,7 +252,7 @@ func TestAgentKilledInStartAndStop(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
 	forEachRunner(t, true, func(t *testing.T, by runnerKind) {
-		a := newPrimary(t, "a", noInitSync)
+		a := newPrimary(t, "a")
 		a.useRunner(by)
 		lead := func() {
 			if a.status().Role != pg.RolePrimary {
@@ -290,7 +284,7 @@ func TestAgentKilledInFenceAndFollow(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
 	forEachRunner(t, true, func(t *testing.T, by runnerKind) {
-		a := newPrimary(t, "a", noInitSync)
+		a := newPrimary(t, "a")
 		b := newStandby(t, "b", a)
 		b.useRunner(by)
 		follow := func() { require.NoError(t, b.StartStandby(b.ctx(), a.up("b"))) }
@@ -314,7 +308,7 @@ func TestAgentKilledInPromote(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
 	forEachRunner(t, true, func(t *testing.T, by runnerKind) {
-		a := newPrimary(t, "a", noInitSync)
+		a := newPrimary(t, "a")
 		b := newStandby(t, "b", a)
 		require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 		b.useRunner(by)
@@ -381,7 +375,7 @@ func TestAgentKilledInCloneBeside(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
 	forEachRunner(t, false, func(t *testing.T, by runnerKind) {
-		a, b := diverge(t, noInitSync, keepWAL)
+		a, b := diverge(t, keepWAL)
 		a.useRunner(by)
 		again := func() {
 			_, err := a.OnDisk(a.ctx())
@@ -406,7 +400,7 @@ func TestAgentKilledInTakeBack(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
 	forEachRunner(t, false, func(t *testing.T, by runnerKind) {
-		a, b := diverge(t, noInitSync, keepWAL)
+		a, b := diverge(t, keepWAL)
 		a.useRunner(by)
 		_, err := a.CloneBeside(a.ctx(), b.up("a"))
 		require.NoError(t, err)
@@ -440,7 +434,7 @@ func (n *node) requireNothingKept() {
 
 func killedInCopy(t *testing.T, by runnerKind, work string) {
 	t.Helper()
-	a, b := diverge(t, noInitSync, keepWAL)
+	a, b := diverge(t, keepWAL)
 	a.useRunner(by)
 	killTest{n: a, by: by, agentJob: agentJob{Work: work, Up: b.up("a")}, finish: func() {
 		a.requireOldOrNew(b, "1000", "1")
@@ -453,7 +447,7 @@ func killedInCopy(t *testing.T, by runnerKind, work string) {
 func TestAgentKilledWhileToolRuns(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
-	a, b := diverge(t, noInitSync, keepWAL)
+	a, b := diverge(t, keepWAL)
 	b.sql("CREATE TABLE big AS SELECT generate_series(1, 300000) i")
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	start := a.image()
@@ -480,8 +474,8 @@ func TestAgentKilledWhileToolRuns(t *testing.T) {
 // started the tool is alive.
 func TestOrphanedToolChildrenAreKilled(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync)
-	b := newNode(t, "b", noInitSync, func(cfg *pgctl.Config) {
+	a := newPrimary(t, "a")
+	b := newNode(t, "b", func(cfg *pgctl.Config) {
 		cfg.CloneCommand = []string{"sh", "-c", "setsid sleep 3600 & echo $! > {dir}/pid; wait"}
 	})
 	agent := b.startAgent(agentJob{Work: "clone", Up: a.up("b")})

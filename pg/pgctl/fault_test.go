@@ -67,8 +67,8 @@ func TestParameterFaults(t *testing.T) {
 // is never replaced.
 func TestDirectoryFaults(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync)
-	b := newNode(t, "b", noInitSync)
+	a := newPrimary(t, "a")
+	b := newNode(t, "b")
 	owner, err := os.Stat(filepath.Join(a.cfg.DataDir, "PG_VERSION"))
 	require.NoError(t, err)
 	letter := filepath.Join(b.cfg.DataDir, "letter")
@@ -109,8 +109,8 @@ func TestDirectoryFaults(t *testing.T) {
 
 func TestControlFileFaults(t *testing.T) {
 	t.Parallel()
-	a := newNode(t, "a", noInitSync)
-	require.NoError(t, a.Init(a.ctx()))
+	a := newNode(t, "a")
+	a.initialize()
 	path := filepath.Join(a.cfg.DataDir, "global", "pg_control")
 	whole, err := os.ReadFile(path)
 	require.NoError(t, err)
@@ -141,8 +141,8 @@ func TestControlFileFaults(t *testing.T) {
 
 func TestConnectionFaults(t *testing.T) {
 	t.Parallel()
-	a := newNode(t, "a", noInitSync)
-	require.NoError(t, a.Init(a.ctx()))
+	a := newNode(t, "a")
+	a.initialize()
 	address := net.JoinHostPort("127.0.0.1", strconv.Itoa(a.cfg.Port))
 	other, err := net.Listen("tcp", address)
 	require.NoError(t, err)
@@ -150,7 +150,7 @@ func TestConnectionFaults(t *testing.T) {
 	require.NoError(t, other.Close())
 	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
 
-	b := newNode(t, "b", noInitSync)
+	b := newNode(t, "b")
 	nobody := pg.Upstream{Host: "127.0.0.1", Port: freePort(t), Name: "b"}
 	_, err = b.Identify(b.ctx(), nobody)
 	requireFault(t, err, pg.ErrUnreachable, nobody.Address())
@@ -158,7 +158,7 @@ func TestConnectionFaults(t *testing.T) {
 	requireFault(t, err, pg.ErrUnreachable, nobody.Address())
 
 	// Use a new node, because a node that once had the right password would fall back to it.
-	c := newNode(t, "c", noInitSync, func(cfg *pgctl.Config) { cfg.ReplicationPassword = "wrong" })
+	c := newNode(t, "c", func(cfg *pgctl.Config) { cfg.ReplicationPassword = "wrong" })
 	_, err = c.Identify(c.ctx(), a.up("c"))
 	requireFault(t, err, pg.ErrPassword, address)
 	_, err = c.Clone(c.ctx(), a.up("c"))
@@ -181,7 +181,7 @@ func TestConnectionFaults(t *testing.T) {
 // cloned.
 func TestCloneRejectsOtherMajorVersion(t *testing.T) {
 	t.Parallel()
-	a, b := newPrimary(t, "a", noInitSync), newNode(t, "b", noInitSync)
+	a, b := newPrimary(t, "a"), newNode(t, "b")
 	programs := a.cfg.BinDir
 	for _, version := range []string{"13.1", "18.99"} { // a newer client uses settings that an older server rejects
 		dir := t.TempDir()
@@ -202,7 +202,7 @@ func TestCloneRejectsOtherMajorVersion(t *testing.T) {
 
 func TestMissingHistoryFault(t *testing.T) {
 	t.Parallel()
-	a, b := diverge(t, noInitSync)
+	a, b := diverge(t)
 	require.NoError(t, os.Remove(b.walFile("00000002.history")))
 	_, err := a.Identify(a.ctx(), b.up("a"))
 	requireFault(t, err, pg.ErrNoHistory, "00000002.history")
@@ -216,7 +216,7 @@ func TestMissingHistoryFault(t *testing.T) {
 
 func TestPermissionFaults(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync, func(cfg *pgctl.Config) { cfg.ReloadTimeout = 200 * time.Millisecond })
+	a := newPrimary(t, "a", func(cfg *pgctl.Config) { cfg.ReloadTimeout = 200 * time.Millisecond })
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	owner, err := os.Stat(a.cfg.DataDir)
 	require.NoError(t, err)

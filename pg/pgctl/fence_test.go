@@ -192,7 +192,7 @@ func TestFenceRejectsPrimary(t *testing.T) {
 // streaming, and can then follow the primary.
 func TestCascade(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync)
+	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 	c := newNode(t, "c")
 	_, err := c.Clone(c.ctx(), b.up("c"))

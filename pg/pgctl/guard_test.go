@@ -243,7 +243,7 @@ func TestShortenDeadline(t *testing.T) {
 // exit.
 func TestExitingGuard(t *testing.T) {
 	t.Parallel()
-	a := newNode(t, "a", noInitSync, underGuard(t))
+	a := newNode(t, "a", underGuard(t))
 	a.initialize()
 	socket := filepath.Join(a.cfg.StateDir, "guard", "socket")
 	require.NoError(t, os.MkdirAll(filepath.Dir(socket), 0o700))

@@ -11,8 +11,26 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg/pgctl"
 )
+
+// fullSegmentArgs are the initdb arguments for PostgreSQL's default WAL segment size of 16 MB.
+func fullSegmentArgs() []string {
+	return []string{"--encoding=UTF8", "--locale=C", "--data-checksums", "--no-sync"}
+}
+
+// usualInitArgs returns the initdb arguments of newNode. Creating and copying full WAL segments
+// takes a third of this package's CPU time, so only `make prove` uses them throughout.
+func usualInitArgs() []string {
+	if prove.Enabled() {
+		return fullSegmentArgs()
+	}
+	return append(fullSegmentArgs(), "--wal-segsize=1")
+}
+
+// fullSegments configures a node for a test that depends on the WAL segment size.
+func fullSegments(cfg *pgctl.Config) { cfg.InitArgs = fullSegmentArgs() }
 
 // cachingInitdb is an initdb that runs the real one once and then copies its result. The format's
 // arguments are the real program and the directory for the result.
@@ -57,10 +75,8 @@ func createInitCache(bin string) (err error) {
 // they all have the same system identifier.
 func (n *node) initialize() {
 	n.tb.Helper()
-	var usual pgctl.Config
-	noInitSync(&usual)
 	bin := needPostgres(n.tb)
-	if n.name != "a" || n.cfg.BinDir != bin || n.cfg.Superuser != "" || !slices.Equal(n.cfg.InitArgs, usual.InitArgs) {
+	if n.name != "a" || n.cfg.BinDir != bin || n.cfg.Superuser != "" || !slices.Equal(n.cfg.InitArgs, usualInitArgs()) {
 		require.NoError(n.tb, n.Init(n.ctx()))
 		return
 	}

@@ -14,7 +14,7 @@ import (
 // as corrupt, so that it can be re-cloned.
 func TestStandbyWithMissingWAL(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a")
+	a := newPrimary(t, "a", fullSegments)
 	for _, lost := range []string{"checkpoint", "later"} {
 		b := newStandby(t, lost, a)
 		a.sql("CHECKPOINT")

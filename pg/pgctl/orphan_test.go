@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/test/prove"
+	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -95,6 +96,7 @@ func TestMain(m *testing.M) {
 		runAgent(text)
 		os.Exit(0)
 	}
+	testbed.SetParallelism(4) // many tests wait for PostgreSQL's timers
 	code := m.Run()
 	removeGuard()
 	_ = os.RemoveAll(initCache.dir) // best-effort cleanup
@@ -176,7 +178,7 @@ func (a *agent) kill() {
 func TestOrphanIsTakenOver(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a")
-	require.NoError(t, a.Init(a.ctx()))
+	a.initialize()
 	first := a.startAgent(agentJob{Work: "lead"})
 	first.await("done")
 	first.kill()
@@ -210,7 +212,7 @@ func TestOrphanIsStopped(t *testing.T) {
 		t.Run(string(mode), func(t *testing.T) {
 			t.Parallel()
 			a := newNode(t, "a")
-			require.NoError(t, a.Init(a.ctx()))
+			a.initialize()
 			first := a.startAgent(agentJob{Work: "lead"})
 			first.await("done")
 			first.kill()

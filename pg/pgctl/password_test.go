@@ -43,7 +43,6 @@ func TestPasswordStaysInThePassfile(t *testing.T) {
 	bin, logged := recordingBinaries(t, needPostgres(t))
 	var log testlog.Buffer
 	edit := func(cfg *pgctl.Config) {
-		noInitSync(cfg)
 		keepWAL(cfg)
 		cfg.BinDir = bin
 		cfg.ReplicationPassword = password
@@ -100,7 +99,7 @@ func TestPasswordStaysInThePassfile(t *testing.T) {
 // nothing.
 func TestCheckUpstream(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync)
+	a := newPrimary(t, "a")
 	cfg := a.cfg
 	cfg.DataDir, cfg.StateDir = filepath.Join(filepath.Dir(a.cfg.DataDir), "new"), filepath.Join(filepath.Dir(a.cfg.DataDir), "none")
 	require.NoError(t, pgctl.CheckUpstream(a.ctx(), cfg, a.up("b")))

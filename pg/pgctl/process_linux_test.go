@@ -58,7 +58,7 @@ func TestRunning(t *testing.T) {
 	a := newNode(t, "a")
 	root := filepath.Dir(a.cfg.DataDir)
 	data, link := a.cfg.DataDir, filepath.Join(root, "link")
-	require.NoError(t, a.Init(a.ctx()))
+	a.initialize()
 	require.NoError(t, os.Symlink(data, link))
 	running := func(dir string) int {
 		t.Helper()
@@ -201,7 +201,7 @@ func TestUnrecognizedServer(t *testing.T) {
 func TestSingleUserMode(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a")
-	require.NoError(t, a.Init(a.ctx()))
+	a.initialize()
 	single := exec.Command(filepath.Join(a.cfg.BinDir, "postgres"), "--single", "-D", a.cfg.DataDir, "postgres")
 	single.Dir = "/"
 	asServer(t, single)

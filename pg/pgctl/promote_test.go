@@ -179,7 +179,7 @@ func TestPromoteRejectsUsedTimeline(t *testing.T) {
 	a := newPrimary(t, "a")
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	require.NoError(t, a.Fence(a.ctx()))
-	a.place(a.walFile("00000002.history"), "1\t0/1000000\treal\n")
+	a.place(a.walFile("00000002.history"), "1\t0/100000\treal\n")
 	_, err := a.Promote(a.ctx(), warrant{}, 2, pg.Position{})
 	require.ErrorIs(t, err, pg.ErrWrongTimeline)
 	require.NoError(t, os.Remove(a.walFile("00000002.history")))

@@ -23,7 +23,7 @@ func TestCheckSettings(t *testing.T) {
 // need a restart, and keeps its settings if the new ones are rejected.
 func TestReconfigure(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync)
+	a := newPrimary(t, "a")
 	require.NoError(t, a.OpenGate(a.ctx()))
 	shown := func(name string) string { return a.sql("SHOW " + name) }
 	with := func(more map[string]string, hba ...string) pgctl.Settings {

@@ -17,7 +17,7 @@ import (
 func TestRecoveryEnd(t *testing.T) {
 	t.Parallel()
 	const sector, page, segment = 512, 8192, 16 << 20
-	a := newPrimary(t, "a")
+	a := newPrimary(t, "a", fullSegments)
 	b := newStandby(t, "b", a)
 	_, err := a.StandbyEnd(a.ctx(), b.up(""))
 	require.Error(t, err, "the position of a standby that streams is not final")

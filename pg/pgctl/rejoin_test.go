@@ -20,7 +20,7 @@ func failingClone(cfg *pgctl.Config) { cfg.CloneCommand = []string{"false"} }
 
 func TestTooManyClonesFail(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync)
+	a := newPrimary(t, "a")
 	for _, then := range []pgctl.RejoinThen{pgctl.RejoinAlert, pgctl.RejoinClone, pgctl.RejoinHold} {
 		t.Run(string(then), func(t *testing.T) {
 			t.Parallel()
@@ -52,7 +52,7 @@ func TestTooManyClonesFail(t *testing.T) {
 // up all attempts.
 func TestCloneBackoff(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync)
+	a := newPrimary(t, "a")
 	b := newNode(t, "b", failingClone)
 	failed := func(ago ...time.Duration) error {
 		var at []time.Time
@@ -86,7 +86,7 @@ func TestCloneBackoff(t *testing.T) {
 // RejoinPolicy.Within, unless RejoinHold has suspended further attempts.
 func TestFailedClonesExpire(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync)
+	a := newPrimary(t, "a")
 	for _, then := range []pgctl.RejoinThen{pgctl.RejoinAlert, pgctl.RejoinHold} {
 		b := newNode(t, "b", failingClone, func(cfg *pgctl.Config) {
 			cfg.Rejoin = pgctl.RejoinPolicy{Attempts: 1, Within: 10 * time.Millisecond, Then: then}
@@ -117,7 +117,7 @@ func TestFailedClonesExpire(t *testing.T) {
 // TestCanceledClonesDoNotCount verifies that a canceled clone does not count as a failure.
 func TestCanceledClonesDoNotCount(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync)
+	a := newPrimary(t, "a")
 	b := newNode(t, "b", func(cfg *pgctl.Config) {
 		cfg.CloneCommand = []string{"sleep", "3600"}
 		cfg.Rejoin = pgctl.RejoinPolicy{Attempts: 1}
@@ -143,7 +143,7 @@ func TestCanceledClonesDoNotCount(t *testing.T) {
 // TestTooManyRewindsFail verifies the fallback to a clone after too many failed rewinds.
 func TestTooManyRewindsFail(t *testing.T) {
 	t.Parallel()
-	a, b := diverge(t, noInitSync, func(cfg *pgctl.Config) { cfg.Rejoin.Attempts = 1 })
+	a, b := diverge(t, func(cfg *pgctl.Config) { cfg.Rejoin.Attempts = 1 })
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	a.place(filepath.Join(a.cfg.StateDir, "attempts.json"), `{"rewind":["`+time.Now().Format(time.RFC3339)+`"]}`)
 	_, err := a.Rewind(a.ctx(), b.up("a"))
@@ -158,10 +158,10 @@ func TestTooManyRewindsFail(t *testing.T) {
 // before the old data is replaced.
 func TestCloneCommand(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync)
+	a := newPrimary(t, "a")
 	backup := a.baseBackup()
 	a.sql("INSERT INTO t VALUES (1)")
-	b := newStandby(t, "b", a, noInitSync)
+	b := newStandby(t, "b", a)
 	require.NoError(t, b.Stop(b.ctx(), pg.StopFast))
 	use := func(command ...string) {
 		require.NoError(t, b.Close())
@@ -190,8 +190,8 @@ func TestCloneCommand(t *testing.T) {
 // TestCloneReportsProgress verifies that Copying reports the progress of a clone.
 func TestCloneReportsProgress(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync)
-	b := newNode(t, "b", noInitSync)
+	a := newPrimary(t, "a")
+	b := newNode(t, "b")
 	done := make(chan error, 1)
 	go func() {
 		_, err := b.Clone(b.ctx(), a.up("b"))
@@ -217,7 +217,7 @@ func TestCloneReportsProgress(t *testing.T) {
 
 func TestMemberSlotsTTL(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync, func(cfg *pgctl.Config) { cfg.MemberSlotsTTL = time.Hour })
+	a := newPrimary(t, "a", func(cfg *pgctl.Config) { cfg.MemberSlotsTTL = time.Hour })
 	a.sql("SELECT pg_create_physical_replication_slot('somebody', true)")
 	require.NoError(t, a.EnsureSlots(a.ctx(), []pg.Slot{{Name: "x"}, {Name: "y"}}))
 	require.NoError(t, a.EnsureSlots(a.ctx(), []pg.Slot{{Name: "x"}}))
@@ -237,7 +237,7 @@ func TestMemberSlotsTTL(t *testing.T) {
 	require.NoError(t, a.EnsureSlots(a.ctx(), []pg.Slot{{Name: "y"}}))
 
 	// An active slot is never dropped.
-	b := newStandby(t, "b", a, noInitSync)
+	b := newStandby(t, "b", a)
 	require.NoError(t, b.Follow(b.ctx(), pg.Upstream{Host: "127.0.0.1", Port: a.cfg.Port, Name: "b", Slot: "y"}))
 	a.await("slot in use", func() bool { return a.sql("SELECT active FROM pg_replication_slots WHERE slot_name = 'y'") == "t" })
 	a.place(note, `{"y":"`+long+`"}`)
@@ -249,7 +249,7 @@ func TestMemberSlotsTTL(t *testing.T) {
 // retains nothing, and newer PostgreSQL versions refuse to use it.
 func TestLostSlotIsRecreated(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync, func(cfg *pgctl.Config) {
+	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
 		cfg.InitArgs = append(cfg.InitArgs, "--wal-segsize=1")
 		cfg.Parameters["max_slot_wal_keep_size"] = "1MB"
 		cfg.Parameters["wal_keep_size"] = "0"

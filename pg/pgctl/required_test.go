@@ -15,14 +15,14 @@ import (
 // starting before then.
 func TestStandbyKeepsRequiredParameters(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync, func(cfg *pgctl.Config) {
+	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
 		cfg.Parameters["max_connections"] = "45"
 		cfg.Parameters["max_worker_processes"] = "11"
 		cfg.Parameters["max_wal_senders"] = "17"
 		cfg.Parameters["max_prepared_transactions"] = "3"
 		cfg.Parameters["max_locks_per_transaction"] = "170"
 	})
-	b := newStandby(t, "b", a, noInitSync) // configured with max_connections = 30 and the defaults
+	b := newStandby(t, "b", a) // configured with max_connections = 30 and the defaults
 	for name, want := range map[string]string{
 		"max_connections": "45", "max_worker_processes": "11", "max_wal_senders": "17",
 		"max_prepared_transactions": "3", "max_locks_per_transaction": "170",

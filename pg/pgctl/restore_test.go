@@ -195,7 +195,7 @@ func TestRestoreRejectsATargetBeforeTheBackup(t *testing.T) {
 	f.insert("1")
 	f.retire()
 	require.ErrorContains(t, f.fail(f.to("time", "2020-01-01T00:00:00Z")), "before the backup")
-	require.ErrorContains(t, f.fail(f.to("lsn", "0/1000028")), "before the backup")
+	require.ErrorContains(t, f.fail(f.to("lsn", "0/100028")), "before the backup")
 }
 
 func TestBackupNormalize(t *testing.T) {

@@ -32,7 +32,7 @@ func (n *node) dataChecksums() map[string]string {
 // subsequent recovery would need WAL that the source has removed.
 func TestRewindNeedsRemovedWAL(t *testing.T) {
 	t.Parallel()
-	a, b := diverge(t, noInitSync, func(cfg *pgctl.Config) {
+	a, b := diverge(t, fullSegments, func(cfg *pgctl.Config) {
 		cfg.Parameters["wal_keep_size"] = "0"
 		cfg.Parameters["min_wal_size"], cfg.Parameters["max_wal_size"] = "32MB", "32MB"
 	})
@@ -77,13 +77,13 @@ func (n *node) tablespaceDir(name string) string {
 
 func TestTablespaces(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync, keepWAL)
+	a := newPrimary(t, "a", keepWAL)
 	space := a.tablespaceDir("space")
 	a.sql("CREATE TABLESPACE far LOCATION '" + space + "'")
 	a.sql("CREATE TABLE s(i int) TABLESPACE far; INSERT INTO s VALUES (1); GRANT ALL ON s TO client")
 
 	// A clone must not overwrite a tablespace location that is in use.
-	b := newNode(t, "b", noInitSync, keepWAL)
+	b := newNode(t, "b", keepWAL)
 	_, err := b.Clone(b.ctx(), a.up("b"))
 	requireFault(t, err, pg.ErrNotEmpty, space)
 	require.ErrorContains(t, err, "tablespace far of the server at "+a.up("b").Address()+" would be copied to "+space)
@@ -125,7 +125,7 @@ func TestTablespaces(t *testing.T) {
 // a tablespace that was created after the divergence, because pg_rewind cannot create it.
 func TestRewindWithANewTablespace(t *testing.T) {
 	t.Parallel()
-	a, b := diverge(t, noInitSync, keepWAL)
+	a, b := diverge(t, keepWAL)
 	b.sql("CREATE TABLESPACE made LOCATION '" + b.tablespaceDir("made") + "'")
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	before := a.dataChecksums()

@@ -14,7 +14,7 @@ import (
 // sessions. For example, a standby rejects serializable transactions.
 func TestSessionsIgnoreUserSettings(t *testing.T) {
 	t.Parallel()
-	a, b := diverge(t, noInitSync, keepWAL, func(cfg *pgctl.Config) {
+	a, b := diverge(t, keepWAL, func(cfg *pgctl.Config) {
 		cfg.Parameters["default_transaction_isolation"] = "serializable"
 		cfg.Parameters["default_transaction_read_only"] = "off"
 		cfg.Parameters["row_security"] = "off"
@@ -42,7 +42,7 @@ func TestSessionsIgnoreUserSettings(t *testing.T) {
 // reported as alive.
 func TestStatusWithConnectionsExhausted(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync, func(cfg *pgctl.Config) {
+	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
 		cfg.MonitorUser = "watch"
 		cfg.Parameters["max_connections"] = "10"
 	})

@@ -15,7 +15,7 @@ import (
 func TestPermanentSlots(t *testing.T) {
 	t.Parallel()
 	logical := func(cfg *pgctl.Config) { cfg.Parameters["wal_level"] = "logical" }
-	a := newPrimary(t, "a", noInitSync, logical)
+	a := newPrimary(t, "a", logical)
 	a.sql("CREATE DATABASE app")
 	slots := []pg.Slot{
 		{Name: "cdc", Database: "app", Plugin: "pgoutput"},
@@ -33,7 +33,7 @@ func TestPermanentSlots(t *testing.T) {
 	require.ErrorContains(t, a.EnsureSlots(a.ctx(), slots), `database "nowhere" does not exist`)
 	require.ErrorContains(t, a.EnsureSlots(a.ctx(), []pg.Slot{{Name: "barman", Database: "app", Plugin: "pgoutput"}}), "physical slot with this name")
 
-	b := newStandby(t, "b", a, noInitSync, logical)
+	b := newStandby(t, "b", a, logical)
 	slots[0].Absent, slots[1].Absent = true, true
 	require.NoError(t, b.EnsureSlots(b.ctx(), slots))
 	before := b.status().SlotsFrom["barman"]
@@ -65,9 +65,9 @@ func TestSyncedSlots(t *testing.T) {
 	if version < 170000 {
 		t.Skip("slot synchronization requires PostgreSQL 17")
 	}
-	a := newPrimary(t, "a", noInitSync, parameters)
+	a := newPrimary(t, "a", parameters)
 	slot := pg.Slot{Name: "cdc", Database: "postgres", Plugin: "pgoutput"}
-	b := newStandby(t, "b", a, noInitSync, parameters)
+	b := newStandby(t, "b", a, parameters)
 	up := a.up("b")
 	up.Slot = "b"
 	require.NoError(t, a.EnsureSlots(a.ctx(), []pg.Slot{{Name: up.Slot}}))
@@ -93,8 +93,8 @@ func TestSyncedSlots(t *testing.T) {
 func TestInactiveSlotReleasesXmin(t *testing.T) {
 	t.Parallel()
 	feedback := func(cfg *pgctl.Config) { cfg.Parameters["hot_standby_feedback"] = "on" }
-	a := newPrimary(t, "a", noInitSync, feedback)
-	b := newStandby(t, "b", a, noInitSync, feedback)
+	a := newPrimary(t, "a", feedback)
+	b := newStandby(t, "b", a, feedback)
 	up := a.up("b")
 	up.Slot = "b"
 	slots := []pg.Slot{{Name: up.Slot}}
@@ -122,7 +122,7 @@ func TestSlotOfAFormerPrimary(t *testing.T) {
 	if version < 170000 {
 		t.Skip("slot synchronization requires PostgreSQL 17")
 	}
-	a := newPrimary(t, "a", noInitSync, func(cfg *pgctl.Config) { cfg.Parameters["wal_level"], cfg.SyncSlots = "logical", true })
+	a := newPrimary(t, "a", func(cfg *pgctl.Config) { cfg.Parameters["wal_level"], cfg.SyncSlots = "logical", true })
 	require.Equal(t, "on on", a.sql("SELECT current_setting('hot_standby_feedback') || ' ' || current_setting('sync_replication_slots')"))
 	a.sql("SELECT pg_create_logical_replication_slot('sub', 'pgoutput', failover => true), pg_create_logical_replication_slot('own', 'pgoutput')")
 	require.NoError(t, a.EnsureSlots(a.ctx(), []pg.Slot{{Name: "b"}}))

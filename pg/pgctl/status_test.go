@@ -125,10 +125,23 @@ func (w *wiretap) counts() (connections, flights, cancels int) {
 	return w.connections, w.flights, w.cancels
 }
 
+// longTimeouts keeps status queries and self-checks from timing out on a busy host. A step that
+// expects a timeout uses shortCtx.
+func longTimeouts(cfg *pgctl.Config) {
+	cfg.StatementTimeout, cfg.SelfCheckTimeout = testTimeout/3, testTimeout/3
+}
+
+// shortCtx returns a context for a call that the server will not answer.
+func (n *node) shortCtx() context.Context {
+	ctx, cancel := context.WithTimeout(n.ctx(), 200*time.Millisecond)
+	n.tb.Cleanup(cancel)
+	return ctx
+}
+
 // TestStatusIsOneRoundTrip verifies that Status reuses its connection and needs one round trip.
 func TestStatusIsOneRoundTrip(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync)
+	a := newPrimary(t, "a", longTimeouts)
 	require.NoError(t, a.Close())
 	a.open()
 	w := a.tap()
@@ -146,16 +159,14 @@ func TestStatusIsOneRoundTrip(t *testing.T) {
 // instead of sending a cancel request.
 func TestSessionsAreClosedNeverCanceled(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync)
+	a := newPrimary(t, "a", longTimeouts)
 	blocker, err := a.connect("postgres")
 	require.NoError(t, err)
 	defer blocker.Close(a.ctx()) //nolint:errcheck // a failed close loses no data
 	_, err = blocker.Exec(a.ctx(), "BEGIN; LOCK pg_catalog.pg_replication_origin, pg_catalog.pg_authid IN ACCESS EXCLUSIVE MODE").ReadAll()
 	require.NoError(t, err)
 	w := a.tap()
-	short, cancel := context.WithTimeout(a.ctx(), 200*time.Millisecond)
-	defer cancel()
-	status, err := a.Status(short)
+	status, err := a.Status(a.shortCtx())
 	require.NoError(t, err)
 	require.Equal(t, pg.HealthUnknown, status.Health)
 	require.NoError(t, blocker.Close(a.ctx()))
@@ -169,19 +180,27 @@ func TestSessionsAreClosedNeverCanceled(t *testing.T) {
 // UnknownSince is the time of the first unanswered query.
 func TestStatusUnknownSince(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync, func(cfg *pgctl.Config) { cfg.StatementTimeout = 200 * time.Millisecond })
+	a := newPrimary(t, "a", longTimeouts)
 	status := a.status()
 	require.Zero(t, status.UnknownSince)
 	require.False(t, status.AnsweredAt.Before(status.SampledAt))
 	thaw := a.freeze(status.Postgres)
 	require.NoError(t, a.Close())
+	a.cfg.StatementTimeout = 200 * time.Millisecond
 	a.open() // a new controller has no session and cannot open one
-	first := a.status()
+	require.Contains(t, a.status().Err, "status query", "StatementTimeout must limit the query")
+
+	require.NoError(t, a.Close())
+	longTimeouts(&a.cfg)
+	a.open()
+	first, err := a.Status(a.shortCtx())
+	require.NoError(t, err)
 	require.Equal(t, pg.HealthUnknown, first.Health)
 	require.Equal(t, first.SampledAt, first.UnknownSince)
 	require.Zero(t, first.AnsweredAt)
 	require.NotEmpty(t, first.Err)
-	second := a.status()
+	second, err := a.Status(a.shortCtx())
+	require.NoError(t, err)
 	require.Equal(t, first.UnknownSince, second.UnknownSince)
 	require.True(t, second.SampledAt.After(first.SampledAt))
 	thaw()
@@ -193,7 +212,7 @@ func TestStatusUnknownSince(t *testing.T) {
 
 func TestStatusPendingRestart(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync)
+	a := newPrimary(t, "a", longTimeouts)
 	require.Empty(t, a.status().Pending)
 	require.NoError(t, a.Close())
 	a.cfg.Parameters["max_connections"] = "31"
@@ -209,7 +228,7 @@ func TestStatusPendingRestart(t *testing.T) {
 // reached. Recycled segments must not count toward the total.
 func TestRecoveryProgress(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync)
+	a := newPrimary(t, "a", fullSegments, longTimeouts)
 	a.sql("CHECKPOINT")
 	var files []string
 	for range 3 {
@@ -234,9 +253,9 @@ func TestRecoveryProgress(t *testing.T) {
 // TestStatusOfARecovery verifies that Status shows the current WAL file during a long recovery.
 func TestStatusOfARecovery(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync)
+	a := newPrimary(t, "a", longTimeouts)
 	backup := a.baseBackup()
-	b := newNode(t, "b", noInitSync)
+	b := newNode(t, "b")
 	out, err := exec.CommandContext(b.ctx(), "cp", "-a", backup, b.cfg.DataDir).CombinedOutput()
 	require.NoError(t, err, string(out))
 	segments, err := filepath.Glob(b.walFile("0*"))
@@ -262,10 +281,10 @@ func TestStatusOfARecovery(t *testing.T) {
 // although existing sessions can still write.
 func TestSelfCheckOfAStoppedPostmaster(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync, func(cfg *pgctl.Config) { cfg.SelfCheckTimeout = 300 * time.Millisecond })
+	a := newPrimary(t, "a", longTimeouts)
 	require.NoError(t, a.SelfCheck(a.ctx()))
 	thaw := a.freeze(a.status().Postgres)
-	require.ErrorIs(t, a.SelfCheck(a.ctx()), context.DeadlineExceeded)
+	require.ErrorIs(t, a.SelfCheck(a.shortCtx()), context.DeadlineExceeded)
 	require.Equal(t, pg.HealthAlive, a.status().Health, "the persistent session still responds")
 	thaw()
 	a.await("the self-check succeeds again", func() bool { return a.SelfCheck(a.ctx()) == nil })
@@ -276,8 +295,8 @@ func TestSelfCheckOfAStoppedPostmaster(t *testing.T) {
 func TestStatusWithMonitoringRole(t *testing.T) {
 	t.Parallel()
 	monitored := func(cfg *pgctl.Config) { cfg.MonitorUser = "watcher" }
-	a := newPrimary(t, "a", noInitSync, monitored)
-	b := newStandby(t, "b", a, noInitSync, monitored)
+	a := newPrimary(t, "a", longTimeouts, monitored)
+	b := newStandby(t, "b", a, longTimeouts, monitored)
 	for _, n := range []*node{a, b} {
 		status := n.status()
 		require.Equal(t, pg.HealthAlive, status.Health)

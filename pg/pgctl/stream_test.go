@@ -14,11 +14,11 @@ import (
 // and requests a new copy only if the data is known to be unusable.
 func TestCheckStream(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync, func(cfg *pgctl.Config) {
+	a := newPrimary(t, "a", fullSegments, func(cfg *pgctl.Config) {
 		cfg.Parameters["wal_keep_size"] = "0"
 		cfg.Parameters["min_wal_size"], cfg.Parameters["max_wal_size"] = "32MB", "32MB"
 	})
-	b := newStandby(t, "b", a, noInitSync)
+	b := newStandby(t, "b", a)
 	up := a.up("b")
 	up.Slot = "pghad_b"
 	own := func() pg.Position { return b.status().Held() }
@@ -53,8 +53,8 @@ func TestCheckStream(t *testing.T) {
 // ID.
 func TestCheckStreamWithDuplicateTimeline(t *testing.T) {
 	t.Parallel()
-	a, b := diverge(t, noInitSync, keepWAL)
-	c := newStandby(t, "c", b, noInitSync, keepWAL)
+	a, b := diverge(t, keepWAL)
+	c := newStandby(t, "c", b, keepWAL)
 	require.NoError(t, c.Fence(c.ctx()))
 	held, err := c.Position(c.ctx())
 	require.NoError(t, err)

@@ -14,7 +14,7 @@ import (
 // and can hand it back without stopping it.
 func TestTakeOver(t *testing.T) {
 	t.Parallel()
-	before := newNode(t, "before", noInitSync)
+	before := newNode(t, "before")
 	require.NoError(t, before.Init(before.ctx()))
 	require.NoError(t, before.StartPrimary(before.ctx(), warrant{}, pg.SyncSetting{}))
 	before.sql("CREATE TABLE t(i int); INSERT INTO t VALUES (7)")
@@ -22,7 +22,7 @@ func TestTakeOver(t *testing.T) {
 	before.place(filepath.Join(before.cfg.DataDir, "pg_hba.conf"), rules)
 	require.NoError(t, before.Close())
 
-	a := newNode(t, "a", noInitSync, func(cfg *pgctl.Config) {
+	a := newNode(t, "a", func(cfg *pgctl.Config) {
 		cfg.DataDir, cfg.Port, cfg.SocketDir = before.cfg.DataDir, before.cfg.Port, before.cfg.StateDir
 	})
 	existing := pgctl.Existing{}

@@ -41,7 +41,7 @@ func TestParametersThatDoNotStart(t *testing.T) {
 	cfg.Parameters = map[string]string{"ssl": "on", "shared_preload_libraries": "auto_explain", "session_preload_libraries": "auto_explain"}
 	require.NoError(t, pgctl.Check(cfg), "a certificate with a relative path may arrive with the data")
 
-	a := newPrimary(t, "a", noInitSync)
+	a := newPrimary(t, "a", fullSegments)
 	for _, tc := range unstartableParameters {
 		err := a.Reconfigure(a.ctx(), pgctl.Settings{Parameters: tc.parameters})
 		require.ErrorIs(t, err, pg.ErrParameter)

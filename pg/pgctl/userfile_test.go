@@ -29,7 +29,7 @@ func (n *node) append(name, lines string) {
 func TestUserFileIsKept(t *testing.T) {
 	t.Parallel()
 	logged := &testlog.Buffer{}
-	n := newNode(t, "a", noInitSync, func(cfg *pgctl.Config) {
+	n := newNode(t, "a", func(cfg *pgctl.Config) {
 		cfg.Parameters["work_mem"] = "6MB"
 		cfg.Logger = slog.New(slog.NewTextHandler(logged, nil))
 	})
@@ -72,7 +72,7 @@ func TestUserFileIsKept(t *testing.T) {
 // server, with ALTER SYSTEM or in a file, is reported and then restored.
 func TestOverriddenSettingsAreRestored(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync)
+	a := newPrimary(t, "a")
 	require.NoError(t, a.SetSync(a.ctx(), anyOf(0)))
 	for name, override := range map[string]func(){
 		"ALTER SYSTEM": func() {
@@ -105,7 +105,7 @@ func TestOverriddenSettingsAreRestored(t *testing.T) {
 func TestOverriddenSettingsAreRestoredLater(t *testing.T) {
 	t.Parallel()
 	logged := &testlog.Buffer{}
-	a := newPrimary(t, "a", noInitSync, func(cfg *pgctl.Config) { cfg.Logger = slog.New(slog.NewTextHandler(logged, nil)) })
+	a := newPrimary(t, "a", func(cfg *pgctl.Config) { cfg.Logger = slog.New(slog.NewTextHandler(logged, nil)) })
 	settings := filepath.Join(a.cfg.StateDir, "settings.json")
 	require.NoError(t, os.Rename(settings, settings+".kept"))
 	require.NoError(t, os.MkdirAll(filepath.Join(settings, "blocker"), 0o700))
@@ -134,7 +134,7 @@ func (n *node) useLegacyLayout() {
 // converted without loss, whether or not the server is running.
 func TestLegacyFilesAreConverted(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noInitSync)
+	a := newPrimary(t, "a")
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	a.useLegacyLayout()
 	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
@@ -168,7 +168,7 @@ func TestLegacyFilesAreConverted(t *testing.T) {
 // by an earlier version was interrupted.
 func TestInterruptedLegacyRewind(t *testing.T) {
 	t.Parallel()
-	a, b := diverge(t, noInitSync, keepWAL)
+	a, b := diverge(t, keepWAL)
 	b.append("postgresql.conf", "work_mem = 11MB\n")
 	require.NoError(t, b.SetSync(b.ctx(), pg.SyncSetting{}))
 	a.append("postgresql.conf", "work_mem = 7MB\n")
