@@ -292,7 +292,7 @@ var storeDefects = []defect{
 		plant: in(func(f *flawed) {
 			f.list = func(ctx context.Context, prefix string) ([]dcs.KV, error) {
 				kvs, err := f.Store.List(ctx, prefix)
-				// The second list starts and ends strictly between commits, with a deletion in between.
+				// The second list spans a deletion, and neither end coincides with a commit.
 				time.Sleep(1300 * time.Microsecond)
 				for i, kv := range kvs {
 					if _, err := f.Store.Get(ctx, kv.Key); errors.Is(err, dcs.ErrNotFound) {
@@ -476,7 +476,7 @@ var storeDefects = []defect{
 		plant: in(func(f *flawed) {
 			f.commit = func(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
 				rev, err := f.Store.Commit(ctx, txn)
-				// Virtual time stands still until the goroutine that cancels the context has finished.
+				// Virtual time does not advance until the case has canceled the context.
 				time.Sleep(time.Millisecond)
 				if err == nil && ctx.Err() != nil {
 					return 0, fmt.Errorf("%w: %w", dcs.ErrUnavailable, ctx.Err())

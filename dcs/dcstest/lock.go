@@ -253,7 +253,7 @@ func contenderPartitioned(t *testing.T, e *env) {
 	// A stalled host can also make the holder lose its lock.
 	const tolerable = 500 * time.Millisecond
 	// A lock that checks its peers once per TTL needs two checks to notice the partition. The case
-	// watches for longer than that, so that it does not end at the same instant as the second check.
+	// watches for longer, so that it does not end at the same instant as the second check.
 	watched := e.traits.clamp(minLockTTL) * 9 / 4
 	slowest := time.Duration(0)
 	for began := e.clk.Now(); e.clk.Since(began) < watched; {
