@@ -206,6 +206,7 @@ func (n *Node) assemble() error {
 	pinger, _ := cfg.Postgres.(Pinger)
 	n.promises = &promises{env: e, promiser: promiser, detector: &reach.Primary{
 		Pinger: pinger, Bound: promiser.Bound, OnChange: e.notify, Promised: make(chan struct{}, 1), Timing: cfg.Timing, Clock: cfg.Clock,
+		AwaitTurn: e.awaitTurn,
 	}}
 	return nil
 }

@@ -58,6 +58,21 @@ func (e *env) wakeUp() {
 	}
 }
 
+// simulatedClock is implemented by the simulator's clock.
+type simulatedClock interface {
+	// AwaitTurn blocks until the node's other goroutines are blocked.
+	AwaitTurn(what string)
+}
+
+// awaitTurn does nothing outside of a simulation. A goroutine calls it after a wakeup if its next
+// action depends on how far the node's other goroutines have run. Every order is correct, but a
+// seed must always produce the same one.
+func (e *env) awaitTurn(what string) {
+	if simulated, ok := e.cfg.Clock.(simulatedClock); ok {
+		simulated.AwaitTurn(what)
+	}
+}
+
 // logSaveError logs a failure to save the local state. Consecutive identical errors are logged
 // once.
 func (e *env) logSaveError(err error) {

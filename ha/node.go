@@ -111,6 +111,7 @@ func (n *Node) loop(ctx context.Context) error {
 // step performs one reconcile step and returns the pause before the next one. An error terminates
 // the node.
 func (n *Node) step(ctx context.Context) (time.Duration, error) {
+	n.awaitTurn("reconcile step") // a second notify for the same event can cause another read
 	n.watchdog.note()
 	n.applySettings()
 	n.promises.arm(false)        // first, because a primary that requests a promise cannot wait long

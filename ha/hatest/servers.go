@@ -116,7 +116,7 @@ func (s *servers) controller(a *agent, name string) *controller {
 	return &controller{Controller: c, agent: a}
 }
 
-// controller wraps the model's controller and differs from it in four ways:
+// controller wraps the model's controller and differs from it in five ways:
 //
 //   - Status can hang.
 //   - A paused host does not answer Ping.
@@ -124,6 +124,8 @@ func (s *servers) controller(a *agent, name string) *controller {
 //   - Stop first yields to the scheduler. It aborts all other operations, so it must wait until the
 //     agent's other goroutines are blocked. Otherwise the run would depend on goroutine order when
 //     one event, such as a lease expiry, wakes several of them.
+//   - Ping first waits for its turn. An agent pings several hosts concurrently, and the operation
+//     has the same name for every host, so the order of the calls determines their latencies.
 type controller struct {
 	*pgtest.Controller
 	agent *agent
@@ -148,6 +150,7 @@ func (c *controller) Status(ctx context.Context) (pg.Status, error) {
 
 // Ping implements ha.Pinger.
 func (c *controller) Ping(ctx context.Context, up pg.Upstream) error {
+	c.agent.AwaitTurn("ping", up.Host)
 	if h := c.agent.world.host(up.Host); h != nil && h.Halted {
 		<-ctx.Done()
 		return fmt.Errorf("ping %s: %w", up.Host, context.Cause(ctx))

@@ -28,6 +28,9 @@ type Primary struct {
 	Promised chan struct{}
 	Timing   timing.Timing
 	Clock    clock.Clock
+	// AwaitTurn, if not nil, is called after a wakeup. It lets a simulation order the detector's
+	// next conclusion after the work of the goroutine that woke it.
+	AwaitTurn func(what string)
 
 	mu        sync.Mutex // guards the fields below
 	watched   Watched
@@ -122,6 +125,9 @@ func (p *Primary) wait(ctx context.Context, pause time.Duration) error {
 	select {
 	case <-timer.C:
 	case <-p.Promised:
+		if p.AwaitTurn != nil {
+			p.AwaitTurn("failure detector")
+		}
 	case <-ctx.Done():
 	}
 	return context.Cause(ctx)

@@ -106,6 +106,7 @@ func (t *Task) Over() bool { return t.over }
 // is killed. If ctx is done first, Exchange returns true and the context's cause. The driver starts
 // the operation by calling the begin function.
 func (a *Agent) Exchange(ctx context.Context, kind, key string, begin func(t *Task, id ID)) (gaveUp bool, err error) {
+	defer yield()
 	w := a.world
 	t := &Task{agent: a, done: make(chan struct{})}
 	w.Mu.Lock()
@@ -125,11 +126,14 @@ func (a *Agent) Exchange(ctx context.Context, kind, key string, begin func(t *Ta
 	case <-ctx.Done():
 	}
 	w.Mu.Lock()
+	a.forget(t)
+	w.Mu.Unlock()
+	a.AwaitTurn(kind, key) // the cancellation may have woken other goroutines too
+	w.Mu.Lock()
 	defer w.Mu.Unlock()
 	if a.dead {
 		return false, ErrDead
 	}
-	a.forget(t)
 	return true, context.Cause(ctx)
 }
 

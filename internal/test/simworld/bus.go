@@ -6,7 +6,6 @@ import (
 	"runtime"
 	"slices"
 	"strings"
-	"testing/synctest"
 	"time"
 )
 
@@ -67,6 +66,8 @@ func (w *World) callers(stack *[stackDepth]uintptr) string {
 type Arrival struct {
 	Identity
 	Enter func(id ID) // called by the driver to schedule the operation
+
+	duplicate bool // see timer.duplicate
 }
 
 // Item is an action that the driver performs at a scheduled time.
@@ -110,6 +111,7 @@ func (it *Item) text() string {
 // Arrive submits an operation to the bus. It may be called from any goroutine in the synctest
 // bubble, and does not block.
 func (w *World) Arrive(a *Arrival) {
+	yield()
 	runtime.Callers(2, a.stack[:])
 	w.Mu.Lock()
 	w.inbox = append(w.inbox, a)
@@ -124,12 +126,7 @@ func (w *World) intake() {
 	w.inbox = w.spare[:0]
 	w.Mu.Unlock()
 	if len(batch) > 1 {
-		slices.SortStableFunc(batch, func(a, b *Arrival) int {
-			if c := compareIdentities(&a.Identity, &b.Identity); c != 0 {
-				return c
-			}
-			return w.compareStacks(a, b)
-		})
+		slices.SortStableFunc(batch, func(a, b *Arrival) int { return w.compare(&a.Identity, &b.Identity) })
 	}
 	var id ID
 	for i, a := range batch {
@@ -137,6 +134,8 @@ func (w *World) intake() {
 		// are due.
 		if a.Kind != kindTimer || i == 0 || compareIdentities(&a.Identity, &batch[i-1].Identity) != 0 {
 			id = w.Count(a.id())
+		} else {
+			a.duplicate = a.stack == batch[i-1].stack
 		}
 		a.Enter(id)
 	}
@@ -144,10 +143,10 @@ func (w *World) intake() {
 	w.spare = batch
 }
 
-// compareStacks orders arrivals with equal identities by their callers.
-func (w *World) compareStacks(a, b *Arrival) int {
-	if a.stack == b.stack {
-		return 0
+// compare orders operations by identity, and operations with equal identities by their callers.
+func (w *World) compare(a, b *Identity) int {
+	if c := compareIdentities(a, b); c != 0 || a.stack == b.stack {
+		return c
 	}
 	return strings.Compare(w.callers(&a.stack), w.callers(&b.stack))
 }
@@ -247,6 +246,9 @@ func (w *World) release(it *Item) bool {
 	}
 	w.passTime()
 	w.do(it)
+	if it.timer != nil {
+		w.fireDuplicates(it)
+	}
 	w.Settle()
 	return true
 }
@@ -275,7 +277,7 @@ func (w *World) detectRealTimers() {
 	if !w.cfg.Careful || w.RealTimerUse != "" || w.draining {
 		return
 	}
-	synctest.Wait()
+	w.quiesce()
 	w.Mu.Lock()
 	defer w.Mu.Unlock()
 	if len(w.inbox) > 0 {
@@ -300,7 +302,7 @@ func (w *World) record(it *Item) {
 // Settle waits until every goroutine is blocked on the world, schedules the operations that they
 // submitted, and reevaluates the awaited conditions.
 func (w *World) Settle() {
-	synctest.Wait()
+	w.quiesce()
 	w.AgentsChanged = false // agents that were started or stopped have now settled
 	w.intake()
 	w.collectReports()

@@ -27,6 +27,9 @@ type timer struct {
 	deadline time.Duration // on the host's monotonic clock
 	handle   *clock.Timer  // a runtime timer, used only to detect Stop
 	fire     func()
+	// duplicate is set if the preceding timer was armed at the same instant, with the same duration
+	// and purpose, and from the same call stack.
+	duplicate bool
 }
 
 func (t *timer) String() string { return fmt.Sprintf("%s timer of %s", t.host.Name, t.after) }
@@ -50,6 +53,21 @@ func (w *World) timerDue(it *Item) bool {
 	return true
 }
 
+// fireDuplicates fires the duplicates of a timer that has just fired. They typically belong to
+// goroutines that were started in a loop. Only the Go scheduler determined the order in which those
+// goroutines armed them, so firing them as separate events would make the run depend on it.
+func (w *World) fireDuplicates(fired *Item) {
+	for w.queue.Len() > 0 && w.queue.Next() == fired.Due {
+		it := w.queue.Peek()
+		if it.ID != fired.ID || it.timer == nil || !it.timer.duplicate {
+			return
+		}
+		if w.queue.Pop(); it.timer.take() {
+			it.Run()
+		}
+	}
+}
+
 // Clock is an agent's view of its host's clock. The bus fires timers and tickers one at a time.
 // They must not be Reset; create a new one for each wait.
 type Clock struct {
@@ -63,6 +81,7 @@ var _ timectx.NamingClock = (*Clock)(nil)
 
 // elapsed returns the readings of the monotonic clock and the wall clock.
 func (c *Clock) elapsed() (mono, wall time.Duration) {
+	yield()
 	c.world.Mu.Lock()
 	defer c.world.Mu.Unlock()
 	mono, wall = c.host.Time.At(c.world.Now())
@@ -83,6 +102,13 @@ func (c *Clock) Wall() time.Time {
 	return Epoch.Add(wall)
 }
 
+// AwaitTurn calls [Agent.AwaitTurn]. It serves code that has no other access to the simulator.
+func (c *Clock) AwaitTurn(what string) {
+	if c.agent != nil {
+		c.agent.AwaitTurn("clock", what)
+	}
+}
+
 func (c *Clock) Since(t time.Time) time.Duration { return c.Now().Sub(t) }
 func (c *Clock) Until(t time.Time) time.Duration { return t.Sub(c.Now()) }
 
@@ -96,6 +122,7 @@ func (c *Clock) arm(d time.Duration, what string, fire func()) *clock.Timer {
 		a.Life = c.agent.Life
 	}
 	a.Enter = func(id ID) {
+		t.duplicate = a.duplicate
 		it := &Item{ID: id, agent: c.agent, timer: t, Run: t.fire}
 		if c.host.Time.Suspended && !c.world.draining {
 			c.host.frozen = append(c.host.frozen, it)

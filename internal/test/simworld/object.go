@@ -17,6 +17,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/memory"
 	"github.com/pghad/pghad/dcs/object"
+	"github.com/pghad/pghad/internal/timectx"
 )
 
 // authority is the store state that all clients of a world share.
@@ -141,19 +142,89 @@ type objectStore struct {
 
 func (a *Agent) objectStore(c *cell, clk clock.Clock) *objectStore {
 	s := &objectStore{cell: c, store: &store{agent: a}}
+	draw := a.world.random(a.Name)
+	random := func() uint64 {
+		a.AwaitTurn("object random", "") // the store's goroutines and its callers share the generator
+		return draw()
+	}
 	var err error
-	if s.Store, err = object.Open(object.Config{Object: remoteObject{s}, Clock: clk, Random: a.world.random(a.Name), Calm: calmRead}); err != nil {
+	if s.Store, err = object.Open(object.Config{Object: remoteObject{s}, Clock: objectClock{clk, a}, Random: random, Calm: calmRead}); err != nil {
 		panic(err) // unreachable: Object is set
 	}
 	return s
+}
+
+// objectClock is the clock of an objectStore.
+type objectClock struct {
+	clock.Clock
+	agent *Agent
+}
+
+// AfterFuncFor implements timectx.NamingClock. The store calls it to set the timeout of a poll. A
+// poll is a call that does not pass through objectStore, so it waits for its turn here; see inTurn.
+func (c objectClock) AfterFuncFor(d time.Duration, what string, f func()) *clock.Timer {
+	c.agent.AwaitTurn("object poll", what)
+	return timectx.AfterFunc(c.Clock, d, what, f)
 }
 
 // calmRead is the interval at which an idle agent reads the object, as in a cluster with default
 // timing.
 const calmRead = 9 * time.Second / 2
 
+// inTurn waits for the calling goroutine's turn before a call, and returns a function that does the
+// same after the call. The store combines concurrent calls into one request and answers them
+// together. Without turns, the Go scheduler would decide which calls share a request and which
+// caller continues first.
+func (s *objectStore) inTurn(kind, key string) (after func()) {
+	wait := func() { s.store.agent.AwaitTurn("object "+kind, key) }
+	wait()
+	return wait
+}
+
+func (s *objectStore) Get(ctx context.Context, key string) (dcs.KV, error) {
+	defer s.inTurn("get", key)()
+	return s.Store.Get(ctx, key)
+}
+
+func (s *objectStore) List(ctx context.Context, prefix string) ([]dcs.KV, error) {
+	defer s.inTurn("list", prefix)()
+	return s.Store.List(ctx, prefix)
+}
+
+func (s *objectStore) NewSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
+	defer s.inTurn("session", ttl.String())()
+	granted, err := s.Store.NewSession(ctx, ttl)
+	if err != nil {
+		return nil, err
+	}
+	prover, _ := granted.(dcs.Prover) // every session of a single-object store is one
+	return &objectSession{Session: granted, prover: prover, store: s}, nil
+}
+
+// objectSession is a session of an objectStore.
+type objectSession struct {
+	dcs.Session
+	prover dcs.Prover
+	store  *objectStore
+}
+
+var _ dcs.Prover = (*objectSession)(nil)
+
+func (s *objectSession) Renew(ctx context.Context) error { return s.RenewIf(ctx, nil) }
+
+func (s *objectSession) RenewIf(ctx context.Context, guards []dcs.Guard) error {
+	defer s.store.inTurn("renew", string(s.ID()))()
+	return s.prover.RenewIf(ctx, guards)
+}
+
+func (s *objectSession) Close(ctx context.Context) error {
+	defer s.store.inTurn("close", string(s.ID()))()
+	return s.Session.Close(ctx)
+}
+
 // Commit records the transaction, so that the oracles can be notified when it is applied.
 func (s *objectStore) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
+	defer s.inTurn("commit", txnName(txn))()
 	if len(txn.Then) > 0 && txn.Validate() == nil {
 		s.mu.Lock()
 		s.inFlight = append(s.inFlight, txn)
@@ -169,6 +240,7 @@ func (s *objectStore) Watch(ctx context.Context, prefix string) <-chan dcs.Updat
 	updates, a := make(chan dcs.Update, 1), s.store.agent
 	go func() {
 		defer close(updates)
+		a.AwaitTurn("object watch", prefix) // a new watch reads the object; see inTurn
 		for update := range s.Store.Watch(ctx, prefix) {
 			gaveUp, err := a.Exchange(ctx, "news", prefix, func(t *Task, id ID) {
 				t.Finish(a.world.Now(), id, nil, func() error { return nil })

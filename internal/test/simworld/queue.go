@@ -26,6 +26,9 @@ func (q *eventQueue[T]) Len() int { return len(q.heap) }
 // Next returns the due time of the first item. The queue must not be empty.
 func (q *eventQueue[T]) Next() time.Duration { return q.heap[0].due }
 
+// Peek returns the first item without removing it. The queue must not be empty.
+func (q *eventQueue[T]) Peek() *T { return q.heap[0].it }
+
 // Push adds an item after all items with the same due time.
 func (q *eventQueue[T]) Push(due time.Duration, it *T) {
 	q.last++

@@ -7,8 +7,13 @@
 // blocked, runs the one item that is due next, and repeats.
 //
 // The due time of an item is derived from a hash of the seed and the item's identity, not from the
-// order in which operations were submitted. Races between goroutines therefore do not affect a run,
-// and removing one event leaves the rest unchanged.
+// order in which operations were submitted. That order therefore does not affect a run, and
+// removing one event leaves the rest unchanged.
+//
+// Goroutines that one event wakes can still race on the program's own state. The world resumes them
+// one at a time if they were waiting in one of its calls, but it cannot see goroutines that wake
+// each other through channels or contexts. Those must behave the same in any order, or call
+// [Agent.AwaitTurn]. [Perturb] helps to test this.
 package simworld
 
 import (
@@ -111,6 +116,7 @@ type World struct {
 
 	reports []report // guarded by Mu
 	inbox   []*Arrival
+	turns   []*turn // guarded by Mu
 
 	spare   []*Arrival
 	queue   eventQueue[Item]
