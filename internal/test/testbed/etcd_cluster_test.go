@@ -21,9 +21,10 @@ func TestEtcdClusterSurvivesLeaderFailure(t *testing.T) {
 	require.NoError(t, err)
 	require.NotEqual(t, leader.Address(), next.Address())
 	require.NoError(t, c.Start(t.Context()))
-	leads, err := leader.Leads(t.Context())
+	require.True(t, listens(t, leader.Endpoints()[0]))
+	next, others, err = c.Leader(t.Context()) // a busy host can cause further elections
 	require.NoError(t, err)
-	require.False(t, leads, "the old leader should rejoin as a follower")
+	require.Len(t, others, 2, "only one member should lead after the old leader has rejoined")
 
 	require.NoError(t, next.Pause())
 	third, _, err := c.Leader(t.Context())

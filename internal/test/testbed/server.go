@@ -237,23 +237,24 @@ func (g group[S]) Each(do func(*Server) error) error {
 	return errors.Join(errs...)
 }
 
-// Leader waits until a member reports that it is the leader. It returns that member and the others.
+// Leader waits until exactly one member reports that it is the leader. It returns that member and
+// the others.
 func (g group[S]) Leader(ctx context.Context) (leader S, others []S, err error) {
 	err = Until(ctx, 20*time.Millisecond, "the store to elect a leader", func(ctx context.Context) error {
-		var found bool
 		others = nil
 		for _, s := range g.members {
 			asked, cancel := context.WithTimeout(ctx, time.Second) // a suspended member does not respond
 			leads, err := s.server().Leads(asked)
 			cancel()
 			if err == nil && leads {
-				leader, found = s, true
+				leader = s
 			} else {
 				others = append(others, s)
 			}
 		}
-		if !found {
-			return errors.New("no member is the leader")
+		// The members are queried in turn, so two of them can claim leadership around an election.
+		if leaders := len(g.members) - len(others); leaders != 1 {
+			return fmt.Errorf("%d members report that they are the leader", leaders)
 		}
 		return nil
 	})

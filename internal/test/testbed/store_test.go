@@ -30,8 +30,10 @@ func TestStoreOutageAndRecovery(t *testing.T) {
 				kv, err := store.Get(ctx, "/a/k")
 				return err == nil && string(kv.Value) == "v"
 			}
-			_, err = dcs.Put(t.Context(), store, "/a/k", []byte("v"))
-			require.NoError(t, err)
+			require.Eventually(t, func() bool { // a write fails if the store elects another leader
+				_, err := dcs.Put(t.Context(), store, "/a/k", []byte("v"))
+				return err == nil
+			}, waitTimeout, time.Millisecond)
 
 			require.NoError(t, s.Kill())
 			require.False(t, answers(100*time.Millisecond))
