@@ -39,7 +39,8 @@ func startCluster(t *testing.T) localCluster {
 	require.NoError(t, err)
 	t.Cleanup(reaping.Stop)
 	cluster, _ := testbed.StartCluster(t, testbed.ClusterConfig{
-		Names: []string{"a", "b"}, Parameters: map[string]string{"shared_buffers": "16MB", "max_connections": "40", "work_mem": "5MB"},
+		Names: []string{"a", "b"}, Timing: testbed.TolerantTiming(),
+		Parameters: map[string]string{"shared_buffers": "16MB", "max_connections": "40", "work_mem": "5MB"},
 	})
 	return localCluster{cluster, t}
 }
@@ -131,7 +132,7 @@ func TestConfigurationOfARunningCluster(t *testing.T) {
 		Nodes   []struct{} `json:"nodes"`
 	}
 	require.NoError(t, json.Unmarshal([]byte(c.run("edit-config", "--yes", "--wait", "-o", "json",
-		"--set", "postgres.parameters.work_mem=7MB", "--set", "postgres.parameters.max_connections=50", "--set", "timing.ttl=15s")), &edited))
+		"--set", "postgres.parameters.work_mem=7MB", "--set", "postgres.parameters.max_connections=50", "--set", "timing.ttl=45s")), &edited))
 	require.EqualValues(t, 1, edited.Version)
 	require.Len(t, edited.Nodes, 2)
 	for _, node := range c.Names() {
@@ -143,7 +144,7 @@ func TestConfigurationOfARunningCluster(t *testing.T) {
 			"pending a restart of PostgreSQL: max_connections\n") == 2
 	}, waitTimeout, pollInterval)
 	explained := c.run("show-config", "--explain")
-	require.Regexp(t, `\(cluster-wide configuration, version 1\); takes effect when pghad restarts\n  ttl: 15s\n`, explained)
+	require.Regexp(t, `\(cluster-wide configuration, version 1, overriding /[^)]*:\d+:\d+\); takes effect when pghad restarts\n  ttl: 45s\n`, explained)
 	require.Regexp(t, `\(cluster-wide configuration, version 1, overriding /[^)]*:\d+:\d+\)\n  parameters: \{max_connections: "50", shared_buffers: "16MB", work_mem: "7MB"\}\n`, explained)
 
 	c.run("edit-config", "--yes", "--wait", "--set", "mode=async")
@@ -156,7 +157,7 @@ func TestConfigurationOfARunningCluster(t *testing.T) {
 	c.change("b", "    work_mem: 5MB", "    work_mem: 5MB\n    jit: \"off\"")
 	c.change("b", "listen: 127.0.0.1\n", "listen: 127.0.0.2\n")
 	c.hangUp("b", `msg="changed setting requires a restart" key=postgres.listen`)
-	require.Equal(t, "off", c.shown("b", "jit"))
+	require.Eventually(t, func() bool { return c.shown("b", "jit") == "off" }, waitTimeout, pollInterval)
 	require.Equal(t, "7MB", c.shown("b", "work_mem"), "the cluster-wide configuration takes precedence")
 	c.change("b", "level: debug", "level: loud")
 	c.hangUp("b", `msg="configuration was rejected; nothing was changed" problem=".*pghad.yaml:\d+:\d+: log.level: invalid value \\"loud\\"; `)

@@ -30,7 +30,7 @@ func TestSingleActiveInstance(t *testing.T) {
 	require.NoError(t, standby.Follow(primary))
 	require.NoError(t, standby.Start(t.Context()))
 
-	address := fmt.Sprintf("host=%s,%s port=%d,%d user=%s password=%s dbname=postgres sslmode=disable target_session_attrs=read-write connect_timeout=2",
+	address := fmt.Sprintf("host=%s,%s port=%d,%d user=%s password=%s dbname=postgres sslmode=disable target_session_attrs=read-write connect_timeout=30",
 		primary.Host(), standby.Host(), primary.Port(), standby.Port(), primary.Superuser, primary.Password)
 	pool, err := pgxpool.New(t.Context(), address)
 	require.NoError(t, err)

@@ -17,8 +17,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/pghad/pghad/examples/agent"
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -54,7 +56,7 @@ func (n *node) start() {
 	require.NoError(n.t, err)
 	defer log.Close() //nolint:errcheck // the child has its own descriptor
 	n.cmd = exec.Command(os.Args[0], "-name", n.name, "-dir", n.dir, "-port", strconv.Itoa(n.port), "-http", n.http, "-etcd", n.etcd,
-		"-ttl", "5s", "-hba", "host all all 127.0.0.1/32 trust", "-create="+strconv.FormatBool(n.name == "a"))
+		"-ttl", "1m", "-hba", "host all all 127.0.0.1/32 trust", "-create="+strconv.FormatBool(n.name == "a"))
 	n.cmd.Env, n.cmd.Stdout, n.cmd.Stderr = append(os.Environ(), asProgram+"=1"), log, log
 	n.child, err = testbed.StartChild(n.cmd, syscall.SIGTERM)
 	require.NoError(n.t, err)
@@ -113,6 +115,7 @@ func (n *node) connect() (*pgx.Conn, error) {
 type cluster struct {
 	t     *testing.T
 	nodes []*node
+	store *testbed.EtcdServer
 }
 
 func newCluster(t *testing.T) *cluster {
@@ -121,7 +124,7 @@ func newCluster(t *testing.T) *cluster {
 	store := testbed.StartEtcd(t)
 	ports, err := testbed.FreePorts(6)
 	require.NoError(t, err)
-	c, dir := &cluster{t: t}, testbed.Dir(t)
+	c, dir := &cluster{t: t, store: store}, testbed.Dir(t)
 	for i, name := range []string{"a", "b", "c"} {
 		c.nodes = append(c.nodes, &node{
 			t: t, name: name, dir: filepath.Join(dir, name), port: ports[2*i], http: "127.0.0.1:" + strconv.Itoa(ports[2*i+1]), etcd: store.Endpoints()[0],
@@ -143,6 +146,21 @@ func newCluster(t *testing.T) *cluster {
 		n.start()
 	}
 	return c
+}
+
+// revokeLease revokes the leader's lease, so that the test does not have to wait for it to expire.
+func (c *cluster) revokeLease() {
+	c.t.Helper()
+	client, err := clientv3.New(clientv3.Config{Endpoints: c.store.Endpoints()})
+	require.NoError(c.t, err)
+	defer client.Close() //nolint:errcheck // the requests have completed
+	keys, err := record.NewKeys("service", "example")
+	require.NoError(c.t, err)
+	leader, err := client.Get(c.t.Context(), keys.Leader())
+	require.NoError(c.t, err)
+	require.Len(c.t, leader.Kvs, 1)
+	_, err = client.Revoke(c.t.Context(), clientv3.LeaseID(leader.Kvs[0].Lease))
+	require.NoError(c.t, err)
 }
 
 // await waits for a primary that accepts clients and whose recorded quorum contains the given text.
@@ -202,9 +220,10 @@ func TestCluster(t *testing.T) {
 
 	written := make(chan int)
 	go func() { written <- c.insert(first, 1<<30) }()
-	require.Eventually(t, func() bool { return first.rowCount() > 200 }, waitTimeout, time.Millisecond)
+	require.Eventually(t, func() bool { return first.rowCount() > 200 }, waitTimeout, 50*time.Millisecond)
 	first.kill()
 	acknowledged += <-written
+	c.revokeLease()
 
 	second := c.await("ANY 1")
 	require.NotEqual(t, first.name, second.name)

@@ -2,6 +2,7 @@ package member_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/url"
@@ -56,9 +57,16 @@ func (s store) put(value string) {
 	}, eventTimeout, 10*time.Millisecond, "%v", lazyString{&last})
 }
 
+// has asserts that the stored value is the given one. It retries the read while the store is
+// unavailable, for example during an election.
 func (s store) has(value string) {
 	s.t.Helper()
-	kv, err := s.Get(s.t.Context(), "/k")
+	var kv dcs.KV
+	var err error
+	require.Eventually(s.t, func() bool {
+		kv, err = s.Get(s.t.Context(), "/k")
+		return !errors.Is(err, dcs.ErrUnavailable)
+	}, eventTimeout, 10*time.Millisecond)
 	require.NoError(s.t, err)
 	require.Equal(s.t, value, string(kv.Value))
 }

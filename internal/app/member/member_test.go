@@ -13,7 +13,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
@@ -125,9 +124,7 @@ func TestMembers(t *testing.T) {
 	run(t, all[0])
 	stops[1]()
 	require.Eventually(t, put("two others"), eventTimeout, 10*time.Millisecond, "the restarted member must rejoin with its data")
-	kv, err := store.Get(t.Context(), "/k")
-	require.NoError(t, err)
-	require.Equal(t, "two others", string(kv.Value))
+	openStore(t, all[0]).has("two others")
 }
 
 // TestMemberStopsWhileWatched verifies that open watches do not delay a member's shutdown, because
@@ -187,12 +184,6 @@ func TestOtherStoresHaveNoMember(t *testing.T) {
 	require.ErrorContains(t, member.Run(t.Context(), cfg, strings.NewReader(""), slog.New(slog.DiscardHandler)), "requires dcs.type embedded")
 }
 
-// timing is short, so that a failover takes only seconds.
-var timing = ha.Timing{
-	TTL: 4 * time.Second, RenewEvery: time.Second, Margin: time.Second, Observe: 500 * time.Millisecond, Request: time.Second,
-	RemovalDelay: 2 * time.Second, ElectionTimeout: 5 * time.Second,
-}
-
 // TestClusterWithEmbeddedStore verifies that a cluster without an external store fails over when a
 // node and its member are killed, and that both rejoin.
 func TestClusterWithEmbeddedStore(t *testing.T) {
@@ -202,10 +193,12 @@ func TestClusterWithEmbeddedStore(t *testing.T) {
 	t.Cleanup(orphans.Stop)
 	dir := testbed.Dir(t)
 	c, first := testbed.StartCluster(t, testbed.ClusterConfig{
-		Dir: dir, Store: &testbed.Store{Kind: testbed.StoreEmbedded}, Timing: timing, Parameters: map[string]string{"shared_buffers": "32MB"},
+		Dir: dir, Store: &testbed.Store{Kind: testbed.StoreEmbedded}, Timing: testbed.TolerantTiming(),
+		Parameters: map[string]string{"shared_buffers": "32MB"},
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), 3*eventTimeout)
 	defer cancel()
+	require.NoError(t, c.AwaitFastFailover(ctx))
 	require.NoError(t, c.KillNode(first))
 	second, err := c.AwaitLeader(ctx, first)
 	require.NoError(t, err)
@@ -214,7 +207,13 @@ func TestClusterWithEmbeddedStore(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, second, whole.Leader.Holder)
 
-	// Each agent stops its member when it shuts down.
+	// Each agent stops its member when it shuts down. The replicas stop first, so that the primary
+	// does not start a switchover to a node that is stopping too.
+	for _, name := range c.Names() {
+		if name != second {
+			require.NoError(t, c.StopAgent(ctx, name))
+		}
+	}
 	require.NoError(t, c.Stop(ctx))
 	require.Empty(t, testbed.Running(dir))
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/benbjohnson/clock"
 	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
@@ -25,8 +26,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// timing uses timeouts that are short enough to replace a failed node within seconds, and long
-// enough for servers that share a few CPUs with the clusters of other tests.
+// timing is for the slow tests, some of which wait for timeouts to expire. The tests of `make test`
+// share the host with other packages and use newTolerantCluster.
 var timing = ha.Timing{
 	TTL: 6 * time.Second, RenewEvery: time.Second, Margin: 2 * time.Second, Observe: 300 * time.Millisecond,
 	Request: time.Second, RemovalDelay: time.Second, ElectionTimeout: 5 * time.Second,
@@ -34,11 +35,12 @@ var timing = ha.Timing{
 
 // cluster is a set of nodes that share one store.
 type cluster struct {
-	t     *testing.T
-	dir   string
-	store *memory.Cluster
-	keys  record.Keys
-	nodes map[string]*node
+	t      *testing.T
+	dir    string
+	store  *memory.Cluster
+	keys   record.Keys
+	nodes  map[string]*node
+	timing ha.Timing
 	// events holds optional event callbacks, by node name.
 	events map[string]ha.Events
 	// configure holds optional functions that adjust a node's configuration before it starts.
@@ -64,7 +66,7 @@ func newCluster(t *testing.T, names ...string) *cluster {
 	require.NoError(t, err)
 	c := &cluster{
 		t: t, dir: testbed.Dir(t), store: memory.New(memory.Config{Clock: clock.New()}), keys: keys, nodes: map[string]*node{},
-		events: map[string]ha.Events{}, configure: map[string]func(*ha.NodeConfig){},
+		timing: timing, events: map[string]ha.Events{}, configure: map[string]func(*ha.NodeConfig){},
 	}
 	ports, err := testbed.FreePorts(len(names))
 	require.NoError(t, err)
@@ -101,6 +103,14 @@ func newCluster(t *testing.T, names ...string) *cluster {
 	return c
 }
 
+// newTolerantCluster is like newCluster, but uses testbed.TolerantTiming.
+func newTolerantCluster(t *testing.T, names ...string) *cluster {
+	t.Helper()
+	c := newCluster(t, names...)
+	c.timing = testbed.TolerantTiming()
+	return c
+}
+
 // logger returns a logger that writes to the test output. It logs at debug level if PGHAD_TEST_LOG
 // is set.
 func logger(t *testing.T, name string) *slog.Logger {
@@ -131,7 +141,7 @@ func (c *cluster) start(name string, bootstrap bool) {
 	n.store = c.store.Client(name)
 	cfg := ha.NodeConfig{
 		Cluster: "test", Name: name, Store: n.store, Postgres: n.controller, Disk: n.disk, Host: "127.0.0.1", Port: n.port,
-		Timing: timing, Bootstrap: bootstrap, Logger: logger(c.t, name), Events: c.events[name],
+		Timing: c.timing, Bootstrap: bootstrap, Logger: logger(c.t, name), Events: c.events[name],
 	}
 	if configure := c.configure[name]; configure != nil {
 		configure(&cfg)
@@ -208,7 +218,7 @@ func healthy(leader string, n int, mode quorum.Mode) func(record.Cluster) bool {
 // sql runs a statement on a node.
 func (c *cluster) sql(name, statement string, into ...any) error {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
 	defer cancel()
 	conn, err := pgx.Connect(ctx, fmt.Sprintf("postgres://postgres@127.0.0.1:%d/postgres", c.nodes[name].port))
 	if err != nil {
@@ -220,6 +230,17 @@ func (c *cluster) sql(name, statement string, into ...any) error {
 	}
 	_, err = conn.Exec(ctx, statement)
 	return err
+}
+
+// awaitInt waits until a query on a node returns the given integer. The records can show a standby
+// as streaming before it has replayed the latest commits.
+func (c *cluster) awaitInt(name, query string, want int) {
+	c.t.Helper()
+	require.EventuallyWithT(c.t, func(t *assert.CollectT) {
+		var got int
+		require.NoError(t, c.sql(name, query, &got))
+		require.Equal(t, want, got)
+	}, time.Minute, 50*time.Millisecond, "%s on %s", query, name)
 }
 
 // killServer kills the postmaster with SIGKILL, as an operator or the OOM killer would.

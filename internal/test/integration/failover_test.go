@@ -2,6 +2,7 @@ package integration_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -11,19 +12,23 @@ import (
 
 func TestThreeNodeFailover(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "a", "b", "c")
+	c := newTolerantCluster(t, "a", "b", "c")
 	c.start("a", true)
 	c.await("the first primary", func(r record.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
 	c.start("b", false)
-	c.start("c", false)
-	c.await("two quorum members", healthy("a", 3, quorum.ModeQuorum))
-	require.NoError(t, c.sql("a", "CREATE TABLE t (i int)"))
+	c.await("a quorum member", healthy("a", 2, quorum.ModeQuorum))
+	require.NoError(t, c.sql("a", "CREATE TABLE t (i int PRIMARY KEY)"))
 	require.NoError(t, c.sql("a", "INSERT INTO t VALUES (1)"))
 
+	// The third node starts later, because a primary with two replicas hands over if its restart
+	// takes longer than Timing.Observe.
 	t.Log("kill the postmaster: it should be restarted on the same node")
 	c.killServer("a")
-	require.Eventually(t, func() bool { return c.sql("a", "INSERT INTO t VALUES (2)") == nil }, timing.TTL*5, timing.Request/50)
-	r := c.await("the same primary", healthy("a", 3, quorum.ModeQuorum))
+	require.Eventually(t, func() bool {
+		return c.sql("a", "INSERT INTO t VALUES (2) ON CONFLICT (i) DO UPDATE SET i = 2") == nil // a failed attempt may have committed
+	}, time.Minute, 50*time.Millisecond)
+	c.start("c", false)
+	r := c.await("the same primary with two quorum members", healthy("a", 3, quorum.ModeQuorum))
 	require.Equal(t, uint64(1), r.Failover.Value.ID, "no election should be needed")
 
 	t.Log("stop the primary's node: another node should be elected immediately")
@@ -40,5 +45,5 @@ func TestThreeNodeFailover(t *testing.T) {
 	t.Log("the old primary rejoins as a replica")
 	c.start("a", true)
 	c.await("a healthy cluster", healthy(successor, 3, quorum.ModeQuorum))
-	require.NoError(t, c.sql("a", "SELECT count(*) FROM t", &rows))
+	c.awaitInt("a", "SELECT count(*) FROM t", 3)
 }

@@ -102,7 +102,7 @@ func (r *relay) close() {
 // for that, without a restart or a re-clone.
 func TestHalfOpenConnections(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "a", "b", "c")
+	c := newTolerantCluster(t, "a", "b", "c")
 	between := newRelay(t, c.nodes["a"].port)
 	port := between.port(t)
 	c.configure["a"] = func(cfg *ha.NodeConfig) { cfg.Port = port }

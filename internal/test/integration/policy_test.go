@@ -17,7 +17,7 @@ import (
 // and reports the policy's reason.
 func TestPolicy(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "a", "b")
+	c := newTolerantCluster(t, "a", "b")
 	var permitted atomic.Bool
 	c.configure["b"] = func(cfg *ha.NodeConfig) {
 		cfg.Policy.Rebuild = func(rejoin.Plan) string {

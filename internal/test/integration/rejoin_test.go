@@ -5,12 +5,14 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/pg"
 )
 
 // TestDivergedPrimaryIsRewound stops a primary that has WAL it could not send, because its
@@ -18,7 +20,7 @@ import (
 // row that no other node received.
 func TestDivergedPrimaryIsRewound(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "a", "b", "c")
+	c := newTolerantCluster(t, "a", "b", "c")
 	var mu sync.Mutex
 	var rejoined []ha.RejoinInfo
 	c.events["a"] = ha.Events{Rejoin: func(info ha.RejoinInfo) {
@@ -34,14 +36,26 @@ func TestDivergedPrimaryIsRewound(t *testing.T) {
 	require.NoError(t, c.sql("a", "CREATE TABLE t (i int)"))
 	require.NoError(t, c.sql("a", "INSERT INTO t VALUES (1)"))
 
-	status, err := c.nodes["a"].controller.Status(t.Context())
-	require.NoError(t, err)
-	require.Len(t, status.Senders, 2)
-	for _, sender := range status.Senders {
+	awaitStatus := func(what string, good func(pg.Status) bool) (status pg.Status) {
+		require.Eventually(t, func() bool {
+			var err error
+			status, err = c.nodes["a"].controller.Status(t.Context())
+			return err == nil && good(status)
+		}, time.Minute, 20*time.Millisecond, what)
+		return status
+	}
+	senders := awaitStatus("two walsenders", func(s pg.Status) bool { return len(s.Senders) == 2 }).Senders
+	for _, sender := range senders {
 		require.NoError(t, syscall.Kill(sender.PID, syscall.SIGSTOP))
 	}
 	require.NoError(t, c.sql("a", "BEGIN; SET LOCAL synchronous_commit = local; INSERT INTO t VALUES (2); COMMIT"))
-	c.stop("a") // a fast shutdown hangs, waiting for the walsenders
+	c.nodes["a"].stop(ha.ExitStop.Cause())
+	// The fast shutdown would wait for the walsenders until it times out.
+	awaitStatus("the shutdown", func(s pg.Status) bool { return s.Process == pg.ProcessStopping || s.Ended() })
+	for _, sender := range senders {
+		_ = syscall.Kill(sender.PID, syscall.SIGKILL) // the postmaster may have killed it after the first one died
+	}
+	c.awaitExit("a")
 	r := c.await("another primary", func(r record.Cluster) bool {
 		return r.Leader.Held() && r.Leader.Holder != "a" && r.Status.Value.Leader == r.Leader.Holder && r.Status.Value.Gate == "open"
 	})
@@ -61,7 +75,5 @@ func TestDivergedPrimaryIsRewound(t *testing.T) {
 	require.NotContains(t, strings.Join(actions, " "), "clone")
 	former := before.Quorum.Value.Primary
 	require.Contains(t, after.Quorum.Value.Members, former, "the incarnation should not change")
-	var sum int
-	require.NoError(t, c.sql("a", "SELECT sum(i) FROM t", &sum))
-	require.Equal(t, 4, sum, "row 2 was never replicated")
+	c.awaitInt("a", "SELECT sum(i) FROM t", 4) // row 2 was never replicated
 }

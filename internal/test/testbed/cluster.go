@@ -30,6 +30,16 @@ import (
 // clusterTimeout limits the wait for a node's processes to exit.
 const clusterTimeout = 30 * time.Second
 
+// TolerantTiming returns a timing for tests in which no lease or timeout is meant to expire. It
+// tolerates processes that a busy host delays by seconds. Fast failover replaces a killed primary
+// after about 4 s; see AwaitFastFailover.
+func TolerantTiming() ha.Timing {
+	return ha.Timing{
+		TTL: 30 * time.Second, RenewEvery: 5 * time.Second, Margin: 5 * time.Second, Observe: 500 * time.Millisecond, Request: 5 * time.Second,
+		RemovalDelay: 30 * time.Second, ElectionTimeout: 30 * time.Second, Silence: 3 * time.Second,
+	}
+}
+
 // ClusterConfig configures a Cluster.
 type ClusterConfig struct {
 	// Binary is the path of the pghad executable.
@@ -789,7 +799,7 @@ func QuerySocketDatabase(ctx context.Context, dir string, port int, database, sq
 
 // dialSocket connects as the superuser to the server whose socket is in dir.
 func dialSocket(ctx context.Context, dir string, port int, database string) (*pgconn.PgConn, error) {
-	config, err := pgconn.ParseConfig("sslmode=disable connect_timeout=2")
+	config, err := pgconn.ParseConfig("sslmode=disable connect_timeout=10")
 	if err != nil {
 		return nil, err
 	}

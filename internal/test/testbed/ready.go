@@ -185,6 +185,18 @@ func (c *Cluster) AwaitLeader(ctx context.Context, not ...string) (leader string
 	return leader, err
 }
 
+// AwaitFastFailover waits until the primary has waived its lease. If it fails after that, the other
+// nodes replace it without waiting for the lease to expire.
+func (c *Cluster) AwaitFastFailover(ctx context.Context) error {
+	return Until(ctx, 50*time.Millisecond, "fast failover to be available", func(ctx context.Context) error {
+		r, err := c.Records(ctx)
+		if err == nil && !r.Quorum.Value.Deposable {
+			err = errors.New("the primary has not waived its lease")
+		}
+		return err
+	})
+}
+
 // createClientRole creates the role used by Target on the primary, unless it exists.
 func (c *Cluster) createClientRole(ctx context.Context, primary string) error {
 	if c.role.Load() {

@@ -28,8 +28,8 @@ import (
 	"github.com/pghad/pghad/internal/test/workload"
 )
 
-// timing uses timeouts that are short enough to replace a failed node within seconds, and long
-// enough for a busy host.
+// timing is for the slow tests, many of which wait for leases to expire. The tests of `make test`
+// share the host with other packages and use testbed.TolerantTiming.
 var timing = ha.Timing{
 	TTL: ttl, RenewEvery: time.Second, Margin: 1500 * time.Millisecond, Observe: 500 * time.Millisecond, Request: time.Second,
 	RemovalDelay: 2 * time.Second, ElectionTimeout: 5 * time.Second,
@@ -89,8 +89,9 @@ var buildProgram = sync.OnceValues(func() (path string, err error) {
 // cluster is a running cluster with clients that write continuously.
 type cluster struct {
 	*testbed.Cluster
-	t     *testing.T
-	store *testbed.Store
+	t      *testing.T
+	store  *testbed.Store
+	timing ha.Timing
 
 	ledger  *workload.Ledger
 	path    string // ledger file
@@ -135,6 +136,7 @@ func startAs(t *testing.T, cfg testbed.ClusterConfig, kind string, nodes int) *c
 	}
 	c.store = testbed.StartStore(t, testbed.StoreConfig{Kind: kind, Servers: servers, Net: cfg.Net})
 	cfg.Dir, cfg.Names, cfg.Store, cfg.Timing = dir, []string{"a", "b", "c", "d"}[:nodes], c.store, cmp.Or(cfg.Timing, timing)
+	c.timing = cfg.Timing
 	parameters := map[string]string{"shared_buffers": "16MB"}
 	maps.Copy(parameters, cfg.Parameters)
 	cfg.Parameters = parameters
@@ -155,7 +157,9 @@ func startAs(t *testing.T, cfg testbed.ClusterConfig, kind string, nodes int) *c
 // write starts the writers and the ledger that records their acknowledged commits.
 func (c *cluster) write(ctx context.Context) {
 	c.t.Helper()
-	require.NoError(c.t, workload.CreateTable(ctx, c.Target()))
+	target := c.Target()
+	target.StatementTimeout = waitTimeout // unlike the writers, CreateTable does not retry
+	require.NoError(c.t, workload.CreateTable(ctx, target))
 	var err error
 	c.ledger, err = workload.OpenLedger(c.path)
 	require.NoError(c.t, err)

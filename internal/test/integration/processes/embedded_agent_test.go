@@ -25,7 +25,9 @@ func TestEmbeddedAgent(t *testing.T) {
 	output, err := exec.Command("go", "build", "-o", agent, "github.com/pghad/pghad/examples/policy").CombinedOutput()
 	require.NoError(t, err, "%s", output)
 	t.Setenv("FREEZE_FILE", freeze)
-	c := newInitClusterOf(t, "127.77.48", agent)
+	// The failover in this test follows the expiry of the lease. Fast failover would only replace a
+	// primary that a busy host delays.
+	c := newInitClusterOf(t, "127.77.48", agent, "PGHAD_TIMING_SILENCE=0s")
 	c.sql("INSERT INTO t VALUES (2)")
 	const address = "SELECT current_setting('listen_addresses')"
 	before := c.sql(address)

@@ -39,14 +39,15 @@ func newInitCluster(t *testing.T, subnet string) *initCluster {
 }
 
 // newInitClusterOf is like newInitCluster, but runs another executable as the agent if agent is set.
-func newInitClusterOf(t *testing.T, subnet, agent string) *initCluster {
+// The env arguments are additional environment variables for the agents.
+func newInitClusterOf(t *testing.T, subnet, agent string, env ...string) *initCluster {
 	t.Helper()
 	binDir := testbed.NeedPostgres(t)
 	binary := program(t)
 	account, err := testbed.ServerAccount()
 	require.NoError(t, err)
 	c := &initCluster{site: site{t: t, dir: testbed.Dir(t), binary: binary, account: account}, agents: map[string]*exec.Cmd{}}
-	c.agent = cmp.Or(agent, binary)
+	c.agent, c.env = cmp.Or(agent, binary), env
 	c.backup = filepath.Join(c.dir, "backup")
 	for _, dir := range append([]string{"backup", "backup/wal"}, initNodes...) {
 		require.NoError(t, account.MakeDir(filepath.Join(c.dir, dir)))

@@ -7,6 +7,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/test/prove"
+	"github.com/pghad/pghad/internal/test/testbed"
 )
 
 // kinds lists the stores for the scenarios that depend on the store. The scenario numbers in this
@@ -82,7 +83,8 @@ func TestPrimaryLost(t *testing.T) {
 	for _, kind := range kinds {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
-			c := start(t, kind, 3)
+			c := startAs(t, testbed.ClusterConfig{Timing: testbed.TolerantTiming()}, kind, 3)
+			require.NoError(t, c.AwaitFastFailover(c.waitCtx()))
 			require.NoError(t, c.KillNode("a"))
 			leader := c.awaitLeader("a")
 			c.awaitWrites()

@@ -1,6 +1,8 @@
 package processes_test
 
 import (
+	"cmp"
+	"context"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -22,8 +24,8 @@ func startStandby(c *cluster, names ...string) *cluster {
 	site := &cluster{t: c.t, path: filepath.Join(testbed.Dir(c.t), "ledger"), traces: map[string]testbed.Traces{}, servers: map[string]int{}}
 	site.store = testbed.StartStore(c.t, testbed.StoreConfig{Kind: "etcd", Servers: 1})
 	site.Cluster = testbed.PrepareCluster(c.t, testbed.ClusterConfig{
-		Binary: binary, Names: names, Store: site.store, Timing: timing, Parameters: map[string]string{"shared_buffers": "16MB"},
-		Follows: c.Cluster,
+		Binary: binary, Names: names, Store: site.store, Timing: cmp.Or(c.timing, timing),
+		Parameters: map[string]string{"shared_buffers": "16MB"}, Follows: c.Cluster,
 	})
 	require.NoError(c.t, site.Start())
 	site.awaitFollowing(len(names))
@@ -116,7 +118,7 @@ func TestStandbyCluster(t *testing.T) {
 // while the standby cluster is not receiving WAL. No row is lost and no node is re-cloned.
 func TestSitesSwapRoles(t *testing.T) {
 	t.Parallel()
-	c := start(t, "etcd", 2)
+	c := startAs(t, testbed.ClusterConfig{Timing: testbed.TolerantTiming()}, "etcd", 2)
 	site := startStandby(c, "d", "e")
 	hosts := strings.Join(site.Addresses(), ",")
 
@@ -130,10 +132,17 @@ func TestSitesSwapRoles(t *testing.T) {
 	require.Error(t, err, out)
 	require.Contains(t, err.Error(), "the other cluster")
 	c.awaitWrites()
-	site.awaitFollowing(2)
+	site.awaitCaughtUp(site.awaitFollowing(2), c, "a") // the records may predate the suspension
 
-	out, err = c.Command(c.waitCtx(), "demote-cluster", "--hosts", hosts, "--yes")
-	require.NoError(t, err, out)
+	// The primary gives the other cluster a fixed 1.5 s to flush a marker, and otherwise refuses
+	// without stopping. A busy host can take longer, so only this refusal is retried.
+	require.NoError(t, testbed.Until(c.waitCtx(), pollInterval, "the demotion", func(ctx context.Context) error {
+		_, err := c.Command(ctx, "demote-cluster", "--hosts", hosts, "--yes")
+		if err != nil && !strings.Contains(err.Error(), "target standby did not flush") {
+			return testbed.FinalError{Err: err}
+		}
+		return err
+	}))
 	out, err = site.Command(site.waitCtx(), "promote-cluster", "--yes")
 	require.NoError(t, err, out)
 	promoted := site.awaitHealthy("")
