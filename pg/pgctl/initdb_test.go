@@ -32,14 +32,28 @@ func usualInitArgs() []string {
 // fullSegments configures a node for a test that depends on the WAL segment size.
 func fullSegments(cfg *pgctl.Config) { cfg.InitArgs = fullSegmentArgs() }
 
-// cachingInitdb is an initdb that runs the real one once and then copies its result. The format's
+// withTemplates configures a node for a test that needs the template databases, which cachingInitdb
+// drops. Any additional argument bypasses that cache.
+func withTemplates(cfg *pgctl.Config) { cfg.InitArgs = append(cfg.InitArgs, "--no-clean") }
+
+// cachingInitdb is an initdb that runs the real one once and then copies its result. It drops the
+// template databases, which are two thirds of the files in every copy and clone. The format's
 // arguments are the real program and the directory for the result.
 const cachingInitdb = `#!/bin/sh
 set -e
 [ "$1" = -D ] || exec %[1]q "$@"
 data=$2
 shift 2
-flock %[2]q sh -c '[ -d "$1/data" ] || { real=$0 cache=$1; shift; "$real" -D "$cache/new" "$@" && mv "$cache/new" "$cache/data"; }' %[1]q %[2]q "$@"
+exec 9<%[2]q
+flock 9
+if [ ! -d %[2]q/data ]; then
+	%[1]q -D %[2]q/new "$@"
+	for name in template0 template1; do
+		printf 'ALTER DATABASE %%s IS_TEMPLATE false\nDROP DATABASE %%s\n' $name $name
+	done | %[2]q/postgres --single -D %[2]q/new -c exit_on_error=on postgres
+	mv %[2]q/new %[2]q/data
+fi
+flock -u 9
 cp -a %[2]q/data/. "$data"
 `
 

@@ -96,7 +96,7 @@ func TestMain(m *testing.M) {
 		runAgent(text)
 		os.Exit(0)
 	}
-	testbed.SetParallelism(4) // many tests wait for PostgreSQL's timers
+	testbed.SetParallelism(6) // many tests wait for PostgreSQL's timers
 	code := m.Run()
 	removeGuard()
 	_ = os.RemoveAll(initCache.dir) // best-effort cleanup

@@ -15,7 +15,7 @@ import (
 func TestPermanentSlots(t *testing.T) {
 	t.Parallel()
 	logical := func(cfg *pgctl.Config) { cfg.Parameters["wal_level"] = "logical" }
-	a := newPrimary(t, "a", logical)
+	a := newPrimary(t, "a", withTemplates, logical)
 	a.sql("CREATE DATABASE app")
 	slots := []pg.Slot{
 		{Name: "cdc", Database: "app", Plugin: "pgoutput"},

@@ -13,7 +13,7 @@ import (
 // a consumer would receive.
 func TestUpgradeFindsUnreadChanges(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
+	a := newPrimary(t, "a", withTemplates, func(cfg *pgctl.Config) {
 		cfg.Parameters["wal_level"], cfg.Parameters["wal_compression"] = "logical", "on"
 	})
 	a.sql("SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')")

@@ -94,7 +94,7 @@ func StartEtcdCluster(tb TB, cfg EtcdConfig, n int) *EtcdCluster {
 func BuildEtcd(ctx context.Context, dir string) (string, error) {
 	program := filepath.Join(dir, "etcd")
 	// pghad embeds most of etcd, so using the same build flags lets this build hit the cache.
-	cmd := exec.CommandContext(ctx, "go", "build", "-o", program, "go.etcd.io/etcd/server/v3") //nolint:gosec // The directory is the caller's.
+	cmd := exec.CommandContext(ctx, "go", "build", "-ldflags=-s -w", "-o", program, "go.etcd.io/etcd/server/v3") //nolint:gosec // The directory is the caller's.
 	if output, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build etcd: %w: %s", err, bytes.TrimSpace(output))
 	}

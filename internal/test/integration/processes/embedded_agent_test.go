@@ -22,7 +22,7 @@ func TestEmbeddedAgent(t *testing.T) {
 	testbed.NeedPostgres(t)
 	dir := testbed.Dir(t)
 	agent, freeze := filepath.Join(dir, "policy"), filepath.Join(dir, "freeze")
-	output, err := exec.Command("go", "build", "-o", agent, "github.com/pghad/pghad/examples/policy").CombinedOutput()
+	output, err := exec.Command("go", "build", "-ldflags=-s -w", "-o", agent, "github.com/pghad/pghad/examples/policy").CombinedOutput()
 	require.NoError(t, err, "%s", output)
 	t.Setenv("FREEZE_FILE", freeze)
 	// The failover in this test follows the expiry of the lease. Fast failover would only replace a
