@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -103,6 +104,8 @@ func (r *relay) close() {
 func TestHalfOpenConnections(t *testing.T) {
 	t.Parallel()
 	c := newTolerantCluster(t, "a", "b", "c")
+	// A standby considers a restart after the election timeout, so the outage must last longer.
+	c.timing.ElectionTimeout, c.timing.Request = 5*time.Second, 2*time.Second
 	between := newRelay(t, c.nodes["a"].port)
 	port := between.port(t)
 	c.configure["a"] = func(cfg *ha.NodeConfig) { cfg.Port = port }
