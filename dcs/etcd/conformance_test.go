@@ -188,6 +188,9 @@ func TestConformance(t *testing.T) {
 	for name, binary := range versions {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			if name == "packaged" {
+				prove.OnlyExhaustive(t)
+			}
 			c := newCluster(t, binary(t), 1)
 			dcstest.Run(t, dcstest.Harness[*cluster]{
 				New:    func(*testing.T) *cluster { return c },

@@ -17,6 +17,7 @@ import (
 	"github.com/pghad/pghad/dcs/lock"
 	"github.com/pghad/pghad/dcs/memory"
 	"github.com/pghad/pghad/dcs/zk"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/storefault"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -62,6 +63,7 @@ var lockBackends = []lockBackend{
 		leaf:        inRealTime,
 		unreachable: func(ctx context.Context) (dcs.Store, error) { return openZooKeeper(ctx, "127.0.0.1:1") },
 		start: func(t *testing.T) func(*testing.T) lockConnect {
+			prove.OnlyExhaustive(t) // the conformance suite of dcs/zk also contends for a lock
 			server := testbed.StartZooKeeper(t)
 			return func(*testing.T) lockConnect {
 				return func(ctx context.Context) (dcs.Store, error) { return openZooKeeper(ctx, server.Address()) }

@@ -20,7 +20,7 @@ import (
 // on error paths. It is not parallel, so that no other test starts goroutines. For the in-memory
 // store, the synctest bubbles of the other tests perform the same check.
 func TestLockerLeavesNoGoroutine(t *testing.T) {
-	prove.SkipIfShort(t)
+	prove.OnlyExhaustive(t)
 	for _, backend := range lockBackends {
 		if backend.unreachable == nil {
 			continue

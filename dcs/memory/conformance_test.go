@@ -27,7 +27,7 @@ func TestConformance(t *testing.T) {
 
 func TestConformanceOutsideABubble(t *testing.T) {
 	t.Parallel()
-	prove.SkipIfShort(t)
+	prove.OnlyExhaustive(t)
 	h := dcstest.MemoryHarness(memory.Config{})
 	h.Leaf = nil
 	h.Traits.Linger = dcstest.RealTimeSlack // timers can fire late on a busy host

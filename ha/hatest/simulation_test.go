@@ -310,8 +310,8 @@ func TestPlans(t *testing.T) {
 		name := strings.TrimSuffix(filepath.Base(file), ".plan")
 		t.Run(name, func(t *testing.T) {
 			// The sample depends on the names, so that a new plan does not change it.
-			if crc32.ChecksumIEEE([]byte(name))%16 != 0 && !prove.Exhaustive() && !*sweep {
-				t.Skip("not in the sample; run it with PGHAD_EXHAUSTIVE=1")
+			if crc32.ChecksumIEEE([]byte(name))%16 != 0 && !*sweep {
+				prove.OnlyExhaustive(t)
 			}
 			text, err := os.ReadFile(file)
 			require.NoError(t, err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -171,6 +172,7 @@ func TestArchivePermitUnderGuard(t *testing.T) {
 // primary had not archived, regardless of its age, and reports no gap.
 func TestArchiveOutage(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	place := newArchive(t)
 	out := filepath.Join(string(place), "out-of-order")
 	command := func(cfg *pgctl.Config) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -39,6 +40,7 @@ func onXFS(t *testing.T, path string) {
 // full copy and leaves the old data unchanged. pg_wal is a symlink in this test.
 func TestCloneBesideWithReflinks(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	disk := ""
 	a, b := diverge(t, fullSegments, keepWAL, func(cfg *pgctl.Config) {
 		if cfg.Name == "a" {

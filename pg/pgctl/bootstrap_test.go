@@ -91,6 +91,7 @@ func TestRestoreToAPointInTime(t *testing.T) {
 // and that the restored files are kept for the next attempt.
 func TestRestoreCommandFails(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	place := newArchive(t)
 	a := newPrimary(t, "a", place.command)
 	backup := a.baseBackup()

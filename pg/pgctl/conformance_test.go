@@ -42,12 +42,12 @@ func TestConformance(t *testing.T) {
 		pgtest.AtOnce(*atOnce), pgtest.Scripts(*first, *scripts))
 }
 
-// quickRecipes lists the recipes that run by default, one for each kind of state change. `make
-// prove PART=conformance` runs all recipes.
-var quickRecipes = []string{
+// quickRecipes lists the recipes of `make test` and `make exhaustive`, which runs one for each kind
+// of state change. `make prove PART=conformance` runs all recipes.
+var quickRecipes = prove.Size([]string{"C01-seen-on-a-standby", "C24-promote", "C24-rewind"}, []string{
 	"C01-seen-on-a-standby", "C03-restart", "C04-names", "C09-half-a-record", "C11-before-the-record", "C13-past-the-fork",
 	"C16-fast-stop", "C20-slots", "C22-source-is-promoted", "C24-promote", "C24-rewind", "X01-paused",
-}
+})
 
 // frozenPromotions lists the recipes that promote a server while its checkpointer is frozen.
 var frozenPromotions = []string{"C04-own-setting", "C10-control-file", "C22-source-is-promoted", "X04-setting-from-empty"}

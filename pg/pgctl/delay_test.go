@@ -6,6 +6,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -73,6 +74,7 @@ func TestFenceKeepsTheDelay(t *testing.T) {
 // that it reaches by replaying all of its local WAL.
 func TestDelayedStandbyPosition(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	for name, write := range map[string]string{
 		"complete record":  "SELECT 1",
 		"segment switch":   "SELECT pg_switch_wal()",

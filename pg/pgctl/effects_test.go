@@ -231,6 +231,7 @@ func keepWAL(cfg *pgctl.Config) { cfg.Parameters["wal_keep_size"] = "8GB" }
 
 func TestAgentKilledInInit(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	forEachRunner(t, false, func(t *testing.T, by runnerKind) {
 		a := newNode(t, "a")
 		a.useRunner(by)

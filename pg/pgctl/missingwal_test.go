@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -14,6 +15,7 @@ import (
 // as corrupt, so that it can be re-cloned.
 func TestStandbyWithMissingWAL(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", fullSegments)
 	for _, lost := range []string{"checkpoint", "later"} {
 		b := newStandby(t, lost, a)

@@ -151,6 +151,7 @@ func TestRestoreChoosesTheTimelineOfTheTarget(t *testing.T) {
 
 func TestRestoreCrossesSkippedTimelines(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	f := newRestoreFixture(t)
 	early := f.insert("1")
 	for _, timeline := range []pg.Timeline{3, 7, 40} {
@@ -174,6 +175,7 @@ func TestRestoreCrossesSkippedTimelines(t *testing.T) {
 
 func TestRestoreRejectsAnArchiveWithAGap(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	f := newRestoreFixture(t)
 	f.insert("1")
 	f.primary.switchSegment()

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -28,6 +29,7 @@ var unstartableParameters = []struct {
 // such parameters before a server is started with them.
 func TestParametersThatDoNotStart(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	cfg := validConfig(t)
 	if version, err := pgctl.Version(cfg.BinDir); err != nil || version < 150000 {
 		testbed.Skipf(t, "PostgreSQL %s does not support a trial start", strconv.Itoa(version))

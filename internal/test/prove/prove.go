@@ -1,5 +1,5 @@
 // Package prove assigns tests to tiers. `make check` runs the quick tests, `make test` adds real
-// servers and a fixed sample of the simulations, `make exhaustive` runs the deterministic tests at
+// servers and a fixed sample of the simulations, `make exhaustive` runs all of their cases at
 // full size, and `make prove` runs the slow tests in named parts.
 package prove
 
@@ -11,7 +11,7 @@ import (
 // Enabled reports whether the slow tests were requested with PGHAD_PROVE=1.
 func Enabled() bool { return os.Getenv("PGHAD_PROVE") != "" }
 
-// Exhaustive reports whether deterministic tests must run all of their cases instead of a sample.
+// Exhaustive reports whether tests must run all of their cases instead of a sample.
 // PGHAD_EXHAUSTIVE=1 and PGHAD_PROVE=1 both request this.
 func Exhaustive() bool { return Enabled() || os.Getenv("PGHAD_EXHAUSTIVE") != "" }
 
@@ -21,6 +21,15 @@ func Size[T any](sample, full T) T {
 		return full
 	}
 	return sample
+}
+
+// OnlyExhaustive skips a test that must pass for every change but does not fit the budget of `make
+// test`.
+func OnlyExhaustive(tb testing.TB) {
+	tb.Helper()
+	if !Exhaustive() {
+		tb.Skip("not in the sample; run it with PGHAD_EXHAUSTIVE=1 or with: make exhaustive")
+	}
 }
 
 // Only skips the test unless the slow tests were requested. scripts/prove selects tests by
