@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -80,7 +81,7 @@ func TestUnusableStore(t *testing.T) {
 			t.Parallel()
 			env := longTimeouts(tt.env...)
 			if tt.timesOut {
-				env = append(tt.env, "PGHAD_TIMING_REQUEST=3s")
+				env = slices.Concat(tt.env, []string{"PGHAD_TIMING_REQUEST=3s"})
 			}
 			_, storeErr, err := probeStore(t, load(t, t.TempDir(), env...))
 			require.NoError(t, err, "the node retries, so this is not fatal")

@@ -92,7 +92,7 @@ func startFakeServer(t *testing.T, dir string, sharePort bool) (port, pid string
 	exited := make(chan error)
 	go func() { exited <- server.Wait() }()
 	t.Cleanup(func() {
-		<-exited
+		require.Error(t, <-exited, "a signal ends the process")
 		_, _ = tcp.Close(), socket.Close() // The port may already be closed.
 	})
 	return port, strconv.Itoa(server.Process.Pid)
