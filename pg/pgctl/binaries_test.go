@@ -18,7 +18,7 @@ func fakeBinaries(t *testing.T, version string) string {
 	dir := t.TempDir()
 	for _, name := range binaries {
 		script := "#!/bin/sh\necho \"" + name + " (PostgreSQL) " + version + "\"\n"
-		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(script), 0o755))
+		require.NoError(t, testbed.WriteExecutable(filepath.Join(dir, name), []byte(script)))
 	}
 	return dir
 }

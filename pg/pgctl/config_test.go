@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -97,7 +98,7 @@ func TestOldBinariesAreRefused(t *testing.T) {
 	cfg.BinDir = t.TempDir()
 	for _, name := range []string{"postgres", "initdb", "pg_controldata", "pg_rewind", "pg_basebackup"} {
 		script := "#!/bin/sh\necho 'postgres (PostgreSQL) 12.22'\n"
-		require.NoError(t, os.WriteFile(filepath.Join(cfg.BinDir, name), []byte(script), 0o755))
+		require.NoError(t, testbed.WriteExecutable(filepath.Join(cfg.BinDir, name), []byte(script)))
 	}
 	version, err := pgctl.Version(cfg.BinDir)
 	require.NoError(t, err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -35,11 +36,11 @@ func TestBinaryFaults(t *testing.T) {
 	cfg.BinDir = t.TempDir()
 	script := "#!/bin/sh\necho 'postgres (PostgreSQL) 12.22'\n"
 	for _, name := range []string{"postgres", "initdb", "pg_rewind", "pg_basebackup"} {
-		require.NoError(t, os.WriteFile(filepath.Join(cfg.BinDir, name), []byte(script), 0o755))
+		require.NoError(t, testbed.WriteExecutable(filepath.Join(cfg.BinDir, name), []byte(script)))
 	}
 	_, err = pgctl.New(cfg)
 	requireFault(t, err, pg.ErrUnsupported, cfg.BinDir)
-	require.NoError(t, os.WriteFile(filepath.Join(cfg.BinDir, "postgres"), []byte("#!/bin/sh\nexit 1\n"), 0o755))
+	require.NoError(t, testbed.WriteExecutable(filepath.Join(cfg.BinDir, "postgres"), []byte("#!/bin/sh\nexit 1\n")))
 	_, err = pgctl.New(cfg)
 	requireFault(t, err, pg.ErrBinaries, cfg.BinDir)
 	require.NoError(t, os.Chmod(filepath.Join(cfg.BinDir, "initdb"), 0o644))
@@ -189,7 +190,7 @@ func TestCloneRejectsOtherMajorVersion(t *testing.T) {
 			require.NoError(t, os.Symlink(filepath.Join(programs, name), filepath.Join(dir, name)))
 		}
 		script := "#!/bin/sh\n[ \"$1\" != --version ] && exec " + programs + "/postgres \"$@\"\necho 'postgres (PostgreSQL) " + version + "'\n"
-		require.NoError(t, os.WriteFile(filepath.Join(dir, "postgres"), []byte(script), 0o755))
+		require.NoError(t, testbed.WriteExecutable(filepath.Join(dir, "postgres"), []byte(script)))
 		require.NoError(t, b.Close())
 		b.cfg.BinDir = dir
 		b.open()

@@ -7,11 +7,11 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
-	"syscall"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/test/prove"
+	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -69,15 +69,12 @@ func createInitCache(bin string) (err error) {
 	if initCache.dir, err = os.MkdirTemp("", "pgctl-initdb"); err != nil {
 		return err
 	}
-	// A child that inherited the open script would make executing it fail with ETXTBSY.
-	syscall.ForkLock.RLock()
-	defer syscall.ForkLock.RUnlock()
 	programs, err := os.ReadDir(bin)
 	errs := []error{err, os.Chmod(initCache.dir, 0o777)} // the server's user stores the result here
 	for _, program := range programs {
 		original, link := filepath.Join(bin, program.Name()), filepath.Join(initCache.dir, program.Name())
 		if program.Name() == "initdb" {
-			errs = append(errs, os.WriteFile(link, fmt.Appendf(nil, cachingInitdb, original, initCache.dir), 0o755))
+			errs = append(errs, testbed.WriteExecutable(link, fmt.Appendf(nil, cachingInitdb, original, initCache.dir)))
 		} else {
 			errs = append(errs, os.Symlink(original, link))
 		}

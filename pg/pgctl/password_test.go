@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/testlog"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -29,7 +30,7 @@ func recordingBinaries(t *testing.T, bin string) (dir, logged string) {
 	require.NoError(t, os.Chmod(logged, 0o666)) // override the umask
 	for _, name := range []string{"postgres", "initdb", "pg_rewind", "pg_basebackup"} {
 		script := fmt.Sprintf("#!/bin/sh\n{ echo \"$0 $*\"; env; } >> %s\nexec %s \"$@\"\n", logged, filepath.Join(bin, name))
-		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(script), 0o755))
+		require.NoError(t, testbed.WriteExecutable(filepath.Join(dir, name), []byte(script)))
 	}
 	return dir, logged
 }

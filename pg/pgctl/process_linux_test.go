@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -170,7 +171,7 @@ func TestUnrecognizedServer(t *testing.T) {
 	program := filepath.Join(filepath.Dir(a.cfg.DataDir), "unheard-of")
 	text, err := os.ReadFile(filepath.Join(a.cfg.BinDir, "postgres"))
 	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(program, text, 0o755))
+	require.NoError(t, testbed.WriteExecutable(program, text))
 	pid := a.startManually(program)
 
 	status := a.status()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/test/testbed"
 )
 
 func TestChooseServers(t *testing.T) {
@@ -87,7 +88,7 @@ func TestPsql(t *testing.T) {
 	a := &app{Streams: Streams{Out: &out, Err: &errs, Env: []string{"PGHOST=elsewhere", "PGUSER=app"}}}
 	dir := t.TempDir()
 	program := "#!/bin/sh\necho \"$PGHOST $PGPORT $PGTARGETSESSIONATTRS $PGUSER $*\"; exit 3\n"
-	require.NoError(t, os.WriteFile(dir+"/psql", []byte(program), 0o700))
+	require.NoError(t, testbed.WriteExecutable(dir+"/psql", []byte(program)))
 	err := a.runPsql(dir, servers{Hosts: []string{"a", "b"}, Ports: []int{1, 2}, Session: "any"}, []string{"-c", "select 1"})
 	require.EqualError(t, err, "psql exited with status 3")
 	require.Equal(t, 3, exitCode(err))

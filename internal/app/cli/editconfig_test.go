@@ -167,7 +167,7 @@ func TestEditConfigInEditor(t *testing.T) {
 	dir := t.TempDir()
 	editor := func(name, script string) []string {
 		path := filepath.Join(dir, name)
-		require.NoError(t, os.WriteFile(path, []byte("#!/bin/sh\n"+script+"\n"), 0o700))
+		require.NoError(t, testbed.WriteExecutable(path, []byte("#!/bin/sh\n"+script+"\n")))
 		return []string{"EDITOR=" + path, "PATH=" + os.Getenv("PATH"), "TMPDIR=" + dir}
 	}
 	edit := func(env []string, more ...string) result {

@@ -101,7 +101,7 @@ func lastLine(text string) string {
 func fakeBinary(t *testing.T, dir, name, version string) {
 	t.Helper()
 	script := "#!/bin/sh\necho \"" + name + " (PostgreSQL) " + version + "\"\n"
-	require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(script), 0o755))
+	require.NoError(t, testbed.WriteExecutable(filepath.Join(dir, name), []byte(script)))
 }
 
 func TestRunRefusesInvalidSetup(t *testing.T) {

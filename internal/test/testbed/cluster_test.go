@@ -52,7 +52,7 @@ func fakeCluster(t *testing.T) (*Cluster, string) {
 	t.Helper()
 	dir := Dir(t)
 	program := filepath.Join(dir, "agent.sh")
-	require.NoError(t, os.WriteFile(program, []byte(standIn), 0o755))
+	require.NoError(t, WriteExecutable(program, []byte(standIn)))
 	c, err := NewCluster(ClusterConfig{
 		Binary: program, Dir: dir, BinDir: "/nowhere", Store: StoreOf(StoreEtcd, []string{"http://127.0.0.1:1"}), Timing: ha.Timing{TTL: 3 * time.Second},
 	})
