@@ -90,7 +90,7 @@ func isProcessOf(pid int, data os.FileInfo) (bool, error) {
 			return false, nil
 		}
 	}
-	cwd, err := readAsUser(pid, owner, "cwd", os.Stat)
+	cwd, err := readAsUserWithRetry(pid, owner, "cwd", os.Stat)
 	switch {
 	case isGone(err), errors.Is(err, errOtherUser):
 		return false, nil

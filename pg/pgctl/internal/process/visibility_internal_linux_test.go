@@ -23,3 +23,17 @@ func TestProcessExitsDuringRead(t *testing.T) {
 	})
 	require.True(t, isGone(err), "%v", err)
 }
+
+// Only a denial that persists is reported as a permission problem.
+func TestAccessIsDeniedBriefly(t *testing.T) {
+	t.Parallel()
+	for denials, want := range map[int]error{5: nil, 1000: os.ErrPermission} {
+		_, err := readAsUserWithRetry(os.Getpid(), uint32(os.Geteuid()), "cwd", func(string) (string, error) {
+			if denials--; denials >= 0 {
+				return "", os.ErrPermission
+			}
+			return "", nil
+		})
+		require.ErrorIs(t, err, want)
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"sync"
 	"syscall"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -96,6 +97,20 @@ func readAsUser[T any](pid int, uid uint32, name string, read func(path string) 
 		}
 	}
 	return seen, err
+}
+
+// readAsUserWithRetry is like readAsUser, for a read whose denial fails an operation. Access to a
+// short-lived process can be denied briefly, so only a denial that persists shows that this process
+// lacks a privilege.
+func readAsUserWithRetry[T any](pid int, uid uint32, name string, read func(path string) (T, error)) (T, error) {
+	const longestPause = 256 * time.Millisecond
+	for pause := time.Millisecond; ; pause *= 2 {
+		seen, err := readAsUser(pid, uid, name, read)
+		if !errors.Is(err, os.ErrPermission) || pause > longestPause {
+			return seen, err
+		}
+		time.Sleep(pause)
+	}
 }
 
 // userOf returns the user and the group that a process runs as.
