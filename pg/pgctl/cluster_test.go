@@ -66,6 +66,7 @@ func newNode(tb testing.TB, name string, edit ...func(*pgctl.Config)) *node {
 		Parameters:          map[string]string{"shared_buffers": "16MB", "max_connections": "30", "autovacuum": "off"},
 		InitArgs:            usualInitArgs(),
 		ConnectTimeout:      testTimeout / 3, // connecting can be slow on a busy host
+		SelfCheckTimeout:    testTimeout / 3, // a check that must time out uses shortCtx
 		HBA:                 []string{"local all client trust"},
 		Logger:              slog.New(slog.NewTextHandler(tb.Output(), &slog.HandlerOptions{Level: slog.LevelError + 1})),
 	}

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -105,7 +104,6 @@ func TestSelfCheckOfAFrozenDisk(t *testing.T) {
 		disk = filepath.Join(filepath.Dir(cfg.DataDir), "disk")
 		mountLoop(t, disk)
 		cfg.DataDir = filepath.Join(disk, "data")
-		cfg.SelfCheckTimeout = 300 * time.Millisecond
 	})
 	require.NoError(t, a.SelfCheck(a.ctx()))
 	run := func(flag string) error { return exec.Command("fsfreeze", flag, disk).Run() }
@@ -119,7 +117,7 @@ func TestSelfCheckOfAFrozenDisk(t *testing.T) {
 	}
 	freeze()
 	t.Cleanup(thaw)
-	require.ErrorIs(t, a.SelfCheck(a.ctx()), context.DeadlineExceeded)
+	require.ErrorIs(t, a.SelfCheck(a.shortCtx()), context.DeadlineExceeded)
 	for range 3 {
 		require.ErrorContains(t, a.SelfCheck(a.ctx()), "has not finished")
 	}
@@ -127,12 +125,10 @@ func TestSelfCheckOfAFrozenDisk(t *testing.T) {
 
 	// Let the disk complete the write, and then freeze it again.
 	thaw()
-	a.await("the write finishes", func() bool {
-		return a.sql("SELECT count(*) FROM pg_stat_activity WHERE pid <> pg_backend_pid() AND state = 'active' AND query LIKE '%self-check%'") == "0"
-	})
+	a.await("the write finishes", a.SelfWriteFinished)
 	freeze()
-	a.await("the completed write satisfies the next check", func() bool { return a.SelfCheck(a.ctx()) == nil })
-	require.ErrorIs(t, a.SelfCheck(a.ctx()), context.DeadlineExceeded, "the completed write must count only once")
+	require.NoError(t, a.SelfCheck(a.ctx()), "the completed write must satisfy the next check")
+	require.ErrorIs(t, a.SelfCheck(a.shortCtx()), context.DeadlineExceeded, "the completed write must count only once")
 	thaw()
 	a.await("the self-check succeeds again", func() bool { return a.SelfCheck(a.ctx()) == nil })
 }

@@ -217,7 +217,12 @@ func TestMissingHistoryFault(t *testing.T) {
 
 func TestPermissionFaults(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", func(cfg *pgctl.Config) { cfg.ReloadTimeout = 200 * time.Millisecond })
+	a := newPrimary(t, "a")
+	setTimeout := func(timeout time.Duration) {
+		require.NoError(t, a.Close())
+		a.cfg.ReloadTimeout = timeout
+		a.open()
+	}
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	owner, err := os.Stat(a.cfg.DataDir)
 	require.NoError(t, err)
@@ -226,9 +231,11 @@ func TestPermissionFaults(t *testing.T) {
 	for _, name := range []string{"pg_xact", "base"} {
 		path := filepath.Join(a.cfg.DataDir, name)
 		require.NoError(t, os.Chmod(path, 0))
+		setTimeout(200 * time.Millisecond)
 		requireFault(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}), pg.ErrPermission, a.cfg.DataDir)
 		require.Equal(t, pg.HealthDead, a.status().Health)
 		require.NoError(t, os.Chmod(path, 0o700))
+		setTimeout(testTimeout / 3)
 		require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
 		require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	}

@@ -125,11 +125,9 @@ func (w *wiretap) counts() (connections, flights, cancels int) {
 	return w.connections, w.flights, w.cancels
 }
 
-// longTimeouts keeps status queries and self-checks from timing out on a busy host. A step that
-// expects a timeout uses shortCtx.
-func longTimeouts(cfg *pgctl.Config) {
-	cfg.StatementTimeout, cfg.SelfCheckTimeout = testTimeout/3, testTimeout/3
-}
+// longTimeouts keeps status queries from timing out on a busy host. A step that expects a timeout
+// uses shortCtx.
+func longTimeouts(cfg *pgctl.Config) { cfg.StatementTimeout = testTimeout / 3 }
 
 // shortCtx returns a context for a call that the server will not answer.
 func (n *node) shortCtx() context.Context {
