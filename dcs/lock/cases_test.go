@@ -457,6 +457,7 @@ func lockWallClockStep(b *lockBench) {
 	wall.step(-time.Hour)
 	b.renewed(again, 1)
 	f.SetRule(storefault.Partitioned)
+	wall.step(-time.Hour) // the last renewal has read the wall clock again
 	require.ErrorIs(t, b.ended(again), lock.ErrExpired, "the monotonic clock must still expire the lease")
 }
 
