@@ -23,7 +23,7 @@ check: vet ## run go vet and the tests that need no server and no root
 test: ## run the unit tests, a sample of the simulations, and real servers and clusters
 	@scripts/test
 
-exhaustive: ## run all stored plans and exhaustive searches, and the race detector
+exhaustive: ## run the cases that make test leaves out, and the race detector
 	@scripts/test --exhaustive
 
 prove: ## run the slow tests (PART=... TIME=3m selects some; PART=--list lists them)
