@@ -238,6 +238,7 @@ func (l *Locker) Acquire(ctx context.Context, key string, value []byte) (*Lease,
 	defer l.acquiring.Add(-1)
 
 	var updates <-chan dcs.Update
+	var watched bool  // a watch has been started
 	var seenHeld bool // the last update of the watch showed the lock as held
 	var reason error
 	waits := waitReporter{locker: l, key: key}
@@ -273,7 +274,12 @@ func (l *Locker) Acquire(ctx context.Context, key string, value []byte) (*Lease,
 			continue
 		}
 		if updates == nil {
-			updates = l.cfg.Store.Watch(ctx, key)
+			// A closed store ends every watch at once, and an attempt on this Locker's own lock does
+			// not reach the store to find that out. Without a pause, the loop would spin.
+			if watched && timectx.Sleep(ctx, l.cfg.Clock, pause) != nil {
+				continue
+			}
+			updates, watched = l.cfg.Store.Watch(ctx, key), true
 		}
 		// The timer is only a fallback for a watch that misses the release. With many waiters, skip
 		// some retries while the watch shows the lock as held, so that their total rate is bounded.
