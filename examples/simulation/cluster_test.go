@@ -113,8 +113,9 @@ func replay(t *testing.T, file string) {
 	require.Nil(t, r.Violation)
 }
 
-// TestClusterBugIsFound verifies that the simulator detects the deliberate bug and shrinks the
-// failure to a small part of the incidents. How many the bug needs depends on the seed.
+// TestClusterBugIsFound verifies that the simulator detects the deliberate bug. With
+// PGHAD_EXHAUSTIVE=1, it also shrinks the failure to a small part of the incidents. How many the
+// bug needs depends on the seed.
 func TestClusterBugIsFound(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run it without -short")

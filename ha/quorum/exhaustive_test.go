@@ -84,7 +84,7 @@ func (u *universe) end(s state) string {
 
 // exhaustive makes the tests explore all faults in combination and to a greater depth. This takes
 // two minutes and several gigabytes of memory. By default, the tests explore a few faults at a time
-// and take seconds.
+// and take seconds, and they cover the larger clusters only with PGHAD_EXHAUSTIVE=1.
 var exhaustive = flag.Bool("exhaustive", false, "explore small clusters with all faults combined")
 
 // TestEveryStateOfSmallClusters explores all events for one and two standbys: commits, flushes,

@@ -42,8 +42,8 @@ func TestConformance(t *testing.T) {
 		pgtest.AtOnce(*atOnce), pgtest.Scripts(*first, *scripts))
 }
 
-// quickRecipes lists the recipes of `make test` and `make exhaustive`, which runs one for each kind
-// of state change. `make prove PART=conformance` runs all recipes.
+// quickRecipes lists the recipes that run by default. `make exhaustive` runs one for each kind of
+// state change, and `make prove PART=conformance` runs all recipes.
 var quickRecipes = prove.Size([]string{"C01-seen-on-a-standby", "C24-promote", "C24-rewind"}, []string{
 	"C01-seen-on-a-standby", "C03-restart", "C04-names", "C09-half-a-record", "C11-before-the-record", "C13-past-the-fork",
 	"C16-fast-stop", "C20-slots", "C22-source-is-promoted", "C24-promote", "C24-rewind", "X01-paused",
