@@ -114,8 +114,8 @@ func replay(t *testing.T, file string) {
 }
 
 // TestClusterBugIsFound verifies that the simulator detects the deliberate bug. With
-// PGHAD_EXHAUSTIVE=1, it also shrinks the failure to a small part of the incidents. How many the
-// bug needs depends on the seed.
+// PGHAD_EXHAUSTIVE=1, it also shrinks the failure to a small part of the incidents. The number that
+// remains depends on the seed.
 func TestClusterBugIsFound(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run it without -short")
