@@ -196,6 +196,7 @@ type Receiver struct {
 	Port     int    // sender_port
 	Slot     string
 	Timeline Timeline // received_tli
+	PID      int      // changes whenever the standby reconnects
 }
 
 // Walsender is a row of pg_stat_replication.
