@@ -8,10 +8,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/pghad/pghad/ha/election"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/test/simworld"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -127,37 +125,47 @@ func (s *simulation) endMaintenance() {
 	s.operate(func(ctx context.Context, d *console) error { return d.maintenance(ctx, false) })
 }
 
-// cleanUp performs the operator actions that are needed after the faults are healed:
+// intervene records that the simulated operator acts on the healed cluster. The reason starts with
+// a constant text, which a colon separates from any details.
+func (s *simulation) intervene(reason string) {
+	s.world.Printf("=== operator intervenes: %s", reason)
+	s.result.Interventions = append(s.result.Interventions, reason)
+}
+
+// cleanUp performs routine operator actions after the faults are healed. It first gives the nodes
+// checkBlockedEvery to recover by themselves. Actions that can lose data belong in blockers.
 //
-//   - It cancels a switchover that is scheduled far in the future because of a wrong clock.
+//   - It cancels a switchover that is still scheduled, for example because of a wrong clock.
 //   - It rebuilds the records of a wiped or restored store.
-//   - It forces an election that has only doubtful votes and whose other voters are permanently
-//     down.
 //   - It ends maintenance mode. That can still be on if the store applied a request after the
 //     operator gave up, or if the node that must confirm the end was lost.
 func (s *simulation) cleanUp() {
-	due := s.records.SwitchoverState.Value == record.SwitchoverScheduled && !s.records.Switchover.Value.Due.IsZero()
-	if s.Healed && due && s.world.Now()-s.lastCancel >= 2*operatorTimeout {
-		s.lastCancel = s.world.Now()
+	now := s.world.Now()
+	if !s.Healed || now < s.plan.Length+checkBlockedEvery {
+		return
+	}
+	scheduled := s.records.SwitchoverState.Value == record.SwitchoverScheduled && !s.records.Switchover.Value.Due.IsZero()
+	if scheduled && now-s.lastCancel >= 2*operatorTimeout {
+		s.lastCancel = now
+		s.intervene("a switchover is still scheduled")
 		s.operate(func(ctx context.Context, d *console) error { return d.cancel(ctx) })
 	}
-	if s.Healed && s.staleStore && s.rebuilt == 0 {
-		s.rebuilt = s.world.Now()
+	if s.staleStore && s.rebuilt == 0 {
+		s.rebuilt = now
+		s.intervene("the nodes have not rebuilt the records")
 		s.operate(func(ctx context.Context, d *console) error { return d.rebuild(ctx, s.isPermanentlyOff) })
 	}
-	if s.Healed && !s.records.Leader.Held() && s.world.Now()-s.decided >= 2*operatorTimeout && s.electionInDoubt() {
-		s.decided = s.world.Now()
-		s.operate(func(ctx context.Context, d *console) error { return d.failover(ctx, "", true, s.isOff) })
-	}
 	m := s.records.Maintenance
-	if !s.Healed || !m.On() || s.world.Now()-s.lastResume < 2*operatorTimeout {
+	if !m.On() || now-s.lastResume < 2*operatorTimeout {
 		return
 	}
 	if m.Mode.Value == record.MaintenanceOn {
+		s.intervene("maintenance mode is still on")
 		s.endMaintenance()
 	} else if !slices.Contains(s.core(), m.Master.Value) {
-		s.lastResume = s.world.Now()
-		s.operate(func(ctx context.Context, d *console) error { return d.retry(ctx, d.cmd.ForceMaintenanceOff) })
+		s.lastResume = now
+		s.intervene("the primary cannot confirm the end of maintenance mode")
+		s.forceMaintenanceOff()
 	}
 }
 
@@ -246,16 +254,31 @@ var _ pg.Warrant = unlimitedLease{}
 func (unlimitedLease) Check() error     { return nil }
 func (unlimitedLease) Until() time.Time { return simworld.Epoch.Add(simworld.Never) }
 
-// electionInDoubt reports whether an operator must decide an election. That is the case if the
-// election is blocked because a voter's disk may have lost WAL (a doubtful vote), and all missing
-// voters are permanently down.
-func (s *simulation) electionInDoubt() bool {
-	kvs, err := s.world.Store().List(context.Background(), s.keys.Prefix())
-	if err != nil {
-		return false
+// blockedByDoubt detects an election that no timeout will decide. All remaining votes that could
+// decide it are doubtful, which means that the voter's disk may have lost WAL, and a missing voter
+// is permanently down. The nodes must finish the election by themselves if a quorum of at least two
+// voters remains, or if commits waited for no standby.
+func (s *simulation) blockedByDoubt() string {
+	recorded := s.records.Quorum.Value
+	if s.records.Leader.Held() || recorded.K == 0 {
+		return ""
 	}
-	now := record.Parse(s.keys, kvs)
-	plan := election.Choose(clusterstate.Election(now))
-	return now.Failover.Value.Phase == record.PhaseFencing && plan.Code == election.CodeInDoubt &&
-		!slices.ContainsFunc(plan.Missing, func(m quorum.Member) bool { return !s.isPermanentlyOff(m.Node) })
+	voters, doubtful, down := 0, "", ""
+	for _, m := range recorded.D() {
+		switch {
+		case s.isPermanentlyOff(m.Node):
+			down = m.Node
+		case s.isOff(m) || s.damaged[m]:
+		case s.world.host(m.Node).disk.Doubt != "":
+			voters, doubtful = voters+1, m.Node
+		case m == recorded.Primary:
+			return "" // its vote decides the election
+		default:
+			voters++
+		}
+	}
+	if doubtful == "" || down == "" || voters >= max(len(recorded.D())-recorded.K, 2) {
+		return ""
+	}
+	return fmt.Sprintf("too few reliable votes: %s may have lost WAL, and %s is permanently down", doubtful, down)
 }

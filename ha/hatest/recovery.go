@@ -27,6 +27,7 @@ var blockers = []blocker{
 	{(*simulation).blockedByMaxLag, (*simulation).forceFailover},
 	{(*simulation).blockedByNoFailover, (*simulation).forceFailover},
 	{(*simulation).blockedByDamage, (*simulation).forceFailover},
+	{(*simulation).blockedByDoubt, (*simulation).forceFailover},
 	{(*simulation).blockedByLostHistory, (*simulation).repairLostHistory},
 }
 
@@ -49,7 +50,7 @@ func (s *simulation) recovers(healthy func() bool) bool {
 		left -= checkBlockedEvery
 		reason, resolve := s.blocked()
 		if reason != "" && reason == previous && interventions < maxInterventions {
-			s.world.Printf("=== operator intervenes: %s", reason)
+			s.intervene(reason)
 			s.world.Reach(markUnblocked)
 			resolve(s)
 			s.world.Settle()

@@ -33,6 +33,9 @@ type Result struct {
 	Failovers int // promotions after the first term
 	// LongestOutage is the longest time between two acknowledged commits before the faults ended.
 	LongestOutage time.Duration
+	// Interventions lists the reason for each action that the simulated operator took after the
+	// faults ended. It does not include the plan's own incidents.
+	Interventions []string
 
 	Operations int // inserts attempted by clients that may use any server
 	Succeeded  int
@@ -140,7 +143,6 @@ type simulation struct {
 	lastResume time.Duration
 	// lastCancel is when an operator last canceled a scheduled switchover.
 	lastCancel time.Duration
-	decided    time.Duration // when an operator last forced an election; see electionInDoubt
 	// rebuilt is when an operator started to rebuild the records after the faults were healed.
 	rebuilt time.Duration
 	copied  []dcs.KV        // the records saved by dcs-copy, for dcs-restore

@@ -62,10 +62,14 @@ type summary struct {
 	simulated                                                time.Duration
 	operations, succeeded                                    int
 	points, reached, excuses, matrix                         map[string]int
+	interventions, assisted                                  int            // assisted counts the runs with an intervention
+	reasons                                                  map[string]int // interventions by reason
 }
 
 func newSummary() *summary {
-	return &summary{points: map[string]int{}, reached: map[string]int{}, excuses: map[string]int{}, matrix: map[string]int{}}
+	return &summary{
+		points: map[string]int{}, reached: map[string]int{}, excuses: map[string]int{}, matrix: map[string]int{}, reasons: map[string]int{},
+	}
 }
 
 func (s *summary) add(r hatest.Result) {
@@ -77,6 +81,12 @@ func (s *summary) add(r hatest.Result) {
 		s.excused++
 		kind, _, _ := strings.Cut(r.Excuse, ":")
 		s.excuses[kind]++
+	}
+	s.interventions += len(r.Interventions)
+	s.assisted += min(len(r.Interventions), 1)
+	for _, reason := range r.Interventions {
+		kind, _, _ := strings.Cut(reason, ":")
+		s.reasons["intervention: "+kind]++
 	}
 	if len(r.Plan.Incidents) > 1 { // a single incident is often one that must not cause a failover
 		s.faulty++
@@ -102,8 +112,9 @@ func (s *summary) add(r hatest.Result) {
 }
 
 func (s *summary) line(cpu time.Duration) string {
-	return fmt.Sprintf("seeds=%d failures=%d excused=%d events=%d simulated=%s failovers=%d speed=%.0fx",
-		s.runs, s.failures, s.excused, s.events, s.simulated.Round(time.Second), s.failovers, s.simulated.Seconds()/cpu.Seconds())
+	return fmt.Sprintf("seeds=%d failures=%d excused=%d interventions=%d assisted=%d events=%d simulated=%s failovers=%d speed=%.0fx",
+		s.runs, s.failures, s.excused, s.interventions, s.assisted, s.events, s.simulated.Round(time.Second), s.failovers,
+		s.simulated.Seconds()/cpu.Seconds())
 }
 
 // unreached returns the coverage marks that the given number of seeds should have reached but did
@@ -212,6 +223,9 @@ func TestSimulation(t *testing.T) {
 		if r.Excuse != "" {
 			printf("seed=%d excuse=%q nodes=%d core=%v leaves=%q\n", seed, r.Excuse, r.Plan.Nodes, r.Plan.Core, r.Plan.Leaves)
 		}
+		for _, reason := range r.Interventions {
+			printf("seed=%d intervention=%q\n", seed, reason)
+		}
 		if r.Violation != nil {
 			t.Errorf("seed %d: %s", seed, r.Violation)
 			printf("seed=%d failure=%q\n", seed, r.Violation)
@@ -220,7 +234,7 @@ func TestSimulation(t *testing.T) {
 	}
 	printf("%s\n", sum.line(cpuTime()-began))
 	if *marks {
-		for _, m := range []map[string]int{sum.points, sum.reached, sum.matrix, sum.excuses} {
+		for _, m := range []map[string]int{sum.points, sum.reached, sum.matrix, sum.excuses, sum.reasons} {
 			for _, k := range slices.Sorted(maps.Keys(m)) {
 				printf("%8d %s\n", m[k], k)
 			}
@@ -265,7 +279,7 @@ func TestPlan(t *testing.T) {
 		p, _ = withDefaultSilence(p)
 	}
 	r := hatest.Simulate(t, p, os.Stdout)
-	printf("violation=%v excuse=%q failovers=%d trace=%016x\n", r.Violation, r.Excuse, r.Failovers, r.Trace)
+	printf("violation=%v excuse=%q failovers=%d interventions=%d trace=%016x\n", r.Violation, r.Excuse, r.Failovers, len(r.Interventions), r.Trace)
 	require.Nil(t, r.Violation)
 }
 
