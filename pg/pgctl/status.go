@@ -284,7 +284,7 @@ SELECT json_build_object(
  'revision', current_setting('` + conf.RevisionParameter + `', true),
  'started', to_char(pg_postmaster_start_time() AT TIME ZONE 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"'),
  'startup', (SELECT wait_event FROM pg_stat_get_activity(NULL) WHERE backend_type = 'startup'),
- 'receiver', (SELECT json_build_object('state', status, 'host', sender_host, 'port', sender_port, 'slot', slot_name, 'timeline', received_tli)
+ 'receiver', (SELECT json_build_object('state', status, 'host', sender_host, 'port', sender_port, 'slot', slot_name, 'timeline', received_tli, 'pid', pid)
    FROM pg_stat_wal_receiver WHERE status IS DISTINCT FROM 'connecting'),
  'senders', ` + sendersQuery + `,
  'slots', (SELECT json_object_agg(slot_name, coalesce(restart_lsn, '0/0')) FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary),
@@ -340,6 +340,7 @@ type receiverRow struct {
 	Port     int         `json:"port"`
 	Slot     string      `json:"slot"`
 	Timeline pg.Timeline `json:"timeline"`
+	PID      int         `json:"pid"`
 }
 
 // sendersQuery reads the walsenders as one JSON value, which decodes into senderRows. It excludes
