@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -187,32 +188,37 @@ func TestCloneCommand(t *testing.T) {
 	require.Equal(t, "1", b.sql("SELECT count(*) FROM t"))
 }
 
-// TestCloneReportsProgress verifies that Copying reports the progress of a clone.
+// TestCloneReportsProgress verifies that Copying reports the progress of a clone. A small copy can
+// finish between two calls, so pg_basebackup does not exit until the test has seen its progress.
 func TestCloneReportsProgress(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a")
-	b := newNode(t, "b")
+	a, b := newPrimary(t, "a"), newNode(t, "b")
+	programs, dir := b.cfg.BinDir, testbed.Dir(t)
+	require.NoError(t, os.Chmod(dir, 0o755))
+	for _, name := range []string{"postgres", "initdb", "pg_rewind"} {
+		require.NoError(t, os.Symlink(filepath.Join(programs, name), filepath.Join(dir, name)))
+	}
+	seen := filepath.Join(dir, "seen")
+	script := "#!/bin/sh\n" + programs + "/pg_basebackup \"$@\" || exit\n[ \"$1\" = --version ] || until [ -e " + seen + " ]; do sleep 0.05; done\n"
+	require.NoError(t, testbed.WriteExecutable(filepath.Join(dir, "pg_basebackup"), []byte(script)))
+	require.NoError(t, b.Close())
+	b.cfg.BinDir = dir
+	b.open()
+
 	done := make(chan error, 1)
 	go func() {
 		_, err := b.Clone(b.ctx(), a.up("b"))
 		done <- err
 	}()
-	var most pg.Copying
-	look := time.NewTicker(time.Millisecond)
-	defer look.Stop()
-	for ended := false; !ended; {
+	for copying := (pg.Copying{}); copying.Done == 0 || copying.Total == 0; copying, _ = b.Copying() {
 		select {
 		case err := <-done:
-			require.NoError(t, err)
-			ended = true
-		case <-look.C:
-			if copying, ok := b.Copying(); ok && copying.Done >= most.Done {
-				most = copying
-			}
+			t.Fatalf("the clone ended without progress: %v", err)
+		case <-time.After(10 * time.Millisecond):
 		}
 	}
-	require.NotZero(t, most.Total)
-	require.NotZero(t, most.Done)
+	require.NoError(t, os.WriteFile(seen, nil, 0o644))
+	require.NoError(t, <-done)
 }
 
 func TestMemberSlotsTTL(t *testing.T) {
