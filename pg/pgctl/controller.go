@@ -18,6 +18,7 @@ var (
 	_ pg.Controller        = (*Controller)(nil)
 	_ pg.StreamChecker     = (*Controller)(nil)
 	_ pg.AccessKeeper      = (*Controller)(nil)
+	_ pg.WALComparer       = (*Controller)(nil)
 	_ pg.Pinger            = (*Controller)(nil)
 	_ pg.DeadlineSetter    = (*Controller)(nil)
 	_ pg.DeadlineShortener = (*Controller)(nil)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
@@ -267,6 +268,28 @@ func (c *Controller) Identify(ctx context.Context, up pg.Upstream) (pg.Remote, e
 func (c *Controller) CheckStream(ctx context.Context, up pg.Upstream, own pg.Position) error {
 	if err := c.peers.checkStream(ctx, up, own); err != nil {
 		return fmt.Errorf("stream from %s: %w", up.Address(), err)
+	}
+	return nil
+}
+
+// Fingerprint implements pg.WALComparer. The digest covers the record and up to 64 kB of WAL before
+// it. Two servers may return different digests for the same record, so use CompareWAL to compare
+// them. A record that starts more than 2 MB before the position is not found.
+func (c *Controller) Fingerprint(_ context.Context, at pg.Position) (pg.Fingerprint, error) {
+	f, err := datadir.Fingerprint(c.dataPath("pg_wal"), at)
+	if err != nil {
+		return pg.Fingerprint{}, fmt.Errorf("could not fingerprint local WAL: %w", err)
+	}
+	return f, nil
+}
+
+// CompareWAL implements pg.WALComparer. It also returns pg.ErrDiverged if the other server's
+// timeline history excludes the record, even if the server no longer has WAL at that position. If
+// the replication role may not read files, the WAL is fetched with the replication protocol. If the
+// server refuses that too, the error wraps errors.ErrUnsupported.
+func (c *Controller) CompareWAL(ctx context.Context, up pg.Upstream, f pg.Fingerprint) error {
+	if err := c.peers.compareWAL(ctx, up, f); err != nil {
+		return fmt.Errorf("could not find WAL position %s on %s: %w", f.Position.LSN, up.Address(), err)
 	}
 	return nil
 }

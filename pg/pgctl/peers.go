@@ -3,11 +3,8 @@ package pgctl
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"strconv"
 	"strings"
 
@@ -135,20 +132,26 @@ func (p *peers) identify(ctx context.Context, up pg.Upstream) (remote pg.Remote,
 			return remote, err
 		}
 	}
-	if remote.Lineage.Timeline == 1 {
-		return remote, nil
+	remote.Lineage.History, err = fetchHistory(ctx, s, up.Address(), remote.Lineage.Timeline)
+	return remote, err
+}
+
+// fetchHistory returns the history of a timeline of the server at address.
+func fetchHistory(ctx context.Context, s *client.Session, address string, timeline pg.Timeline) (history pg.History, err error) {
+	if timeline == 1 {
+		return history, nil
 	}
-	text, err := historyText(ctx, s, remote.Lineage.Timeline)
+	text, err := historyText(ctx, s, timeline)
 	if client.SQLState(err) == client.UndefinedFile {
-		err = &pg.FaultError{Kind: pg.ErrNoHistory, Path: datadir.HistoryName(remote.Lineage.Timeline), Address: up.Address(), Err: err, Remedy: diagnose.HistoryRemedy}
+		err = &pg.FaultError{Kind: pg.ErrNoHistory, Path: datadir.HistoryName(timeline), Address: address, Err: err, Remedy: diagnose.HistoryRemedy}
 	}
 	if err != nil {
-		return remote, err
+		return nil, err
 	}
-	if remote.Lineage.History, err = pg.ParseHistory(text); err != nil {
-		return remote, fmt.Errorf("parse history of timeline %d: %w", remote.Lineage.Timeline, err)
+	if history, err = pg.ParseHistory(text); err != nil {
+		return nil, fmt.Errorf("could not parse history of timeline %d: %w", timeline, err)
 	}
-	return remote, nil
+	return history, nil
 }
 
 // identifyQuery reads the values that the replication protocol does not provide.
@@ -257,28 +260,18 @@ func (p *peers) tryAccess(ctx context.Context, up pg.Upstream, kind string, ask 
 }
 
 func (p *peers) checkStream(ctx context.Context, up pg.Upstream, own pg.Position) error {
-	s, remote, err := p.openReplication(ctx, up)
+	w, err := p.openWAL(ctx, up)
 	if err != nil {
 		return err
 	}
+	s, remote := w.session, w.remote
 	defer s.Close()
 	ctx, cancel := p.withStatementTimeout(ctx, "check for required WAL")
 	defer cancel()
 	if err := p.checkHistories(ctx, s, up, max(2, own.Timeline), remote.Lineage.Timeline); err != nil {
 		return err
 	}
-	row, err := s.Row(ctx, "SELECT pg_size_bytes(current_setting('wal_segment_size')), current_setting('wal_block_size')")
-	if err != nil {
-		return err
-	}
-	var geometry datadir.Geometry
-	var errSegment, errPage error
-	geometry.Segment, errSegment = strconv.ParseUint(row[0], 10, 64)
-	geometry.Page, errPage = strconv.ParseUint(row[1], 10, 64)
-	if err := errors.Join(errSegment, errPage); err != nil {
-		return fmt.Errorf("parse WAL segment size: %w", err)
-	}
-	missing, err := diagnose.FirstMissingWAL(ctx, s, geometry, map[string]bool{}, own.LSN, remote.Flushed)
+	missing, err := diagnose.FirstMissingWAL(ctx, s, w.geometry, map[string]bool{}, own.LSN, remote.Flushed)
 	if err != nil {
 		return err
 	}
@@ -289,7 +282,7 @@ func (p *peers) checkStream(ctx context.Context, up pg.Upstream, own pg.Position
 		}
 	}
 	if own.LSN <= remote.Flushed {
-		if err := p.checkSameWAL(ctx, s, up, geometry, own.LSN); err != nil {
+		if err := p.checkSameWAL(ctx, w, own); err != nil {
 			return err
 		}
 	}
@@ -319,44 +312,17 @@ func (p *peers) checkHistories(ctx context.Context, s *client.Session, up pg.Ups
 }
 
 // checkSameWAL compares the last local WAL before a position with the other server's WAL. Comparing
-// timeline IDs is not enough, because two independent promotions can use the same ID. The segment
-// that contains a switch point exists on several timelines, and one of those files may be
-// incomplete. The WAL is therefore considered different only if no local file matches any remote
-// file.
-func (p *peers) checkSameWAL(ctx context.Context, s *client.Session, up pg.Upstream, geometry datadir.Geometry, end pg.LSN) error {
-	const enough = 16 << 20 // must cover the zero padding after a segment switch, which is identical everywhere
-	if end == 0 {
-		return nil
+// timeline IDs is not enough, because two independent promotions can use the same ID.
+func (p *peers) checkSameWAL(ctx context.Context, w *remoteWAL, own pg.Position) error {
+	f, err := datadir.Fingerprint(p.dataPath("pg_wal"), own)
+	if err == nil {
+		err = w.compare(ctx, f)
 	}
-	last := uint64(end) - 1
-	start := max(last/geometry.Segment*geometry.Segment, uint64(end)-min(uint64(end), enough))
-	offset, data := start%geometry.Segment, make([]byte, uint64(end)-start)
-	segment := geometry.FileName(0, pg.LSN(last))[8:]
-	rows, err := s.Rows(ctx, fmt.Sprintf(`SELECT encode(sha256(pg_read_binary_file('pg_wal/' || name, %d, %d, true)), 'hex')
- FROM pg_ls_dir('pg_wal', true, false) name WHERE name ~ '^[0-9A-F]{8}%s$'`, offset, len(data), segment))
-	if err != nil {
-		return err
+	if errors.Is(err, pg.ErrWALRemoved) {
+		return nil // streaming does not need that WAL
 	}
-	here, err := filepath.Glob(filepath.Join(datadir.EscapeGlob(p.dataPath("pg_wal")), "????????"+segment))
-	if err != nil {
-		return err
+	if fault, ok := errors.AsType[*pg.FaultError](err); ok && errors.Is(err, pg.ErrDiverged) {
+		fault.Remedy = datadir.CloneRemedy
 	}
-	if len(here) == 0 || len(rows) == 0 {
-		return nil // the segment has been removed and is no longer needed
-	}
-	for _, path := range here {
-		if err := datadir.ReadAt(path, data, int64(offset)); err != nil { //nolint:gosec // less than the segment size
-			return err
-		}
-		sum := sha256.Sum256(data)
-		for _, row := range rows {
-			if row[0] == "" || row[0] == hex.EncodeToString(sum[:]) {
-				return nil
-			}
-		}
-	}
-	return &pg.FaultError{
-		Kind: pg.ErrDiverged, Address: up.Address(), Remedy: datadir.CloneRemedy,
-		Err: fmt.Errorf("local WAL before %s differs from the upstream's WAL", end),
-	}
+	return err
 }

@@ -37,7 +37,7 @@ func ShortSegments(dataDir string) (short []string, segment int64, err error) {
 		}
 		sizes[path] = info.Size()
 		if segment == 0 {
-			segment = segmentSizeOf(path)
+			segment = int64(geometryInHeader(path).Segment) //nolint:gosec // at most 1 GB
 		}
 	}
 	for path, size := range sizes {
@@ -52,15 +52,15 @@ func ShortSegments(dataDir string) (short []string, segment int64, err error) {
 // timeline, log and segment.
 const segmentNameLength = 24
 
-// segmentSizeOf returns the segment size in a WAL file's header, or 0 if the header is invalid.
-func segmentSizeOf(path string) int64 {
+// geometryInHeader returns the sizes in a WAL file's header, or zero if the header is invalid.
+func geometryInHeader(path string) Geometry {
 	header := make([]byte, longPageHeaderSize)
 	if err := ReadAt(path, header, 0); err != nil {
-		return 0
+		return Geometry{}
 	}
-	size := uint64(binary.NativeEndian.Uint32(header[segmentSizeAt:]))
-	if size < smallestSegment || size > largestSegment || size&(size-1) != 0 {
-		return 0
+	size, page := uint64(binary.NativeEndian.Uint32(header[segmentSizeAt:])), uint64(binary.NativeEndian.Uint32(header[pageSizeAt:]))
+	if size < smallestSegment || size > largestSegment || size&(size-1) != 0 || page <= longPageHeaderSize || size%page != 0 {
+		return Geometry{}
 	}
-	return int64(size)
+	return Geometry{Segment: size, Page: page}
 }

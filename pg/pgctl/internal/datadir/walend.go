@@ -53,6 +53,11 @@ type walScan struct {
 	buffer    []byte // consecutive pages of one file
 	buffered  uint64 // address of the first page in buffer
 
+	// readPage, if set, replaces the lookup in directory. It returns nil for an unwritten page.
+	readPage func(address uint64) ([]byte, error)
+
+	// recordEnd is the position after the last byte of the last record that was read.
+	recordEnd uint64
 	// missingPage is the address of the page on which the last record should have continued, if
 	// that page was never written.
 	missingPage uint64
@@ -97,13 +102,20 @@ func (s *walScan) load(address uint64) (bool, error) {
 	if address == s.address {
 		return true, nil
 	}
-	if offset := address - s.buffered; address >= s.buffered && offset < uint64(len(s.buffer)) {
-		page := s.buffer[offset:][:s.geometry.Page]
-		header := pageHeader{magic: binary.NativeEndian.Uint16(page), address: binary.NativeEndian.Uint64(page[8:])}
-		if header.is(address) {
+	if s.readPage != nil {
+		page, err := s.readPage(address)
+		if page != nil {
 			s.address, s.page = address, page
 		}
-		return header.is(address), nil
+		return page != nil, err
+	}
+	if offset := address - s.buffered; address >= s.buffered && offset < uint64(len(s.buffer)) {
+		page := s.buffer[offset:][:s.geometry.Page]
+		written := IsPage(page, pg.LSN(address))
+		if written {
+			s.address, s.page = address, page
+		}
+		return written, nil
 	}
 	known, unknown, err := fileWith(s.directory, s.entries, s.geometry, pg.LSN(address))
 	if err != nil {
@@ -201,7 +213,7 @@ func (s *walScan) record(at, previous uint64) (begin, next uint64, err error) {
 	if !isRecord(data, begin, previous) {
 		return 0, 0, nil
 	}
-	next = aligned(at)
+	s.recordEnd, next = at, aligned(at)
 	if data[recordInfoAt+1] == resourceXLOG && data[recordInfoAt]&infoMask == infoSwitch {
 		next = (next + s.geometry.Segment - 1) / s.geometry.Segment * s.geometry.Segment
 	}

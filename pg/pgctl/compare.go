@@ -1,0 +1,139 @@
+package pgctl
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/client"
+	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
+)
+
+// remoteWAL reads the WAL of another server over a replication connection.
+type remoteWAL struct {
+	session  *client.Session
+	address  string
+	remote   pg.Remote
+	geometry datadir.Geometry
+}
+
+// openWAL connects to another server to inspect its WAL. The caller must close the session.
+func (p *peers) openWAL(ctx context.Context, up pg.Upstream) (*remoteWAL, error) {
+	s, remote, err := p.openReplication(ctx, up)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := p.withStatementTimeout(ctx, "WAL segment size query on "+up.Address())
+	defer cancel()
+	w := &remoteWAL{session: s, address: up.Address(), remote: remote}
+	row, err := s.Row(ctx, "SELECT pg_size_bytes(current_setting('wal_segment_size'))")
+	if err == nil {
+		w.geometry.Segment, err = strconv.ParseUint(row[0], 10, 64)
+	}
+	if err != nil {
+		s.Close()
+		return nil, fmt.Errorf("could not read WAL segment size: %w", err)
+	}
+	return w, nil
+}
+
+func (p *peers) compareWAL(ctx context.Context, up pg.Upstream, f pg.Fingerprint) error {
+	w, err := p.openWAL(ctx, up)
+	if err != nil {
+		return err
+	}
+	defer w.session.Close()
+	ctx, cancel := p.withStatementTimeout(ctx, "WAL comparison on "+up.Address())
+	defer cancel()
+	return w.compare(ctx, f)
+}
+
+// compare implements CompareWAL. It considers only the WAL that the server has flushed and that
+// belongs to its timeline history. The files of an ancestor timeline may continue past the switch
+// point, but the server has abandoned that WAL.
+func (w *remoteWAL) compare(ctx context.Context, f pg.Fingerprint) error {
+	spans, err := datadir.ParseDigest(f)
+	if err != nil {
+		return err
+	}
+	if w.remote.Lineage.History, err = fetchHistory(ctx, w.session, w.address, w.remote.Lineage.Timeline); err != nil {
+		return err
+	}
+	at := f.Position
+	if w.remote.Flushed < at.LSN {
+		return w.fault(pg.ErrDiverged, "the upstream's WAL ends at %s, before %s", w.remote.Flushed, at.LSN)
+	}
+	if owner := w.remote.Lineage.Owner(at.LSN); owner != at.Timeline {
+		return w.fault(pg.ErrDiverged, "the upstream's WAL before %s is on timeline %d instead of %d", at.LSN, owner, at.Timeline)
+	}
+	for _, span := range spans {
+		if err := w.compareSpan(ctx, span); err != nil && (!span.Optional || !errors.Is(err, pg.ErrWALRemoved)) {
+			return err
+		}
+	}
+	return nil
+}
+
+func (w *remoteWAL) compareSpan(ctx context.Context, span datadir.Span) error {
+	sums, err := w.sumFiles(ctx, span)
+	if client.SQLState(err) == client.NotGranted {
+		sums, err = w.sumStream(ctx, span)
+	}
+	if err != nil {
+		return err
+	}
+	if len(sums) == 0 {
+		return w.fault(pg.ErrWALRemoved, "the upstream has no WAL file that contains %s", span.Start)
+	}
+	if !sums[span.Sum] {
+		return w.fault(pg.ErrDiverged, "the upstream has different WAL between %s and %s", span.Start, span.End)
+	}
+	return nil
+}
+
+// sumFiles returns the hash of a span in each WAL file that contains it. The segment of a switch
+// point exists on several timelines, and one of those files may be incomplete.
+func (w *remoteWAL) sumFiles(ctx context.Context, span datadir.Span) (map[string]bool, error) {
+	lineage, offset := w.remote.Lineage, uint64(span.Start)%w.geometry.Segment
+	segment := span.Start - pg.LSN(offset)
+	var paths []string
+	for timeline := lineage.Owner(span.End); timeline <= lineage.Owner(segment+pg.LSN(w.geometry.Segment)); timeline++ {
+		if lineage.Contains(pg.Position{Timeline: timeline, LSN: span.End}) {
+			path := "pg_wal/" + w.geometry.FileName(timeline, segment)
+			paths = append(paths, path, path+datadir.PartialSuffix)
+		}
+	}
+	rows, err := w.session.Rows(ctx, fmt.Sprintf(`SELECT encode(pg_read_binary_file(path, 0, %d, true), 'hex'),
+ encode(sha256(pg_read_binary_file(path, %d, %d, true)), 'hex') FROM unnest('{%s}'::text[]) path`,
+		datadir.PageHeaderSize, offset, uint64(span.End-span.Start), strings.Join(paths, ",")))
+	sums := map[string]bool{}
+	for _, row := range rows {
+		if header, err := hex.DecodeString(row[0]); err == nil && datadir.IsPage(header, segment) && row[1] != "" {
+			sums[row[1]] = true
+		}
+	}
+	return sums, err
+}
+
+// sumStream is like sumFiles, but needs only the REPLICATION attribute. It is not the first choice,
+// because the server briefly lists the connection as a standby and logs an error for removed WAL.
+func (w *remoteWAL) sumStream(ctx context.Context, span datadir.Span) (map[string]bool, error) {
+	data, err := w.session.StreamWAL(ctx, w.remote.Lineage.Owner(span.End), span.Start, span.End)
+	switch state := client.SQLState(err); {
+	case state == client.UndefinedFile:
+		return map[string]bool{}, nil
+	case state == client.NotGranted, state == client.FeatureNotSupported:
+		return nil, fmt.Errorf("%w: the replication role can neither read nor stream WAL: %w", errors.ErrUnsupported, err)
+	case err != nil:
+		return nil, err
+	}
+	return map[string]bool{datadir.Sum(data): true}, nil
+}
+
+func (w *remoteWAL) fault(kind error, format string, args ...any) error {
+	return &pg.FaultError{Kind: kind, Address: w.address, Err: fmt.Errorf(format, args...)}
+}
