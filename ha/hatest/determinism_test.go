@@ -54,7 +54,7 @@ func TestConcurrentWakeups(t *testing.T) {
 		"one event wakes the loop twice":              {83, 24 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := hatest.NewPlan(tc.seed)
+			p := hatest.NewMixedPlan(tc.seed)
 			p.Length = min(p.Length, tc.length)
 			want := simulate(t, p).Trace
 			for n := range prove.Size[uint64](2, 6) {

@@ -60,6 +60,9 @@
 //   - A node becomes leader only with R votes, with the vote of the recorded primary, by a
 //     handover, or because it was the leader before and its server never stopped. A vote does not
 //     count if the voter has more WAL than the winner or is still receiving WAL.
+//   - A node that is tagged nofailover becomes leader only by an operator's decision.
+//   - A healthy primary that is cut off from its standbys resigns only if another node could be
+//     elected and commit.
 //   - A handover happens only after all processes of the old primary have exited and the successor
 //     has all of its WAL. The old primary then rejoins without a rewind or re-clone.
 //   - When a node becomes leader, no other server accepts writes, unless its agent is dead, is
@@ -76,7 +79,7 @@
 //
 // If the healed cluster has to wait for an operator by design, for example because too few copies
 // are left for an election, the simulator performs the documented manual procedure and the cluster
-// must then become healthy.
+// must then become healthy. Result.Interventions lists every such action.
 //
 // A run is excused only if an acknowledged commit was really lost under one of two documented
 // exceptions, and Result.Excuse names it:

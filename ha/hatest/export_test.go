@@ -55,9 +55,12 @@ func Kinds() []string {
 	return names
 }
 
+// NewMixedPlan returns the plan of a seed before NewPlan replaces or postpones its incidents.
+func NewMixedPlan(seed uint64) Plan { return newMixedPlan(seed) }
+
 // NewPlanOf generates a plan that contains only leader faults and one kind of swarm fault.
 func NewPlanOf(seed uint64, kind string) Plan {
-	p := NewPlan(seed)
+	p := newMixedPlan(seed)
 	r := newRand(seed, "one kind")
 	n := slices.Index(Kinds(), kind)
 	p.Incidents, p.Expect = nil, nil

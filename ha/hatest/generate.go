@@ -15,6 +15,15 @@ import (
 // NewPlan generates a random plan from a seed. Each part of the generator uses its own random
 // stream, so that adding a part does not change the values that the others draw.
 func NewPlan(seed uint64) Plan {
+	p := newMixedPlan(seed)
+	drawTaggedPartitions(&p, newRand(seed, streamTags))
+	drawRepeatedFaults(&p, newRand(seed, streamRepeats))
+	return p
+}
+
+// newMixedPlan generates the settings and a mix of unrelated incidents. NewPlan may then replace or
+// postpone those incidents.
+func newMixedPlan(seed uint64) Plan {
 	p := Plan{Seed: seed}
 	drawTopology(&p, newRand(seed, streamTopology))
 	drawTiming(&p, newRand(seed, streamTiming))

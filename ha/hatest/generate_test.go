@@ -52,3 +52,26 @@ func TestNewPlan(t *testing.T) {
 		require.Positive(t, verbs[verb], verb)
 	}
 }
+
+// TestNewPlanCombinesFaults verifies that enough plans damage the WAL of a primary that has already
+// crashed, and that enough plans stall a primary whose replicas are all tagged nofailover.
+func TestNewPlanCombinesFaults(t *testing.T) {
+	t.Parallel()
+	const plans = 1000
+	repeated, tagged := 0, 0
+	for seed := range uint64(plans) {
+		p := hatest.NewPlan(seed)
+		isCrash := func(i hatest.Incident) bool {
+			return (i.Verb == "kill-server" || i.Verb == "kill-backend") && i.Args[0] == "leader"
+		}
+		if n := slices.IndexFunc(p.Incidents, func(i hatest.Incident) bool { return !isCrash(i) }); n > 0 && p.Incidents[n].Verb == "damage-wal" {
+			repeated++
+		}
+		isPartition := func(i hatest.Incident) bool { return i.Verb == "part" || i.Verb == "postgres-cut" }
+		if len(p.NoFailover) == p.Nodes-1 && slices.ContainsFunc(p.Incidents, isPartition) {
+			tagged++
+		}
+	}
+	require.Greater(t, repeated, plans/16)
+	require.Greater(t, tagged, plans/20)
+}

@@ -68,6 +68,9 @@ func (o *oracle) checkLeaderAcquired(host string, txn dcs.Txn) {
 	if state.Phase == record.PhaseWon && state.Loss != nil && before.Quorum.Value.Mode != quorum.ModeAsync && !decided && !o.elections[state.ID].doubtful {
 		s.violatef(ruleLoss, "%s became leader in mode %s although it may lack acknowledged commits", host, before.Quorum.Value.Mode)
 	}
+	if state.Phase == record.PhaseWon && !decided && s.mustNotWin(host) {
+		s.violatef(ruleElection, "%s became leader without an operator's decision, although it is tagged nofailover", host)
+	}
 	switch self := s.newPrimary(host, txn); {
 	case state.Phase == record.PhaseWon && state.Winner != self:
 		s.violatef(ruleElection, "%s became leader, but the winner is %s", host, state.Winner)

@@ -30,14 +30,19 @@ func (p Plan) progressBound() time.Duration {
 func (s *simulation) trackIncident(i Incident, undo func()) func() {
 	p := &s.progress
 	p.since = s.world.Now()
+	if s.mayUnseat(i) {
+		s.restartTenure()
+	}
 	if kinds[i.Verb].lasts == untracked || i.isManual() && i.Verb != "manual-stop" {
 		return undo
 	}
 	p.active = append(p.active, &i)
+	s.trackTenure()
 	return func() {
 		p.active = slices.DeleteFunc(p.active, func(other *Incident) bool { return other == &i })
 		p.since = s.world.Now()
 		undo()
+		s.trackTenure()
 	}
 }
 
@@ -97,22 +102,24 @@ func (s *simulation) linked(a, b string) bool {
 }
 
 // canServe reports whether the nodes are connected, hold enough recorded copies for an election, and
-// are enough to acknowledge commits.
+// are enough to acknowledge commits. Nodes that are tagged nofailover count as voters and standbys.
 func (s *simulation) canServe(nodes []string) bool {
-	recorded, votes, hasPrimary := s.records.Quorum.Value, 0, false
+	recorded, votes, hasPrimary, hasCandidate := s.records.Quorum.Value, 0, false, false
 	for n, name := range nodes {
 		unlinked := func(other string) bool { return !s.linked(name, other) }
-		if slices.ContainsFunc(nodes[:n], unlinked) || slices.Contains(s.plan.NoFailover, name) || s.goal().sources[name] != "" {
+		if slices.ContainsFunc(nodes[:n], unlinked) || s.goal().sources[name] != "" {
 			return false
 		}
 		local := s.world.host(name).disk
 		if member := s.member(name); recorded.InD(member) && !local.BelowFloor() && (local.Doubt == "" || len(nodes) > 1) {
 			votes++
-			hasPrimary = hasPrimary || member == recorded.Primary && local.Doubt == ""
+			mayWin := !slices.Contains(s.plan.NoFailover, name)
+			hasCandidate = hasCandidate || mayWin
+			hasPrimary = hasPrimary || member == recorded.Primary && local.Doubt == "" && mayWin
 		}
 	}
 	if recorded.K == 0 || recorded.Mode == quorum.ModeAsync {
 		return hasPrimary
 	}
-	return len(nodes) > recorded.K && (hasPrimary || votes >= max(recorded.R(), 2))
+	return len(nodes) > recorded.K && (hasPrimary || hasCandidate && votes >= max(recorded.R(), 2))
 }

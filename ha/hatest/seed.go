@@ -48,6 +48,8 @@ const (
 	streamDated      randStream = "dated"
 	streamUntrue     randStream = "untrue"
 	streamObject     randStream = "object"
+	streamRepeats    randStream = "repeats"
+	streamTags       randStream = "tags"
 	streamWorkload   randStream = "workload"
 )
 

@@ -58,7 +58,7 @@ func (v *Violation) String() string { return fmt.Sprintf("%s at %s: %s", v.Rule,
 // Simulate runs a plan on a cluster of ha.Node agents. The transcript may be nil.
 func Simulate(t *testing.T, plan Plan, transcript io.Writer) Result {
 	t.Helper()
-	return SimulateAgent(t, plan, NodeAgent(plan), transcript)
+	return simulateAgent(t, plan, NodeAgent(plan), transcript, true)
 }
 
 // NodeAgent returns an agent that runs an unmodified ha.Node with the plan's configuration.
@@ -94,6 +94,11 @@ const cluster = "sim"
 // SimulateAgent runs a plan with any agent that maintains the records of package ha.
 func SimulateAgent(t *testing.T, plan Plan, agent Agent, transcript io.Writer) Result {
 	t.Helper()
+	return simulateAgent(t, plan, agent, transcript, false)
+}
+
+func simulateAgent(t *testing.T, plan Plan, agent Agent, transcript io.Writer, appliesTags bool) Result {
+	t.Helper()
 	cfg := Config{
 		careful: transcript != nil,
 		Seed:    plan.Seed, Hosts: plan.nodeNames(), Agent: agent, Network: plan.Network, SlowDown: plan.SlowDown,
@@ -106,6 +111,7 @@ func SimulateAgent(t *testing.T, plan Plan, agent Agent, transcript io.Writer) R
 		if err != nil {
 			return err
 		}
+		s.appliesTags = appliesTags
 		s.run()
 		if s.result.Violation == nil && len(s.result.Unmet) > 0 {
 			s.result.Violation = s.result.Unmet[0]
@@ -151,6 +157,9 @@ type simulation struct {
 	// rebuilt.
 	staleStore bool
 	progress   progress
+	tenure     tenure
+	// appliesTags is true if the agents are known to apply the node tags of the plan.
+	appliesTags bool
 	// forked is true if, because of a restored store, two primaries have each acknowledged commits
 	// that the other lacks. This ends the run, because the oracles no longer have a single history
 	// to check.
@@ -184,7 +193,7 @@ func newSimulation(w *world, plan Plan) (*simulation, error) {
 	if plan.hasIncident("namesake") {
 		w.OnChange = append(w.OnChange, s.oracle.trackMemberRecords)
 	}
-	w.OnCommit = append(w.OnCommit, s.oracle.committed)
+	w.OnCommit = append(w.OnCommit, s.oracle.committed, s.checkResignation)
 	w.OnMark = append(w.OnMark, skipDuplicate(s.oracle.marked), skipDuplicate(s.Hook))
 	w.onPromise = append(w.onPromise, s.oracle.promised)
 	w.onSave = append(w.onSave, s.oracle.saved)
@@ -192,7 +201,7 @@ func newSimulation(w *world, plan Plan) (*simulation, error) {
 	w.onGuard = append(w.onGuard, s.oracle.stopped)
 	s.servers.fired = append(s.servers.fired, s.oracle.fired)
 	s.servers.touched = func() { s.oracle.dirty = true }
-	w.Background = append(w.Background, s.oracle.check, s.watchAll, s.checkProgress)
+	w.Background = append(w.Background, s.oracle.check, s.watchAll, s.checkProgress, s.pollTenure)
 	s.Await(incidentsOf(plan.Incidents))
 	s.expectAt()
 	return s, nil

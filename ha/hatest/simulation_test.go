@@ -88,7 +88,8 @@ func (s *summary) add(r hatest.Result) {
 		kind, _, _ := strings.Cut(reason, ":")
 		s.reasons["intervention: "+kind]++
 	}
-	if len(r.Plan.Incidents) > 1 { // a single incident is often one that must not cause a failover
+	// A single incident is often one that must not cause a failover, and tags can forbid failovers.
+	if len(r.Plan.Incidents) > 1 && len(r.Plan.NoFailover) < r.Plan.Nodes-1 {
 		s.faulty++
 		if r.Failovers > 0 {
 			s.withFailover++
