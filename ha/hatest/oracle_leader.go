@@ -150,6 +150,18 @@ func (s *simulation) catchesUp(server pgtest.Server, winner string) bool {
 	})
 }
 
+// streamsFromChosenWinner reports whether a voter was catching up from a node that an operator then
+// named as the winner. The decision does not wait for the voter, whose agent may not even be running.
+// That is safe if the voter has promised this term and its WAL is a prefix of the isolated winner's.
+// It then acknowledges nothing to the former primary, and only WAL that it has to the new one.
+func (s *simulation) streamsFromChosenWinner(voter, winner string) bool {
+	cluster, state := s.servers.cluster, s.records.Failover.Value
+	source, own, log := cluster.Server(winner), cluster.Log(voter), cluster.Log(winner)
+	return state.Report != nil && state.Report.By != "" && s.world.host(voter).disk.Pledge == state.ID &&
+		cluster.Server(voter).Upstream == winner && !source.Receiving && !source.Writable &&
+		len(own) <= len(log) && slices.Equal(own, log[:len(own)])
+}
+
 // elected checks that the winner has the required number of votes from nodes that are not ahead of
 // it, or the vote of the recorded primary. No voter may still be receiving WAL from a source that
 // is not isolated.
@@ -170,7 +182,8 @@ func (o *oracle) elected(host string) {
 			continue // a vote of another incarnation
 		}
 		server := s.servers.cluster.Server(v.Member.Node)
-		if server.Receiving && !s.catchesUp(server, host) && s.world.host(v.Member.Node).disk.Pledge <= s.records.Failover.Value.ID {
+		isolated := !server.Receiving || s.catchesUp(server, host) || s.streamsFromChosenWinner(v.Member.Node, host)
+		if !isolated && s.world.host(v.Member.Node).disk.Pledge <= s.records.Failover.Value.ID {
 			s.violatef(ruleElection, "%s became leader with the vote of %s, which is still receiving WAL", host, v.Member)
 		}
 		if v.HasPosition && v.Position.Compare(held) > 0 {

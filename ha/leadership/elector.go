@@ -447,7 +447,8 @@ func (e *Elector) vote(ctx context.Context, now record.Cluster, plan election.Pl
 // catchUp streams the missing WAL from another voter of the same election and then votes again. It
 // does not wait for the WAL; the next Step checks again. The WAL comes from the failed primary, or
 // from a newer leader if the source has since followed one. This node's acknowledgments of it do
-// not count toward any commit.
+// not count toward any commit, unless the source itself wins, for example by an operator's decision.
+// This node is then an ordinary standby of the term that it has promised.
 func (e *Elector) catchUp(ctx context.Context, now record.Cluster, plan election.Plan) (again bool, err error) {
 	server, ok := e.cfg.Postgres.(Streamer)
 	if !ok || e.cfg.Upstream == nil {
