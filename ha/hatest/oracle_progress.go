@@ -102,18 +102,19 @@ func (s *simulation) linked(a, b string) bool {
 }
 
 // canServe reports whether the nodes are connected, hold enough recorded copies for an election, and
-// are enough to acknowledge commits. Nodes that are tagged nofailover count as voters and standbys.
+// are enough to acknowledge commits. Nodes that are tagged nofailover count as voters and standbys
+// if the agents apply the tag.
 func (s *simulation) canServe(nodes []string) bool {
 	recorded, votes, hasPrimary, hasCandidate := s.records.Quorum.Value, 0, false, false
 	for n, name := range nodes {
 		unlinked := func(other string) bool { return !s.linked(name, other) }
-		if slices.ContainsFunc(nodes[:n], unlinked) || s.goal().sources[name] != "" {
+		mayWin := !slices.Contains(s.plan.NoFailover, name)
+		if slices.ContainsFunc(nodes[:n], unlinked) || !mayWin && !s.appliesTags || s.goal().sources[name] != "" {
 			return false
 		}
 		local := s.world.host(name).disk
 		if member := s.member(name); recorded.InD(member) && !local.BelowFloor() && (local.Doubt == "" || len(nodes) > 1) {
 			votes++
-			mayWin := !slices.Contains(s.plan.NoFailover, name)
 			hasCandidate = hasCandidate || mayWin
 			hasPrimary = hasPrimary || member == recorded.Primary && local.Doubt == "" && mayWin
 		}
