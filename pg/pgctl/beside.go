@@ -68,7 +68,7 @@ func (c *besideCloner) cloneBeside(ctx context.Context, source pg.Upstream) (flo
 		if err := c.stopForCopy(ctx); err != nil {
 			return err
 		}
-		return c.copier.putInPlace(journal, swap.Keeping)
+		return c.copier.putInPlace(ctx, plan, journal, swap.Keeping)
 	})
 }
 

@@ -29,6 +29,7 @@ type copier struct {
 	data     *data
 	swap     *swap.Replacement
 	attempts *attemptLimit
+	walSaver *walSaver
 	copies   copyTracker // the current rewind or clone
 }
 
@@ -50,7 +51,7 @@ func (c *copier) clone(ctx context.Context, source pg.Upstream) (floor pg.Positi
 		return floor, err
 	}
 	floor, err = c.replace(ctx, plan, c.copyBase, func(journal swap.Journal) error {
-		return c.putInPlace(journal, swap.Removing)
+		return c.putInPlace(ctx, plan, journal, swap.Removing)
 	})
 	if err != nil {
 		return floor, err
@@ -66,6 +67,7 @@ func (c *copier) clone(ctx context.Context, source pg.Upstream) (floor pg.Positi
 type copyPlan struct {
 	source   pg.Upstream
 	systemID string
+	lineage  pg.Lineage  // of the source
 	sites    []swap.Site // starting with the data directory
 }
 
@@ -83,7 +85,7 @@ func (c *copier) plan(ctx context.Context, source pg.Upstream) (copyPlan, error)
 	if err := c.checkReplaceable(remote.SystemID, source); err != nil {
 		return copyPlan{}, err
 	}
-	plan := copyPlan{source: source, systemID: remote.SystemID}
+	plan := copyPlan{source: source, systemID: remote.SystemID, lineage: remote.Lineage}
 	if len(c.cfg.CloneCommand) > 0 {
 		data, err := c.swap.DataSite()
 		plan.sites = []swap.Site{data}
@@ -286,7 +288,11 @@ func (c *copier) copyHistories(ctx context.Context, plan copyPlan) error {
 // putInPlace swaps the finished copy with the old data and advances the journal to the given phase,
 // which determines whether the old data is kept or removed. After an error, the caller must call
 // Repair.
-func (c *copier) putInPlace(journal swap.Journal, end string) error {
+func (c *copier) putInPlace(ctx context.Context, plan copyPlan, journal swap.Journal, end string) error {
+	// The WAL is saved only now, so that it cannot take space that the copy needs.
+	if err := c.walSaver.save(ctx, plan.source, func(own pg.Lineage) pg.LSN { return datadir.Fork(own, plan.lineage) }); err != nil {
+		return err
+	}
 	if err := c.swap.Exchange(&journal); err != nil {
 		return err
 	}

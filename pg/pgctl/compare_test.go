@@ -113,7 +113,7 @@ func TestFingerprintFindsTheLastCompleteRecord(t *testing.T) {
 	require.ErrorIs(t, a.CompareWAL(a.ctx(), a.up(""), last), pg.ErrUnreachable)
 }
 
-const readFileFunction = "FUNCTION pg_read_binary_file(text, bigint, bigint, boolean)" //nolint:dupword // offset and length
+const readFileFunction = "FUNCTION pg_read_binary_file(text, bigint, bigint, boolean)"
 
 // requireComparison checks the result of CompareWAL against a primary, both with and without the
 // privilege to read files.

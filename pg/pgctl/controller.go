@@ -19,6 +19,7 @@ var (
 	_ pg.StreamChecker     = (*Controller)(nil)
 	_ pg.AccessKeeper      = (*Controller)(nil)
 	_ pg.WALComparer       = (*Controller)(nil)
+	_ pg.Retainer          = (*Controller)(nil)
 	_ pg.Pinger            = (*Controller)(nil)
 	_ pg.DeadlineSetter    = (*Controller)(nil)
 	_ pg.DeadlineShortener = (*Controller)(nil)
@@ -106,6 +107,7 @@ func assemble(cfg Config, lock *os.File) *Controller {
 	c.attempts = &attemptLimit{base: b}
 	c.copier = &copier{
 		base: b, config: c.config, server: c.server, launcher: c.launcher, peers: c.peers, data: c.data, swap: c.swap, attempts: c.attempts,
+		walSaver: &walSaver{base: b, data: c.data},
 	}
 	c.rewinder = &rewinder{
 		base: b, server: c.server, peers: c.peers, data: c.data, swap: c.swap, attempts: c.attempts, copier: c.copier,

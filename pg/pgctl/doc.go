@@ -134,6 +134,11 @@
 // restores it. Only the caller knows which copy is needed, so a controller that starts in between
 // leaves both as they are.
 //
+// Before a rewind or clone discards WAL that has diverged from the source's timeline history, it
+// saves that WAL in the directory diverged-wal of Config.StateDir, if there is room. The five newest
+// sets of files are kept. [Controller.Retain] keeps a whole data directory, which only an operator
+// removes.
+//
 // # Crash safety
 //
 // Config.StateDir holds the state that must survive a crash of the controller and must not be

@@ -458,8 +458,8 @@ func (c *Controller) EnsureSlots(ctx context.Context, slots []pg.Slot) error {
 
 // Warnings returns one message for each problem that is harmless now but causes trouble if it
 // persists: replication slots or prepared transactions that unnecessarily retain WAL or dead rows,
-// exhausted slots, and a lagging WAL archive or a gap in it. It returns nothing while the server is
-// stopped. ha.NodeConfig.Warnings can publish the messages.
+// exhausted slots, a lagging WAL archive or a gap in it, and the directories that Retain has kept.
+// It returns nothing while the server is stopped. ha.NodeConfig.Warnings can publish the messages.
 func (c *Controller) Warnings(ctx context.Context) ([]string, error) {
 	if c.server.running() == nil {
 		return nil, nil
@@ -468,7 +468,8 @@ func (c *Controller) Warnings(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("check for maintenance warnings: %w", err)
 	}
-	return texts, nil
+	alongside, inside, _ := c.swap.Retained() // an inaccessible tablespace must not hide the other warnings
+	return append(texts, retainedWarnings(alongside, inside)...), nil
 }
 
 // Reconfigure replaces the user's parameters and pg_hba.conf rules. A running server reloads them
@@ -542,6 +543,42 @@ func (c *Controller) CloneBeside(ctx context.Context, source pg.Upstream) (pg.Po
 		return pg.Position{}, fmt.Errorf("clone %s alongside existing data: %w", source.Address(), err)
 	}
 	return floor, nil
+}
+
+// CanRetain implements pg.Retainer. Each file system needs as much free space as the data and the
+// WAL use on it, plus a margin.
+func (c *Controller) CanRetain(ctx context.Context) error {
+	if err := c.swap.CanRetain(ctx); err != nil {
+		return fmt.Errorf("cannot retain the data: %w", err)
+	}
+	return nil
+}
+
+// Retain implements pg.Retainer. It keeps the data in DataDir.discarded-LABEL, and tablespaces and
+// an external WAL directory alongside their locations in the same way. It returns "" if there is no
+// data. If the label has been used, it returns the existing directory and leaves the current data
+// in place, unless that data is unchanged since it was copied.
+//
+// The content of a directory that cannot be renamed, such as a mount point, is kept inside that
+// directory. pg_rewind would delete it there, so Rewind returns pg.ErrRewindImpossible until an
+// operator has removed it.
+func (c *Controller) Retain(ctx context.Context, label string, move bool) (dir string, err error) {
+	ctx, done, err := c.opLock.begin(ctx, "retain data")
+	if err != nil {
+		return "", err
+	}
+	defer done()
+	err = c.server.requireUnused(ctx, "stop it first")
+	if err == nil {
+		err = c.swap.Repair()
+	}
+	if err == nil {
+		dir, err = c.swap.Retain(ctx, label, move)
+	}
+	if err != nil {
+		return "", fmt.Errorf("could not retain the data: %w", err)
+	}
+	return dir, nil
 }
 
 // TakeBack implements pg.Rebuilder.

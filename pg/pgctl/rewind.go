@@ -43,6 +43,11 @@ func (r *rewinder) rewind(ctx context.Context, source pg.Upstream) (_ pg.Positio
 	if err != nil {
 		return pg.Position{}, err
 	}
+	if _, inside, err := r.swap.Retained(); err != nil {
+		return pg.Position{}, err
+	} else if len(inside) > 0 {
+		return pg.Position{}, r.notRewindable(source, fmt.Errorf("pg_rewind would delete the retained data in %s", inside[0]))
+	}
 	if !disk.Clean {
 		return pg.Position{}, fmt.Errorf("server did not shut down cleanly (%s); start it as a standby and stop it with a fast shutdown first", disk.State)
 	}
@@ -65,6 +70,11 @@ func (r *rewinder) rewind(ctx context.Context, source pg.Upstream) (_ pg.Positio
 	}
 	if err := r.checkRewindable(ctx, source, seen); err != nil {
 		return pg.Position{}, err
+	}
+	if fork, err := pg.ParseLSN(seen.Fork); err == nil && !seen.NotRequired {
+		if err := r.copier.walSaver.save(ctx, source, func(pg.Lineage) pg.LSN { return fork }); err != nil {
+			return pg.Position{}, err
+		}
 	}
 	if err := r.swap.SaveOwnFiles(); err != nil {
 		return pg.Position{}, err

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/bits"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
@@ -163,6 +165,18 @@ func archiveWarnings(dataDir string, now time.Time, segment uint64, gapFile host
 			since.UTC().Format(time.RFC3339)))
 	}
 	return warnings, err
+}
+
+// retainedWarnings returns a warning about the directories that Retain has kept, if there are any.
+func retainedWarnings(alongside, inside []string) []string {
+	if len(alongside)+len(inside) == 0 {
+		return nil
+	}
+	text := "discarded data is retained in " + strings.Join(slices.Concat(alongside, inside), ", ") + "; remove it when it is no longer needed"
+	if len(inside) > 0 {
+		text += ". Until then, this node is re-cloned instead of rewound"
+	}
+	return []string{text}
 }
 
 // approxSize rounds a size down to a power of two, so that a warning rarely changes while the size

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -124,14 +125,22 @@ func Exists(path string) (bool, error) {
 // that are not part of the data.
 const BesidePrefix = "pgsql_tmp.pghad."
 
-// IsEmptyDir reports whether path is missing or is an empty directory. It ignores former data that
-// was retained inside the directory.
+// DiscardedDir is the directory that holds discarded data inside a directory that cannot be renamed.
+const DiscardedDir = BesidePrefix + "discarded"
+
+// isRetained reports whether a directory entry holds former or discarded data.
+func isRetained(name string) bool {
+	return name == DiscardedDir || strings.HasPrefix(name, BesidePrefix+"former-")
+}
+
+// IsEmptyDir reports whether path is missing or is an empty directory. It ignores data that was
+// retained inside the directory.
 func IsEmptyDir(path string) (bool, error) {
 	entries, err := os.ReadDir(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return true, nil
 	}
-	return !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !strings.HasPrefix(e.Name(), BesidePrefix+"former-") }), err
+	return !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !isRetained(e.Name()) }), err
 }
 
 // Rename renames a directory. The rename is durable if both paths have the same parent.
@@ -149,22 +158,12 @@ func (u User) RemoveAll(path string) error {
 	return os.RemoveAll(path)
 }
 
-// EmptyDir removes the contents of a directory but not the directory itself.
+// EmptyDir removes the contents of a directory, if it exists, except for retained data.
 func (u User) EmptyDir(path string) error {
-	defer u.Effects.Begin("empty " + filepath.Base(path))()
-	entries, err := os.ReadDir(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
+	if err := u.RemoveContent(path, isRetained); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	for _, entry := range entries {
-		if err := os.RemoveAll(filepath.Join(path, entry.Name())); err != nil {
-			return err
-		}
-	}
-	return SyncDir(path)
+	return nil
 }
 
 // CopyFile copies a small file if it exists. The copy gets the same owner and mode as with
@@ -239,17 +238,30 @@ func FileFault(path string, err error) error {
 }
 
 // CopyDurably copies a file to a new file with mode 0600 and fsyncs the copy.
-func CopyDurably(to, from string) error {
-	data, err := os.ReadFile(from) //nolint:gosec // the path is in a configured directory
+func CopyDurably(to, from string) error { return CopyPrefix(to, from, 0o600, -1) }
+
+// CopyPrefix copies the given number of bytes of a file to a new file, or all of them if length is
+// negative, and fsyncs the copy. The copy has the full size, with a hole for the rest. Linux uses
+// reflinks if the file system supports them.
+func CopyPrefix(to, from string, mode fs.FileMode, length int64) error {
+	source, err := os.Open(from) //nolint:gosec // the path is in a configured directory
 	if err != nil {
 		return err
 	}
-	f, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) //nolint:gosec // the path is in a configured directory
+	defer source.Close() //nolint:errcheck // opened read-only
+	info, err := source.Stat()
 	if err != nil {
 		return err
 	}
-	_, err = f.Write(data)
-	return errors.Join(err, f.Sync(), f.Close())
+	if length < 0 {
+		length = info.Size()
+	}
+	created, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode) //nolint:gosec // the path is in a configured directory
+	if err != nil {
+		return err
+	}
+	_, err = io.CopyN(created, source, length)
+	return errors.Join(err, created.Truncate(info.Size()), created.Sync(), created.Close())
 }
 
 // MoveContent moves the entries of a directory, one at a time, to another directory on the same

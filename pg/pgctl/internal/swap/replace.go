@@ -174,14 +174,17 @@ func (r *Replacement) relink(sites []Site) error {
 		if s.Link == "" || s.From == "" && s.Link != "pg_wal" {
 			continue
 		}
-		err := r.User.Effects.Run("link "+filepath.Base(path), func() error {
-			return errors.Join(host.RemoveIfExists(path), os.Symlink(s.Target, path), r.User.OwnLink(path), host.SyncDir(filepath.Dir(path)))
-		})
-		if err != nil {
+		if err := r.replaceLink(path, s.Target); err != nil {
 			return fmt.Errorf("create symlink to %s: %w", s.Dir, err)
 		}
 	}
 	return nil
+}
+
+func (r *Replacement) replaceLink(path, target string) error {
+	return r.User.Effects.Run("link "+filepath.Base(path), func() error {
+		return errors.Join(host.RemoveIfExists(path), os.Symlink(target, path), r.User.OwnLink(path), host.SyncDir(filepath.Dir(path)))
+	})
 }
 
 // moveOut moves the old content aside.
@@ -229,9 +232,12 @@ func (r *Replacement) moveBack(s Site, hadData bool) error {
 	return host.SyncDir(filepath.Dir(s.Dir))
 }
 
-// Repair rolls back or completes an interrupted clone. It must be called with the server stopped,
-// before anything else inspects the data directory.
+// Repair rolls back or completes an interrupted clone or Retain. It must be called with the server
+// stopped, before anything else inspects the data directory.
 func (r *Replacement) Repair() error {
+	if err := r.repairRetention(); err != nil {
+		return err
+	}
 	journal, found, err := r.JournalFile().Read()
 	if err != nil || !found || journal.Phase == Keeping {
 		return err
@@ -321,18 +327,24 @@ func (r *Replacement) DataSite() (Site, error) {
 			}
 		}
 	}
-	found := Site{Dir: dir}
-	var data, parent syscall.Stat_t
-	err = syscall.Stat(dir, &data)
+	inside, err := needsInside(dir, mounts)
+	return Site{Dir: dir, Inside: inside}, err
+}
+
+// needsInside reports whether a directory must stay in place, so that only its content can be moved.
+func needsInside(dir string, mounts []string) (bool, error) {
+	var own, parent syscall.Stat_t
+	err := syscall.Stat(dir, &own)
 	if errors.Is(err, syscall.ENOENT) {
-		return found, nil
+		return false, nil
 	}
 	if err = errors.Join(err, syscall.Stat(filepath.Dir(dir), &parent)); err != nil {
-		return Site{}, fmt.Errorf("data directory %s: %w", dir, err)
+		return false, fmt.Errorf("could not inspect directory %s: %w", dir, err)
 	}
 	const writeAndSearch = 3
-	found.Inside = slices.Contains(mounts, dir) || data.Dev != parent.Dev || syscall.Access(filepath.Dir(dir), writeAndSearch) != nil
-	return found, nil
+	_, retained := findRetained(dir, "*")
+	parentWritable := syscall.Access(filepath.Dir(dir), writeAndSearch) == nil
+	return slices.Contains(mounts, dir) || own.Dev != parent.Dev || !parentWritable || len(retained) > 0, nil
 }
 
 // LinkedSites returns the directories that symlinks in the data directory point to: the WAL
@@ -378,7 +390,7 @@ func (r *Replacement) SitesFor(spaces []Tablespace, source pg.Upstream) ([]Site,
 	if err != nil {
 		return nil, err
 	}
-	linked, err := r.LinkedSites()
+	linked, err := r.linksToKeep()
 	if err != nil {
 		return nil, err
 	}
@@ -406,6 +418,20 @@ func (r *Replacement) SitesFor(spaces []Tablespace, source pg.Upstream) ([]Site,
 		linked = append(linked, Site{Dir: dir, Inside: true, Link: link, Target: location, From: location})
 	}
 	return append([]Site{data}, linked...), nil
+}
+
+// linksToKeep returns the LinkedSites of the data, or those of the data that Retain has moved away.
+func (r *Replacement) linksToKeep() ([]Site, error) {
+	empty, errEmpty := host.IsEmptyDir(r.DataDir)
+	moved, errMoved := r.HasOwnFiles()
+	if err := errors.Join(errEmpty, errMoved); err != nil {
+		return nil, err
+	}
+	if !empty || !moved {
+		return r.LinkedSites()
+	}
+	linked, _, err := r.linksFile().Read()
+	return linked, err
 }
 
 // ownFiles are this server's configuration files, which a copy of another server must not replace.
@@ -512,7 +538,7 @@ func (r *Replacement) DropOwnFiles() error {
 			return err
 		}
 	}
-	return r.User.RemoveAll(r.statePath("own"))
+	return errors.Join(r.linksFile().Remove(), r.User.RemoveAll(r.statePath("own")))
 }
 
 // copyTree copies a user's file, symlink or directory from one directory to another. It preserves

@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"syscall"
 
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
@@ -48,25 +47,37 @@ func (r *Replacement) Share(sites []Site) error {
 
 func (r *Replacement) shareTree(s Site, sites []Site) error {
 	defer r.User.Effects.Begin("share " + filepath.Base(s.Dir))()
-	return filepath.WalkDir(s.Dir, func(path string, entry fs.DirEntry, err error) error {
+	links := map[string]string{}
+	if s.Link == "" {
+		for _, other := range sites {
+			links[other.Link] = other.NewDir()
+		}
+	}
+	return r.duplicateTree(s.NewDir(), s.Dir, links, host.ShareFile)
+}
+
+// duplicateTree copies a directory with the given function, and preserves owners and permissions.
+// The links argument maps the relative paths of symlinks to new targets.
+func (r *Replacement) duplicateTree(toDir, fromDir string, links map[string]string, copyFile func(to, from string, mode fs.FileMode) error) error {
+	return filepath.WalkDir(fromDir, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
-		name, err := filepath.Rel(s.Dir, path)
+		name, err := filepath.Rel(fromDir, path)
 		if err != nil {
 			return err
 		}
-		if IsReserved(name) {
+		if IsReserved(name) && entry.IsDir() {
 			return fs.SkipDir
 		}
 		info, err := entry.Info()
 		if err != nil {
 			return err
 		}
-		to := filepath.Join(s.NewDir(), name)
-		switch linked := slices.IndexFunc(sites, func(other Site) bool { return s.Link == "" && other.Link != "" && other.Link == name }); {
-		case linked >= 0:
-			err = os.Symlink(sites[linked].NewDir(), to)
+		to := filepath.Join(toDir, name)
+		switch {
+		case links[name] != "":
+			err = os.Symlink(links[name], to)
 		case info.IsDir():
 			return r.User.MakeDir(to, info.Mode().Perm())
 		case info.Mode()&fs.ModeSymlink != 0:
@@ -75,7 +86,7 @@ func (r *Replacement) shareTree(s Site, sites []Site) error {
 				err = os.Symlink(target, to) //nolint:gosec // no other process writes to the new directory
 			}
 		case info.Mode().IsRegular():
-			err = host.ShareFile(to, path, info.Mode().Perm())
+			err = copyFile(to, path, info.Mode().Perm())
 		default: // skip special files such as sockets
 			return nil
 		}

@@ -42,20 +42,34 @@ const cloneWALReserve = 32 << 20
 // CheckSpace returns an error if any target file system lacks the space for a copy. The old data
 // continues to use its space until the copy is complete.
 func (r *Replacement) CheckSpace(sites []Site, sizes map[string]uint64) error {
+	needs := make([]spaceNeed, len(sites))
+	for i, to := range sites {
+		needs[i] = spaceNeed{to.NewDir(), sizes[filepath.Base(to.Link)]}
+		switch to.Link {
+		case "":
+			needs[i].bytes = sizes[""] + cloneWALReserve
+		case "pg_wal":
+			needs[i].bytes = cloneWALReserve
+		}
+	}
+	return r.checkNeeds(needs, "the clone")
+}
+
+// spaceNeed is the amount of space that will be used at a path, which need not exist yet.
+type spaceNeed struct {
+	path  string
+	bytes uint64
+}
+
+// checkNeeds returns pg.ErrDiskFull if a file system cannot satisfy all of its needs together.
+func (r *Replacement) checkNeeds(needs []spaceNeed, purpose string) error {
 	type usage struct {
 		path         string
 		needed, free uint64
 	}
 	usages := map[uint64]*usage{} // by device
-	for _, to := range sites {
-		bytes := sizes[filepath.Base(to.Link)]
-		switch to.Link {
-		case "":
-			bytes = sizes[""] + cloneWALReserve
-		case "pg_wal":
-			bytes = cloneWALReserve
-		}
-		dir := nearestExisting(to.NewDir())
+	for _, need := range needs {
+		dir := nearestExisting(need.path)
 		var stat syscall.Stat_t
 		if err := syscall.Stat(dir, &stat); err != nil {
 			return &fs.PathError{Op: "stat", Path: dir, Err: err}
@@ -68,14 +82,14 @@ func (r *Replacement) CheckSpace(sites []Site, sizes map[string]uint64) error {
 		if usages[device] == nil {
 			usages[device] = &usage{path: dir, free: free}
 		}
-		usages[device].needed += bytes
+		usages[device].needed += need.bytes
 	}
 	for _, on := range usages {
 		r.Logger.Info("checked disk space for clone", "path", on.path, "needed_mb", on.needed>>20, "free_mb", on.free>>20)
 		if on.free < on.needed {
 			return &pg.FaultError{
 				Kind: pg.ErrDiskFull, Path: on.path,
-				Err:    fmt.Errorf("%d MB is free, but the clone needs %d MB in addition to the existing data", on.free>>20, on.needed>>20),
+				Err:    fmt.Errorf("%d MB is free, but %s needs %d MB in addition to the existing data", on.free>>20, purpose, on.needed>>20),
 				Remedy: "free up space on the file system",
 			}
 		}
