@@ -109,6 +109,7 @@ func (s *EtcdServer) args() []string {
 		"--initial-advertise-peer-urls=" + s.cfg.Host.url(s.peer),
 		"--initial-cluster=" + strings.Join(all, ","),
 		"--listen-metrics-urls=" + s.cfg.Host.url(s.health),
+		"--bcrypt-cost=4", // at the default cost, logins on a busy machine time out and pile up
 		"--heartbeat-interval=50",
 		"--election-timeout=500",
 	}
