@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/lock"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/leasing"
@@ -29,7 +30,7 @@ import (
 // owner of the name may have to confirm the end of maintenance mode (see mayConfirmForPrimary).
 //
 // A restarted agent recognizes its own record by LocalState.Origin or, if it has no saved state, by
-// NodeConfig.Place.
+// NodeConfig.Place. A clone of the host's disk has both, so they are not enough; see isOwn.
 type duplicateDetector struct {
 	*env
 
@@ -39,20 +40,38 @@ type duplicateDetector struct {
 	lostRace bool        // another agent claimed the name first but has not been observed yet
 	notice   *lock.Lease // namesakes/<host>, held while this node steps aside
 	idle     string      // the last duplicate agent logged as stepping aside for this node
+
+	// These fields describe another agent that has the same saved state.
+	predecessor dcs.SessionID // the session that had the record when this agent started
+	published   bool          // this agent has had the record since
+	copy        dcs.SessionID // a session that is known to belong to a running agent
+	copySince   time.Time     // when a record with the same state was first refused, or zero
 }
 
 // detect checks the records for other agents that use this node's name.
-func (d *duplicateDetector) detect(records record.Cluster, storeErr error, leads bool) {
+func (d *duplicateDetector) detect(ctx context.Context, v observation, leads bool) {
+	records := v.records
 	d.free = cmp.Or(d.free, d.cfg.Clock.Now())
-	if storeErr != nil {
+	if v.storeErr != nil {
 		d.free = time.Time{} // the previous owner may reconnect first
 		return
 	}
+	if v.foreign { // a stray node does not use its name
+		d.who = ""
+		return
+	}
+	d.detectCopy(ctx, records, v.server)
 	h, taken := d.duplicateRecord(records)
 	_, there := records.Member(d.cfg.Name)
 	switch {
 	case taken:
 		d.who, d.free = cmp.Or(h.Value.Place, "another host")+" ("+h.Value.ConnURL+")", time.Time{}
+		if d.hasSameState(h) {
+			d.copySince = cmp.Or(d.copySince, d.cfg.Clock.Now())
+		}
+	// The record has expired within one lease, so it belonged to this node before its address changed.
+	case !there && !d.copySince.IsZero() && d.copy == "" && d.cfg.Clock.Since(d.copySince) <= d.cfg.Timing.TTL+d.cfg.Timing.Request:
+		d.who = ""
 	case !there && d.lostRace: // the other agent has already left again
 		d.who, d.free = "another host", d.cfg.Clock.Now()
 	case d.memory.State().Origin == "" && slices.ContainsFunc(records.Garbled, func(h record.Host) bool { return h.Name == d.cfg.Name }):
@@ -84,13 +103,47 @@ func (d *duplicateDetector) duplicateRecord(records record.Cluster) (record.Host
 	return records.Members[at], true
 }
 
-// isOwn reports whether this agent wrote the member record, possibly before a restart.
+// isOwn reports whether this agent wrote the member record, possibly before a restart. An agent on a
+// cloned disk has the same saved state, but it has another address or is recognized by detectCopy.
 func (d *duplicateDetector) isOwn(h record.Host) bool {
+	return h.Session == leasing.LockerOf(d.locker).InForce() || d.hasSameState(h) && h.Value.ConnURL == d.connURL() && (d.copy == "" || h.Session != d.copy)
+}
+
+// hasSameState reports whether the agent that wrote a member record has this agent's saved state.
+func (d *duplicateDetector) hasSameState(h record.Host) bool {
 	origin := cmp.Or(h.Value.Origin, h.Value.Incarnation)
 	if own := d.memory.State().Origin; own != "" && origin != "" {
 		return own == origin
 	}
-	return h.Session == leasing.LockerOf(d.locker).InForce() || h.Value.Place == d.cfg.Place
+	return h.Value.Place == d.cfg.Place
+}
+
+// detectCopy recognizes that the record of an apparent predecessor belongs to an agent that is still
+// running. That happens if this host is a clone that advertises the address of the original. Either
+// a server responds at that address while the local one is stopped, or the other agent takes its
+// record back.
+func (d *duplicateDetector) detectCopy(ctx context.Context, records record.Cluster, server pg.Status) {
+	for _, h := range records.Members {
+		switch {
+		case h.Name != d.cfg.Name || !d.isOwn(h):
+		case h.Session == leasing.LockerOf(d.locker).InForce():
+			d.published, d.copySince = true, time.Time{}
+		case d.published && h.Session == d.predecessor:
+			d.copy = h.Session
+		case !d.published && h.Session != d.predecessor:
+			if d.predecessor = h.Session; server.Ended() && d.addressResponds(ctx) {
+				d.copy = h.Session
+			}
+		}
+	}
+}
+
+// addressResponds reports whether a server responds at the address that this node advertises.
+func (d *duplicateDetector) addressResponds(ctx context.Context) bool {
+	pinger, can := d.cfg.Postgres.(pg.Pinger)
+	ctx, cancel := d.request(ctx, "checking this node's address")
+	defer cancel()
+	return can && pinger.Ping(ctx, pg.Upstream{Host: d.cfg.Host, Port: d.cfg.Port}) == nil
 }
 
 // nameTaken describes the other agent that owns this node's name, or returns "" if there is none.
@@ -126,10 +179,8 @@ func (n *Node) stepAside(ctx context.Context, server pg.Status, why string) (tim
 	n.why = why
 	n.publisher.releaseMemberLock(ctx)
 	n.publisher.releaseAlive(ctx)
-	own := record.Member{}
-	own.SetAddress(n.cfg.Host, n.cfg.Port)
 	n.hold(ctx, &n.duplicate.notice, n.keys.Namesake(n.cfg.Name), string(record.Encode(record.Namesake{
-		Format: record.Format, Place: n.cfg.Place, ConnURL: own.ConnURL, Version: n.cfg.Version,
+		Format: record.Format, Place: n.cfg.Place, ConnURL: n.connURL(), Version: n.cfg.Version,
 	})))
 	if server.Ended() || n.memory.State().Maintenance {
 		return n.cfg.Timing.Observe, nil

@@ -12,7 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/election"
 	"github.com/pghad/pghad/ha/internal/follow"
 	"github.com/pghad/pghad/ha/internal/reach"
-	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/rejoin"
 	"github.com/pghad/pghad/ha/role"
@@ -39,6 +39,7 @@ type follower struct {
 	reportCopy func(ctx context.Context, records record.Cluster, server pg.Status, data role.Data, why string) (end func())
 
 	replica      follow.State
+	preserved    string    // why the data is preserved; see preservedReason
 	cloneStarted func()    // notifies the operator that the requested re-clone has started
 	failing      time.Time // wall-clock time of the first of the consecutive copy failures
 }
@@ -148,6 +149,9 @@ func (f *follower) vote(ctx context.Context, records record.Cluster, pause time.
 		f.server.clearUpstream() // the server may have been isolated
 	}
 	f.why = out.Plan.Why
+	if out.Office != nil {
+		f.preserved = ""
+	}
 	if out.Office != nil || out.Again {
 		pause = 0
 	}
@@ -188,7 +192,7 @@ func (f *follower) view(v observation, term followedTerm, to follow.Target) foll
 		// The old data is recognized by its clean shutdown, which a copy never has before it has run.
 		Untouched: local.Copying && v.data == role.DataIncomplete && v.server.Ended() && v.disk.Clean,
 		Aside:     f.oldData(v.server.Ended() && v.disk.Kept, term.ID), CloneRequested: f.cloneRequested(v.records), MinRecoveryPoint: local.Floor, DivergedTimeline: local.Strayed,
-		Crashed: local.Crashed, Ahead: local.Ahead, Async: v.recorded().Mode == quorum.ModeAsync,
+		Crashed: local.Crashed, Ahead: local.Ahead,
 		Term: term.ID, Leader: term.Primary, Timeline: term.Timeline, SameTimeline: known && before.Timeline == term.Timeline,
 		Promoted: term.SwitchAt != 0, Barred: local.Bars(term.ID, term.election.Nonce),
 		UpstreamNode: to.Node, Upstream: to.Upstream,
@@ -214,27 +218,35 @@ func (f *follower) view(v observation, term followedTerm, to follow.Target) foll
 
 // step obtains a plan from the decide function and passes it to its executor.
 func (f *follower) step(ctx context.Context, v observation, term followedTerm, view follow.View, decide func(follow.View) follow.Plan) (time.Duration, error) {
-	plan, err := f.plan(ctx, term.system, view, decide)
+	plan, err := f.plan(ctx, term.system, &view, decide)
 	if err != nil {
 		return shortPause, err
 	}
 	switch plan.Action {
 	case follow.Keep:
 		return f.keepFollowing(ctx, v, term)
-	case follow.Rewind, follow.Clone:
-		return 0, f.rebuild(ctx, f.copyCommand(v, term, plan, view.CloneRequested))
-	case follow.CloneAlongside:
-		return 0, f.cloneAlongside(ctx, f.copyCommand(v, term, plan, view.CloneRequested))
+	case follow.Rewind, follow.Clone, follow.CloneAlongside, follow.AskToDiscard:
 	default:
 		return f.execute(ctx, term, plan)
+	}
+	c := f.copyCommand(v, term, plan, view.CloneRequested)
+	switch may, err := f.mayDiscard(ctx, v.records, view, &c); {
+	case !may:
+		return f.cfg.Timing.Observe, err
+	case plan.Action == follow.AskToDiscard:
+		return shortPause, f.askToDiscard(term)
+	case plan.Action == follow.CloneAlongside:
+		return 0, f.cloneAlongside(ctx, c)
+	default:
+		return 0, f.rebuild(ctx, c)
 	}
 }
 
 // plan calls the decide function until its result is not a request for information. It adds the
 // answer to each request to the view.
-func (f *follower) plan(ctx context.Context, system string, view follow.View, decide func(follow.View) follow.Plan) (follow.Plan, error) {
+func (f *follower) plan(ctx context.Context, system string, view *follow.View, decide func(follow.View) follow.Plan) (follow.Plan, error) {
 	for {
-		plan := decide(view)
+		plan := decide(*view)
 		f.why = plan.Why
 		switch plan.Action {
 		case follow.CheckData:
@@ -252,6 +264,9 @@ func (f *follower) plan(ctx context.Context, system string, view follow.View, de
 			view.Remote, view.RemoteErr = f.identify(ctx, system, plan.To)
 		case follow.CheckStream:
 			view.Checked, view.Found = true, f.checkStream(ctx, plan.To.Upstream, view.Holds())
+		case follow.CompareWAL:
+			view.Compared = &follow.Comparison{}
+			view.Compared.Differs, view.Compared.Err = f.compareWAL(ctx, *view, plan.To.Upstream)
 		case follow.FindPrimary:
 			found, err := f.source.search(ctx, system)
 			view.Primary = &follow.Primary{Upstream: found.Upstream, Remote: found.Remote, Err: err}
@@ -273,6 +288,10 @@ func (f *follower) execute(ctx context.Context, term followedTerm, plan follow.P
 		return 0, f.beginIncarnation(ctx, term, 0, errors.New(plan.Why))
 	case follow.Preserve:
 		return 0, f.preserve(ctx, plan.Why)
+	case follow.Hold:
+		return f.cfg.Timing.Observe, f.holdData(ctx, cmp.Or(plan.Why, f.preservedReason()))
+	case follow.Detach:
+		return 0, f.detach(ctx)
 	case follow.ReuseData:
 		return 0, f.reuseData(ctx)
 	case follow.RestoreOldData:
@@ -309,8 +328,6 @@ func (f *follower) execute(ctx context.Context, term followedTerm, plan follow.P
 
 	case follow.Backoff:
 		return shortPause, loggedError{errors.New(plan.Why)}
-	case follow.AskToDiscard:
-		return shortPause, f.askToDiscard(term)
 	default:
 		return shortPause, plan.Err
 	}
@@ -403,7 +420,7 @@ func (f *follower) startFollowing(ctx context.Context, term followedTerm, to fol
 	}
 	f.setFollowing(to)
 	f.reportFollowing(ctx, term, to)
-	return nil
+	return f.memory.Update(func(s *LocalState) { s.Detached = false })
 }
 
 // startAndFollow saves the term as the node's promised term and starts the stopped server as a
@@ -449,7 +466,7 @@ func (f *follower) promiseTerm(term followedTerm) error {
 // setFollowing records the upstream of the server. It clears the pending request to discard the
 // data, and any rewind failure.
 func (f *follower) setFollowing(to follow.Target) {
-	f.server.following = to
+	f.server.following, f.preserved = to, ""
 	f.replica.UpstreamSet()
 }
 
@@ -480,6 +497,9 @@ func (f *follower) keepFollowing(ctx context.Context, v observation, term follow
 		}
 		f.publisher.takeMemberLock(ctx)
 		f.publisher.updateSyncLock(ctx, v.recorded(), v.records.SyncReplica)
+	}
+	if err := f.noteCommitted(ctx, v, term); err != nil {
+		return 0, err
 	}
 	if routine.PresetSync {
 		f.presetSync(ctx)
@@ -525,7 +545,7 @@ func (f *follower) markConsistent() error {
 		return f.memory.Update(func(s *LocalState) {
 			s.Floor, s.FloorTerm, s.Crashed, s.Ahead = pg.Position{}, 0, pg.Position{}, false
 			if s.Aside == rejoin.AsideVote {
-				s.Aside, s.Published = rejoin.AsideGivenUp, pg.Position{}
+				s.Aside, s.Published, s.Committed, s.Unproven = rejoin.AsideGivenUp, pg.Position{}, localstate.Committed{}, false
 			}
 		})
 	})
@@ -572,20 +592,29 @@ func (f *follower) maintenanceStep(ctx context.Context, v observation, why strin
 		f.why += "; this node cannot confirm the end of maintenance mode because it has no data, and the primary with its name may be on another host. " +
 			"Make sure that this primary is not running, stop this agent, and run pghad maintenance disable --force"
 	}
-	term, err := currentTerm(v.records)
-	if v.storeErr != nil || err != nil || term.Primary == f.cfg.Name {
-		return f.cfg.Timing.Observe, nil //nolint:nilerr // having no leader is not an error in maintenance mode
+	primary := v.recorded().Primary.Node
+	if v.storeErr != nil || v.staleReason != "" || primary == "" || primary == f.cfg.Name {
+		return f.cfg.Timing.Observe, nil
 	}
-	to, _, err := f.chooseUpstream(v.records, term, v.server.Streams())
-	if err != nil || to.Upstream.IsZero() {
-		return f.cfg.Timing.Observe, nil //nolint:nilerr // neither is having no upstream
+	// Having no leader or no upstream is not an error in maintenance mode.
+	term, noLeader := currentTerm(v.records)
+	var to follow.Target
+	if noLeader == nil {
+		to, _, _ = f.chooseUpstream(v.records, term, v.server.Streams())
 	}
-	view, state := f.view(v, term, to), f.replica
-	view.Aside = rejoin.AsideView{} // if there are two data directories, keep both
-	if state.Step(view).Action == follow.Adopt {
-		if err := f.continueFollowing(ctx, term, to); err != nil {
-			return f.cfg.Timing.Observe, err
-		}
+	to.Upstream.Name = f.streamName()
+	published, present := v.records.Member(primary)
+	state := follow.Maintenance{PrimaryCrashed: !present || published.State == string(pg.ProcessCrashed), Detached: f.memory.State().Detached}
+	view, why := f.view(v, term, to), f.why
+	plan, err := f.plan(ctx, term.system, &view, func(v follow.View) follow.Plan { return f.replica.Watch(v, state) })
+	if f.why = why; err == nil && plan.Action != follow.Keep {
+		_, err = f.execute(ctx, term, plan)
+	}
+	if err == nil && noLeader == nil {
+		err = f.noteCommitted(ctx, v, term)
+	}
+	if err != nil || noLeader != nil {
+		return f.cfg.Timing.Observe, err
 	}
 	if f.replicaState(v).Eligible() {
 		f.publisher.takeMemberLock(ctx)

@@ -90,7 +90,7 @@ func (l *leader) adoptData(ctx context.Context) error {
 	}
 	err = l.memory.Update(func(s *LocalState) {
 		if s.Incarnation == "" {
-			s.Incarnation = nonce[:8]
+			s.Incarnation, s.Unproven = nonce[:8], true // another node may create the cluster first
 		}
 	})
 	if err != nil {

@@ -66,6 +66,7 @@ func (l *leader) status(records record.Cluster, server pg.Status) (status record
 		gate = "closed: " + l.why
 	}
 	status = record.Status{Term: term.Term, Gate: gate, Tracker: term.tracking, Stalled: l.stalled(), CannotCommit: term.cannotCommit}
+	status.Committed = l.observer.committed(records)
 	status.Spared, status.Beside, open = term.spares.Answer(leadership.SparesSeen{
 		Office: term.Office, Records: records, Server: server, Admitted: term.state.Admitted || server.GateOpen,
 	})

@@ -164,7 +164,7 @@ func (n *Node) learn(ctx context.Context, v observation) observation {
 	} else if err != nil {
 		v.storeErr = err
 	}
-	n.duplicate.detect(v.records, v.storeErr, n.leader.active())
+	n.duplicate.detect(ctx, v, n.leader.active())
 	n.server.seen(v.server, v.recorded())
 	n.reportRecovery(ctx, v.server.Recovery)
 	current := v.storeErr == nil && v.staleReason == ""
@@ -214,9 +214,10 @@ func (n *Node) view(v observation) role.View {
 	view.Records = v.records.Quorum.Value.Version > 0 && (v.records.Failover.Value.ID > 0 || view.Standby)
 	view.Leader = v.records.Leader.Holder
 	_, own := ownLock(v.records, local, n.cfg.Name)
-	view.Mine = !n.leader.active() && own
+	// A copy of a node's disk has the same saved state, so the state proves nothing for a duplicate.
+	view.Mine = !n.leader.active() && own && view.Namesake == ""
 	view.Missed = clusterstate.LeaderSuspected(v.records)
-	view.MayReturn = n.elector.MayReturn(v.records) == nil
+	view.MayReturn = n.elector.MayReturn(v.records) == nil && view.Namesake == ""
 	if last, err := clusterstate.LastTerm(v.records); err == nil {
 		view.Serving = v.server.IsPrimary() && v.server.Timeline == last.Timeline
 	}
@@ -314,6 +315,11 @@ func (n *Node) housekeep(ctx context.Context, plan role.Plan, v observation) (ag
 	if plan.Action != role.FollowCluster && v.storeErr == nil && !v.records.Follows() {
 		n.standby.resign(ctx)
 	}
+	if v.foreign {
+		n.standby.resign(ctx)
+		n.publisher.withdraw(ctx, v)
+		return false
+	}
 	if n.duplicate.who != "" {
 		return false // a duplicate node publishes nothing
 	}
@@ -321,6 +327,7 @@ func (n *Node) housekeep(ctx context.Context, plan role.Plan, v observation) (ag
 	if v.storeErr != nil {
 		return false
 	}
+	n.drop(ctx, &n.publisher.stray)
 	n.publisher.updateAliveLock(ctx, v.server)
 	n.publisher.hidePause(ctx, publish.HidePause(v.records))
 	if err := n.publishMember(ctx, v, false); err != nil {

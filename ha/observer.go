@@ -29,6 +29,7 @@ type observer struct {
 	remembered   savedRevisions // revisions of the records that were last saved
 	savedText    string         // the encoded form of savedRecords; see saved
 	savedRecords record.Remembered
+	served       record.Committed // the newest position that this node has committed as the current leader
 }
 
 // observation is a snapshot of the local server and of the records in the store.
@@ -40,10 +41,10 @@ type observation struct {
 	data      role.Data
 	disk      pg.OnDisk // valid only if data is present and no server is running
 	// staleReason explains why the store is stale. It is "" if the store is current or unavailable.
-	// See observer.staleReason and clusterstate.Stale.
+	// See safeguard.Judge and clusterstate.Stale.
 	staleReason string
 	misled      bool // only other nodes have seen newer records than the store has
-	// foreign is true if the records belong to a different cluster; staleReason is set as well.
+	// foreign is true if this node is a stray; staleReason is set as well.
 	foreign bool
 }
 
@@ -74,17 +75,28 @@ func (o *observer) observe(ctx context.Context, idle bool) observation {
 	} else if v.records, v.storeErr = o.read(ctx); v.storeErr != nil {
 		return v
 	}
-	if safeguard.Identify(o.cfg.Name, o.memory.State(), o.saved(), v.records) == safeguard.Foreign {
-		v.foreign, v.staleReason = true, safeguard.ForeignRecords(v.records).Error()
+	if err := safeguard.Judge(o.memory.State(), o.saved(), v.records); err != nil {
+		v.foreign, v.staleReason = errors.Is(err, safeguard.ErrForeign), err.Error()
 		return v
 	}
 	// A node that was down may have seen nothing newer than a store that was restored from a
 	// backup, and that store may even name it as the primary. The node therefore also checks what
 	// the other nodes have seen.
-	mine := o.staleReason(v.records)
-	v.staleReason = cmp.Or(mine, clusterstate.Stale(v.records))
-	v.misled = v.staleReason != "" && mine == ""
+	known := v.records
+	known.Status.Value.Committed = o.committed(known)
+	v.staleReason = clusterstate.Stale(known)
+	v.misled = v.staleReason != ""
 	return v
+}
+
+// committed returns the cluster's newest committed position, which the leader knows before it has
+// published it.
+func (o *observer) committed(records record.Cluster) record.Committed {
+	published := records.Status.Value.Committed
+	if o.served.Term < published.Term || o.served.Term == published.Term && !o.served.Position.Covers(published.Position) {
+		return published
+	}
+	return o.served
 }
 
 // read reads and decodes all of the cluster's records.
@@ -281,6 +293,10 @@ func (o *observer) learn(v observation, leads bool) stateUpdate {
 	if v.storeErr != nil || v.staleReason != "" || v.fromCache {
 		return l
 	}
+	// Data that pghad has never managed may be in the wrong cluster, and must not be bound to it yet.
+	if o.memory.State().Incarnation == "" && v.data == role.DataPresent {
+		return l
+	}
 	// After an upgrade, the remembered system identifier proves that this node's data belonged to the
 	// cluster, so it is kept until the data has been retired.
 	if own, now := o.memory.State().SystemID, v.records.Initialize.Value; own != "" && now != "" && own != now && !leads &&
@@ -406,16 +422,12 @@ func (o *observer) recordsToPublish(staleReason, system string) *record.Remember
 		return nil // the status still reports that the store is stale
 	}
 	kept.Why, kept.Maintenance = why, local.Maintenance
+	kept.Committed = cmp.Or(o.served, local.Committed.Record())
 	// The node may have seen a later term than the one in its saved records.
 	if local.SeenTerm > kept.Term {
 		kept.Term, kept.TermNonce = local.SeenTerm, local.SeenTermNonce
 	}
 	return &kept
-}
-
-// staleReason describes how the store is behind the records that this node has read, or returns "".
-func (o *observer) staleReason(records record.Cluster) string {
-	return safeguard.Stale(o.memory.State(), o.savedHistory(records), records)
 }
 
 // diverged checks whether the local data has diverged from the cluster's history because someone

@@ -28,6 +28,7 @@ type publisher struct {
 	memberLock *lock.Lease // quorum/members/<host>
 	// syncReplica is held while this incarnation is the only member in sync mode.
 	syncReplica *lock.Lease
+	stray       *lock.Lease // strays/<host>
 	published   publish.State
 	denied      string // the store's last permission error; see noteDenied
 }
@@ -187,7 +188,7 @@ func (n *Node) publishView(v observation) publish.View {
 
 		Why: n.status.Why, Warnings: n.warnings(), Rejoin: n.follower.replica.Question, CopyFailed: n.follower.replica.Copies.Reclone.Failed,
 		Upstream: following.Upstream.Host, Follows: following.Node,
-		Progress: cmp.Or(n.copying, n.recovery),
+		Progress: cmp.Or(n.copying, n.recovery), Preserved: n.follower.preservedReason(),
 	}
 	suspicion := n.promises.detector.Suspicion()
 	own.Missing, own.Unreachable, own.Reaches = suspicion.Missing, suspicion.Unreachable, suspicion.Reaches

@@ -31,6 +31,9 @@ type RestartRequest struct {
 // ReinitializeRequest requests a re-clone of a replica.
 type ReinitializeRequest struct {
 	FromLeader bool // clone from the leader even if a node has the clonefrom tag
+	// WithoutCopy allows the re-clone of a preserved node although there is no room to keep its old
+	// data directory.
+	WithoutCopy bool
 }
 
 // Errors for scheduled restarts. They are returned together with admin.ErrRefused.
@@ -78,8 +81,12 @@ func (n *Node) CancelRestart(ctx context.Context) error {
 // It returns admin.ErrRefused if this node is the leader, if there is no leader, or if deleting the
 // data would leave fewer copies of the acknowledged commits than the replication mode guarantees.
 // The node then continues to replicate as before.
+//
+// It also overrides the preservation of data that may hold commits that the primary lacks (see
+// record.Member.Preserved), and keeps that data if the controller is a pg.Retainer. If there is no
+// room for that, the error wraps both admin.ErrRefused and pg.ErrDiskFull.
 func (n *Node) Reinitialize(ctx context.Context, req ReinitializeRequest) error {
-	return n.requests.submit(ctx, &operatorRequest{Request: requests.Request{Copy: true}, fromLeader: req.FromLeader}, n.notify)
+	return n.requests.submit(ctx, &operatorRequest{Request: requests.Request{Copy: true}, reclone: req}, n.notify)
 }
 
 // nextRequest updates the scheduled restart and returns the pending operator request, or nil.
@@ -117,7 +124,7 @@ func (n *Node) executeRequest(ctx context.Context, req *operatorRequest, view re
 			return true, n.stopForRestart(ctx, view.Server.Role)
 		case requests.Copy:
 			if n.requests.begin(req) {
-				n.follower.requestClone(req.fromLeader, func() { n.requests.end(req, nil) })
+				return n.startReclone(ctx, req), nil
 			}
 		case requests.Refuse:
 			n.endRequest(ctx, req, fmt.Errorf("%w: %s", admin.ErrRefused, next.Why))
@@ -132,11 +139,25 @@ func (n *Node) executeRequest(ctx context.Context, req *operatorRequest, view re
 	}
 }
 
+// startReclone passes a re-clone request to the follower. It reports whether the node must observe
+// again.
+func (n *Node) startReclone(ctx context.Context, req *operatorRequest) bool {
+	preserved := n.follower.preservedReason() != ""
+	if preserved {
+		if err := n.follower.releasePreserved(ctx, req.reclone.WithoutCopy); err != nil {
+			n.endRequest(ctx, req, err)
+			return false
+		}
+	}
+	n.follower.requestClone(req.reclone.FromLeader, func() { n.requests.end(req, nil) })
+	return preserved
+}
+
 // requestView builds the decision input for an operator request.
 func (n *Node) requestView(v observation, plan role.Plan) requests.View {
 	view := requests.View{
 		Now: n.cfg.Clock.Now(), Timing: n.cfg.Timing, Plan: plan, Why: n.status.Why, StoreErr: v.storeErr, Server: v.server,
-		Incomplete: n.memory.State().BelowFloor(), Needed: n.follower.needed(v.records),
+		Incomplete: n.memory.State().BelowFloor(), Needed: n.follower.needed(v.records) && n.follower.preservedReason() == "",
 	}
 	if v.records.Maintenance.On() {
 		view.Maintenance = string(v.records.Maintenance.Mode.Value)
@@ -226,8 +247,8 @@ type requestQueue struct {
 type operatorRequest struct {
 	requests.Request
 
-	schedule   *RestartRequest // nil if immediate; a zero At cancels the scheduled restart
-	fromLeader bool            // clone from the leader
+	schedule *RestartRequest // nil if immediate; a zero At cancels the scheduled restart
+	reclone  ReinitializeRequest
 
 	done  chan error // receives the outcome
 	begun bool       // execution has started; protected by requestQueue.mu

@@ -37,8 +37,9 @@ type standbyCluster struct {
 	source    *sourceCluster
 	publisher *publisher
 
-	lease *lock.Lease // the `standby_leader` lock
-	state standby.State
+	lease        *lock.Lease // the `standby_leader` lock
+	state        standby.State
+	confirmation standby.Confirmation
 }
 
 // follow is the reconcile step of a node in a standby cluster. It executes the plan of package
@@ -139,12 +140,32 @@ func (s *standbyCluster) publish(ctx context.Context, view publish.View) error {
 	holds := view.Server.Held()
 	view.Server.Flushed = holds.LSN // the lag of the other nodes is measured against this position
 	source := s.source.report(view.Server, strings.TrimPrefix(s.follower.replica.Stream.Trouble, "check the stream: "))
+	committed, peak := s.positions(ctx, view.Server, view.Records.Status.Value, source)
 	err := s.publisher.publishAsLeader(ctx, view, record.Status{
+		Committed: committed, Peak: peak,
 		Term: view.Records.Failover.Value.ID, Gate: "closed: this is a standby cluster", Source: source,
 		Spared: map[string]string{}, Beside: map[string]string{}, Downstream: downstream(s.cfg.Name, view.Records, view.Server.Senders),
 	}, holds.Timeline, s.commit)
 	s.publisher.updatePatroniRecords(ctx, view.Records, s.commit)
 	return err
+}
+
+// positions returns the committed position and the peak that the standby leader publishes. It keeps
+// the values in the last status until it knows better.
+func (s *standbyCluster) positions(ctx context.Context, server pg.Status, last record.Status, source *record.Source) (record.Committed, record.Peak) {
+	committed, peak := last.Committed, last.Peak
+	fromPrimary := source.Streams && source.Primary && s.follower.replica.Verified(server)
+	if !fromPrimary {
+		s.confirmation = standby.Confirmation{}
+	} else {
+		s.confirmation.Note(server, s.source.asked, s.cfg.Timing.TTL)
+		committed = cmp.Or(s.committedAt(ctx, 0, s.confirmation.Position).Record(), committed)
+	}
+	own := record.Peak{Member: s.self(), Position: pg.Position{Timeline: server.Timeline, LSN: server.Replayed}}
+	if fromPrimary && source.Lag == 0 || own.Position.Compare(peak.Position) >= 0 {
+		peak = own
+	}
+	return committed, peak
 }
 
 // commit executes a transaction that only the standby leader may write.
@@ -268,7 +289,7 @@ func (l *leader) demote(ctx context.Context, view standby.Demoting, records reco
 			other, err := l.source.search(ctx, records.Initialize.Value)
 			view.Other, view.OtherErr = &other, err
 		case standby.Ship:
-			view.Server, view.ShipErr = l.ship(ctx, records.Initialize.Value, view.Receiver())
+			view.Server, view.End, view.ShipErr = l.ship(ctx, records.Initialize.Value, view.Receiver())
 			view.Shipped = view.ShipErr == nil
 		case standby.Stop:
 			l.cfg.Logger.WarnContext(ctx, "stopping PostgreSQL", "because", errDemoted)
@@ -276,7 +297,7 @@ func (l *leader) demote(ctx context.Context, view standby.Demoting, records reco
 		case standby.Refuse:
 			return true, 0, l.refuseDemotion(ctx, records.Demotion, plan.Why)
 		case standby.Demote:
-			if err := l.recordDemotion(ctx, records); err != nil {
+			if err := l.recordDemotion(ctx, records, l.demotion.Shipped()); err != nil {
 				return true, shortPause, err
 			}
 			l.endTerm(ctx, true, errDemoted)
@@ -292,22 +313,25 @@ func (l *leader) demote(ctx context.Context, view standby.Demoting, records reco
 
 // ship stops the server once the other cluster has received all WAL, and confirms the receipt with
 // that cluster. The to argument is the application name with which the other cluster streams. ship
-// returns the server's new status. The server may be stopped even if ship returns an error.
-func (l *leader) ship(ctx context.Context, system, to string) (pg.Status, error) {
+// returns the server's new status and the end of its WAL. The server may be stopped even if ship
+// returns an error.
+func (l *leader) ship(ctx context.Context, system, to string) (pg.Status, pg.Position, error) {
 	l.cfg.Logger.WarnContext(ctx, "stopping PostgreSQL", "because", errDemoted, "receiver", to)
 	limit := l.cfg.Timing.ElectionTimeout / 2
 	end, err := l.server.yield(ctx, limit, to)
 	if err != nil {
-		return pg.Status{}, fmt.Errorf("could not send all WAL to the other cluster: %w", err)
+		return pg.Status{}, end, fmt.Errorf("could not send all WAL to the other cluster: %w", err)
 	}
 	if err := l.source.confirm(ctx, system, limit, end); err != nil {
-		return pg.Status{}, err
+		return pg.Status{}, end, err
 	}
-	return l.cfg.Postgres.Status(ctx)
+	status, err := l.cfg.Postgres.Status(ctx)
+	return status, end, err
 }
 
-// recordDemotion converts the records to those of a standby cluster.
-func (l *leader) recordDemotion(ctx context.Context, now record.Cluster) error {
+// recordDemotion converts the records to those of a standby cluster. The shipped argument is the
+// position that the other cluster has confirmed, or zero if the operator has allowed a loss.
+func (l *leader) recordDemotion(ctx context.Context, now record.Cluster, shipped pg.Position) error {
 	nonce, err := injected.Nonce(l.cfg.Rand)
 	if err != nil {
 		return err
@@ -315,6 +339,7 @@ func (l *leader) recordDemotion(ctx context.Context, now record.Cluster) error {
 	keys := l.keys
 	next := now.Quorum.Value.Follow(nonce, record.Standby{
 		Since: l.cfg.Wall().UTC().Format(time.RFC3339), By: now.Demotion.Value.By, Origin: record.Origin(now.History.Value, now.Quorum.Value),
+		End: cmp.Or(shipped, l.observer.committed(now).Position), Shipped: shipped != pg.Position{},
 	})
 	return l.commitAsLeader(ctx, "standby/demote", dcs.Txn{
 		If: []dcs.Guard{

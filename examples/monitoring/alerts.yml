@@ -35,6 +35,14 @@ groups:
         annotations:
           summary: "{{ $labels.scope }}: PostgreSQL on {{ $labels.name }} is out of disk space"
 
+      - alert: PghadDataPreserved
+        expr: max by (scope) (pghad_health_warnings{code="preserved"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.scope }}: a node may hold commits that the primary lacks"
+          description: "The node has stopped replicating. Run `pghad why`, recover what you need, and then run `pghad reinit NODE`."
+
       - alert: PghadStoreAway
         expr: time() - patroni_dcs_last_seen > 60
         labels: {severity: critical}
@@ -102,7 +110,7 @@ groups:
 
       - alert: PghadHealth
         # Other alerts cover the excluded codes.
-        expr: max by (scope, code) (pghad_health_warnings{code!~"no_writes|maintenance|node_down"}) > 0
+        expr: max by (scope, code) (pghad_health_warnings{code!~"no_writes|maintenance|node_down|preserved"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations:

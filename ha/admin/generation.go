@@ -130,6 +130,7 @@ func replacementTxn(now record.Cluster, r Replacement, nonce, at string) (dcs.Tx
 	}
 	history := now.History.Value.Reused(r.Timeline).With(record.Term{
 		ID: state.ID, Primary: r.Member.Node, Timeline: r.Timeline, Parent: r.Parent, SwitchAt: r.SwitchAt, At: at, Cause: record.CauseReplaced,
+		Covers: now.Status.Value.Committed.Position,
 	})
 	txn := dcs.Txn{
 		If: append(electionGuards(now, keys), now.History.Guard(keys.History()), now.Generation.Guard(keys.Generation()), now.Initialize.Guard(keys.Initialize())),

@@ -134,6 +134,17 @@ func (o *Operator) promotionTxn(now record.Cluster, nonce string, req PromotionR
 		}
 		term.Loss = promotionLoss(now, ahead)
 	}
+	peak := now.Status.Value.Peak
+	if term.Loss == nil && clusterstate.LostPeak(now, first) {
+		if !req.AllowDataLoss {
+			return dcs.Txn{}, fmt.Errorf("promotion %w: %s had WAL up to %s, and no running node has reached that position; wait until a node has caught up, or use --allow-data-loss",
+				ErrRefused, peak.Member.Node, peak.Position)
+		}
+		term.Loss = &record.Loss{Of: peak.Member, Published: peak.Position, Unknown: true}
+	}
+	if term.Loss != nil {
+		term.Covers = slices.MaxFunc([]pg.Position{peak.Position, now.Status.Value.Committed.Position}, pg.Position.Compare)
+	}
 	txn := dcs.Txn{
 		If: []dcs.Guard{
 			{Key: keys.Leader(), Absent: true},

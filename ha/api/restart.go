@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pg"
 )
 
 // ServerKeeper performs operations on the node's own PostgreSQL server. *ha.Node implements it.
@@ -135,8 +137,9 @@ func readTimeoutValue(value any) (time.Duration, error) {
 
 // reinitializeBody is the request body of /reinitialize.
 type reinitializeBody struct {
-	Force      bool `json:"force"` // accepted for compatibility and ignored; see ha.Node.Reinitialize
-	FromLeader bool `json:"from_leader"`
+	Force       bool `json:"force"` // accepted for compatibility and ignored; see ha.Node.Reinitialize
+	FromLeader  bool `json:"from_leader"`
+	WithoutCopy bool `json:"without_copy"`
 }
 
 // reinitialize serves POST /reinitialize.
@@ -147,7 +150,11 @@ func (h *Handler) reinitialize(ctx context.Context, o command) (commandResult, e
 	}
 	ctx, cancel := timectx.With(ctx, h.cfg.Clock, restartTimeout, "waiting for the re-clone to start")
 	defer cancel()
-	if err := h.cfg.Server.Reinitialize(ctx, ha.ReinitializeRequest{FromLeader: body.FromLeader}); err != nil {
+	err := h.cfg.Server.Reinitialize(ctx, ha.ReinitializeRequest{FromLeader: body.FromLeader, WithoutCopy: body.WithoutCopy})
+	if errors.Is(err, admin.ErrRefused) && errors.Is(err, pg.ErrDiskFull) {
+		return commandResult{}, refused(http.StatusInsufficientStorage, "%v", err)
+	}
+	if err != nil {
 		return commandResult{}, markUnfinished(err)
 	}
 	return commandResult{http.StatusOK, message{"reinitialize started"}}, nil

@@ -319,6 +319,7 @@ func (s *simulation) loseState(h *host) func() {
 	undo := s.loseDisk(h, false)
 	if undo != nil {
 		s.world.Reach(markStateLost)
+		s.stateLost[h.name] = true
 	}
 	return undo
 }

@@ -43,6 +43,7 @@ type oracle struct {
 	votes    string   // key prefix of the votes
 
 	acked    []pgtest.Commit
+	missing  []pgtest.Commit // acknowledged commits that a later primary lacked
 	careless []pgtest.Commit // acknowledged commits that the guarantee does not cover
 	top      pgtest.Commit   // the last acknowledged commit on the newest timeline
 	promoted map[pg.Timeline]string
@@ -88,6 +89,8 @@ type oracle struct {
 	staleLeader   map[string]bool          // nodes that became leader under a stale store; see oracle.unelected
 	impostors     map[string]int           // by server, the number of receivers that impersonate members
 	emptied       map[string]bool          // servers whose synchronous_standby_names was cleared manually
+	startedByHand string                   // the node whose server was started last, if an operator started it
+	unchecked     bool                     // an operator has started a primary whose WAL was damaged
 	clean         string                   // the node that handed over, if no fault occurred around that time
 	freed         map[string]time.Duration // when each member was released from its promise for a term
 	deposed       time.Duration            // when a fast failover last deposed a leader
@@ -252,6 +255,7 @@ func (o *oracle) checkAllPresent(node string) {
 	for _, row := range o.acked {
 		if missing(row) {
 			o.lost(node, row)
+			o.missing = append(o.missing, row)
 			continue
 		}
 		kept = append(kept, row)

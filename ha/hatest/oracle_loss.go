@@ -84,6 +84,12 @@ func (o *oracle) lost(node string, row pgtest.Commit) {
 		s.excusef(excuseStore, "%s is primary without %s, which %s acknowledged under the restored records", node, row.ID, row.Node)
 		return
 	}
+	// pghad cannot keep an operator from starting a damaged server. The commit is not lost as long
+	// as a standby preserves it.
+	if o.startedByHand == node && len(o.erased[row.Record]) > 0 && slices.ContainsFunc(s.world.machines(), func(h *host) bool { return s.servers.cluster.Contains(h.name, row) }) {
+		o.unchecked = true
+		return
+	}
 	rule := ruleLost
 	if o.endedAsync(row.Timeline) {
 		rule = ruleLoss

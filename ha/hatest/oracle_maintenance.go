@@ -53,6 +53,11 @@ func (o *oracle) checkEffect(a *agent, h *host, effect string) {
 	if effect == "start/launch" {
 		o.counts[tally{"start", h.name}]++
 		delete(o.byHand, h.name)
+		if a.host.name == operatorHost {
+			o.startedByHand = h.name
+		} else if o.startedByHand == h.name {
+			o.startedByHand = ""
+		}
 	}
 	if effect == "gate/open" && a.host.name == operatorHost {
 		o.gates[h.name] = o.sim.servers.cluster.Server(h.name).Generation // the operator is responsible for what becomes visible

@@ -72,6 +72,9 @@ func (o *oracle) isPromised(primary string) bool {
 func (o *oracle) saved(h *host, before localstate.LocalState) {
 	s := o.sim
 	o.dirty = o.dirty || h.disk.BelowFloor() != before.BelowFloor()
+	if o.unchecked && h.disk.Ahead && !before.Ahead { // its WAL can no longer be compared with the primary's
+		s.destroyed[before.Member(h.name)] = true
+	}
 	now, pledge, state := s.world.Now(), h.disk.Pledge, s.records.Failover.Value
 	if pledge <= before.Pledge || h.disk.Incarnation != before.Incarnation || h.rates > 0 || now < h.clockOKAt || s.destroyed[h.disk.Member(h.name)] {
 		return

@@ -29,6 +29,7 @@ var blockers = []blocker{
 	{(*simulation).blockedByDamage, (*simulation).forceFailover},
 	{(*simulation).blockedByDoubt, (*simulation).forceFailover},
 	{(*simulation).blockedByLostHistory, (*simulation).repairLostHistory},
+	{(*simulation).blockedByPreservedData, (*simulation).discardPreservedData},
 }
 
 const (

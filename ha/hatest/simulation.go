@@ -144,6 +144,7 @@ type simulation struct {
 	destroyed map[quorum.Member]bool
 	corrupted map[string]dcs.KV      // original values of corrupted records, by key
 	damaged   map[quorum.Member]bool // destroyed copies whose data exists but cannot start
+	stateLost map[string]bool        // nodes that have lost their local state but not their data
 	faulty    []string               // the host (or the store) affected by each active incident
 	// lastResume is when an operator last requested the end of maintenance mode.
 	lastResume time.Duration
@@ -180,7 +181,7 @@ func newSimulation(w *world, plan Plan) (*simulation, error) {
 	if s.keys, err = record.NewKeys("service", cluster); err != nil {
 		return nil, fmt.Errorf("simulation: %w", err)
 	}
-	s.result.Matrix = map[string]int{}
+	s.result.Matrix, s.stateLost = map[string]int{}, map[string]bool{}
 	s.servers, s.reader = w.servers, record.NewReader(s.keys)
 	for n, rate := range plan.Rates {
 		if n < len(w.machines()) {

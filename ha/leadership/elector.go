@@ -666,7 +666,7 @@ func (e *Elector) reserve(now record.Cluster, position pg.Position) (record.Hist
 	}
 	term := record.Term{
 		ID: state.ID, Primary: e.cfg.Name, Timeline: timeline + 1, Parent: position.Timeline, Begins: position.LSN, At: e.wallText(),
-		Loss: state.Loss, Cause: record.CauseFailover, Report: state.Report,
+		Loss: state.Loss, Cause: record.CauseFailover, Report: state.Report, Nonce: state.Nonce,
 	}
 	if state.Report != nil && state.Report.By != "" {
 		term.Cause = record.CauseOperator

@@ -106,7 +106,7 @@ func (e *Elector) sameTimeline(now record.Cluster, state record.FailoverState, l
 	}
 	next := now.Quorum.Value.Next(nonce, now.Quorum.Value.Config)
 	term := record.Term{
-		ID: state.ID, Primary: e.cfg.Name, Timeline: last.Timeline, At: e.wallText(), Cause: record.CauseReturned,
+		ID: state.ID, Primary: e.cfg.Name, Timeline: last.Timeline, At: e.wallText(), Cause: record.CauseReturned, Nonce: state.Nonce,
 	}
 	txn := newTermTxn(e.cfg.Keys, now, state, next, now.Began(term))
 	return &Office{Term: state.ID, Nonce: state.Nonce, Timeline: last.Timeline, Recorded: next.Config}, txn, nil

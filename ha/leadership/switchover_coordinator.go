@@ -525,7 +525,7 @@ func (c *SwitchoverCoordinator) successor(seen SwitchoverSeen, asked record.Swit
 	timeline := max(now.History.Value.Newest(), end.Timeline, now.Timeline.Value) + 1
 	term := record.Term{
 		ID: state.ID, Primary: asked.Target.Node, Timeline: timeline, Parent: end.Timeline, Begins: end.LSN, At: c.cfg.Wall().UTC().Format(time.RFC3339),
-		Cause: record.CauseSwitchover,
+		Cause: record.CauseSwitchover, Nonce: state.Nonce,
 	}
 	quorumNext := recorded.Next(nonce, recorded.After(asked.Target))
 	asked.Next, asked.Reason = state.ID, ""
@@ -592,7 +592,7 @@ func (c *SwitchoverCoordinator) rollBack(ctx context.Context, seen SwitchoverSee
 	}
 	term := record.Term{
 		ID: state.ID, Primary: c.cfg.Name, Timeline: seen.Office.Timeline, At: c.cfg.Wall().UTC().Format(time.RFC3339),
-		Cause: record.CauseRolledBack,
+		Cause: record.CauseRolledBack, Nonce: state.Nonce,
 	}
 	recorded = recorded.Next(nonce, recorded.Config)
 	asked := now.Switchover.Value

@@ -67,7 +67,7 @@ func (s *LocalState) find(server pg.Status, clean, first bool) (why string) {
 	replaced := s.Copying || s.Aside != "" // by this node, possibly without finishing
 	switch {
 	case first && !replaced && files != "" && s.Files != "" && files != s.Files:
-		why = "the data files were restored from a copy"
+		why, s.Unproven = "the data files were restored from a copy", true
 	case boot == "" || boot == s.Boot || ended && clean || !ended && s.Boot == "":
 	default:
 		why = "the host rebooted without a clean shutdown of PostgreSQL"

@@ -58,6 +58,17 @@ type LocalState struct {
 	// and becomes a new incarnation.
 	Published pg.Position `json:"published"`
 
+	// Committed is the newest position in the local WAL that the cluster is known to have committed.
+	// No automatic action discards WAL up to it.
+	Committed Committed `json:"committed,omitzero"`
+	// Unproven means that this state says nothing about where the data came from: the data was found
+	// without a state, or was replaced behind the agent's back. All of its WAL counts as committed
+	// until the node has caught up with an upstream or has been the leader.
+	Unproven bool `json:"unproven,omitempty"`
+	// Detached means that the agent has disconnected the standby in maintenance mode because the
+	// primary crashed, and must reconnect it.
+	Detached bool `json:"detached,omitempty"`
+
 	// Boot and Files identify the host's boot and the data files when the server was last observed.
 	// Doubt is the reason why the data may have lost flushed WAL, or "". A doubtful vote cannot
 	// decide an election by itself. Older releases leave all three empty.
@@ -70,7 +81,7 @@ type LocalState struct {
 	// standby was found to hold more WAL than the primary; then it is that standby's position.
 	Crashed pg.Position `json:"crashed,omitzero"`
 
-	// Ahead means that this standby was found to hold more WAL than its primary on the same
+	// Ahead means that this standby was found to hold WAL that its upstream lacks on the same
 	// timeline. The data is kept as it is until an operator reinitializes or promotes the node.
 	Ahead bool `json:"ahead,omitempty"`
 
@@ -113,6 +124,17 @@ type LocalState struct {
 	Creating bool `json:"creating,omitempty"`
 }
 
+// Committed is a committed position together with the fingerprint of the WAL record that ends there.
+type Committed struct {
+	Term uint64 `json:"term,omitempty"` // see record.Committed
+	pg.Fingerprint
+}
+
+// Record returns the position in the form in which it is published.
+func (c Committed) Record() record.Committed {
+	return record.Committed{Term: c.Term, Position: c.Position}
+}
+
 // OfficeMark identifies one acquisition of the leader lock. No other acquisition has the same token
 // and nonce.
 type OfficeMark struct {
@@ -130,6 +152,7 @@ func (s LocalState) Member(name string) quorum.Member {
 // the store, which is given by the newest argument. If the local data is on a timeline that the
 // cluster did not start, the strayed argument is that timeline; otherwise it is 0.
 func (s *LocalState) Begin(incarnation string, strayed pg.Timeline, newest record.FailoverState) {
+	s.Unproven = s.Unproven || s.Incarnation == "" // the data was found without a state
 	s.Incarnation, s.Published, s.Strayed = incarnation, pg.Position{}, max(s.Strayed, strayed)
 	if newest.ID > s.Pledge {
 		s.Bind(newest.ID, newest.Nonce)
@@ -241,6 +264,17 @@ func (m *Memory) Update(change func(*LocalState)) error {
 	}
 	m.state, m.unsure = next, false
 	return nil
+}
+
+// Advance saves a new committed position. Unlike a failed Update, a failure does not make later
+// updates fail while the disk is full, because the node acts correctly with either position.
+func (m *Memory) Advance(committed Committed) error {
+	unsure := m.unsure
+	err := m.Update(func(s *LocalState) { s.Committed = committed })
+	if err != nil {
+		m.unsure = unsure
+	}
+	return err
 }
 
 // Pledge durably sets the promised term to a term or election in the store. A node must promise a

@@ -89,6 +89,7 @@ type Cluster struct {
 	Members   []Host     // sorted by name
 	Removals  []string   // nodes that an operator has removed, sorted; see Removed
 	Namesakes []Namesake // duplicate agents, which stay idle because their node name is in use
+	Strays    []Stray    // agents whose data does not belong to this cluster
 	Votes     []HeldVote // votes of all elections that are still in the store
 	Errs      []error    // errors for unreadable records, whose values are zero
 	// Spoilt lists the records in Errs that are corrupt, as opposed to being in a newer format. The
@@ -302,6 +303,13 @@ func (c *parser) addChild(name string, kv dcs.KV) error {
 		}
 		duplicate.Node = host
 		c.Namesakes = append(c.Namesakes, duplicate)
+	case folder == "strays":
+		stray, err := decodeValue[Stray](c.cache, kv)
+		if err != nil {
+			return err
+		}
+		stray.Node = host
+		c.Strays = append(c.Strays, stray)
 	case strings.HasPrefix(folder, "election/"):
 		vote, err := decodeValue[Vote](c.cache, kv)
 		if err != nil {

@@ -25,6 +25,13 @@ type Term struct {
 	Report   *Report     // election report; kept only for recent terms
 	// Origin identifies the cluster. Only the first entry of a history has it: see [Origin].
 	Origin string
+	// Nonce distinguishes terms with the same number in two copies of a cluster. It is "" in entries
+	// from older versions.
+	Nonce string
+	// Covers is the cluster's committed position when the term began, if the term's data may lack
+	// it. Otherwise it is zero. A node with a higher committed position has commits that the records
+	// never knew about.
+	Covers pg.Position
 }
 
 // Cause is the reason why a term began. The values are stable.
@@ -70,6 +77,10 @@ func (h History) With(term Term) History {
 // if every node reports that it supports a truncated history (Member.ShortHistory). Older versions
 // would mistake the dropped entries for lost records.
 func (c Cluster) Began(term Term) History {
+	committed := c.Status.Value.Committed.Position
+	if start := (pg.Position{Timeline: term.Parent, LSN: term.Begins}); (term.Parent != 0 || term.Loss != nil) && start.Compare(committed) < 0 {
+		term.Covers = committed
+	}
 	next := c.History.Value.With(term)
 	supported := func(node string) bool {
 		info, ok := c.Member(node)
@@ -117,6 +128,9 @@ func (h History) Reused(timeline pg.Timeline) History {
 	h = slices.Clone(h)
 	for i := range h {
 		if h[i].Timeline >= timeline {
+			if start := (pg.Position{Timeline: h[i].Parent, LSN: cmp.Or(h[i].SwitchAt, h[i].Begins)}); start.Compare(h[i].Covers) > 0 {
+				h[i].Covers = start // the term still shows which older WAL the cluster has had
+			}
 			h[i].Parent, h[i].SwitchAt, h[i].Begins = 0, 0, 0
 		}
 	}
@@ -131,6 +145,8 @@ type termExtra struct {
 	Cause    Cause       `json:"cause,omitempty"`
 	Report   *Report     `json:"report,omitempty"`
 	Origin   string      `json:"origin,omitempty"`
+	Nonce    string      `json:"nonce,omitempty"`
+	Covers   pg.Position `json:"covers,omitzero"`
 }
 
 // MarshalJSON encodes the entry in the format described for History.
@@ -144,7 +160,7 @@ func (t Term) MarshalJSON() ([]byte, error) {
 	case t.Cause == CauseSwitchover:
 		reason = string(t.Cause)
 	}
-	return json.Marshal([]any{t.Parent, uint64(t.SwitchAt), reason, t.At, t.Primary, termExtra{t.ID, t.Timeline, uint64(t.Begins), t.Loss, t.Cause, t.Report, t.Origin}})
+	return json.Marshal([]any{t.Parent, uint64(t.SwitchAt), reason, t.At, t.Primary, termExtra{t.ID, t.Timeline, uint64(t.Begins), t.Loss, t.Cause, t.Report, t.Origin, t.Nonce, t.Covers}})
 }
 
 // UnmarshalJSON decodes the format that MarshalJSON writes.
@@ -168,6 +184,7 @@ func (t *Term) UnmarshalJSON(data []byte) error {
 	}
 	t.SwitchAt, t.ID, t.Timeline, t.Loss = pg.LSN(lsn), extra.Term, extra.Timeline, extra.Loss
 	t.Begins, t.Cause, t.Report, t.Origin = pg.LSN(extra.Begins), extra.Cause, extra.Report, extra.Origin
+	t.Nonce, t.Covers = extra.Nonce, extra.Covers
 	return nil
 }
 
@@ -194,8 +211,8 @@ func (h History) Lost(now History) pg.Timeline {
 		if t.ID < now[0].ID {
 			continue
 		}
-		is, ok := now.Find(t.ID)
-		if t.Parent != 0 && (!ok || is.Primary != t.Primary || is.Timeline != t.Timeline) {
+		at, ok := slices.BinarySearchFunc(now, t.ID, func(t Term, id uint64) int { return cmp.Compare(t.ID, id) })
+		if t.Parent != 0 && (!ok || now[at].Primary != t.Primary || now[at].Timeline != t.Timeline) {
 			return t.Timeline
 		}
 	}

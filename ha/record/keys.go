@@ -72,6 +72,7 @@ func (k Keys) SyncReplica() string          { return k.prefix + "sync_replica" }
 func (k Keys) StandbyLeader() string        { return k.prefix + "standby_leader" }
 func (k Keys) Remaster() string             { return k.prefix + "remaster" }
 func (k Keys) Namesake(host string) string  { return k.prefix + "namesakes/" + host }
+func (k Keys) Stray(host string) string     { return k.prefix + "strays/" + host }
 func (k Keys) SwitchoverLock() string       { return k.prefix + "switchover/lock" }
 
 // Record keys.

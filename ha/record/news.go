@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/pg"
 )
 
 // Standing returns the record without the fields that change constantly: positions, progress and
@@ -18,7 +19,7 @@ func (m Member) Standing() Member {
 
 // Standing returns the record without the fields that change constantly: positions and lags.
 func (s Status) Standing() Status {
-	s.Flushed, s.Slots = 0, nil
+	s.Flushed, s.Slots, s.Committed.Position, s.Peak.Position = 0, nil, pg.Position{}, pg.Position{}
 	if s.Source != nil {
 		source := *s.Source
 		source.Lag = 0

@@ -19,6 +19,10 @@ type Standby struct {
 	By    string `json:"by,omitempty"`    // the user or program that requested it
 	// Origin identifies a cluster that was demoted, and so has no history: see [Origin].
 	Origin string `json:"origin,omitempty"`
+	// End is the final WAL position of a cluster that was demoted. Shipped is true if the other
+	// cluster confirmed that position. Otherwise the operator has given up the WAL that it lacks.
+	End     pg.Position `json:"end,omitzero"`
+	Shipped bool        `json:"shipped,omitempty"`
 }
 
 // Follow returns the next version of the quorum record, marked as belonging to a standby cluster.

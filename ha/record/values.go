@@ -216,6 +216,9 @@ type Member struct {
 	// CopyFailed is the error from a re-clone that an operator requested. The node keeps its
 	// previous data and retries.
 	CopyFailed string `json:"copy_failed,omitempty"`
+	// Preserved is the reason why the node does not replicate and leaves its data alone until an
+	// operator decides, or "". The node may hold commits that its upstream lacks.
+	Preserved string `json:"preserved,omitempty"`
 	// Warnings lists problems on the node that have no effect yet.
 	Warnings []string  `json:"warnings,omitempty"`
 	Sampled  time.Time `json:"sampled"`
@@ -333,6 +336,8 @@ type Remembered struct {
 	Quorum    Quorum  `json:"quorum"`
 	History   History `json:"history"`
 	Config    *Config `json:"config,omitempty"` // the cluster-wide configuration, if any
+	// Committed is the node's committed position. It is set only in a published copy.
+	Committed Committed `json:"committed,omitzero"`
 	// Maintenance is true if maintenance mode was on when the node last trusted the store.
 	Maintenance bool   `json:"maintenance,omitempty"`
 	Why         string `json:"why"` // why the node does not trust the store
@@ -347,6 +352,12 @@ type Status struct {
 	Gate    string                `json:"gate"` // "open", or why client access is closed
 	Tracker string                `json:"tracker"`
 	Nodes   map[string]NodeStatus `json:"nodes"`
+	// Committed is the cluster's newest committed position. A leader keeps the position of an
+	// earlier term until it has one of its own.
+	Committed Committed `json:"committed,omitzero"`
+	// Peak is set in a standby cluster. It is not lowered while the source has no primary from which
+	// the WAL could be fetched again.
+	Peak Peak `json:"peak,omitzero"`
 	// Stalled means that commits are waiting and too few members flush WAL. It prompts the replicas
 	// to probe the primary; see Member.Unreachable.
 	Stalled bool `json:"stalled,omitempty"`

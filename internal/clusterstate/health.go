@@ -37,12 +37,15 @@ const (
 	warnStoreMembers    = "store_members"
 	warnStrictOff       = "strict_off"
 	warnConfigDiffers   = "config_differs"
+	warnPreserved       = "preserved"
+	warnStray           = "stray"
 )
 
 // HealthCodes returns all values of HealthWarning.Code.
 func HealthCodes() []string {
 	return []string{
 		warnNoWrites, warnMaintenance, warnNodeDown, warnStandbys, warnCandidates, warnStoreMemberDown, warnStoreMembers, warnStrictOff, warnConfigDiffers,
+		warnPreserved, warnStray,
 	}
 }
 
@@ -90,6 +93,9 @@ func (r Reading) Health() Health {
 		h.Tolerated = min(h.Tolerated, r.storeTolerance(&h))
 	}
 	r.compareSettings(&h)
+	for _, stray := range r.Strays {
+		h.warnf(warnStray, "%s", stray)
+	}
 	h.Healthy = h.Tolerated > 0
 	return h
 }
@@ -104,6 +110,8 @@ func (r Reading) availableReplicas(h *Health, leader string) map[string]record.M
 		switch {
 		case !present:
 			h.warnf(warnNodeDown, "node %s is down; start it, replace it, or run pghad remove %[1]s", name)
+		case info.Preserved != "":
+			h.warnf(warnPreserved, "%s", r.describePreserved(name, info.Preserved))
 		case leader == "" || name == leader:
 		case !mayBeStreaming(info) || r.ProbeError(name) != "" || direct && !r.Follows() && report.Nodes[name].Stream != stateStreaming:
 			h.warnf(warnNodeDown, "node %s is not streaming, or is still catching up", name)
@@ -112,6 +120,17 @@ func (r Reading) availableReplicas(h *Health, leader string) map[string]record.M
 		}
 	}
 	return available
+}
+
+// describePreserved explains the operator's choice for a node that may hold commits that its upstream
+// lacks.
+func (r Reading) describePreserved(node, why string) string {
+	keep := "stop pghad on the primary and run pghad failover --allow-data-loss --to " + node
+	if r.Follows() {
+		keep = "run pghad promote-cluster"
+	}
+	return fmt.Sprintf("node %s has stopped replicating to preserve its data (%s); to give up that data, run pghad reinit %[1]s; to continue with it instead, %[3]s",
+		node, why, keep)
 }
 
 // replicationTolerance returns the number of nodes that can fail. In the worst case, the leader is

@@ -6,6 +6,7 @@ import (
 
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/pg"
 )
 
 // walCovered reports whether the last standby leader is a voter and is known to have all WAL that
@@ -44,6 +45,17 @@ func MayHoldMore(now record.Cluster, voters quorum.Config) []string {
 		}
 	}
 	return nodes
+}
+
+// LostPeak reports whether no voter is known to have the highest WAL position that a standby leader
+// has published. The names of the nodes cannot show that, because a node may have been re-cloned from
+// one that was behind.
+func LostPeak(now record.Cluster, voters quorum.Config) bool {
+	peak := now.Status.Value.Peak
+	return !slices.ContainsFunc(voters.D(), func(m quorum.Member) bool {
+		info, _ := now.Member(m.Node)
+		return m == peak.Member || peak.Position.Compare(pg.Position{Timeline: info.Timeline, LSN: pg.LSN(info.XlogLSN)}) <= 0
+	})
 }
 
 // requiredVoters returns the members that must vote in the first election of a promoted standby

@@ -38,7 +38,7 @@ func ProposeRebuild(now record.Cluster, without []string) (Rebuild, error) {
 	p := Rebuild{Now: now}
 	var all []record.Remembered
 	for _, h := range now.Members {
-		if h.Value.Remembers != nil && !slices.Contains(without, h.Name) {
+		if h.Value.Remembers != nil && !slices.Contains(without, h.Name) && !isStray(*h.Value.Remembers, now) {
 			p.Said = append(p.Said, h.Name)
 			all = append(all, *h.Value.Remembers)
 		}
@@ -84,7 +84,40 @@ func ProposeRebuild(now record.Cluster, without []string) (Rebuild, error) {
 		Format: record.Format, ID: id + 1 + rebuildGap, Phase: record.PhaseTaken, Electorate: newest.D(), Winner: newest.Primary,
 		Reason: "records rebuilt from the nodes' cached copies",
 	}
-	return p, p.mergeHistories(all)
+	if err := p.mergeHistories(all); err != nil {
+		return p, err
+	}
+	for i, r := range all {
+		if !Descends(record.Remembered{History: p.History}, r) {
+			return p, fmt.Errorf("conflicting histories: %s has committed WAL up to %s, which the other nodes' records do not account for; "+
+				"stop the agents of the nodes that belong to another copy of the cluster", p.Said[i], r.Committed.Position)
+		}
+	}
+	return p, nil
+}
+
+// isStray reports whether a node's cached records come from another copy of the cluster. They would
+// then replace commits that the store or a running primary has.
+func isStray(r record.Remembered, now record.Cluster) bool {
+	replaces := func(other record.Remembered) bool {
+		return (r.Quorum.Version >= other.Quorum.Version || !Related(r, other)) && !Descends(r, other)
+	}
+	return replaces(Copy(now)) || slices.ContainsFunc(now.Members, func(h record.Host) bool {
+		return h.Value.Role == rolePrimary && h.Value.Remembers != nil && replaces(*h.Value.Remembers)
+	})
+}
+
+// committed returns the newest committed position that the store or a reporting node knows.
+func (p *Rebuild) committed() record.Committed {
+	newest := p.Now.Status.Value.Committed
+	for _, name := range p.Said {
+		if info, _ := p.Now.Member(name); info.Remembers != nil {
+			if c := info.Remembers.Committed; cmp.Or(cmp.Compare(c.Term, newest.Term), c.Position.Compare(newest.Position)) > 0 {
+				newest = c
+			}
+		}
+	}
+	return newest
 }
 
 // checkConsistent verifies that the nodes' cached records agree: equal quorum versions must be the
@@ -207,7 +240,7 @@ func (p *Rebuild) mergeHistories(all []record.Remembered) error {
 	for i, r := range all {
 		for _, t := range r.History {
 			known, ok := terms[t.ID]
-			if ok && (known.Primary != t.Primary || known.Timeline != t.Timeline || known.Parent != t.Parent) {
+			if ok && (known.Primary != t.Primary || known.Timeline != t.Timeline || known.Parent != t.Parent || known.Nonce != t.Nonce && known.Nonce != "" && t.Nonce != "") {
 				return fmt.Errorf("conflicting histories: according to %s, term %d had primary %s on timeline %s, but another node has primary %s on timeline %s; stop the agent of the node that was leader on an outdated copy of the store, "+
 					"and exclude it with pghad rebuild-records --without",
 					p.Said[i], t.ID, t.Primary, t.Timeline, known.Primary, known.Timeline)
@@ -238,7 +271,7 @@ func (p *Rebuild) mergeHistories(all []record.Remembered) error {
 		return fmt.Errorf("no cached history contains a term of the recorded primary %s", primary)
 	}
 	for _, h := range p.Now.Members {
-		if h.Value.Timeline > newest {
+		if r := h.Value.Remembers; h.Value.Timeline > newest && (r == nil || !isStray(*r, p.Now)) {
 			return fmt.Errorf("%s is on timeline %s, but the cached histories end at timeline %s", h.Name, h.Value.Timeline, newest)
 		}
 	}
@@ -293,6 +326,11 @@ func (p *Rebuild) Txn(keys record.Keys) dcs.Txn {
 		// companion key remains until the holder releases it, so no other node can become leader
 		// before then.
 		txn.Then = append(txn.Then, dcs.Op{Key: keys.Leader(), Delete: true})
+	}
+	if status := now.Status.Value; p.committed() != status.Committed { // strays are recognized by this position
+		status.Format, status.Committed = record.Format, p.committed()
+		txn.If = append(txn.If, now.Status.Guard(keys.Status()))
+		txn.Then = append(txn.Then, dcs.Op{Key: keys.Status(), Value: record.Encode(status)})
 	}
 	if now.SwitchoverState.Value.Open() {
 		txn.Then = append(txn.Then, dcs.Op{Key: keys.SwitchoverState(), Value: []byte(record.SwitchoverFailed)})

@@ -10,22 +10,24 @@ import (
 // store contains. This happens if the store was emptied, restored from a backup, or replaced. The
 // nodes ignore such a store.
 func NodesAheadOfStore(now record.Cluster) []string {
-	state, recorded, system := now.Failover.Value, now.Quorum.Value, now.Initialize.Value
 	var nodes []string
 	for _, h := range now.Members {
-		r := h.Value.Remembers
-		if r == nil || system != "" && r.SystemID != system {
-			continue
-		}
-		// A node still reports a stale store for a short time after a rebuild, so compare its
-		// cached records with the store.
-		if r.Term > state.ID || r.Term == state.ID && r.TermNonce != state.Nonce ||
-			r.Quorum.Version > recorded.Version || r.Quorum.Version == recorded.Version && r.Quorum.Nonce != recorded.Nonce ||
-			r.History.Forked(now.History.Value) != 0 {
+		// A node whose records do not account for the store's committed position comes from another
+		// copy of the cluster, however high its term is.
+		if r := h.Value.Remembers; r != nil && isAhead(*r, now) && Descends(*r, Copy(now)) {
 			nodes = append(nodes, h.Name)
 		}
 	}
 	return nodes
+}
+
+// isAhead reports whether a node's cached records have higher numbers than the store. A node still
+// publishes them for a short time after a rebuild.
+func isAhead(r record.Remembered, now record.Cluster) bool {
+	state, recorded, system := now.Failover.Value, now.Quorum.Value, now.Initialize.Value
+	return (system == "" || r.SystemID == system) && (r.Term > state.ID || r.Term == state.ID && r.TermNonce != state.Nonce ||
+		r.Quorum.Version > recorded.Version || r.Quorum.Version == recorded.Version && r.Quorum.Nonce != recorded.Nonce ||
+		r.History.Forked(now.History.Value) != 0)
 }
 
 // Stale returns a message that explains why the nodes ignore the store, or "" if they do not. See

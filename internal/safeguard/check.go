@@ -75,6 +75,8 @@ type Facts struct {
 	Released bool
 	// Ordered is true if an operator has asked this node to re-clone its data.
 	Ordered bool
+	// WAL is needed for Overwrite, unless Ordered is true.
+	WAL WAL
 }
 
 // Check returns nil if the node may perform the action. Otherwise, the error wraps one of the
@@ -117,32 +119,26 @@ func require(ok bool, sentinel error, format string, args ...any) error {
 	return fmt.Errorf("%w: %s", sentinel, fmt.Sprintf(format, args...))
 }
 
-// trust verifies that the records are complete, do not belong to another cluster, and are not
-// stale. It also reports whether the records are proven to belong to the node's cluster. A node
-// without local state can never prove that.
+// trust verifies that the records are complete and continue those that the node last accepted. It
+// also reports whether the node has such records. A node without local state does not.
 func (f Facts) trust() (proven bool, err error) {
 	now, kept := f.Records, Remembered(f.State)
-	ownership := Identify(f.Node, f.State, kept, now)
 	switch {
 	case len(now.Errs) > 0:
 		return false, fmt.Errorf("%w: %w", ErrUnproven, now.Errs[0])
 	case now.Initialize.Value == "" || record.Origin(now.History.Value, now.Quorum.Value) == "" || now.Quorum.Value.Version == 0:
 		return false, fmt.Errorf("%w: the records under %s are missing or incomplete", ErrUnproven, now.Keys.Prefix())
-	case ownership == Foreign:
-		return false, ForeignRecords(now)
 	}
-	if why := Stale(f.State, kept.History, now); why != "" {
-		return false, fmt.Errorf("%w: %s", ErrStale, why)
+	if err := Judge(f.State, kept, now); err != nil {
+		return false, err
 	}
 	if ahead := clusterstate.NodesAheadOfStore(now); len(ahead) > 0 {
 		return false, fmt.Errorf("%w: %s has seen newer records; see pghad rebuild-records", ErrStale, ahead[0])
 	}
-	return ownership == Own, nil
+	return f.State.SystemID != "" && record.Origin(kept.History, kept.Quorum) != "", nil
 }
 
-// overwrite checks the Overwrite action. For a node without local state, a matching system
-// identifier is sufficient proof of ownership. Such a node belongs to the cluster that it is
-// configured for, which is how a replica with existing data joins.
+// overwrite checks the Overwrite action.
 func (f Facts) overwrite() error {
 	if _, err := f.trust(); err != nil {
 		return err
@@ -153,9 +149,11 @@ func (f Facts) overwrite() error {
 		return nil
 	case f.Data.SystemID != "" && f.Data.SystemID != now.Initialize.Value:
 		return f.otherSystem()
-	case f.State.Ahead && !f.Ordered:
-		return fmt.Errorf("%w: this standby may hold commits that the primary lost", ErrNotOrdered)
-	case now.Follows(): // The data is a copy of another cluster's data.
+	}
+	if _, err := Discard(f); err != nil && !f.Ordered {
+		return err
+	}
+	if now.Follows() { // No election depends on this copy.
 		return nil
 	}
 	if _, err := now.InOffice(); err != nil {
@@ -175,7 +173,7 @@ func (f Facts) replace() error {
 	if !proven && f.Data.Present && f.Data.SystemID != "" && f.Data.SystemID != f.Records.Initialize.Value {
 		return f.otherSystem()
 	}
-	return f.sameBranch()
+	return nil
 }
 
 // retire checks the Retire action. An operator must have ordered a data replacement in this cluster
@@ -190,9 +188,6 @@ func (f Facts) retire() error {
 	}
 	if !f.Data.Present {
 		return nil
-	}
-	if err := f.sameBranch(); err != nil {
-		return err
 	}
 	if !proven {
 		return fmt.Errorf("%w: this node has lost its state; if it belongs to this cluster, move its data directory away", ErrUnproven)
@@ -240,19 +235,7 @@ func (f Facts) current() error {
 	case f.Marker.Term == 0 || f.Marker.Term != LastReplacement(f.Records).Term:
 		return fmt.Errorf("%w: the generation record describes a different data replacement", ErrNotOrdered)
 	}
-	return f.sameBranch()
-}
-
-// sameBranch returns an error if the records have diverged from the records that the node last
-// used. This happens if the store was restored and then used, or if a test cluster was built from a
-// snapshot of the store.
-func (f Facts) sameBranch() error {
-	if forked(Remembered(f.State).History, f.Records.History.Value) {
-		return fmt.Errorf("%w: its history lacks the last term that this node has seen", ErrStale)
-	}
-	prefix := f.Records.Keys.Prefix()
-	return require(f.Marker.Prefix == "" || f.Marker.Prefix == prefix, ErrUnproven,
-		"this node last used the records under %s, not %s; check the namespace setting", f.Marker.Prefix, prefix)
+	return nil
 }
 
 func (f Facts) otherSystem() error {

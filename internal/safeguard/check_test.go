@@ -52,8 +52,8 @@ const (
 func nodeB(now record.Cluster) safeguard.Facts {
 	return safeguard.Facts{
 		Node: "b", State: safeguard.Reset(localstate.LocalState{}, "life", cluster("ours", failover)), Records: now,
-		Data:   safeguard.Data{Present: true, SystemID: "7"},
-		Marker: safeguard.Marker{Term: 1, Prefix: keysOf("service").Prefix()}, HasMarker: true,
+		Data: safeguard.Data{Present: true, SystemID: "7"}, WAL: safeguard.WAL{End: at(1, 100), AtEnd: safeguard.Same},
+		Marker: safeguard.Marker{Term: 1}, HasMarker: true,
 	}
 }
 
@@ -68,49 +68,50 @@ func standby(origin string) record.Cluster {
 	return now
 }
 
-func TestIdentify(t *testing.T) {
+// TestJudgeByOrigin uses a node that has no committed position.
+func TestJudgeByOrigin(t *testing.T) {
 	t.Parallel()
 	later := func(name string) record.Cluster { return cluster(name, failover, failover, failover) }
 	promoted := func(f *safeguard.Facts) {
-		f.Records.History.Value = record.History{{ID: 4, Primary: "a", At: "promoted", Cause: record.CausePromoted}}
+		f.Records.History.Value = record.History{{ID: 5, Primary: "a", At: "promoted", Cause: record.CausePromoted}}
 	}
 	for name, c := range map[string]struct {
 		now    record.Cluster
 		change func(*safeguard.Facts)
-		want   safeguard.Ownership
+		want   error
 	}{
-		"later records":   {now: later("ours"), want: safeguard.Own},
-		"earlier records": {now: cluster("ours"), want: safeguard.Own},
-		"a cluster with the same name and system identifier": {now: later("theirs"), want: safeguard.Foreign},
-		"such a cluster created in the same second": {now: later("theirs"), want: safeguard.Foreign, change: func(f *safeguard.Facts) {
+		"later records":   {now: later("ours")},
+		"earlier records": {now: cluster("ours"), want: safeguard.ErrStale},
+		"a cluster with the same name and system identifier": {now: later("theirs"), want: safeguard.ErrForeign},
+		"such a cluster created in the same second": {now: later("theirs"), want: safeguard.ErrForeign, change: func(f *safeguard.Facts) {
 			f.Records.History.Value[0].At = "ours1"
 		}},
-		"such a cluster without an origin": {now: later("theirs"), want: safeguard.Foreign, change: func(f *safeguard.Facts) {
+		"such a cluster without an origin": {now: later("theirs"), want: safeguard.ErrForeign, change: func(f *safeguard.Facts) {
 			f.Records.History.Value[0].Origin = ""
 		}},
-		"an earlier release dropped the origin": {now: later("ours"), want: safeguard.Own, change: func(f *safeguard.Facts) {
+		"an earlier release dropped the origin": {now: later("ours"), change: func(f *safeguard.Facts) {
 			f.Records.History.Value[0].Origin = ""
 		}},
-		"the history was trimmed": {now: later("ours"), want: safeguard.Own, change: func(f *safeguard.Facts) {
+		"the history was trimmed": {now: later("ours"), change: func(f *safeguard.Facts) {
 			f.Records.History.Value = f.Records.History.Value[3:]
 			f.Records.History.Value[0].Origin = "ours"
 		}},
-		"only the quorum names the node": {now: later("theirs"), change: addB, want: safeguard.Own},
-		"only the election is known": {now: later("theirs"), want: safeguard.Own, change: func(f *safeguard.Facts) {
+		"a quorum that names the node": {now: later("theirs"), change: addB, want: safeguard.ErrForeign},
+		"only the election is known": {now: later("theirs"), change: func(f *safeguard.Facts) {
 			f.Records.Failover.Value.Nonce = "ours2"
 		}},
-		"only the quorum is known": {now: later("theirs"), want: safeguard.Own, change: func(f *safeguard.Facts) {
+		"only the quorum is known": {now: later("theirs"), change: func(f *safeguard.Facts) {
 			f.Records.Quorum.Value.Nonce = "ours2"
 		}},
-		"demoted":                    {now: standby("ours"), want: safeguard.Own},
-		"another standby cluster":    {now: standby("theirs"), want: safeguard.Foreign},
-		"a promoted standby cluster": {now: later("theirs"), change: promoted, want: safeguard.Foreign},
-		"promoted by an earlier release": {now: later("ours"), want: safeguard.Own, change: func(f *safeguard.Facts) {
+		"demoted":                    {now: standby("ours")},
+		"another standby cluster":    {now: standby("theirs"), want: safeguard.ErrForeign},
+		"a promoted standby cluster": {now: later("theirs"), change: promoted, want: safeguard.ErrForeign},
+		"promoted by an earlier release": {now: cluster("ours", failover, failover, failover, failover), change: func(f *safeguard.Facts) {
 			f.State = safeguard.Reset(localstate.LocalState{}, "life", standby("ours"))
 			promoted(f)
 		}},
-		"an empty store":       {want: safeguard.Unknown},
-		"a node without state": {now: later("theirs"), want: safeguard.Unknown, change: func(f *safeguard.Facts) { f.State = localstate.LocalState{} }},
+		"an empty store":       {want: safeguard.ErrStale},
+		"a node without state": {now: later("theirs"), change: func(f *safeguard.Facts) { f.State = localstate.LocalState{} }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -118,7 +119,7 @@ func TestIdentify(t *testing.T) {
 			if c.change != nil {
 				c.change(&f)
 			}
-			require.Equal(t, c.want, safeguard.Identify(f.Node, f.State, safeguard.Remembered(f.State), f.Records))
+			require.ErrorIs(t, safeguard.Judge(f.State, safeguard.Remembered(f.State), f.Records), c.want)
 		})
 	}
 }
@@ -171,12 +172,16 @@ func TestCheck(t *testing.T) {
 			f.Records.Members = []record.Host{{Name: "c"}}
 			f.Records.Members[0].Value.Remembers = &record.Remembered{SystemID: "7", Term: 9}
 		}, safeguard.ErrStale},
-		{"records continue from an older copy", replacements, func(f *facts) { f.Records.History.Value[1].At = "other" }, safeguard.ErrStale},
+		{"records lack the term of the committed position", all, func(f *facts) {
+			f.State.Committed, f.Records.History.Value[1].At = committedAt(2, at(1, 100)), "other"
+		}, safeguard.ErrForeign},
 		{"records were rebuilt without the node's last term", retire, func(f *facts) {
 			f.Records = cluster("ours", failover, record.CauseRebuilt, replaced)
 			f.Records.History.Value[1].At = "other"
 		}, nil},
-		{"copy of the records in another namespace", replacements, func(f *facts) { f.Records.Keys = keysOf("staging") }, safeguard.ErrUnproven},
+		{"records of a copy that lacks the committed position", all, func(f *facts) {
+			f.State.Committed, f.Records.History.Value[2].Covers = committedAt(2, at(1, 100)), at(1, 90)
+		}, safeguard.ErrForeign},
 		{"node without state", followers, stateless, safeguard.ErrUnproven},
 		{"node without state, same system", []safeguard.Action{safeguard.Overwrite, safeguard.Replace}, stateless, nil},
 		{"node without state, other system", []safeguard.Action{safeguard.Overwrite, safeguard.Replace}, func(f *facts) {
@@ -194,7 +199,7 @@ func TestCheck(t *testing.T) {
 		{"released quorum member", overwrite, func(f *facts) { addB(f); f.Released = true }, nil},
 		{"quorum member below its minimum recovery point", overwrite, func(f *facts) { addB(f); f.State.Floor = pg.Position{Timeline: 1, LSN: 1} }, nil},
 		{"no leader", overwrite, func(f *facts) { f.Records.Leader = record.Lock{} }, safeguard.ErrNeeded},
-		{"ahead of the primary", overwrite, func(f *facts) { f.State.Ahead = true }, safeguard.ErrNotOrdered},
+		{"ahead of the primary", overwrite, func(f *facts) { f.State.Ahead = true }, safeguard.ErrCommitted},
 		{"ahead of the primary, reinit", overwrite, func(f *facts) { f.State.Ahead, f.Ordered = true, true }, nil},
 		{"standby cluster", overwrite, func(f *facts) { f.Records = standby("ours") }, nil},
 		{"lost bootstrap race", overwrite, func(f *facts) { f.State, f.Data.SystemID = localstate.LocalState{Creating: true}, "8" }, nil},

@@ -20,13 +20,11 @@ type Marker struct {
 	// the data was current. A replacement in a later term supersedes the data. Terms are compared
 	// instead of numbers because terms survive the loss of the store.
 	Term uint64 `json:"term,omitempty"`
-	// Prefix is the key prefix of the records that the node last used.
-	Prefix string `json:"prefix,omitempty"`
 }
 
 // Joined returns the marker that a node saves when its data becomes part of generation g.
-func (m Marker) Joined(g record.Generation, keys record.Keys) Marker {
-	return Marker{Number: max(m.Number+1, g.Number), Deleted: m.Deleted, Term: g.Term, Prefix: keys.Prefix()}
+func (m Marker) Joined(g record.Generation) Marker {
+	return Marker{Number: max(m.Number+1, g.Number), Deleted: m.Deleted, Term: g.Term}
 }
 
 // Reset returns the local state for a node whose data was replaced. It keeps the node's election
@@ -34,6 +32,7 @@ func (m Marker) Joined(g record.Generation, keys record.Keys) Marker {
 // describes the old data.
 func Reset(state localstate.LocalState, incarnation string, now record.Cluster) localstate.LocalState {
 	kept := Remembered(state)
+	kept.Committed = record.Committed{}
 	kept.SystemID, kept.Quorum, kept.History = now.Initialize.Value, now.Quorum.Value, now.History.Value
 	kept.Term, kept.TermNonce = now.Failover.Value.ID, now.Failover.Value.Nonce
 	next := localstate.LocalState{
@@ -82,14 +81,11 @@ func Next(f Facts) Step {
 		if err := Check(Retire, f); err != nil {
 			return Step{Marker: marker, Wait: err, Outdated: true}
 		}
-		return Step{Action: Retire, Marker: marker.Joined(g, now.Keys), Outdated: true}
+		return Step{Action: Retire, Marker: marker.Joined(g), Outdated: true}
 	case g.Term > marker.Term: // The node is a quorum member, so it has the new data already.
-		return Step{Marker: marker.Joined(g, now.Keys)}
+		return Step{Marker: marker.Joined(g)}
 	case !proven:
 		return Step{Marker: marker, Wait: ErrUnproven}
-	case marker.Prefix != now.Keys.Prefix():
-		marker.Prefix = now.Keys.Prefix()
-		return Step{Marker: marker}
 	case g.Finished == "" || g.Term != marker.Term || marker.Deleted >= marker.Number:
 		return Step{Marker: marker}
 	}

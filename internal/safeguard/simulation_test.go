@@ -2,6 +2,7 @@ package safeguard_test
 
 import (
 	"cmp"
+	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -219,10 +220,10 @@ func (s *simulation) setAside(n *node, number uint64) {
 // primary.
 func (s *simulation) reconcile(n *node) {
 	now, kept := n.uses.now, safeguard.Remembered(n.state)
-	switch {
-	case safeguard.Identify(n.name, n.state, kept, now) == safeguard.Foreign:
+	switch err := safeguard.Judge(n.state, kept, now); {
+	case errors.Is(err, safeguard.ErrForeign):
 		s.reached["refused: foreign"] = true
-	case safeguard.Stale(n.state, kept.History, now) != "":
+	case err != nil:
 		s.reached["refused: stale"] = true
 	case n.data == nil || n.data.system == now.Initialize.Value:
 		s.assert(n.uses == s.own, "foreign records accepted")
@@ -266,6 +267,7 @@ func (s *simulation) operate(at *site, command func(*admin.Operator) error) {
 		{Key: keys.Quorum(), Value: record.Encode(now.Quorum.Value)},
 		{Key: keys.FailoverState(), Value: record.Encode(now.Failover.Value)},
 		{Key: keys.History(), Value: record.Encode(now.History.Value)},
+		{Key: keys.Status(), Value: record.Encode(now.Status.Value)},
 	}
 	if now.Generation.Value.Number > 0 {
 		ops = append(ops, dcs.Op{Key: keys.Generation(), Value: record.Encode(now.Generation.Value)})
@@ -314,17 +316,17 @@ func (s *simulation) replaceOn(n *node) {
 		s.setAside(n, f.Marker.Number)
 	}
 	member := s.replace(s.own, n.name, f.Marker.Number)
-	data, marker := s.own.data, safeguard.Marker{Number: f.Marker.Number}.Joined(s.own.now.Generation.Value, s.own.now.Keys)
+	data, marker := s.own.data, safeguard.Marker{Number: f.Marker.Number}.Joined(s.own.now.Generation.Value)
 	n.data, n.marker, n.state = &data, &marker, safeguard.Reset(n.state, member.Incarnation, s.own.now)
 	n.state.Bind(s.own.now.Failover.Value.ID, s.own.now.Failover.Value.Nonce)
 	if s.rand.IntN(3) == 0 { // A test cluster is built from a snapshot of the store and then restored.
 		copied := &site{name: "snapshot", now: s.own.now, data: s.own.data}
-		copied.now.Keys = keysOf("staging")
+		copied.now.Status.Value = record.Status{Format: 1, Committed: record.Committed{Term: n.state.Pledge, Position: at(1, 100)}}
 		s.replace(copied, "a")
 		s.operate(copied, func(o *admin.Operator) error { return o.FinishGeneration(s.t.Context()) })
 		f := s.facts(n)
-		f.Records = copied.now
-		s.assert(safeguard.Next(f).Action == "" && safeguard.Next(f).Outdated, "data is not protected from a copy of the store")
+		f.Records, f.State.Committed = copied.now, committedAt(n.state.Pledge, at(1, 200))
+		s.assert(errors.Is(safeguard.Next(f).Wait, safeguard.ErrForeign), "data is not protected from a copy of the store")
 	}
 }
 

@@ -340,7 +340,7 @@ func (p *process) fill(status *pg.Status) {
 			state = "restarting"
 		case receiverConnecting, receiverStreaming:
 		}
-		status.Receiver = &pg.Receiver{State: state, Host: r.up.Host, Port: r.up.Port, Slot: r.up.Slot, Timeline: r.timeline}
+		status.Receiver = &pg.Receiver{State: state, Host: r.up.Host, Port: r.up.Port, Slot: r.up.Slot, Timeline: r.timeline, PID: r.pid}
 	}
 	status.Timeline = s.disk.wal.timelineAt(status.Held().LSN)
 	status.Lineage = s.disk.lineageOf(status.Timeline)

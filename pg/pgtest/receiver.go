@@ -21,6 +21,7 @@ const (
 type receiver struct {
 	p          *process
 	label      string
+	pid        int
 	state      receiverState
 	frozen     bool
 	terminated bool
@@ -66,7 +67,8 @@ type conn struct {
 func newReceiver(p *process, up pg.Upstream, start pg.LSN, t pg.Timeline) *receiver {
 	// As in PostgreSQL, all replayed WAL is reported as flushed from the first reply on, regardless
 	// of where it came from (rule X7 in the package documentation).
-	return &receiver{p: p, label: p.s.name(processReceiver), up: up, start: start, timeline: t, written: p.replayed, flushed: p.replayed}
+	p.s.receivers++
+	return &receiver{p: p, label: p.s.name(processReceiver), pid: p.s.receivers, up: up, start: start, timeline: t, written: p.replayed, flushed: p.replayed}
 }
 
 func (r *receiver) events(a *eventCollector) {

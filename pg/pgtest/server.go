@@ -22,6 +22,7 @@ type server struct {
 	generation uint64     // incremented on every start and exit of the postmaster
 	version    uint64     // incremented when the server's enabled events may have changed; see View
 	pids       int
+	receivers  int            // number of walreceivers started
 	counts     map[string]int // number of processes started per name; never iterated
 	refusal    string         // why the last walreceiver could not stream
 	origin     string         // node that the data was cloned from

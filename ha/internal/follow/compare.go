@@ -36,17 +36,20 @@ func (s *State) compare(v View) Plan {
 	switch {
 	case v.Isolated == nil:
 		return Plan{Action: Isolate}
-	case v.Ahead && v.Data == role.DataPresent && !v.CloneRequested:
-		return Plan{Action: Wait, Err: errAhead}
 	case v.RemoteErr != nil:
 		s.refuse(v, v.RemoteErr.Error())
 		return Plan{Action: Wait, Err: v.RemoteErr}
 	case v.Remote == nil:
 		return Plan{Action: Identify}
-	case v.aheadOfPrimary():
-		return Plan{Action: Preserve, Why: fmt.Sprintf("this standby has WAL up to %s, but the primary only up to %s", v.Isolated.Own, v.Remote.Flushed)}
 	case !v.Checked && s.Unusable == "" && v.Data == role.DataPresent && v.Holds().LSN > 0 && s.Stream.Suspect():
 		return Plan{Action: CheckStream}
+	}
+	// A node that voted for this leader was compared with it in the election, and clients are waiting
+	// for it to stream. Its connection is verified later.
+	if voted := v.PromisedTerm == v.Term && v.Holds().Timeline < v.Timeline; !voted {
+		if plan, found := v.verify(); found {
+			return plan
+		}
 	}
 	remote, promoted := v.Remote.Lineage, !v.Remote.Standby || v.UpstreamNode != v.Leader
 	// After a switchover, the switch point of the new timeline is known in advance, and clients are

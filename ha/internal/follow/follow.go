@@ -96,7 +96,6 @@ type View struct {
 	// These fields describe the node's role in the quorum.
 	Recorded     bool // this incarnation is a member, so its copy may be needed
 	Counts       bool // the node's settings allow commits to wait for it
-	Async        bool // the cluster is in async mode
 	CommitsWait  bool // too few other members are streaming
 	CanWait      bool // clients are waiting for other nodes, which can commit without this one
 	ElectionOpen bool
@@ -124,6 +123,8 @@ type Answers struct {
 	RemoteErr error // why the upstream could not be queried or cannot be followed
 
 	Primary *Primary // the result of FindPrimary
+
+	Compared *Comparison // the result of CompareWAL
 
 	// The result of CheckStream.
 	Checked bool
@@ -160,7 +161,9 @@ const (
 	// Actions on the data.
 	NewIncarnation Action = "new incarnation" // the data's origin is unknown
 	ReuseData      Action = "reuse the data"  // a failed copy left it unchanged
-	Preserve       Action = "preserve"        // keep the data of a standby that is ahead of its primary
+	Preserve       Action = "preserve"        // stop for good, because the upstream has different WAL on the same timeline
+	Hold           Action = "hold"            // leave the data alone in this step
+	Detach         Action = "detach"          // remove the upstream without a restart
 	MarkConsistent Action = "count the copy"  // it has reached its minimum recovery point
 
 	// Actions for data that cannot follow in its current state. See package rejoin.
@@ -180,6 +183,7 @@ const (
 	Isolate     Action = "isolate and read the position"
 	Identify    Action = "identify the upstream"
 	CheckStream Action = "diagnose the stream"
+	CompareWAL  Action = "compare the WAL"
 	FindPrimary Action = "find the source primary"
 
 	// Actions for a cluster without a leader.
@@ -231,6 +235,9 @@ type State struct {
 	Question string // ID of the pending request to discard the data, or ""
 	Unusable string // why the server cannot start on the local data, or ""
 	NoRewind string // why the data cannot be rewound, or ""
+
+	Last     pg.Fingerprint // the last record that arrived through a verified connection
+	verified *int           // the PID of the WAL receiver whose connection was verified
 }
 
 // Step returns the next action for streaming from the leader.
@@ -260,6 +267,8 @@ func (s *State) step(v View) Plan {
 		return Plan{Action: Action(aside.Step), Why: aside.Why}
 	case v.CloneRequested:
 		return s.compare(v)
+	case v.Ahead && v.Data == role.DataPresent:
+		return v.stayPreserved()
 
 	case v.Current == v.Target() && bound:
 		return s.keep(v)
@@ -372,7 +381,7 @@ func (s *State) UpstreamSet() { s.Question, s.NoRewind = "", "" }
 // DataReplaced clears everything that was known about the previous data directory. The fresh
 // argument is true for a copy whose server has not run yet.
 func (s *State) DataReplaced(fresh bool) {
-	s.Unusable, s.NoRewind = "", ""
+	s.Unusable, s.NoRewind, s.Last, s.verified = "", "", pg.Fingerprint{}, nil
 	s.Stream.reset()
 	if s.Copies.fresh = fresh; fresh {
 		s.Copies.Reclone = Reclone{}

@@ -15,8 +15,13 @@ type Primary struct {
 	Err      error // set if no server of the source cluster responded
 }
 
+// excludes reports whether the source has a primary whose history lacks a position.
+func (p *Primary) excludes(at pg.Position) bool {
+	return p.Err == nil && !p.Remote.Standby && !p.Remote.Lineage.Contains(at)
+}
+
 // StepStandby is the equivalent of Step in a standby cluster. The node streams from a server of the
-// source cluster or from the standby leader. There are no terms, and no commit depends on the
+// source cluster or from the standby leader. There are no terms, and no election depends on the
 // node's data.
 func (s *State) StepStandby(v View) Plan { return v.withArguments(s.stepStandby(v)) }
 
@@ -34,7 +39,9 @@ func (s *State) stepStandby(v View) Plan {
 	case v.MinRecoveryPoint != (pg.Position{}):
 		return Plan{Action: MarkConsistent}
 
-	case v.Upstream.IsZero() && v.Data == role.DataPresent && v.Server.Ended(): // start the server so that clients can read
+	// Start the server so that clients can read. A running server must not reconnect by itself,
+	// because a different server may appear at the address of its upstream.
+	case v.Upstream.IsZero() && v.Data == role.DataPresent && (v.Server.Ended() || v.Server.Upstream != "" && !v.Server.Streams()):
 		return Plan{Action: StayIsolated, Why: v.Why}
 	case v.Upstream.IsZero():
 		return Plan{Action: Wait, Why: v.Why, Err: v.Unknown}
@@ -42,6 +49,8 @@ func (s *State) stepStandby(v View) Plan {
 		return s.copy(v, Plan{Action: Clone, Why: "the node has no data"})
 	case v.CloneRequested:
 		return s.copy(v, Plan{Action: Clone, Why: "an operator requested a re-clone"})
+	case v.Ahead:
+		return v.stayPreserved()
 	case v.Current == v.Target():
 		return s.keep(v)
 	// The agent was restarted.
@@ -57,6 +66,14 @@ func (s *State) stepStandby(v View) Plan {
 		return Plan{Action: CheckStream}
 	}
 
+	switch plan, found := v.verify(); {
+	case plan.Action == Preserve: // the server has not connected, so the right upstream can still continue its WAL
+		return Plan{Action: Hold, Why: plan.Why}
+	case found:
+		return plan
+	case v.upstreamIsBehind(): // its WAL cannot be compared yet, and would overwrite the local WAL
+		return Plan{Action: Wait, Why: fmt.Sprintf("%s has not reached this node's position %s yet", v.Upstream.Address(), v.Holds())}
+	}
 	remote, own := v.Remote, v.Isolated
 	view := rejoin.View{
 		HasData: true, Remote: remote.Lineage, Expected: remote.Lineage.Timeline, Checkpointed: remote.CheckpointTimeline,
@@ -74,7 +91,10 @@ func (s *State) stepStandby(v View) Plan {
 	switch plan := rejoin.Decide(view); {
 	case plan.Action == rejoin.Follow:
 		return Plan{Action: SetUpstream}
-	case remote.Standby && view.NoStream == "" && own.Own.Timeline > remote.Lineage.Timeline:
+	case view.NoStream == "" && remote.Standby && own.Own.Timeline > remote.Lineage.Timeline && v.Primary == nil:
+		return Plan{Action: FindPrimary}
+	// A demoted cluster can be on a higher timeline that its source will never reach.
+	case view.NoStream == "" && remote.Standby && own.Own.Timeline > remote.Lineage.Timeline && !v.Primary.excludes(own.Own):
 		return Plan{Action: Wait, Why: fmt.Sprintf("%s has not reached this node's timeline %d yet", v.Upstream.Address(), own.Own.Timeline)}
 	case plan.Action != rejoin.Rewind || !remote.Standby:
 		return s.copy(v, Plan{Action: Action(plan.Action), Why: plan.Why})

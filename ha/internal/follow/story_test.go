@@ -26,6 +26,9 @@ type story struct {
 	unreachable error // the error from querying b
 	found       error // the result of diagnosing the stream
 	broken      error // the error from rewinds and clones, or nil
+	differs     string
+	receivers   int
+	maintenance *follow.Maintenance // nil outside maintenance mode
 	own         follow.Isolated
 	other       *follow.Primary // the source's primary in a standby cluster; otherwise nil
 }
@@ -101,8 +104,17 @@ func (s *story) execute(words []string) (string, error) {
 		if _, err = fmt.Sscan(words[1], &v.Crashed.Timeline); err == nil {
 			v.Crashed.LSN, err = pg.ParseLSN(words[2])
 		}
-	case "async":
-		v.Async = on
+	case "differs": // the result of comparing the WAL with b
+		if s.differs = rest; !on {
+			s.differs = ""
+		}
+	case "reconnects": // the WAL receiver connects to b by itself
+		s.receivers++
+		v.Server.Receiver = &pg.Receiver{State: "streaming", Host: "b", Port: 5432, Timeline: 4, PID: s.receivers}
+	case "detached":
+		v.Server.Upstream, v.Server.Receiver = "", nil
+	case "maintenance": // "crashed" if b has crashed
+		s.maintenance = &follow.Maintenance{PrimaryCrashed: rest == "crashed", Detached: v.Server.Upstream == ""}
 	case "removed-from-the-quorum":
 		v.Recorded = false
 	case "commits-wait":
@@ -163,6 +175,9 @@ func (s *story) step() string {
 	if s.other != nil {
 		decide = s.state.StepStandby
 	}
+	if s.maintenance != nil {
+		decide = func(v follow.View) follow.Plan { return s.state.Watch(v, *s.maintenance) }
+	}
 	for {
 		plan := decide(v)
 		output += plan.String() + "\n"
@@ -173,6 +188,8 @@ func (s *story) step() string {
 			v.Isolated, s.view.Current = &s.own, follow.Target{}
 		case follow.Identify:
 			v.Remote, v.RemoteErr = &s.remote, s.unreachable
+		case follow.CompareWAL:
+			v.Compared = &follow.Comparison{Differs: s.differs}
 		case follow.FindPrimary:
 			v.Primary = s.other
 		case follow.CheckStream:

@@ -62,7 +62,12 @@ func (s *State) keep(v View) Plan {
 	case v.reachedConsistency():
 		return Plan{Action: MarkConsistent}
 	case v.Server.StreamsFrom(v.Upstream):
-		stream.noteStreaming(v.Now, v.Timing.Observe)
+		// The verification waits for one observation, so that it does not slow down a failover.
+		if stream.noteStreaming(v.Now, v.Timing.Observe) {
+			if plan, found := s.verifyStream(v); found {
+				return plan
+			}
+		}
 		if s.Delay.Lifted {
 			return Plan{Action: RestoreDelay}
 		}
@@ -99,6 +104,13 @@ func (s *State) restart(v View) Plan {
 		return Plan{Action: Wait, Err: v.RemoteErr}
 	case v.Remote == nil:
 		return Plan{Action: Identify}
+	}
+	// A receiver that gets WAL from the wrong history reconnects again and again. A restart would
+	// replay that WAL.
+	if plan, found := v.verify(); found && v.Server.IsStandby() {
+		return plan
+	}
+	switch {
 	case !v.Checked && v.Holds().LSN > 0:
 		return Plan{Action: CheckStream}
 	case IsDataError(v.Found) && !stream.mustCompare: // if already compared, a partial record misled the check
@@ -189,14 +201,15 @@ func (s *Stream) reset() { *s = Stream{from: s.from} }
 
 // noteStreaming records that the server was observed streaming. The state is reset only after the
 // stream has been up for the duration given by the lasting argument, because streaming also starts
-// briefly when the required WAL has been removed.
-func (s *Stream) noteStreaming(now time.Time, lasting time.Duration) {
+// briefly when the required WAL has been removed. It reports whether that time has passed.
+func (s *Stream) noteStreaming(now time.Time, lasting time.Duration) (stable bool) {
 	if s.upSince.IsZero() {
 		s.upSince = now
-	} else if now.Sub(s.upSince) >= lasting {
+	} else if since := s.upSince; now.Sub(since) >= lasting {
 		s.reset()
-		s.upSince = now
+		s.upSince, stable = since, true
 	}
+	return stable
 }
 
 // Suspect reports whether the node should check if streaming is possible at all.

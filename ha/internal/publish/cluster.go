@@ -9,6 +9,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -61,7 +62,14 @@ func (c clusterContent) stable() any {
 	for node, status := range c.status.Nodes {
 		lags[node] = status.Lag / smallMove
 	}
-	return []any{c.status.Standing(), record.ReplicsInfo{Senders: c.senders}.Standing(), lags, c.status.Slots[pg.ArchiveSlot]}
+	var confirmed []any // the nodes of a standby cluster have no other way to learn these
+	if source := c.status.Source; source != nil {
+		confirmed = append(confirmed, c.status.Committed)
+		if !source.Primary || !source.Streams {
+			confirmed = append(confirmed, c.status.Peak)
+		}
+	}
+	return []any{confirmed, c.status.Standing(), record.ReplicsInfo{Senders: c.senders}.Standing(), lags, c.status.Slots[pg.ArchiveSlot]}
 }
 
 // awaitedStatus names a change in status that other nodes are waiting for, or returns "".
@@ -72,6 +80,10 @@ func (v View) awaitedStatus(status record.Status) string {
 	}
 	if published.Stalled != status.Stalled {
 		return "stalled commits"
+	}
+	// The replicas need the newest position to tell a stray node from a stale store.
+	if published.Committed != status.Committed && len(clusterstate.NodesAheadOfStore(v.Records)) > 0 {
+		return "committed position"
 	}
 	for _, answers := range []struct{ next, published map[string]string }{{status.Spared, published.Spared}, {status.Beside, published.Beside}} {
 		for _, node := range slices.Sorted(maps.Keys(answers.next)) {

@@ -92,6 +92,7 @@ func (v View) awaited(next record.Member) string {
 		{"state", before.State != next.State},
 		{"question to the leader", before.Rejoin != next.Rejoin},
 		{"incarnation", before.Incarnation != next.Incarnation},
+		{"preserved data", (before.Preserved == "") != (next.Preserved == "")},
 		{"maintenance", before.Maintenance != next.Maintenance},
 		{"promised term", before.Pledge != next.Pledge},
 		{"upstream", before.Follows != next.Follows},

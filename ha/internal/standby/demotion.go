@@ -22,10 +22,11 @@ type Demoting struct {
 
 	// These fields hold the results that plans have requested in this step. They are zero until
 	// then.
-	Other    *Server // from Search: the server that can be followed
-	OtherErr error   // from Search: why there is none
-	Shipped  bool    // from Ship: the server has stopped, and the other cluster has all WAL
-	ShipErr  error   // from Ship: the failure; the server may have stopped
+	Other    *Server     // from Search: the server that can be followed
+	OtherErr error       // from Search: why there is none
+	Shipped  bool        // from Ship: the server has stopped, and the other cluster has all WAL
+	End      pg.Position // from Ship: the end of the WAL
+	ShipErr  error       // from Ship: the failure; the server may have stopped
 }
 
 // Actions of a leader whose cluster is being demoted.
@@ -44,10 +45,11 @@ const (
 type demotion struct {
 	id      string
 	term    uint64
-	refused string // the reason for refusing, or ""
-	loses   bool   // the other cluster does not need to have all commits
-	shipped bool   // the server has stopped, and the other cluster has all WAL
-	end     uint64 // the server's generation after that stop
+	refused string      // the reason for refusing, or ""
+	loses   bool        // the other cluster does not need to have all commits
+	shipped bool        // the server has stopped, and the other cluster has all WAL
+	at      pg.Position // the end of that WAL
+	end     uint64      // the server's generation after that stop
 }
 
 // Demote returns the leader's next action for an operator's request to follow another cluster. If
@@ -69,7 +71,7 @@ func (s *State) Demote(v Demoting) Plan {
 	case d.refused != "": // writing the refusal failed
 		return Plan{Refuse, d.refused}
 	case v.Shipped:
-		d.shipped, d.end = true, v.Server.Generation
+		d.shipped, d.at, d.end = true, v.End, v.Server.Generation
 		return Plan{Demote, ""}
 	// A server that has been started since it shipped its WAL may have accepted more commits.
 	case v.Server.Ended() && (d.loses || d.shipped && d.end == v.Server.Generation):
@@ -100,6 +102,15 @@ func (s *State) Demote(v Demoting) Plan {
 		return refuse(why + ", so commits would be lost; wait until the other cluster has caught up, or allow data loss")
 	}
 	return Plan{Ship, ""}
+}
+
+// Shipped returns the position that the other cluster has confirmed, or zero if the demotion may lose
+// WAL. It is valid when the plan is Demote.
+func (s *State) Shipped() pg.Position {
+	if s.demotion.loses {
+		return pg.Position{}
+	}
+	return s.demotion.at
 }
 
 // lacks returns the reason why the other cluster cannot receive all WAL before the primary stops,

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/daemon"
@@ -21,13 +22,14 @@ import (
 // nodeFlags holds the flags of commands that call the nodes' REST API.
 type nodeFlags struct {
 	clientFlags
-	role    string
-	pending bool
-	yes     bool
-	leader  bool
-	timeout time.Duration
-	at      string // "" means immediately
-	cancel  bool   // cancel the scheduled operation
+	role        string
+	pending     bool
+	yes         bool
+	leader      bool
+	withoutCopy bool
+	timeout     time.Duration
+	at          string // "" means immediately
+	cancel      bool   // cancel the scheduled operation
 }
 
 func (f *nodeFlags) addCommon(cmd *cobra.Command) {
@@ -69,17 +71,40 @@ progress. It asks for confirmation first. The node refuses if its data is needed
 is, if fewer nodes would have the acknowledged commits than the replication mode
 guarantees.
 
+reinit also decides for a node that preserves its data because it may hold commits that
+the primary lacks. The old data directory is then kept. If there is no room for it,
+reinit asks again.
+
 If --timeout expires or you press Ctrl-C, the clone continues; see pghad list.`,
 		Example: "  pghad reinit orders-3",
 		RunE: a.onNodes(&flags, func(ctx context.Context, r *nodeRun) error {
-			return r.each(ctx, "reinit", true, func(node record.Host) error {
-				return r.ask(ctx, node, "/reinitialize", map[string]any{"from_leader": flags.leader})
-			})
+			return r.each(ctx, "reinit", true, func(node record.Host) error { return r.reinit(ctx, node, flags) })
 		}),
 	}
 	flags.addCommon(cmd)
 	cmd.Flags().BoolVar(&flags.leader, "from-leader", false, "clone from the primary, even if another node has the clonefrom tag")
+	cmd.Flags().BoolVar(&flags.withoutCopy, "without-copy", false, "discard preserved data even if there is no room to keep it")
 	return cmd
+}
+
+// reinit requests a re-clone. If the node has no room to keep its preserved data, reinit prompts
+// before that data is lost. The --yes option does not answer that question.
+func (r *nodeRun) reinit(ctx context.Context, node record.Host, flags nodeFlags) error {
+	body := map[string]any{"from_leader": flags.leader}
+	err := r.ask(ctx, node, "/reinitialize", body)
+	if status, ok := errors.AsType[*api.StatusError](err); !ok || status.Status != http.StatusInsufficientStorage {
+		return err
+	}
+	if flags.yes && !flags.withoutCopy {
+		return fmt.Errorf("%w; free some space, or use --without-copy to lose that data", err)
+	}
+	if !flags.withoutCopy {
+		if err := r.app.confirm(ctx, node.Name+" has no room to keep its old data directory. The commits that only this node has will be lost for good. Continue?"); err != nil {
+			return err
+		}
+	}
+	body["without_copy"] = true
+	return r.ask(ctx, node, "/reinitialize", body)
 }
 
 // nodeRun holds the state of one reload, restart or reinit command.
@@ -179,6 +204,8 @@ func (r *nodeRun) question(command, leader, at string) string {
 	switch {
 	case at != "":
 		return fmt.Sprintf("PostgreSQL on %s will be restarted at %s, which terminates its sessions. Continue?", strings.Join(names, ", "), at)
+	case command == "reinit" && r.nodes[0].Value.Preserved != "":
+		return fmt.Sprintf("%s may hold commits that no other node has. Its data directory will be set aside and replaced by a new clone. Continue?", names[0])
 	case command == "reinit":
 		return fmt.Sprintf("The data directory of %s will be replaced by a new clone. Until the clone finishes, %s provides no redundancy. Continue?", names[0], names[0])
 	case slices.Contains(names, leader):

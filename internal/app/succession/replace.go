@@ -408,7 +408,7 @@ func (n *Node) Record(ctx context.Context, o *admin.Operator, records func() (re
 	if err := n.saveState(safeguard.Reset(f.State, w.Replacement.Member.Incarnation, now)); err != nil {
 		return err
 	}
-	marker := safeguard.Marker{Number: w.Number}.Joined(made, now.Keys)
+	marker := safeguard.Marker{Number: w.Number}.Joined(made)
 	if err := n.saveUndoPoint(f.Marker, marker, made); err != nil {
 		return err
 	}

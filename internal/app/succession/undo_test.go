@@ -41,7 +41,7 @@ func TestUndoPoint(t *testing.T) {
 			}
 			if !missed {
 				point = nextUndoPoint(point, nil, marker, g)
-				marker = marker.Joined(g, record.Keys{})
+				marker = marker.Joined(g)
 				point.Number = marker.Number
 			}
 			missed = false

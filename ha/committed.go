@@ -1,0 +1,187 @@
+package ha
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/pghad/pghad/ha/internal/follow"
+	"github.com/pghad/pghad/ha/internal/lead"
+	"github.com/pghad/pghad/ha/localstate"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/safeguard"
+	"github.com/pghad/pghad/pg"
+)
+
+// This file maintains the node's committed position and compares WAL with the upstream. Package
+// safeguard decides what may be discarded.
+
+// fingerprint identifies the last local WAL record up to a position. It returns zero if there is no
+// such record or the controller cannot compare WAL.
+func (e *env) fingerprint(ctx context.Context, at pg.Position) (pg.Fingerprint, error) {
+	comparer, can := e.cfg.Postgres.(pg.WALComparer)
+	if !can || at.LSN == 0 {
+		return pg.Fingerprint{}, nil
+	}
+	found, err := comparer.Fingerprint(ctx, at)
+	if err != nil && !errors.Is(err, pg.ErrWALRemoved) {
+		return pg.Fingerprint{}, fmt.Errorf("could not read the local WAL before %s: %w", at, err)
+	}
+	return found, nil
+}
+
+// committedAt returns the committed position for a position that a term has committed. It rounds
+// down to the end of a record, because elections compare only complete records. It returns zero if
+// that record is on an older timeline, which an election may still replace.
+func (e *env) committedAt(ctx context.Context, term uint64, at pg.Position) localstate.Committed {
+	found, err := e.fingerprint(ctx, at)
+	if err != nil {
+		e.cfg.Logger.DebugContext(ctx, "could not advance the committed position", "error", err)
+	}
+	if found.Position.Timeline != at.Timeline || at.LSN == 0 {
+		return localstate.Committed{}
+	}
+	return localstate.Committed{Term: term, Fingerprint: found}
+}
+
+// saveCommitted advances the committed position on disk. The held argument is the end of the local
+// WAL, which must be known to come from the same term. A failure only leaves the position behind.
+func (e *env) saveCommitted(ctx context.Context, committed record.Committed, held pg.Position) {
+	at, saved := committed.Position, e.memory.State().Committed
+	at.LSN = min(at.LSN, held.LSN)
+	if at.Timeline != held.Timeline || saved.Term == committed.Term && saved.Position.Covers(at) {
+		return
+	}
+	if next := e.committedAt(ctx, committed.Term, at); next.Digest != "" {
+		e.logSaveError(e.memory.Advance(next))
+	}
+}
+
+// noteCommitted determines what the primary has committed in its term.
+//
+// Like the replicas, the primary saves only the position that it has published. Every later election
+// then accounts for that position, even an election that an operator decides. The exception is a
+// primary that keeps committing long after it lost the store: no operator can have seen those
+// commits, so no order may cover them.
+func (l *leader) noteCommitted(ctx context.Context, v observation) {
+	term, now := l.activeTerm, l.cfg.Clock.Now()
+	if v.storeErr == nil || term.storeSeen.IsZero() {
+		term.storeSeen = now
+	}
+	recorded, _ := term.writeLease.Settled()
+	if !v.server.IsPrimary() || !v.server.GateOpen || v.server.Timeline != term.Timeline {
+		return
+	}
+	at, before := pg.Position{Timeline: term.Timeline, LSN: lead.Committed(v.server, recorded)}, l.observer.served
+	if before.Term != term.Term || !before.Position.Covers(at) {
+		if next := l.committedAt(ctx, term.Term, at); next.Digest != "" {
+			l.observer.served = next.Record()
+		}
+	}
+	published := v.records.Status.Value.Committed
+	if now.Sub(term.storeSeen) > l.cfg.Timing.TTL && l.observer.served != before {
+		published = l.observer.served
+	}
+	if published.Term == term.Term {
+		l.saveCommitted(ctx, published, v.server.Held())
+	}
+}
+
+// noteCommitted advances the committed position of a standby to the one that the leader published.
+// WAL from a connection that has not been verified does not count.
+func (f *follower) noteCommitted(ctx context.Context, v observation, term followedTerm) error {
+	status, held := v.records.Status.Value, v.server.Held()
+	if !f.replica.Verified(v.server) || f.memory.State().BelowFloor() {
+		return nil
+	}
+	if last, err := f.fingerprint(ctx, held); err == nil && last.Digest != "" {
+		f.replica.Last = last
+	}
+	reached := pg.Position{Timeline: term.Timeline, LSN: status.Flushed}
+	if status.Committed.Term == term.ID {
+		f.saveCommitted(ctx, status.Committed, held)
+	}
+	if term.ID == 0 {
+		reached = status.Committed.Position
+	}
+	if !f.memory.State().Unproven || status.Term != term.election.ID || !held.Covers(reached) {
+		return nil
+	}
+	return f.memory.Update(func(s *LocalState) { s.Unproven = false }) // the upstream's WAL continues this data
+}
+
+// prove asks an upstream whether it has a local WAL record.
+func (f *follower) prove(ctx context.Context, up pg.Upstream, local pg.Fingerprint) (safeguard.Proof, error) {
+	comparer, can := f.cfg.Postgres.(pg.WALComparer)
+	if !can {
+		return safeguard.Unsupported, nil
+	}
+	if local.Digest == "" {
+		return safeguard.Removed, nil
+	}
+	ctx, cancel := f.request(ctx, "comparing the WAL with "+up.Address())
+	defer cancel()
+	switch err := comparer.CompareWAL(ctx, up, local); {
+	case err == nil:
+		return safeguard.Same, nil
+	case errors.Is(err, pg.ErrDiverged):
+		return safeguard.Different, nil
+	case errors.Is(err, pg.ErrWALRemoved):
+		return safeguard.Removed, nil
+	case errors.Is(err, errors.ErrUnsupported):
+		return safeguard.Unsupported, nil
+	default:
+		return safeguard.Unsupported, err
+	}
+}
+
+// compareWAL looks for a difference in the WAL that both servers should have. A WAL receiver that
+// has connected to the wrong server overwrites the local files, so the files alone are not enough.
+// compareWAL also uses the newest fingerprint from before that connection, and checks that the files
+// still have the last record that the server replayed.
+func (f *follower) compareWAL(ctx context.Context, view follow.View, up pg.Upstream) (differs string, err error) {
+	shared, replayed := view.Shared(), pg.Position{Timeline: view.Holds().Timeline, LSN: view.Server.Replayed}
+	if found, err := f.fingerprint(ctx, replayed); err == nil && found.Digest != "" && found.Position.LSN != replayed.LSN {
+		return fmt.Sprintf("the WAL that it replayed up to %s has been overwritten", replayed.LSN), nil
+	}
+	current, err := f.fingerprint(ctx, shared)
+	if err != nil {
+		return "", err
+	}
+	probes := []pg.Fingerprint{current}
+	for _, earlier := range []pg.Fingerprint{f.replica.Last, f.memory.State().Committed.Fingerprint} {
+		at, lineage := earlier.Position, view.Lineage()
+		if earlier.Digest != "" && at.LSN <= shared.LSN && lineage.Contains(at) && earlier != current {
+			probes = append(probes, earlier)
+			break
+		}
+	}
+	for _, probe := range probes {
+		if proof, err := f.prove(ctx, up, probe); err != nil || proof == safeguard.Different {
+			return fmt.Sprintf("the WAL before %s differs on %s", probe.Position, up.Address()), err
+		}
+	}
+	return "", nil
+}
+
+// compareForDiscard collects the evidence that package safeguard needs before the upstream's data
+// replaces the local data.
+func (f *follower) compareForDiscard(ctx context.Context, system string, view follow.View, to follow.Target) (w safeguard.WAL, err error) {
+	if own := view.Isolated; own != nil && own.Err == nil {
+		w.End, w.Lineage = own.Own, own.Lineage
+	}
+	remote, err := f.identify(ctx, system, to)
+	if err != nil {
+		return w, err
+	}
+	w.Upstream = *remote
+	last, err := f.fingerprint(ctx, w.End)
+	if err != nil {
+		return w, err
+	}
+	if w.AtEnd, err = f.prove(ctx, to.Upstream, last); err != nil {
+		return w, err
+	}
+	w.AtCommitted, err = f.prove(ctx, to.Upstream, f.memory.State().Committed.Fingerprint)
+	return w, err
+}

@@ -1,0 +1,35 @@
+package ha
+
+import (
+	"context"
+
+	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/leasing"
+)
+
+// withdraw is the housekeeping of a stray node, whose data does not belong to the cluster in the
+// store. It publishes only the lock strays/<host>. Its name, its terms and its saved records could
+// all be mistaken for those of one of the cluster's nodes.
+func (p *publisher) withdraw(ctx context.Context, v observation) {
+	p.releaseMemberLock(ctx)
+	p.releaseAlive(ctx)
+	for _, h := range v.records.Members {
+		if key := p.keys.Member(h.Name); h.Name == p.cfg.Name && h.Session == leasing.LockerOf(p.locker).InForce() {
+			err := p.commit(ctx, "", dcs.Txn{If: []dcs.Guard{h.Guard(key)}, Then: []dcs.Op{{Key: key, Delete: true}}})
+			if err != nil {
+				p.cfg.Logger.DebugContext(ctx, "could not delete the member record", "error", err)
+			}
+		}
+	}
+	p.hold(ctx, &p.stray, p.keys.Stray(p.cfg.Name), string(record.Encode(record.Stray{
+		Format: record.Format, Place: p.cfg.Place, ConnURL: p.connURL(), Why: v.staleReason,
+	})))
+}
+
+// connURL returns the address that this node publishes for its server.
+func (e *env) connURL() string {
+	var own record.Member
+	own.SetAddress(e.cfg.Host, e.cfg.Port)
+	return own.ConnURL
+}

@@ -1,0 +1,151 @@
+package safeguard
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/pg"
+)
+
+// ErrCommitted means that the local data may hold commits that its upstream lacks.
+var ErrCommitted = errors.New("this node may hold commits that its upstream lacks")
+
+// Proof is the result of comparing the content of one local WAL record with the upstream's WAL.
+type Proof int
+
+const (
+	// Unsupported means that the two servers cannot compare content at all.
+	Unsupported Proof = iota
+	// Removed means that one of the servers no longer has the record in its WAL files.
+	Removed
+	// Same means that the upstream has the record.
+	Same
+	// Different means that the upstream has other WAL in its place, or none yet.
+	Different
+)
+
+// WAL compares the local WAL with that of the server whose data would replace it.
+type WAL struct {
+	End      pg.Position // the end of the local WAL; zero if the server cannot start
+	Lineage  pg.Lineage  // the lineage of End; zero if unknown
+	Upstream pg.Remote
+
+	// AtEnd and AtCommitted are the proofs for the last local record and for the record at the
+	// node's committed position.
+	AtEnd, AtCommitted Proof
+}
+
+// contains reports whether the upstream has the local WAL up to p. Without a comparison of the
+// content, as for a replica that has outlived its slot, the timeline histories decide.
+func (w WAL) contains(p pg.Position, proof Proof) bool {
+	remote := w.Upstream.Lineage
+	here, there := w.Lineage.Begin(p.Timeline), remote.Begin(p.Timeline)
+	sameID := here != 0 && there != 0 && here != there // two promotions used one timeline ID
+	return proof == Same || proof != Different && !sameID && remote.Contains(p) && p.LSN <= w.Upstream.Flushed
+}
+
+// holds reports whether the local WAL still has a position. A disk fault may have removed it.
+func (w WAL) holds(p pg.Position) bool {
+	switch {
+	case p == pg.Position{}:
+		return false
+	case w.End == pg.Position{}:
+		return true
+	default:
+		return p.Compare(w.End) <= 0 && (len(w.Lineage.History) == 0 || w.Lineage.Contains(p))
+	}
+}
+
+// Discard decides whether the upstream's data may replace the local data, as far as commits are
+// concerned. The error wraps ErrCommitted. The result is true if the local data may have the only
+// copy of some commits, and an operator's order permits their loss.
+func Discard(f Facts) (ordered bool, err error) {
+	state, w := f.State, f.WAL
+	whole := w.End != pg.Position{} && w.contains(w.End, w.AtEnd)
+	switch {
+	case !f.Data.Present || state.Creating || state.BelowFloor(): // no client has used this data
+		return false, nil
+	case state.Ahead:
+		return false, fmt.Errorf("%w: it was ahead of the primary on the same timeline", ErrCommitted)
+	// The records say nothing about data of unknown origin, and a timeline ID alone proves nothing.
+	case state.Unproven && (!whole || w.AtEnd == Removed):
+		return false, fmt.Errorf("%w: pghad has no record of where this data came from, and the upstream could not be shown to have all of it", ErrCommitted)
+	case whole && w.AtCommitted != Different:
+		return false, nil
+	}
+	if committed := state.Committed.Record(); w.holds(committed.Position) && !w.contains(committed.Position, w.AtCommitted) {
+		return f.discardCommitted(committed)
+	}
+	return f.discardTail()
+}
+
+// discardCommitted decides for an upstream that lacks the node's committed position. The position
+// must have been given up knowingly. An order does not cover positions that nobody had published
+// when it was given.
+func (f Facts) discardCommitted(committed record.Committed) (ordered bool, err error) {
+	term, dropped := clusterstate.Dropping(f.Records.History.Value, committed)
+	standby := f.Records.Quorum.Value.Standby
+	switch {
+	case standby != nil && !standby.Shipped && committed.Term != 0: // a demotion that allowed the loss
+		return true, nil
+	case !dropped || term.Loss == nil || len(term.Loss.Doubtful) > 0:
+	case byOperator(term) && clusterstate.Covers(term, committed.Position):
+		return true, nil
+	case committed.Position.Compare(term.Loss.Published) <= 0: // async mode, within the lag limit
+		return false, nil
+	}
+	return false, fmt.Errorf("%w: its WAL is committed up to %s, and the upstream does not have that WAL", ErrCommitted, committed.Position)
+}
+
+// discardTail decides for diverged WAL above the committed position. That position lags, so such
+// WAL can contain acknowledged commits, unless an election has shown that it does not.
+func (f Facts) discardTail() (ordered bool, err error) {
+	w := f.WAL
+	if standby := f.Records.Quorum.Value.Standby; standby != nil {
+		confirmed := pg.Position{Timeline: standby.End.Timeline, LSN: min(standby.End.LSN, w.End.LSN)}
+		if standby.Shipped && w.End.Timeline == confirmed.Timeline && !w.contains(confirmed, Removed) {
+			return false, fmt.Errorf("%w: the demotion confirmed WAL up to %s, and the upstream does not have that WAL", ErrCommitted, standby.End)
+		}
+		return false, nil // any failover of the source can discard the newest WAL
+	}
+	end := cmp.Or(w.End, pg.Position{Timeline: math.MaxUint32})
+	remaining := end // the WAL above it is known to have no acknowledged commits, or has been given up
+	for _, term := range f.termsSince() {
+		start := clusterstate.Start(term)
+		switch {
+		case term.Loss == nil && start.LSN == 0, start.Compare(remaining) >= 0: // the term began with all of it
+			continue
+		case term.Loss != nil && len(term.Loss.Doubtful) > 0:
+			return false, fmt.Errorf("%w: the election of term %d may have lost commits, and this node has WAL after %s, where that term began",
+				ErrCommitted, term.ID, start)
+		}
+		remaining, ordered = start, ordered || term.Loss != nil && byOperator(term)
+	}
+	// A server that was promoted by hand cannot acknowledge commits, because no standby follows it.
+	if remaining == w.End && f.State.Strayed == 0 {
+		return false, fmt.Errorf("%w: its WAL ends at %s, and no election in the history ended that WAL", ErrCommitted, w.End)
+	}
+	return ordered, nil
+}
+
+// termsSince returns the terms that began after the last one whose WAL the node is known to have.
+func (f Facts) termsSince() record.History {
+	history, from := f.Records.History.Value, 0
+	for i, term := range history {
+		if term.ID <= f.State.Committed.Term || term.Cause == record.CauseReplaced {
+			from = i + 1
+		}
+	}
+	history = history[from:]
+	began := slices.IndexFunc(history, func(t record.Term) bool { return t.Timeline == f.WAL.End.Timeline && t.Parent != 0 })
+	return history[began+1:]
+}
+
+func byOperator(term record.Term) bool {
+	return term.Cause == record.CauseOperator || term.Cause == record.CausePromoted
+}
