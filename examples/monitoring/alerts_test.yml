@@ -125,6 +125,7 @@ tests:
       - {series: 'pghad_warnings{scope="orders",name="b"}', values: 2x44}
       - {series: 'pghad_health_warnings{scope="orders",name="b",code="strict_off"}', values: 1x44}
       - {series: 'pghad_health_warnings{scope="orders",name="b",code="node_down"}', values: 1x44}
+      - {series: 'pghad_health_warnings{scope="orders",name="b",code="preserved"}', values: 1x44}
     alert_rule_test:
       - alertname: PghadHealth
         eval_time: 15m
@@ -140,6 +141,13 @@ tests:
             exp_annotations:
               summary: "orders: commits are blocked (missing standbys: 1)"
               description: Too few replicas are streaming from a, so commits cannot be acknowledged.
+      - alertname: PghadDataPreserved
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {scope: orders, severity: critical}
+            exp_annotations:
+              summary: "orders: a node may hold commits that the primary lacks"
+              description: "The node has stopped replicating. Run `pghad why`, recover what you need, and then run `pghad reinit NODE`."
       - alertname: PghadDiskFull
         eval_time: 10m
         exp_alerts:

@@ -5,10 +5,10 @@
 //
 // An action that depends on the store needs three proofs:
 //
-//  1. The records belong to the node's own cluster and lineage. Neither the cluster name nor the
-//     system identifier proves that, because a cluster that was created from a backup shares both
-//     with the original. See [Identify].
-//  2. The store is not stale: neither this node nor another has read newer records. See [Stale].
+//  1. The records continue those that the node last accepted, and no other node has read newer
+//     ones. No name or identifier proves that, because a copy of a cluster has the same ones, so the
+//     records must account for the node's committed position. See [Judge].
+//  2. The upstream has every commit that the local data may have. See [Discard].
 //  3. Enough other copies exist, or an operator ordered the action for this data.
 //
 // The remaining actions delete one of two local copies, and the node's durable state proves that
