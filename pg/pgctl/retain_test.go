@@ -235,9 +235,16 @@ func TestRetainOnMountPoints(t *testing.T) {
 			require.NoError(t, exec.CommandContext(t.Context(), "chown", "postgres:", dir).Run())
 		}
 	})
+	// A restore or upgrade keeps the old data in the same way.
+	former := filepath.Join(a.cfg.DataDir, "pgsql_tmp.pghad.former-0")
+	require.NoError(t, os.Mkdir(former, 0o755))
+	_, err := a.Rewind(a.ctx(), b.up("a"))
+	require.ErrorIs(t, err, pg.ErrRewindImpossible)
+	require.NoError(t, os.Remove(former))
+
 	dir := a.retain("order", false)
 	require.True(t, strings.HasPrefix(dir, a.cfg.DataDir+"/"))
-	_, err := a.Rewind(a.ctx(), b.up("a"))
+	_, err = a.Rewind(a.ctx(), b.up("a"))
 	require.ErrorIs(t, err, pg.ErrRewindImpossible)
 	require.Equal(t, dir, a.retain("order", true))
 	_, err = a.OnDisk(a.ctx())

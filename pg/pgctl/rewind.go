@@ -43,7 +43,7 @@ func (r *rewinder) rewind(ctx context.Context, source pg.Upstream) (_ pg.Positio
 	if err != nil {
 		return pg.Position{}, err
 	}
-	if _, inside, err := r.swap.Retained(); err != nil {
+	if inside, err := r.swap.KeptInside(); err != nil {
 		return pg.Position{}, err
 	} else if len(inside) > 0 {
 		return pg.Position{}, r.notRewindable(source, fmt.Errorf("pg_rewind would delete the retained data in %s", inside[0]))

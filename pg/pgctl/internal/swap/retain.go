@@ -65,7 +65,7 @@ func findRetained(dir, label string) (alongside, inside []string) {
 }
 
 // Retained returns the directories that Retain has created, including those for tablespaces and
-// WAL. The second result lists those that are inside the current data, which pg_rewind would delete.
+// WAL. The second result lists those that are inside the current data.
 func (r *Replacement) Retained() (alongside, inside []string, err error) {
 	dir, err := FollowLinks(r.DataDir)
 	if err != nil {
@@ -77,6 +77,21 @@ func (r *Replacement) Retained() (alongside, inside []string, err error) {
 		alongside, inside = append(alongside, a...), append(inside, i...)
 	}
 	return alongside, inside, err
+}
+
+// KeptInside returns the directories with retained or former data that are inside the current data,
+// where pg_rewind would delete them.
+func (r *Replacement) KeptInside() ([]string, error) {
+	_, kept, err := r.Retained()
+	if err != nil {
+		return nil, err
+	}
+	linked, err := r.LinkedSites()
+	for _, s := range append([]Site{{Dir: r.DataDir}}, linked...) {
+		former, _ := filepath.Glob(filepath.Join(datadir.EscapeGlob(s.Dir), InsidePrefix+"former-*")) // the pattern is valid
+		kept = append(kept, former...)
+	}
+	return kept, err
 }
 
 // CanRetain returns pg.ErrDiskFull unless there is room for a second copy of the data.
