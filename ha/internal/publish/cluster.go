@@ -9,7 +9,6 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -82,7 +81,7 @@ func (v View) awaitedStatus(status record.Status) string {
 		return "stalled commits"
 	}
 	// The replicas need the newest position to tell a stray node from a stale store.
-	if published.Committed != status.Committed && len(clusterstate.NodesAheadOfStore(v.Records)) > 0 {
+	if published.Committed != status.Committed && slices.ContainsFunc(v.Records.Members, func(h record.Host) bool { return h.Value.Remembers != nil }) {
 		return "committed position"
 	}
 	for _, answers := range []struct{ next, published map[string]string }{{status.Spared, published.Spared}, {status.Beside, published.Beside}} {

@@ -27,7 +27,7 @@ var testPrograms = []string{"./test/...", "./internal/test/testbed/...", "./inte
 
 // unchecked lists, by package, the destructive calls that are not preceded by safeguard.Check in
 // the same function, with the reason why they are safe. Prefer adding the check to adding an entry.
-// If you add an entry, update the table in docs/safeguards.md.
+// If you add an entry, update docs/safeguards.md.
 var unchecked = map[string]struct{ calls, reason string }{
 	"internal/app/succession": {"Rename:1 SetAside:1 TakeBack:1", "Proceed requires the work file that Start writes after the check; the rename moves a single file"},
 	"internal/app/daemon":     {"RemoveAll:3 Rename:1", "the scratch directory of pg_upgrade --check; a directory that was empty when Grow started; a log file"},
