@@ -36,6 +36,11 @@ type Replacement struct {
 	// Promised is the highest term that the node has voted in, followed or chosen for a
 	// transaction of its own; see localstate.LocalState.Pledge.
 	Promised uint64 `json:"promised"`
+	// LastTerm is the last entry of the history when the operator confirmed the replacement. The
+	// primary of that term must have stopped before the confirmation, so that every later commit
+	// belongs to a later term. If LastTerm is zero, ReplaceData uses the last term that is not above
+	// Promised. If Promised is zero too, the call itself counts as the confirmation.
+	LastTerm record.Term `json:"last_term,omitzero"`
 	// After is the generation number of the node's old data. The new generation gets a higher
 	// number even if the store has lost the generation record.
 	After uint64 `json:"after,omitempty"`
@@ -45,6 +50,64 @@ type Replacement struct {
 	By     string `json:"by,omitempty"`
 }
 
+// VoidReason explains why the replacement might discard commits that were made after the operator
+// confirmed it, or returns "" if the records give no such reason. It compares terms and never
+// clocks. Unlike ReplaceData, it has no default for LastTerm: a zero value matches no history.
+func (r Replacement) VoidReason(now record.Cluster) string {
+	recorded, last, confirmed := now.Quorum.Value, lastTerm(now), r.LastTerm
+	_, applied := r.generationIn(now)
+	writable := cmp.Or(now.Maintenance.Master.Value, recorded.Primary.Node)
+	switch {
+	case applied, len(now.Errs) > 0, recorded.Version == 0:
+		return ""
+	case now.Follows():
+		return "this is a standby cluster, whose data must be replaced in its source cluster"
+	case r.Cause == record.GenerationUpgraded && recorded.Primary != r.Before:
+		return fmt.Sprintf("the data was upgraded from %s, but %s has become the primary", r.Before, recorded.Primary)
+	case r.Cause == record.GenerationUpgraded: // The data of the recorded primary has every commit.
+		return ""
+	case last.Cause == record.CauseCreated && recorded.Primary == r.Member: // The cluster was created for this data.
+		return ""
+	case confirmed.ID == 0 && last.ID != 0:
+		return fmt.Sprintf("%s could not establish that term %d (primary %s) ended before the confirmation", r.Member.Node, last.ID, last.Primary)
+	case last.ID > confirmed.ID:
+		return fmt.Sprintf("%s became the primary in term %d and may have accepted commits, but the confirmation only covers term %d", last.Primary, last.ID, confirmed.ID)
+	case last.ID != confirmed.ID || last.Primary != confirmed.Primary || last.At != confirmed.At:
+		return fmt.Sprintf("the history of the cluster does not contain the term that the confirmation covers (%d, primary %s)", confirmed.ID, confirmed.Primary)
+	case now.Maintenance.On() && writable != r.Member.Node:
+		return fmt.Sprintf("maintenance mode has kept PostgreSQL on %s writable", writable)
+	}
+	return ""
+}
+
+// lastTerm returns the last entry of the history, or the zero value if it is empty.
+func lastTerm(now record.Cluster) record.Term {
+	if history := now.History.Value; len(history) > 0 {
+		return history[len(history)-1]
+	}
+	return record.Term{}
+}
+
+// generationIn returns the data generation that the replacement created, if it has taken effect.
+func (r Replacement) generationIn(now record.Cluster) (record.Generation, bool) {
+	for _, g := range now.Generation.Value.Chain() {
+		if g.Nonce == r.Nonce {
+			return g, true
+		}
+	}
+	return record.Generation{}, false
+}
+
+// defaultLastTerm returns the value of LastTerm for a caller that has not set it.
+func (r Replacement) defaultLastTerm(now record.Cluster) record.Term {
+	for _, t := range slices.Backward(now.History.Value) {
+		if r.Promised == 0 || t.ID <= r.Promised {
+			return t
+		}
+	}
+	return record.Term{}
+}
+
 // ReplaceData records, in one transaction, that one node's data replaces all other copies. From
 // then on, no other copy can vote, follow the primary or count toward the quorum, including those
 // on nodes that are down. That node's vote alone decides the next election. ReplaceData also ends
@@ -52,7 +115,9 @@ type Replacement struct {
 //
 // It returns ErrRefused if there is a leader, or if another node's agent might have continued with
 // more recent data. An upgrade is refused unless the node is the recorded primary, which has every
-// commit.
+// commit. The error also matches ErrOvertaken if the replacement is void, in which case the operator
+// must confirm a new one; see Replacement.VoidReason. The transaction is conditional on the records
+// that this decision is based on.
 func (o *Operator) ReplaceData(ctx context.Context, r Replacement) (record.Generation, error) {
 	var made record.Generation
 	nonce, err := injected.Nonce(o.cfg.Rand)
@@ -60,11 +125,19 @@ func (o *Operator) ReplaceData(ctx context.Context, r Replacement) (record.Gener
 		return made, err
 	}
 	at := o.now()
-	applied := func(now record.Cluster) bool { return now.Generation.Value.Nonce == r.Nonce }
+	applied := func(now record.Cluster) (found bool) {
+		made, found = r.generationIn(now)
+		return found
+	}
 	err = o.commit(ctx, write{what: "replace the cluster's data", applied: applied, plan: func(now record.Cluster) (dcs.Txn, error) {
 		if applied(now) {
-			made = now.Generation.Value
 			return dcs.Txn{}, nil
+		}
+		if r.LastTerm.ID == 0 {
+			r.LastTerm = r.defaultLastTerm(now)
+		}
+		if why := r.VoidReason(now); why != "" {
+			return dcs.Txn{}, fmt.Errorf("data replacement %w (%w): %s", ErrRefused, ErrOvertaken, why)
 		}
 		if why := notReplaceable(now, r); why != "" {
 			return dcs.Txn{}, fmt.Errorf("data replacement %w: %s", ErrRefused, why)
@@ -96,14 +169,10 @@ func notReplaceable(now record.Cluster, r Replacement) string {
 		return "the generation record is unreadable; restore its previous value, or set it to an empty value"
 	case recorded.Version == 0 || !now.Initialize.Exists():
 		return "the store has no records for the cluster"
-	case now.Follows():
-		return "this is a standby cluster; run the operation on the source cluster, and then re-clone this one"
 	case now.Leader.Held() && now.Leader.Holder != node:
 		return now.Leader.Holder + " is the leader; stop pghad there first"
 	case now.Leader.Held():
 		return "this node's leader lock has not expired yet"
-	case r.Cause == record.GenerationUpgraded && recorded.Primary != r.Before:
-		return fmt.Sprintf("the recorded primary is %s, but this data was upgraded from %s; the cluster has moved on since then", recorded.Primary, r.Before)
 	case r.Cause == record.GenerationUpgraded && state.Phase == record.PhaseWon && state.Winner != r.Before:
 		return state.Winner.Node + " is about to become the leader"
 	case r.Cause != record.GenerationUpgraded && len(others) > 0:
@@ -158,7 +227,7 @@ func newestGenerations(g record.Generation, n int) *record.Generation {
 	if g.Number == 0 || n == 0 {
 		return nil
 	}
-	if g.Pending = nil; g.Previous != nil {
+	if g.Pending, g.Void = nil, nil; g.Previous != nil {
 		g.Previous = newestGenerations(*g.Previous, n-1)
 	}
 	return &g
@@ -187,24 +256,48 @@ func (o *Operator) Announce(ctx context.Context, node, what, by string) error {
 	}})
 }
 
+// AnnounceVoid publishes, for display only, that a replacement is void, and withdraws the
+// announcement that Announce made for its node. It sets void.At. The notice remains until the next
+// replacement takes effect or FinishGeneration is called.
+func (o *Operator) AnnounceVoid(ctx context.Context, void record.VoidReplacement) error {
+	void.At = o.now()
+	return o.commit(ctx, write{what: "announce a void data replacement", plan: func(now record.Cluster) (dcs.Txn, error) {
+		generation := now.Generation.Value
+		if now.Generation.Exists() && generation.Format == 0 || generation.Void != nil && *generation.Void == void {
+			return dcs.Txn{}, nil
+		}
+		if generation.Pending != nil && generation.Pending.Node == void.Node {
+			generation.Pending = nil
+		}
+		generation.Format, generation.Void = record.Format, &void
+		return dcs.Txn{
+			If:   []dcs.Guard{now.Generation.Guard(o.cfg.Keys.Generation())},
+			Then: []dcs.Op{{Key: o.cfg.Keys.Generation(), Value: record.Encode(generation)}},
+		}, nil
+	}})
+}
+
 // FinishGeneration makes every node delete the data that it retained from before the last
 // replacement, including nodes that return later. The replacement cannot be undone afterward.
-// Repeating the call has no effect.
+// It also removes the notice of a void replacement. Repeating the call has no effect.
 //
-// It returns ErrRefused if the data was never replaced or the store is stale.
+// It returns ErrRefused if the store is stale, or if the data was never replaced and there is no
+// such notice.
 func (o *Operator) FinishGeneration(ctx context.Context) error {
 	at := o.now()
 	return o.commit(ctx, write{what: "release the previous data", plan: func(now record.Cluster) (dcs.Txn, error) {
 		generation := now.Generation.Value
 		switch {
-		case generation.Number == 0:
+		case generation.Number == 0 && generation.Void == nil:
 			return dcs.Txn{}, fmt.Errorf("deleting the previous data %w: no upgrade or restore is recorded for this cluster", ErrRefused)
-		case !generation.Keeps():
+		case !generation.Keeps() && generation.Void == nil:
 			return dcs.Txn{}, nil
 		case clusterstate.Stale(now) != "":
 			return dcs.Txn{}, fmt.Errorf("deleting the previous data %w: %s", ErrRefused, clusterstate.Stale(now))
 		}
-		generation.Finished = at
+		if generation.Void = nil; generation.Keeps() {
+			generation.Finished = at
+		}
 		return dcs.Txn{
 			If:   []dcs.Guard{now.Generation.Guard(o.cfg.Keys.Generation())},
 			Then: []dcs.Op{{Key: o.cfg.Keys.Generation(), Value: record.Encode(generation)}},

@@ -1,6 +1,9 @@
 package admin_test
 
 import (
+	"context"
+	"errors"
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -102,6 +105,112 @@ func TestReplaceDataRefuses(t *testing.T) {
 			require.Equal(t, before.Initialize, d.records().Initialize)
 		})
 	}
+}
+
+// TestReplaceDataIsVoid verifies that a restore never discards a term that began after its
+// confirmation. The history of the cluster ends with term 8.
+func TestReplaceDataIsVoid(t *testing.T) {
+	t.Parallel()
+	eight := record.Term{ID: 8, Primary: "a", Timeline: 4}
+	later := func(d *fakeCluster) map[string]any { // The clock of b is wrong.
+		return map[string]any{d.keys.History(): record.History{eight, {ID: 9, Primary: "b", Timeline: 5, At: "1999-01-01T00:00:00Z"}}}
+	}
+	for name, c := range map[string]struct {
+		last     record.Term
+		promised uint64
+		change   func(d *fakeCluster) map[string]any
+		void     bool
+	}{
+		"no later term": {last: eight},
+		"an election without a winner": {last: eight, change: func(d *fakeCluster) map[string]any {
+			return map[string]any{d.keys.FailoverState(): record.FailoverState{Format: 1, ID: 9, Nonce: "nine", Phase: record.PhaseFencing}}
+		}},
+		"a later term":                          {last: eight, change: later, void: true},
+		"a later term that the node voted in":   {last: eight, promised: 9, change: later, void: true},
+		"another term with the same number":     {last: record.Term{ID: 8, Primary: "a", At: "2026-05-04T12:00:00Z"}, void: true},
+		"an older history":                      {last: record.Term{ID: 9, Primary: "a"}, void: true},
+		"only Promised is set":                  {promised: 8},
+		"only Promised is set, and is outdated": {promised: 8, change: later, void: true},
+		"the call is the confirmation":          {change: later},
+		"maintenance mode on another node": {last: eight, void: true, change: func(d *fakeCluster) map[string]any {
+			return map[string]any{d.keys.Maintenance(): string(record.MaintenanceOn), d.keys.MaintenanceMaster(): "a"}
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d := stopped(t)
+			if c.change != nil {
+				d.put(c.change(d))
+			}
+			r := replacement(record.GenerationRestored, "c")
+			r.LastTerm, r.Promised = c.last, c.promised
+			_, err := d.newOperator().ReplaceData(t.Context(), r)
+			require.Equal(t, c.void, errors.Is(err, admin.ErrOvertaken), err)
+			require.Equal(t, c.void, errors.Is(err, admin.ErrRefused), err)
+			require.Equal(t, c.void, d.records().Quorum.Value.Primary != r.Member)
+		})
+	}
+}
+
+// interceptedStore calls a function before the first transaction.
+type interceptedStore struct {
+	dcs.Store
+	before func()
+}
+
+func (s interceptedStore) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
+	s.before()
+	return s.Store.Commit(ctx, txn)
+}
+
+// A term that begins and ends between the read and the transaction makes the replacement void.
+func TestReplaceDataIsVoidAfterConflict(t *testing.T) {
+	t.Parallel()
+	d := stopped(t)
+	store := interceptedStore{d.cluster.Client("operator"), sync.OnceFunc(func() {
+		d.put(map[string]any{d.keys.History(): d.records().History.Value.With(record.Term{ID: 9, Primary: "b", Timeline: 5})})
+	})}
+	o, err := admin.NewOperator(admin.OperatorConfig{Store: store, Keys: d.keys})
+	require.NoError(t, err)
+	_, err = o.ReplaceData(t.Context(), replacement(record.GenerationRestored, "c"))
+	require.ErrorIs(t, err, admin.ErrOvertaken)
+	require.False(t, d.records().Generation.Exists())
+}
+
+// A replacement that has taken effect is neither void nor applied again after a later one.
+func TestReplaceDataRepeatedLater(t *testing.T) {
+	t.Parallel()
+	d := stopped(t)
+	o := d.newOperator()
+	first, second := replacement(record.GenerationRestored, "c"), replacement(record.GenerationRestored, "b")
+	second.Nonce, second.Promised = "n2", 0
+	made, err := o.ReplaceData(t.Context(), first)
+	require.NoError(t, err)
+	_, err = o.ReplaceData(t.Context(), second)
+	require.NoError(t, err)
+	again, err := o.ReplaceData(t.Context(), first)
+	require.NoError(t, err)
+	require.Equal(t, made, again)
+	require.Equal(t, second.Member, d.records().Quorum.Value.Primary)
+}
+
+func TestAnnounceVoid(t *testing.T) {
+	t.Parallel()
+	d := stopped(t)
+	o := d.newOperator()
+	require.NoError(t, o.Announce(t.Context(), "a", "restored", "op"))
+	require.NoError(t, o.AnnounceVoid(t.Context(), record.VoidReplacement{Node: "b"}))
+	require.NotNil(t, d.records().Generation.Value.Pending, "the replacement on a is still pending")
+	require.NoError(t, o.AnnounceVoid(t.Context(), record.VoidReplacement{Node: "a"}))
+	require.Nil(t, d.records().Generation.Value.Pending)
+	require.Equal(t, "a", d.records().Generation.Value.Void.Node)
+	require.NoError(t, o.FinishGeneration(t.Context()))
+	require.Equal(t, record.Generation{Format: record.Format}, d.records().Generation.Value)
+
+	require.NoError(t, o.AnnounceVoid(t.Context(), record.VoidReplacement{Node: "a"}))
+	_, err := o.ReplaceData(t.Context(), replacement(record.GenerationRestored, "c"))
+	require.NoError(t, err)
+	require.Nil(t, d.records().Generation.Value.Void)
 }
 
 func TestFinishGeneration(t *testing.T) {

@@ -22,6 +22,9 @@ type Generation struct {
 	// Pending describes a replacement in progress, or is nil. It is only for display; nodes do not
 	// act on it.
 	Pending *PendingReplacement `json:"pending,omitempty"`
+	// Void describes the last replacement that became void before it took effect, or is nil. It is
+	// only for display.
+	Void *VoidReplacement `json:"void,omitempty"`
 	// Finished is when the operator allowed the previous data to be deleted (RFC 3339). Until then,
 	// every node retains its copy.
 	Finished string `json:"finished,omitempty"`
@@ -46,6 +49,19 @@ type PendingReplacement struct {
 	What string `json:"what"` // description of the replacement
 	By   string `json:"by"`
 	At   string `json:"at"` // RFC 3339
+}
+
+// VoidReplacement describes a data replacement that was canceled because it might have discarded
+// commits that were made after the operator confirmed it.
+type VoidReplacement struct {
+	Node   string          `json:"node"`
+	Cause  GenerationCause `json:"cause"`
+	What   string          `json:"what"` // description of the replacement
+	By     string          `json:"by"`
+	At     string          `json:"at"` // when the node canceled it, in RFC 3339 format
+	Reason string          `json:"reason"`
+	// Dir is the directory in which the node retains the restored data, or "" if there is none.
+	Dir string `json:"dir,omitempty"`
 }
 
 // GenerationCause is the reason for a data replacement. The values are stable.
