@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/clusterstate"
 )
 
 // Data describes the most recent or pending data replacement (a major upgrade or a restore). The
@@ -23,24 +24,42 @@ type Data struct {
 	Pending      string `json:"pending"`
 	PendingNode  string `json:"pending_node"`
 	PendingSince string `json:"pending_since"`
+	// Void describes the last replacement that became void instead of taking effect, or is nil.
+	Void *record.VoidReplacement `json:"void"`
 }
 
 func buildData(records record.Cluster) *Data {
 	g := records.Generation.Value
-	if g.Pending == nil && !g.Keeps() {
+	if g.Pending == nil && g.Void == nil && !g.Keeps() {
 		return nil
 	}
-	data := &Data{Generation: g.Number, Cause: string(g.Cause), Node: g.Node, What: g.What, At: g.At, Kept: g.Keeps(), Keeper: g.Keeper}
+	data := &Data{Generation: g.Number, Cause: string(g.Cause), Node: g.Node, What: g.What, At: g.At, Kept: g.Keeps(), Keeper: g.Keeper, Void: g.Void}
 	if p := g.Pending; p != nil {
 		data.Pending, data.PendingNode, data.PendingSince = p.What, p.Node, p.At
 	}
 	return data
 }
 
-func dataLine(d *Data) string {
-	if d.Pending != "" {
-		return fmt.Sprintf("%s (in progress on %s since %s); writes resume when pghad is running there again", d.Pending, d.PendingNode, d.PendingSince)
+// dataLines describes the pending replacement, the void replacement and the retained data, as far as
+// they exist.
+func dataLines(d *Data) (lines []string) {
+	if d == nil {
+		return nil
 	}
+	if d.Pending != "" {
+		lines = append(lines, clusterstate.DescribePending(record.PendingReplacement{Node: d.PendingNode, What: d.Pending, At: d.PendingSince}))
+	}
+	if d.Void != nil {
+		lines = append(lines, clusterstate.DescribeVoid(*d.Void))
+	}
+	if d.Kept {
+		lines = append(lines, retainedLine(d))
+	}
+	return lines
+}
+
+// retainedLine describes the last replacement, whose previous data the nodes still retain.
+func retainedLine(d *Data) string {
 	command := "upgrade"
 	if d.Cause == string(record.GenerationRestored) {
 		command = "restore"

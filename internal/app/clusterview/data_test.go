@@ -1,11 +1,13 @@
 package clusterview
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/clusterstate"
 )
 
 func TestData(t *testing.T) {
@@ -15,9 +17,32 @@ func TestData(t *testing.T) {
 	now.Generation.Value = record.Generation{
 		Number: 1, Cause: record.GenerationUpgraded, Node: "a", Keeper: "b", What: "upgrade to 17", At: "2026-05-04T02:00:00Z",
 	}
-	require.Equal(t, "upgrade to 17 (on a at 2026-05-04T02:00:00Z); the previous data is retained (complete copy on b) until you run pghad upgrade --finish", dataLine(buildData(now)))
+	require.Equal(t, "upgrade to 17 (on a at 2026-05-04T02:00:00Z); the previous data is retained (complete copy on b) until you run pghad upgrade --finish", retainedLine(buildData(now)))
 	now.Generation.Value.Finished = "2026-05-09T02:00:00Z"
 	require.Nil(t, buildData(now))
 	now.Generation.Value.Pending = &record.PendingReplacement{Node: "a", What: "upgrade to 18", At: "2026-06-01T02:00:00Z"}
-	require.Equal(t, "upgrade to 18 (in progress on a since 2026-06-01T02:00:00Z); writes resume when pghad is running there again", dataLine(buildData(now)))
+	require.Equal(t, "a", buildData(now).PendingNode)
+}
+
+// A pending or void replacement appears in every view, with or without a leader.
+func TestReplacementIsVisible(t *testing.T) {
+	t.Parallel()
+	const what = "restored to name good"
+	for name, g := range map[string]record.Generation{
+		"pending": {Pending: &record.PendingReplacement{Node: "a", What: what}},
+		"void":    {Void: &record.VoidReplacement{Node: "a", What: what}},
+	} {
+		var reading clusterstate.Reading
+		reading.Generation.Value = g
+		view, explanation := Build("service", "shop", reading), Explain("service", "shop", reading)
+		var table, text strings.Builder
+		require.NoError(t, WriteTable(&table, view))
+		require.NoError(t, WriteExplanation(&text, explanation))
+		for _, output := range []string{
+			table.String(), text.String(), string(record.Encode(view.Data)), string(record.Encode(explanation.Data)),
+			strings.Join(reading.Judge().Details, "\n"), // used by GET /cluster and the web UI
+		} {
+			require.Equal(t, 1, strings.Count(output, what), "%s: %s", name, output)
+		}
+	}
 }

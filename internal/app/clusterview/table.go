@@ -65,8 +65,8 @@ func writeHead(text *strings.Builder, v View) {
 	if v.Maintenance != nil {
 		line("maintenance", "%s", maintenanceLine(v.Maintenance))
 	}
-	if v.Data != nil {
-		line("data", "%s", dataLine(v.Data))
+	for _, data := range dataLines(v.Data) {
+		line("data", "%s", data)
 	}
 }
 

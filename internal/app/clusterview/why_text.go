@@ -22,8 +22,8 @@ func WriteExplanation(w io.Writer, e Explanation) error {
 	for _, detail := range e.Verdict.Details {
 		fmt.Fprintln(&text, "  "+detail)
 	}
-	if e.Data != nil {
-		fmt.Fprintln(&text, "  Data: "+oneLine(dataLine(e.Data))+".")
+	if e.Data != nil && e.Data.Kept { // The verdict covers pending and void replacements.
+		fmt.Fprintln(&text, "  Data: "+oneLine(retainedLine(e.Data))+".")
 	}
 	writeLocks(&text, e)
 	if e.Quorum != nil {

@@ -1,0 +1,46 @@
+package clusterstate
+
+import (
+	"fmt"
+
+	"github.com/pghad/pghad/ha/record"
+)
+
+// DescribePending describes a data replacement that has not taken effect yet.
+func DescribePending(p record.PendingReplacement) string {
+	return fmt.Sprintf("%s (pending on %s since %s); it takes effect once it is complete and pghad is running there, and is void if another node becomes the primary first",
+		p.What, p.Node, p.At)
+}
+
+// DescribeVoid describes a void data replacement and what the operator can do.
+func DescribeVoid(v record.VoidReplacement) string {
+	return fmt.Sprintf("%s (ordered on %s) became void at %s, and the cluster kept its data: %s; %s", v.What, v.Node, v.At, v.Reason, VoidRemedy(v))
+}
+
+// VoidRemedy explains how to order a void data replacement again, and how to clean up.
+func VoidRemedy(v record.VoidReplacement) string {
+	again, command := "stop pghad on every node, the primary last, and run pghad restore on that primary", "restore"
+	switch v.Cause {
+	case record.GenerationUpgraded:
+		again, command = "run pghad upgrade on the primary", "upgrade"
+	case record.GenerationUndone:
+		again = "stop pghad on every node, the primary last, and repeat the --undo on " + v.Node
+	case record.GenerationRestored:
+	}
+	text := fmt.Sprintf("to order it again, %s; pghad %s --finish dismisses the notice, but also deletes any data retained from earlier replacements", again, command)
+	if v.Dir != "" {
+		text += fmt.Sprintf("; the restored data remains in %s on %s until you delete it", v.Dir, v.Node)
+	}
+	return text
+}
+
+// replacementDetails returns the sentences about a pending and a void data replacement.
+func replacementDetails(g record.Generation) (texts []string) {
+	if g.Pending != nil {
+		texts = append(texts, "Data replacement: "+DescribePending(*g.Pending)+".")
+	}
+	if g.Void != nil {
+		texts = append(texts, "Data replacement: "+DescribeVoid(*g.Void)+".")
+	}
+	return texts
+}
