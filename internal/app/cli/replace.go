@@ -81,5 +81,8 @@ func endReplacement(ctx context.Context, a *app, flags replaceFlags, upgrade boo
 	if err := o.FinishGeneration(ctx); err != nil {
 		return c.words(ctx, err)
 	}
+	if g := records.Generation.Value; g.Void != nil && !g.Keeps() {
+		return a.print("dismissed the notice of the void data replacement\n")
+	}
 	return a.print("each node deletes its old data in the background; a node that is down does so when it starts\n")
 }

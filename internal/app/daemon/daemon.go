@@ -80,15 +80,17 @@ func Run(ctx context.Context, base *config.Config, opts Options) error {
 		return err
 	}
 	defer own.Close() // runs after the node has released its locks
+	grace := startClaimGrace(ctx, base, store)
+	defer grace.stop()
 	for {
 		if err := resumeReplacement(ctx, base, at, store, logger); err != nil || ctx.Err() != nil {
 			return unlessCanceled(ctx, err)
 		}
-		err := runOnce(ctx, base, at, warnings, store, opts)
+		err := runOnce(ctx, base, at, warnings, store, grace, opts)
 		if ctx.Err() != nil || !errors.Is(err, errReplaced) && (err == nil || !isBehind(ctx, base, store, logger)) {
 			return err
 		}
-		awaitClaimRelease(ctx, base, store, logger)
+		awaitClaimRelease(ctx, base, at, store, logger)
 		if opts.Read != nil { // An upgrade may have changed the PostgreSQL binaries.
 			if base, err = opts.Read(); err != nil {
 				return err
@@ -99,7 +101,7 @@ func Run(ctx context.Context, base *config.Config, opts Options) error {
 
 // runOnce performs the startup checks and runs the node until ctx is canceled or the node's data is
 // replaced (errReplaced).
-func runOnce(ctx context.Context, base *config.Config, at address, warnings []config.Problem, store dcs.Store, opts Options) error {
+func runOnce(ctx context.Context, base *config.Config, at address, warnings []config.Problem, store dcs.Store, grace *claimGrace, opts Options) error {
 	logger := opts.Logger
 	start := newStart(ctx, base, store, logger)
 	cfg := start.config
@@ -117,7 +119,7 @@ func runOnce(ctx context.Context, base *config.Config, at address, warnings []co
 	if start.takesOver, err = checkTakeOver(ctx, cfg, at, seen, logger); err != nil {
 		return err
 	}
-	start.binDir = seen.binDir
+	start.binDir, start.grace = seen.binDir, grace
 	start.grow = upgradeCloneCommand(ctx, cfg, at, store, seen.binDir, logger)
 	if err := pgctl.CheckTLS(controllerConfig(cfg, at, seen.binDir, logger), at.host); err != nil {
 		warnings = append(warnings, cfg.Remark("postgres.replication.sslmode", config.InKeys(err.Error())))
@@ -180,7 +182,7 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 		return certificatesOf(now, serverCertificate(now, at, start.binDir, logger))
 	}, logger)
 	upkeep := &upkeepWatch{fetch: controller.Warnings, logger: logger}
-	replacements := replacementWatch{cfg, store, logger, start.binDir}
+	replacements := replacementWatch{cfg: cfg, store: store, logger: logger, binDir: start.binDir}
 	node, collector, err := metrics.NewNode(ha.NodeConfig{
 		MinFailoverInterval: cfg.MinimumFailoverInterval,
 
@@ -209,13 +211,13 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 		Version: opts.Version, Warnings: func() []string { return slices.Concat(certificates.current(), upkeep.current()) },
 		Logger:  logger,
 		Events:  opts.Extensions.events(changes.notifyRecord, peerAPI.publishStatus),
-		Effects: systemd.effects(),
+		Effects: start.grace.delayElections(systemd.effects()),
 		Policy:  opts.Extensions.policy(replacements.policy(ctx)),
 	})
 	if err != nil {
 		return fmt.Errorf("node %s: %w", cfg.Node, err)
 	}
-	changes.node = node
+	changes.node, replacements.status = node, node.Status
 	if err := changes.initOperator(store); err != nil {
 		return err
 	}

@@ -7,8 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -19,6 +21,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/app/succession"
 )
 
@@ -103,7 +106,7 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, opti
 	switch {
 	case err != nil:
 		return err
-	case begun && work.Replacement.Cause == record.GenerationUndone:
+	case begun && work.Replacement.Cause == record.GenerationUndone && work.Void == nil:
 		r.Say("resuming an earlier --undo")
 		return r.proceed(ctx, work)
 	case begun:
@@ -124,9 +127,11 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, opti
 	if err != nil {
 		return err
 	}
-	if _, err := r.requireStopped(ctx, work); err != nil {
+	_, last, err := r.requireStopped(ctx, work)
+	if err != nil {
 		return err
 	}
+	r.Say(describeScope(last))
 	r.Say(fmt.Sprintf("The cluster will return to the PostgreSQL %d data in %s. It will not contain later changes; every node retains its current data until --finish.", back.Major, back.Dir))
 	if err := r.Confirm("Return to that data?"); err != nil {
 		return err
@@ -134,7 +139,7 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, opti
 	if work, err = newWork(r.cfg, r.node, record.GenerationUndone, fmt.Sprintf("returned to the earlier data (PostgreSQL %d)", back.Major), r.By); err != nil {
 		return err
 	}
-	work.Back = back.Number
+	work.Back, work.Replacement.LastTerm = back.Number, last
 	return r.replace(ctx, work)
 }
 
@@ -143,33 +148,103 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, opti
 // store stops with the agents, and a disaster may have destroyed the store. That is safe because
 // the agent checks the records before the new data takes effect, and until then the old data is
 // only renamed.
-func (r *replacer) requireStopped(ctx context.Context, work succession.Work) (*record.Cluster, error) {
-	const what, remedy = "data replacement", "stop pghad on every node, the primary last"
+//
+// It also returns the last term of the cluster, which has ended; see admin.Replacement.LastTerm.
+func (r *replacer) requireStopped(ctx context.Context, work succession.Work) (_ *record.Cluster, last record.Term, _ error) {
+	const what = "data replacement"
 	if agentRunning(r.cfg) {
-		return nil, refused(what, "pghad is running on this node; "+remedy)
+		return nil, last, refused(what, "pghad is running on this node; "+stopRemedy)
 	}
 	now, err := readRecords(ctx, r.cfg, r.store)
 	switch {
 	case err != nil && ctx.Err() == nil && r.cfg.DCS.Type == config.StoreEmbedded:
-		return nil, nil //nolint:nilnil // see above
+		last, err = r.lastTermWithoutStore(ctx)
+		return nil, last, err
 	case err != nil:
-		return nil, fmt.Errorf("could not read the records of cluster %s: %w", r.cfg.Cluster, err)
+		return nil, last, fmt.Errorf("could not read the records of cluster %s: %w", r.cfg.Cluster, err)
 	}
 	var running []string
-	for _, member := range now.Members {
-		running = append(running, member.Name)
+	for _, host := range now.Members {
+		running = append(running, host.Name)
 	}
 	switch {
 	case len(running) > 0 || now.Leader.Held():
-		return nil, refused(what, "pghad is running on "+cmp.Or(strings.Join(running, ", "), now.Leader.Holder)+"; "+remedy)
+		return nil, last, refused(what, "pghad is running on "+cmp.Or(strings.Join(running, ", "), now.Leader.Holder)+"; "+stopRemedy)
 	case r.node.MayCreate(now, work):
-		return nil, nil //nolint:nilnil // see above
+		return nil, last, nil
 	case now.Quorum.Value.Version == 0:
-		return nil, refused(what, "the store has no cluster "+r.cfg.Cluster+"; if the store was lost, move the state directory away on every node and retry")
+		return nil, last, refused(what, "the store has no cluster "+r.cfg.Cluster+"; if the store was lost, move the state directory away on every node and retry")
 	case now.Maintenance.On():
-		return nil, refused(what, "maintenance mode is on; run pghad maintenance disable, and "+remedy)
+		return nil, last, refused(what, "maintenance mode is on; run pghad maintenance disable, and "+stopRemedy)
 	}
-	return &now, r.node.Authorize(now)
+	return &now, succession.LastTerm(now.History.Value), r.node.Authorize(now)
+}
+
+const stopRemedy = "stop pghad on every node, the primary last"
+
+// lastTermWithoutStore returns the last term that this node knows of, from its state or else from
+// its stopped store member. An outdated term is safe, because it makes the replacement void. A term
+// that has not ended is not safe, and the store may be unavailable only to this node, so the
+// function also verifies that the primary of that term has stopped.
+func (r *replacer) lastTermWithoutStore(ctx context.Context) (record.Term, error) {
+	last, err := r.node.RememberedTerm()
+	if err != nil {
+		return last, err
+	}
+	if last.ID == 0 {
+		if last, err = storedLastTerm(r.cfg); err != nil {
+			r.Say("warning: could not read this node's copy of the store: " + err.Error())
+		}
+	}
+	if last.ID == 0 {
+		return last, nil
+	}
+	members := slices.Sorted(maps.Keys(member.Current(r.cfg).DCS.Embedded.Members))
+	if why := primaryNotStopped(last.Primary, members, member.Probe(ctx, r.cfg)); why != "" {
+		return last, refused("data replacement", why)
+	}
+	return last, nil
+}
+
+// storedLastTerm returns the last term in the database of this node's stopped store member.
+func storedLastTerm(cfg *config.Config) (record.Term, error) {
+	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
+	if err != nil {
+		return record.Term{}, err
+	}
+	value, err := member.ReadStopped(cfg, keys.History())
+	if err != nil {
+		return record.Term{}, err
+	}
+	history, err := record.Decode[record.History](keys.History(), value)
+	return succession.LastTerm(history), err
+}
+
+// primaryNotStopped explains why the last primary may still accept commits, or returns "". The
+// running argument is the result of member.Probe. A primary that is unreachable counts as stopped if
+// all other members are stopped, because it then has neither a store nor standbys.
+func primaryNotStopped(primary string, members []string, running map[string]bool) string {
+	switch runs, reached := running[primary]; {
+	case runs:
+		return "pghad is running on " + primary + "; " + stopRemedy
+	case reached:
+		return ""
+	}
+	for _, node := range members {
+		if runs, reached := running[node]; node != primary && (runs || !reached) {
+			return fmt.Sprintf("could not verify that the cluster has stopped: the last primary, %s, is unreachable, and %s is running or unreachable too; %s, "+
+				"or, if these hosts are permanently lost, run pghad store repair first", primary, node, stopRemedy)
+		}
+	}
+	return ""
+}
+
+// describeScope tells the operator which commits a restore or undo may discard.
+func describeScope(last record.Term) string {
+	if last.ID == 0 {
+		return "This node has no records of the cluster, so the operation takes effect only if the store is empty."
+	}
+	return fmt.Sprintf("The last primary that this node knows of is %s (term %d). The operation is void if the cluster has a later term when pghad starts here.", last.Primary, last.ID)
 }
 
 // agentRunning reports whether a live process holds the lock of the node's PostgreSQL controller.
@@ -193,9 +268,12 @@ func agentRunning(cfg *config.Config) bool {
 // replace performs a restore or an undo. It first checks again that the cluster is stopped, because
 // the operator may have taken a long time to answer the prompt.
 func (r *replacer) replace(ctx context.Context, work succession.Work) error {
-	now, err := r.requireStopped(ctx, work)
+	now, last, err := r.requireStopped(ctx, work)
 	if err != nil {
 		return err
+	}
+	if last.ID != work.Replacement.LastTerm.ID {
+		return refused("data replacement", "the last term of the cluster has changed since the command started; run the command again")
 	}
 	if err := r.node.Stop(ctx); err != nil {
 		return err

@@ -26,7 +26,7 @@ type RestoreRequest struct {
 // starts.
 //
 // If an earlier restore has not taken effect, Restore resumes it if it has the same recovery
-// target, and cancels it otherwise.
+// target and the cluster has had no later term, and cancels it otherwise.
 func Restore(ctx context.Context, cfg *config.Config, request RestoreRequest) error {
 	if len(cfg.Backup.Command) == 0 {
 		return cfg.Problem("backup.command", "is missing; set it to the program and arguments that restore a base backup into {dir}")
@@ -54,10 +54,11 @@ func Restore(ctx context.Context, cfg *config.Config, request RestoreRequest) er
 	case begun && earlier.Replacement.Cause == record.GenerationUpgraded:
 		return refused("restore", "an upgrade is unfinished ("+earlier.Replacement.What+"); start pghad to resume it, or run pghad upgrade --undo")
 	}
-	if _, err := r.requireStopped(ctx, work); err != nil {
+	if _, work.Replacement.LastTerm, err = r.requireStopped(ctx, work); err != nil {
 		return err
 	}
-	if begun && earlier.Backup != nil && earlier.Phase != succession.Ready && sameRecovery(*earlier.Backup, backup) {
+	valid := begun && earlier.Void == nil && earlier.Replacement.LastTerm.ID == work.Replacement.LastTerm.ID
+	if valid && earlier.Backup != nil && earlier.Phase != succession.Ready && sameRecovery(*earlier.Backup, backup) {
 		r.Say("resuming the interrupted restore to " + target)
 		earlier.Backup = &backup
 		return r.proceed(ctx, earlier)
@@ -65,6 +66,7 @@ func Restore(ctx context.Context, cfg *config.Config, request RestoreRequest) er
 	if begun {
 		r.Say("This has not taken effect yet and will be canceled: " + earlier.Replacement.What)
 	}
+	r.Say(describeScope(work.Replacement.LastTerm))
 	r.Say("The cluster will be restored to " + target + ". Every node retains its current data until pghad restore --finish.")
 	if err := r.Confirm("Restore the cluster " + cfg.Cluster + "?"); err != nil {
 		return err

@@ -27,6 +27,8 @@ type startConfig struct {
 
 	grow []string // the clone command after a major upgrade; see upgradeCloneCommand
 
+	grace *claimGrace
+
 	// older holds the configurations to fall back to, in order of preference, if PostgreSQL rejects
 	// the chosen configuration.
 	older []candidate

@@ -30,7 +30,7 @@ var errReplaced = errors.New("the data of the cluster was replaced")
 
 // resumeReplacement resumes a data replacement that was started on this node, or applies a
 // replacement that another node has made; see package succession. It blocks until a pending
-// replacement has taken effect.
+// replacement has taken effect or has become void.
 func resumeReplacement(ctx context.Context, cfg *config.Config, at address, store dcs.Store, logger *slog.Logger) error {
 	// Nothing is written for a new node until its configuration has been checked.
 	if !hasNodeState(cfg) && !succession.InProgress(cfg) {
@@ -55,14 +55,7 @@ func resumeReplacement(ctx context.Context, cfg *config.Config, at address, stor
 			return fmt.Errorf("could not roll back an interrupted upgrade: %w", err)
 		}
 	case begun:
-		if work.Backup != nil && work.Phase != succession.Ready {
-			notifyWaiting(ctx, logger, "resuming an interrupted restore")
-			work.Backup.Progress = func(line string) { logger.InfoContext(ctx, "restore in progress", "step", line) }
-		}
-		if work, err = node.Proceed(ctx, work); err != nil {
-			return fmt.Errorf("%s: %w; pghad %s --undo brings the old data back", work.Replacement.What, err, commandOf(work))
-		}
-		if err := awaitRecord(ctx, cfg, store, node, work, logger); err != nil || ctx.Err() != nil {
+		if err := settleReplacement(ctx, cfg, at, store, node, work, logger); err != nil || ctx.Err() != nil {
 			return err
 		}
 	}
@@ -200,6 +193,7 @@ type replacementWatch struct {
 	store  dcs.Store
 	logger *slog.Logger
 	binDir string // the result of binariesToJoin when the node started
+	status func() ha.NodeStatus
 }
 
 // replacementRetryInterval is the polling interval while a step has to wait, for example for a clone.
@@ -222,11 +216,12 @@ func (w replacementWatch) run(ctx context.Context, end func(error)) {
 		}
 		for {
 			step, err := w.update(ctx)
-			if err == nil && step.Action == safeguard.Retire || claimHolder(ctx, w.cfg, w.store) != "" || w.hasWrongBinaries(ctx) {
+			claimed := claimHolder(ctx, w.cfg, w.store) != ""
+			if err == nil && step.Action == safeguard.Retire || claimed && !hasLivePrimary(w.status()) || w.hasWrongBinaries(ctx) {
 				end(errReplaced)
 				return
 			}
-			if err == nil && step.Wait == nil {
+			if err == nil && step.Wait == nil && !claimed {
 				break
 			}
 			if err == nil && step.Outdated {

@@ -23,6 +23,7 @@ import (
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg/pgctl"
+	"github.com/pghad/pghad/pg/pgctl/former"
 )
 
 // member is a stopped replica with fake data.
@@ -275,4 +276,100 @@ func TestRetireResumes(t *testing.T) {
 	kept, err := n.Former()
 	require.NoError(t, err)
 	require.Len(t, kept, 1)
+}
+
+// restored runs a restore up to the point at which its data is in place. The given function creates
+// any files of the new data in addition to the data directory.
+func (m member) restored(n *succession.Node, last record.Term, more func()) succession.Work {
+	m.t.Helper()
+	work := succession.Work{Phase: succession.Placing, Backup: &pgctl.Backup{}, Replacement: admin.Replacement{
+		Nonce: "n", Cause: record.GenerationRestored, Member: quorum.Member{Node: m.cfg.Node, Incarnation: "new"}, LastTerm: last,
+	}}
+	require.NoError(m.t, n.StartWithoutStore(work))
+	_, err := n.Proceed(m.t.Context(), work)
+	require.Error(m.t, err, "there is no controller")
+	m.fill("restored")
+	more()
+	work.Phase = succession.Ready
+	require.NoError(m.t, n.StartWithoutStore(work))
+	return work
+}
+
+// A void restore retains both copies, including their tablespaces, wherever it is interrupted.
+func TestVoid(t *testing.T) {
+	t.Parallel()
+	m := newMember(t)
+	space, link := m.data+".space", filepath.Join("pg_tblspc", "16384")
+	addTablespace := func(label string) {
+		require.NoError(t, os.MkdirAll(space, 0o700))
+		require.NoError(t, os.WriteFile(filepath.Join(space, "base"), []byte(label), 0o600))
+		require.NoError(t, os.Mkdir(filepath.Join(m.data, "pg_tblspc"), 0o700))
+		require.NoError(t, os.Symlink(space, filepath.Join(m.data, link)))
+	}
+	addTablespace("old")
+	before, err := m.disk().Load()
+	require.NoError(t, err)
+	n := m.open()
+	defer n.Close()
+	work := m.restored(n, record.Term{ID: 1}, func() { addTablespace("restored") })
+
+	// A crash after the restored data has moved, but before the work file says so.
+	work.Void = &record.VoidReplacement{Reason: "a later term"}
+	require.NoError(t, n.StartWithoutStore(work))
+	keeper, err := former.New(former.Config{DataDir: m.data, StateDir: m.cfg.Postgres.StateDir, Logger: slog.New(slog.DiscardHandler)})
+	require.NoError(t, err)
+	_, err = keeper.Shelve("void-new")
+	require.NoError(t, err)
+
+	for range 2 {
+		work, _, err = n.Work()
+		require.NoError(t, err)
+		_, err = n.Proceed(t.Context(), work)
+		require.ErrorIs(t, err, succession.VoidError("a later term"))
+		work, err = n.Void(t.Context(), work, "a later term")
+		require.NoError(t, err)
+	}
+	require.NoError(t, n.Abandon(t.Context(), work))
+	require.False(t, succession.InProgress(m.cfg))
+	for dir, want := range map[string]string{m.data: "old", work.Void.Dir: "restored"} {
+		require.Equal(t, want, holds(dir))
+		require.Equal(t, want, holds(filepath.Join(dir, link)))
+	}
+	kept, err := n.Former()
+	require.NoError(t, err)
+	require.Empty(t, kept, "--undo must not return to the void data")
+	after, err := m.disk().Load()
+	require.NoError(t, err)
+	require.Equal(t, before, after)
+}
+
+// An earlier release records no term with a restore. The restore is valid only on the last primary,
+// and only until the next term.
+func TestRestoreOfEarlierRelease(t *testing.T) {
+	t.Parallel()
+	now := records(t, "ours", 0, "")
+	later := now
+	later.History.Value = now.History.Value.With(record.Term{ID: 2, Primary: "c", Timeline: 2})
+	for name, c := range map[string]struct {
+		node    string
+		records record.Cluster
+		void    bool
+	}{
+		"on the primary":     {"a", now, false},
+		"after a later term": {"a", later, true},
+		"on a replica":       {"b", now, true},
+	} {
+		m := newMember(t)
+		m.cfg.Node = c.node
+		n := m.open()
+		m.restored(n, record.Term{}, func() {})
+		work, _, err := n.Work()
+		require.NoError(t, err)
+		require.Equal(t, c.void, work.Replacement.VoidReason(c.records) != "", name)
+		if c.void {
+			err := n.Record(t.Context(), nil, func() (record.Cluster, error) { return c.records, nil }, work)
+			require.ErrorAs(t, err, new(succession.VoidError), name)
+		}
+		n.Close()
+	}
 }

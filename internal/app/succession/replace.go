@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
@@ -42,6 +43,8 @@ type Work struct {
 	Empty bool `json:"empty,omitempty"`
 	// Back is the generation of the retired data that an undo returns to.
 	Back uint64 `json:"back,omitempty"`
+	// Void is set once the replacement is void. It can then only be abandoned.
+	Void *record.VoidReplacement `json:"void,omitempty"`
 }
 
 // Phase is the progress of a replacement.
@@ -54,7 +57,37 @@ const (
 )
 
 // Work returns the replacement that is in progress on this node, if there is one.
-func (n *Node) Work() (Work, bool, error) { return read[Work](n.path(workFile)) }
+func (n *Node) Work() (Work, bool, error) {
+	w, found, err := read[Work](n.path(workFile))
+	if found && w.Replacement.LastTerm.ID == 0 {
+		// Earlier releases do not record the term. The node has not run since the confirmation, so
+		// its state shows a term from before then. That term is known to have ended only if this
+		// node was its primary.
+		if last, err := n.RememberedTerm(); err == nil && last.Primary == n.cfg.Node {
+			w.Replacement.LastTerm = last
+		}
+	}
+	return w, found, err
+}
+
+// RememberedTerm returns the last entry of the history that the node has saved in its state, or the
+// zero value if there is none.
+func (n *Node) RememberedTerm() (record.Term, error) {
+	disk, err := ha.FileDisk(n.cfg.Postgres.StateDir)
+	if err != nil {
+		return record.Term{}, err
+	}
+	state, err := disk.Load()
+	return LastTerm(safeguard.Remembered(state).History), err
+}
+
+// LastTerm returns the last entry of a history, or the zero value if it is empty.
+func LastTerm(history record.History) record.Term {
+	if len(history) == 0 {
+		return record.Term{}
+	}
+	return history[len(history)-1]
+}
 
 // InProgress reports whether a replacement was started on the node. It writes nothing.
 func InProgress(cfg *config.Config) bool {
@@ -110,11 +143,51 @@ func isEmpty(dir string) bool {
 }
 
 // Abandon cancels a replacement that has not taken effect and puts the old data back.
-func (n *Node) Abandon(ctx context.Context, w Work) error {
-	if err := n.putBack(ctx, w); err != nil {
+func (n *Node) Abandon(ctx context.Context, w Work) (err error) {
+	if w.Void != nil {
+		_, err = n.Void(ctx, w, w.Void.Reason)
+	} else {
+		err = n.putBack(ctx, w)
+	}
+	if err != nil {
 		return err
 	}
 	return durable.Remove(n.path(workFile))
+}
+
+// Void marks a replacement as void and puts the old data back. It retains the data of a completed
+// restore, because the backup may no longer be available. The replacement remains recorded on the
+// node until Abandon is called, so that the caller can report it first. Void can be repeated after
+// a crash.
+func (n *Node) Void(ctx context.Context, w Work, reason string) (Work, error) {
+	f, err := n.facts(record.Cluster{})
+	if err != nil {
+		return w, err
+	}
+	if err := safeguard.Check(safeguard.Abandon, f); err != nil {
+		return w, refusal{err}
+	}
+	r := w.Replacement
+	if w.Void == nil {
+		w.Void = &record.VoidReplacement{Node: n.cfg.Node, Cause: r.Cause, What: r.What, By: r.By, Reason: reason}
+		if err := write(n.path(workFile), w); err != nil {
+			return w, err
+		}
+	}
+	if w.Backup != nil && w.Phase == Ready && w.Void.Dir == "" {
+		if err := n.Stop(ctx); err != nil {
+			return w, err
+		}
+		void := *w.Void
+		if void.Dir, err = n.keeper.Shelve("void-" + r.Member.Incarnation); err != nil {
+			return w, fmt.Errorf("could not retain the restored data: %w", err)
+		}
+		w.Void = &void
+		if err := write(n.path(workFile), w); err != nil {
+			return w, err
+		}
+	}
+	return w, n.putBack(ctx, w)
 }
 
 // putBack deletes the new data, which has not taken effect, and puts the old data back.
@@ -198,6 +271,11 @@ func restoreControlFile(dataDir string) error {
 // errNotBegun means that a caller tried to skip Start, and with it the safety check.
 var errNotBegun = errors.New("the data replacement was not started on this node")
 
+// VoidError is the reason why a replacement is void; see [admin.Replacement.VoidReason].
+type VoidError string
+
+func (e VoidError) Error() string { return "the data replacement is void: " + string(e) }
+
 // Proceed continues a replacement until the new data is in place. Start must have recorded the
 // replacement.
 func (n *Node) Proceed(ctx context.Context, w Work) (Work, error) {
@@ -207,6 +285,8 @@ func (n *Node) Proceed(ctx context.Context, w Work) (Work, error) {
 		return w, err
 	case !found || begun.Replacement.Nonce != w.Replacement.Nonce:
 		return w, errNotBegun
+	case begun.Void != nil:
+		return w, VoidError(begun.Void.Reason)
 	case w.Phase == Ready:
 		return w, nil
 	}
@@ -375,16 +455,10 @@ func (n *Node) MayRecord(now record.Cluster) error {
 	return nil
 }
 
-// SeenTerm returns the last term that the node has seen, or 0 if it has no state.
-func (n *Node) SeenTerm() (uint64, error) {
-	f, err := n.facts(record.Cluster{})
-	return f.State.SeenTerm, err
-}
-
 // Record makes a replacement take effect in the store and completes it on this node. It checks the
 // records again, because the agent may have been started with different settings than the command
 // that began the replacement. It fails with admin.ErrRefused if the records belong to another
-// cluster or are stale, or if ReplaceData refuses.
+// cluster or are stale, or if ReplaceData refuses, and with a VoidError if the replacement is void.
 func (n *Node) Record(ctx context.Context, o *admin.Operator, records func() (record.Cluster, error), w Work) error {
 	now, err := records()
 	if err != nil {
@@ -393,9 +467,16 @@ func (n *Node) Record(ctx context.Context, o *admin.Operator, records func() (re
 	if err := n.MayRecord(now); err != nil {
 		return err
 	}
+	// ReplaceData repeats this check, but would substitute a default for an unknown term.
+	if reason := w.Replacement.VoidReason(now); reason != "" {
+		return VoidError(reason)
+	}
 	f, err := n.facts(now)
 	if err != nil {
 		return err
+	}
+	if w.Replacement.LastTerm.ID == 0 {
+		w.Replacement.LastTerm = LastTerm(now.History.Value)
 	}
 	w.Replacement.After = w.Number
 	made, err := o.ReplaceData(ctx, w.Replacement)

@@ -18,7 +18,7 @@ import (
 // destructive lists the functions and methods that can delete, overwrite or move a data directory.
 var destructive = []string{
 	"Rewind", "Clone", "CloneBeside", "GiveUp", "TakeBack", // pg.Rebuilder
-	"SetAside", "Undo", "Delete", "MarkShared", "DeleteUnused", "DeleteTablespaceVersion", // former.Keeper
+	"SetAside", "Shelve", "Undo", "Delete", "MarkShared", "DeleteUnused", "DeleteTablespaceVersion", // former.Keeper
 	"RemoveAll", "Rename", "RemoveContent", "MoveContent", // os and host.User
 }
 
@@ -40,7 +40,7 @@ var unchecked = map[string]struct{ calls, reason string }{
 
 	// These packages implement the destructive methods; their callers perform the check.
 	"pg/pgctl":               {"Clone:1 RemoveAll:4 Rename:1 Rewind:1", "Rewind and Clone; scratch directories; saved diverged WAL"},
-	"pg/pgctl/former":        {"DeleteTablespaceVersion:1 MoveContent:1 RemoveAll:4 RemoveContent:2 Rename:1", "former.Keeper"},
+	"pg/pgctl/former":        {"DeleteTablespaceVersion:1 MoveContent:1 RemoveAll:4 RemoveContent:2 Rename:2", "former.Keeper"},
 	"pg/pgctl/internal/host": {"RemoveAll:2 RemoveContent:1 Rename:3", "file operations"},
 	"pg/pgctl/internal/swap": {"MoveContent:4 RemoveAll:7 RemoveContent:1 Rename:4", "the directory swap of a clone; Retain"},
 	"pg/pgctl/major":         {"RemoveAll:4", "the scratch, log, seed and target directories of an upgrade"},

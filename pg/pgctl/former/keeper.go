@@ -108,7 +108,12 @@ func (k *Keeper) moveStates() ([]moveState, error) {
 
 // retainedPath returns the location at which a directory's data is retained.
 func retainedPath(s swap.Site, number uint64) string {
-	suffix := "former-" + strconv.FormatUint(number, 10)
+	return suffixedPath(s, "former-"+strconv.FormatUint(number, 10))
+}
+
+// suffixedPath returns a location on the same file system as a directory, to which its data can be
+// moved.
+func suffixedPath(s swap.Site, suffix string) string {
 	if s.Inside {
 		return filepath.Join(s.Dir, swap.InsidePrefix+suffix)
 	}

@@ -237,6 +237,9 @@ func (c *cluster) loseAllData() {
 	}
 	c.client.mayLoseSince(archived)
 	first := c.pick()
+	if storeLost { // The store is created on the restored node, before another node can bootstrap a cluster.
+		first = c.nodes[0]
+	}
 	c.must(first, c.asAnyone("pghad restore --yes --latest")...)
 	c.backedUp = false
 	for _, n := range append([]*node{first}, c.others(first)...) {

@@ -3,12 +3,17 @@ package processes_test
 import (
 	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -16,6 +21,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/app/clusterview"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -182,6 +191,120 @@ func (c *initCluster) retired(node string) []string {
 	return dirs
 }
 
+// interruptRestore kills a restore while it reads the archive. Reading the archive remains blocked
+// until release is called.
+func (c *initCluster) interruptRestore(node string, target ...string) (release func()) {
+	c.t.Helper()
+	hold := filepath.Join(c.backup, "hold")
+	require.NoError(c.t, os.WriteFile(hold, nil, 0o600))
+	require.NoError(c.t, os.RemoveAll(filepath.Join(c.backup, "held")))
+	restore := exec.CommandContext(c.t.Context(), c.binary, append([]string{"restore", "-c", c.file(node), "--yes"}, target...)...)
+	restore.Env = testbed.AgentEnv()
+	require.NoError(c.t, restore.Start())
+	c.until("the restore to read the archive", func() error { return os.Remove(filepath.Join(c.backup, "held")) })
+	require.NoError(c.t, restore.Process.Kill())
+	require.Error(c.t, restore.Wait())
+	return func() { require.NoError(c.t, os.Remove(hold)) }
+}
+
+// listedData returns what `pghad list` reports about data replacements.
+func (c *initCluster) listedData(node string) (data clusterview.Data, err error) {
+	output, err := c.run(node, "list", "-o", "json")
+	if err != nil {
+		return data, err
+	}
+	err = json.Unmarshal([]byte(output), &struct{ Data *clusterview.Data }{&data})
+	return data, err
+}
+
+// clusterResponse returns the response of a node's REST API to GET /cluster.
+func (c *initCluster) clusterResponse(node string) (body json.RawMessage, err error) {
+	cfg, err := config.Load(config.Options{File: c.file(node)})
+	require.NoError(c.t, err)
+	client, err := daemon.OpenClient(cfg)
+	require.NoError(c.t, err)
+	defer client.Close()
+	own, err := daemon.OwnNode(c.t.Context(), cfg)
+	require.NoError(c.t, err)
+	err = client.Ask(c.t.Context(), own, http.MethodGet, "/cluster", nil, &body)
+	return body, err
+}
+
+// TestInterruptedRestore starts the agents after a restore was interrupted. The restore is visible on
+// every node, and takes effect although its recovery finishes long after the agents have started.
+func TestInterruptedRestore(t *testing.T) {
+	t.Parallel()
+	prove.Only(t, "guides")
+	c := newInitCluster(t, "127.78.1")
+	c.sql("SELECT pg_create_restore_point('good')")
+	c.sql("INSERT INTO t VALUES (2)")
+	c.stopAll("n3", "n2", "n1")
+	release := c.interruptRestore("n1", "--name", "good")
+	for _, node := range initNodes {
+		c.launch(node)
+	}
+	c.until("the locks of the stopped agents to expire", func() error {
+		output, err := c.run("n2", "list", "-o", "json")
+		var view clusterview.View
+		if err := cmp.Or(err, json.Unmarshal([]byte(output), &view)); err != nil || view.Verdict.Code != clusterstate.Leaderless {
+			return cmp.Or(err, fmt.Errorf("the verdict is %+v", view.Verdict))
+		}
+		return nil
+	})
+	for _, node := range initNodes {
+		c.until(node+" to show the restore", func() error {
+			data, errList := c.listedData(node)
+			body, errAPI := c.clusterResponse(node)
+			if data.PendingNode != "n1" || !strings.Contains(string(body), data.Pending) {
+				return errors.Join(errList, errAPI, fmt.Errorf("list shows %+v, and the API returns %s", data, body))
+			}
+			return nil
+		})
+	}
+	release()
+	c.startAll()
+	require.Equal(t, "1", c.sql("SELECT sum(i) FROM t"))
+}
+
+// TestVoidRestore lets the other nodes accept a commit after a restore was confirmed, and then
+// restarts the whole cluster. It does so with a completed and with an interrupted restore.
+func TestVoidRestore(t *testing.T) {
+	t.Parallel()
+	prove.Only(t, "guides")
+	c := newInitCluster(t, "127.78.2")
+	c.sql("SELECT pg_create_restore_point('good')")
+	for i, restored := range []string{"n1", "n2"} {
+		others := slices.DeleteFunc(slices.Clone(initNodes), func(node string) bool { return node == restored })
+		c.stopAll("n3", "n2", "n1")
+		if i == 0 {
+			c.must(restored, "restore", "--yes", "--name", "good")
+		} else {
+			c.interruptRestore(restored, "--name", "good")
+		}
+		for _, node := range others {
+			c.launch(node)
+		}
+		c.await("SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'", "1")
+		c.sql("INSERT INTO t VALUES (2)")
+		c.stopAll(others...)
+
+		c.startAll(append([]string{restored}, others...)...)
+		require.Equal(t, strconv.Itoa(i+2), c.sql("SELECT count(*) FROM t"))
+		require.Empty(t, c.retired(restored))
+		data, err := c.listedData("n3")
+		require.NoError(t, err)
+		require.Empty(t, data.Pending)
+		require.Equal(t, restored, data.Void.Node)
+		if i == 0 {
+			require.FileExists(t, filepath.Join(data.Void.Dir, "PG_VERSION"))
+		}
+	}
+	c.must("n3", "restore", "--finish", "--yes")
+	data, err := c.listedData("n3")
+	require.NoError(t, err)
+	require.Nil(t, data.Void)
+}
+
 // TestRestoreWithEmbeddedStore runs `pghad restore`, its --undo and --finish options, and `pghad
 // forget`. All commands except --finish run while the agents are stopped, so the embedded store is
 // down.
@@ -200,25 +323,15 @@ func TestRestoreWithEmbeddedStore(t *testing.T) {
 	require.ErrorContains(t, err, "the data of this node is unchanged")
 	require.Empty(t, c.retired("n1"))
 
-	hold := filepath.Join(c.backup, "hold")
-	require.NoError(t, os.WriteFile(hold, nil, 0o600))
-	interrupted := exec.CommandContext(t.Context(), c.binary, "restore", "-c", c.file("n1"), "--yes", "--name", "good")
-	interrupted.Env = testbed.AgentEnv()
-	require.NoError(t, interrupted.Start())
-	c.until("the restore to read the archive", func() error { return os.Remove(filepath.Join(c.backup, "held")) })
-	require.NoError(t, interrupted.Process.Kill())
-	require.Error(t, interrupted.Wait())
-	require.NoError(t, os.Remove(hold))
+	c.interruptRestore("n1", "--name", "good")()
 	require.NoError(t, os.Rename(filepath.Join(c.backup, "base"), filepath.Join(c.backup, "moved")))
 	c.must("n1", "restore", "--yes", "--name", "good") // succeeds only without copying the backup again
 
-	// The other nodes start first and elect a primary on their old data.
+	c.launch("n1")
 	notifications := c.listenAsSystemd()
 	c.launch("n2")
 	c.env = nil
 	c.launch("n3")
-	c.await("SELECT sum(i) FROM t", "7")
-	c.launch("n1")
 	c.await("SELECT sum(i) FROM t", "3")
 	c.startAll()
 	require.Len(t, c.retired("n2"), 1)
@@ -227,8 +340,9 @@ func TestRestoreWithEmbeddedStore(t *testing.T) {
 	require.NotContains(t, sent, "STOPPING=1", "systemd would kill the agent, which only restarted its node")
 
 	c.stopAll("n3", "n2", "n1")
-	c.must("n1", "restore", "--undo", "--yes")
-	c.startAll(initNodes...)
+	// The vote of the last primary decides an election by itself, but must not overtake the undo.
+	c.must("n2", "restore", "--undo", "--yes")
+	c.startAll("n2", "n1", "n3")
 	require.Equal(t, "7", c.sql("SELECT sum(i) FROM t"))
 	c.must("n2", "restore", "--finish", "--yes")
 	c.until("the old data to be deleted", func() error {

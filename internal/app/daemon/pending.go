@@ -1,0 +1,215 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+
+	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/lock"
+	"github.com/pghad/pghad/ha/admin"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/timectx"
+)
+
+// pendingReplacement is a data replacement that was started on this node and has not taken effect.
+type pendingReplacement struct {
+	cfg      *config.Config
+	store    dcs.Store
+	node     *succession.Node
+	operator *admin.Operator
+	locker   *lock.Locker
+	logger   *slog.Logger
+
+	announced bool
+	// first holds the first records of its own cluster that the node has read since it started.
+	first *record.Cluster
+}
+
+// settleReplacement blocks until a replacement has taken effect, or has become void and the old
+// data is back in place.
+func settleReplacement(ctx context.Context, cfg *config.Config, at address, store dcs.Store, node *succession.Node, work succession.Work, logger *slog.Logger) (err error) {
+	p := &pendingReplacement{cfg: cfg, store: store, node: node, logger: logger}
+	if p.operator, err = operatorOf(cfg, store, logger); err != nil {
+		return err
+	}
+	defer serveIdleAPI(ctx, cfg, at, store, logger)()
+	work, err = p.apply(ctx, work)
+	if reason, void := errors.AsType[succession.VoidError](err); void {
+		err = p.cancel(ctx, work, string(reason))
+	}
+	return unlessCanceled(ctx, err)
+}
+
+// apply puts the new data in place and records it in the store. It holds the claim in the meantime.
+func (p *pendingReplacement) apply(ctx context.Context, work succession.Work) (_ succession.Work, err error) {
+	if p.locker, err = lock.NewLocker(lock.LockerConfig{Store: p.store, TTL: p.cfg.Timing.TTL}); err != nil {
+		return work, err
+	}
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.cfg.Timing.Request)
+		defer cancel()
+		_ = p.locker.Close(ctx) // releases the claim, which otherwise expires
+	}()
+	if work.Void != nil {
+		return work, succession.VoidError(work.Void.Reason)
+	}
+	if work.Phase != succession.Ready {
+		if work, err = p.place(ctx, work); err != nil {
+			return work, err
+		}
+	}
+	return work, p.retry(ctx, work, func() error {
+		now, err := p.check(ctx, work)
+		if err != nil {
+			return err
+		}
+		if p.node.MayCreate(now, work) {
+			if err := p.node.Create(ctx, p.store, now.Keys, work); err != nil {
+				return err
+			}
+		}
+		err = p.node.Record(ctx, p.operator, func() (record.Cluster, error) { return readRecords(ctx, p.cfg, p.store) }, work)
+		if reason, void := errors.AsType[succession.VoidError](err); void {
+			return errors.New(string(reason)) // The next check decides.
+		}
+		return err
+	})
+}
+
+// place puts the new data in place, which can take hours. It checks the records in the meantime,
+// and stops early if the replacement becomes void.
+func (p *pendingReplacement) place(ctx context.Context, work succession.Work) (succession.Work, error) {
+	if work.Backup != nil {
+		notifyWaiting(ctx, p.logger, "resuming an interrupted restore")
+		work.Backup.Progress = func(line string) { p.logger.InfoContext(ctx, "restore in progress", "step", line) }
+	}
+	placing, stop := context.WithCancelCause(ctx)
+	var checker sync.WaitGroup
+	checker.Go(func() {
+		for {
+			if _, err := p.check(placing, work); isVoid(err) {
+				stop(err)
+			}
+			if timectx.Pause(placing, recordPollInterval) != nil {
+				return
+			}
+		}
+	})
+	placed, err := p.node.Proceed(placing, work)
+	stop(nil)
+	checker.Wait()
+	switch cause := context.Cause(placing); {
+	case isVoid(cause):
+		return placed, cause
+	case err != nil:
+		return placed, fmt.Errorf("%s: %w; pghad %s --undo brings the old data back", work.Replacement.What, err, commandOf(work))
+	}
+	return placed, nil
+}
+
+func isVoid(err error) bool {
+	_, void := errors.AsType[succession.VoidError](err)
+	return void
+}
+
+// check reads the records, and returns a succession.VoidError if the replacement is void. Otherwise
+// it takes the claim and announces the replacement. Records that are stale or belong to another
+// cluster prove nothing, so check only returns an error for them.
+func (p *pendingReplacement) check(ctx context.Context, work succession.Work) (record.Cluster, error) {
+	now, reason, err := p.read(ctx, work)
+	if reason != "" {
+		// A read is not a snapshot. It may show only part of this node's own transaction, if an
+		// earlier attempt had an unknown outcome.
+		now, reason, err = p.read(ctx, work)
+	}
+	switch {
+	case err != nil:
+		return now, err
+	case reason != "" && work.Here: // Only the operator knows where the old data is.
+		return now, errors.New(reason)
+	case reason != "":
+		return now, succession.VoidError(reason)
+	}
+	r := work.Replacement
+	if r.Cause != record.GenerationUpgraded {
+		request, cancel := context.WithTimeout(ctx, p.cfg.Timing.Request)
+		defer cancel()
+		_, _ = p.locker.TryAcquire(request, claimKey(now.Keys), []byte(p.cfg.Node)) // fails if it is already held
+	}
+	// Two nodes with pending replacements must not keep overwriting each other's announcement.
+	if !p.announced || now.Generation.Value.Pending == nil {
+		p.announced = p.operator.Announce(ctx, p.cfg.Node, r.What, r.By) == nil
+	}
+	return now, nil
+}
+
+// read returns the records of the node's cluster and, if the replacement is void, the reason.
+func (p *pendingReplacement) read(ctx context.Context, work succession.Work) (now record.Cluster, reason string, err error) {
+	if now, err = readRecords(ctx, p.cfg, p.store); err != nil {
+		return now, "", fmt.Errorf("the store is unavailable; with the embedded store, start pghad on the other nodes: %w", err)
+	}
+	if p.node.MayCreate(now, work) {
+		return now, "", nil
+	}
+	if err := p.node.MayRecord(now); err != nil {
+		return now, "", err
+	}
+	if p.first == nil {
+		p.first = &now
+	}
+	return now, voidReason(work.Replacement, *p.first, now), nil
+}
+
+// voidReason extends admin.Replacement.VoidReason with evidence that needs two readings of the
+// records. The command has verified that the last primary had stopped, but a firewall can make a
+// running primary look stopped. Only a running primary updates its status.
+func voidReason(r admin.Replacement, first, now record.Cluster) string {
+	if reason := r.VoidReason(now); reason != "" {
+		return reason
+	}
+	status := now.Status.Value
+	if r.Cause != record.GenerationUpgraded && status.Term == r.LastTerm.ID && status.Leader != "" && status.Leader != r.Member.Node && now.Status.Revision != first.Status.Revision {
+		return status.Leader + " was still running as the primary after the confirmation and may have accepted commits"
+	}
+	return ""
+}
+
+// cancel returns the node to its old data and reports that the replacement is void.
+func (p *pendingReplacement) cancel(ctx context.Context, work succession.Work, reason string) error {
+	work, err := p.node.Void(ctx, work, reason)
+	if err != nil {
+		return fmt.Errorf("could not put the old data back after a void data replacement (%s): %w", reason, err)
+	}
+	p.logger.ErrorContext(ctx, "the data replacement is void and cannot take effect; continuing with the old data",
+		"what", work.Void.What, "reason", reason, "hint", clusterstate.VoidRemedy(*work.Void))
+	if err := p.retry(ctx, work, func() error { return p.operator.AnnounceVoid(ctx, *work.Void) }); err != nil {
+		return err
+	}
+	return p.node.Abandon(ctx, work)
+}
+
+// retry repeats an attempt until it succeeds, it finds that the replacement is void, or ctx is
+// canceled. It logs each new error once.
+func (p *pendingReplacement) retry(ctx context.Context, work succession.Work, attempt func() error) error {
+	for logged := ""; ; {
+		err := attempt()
+		if err == nil || isVoid(err) || ctx.Err() != nil {
+			return err
+		}
+		if text := err.Error(); text != logged {
+			logged = text
+			p.logger.WarnContext(ctx, "the data replacement is waiting", "what", work.Replacement.What, "waits", text,
+				"way_back", "stop pghad, and run pghad "+commandOf(work)+" --undo")
+			notifyWaiting(ctx, p.logger, work.Replacement.What+"; waiting: "+text)
+		}
+		if err := timectx.Pause(ctx, recordPollInterval); err != nil {
+			return err
+		}
+	}
+}
