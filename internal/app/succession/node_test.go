@@ -252,6 +252,34 @@ func TestAbandonUndo(t *testing.T) {
 	require.Equal(t, "old", holds(m.data+".former-0"))
 }
 
+// An upgrade is void once another node has become the primary. Its data shares its files with the
+// old data, so it cannot be retained.
+func TestVoidUpgrade(t *testing.T) {
+	t.Parallel()
+	m := newMember(t)
+	n := m.open()
+	defer n.Close()
+	now, made, control := records(t, "ours", 0, ""), m.data+".made", filepath.Join(m.data, "global", "pg_control")
+	work := succession.Work{Phase: succession.Placing, Made: made, Shared: true, Replacement: admin.Replacement{
+		Cause: record.GenerationUpgraded, Before: quorum.Member{Node: "b", Incarnation: "1"},
+	}}
+	member{t, m.cfg, made}.fill("upgraded")
+	require.NoError(t, n.Start(now, work))
+	require.NoError(t, os.Rename(control, control+".old")) // as pg_upgrade --link does
+	_, err := n.Proceed(t.Context(), work)
+	require.Error(t, err, "there is no controller")
+	require.Equal(t, "upgraded", holds(m.data))
+	work.Phase = succession.Ready
+
+	reason := work.Replacement.VoidReason(now)
+	require.NotEmpty(t, reason)
+	work, err = n.Void(t.Context(), work, reason)
+	require.NoError(t, err)
+	require.NoError(t, n.Abandon(t.Context(), work))
+	require.Equal(t, "old", holds(m.data))
+	require.FileExists(t, control)
+}
+
 func TestBusy(t *testing.T) {
 	t.Parallel()
 	m := newMember(t)

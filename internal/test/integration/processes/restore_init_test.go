@@ -213,7 +213,7 @@ func (c *initCluster) listedData(node string) (data clusterview.Data, err error)
 	if err != nil {
 		return data, err
 	}
-	err = json.Unmarshal([]byte(output), &struct{ Data *clusterview.Data }{&data})
+	err = json.Unmarshal([]byte(output), &clusterview.View{Data: &data})
 	return data, err
 }
 
