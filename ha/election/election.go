@@ -124,8 +124,8 @@ type View struct {
 	// members.
 	Required []quorum.Member
 
-	// Gone lists the recorded members whose data no longer exists because their nodes have a new
-	// incarnation.
+	// Gone lists the recorded members whose names are used by a new incarnation, so that their data
+	// has probably been replaced.
 	Gone []quorum.Member
 	// Quiet is the time since a vote last arrived or a recorded node last appeared or disappeared.
 	// Only time during which nodes could vote is counted.
@@ -530,6 +530,11 @@ func (v View) awaitDoubtful(counted []Vote, missing []quorum.Member) (Plan, bool
 		doubts = append(doubts, fmt.Sprintf("%s (%s)", vote.Member.Node, vote.Doubt))
 	}
 	enough := recorded.K == 0 || len(counted) >= recorded.R() && len(counted) > 1
+	// A new incarnation may be a duplicate node that has taken the name while the original is briefly
+	// unavailable. Such members get the timeout too, but never block the election for longer.
+	if len(awaited) == 0 {
+		awaited, enough = missing, true
+	}
 	timeout := v.Deadline
 	if slices.ContainsFunc(awaited, func(m quorum.Member) bool { return slices.Contains(v.There, m) }) {
 		timeout += v.TTL // a restarted node may be bound by a promise for this long
