@@ -182,6 +182,9 @@ func (f *follower) compareForDiscard(ctx context.Context, system string, view fo
 	if w.AtEnd, err = f.prove(ctx, to.Upstream, last); err != nil {
 		return w, err
 	}
-	w.AtCommitted, err = f.prove(ctx, to.Upstream, f.memory.State().Committed.Fingerprint)
+	committed := f.memory.State().Committed.Fingerprint
+	local, err := f.fingerprint(ctx, committed.Position)
+	w.HasCommitted = err == nil && local == committed && local.Digest != ""
+	w.AtCommitted, err = f.prove(ctx, to.Upstream, committed)
 	return w, err
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/pg"
 )
 
 // makeStandby turns the cluster into a standby cluster with b as the standby leader.
@@ -24,6 +25,12 @@ func (d *fakeCluster) makeStandby() {
 		d.keys.StandbyLeader(): "b", d.keys.Alive("b"): "b", d.keys.Alive("c"): "c",
 		d.keys.Member("a"): member(100), d.keys.Member("b"): member(90), d.keys.Member("c"): member(100),
 	})
+}
+
+// peakOnB returns a status in which an incarnation of the standby leader has had the highest position.
+func peakOnB(incarnation string, lsn pg.LSN) record.Status {
+	peak := record.Peak{Member: quorum.Member{Node: "b", Incarnation: incarnation}, Position: pg.Position{Timeline: 5, LSN: lsn}}
+	return record.Status{Format: 1, Leader: "b", Peak: peak}
 }
 
 func TestPromoteCluster(t *testing.T) {
@@ -76,6 +83,19 @@ func TestPromoteClusterWithMissingNodes(t *testing.T) {
 			change: func(d *fakeCluster) { d.put(map[string]any{d.keys.StandbyLeader(): nil, d.keys.Alive("b"): nil}) },
 			want:   quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0], Members: members[2:], K: 1},
 			lost:   "b",
+		},
+		"the standby leader was re-cloned from a node that was behind": {
+			change: func(d *fakeCluster) { d.put(map[string]any{d.keys.Status(): peakOnB("0", 101)}) },
+			want:   quorum.Config{Mode: quorum.ModeQuorum, Primary: members[1], Members: []quorum.Member{members[0], members[2]}, K: 1},
+			lost:   "b",
+		},
+		"it was re-cloned from a node that had everything": {
+			change: func(d *fakeCluster) { d.put(map[string]any{d.keys.Status(): peakOnB("0", 100)}) },
+			want:   quorum.Config{Mode: quorum.ModeQuorum, Primary: members[1], Members: []quorum.Member{members[0], members[2]}, K: 1},
+		},
+		"its own record is older than the peak": {
+			change: func(d *fakeCluster) { d.put(map[string]any{d.keys.Status(): peakOnB("1", 101)}) },
+			want:   quorum.Config{Mode: quorum.ModeQuorum, Primary: members[1], Members: []quorum.Member{members[0], members[2]}, K: 1},
 		},
 		"one is left": {
 			change: func(d *fakeCluster) { d.put(map[string]any{d.keys.Alive("a"): nil, d.keys.Alive("c"): nil}) },

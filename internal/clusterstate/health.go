@@ -168,6 +168,9 @@ func (r Reading) replicationTolerance(h *Health) int {
 		}
 		tolerated = max(min(voters+1-recorded.R(), standbys), 0)
 	}
+	if info, _ := r.Member(leader); info.Preserved != "" { // a standby leader that no longer replicates
+		return 0
+	}
 	switch {
 	case tolerated == 0 && (synchronous || voters == 0):
 		h.warnf(warnStandbys, "too few standbys are available for writes to continue if the leader fails; start or add a node")

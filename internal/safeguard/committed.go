@@ -38,6 +38,9 @@ type WAL struct {
 	// AtEnd and AtCommitted are the proofs for the last local record and for the record at the
 	// node's committed position.
 	AtEnd, AtCommitted Proof
+	// HasCommitted is true if the local WAL files still have the record at the committed position.
+	// The node's state then describes this data, even if the files were copied.
+	HasCommitted bool
 }
 
 // contains reports whether the upstream has the local WAL up to p. Without a comparison of the
@@ -73,7 +76,7 @@ func Discard(f Facts) (ordered bool, err error) {
 	case state.Ahead:
 		return false, fmt.Errorf("%w: it was ahead of the primary on the same timeline", ErrCommitted)
 	// The records say nothing about data of unknown origin, and a timeline ID alone proves nothing.
-	case state.Unproven && (!whole || w.AtEnd == Removed):
+	case state.Unproven && !w.HasCommitted && (!whole || w.AtEnd == Removed):
 		return false, fmt.Errorf("%w: pghad has no record of where this data came from, and the upstream could not be shown to have all of it", ErrCommitted)
 	case whole && w.AtCommitted != Different:
 		return false, nil

@@ -100,6 +100,7 @@ func TestDiscard(t *testing.T) {
 
 		"unknown origin, diverged":            {changes{unproven}, preserved},
 		"unknown origin, operator's failover": {changes{unproven, loss(record.CauseOperator, 400)}, preserved},
+		"copied together with its state":      {changes{func(f *facts) { f.State.Unproven, f.WAL.HasCommitted = true, true }}, automatic},
 		"unknown origin, contained":           {changes{unproven, behind}, automatic},
 		"unknown origin, WAL removed":         {changes{unproven, behind, recycled}, preserved},
 
