@@ -91,7 +91,7 @@ func (s *simulation) checkReplacement(h *host, now record.Cluster) {
 	f := safeguard.Facts{
 		Node: h.name, State: h.disk, Records: now, Data: safeguard.Data{Present: true, SystemID: h.disk.SystemID}, HasMarker: true,
 	}
-	if safeguard.Check(safeguard.Replace, f) == nil || safeguard.Check(safeguard.Overwrite, f) == nil {
+	if safeguard.Check(safeguard.Replace, f) == nil {
 		s.violatef(ruleForeign, "%s may replace its data", h.name)
 	}
 	for _, f.Marker = range []safeguard.Marker{{}, {Term: 1}} { // as written by an earlier release, and by this one

@@ -15,6 +15,9 @@ func (s *simulation) order(i Incident, h *host) (undo func()) {
 		return nil
 	}
 	node, agent := h.agent.obeys, h.agent
+	if verb == "reinit" {
+		h.orderedToDiscard = s.servers.cluster.Log(h.name)
+	}
 	s.operate(func(_ context.Context, d *console) error {
 		ctx, cancel := timectx.With(agent.Ctx, agent.Clock, operatorTimeout, "waiting for "+verb)
 		defer cancel()

@@ -203,6 +203,7 @@ func newSimulation(w *world, plan Plan) (*simulation, error) {
 	s.servers.fired = append(s.servers.fired, s.oracle.fired)
 	s.servers.touched = func() { s.oracle.dirty = true }
 	w.Background = append(w.Background, s.oracle.check, s.watchAll, s.checkProgress, s.pollTenure)
+	s.watchLastCopies()
 	s.Await(incidentsOf(plan.Incidents))
 	s.expectAt()
 	return s, nil

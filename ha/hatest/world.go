@@ -243,7 +243,9 @@ type host struct {
 	revokedUntil time.Duration // until then, the host may not know that the store revoked its locks
 	failing      []string      // name prefixes of server operations that fail; see host.failure
 	hanging      []hang        // server operations that hang
-	guard        *guard        // nil without Config.Guard
+	// orderedToDiscard is the WAL that the host had when an operator last ordered a re-clone.
+	orderedToDiscard []pgtest.RecordID
+	guard            *guard // nil without Config.Guard
 }
 
 // Ends implements simworld.Attached.
