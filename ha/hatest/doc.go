@@ -55,6 +55,8 @@
 //   - Every later primary has each acknowledged commit.
 //   - At all times, the newest acknowledged commit is on as many recorded nodes as the quorum
 //     record requires.
+//   - No agent or walreceiver destroys the last copy of an acknowledged commit, unless an operator
+//     or the lag limit of async mode permits its loss.
 //   - A node never acknowledges a commit that a newer primary lacks.
 //   - No two servers are ever primary on the same timeline, and each timeline was reserved first.
 //   - A node becomes leader only with R votes, with the vote of the recorded primary, by a
@@ -92,6 +94,20 @@
 //
 // A loss in async mode or with an operator's permission needs no excuse, but the history must
 // report it.
+//
+// # Simulating copies of a cluster
+//
+// This package's own tests also run two live clusters that share an ancestor. The second cluster is
+// created from disk snapshots, from a backup or as a standby cluster. Nodes then visit the other
+// cluster's store, are cloned, are adopted or lose their state, and operators start servers by
+// hand. The plans have their own language, which testdata/copies/README.md describes. The oracles
+// share no code with the nodes' decisions, and check these rules:
+//
+//   - No automatic action destroys the last copy of a commit that either cluster acknowledged.
+//   - A stray node, or the clone of a running node, only announces its presence in the store. It
+//     causes no term, and the cluster still restarts its server, fails over and keeps its commits.
+//   - A node that has WAL that its upstream lacks is not shown as streaming for long.
+//   - The clusters recover without an operator, except for nodes whose data must be preserved.
 //
 // # Faults
 //
@@ -174,6 +190,11 @@
 //
 //	go test -v ./ha/hatest -run 'TestPlan$' -args -plan FILE
 //	go test -v ./ha/hatest -run 'TestPlan$' -args -plan seed:17
+//
+// Simulate two clusters, and print the transcript of one such run:
+//
+//	go test -v -timeout 0 ./ha/hatest -run 'TestCopies$' -args -first 1 -seeds 100
+//	go test -v ./ha/hatest -run 'TestCopiesPlan$' -args -plan seed:17
 //
 // Run the plans in testdata/plans (described in its README.md), all crash points and pairs of crash
 // points, the mutants, and the benchmark:

@@ -330,10 +330,12 @@ func readMutant(t *testing.T, path string) *planted {
 	if name := m.Header["World"]; len(name) > 0 {
 		p.world = worlds[name[0]]
 	}
+	if slices.Contains(m.Header["World"], "copies") {
+		p.world = copiesWorld(hatest.NewCopiesPlan, p.expect)
+	}
 	require.NotNil(t, p.world, "%s names an unknown world", path)
 	if name := m.Header["Plan"]; len(name) > 0 {
-		readPlan(t, name[0])
-		plan, fallback := stored(name[0]), p.world
+		plan, fallback := storedWorld(t, name[0], p.expect), p.world
 		p.world = func(t *testing.T, seed uint64) hatest.Result {
 			t.Helper()
 			if seed > storedSeeds {
