@@ -1,7 +1,10 @@
 package integration_test
 
 import (
+	"errors"
+	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -42,8 +45,8 @@ func (l *exitingVoter) awaitExit() {
 	l.armed.Store(false)
 }
 
-// freezeSender suspends the primary's walsender for the given standby.
-func (c *cluster) freezeSender(primary, standby string) {
+// freezeSender suspends the primary's walsender for the given standby, and returns its PID.
+func (c *cluster) freezeSender(primary, standby string) int {
 	c.t.Helper()
 	status, err := c.nodes[primary].controller.Status(c.t.Context())
 	require.NoError(c.t, err)
@@ -51,10 +54,27 @@ func (c *cluster) freezeSender(primary, standby string) {
 	for _, sender := range status.Senders {
 		if sender.Name == member {
 			require.NoError(c.t, syscall.Kill(sender.PID, syscall.SIGSTOP))
-			return
+			return sender.PID
 		}
 	}
 	c.t.Fatalf("%s has no walsender for %s: %+v", primary, member, status.Senders)
+	return 0
+}
+
+// stopWithoutSending shuts a primary down cleanly while its walsenders are frozen. They are
+// terminated once the standbys can no longer reconnect. After a crash, the node's vote would be
+// doubtful.
+func (c *cluster) stopWithoutSending(primary string, senders ...int) {
+	c.t.Helper()
+	c.nodes[primary].stop(ha.ExitStop.Cause())
+	require.Eventually(c.t, func() bool {
+		text, err := os.ReadFile(filepath.Join(c.dir, primary, "data", "postmaster.pid"))
+		return err == nil && strings.Contains(string(text), "stopping")
+	}, time.Minute, timing.Request/50)
+	for _, pid := range senders {
+		require.NoError(c.t, errors.Join(syscall.Kill(pid, syscall.SIGTERM), syscall.Kill(pid, syscall.SIGCONT)))
+	}
+	c.awaitExit(primary)
 }
 
 // hasRetainedData reports whether a node has a second data directory alongside its current one.
@@ -98,12 +118,12 @@ func TestCloneAlongsideOldData(t *testing.T) {
 	require.NoError(t, c.sql("a", "CREATE TABLE t (i int)"))
 
 	t.Log("write one row that c misses and one that b and c miss; then stop a, and stop c after it votes")
-	c.freezeSender("a", "c")
+	toC := c.freezeSender("a", "c")
 	require.NoError(t, c.sql("a", "INSERT INTO t VALUES (1)"))
-	c.freezeSender("a", "b")
+	toB := c.freezeSender("a", "b")
 	require.NoError(t, c.sql("a", "BEGIN; SET LOCAL synchronous_commit = local; INSERT INTO t VALUES (2); COMMIT"))
 	third.armed.Store(true)
-	c.shutDown("a", ha.ExitStop)
+	c.stopWithoutSending("a", toB, toC)
 	third.awaitExit()
 	c.await("b to become the leader", func(r record.Cluster) bool { return r.Leader.Holder == "b" })
 
