@@ -52,8 +52,12 @@ func (c *copies) recordAcknowledgment(e pgtest.Event) {
 	}
 	delete(c.waiting, e.Process)
 	n := c.node(row.Node)
-	n.site.commits = append(n.site.commits, c.lastCopy.acknowledge(row, n.enabled && c.plan.Mode == quorum.ModeAsync))
-	n.site.lastAck = c.world.Now()
+	owner := n.site
+	if owner.wiped { // visitors may have rebuilt their own cluster in the empty store
+		owner = n.home
+	}
+	owner.commits = append(owner.commits, c.lastCopy.acknowledge(row, n.enabled && c.plan.Mode == quorum.ModeAsync))
+	owner.lastAck = c.world.Now()
 	c.result.Commits++
 }
 

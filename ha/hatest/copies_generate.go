@@ -196,7 +196,8 @@ func (g *copiesGenerator) sourceRebuilt() {
 	g.addf("wait 20s|40s")
 	g.maybef(4, "crash second leader|replica1|all")
 	g.addf("rebuild-source promoted|same-timeline")
-	g.maybef(3, "recycle first")
+	g.addf("wait 1s|10s")
+	g.maybef(2, "recycle first")
 	g.addf("start second")
 	g.addf("wait 30s")
 }

@@ -53,7 +53,7 @@ func (c *copies) checkWrite(host string, txn dcs.Txn) {
 	for _, op := range txn.Then {
 		for _, s := range c.sites {
 			key, ok := s.relativeKey(op.Key)
-			if !ok || strings.HasPrefix(key, "strays/") || strings.HasPrefix(key, "namesakes/") {
+			if !ok || strings.HasPrefix(key, "strays/") || s == n.home && strings.HasPrefix(key, "namesakes/") {
 				continue
 			}
 			if (key == "leader" || key == "standby_leader") && !op.Delete {
