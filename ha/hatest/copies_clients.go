@@ -41,7 +41,7 @@ func (c *copies) startClient(n *siteNode) {
 	insert()
 }
 
-// recordAcknowledgment assigns an acknowledged commit to the cluster that its server works for.
+// recordAcknowledgment protects an acknowledged commit and credits it to its cluster.
 func (c *copies) recordAcknowledgment(e pgtest.Event) {
 	if e.Action != "acknowledge" {
 		return
@@ -52,12 +52,12 @@ func (c *copies) recordAcknowledgment(e pgtest.Event) {
 	}
 	delete(c.waiting, e.Process)
 	n := c.node(row.Node)
-	owner := n.site
-	if owner.wiped { // visitors may have rebuilt their own cluster in the empty store
-		owner = n.home
+	commit := c.lastCopy.acknowledge(row, n.enabled && c.plan.Mode == quorum.ModeAsync)
+	// A visitor that leads in the other store may work for either cluster, because it may have rebuilt
+	// its own records there.
+	if n.site == n.home || n.site.lockedBy != n {
+		n.home.commits, n.home.lastAck = append(n.home.commits, commit), c.world.Now()
 	}
-	owner.commits = append(owner.commits, c.lastCopy.acknowledge(row, n.enabled && c.plan.Mode == quorum.ModeAsync))
-	owner.lastAck = c.world.Now()
 	c.result.Commits++
 }
 
