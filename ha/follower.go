@@ -289,7 +289,8 @@ func (f *follower) execute(ctx context.Context, term followedTerm, plan follow.P
 	case follow.Preserve:
 		return 0, f.preserve(ctx, plan.Why)
 	case follow.Hold:
-		return f.cfg.Timing.Observe, f.holdData(ctx, cmp.Or(plan.Why, f.preservedReason()))
+		f.holdData(ctx, cmp.Or(plan.Why, f.preservedReason()))
+		return f.cfg.Timing.Observe, nil
 	case follow.Detach:
 		return 0, f.detach(ctx)
 	case follow.ReuseData:
@@ -594,7 +595,7 @@ func (f *follower) maintenanceStep(ctx context.Context, v observation, why strin
 	}
 	primary := v.recorded().Primary.Node
 	if v.storeErr != nil || v.staleReason != "" || primary == "" || primary == f.cfg.Name {
-		return f.cfg.Timing.Observe, nil
+		return f.cfg.Timing.Observe, nil //nolint:nilerr // the observer reports an unavailable store
 	}
 	// Having no leader or no upstream is not an error in maintenance mode.
 	term, noLeader := currentTerm(v.records)

@@ -101,22 +101,22 @@ func (f Facts) check(action Action) error {
 	case DeleteRetired:
 		return f.deleteRetired()
 	case DeleteSuperseded:
-		return require(f.State.Aside == rejoin.AsideGivenUp, ErrNeeded, "the new clone has not reached its minimum recovery point")
+		return keepUnless(f.State.Aside == rejoin.AsideGivenUp, "the new clone has not reached its minimum recovery point")
 	case DeleteClone:
-		return require(f.State.Aside != rejoin.AsideGivenUp, ErrNeeded, "the clone may already have acknowledged commits")
+		return keepUnless(f.State.Aside != rejoin.AsideGivenUp, "the clone may already have acknowledged commits")
 	case Abandon:
-		return require(f.Replacing != f.State.Incarnation || f.Replacing == "", ErrNeeded, "the replacement has already taken effect; start pghad to complete it")
+		return keepUnless(f.Replacing != f.State.Incarnation || f.Replacing == "", "the replacement has already taken effect; start pghad to complete it")
 	default:
 		return ErrNotOrdered
 	}
 }
 
-// require returns nil if ok is true, and otherwise the sentinel with a detail.
-func require(ok bool, sentinel error, format string, args ...any) error {
+// keepUnless returns nil if ok is true, and otherwise ErrNeeded with a detail.
+func keepUnless(ok bool, detail string) error {
 	if ok {
 		return nil
 	}
-	return fmt.Errorf("%w: %s", sentinel, fmt.Sprintf(format, args...))
+	return fmt.Errorf("%w: %s", ErrNeeded, detail)
 }
 
 // trust verifies that the records are complete and continue those that the node last accepted. It
@@ -160,7 +160,7 @@ func (f Facts) overwrite() error {
 		return fmt.Errorf("%w: %w", ErrNeeded, err)
 	}
 	counted := now.Quorum.Value.InD(f.State.Member(f.Node)) && !f.State.BelowFloor()
-	return require(!counted || f.Released, ErrNeeded, "the primary has not confirmed that enough other nodes hold every commit")
+	return keepUnless(!counted || f.Released, "the primary has not confirmed that enough other nodes hold every commit")
 }
 
 // replace checks the Replace action. It does not require other copies of the data, because the
@@ -205,7 +205,7 @@ func (f Facts) reuseRetired() error {
 		return err
 	}
 	keeper := LastReplacement(f.Records).Keeper
-	return require(keeper != "" && keeper != f.Node, ErrNeeded, "no other node is known to keep the data from before the upgrade")
+	return keepUnless(keeper != "" && keeper != f.Node, "no other node is known to keep the data from before the upgrade")
 }
 
 // deleteRetired checks the DeleteRetired action. An operator must have run --finish for the node's
@@ -221,7 +221,7 @@ func (f Facts) deleteRetired() error {
 	}
 	complete := f.Data.Present && f.Data.SystemID == f.Records.Initialize.Value && !f.State.BelowFloor()
 	_, noLeader := f.Records.InOffice()
-	return require(complete || noLeader == nil, ErrNeeded, "this node has no copy of the new data, and there is no primary to clone")
+	return keepUnless(complete || noLeader == nil, "this node has no copy of the new data, and there is no primary to clone")
 }
 
 // current verifies that the generation record describes the generation that this node has joined.

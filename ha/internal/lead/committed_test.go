@@ -20,8 +20,12 @@ func TestCommitted(t *testing.T) {
 		return config
 	}
 	senders := []pg.Walsender{
-		{Name: "b.1", Flush: 90}, {Name: "c.1", Flush: 70}, {Name: "backup", Flush: 100},
-		{Name: "d.1", Flush: 60}, {Name: "d.1", Flush: 95}, {Name: "e.1", Flush: 500},
+		{Name: "b.1", Flush: 90},
+		{Name: "c.1", Flush: 70},
+		{Name: "backup", Flush: 100},
+		{Name: "d.1", Flush: 60},
+		{Name: "d.1", Flush: 95},
+		{Name: "e.1", Flush: 500},
 	}
 	for name, c := range map[string]struct {
 		recorded, setting quorum.Config

@@ -86,7 +86,7 @@ func startByHand(t *testing.T, data string) {
 	var owner syscall.Stat_t
 	require.NoError(t, syscall.Stat(data, &owner))
 	pgCtl := func(args ...string) ([]byte, error) {
-		cmd := exec.Command(filepath.Join(programs, "pg_ctl"), append(args, "--pgdata", data)...) //nolint:noctx // also runs after the test
+		cmd := exec.Command(filepath.Join(programs, "pg_ctl"), append(args, "--pgdata", data)...) // also runs after the test
 		cmd.Dir, cmd.SysProcAttr = "/", &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: owner.Uid, Gid: owner.Gid, NoSetGroups: true}}
 		return cmd.CombinedOutput()
 	}
