@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pghad/pghad/ha"
@@ -34,6 +35,7 @@ type siteNode struct {
 	reconnect    func()        // ends the step "cut", or is nil
 	held         []heldSample  // the recent ends of its WAL, oldest first
 	unconfirmed  pg.LSN        // WAL beyond this LSN arrived just before its source was destroyed
+	longServed   pg.LSN        // in a standby cluster, the source kept serving WAL up to here for about a TTL
 	differsSince time.Duration // since when it has been shown as streaming from different data
 }
 
@@ -54,6 +56,11 @@ type heldSample struct {
 }
 
 func (n *siteNode) server() pgtest.Server { return n.world.servers.cluster.Server(n.name) }
+
+// heldBefore returns the end of the node's WAL at the given time before now.
+func (n *siteNode) heldBefore(age time.Duration) pg.LSN {
+	return n.held[slices.IndexFunc(n.held, func(h heldSample) bool { return n.world.Now()-h.at < age })].lsn
+}
 
 // start powers the host on and starts its agent, if the agent is enabled.
 func (n *siteNode) start() {

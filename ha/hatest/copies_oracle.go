@@ -112,6 +112,11 @@ func (c *copies) checkPeriodically() {
 		if now-n.held[0].at > c.timing.TTL+confirmationDelay {
 			n.held = n.held[1:]
 		}
+		if source := n.home.other.leader(); n.home.records.Follows() && source != nil {
+			if serving := source.server(); serving.Writable && serving.Held.Timeline == server.Held.Timeline {
+				n.longServed = n.heldBefore(c.timing.TTL - c.timing.Observe)
+			}
+		}
 		switch {
 		case server.Receiver == "" || !c.shownAsStreaming(n) || !c.diverges(n.name, server.Receiver):
 			n.differsSince = 0

@@ -99,13 +99,13 @@ func (c *copies) judge(s *site) {
 // confirmedCommit returns a commit that a healthy node has held for most of stablePeriod and that
 // is beyond the lag limit of async mode, or nil.
 func (c *copies) confirmedCommit(n *siteNode) *ackedCommit {
-	i := slices.IndexFunc(n.held, func(h heldSample) bool { return c.world.Now()-h.at < stablePeriod })
+	held := n.heldBefore(stablePeriod)
 	for _, row := range slices.Backward(c.writingSite(n.home).commits) {
 		end := row.End
 		if row.async {
 			end += copiesMaxLag
 		}
-		if end <= n.held[i].lsn && c.cluster.Contains(n.name, row.Commit) {
+		if end <= held && c.cluster.Contains(n.name, row.Commit) {
 			return row
 		}
 	}
@@ -238,9 +238,13 @@ func (c *copies) needsRepair(n, primary *siteNode) string {
 	case diverges && doubtful:
 		return "the node missed an election that may have lost commits"
 	}
-	for _, id := range c.cluster.Log(n.name) {
-		if row := c.lastCopy.acked[id]; row != nil && !c.cluster.Contains(primary.name, row.Commit) && !c.mayLose(row) {
+	for _, row := range c.cluster.Ledger() {
+		switch acked := c.lastCopy.acked[row.Record]; {
+		case !c.cluster.Contains(n.name, row) || c.cluster.Contains(primary.name, row):
+		case acked != nil && !c.mayLose(acked):
 			return "the node has commits that the primary lacks"
+		case n.home.records.Follows() && row.End <= n.longServed && !c.released[acked]:
+			return "the source lost WAL that it had served for a TTL"
 		}
 	}
 	return ""
