@@ -346,12 +346,24 @@ func (c *copies) demote(args []string) {
 	if !s.records.Follows() {
 		return
 	}
-	for _, row := range s.commits {
-		if c.released[row] = lossy; !lossy {
-			s.other.commits = append(s.other.commits, row)
-		}
+	if lossy {
+		c.releaseCommits(s)
+	} else {
+		s.other.commits = append(s.other.commits, s.commits...)
 	}
 	s.commits = nil
+}
+
+// releaseCommits permits the loss of the commits that a cluster has and the other one's leader lacks.
+// They include the commits that it received as a standby cluster.
+func (c *copies) releaseCommits(s *site) {
+	source := s.other.resolve("leader")[0]
+	for _, row := range c.lastCopy.acked {
+		holds := func(n *siteNode) bool { return c.cluster.Contains(n.name, row.Commit) }
+		if !holds(source) && slices.ContainsFunc(s.nodes, holds) {
+			c.released[row] = true
+		}
+	}
 }
 
 // promote promotes a standby cluster without permitting data loss.
