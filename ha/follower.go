@@ -290,7 +290,7 @@ func (f *follower) execute(ctx context.Context, term followedTerm, plan follow.P
 		return 0, f.preserve(ctx, plan.Why)
 	case follow.Hold:
 		f.holdData(ctx, cmp.Or(plan.Why, f.preservedReason()))
-		return f.cfg.Timing.Observe, nil
+		return f.cfg.Timing.Observe, f.memory.Update(func(s *LocalState) { s.Committed.Refuted = true })
 	case follow.Detach:
 		return 0, f.detach(ctx)
 	case follow.ReuseData:

@@ -30,6 +30,7 @@ type observer struct {
 	savedText    string         // the encoded form of savedRecords; see saved
 	savedRecords record.Remembered
 	served       record.Committed // the newest position that this node has committed as the current leader
+	refusal      error            // why the node does not accept the records; see safeguard.Judge
 }
 
 // observation is a snapshot of the local server and of the records in the store.
@@ -75,8 +76,13 @@ func (o *observer) observe(ctx context.Context, idle bool) observation {
 	} else if v.records, v.storeErr = o.read(ctx); v.storeErr != nil {
 		return v
 	}
-	if err := safeguard.Judge(o.memory.State(), o.saved(), v.records); err != nil {
-		v.foreign, v.staleReason = errors.Is(err, safeguard.ErrForeign), err.Error()
+	// A stray remains one if the other cluster's store is emptied. It would otherwise rebuild its own
+	// records there.
+	if err := safeguard.Judge(o.memory.State(), o.saved(), v.records); !errors.Is(o.refusal, safeguard.ErrForeign) || !errors.Is(err, safeguard.ErrStale) {
+		o.refusal = err
+	}
+	if o.refusal != nil {
+		v.foreign, v.staleReason = errors.Is(o.refusal, safeguard.ErrForeign), o.refusal.Error()
 		return v
 	}
 	// A node that was down may have seen nothing newer than a store that was restored from a

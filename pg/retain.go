@@ -2,8 +2,8 @@ package pg
 
 import "context"
 
-// Retainer is an optional interface of a Controller. Before ha.Node discards commits on an
-// operator's order, it uses this interface to keep the data directory that contains them.
+// Retainer is an optional interface of a Controller. Before ha.Node replaces data that may have
+// the only copy of some commits, it uses this interface to keep the data directory.
 type Retainer interface {
 	// CanRetain returns ErrDiskFull if there is no room for both the current data and a new clone.
 	// The server may be running.

@@ -86,6 +86,9 @@ type Status struct {
 	Lineage Lineage
 	// Flushed is the WAL flush position of a primary. It is zero on a standby.
 	Flushed LSN
+	// Writes is a counter of a primary that changes soon after a client has written. The WAL
+	// position cannot show that, because SelfCheck writes too. A controller may leave it zero.
+	Writes uint64
 	// Received is the position up to which a standby's walreceiver has received and flushed WAL
 	// since the server started. It is valid only if ReceivedValid is true: after a restart, the
 	// position is unknown until streaming begins (rule X6 in package pgtest).
@@ -145,7 +148,7 @@ func (s Status) Held() Position {
 // as WAL positions and sample times.
 func (s Status) Standing() Status {
 	s.SampledAt, s.AnsweredAt = time.Time{}, time.Time{}
-	s.Flushed, s.Received, s.Replayed, s.Startup, s.SlotsFrom = 0, 0, 0, "", nil
+	s.Flushed, s.Writes, s.Received, s.Replayed, s.Startup, s.SlotsFrom = 0, 0, 0, 0, "", nil
 	s.Senders = slices.Clone(s.Senders)
 	for i := range s.Senders {
 		s.Senders[i].Flush, s.Senders[i].Replay = 0, 0

@@ -123,6 +123,9 @@ type View struct {
 	// Founding is true. Only an operator can decide the election without the votes of these
 	// members.
 	Required []quorum.Member
+	// Peak is the highest position that a standby leader has published. It applies while Founding is
+	// true.
+	Peak pg.Position
 
 	// Gone lists the recorded members whose names are used by a new incarnation, so that their data
 	// has probably been replaced.
@@ -395,10 +398,14 @@ func (v Vote) barred() string {
 	return "may not win (nofailover)"
 }
 
-// MissingRequired returns the members of Required that have not voted and still have their data.
+// MissingRequired returns the members of Required that have not voted. A member whose data is gone
+// is omitted only if a voter has reached Peak, because an operator must agree to lose that WAL.
 func (v View) MissingRequired() []quorum.Member {
-	_, missing := count(v.Recorded, v.Votes)
-	return slices.DeleteFunc(missing, func(m quorum.Member) bool { return !slices.Contains(v.Required, m) || slices.Contains(v.Gone, m) })
+	counted, missing := count(v.Recorded, v.Votes)
+	reached := slices.ContainsFunc(counted, func(vote Vote) bool { return vote.Position.Compare(v.Peak) >= 0 })
+	return slices.DeleteFunc(missing, func(m quorum.Member) bool {
+		return !slices.Contains(v.Required, m) || reached && slices.Contains(v.Gone, m)
+	})
 }
 
 func (v View) choose() Plan {

@@ -86,6 +86,10 @@ func view(t *testing.T, body string) election.View {
 			require.NoError(t, err)
 		case "published":
 			v.Published = position(t, strings.Fields(value))
+		case "required":
+			v.Required = []quorum.Member{member(t, value)}
+		case "peak":
+			v.Peak = position(t, strings.Fields(value))
 		case "founding":
 			v.Founding = value == "yes"
 		case "max lag":

@@ -308,12 +308,18 @@ func (c *copies) startByHand(args []string) {
 	s.undisturbed, s.lostWAL = false, s.lostWAL || size > 0
 	_ = c.cluster.DamageWAL(n.name, pg.LSN(size)) // the server has data
 	c.forgetDestroyedCommits(s)
+	// The cluster continues without the damaged commits. The other copies must still survive.
+	acceptDamage := func() {
+		s.commits = slices.DeleteFunc(s.commits, func(row *ackedCommit) bool { return !c.cluster.Contains(n.name, row.Commit) })
+	}
+	if setting.Empty() { // docs/guarantees.md: such a primary restarts without a comparison
+		acceptDamage()
+	}
 	c.wait(args[2:])
 	if server := n.server(); server.Process != pg.ProcessCrashed || server.Signal {
 		return
 	}
-	// The operator has chosen this data for the primary. The other copies must still survive.
-	s.commits = slices.DeleteFunc(s.commits, func(row *ackedCommit) bool { return !c.cluster.Contains(n.name, row.Commit) })
+	acceptDamage() // the operator has chosen this data for the primary
 	c.operateServer(n, func(ctx context.Context, k *controller) error { return startPrimaryByHand(ctx, k, setting) })
 }
 

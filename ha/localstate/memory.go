@@ -128,6 +128,10 @@ type LocalState struct {
 type Committed struct {
 	Term uint64 `json:"term,omitempty"` // see record.Committed
 	pg.Fingerprint
+
+	// Refuted means that an upstream was found to have other WAL on the same timeline. That finding
+	// must outlast the upstream's WAL files.
+	Refuted bool `json:"refuted,omitempty"`
 }
 
 // Record returns the position in the form in which it is published.

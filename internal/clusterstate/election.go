@@ -40,7 +40,7 @@ func Election(now record.Cluster) election.View {
 		view.Founding = now.History.Value[promoted-1].Cause == record.CausePromoted
 	}
 	if view.Founding {
-		view.Required = requiredVoters(now)
+		view.Required, view.Peak = requiredVoters(now), now.Status.Value.Peak.Position
 	}
 	for _, m := range view.Recorded.D() {
 		info, ok := now.Member(m.Node)

@@ -52,6 +52,9 @@ func (w WAL) contains(p pg.Position, proof Proof) bool {
 	return proof == Same || proof != Different && !sameID && remote.Contains(p) && p.LSN <= w.Upstream.Flushed
 }
 
+// Unverified reports whether only the timeline histories indicate that the upstream has the commits.
+func (w WAL) Unverified() bool { return w.AtEnd != Same && w.AtCommitted == Removed }
+
 // holds reports whether the local WAL still has a position. A disk fault may have removed it.
 func (w WAL) holds(p pg.Position) bool {
 	switch {
@@ -75,6 +78,8 @@ func Discard(f Facts) (ordered bool, err error) {
 		return false, nil
 	case state.Ahead:
 		return false, fmt.Errorf("%w: it was ahead of the primary on the same timeline", ErrCommitted)
+	case state.Committed.Refuted && w.Unverified():
+		return false, fmt.Errorf("%w: the upstream had different WAL on the same timeline, and has removed that WAL since", ErrCommitted)
 	// The records say nothing about data of unknown origin, and a timeline ID alone proves nothing.
 	case state.Unproven && !w.HasCommitted && (!whole || w.AtEnd == Removed):
 		return false, fmt.Errorf("%w: pghad has no record of where this data came from, and the upstream could not be shown to have all of it", ErrCommitted)

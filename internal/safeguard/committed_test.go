@@ -106,6 +106,7 @@ func TestDiscard(t *testing.T) {
 
 		"failover of the source":               {changes{standbyCluster}, automatic},
 		"source rebuilt from a backup":         {changes{committedLater, standbyCluster}, preserved},
+		"different WAL that has been removed":  {changes{standbyCluster, recycled, func(f *facts) { f.State.Committed.Refuted = true }}, preserved},
 		"demotion that allowed a loss":         {changes{committedLater, demoted(250, false)}, ordered},
 		"demotion confirmed WAL that was lost": {changes{demoted(300, true)}, preserved},
 	} {

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 
 	"github.com/benbjohnson/clock"
 
@@ -23,6 +24,8 @@ type base struct {
 	// during a blocking call.
 	mu     sync.Mutex
 	closed bool // protected by mu
+
+	clientWrites atomic.Uint64 // see pg.Status.Writes
 
 	lifetime context.Context // context of background goroutines; canceled by Close
 	end      context.CancelFunc

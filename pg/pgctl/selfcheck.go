@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strconv"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -17,7 +19,8 @@ import (
 type selfChecks struct {
 	*base
 	sessions *sessions
-	writing  *selfWrite // the write of the current or a timed-out check; protected by mu
+	writing  *selfWrite    // the write of the current or a timed-out check; protected by mu
+	lastXID  atomic.Uint64 // the transaction ID of the last write
 }
 
 // selfWrite tracks the test write that a self-check performs.
@@ -82,7 +85,15 @@ func (s *selfChecks) selfWrite() (*selfWrite, error) {
 	s.tasks.Go(func() {
 		defer close(w.done)
 		w.err = s.sessions.withProbe(s.lifetime, "session", func(p *probe) error {
-			return p.Exec(s.lifetime, "SELECT pg_logical_emit_message(true, 'pghad', 'self-check')")
+			row, err := p.Row(s.lifetime, "SELECT txid_current(), pg_logical_emit_message(true, 'pghad', 'self-check')")
+			if err != nil {
+				return err
+			}
+			xid, err := strconv.ParseUint(row[0], 10, 64)
+			if s.lastXID.Swap(xid)+1 != xid { // another transaction has written since the last check
+				s.clientWrites.Add(1)
+			}
+			return err
 		})
 		if err := s.probeDataDir(); err != nil {
 			w.err = err

@@ -206,7 +206,7 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 	}
 	if !row.Recovery {
 		status.Role = pg.RolePrimary
-		status.Flushed = row.Flushed
+		status.Flushed, status.Writes = row.Flushed, o.clientWrites.Load()
 		status.Timeline, err = datadir.ParseHexTimeline(row.File[:min(8, len(row.File))])
 		status.Lineage = datadir.LineageOf(o.dataPath("pg_wal"), status.Timeline)
 		if _, exists := status.SlotsFrom[pg.ArchiveSlot]; exists {

@@ -288,6 +288,19 @@ func TestSelfCheckOfAStoppedPostmaster(t *testing.T) {
 	a.await("the self-check succeeds again", func() bool { return a.SelfCheck(a.ctx()) == nil })
 }
 
+func TestWritesOmitSelfChecks(t *testing.T) {
+	t.Parallel()
+	a := newPrimary(t, "a", longTimeouts)
+	check := func() uint64 {
+		require.NoError(t, a.SelfCheck(a.ctx()))
+		return a.status().Writes
+	}
+	var idle uint64
+	a.await("two self-checks without a write between them", func() bool { idle = check(); return check() == idle }) // autovacuum may write
+	a.sql("CREATE TABLE t (i int)")
+	require.NotEqual(t, idle, check())
+}
+
 // TestStatusWithMonitoringRole verifies that the monitoring role can read the full status but has
 // no other privileges.
 func TestStatusWithMonitoringRole(t *testing.T) {

@@ -320,7 +320,7 @@ func (p *process) fill(status *pg.Status) {
 		status.DiskFull = "no space left for WAL"
 	}
 	if p.phase == phasePrimary {
-		status.Role, status.Flushed = pg.RolePrimary, p.flushed()
+		status.Role, status.Flushed, status.Writes = pg.RolePrimary, p.flushed(), p.commits
 		status.Timeline = s.disk.wal.timelineAt(status.Flushed)
 		status.Lineage = s.disk.lineageOf(status.Timeline)
 		return

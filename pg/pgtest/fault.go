@@ -149,7 +149,7 @@ func (c *Cluster) LoseDisk(node string) error {
 		return err
 	}
 	return c.do("disk of "+node+" is lost", func() error {
-		c.server(node).disk = disk{}
+		c.server(node).disk, c.server(node).retained = disk{}, nil
 		return nil
 	})
 }

@@ -27,6 +27,7 @@ type server struct {
 	refusal    string         // why the last walreceiver could not stream
 	origin     string         // node that the data was cloned from
 	keptOrigin string         // origin of the retained data
+	retained   []wal          // the WAL of the data directories that Retain has kept
 
 	boots int // number of host reboots
 
@@ -58,7 +59,8 @@ type process struct {
 	phase   phase
 	started time.Time
 	pid     int
-	sigstop bool // see suspended
+	sigstop bool   // see suspended
+	commits uint64 // the number of commit records that clients have inserted
 
 	postmaster   postmaster
 	checkpointer checkpointer
@@ -225,6 +227,9 @@ func (p *process) inserted() *Record {
 func (p *process) insert(kind Kind, commits []string) *Record {
 	r := p.s.c.newRecord(p.inserted(), p.timeline, kind, commits)
 	p.buffer = append(p.buffer, r)
+	if kind == KindCommit {
+		p.commits++
+	}
 	return r
 }
 

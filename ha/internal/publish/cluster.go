@@ -27,7 +27,7 @@ func (s *State) Lead(v View, status record.Status, timeline pg.Timeline) Plan {
 	status.Nodes, lost = s.nodeStatuses(v)
 	status.Format, status.Leader, status.Flushed, status.Slots = record.Format, v.Name, v.Server.Flushed, v.slots()
 	next := written{content: clusterContent{status, v.Server.Senders}, lsn: v.Server.Flushed, at: v.Now}
-	why := cmp.Or(own.Why, awaited, s.cluster.outdated(next, v.Timing.Observe, v.Timing))
+	why := cmp.Or(own.Why, awaited, s.cluster.outdated(next, v.Timing.Observe, v.Timing), s.newCommits(v, status.Committed))
 	if why == "" {
 		return Plan{}
 	}
@@ -45,6 +45,18 @@ func (s *State) Lead(v View, status record.Status, timeline pg.Timeline) Plan {
 	}
 	plan.Txn.Then = append(plan.Txn.Then, own.Txn.Then...)
 	return plan
+}
+
+// newCommits returns a reason to write if the published committed position lacks a client's commit.
+// Even one small commit counts, because the nodes protect only what has been published.
+func (s *State) newCommits(v View, committed record.Committed) string {
+	if v.Server.Writes != s.writes {
+		s.writes, s.clientWAL = v.Server.Writes, v.Server.Flushed
+	}
+	if published := v.Records.Status.Value.Committed; published.Position.LSN >= s.clientWAL || published == committed {
+		return ""
+	}
+	return "clients have committed"
 }
 
 // clusterContent is the content of `status` and `replics_info`.

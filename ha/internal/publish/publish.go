@@ -6,8 +6,8 @@
 //
 //   - immediately if other nodes are waiting for the change, such as a new role, promised term,
 //     question or answer;
-//   - at most once per Timing.Observe if its content has changed or WAL positions have moved
-//     significantly;
+//   - at most once per Timing.Observe if its content has changed, clients have committed, or WAL
+//     positions have moved significantly;
 //   - once per ten lease renewals if positions have moved only slightly, as on an idle server.
 //     Every write occupies space in the store until it is compacted.
 //
@@ -51,6 +51,8 @@ type State struct {
 	waits           waits
 	sightings       sightings
 	flushed         walSamples // this server's WAL positions while it is the primary
+	writes          uint64     // the last value of pg.Status.Writes
+	clientWAL       pg.LSN     // the flush position when that value appeared
 }
 
 // Plan is a transaction that is due.

@@ -114,6 +114,10 @@ func (s *story) execute(content []string) (string, error) {
 		v.Server = pg.Status{Process: pg.ProcessStopped, Health: pg.HealthDead}
 	case "wal":
 		return "", s.wal(rest)
+	case "commits": // a client commits 100 bytes of WAL
+		v.Server.Writes++
+		s.status.Committed.Position = pg.Position{Timeline: 1, LSN: v.Server.Flushed + 100}
+		return "", s.wal("100")
 	case "asks":
 		v.Own.Rejoin = rest
 	case "waits":

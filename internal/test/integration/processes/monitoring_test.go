@@ -131,15 +131,16 @@ func (p prometheus) await(query, what string) {
 
 // inactiveAlerts lists the alerts that do not trigger in TestPrometheus, with the reason.
 var inactiveAlerts = map[string]string{
-	"PghadTwoPrimaries": "no two nodes accept writes",
-	"PghadCommitsWait":  "one of two replicas is enough",
-	"PghadDiskFull":     "the disk has free space",
-	"PghadStoreAway":    "the store is available",
-	"PghadHung":         "no agent hangs",
-	"PghadReplicaLag":   "too little WAL is written",
-	"PghadSlotKeepsWAL": "too little WAL is written",
-	"PghadRestarts":     "PostgreSQL starts at the first attempt",
-	"PghadWarnings":     "there are no warnings",
+	"PghadTwoPrimaries":  "no two nodes accept writes",
+	"PghadCommitsWait":   "one of two replicas is enough",
+	"PghadDataPreserved": "no node has diverged",
+	"PghadDiskFull":      "the disk has free space",
+	"PghadStoreAway":     "the store is available",
+	"PghadHung":          "no agent hangs",
+	"PghadReplicaLag":    "too little WAL is written",
+	"PghadSlotKeepsWAL":  "too little WAL is written",
+	"PghadRestarts":      "PostgreSQL starts at the first attempt",
+	"PghadWarnings":      "there are no warnings",
 }
 
 // TestPrometheus verifies that a real Prometheus has data for every dashboard panel. Every alert
