@@ -94,9 +94,6 @@ func (f *follower) noteCommitted(ctx context.Context, v observation, term follow
 	if !f.replica.Verified(v.server) || f.memory.State().BelowFloor() {
 		return nil
 	}
-	if last, err := f.fingerprint(ctx, held); err == nil && last.Digest != "" {
-		f.replica.Last = last
-	}
 	reached := pg.Position{Timeline: term.Timeline, LSN: status.Flushed}
 	if status.Committed.Term == term.ID {
 		f.saveCommitted(ctx, status.Committed, held)
@@ -108,6 +105,17 @@ func (f *follower) noteCommitted(ctx context.Context, v observation, term follow
 		return nil
 	}
 	return f.memory.Update(func(s *LocalState) { s.Unproven = false }) // the upstream's WAL continues this data
+}
+
+// noteLastRecord remembers the last WAL record that came from a verified connection. The next
+// connection overwrites the files, so this is the only evidence of what the server has replayed.
+func (f *follower) noteLastRecord(ctx context.Context, server pg.Status) {
+	if !f.replica.Verified(server) && !f.replica.NoteDisconnect(server) {
+		return
+	}
+	if last, err := f.fingerprint(ctx, server.Held()); err == nil && last.Digest != "" {
+		f.replica.Last = last
+	}
 }
 
 // prove asks an upstream whether it has a local WAL record.

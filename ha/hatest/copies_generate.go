@@ -162,7 +162,7 @@ func (g *copiesGenerator) startByHand() {
 	if g.rand.IntN(4) > 0 {
 		g.addf("maintenance %s on", cluster)
 	}
-	g.addf("start-by-hand %s 0|300|2048|8192 3s|5s|15s", cluster)
+	g.addf("start-by-hand %s 0|64|300|2048|8192 1s|3s|5s|15s", cluster)
 	g.addf("wait 5s|30s|60s")
 }
 

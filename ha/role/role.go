@@ -200,7 +200,8 @@ func (v View) foreign() string {
 // withoutWriteLease decides for a server that may accept writes while the node has no write lease.
 // Only the store can restore the lease.
 func withoutWriteLease(v View) Plan {
-	trusted := v.StoreErr == "" && v.RecordsErr == "" && v.Records && v.Forgotten == "" &&
+	// A copy of a node's disk has the same saved state, so that state proves nothing for a duplicate.
+	trusted := v.StoreErr == "" && v.RecordsErr == "" && v.Records && v.Forgotten == "" && v.Namesake == "" &&
 		v.SystemID != "" && v.SystemID == v.Initialized
 	switch {
 	case trusted && v.Mine && v.Serving:

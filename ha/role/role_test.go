@@ -84,6 +84,7 @@ func TestDecide(t *testing.T) {
 		"duplicate node, new cluster":              {func(v *role.View) { *v = role.View{Name: "a", Bootstrap: true, Data: role.DataNone, Namesake: "x"} }, role.StepAside},
 		"duplicate node, with a term":              {func(v *role.View) { v.Namesake, v.Role, v.Office = "x", pg.RolePrimary, true }, role.Lead},
 		"duplicate node, writable":                 {func(v *role.View) { v.Namesake, v.Role = "x", pg.RolePrimary }, role.Stop},
+		"duplicate node, copied lock":              {func(v *role.View) { own(v); v.Namesake = "x" }, role.Stop},
 		"duplicate node, no store":                 {func(v *role.View) { v.Namesake, v.StoreErr = "x", "timeout" }, role.Wait},
 		"store shows less than remembered":         {func(v *role.View) { v.Forgotten = "restored" }, role.Wait},
 		"store lost records, others remember too":  {func(v *role.View) { v.Forgotten, v.MayRebuild = "restored", true }, role.Rebuild},

@@ -22,6 +22,15 @@ func (s *State) Verified(server pg.Status) bool {
 	return server.Streams() && s.verified != nil && *s.verified == server.Receiver.PID
 }
 
+// NoteDisconnect reports whether a verified connection has ended since the last call.
+func (s *State) NoteDisconnect(server pg.Status) bool {
+	if s.verified == nil || !server.IsStandby() || server.Streams() {
+		return false
+	}
+	s.verified = nil
+	return true
+}
+
 // verify checks that the upstream has the same WAL as this node, wherever the timeline histories say
 // so. PostgreSQL does not check that: a standby streams from any server with the right timeline ID,
 // overwrites its own WAL, and acknowledges commits that it cannot replay. Such a server can be a
