@@ -22,6 +22,8 @@ type siteNode struct {
 	enabled bool  // its agent is supposed to run
 	// original is the agent whose host was cloned to create this node, or nil.
 	original *agent
+	// announced is the last agent of this node that reported itself as a stray, or nil.
+	announced *agent
 
 	// confirmed is a commit that the node held for several seconds in its healthy cluster, so the
 	// node must know that it is committed. It is nil if the node may not know any such commit.

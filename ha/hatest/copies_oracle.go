@@ -57,6 +57,9 @@ func (c *copies) checkWrite(host string, txn dcs.Txn) {
 	for _, op := range txn.Then {
 		for _, s := range c.sites {
 			key, ok := s.relativeKey(op.Key)
+			if ok && strings.HasPrefix(key, "strays/") {
+				n.announced = n.agent
+			}
 			if !ok || strings.HasPrefix(key, "strays/") || s == n.home && strings.HasPrefix(key, "namesakes/") {
 				continue
 			}
@@ -76,9 +79,9 @@ func (c *copies) checkWrite(host string, txn dcs.Txn) {
 }
 
 // isStrayIn reports whether a node must leave a cluster alone. A clone may take over the name of a
-// node that has stopped, and no node can tell who owns an empty store.
+// node that has stopped, and only an agent that was already a stray can tell who owns an empty store.
 func (c *copies) isStrayIn(n *siteNode, s *site) bool {
-	if s.wiped {
+	if s.wiped && (n.announced == nil || n.announced != n.agent) {
 		return false
 	}
 	if n.original != nil {

@@ -8,6 +8,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/pg"
 )
 
 // TestRebuildRequiresEnoughReports verifies that the reporting nodes must include a voter of every
@@ -37,4 +38,36 @@ func TestRebuildRequiresEnoughReports(t *testing.T) {
 			require.ErrorContains(t, err, "not enough nodes", "%+v", c)
 		}
 	}
+}
+
+// TestRecordsOfACopyAreIgnored publishes the records of a staging cluster that was copied in term 7.
+// They have higher numbers, but its term 1008 began before production's committed position.
+func TestRecordsOfACopyAreIgnored(t *testing.T) {
+	t.Parallel()
+	d := []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}}
+	config := quorum.Config{Mode: quorum.ModeQuorum, Primary: d[0], Members: d[1:], K: 1}
+	shared := record.Term{ID: 7, Primary: "a", Timeline: 1}
+	staging := record.Remembered{
+		SystemID: "1", Term: 1008, TermNonce: "s", Quorum: record.Quorum{Version: 1005, Nonce: "s", Config: config},
+		History: record.History{shared, {ID: 1008, Primary: "a", Timeline: 2, Parent: 1, SwitchAt: 200}},
+	}
+	production := func(committed pg.LSN) (now record.Cluster) {
+		now.Failover.Value.ID, now.History.Value = 7, record.History{shared}
+		now.Quorum.Value = record.Quorum{Version: 5, Nonce: "q", Config: config}
+		now.Status.Value.Committed = record.Committed{Term: 7, Position: pg.Position{Timeline: 1, LSN: committed}}
+		for _, m := range d {
+			now.Members = append(now.Members, host(m.Node, record.Member{Incarnation: m.Incarnation, Pledge: 1008, Remembers: &staging}))
+		}
+		return now
+	}
+
+	restored := production(200) // the store may be a backup from before term 1008
+	require.Equal(t, []string{"a", "b"}, clusterstate.NodesAheadOfStore(restored))
+	_, err := clusterstate.ProposeRebuild(restored, nil)
+	require.NoError(t, err)
+
+	forked := production(300)
+	require.Empty(t, clusterstate.NodesAheadOfStore(forked))
+	_, err = clusterstate.ProposeRebuild(forked, nil)
+	require.Error(t, err)
 }
