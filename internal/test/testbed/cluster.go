@@ -517,8 +517,8 @@ func (c *Cluster) KillNode(name string) error {
 	return nil
 }
 
-// kill kills all processes of the node. It suspends the agent first, so that the agent cannot react
-// or start new processes while the others are being killed.
+// kill kills all processes of the node. It suspends them first, so that neither the agent nor the
+// guard can react to the death of another process.
 func (n *clusterNode) kill(ctx context.Context) error {
 	var victims []proc
 	if n.runs() {
@@ -526,8 +526,11 @@ func (n *clusterNode) kill(ctx context.Context) error {
 		if err := n.process.signal(syscall.SIGSTOP); err != nil {
 			return err
 		}
+		if err := freezeAll(func() []proc { return descendants(agent) }); err != nil {
+			return err
+		}
 		victims = descendants(agent)
-		if err := n.process.kill(); err != nil {
+		if err := errors.Join(signalAll(victims, syscall.SIGKILL), n.process.kill()); err != nil {
 			return err
 		}
 	}

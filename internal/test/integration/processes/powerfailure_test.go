@@ -24,7 +24,7 @@ func TestPowerFailureOfAll(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
 	c := start(t, "etcd", 3)
-	for _, name := range slices.Backward(c.Names()) { // the primary last, or an election may stop a server
+	for _, name := range c.Names() {
 		require.NoError(t, c.KillNode(name))
 	}
 	for i, name := range c.Names() {
