@@ -129,7 +129,7 @@ func (f Facts) discardTail() (ordered bool, err error) {
 		case term.Loss == nil && start.LSN == 0, start.Compare(remaining) >= 0: // the term began with all of it
 			continue
 		case term.Loss != nil && len(term.Loss.Doubtful) > 0:
-			return false, fmt.Errorf("%w: the election of term %d may have lost commits, and this node has WAL after %s, where that term began",
+			return false, fmt.Errorf("%w: the election of term %d may have lost commits, and this node may have WAL after %s, where that term began",
 				ErrCommitted, term.ID, start)
 		}
 		remaining, ordered = start, ordered || term.Loss != nil && byOperator(term)

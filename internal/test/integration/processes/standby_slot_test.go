@@ -1,6 +1,7 @@
 package processes_test
 
 import (
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -95,5 +96,10 @@ func TestStandbyClusterSlot(t *testing.T) {
 	back, err := site.traces[leader].Comeback()
 	require.NoError(t, err)
 	require.True(t, back.Copied, "%s: %s", leader, back)
+	config, err := site.ConfigFile(leader)
+	require.NoError(t, err)
+	kept, err := filepath.Glob(filepath.Join(filepath.Dir(config), "data.discarded-*", "PG_VERSION"))
+	require.NoError(t, err)
+	require.Len(t, kept, 1, "the standby leader should keep its old directory")
 	c.check("b")
 }
