@@ -1,6 +1,7 @@
 package ha
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"github.com/pghad/pghad/ha/internal/follow"
 	"github.com/pghad/pghad/ha/internal/lead"
 	"github.com/pghad/pghad/ha/localstate"
+	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/pg"
@@ -62,11 +64,11 @@ func (e *env) saveCommitted(ctx context.Context, committed record.Committed, hel
 // Like the replicas, the primary saves only the position that it has published. Every later election
 // then accounts for that position, even an election that an operator decides. The exception is a
 // primary that keeps committing long after it lost the store: no operator can have seen those
-// commits, so no order may cover them.
+// commits, so no order may cover them. In async mode, any failover may lose them up to the lag limit.
 func (l *leader) noteCommitted(ctx context.Context, v observation) {
 	term, now := l.activeTerm, l.cfg.Clock.Now()
 	if v.storeErr == nil || term.storeSeen.IsZero() {
-		term.storeSeen = now
+		term.storeSeen, term.published = now, v.records.Status.Value.Flushed
 	}
 	recorded, _ := term.writeLease.Settled()
 	if !v.server.IsPrimary() || !v.server.GateOpen || v.server.Timeline != term.Timeline {
@@ -79,7 +81,8 @@ func (l *leader) noteCommitted(ctx context.Context, v observation) {
 		}
 	}
 	published := v.records.Status.Value.Committed
-	if now.Sub(term.storeSeen) > l.cfg.Timing.TTL && l.observer.served != before {
+	withinLag := recorded.Mode == quorum.ModeAsync && uint64(at.LSN) <= uint64(term.published)+cmp.Or(l.settings.MaxLag, DefaultMaxLag)
+	if now.Sub(term.storeSeen) > l.cfg.Timing.TTL && l.observer.served != before && !withinLag {
 		published = l.observer.served
 	}
 	if published.Term == term.Term {

@@ -61,6 +61,9 @@ type NodeStatus struct {
 	Leaving bool
 	// CannotCommit is the reason why the primary has been unable to commit for half a TTL, or "".
 	CannotCommit string
+	// Diverged is true if the node is preserved or a stray, so that its data may differ from the
+	// cluster's. See docs/safeguards.md.
+	Diverged bool
 
 	Cluster      string
 	AgentVersion string   // NodeConfig.Version
@@ -115,6 +118,7 @@ func (n *Node) announce(ctx context.Context, plan role.Plan, v observation, why 
 	}
 	lease := n.leader.describe(&status)
 	status.Leaving = status.Leaving || n.requests.restarting()
+	status.Diverged = v.foreign || n.follower.preservedReason() != ""
 	before := n.status
 	if full := v.server.DiskFull; full != "" {
 		if status.Why != "" && status.Why != full {

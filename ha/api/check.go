@@ -117,7 +117,7 @@ func (h Health) evaluate(now time.Time, l limits) checkResults {
 		running: alive,
 		live:    !h.Hangs || h.Maintenance,
 	}
-	standby := alive && s.Role == pg.RoleStandby && s.GateOpen && !h.Hangs && !h.Leaving
+	standby := alive && s.Role == pg.RoleStandby && s.GateOpen && !h.Hangs && !h.Leaving && !h.Diverged
 	lag, known := h.lag(now, false)
 	a.standby = standby && h.StandbyLeader && !h.SeenStore.IsZero() && now.Sub(h.SeenStore) < h.TTL
 	a.replica = standby && !a.standby && h.Tags["noloadbalance"] != true && (!l.limited || known && lag <= l.lag) &&

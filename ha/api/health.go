@@ -45,6 +45,9 @@ type Health struct {
 	// CannotCommit is true if the primary has been unable to commit for TTL/2. It is then no longer
 	// reported as the primary.
 	CannotCommit bool
+	// Diverged is true if the node's data may differ from the cluster's. It is then not reported as a
+	// replica or as the standby leader.
+	Diverged bool
 	// Hangs is true if the agent is stuck and should be restarted.
 	Hangs bool
 
@@ -83,7 +86,7 @@ func (n nodeHealth) Health() Health {
 	health := Health{
 		Cluster: status.Cluster, Name: status.Name, Version: status.AgentVersion,
 		Server: status.Server, Copying: status.Local.Copying,
-		WritableUntil: status.WritableUntil, Admitted: status.Admitted, Leaving: status.Leaving, Hangs: status.Hangs != "",
+		WritableUntil: status.WritableUntil, Admitted: status.Admitted, Leaving: status.Leaving, Diverged: status.Diverged, Hangs: status.Hangs != "",
 		CannotCommit: status.CannotCommit != "", Term: status.Term,
 		Maintenance: status.Local.Maintenance, SeenStore: status.ReadAt, TTL: status.Timing.TTL,
 		MaxLag: settings.MaxLag, Tags: tagsOf(settings.Tags, settings.NoFailover, settings.NoSync, settings.Priority),

@@ -97,7 +97,8 @@ func (s *simulation) forceMaintenanceOff() {
 // rebuildWithoutStaleNodes powers off the nodes that trust the restored store, deletes the
 // records, rebuilds them from the other nodes, and powers the stale nodes on again.
 func (s *simulation) rebuildWithoutStaleNodes() {
-	stale := slices.DeleteFunc(s.core(), func(name string) bool { return !s.trustsStore(name) })
+	strays := slices.DeleteFunc(s.core(), func(name string) bool { return !s.isStray(name) })
+	stale := slices.DeleteFunc(s.core(), func(name string) bool { return !s.trustsStore(name) || slices.Contains(strays, name) })
 	for _, name := range stale {
 		if s.oracle.staleLeader[name] {
 			s.destroyed[s.member(name)] = true // the operator discards what this node wrote as the leader
@@ -107,6 +108,11 @@ func (s *simulation) rebuildWithoutStaleNodes() {
 		}
 	}
 	s.replaceStore(nil)
+	for _, name := range strays { // they ignore an empty store until they restart
+		if boot := s.world.host(name).Crash(); boot != nil {
+			boot()
+		}
+	}
 	s.operate(func(ctx context.Context, d *console) error {
 		return d.rebuild(ctx, func(node string) bool { return s.world.host(node).Down })
 	})

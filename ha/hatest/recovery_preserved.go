@@ -48,7 +48,7 @@ func (s *simulation) discardPreservedData() {
 	for _, name := range s.preservedNodes() {
 		h := s.world.host(name)
 		s.destroyed[s.member(name)] = true
-		if _, err := s.world.Store().Get(context.Background(), s.keys.Stray(name)); err != nil {
+		if !s.isStray(name) {
 			s.order(Incident{Verb: "reinit"}, h)
 		} else if boot := h.Crash(); boot != nil {
 			h.disk = localstate.LocalState{}
@@ -56,4 +56,10 @@ func (s *simulation) discardPreservedData() {
 			boot()
 		}
 	}
+}
+
+// isStray reports whether "pghad list" shows a node as a stray.
+func (s *simulation) isStray(name string) bool {
+	_, err := s.world.Store().Get(context.Background(), s.keys.Stray(name))
+	return err == nil
 }

@@ -36,7 +36,8 @@ func Judge(state localstate.LocalState, kept record.Remembered, now record.Clust
 		return fmt.Errorf("%w: the cluster under %s has committed WAL up to %s, and this node has followed a different history; %s",
 			ErrForeign, now.Keys.Prefix(), store.Committed.Position, remedy)
 	case !clusterstate.Descends(store, kept):
-		return fmt.Errorf("%w: this node has committed WAL up to %s, which the records under %s do not account for; %s",
+		return fmt.Errorf("%w: this node has committed WAL up to %s, which the records under %s do not account for, "+
+			"so they belong to a copy of its cluster or have continued without its commits; %s",
 			ErrForeign, kept.Committed.Position, now.Keys.Prefix(), remedy)
 	}
 	return nil

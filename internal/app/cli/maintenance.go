@@ -33,7 +33,8 @@ func (a *app) maintenance() *cobra.Command {
 		Long: `In maintenance mode, pghad does not start, stop, promote or fence PostgreSQL on its
 own, and it holds no elections, even if a server or the store fails. Replication
 continues, and the nodes keep their locks and records up to date. If the primary
-fails, the cluster stays without a primary.`,
+fails, the cluster stays without a primary, and its standbys are disconnected until
+it is running again with all of their WAL.`,
 		Args: cobra.NoArgs,
 		RunE: a.command(func(*cobra.Command) error {
 			return &usageError{errors.New("maintenance requires a subcommand: enable, disable or show")}
