@@ -104,15 +104,17 @@ func (f *follower) noteCommitted(ctx context.Context, v observation, term follow
 	if term.ID == 0 {
 		reached = status.Committed.Position
 	}
-	if !f.memory.State().Unproven || status.Term != term.election.ID || !held.Covers(reached) {
+	if !f.memory.State().Unproven || status.Term != term.election.ID || reached.LSN != 0 && !held.Covers(reached) {
 		return nil
 	}
 	return f.memory.Update(func(s *LocalState) { s.Unproven = false }) // the upstream's WAL continues this data
 }
 
-// noteLastRecord remembers the last WAL record that came from a verified connection. The next
-// connection overwrites the files, so this is the only evidence of what the server has replayed.
-func (f *follower) noteLastRecord(ctx context.Context, server pg.Status) {
+// noteStream measures the unconfirmed WAL, and remembers the last record that came from a verified
+// connection. The next connection overwrites the files, so that record is the only evidence of what
+// the server has replayed.
+func (f *follower) noteStream(ctx context.Context, server pg.Status) {
+	f.replica.Tail.Note(f.cfg.Clock.Now(), server, f.memory.State().Committed.Position)
 	if !f.replica.Verified(server) && !f.replica.NoteDisconnect(server) {
 		return
 	}

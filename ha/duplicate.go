@@ -43,7 +43,7 @@ type duplicateDetector struct {
 
 	// These fields describe another agent that has the same saved state.
 	predecessor dcs.SessionID // the session that had the record when this agent started
-	published   bool          // this agent has had the record since
+	published   time.Time     // when this agent first had the record, or zero
 	copy        dcs.SessionID // a session that is known to belong to a running agent
 	copySince   time.Time     // when a record with the same state was first refused, or zero
 }
@@ -127,15 +127,22 @@ func (d *duplicateDetector) detectCopy(ctx context.Context, records record.Clust
 		switch {
 		case h.Name != d.cfg.Name || !d.isOwn(h):
 		case h.Session == leasing.LockerOf(d.locker).InForce():
-			d.published, d.copySince = true, time.Time{}
-		case d.published && h.Session == d.predecessor:
+			d.published, d.copySince = cmp.Or(d.published, d.cfg.Clock.Now()), time.Time{}
+		case !d.published.IsZero() && h.Session == d.predecessor:
 			d.copy = h.Session
-		case !d.published && h.Session != d.predecessor:
+		case d.published.IsZero() && h.Session != d.predecessor:
 			if d.predecessor = h.Session; server.Ended() && d.addressResponds(ctx) {
 				d.copy = h.Session
 			}
 		}
 	}
+}
+
+// mayBeCopy reports whether the apparent predecessor may still take its record back. That is worth
+// waiting for only if other nodes claim to be streaming, although this node's server is stopped.
+func (d *duplicateDetector) mayBeCopy(records record.Cluster) bool {
+	recent := d.published.IsZero() || d.cfg.Clock.Since(d.published) < d.cfg.Timing.Observe+d.cfg.Timing.Request
+	return d.predecessor != "" && recent && slices.ContainsFunc(records.Members, func(h record.Host) bool { return h.Value.State == "streaming" })
 }
 
 // addressResponds reports whether a server responds at the address that this node advertises.

@@ -166,7 +166,7 @@ func (n *Node) learn(ctx context.Context, v observation) observation {
 	}
 	n.duplicate.detect(ctx, v, n.leader.active())
 	n.server.seen(v.server, v.recorded())
-	n.follower.noteLastRecord(ctx, v.server)
+	n.follower.noteStream(ctx, v.server)
 	n.reportRecovery(ctx, v.server.Recovery)
 	current := v.storeErr == nil && v.staleReason == ""
 	if current {
@@ -215,7 +215,7 @@ func (n *Node) view(v observation) role.View {
 	view.Records = v.records.Quorum.Value.Version > 0 && (v.records.Failover.Value.ID > 0 || view.Standby)
 	view.Leader = v.records.Leader.Holder
 	_, own := ownLock(v.records, local, n.cfg.Name)
-	view.Mine = !n.leader.active() && own
+	view.Mine, view.MayBeCopy = !n.leader.active() && own, n.duplicate.mayBeCopy(v.records)
 	view.Missed = clusterstate.LeaderSuspected(v.records)
 	view.MayReturn = n.elector.MayReturn(v.records) == nil
 	if last, err := clusterstate.LastTerm(v.records); err == nil {

@@ -121,7 +121,7 @@ func (g *copiesGenerator) visit() {
 
 func (g *copiesGenerator) clone() {
 	cluster, _ := g.clusters()
-	g.addf("clone %s leader|leader|replica1 own-address|same-address", cluster)
+	g.addf("clone %s leader|leader|replica1 own-address|same-address|unreachable-address", cluster)
 	g.addf("wait 5s|30s")
 	if g.rand.IntN(2) == 0 {
 		g.fault(cluster)
@@ -152,8 +152,6 @@ func (g *copiesGenerator) lostState() {
 	g.addf("wait 30s")
 }
 
-// startByHand leaves the agents at least three observation intervals to notice the crash, because
-// the guarantee does not cover an earlier start.
 func (g *copiesGenerator) startByHand() {
 	cluster, _ := g.clusters()
 	if g.source != "" {
@@ -193,6 +191,7 @@ func (g *copiesGenerator) sourceFailover() {
 }
 
 func (g *copiesGenerator) sourceRebuilt() {
+	g.maybef(4, "kill-agents second")
 	g.addf("wait 20s|40s")
 	g.maybef(4, "crash second leader|replica1|all")
 	g.addf("rebuild-source promoted|same-timeline")

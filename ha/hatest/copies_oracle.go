@@ -67,6 +67,8 @@ func (c *copies) checkWrite(host string, txn dcs.Txn) {
 				s.lockedBy = n
 			}
 			switch {
+			// A clone that cannot reach its original finds out only when that node takes its record back.
+			case n.original != nil && n.reconnect != nil && key == "members/"+n.node:
 			case c.isStrayIn(n, s):
 				c.violatef(ruleStrayWrites, "%s (node %s) wrote %s in the store of the %s cluster", n.name, n.node, key, s.name)
 			case s != n.home && !n.joined:

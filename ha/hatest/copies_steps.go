@@ -34,8 +34,9 @@ var copiesVerbs = map[string]copiesVerb{
 
 	"move":          {"CLUSTER NODES stop|crash", (*copies).moveNodes},
 	"return":        {"CLUSTER", (*copies).returnNodes},
-	"clone":         {"CLUSTER NODE own-address|same-address", (*copies).cloneNode},
+	"clone":         {"CLUSTER NODE own-address|same-address|unreachable-address", (*copies).cloneNode},
 	"crash":         {"CLUSTER NODES", (*copies).crashNodes},
+	"kill-agents":   {"CLUSTER", (*copies).killAgents},
 	"start":         {"CLUSTER", (*copies).startNodes},
 	"lose-state":    {"CLUSTER NODES", (*copies).loseState},
 	"lose-disk":     {"CLUSTER NODE", (*copies).loseDisk},
@@ -121,6 +122,9 @@ func (c *copies) cloneNode(args []string) {
 		if args[2] == "own-address" {
 			c.spare.address = spareHost
 		}
+		if args[2] == "unreachable-address" {
+			c.spare.reconnect = c.world.servers.cut(spareHost)
+		}
 		c.spare.start()
 	}
 }
@@ -129,7 +133,10 @@ func (c *copies) removeClone() {
 	if c.spare.enabled {
 		c.stopAgents(c.spare.home, []*siteNode{c.spare})
 		c.spare.eraseDisk()
-		c.spare.enabled = false
+		if c.spare.reconnect != nil {
+			c.spare.reconnect()
+		}
+		c.spare.enabled, c.spare.reconnect = false, nil
 	}
 }
 
@@ -138,6 +145,19 @@ func (c *copies) crashNodes(args []string) {
 	for _, n := range s.resolve(args[1]) {
 		s.undisturbed = false
 		n.crash()
+	}
+}
+
+// killAgents leaves the servers of a standby cluster running without their agents.
+func (c *copies) killAgents(args []string) {
+	if s := c.site(args[0]); s.records.Follows() {
+		s.undisturbed = false
+		for _, n := range s.nodes {
+			if n.Alive() {
+				n.Agent.Kill()
+			}
+		}
+		c.world.Settle()
 	}
 }
 

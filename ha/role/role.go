@@ -51,6 +51,8 @@ type View struct {
 	Maintenance bool   // maintenance mode is on, or was when the store was last read
 
 	Namesake string // describes another agent that owns this node's name, or ""
+	// MayBeCopy is true if this host may be a clone whose original is still running.
+	MayBeCopy bool
 
 	// These fields describe this node.
 	Office    bool   // the node has a term with a valid write lease
@@ -241,6 +243,8 @@ func member(v View) Plan {
 		return Plan{Lead, "this node holds the leader lock"}
 	case v.Maintenance:
 		return Plan{Keep, "maintenance mode is on: servers are not started, stopped or reconfigured"}
+	case v.Mine && v.MayBeCopy && v.stopped():
+		return Plan{Wait, "the leader lock matches this node's saved state, but the replicas are streaming; checking whether this host is a clone of the primary"}
 	case v.Mine && (v.stopped() || v.Role == pg.RoleStandby):
 		return Plan{Vacate, "this node still holds the leader lock, but no primary of that term is running"}
 	case v.Mine:

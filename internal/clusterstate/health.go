@@ -125,7 +125,7 @@ func (r Reading) availableReplicas(h *Health, leader string) map[string]record.M
 // describePreserved explains the operator's choice for a node that may hold commits that its upstream
 // lacks.
 func (r Reading) describePreserved(node, why string) string {
-	keep := "stop the primary's agent, and then run pghad failover --allow-data-loss --to " + node
+	keep := "tag the streaming replicas with nofailover, stop the primary's agent, and then run pghad failover --allow-data-loss --to " + node
 	if r.Follows() {
 		keep = "run pghad promote-cluster"
 	}

@@ -52,6 +52,9 @@ func (w WAL) contains(p pg.Position, proof Proof) bool {
 	return proof == Same || proof != Different && !sameID && remote.Contains(p) && p.LSN <= w.Upstream.Flushed
 }
 
+// Whole reports whether the upstream has all of the local WAL.
+func (w WAL) Whole() bool { return w.End != pg.Position{} && w.contains(w.End, w.AtEnd) }
+
 // Unverified reports whether only the timeline histories indicate that the upstream has the commits.
 func (w WAL) Unverified() bool { return w.AtEnd != Same && w.AtCommitted == Removed }
 
@@ -71,8 +74,7 @@ func (w WAL) holds(p pg.Position) bool {
 // concerned. The error wraps ErrCommitted. The result is true if the local data may have the only
 // copy of some commits, and an operator's order permits their loss.
 func Discard(f Facts) (ordered bool, err error) {
-	state, w := f.State, f.WAL
-	whole := w.End != pg.Position{} && w.contains(w.End, w.AtEnd)
+	state, w, whole := f.State, f.WAL, f.WAL.Whole()
 	switch {
 	case !f.Data.Present || state.Creating || state.BelowFloor(): // no client has used this data
 		return false, nil

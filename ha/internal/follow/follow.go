@@ -232,6 +232,7 @@ type State struct {
 	Delay    ReplayDelay
 	Source   Source
 	Copies   Copies
+	Tail     Tail
 	Question string // ID of the pending request to discard the data, or ""
 	Unusable string // why the server cannot start on the local data, or ""
 	NoRewind string // why the data cannot be rewound, or ""

@@ -64,8 +64,11 @@ func (s *State) keep(v View) Plan {
 	case v.Server.StreamsFrom(v.Upstream):
 		// The verification waits for one observation, so that it does not slow down a failover.
 		if stream.noteStreaming(v.Now, v.Timing.Observe) {
-			if plan, found := s.verifyStream(v); found {
-				return plan
+			switch next, found := s.verifyStream(v); {
+			case next.Action == Wait: // the receiver continues either way, so the routine work must too
+				plan.Why = "could not verify the WAL of " + v.Upstream.Address() + ": " + next.Err.Error()
+			case found:
+				return next
 			}
 		}
 		if s.Delay.Lifted {
