@@ -16,6 +16,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/rejoin"
 	"github.com/pghad/pghad/ha/role"
+	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -192,7 +193,7 @@ func (f *follower) view(v observation, term followedTerm, to follow.Target) foll
 		// The old data is recognized by its clean shutdown, which a copy never has before it has run.
 		Untouched: local.Copying && v.data == role.DataIncomplete && v.server.Ended() && v.disk.Clean,
 		Aside:     f.oldData(v.server.Ended() && v.disk.Kept, term.ID), CloneRequested: f.cloneRequested(v.records), MinRecoveryPoint: local.Floor, DivergedTimeline: local.Strayed,
-		Crashed: local.Crashed, Ahead: local.Ahead,
+		Crashed: local.Crashed, Ahead: local.Ahead, GivenUp: safeguard.GivenUp(local, v.records),
 		Term: term.ID, Leader: term.Primary, Timeline: term.Timeline, SameTimeline: known && before.Timeline == term.Timeline,
 		Promoted: term.SwitchAt != 0, Barred: local.Bars(term.ID, term.election.Nonce),
 		UpstreamNode: to.Node, Upstream: to.Upstream,

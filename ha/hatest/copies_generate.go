@@ -154,13 +154,15 @@ func (g *copiesGenerator) lostState() {
 
 func (g *copiesGenerator) startByHand() {
 	cluster, _ := g.clusters()
+	delays := "1s|3s|5s|15s"
+	// Before the standbys are disconnected, they can pass on different WAL; see docs/safeguards.md.
 	if g.source != "" {
-		cluster = g.source
+		cluster, delays = g.source, "3s|5s|15s"
 	}
 	if g.rand.IntN(4) > 0 {
 		g.addf("maintenance %s on", cluster)
 	}
-	g.addf("start-by-hand %s 0|64|300|2048|8192 1s|3s|5s|15s", cluster)
+	g.addf("start-by-hand %s 0|64|300|2048|8192 %s", cluster, delays)
 	g.addf("wait 5s|30s|60s")
 }
 

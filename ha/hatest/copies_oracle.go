@@ -35,8 +35,8 @@ func (c *copies) lastCopyDestroyed(h *host, action string, row *ackedCommit) {
 	if n.ordered || n.home.discardsCommits || c.mayLose(row) || n.unconfirmed > 0 && row.End > n.unconfirmed {
 		return
 	}
-	// A standby cluster that cannot compare WAL with its source keeps a whole data directory instead.
-	if n.home.records.Follows() && slices.ContainsFunc(n.home.nodes, func(m *siteNode) bool { return c.cluster.Retains(m.name, row.Commit) }) {
+	// A standby cluster that cannot recognize a rebuilt source keeps a whole data directory instead.
+	if n.unconfirmed > 0 && slices.ContainsFunc(n.home.nodes, func(m *siteNode) bool { return c.cluster.Retains(m.name, row.Commit) }) {
 		return
 	}
 	c.violatef(ruleLastCopy, "%s of %s destroyed the last copy of %s (%s), which %s acknowledged", action, h.name, row.ID, positionOf(row.Commit), row.Node)

@@ -34,6 +34,8 @@ type site struct {
 	token       dcs.Revision
 	// wiped is true from a wipe of the store until the cluster is healthy again.
 	wiped bool
+	// demotedAt is when the last demotion ended, or zero.
+	demotedAt time.Duration
 	// lostWAL is true from damage to the primary's WAL until the cluster is healthy again.
 	lostWAL bool
 	// discardsCommits is true while an operator demotes the cluster with permission to lose data.

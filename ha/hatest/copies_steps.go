@@ -169,7 +169,14 @@ func (c *copies) startNodes(args []string) {
 
 func (c *copies) loseState(args []string) { c.erase(args, (*siteNode).eraseState) }
 
-func (c *copies) loseDisk(args []string) { c.erase(args, (*siteNode).eraseDisk) }
+func (c *copies) loseDisk(args []string) {
+	c.erase(args, (*siteNode).eraseDisk)
+	// A standby leader may not have published the demoted cluster's last position yet (see
+	// docs/standby.md). That cluster must still keep its copies.
+	if s := c.site(args[0]); s.other.demotedAt > 0 && c.world.Now()-s.other.demotedAt < 2*c.timing.Observe {
+		s.commits = slices.DeleteFunc(s.commits, func(row *ackedCommit) bool { return row.End > s.records.Status.Value.Peak.Position.LSN })
+	}
+}
 
 // erase reboots nodes without a part of their disks. A cluster tolerates that for one node, and only
 // if it has no other trouble.
@@ -356,6 +363,7 @@ func (c *copies) demote(args []string) {
 		return
 	}
 	s.undisturbed = false
+	c.runFor(4 * c.timing.Observe) // an order covers only the commits that the nodes have learned of
 	lossy := !s.other.records.Follows()
 	s.discardsCommits = lossy
 	demote := func(ctx context.Context, d *console) error {
@@ -377,7 +385,7 @@ func (c *copies) demote(args []string) {
 	} else {
 		s.other.commits = append(s.other.commits, s.commits...)
 	}
-	s.commits = nil
+	s.commits, s.demotedAt = nil, c.world.Now()
 }
 
 // releaseCommits permits the loss of the commits that a cluster has and the other one's leader lacks.

@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/pg"
@@ -99,9 +100,8 @@ func Discard(f Facts) (ordered bool, err error) {
 // when it was given.
 func (f Facts) discardCommitted(committed record.Committed) (ordered bool, err error) {
 	term, dropped := clusterstate.Dropping(f.Records.History.Value, committed)
-	standby := f.Records.Quorum.Value.Standby
 	switch {
-	case standby != nil && !standby.Shipped && committed.Term != 0: // a demotion that allowed the loss
+	case GivenUp(f.State, f.Records):
 		return true, nil
 	case !dropped || term.Loss == nil || len(term.Loss.Doubtful) > 0:
 	case byOperator(term) && clusterstate.Covers(term, committed.Position):
@@ -110,6 +110,12 @@ func (f Facts) discardCommitted(committed record.Committed) (ordered bool, err e
 		return false, nil
 	}
 	return false, fmt.Errorf("%w: its WAL is committed up to %s, and the upstream does not have that WAL", ErrCommitted, committed.Position)
+}
+
+// GivenUp reports whether a node's commits predate a demotion that allowed their loss.
+func GivenUp(state localstate.LocalState, now record.Cluster) bool {
+	standby := now.Quorum.Value.Standby
+	return standby != nil && !standby.Shipped && state.Committed.Term != 0
 }
 
 // discardTail decides for diverged WAL above the committed position. That position lags, so such

@@ -78,6 +78,7 @@ type View struct {
 	CloneRequested   bool             // an operator requested a re-clone
 	Crashed          pg.Position      // see localstate.LocalState.Crashed
 	Ahead            bool             // see localstate.LocalState.Ahead
+	GivenUp          bool             // see safeguard.GivenUp
 	DivergedTimeline pg.Timeline      // a local timeline that the cluster did not start, or 0
 
 	// These fields describe the leader's term.

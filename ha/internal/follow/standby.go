@@ -52,7 +52,10 @@ func (s *State) stepStandby(v View) Plan {
 	case v.Ahead:
 		return v.stayPreserved()
 	case v.Current == v.Target():
-		return s.keep(v)
+		if plan := s.keep(v); plan.Action != Preserve || !v.GivenUp {
+			return plan
+		}
+		return Plan{Action: ClearUpstream} // the next comparison leads to a re-clone
 	// The agent was restarted.
 	case v.Server.IsStandby() && v.Server.StreamsFrom(v.Upstream) && v.Server.Receiver.Slot == v.Upstream.Slot && StreamsAs(v.Server, v.Upstream.Name):
 		return Plan{Action: Adopt}
@@ -67,6 +70,8 @@ func (s *State) stepStandby(v View) Plan {
 	}
 
 	switch plan, found := v.verify(); {
+	case plan.Action == Preserve && v.GivenUp:
+		return s.copy(v, Plan{Action: Clone, Why: plan.Why})
 	case plan.Action == Preserve: // the server has not connected, so the right upstream can still continue its WAL
 		return Plan{Action: Hold, Why: plan.Why}
 	case found:
