@@ -297,7 +297,7 @@ func TestWritesOmitSelfChecks(t *testing.T) {
 	}
 	var idle uint64
 	a.await("two self-checks without a write between them", func() bool { idle = check(); return check() == idle }) // autovacuum may write
-	a.sql("CREATE TABLE t (i int)")
+	a.sql("CREATE TABLE written (i int)")
 	require.NotEqual(t, idle, check())
 }
 
