@@ -175,9 +175,7 @@ func (c *copies) rebuildSource(args []string) {
 	if c.backup == nil || !second.records.Follows() || first.records.Follows() {
 		return
 	}
-	for _, n := range second.nodes {
-		n.unconfirmed = max(n.held[0].lsn, 1)
-	}
+	second.noteSourceLoss()
 	for _, n := range first.nodes {
 		n.eraseDisk()
 		n.site = first

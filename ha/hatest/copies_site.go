@@ -127,3 +127,11 @@ func (s mountedStore) Watch(ctx context.Context, prefix string) <-chan dcs.Updat
 	}()
 	return updates
 }
+
+// noteSourceLoss records that the source of a standby cluster is losing WAL. The guarantee does not
+// cover what the nodes have received most recently.
+func (s *site) noteSourceLoss() {
+	for _, n := range s.nodes {
+		n.unconfirmed = max(n.held[0].lsn, 1)
+	}
+}

@@ -333,6 +333,9 @@ func (c *copies) startByHand(args []string) {
 		c.requireOperator(s, "WAL was damaged during other trouble")
 	}
 	s.undisturbed, s.lostWAL = false, s.lostWAL || size > 0
+	if size > 0 && s.other.records.Follows() {
+		s.other.noteSourceLoss()
+	}
 	_ = c.cluster.DamageWAL(n.name, pg.LSN(size)) // the server has data
 	c.forgetDestroyedCommits(s)
 	// The cluster continues without the damaged commits. The other copies must still survive.
