@@ -21,6 +21,7 @@ type blocker struct {
 
 var blockers = []blocker{
 	{(*simulation).blockedByRestoredStore, (*simulation).rebuildWithoutStaleNodes},
+	{(*simulation).blockedByUnknownTimeline, (*simulation).rebuildWithoutPromotedNodes},
 	{(*simulation).blockedInMaintenance, (*simulation).forceMaintenanceOff},
 	{(*simulation).blockedByNoData, (*simulation).startLostHosts},
 	{(*simulation).blockedByLostCopies, (*simulation).forceFailover},
@@ -111,6 +112,29 @@ func (s *simulation) rebuildWithoutStaleNodes() {
 	for _, name := range strays { // they ignore an empty store until they restart
 		if boot := s.world.host(name).Crash(); boot != nil {
 			boot()
+		}
+	}
+	s.operate(func(ctx context.Context, d *console) error {
+		return d.rebuild(ctx, func(node string) bool { return s.world.host(node).Down })
+	})
+}
+
+// blockedByUnknownTimeline detects that the records cannot be rebuilt because a server was promoted by
+// hand. Its timeline could also belong to a term that the other nodes have missed.
+func (s *simulation) blockedByUnknownTimeline() string {
+	promoted := func(name string) bool { return s.world.host(name).disk.Strayed != 0 }
+	if !s.staleStore || !slices.ContainsFunc(s.core(), promoted) {
+		return ""
+	}
+	return "the store has lost records, and a server was promoted by hand"
+}
+
+func (s *simulation) rebuildWithoutPromotedNodes() {
+	for _, name := range s.core() {
+		if h := s.world.host(name); h.disk.Strayed != 0 {
+			if boot := h.Crash(); boot != nil {
+				s.world.After(checkBlockedEvery, newDigest().Str("boot").Str(name), nil, boot)
+			}
 		}
 	}
 	s.operate(func(ctx context.Context, d *console) error {

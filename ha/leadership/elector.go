@@ -250,7 +250,8 @@ func (e *Elector) view(now record.Cluster) election.View {
 	clk, news := e.cfg.Clock.Now(), len(view.Votes)+present(now)
 	// A long gap between steps, as in maintenance mode or a store outage, does not count as time in
 	// which others could have voted.
-	if mark != e.seen || news != e.news || clk.Sub(e.looked) > e.cfg.Timing.ElectionTimeout/2 {
+	longGap := max(e.cfg.Timing.ElectionTimeout/2, e.cfg.Timing.Observe+e.cfg.Timing.Request)
+	if mark != e.seen || news != e.news || clk.Sub(e.looked) > longGap {
 		e.news, e.quiet = news, clk
 	}
 	e.looked = clk

@@ -272,7 +272,8 @@ func (p *Rebuild) mergeHistories(all []record.Remembered) error {
 	}
 	for _, h := range p.Now.Members {
 		if r := h.Value.Remembers; h.Value.Timeline > newest && (r == nil || !isStray(*r, p.Now)) {
-			return fmt.Errorf("%s is on timeline %s, but the cached histories end at timeline %s", h.Name, h.Value.Timeline, newest)
+			return fmt.Errorf("%s is on timeline %s, but the cached histories end at timeline %s; "+
+				"if that server was promoted by hand, stop its agent and exclude it with pghad rebuild-records --without", h.Name, h.Value.Timeline, newest)
 		}
 	}
 	p.History = p.History.With(record.Term{
