@@ -3,6 +3,7 @@ package hatest
 import (
 	"strconv"
 
+	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/pg"
 )
@@ -23,8 +24,13 @@ func (s *simulation) damage(h *host) (undo func()) {
 	if !s.mayDestroy() || s.servers.cluster.DamageData(h.name) != nil {
 		return nil
 	}
-	s.destroyed[s.member(h.name)], s.damaged[s.member(h.name)] = true, true
+	s.destroyed[s.member(h.name)] = true
 	return func() {}
+}
+
+// isCorrupt reports whether a member's data exists, but its server cannot start.
+func (s *simulation) isCorrupt(m quorum.Member) bool {
+	return s.servers.cluster.Server(m.Node).Corrupt && s.member(m.Node) == m
 }
 
 // damageWAL implements "damage-wal NODE BYTES server|agent". The server crashes and loses the tail

@@ -268,7 +268,7 @@ func (s *simulation) blockedByDoubt() string {
 		switch {
 		case s.isPermanentlyOff(m.Node):
 			down = m.Node
-		case s.isOff(m) || s.damaged[m]:
+		case s.isOff(m) || s.isCorrupt(m):
 		case s.world.host(m.Node).disk.Doubt != "":
 			voters, doubtful = voters+1, m.Node
 		case m == recorded.Primary:

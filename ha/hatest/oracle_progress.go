@@ -69,7 +69,7 @@ func (s *simulation) ableNodes() []string {
 	}
 	var healthy []string
 	for _, h := range s.world.machines() {
-		if h.Alive() && s.linked(h.name, storeHost) && !s.damaged[s.member(h.name)] && !h.disk.Ahead {
+		if h.Alive() && s.linked(h.name, storeHost) && !s.isCorrupt(s.member(h.name)) && !h.disk.Ahead {
 			healthy = append(healthy, h.name)
 		}
 	}

@@ -81,13 +81,12 @@ func (s *simulation) forceFailover() {
 	best, held := "", pg.Position{}
 	for _, name := range s.core() {
 		server := s.servers.cluster.Server(name)
-		local := s.world.host(name).disk
-		usable := server.Data && !s.damaged[s.member(name)] && !local.BelowFloor() && local.Strayed == 0
+		usable := s.hasData(name) && s.world.host(name).disk.Strayed == 0
 		if usable && server.Held.Compare(held) > 0 {
 			best, held = name, server.Held
 		}
 	}
-	down := func(m quorum.Member) bool { return s.isOff(m) || s.damaged[m] }
+	down := func(m quorum.Member) bool { return s.isOff(m) || s.isCorrupt(m) }
 	s.operate(func(ctx context.Context, d *console) error { return d.failover(ctx, best, true, down) })
 }
 
@@ -145,11 +144,16 @@ func (s *simulation) rebuildWithoutPromotedNodes() {
 // blockedByNoData detects that the faults have destroyed the data on all remaining hosts, so that
 // the only copy is on a host that the plan leaves powered off.
 func (s *simulation) blockedByNoData() string {
-	hasData := func(name string) bool { return s.servers.cluster.Server(name).Data && !s.damaged[s.member(name)] }
-	if slices.ContainsFunc(s.core(), hasData) {
+	if slices.ContainsFunc(s.core(), s.hasData) {
 		return ""
 	}
 	return "no running host has usable data"
+}
+
+// hasData reports whether a node has data from which a server can start and become consistent.
+func (s *simulation) hasData(name string) bool {
+	server := s.servers.cluster.Server(name)
+	return server.Data && !server.Corrupt && !s.world.host(name).disk.BelowFloor()
 }
 
 // startLostHosts powers on the hosts that the plan leaves off. They must then recover as well.

@@ -142,10 +142,9 @@ type simulation struct {
 	hosts    []string // the hosts that clients connect to
 	// destroyed holds the copies of the data that a fault has destroyed or made unreliable.
 	destroyed map[quorum.Member]bool
-	corrupted map[string]dcs.KV      // original values of corrupted records, by key
-	damaged   map[quorum.Member]bool // destroyed copies whose data exists but cannot start
-	stateLost map[string]bool        // nodes that have lost their local state but not their data
-	faulty    []string               // the host (or the store) affected by each active incident
+	corrupted map[string]dcs.KV // original values of corrupted records, by key
+	stateLost map[string]bool   // nodes that have lost their local state but not their data
+	faulty    []string          // the host (or the store) affected by each active incident
 	// lastResume is when an operator last requested the end of maintenance mode.
 	lastResume time.Duration
 	// lastCancel is when an operator last canceled a scheduled switchover.
@@ -175,7 +174,7 @@ func newSimulation(w *world, plan Plan) (*simulation, error) {
 	if err := plan.checkNames(); err != nil {
 		return nil, err
 	}
-	s := &simulation{world: w, plan: plan, timing: plan.slowest(), destroyed: map[quorum.Member]bool{}, corrupted: map[string]dcs.KV{}, damaged: map[quorum.Member]bool{}, workload: newNoise(plan.Seed, streamWorkload)}
+	s := &simulation{world: w, plan: plan, timing: plan.slowest(), destroyed: map[quorum.Member]bool{}, corrupted: map[string]dcs.KV{}, workload: newNoise(plan.Seed, streamWorkload)}
 	s.Injector = simworld.NewInjector(w.World, scene{s})
 	var err error
 	if s.keys, err = record.NewKeys("service", cluster); err != nil {
@@ -381,7 +380,7 @@ func (s *simulation) blockedByDamage() string {
 	recorded, sure, damaged := s.records.Quorum.Value, 0, ""
 	for _, m := range recorded.D() {
 		switch own := s.member(m.Node) == m; {
-		case own && s.damaged[m]:
+		case own && s.isCorrupt(m):
 			damaged = m.Node
 		case own && slices.Contains(s.core(), m.Node) && s.world.host(m.Node).disk.Doubt == "":
 			if sure++; m == recorded.Primary {
@@ -440,7 +439,7 @@ func (s *simulation) blockedByNoFailover() string {
 		return ""
 	}
 	voters := slices.DeleteFunc(s.records.Quorum.Value.D(), func(m quorum.Member) bool {
-		return !slices.Contains(s.core(), m.Node) || s.member(m.Node) != m || s.damaged[m]
+		return !slices.Contains(s.core(), m.Node) || s.member(m.Node) != m || s.isCorrupt(m)
 	})
 	best, held := "", pg.Position{}
 	for _, m := range voters {
@@ -482,7 +481,7 @@ func (s *simulation) blockedByLostCopies() string {
 	left := 0
 	for _, m := range recorded.D() {
 		h := s.world.host(m.Node)
-		if h == nil || !slices.Contains(s.core(), m.Node) || h.disk.Member(m.Node) != m || s.damaged[m] {
+		if h == nil || !slices.Contains(s.core(), m.Node) || h.disk.Member(m.Node) != m || s.isCorrupt(m) {
 			continue
 		}
 		if m == recorded.Primary {

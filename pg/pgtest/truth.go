@@ -23,6 +23,7 @@ type Server struct {
 	Held     pg.Position
 	Replayed pg.LSN // replay position of a standby
 	Data     bool   // the data directory is complete
+	Corrupt  bool   // the data is damaged, so the server cannot start
 	Kept     bool   // a previous data directory is retained; see pg.Rebuilder.CloneBeside
 
 	Receiver  string // node that the walreceiver streams from, or ""
@@ -54,7 +55,7 @@ func (s *server) truth() Server {
 		Node: s.Name, Process: s.ended, Role: pg.RoleUnknown, Generation: s.generation, Refusal: s.refusal,
 		Origin: s.origin, Slots: s.disk.slotNames(),
 		Held: pg.Position{Timeline: w.timelineAt(w.durable), LSN: w.durable}, Data: s.disk.complete() == nil,
-		Kept: s.disk.kept != nil, Signal: s.disk.signal,
+		Corrupt: s.disk.damaged, Kept: s.disk.kept != nil, Signal: s.disk.signal,
 	}
 	p := s.proc
 	if p == nil {
