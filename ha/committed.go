@@ -153,7 +153,8 @@ func (f *follower) prove(ctx context.Context, up pg.Upstream, local pg.Fingerpri
 // compareWAL also uses the newest fingerprint from before that connection, and checks that the files
 // still have the last record that the server replayed.
 func (f *follower) compareWAL(ctx context.Context, view follow.View, up pg.Upstream) (differs string, err error) {
-	shared, replayed := view.Shared(), pg.Position{Timeline: view.Holds().Timeline, LSN: view.Server.Replayed}
+	shared, replayed := view.Shared(), view.Holds()
+	replayed.LSN = min(replayed.LSN, view.Server.Replayed) // the server may have restarted with less WAL since its status was read
 	if found, err := f.fingerprint(ctx, replayed); err == nil && found.Digest != "" && found.Position.LSN != replayed.LSN {
 		return fmt.Sprintf("the WAL that it replayed up to %s has been overwritten", replayed.LSN), nil
 	}
