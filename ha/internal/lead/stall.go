@@ -80,7 +80,9 @@ type Replica struct {
 func Replacement(recorded quorum.Config, replicas []Replica) string {
 	voters := 0
 	for _, r := range replicas {
-		if r.Votes {
+		// The record of a node that has crashed remains for a TTL, so there must be a sign of life.
+		reached := func(other Replica) bool { return other.CutOff && slices.Contains(other.Reaches, r.Node) }
+		if r.Votes && (r.CutOff || slices.ContainsFunc(replicas, reached)) {
 			voters++
 		}
 	}

@@ -66,6 +66,8 @@ func TestReplacement(t *testing.T) {
 		"one may not win":                 {recorded(1, 2), []lead.Replica{with(b, func(r *lead.Replica) { r.MayWin = false }), c}, "c"},
 		"too few votes":                   {recorded(1, 2), []lead.Replica{b, with(c, noVote)}, ""},
 		"a former member can acknowledge": {recorded(1, 1), []lead.Replica{b, with(c, noVote)}, "b"},
+		"a voter has crashed":             {recorded(1, 3), []lead.Replica{b, c, {Node: "d", Votes: true}}, ""},
+		"a voter is reachable":            {recorded(1, 3), []lead.Replica{b, cutOff("c", "b", "d"), {Node: "d", Votes: true}}, "b"},
 		"two nodes":                       {recorded(1, 1), []lead.Replica{cutOff("b")}, ""},
 		"five nodes, one link":            {recorded(2, 4), []lead.Replica{b, c, cutOff("d"), cutOff("e")}, ""},
 		"five nodes, three connected":     {recorded(2, 4), []lead.Replica{b, c, cutOff("d", "b"), cutOff("e")}, "b"},
