@@ -131,6 +131,9 @@ func (c *copies) cloneNode(args []string) {
 
 func (c *copies) removeClone() {
 	if c.spare.enabled {
+		if home := c.spare.home; home.lockedBy == c.spare && len(home.records.Quorum.Value.Members) == 0 {
+			c.requireOperator(home, "the clone had the only recorded copy of the data")
+		}
 		c.stopAgents(c.spare.home, []*siteNode{c.spare})
 		c.spare.eraseDisk()
 		if c.spare.reconnect != nil {

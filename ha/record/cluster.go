@@ -390,6 +390,11 @@ func (c Cluster) SeenBy(timeline pg.Timeline, flushed pg.LSN, senders []pg.Walse
 			}
 		}
 	}
+	// Even without a standby, no crash takes a primary back to an earlier timeline.
+	start, primary := pg.Position{Timeline: timeline, LSN: lineage.Begin(timeline)}, recorded.Primary
+	if primary.Node != "" && start.LSN != 0 && start.Compare(seen[primary.String()]) > 0 {
+		seen[primary.String()] = start
+	}
 	return seen
 }
 

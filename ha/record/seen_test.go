@@ -50,3 +50,12 @@ func TestSeenByCountsOnlyStandbys(t *testing.T) {
 		})
 	}
 }
+
+// TestSeenByWithoutStandbys verifies that a primary is known to have reached its own timeline.
+func TestSeenByWithoutStandbys(t *testing.T) {
+	t.Parallel()
+	var c record.Cluster
+	c.History.Value = record.History{{ID: 1, Primary: "a", Timeline: 1}, {ID: 2, Primary: "a", Timeline: 2, Parent: 1, SwitchAt: 100}}
+	c.Quorum.Value.Config = quorum.Config{Mode: quorum.ModeAsync, Primary: quorum.Member{Node: "a", Incarnation: "1"}}
+	require.Equal(t, map[string]pg.Position{"a.1": {Timeline: 2, LSN: 100}}, c.SeenBy(2, 200, nil))
+}
