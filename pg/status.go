@@ -105,6 +105,7 @@ type Status struct {
 	Slots    []string    // physical replication slots, sorted
 	// SlotsFrom maps each slot to the oldest LSN that it retains, or to zero if it retains no WAL.
 	SlotsFrom map[string]LSN
+	Logical   Logical  // logical slots and subscriptions
 	GateOpen  bool     // whether client access is open
 	Pending   []string // settings that are pending a restart, sorted
 	// Overridden lists the managed settings that were overridden by ALTER SYSTEM or in a
@@ -219,6 +220,31 @@ type SyncView struct {
 	Setting SyncSetting
 	Flush   LSN // pg_current_wal_flush_lsn() in the same sample; zero on a standby
 	Senders []Walsender
+}
+
+// FlushedBy returns the highest LSN of the primary that enough standbys of a setting have flushed, or
+// zero if too few of them are connected. For an empty setting, that is the primary's flush position.
+func (v SyncView) FlushedBy(setting SyncSetting) LSN {
+	if setting.Empty() {
+		return v.Flush
+	}
+	var flushed []LSN
+	for _, name := range setting.Names {
+		var positions []LSN
+		for _, sender := range v.Senders {
+			if sender.Name == name {
+				positions = append(positions, sender.Flush)
+			}
+		}
+		if len(positions) > 0 { // only one connection with this name can be the member, so the lowest position counts
+			flushed = append(flushed, slices.Min(positions))
+		}
+	}
+	if len(flushed) < setting.K {
+		return 0
+	}
+	slices.Sort(flushed)
+	return min(v.Flush, flushed[len(flushed)-setting.K])
 }
 
 // OnDisk describes the data directory of a stopped server, based on the control file and the WAL.

@@ -105,6 +105,7 @@ type Config struct {
 	// SyncSlots makes a standby synchronize its primary's logical replication slots, so that their
 	// consumers miss no changes after a failover or switchover. It enables sync_replication_slots
 	// and hot_standby_feedback unless the user has set them. It has no effect before PostgreSQL 17.
+	// A program that uses ha.Node or calls KeepConsumers does not need it.
 	SyncSlots bool
 
 	// MemberSlotsTTL is how long EnsureSlots keeps a node's slot after it is no longer requested.

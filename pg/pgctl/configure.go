@@ -342,9 +342,7 @@ func (c *configuration) currentSyncView(ctx context.Context) (pg.SyncView, error
 func (c *configuration) syncView(ctx context.Context) (view pg.SyncView, settled bool, err error) {
 	var row []string
 	err = c.sessions.withProbe(ctx, "run query", func(p *probe) (err error) {
-		row, err = p.Row(ctx, `SELECT current_setting('synchronous_standby_names'),
- CASE WHEN pg_is_in_recovery() THEN '0/0' ELSE pg_current_wal_flush_lsn() END,
- `+sendersQuery+`, current_setting('`+conf.RevisionParameter+`', true)`)
+		row, err = p.Row(ctx, "SELECT "+syncViewColumns+", current_setting('"+conf.RevisionParameter+"', true)")
 		// If the session now shows a different revision than when it was opened, it has reloaded
 		// the configuration, possibly before the postmaster did.
 		settled = err == nil && row[3] == p.shown && c.settings.confirm(p.shown)
@@ -353,16 +351,25 @@ func (c *configuration) syncView(ctx context.Context) (view pg.SyncView, settled
 	if err != nil {
 		return view, false, err
 	}
+	view, err = parseSyncView(row)
+	return view, settled, err
+}
+
+// syncViewColumns is the select list that parseSyncView parses.
+const syncViewColumns = `current_setting('synchronous_standby_names'),
+ CASE WHEN pg_is_in_recovery() THEN '0/0' ELSE pg_current_wal_flush_lsn() END, ` + sendersQuery
+
+func parseSyncView(row []string) (view pg.SyncView, err error) {
 	if view.Setting, err = pg.ParseSyncSetting(row[0]); err != nil {
-		return view, settled, err
+		return view, err
 	}
 	if view.Flush, err = pg.ParseLSN(row[1]); err != nil {
-		return view, settled, err
+		return view, err
 	}
 	if row[2] != "" {
 		var senders senderRows
 		err = json.Unmarshal([]byte(row[2]), &senders)
 		view.Senders = senders.sorted()
 	}
-	return view, settled, err
+	return view, err
 }

@@ -19,6 +19,7 @@ var (
 	_ pg.StreamChecker     = (*Controller)(nil)
 	_ pg.AccessKeeper      = (*Controller)(nil)
 	_ pg.WALComparer       = (*Controller)(nil)
+	_ pg.ConsumerKeeper    = (*Controller)(nil)
 	_ pg.Retainer          = (*Controller)(nil)
 	_ pg.Pinger            = (*Controller)(nil)
 	_ pg.DeadlineSetter    = (*Controller)(nil)
@@ -49,6 +50,7 @@ type Controller struct {
 	peers        *peers
 	role         *replicationRole
 	slots        *slotKeeper
+	consumers    *consumerKeeper
 	conflicts    *conflicts
 	launcher     *launcher
 	gate         *gate
@@ -89,6 +91,7 @@ func assemble(cfg Config, lock *os.File) *Controller {
 	c.peers = &peers{base: b, credentials: c.credentials}
 	c.role = &replicationRole{base: b, settings: c.settings, server: c.server, sessions: c.sessions, credentials: c.credentials, peers: c.peers}
 	c.slots = newSlotKeeper(b, c.archiver, c.server, c.sessions)
+	c.consumers = &consumerKeeper{base: b, settings: c.settings, config: c.config, server: c.server, sessions: c.sessions, slots: &c.slots.keeper}
 	c.conflicts = &conflicts{base: b, sessions: c.sessions}
 	c.launcher = &launcher{
 		base: b, opLock: c.opLock, settings: c.settings, config: c.config, archiver: c.archiver, server: c.server, sessions: c.sessions,
@@ -120,7 +123,7 @@ func assemble(cfg Config, lock *os.File) *Controller {
 	}
 	c.observer = &observer{base: b, settings: c.settings, config: c.config, archiver: c.archiver, server: c.server, sessions: c.sessions}
 	c.selfChecks = &selfChecks{base: b, sessions: c.sessions}
-	c.server.background = []*backgroundTask{&c.promoter.checkpoints, &c.slots.logical.work}
+	c.server.background = []*backgroundTask{&c.promoter.checkpoints, &c.slots.logical.work, &c.consumers.work}
 	return c
 }
 
@@ -290,6 +293,7 @@ func (c *Controller) Close() error {
 	c.promoter.checkpoints.End()
 	c.launcher.zeroFill.End()
 	c.slots.logical.work.End()
+	c.consumers.work.End()
 	c.tasks.Wait()
 	return errors.Join(c.server.runner.Close(), process.Unlock(c.lock))
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"sync"
 	"time"
@@ -48,8 +49,14 @@ func (s *sessions) connectTo(ctx context.Context, user, database string) (*clien
 
 // stream opens a local connection that also accepts replication commands.
 func (s *sessions) stream(ctx context.Context) (*pgconn.PgConn, error) {
+	return s.streamWith(ctx, nil)
+}
+
+// streamWith is like stream, with additional session settings.
+func (s *sessions) streamWith(ctx context.Context, extra map[string]string) (*pgconn.PgConn, error) {
 	settings := client.SettingsOf(s.cfg.version, true)
 	settings["replication"] = "database"
+	maps.Copy(settings, extra)
 	return s.dial(ctx, s.cfg.Superuser, s.cfg.Database, settings)
 }
 

@@ -193,6 +193,7 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 	status.Upstream = withoutPassword(row.Conninfo)
 	status.Senders = row.Senders.sorted()
 	status.Slots, status.SlotsFrom = slices.Sorted(maps.Keys(row.Slots)), row.Slots
+	status.Logical = row.Logical.status()
 	status.Pending = row.Settings.Pending
 	status.Overridden = slices.Concat(row.Settings.Overridden, o.config.files.Altered())
 	slices.Sort(status.Overridden)
@@ -288,6 +289,7 @@ SELECT json_build_object(
    FROM pg_stat_wal_receiver WHERE status IS DISTINCT FROM 'connecting'),
  'senders', ` + sendersQuery + `,
  'slots', (SELECT json_object_agg(slot_name, coalesce(restart_lsn, '0/0')) FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary),
+ 'logical', ` + logicalQuery + `,
  'settings', (SELECT json_build_object('pending', json_agg(name ORDER BY name) FILTER (WHERE pending_restart),
    'overridden', %s) FROM pg_settings)
 )::text FROM (SELECT pg_is_in_recovery() AS recovery) r`
@@ -324,6 +326,7 @@ type statusRow struct {
 	Receiver *receiverRow      `json:"receiver"`
 	Senders  senderRows        `json:"senders"`
 	Slots    map[string]pg.LSN `json:"slots"`
+	Logical  logicalRow        `json:"logical"`
 	Settings settingsRow       `json:"settings"`
 }
 
@@ -344,10 +347,10 @@ type receiverRow struct {
 }
 
 // sendersQuery reads the walsenders as one JSON value, which decodes into senderRows. It excludes
-// the connections that other controllers use only for queries.
+// the connections that other controllers use only for queries, and the one that holds pg.QuorumSlot.
 const sendersQuery = `(SELECT json_agg(json_build_object('pid', pid, 'name', application_name, 'state', state, 'flush', flush_lsn,
  'replay', replay_lsn, 'sync', sync_state, 'priority', sync_priority))
- FROM pg_stat_replication WHERE NOT (application_name = 'pghad' AND state = 'startup'))`
+ FROM pg_stat_replication WHERE NOT (application_name = 'pghad' AND state = 'startup') AND application_name <> '` + pg.QuorumSlot + `')`
 
 // senderRow is pg.Walsender with the JSON keys of sendersQuery.
 type senderRow struct {

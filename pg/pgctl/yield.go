@@ -121,7 +121,7 @@ func (y *yieldRun) sample(ctx context.Context, session *client.Session) error {
 		if err != nil {
 			return err
 		}
-		seen := &sender{pid: pid, name: row[1], started: row[3], flush: flush, streams: row[4] == "t"}
+		seen := &sender{pid: pid, name: row[1], started: row[3], flush: flush, streams: row[4] == "t", resumes: row[5] == "t"}
 		for _, old := range before {
 			if old.pid == seen.pid && old.started == seen.started && old.process != nil {
 				seen.process, seen.proven, old.process = old.process, true, nil
@@ -167,7 +167,7 @@ func (y *yieldRun) target() *sender {
 func (y *yieldRun) missing() int {
 	n, target := 0, y.target()
 	for _, s := range y.senders {
-		if s != target && s.streams && (s.flush < y.mark || !s.proven) {
+		if s != target && s.streams && (s.flush < y.mark && !s.resumes || !s.proven) {
 			n++
 		}
 	}
@@ -187,7 +187,7 @@ func (y *yieldRun) stop(ctx context.Context) error {
 	}
 	served, release := y.watch(ctx, target)
 	defer release()
-	lagging := func(s *sender) bool { return s.streams && s.flush < y.mark }
+	lagging := func(s *sender) bool { return s.resumes || s.streams && s.flush < y.mark }
 	ending := y.end(lagging, "standby was not caught up before the shutdown")
 	for until := c.clock.Now().Add(c.cfg.YieldPatience); ; {
 		timer := c.clock.Timer(y.pause(until, ending))
@@ -246,7 +246,7 @@ func (y *yieldRun) end(which func(*sender) bool, why string) int {
 			continue
 		}
 		found++
-		if !s.ending {
+		if !s.ending && !s.resumes {
 			y.c.log.Warn("terminating walsender", "pid", s.pid, "standby", s.name, "reason", why)
 		}
 		s.ending = true
@@ -265,14 +265,16 @@ type sender struct {
 	name    string
 	started string // start time, which detects PID reuse
 	streams bool   // it streams WAL; other walsenders exit with the client sessions
+	resumes bool   // it serves a failover slot, whose consumer gets the remaining changes from the new primary
 	flush   pg.LSN
 	process *process.Handle // nil if the process exited before it could be opened
 	proven  bool            // it was seen again after the handle was opened
 	ending  bool            // it has been sent SIGTERM
 }
 
-const yieldQuery = `SELECT pid, application_name, coalesce(flush_lsn, '0/0'), extract(epoch FROM backend_start), state IN ('catchup', 'streaming')
- FROM pg_stat_replication`
+const yieldQuery = `SELECT pid, application_name, coalesce(flush_lsn, '0/0'), extract(epoch FROM backend_start), state IN ('catchup', 'streaming'),
+ EXISTS (SELECT FROM pg_replication_slots s WHERE active_pid = pid AND to_jsonb(s) ->> 'failover' = 'true')
+ FROM pg_stat_replication WHERE application_name <> '` + pg.QuorumSlot + `'`
 
 func closeSenders(senders []*sender) {
 	for _, s := range senders {

@@ -64,6 +64,9 @@ type Replication struct {
 	Warnings []string
 	// Unread names the logical slots that have unread changes and no connected consumer.
 	Unread []string
+	// Stalled names the inactive slots in synchronized_standby_slots, if there are failover slots. Those
+	// can then not be advanced to the end of the WAL.
+	Stalled []string
 }
 
 // CheckReplication inspects the slots and subscriptions of the running server.
@@ -92,7 +95,11 @@ func (u *Upgrade) CheckReplication(ctx context.Context) (found Replication, err 
 			idle = append(idle, slot)
 		}
 	}
-	if found.Unread, _, err = u.unreadNow(ctx, s, idle); err != nil || u.version >= carriesSlots {
+	if found.Unread, _, err = u.unreadNow(ctx, s, idle); err != nil {
+		return found, err
+	}
+	if u.version >= carriesSlots {
+		found.Stalled, err = stalledSlots(ctx, s)
 		return found, err
 	}
 	rows, err := s.Rows(ctx, "SELECT subname, datname FROM pg_subscription JOIN pg_database d ON d.oid = subdbid ORDER BY 2, 1")
@@ -105,6 +112,19 @@ func (u *Upgrade) CheckReplication(ctx context.Context) (found Replication, err 
 				"afterward run ALTER SUBSCRIPTION with ENABLE, then with REFRESH PUBLICATION", row[0], row[1]))
 	}
 	return found, nil
+}
+
+func stalledSlots(ctx context.Context, s *client.Session) (names []string, _ error) {
+	rows, err := s.Rows(ctx, `SELECT name FROM regexp_split_to_table(lower(current_setting('synchronized_standby_slots')), '[\s,"]+') name
+ WHERE name <> '' AND name NOT IN (SELECT slot_name FROM pg_replication_slots WHERE active)
+ AND EXISTS (SELECT FROM pg_replication_slots WHERE failover)`)
+	if err != nil {
+		return nil, fmt.Errorf("could not check synchronized_standby_slots: %w", err)
+	}
+	for _, row := range rows {
+		names = append(names, row[0])
+	}
+	return names, nil
 }
 
 // ownSlotPrefix is the name prefix of the physical slots that pghad re-creates automatically.
@@ -176,8 +196,9 @@ func (u *Upgrade) StopWrites(ctx context.Context, discard bool) error {
 		return err
 	}
 	if u.version >= carriesSlots && (discard || len(unread) == 0) {
-		// pg_upgrade also rejects a slot whose unread transactions contain no changes.
-		if err := s.Exec(ctx, fmt.Sprintf(`SELECT pg_replication_slot_advance(slot_name, '%s') FROM pg_replication_slots
+		// pg_upgrade also rejects a slot whose unread transactions contain no changes. A failover slot
+		// waits for the standbys, so the statement needs a timeout.
+		if err := s.Exec(ctx, fmt.Sprintf(`SET statement_timeout = '1min'; SELECT pg_replication_slot_advance(slot_name, '%s') FROM pg_replication_slots
  WHERE slot_type = 'logical' AND NOT temporary AND wal_status <> 'lost' AND confirmed_flush_lsn < '%[1]s'`, end)); err != nil {
 			return fmt.Errorf("could not advance the logical slots: %w", err)
 		}

@@ -110,7 +110,7 @@ func (c *Files) conf(s State, user string) string {
 		b.WriteString(Setting{name, c.Parameters[name]}.String())
 	}
 	b.WriteString("\n" + managedMark)
-	for _, line := range slices.Concat(c.managed(s, userChoices(user)), c.override(user), c.requiredSettings(user), c.caSetting(user)) {
+	for _, line := range slices.Concat(c.logicalSettings(s, user), c.managed(s, userChoices(user)), c.override(user), c.requiredSettings(user), c.caSetting(user)) {
 		b.WriteString(line.String())
 	}
 	return b.String()
@@ -177,11 +177,6 @@ func (c *Files) managed(s State, chosen map[string]bool) []Setting {
 	}
 	if c.Version >= syncMethodVersion && host.SyncfsReportsErrors() && !c.userSets(syncMethod) && !chosen[syncMethod] {
 		lines = append(lines, Setting{syncMethod, syncMethodValue})
-	}
-	for _, name := range slotSyncParameters {
-		if c.SyncSlots && c.Version >= SyncedSlotsVersion && !c.userSets(name) && !chosen[name] {
-			lines = append(lines, Setting{name, "on"})
-		}
 	}
 	lines = append(lines, c.archiveSettings()...)
 	return append(lines, Setting{RevisionParameter, s.Shown()})
@@ -498,10 +493,14 @@ type State struct {
 	// NoDelay makes the server replay WAL immediately, regardless of recovery_min_apply_delay and
 	// max_standby_streaming_delay, until it is next pointed at an upstream.
 	NoDelay bool `json:"no_delay,omitempty"`
+	// StandbySlots is the value of synchronized_standby_slots, and SyncSlots makes a standby synchronize
+	// the failover slots of its upstream.
+	StandbySlots string `json:"standby_slots,omitempty"`
+	SyncSlots    bool   `json:"sync_slots,omitempty"`
 }
 
 // StateOf reconstructs a State from the content of a managed settings file. The result has the
-// file's synchronous setting, the next revision, no upstream, and client access closed. The
+// file's synchronous settings, the next revision, no upstream, and client access closed. The
 // complete result reports whether the file still contains its revision line, which follows the
 // other managed settings.
 func StateOf(managed string) (next State, complete bool) {
@@ -509,6 +508,8 @@ func StateOf(managed string) (next State, complete bool) {
 		switch name, value := SplitSetting(line); name {
 		case "synchronous_standby_names":
 			next.Sync = value
+		case standbySlotsParameter:
+			next.StandbySlots = value
 		case RevisionParameter:
 			revision, err := strconv.ParseUint(value, 10, 64)
 			next.Revision, complete = revision+1, err == nil

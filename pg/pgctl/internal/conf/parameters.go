@@ -158,13 +158,6 @@ func QuoteSetting(value string) string {
 // initZero is the parameter that is disabled while State.SkipZeroFill is set.
 const initZero = "wal_init_zero"
 
-// SyncedSlotsVersion is the first PostgreSQL version that can synchronize logical slots to
-// standbys.
-const SyncedSlotsVersion = 170000
-
-// slotSyncParameters are the parameters that enable slot synchronization.
-var slotSyncParameters = []string{"hot_standby_feedback", "sync_replication_slots"}
-
 // Lines formats parameters as a configuration file.
 func Lines(parameters map[string]string) string {
 	var b strings.Builder

@@ -45,7 +45,7 @@ func userChoices(text string) map[string]bool {
 	chosen := make(map[string]bool)
 	for line := range strings.Lines(text) {
 		name, value := SplitSetting(line)
-		if _, ours := defaultParameters[name]; ours || name == syncMethod || name == slotLimit || slices.Contains(slotSyncParameters, name) {
+		if _, ours := defaultParameters[name]; ours || name == syncMethod || name == slotLimit || slices.Contains(logicalParameters, name) {
 			chosen[name] = true
 		}
 		switch name {

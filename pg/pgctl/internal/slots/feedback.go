@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/pghad/pghad/pg"
@@ -70,30 +69,13 @@ func (k *Manager) sendFeedback(ctx context.Context, slot string, at pg.LSN) erro
 		return err
 	}
 	defer conn.Conn().Close() //nolint:errcheck // a failed close loses no data
-	// Before version 15, the server rejects START_REPLICATION unless this command has run.
-	if _, err := conn.Exec(ctx, "IDENTIFY_SYSTEM").ReadAll(); err != nil {
-		return client.WithCause(ctx, err)
+	if err := startStreaming(ctx, conn, slot, at); err != nil {
+		return err
 	}
-	conn.Frontend().Send(&pgproto3.Query{String: "START_REPLICATION SLOT " + client.QuoteIdentifier(slot) + " PHYSICAL " + at.String()})
+	conn.Frontend().Send(&pgproto3.CopyData{Data: emptyFeedback})
+	conn.Frontend().Send(&pgproto3.CopyDone{})
 	if err := conn.Frontend().Flush(); err != nil {
 		return client.WithCause(ctx, err)
 	}
-	for {
-		message, err := conn.ReceiveMessage(ctx)
-		if err != nil {
-			return client.WithCause(ctx, err)
-		}
-		switch message := message.(type) {
-		case *pgproto3.CopyBothResponse:
-			conn.Frontend().Send(&pgproto3.CopyData{Data: emptyFeedback})
-			conn.Frontend().Send(&pgproto3.CopyDone{})
-			if err := conn.Frontend().Flush(); err != nil {
-				return client.WithCause(ctx, err)
-			}
-		case *pgproto3.ReadyForQuery: // the server has processed the feedback
-			return nil
-		case *pgproto3.ErrorResponse:
-			return pgconn.ErrorResponseToPgError(message)
-		}
-	}
+	return receiveUntil[*pgproto3.ReadyForQuery](ctx, conn) // the server has processed the feedback
 }

@@ -72,15 +72,23 @@ func (k *Manager) remove(ctx context.Context, s *client.Session, slot pg.Slot, r
 	return k.drop(ctx, s, slot.Name)
 }
 
-// dropUnsynced drops the failover slots that are left over from when this standby was a primary.
+// DropUnsynced drops the failover slots that are left over from when this standby was a primary.
 // PostgreSQL stops synchronizing all slots if it finds a local slot that has the name of a failover
 // slot but was not created by synchronization.
+func (k *Manager) DropUnsynced(ctx context.Context, s *client.Session) error {
+	existing, err := read(ctx, s)
+	if err != nil {
+		return err
+	}
+	return k.dropUnsynced(ctx, s, existing)
+}
+
 func (k *Manager) dropUnsynced(ctx context.Context, s *client.Session, existing map[string]row) error {
 	for _, name := range slices.Sorted(maps.Keys(existing)) {
 		if row := existing[name]; !row.blocksSync || row.active {
 			continue
 		}
-		k.Log.Warn("dropping logical slot created while this server was the primary, because it would block slot synchronization", "slot", name)
+		k.Log.Info("dropping logical slot created while this server was the primary, because it would block slot synchronization", "slot", name)
 		if err := k.drop(ctx, s, name); err != nil {
 			return fmt.Errorf("replication slot %s: %w", name, err)
 		}

@@ -16,7 +16,7 @@ type row struct {
 	limit            pg.LSN // the furthest LSN that the slot can be advanced to
 	lost             bool   // its WAL was removed; newer versions refuse to use it
 	synced           bool   // synchronized from the primary, for use after a promotion
-	blocksSync       bool   // its existence blocks slot synchronization
+	blocksSync       bool   // a failover slot on a standby that was not synchronized
 	holdsXmin        bool   // it holds an xmin from hot_standby_feedback
 	standby          bool   // the server is a standby
 }
@@ -44,6 +44,6 @@ func read(ctx context.Context, s *client.Session) (map[string]row, error) {
 const query = `SELECT slot_name, slot_type, active, coalesce(restart_lsn, '0/0'),
  CASE WHEN r.recovery THEN coalesce(pg_last_wal_replay_lsn(), '0/0') ELSE pg_current_wal_flush_lsn() END,
  coalesce(wal_status, ''), coalesce(to_jsonb(s) ->> 'synced', 'false'),
- r.recovery AND r.syncs AND to_jsonb(s) ->> 'failover' = 'true' AND to_jsonb(s) ->> 'synced' = 'false',
+ r.recovery AND to_jsonb(s) ->> 'failover' = 'true' AND to_jsonb(s) ->> 'synced' = 'false',
  xmin IS NOT NULL OR catalog_xmin IS NOT NULL, r.recovery
- FROM pg_replication_slots s, (SELECT pg_is_in_recovery() AS recovery, coalesce(current_setting('sync_replication_slots', true), '') = 'on' AS syncs) r`
+ FROM pg_replication_slots s, (SELECT pg_is_in_recovery() AS recovery) r`
