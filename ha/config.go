@@ -188,7 +188,8 @@ func (n *Node) assemble() error {
 		return err
 	}
 	n.observer = &observer{env: e}
-	slots, source := &slotManager{env: e}, &sourceCluster{env: e}
+	n.consumers = &consumerManager{env: e}
+	slots, source := &slotManager{env: e, consumers: n.consumers}, &sourceCluster{env: e}
 	accessKeeper, _ := cfg.Postgres.(AccessKeeper)
 	prober, _ := cfg.Peers.(PeerProber)
 	n.access = &reach.Access{Keeper: accessKeeper, Timing: cfg.Timing, Clock: cfg.Clock, Logger: cfg.Logger}
@@ -235,9 +236,9 @@ type Settings struct {
 	Tags record.Tags
 	// Slots lists permanent replication slots, in addition to the slots that the nodes keep for
 	// each other. They are never dropped, and they retain WAL for their consumers. Physical slots
-	// exist on every node and advance with the primary's. Logical slots exist only on the primary,
-	// and are created again after a failover or switchover. The Advance and Absent fields are
-	// ignored.
+	// exist on every node and advance with the primary's. Logical slots are created on the primary.
+	// PostgreSQL 17 and later synchronize them to the standbys. On older versions, they are created
+	// again after a failover or switchover. The Advance and Absent fields are ignored.
 	Slots []pg.Slot
 	// Source lists the servers that a standby cluster replicates from. Each entry needs Host and
 	// Port. Slot optionally names the physical replication slot that the server keeps for this

@@ -506,7 +506,7 @@ func (f *follower) keepFollowing(ctx context.Context, v observation, term follow
 	if routine.PresetSync {
 		f.presetSync(ctx)
 	}
-	f.slots.update(ctx, v.records, v.server)
+	f.slots.update(ctx, v.records, v.server, f.server.following.Node)
 	f.access.SetTargets(ctx, f.targets(v.records, term))
 	// Client access comes last, so that invalid client rules do not keep the node out of the quorum.
 	var err error
@@ -620,7 +620,7 @@ func (f *follower) maintenanceStep(ctx context.Context, v observation, why strin
 	}
 	if f.replicaState(v).Eligible() {
 		f.publisher.takeMemberLock(ctx)
-		f.slots.update(ctx, v.records, v.server)
+		f.slots.update(ctx, v.records, v.server, f.server.following.Node)
 	} else {
 		f.publisher.releaseMemberLock(ctx)
 	}

@@ -37,11 +37,14 @@ func (l *leader) serve(ctx context.Context, v observation) (time.Duration, error
 		return soon, err
 	}
 	pause = min(pause, soon)
-	l.slots.update(ctx, v.records, v.server)
+	l.slots.update(ctx, v.records, v.server, "")
 	l.activeTerm.others = v.records.Members
 	busy, err := l.track(ctx, l.quorumSeen(v.records), v.server.Generation)
 	if err != nil {
 		return shortPause, err
+	}
+	if v.server.GateOpen { // until then, an election may still replace the WAL of an earlier term
+		l.slots.consumers.tracker.Store(l.activeTerm.tracker)
 	}
 	status, open := l.status(v.records, v.server)
 	if open || busy {
@@ -67,6 +70,9 @@ func (l *leader) status(records record.Cluster, server pg.Status) (status record
 	}
 	status = record.Status{Term: term.Term, Gate: gate, Tracker: term.tracking, Stalled: l.stalled(), CannotCommit: term.cannotCommit}
 	status.Committed = l.observer.committed(records)
+	if len(server.Logical.Slots)+len(server.Logical.Subscriptions) > 0 {
+		status.Logical = server.Logical
+	}
 	status.Spared, status.Beside, open = term.spares.Answer(leadership.SparesSeen{
 		Office: term.Office, Records: records, Server: server, Admitted: term.state.Admitted || server.GateOpen,
 	})
@@ -284,7 +290,7 @@ func (l *leader) requestSwitchover(ctx context.Context, to string) error {
 	}
 	ctx, cancel := l.request(ctx, "requesting a switchover")
 	defer cancel()
-	_, err = operator.ScheduleSwitchover(ctx, admin.SwitchoverRequest{From: l.cfg.Name, To: to, By: "full disk on " + l.cfg.Name})
+	_, err = operator.ScheduleSwitchover(ctx, admin.SwitchoverRequest{From: l.cfg.Name, To: to, By: "full disk on " + l.cfg.Name, AbandonSlots: true})
 	if err != nil && !errors.Is(err, admin.ErrRefused) {
 		return fmt.Errorf("request a switchover: %w", err)
 	}

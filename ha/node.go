@@ -37,13 +37,14 @@ import (
 type Node struct {
 	*env
 
-	observer  *observer       // reads the server's status and the store
-	server    *server         // starts and stops the local server
-	leader    *leader         // active while this node is the leader
-	follower  *follower       // active otherwise: follows, votes or waits
-	standby   *standbyCluster // active in a standby cluster
-	publisher *publisher      // publishes this node's state
-	promises  *promises       // promises not to vote, and the primary's failure detector
+	observer  *observer        // reads the server's status and the store
+	server    *server          // starts and stops the local server
+	leader    *leader          // active while this node is the leader
+	follower  *follower        // active otherwise: follows, votes or waits
+	standby   *standbyCluster  // active in a standby cluster
+	publisher *publisher       // publishes this node's state
+	promises  *promises        // promises not to vote, and the primary's failure detector
+	consumers *consumerManager // protects the consumers of failover slots
 	access    *reach.Access
 	peers     *reach.Peers
 	duplicate *duplicateDetector
@@ -530,7 +531,7 @@ func (n *Node) handOverAtExit(ctx context.Context) error {
 	ctx, cancel := timectx.With(ctx, n.cfg.Clock, operator.SwitchoverBound(), "switchover before exit")
 	defer cancel()
 	defer context.AfterFunc(ctx, n.notify)()
-	n.leader.exitSwitchover, err = operator.ScheduleSwitchover(ctx, admin.SwitchoverRequest{From: n.cfg.Name, By: "shutdown of " + n.cfg.Name})
+	n.leader.exitSwitchover, err = operator.ScheduleSwitchover(ctx, admin.SwitchoverRequest{From: n.cfg.Name, By: "shutdown of " + n.cfg.Name, AbandonSlots: true})
 	if err != nil {
 		return err
 	}

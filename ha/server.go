@@ -203,16 +203,19 @@ func (s *starts) ended(err error, now time.Time, t Timing) {
 type slotManager struct {
 	*env
 
-	state   slots.State
-	trouble string // the last logged error
+	state     slots.State
+	trouble   string // the last logged error
+	consumers *consumerManager
 }
 
 // update updates the slots if an update is due. A slot that cannot be created now is retried
-// after the next observation.
-func (k *slotManager) update(ctx context.Context, records record.Cluster, server pg.Status) {
+// after the next observation. The upstream argument is the node that the server streams from, or "".
+func (k *slotManager) update(ctx context.Context, records record.Cluster, server pg.Status, upstream string) {
 	view := slots.View{
 		Now: k.cfg.Clock.Now(), Every: k.cfg.Timing.RenewEvery, Name: k.cfg.Name, Records: records, Server: server, Wanted: k.settings.Slots,
+		FollowsPrimary: upstream != "" && upstream == records.Leader.Holder,
 	}
+	k.consumers.update(ctx, view)
 	plan := k.state.Step(view)
 	if plan.Why == "" {
 		return

@@ -172,7 +172,7 @@ func (n *Node) warnings() []string {
 	if n.cfg.Warnings != nil {
 		own = append(own, n.cfg.Warnings()...)
 	}
-	return slices.Concat(n.peers.Warnings(), n.access.Warnings(), n.leader.warnings(), own)
+	return slices.Concat(n.peers.Warnings(), n.access.Warnings(), n.leader.warnings(), n.consumers.warnings(), own)
 }
 
 // Intervals for publishing and logging the progress of a copy, as multiples of Timing.Observe.

@@ -26,7 +26,7 @@ func statusNode(log slog.Handler) *Node {
 	}
 	return &Node{
 		env: e, observer: &observer{env: e}, server: &server{env: e}, leader: &leader{env: e}, publisher: &publisher{env: e}, follower: &follower{env: e},
-		access: &reach.Access{}, peers: &reach.Peers{}, duplicate: &duplicateDetector{env: e},
+		access: &reach.Access{}, peers: &reach.Peers{}, duplicate: &duplicateDetector{env: e}, consumers: &consumerManager{env: e},
 	}
 }
 

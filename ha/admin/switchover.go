@@ -39,6 +39,10 @@ type SwitchoverRequest struct {
 	// Prepare is the timeout for the target to catch up while the primary still accepts writes.
 	// Zero means the election timeout. A large checkpoint or a lagging replica needs more time.
 	Prepare time.Duration
+
+	// AbandonSlots allows a target that has not synchronized all failover slots after a brief wait. The
+	// consumers of those slots must then copy the data again.
+	AbandonSlots bool
 }
 
 // ErrNoStream means that a switchover was refused because the target is not streaming from the
@@ -61,6 +65,8 @@ type SwitchoverPreview struct {
 	Target     string                 // the node that would take over
 	Candidates []switchover.Candidate // all quorum members except the primary, sorted by name
 	Copies     []CutCopy              // the clones and rewinds that would be interrupted, sorted by node
+	// LocalSlots lists the primary's logical replication slots that no other node can have.
+	LocalSlots []string
 	// Standby is true in a standby cluster. From is then the standby leader, there is no term, and
 	// no server is promoted.
 	Standby bool
@@ -158,6 +164,11 @@ func previewSwitchover(c record.Cluster, req SwitchoverRequest) (SwitchoverPrevi
 		return p, err
 	}
 	p.Target, p.Copies = target.Node, copiesFrom(c, p.From)
+	for _, slot := range c.Status.Value.Logical.Slots {
+		if !slot.Failover && !slot.Invalid {
+			p.LocalSlots = append(p.LocalSlots, slot.Name)
+		}
+	}
 	return p, nil
 }
 
@@ -218,7 +229,7 @@ func hasAgent(c record.Cluster, m quorum.Member) bool {
 func candidatesOf(c record.Cluster) []switchover.Candidate {
 	var primary pg.Status
 	if status := c.Status.Value; status.Leader == c.Leader.Holder && status.Term == c.Failover.Value.ID {
-		primary.Flushed, primary.Senders = status.Flushed, c.Replics.Value.Senders
+		primary.Flushed, primary.Senders, primary.Logical = status.Flushed, c.Replics.Value.Senders, status.Logical
 	}
 	return clusterstate.Candidates(c, primary)
 }
@@ -278,7 +289,7 @@ func (o *Operator) scheduling(now record.Cluster, req SwitchoverRequest, id stri
 	keys := o.cfg.Keys
 	request := record.Switchover{
 		Format: record.Format, Hostname: preview.From, Timeline: preview.Timeline, Destination: req.To,
-		ID: id, By: req.By, At: o.now(), Prepare: record.Duration(req.Prepare),
+		ID: id, By: req.By, At: o.now(), Prepare: record.Duration(req.Prepare), AbandonSlots: req.AbandonSlots,
 	}
 	if target, _ := preview.Candidate(preview.Target); preview.Standby {
 		request.Target = target.Member

@@ -23,6 +23,7 @@ type switchoverBody struct {
 	At        string `json:"scheduled_at"`
 
 	AllowDataLoss bool `json:"allow_data_loss"`
+	AbandonSlots  bool `json:"abandon_slots"`
 }
 
 // newPrimary is the response to a successful switchover or failover.
@@ -62,7 +63,7 @@ func readSwitchover(o command) (switchoverBody, error) {
 // handOver requests a switchover and, unless it is scheduled for later, waits for it to finish.
 func (h *Handler) handOver(ctx context.Context, o command, body switchoverBody) (commandResult, error) {
 	operator := h.cfg.Operator
-	ask := admin.SwitchoverRequest{From: body.Leader, To: body.Candidate, By: o.by}
+	ask := admin.SwitchoverRequest{From: body.Leader, To: body.Candidate, By: o.by, AbandonSlots: body.AbandonSlots}
 	if body.At != "" {
 		var err error
 		if ask.At, err = parseScheduleTime("scheduled_at", body.At, h.cfg.Wall()); err != nil {

@@ -194,6 +194,7 @@ func (c *SwitchoverCoordinator) Idle(now record.Cluster) bool {
 func requested(s record.Switchover) switchover.Request {
 	return switchover.Request{
 		Hostname: s.Hostname, Timeline: s.Timeline, Destination: s.Destination, Due: s.Due, Tolerance: time.Duration(s.Tolerance),
+		AbandonSlots: s.AbandonSlots,
 	}
 }
 

@@ -55,6 +55,7 @@ pghad_election_duration_seconds histogram
 pghad_elections_total counter
 pghad_hung gauge
 pghad_last_change_timestamp_seconds gauge cause
+pghad_logical_slot_survives_failover gauge database risk slot
 pghad_member_flush_lag_bytes gauge member
 pghad_member_replay_lag_bytes gauge member
 pghad_outage_duration_seconds histogram cause
@@ -130,6 +131,8 @@ func primary() ha.NodeStatus {
 		{Name: "b", Rec: record.Rec[record.Member]{Value: record.Member{Incarnation: "1", Received: 10, Replayed: 10}}},
 		{Name: "c", Rec: record.Rec[record.Member]{Value: record.Member{Incarnation: "1", Received: 3000, Replayed: 2000}}},
 	}
+	records.Failover.Value.ID = 3
+	records.Status.Value = record.Status{Leader: "a", Term: 3, Logical: pg.Logical{Slots: []pg.LogicalSlot{{Name: "cdc", Database: "app"}}}}
 	records.History.Value = record.History{
 		{ID: 1, Primary: "a", At: "2026-01-01T00:00:00Z", Cause: record.CauseCreated},
 		{ID: 2, Primary: "b", At: "2026-01-01T00:00:01Z", Cause: record.CauseFailover},
@@ -161,8 +164,9 @@ func TestPrimary(t *testing.T) {
 		"pghad_member_flush_lag_bytes,member=b": 96, "pghad_member_replay_lag_bytes,member=b": 100,
 		"pghad_member_flush_lag_bytes,member=c": 1096, "pghad_member_replay_lag_bytes,member=c": 2096,
 		"pghad_slot_retained_wal_bytes,slot=pghad_b": 0, "pghad_slot_retained_wal_bytes,slot=pghad_d": 4000, "pghad_slot_retained_wal_bytes,slot=lost": 0,
-		"pghad_last_change_timestamp_seconds,cause=created":  float64(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC).Unix()),
-		"pghad_last_change_timestamp_seconds,cause=failover": float64(time.Date(2026, 1, 1, 0, 0, 2, 0, time.UTC).Unix()),
+		"pghad_logical_slot_survives_failover,database=app,risk=version,slot=cdc": 0,
+		"pghad_last_change_timestamp_seconds,cause=created":                       float64(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC).Unix()),
+		"pghad_last_change_timestamp_seconds,cause=failover":                      float64(time.Date(2026, 1, 1, 0, 0, 2, 0, time.UTC).Unix()),
 	} {
 		require.Contains(t, got, name)
 		require.InDelta(t, want, got[name], 0, name)

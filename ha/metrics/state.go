@@ -6,6 +6,7 @@ import (
 
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -71,6 +72,10 @@ func stateGauges() []gauge {
 			read: readSlots,
 		},
 		{
+			name: "pghad_logical_slot_survives_failover", help: "1 if the consumer of a logical replication slot could continue after a failover; otherwise the risk label gives the reason.",
+			labels: []string{"slot", "database", "risk"}, read: readLogicalSlots,
+		},
+		{
 			name: "pghad_last_change_timestamp_seconds", help: "Time of the last change of primary for each cause, in seconds since the Unix epoch.", labels: []string{"cause"},
 			read: readHistory,
 		},
@@ -133,6 +138,15 @@ func readSlots(v view, emit func(float64, ...string)) {
 			from = end
 		}
 		emit(float64(max(end, from)-from), slot)
+	}
+}
+
+func readLogicalSlots(v view, emit func(float64, ...string)) {
+	if !v.isPrimary() || v.Records == nil {
+		return
+	}
+	for _, slot := range clusterstate.LogicalSlots(*v.Records) {
+		emit(number(slot.Survives), slot.Name, slot.Database, slot.Risk)
 	}
 }
 

@@ -32,6 +32,9 @@ type Term struct {
 	// it. Otherwise it is zero. A node with a higher committed position has commits that the records
 	// never knew about.
 	Covers pg.Position
+	// LostSlots is the comma-separated list of the former primary's logical replication slots that this
+	// term's primary did not have.
+	LostSlots string
 }
 
 // Cause is the reason why a term began. The values are stable.
@@ -138,15 +141,16 @@ func (h History) Reused(timeline pg.Timeline) History {
 }
 
 type termExtra struct {
-	Term     uint64      `json:"term"`
-	Timeline pg.Timeline `json:"timeline"`
-	Begins   uint64      `json:"begins,omitempty"`
-	Loss     *Loss       `json:"loss,omitempty"`
-	Cause    Cause       `json:"cause,omitempty"`
-	Report   *Report     `json:"report,omitempty"`
-	Origin   string      `json:"origin,omitempty"`
-	Nonce    string      `json:"nonce,omitempty"`
-	Covers   pg.Position `json:"covers,omitzero"`
+	Term      uint64      `json:"term"`
+	Timeline  pg.Timeline `json:"timeline"`
+	Begins    uint64      `json:"begins,omitempty"`
+	Loss      *Loss       `json:"loss,omitempty"`
+	Cause     Cause       `json:"cause,omitempty"`
+	Report    *Report     `json:"report,omitempty"`
+	Origin    string      `json:"origin,omitempty"`
+	Nonce     string      `json:"nonce,omitempty"`
+	Covers    pg.Position `json:"covers,omitzero"`
+	LostSlots string      `json:"lost_slots,omitempty"`
 }
 
 // MarshalJSON encodes the entry in the format described for History.
@@ -160,7 +164,7 @@ func (t Term) MarshalJSON() ([]byte, error) {
 	case t.Cause == CauseSwitchover:
 		reason = string(t.Cause)
 	}
-	return json.Marshal([]any{t.Parent, uint64(t.SwitchAt), reason, t.At, t.Primary, termExtra{t.ID, t.Timeline, uint64(t.Begins), t.Loss, t.Cause, t.Report, t.Origin, t.Nonce, t.Covers}})
+	return json.Marshal([]any{t.Parent, uint64(t.SwitchAt), reason, t.At, t.Primary, termExtra{t.ID, t.Timeline, uint64(t.Begins), t.Loss, t.Cause, t.Report, t.Origin, t.Nonce, t.Covers, t.LostSlots}})
 }
 
 // UnmarshalJSON decodes the format that MarshalJSON writes.
@@ -184,7 +188,7 @@ func (t *Term) UnmarshalJSON(data []byte) error {
 	}
 	t.SwitchAt, t.ID, t.Timeline, t.Loss = pg.LSN(lsn), extra.Term, extra.Timeline, extra.Loss
 	t.Begins, t.Cause, t.Report, t.Origin = pg.LSN(extra.Begins), extra.Cause, extra.Report, extra.Origin
-	t.Nonce, t.Covers = extra.Nonce, extra.Covers
+	t.Nonce, t.Covers, t.LostSlots = extra.Nonce, extra.Covers, extra.LostSlots
 	return nil
 }
 

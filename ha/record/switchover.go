@@ -57,6 +57,9 @@ type Switchover struct {
 	// default is the election timeout.
 	Prepare Duration `json:"prepare,omitempty"`
 
+	// AbandonSlots allows a target that lacks failover slots of the primary.
+	AbandonSlots bool `json:"abandon_slots,omitempty"`
+
 	Term   uint64        `json:"term,omitempty"`   // the term in which the primary accepted the request
 	Target quorum.Member `json:"target,omitzero"`  // the node that takes over
 	Next   uint64        `json:"next,omitempty"`   // the target's term; set at the commit point

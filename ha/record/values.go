@@ -219,6 +219,8 @@ type Member struct {
 	// Preserved is the reason why the node does not replicate and leaves its data alone until an
 	// operator decides, or "". The node may hold commits that its upstream lacks.
 	Preserved string `json:"preserved,omitempty"`
+	// SyncedSlots lists the failover slots that a standby could serve after a promotion.
+	SyncedSlots []string `json:"synced_slots,omitempty"`
 	// Warnings lists problems on the node that have no effect yet.
 	Warnings []string  `json:"warnings,omitempty"`
 	Sampled  time.Time `json:"sampled"`
@@ -371,6 +373,8 @@ type Status struct {
 	// Slots maps each permanent physical slot on the leader to the position from which it retains
 	// WAL. Other nodes advance their copies of the slot to that position.
 	Slots map[string]pg.LSN `json:"slots,omitempty"`
+	// Logical describes the primary's logical slots and subscriptions. It is zero if there are none.
+	Logical pg.Logical `json:"logical,omitzero"`
 	// Source is the upstream server of a standby leader. It is nil in other clusters.
 	Source *Source `json:"source,omitempty"`
 	// Downstream lists the nodes that have streamed from this standby leader since it became the

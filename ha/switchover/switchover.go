@@ -53,6 +53,10 @@ func (p Phase) Open() bool {
 // more than MaxLag per second, the limit is one second of WAL instead.
 const MaxLag = 1 << 20
 
+// slotPatience is how long a switchover waits for failover slots that it may abandon. It waits twice as
+// long before it fails for their sake.
+const slotPatience = 7 * time.Second
+
 // DefaultTolerance is how late a scheduled switchover may start by default.
 const DefaultTolerance = 5 * time.Minute
 
@@ -66,6 +70,9 @@ type Candidate struct {
 	NoFailover bool   // it may not become the leader
 	BelowFloor bool   // it has not reached its minimum recovery point
 	Unknown    bool   // its record is unreadable or belongs to another incarnation
+	// MissingSlots is the comma-separated list of the primary's failover slots that it has not
+	// synchronized.
+	MissingSlots string
 }
 
 // fault returns the reason why a node cannot be the target regardless of its lag, or "".
@@ -105,6 +112,9 @@ type Request struct {
 	Destination string        // the target; "" selects the best candidate
 	Due         time.Time     // the scheduled time; zero means immediately
 	Tolerance   time.Duration // how long after Due it may start; 0 means DefaultTolerance
+	// AbandonSlots lets the switchover proceed if the target still lacks failover slots after a brief
+	// wait. Otherwise it fails.
+	AbandonSlots bool
 }
 
 // Waits reports whether the request is not due yet at the wall-clock time now.
@@ -264,8 +274,22 @@ func decideScheduled(v View) Plan {
 
 func decidePreparing(v View) Plan {
 	why := targetProblem(v)
-	if _, ok := v.target(); !ok {
+	target, ok := v.target()
+	if !ok {
 		return Plan{Action: Fail, Why: why}
+	}
+	lacks := target.Member.Node + " has not synchronized these logical replication slots: " + target.MissingSlots
+	patience := min(v.Prepare/2, slotPatience)
+	if !v.Request.AbandonSlots {
+		patience = min(v.Prepare, 2*slotPatience)
+	}
+	switch {
+	case why != "" || target.MissingSlots == "":
+	case v.Elapsed <= patience:
+		why = lacks
+	case !v.Request.AbandonSlots:
+		return Plan{Action: Fail, Why: lacks + "; a slot is synchronized only while its consumer is running; " +
+			"start the consumers and retry, or give up the slots with pghad switchover --abandon-slots"}
 	}
 	if why == "" && !v.Prepared && v.Elapsed > v.Prepare {
 		why = "the checkpoint has not finished"
@@ -316,8 +340,9 @@ func Impossible(primary quorum.Member, candidates []Candidate, destination strin
 }
 
 // Choose returns the target of a switchover. If destination is not "", it is the target. Otherwise
-// Choose prefers streaming candidates that have caught up, then the highest priority, then the
-// lowest lag. It returns false if no eligible candidate is streaming.
+// Choose prefers streaming candidates that have all failover slots, then those that have caught up,
+// then the highest priority, then the lowest lag. It returns false if no eligible candidate is
+// streaming.
 func Choose(candidates []Candidate, destination string) (quorum.Member, bool) {
 	possible := slices.DeleteFunc(slices.Clone(candidates), func(c Candidate) bool {
 		return c.fault() != "" || !c.Streams || destination != "" && c.Member.Node != destination
@@ -327,6 +352,7 @@ func Choose(candidates []Candidate, destination string) (quorum.Member, bool) {
 	}
 	best := slices.MinFunc(possible, func(a, b Candidate) int {
 		return cmp.Or(
+			cmp.Compare(min(len(a.MissingSlots), 1), min(len(b.MissingSlots), 1)),
 			cmp.Compare(lagRank(a), lagRank(b)),
 			cmp.Compare(b.Priority, a.Priority),
 			cmp.Compare(a.Lag+a.ReplayLag, b.Lag+b.ReplayLag),

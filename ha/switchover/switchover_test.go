@@ -155,3 +155,26 @@ func TestDecide(t *testing.T) {
 		})
 	}
 }
+
+func TestMissingSlots(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		abandon bool
+		elapsed time.Duration
+		want    switchover.Action
+	}{
+		"waits":                 {false, 10 * time.Second, switchover.Wait},
+		"refuses":               {false, 15 * time.Second, switchover.Fail},
+		"waits although agreed": {true, time.Second, switchover.Wait},
+		"abandons":              {true, 10 * time.Second, switchover.Stop},
+	} {
+		v := scheduled()
+		accepted(switchover.Preparing)(&v)
+		v.Candidates[0].MissingSlots, v.Request.AbandonSlots = "cdc", c.abandon
+		v.Prepared, v.Prepare, v.Elapsed = true, time.Minute, c.elapsed
+		require.Equal(t, c.want, switchover.Decide(v).Action, name)
+	}
+	v := scheduled()
+	v.Request.Destination, v.Candidates[0].MissingSlots, v.Candidates[0].Priority = "", "cdc", 9
+	require.Equal(t, member("c"), switchover.Decide(v).Target, "the best candidate has the slots")
+}

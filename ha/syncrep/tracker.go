@@ -137,6 +137,7 @@ type QuorumTracker struct {
 	away      map[quorum.Member]time.Time // since when each member has been down; never iterated
 	writes    uint64                      // counts setting changes, to detect an outdated job
 	job       *checkpointJob              // nil if none has been started
+	required  requirements                // see Confirmed
 }
 
 // NewQuorumTracker validates cfg and returns a QuorumTracker.
@@ -298,6 +299,7 @@ func (t *QuorumTracker) observe(ctx context.Context) (quorum.View, error) {
 		return quorum.View{}, err
 	}
 	rec := t.seen.Record
+	t.required.set(rec.Setting(), sync.Setting)
 	view := quorum.View{
 		Recorded: rec.Config, Sync: sync, Progress: t.progress,
 		Mode: t.cfg.Mode, Strict: t.cfg.Strict, MaxK: t.cfg.MaxK, MaxLag: t.cfg.MaxLag,

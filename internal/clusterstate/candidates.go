@@ -1,6 +1,8 @@
 package clusterstate
 
 import (
+	"strings"
+
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/switchover"
 	"github.com/pghad/pghad/pg"
@@ -15,6 +17,7 @@ func Candidates(now record.Cluster, primary pg.Status) []switchover.Candidate {
 		if info, ok := now.Member(m.Node); ok && info.Incarnation == m.Incarnation {
 			c.Unknown = false
 			c.Priority, c.NoFailover, c.BelowFloor = info.Priority, info.NoFailover, info.Floor != nil
+			c.MissingSlots = strings.Join(primary.Logical.Lacking(info.SyncedSlots), ", ")
 		}
 		for _, s := range primary.Senders {
 			if s.Name == m.String() && s.State == "streaming" {

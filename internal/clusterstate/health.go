@@ -28,24 +28,28 @@ type HealthWarning struct {
 
 // These are the values of HealthWarning.Code.
 const (
-	warnNoWrites        = "no_writes"
-	warnMaintenance     = "maintenance"
-	warnNodeDown        = "node_down"
-	warnStandbys        = "standbys"
-	warnCandidates      = "candidates"
-	warnStoreMemberDown = "store_member_down"
-	warnStoreMembers    = "store_members"
-	warnStrictOff       = "strict_off"
-	warnConfigDiffers   = "config_differs"
-	warnPreserved       = "preserved"
-	warnStray           = "stray"
+	warnNoWrites         = "no_writes"
+	warnMaintenance      = "maintenance"
+	warnNodeDown         = "node_down"
+	warnStandbys         = "standbys"
+	warnCandidates       = "candidates"
+	warnStoreMemberDown  = "store_member_down"
+	warnStoreMembers     = "store_members"
+	warnStrictOff        = "strict_off"
+	warnConfigDiffers    = "config_differs"
+	warnPreserved        = "preserved"
+	warnStray            = "stray"
+	warnLogicalSlot      = "logical_slot"
+	warnSlotsLost        = "logical_slots_lost"
+	warnConsumersStalled = "consumers_stalled"
+	warnSubscription     = "subscription"
 )
 
 // HealthCodes returns all values of HealthWarning.Code.
 func HealthCodes() []string {
 	return []string{
 		warnNoWrites, warnMaintenance, warnNodeDown, warnStandbys, warnCandidates, warnStoreMemberDown, warnStoreMembers, warnStrictOff, warnConfigDiffers,
-		warnPreserved, warnStray,
+		warnPreserved, warnStray, warnLogicalSlot, warnSlotsLost, warnConsumersStalled, warnSubscription,
 	}
 }
 
@@ -93,6 +97,7 @@ func (r Reading) Health() Health {
 		h.Tolerated = min(h.Tolerated, r.storeTolerance(&h))
 	}
 	r.compareSettings(&h)
+	r.checkLogical(&h)
 	for _, stray := range r.Strays {
 		h.warnf(warnStray, "%s", stray)
 	}

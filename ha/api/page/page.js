@@ -113,6 +113,15 @@ function showElection(election) {
   $("election").replaceChildren(...parts);
 }
 
+function showSlots(slots) {
+  $("slots").hidden = !slots.length;
+  $("slot-list").replaceChildren(...slots.map((slot) => {
+    const name = `${slot.name} (database ${slot.database}, ${slot.active ? "consumer connected" : "no consumer"})`;
+    return slot.survives_failover ? element("li", `${name} survives a failover.`)
+      : element("li", `${name} would not survive a failover: ${slot.why}.`, { class: "trouble" });
+  }));
+}
+
 function showActions(cluster, why) {
   const buttons = [];
   const add = (label, title, warning, path, options) => {
@@ -201,6 +210,7 @@ async function update() {
     showNodes(cluster, why);
     showQuorum(why);
     showElection(why.election);
+    showSlots(why.logical_slots || []);
     showActions(cluster, why);
     state.seen = Date.now();
     $("seen").textContent = `As seen by ${state.self} at ${formatTime(state.seen)}`;

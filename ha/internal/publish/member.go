@@ -73,6 +73,9 @@ func (v View) member() record.Member {
 	}
 	m.Timeline, m.XlogLSN, m.Received, m.Replayed = held.Timeline, uint64(held.LSN), server.Received, server.Replayed
 	m.Server, m.Pending, m.NoRoom = server.Version, server.Pending, server.DiskFull != ""
+	if server.IsStandby() {
+		m.SyncedSlots = server.Logical.ValidFailoverSlots()
+	}
 	return m
 }
 
@@ -95,6 +98,7 @@ func (v View) awaited(next record.Member) string {
 		{"preserved data", (before.Preserved == "") != (next.Preserved == "")},
 		{"maintenance", before.Maintenance != next.Maintenance},
 		{"promised term", before.Pledge != next.Pledge},
+		{"synchronized slots", !slices.Equal(before.SyncedSlots, next.SyncedSlots)},
 		{"upstream", before.Follows != next.Follows},
 		{"missing primary", before.Missing != next.Missing},
 		{"unreachable primary", before.Unreachable != next.Unreachable || !slices.Equal(before.Reaches, next.Reaches)},

@@ -24,6 +24,8 @@ type View struct {
 	Records record.Cluster
 	Server  pg.Status
 	Wanted  []pg.Slot // the configured permanent slots
+	// FollowsPrimary is true if the server streams directly from the cluster's primary.
+	FollowsPrimary bool
 }
 
 // State records the last successful update of the slots.

@@ -36,13 +36,16 @@ const (
 	driverLibpq = "libpq"
 	driverPgx   = "pgx"
 	driverJDBC  = "jdbc"
+	// driverSubscription is for CREATE SUBSCRIPTION.
+	driverSubscription = "subscription"
 )
 
 // driverNotes holds, for each driver, the advice that the connection string cannot express.
 var driverNotes = map[string]string{
-	driverLibpq: "",
-	driverPgx:   "pgx has no connection parameter that detects a dead host; pass the pool's configuration to Follow in github.com/pghad/pghad/pgxha",
-	driverJDBC:  "socketTimeout detects a dead host, but it also fails any statement that takes longer; adjust it to your longest statement",
+	driverLibpq:        "",
+	driverPgx:          "pgx has no connection parameter that detects a dead host; pass the pool's configuration to Follow in github.com/pghad/pghad/pgxha",
+	driverSubscription: "add dbname, user and password, and create the subscription WITH (failover = true)",
+	driverJDBC:         "socketTimeout detects a dead host, but it also fails any statement that takes longer; adjust it to your longest statement",
 }
 
 func (a *app) dsn() *cobra.Command {
@@ -61,9 +64,10 @@ and connect_timeout, so the client skips hosts that are down.
 The default string works with both libpq and pgx, but an open connection can hang
 for minutes if its host loses power. --driver adds the settings that prevent this:
 
-  libpq  TCP keepalives and a TCP user timeout (psql, psycopg, Ruby, PHP)
-  pgx    the default string, for use with the Go package pgxha
-  jdbc   a JDBC URL with a socket timeout
+  libpq         TCP keepalives and a TCP user timeout (psql, psycopg, Ruby, PHP)
+  pgx           the default string, for use with the Go package pgxha
+  jdbc          a JDBC URL with a socket timeout
+  subscription  the CONNECTION string of a subscription to this cluster
 
 If the nodes verify each other's certificates, the client is set up to do the same;
 copy the sslrootcert file to the client's host.
@@ -76,7 +80,7 @@ Otherwise the client supplies its own user, database and password.`,
 		RunE: a.command(func(cmd *cobra.Command) error {
 			note, known := driverNotes[driver]
 			if !known && cmd.Flags().Changed("driver") {
-				return &usageError{fmt.Errorf("invalid --driver %q: expected libpq, pgx or jdbc", driver)}
+				return &usageError{fmt.Errorf("invalid --driver %q: expected libpq, pgx, jdbc or subscription", driver)}
 			}
 			c, servers, err := a.findServers(cmd.Context(), flags)
 			if err != nil {
@@ -110,7 +114,7 @@ Otherwise the client supplies its own user, database and password.`,
 	}
 	flags.add(cmd)
 	cmd.Flags().BoolVar(&asAddress, "url", false, "print a URL, including the user and password if this node has them")
-	cmd.Flags().StringVar(&driver, "driver", "", "add the settings with which `DRIVER` detects a dead host: libpq, pgx or jdbc")
+	cmd.Flags().StringVar(&driver, "driver", "", "add the settings with which `DRIVER` detects a dead host: libpq, pgx, jdbc or subscription")
 	return cmd
 }
 
@@ -233,6 +237,9 @@ func (s servers) parameters(escape func(string) string) []string {
 		// Keepalives cover a client that waits for a result, and the user timeout covers one whose
 		// request is unacknowledged. pgx would send these parameters to the server.
 		list = append(list, "keepalives_idle=1", "keepalives_interval=1", "keepalives_count=4", "tcp_user_timeout=5000")
+	case driverSubscription:
+		// A subscription ignores connect_timeout, so only the user timeout gets it past a dead host.
+		list = []string{list[0], "keepalives_idle=1", "keepalives_interval=1", "keepalives_count=3", "tcp_user_timeout=3000"}
 	case driverJDBC:
 		target := map[string]string{"read-write": "primary", "standby": "secondary", "any": "any"}[s.Session]
 		list = []string{"targetServerType=" + target, "connectTimeout=" + timeout, "socketTimeout=30", "tcpKeepAlive=true"}

@@ -66,10 +66,11 @@ func TestDriverStrings(t *testing.T) {
 	require.NoError(t, os.WriteFile(first.PasswordFile, []byte("a&b+\n"), 0o600))
 	const plain = "postgresql://shop%3Aeu:a%26b%2B@h:1/shop%3Aeu?target_session_attrs=standby&connect_timeout=2"
 	for driver, want := range map[string]string{
-		"":          plain,
-		driverPgx:   plain,
-		driverLibpq: plain + "&keepalives_idle=1&keepalives_interval=1&keepalives_count=4&tcp_user_timeout=5000",
-		driverJDBC:  "jdbc:postgresql://h:1/shop%3Aeu?targetServerType=secondary&connectTimeout=2&socketTimeout=30&tcpKeepAlive=true&user=shop%3Aeu&password=a%26b%2B",
+		"":                 plain,
+		driverPgx:          plain,
+		driverSubscription: strings.TrimSuffix(plain, "&connect_timeout=2") + "&keepalives_idle=1&keepalives_interval=1&keepalives_count=3&tcp_user_timeout=3000",
+		driverLibpq:        plain + "&keepalives_idle=1&keepalives_interval=1&keepalives_count=4&tcp_user_timeout=5000",
+		driverJDBC:         "jdbc:postgresql://h:1/shop%3Aeu?targetServerType=secondary&connectTimeout=2&socketTimeout=30&tcpKeepAlive=true&user=shop%3Aeu&password=a%26b%2B",
 	} {
 		got, err := servers{Hosts: []string{"h"}, Ports: []int{1}, Session: "standby", driver: driver}.url(first)
 		require.NoError(t, err)

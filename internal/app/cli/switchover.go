@@ -24,6 +24,7 @@ type switchoverFlags struct {
 	from    string
 	yes     bool
 	cancel  bool
+	abandon bool
 	timeout time.Duration // 0 means the sum of the phase timeouts
 
 	at        string // "" means immediately
@@ -43,6 +44,9 @@ longer under load, and is limited to one minute or the time that --timeout leave
 it. The primary then shuts down, within half the election timeout, and the target is
 promoted. Any failure before the handover leaves the cluster unchanged. The default
 --timeout is the sum of these limits, which is 1m25s with the default timing.
+
+The primary waits up to 14 seconds for the target to synchronize the logical replication
+slots that have the failover option, and then refuses unless --abandon-slots is given.
 
 If --timeout expires or you press Ctrl-C, the switchover is canceled if the primary has
 not started it yet. Otherwise it continues; see pghad why.
@@ -72,6 +76,7 @@ canceled or rolled back (the primary is unchanged); 2 usage or configuration err
 	f.StringVar(&flags.from, "from", "", "only switch over if `NODE` is the current primary")
 	f.BoolVarP(&flags.yes, "yes", "y", false, "do not ask for confirmation")
 	f.BoolVar(&flags.cancel, "cancel", false, "cancel a switchover that has not started yet")
+	f.BoolVar(&flags.abandon, "abandon-slots", false, "switch over even if the target lacks failover slots, whose consumers must then copy the data again")
 	addDuration(f, &flags.timeout, "timeout", 0, "maximum `DURATION` to wait, such as 1m; defaults to the sum of the phase timeouts")
 	f.StringVar(&flags.at, "at", "", "schedule the switchover for `TIME`, such as 2026-05-01T03:00:00Z (RFC 3339) or 03:00 (next occurrence in local time)")
 	addDuration(f, &flags.tolerance, "tolerance", 0, "with --at, the maximum `DURATION` by which the start may be late; defaults to 5m")
@@ -114,7 +119,7 @@ func parseScheduleTime(text string, now time.Time) (time.Time, error) {
 }
 
 func (a *app) runSwitchover(ctx context.Context, flags switchoverFlags) error {
-	req := admin.SwitchoverRequest{To: flags.to, Tolerance: flags.tolerance}
+	req := admin.SwitchoverRequest{To: flags.to, Tolerance: flags.tolerance, AbandonSlots: flags.abandon}
 	if err := flags.check(); err != nil {
 		return &usageError{err}
 	}
@@ -221,6 +226,16 @@ func (a *app) announce(c *client, p admin.SwitchoverPreview, req admin.Switchove
 	}
 	for _, cut := range p.Copies {
 		a.sayf("  warning   the clone of %s from %s (%d%% of %s done) will be interrupted and start over", cut.Node, p.From, cut.Progress.Percent(), bytesText(cut.Progress.Total))
+	}
+	if len(p.LocalSlots) > 0 {
+		a.sayf("  warning   these logical slots exist only on %s, so their consumers must copy the data again: %s", p.From, strings.Join(p.LocalSlots, ", "))
+	}
+	switch {
+	case target.MissingSlots == "":
+	case req.AbandonSlots:
+		a.sayf("  warning   these logical slots will be lost unless %s synchronizes them in time: %s", p.Target, target.MissingSlots)
+	default:
+		a.sayf("  waits     for %s to synchronize these logical slots: %s", p.Target, target.MissingSlots)
 	}
 	a.sayf("  impact    writes continue while %s catches up (at most %s); then all sessions on %s are terminated, and", p.Target, cmp.Or(req.Prepare, t.ElectionTimeout), p.From)
 	a.sayf("            writes are unavailable until %s is promoted (usually a second or two, at most %s)", p.Target, t.ElectionTimeout/2+t.ElectionTimeout)

@@ -35,6 +35,8 @@ type HistoryTerm struct {
 	// Replacement is the record.GenerationCause of a term that started with a data replacement, if
 	// it is still known.
 	Replacement string `json:"replacement,omitempty"`
+	// LostSlots lists the former primary's logical replication slots that this term's primary lacked.
+	LostSlots []string `json:"lost_slots,omitempty"`
 }
 
 // HistoryLoss describes the commits that may have been lost when a term started.
@@ -85,6 +87,7 @@ func BuildHistory(namespace, cluster string, records record.Cluster) History {
 		term := HistoryTerm{
 			ID: t.ID, Since: t.At, Primary: t.Primary, Timeline: t.Timeline, Parent: t.Parent, SwitchLSN: t.SwitchAt,
 			Cause: string(t.Cause), Loss: buildLoss(t.Loss), Report: buildReport(t.Report),
+			LostSlots: strings.Fields(strings.ReplaceAll(t.LostSlots, ",", "")),
 		}
 		if t.Cause == record.CauseReplaced {
 			cause := replacements[t.ID]
@@ -151,6 +154,9 @@ func WriteHistory(w io.Writer, p History) error {
 		loss := "none"
 		if t.Loss != nil {
 			loss = lossText(*t.Loss)
+		}
+		if len(t.LostSlots) > 0 {
+			loss += "; logical slots lost: " + strings.Join(t.LostSlots, ", ")
 		}
 		rows = append(rows, []string{
 			fmt.Sprint(t.ID), or(t.Since, "-"), t.Primary, t.Timeline.String(), begins, cause, loss,

@@ -68,6 +68,9 @@ func writeHead(text *strings.Builder, v View) {
 	for _, data := range dataLines(v.Data) {
 		line("data", "%s", data)
 	}
+	for _, slot := range v.LogicalSlots {
+		line("logical slot", "%s %s", slot.Name, slotFate(slot))
+	}
 }
 
 // shorten removes incarnation suffixes from the member names in a message.

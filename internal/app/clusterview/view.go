@@ -45,6 +45,8 @@ type View struct {
 	Data *Data `json:"data,omitempty"`
 	// Nodes lists every node that appears in any record, sorted by name.
 	Nodes []Node `json:"nodes"`
+	// LogicalSlots lists the primary's logical replication slots, sorted by name.
+	LogicalSlots []clusterstate.LogicalSlot `json:"logical_slots"`
 	// Problems lists unreadable or inconsistent records and the nodes' warnings.
 	Problems []string `json:"problems"`
 

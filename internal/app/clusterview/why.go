@@ -25,13 +25,14 @@ type Explanation struct {
 	// not. It is "" if the leader has not reported yet.
 	Gate string `json:"gate"`
 	// Quorum is null before the cluster has been created.
-	Quorum      *QuorumDetail   `json:"quorum"`
-	Election    *ElectionDetail `json:"election"` // null if there has been none
-	Switchover  *Switchover     `json:"switchover"`
-	Maintenance *Maintenance    `json:"maintenance"`
-	Data        *Data           `json:"data,omitempty"` // see View
-	Nodes       []NodeStatus    `json:"nodes"`          // every node in any record, sorted by name
-	Problems    []string        `json:"problems"`
+	Quorum       *QuorumDetail              `json:"quorum"`
+	Election     *ElectionDetail            `json:"election"` // null if there has been none
+	Switchover   *Switchover                `json:"switchover"`
+	Maintenance  *Maintenance               `json:"maintenance"`
+	Data         *Data                      `json:"data,omitempty"` // see View
+	Nodes        []NodeStatus               `json:"nodes"`          // every node in any record, sorted by name
+	LogicalSlots []clusterstate.LogicalSlot `json:"logical_slots"`  // see View
+	Problems     []string                   `json:"problems"`
 }
 
 // Lock describes a lock. Holder is "" if the lock is free.
@@ -100,14 +101,15 @@ func Explain(namespace, cluster string, reading clusterstate.Reading) Explanatio
 			buildLock("epoch_manager", records.EpochManager),
 			buildLock("switchover/lock", records.SwitchoverLock),
 		},
-		Quorum:      buildQuorumDetail(records),
-		Switchover:  buildSwitchover(records),
-		Maintenance: buildMaintenance(records),
-		Data:        buildData(records),
-		Nodes:       []NodeStatus{},
-		Problems:    problems(records),
-		Verdict:     reading.Judge(),
-		Health:      reading.Health(),
+		Quorum:       buildQuorumDetail(records),
+		Switchover:   buildSwitchover(records),
+		Maintenance:  buildMaintenance(records),
+		Data:         buildData(records),
+		Nodes:        []NodeStatus{},
+		LogicalSlots: clusterstate.LogicalSlots(records),
+		Problems:     problems(records),
+		Verdict:      reading.Judge(),
+		Health:       reading.Health(),
 	}
 	for _, name := range clusterstate.Nodes(records) {
 		e.Nodes = append(e.Nodes, buildNodeStatus(reading, name, e.Verdict))

@@ -35,6 +35,7 @@ func WriteExplanation(w io.Writer, e Explanation) error {
 	writeSwitchover(&text, e.Switchover)
 	writeMaintenance(&text, e)
 	writeNodeStatuses(&text, e)
+	writeLogicalSlots(&text, e.LogicalSlots)
 	heading(&text, "health")
 	fmt.Fprintln(&text, "  "+healthLine(e.Health))
 	for _, warning := range e.Health.Warnings {

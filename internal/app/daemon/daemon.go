@@ -352,7 +352,6 @@ func controllerConfig(cfg *config.Config, at address, binDir string, logger *slo
 		RequireSSL:          p.Replication.Encrypted(),
 		Parameters:          p.Parameters,
 		HBA:                 p.HBA,
-		SyncSlots:           hasLogicalSlots(cfg),
 		Ident:               p.Ident,
 		MonitorUser:         p.MonitorUser,
 		SelfCheckTimeout:    p.SelfCheckTimeout,

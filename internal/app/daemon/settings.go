@@ -315,7 +315,7 @@ func (s *settings) reconfigure(ctx context.Context, effective *config.Config, re
 
 func serverSettings(cfg *config.Config) pgctl.Settings {
 	p := cfg.Postgres
-	return pgctl.Settings{Parameters: p.Parameters, HBA: p.HBA, SyncSlots: hasLogicalSlots(cfg), ReplicationPassword: p.Replication.Password.Reveal()}
+	return pgctl.Settings{Parameters: p.Parameters, HBA: p.HBA, ReplicationPassword: p.Replication.Password.Reveal()}
 }
 
 // isPermanent reports whether a retry of reconfigure would fail with the same error.

@@ -248,6 +248,10 @@ func (u *upgrader) check(ctx context.Context) (warnings []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+	if len(replication.Stalled) > 0 {
+		return nil, refused("upgrade", "the failover slots are waiting for these inactive slots in synchronized_standby_slots: "+strings.Join(replication.Stalled, ", ")+
+			"; start pghad here, wait until a replica is streaming, and then stop pghad again")
+	}
 	warnings = replication.Warnings
 	if u.request.Check {
 		for _, name := range replication.Unread {

@@ -120,7 +120,7 @@ func TestPage(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "page")
 	// The browser can starve the nodes for longer than the short request timeout of the other tests.
-	c := startAs(t, testbed.ClusterConfig{Timing: ha.Timing{}.Defaults()}, "etcd", 3)
+	c := startAs(t, testbed.ClusterConfig{Timing: ha.Timing{}.Defaults(), Parameters: map[string]string{"wal_level": "logical"}}, "etcd", 3)
 	b := startBrowser(c)
 	records, err := c.Records(c.waitCtx())
 	require.NoError(t, err)
@@ -131,6 +131,9 @@ func TestPage(t *testing.T) {
 	}
 	b.await("Primary: a")
 	b.await("As seen by c")
+	c.superuser("a", "SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')")
+	b.await("cdc (database postgres, no consumer) would not survive a failover")
+	c.superuser("a", "SELECT pg_drop_replication_slot('cdc')")
 	require.NoError(t, b.run("window.loadedOnce = true", nil))
 
 	// Use only the keyboard. The first action is the switchover to b.

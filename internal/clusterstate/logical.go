@@ -1,0 +1,124 @@
+package clusterstate
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/pg"
+)
+
+// LogicalSlot describes what a failover would do to the consumer of a logical replication slot. The
+// JSON format is stable.
+type LogicalSlot struct {
+	Name     string `json:"name"`
+	Database string `json:"database"`
+	Active   bool   `json:"active"` // a consumer is connected
+	// Survives is true if the consumer could continue on any running candidate, without having
+	// received a change that is lost and without skipping one.
+	Survives bool `json:"survives_failover"`
+	// Risk is a code for the reason why Survives is false, and Why explains it. Both are "" otherwise.
+	Risk string `json:"risk"`
+	Why  string `json:"why"`
+
+	remedy string
+}
+
+// These are the values of LogicalSlot.Risk.
+const (
+	riskInvalid    = "invalid"
+	riskVersion    = "version"
+	riskNoFailover = "no_failover_option"
+	riskNoStandby  = "no_synchronous_standby"
+	riskUngated    = "ahead_of_quorum"
+	riskUnsynced   = "not_synchronized"
+)
+
+// LogicalSlots assesses the logical slots that the leader has published. The result is not nil.
+func LogicalSlots(now record.Cluster) []LogicalSlot {
+	report, _ := LeaderReport(now)
+	slots := []LogicalSlot{}
+	for _, slot := range report.Logical.Slots {
+		s := LogicalSlot{Name: slot.Name, Database: slot.Database, Active: slot.Active}
+		s.Risk, s.Why, s.remedy = slotRisk(now, report.Logical, slot)
+		s.Survives = s.Risk == ""
+		slots = append(slots, s)
+	}
+	return slots
+}
+
+func slotRisk(now record.Cluster, primary pg.Logical, slot pg.LogicalSlot) (code, why, remedy string) {
+	recorded := now.Quorum.Value
+	var candidates, lacking []string
+	listed := 0
+	for _, m := range recorded.Members {
+		if slices.Contains(primary.StandbySlots, record.SlotName(m.Node)) {
+			listed++
+		}
+		if info, present := now.Member(m.Node); present && info.Incarnation == m.Incarnation && !info.NoFailover {
+			candidates = append(candidates, m.Node)
+			if !slices.Contains(info.SyncedSlots, slot.Name) {
+				lacking = append(lacking, m.Node)
+			}
+		}
+	}
+	const needsConsumer = "synchronization takes a few seconds, and needs a running consumer"
+	switch {
+	case slot.Invalid:
+		return riskInvalid, "PostgreSQL has invalidated it", "its consumer must copy the data again"
+	case !primary.FailoverSlots:
+		return riskVersion, "PostgreSQL 16 and earlier cannot synchronize it to replicas",
+			"after a failover or switchover, its consumer must copy the data again"
+	case !slot.Failover:
+		return riskNoFailover, "it lacks the failover option",
+			"enable that in its consumer; for a subscription, disable it, run ALTER SUBSCRIPTION with SET (failover = true), and enable it again"
+	case recorded.K == 0:
+		return riskNoStandby, "commits wait for no standby", "its consumer can receive changes that a failover loses, and then skip others"
+	case !slices.Contains(primary.StandbySlots, pg.QuorumSlot) && listed < recorded.K:
+		return riskUngated, "synchronized_standby_slots lets its consumer get ahead of the standbys", "remove that setting, so that pghad manages it"
+	case len(candidates) == 0:
+		return riskUnsynced, "no candidate is running", "start a replica"
+	case len(lacking) > 0:
+		return riskUnsynced, "it is not yet synchronized to " + strings.Join(lacking, ", "), needsConsumer
+	}
+	return "", "", ""
+}
+
+// lostSlotsWarning is how long the loss of a slot is a health warning. The history shows it afterward.
+const lostSlotsWarning = 24 * time.Hour
+
+// checkLogical warns about every way in which logical replication can lose changes unnoticed.
+func (r Reading) checkLogical(h *Health) {
+	for _, slot := range LogicalSlots(r.Cluster) {
+		if !slot.Survives {
+			h.warnf(warnLogicalSlot, "logical slot %s would not survive a failover: %s; %s", slot.Name, slot.Why, slot.remedy)
+		}
+	}
+	report, _ := LeaderReport(r.Cluster)
+	logical := report.Logical
+	// The primary reports any problem with its own slot.
+	stalled := slices.DeleteFunc(slices.Clone(logical.Inactive), func(name string) bool { return name == pg.QuorumSlot })
+	if len(stalled) > 0 && len(logical.ValidFailoverSlots()) > 0 {
+		h.warnf(warnConsumersStalled, "consumers of failover slots are stalled: synchronized_standby_slots on %s lists %s, which no standby is using; "+
+			"remove that setting, so that pghad manages it", report.Leader, strings.Join(stalled, ", "))
+	}
+	for _, s := range logical.Subscriptions {
+		const risk = "subscription %s in database %s confirms changes before they are replicated, so a failover can lose them"
+		switch {
+		case !s.Waits:
+			h.warnf(warnSubscription, risk+"; in that database, run: ALTER SUBSCRIPTION %s SET (synchronous_commit = on)", s.Name, s.Database, quoteIdentifier(s.Name))
+		case r.Quorum.Value.K == 0:
+			h.warnf(warnSubscription, risk+": commits wait for no standby", s.Name, s.Database)
+		}
+	}
+	for _, term := range r.History.Value {
+		if at, err := time.Parse(time.RFC3339, term.At); term.LostSlots != "" && err == nil && r.At.Sub(at) < lostSlotsWarning {
+			h.warnf(warnSlotsLost, "logical slots were lost when %s became the primary at %s: %s; their consumers must copy the data again, even if they have created new slots",
+				term.Primary, term.At, term.LostSlots)
+		}
+	}
+}
+
+// quoteIdentifier always quotes, because a name can be a keyword.
+func quoteIdentifier(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }
