@@ -52,6 +52,9 @@ func (s *simulation) startClients() {
 		c.id = newDigest().Str(c.name)
 		c.sleep()
 	}
+	if s.plan.Consumer {
+		s.consume(0)
+	}
 }
 
 // sleep schedules the client's next action after a random pause.

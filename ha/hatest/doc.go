@@ -167,7 +167,7 @@
 //	F43 configuration mismatch       Plan.Own, Next, First, NoFailover, Relaxed
 //	                                 (mixed pghad versions are not modeled)
 //	F44 client behavior              cancel, disconnect, freeze-commit, long-lived sessions,
-//	                                 Plan.Careless (lowers synchronous_commit)
+//	                                 Plan.Careless (lowers synchronous_commit), Plan.Consumer
 //	F45 uncoordinated operators      storm, switchover, schedule, maintenance-on, mode, strict,
 //	                                 failover
 //	F46 rare code paths              extreme timing, long latency tails, slow processes

@@ -95,6 +95,7 @@ const (
 	// Clients and configuration differences.
 	markCareless     = "commit acknowledged with a lowered synchronous_commit"
 	markCarelessLost = "commit lost with a lowered synchronous_commit"
+	markConsumed     = "commit sent to a logical replication consumer"
 	markSkewed       = "election among nodes with different timing"
 
 	// Clocks.
@@ -125,7 +126,7 @@ func Marks() (all []string, frequent int) {
 		markAppliedSession, markSilentWatch, markTornList, markReset, markUntrue, markLockDeleted, markElectionAgain, markWinnerGone, markTie, markTakenNotServed,
 		markSecondTerm, markMayLose, markDoubtful, markUnblocked, markTwoWriters, markSwitchElection, markSwitchCancelled, markNoServer, markNoMachine, markClone,
 		markFrozenCommit, markHistoryLost, markDestroyed, markStateLost, markMoreAcks, markFewerAcks, markModeChange, markPromiseRefused, markLateQuestion,
-		markStep, markLongPause, markDuplicate, markNameTaken, markCareless, markCarelessLost, markSkewed, markDecided, markNamedLoss, markStoreReplaced, markRebuilt, markRewritten,
+		markStep, markLongPause, markDuplicate, markNameTaken, markCareless, markCarelessLost, markConsumed, markSkewed, markDecided, markNamedLoss, markStoreReplaced, markRebuilt, markRewritten,
 	)
 	for _, phase := range openPhases {
 		if phase != record.SwitchoverCommitted { // a committed switchover cannot fail

@@ -67,6 +67,7 @@ type oracle struct {
 	promises  []promiseGiven
 	confirmed map[string]bool   // nodes that have confirmed maintenance mode
 	gates     map[string]uint64 // by node, the server generation that last opened client access
+	delivered map[string]bool   // IDs of the commits that the consumer has received
 	seen      map[string]bool   // IDs of unacknowledged commits that became visible to clients
 
 	appeared map[string]time.Duration // when each existing member record was created
@@ -113,7 +114,7 @@ func (o *oracle) init(s *simulation) {
 	o.appeared, o.freed = map[string]time.Duration{}, map[string]time.Duration{}
 	o.left, o.tookName, o.reservedBy = map[string]time.Duration{}, map[string]bool{}, map[pg.Timeline]string{}
 	o.impostors, o.emptied = map[string]int{}, map[string]bool{}
-	o.gates, o.seen = map[string]uint64{}, map[string]bool{}
+	o.gates, o.seen, o.delivered = map[string]uint64{}, map[string]bool{}, map[string]bool{}
 	o.elections, o.erased, o.stale = map[uint64]electionFacts{}, map[pgtest.RecordID][]quorum.Member{}, map[string]bool{}
 	o.useKeys()
 	s.world.OnCommit = append(s.world.OnCommit, s.detectCluster()) // must run before the oracles' hooks

@@ -41,10 +41,14 @@ func (o *oracle) gateOpenedManually(node string) {
 }
 
 // ruleOf returns the rule that the loss of a commit violates: ruleGate if the commit was visible
-// but never acknowledged, and otherwise the given rule.
+// but never acknowledged, ruleConsumer if only the consumer has received it, and otherwise the given
+// rule.
 func (o *oracle) ruleOf(row pgtest.Commit, acknowledged string) string {
 	if o.seen[row.ID] {
 		return ruleGate
+	}
+	if now, err := o.sim.servers.cluster.Commit(row.ID); err == nil && o.delivered[row.ID] && (now.Outcome != pgtest.Acked || !promised(now)) {
+		return ruleConsumer
 	}
 	return acknowledged
 }

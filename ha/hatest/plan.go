@@ -51,6 +51,8 @@ type Plan struct {
 	// Careless is the number of additional clients that set synchronous_commit, each to a different
 	// level.
 	Careless int
+	// Consumer adds the consumer of a logical replication slot.
+	Consumer bool
 	// Budget, if true, skips incidents that would affect more hosts at once than the cluster is
 	// designed to tolerate.
 	Budget bool
@@ -172,6 +174,9 @@ func (p Plan) String() string {
 	if len(p.Relaxed) > 0 {
 		fmt.Fprintf(&b, "relaxed %s\n", strings.Join(p.Relaxed, " "))
 	}
+	if p.Consumer {
+		b.WriteString("consumer\n")
+	}
 	if p.Careless > 0 {
 		fmt.Fprintf(&b, "careless %d\n", p.Careless)
 	}
@@ -255,6 +260,8 @@ func (p *Plan) parse(line string) error {
 		p.Next = readTiming(r)
 	case "relaxed":
 		p.Relaxed, r.Words = r.Words, nil
+	case "consumer":
+		p.Consumer = true
 	case "careless":
 		p.Careless = int(r.Uint()) //nolint:gosec // plans are trusted test input
 	case "network":

@@ -35,6 +35,7 @@ const (
 	streamNamesakes  randStream = "namesakes"
 	streamSkew       randStream = "skew"
 	streamCareless   randStream = "careless"
+	streamConsumer   randStream = "consumer"
 	streamOrders     randStream = "orders"
 	streamOverrides  randStream = "overrides"
 	streamRestores   randStream = "restores"

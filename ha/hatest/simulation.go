@@ -102,7 +102,7 @@ func simulateAgent(t *testing.T, plan Plan, agent Agent, transcript io.Writer, a
 	cfg := Config{
 		careful: transcript != nil,
 		Seed:    plan.Seed, Hosts: plan.nodeNames(), Agent: agent, Network: plan.Network, SlowDown: plan.SlowDown,
-		Postgres: &pgtest.Config{}, Guard: plan.Guard, spare: plan.hasIncident("namesake"), Retry: plan.Retry, Transcript: transcript,
+		Postgres: &pgtest.Config{Logical: plan.Consumer}, Guard: plan.Guard, spare: plan.hasIncident("namesake"), Retry: plan.Retry, Transcript: transcript,
 		object: plan.Object, streamTimeout: plan.Timing.ElectionTimeout * 4 / 5, // the same formula as in the daemon
 	}
 	var result Result

@@ -38,6 +38,9 @@ type Config struct {
 	// Without disables rules of the model, to test what depends on them.
 	Without []Rule
 
+	// Logical makes the servers report that they support failover slots; see Cluster.Consume.
+	Logical bool
+
 	Level       Level  // synchronous_commit of new sessions, default LevelOn
 	Version     int    // server_version_num, default 150018
 	SegmentSize pg.LSN // WAL segment size, default 16 MiB

@@ -315,7 +315,7 @@ func (p *process) fill(status *pg.Status) {
 	status.Sync = p.postmaster.read.Sync
 	status.Senders = p.sync.show(p, status.Sync)
 	status.Slots, status.SlotsFrom = s.disk.slotNames(), s.disk.slotsFrom()
-	status.StartedAt = p.started
+	status.StartedAt, status.Logical.FailoverSlots = p.started, s.c.cfg.Logical
 	if s.disk.room > 0 {
 		status.DiskFull = "no space left for WAL"
 	}

@@ -110,7 +110,7 @@
 // then reports client access as disabled, and completes the change before SyncView reports the
 // setting in effect.
 //
-// The model does not cover SQL, vacuum, logical decoding, tablespaces, WAL archives, restore
+// The model does not cover SQL, vacuum, logical slots, tablespaces, WAL archives, restore
 // commands, recovery targets, or a full disk outside pg_wal. Record lengths are arbitrary, so the
 // model may disagree with real servers about which of two diverged timelines has the higher LSN.
 //

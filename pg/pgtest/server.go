@@ -68,7 +68,8 @@ type process struct {
 	receiver     *receiver // nil if no walreceiver is running
 	senders      []*sender
 	sessions     []*Session
-	backups      int // number of base backups in progress
+	consumers    *pg.Consumers // nil until KeepConsumers is called
+	backups      int           // number of base backups in progress
 
 	received       received // kept in shared memory and lost on restart (rule X6)
 	replayed       pg.LSN
