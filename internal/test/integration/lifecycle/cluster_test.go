@@ -75,6 +75,7 @@ type cluster struct {
 	authority  *node // the host that has the CA key
 	released   bool  // an earlier release created the cluster
 	major      int
+	oldest     int               // the version with which the cluster was created
 	newest     int               // the newest version that is installed on the hosts
 	parameters map[string]string // set with pghad edit-config
 	copied     int               // the number of rows loaded with COPY
@@ -93,7 +94,7 @@ func newCluster(t *testing.T, s site, seed uint64) *cluster {
 		}
 	})
 	return &cluster{
-		t: t, site: s, seed: seed, random: rand.New(rand.NewPCG(seed, 0)), logs: logs, done: map[string]int{}, client: client{rows: rows{}}, major: firstMajor, newest: firstMajor,
+		t: t, site: s, seed: seed, random: rand.New(rand.NewPCG(seed, 0)), logs: logs, done: map[string]int{}, client: client{rows: rows{}}, major: firstMajor, oldest: firstMajor, newest: firstMajor,
 		parameters: map[string]string{"wal_level": "logical", "shared_preload_libraries": "pg_stat_statements", "pg_stat_statements.max": "1234"},
 	}
 }
@@ -305,9 +306,8 @@ func (c *cluster) started(n *node) {
 	}
 }
 
-// create creates a cluster of three nodes with a WAL archive, loads the database and starts the
-// client.
-func (c *cluster) create() {
+// createNodes creates a cluster of three nodes.
+func (c *cluster) createNodes() {
 	c.t.Helper()
 	var list []string
 	for range 3 {
@@ -326,18 +326,27 @@ func (c *cluster) create() {
 		c.join(first, n)
 	}
 	c.awaitHealthy()
+}
+
+func (c *cluster) startClient() {
+	ctx, cancel := context.WithCancel(c.t.Context())
+	var writer sync.WaitGroup
+	writer.Go(func() { c.client.run(ctx) })
+	c.t.Cleanup(func() { cancel(); writer.Wait() })
+	c.updateClient()
+}
+
+// create creates a cluster with a WAL archive, loads the database and starts the client.
+func (c *cluster) create() {
+	c.t.Helper()
+	c.createNodes()
 	_, systemd := c.site.(*containers)
 	c.editConfig(true)
 	if systemd {
 		c.pgBackRest("stanza-create")
 	}
 	c.load(systemd)
-
-	ctx, cancel := context.WithCancel(c.t.Context())
-	var writer sync.WaitGroup
-	writer.Go(func() { c.client.run(ctx) })
-	c.t.Cleanup(func() { cancel(); writer.Wait() })
-	c.updateClient()
+	c.startClient()
 
 	// One rolling restart applies the archive settings and upgrades an earlier release.
 	for _, n := range c.primaryLast() {

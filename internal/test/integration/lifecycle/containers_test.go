@@ -22,6 +22,8 @@ const (
 
 	firstMajor = 15 // the version in the Debian image
 	lastMajor  = 18
+	// firstFailoverSlots is the first version whose logical slots can survive a failover.
+	firstFailoverSlots = 17
 	// defaultUnit runs the cluster that Debian's PostgreSQL package creates.
 	defaultUnit = "postgresql@15-main"
 )

@@ -97,6 +97,9 @@ func (c *cluster) switchOver() {
 	target := c.pick(c.primary())
 	c.pghad(c.pick(), "switchover --yes --to "+target.name)
 	c.check(c.expect(target, "SELECT pg_is_in_recovery()", "f"))
+	if c.major < firstFailoverSlots {
+		c.verifyLostSlot("cdc")
+	}
 }
 
 // configure changes a parameter that needs a reload and, sometimes, one that needs a restart.

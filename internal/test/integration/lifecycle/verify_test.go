@@ -122,8 +122,11 @@ func (c *cluster) verifyRows() {
 		})
 	}
 	c.sql(primary, "SELECT count(*) FROM scratch; SELECT count(*) FROM pg_stat_statements")
-	c.until("the logical slot to be readable", func() error {
+	c.until("the logical slot to be readable and synchronized", func() error {
 		_, err := c.query(primary, "SELECT count(*) FROM pg_logical_slot_get_changes('cdc', NULL, NULL)")
+		if err == nil && c.major >= firstFailoverSlots {
+			err = c.slotsSurvive() // which requires the slot to advance
+		}
 		return err
 	})
 }
@@ -133,7 +136,7 @@ func (c *cluster) verifyRows() {
 const effectiveConfiguration = `SELECT name || '=' || setting || CASE WHEN pending_restart THEN ' (pending restart)' ELSE '' END FROM pg_settings
 	WHERE name !~ '^(pghad\.|primary_|max_standby_|recovery_target|transaction_|ssl_.*_file$|unix_socket_directories$)|(_file|_directory)$'
 	AND name NOT IN ('archive_command', 'restore_command', 'cluster_name', 'listen_addresses', 'in_hot_standby', 
-		'wal_init_zero', 'wal_retrieve_retry_interval', 'synchronous_standby_names')
+		'wal_init_zero', 'wal_retrieve_retry_interval', 'synchronous_standby_names', 'hot_standby_feedback', 'sync_replication_slots')
 	UNION ALL SELECT concat_ws(' ', type, database, user_name, address, netmask, auth_method, error) FROM pg_hba_file_rules`
 
 // verifyConfiguration verifies that all nodes have the same effective configuration, with the
@@ -252,7 +255,10 @@ func (c *cluster) verifyHealth(down int) {
 	tolerated := (len(c.nodes)+down-1)/2 - down
 	c.until(fmt.Sprintf("pghad list to report that %d failures are tolerated", tolerated), func() error {
 		view, err := c.list(c.nodes[0])
-		// The warning about a recreated slot is the documented result of a new primary or new data.
+		// The warnings about the logical slot are the documented result of an old version or new data.
+		view.Health.Warnings = slices.DeleteFunc(view.Health.Warnings, func(w clusterstate.HealthWarning) bool {
+			return w.Code == "logical_slot" && c.major < firstFailoverSlots || w.Code == "logical_slots_lost" && c.oldest < firstFailoverSlots
+		})
 		problems := slices.DeleteFunc(view.Problems, func(text string) bool { return strings.Contains(text, "may have missed changes") })
 		warns := len(view.Health.Warnings)+len(problems) > 0
 		if err == nil && (view.Health.Healthy != (tolerated > 0) || view.Health.Tolerated != tolerated || warns != (down > 0)) {
