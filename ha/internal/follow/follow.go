@@ -274,6 +274,8 @@ func (s *State) step(v View) Plan {
 
 	case v.Current == v.Target() && bound:
 		return s.keep(v)
+	case v.DivergedTimeline != 0 && v.Server.IsStandby() && v.Holds().Timeline >= v.DivergedTimeline: // no shortcut applies to such WAL
+		return s.compare(v)
 	// Both the local WAL and the new upstream's WAL are part of the term's timeline.
 	case v.Server.IsStandby() && v.Current.Term == v.Term && v.Current.Node != v.UpstreamNode && bound && !v.Inconsistent:
 		return s.repoint(v)
@@ -304,7 +306,6 @@ func (s *State) repoint(v View) Plan {
 	case v.Remote.Lineage.Timeline != v.Timeline:
 		err = fmt.Errorf("%s at %s is on timeline %d, but term %d is on timeline %d", v.UpstreamNode, v.Upstream.Address(), v.Remote.Lineage.Timeline, v.Term, v.Timeline)
 	default:
-		s.Stream.reset()
 		return Plan{Action: SetUpstream}
 	}
 	s.refuse(v, err.Error())

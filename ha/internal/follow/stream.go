@@ -24,6 +24,7 @@ type Stream struct {
 	from        Target    // the upstream that these fields refer to; survives server restarts
 	downSince   time.Time // since when there has been no stable stream, or zero
 	upSince     time.Time // since when every observation has shown a stream, or zero
+	repointed   bool      // the upstream has changed within the term, and there has been no stable stream since
 	mustCompare bool      // streaming was found to be impossible, so the histories must be compared
 }
 
@@ -186,7 +187,13 @@ func (s *Stream) await(from Target) {
 	if s.from == from {
 		return
 	}
-	s.downSince, s.upSince = time.Time{}, time.Time{}
+	// A cascading replica that can stream from neither its source nor the leader alternates between
+	// them. It must still reach the timeout.
+	repointed := s.from.Term == from.Term && s.from.Node != from.Node
+	if !repointed || !s.repointed {
+		s.downSince = time.Time{}
+	}
+	s.upSince, s.repointed = time.Time{}, repointed
 	if s.from.Upstream.Address() != from.Upstream.Address() {
 		s.Restarts, s.Trouble, s.mustCompare = 0, "", false
 	}
