@@ -87,9 +87,9 @@ func (f *follower) elect(ctx context.Context, v observation, urgent bool) (won *
 	view := follow.Leaderless{
 		Replica: f.replicaState(v), LeaderSuspected: v.records.Leader.Held(),
 		// A primary that resigned because it was cut off from its members abstains for longer than
-		// an election waits for a missing vote. Otherwise it would win with its unreplicated WAL and
-		// stall again. The node stops abstaining when it follows a later term.
-		WasIsolated: f.cfg.Clock.Since(f.isolatedAt) < 2*f.cfg.Timing.ElectionTimeout+f.cfg.Timing.TTL && local.Pledge <= local.Office.Term,
+		// an election takes to start and to wait for a missing vote. Otherwise it would win with its
+		// unreplicated WAL and stall again. The node stops abstaining when it follows a later term.
+		WasIsolated: f.cfg.Clock.Since(f.isolatedAt) < 2*(f.cfg.Timing.ElectionTimeout+f.cfg.Timing.TTL) && local.Pledge <= local.Office.Term,
 		Promised:    f.promised(), Data: v.data == role.DataPresent || local.BelowFloor(), Aside: f.oldData(v.server.Ended() && v.disk.Kept, 0),
 		Own: state.Winner == f.self(), CanWait: urgent && f.othersCanAck(v.records),
 	}
