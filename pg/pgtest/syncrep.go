@@ -111,11 +111,12 @@ func (s *syncRep) release(w *sender) {
 		}
 		return all[len(all)-setting.K]
 	}
+	waiting := slices.DeleteFunc(slices.Clone(p.sessions), func(session *Session) bool { return !session.waits() })
 	s.write = max(s.write, position(func(c *sender) pg.LSN { return c.write }))
 	s.flush = max(s.flush, position(func(c *sender) pg.LSN { return c.flush }))
 	s.apply = max(s.apply, position(func(c *sender) pg.LSN { return c.apply }))
-	for _, session := range p.sessions {
-		if session.waits() && session.record.End <= s.releasedFor(session) {
+	for _, session := range waiting {
+		if session.record.End <= s.releasedFor(session) {
 			session.released = true
 			session.commit.Released = append(session.commit.Released, w.name)
 		}
