@@ -2,8 +2,11 @@ package hatest
 
 import (
 	"context"
+	"errors"
+	"time"
 
 	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -26,6 +29,10 @@ func (s *simulation) order(i Incident, h *host) (undo func()) {
 			do = func() error { return node.Reinitialize(ctx, ha.ReinitializeRequest{}) }
 		}
 		err := do()
+		// A single lost message to the store makes the node refuse, and an operator would try again.
+		for try := 0; s.Healed && try < 3 && errors.Is(err, admin.ErrRefused) && timectx.Sleep(ctx, agent.Clock, time.Second) == nil; try++ {
+			err = do()
+		}
 		d.env.Logger.Info("request finished", "order", verb, "node", h.name, "error", err)
 		return nil
 	})

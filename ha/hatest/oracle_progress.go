@@ -68,8 +68,9 @@ func (s *simulation) ableNodes() []string {
 		return nil
 	}
 	var healthy []string
+	preserved := s.preservedNodes() // they wait for an operator by design
 	for _, h := range s.world.machines() {
-		if h.Alive() && s.linked(h.name, storeHost) && !s.isCorrupt(s.member(h.name)) && !h.disk.Ahead {
+		if h.Alive() && s.linked(h.name, storeHost) && !s.isCorrupt(s.member(h.name)) && !h.disk.Ahead && !slices.Contains(preserved, h.name) {
 			healthy = append(healthy, h.name)
 		}
 	}
