@@ -83,7 +83,7 @@
 // are left for an election, the simulator performs the documented manual procedure and the cluster
 // must then become healthy. Result.Interventions lists every such action.
 //
-// A run is excused only if an acknowledged commit was really lost under one of two documented
+// A run is excused only if an acknowledged commit was really lost under one of three documented
 // exceptions, and Result.Excuse names it:
 //
 //   - A disk fault erased the commit on a voter, faults kept the other copies from voting, the
@@ -91,6 +91,8 @@
 //     under all oracles.
 //   - A node that had never seen newer records led under a restored store and acknowledged commits.
 //     The run ends if two primaries have diverged.
+//   - A disk fault erased the commit on a crashed primary between the check of its WAL and the
+//     start of its server, and a standby still has the commit. The run ends.
 //
 // A loss in async mode or with an operator's permission needs no excuse, but the history must
 // report it.

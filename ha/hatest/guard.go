@@ -67,6 +67,8 @@ func (c *controller) ShortenDeadline(ctx context.Context, left func() time.Durat
 
 // StartPrimary implements ha.Starter.
 func (c *controller) StartPrimary(ctx context.Context, warrant pg.Warrant, setting pg.SyncSetting) error {
+	c.agent.host.starting++
+	defer func() { c.agent.host.starting-- }()
 	if err := c.declare(ctx, (*guard).mayRun); err != nil {
 		return fmt.Errorf("start as a primary: %w", err)
 	}

@@ -92,6 +92,7 @@ type oracle struct {
 	emptied       map[string]bool          // servers whose synchronous_standby_names was cleared manually
 	startedByHand string                   // the node whose server was started last, if an operator started it
 	unchecked     bool                     // an operator has started a primary whose WAL was damaged
+	erasedLate    map[pgtest.RecordID]bool // records that a node lost while its server was being started as a primary
 	clean         string                   // the node that handed over, if no fault occurred around that time
 	freed         map[string]time.Duration // when each member was released from its promise for a term
 	deposed       time.Duration            // when a fast failover last deposed a leader
@@ -116,6 +117,7 @@ func (o *oracle) init(s *simulation) {
 	o.impostors, o.emptied = map[string]int{}, map[string]bool{}
 	o.gates, o.seen, o.delivered = map[string]uint64{}, map[string]bool{}, map[string]bool{}
 	o.elections, o.erased, o.stale = map[uint64]electionFacts{}, map[pgtest.RecordID][]quorum.Member{}, map[string]bool{}
+	o.erasedLate = map[pgtest.RecordID]bool{}
 	o.useKeys()
 	s.world.OnCommit = append(s.world.OnCommit, s.detectCluster()) // must run before the oracles' hooks
 }

@@ -16,6 +16,7 @@ import (
 const (
 	excuseDisk  = "disk lost flushed WAL"
 	excuseStore = "restored store"
+	excuseStart = "WAL damaged during a restart"
 )
 
 // ruleWait is violated if an election loses a commit because it did not wait for the vote of the
@@ -70,6 +71,7 @@ func (o *oracle) recordErasure(node string) func() {
 		for n, id := range before {
 			if n >= len(after) || after[n] != id {
 				o.erased[id] = append(o.erased[id], member)
+				o.erasedLate[id] = o.sim.world.host(node).starting > 0
 			}
 		}
 	}
@@ -84,11 +86,18 @@ func (o *oracle) lost(node string, row pgtest.Commit) {
 		s.excusef(excuseStore, "%s is primary without %s, which %s acknowledged under the restored records", node, row.ID, row.Node)
 		return
 	}
-	// pghad cannot keep an operator from starting a damaged server. The commit is not lost as long
-	// as a standby preserves it.
-	if o.startedByHand == node && len(o.erased[row.Record]) > 0 && slices.ContainsFunc(s.world.machines(), func(h *host) bool { return s.servers.cluster.Contains(h.name, row) }) {
-		o.unchecked = true
-		return
+	// pghad cannot keep an operator from starting a damaged server, or detect damage that follows its
+	// check. In both cases a standby must still have the commit.
+	if len(o.erased[row.Record]) > 0 && slices.ContainsFunc(s.world.machines(), func(h *host) bool { return s.servers.cluster.Contains(h.name, row) }) {
+		if o.startedByHand == node {
+			o.unchecked = true
+			return
+		}
+		if o.erasedLate[row.Record] && s.servers.cluster.Server(node).Held.Timeline == row.Timeline {
+			s.forked = true
+			s.excusef(excuseStart, "%s is primary without %s", node, row.ID)
+			return
+		}
 	}
 	rule := ruleLost
 	if o.endedAsync(row.Timeline) {

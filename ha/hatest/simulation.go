@@ -160,9 +160,8 @@ type simulation struct {
 	tenure     tenure
 	// appliesTags is true if the agents are known to apply the node tags of the plan.
 	appliesTags bool
-	// forked is true if, because of a restored store, two primaries have each acknowledged commits
-	// that the other lacks. This ends the run, because the oracles no longer have a single history
-	// to check.
+	// forked is true if the history has forked under a documented exception, such as a restored
+	// store. This ends the run, because the oracles no longer have a single history to check.
 	forked bool
 	gone   string // the node that was removed after recovery; see Plan.Leaves
 	oracle oracle

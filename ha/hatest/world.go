@@ -246,6 +246,7 @@ type host struct {
 	// orderedToDiscard is the WAL that the host had when an operator last ordered a re-clone.
 	orderedToDiscard []pgtest.RecordID
 	guard            *guard // nil without Config.Guard
+	starting         int    // the number of calls of StartPrimary in progress
 }
 
 // Ends implements simworld.Attached.
