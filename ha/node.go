@@ -256,8 +256,11 @@ func (n *Node) act(ctx context.Context, plan role.Plan, v observation) (time.Dur
 		return 0, n.server.stop(ctx, pg.StopImmediate)
 	case role.TakeUp: // the server is running as the recorded primary: resume leadership
 		return 0, n.leader.resumeLeadership(ctx, v.records)
-	case role.Vacate: // delete the leader lock left by this node's previous agent
-		return 0, n.leader.deleteOwnLock(ctx, v.records.Leader.Created)
+	case role.Vacate:
+		if n.leader.active() {
+			return 0, n.leader.stepDown(ctx, v.server, fmt.Errorf("%w: %s", ErrResigned, plan.Why))
+		}
+		return 0, n.leader.deleteOwnLock(ctx, v.records.Leader.Created) // left by this node's previous agent
 	case role.Keep: // maintenance mode: leave the server alone
 		return n.follower.maintenanceStep(ctx, v, plan.Why)
 	case role.Bootstrap:

@@ -83,7 +83,7 @@ type Action string
 const (
 	Stop      Action = "stop"      // immediately stop a server that must not accept writes
 	TakeUp    Action = "take-up"   // resume the term of the running primary
-	Vacate    Action = "vacate"    // delete the node's own leader lock, whose server is gone
+	Vacate    Action = "vacate"    // give up the node's own leader lock, whose server is gone
 	Keep      Action = "keep"      // maintenance mode: leave the server alone
 	Bootstrap Action = "bootstrap" // create the cluster
 	Mend      Action = "mend"      // rewrite records that were deleted or overwritten
@@ -133,6 +133,11 @@ func Decide(v View) Plan {
 			return Plan{Stand, v.trouble() + "; serving reads in the meantime"}
 		}
 		return Plan{Wait, v.trouble() + "; making no changes until that is resolved"}
+	}
+	if v.Office && v.Served && v.stopped() && v.Forgotten != "" && !v.Maintenance {
+		// The server may have stopped for a handover that the store has lost. This node must then
+		// neither rewrite its own records nor keep the lock, which prevents a rebuild.
+		return Plan{Vacate, "this leader's server is not running, and " + v.Forgotten}
 	}
 	if v.Office && v.Mends {
 		return Plan{Mend, "this node is the leader, and some of its records were deleted or damaged"}

@@ -95,6 +95,10 @@ func TestDecide(t *testing.T) {
 		"stale store, with a term":                 {func(v *role.View) { own(v); v.Forgotten, v.Office = "restored", true }, role.Wait},
 		"stale store, clients admitted by it":      {func(v *role.View) { own(v); v.Forgotten, v.Office, v.Misled, v.Served = "restored", true, true, true }, role.Wait},
 		"stale store, leader because of it":        {func(v *role.View) { own(v); v.Forgotten, v.Office, v.Misled = "restored", true, true }, role.Resign},
+		"stale store, the leader's server has stopped": {func(v *role.View) {
+			own(v)
+			v.Forgotten, v.Office, v.Served, v.Mends, v.Process, v.Role = "restored", true, true, true, pg.ProcessStopped, pg.RoleUnknown
+		}, role.Vacate},
 		"stale store, leader because of it, maintenance": {func(v *role.View) {
 			own(v)
 			v.Forgotten, v.Office, v.Misled, v.Maintenance = "restored", true, true, true
