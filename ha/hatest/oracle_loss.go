@@ -103,7 +103,11 @@ func (o *oracle) lost(node string, row pgtest.Commit) {
 	if o.endedAsync(row.Timeline) {
 		rule = ruleLoss
 	}
-	for _, term := range s.records.History.Value {
+	history := s.records.History.Value
+	if s.staleStore { // the store may have been restored between the election and the promotion
+		history = s.trustedHistory
+	}
+	for _, term := range history {
 		facts := o.elections[term.ID]
 		switch {
 		case term.Cause == record.CauseOperator:

@@ -163,6 +163,8 @@ type simulation struct {
 	// forked is true if the history has forked under a documented exception, such as a restored
 	// store. This ends the run, because the oracles no longer have a single history to check.
 	forked bool
+	// trustedHistory is the history that the store had when it was last known not to be stale.
+	trustedHistory record.History
 	gone   string // the node that was removed after recovery; see Plan.Leaves
 	oracle oracle
 	spans  []*watched // expectations whose interval is in progress
@@ -222,6 +224,9 @@ func (s *simulation) readRecords(changed []string) {
 	}
 	before := s.records
 	s.records = s.reader.Parse(slices.DeleteFunc(kvs, func(kv dcs.KV) bool { return !watched(kv.Key) }))
+	if !s.staleStore {
+		s.trustedHistory = s.records.History.Value
+	}
 	s.markRecordChanges(before, s.records)
 	s.oracle.recordsChanged()
 }
