@@ -824,6 +824,10 @@ func (s *lockerSession) deleteKey(ctx context.Context, kv dcs.KV, ls *Lease) err
 			return s.deleteCompanion(ctx, kv.Key, ls)
 		case err != nil:
 			return err
+		case now.Created < kv.Created && now.Session == s.id && !s.wantedBy(kv.Key, ls):
+			// A restore of the store has brought back an earlier lock of this session. No lease would
+			// ever release it.
+			kv = now
 		case now.Created != kv.Created || inOtherSession(now, kv.Session):
 			return s.deleteCompanion(ctx, kv.Key, ls)
 		}
