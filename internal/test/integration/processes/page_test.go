@@ -193,7 +193,7 @@ func TestPage(t *testing.T) {
 	var shown, restarted string
 	require.NoError(t, b.run("return document.querySelector('#events').textContent", &shown))
 	require.NotContains(t, shown, "became the primary")
-	require.NoError(t, b.run(`return Promise.all([import("./events.js"), fetch("history").then((r) => r.json()), new Promise((r) => setTimeout(r, 1000))])
+	require.NoError(t, b.run(`return Promise.all([import("./ui/events.js"), fetch("history").then((r) => r.json()), new Promise((r) => setTimeout(r, 1000))])
 		.then(([events, rows]) => { const list = document.createElement("ol"); events.addHistory(list, rows); return list.textContent; })`, &restarted))
 	require.Contains(t, restarted, "b became the primary (switchover)")
 }
