@@ -338,14 +338,18 @@ func (c Cluster) Member(host string) (Member, bool) {
 
 // PublishedBy returns the last WAL position that an incarnation of a node has published, or zero if
 // there is none. The node's member record disappears with its session, like its locks, but the
-// cluster status that it published as the leader remains.
+// cluster status that it published as the leader remains. The target of a switchover has all WAL of
+// the former primary, so that node's status counts for it until it publishes its own.
 func (c Cluster) PublishedBy(m quorum.Member) pg.Position {
 	var published pg.Position
 	if info, ok := c.Member(m.Node); ok && info.Incarnation == m.Incarnation {
 		published = pg.Position{Timeline: info.Timeline, LSN: pg.LSN(info.XlogLSN)}
 	}
-	status := c.Status.Value
-	if term, ok := c.History.Value.Find(status.Term); ok && status.Leader == m.Node && term.Primary == m.Node {
+	status, history, leader := c.Status.Value, c.History.Value, m.Node
+	if n := len(history); n > 1 && history[n-1].Cause == CauseSwitchover && history[n-1].Primary == m.Node && history[n-2].ID == status.Term {
+		leader = history[n-2].Primary
+	}
+	if term, ok := history.Find(status.Term); ok && status.Leader == leader && term.Primary == leader {
 		if led := (pg.Position{Timeline: term.Timeline, LSN: status.Flushed}); led.Compare(published) > 0 {
 			published = led
 		}

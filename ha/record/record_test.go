@@ -208,6 +208,12 @@ func TestPublishedByOutlivesSession(t *testing.T) {
 	require.Equal(t, pg.Position{Timeline: 3, LSN: 0x6000}, cluster.PublishedBy(a))
 	cluster.Members[0].Value.Incarnation = "2"
 	require.Equal(t, pg.Position{Timeline: 3, LSN: 0x5000}, cluster.PublishedBy(a))
+
+	b := quorum.Member{Node: "b", Incarnation: "1"}
+	cluster.History.Value = append(cluster.History.Value, record.Term{ID: 8, Primary: "b", Timeline: 4, Cause: record.CauseFailover})
+	require.Zero(t, cluster.PublishedBy(b), "the winner of an election may lack what a published")
+	cluster.History.Value[1].Cause = record.CauseSwitchover
+	require.Equal(t, pg.Position{Timeline: 3, LSN: 0x5000}, cluster.PublishedBy(b))
 }
 
 func TestElectionIsOpenUntilTaken(t *testing.T) {
