@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -128,9 +129,20 @@ func (s *simulation) blockedByUnknownTimeline() string {
 	return "the store has lost records, and a server was promoted by hand"
 }
 
+// rebuildWithoutPromotedNodes powers off the promoted nodes and those that followed them, rebuilds
+// the records from the other nodes, and powers them on again.
 func (s *simulation) rebuildWithoutPromotedNodes() {
+	followed := func(h *host) bool {
+		kept, _ := record.Decode[record.Remembered]("remembered", []byte(h.disk.Remembered)) // empty if there is no copy
+		return slices.ContainsFunc(kept.History, func(t record.Term) bool {
+			return s.oracle.staleLeader[t.Primary] && t.Timeline == s.world.host(t.Primary).disk.Strayed
+		})
+	}
 	for _, name := range s.core() {
-		if h := s.world.host(name); h.disk.Strayed != 0 {
+		if h := s.world.host(name); h.disk.Strayed != 0 || followed(h) {
+			if followed(h) {
+				s.destroyed[s.member(name)] = true // the operator has excluded this copy
+			}
 			if boot := h.Crash(); boot != nil {
 				s.world.After(checkBlockedEvery, newDigest().Str("boot").Str(name), nil, boot)
 			}

@@ -233,6 +233,9 @@ func (p *Rebuild) inMaintenance(recorded quorum.Config) bool {
 	return on
 }
 
+// excludeMisled is the remedy for conflicting histories.
+const excludeMisled = "stop the agents of the node that was leader on an outdated copy of the store and of any node that followed it, and exclude them with pghad rebuild-records --without"
+
 // mergeHistories merges the nodes' cached histories and appends an entry for the term of the
 // rebuild.
 func (p *Rebuild) mergeHistories(all []record.Remembered) error {
@@ -241,8 +244,7 @@ func (p *Rebuild) mergeHistories(all []record.Remembered) error {
 		for _, t := range r.History {
 			known, ok := terms[t.ID]
 			if ok && (known.Primary != t.Primary || known.Timeline != t.Timeline || known.Parent != t.Parent || known.Nonce != t.Nonce && known.Nonce != "" && t.Nonce != "") {
-				return fmt.Errorf("conflicting histories: according to %s, term %d had primary %s on timeline %s, but another node has primary %s on timeline %s; stop the agent of the node that was leader on an outdated copy of the store, "+
-					"and exclude it with pghad rebuild-records --without",
+				return fmt.Errorf("conflicting histories: according to %s, term %d had primary %s on timeline %s, but another node has primary %s on timeline %s; "+excludeMisled,
 					p.Said[i], t.ID, t.Primary, t.Timeline, known.Primary, known.Timeline)
 			}
 			if !ok || known.SwitchAt == 0 {
@@ -256,7 +258,7 @@ func (p *Rebuild) mergeHistories(all []record.Remembered) error {
 	slices.SortFunc(p.History, func(a, b record.Term) int { return cmp.Compare(a.ID, b.ID) })
 	for _, t := range p.History {
 		if first, _ := p.History.Promotion(t.Timeline); t.Parent != 0 && first.ID != t.ID {
-			return fmt.Errorf("conflicting histories: timeline %d was started by both %s (term %d) and %s (term %d); stop the agent of the node that was leader on an outdated copy of the store, and exclude it with pghad rebuild-records --without",
+			return fmt.Errorf("conflicting histories: timeline %d was started by both %s (term %d) and %s (term %d); "+excludeMisled,
 				t.Timeline, first.Primary, first.ID, t.Primary, t.ID)
 		}
 	}
