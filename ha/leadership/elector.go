@@ -549,8 +549,15 @@ func (e *Elector) pledge(id uint64, nonce string) error {
 
 // name records the winner.
 func (e *Elector) name(ctx context.Context, now record.Cluster, plan election.Plan) error {
-	state := clusterstate.WithWinner(now, plan)
+	state, guards := clusterstate.WithWinner(now, plan), e.electionGuards(now)
 	if plan.Lossy {
+		// A vote that has arrived since the records were read may prevent the loss.
+		for _, m := range plan.Missing {
+			key := e.cfg.Keys.Vote(plan.ID, m.Node)
+			if !slices.ContainsFunc(now.Votes, func(v record.HeldVote) bool { return v.Key == key }) {
+				guards = append(guards, dcs.Guard{Key: key, Absent: true})
+			}
+		}
 		primary := now.Quorum.Value.Primary
 		state.Loss = &record.Loss{Of: primary, Published: now.PublishedBy(primary), Bytes: plan.Lag}
 		if len(plan.Doubtful) > 0 {
@@ -558,7 +565,7 @@ func (e *Elector) name(ctx context.Context, now record.Cluster, plan election.Pl
 		}
 	}
 	txn := dcs.Txn{
-		If:   e.electionGuards(now),
+		If:   guards,
 		Then: []dcs.Op{{Key: e.cfg.Keys.FailoverState(), Value: record.Encode(state)}},
 	}
 	if err := e.cfg.Effects.Run("election/name", func() error { return e.asManager(ctx, txn) }); err != nil {
