@@ -178,22 +178,26 @@ func (s *simulation) startLostHosts() {
 }
 
 // repairLostHistory re-clones the replicas that cannot fetch a timeline history file. If the file
-// is missing on the primary, a clone would lack it too, so the operator switches over instead.
+// is missing on the primary, a clone would lack it too, so the operator switches over instead, or
+// copies the file back if no streaming replica may become the primary.
 func (s *simulation) repairLostHistory() {
 	var stuck []string
-	streaming, onPrimary := false, false
+	streaming, eligible, onPrimary := "", false, false
 	for _, name := range s.core() {
 		switch server := s.servers.cluster.Server(name); {
 		case name == s.leader():
 		case server.Receiver != "":
-			streaming = true
+			streaming, eligible = name, eligible || !slices.Contains(s.plan.NoFailover, name)
 		default:
 			stuck = append(stuck, name)
 			onPrimary = onPrimary || strings.HasPrefix(server.Refusal, s.leader()+" has no history file")
 		}
 	}
-	if onPrimary && streaming {
+	if onPrimary && eligible {
 		s.operate(func(ctx context.Context, d *console) error { return d.switchover(ctx, "") })
+		return
+	}
+	if cluster := s.servers.cluster; onPrimary && cluster.CopyHistory(streaming, s.leader(), cluster.Server(s.leader()).Held.Timeline) == nil {
 		return
 	}
 	for _, name := range stuck {

@@ -379,3 +379,15 @@ func (c *Cluster) RemoveHistory(node string, t pg.Timeline) error {
 		return nil
 	})
 }
+
+// CopyHistory copies a timeline history file from one node to another.
+func (c *Cluster) CopyHistory(from, to string, t pg.Timeline) error {
+	return c.do(fmt.Sprintf("history file of timeline %d is copied from %s to %s", t, from, to), func() error {
+		source, target := c.server(from), c.server(to)
+		if source == nil || target == nil || !target.disk.present || source.disk.histories[t] == nil {
+			return fmt.Errorf("copy the history file of timeline %d from %s to %s: %w", t, from, to, pg.ErrNoData)
+		}
+		target.disk.histories[t] = source.disk.histories[t]
+		return nil
+	})
+}
