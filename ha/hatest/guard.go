@@ -142,6 +142,9 @@ func (g *guard) setDeadline(left time.Duration) error {
 		return errors.New("the deadline has passed, and the server is being stopped")
 	}
 	g.set, g.boot, g.wall = true, boot+left, wall+left
+	if left > 0 && !g.host.disk.Maintenance {
+		g.host.maintenanceLost = false
+	}
 	if server := g.server(); server.Writable {
 		g.life = server.Generation
 	}

@@ -361,6 +361,7 @@ func (s *simulation) replaceStore(copied []dcs.KV) func() {
 		// become leader immediately.
 		h.revokedUntil = s.world.Now() + 2*s.timing.TTL
 		h.reliableAt = max(h.reliableAt, h.revokedUntil)
+		h.maintenanceLost = h.maintenanceLost || h.disk.Maintenance
 	}
 	ctx := context.Background()
 	kvs, err := s.world.Store().List(ctx, s.keys.Prefix())

@@ -22,11 +22,12 @@ func (o *oracle) endedAsync(t pg.Timeline) bool {
 }
 
 // guarded reports whether a host's guard can be expected to have stopped its server if the deadline
-// has passed. A host or guard that was just resumed needs up to guardDelay.
+// has passed. A host or guard that was just resumed needs up to guardDelay. In maintenance mode
+// there is no deadline, and a restored store can end that mode without the host's knowledge.
 func (s *simulation) guarded(h *host) bool {
 	now := s.world.Now()
 	return h.guard != nil && !h.Halted && now > h.Thawed+guardDelay && h.guard.paused == 0 && now > h.guard.thawed+guardDelay &&
-		h.rates == 0 && now >= h.clockOKAt && now >= h.revokedUntil
+		h.rates == 0 && now >= h.clockOKAt && now >= h.revokedUntil && !h.maintenanceLost
 }
 
 // decidesLoss reports whether an operator accepted the loss of a commit in the given term. An

@@ -165,10 +165,10 @@ type simulation struct {
 	forked bool
 	// trustedHistory is the history that the store had when it was last known not to be stale.
 	trustedHistory record.History
-	gone   string // the node that was removed after recovery; see Plan.Leaves
-	oracle oracle
-	spans  []*watched // expectations whose interval is in progress
-	result Result
+	gone           string // the node that was removed after recovery; see Plan.Leaves
+	oracle         oracle
+	spans          []*watched // expectations whose interval is in progress
+	result         Result
 }
 
 func newSimulation(w *world, plan Plan) (*simulation, error) {

@@ -243,6 +243,9 @@ type host struct {
 	revokedUntil time.Duration // until then, the host may not know that the store revoked its locks
 	failing      []string      // name prefixes of server operations that fail; see host.failure
 	hanging      []hang        // server operations that hang
+	// maintenanceLost is true if the host was in maintenance mode when the store was replaced, and
+	// its guard has had no ordinary deadline since.
+	maintenanceLost bool
 	// orderedToDiscard is the WAL that the host had when an operator last ordered a re-clone.
 	orderedToDiscard []pgtest.RecordID
 	guard            *guard // nil without Config.Guard
