@@ -102,6 +102,17 @@ func (s *simulation) linked(a, b string) bool {
 	return s.world.Reachable(a, b) && s.world.Reachable(b, a)
 }
 
+// blocksCandidate reports whether a voter that is tagged nofailover is ahead of a candidate that has
+// diverged from it. The candidate cannot catch up, so the election waits.
+func (s *simulation) blocksCandidate(voter, candidate string) bool {
+	cluster := s.servers.cluster
+	if !slices.Contains(s.plan.NoFailover, voter) || cluster.Server(voter).Held.Compare(cluster.Server(candidate).Held) <= 0 {
+		return false
+	}
+	log, own := cluster.Log(voter), cluster.Log(candidate)
+	return len(own) > len(log) || !slices.Equal(own, log[:len(own)])
+}
+
 // canServe reports whether the nodes are connected, hold enough recorded copies for an election, and
 // are enough to acknowledge commits. Nodes that are tagged nofailover count as voters and standbys
 // if the agents apply the tag.
@@ -116,7 +127,7 @@ func (s *simulation) canServe(nodes []string) bool {
 		local := s.world.host(name).disk
 		if member := s.member(name); recorded.InD(member) && !local.BelowFloor() && (local.Doubt == "" || len(nodes) > 1) {
 			votes++
-			hasCandidate = hasCandidate || mayWin
+			hasCandidate = hasCandidate || mayWin && !slices.ContainsFunc(nodes, func(other string) bool { return s.blocksCandidate(other, name) })
 			hasPrimary = hasPrimary || member == recorded.Primary && local.Doubt == "" && mayWin
 		}
 	}
