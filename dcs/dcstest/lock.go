@@ -238,6 +238,9 @@ func holderIsCutOff(t *testing.T, e *env, cut func(t *testing.T, client string) 
 		next := c.await(t, former.Token)
 		require.NotEqual(t, former.Holder, next.Holder)
 		c.fenced(t, former.Token)
+		// A former holder that is still working would stop as soon as it reached the store. In virtual
+		// time, that could be the instant at which its successor began, which is not an overlap.
+		e.sleep(t, 10*time.Millisecond)
 		heal()
 		former = next
 	}

@@ -101,7 +101,7 @@ func inRealTime(t *testing.T, body func(*testing.T)) {
 }
 
 func openEtcd(ctx context.Context, endpoints ...string) (dcs.Store, error) {
-	s, err := etcd.Open(ctx, etcd.Config{Endpoints: endpoints})
+	s, err := etcd.Open(ctx, etcd.Config{Endpoints: endpoints, DialTimeout: 10 * time.Second})
 	if err != nil {
 		return nil, err
 	}
@@ -279,10 +279,34 @@ func (b *lockBench) requireHeld(l *lock.Locker) *lock.HeldError {
 	}
 }
 
+// retry repeats an idempotent call of the test until the store has answered. A client closes its
+// connection if a busy host stalls for a few seconds.
+func (b *lockBench) retry(call func() error) (err error) {
+	b.t.Helper()
+	b.until("the store answers", func() bool {
+		err = call()
+		return !errors.Is(err, dcs.ErrUnavailable) && !errors.Is(err, dcs.ErrAmbiguous)
+	})
+	return err
+}
+
+// commit executes an idempotent transaction.
+func (b *lockBench) commit(txn dcs.Txn) error {
+	b.t.Helper()
+	return b.retry(func() error {
+		_, err := b.admin.Commit(b.ctx, txn)
+		return err
+	})
+}
+
 // read returns a key, and whether it exists.
 func (b *lockBench) read(key string) (dcs.KV, bool) {
 	b.t.Helper()
-	kv, err := b.admin.Get(b.ctx, key)
+	var kv dcs.KV
+	err := b.retry(func() (err error) {
+		kv, err = b.admin.Get(b.ctx, key)
+		return err
+	})
 	if errors.Is(err, dcs.ErrNotFound) {
 		return dcs.KV{}, false
 	}
@@ -311,17 +335,23 @@ func (b *lockBench) gone(key string) {
 // deleteKey deletes a key directly, as an operator would.
 func (b *lockBench) deleteKey(key string) {
 	b.t.Helper()
-	_, err := b.admin.Commit(b.ctx, dcs.Txn{Then: []dcs.Op{{Key: key, Delete: true}}})
-	require.NoError(b.t, err)
+	kv, exists := b.read(key)
+	if !exists {
+		return
+	}
+	// The guard keeps a retry from deleting a key that has been created again.
+	err := b.commit(dcs.Txn{If: []dcs.Guard{dcs.Held(key, kv.Created)}, Then: []dcs.Op{{Key: key, Delete: true}}})
+	if !errors.Is(err, dcs.ErrConflict) {
+		require.NoError(b.t, err)
+	}
 }
 
 // write writes a record under the guard of a lease.
 func (b *lockBench) write(lease *lock.Lease) error {
-	_, err := b.admin.Commit(b.ctx, dcs.Txn{
+	return b.commit(dcs.Txn{
 		If:   []dcs.Guard{lease.Guard()},
 		Then: []dcs.Op{{Key: b.key + "-record", Value: fmt.Append(nil, lease.Token())}},
 	})
-	return err
 }
 
 // fenced asserts that the store rejects writes under the lease's guard.
