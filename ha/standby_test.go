@@ -8,6 +8,7 @@ import (
 	"github.com/benbjohnson/clock"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -37,4 +38,14 @@ func TestStandbyLeaderFindsNewPrimary(t *testing.T) {
 	mock.Add(source.cfg.Timing.TTL)
 	streaming := pg.Status{Receiver: &pg.Receiver{State: "streaming", Host: "a", Port: 5432}}
 	require.Equal(t, "b", source.choose(t.Context(), "", streaming).Host)
+}
+
+// TestPeakIncludesReceivedWAL verifies that the peak does not wait for replay. Otherwise
+// promote-cluster would not notice that the WAL of a lost standby leader is missing.
+func TestPeakIncludesReceivedWAL(t *testing.T) {
+	t.Parallel()
+	cluster := &standbyCluster{env: &env{memory: &Memory{}}}
+	server := pg.Status{Role: pg.RoleStandby, Timeline: 2, Replayed: 100, Received: 200, ReceivedValid: true}
+	_, peak := cluster.positions(t.Context(), server, record.Status{}, &record.Source{})
+	require.Equal(t, pg.Position{Timeline: 2, LSN: 200}, peak.Position)
 }
