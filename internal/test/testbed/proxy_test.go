@@ -117,8 +117,9 @@ func TestProxy(t *testing.T) {
 	require.NoError(t, p.Close())
 	_, err = b.input.ReadString('\n')
 	require.Error(t, err)
-	_, err = net.Dial("tcp", p.Address())
-	require.Error(t, err)
+	// A connection attempt would prove nothing: a process that another test is starting holds a copy
+	// of the socket until its exec, and another test may take the port.
+	require.ErrorIs(t, p.Close(), net.ErrClosed, "the listener should be closed")
 }
 
 func TestProxyToClosedPort(t *testing.T) {
