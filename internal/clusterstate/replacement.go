@@ -12,6 +12,16 @@ func DescribePending(p record.PendingReplacement) string {
 		p.What, p.Node, p.At)
 }
 
+// FinishCommand returns "upgrade" or "restore", whichever the operator expects to run with --finish
+// after a data replacement. The two commands have the same effect.
+func FinishCommand(g record.Generation) string {
+	undidRestore := g.Cause == record.GenerationUndone && g.Previous != nil && g.Previous.Major <= g.Major
+	if g.Cause == record.GenerationRestored || undidRestore {
+		return "restore"
+	}
+	return "upgrade"
+}
+
 // DescribeVoid describes a void data replacement and what the operator can do.
 func DescribeVoid(v record.VoidReplacement) string {
 	return fmt.Sprintf("%s (ordered on %s) became void at %s, and the cluster kept its data: %s; %s", v.What, v.Node, v.At, v.Reason, VoidRemedy(v))

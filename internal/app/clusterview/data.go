@@ -26,6 +26,8 @@ type Data struct {
 	PendingSince string `json:"pending_since"`
 	// Void describes the last replacement that became void instead of taking effect, or is nil.
 	Void *record.VoidReplacement `json:"void"`
+
+	command string // the command whose --finish deletes the previous data
 }
 
 func buildData(records record.Cluster) *Data {
@@ -34,6 +36,7 @@ func buildData(records record.Cluster) *Data {
 		return nil
 	}
 	data := &Data{Generation: g.Number, Cause: string(g.Cause), Node: g.Node, What: g.What, At: g.At, Kept: g.Keeps(), Keeper: g.Keeper, Void: g.Void}
+	data.command = clusterstate.FinishCommand(g)
 	if p := g.Pending; p != nil {
 		data.Pending, data.PendingNode, data.PendingSince = p.What, p.Node, p.At
 	}
@@ -60,13 +63,9 @@ func dataLines(d *Data) (lines []string) {
 
 // retainedLine describes the last replacement, whose previous data the nodes still retain.
 func retainedLine(d *Data) string {
-	command := "upgrade"
-	if d.Cause == string(record.GenerationRestored) {
-		command = "restore"
-	}
 	where := ""
 	if d.Keeper != "" {
 		where = " (complete copy on " + d.Keeper + ")"
 	}
-	return fmt.Sprintf("%s (on %s at %s); the previous data is retained%s until you run pghad %s --finish", d.What, d.Node, d.At, where, command)
+	return fmt.Sprintf("%s (on %s at %s); the previous data is retained%s until you run pghad %s --finish", d.What, d.Node, d.At, where, d.command)
 }

@@ -46,3 +46,15 @@ func TestReplacementIsVisible(t *testing.T) {
 		}
 	}
 }
+
+func TestFinishAdviceAfterUndo(t *testing.T) {
+	t.Parallel()
+	for command, undone := range map[string]record.Generation{
+		"restore": {Number: 1, Cause: record.GenerationRestored, Major: 15},
+		"upgrade": {Number: 1, Cause: record.GenerationUpgraded, Major: 17},
+	} {
+		var now record.Cluster
+		now.Generation.Value = record.Generation{Number: 2, Cause: record.GenerationUndone, Major: 15, Previous: &undone}
+		require.Contains(t, retainedLine(buildData(now)), "pghad "+command+" --finish")
+	}
+}
