@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -223,8 +224,15 @@ func (c *copier) copyBase(ctx context.Context, plan copyPlan) error {
 			}
 		}
 	}
-	_, err := c.programs.Execute(ctx, process.Tool{Argv: argv, Line: c.copies.line})
-	return err
+	if _, err := c.programs.Execute(ctx, process.Tool{Argv: argv, Line: c.copies.line}); err != nil {
+		return err
+	}
+	// pg_basebackup applies the source's group access to everything except the existing directory,
+	// whose mode determines the permissions of the files that the server creates.
+	if global, err := os.Stat(filepath.Join(dir, "global")); err == nil && global.Mode().Perm() == 0o750 {
+		return os.Chmod(dir, 0o750) //nolint:gosec // as on the source
+	}
+	return nil
 }
 
 // cloneCommand returns Config.CloneCommand with its placeholders expanded.

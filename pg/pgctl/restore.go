@@ -107,6 +107,10 @@ func (f *bootstrapper) copyBackup(ctx context.Context, backup Backup) error {
 	if err := f.cfg.account.WriteFile(f.dataPath(recoverySignal), nil); err != nil {
 		return err
 	}
+	// A command such as cp does not fsync, and recovery must not resume on files that a power loss truncated.
+	if _, err := f.programs.Run(ctx, "", "initdb", "--sync-only", "-D", f.cfg.DataDir); err != nil {
+		return diagnose.ToolFault(f.cfg.DataDir, "", err)
+	}
 	return f.data.unfinishedFile().Write(swap.Unfinished{Kind: swap.UnfinishedRestore, From: backup.source()})
 }
 
