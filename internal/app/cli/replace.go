@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"log/slog"
+	"path/filepath"
 
 	"github.com/spf13/cobra"
 
@@ -25,19 +26,37 @@ func (f *replaceFlags) add(cmd *cobra.Command, what string) {
 	cmd.MarkFlagsMutuallyExclusive("undo", "finish")
 }
 
-// replacementOptions returns the options that make an upgrade, restore or undo print its progress
-// and ask for confirmation on the terminal.
-func replacementOptions(ctx context.Context, a *app, flags replaceFlags) daemon.Replacing {
-	return daemon.Replacing{
-		By: a.by(), Say: func(line string) { a.sayf("%s", line) }, Logger: slog.New(slog.DiscardHandler),
+// replaceData runs an upgrade, restore or undo on the node of this host, on a console. Unless logName
+// is empty, the output is also appended to that file in the state directory.
+func (a *app) replaceData(ctx context.Context, flags replaceFlags, logName string, run func(*config.Config, daemon.Replacing) error) error {
+	cfg, err := loadNode(ctx, a, flags.clientFlags)
+	if err != nil {
+		return err
+	}
+	log := ""
+	if logName != "" {
+		log = filepath.Join(cfg.Postgres.StateDir, logName)
+	}
+	console := a.openConsole(ctx, log)
+	defer console.close()
+	err = run(cfg, daemon.Replacing{
+		By: a.by(), Say: func(line string) { a.sayf("%s", line) }, Logger: slog.New(slog.DiscardHandler), Hangup: console.lost.Done(),
 		Confirm: func(question string) error {
+			a.sayf("If this terminal is lost, see %s for the outcome.", log)
 			if flags.yes {
 				return nil
 			}
-			return a.confirm(ctx, question)
+			return console.prompt(ctx, func(ctx context.Context) error { return a.confirm(ctx, question) })
 		},
+	})
+	if err != nil {
+		console.record("pghad: " + err.Error())
 	}
+	return err
 }
+
+// The log files in the state directory.
+const upgradeLog, restoreLog = "upgrade.log", "restore.log"
 
 // loadNode reads the configuration of the node on this host, and switches to the agent's user.
 func loadNode(ctx context.Context, a *app, flags clientFlags) (*config.Config, error) {
@@ -54,14 +73,16 @@ func endReplacement(ctx context.Context, a *app, flags replaceFlags, upgrade boo
 		return err
 	}
 	if flags.undo {
-		cfg, err := loadNode(ctx, a, flags.clientFlags)
-		if err != nil {
-			return err
+		log := restoreLog
+		if upgrade {
+			log = upgradeLog
 		}
-		if err := daemon.UndoReplacement(ctx, cfg, upgrade, replacementOptions(ctx, a, flags)); err != nil {
-			return err
-		}
-		return a.print("done; start pghad on this node first, then on the others\n")
+		return a.replaceData(ctx, flags, log, func(cfg *config.Config, options daemon.Replacing) error {
+			if err := daemon.UndoReplacement(ctx, cfg, upgrade, options); err != nil {
+				return err
+			}
+			return a.print("done; start pghad on this node first, then on the others\n")
+		})
 	}
 	c, o, err := a.openOperator(ctx, flags.clientFlags)
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -30,7 +31,8 @@ Run it on one node while pghad is stopped on every node. The settings backup.com
 and backup.restore_command specify where the backup and the WAL archive are.
 
 Recovery follows the timeline that contains the target, and fails if it cannot reach
-the target. The command prints where recovery stopped.
+the target. The command prints where recovery stopped. It continues if its terminal is
+lost, and also writes its output to restore.log in the state directory.
 
 Afterward, start pghad on this node, which becomes the primary, and then on the others,
 which are re-cloned. Every node retains its old data until --finish. Until then, --undo
@@ -98,12 +100,10 @@ func runRestore(ctx context.Context, a *app, flags replaceFlags, backup pgctl.Ba
 	if err := a.checkCanConfirm(flags.yes); err != nil {
 		return err
 	}
-	cfg, err := loadNode(ctx, a, flags.clientFlags)
-	if err != nil {
-		return err
-	}
-	if err := daemon.Restore(ctx, cfg, daemon.RestoreRequest{Replacing: replacementOptions(ctx, a, flags), Backup: backup}); err != nil {
-		return err
-	}
-	return a.print("restored; start pghad on this node first, then on the others\n")
+	return a.replaceData(ctx, flags, restoreLog, func(cfg *config.Config, options daemon.Replacing) error {
+		if err := daemon.Restore(ctx, cfg, daemon.RestoreRequest{Replacing: options, Backup: backup}); err != nil {
+			return err
+		}
+		return a.print("restored; start pghad on this node first, then on the others\n")
+	})
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
 )
 
@@ -23,8 +24,13 @@ maintenance mode, with pghad stopped there. The new data takes effect when you s
 pghad again, and the replicas then follow. The cluster keeps its name, configuration
 and history.
 
---check reports what would prevent the upgrade, and lists the replication slots and
-subscriptions that cannot be carried over. It changes nothing and can run at any time.
+--check rehearses the upgrade on a schema-only copy, starts the result, and predicts the
+downtime. It also lists the replication slots and subscriptions that cannot be carried
+over. It changes nothing and can run at any time. The upgrade repeats these checks
+before it stops PostgreSQL.
+
+A lost terminal cancels the checks, but once PostgreSQL is stopping, the upgrade
+continues. The output is also written to upgrade.log in the state directory.
 
 The upgrade is refused if a logical slot still has unread changes after writes have
 stopped, unless you specify --allow-data-loss.
@@ -46,34 +52,42 @@ the old data, with pghad stopped on every node.`,
 	}
 	flags.add(cmd, "the upgrade")
 	cmd.Flags().StringVar(&request.BinDir, "bin-dir", "", "`DIRECTORY` of the new version's binaries (default: postgres.bin_dir, or the newest installed)")
-	cmd.Flags().BoolVar(&request.Check, "check", false, "check the upgrade without changing anything")
+	cmd.Flags().BoolVar(&request.Check, "check", false, "rehearse the upgrade without changing anything")
 	cmd.Flags().BoolVar(&request.Copy, "copy", false, "copy the data files instead of linking them; slower, but this node's old data stays usable")
 	cmd.Flags().BoolVar(&request.AllowDataLoss, "allow-data-loss", false, "discard changes that the consumers of logical slots have not read")
 	return cmd
 }
 
 func runUpgrade(ctx context.Context, a *app, flags replaceFlags, r daemon.UpgradeRequest) error {
+	log := ""
 	if !r.Check {
 		if err := a.checkCanConfirm(flags.yes); err != nil {
 			return err
 		}
+		log = upgradeLog
 	}
-	cfg, err := loadNode(ctx, a, flags.clientFlags)
-	if err != nil {
-		return err
-	}
-	r.Replacing = replacementOptions(ctx, a, flags)
-	report, err := daemon.Upgrade(ctx, cfg, r)
+	return a.replaceData(ctx, flags, log, func(cfg *config.Config, options daemon.Replacing) error {
+		r.Replacing = options
+		report, err := daemon.Upgrade(ctx, cfg, r)
+		return errors.Join(err, a.print(upgradeResult(r, report, err)))
+	})
+}
+
+// upgradeResult formats the report of an upgrade or a check that has ended with err.
+func upgradeResult(r daemon.UpgradeRequest, report daemon.UpgradeReport, err error) string {
 	var text strings.Builder
 	if r.Check {
 		for _, warning := range report.Warnings {
 			text.WriteString("warning: " + warning + "\n")
 		}
+		if err == nil {
+			text.WriteString(report.Downtime + "\n")
+		}
 	}
 	switch {
 	case err != nil:
 	case r.Check && len(report.Warnings) > 0:
-		text.WriteString("the checks of pg_upgrade passed; review the warnings before you upgrade\n")
+		text.WriteString("the rehearsal succeeded; review the warnings before you upgrade\n")
 	case r.Check:
 		text.WriteString("the cluster can be upgraded\n")
 	default:
@@ -82,5 +96,5 @@ func runUpgrade(ctx context.Context, a *app, flags replaceFlags, r daemon.Upgrad
 			text.WriteString("- " + step + "\n")
 		}
 	}
-	return errors.Join(err, a.print(text.String()))
+	return text.String()
 }

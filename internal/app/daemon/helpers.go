@@ -8,7 +8,9 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
+	"syscall"
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/member"
@@ -37,6 +39,7 @@ func runHelper(ctx context.Context, name string, args []string) error {
 		if err := flags.Parse(args); err != nil {
 			return err
 		}
+		signal.Ignore(syscall.SIGHUP, syscall.SIGPIPE) // The parent may outlive its terminal.
 		return RunMember(ctx, config.Options{File: *file, Env: config.TakeEnvironment()}, os.Stdin, os.Stderr)
 	case "grow":
 		var grow Grow

@@ -23,7 +23,7 @@ type pendingReplacement struct {
 	store    dcs.Store
 	node     *succession.Node
 	operator *admin.Operator
-	locker   *lock.Locker
+	locker   *lock.Locker // nil until the node tries to take the claim
 	logger   *slog.Logger
 
 	announced bool
@@ -31,31 +31,74 @@ type pendingReplacement struct {
 	first *record.Cluster
 }
 
-// settleReplacement blocks until a replacement has taken effect, or has become void and the old
-// data is back in place.
-func settleReplacement(ctx context.Context, cfg *config.Config, at address, store dcs.Store, node *succession.Node, work succession.Work, logger *slog.Logger) (err error) {
-	p := &pendingReplacement{cfg: cfg, store: store, node: node, logger: logger}
-	if p.operator, err = operatorOf(cfg, store, logger); err != nil {
-		return err
+func newPendingReplacement(cfg *config.Config, store dcs.Store, node *succession.Node, logger *slog.Logger) (*pendingReplacement, error) {
+	operator, err := operatorOf(cfg, store, logger)
+	return &pendingReplacement{cfg: cfg, store: store, node: node, operator: operator, logger: logger}, err
+}
+
+// lockNode locks the node. It waits for a command that is still running, typically after its
+// terminal was lost. In the meantime it holds the claim for that command, because the operator
+// starts the other agents next.
+func (p *pendingReplacement) lockNode(ctx context.Context) error {
+	for waiting := false; ; waiting = true {
+		if err := p.node.Lock(); !errors.Is(err, succession.ErrBusy) {
+			return err
+		}
+		if !waiting {
+			const status = "waiting for a running pghad upgrade or pghad restore to finish"
+			p.logger.InfoContext(ctx, status, "log_directory", p.cfg.Postgres.StateDir)
+			notifyWaiting(ctx, p.logger, status)
+		}
+		if work, begun, err := p.node.Work(); err == nil && begun && work.Void == nil && !work.Abandoned {
+			_, _ = p.check(ctx, work) // settle repeats the check
+		}
+		if err := timectx.Pause(ctx, recordPollInterval); err != nil {
+			return err
+		}
 	}
-	defer serveIdleAPI(ctx, cfg, at, store, logger)()
-	work, err = p.apply(ctx, work)
+}
+
+// settle blocks until a replacement has taken effect, or until the old data is back in place.
+func (p *pendingReplacement) settle(ctx context.Context, at address, work succession.Work) error {
+	defer serveIdleAPI(ctx, p.cfg, at, p.store, p.logger)()
+	work, err := p.apply(ctx, work)
+	p.releaseClaim(ctx)
 	if reason, void := errors.AsType[succession.VoidError](err); void {
 		err = p.cancel(ctx, work, string(reason))
+	} else if err != nil && ctx.Err() == nil && work.Made != "" && work.Phase == succession.Placing {
+		// The command would have rolled back too. The old data has every commit, so unlike a failed
+		// restore, a failed upgrade is no reason to keep the cluster down.
+		p.logger.ErrorContext(ctx, "could not finish an interrupted upgrade; continuing with the old data", "error", errors.Unwrap(err))
+		err = p.node.Abandon(ctx, work)
 	}
 	return unlessCanceled(ctx, err)
 }
 
-// apply puts the new data in place and records it in the store. It holds the claim in the meantime.
-func (p *pendingReplacement) apply(ctx context.Context, work succession.Work) (_ succession.Work, err error) {
-	if p.locker, err = lock.NewLocker(lock.LockerConfig{Store: p.store, TTL: p.cfg.Timing.TTL}); err != nil {
-		return work, err
+// takeClaim tries to take the claim, unless the node already holds it.
+func (p *pendingReplacement) takeClaim(ctx context.Context, keys record.Keys) (err error) {
+	if p.locker == nil {
+		if p.locker, err = lock.NewLocker(lock.LockerConfig{Store: p.store, TTL: p.cfg.Timing.TTL}); err != nil {
+			return err
+		}
 	}
-	defer func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.cfg.Timing.Request)
-		defer cancel()
-		_ = p.locker.Close(ctx) // releases the claim, which otherwise expires
-	}()
+	ctx, cancel := context.WithTimeout(ctx, p.cfg.Timing.Request)
+	defer cancel()
+	_, _ = p.locker.TryAcquire(ctx, claimKey(keys), []byte(p.cfg.Node)) // fails if it is already held
+	return nil
+}
+
+func (p *pendingReplacement) releaseClaim(ctx context.Context) {
+	if p.locker == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.cfg.Timing.Request)
+	defer cancel()
+	_ = p.locker.Close(ctx) // the claim otherwise expires
+	p.locker = nil
+}
+
+// apply puts the new data in place and records it in the store. It takes the claim in the meantime.
+func (p *pendingReplacement) apply(ctx context.Context, work succession.Work) (_ succession.Work, err error) {
 	if work.Void != nil {
 		return work, succession.VoidError(work.Void.Reason)
 	}
@@ -138,9 +181,9 @@ func (p *pendingReplacement) check(ctx context.Context, work succession.Work) (r
 	}
 	r := work.Replacement
 	if r.Cause != record.GenerationUpgraded {
-		request, cancel := context.WithTimeout(ctx, p.cfg.Timing.Request)
-		defer cancel()
-		_, _ = p.locker.TryAcquire(request, claimKey(now.Keys), []byte(p.cfg.Node)) // fails if it is already held
+		if err := p.takeClaim(ctx, now.Keys); err != nil {
+			return now, err
+		}
 	}
 	// Two nodes with pending replacements must not keep overwriting each other's announcement.
 	if !p.announced || now.Generation.Value.Pending == nil {

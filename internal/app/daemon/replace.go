@@ -29,8 +29,11 @@ import (
 type Replacing struct {
 	By      string            // the operator, for the records
 	Say     func(line string) // prints progress
-	Confirm func(promiseRequest string) error
+	Confirm func(question string) error
 	Logger  *slog.Logger
+	// Hangup, if not nil, is closed when the operator's terminal is lost. That cancels an upgrade
+	// only until it stops PostgreSQL, and never cancels a restore or an undo.
+	Hangup <-chan struct{}
 }
 
 // replacer is the state of a command that replaces the data of the local node.
@@ -53,10 +56,14 @@ func openReplacer(ctx context.Context, cfg *config.Config, options Replacing) (*
 		r.node, err = openSuccession(r.cfg, r.at, r.Logger)
 	}
 	if errors.Is(err, succession.ErrBusy) {
-		err = refused("data replacement", err.Error()+"; if that is the agent, stop it first")
+		err = refused("data replacement", err.Error()+"; wait for the running upgrade or restore, whose log is in "+cfg.Postgres.StateDir+", or stop the agent")
 	}
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
+	}
+	if err := r.node.Clean(ctx); err != nil {
+		r.close()
+		return nil, fmt.Errorf("could not finish an interrupted rollback: %w", err)
 	}
 	return r, nil
 }
@@ -139,7 +146,7 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, opti
 	if work, err = newWork(r.cfg, r.node, record.GenerationUndone, fmt.Sprintf("returned to the earlier data (PostgreSQL %d)", back.Major), r.By); err != nil {
 		return err
 	}
-	work.Back, work.Replacement.LastTerm = back.Number, last
+	work.Back, work.UndoesRestore, work.Replacement.LastTerm = back.Number, !upgrade, last
 	return r.replace(ctx, work)
 }
 
@@ -296,10 +303,12 @@ func (r *replacer) replace(ctx context.Context, work succession.Work) error {
 
 // proceed puts the new data in place. After an error, it puts the old data back.
 func (r *replacer) proceed(ctx context.Context, work succession.Work) error {
+	r.Say("putting the new data in place")
 	_, err := r.node.Proceed(ctx, work)
 	if err == nil {
 		return nil
 	}
+	r.Say("putting the old data back")
 	if failed := r.node.Abandon(context.WithoutCancel(ctx), work); failed != nil {
 		return fmt.Errorf("%w; could not put the old data back: %w; correct this and run pghad %s --undo", err, failed, commandOf(work))
 	}

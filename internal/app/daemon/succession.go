@@ -37,11 +37,22 @@ func resumeReplacement(ctx context.Context, cfg *config.Config, at address, stor
 		return nil
 	}
 	defer feedWatchdog(ctx, logger)()
-	node, err := openSuccession(cfg, at, logger)
+	node, err := succession.New(cfg, logger, controllerOpener(cfg, at, logger))
 	if err != nil {
 		return err
 	}
 	defer node.Close()
+	pending, err := newPendingReplacement(cfg, store, node, logger)
+	if err != nil {
+		return err
+	}
+	defer pending.releaseClaim(ctx)
+	if err := pending.lockNode(ctx); err != nil {
+		return err
+	}
+	if err := node.Clean(ctx); err != nil {
+		return fmt.Errorf("could not finish an interrupted rollback: %w", err)
+	}
 	work, begun, err := node.Work()
 	if err == nil && !begun {
 		work, begun, err = upgradedByHand(ctx, cfg, store, node)
@@ -55,7 +66,7 @@ func resumeReplacement(ctx context.Context, cfg *config.Config, at address, stor
 			return fmt.Errorf("could not roll back an interrupted upgrade: %w", err)
 		}
 	case begun:
-		if err := settleReplacement(ctx, cfg, at, store, node, work, logger); err != nil || ctx.Err() != nil {
+		if err := pending.settle(ctx, at, work); err != nil || ctx.Err() != nil {
 			return err
 		}
 	}
@@ -117,20 +128,24 @@ func upgradedByHand(ctx context.Context, cfg *config.Config, store dcs.Store, no
 func describeUpgrade(from, to int) string { return fmt.Sprintf("PostgreSQL %d becomes %d", from, to) }
 
 func commandOf(work succession.Work) string {
-	if work.Backup != nil {
+	if work.Backup != nil || work.UndoesRestore {
 		return "restore"
 	}
 	return "upgrade"
 }
 
 func openSuccession(cfg *config.Config, at address, logger *slog.Logger) (*succession.Node, error) {
-	return succession.Open(cfg, logger, func(major int) (*pgctl.Controller, error) {
+	return succession.Open(cfg, logger, controllerOpener(cfg, at, logger))
+}
+
+func controllerOpener(cfg *config.Config, at address, logger *slog.Logger) func(major int) (*pgctl.Controller, error) {
+	return func(major int) (*pgctl.Controller, error) {
 		settings := controllerConfig(cfg, at, "", logger)
 		if settings.BinDir == "" && major != 0 {
 			settings.BinDir, _ = pgctl.FindBinDirOf(major) // the controller reports missing binaries
 		}
 		return pgctl.New(settings)
-	})
+	}
 }
 
 // upgradeCloneCommand returns the clone command that builds a copy of an upgraded primary from the node's retired

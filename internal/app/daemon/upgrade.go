@@ -18,6 +18,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -42,6 +43,8 @@ type UpgradeReport struct {
 	Warnings []string
 	// Steps are the tasks that remain after the agent has started.
 	Steps []string
+	// Downtime is a sentence that predicts the downtime from the rehearsal.
+	Downtime string
 }
 
 // versions identifies the old and the new binaries.
@@ -98,7 +101,14 @@ func Upgrade(ctx context.Context, cfg *config.Config, request UpgradeRequest) (r
 		return report, err
 	}
 	defer u.server.Close() //nolint:errcheck // only temporary files
-	if report.Warnings, err = u.check(ctx); err != nil || request.Check {
+	if report, err = u.check(ctx); request.Check {
+		return report, err
+	}
+	if err == nil {
+		err = u.confirm(report)
+	}
+	if err != nil {
+		u.Say("The upgrade has not started, and PostgreSQL is still running. Retry, or start pghad and run pghad maintenance disable.")
 		return report, errors.Join(err, os.RemoveAll(u.work.Made))
 	}
 	if report.Steps, err = u.run(ctx); err != nil {
@@ -152,7 +162,7 @@ func notUpgradable(cfg *config.Config, now record.Cluster, check bool) string {
 	case cfg.Postgres.Commands.Used():
 		return "PostgreSQL is started by postgres.commands, which is tied to one version"
 	case now.Generation.Value.Keeps():
-		return "the nodes still retain the data from before the last upgrade or restore (" + now.Generation.Value.What + "); delete it with pghad upgrade --finish"
+		return "the nodes still retain the data from before the last upgrade or restore (" + now.Generation.Value.What + "); delete it with pghad " + clusterstate.FinishCommand(now.Generation.Value) + " --finish"
 	case check:
 		return ""
 	case now.Maintenance.Mode.Value != record.MaintenanceOn:
@@ -239,47 +249,6 @@ func (u *upgrader) prepare(ctx context.Context) error {
 	return err
 }
 
-// check runs every check that is possible without downtime, and then prompts for confirmation
-// unless only a check was requested.
-func (u *upgrader) check(ctx context.Context) (warnings []string, err error) {
-	v := u.versions
-	u.Say(fmt.Sprintf("checking the upgrade from PostgreSQL %d (%s) to %d (%s)", v.from, v.oldBin, v.to, v.newBin))
-	replication, err := u.server.CheckReplication(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if len(replication.Stalled) > 0 {
-		return nil, refused("upgrade", "the failover slots are waiting for these inactive slots in synchronized_standby_slots: "+strings.Join(replication.Stalled, ", ")+
-			"; start pghad here, wait until a replica is streaming, and then stop pghad again")
-	}
-	warnings = replication.Warnings
-	if u.request.Check {
-		for _, name := range replication.Unread {
-			warnings = append(warnings, "logical slot "+name+" has unread changes and no consumer; the upgrade is refused until they are read")
-		}
-		return warnings, u.server.Check(ctx, v.new)
-	}
-	if err := u.checkUnread(replication.Unread); err != nil {
-		return nil, err
-	}
-	if err := u.server.Check(ctx, v.new); err != nil {
-		return nil, err
-	}
-	for _, warning := range warnings {
-		u.Say("warning: " + warning)
-	}
-	u.Say(fmt.Sprintf("PostgreSQL %d will be stopped and upgraded to %d. Clients cannot write until you start pghad here again.", v.from, v.to))
-	switch {
-	case u.request.Copy:
-		u.Say("The old data stays usable, so the disk needs space for both copies.")
-	case len(u.records.Quorum.Value.Members) == 0:
-		u.Say("The new data shares its files with the old, and there is no replica. Once it has started, only a backup can undo the upgrade. Use --copy to keep the old data.")
-	default:
-		u.Say("The new data shares its files with the old. One replica retains its old data for pghad upgrade --undo until you run --finish.")
-	}
-	return warnings, u.Confirm("Upgrade the cluster " + u.cfg.Cluster + "?")
-}
-
 // checkUnread returns an error if logical slots have unread changes that the upgrade would lose,
 // unless the operator has allowed data loss.
 func (u *upgrader) checkUnread(slots []string) error {
@@ -294,12 +263,18 @@ func (u *upgrader) checkUnread(slots []string) error {
 func (u *upgrader) run(ctx context.Context) ([]string, error) {
 	now, err := readRecords(ctx, u.cfg, u.store)
 	if err == nil {
-		err = u.node.Start(now, u.work)
+		// The cluster may have changed during the rehearsal and the prompt.
+		if why := notUpgradable(u.cfg, now, false); why != "" {
+			err = refused("upgrade", why)
+		} else {
+			u.records, err = now, u.node.Start(now, u.work)
+		}
 	}
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(u.work.Made))
 	}
 	if err := u.upgradeData(ctx); err != nil {
+		u.Say("putting the old data back")
 		// The old data must be put back even if ctx is canceled.
 		return nil, errors.Join(fmt.Errorf("%w; the old data is unchanged: start pghad with the binaries of PostgreSQL %d, and then run pghad maintenance disable", err, u.versions.from),
 			u.node.Abandon(context.WithoutCancel(ctx), u.work))
@@ -326,7 +301,7 @@ func (u *upgrader) upgradeData(ctx context.Context) error {
 	if err := markStoppedForUpgrade(u.cfg); err != nil {
 		return err
 	}
-	u.Say("stopping PostgreSQL")
+	u.Say("stopping PostgreSQL; from now on, the upgrade continues if the terminal is lost")
 	began := time.Now()
 	if err := errors.Join(u.server.StopWrites(ctx, u.request.AllowDataLoss), u.node.Stop(ctx)); err != nil {
 		return err

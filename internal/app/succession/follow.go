@@ -18,7 +18,7 @@ import (
 // Peek returns the next step that the node must take to apply a data replacement. It neither
 // performs the step nor locks the node.
 func Peek(cfg *config.Config, now record.Cluster, logger *slog.Logger) (safeguard.Step, error) {
-	n, err := unlocked(cfg, logger)
+	n, err := New(cfg, logger, nil)
 	if err != nil {
 		return safeguard.Step{}, err
 	}

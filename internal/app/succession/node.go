@@ -31,7 +31,7 @@ const (
 	lockFile       = "succession.lock"
 )
 
-// ErrBusy indicates that another process holds the lock that Open acquires.
+// ErrBusy indicates that another process holds the lock of the node.
 var ErrBusy = errors.New("another pghad process is replacing the data of this node")
 
 // Node gives access to the data directory and the retired data of the local node.
@@ -43,38 +43,44 @@ type Node struct {
 	lock   *os.File
 }
 
-// Open locks the node until Close. The open function creates a controller for the data that is in
-// the data directory at the time of the call. Unless major is 0, it prefers the binaries of that
-// version.
+// Open is New followed by Lock.
 func Open(cfg *config.Config, logger *slog.Logger, open func(major int) (*pgctl.Controller, error)) (*Node, error) {
-	n, err := unlocked(cfg, logger)
+	n, err := New(cfg, logger, open)
 	if err != nil {
 		return nil, err
 	}
-	if err := os.MkdirAll(cfg.Postgres.StateDir, 0o755); err != nil { //nolint:gosec // PostgreSQL's user must be able to traverse it
-		return nil, fmt.Errorf("could not create the state directory: %w", err)
-	}
-	if n.lock, err = os.OpenFile(n.path(lockFile), os.O_CREATE|os.O_RDWR, 0o600); err != nil {
-		return nil, fmt.Errorf("could not lock the state directory: %w", err)
-	}
-	if err := syscall.Flock(int(n.lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		return nil, errors.Join(ErrBusy, n.lock.Close())
-	}
-	n.open = open
-	return n, nil
+	return n, n.Lock()
 }
 
-// unlocked returns a Node without acquiring its lock. The result may only be used for reading.
-func unlocked(cfg *config.Config, logger *slog.Logger) (*Node, error) {
+// New returns a Node that may only be used for reading until Lock has succeeded. The open function
+// creates a controller for the data that is in the data directory at the time of the call. Unless
+// major is 0, it prefers the binaries of that version.
+func New(cfg *config.Config, logger *slog.Logger, open func(major int) (*pgctl.Controller, error)) (*Node, error) {
 	p := cfg.Postgres
 	keeper, err := former.New(former.Config{DataDir: p.DataDir, StateDir: p.StateDir, User: p.OSUser, Logger: logger})
 	if err != nil {
 		return nil, fmt.Errorf("could not inspect retired data: %w", err)
 	}
-	return &Node{cfg: cfg, keeper: keeper, logger: logger}, nil
+	return &Node{cfg: cfg, keeper: keeper, logger: logger, open: open}, nil
 }
 
-// Close releases the lock.
+// Lock locks the node until Close. It fails with ErrBusy instead of waiting.
+func (n *Node) Lock() error {
+	if err := os.MkdirAll(n.cfg.Postgres.StateDir, 0o755); err != nil { //nolint:gosec // PostgreSQL's user must be able to traverse it
+		return fmt.Errorf("could not create the state directory: %w", err)
+	}
+	lock, err := os.OpenFile(n.path(lockFile), os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return fmt.Errorf("could not lock the state directory: %w", err)
+	}
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
+		return errors.Join(ErrBusy, lock.Close())
+	}
+	n.lock = lock
+	return nil
+}
+
+// Close releases the lock, if the node holds it.
 func (n *Node) Close() { _ = n.lock.Close() }
 
 func (n *Node) path(name string) string { return filepath.Join(n.cfg.Postgres.StateDir, name) }

@@ -404,3 +404,42 @@ func TestRestoreOfEarlierRelease(t *testing.T) {
 		n.Close()
 	}
 }
+
+// A rollback that is interrupted must not leave the replacement pending, because the data directory
+// no longer holds the new data.
+func TestInterruptedRollbackIsFinished(t *testing.T) {
+	t.Parallel()
+	m := newMember(t)
+	n := m.open()
+	defer n.Close()
+	work := m.restored(n, record.Term{ID: 1}, func() {})
+	obstacle := filepath.Join(m.cfg.Postgres.StateDir, "own.postgresql.auto.conf", "file")
+	require.NoError(t, os.MkdirAll(obstacle, 0o700))
+	require.Error(t, n.Abandon(t.Context(), work))
+	require.Equal(t, "old", holds(m.data))
+	_, err := n.Proceed(t.Context(), work)
+	require.Error(t, err, "the old data must not pass for the restored data")
+
+	require.NoError(t, os.Remove(obstacle))
+	require.NoError(t, n.Clean(t.Context()))
+	require.False(t, succession.InProgress(m.cfg))
+	require.Equal(t, "old", holds(m.data))
+}
+
+func TestCleanRemovesKilledCheck(t *testing.T) {
+	t.Parallel()
+	m := newMember(t)
+	n := m.open()
+	defer n.Close()
+	made := m.data + ".made"
+	require.NoError(t, errors.Join(os.Mkdir(made, 0o700), os.MkdirAll(made+".rehearsal/old", 0o700)))
+	control := filepath.Join(m.data, "global", "pg_control")
+	require.NoError(t, os.Rename(control, control+".old"))
+	require.NoError(t, n.Clean(t.Context()))
+	require.DirExists(t, made, "the directory may hold the only usable data")
+
+	require.NoError(t, os.Rename(control+".old", control))
+	require.NoError(t, n.Clean(t.Context()))
+	require.NoDirExists(t, made)
+	require.NoDirExists(t, made+".rehearsal")
+}

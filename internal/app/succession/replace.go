@@ -43,6 +43,10 @@ type Work struct {
 	Empty bool `json:"empty,omitempty"`
 	// Back is the generation of the retired data that an undo returns to.
 	Back uint64 `json:"back,omitempty"`
+	// UndoesRestore is true if an undo was ordered with pghad restore, and not with pghad upgrade.
+	UndoesRestore bool `json:"undoes_restore,omitempty"`
+	// Abandoned is set once Abandon has started to put the old data back.
+	Abandoned bool `json:"abandoned,omitempty"`
 	// Void is set once the replacement is void. It can then only be abandoned.
 	Void *record.VoidReplacement `json:"void,omitempty"`
 }
@@ -147,12 +151,38 @@ func (n *Node) Abandon(ctx context.Context, w Work) (err error) {
 	if w.Void != nil {
 		_, err = n.Void(ctx, w, w.Void.Reason)
 	} else {
+		// Without this mark, a crash could make the old data, or half of the new, take effect as the
+		// new data. A full disk must not prevent the rollback that frees it, however.
+		w.Abandoned = true
+		if err := write(n.path(workFile), w); err != nil {
+			n.logger.WarnContext(ctx, "could not record the start of the rollback", "error", err)
+		}
 		err = n.putBack(ctx, w)
 	}
 	if err != nil {
 		return err
 	}
 	return durable.Remove(n.path(workFile))
+}
+
+// Clean finishes a rollback that was interrupted, and removes the servers and files that a killed
+// check of an upgrade has left behind.
+func (n *Node) Clean(ctx context.Context) error {
+	w, begun, err := n.Work()
+	switch {
+	case err != nil, begun && !w.Abandoned:
+		return err
+	case begun:
+		return n.Abandon(ctx, w)
+	}
+	made, err := n.keeper.NewDir()
+	if _, unusable := n.keeper.Inspect(); err != nil || unusable != nil {
+		return nil //nolint:nilerr // no check can have run, or the directory may hold the only usable data
+	}
+	if err := errors.Join(major.Clean(ctx, made), os.RemoveAll(made)); err != nil {
+		n.logger.WarnContext(ctx, "could not clean up after an interrupted check of an upgrade", "error", err)
+	}
+	return nil
 }
 
 // Void marks a replacement as void and puts the old data back. It retains the data of a completed
@@ -205,6 +235,11 @@ func (n *Node) putBack(ctx context.Context, w Work) error {
 	if w.Backup != nil { // Opening a controller kills the backup tool of an interrupted command.
 		if controller, err := n.open(0); err == nil {
 			_ = controller.Close() // it was not used
+		}
+	}
+	if w.Made != "" {
+		if err := major.Clean(ctx, w.Made); err != nil {
+			return err
 		}
 	}
 	data := n.cfg.Postgres.DataDir
@@ -283,7 +318,7 @@ func (n *Node) Proceed(ctx context.Context, w Work) (Work, error) {
 	switch {
 	case err != nil:
 		return w, err
-	case !found || begun.Replacement.Nonce != w.Replacement.Nonce:
+	case !found || begun.Abandoned || begun.Replacement.Nonce != w.Replacement.Nonce:
 		return w, errNotBegun
 	case begun.Void != nil:
 		return w, VoidError(begun.Void.Reason)

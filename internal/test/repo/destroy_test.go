@@ -29,8 +29,8 @@ var testPrograms = []string{"./test/...", "./internal/test/testbed/...", "./inte
 // the same function, with the reason why they are safe. Prefer adding the check to adding an entry.
 // If you add an entry, update docs/safeguards.md.
 var unchecked = map[string]struct{ calls, reason string }{
-	"internal/app/succession": {"Rename:1 SetAside:1 TakeBack:1", "Proceed requires the work file that Start writes after the check; the rename moves a single file"},
-	"internal/app/daemon":     {"RemoveAll:3 Rename:1", "the scratch directory of pg_upgrade --check; a directory that was empty when Grow started; a log file"},
+	"internal/app/succession": {"RemoveAll:1 Rename:1 SetAside:1 TakeBack:1", "the empty cluster of a killed upgrade --check; the rename moves a single file; Proceed requires the work file that Start writes after the check"},
+	"internal/app/daemon":     {"RemoveAll:4 Rename:1", "the scratch directory of pg_upgrade --check; a directory that was empty when Grow started; a log file"},
 	"internal/app/member":     {"RemoveAll:7 Rename:3", "the files of the embedded etcd"},
 	"internal/app/setup":      {"Rename:1", "pghad reset renames the directories of a stopped node and deletes nothing"},
 	"internal/app/cli":        {"Undo:1", "removes the configuration files that a failed join has just written"},

@@ -46,17 +46,30 @@ func Grow(ctx context.Context, conninfo, oldDir, dir string, link bool) error {
 	if err := s.check(oldDir); err != nil {
 		return err
 	}
-	put := host.ShareFile
+	old, err := os.Stat(oldDir)
+	if err != nil {
+		return err
+	}
+	dirMode, fileMode := fs.FileMode(0o700), fs.FileMode(0o600)
+	if hasGroupAccess(old) {
+		dirMode, fileMode = 0o750, 0o640
+	}
+	put := func(to, from string, mode fs.FileMode) error {
+		if err := host.ShareFile(to, from, mode); err != nil {
+			return err
+		}
+		return os.Chmod(to, mode) // regardless of the umask
+	}
 	if link {
 		put = func(to, from string, _ fs.FileMode) error { return os.Link(from, to) }
 	}
 	for _, name := range s.Dirs {
-		if err := os.Mkdir(filepath.Join(dir, name), 0o700); err != nil {
+		if err := errors.Join(os.Mkdir(filepath.Join(dir, name), dirMode), os.Chmod(filepath.Join(dir, name), dirMode)); err != nil {
 			return err
 		}
 	}
 	for _, l := range s.Links {
-		err := put(filepath.Join(dir, l.New), filepath.Join(oldDir, l.Old), 0o600)
+		err := put(filepath.Join(dir, l.New), filepath.Join(oldDir, l.Old), fileMode)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) { // check has verified that a missing file is not needed
 			return err
 		}
@@ -64,7 +77,7 @@ func Grow(ctx context.Context, conninfo, oldDir, dir string, link bool) error {
 	for _, name := range s.Files {
 		data, err := fetch(ctx, session, name)
 		if err == nil {
-			err = durable.Create(filepath.Join(dir, name), data)
+			err = durable.Create(filepath.Join(dir, name), data, func(f *os.File) error { return f.Chmod(fileMode) })
 		}
 		if err != nil {
 			return fmt.Errorf("could not copy %s: %w", name, err)

@@ -34,7 +34,7 @@ type Config struct {
 	Jobs int
 	// LogDir, if set, receives the logs and reports of a pg_upgrade that failed.
 	LogDir string
-	// Progress, if set, receives the name of each step of pg_upgrade during Run.
+	// Progress, if set, receives the name of each step of Rehearse, and of pg_upgrade during Run.
 	Progress func(line string)
 }
 
@@ -90,8 +90,13 @@ func New(ctx context.Context, cfg Config) (*Upgrade, error) {
 	if err := user.Own(u.scratch); err != nil {
 		return nil, errors.Join(err, u.Close())
 	}
-	// Trust authentication is safe because only the server's user can reach the socket in this directory.
-	return u, errors.Join(user.WriteFile(u.scratchPath("pg_hba.conf"), []byte("local all all trust\n")), user.WriteFile(u.scratchPath("pg_ident.conf"), nil))
+	return u, u.writeAccessRules()
+}
+
+// writeAccessRules writes the rules for the servers whose socket is in the scratch directory. Trust
+// authentication is safe because only the server's user can reach that directory.
+func (u *Upgrade) writeAccessRules() error {
+	return errors.Join(u.user.WriteFile(u.scratchPath("pg_hba.conf"), []byte("local all all trust\n")), u.user.WriteFile(u.scratchPath("pg_ident.conf"), nil))
 }
 
 // Close deletes the temporary files of pg_upgrade.
@@ -102,14 +107,34 @@ func (u *Upgrade) scratchPath(name string) string { return filepath.Join(u.scrat
 const queryTimeout = 10 * time.Second
 
 func (u *Upgrade) connect(ctx context.Context) (*client.Session, error) {
+	return u.connectTo(ctx, "postgres")
+}
+
+func (u *Upgrade) connectTo(ctx context.Context, database string) (*client.Session, error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	address := client.Address{Host: u.cfg.SocketDir, Port: u.cfg.Port, User: u.cfg.Superuser, Database: "postgres"}
+	address := client.Address{Host: u.cfg.SocketDir, Port: u.cfg.Port, User: u.cfg.Superuser, Database: database}
 	conn, err := client.Dial(ctx, address, client.SettingsOf(u.version, true))
 	if err != nil {
 		return nil, err
 	}
 	return &client.Session{Conn: conn}, nil
+}
+
+// query runs a statement in a session of its own.
+func (u *Upgrade) query(ctx context.Context, database, statement string) ([][]string, error) {
+	s, err := u.connectTo(ctx, database)
+	if err != nil {
+		return nil, err
+	}
+	defer s.Close()
+	return s.Rows(ctx, statement)
+}
+
+func (u *Upgrade) report(step string) {
+	if u.cfg.Progress != nil {
+		u.cfg.Progress(step)
+	}
 }
 
 func (u *Upgrade) inspect(ctx context.Context) error {
@@ -170,22 +195,43 @@ func (of Server) initArgs(dir string, version int) []string {
 }
 
 // Check initializes an empty cluster of the new version and runs pg_upgrade --check against the old
-// server, which keeps running. The error describes what prevents the upgrade.
+// server, which keeps running. The error describes what prevents the upgrade. Rehearse finds the
+// problems that appear only during or after the run of pg_upgrade.
 func (u *Upgrade) Check(ctx context.Context, version int) error {
 	if spaces, _ := os.ReadDir(filepath.Join(u.cfg.DataDir, "pg_tblspc")); u.cfg.Copy && len(spaces) > 0 {
 		return errors.New("copying is not supported with tablespaces, because the old and the new data would share their directories")
 	}
-	if err := errors.Join(u.user.RemoveAll(u.cfg.NewDir), u.user.MakeDir(u.cfg.NewDir, 0o700)); err != nil {
-		return err
-	}
-	if _, err := u.programs().Run(ctx, "", "initdb", u.of.initArgs(u.cfg.NewDir, version)...); err != nil {
-		return fmt.Errorf("could not initialize a cluster of the new version: %w", err)
-	}
-	if err := errors.Join(u.checkConfiguration(ctx), u.writeSettings(version)); err != nil {
+	if err := u.initialize(ctx, version); err != nil {
 		return err
 	}
 	return u.run(ctx, nil, "--check")
 }
+
+// initialize creates the empty cluster that pg_upgrade fills.
+func (u *Upgrade) initialize(ctx context.Context, version int) error {
+	old, err := os.Stat(u.cfg.DataDir)
+	if err != nil {
+		return err
+	}
+	args := u.of.initArgs(u.cfg.NewDir, version)
+	if hasGroupAccess(old) { // pg_upgrade takes the permissions from the new cluster.
+		args = append(args, "--allow-group-access")
+	}
+	if err := stopTools(ctx, u.cfg.NewDir); err != nil {
+		return err
+	}
+	if err := errors.Join(u.user.RemoveAll(u.cfg.NewDir), u.user.MakeDir(u.cfg.NewDir, 0o700)); err != nil {
+		return err
+	}
+	_, err = u.execute(ctx, process.Tool{Argv: append([]string{filepath.Join(u.cfg.NewBin, "initdb")}, args...)})
+	if err := errors.Join(err, stopTools(ctx, u.cfg.NewDir)); err != nil {
+		return fmt.Errorf("could not initialize a cluster of the new version: %w", err)
+	}
+	return u.writeSettings(version)
+}
+
+// hasGroupAccess reports whether PostgreSQL makes the files in a data directory readable by its group.
+func hasGroupAccess(dataDir fs.FileInfo) bool { return dataDir.Mode()&0o050 == 0o050 }
 
 // writeSettings writes the configuration that the new server uses during pg_upgrade. It uses a file
 // because command-line options would pass through two shells, which expand a value such as $libdir.
@@ -202,32 +248,11 @@ func (u *Upgrade) writeSettings(version int) error {
 	return u.user.WriteFile(u.scratchPath("new.conf"), []byte(text.String()))
 }
 
-var rejectedSetting = regexp.MustCompile(`(unrecognized configuration parameter|invalid value for parameter) "[^"]*"`)
-
-// checkConfiguration finds settings in the user's files that the new version rejects.
-func (u *Upgrade) checkConfiguration(ctx context.Context) error {
-	for _, name := range []string{conf.MainFile, conf.AutoFile} {
-		// Relative includes would not resolve in the scratch directory.
-		expanded, err := conf.ReadExpanded(filepath.Join(u.cfg.DataDir, name))
-		if err != nil {
-			return err
-		}
-		if err := u.user.WriteFile(u.scratchPath(name), []byte(expanded.Text)); err != nil {
-			return err
-		}
-		output, err := u.programs().Run(ctx, "", "postgres", "-D", u.cfg.NewDir, "-c", "config_file="+u.scratchPath(name), "-C", "port")
-		if found := rejectedSetting.FindString(output); err != nil && found != "" {
-			return fmt.Errorf("the new version would not start: %s; remove or change it in %s or in a file included there", found, filepath.Join(u.cfg.DataDir, name))
-		}
-	}
-	return nil
-}
-
 // Run upgrades the data. The old server must be stopped.
 func (u *Upgrade) Run(ctx context.Context) error {
 	return u.run(ctx, func(line string) {
-		if step, ok := strings.CutSuffix(strings.TrimSpace(line), " ok"); ok && u.cfg.Progress != nil && !strings.HasPrefix(step, "Checking") && !strings.HasPrefix(step, "Setting") {
-			u.cfg.Progress(strings.TrimSpace(step))
+		if step, ok := strings.CutSuffix(strings.TrimSpace(line), " ok"); ok && !strings.HasPrefix(step, "Checking") && !strings.HasPrefix(step, "Setting") {
+			u.report(strings.TrimSpace(step))
 		}
 	})
 }
@@ -236,10 +261,6 @@ func (u *Upgrade) Run(ctx context.Context) error {
 // an empty string if all extensions are current.
 func (u *Upgrade) ExtensionUpdates() (string, error) {
 	return host.ReadIfExists(u.scratchPath("update_extensions.sql"))
-}
-
-func (u *Upgrade) programs() process.Programs {
-	return process.Programs{BinDir: u.cfg.NewBin, User: u.user}
 }
 
 func (u *Upgrade) run(ctx context.Context, line func(string), more ...string) error {
@@ -252,7 +273,10 @@ func (u *Upgrade) run(ctx context.Context, line func(string), more ...string) er
 	if !u.cfg.Copy {
 		argv = append(argv, "--link")
 	}
-	output, err := u.programs().Execute(ctx, process.Tool{Argv: append(argv, more...), Dir: u.scratch, Line: line})
+	output, err := u.execute(ctx, process.Tool{Argv: append(argv, more...), Dir: u.scratch, Line: line})
+	if failed := stopTools(ctx, u.cfg.NewDir); failed != nil {
+		return errors.Join(err, failed)
+	}
 	if _, failed := errors.AsType[*process.ToolError](err); !failed {
 		return err
 	}

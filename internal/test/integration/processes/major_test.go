@@ -209,6 +209,46 @@ func TestMajorUpgradeOfAll(t *testing.T) {
 	c.check(grown)
 }
 
+// TestUpgradeRehearsal verifies that the rehearsal finds a problem that appears only when the upgraded
+// server starts, and that the upgrade succeeds once it is fixed. Every node keeps its group access.
+func TestUpgradeRehearsal(t *testing.T) {
+	t.Parallel()
+	prove.Only(t, "guides")
+	before, after := binDirOf(t, "17"), binDirOf(t, "18")
+	c := startAs(t, testbed.ClusterConfig{BinDir: before, Parameters: map[string]string{"work_mem": "5MB"}}, "etcd", 3)
+	dataOf := func(name string) string { return filepath.Join(filepath.Dir(c.configFile(name)), "data") }
+	// PostgreSQL 18 allows only 10 replication origins by default.
+	for i := range 12 {
+		c.superuser("a", "CREATE SUBSCRIPTION s"+strconv.Itoa(i)+" CONNECTION 'host=127.0.0.1' PUBLICATION p WITH (connect = false)")
+	}
+	c.superuser("a", "SELECT pg_replication_origin_advance(roname, '0/1') FROM pg_replication_origin")
+	c.superuser("a", "CREATE TABLE numbered (id serial PRIMARY KEY, object oid); INSERT INTO numbered (object) VALUES (lo_from_bytea(0, 'x'))")
+	for _, name := range c.Names() {
+		c.setBinDir(name, before, after)
+		require.NoError(t, os.Chmod(dataOf(name), 0o750))
+	}
+	g := c.follow("upgrade.md", "## Major version upgrades")
+	g.env = c.socketOf("a")
+	_, err := g.run("a", g.blocks[0][0])
+	require.ErrorContains(t, err, "max_active_replication_origins")
+	left, err := filepath.Glob(dataOf("a") + ".made*")
+	require.NoError(t, err)
+	require.Empty(t, left)
+
+	for _, name := range c.Names() {
+		c.setBinDir(name, "work_mem: 5MB", "work_mem: 5MB\n    max_active_replication_origins: 16")
+	}
+	t.Log(g.next("a"))
+	t.Log(g.next("a"))
+	c.awaitHealthy("a")
+	for _, name := range c.Names() {
+		rows, err := c.Query(c.waitCtx(), name, "SELECT current_setting('data_directory_mode') || ' ' || count(*) FROM pg_replication_origin_status")
+		require.NoError(t, err)
+		require.Equal(t, []string{"0750 12"}, rows, name)
+	}
+	c.check("a")
+}
+
 // TestMajorUpgradeWithLogicalSlots verifies that unconsumed changes in a logical slot block an
 // upgrade, whether the consumer is disconnected or stalled. It also verifies that a refused upgrade
 // preserves unlogged tables.
