@@ -80,6 +80,7 @@ type cluster struct {
 	parameters map[string]string // set with pghad edit-config
 	copied     int               // the number of rows loaded with COPY
 	backedUp   bool              // the latest backup belongs to the current data generation
+	rebootDue  bool              // a command was interrupted since the last reboot
 	retained   *retained         // nil unless the nodes retain old data
 }
 

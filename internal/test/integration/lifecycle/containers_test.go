@@ -217,6 +217,13 @@ func (m *container) awaitShutdown(ctx context.Context) error {
 	return m.nspawn.Wait()
 }
 
+// cutPower kills the processes of the host. It keeps its disk and can boot again.
+func (m *container) cutPower(ctx context.Context) error {
+	err := shell(ctx, `echo 1 >"$1/cgroup.kill"; while grep -q 'populated 1' "$1/cgroup.events"; do sleep 0.1; done`, m.cgroup())
+	_ = m.nspawn.Wait() // it was killed
+	return err
+}
+
 func (m *container) command(ctx context.Context, args ...string) *exec.Cmd {
 	enter := []string{"--target", m.init, "--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup", "env", "--chdir=/root", "-i", "PATH=/usr/sbin:/usr/bin", "HOME=/root", "LC_ALL=C.UTF-8"}
 	return exec.CommandContext(ctx, "nsenter", append(enter, args...)...)

@@ -1,7 +1,6 @@
 package lifecycle_test
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
 	"maps"
@@ -9,12 +8,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
-	"syscall"
 	"time"
-
-	"github.com/pghad/pghad/internal/timectx"
 )
 
 // retained describes the old data that the nodes retain until --finish.
@@ -77,10 +72,45 @@ func (c *cluster) restore(interrupt bool) {
 	c.stop(nodes...)
 	c.retained = &retained{command: "restore", node: primary, rows: c.client.snapshot(), major: c.major}
 	command := c.asAnyone("pghad restore --yes " + options)
-	if !interrupt || !c.interrupt(primary, 4, command) {
+	if !interrupt {
 		c.must(primary, command...)
+		c.resume(primary, saved)
+		return
 	}
-	c.resume(primary, saved)
+	run := c.interrupt(primary, restoreLines, allInterruptions, command)
+	impatient := c.random.IntN(2) == 0
+	switch {
+	case !impatient || !primary.hasPendingReplacement() || run.how == ctrlC:
+		c.repeat(run)
+		c.resume(primary, saved)
+	case run.how == powerLoss && c.random.IntN(2) == 0:
+		c.continueWithout(primary)
+	default:
+		// The agents resume the restore, or wait for the command if it is still running.
+		if run.how == powerLoss {
+			c.boot(primary)
+		}
+		c.resume(primary, saved)
+		c.await(run)
+	}
+}
+
+// continueWithout starts the other nodes while the host of a pending restore is down, and boots that
+// host after the cluster has accepted writes. The restore must become void.
+func (c *cluster) continueWithout(restored *node) {
+	c.start(c.others(restored)...)
+	c.awaitWrite()
+	c.boot(restored)
+	c.awaitHealthy()
+	view, err := c.list(restored)
+	c.check(err)
+	if view.Data == nil || view.Data.Void == nil || view.Data.Kept {
+		c.check(fmt.Errorf("pghad list does not report a void restore: %+v", view.Data))
+	}
+	if view.Data.Void.Dir != "" {
+		c.must(restored, "sh", "-ec", `rm -r "$0"; find "$1" -depth -path '*void-*' -delete`, view.Data.Void.Dir, filepath.Dir(tablespaceDir))
+	}
+	c.finish()
 }
 
 // resume starts the cluster after a command has replaced the data of the first node.
@@ -91,11 +121,12 @@ func (c *cluster) resume(first *node, saved rows) {
 	c.awaitHealthy()
 }
 
+// undo returns to the retained data. Half of the time, the first attempt is interrupted.
 func (c *cluster) undo() {
 	r := c.retained
 	c.stop(c.primaryLast()...)
 	c.installPostgres(r.major)
-	c.must(r.node, c.asAnyone("pghad "+r.command+" --undo --yes")...)
+	c.complete(r.node, undoLines, c.asAnyone("pghad "+r.command+" --undo --yes"))
 	c.major = r.major
 	c.resume(r.node, r.rows)
 	r.node = nil
@@ -145,20 +176,27 @@ func (c *cluster) upgrade(interrupt bool) {
 		return c.expect(primary, "SELECT active FROM pg_replication_slots WHERE slot_name = 'cdc'", "t")
 	})
 	binDir := fmt.Sprintf(" --bin-dir /usr/lib/postgresql/%d/bin", c.major+1)
-	c.must(primary, c.asAnyone("pghad upgrade --check"+binDir)...)
+	check := c.asAnyone("pghad upgrade --check" + binDir)
+	if interrupt {
+		c.await(c.interrupt(primary, checkLines, []interruption{ctrlC, hangup, kill}, check))
+	} else {
+		c.must(primary, check...)
+	}
 	c.pghad(primary, "maintenance enable --wait")
 	c.stop(primary)
 	command := c.asAnyone("pghad upgrade --yes" + binDir)
-	completed := true
+	var saved rows
+	upgraded := true
 	if interrupt {
-		completed = c.interrupt(primary, 23, command)
+		saved, upgraded = c.interruptUpgrade(primary, command)
 	} else {
 		c.must(primary, command...)
+		saved = c.client.snapshot()
+		c.start(primary)
 	}
-	saved := c.client.snapshot()
-	c.start(primary)
-	if !completed && !c.isUpgraded(primary) {
+	if !upgraded {
 		c.pghad(primary, "maintenance disable --wait")
+		c.must(primary, "sh", "-c", "systemctl stop 'run-*.service'") // the consumer, if PostgreSQL has not stopped
 		return
 	}
 	c.retained = &retained{command: "upgrade", rows: saved, major: c.major}
@@ -176,46 +214,36 @@ func (c *cluster) upgrade(interrupt bool) {
 	c.retained.node = c.nodes[i]
 }
 
-// isUpgraded reports whether the agent has continued an interrupted upgrade or rolled it back.
-func (c *cluster) isUpgraded(primary *node) bool {
-	var version []string
-	c.until("PostgreSQL to start", func() (err error) {
-		version, err = c.query(primary, "SELECT current_setting('server_version_num')::int / 10000")
+// interruptUpgrade interrupts an upgrade and starts the agent, which continues the upgrade or rolls it
+// back. It returns the rows of the old data.
+func (c *cluster) interruptUpgrade(primary *node, command []string) (saved rows, upgraded bool) {
+	run := c.interrupt(primary, upgradeLines, allInterruptions, command)
+	mustComplete := run.how == hangup && primary.hasPendingReplacement()
+	var completed bool
+	c.client.paused(func() { // so that no row of the new data is taken for an old one
+		if run.how == hangup && c.random.IntN(2) == 0 {
+			c.start(primary) // The agent waits for the command.
+		}
+		completed = c.await(run)
+		saved = maps.Clone(c.client.rows)
+	})
+	if run.how == powerLoss {
+		c.boot(primary)
+	}
+	c.start(primary)
+	c.until("the upgrade to take effect or to be rolled back", func() error {
+		pending := primary.hasPendingReplacement()
+		view, err := c.list(primary)
+		if err == nil && (pending || view.Data != nil && view.Data.Pending != "") {
+			return errors.New("it is still pending")
+		}
+		upgraded = view.Data != nil && view.Data.Kept
 		return err
 	})
-	return version[0] != strconv.Itoa(c.major)
-}
-
-// interrupt runs a command and sends it SIGINT or SIGKILL shortly after a random one of its first
-// lines of output. It reports whether the command exited with status 0, in which case it must have
-// completed.
-func (c *cluster) interrupt(n *node, lines int, command []string) (completed bool) {
-	signal := []syscall.Signal{syscall.SIGINT, syscall.SIGKILL}[c.random.IntN(2)]
-	line, delay := 1+c.random.IntN(lines), time.Duration(c.random.IntN(400))*time.Millisecond
-	c.notef("%s# %s (%s %s after line %d)", n.name, strings.Join(command, " "), signal, delay, line)
-	reader, writer, err := os.Pipe()
-	c.check(err)
-	defer func() { _ = reader.Close() }()
-	cmd := n.command(c.t.Context(), command...)
-	cmd.Stdout, cmd.Stderr = writer, writer
-	c.check(errors.Join(cmd.Start(), writer.Close(), reader.SetReadDeadline(time.Now().Add(waitTimeout))))
-	output := bufio.NewScanner(reader)
-	for ; line > 0 && output.Scan(); line-- {
-		c.notef("%s", output.Text())
+	if mustComplete && !completed || completed && !upgraded {
+		c.check(fmt.Errorf("after %s, the command succeeded: %t, and the cluster is upgraded: %t", run.how, completed, upgraded))
 	}
-	_ = timectx.Pause(c.t.Context(), delay) // Wait reports a canceled context
-	// The command is the only child of nsenter, unless it has already exited.
-	children, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", cmd.Process.Pid))
-	if pid, err := strconv.Atoi(strings.TrimSpace(string(children))); err == nil {
-		_ = syscall.Kill(pid, signal)
-	}
-	err = cmd.Wait()
-	c.check(reader.SetReadDeadline(time.Now().Add(pollInterval))) // a server may have inherited the pipe
-	for output.Scan() {
-		c.notef("%s", output.Text())
-	}
-	c.notef("result: %v", err)
-	return err == nil
+	return saved, upgraded
 }
 
 // loseAllData follows the disaster recovery procedure. Either the hosts are lost too, or only their
@@ -240,7 +268,7 @@ func (c *cluster) loseAllData() {
 	if storeLost { // The store is created on the restored node, before another node can bootstrap a cluster.
 		first = c.nodes[0]
 	}
-	c.must(first, c.asAnyone("pghad restore --yes --latest")...)
+	c.complete(first, restoreLines, c.asAnyone("pghad restore --yes --latest"))
 	c.backedUp = false
 	for _, n := range append([]*node{first}, c.others(first)...) {
 		c.must(n, "systemctl", "start", "--no-block", "pghad")

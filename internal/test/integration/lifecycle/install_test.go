@@ -196,9 +196,7 @@ func (c *cluster) reboot(nodes ...*node) {
 	for _, m := range hosts {
 		c.check(m.awaitShutdown(c.t.Context()))
 	}
-	for _, m := range hosts {
-		c.check(m.boot(c.t.Context()))
-	}
+	c.boot(nodes...)
 }
 
 // equal fails the test unless the last command printed the expected output.

@@ -82,14 +82,20 @@ func TestRandomTasks(t *testing.T) {
 			t.Parallel()
 			c := newCluster(t, newContainers(t, image, number), seed)
 			c.create()
-			for kind := range c.sequence(scripts[number%len(scripts)]) {
-				if *spendFlag > 0 && time.Since(began) > *spendFlag {
-					return
-				}
+			perform := func(kind string) {
 				c.perform(kind)
 				mu.Lock()
+				defer mu.Unlock()
 				passed[kind]++
-				mu.Unlock()
+			}
+			for kind := range c.sequence(scripts[number%len(scripts)]) {
+				if *spendFlag > 0 && time.Since(began) > *spendFlag {
+					break
+				}
+				perform(kind)
+			}
+			if c.rebootDue {
+				perform("reboot")
 			}
 		})
 	}
@@ -108,8 +114,12 @@ func (c *cluster) sequence(script string) iter.Seq[string] {
 }
 
 // draw selects a random task among the possible ones. It strongly prefers the kinds that have run
-// least often, so that tasks with rare preconditions run when they can.
+// least often, so that tasks with rare preconditions run when they can. A reboot follows a few tasks
+// after every interruption.
 func (c *cluster) draw() (chosen string) {
+	if c.rebootDue && c.random.IntN(3) == 0 {
+		return "reboot"
+	}
 	var earliest float64
 	for _, kind := range slices.Sorted(maps.Keys(tasks)) {
 		task := tasks[kind]

@@ -45,6 +45,7 @@ var tasks = map[string]task{
 	"lose-two-hosts":      {run: (*cluster).loseTwoHosts},
 	"lose-first-host":     {run: (*cluster).loseFirstHost},
 	"lose-all-data":       {run: (*cluster).loseAllData, possible: (*cluster).retainsNothing, weight: 3},
+	"reboot":              {run: (*cluster).rebootAll},
 	"interrupt":           {run: (*cluster).interruptCommand},
 	"interrupt-restore":   {run: func(c *cluster) { c.restore(true) }, possible: (*cluster).retainsNothing, weight: 2},
 	"interrupt-upgrade":   {run: func(c *cluster) { c.upgrade(true) }, possible: (*cluster).canUpgrade, weight: 2},
@@ -208,14 +209,4 @@ func (c *cluster) loseFirstHost() {
 	c.awaitHealthy()
 	c.rotate(c.authority, "certificates")
 	c.rotate(c.authority, "ca --finish")
-}
-
-// interruptCommand interrupts a command that works on the running cluster. The cluster must become
-// healthy without further action.
-func (c *cluster) interruptCommand() {
-	if c.random.IntN(2) == 0 {
-		c.interrupt(c.pick(), 3, strings.Fields("pghad restart --yes"))
-	} else if target := c.pick(c.primary()); c.interrupt(c.pick(), 3, strings.Fields("pghad switchover --yes --to "+target.name)) {
-		c.check(c.expect(target, "SELECT pg_is_in_recovery()", "f"))
-	}
 }

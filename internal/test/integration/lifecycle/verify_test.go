@@ -230,7 +230,7 @@ func (c *cluster) verifyArchiving() {
 }
 
 // verifyUnits verifies that systemd has never had to restart an agent, and that no command has left
-// a file that the agent cannot use.
+// a process, a temporary data directory, or a file that the agent cannot use.
 func (c *cluster) verifyUnits() {
 	c.t.Helper()
 	for _, n := range c.nodes {
@@ -239,11 +239,11 @@ func (c *cluster) verifyUnits() {
 		}
 		c.until("the unit on "+n.name+" to be active", func() error {
 			state, _, err := c.output(n, "sh", "-c", `systemctl is-enabled pghad; systemctl is-active pghad; systemctl show -P NRestarts pghad
-				find /var/lib/postgresql `+tablespaceDir+` -ignore_readdir_race ! -user postgres`)
+				find /var/lib/postgresql `+tablespaceDir+` -ignore_readdir_race ! -user postgres -o -name '*.made*'`)
 			if err == nil && state != "enabled\nactive\n0" {
 				err = fmt.Errorf("unexpected state, restart count or files: %q", state)
 			}
-			return err
+			return errors.Join(err, c.findOrphans(n))
 		})
 	}
 }
