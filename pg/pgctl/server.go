@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
@@ -307,19 +306,8 @@ func (p *server) messages(server *postmaster) string {
 	return process.ReadTail(f, server.log) + diagnose.CollectedSince(p.cfg.DataDir, server.collected)
 }
 
-// lastMessage returns the log message that best explains a server's exit. It strips the timestamp
-// and PID prefix from a fatal message, so that repeated failures produce identical errors.
-func (p *server) lastMessage(server *postmaster) string {
-	lines := strings.Split(strings.TrimSpace(p.messages(server)), "\n")
-	for _, line := range lines { // the first fatal message is the cause; later ones are consequences
-		if at := max(strings.Index(line, "FATAL:"), strings.Index(line, "PANIC:")); at >= 0 {
-			if _, session := diagnose.Find(line, diagnose.SessionPatterns); !session {
-				return line[at:]
-			}
-		}
-	}
-	return lines[len(lines)-1]
-}
+// lastMessage returns the log message that best explains a server's exit.
+func (p *server) lastMessage(server *postmaster) string { return diagnose.Cause(p.messages(server)) }
 
 // requireDeadline returns an error if the server has a guard but no deadline in the future.
 func (p *server) requireDeadline() error {

@@ -53,6 +53,11 @@ var SessionPatterns = []Pattern{
 	{text: "authentication failed"},
 	{text: "no pg_hba.conf entry"},
 	{text: "pg_hba.conf rejects"},
+	{text: "terminating walreceiver"},
+	{text: "could not connect to the primary server"},
+	{text: "WAL stream"},
+	{text: "could not start WAL streaming"},
+	{text: "end-of-streaming message"},
 }
 
 // Find returns the first pattern in lists that occurs in text.
