@@ -538,10 +538,17 @@ func (n *Node) handOverAtExit(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for n.leader.active() && n.leader.exitSwitchover != "" && ctx.Err() == nil {
+	for storeSeen := n.cfg.Clock.Now(); n.leader.active() && n.leader.exitSwitchover != "" && ctx.Err() == nil; {
 		pause, err := n.step(ctx)
 		if err != nil {
 			return err
+		}
+		// A switchover needs the store. If all agents are exiting, an embedded store will not come back.
+		// A short outage, such as an election among the store's servers, is tolerated.
+		if n.status.StoreErr == "" {
+			storeSeen = n.cfg.Clock.Now()
+		} else if n.leader.active() && n.cfg.Clock.Since(storeSeen) >= 2*n.cfg.Timing.Request {
+			return errors.New(n.status.StoreErr)
 		}
 		if n.leader.active() {
 			n.sleep(pause)
