@@ -260,7 +260,7 @@ func notDemotable(now record.Cluster) string {
 	}
 	for _, m := range now.Quorum.Value.D() {
 		if _, present := now.Member(m.Node); !present {
-			return m.Node + " is offline and may run a version that does not support standby clusters; start it, or remove it with pghad remove"
+			return m.Node + " is offline and may run a version that does not support standby clusters; start it first"
 		}
 	}
 	return ""

@@ -73,9 +73,9 @@ func TestClusterState(t *testing.T) {
 				"lsn":"unknown","lag":"unknown","receive_lsn":"unknown","receive_lag":"unknown","replay_lsn":"unknown","replay_lag":"unknown"}],
 			"verdict":{"code":"accepting","text":"Accepting writes. Primary: a (timeline 2). Commits wait for b.","since":"","details":[
 				"A switchover to b is scheduled for 2026-01-02T03:04:05Z; a will start it at most 5m0s late.",
-				"d is offline: last seen 2026-01-02T03:00:00Z; 7 MB of WAL is retained for it (if it will not return, run pghad remove d)."]},
+				"d is offline: last seen 2026-01-02T03:00:00Z; 7 MB of WAL is retained for it until it returns or is removed."]},
 			"absent":[{"name":"d","last_seen":"2026-01-02T03:00:00Z","held_wal_bytes":7340032,
-				"why":"offline: last seen 2026-01-02T03:00:00Z; 7 MB of WAL is retained for it (if it will not return, run pghad remove d)"}]}`,
+				"why":"offline: last seen 2026-01-02T03:00:00Z; 7 MB of WAL is retained for it until it returns or is removed"}]}`,
 		"/history": `[[1,4096,"failover","2026-01-01T00:00:00Z","a"]]`,
 		"/config":  `{"mode":"quorum"}`,
 	} {

@@ -114,7 +114,7 @@ func (r Reading) availableReplicas(h *Health, leader string) map[string]record.M
 		direct := info.Follows == "" || info.Follows == leader // The leader cannot observe a cascading replica.
 		switch {
 		case !present:
-			h.warnf(warnNodeDown, "node %s is down; start it, replace it, or run pghad remove %[1]s", name)
+			h.warnf(warnNodeDown, "node %s is down; check its host and its log, and start pghad there", name)
 		case info.Preserved != "":
 			h.warnf(warnPreserved, "%s", r.describePreserved(name, info.Preserved))
 		case leader == "" || name == leader:
@@ -209,7 +209,7 @@ func (r Reading) storeTolerance(h *Health) int {
 		}
 		switch {
 		case !m.Responds:
-			h.warnf(warnStoreMemberDown, "the store member of %s is not responding; start pghad there, or run pghad remove %[1]s", m.Node)
+			h.warnf(warnStoreMemberDown, "the store member on %s is not responding; check that pghad is running there, and see its log", m.Node)
 		case !m.Votes:
 			h.warnf(warnStoreMemberDown, "the store member of %s is still catching up and does not vote", m.Node)
 		default:

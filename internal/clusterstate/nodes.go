@@ -85,7 +85,7 @@ func (a Absence) String() string {
 	case !a.SlotLost.IsZero():
 		add("required WAL was removed at %s, so it will be re-cloned when it returns", Time(a.SlotLost))
 	case a.HeldWAL > 0:
-		add("%d MB of WAL is retained for it (if it will not return, run pghad remove %s)", (a.HeldWAL+1<<20-1)>>20, a.Node)
+		add("%d MB of WAL is retained for it until it returns or is removed", (a.HeldWAL+1<<20-1)>>20)
 	}
 	if len(parts) == 0 {
 		return ""

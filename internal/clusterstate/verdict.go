@@ -80,9 +80,6 @@ func (r Reading) withoutStore() Verdict {
 		Code: Unreported, Since: Time(r.Stale), Text: "Write status unknown: this node cannot reach the store.",
 		Details: []string{fmt.Sprintf("This node last read the store at %s.", Time(r.Stale))},
 	}
-	if r.Store != nil && r.Store.Err != nil {
-		v.Details = append(v.Details, "If most hosts are permanently lost, run pghad store repair on a surviving node.")
-	}
 	if r.ServingPrimary != "" {
 		v.Code, v.Text = Accepting, fmt.Sprintf("Accepting writes. Primary: %s, which is running without the store.", r.ServingPrimary)
 	}
@@ -570,6 +567,9 @@ func (r Reading) noDataHint() []string {
 	}
 	if len(r.Members) == 0 || !r.Initialize.Exists() || slices.ContainsFunc(Nodes(r.Cluster), hasData) {
 		return nil
+	}
+	if absent := Absent(r.Cluster); len(absent) > 0 {
+		return []string{"No running node has data, but " + absent[0].Node + " is down and may have some. Start the nodes that are down. For the loss of all data, see docs/backup.md."}
 	}
 	return []string{"No running node has data. If all data is lost, stop pghad on every node, run pghad restore --latest on one of them, and start pghad again."}
 }

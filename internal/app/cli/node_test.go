@@ -237,7 +237,7 @@ a     leader          absent     -
 b     quorum standby  streaming  1
 
 warning: no leader is known to accept writes
-warning: node a is down; start it, replace it, or run pghad remove a
+warning: node a is down; check its host and its log, and start pghad there
 `, ""}, got)
 
 	got = pghadEnv(t.Context(), []string{"PGHAD_DCS_ENDPOINTS=" + address, "PGHAD_CLUSTER=orders"}, "list", "-o", "json")
