@@ -70,6 +70,8 @@ type Config struct {
 	// password is tried, so a password can be changed on the client before the server. Sessions and
 	// watches survive the change.
 	CurrentPassword func() (string, error)
+	// NoProxy makes the store connect directly, even if https_proxy is set in the environment.
+	NoProxy bool
 	// DialTimeout limits one connection attempt, not a whole call. The default is
 	// DefaultDialTimeout.
 	DialTimeout time.Duration
@@ -227,6 +229,9 @@ func (c Config) dialOptions(maxBytes int) []grpc.DialOption {
 			grpc.MaxCallSendMsgSize(maxBytes+maxOverhead),
 			grpc.MaxCallRecvMsgSize(math.MaxInt32),
 		),
+	}
+	if c.NoProxy {
+		options = append(options, grpc.WithNoProxy())
 	}
 	if c.CurrentRoots != nil {
 		options = append(options, grpc.WithTransportCredentials(newFreshRoots(c.TLS, c.CurrentRoots)))

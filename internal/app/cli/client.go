@@ -165,7 +165,7 @@ func (c *client) records(ctx context.Context) (record.Cluster, error) {
 			return records, nil
 		}
 		if !silent || servers <= 1 || ctx.Err() != nil {
-			return records, c.storeError(err)
+			return records, c.storeError(ctx, err)
 		}
 	}
 }
@@ -183,13 +183,13 @@ func (c *client) reading(records record.Cluster) clusterstate.Reading {
 }
 
 // storeError wraps an error from reading the store with a hint for the operator.
-func (c *client) storeError(err error) error {
+func (c *client) storeError(ctx context.Context, err error) error {
 	place, look := c.cfg.DCS.Type, "check that it is running and reachable from this host"
 	if endpoints := member.Current(c.cfg).DCS.Endpoints; len(endpoints) > 0 {
 		place, look = "the store at "+strings.Join(endpoints, ", "), "check that the store is running and that dcs.endpoints is correct"
 	}
 	if c.cfg.DCS.Type == config.StoreEmbedded {
-		look = member.RecoveryHint
+		look = member.Diagnose(ctx, c.cfg)
 	}
 	text := fmt.Sprintf("could not read cluster %s from %s: %s", c.cfg.Cluster, place, reasonOf(err))
 	if !errors.Is(err, dcs.ErrDenied) { // a store that denies access is reachable
@@ -207,12 +207,17 @@ type rewordedError struct {
 func (e *rewordedError) Error() string { return e.text }
 func (e *rewordedError) Unwrap() error { return e.error }
 
-// reasonOf returns the dial error within a store error, or the whole message if there is none.
+// reasonOf returns the dial error within a store error, or the whole message if there is none. It
+// points out if the address in the dial error is that of a proxy.
 func reasonOf(err error) string {
 	text := err.Error()
 	if at := strings.LastIndex(text, "dial tcp "); at >= 0 {
 		reason, _, _ := strings.Cut(text[at:], `"`)
-		return strings.TrimRight(reason, ")")
+		reason = strings.TrimRight(reason, ")")
+		if strings.HasSuffix(text[:at], "proxyconnect tcp: ") {
+			return "could not connect to the proxy in https_proxy or http_proxy: " + reason
+		}
+		return reason
 	}
 	return text
 }
@@ -238,7 +243,7 @@ func (c *client) words(ctx context.Context, err error) error {
 	case ctx.Err() != nil:
 		return &outcomeError{code: ExitRefused, err: fmt.Errorf("%w; nothing was changed", stopReason(ctx))}
 	case errors.Is(err, dcs.ErrUnavailable), errors.Is(err, context.DeadlineExceeded):
-		return c.storeError(err)
+		return c.storeError(ctx, err)
 	}
 	return err
 }

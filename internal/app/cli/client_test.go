@@ -47,7 +47,8 @@ func TestStoreError(t *testing.T) {
 	t.Parallel()
 	c := &client{cfg: &config.Config{Cluster: "orders", DCS: config.DCS{Type: config.StoreKubernetes}}}
 	refused := errors.New(`list /service/orders/: deadline (latest error: desc = "transport: Error while dialing: dial tcp 10.0.0.1:443: connect: connection refused")`)
-	require.EqualError(t, c.storeError(refused), "could not read cluster orders from kubernetes: dial tcp 10.0.0.1:443: connect: connection refused; check that it is running and reachable from this host")
-	require.ErrorIs(t, c.storeError(refused), refused)
-	require.EqualError(t, c.storeError(dcs.ErrDenied), "could not read cluster orders from kubernetes: "+dcs.ErrDenied.Error())
+	require.EqualError(t, c.storeError(t.Context(), refused), "could not read cluster orders from kubernetes: dial tcp 10.0.0.1:443: connect: connection refused; check that it is running and reachable from this host")
+	require.ErrorIs(t, c.storeError(t.Context(), refused), refused)
+	require.ErrorContains(t, c.storeError(t.Context(), errors.New("proxyconnect tcp: dial tcp 10.0.0.9:3128: i/o timeout")), "https_proxy")
+	require.EqualError(t, c.storeError(t.Context(), dcs.ErrDenied), "could not read cluster orders from kubernetes: "+dcs.ErrDenied.Error())
 }

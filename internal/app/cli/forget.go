@@ -11,6 +11,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
@@ -104,7 +105,7 @@ func (a *app) forgetEmbedded(ctx context.Context, c *client, flags clientFlags, 
 	if err != nil {
 		return err
 	}
-	members := slices.Sorted(maps.Keys(cfg.DCS.Embedded.Members))
+	members := slices.Sorted(maps.Keys(member.Current(cfg).DCS.Embedded.Members))
 	if c.json {
 		return a.printJSON(forgetResult{Cluster: cfg.Cluster, Members: members})
 	}

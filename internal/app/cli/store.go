@@ -63,7 +63,7 @@ func (a *app) storeMembers() *cobra.Command {
 			}
 			all, err := member.Members(cmd.Context(), cfg)
 			if err != nil {
-				return fmt.Errorf("%w; %s", err, member.RecoveryHint)
+				return fmt.Errorf("%w; %s", err, member.Diagnose(cmd.Context(), cfg))
 			}
 			if flags.output == "json" {
 				return a.printJSON(all)

@@ -55,7 +55,7 @@ func runHelper(ctx context.Context, name string, args []string) error {
 // RunMember runs the node's embedded etcd member until the parent reader reaches end of file. It
 // ignores the cancellation of ctx, because the agent needs the store while it shuts down.
 func RunMember(ctx context.Context, opts config.Options, parent io.Reader, log io.Writer) error {
-	cfg, err := config.Load(opts)
+	cfg, err := member.LoadConfig(opts)
 	if err != nil {
 		return err
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/pghad/pghad/dcs/s3"
 	"github.com/pghad/pghad/internal/app/callbacks"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/member"
 )
 
 // openObject opens a store that keeps all of a cluster's records in a single object, which is named
@@ -76,7 +77,7 @@ func consulConfig(cfg *config.Config, credentials storeCredentials, key string) 
 
 // storeAddresses returns the host:port addresses of the store's servers.
 func storeAddresses(cfg *config.Config) []string {
-	endpoints := cfg.DCS.Endpoints
+	endpoints := member.Current(cfg).DCS.Endpoints
 	if len(endpoints) == 0 {
 		switch cfg.DCS.Type {
 		case config.StoreKubernetes:

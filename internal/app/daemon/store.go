@@ -37,9 +37,11 @@ func OpenStore(ctx context.Context, cfg *config.Config, logger *slog.Logger) (dc
 	case config.StoreKubernetes, config.StoreConsul, config.StoreS3, config.StoreDynamoDB:
 		store, err = openObject(ctx, cfg, credentials)
 	default:
+		endpoints := etcdEndpoints(cfg)
 		store, err = etcd.Open(ctx, etcd.Config{
-			Endpoints:       etcdEndpoints(cfg),
-			PreferFirst:     slices.Contains(cfg.DCS.Endpoints, cfg.DCS.Embedded.Listen),
+			Endpoints:       endpoints,
+			PreferFirst:     slices.Contains(endpoints, cfg.DCS.Embedded.Listen),
+			NoProxy:         true, // also for dcs.type etcd, which is how a node without a member uses the embedded etcd
 			TLS:             credentials.tls,
 			CurrentRoots:    credentials.roots,
 			Username:        cfg.DCS.Username,

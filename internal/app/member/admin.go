@@ -34,9 +34,6 @@ var ErrNoMember = errors.New("the embedded etcd has no member of that name")
 // ErrNeeded indicates that a change would leave the embedded etcd without a majority.
 var ErrNeeded = errors.New("the embedded etcd would lose its majority")
 
-// RecoveryHint tells the operator what to do if the embedded etcd has no majority.
-const RecoveryHint = "start pghad on the nodes that are down; if most hosts are permanently lost, run pghad store repair on a surviving node"
-
 // These are the values of Info.State.
 const (
 	stateLeader     = "leader"
@@ -58,6 +55,7 @@ type Info struct {
 	id        uint64
 	learner   bool
 	clientURL string
+	expected  string // the node that is configured with the URL of a member that has never started
 }
 
 func newInfo(name string, peerURLs, clientURLs []string) Info {
@@ -83,8 +81,14 @@ func (i Info) Address() string {
 	return peer.Hostname()
 }
 
-// Name returns the member's node name, or its address if it has never started.
-func (i Info) Name() string { return cmp.Or(i.Node, i.Address()) }
+// Name returns the member's node name. For a member that has never started, it returns the node that
+// is configured with the member's URL, or else the member's address.
+func (i Info) Name() string { return cmp.Or(i.Node, i.expected, i.Address()) }
+
+// hasName reports whether an operator can refer to the member by the given name or address.
+func (i Info) hasName(name string) bool {
+	return name == i.Name() || i.Node == "" && name == i.Address()
+}
 
 // Members lists the members and queries the status of each. It requires a majority.
 func Members(ctx context.Context, cfg *config.Config) ([]Info, error) {
@@ -109,8 +113,21 @@ func listMembers(ctx context.Context, cfg *config.Config, client *clientv3.Clien
 		wait.Go(func() { all[i] = inspect(ctx, cfg, client, m) })
 	}
 	wait.Wait()
-	slices.SortFunc(all, func(a, b Info) int { return cmp.Compare(a.Node, b.Node) })
+	nameUnstarted(all, Current(cfg).DCS.Embedded.Members)
+	nameUnstarted(all, cfg.DCS.Embedded.Members)
+	slices.SortFunc(all, func(a, b Info) int { return cmp.Compare(a.Name(), b.Name()) })
 	return all, nil
+}
+
+// nameUnstarted looks up the members that have never started, whose names etcd does not know, in a
+// map from node names to peer URLs. It never gives two members the same name.
+func nameUnstarted(members []Info, peers map[string]string) {
+	for node, url := range peers {
+		i := slices.IndexFunc(members, func(m Info) bool { return m.Node == "" && m.expected == "" && m.URL == url })
+		if i >= 0 && !slices.ContainsFunc(members, func(m Info) bool { return m.Name() == node }) {
+			members[i].expected = node
+		}
+	}
 }
 
 // inspect queries the status of one member.
@@ -176,7 +193,7 @@ func checkMajority(members []Info, node string, additional int) error {
 	case responding > (voters+additional)/2:
 		return nil
 	case len(down) > 0:
-		return fmt.Errorf("%w; first start %s, or remove the nodes that are permanently down with pghad remove", ErrNeeded, strings.Join(down, " and "))
+		return fmt.Errorf("%w; first start or replace %s", ErrNeeded, strings.Join(down, " and "))
 	}
 	return fmt.Errorf("%w; first add another node", ErrNeeded)
 }
@@ -204,17 +221,17 @@ func Remove(ctx context.Context, cfg *config.Config, node string) error {
 	var removing uint64
 	for {
 		members, err := listMembers(ctx, cfg, client)
-		i := slices.IndexFunc(members, func(m Info) bool { return m.Name() == node && (removing == 0 || m.id == removing) })
+		i := slices.IndexFunc(members, func(m Info) bool { return m.hasName(node) && (removing == 0 || m.id == removing) })
 		switch {
 		case err != nil && removing == 0:
-			return fmt.Errorf("%w; %s", err, RecoveryHint)
+			return fmt.Errorf("%w; %s", err, Diagnose(ctx, cfg))
 		case err != nil: // The removal may have caused an election.
 		case i < 0 && removing == 0:
 			return fmt.Errorf("could not remove member %s: %w", node, ErrNoMember)
 		case i < 0:
 			return nil
 		default:
-			if err := checkMajority(members, node, 0); err != nil {
+			if err := checkMajority(members, members[i].Name(), 0); err != nil {
 				return fmt.Errorf("cannot remove member %s: %w", node, err)
 			}
 			removing = members[i].id

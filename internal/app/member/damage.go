@@ -10,13 +10,16 @@ import (
 	"path/filepath"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
 // etcd reacts to a damaged database or WAL file by crashing the process. To recognize that, each start
-// appends one byte to crashFile. The file is removed when the member stops in an orderly way or has
-// run for stableAfter, so its size is the number of consecutive early crashes.
+// appends one byte to crashFile. The file is removed when the member stops in an orderly way, has run
+// for stableAfter or has a full disk, so its size is the number of consecutive unexplained crashes.
 const (
 	crashFile   = "crashes"
 	maxCrashes  = 3
@@ -28,6 +31,12 @@ const (
 // without crashing.
 func countCrashes(ctx context.Context, cfg *config.Config, logger *slog.Logger) (stopped func(), err error) {
 	path := filepath.Join(cfg.DCS.Embedded.DataDir, crashFile)
+	// etcd also crashes if it cannot write. Its data is then intact, and the other members will need
+	// it, because their disks tend to fill up at the same time.
+	if checkDisk(cfg.DCS.Embedded.DataDir) != nil {
+		_ = os.Remove(path) // fails on a read-only disk, where the count cannot grow either
+		return func() {}, nil
+	}
 	crashes, err := os.ReadFile(path) //nolint:gosec // in the configured directory
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("could not read the crash count of the embedded etcd member: %w", err)
@@ -48,6 +57,24 @@ func countCrashes(ctx context.Context, cfg *config.Config, logger *slog.Logger) 
 	return func() { cancel(); <-removed }, nil
 }
 
+// minFreeSpace is the size of the two WAL files that etcd preallocates when it starts.
+const minFreeSpace = 128 << 20
+
+// checkDisk returns an error if dir is on a file system that is read-only or may be too full for a
+// member. It returns nil if it cannot inspect dir.
+func checkDisk(dir string) error {
+	if errors.Is(unix.Access(dir, unix.W_OK), unix.EROFS) {
+		return fmt.Errorf("the file system of %s is read-only; check the kernel log for the cause", dir)
+	}
+	if free, _, err := space(dir); err == nil && free < minFreeSpace {
+		return fmt.Errorf("the disk is full: less than %d MB is available to the embedded etcd in %s; free up space on the file system", minFreeSpace>>20, dir)
+	}
+	return nil
+}
+
+// space is replaced by tests.
+var space = durable.Space
+
 // replaceDamagedData renames the member's data directory, so that the member rejoins without data.
 // It does so only if the other members form a majority, because a majority has every committed
 // write. It reports whether it renamed the data.
@@ -65,7 +92,7 @@ func replaceDamagedData(ctx context.Context, cfg *config.Config, logger *slog.Lo
 	}
 	if err != nil {
 		logger.ErrorContext(ctx, "the embedded etcd member keeps crashing, and its data is probably damaged; "+
-			"it will be replaced once the other members form a majority: start them, or run pghad store repair on a node with intact data",
+			"it will be replaced once the other members form a majority",
 			"data_dir", dir, "error", err)
 		return false
 	}

@@ -22,6 +22,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/timectx"
@@ -121,9 +122,10 @@ func tryBootstrapOrJoin(ctx context.Context, cfg *config.Config, settings *embed
 	case storeExists:
 		return join(ctx, cfg, settings), nil
 	case len(unreachable) > 0:
-		return strings.Join(unreachable, ", ") + " to respond, in case the store's data is there" + repairHint, nil
+		return strings.Join(unreachable, ", ") + " to respond, in case the store's data is there; " + describeStates(peerStates), nil
 	case len(disagreeing) > 0:
-		return strings.Join(disagreeing, ", ") + " to create the store, because the member lists differ" + repairHint, nil
+		return strings.Join(disagreeing, ", ") + " to create the store, because the member lists differ; " +
+			`compare dcs.embedded.members on the nodes, or see "Embedded etcd" in docs/store.md`, nil
 	case first != cfg.Node && peerStates[first].identity != own:
 		return "all members to confirm that no store exists yet", identity.set(peerStates[first].identity)
 	case len(uninformed) > 0:
@@ -132,8 +134,6 @@ func tryBootstrapOrJoin(ctx context.Context, cfg *config.Config, settings *embed
 	configureBootstrap(cfg, settings, own)
 	return "", nil
 }
-
-const repairHint = " (if the store's data is lost on all nodes, run pghad store repair on one of them)"
 
 // onlyMember returns a cluster of only this member in etcd's initial-cluster format.
 func onlyMember(cfg *config.Config) string {
@@ -182,7 +182,7 @@ func join(ctx context.Context, cfg *config.Config, settings *embed.Config) (why 
 	defer client.Close() //nolint:errcheck // the client is no longer needed
 	members, err := listMembers(ctx, cfg, client)
 	if err != nil {
-		return "a majority of the members that have data; " + RecoveryHint
+		return "a majority of the members that have data; " + Diagnose(ctx, cfg)
 	}
 	requestCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -245,7 +245,7 @@ func connect(cfg *config.Config, endpoints []string) (*clientv3.Client, error) {
 }
 
 func clientOptions(cfg *config.Config, endpoints []string) (clientv3.Config, error) {
-	options := clientv3.Config{Endpoints: endpoints, DialTimeout: requestTimeout, Logger: zap.NewNop()}
+	options := clientv3.Config{Endpoints: endpoints, DialTimeout: requestTimeout, Logger: zap.NewNop(), DialOptions: []grpc.DialOption{grpc.WithNoProxy()}}
 	if files := cfg.DCS.TLS; !files.IsZero() {
 		security, err := transport.TLSInfo{
 			CertFile: files.CertFile, KeyFile: files.KeyFile, TrustedCAFile: files.CAFile, ServerName: files.ServerName,

@@ -2,7 +2,6 @@ package member
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"time"
 
@@ -15,13 +14,16 @@ import (
 )
 
 const (
-	// colocationChecks is the number of consecutive checks, one second apart, that must find both
-	// the etcd leader and the PostgreSQL primary on this host before the etcd leadership is
-	// transferred. A transfer drops the etcd writes in flight, so it must not coincide with a
-	// promotion.
-	colocationChecks = 3
-	// transferPause is the time to wait after a failed transfer.
-	transferPause = 30 * time.Second
+	// checkInterval is the interval between checks for the leader lock and the etcd leadership.
+	checkInterval = time.Second
+	// settleChecks is the number of consecutive checks that must find the leader lock on this node
+	// before the etcd leadership is transferred. A transfer drops the etcd writes in flight, so it must
+	// not coincide with a promotion.
+	settleChecks = 3
+	// transferTimeout limits a transfer, which Raft abandons after one election timeout (1 s).
+	transferTimeout = 1500 * time.Millisecond
+	// maxTransferPause limits the backoff after failed transfers, each of which blocks writes.
+	maxTransferPause = 30 * time.Second
 )
 
 // moveLeaderOffPrimary moves the etcd leadership to another member whenever this node is also the
@@ -32,56 +34,61 @@ func moveLeaderOffPrimary(ctx context.Context, cfg *config.Config, server *etcds
 	if err != nil {
 		return // the configuration has been validated
 	}
-	for checks := 0; timectx.Pause(ctx, time.Second) == nil; {
-		if !leadsBoth(ctx, server, keys.Leader(), cfg.Node) {
-			checks = 0
+	var (
+		held    int
+		backoff time.Duration
+		retryAt time.Time
+	)
+	for timectx.Pause(ctx, checkInterval) == nil {
+		if held++; !holdsLock(ctx, server, keys.Leader(), cfg.Node) {
+			held = 0
+		}
+		if held < settleChecks || server.Leader() != server.MemberID() {
+			backoff, retryAt = 0, time.Time{}
 			continue
 		}
-		if checks++; checks < colocationChecks {
+		if time.Now().Before(retryAt) {
 			continue
 		}
-		checks = 0
-		if err := transferLeadership(ctx, cfg, server); err != nil {
+		target := transferTarget(ctx, cfg, server)
+		if target == 0 {
+			continue
+		}
+		bounded, cancel := context.WithTimeout(ctx, transferTimeout)
+		err := server.MoveLeader(bounded, uint64(server.MemberID()), target)
+		cancel()
+		if err != nil {
 			logger.DebugContext(ctx, "could not move the etcd leadership away from the primary's host", "error", err)
-			if timectx.Pause(ctx, transferPause) != nil {
-				return
-			}
+			backoff = min(max(2*backoff, checkInterval), maxTransferPause)
+			retryAt = time.Now().Add(backoff)
 		}
 	}
 }
 
-// leadsBoth reports whether this member is the etcd leader and its node holds the leader lock.
-func leadsBoth(ctx context.Context, server *etcdserver.EtcdServer, lock, node string) bool {
-	if server.Leader() != server.MemberID() {
-		return false
-	}
+// holdsLock reports whether the node holds the leader lock, according to the local member.
+func holdsLock(ctx context.Context, server *etcdserver.EtcdServer, lock, node string) bool {
 	found, err := server.KV().Range(ctx, []byte(lock), nil, mvcc.RangeOptions{})
 	return err == nil && len(found.KVs) == 1 && string(found.KVs[0].Value) == node
 }
 
-// transferLeadership hands the etcd leadership to a voting member that responds and is up to date.
-func transferLeadership(ctx context.Context, cfg *config.Config, server *etcdserver.EtcdServer) error {
+// transferTarget returns the ID of another voting member that is up to date and responds quickly, or 0
+// if there is none. On a slow network, a transfer would interrupt the store for seconds.
+func transferTarget(ctx context.Context, cfg *config.Config, server *etcdserver.EtcdServer) uint64 {
 	const maxLag = 100 // Raft entries
-	client, err := connect(cfg, cfg.DCS.Endpoints)
-	if err != nil {
-		return err
-	}
-	defer client.Close() //nolint:errcheck // only used for reading
 	for _, m := range server.Cluster().Members() {
 		if m.ID == server.MemberID() || m.IsLearner || len(m.ClientURLs) == 0 {
 			continue
 		}
-		committed := server.CommittedIndex()
-		bounded, cancel := context.WithTimeout(ctx, requestTimeout)
-		status, err := client.Status(bounded, m.ClientURLs[0])
-		usable := err == nil && status.RaftAppliedIndex+maxLag >= committed
-		if usable {
-			err = server.MoveLeader(bounded, uint64(server.MemberID()), uint64(m.ID))
+		client, err := connect(cfg, m.ClientURLs)
+		if err != nil {
+			continue
 		}
-		cancel()
-		if usable {
-			return err
+		committed := server.CommittedIndex()
+		status, err := statusOf(ctx, client, m.ClientURLs[0], checkInterval)
+		_ = client.Close() // only used for reading
+		if err == nil && status.RaftAppliedIndex+maxLag >= committed {
+			return uint64(m.ID)
 		}
 	}
-	return errors.New("no other voting member is available")
+	return 0
 }

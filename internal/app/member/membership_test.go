@@ -46,6 +46,14 @@ func TestMembershipReplacesTheConfiguredList(t *testing.T) {
 	awaitKnown(t, old[0], map[string]string{"a": moved.DCS.Embedded.Members["a"], "b": moved.DCS.Embedded.Members["b"]})
 	require.ElementsMatch(t, moved.DCS.Endpoints[:2], member.Current(old[0]).DCS.Endpoints)
 
+	outdated := *old[0] // Only the saved list has a running member.
+	outdated.DCS.Endpoints, outdated.DCS.Embedded = old[2].DCS.Endpoints[2:], config.Embedded{DataDir: t.TempDir()}
+	members, err := member.Members(t.Context(), old[0])
+	require.NoError(t, err)
+	require.NoError(t, member.Remember(&outdated, members))
+	_, err = member.Snapshot(t.Context(), &outdated, t.TempDir()+"/store.db")
+	require.NoError(t, err)
+
 	edited := *old[0]
 	edited.DCS.Endpoints = moved.DCS.Endpoints
 	require.Same(t, &edited, member.Current(&edited), "a changed configuration takes precedence")

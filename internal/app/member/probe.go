@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"sync"
@@ -32,6 +33,7 @@ type emptyMemberInfo struct {
 // peerState is the result of probing another member.
 type peerState struct {
 	reachable bool
+	err       error // why the member is not reachable
 	empty     bool
 	identity  string // set if the member is empty
 	members   string // set if the member is empty
@@ -78,10 +80,18 @@ func (v *emptyMemberServer) close() {
 
 // probePeers probes all other members concurrently and returns their states by name.
 func probePeers(ctx context.Context, cfg *config.Config, settings *embed.Config) (map[string]peerState, error) {
-	peerTransport, err := transport.NewTransport(settings.PeerTLSInfo, time.Second)
+	peers := maps.Clone(cfg.DCS.Embedded.Members)
+	delete(peers, cfg.Node)
+	return probeMembers(ctx, cfg, settings.PeerTLSInfo, peers)
+}
+
+// probeMembers probes the given peer URLs concurrently and returns the states by node name.
+func probeMembers(ctx context.Context, cfg *config.Config, security transport.TLSInfo, peers map[string]string) (map[string]peerState, error) {
+	peerTransport, err := transport.NewTransport(security, time.Second)
 	if err != nil {
 		return nil, fmt.Errorf("could not load the store's certificates: %w", err)
 	}
+	peerTransport.Proxy = nil
 	defer peerTransport.CloseIdleConnections()
 	client := &http.Client{Transport: peerTransport, Timeout: requestTimeout}
 	var (
@@ -89,10 +99,7 @@ func probePeers(ctx context.Context, cfg *config.Config, settings *embed.Config)
 		others = map[string]peerState{}
 		wait   sync.WaitGroup
 	)
-	for node, peer := range cfg.DCS.Embedded.Members {
-		if node == cfg.Node {
-			continue
-		}
+	for node, peer := range peers {
 		wait.Go(func() {
 			result := probePeer(ctx, client, peer, emptyMemberInfo{Node: node, Cluster: cfg.Namespace + "/" + cfg.Cluster})
 			mu.Lock()
@@ -110,7 +117,7 @@ func probePeer(ctx context.Context, client *http.Client, peer string, want empty
 	var got emptyMemberInfo
 	status, _, err := get(ctx, client, peer+emptyMemberPath, &got)
 	if err != nil {
-		return peerState{}
+		return peerState{err: err}
 	}
 	want.Identity, want.Members = got.Identity, got.Members
 	if status == http.StatusOK && got == want {
@@ -118,7 +125,7 @@ func probePeer(ctx context.Context, client *http.Client, peer string, want empty
 	}
 	_, header, err := get(ctx, client, peer+"/members", nil)
 	if err != nil {
-		return peerState{}
+		return peerState{err: err}
 	}
 	return peerState{reachable: true, store: header.Get("X-Etcd-Cluster-Id")}
 }

@@ -135,15 +135,22 @@ const closeTimeout = time.Second
 // shutdown stops the member, which first transfers its etcd leadership. Connections that are still
 // open after closeTimeout are closed when the process exits.
 func shutdown(server *embed.Etcd) {
-	server.Server.Stop()
-	closed := make(chan struct{})
+	// The transfer cannot finish if the other members are stopping too, and etcd would wait for 7 s.
+	waitAtMost(transferTimeout, func() { _ = server.Server.TryTransferLeadershipOnShutdown() })
+	server.Server.HardStop()
+	waitAtMost(closeTimeout, server.Close)
+}
+
+// waitAtMost runs f in a goroutine, and returns when f has returned or the timeout has passed.
+func waitAtMost(timeout time.Duration, f func()) {
+	done := make(chan struct{})
 	go func() {
-		server.Close()
-		close(closed)
+		defer close(done)
+		f()
 	}()
 	select {
-	case <-closed:
-	case <-time.After(closeTimeout):
+	case <-done:
+	case <-time.After(timeout):
 	}
 }
 
@@ -177,6 +184,10 @@ func etcdConfig(cfg *config.Config) (*embed.Config, error) {
 		}
 		mutual := files.CAFile != ""
 		settings.ClientTLSInfo.ClientCertAuth, settings.PeerTLSInfo.ClientCertAuth = mutual, mutual
+		// etcd would also compare a peer's certificate with the source address of its connection, which
+		// the kernel chooses and which differs on a host with several addresses. That check protects
+		// nothing here, because the client port accepts the same certificate from any address.
+		settings.PeerTLSInfo.SkipClientSANVerify = true
 	}
 	return settings, nil
 }

@@ -36,7 +36,7 @@ func Snapshot(ctx context.Context, cfg *config.Config, path string) (Content, er
 		return Content{}, err
 	}
 	var failed error
-	for _, endpoint := range cfg.DCS.Endpoints {
+	for _, endpoint := range Current(cfg).DCS.Endpoints {
 		if err := save(ctx, options, endpoint, path); err != nil {
 			failed = errors.Join(failed, fmt.Errorf("%s: %w", endpoint, err))
 			continue

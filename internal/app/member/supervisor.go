@@ -26,6 +26,9 @@ const HelperArgument = "pghad-helper"
 const (
 	// restartDelay is the delay before an exited member is restarted.
 	restartDelay = time.Second
+	// diskRestartDelay replaces restartDelay while the disk is full or read-only. The member will
+	// probably crash again, which interrupts the requests that it has accepted.
+	diskRestartDelay = 5 * time.Second
 	// portTimeout is how long to wait for the member of a killed agent to release its ports.
 	portTimeout = 5 * time.Second
 	// stopTimeout limits the graceful shutdown of a member.
@@ -39,6 +42,7 @@ type Member struct {
 	program string
 	args    []string
 	env     []string
+	dataDir string
 	caFile  string
 	logger  *slog.Logger
 	cancel  context.CancelFunc
@@ -60,11 +64,15 @@ func Start(ctx context.Context, cfg *config.Config, logger *slog.Logger) (*Membe
 		return nil, fmt.Errorf("could not find the pghad executable: %w", err)
 	}
 	args := []string{HelperArgument, "member"}
-	if cfg.File() != "" {
+	if cfg.File() != "" { // in case the executable is replaced by a release that reads the file
 		args = append(args, "-c", cfg.File())
 	}
+	env, err := environment(cfg)
+	if err != nil {
+		return nil, err
+	}
 	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	m := &Member{program: program, args: args, env: cfg.Environment(), caFile: cfg.DCS.TLS.CAFile, logger: logger, cancel: cancel, done: make(chan struct{})}
+	m := &Member{program: program, args: args, env: env, dataDir: cfg.DCS.Embedded.DataDir, caFile: cfg.DCS.TLS.CAFile, logger: logger, cancel: cancel, done: make(chan struct{})}
 	go m.supervise(running)
 	return m, nil
 }
@@ -126,12 +134,12 @@ func (m *Member) supervise(ctx context.Context) {
 			m.logger.InfoContext(ctx, "restarting the embedded etcd member to load the changed CA file", "file", m.caFile)
 			continue
 		}
+		delay := restartDelay
+		if disk := checkDisk(m.dataDir); disk != nil {
+			delay, err = diskRestartDelay, fmt.Errorf("%w; %w", err, disk)
+		}
 		m.logger.ErrorContext(ctx, "embedded etcd member exited; restarting it", "error", err)
-		timer := time.NewTimer(restartDelay)
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
+		if timectx.Pause(ctx, delay) != nil {
 			return
 		}
 	}
