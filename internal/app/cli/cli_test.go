@@ -145,3 +145,17 @@ func compact(t *testing.T, text string) string {
 	require.NoError(t, json.Compact(&out, []byte(text)))
 	return out.String()
 }
+
+// TestDSNWithoutStore verifies that dsn uses the addresses that the local agent has saved.
+func TestDSNWithoutStore(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	env := []string{"PGHAD_CLUSTER=orders", "PGHAD_DCS_ENDPOINTS=http://127.0.0.1:1", "PGHAD_TIMING_REQUEST=50ms", "PGHAD_POSTGRES_STATE_DIR=" + dir}
+	require.Equal(t, 3, pghadEnv(t.Context(), env, "dsn").code)
+	saved := `{"cluster": "service/orders", "conn_urls": {"a": "postgres://a:1", "b": "postgres://b:2", "c": ""}}`
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "servers.json"), []byte(saved), 0o600))
+	got := pghadEnv(t.Context(), env, "dsn")
+	require.Equal(t, 0, got.code, got.err)
+	require.Contains(t, got.out, "host=a,b port=1,2 ")
+	require.Contains(t, got.err, "warning")
+}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/url"
 	"os"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
@@ -133,7 +135,8 @@ type servers struct {
 	driver  string   // the value of --driver
 }
 
-// findServers reads the records and selects the servers that match the flags.
+// findServers reads the records and selects the servers that match the flags. If the store is
+// unavailable, it uses the addresses that the local agent has saved.
 func (a *app) findServers(ctx context.Context, flags connectFlags) (*client, servers, error) {
 	session := map[string]string{"primary": "read-write", "replica": "standby", "any": "any"}[flags.role]
 	if session == "" {
@@ -146,7 +149,18 @@ func (a *app) findServers(ctx context.Context, flags connectFlags) (*client, ser
 	defer c.close()
 	records, err := c.records(ctx)
 	if err != nil {
-		return nil, servers{}, err
+		saved := daemon.SavedAddresses(c.cfg)
+		if len(saved) == 0 || ctx.Err() != nil {
+			return nil, servers{}, err
+		}
+		// The client finds the primary by itself, so the addresses are all that it needs.
+		a.sayf("warning: using the addresses that this node saw last: %v", err)
+		records = record.Cluster{}
+		for _, node := range slices.Sorted(maps.Keys(saved)) {
+			host := record.Host{Name: node}
+			host.Value.ConnURL = saved[node]
+			records.Members = append(records.Members, host)
+		}
 	}
 	found, err := chooseServers(records, flags.node, session)
 	if err != nil {

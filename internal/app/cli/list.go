@@ -65,7 +65,7 @@ type reader struct {
 	use, short, long string
 	probes           bool // also probe the PostgreSQL servers
 	// show returns the result for JSON output, and a function that writes it as text. The warnings
-	// concern the store's servers.
+	// concern the store's servers and the local disks.
 	show func(namespace, cluster string, reading clusterstate.Reading, warnings []string) (any, func(io.Writer) error)
 }
 
@@ -108,6 +108,9 @@ func (a *app) readOnce(ctx context.Context, c *client, r reader, flags clientFla
 	if err != nil {
 		if r.probes && ctx.Err() == nil {
 			a.withoutStore(ctx, flags)
+			if full := daemon.FullDisk(c.cfg); full != "" {
+				a.sayf("warning: %s", full)
+			}
 		}
 		return err
 	}
@@ -118,6 +121,10 @@ func (a *app) readOnce(ctx context.Context, c *client, r reader, flags clientFla
 		if reading.Store == nil || !strings.HasPrefix(warning.Code, "silent ") { // otherwise a health warning
 			warnings = append(warnings, "store: "+warning.Text)
 		}
+	}
+	own, _ := records.Member(c.cfg.Node)
+	if full := daemon.FullDisk(c.cfg); full != "" && !own.NoRoom {
+		warnings = append(warnings, full)
 	}
 	if r.probes {
 		reading.Probe(ctx, "", daemon.Ping)

@@ -22,6 +22,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/reaper"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -182,6 +183,7 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 		return certificatesOf(now, serverCertificate(now, at, start.binDir, logger))
 	}, logger)
 	upkeep := &upkeepWatch{fetch: controller.Warnings, logger: logger}
+	disks := &upkeepWatch{logger: logger, fetch: func(context.Context) ([]string, error) { return lowSpaceWarnings(cfg, durable.Space), nil }}
 	replacements := replacementWatch{cfg: cfg, store: store, logger: logger, binDir: start.binDir}
 	node, collector, err := metrics.NewNode(ha.NodeConfig{
 		MinFailoverInterval: cfg.MinimumFailoverInterval,
@@ -208,7 +210,7 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 		Priority:   cfg.Tags.FailoverPriority,
 		NoFailover: !cfg.Tags.MayWin(), NoSync: cfg.Tags.NoSync,
 		Tags:    cfg.Tags.Published(),
-		Version: opts.Version, Warnings: func() []string { return slices.Concat(certificates.current(), upkeep.current()) },
+		Version: opts.Version, Warnings: func() []string { return slices.Concat(certificates.current(), upkeep.current(), disks.current()) },
 		Logger:  logger,
 		Events:  opts.Extensions.events(changes.notifyRecord, peerAPI.publishStatus),
 		Effects: start.grace.delayElections(systemd.effects()),
@@ -244,10 +246,11 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 	}
 	resumePrimary(ctx, cfg, store, disk, controller, logger)
 	err = runWithTasks(ctx, node, systemd, loopbacks, replacements,
-		func(ctx context.Context) { watch.run(ctx, node) },
+		func(ctx context.Context) { watch.run(ctx, node, &addressBook{cfg: cfg}) },
 		(&healthWatch{cfg: cfg, store: store, logger: logger}).run,
 		certificates.run,
 		upkeep.run,
+		disks.run,
 		cluster.run,
 		func(ctx context.Context) { systemd.run(ctx, node) },
 		func(ctx context.Context) { changes.run(ctx, opts.Hangups) },

@@ -11,11 +11,11 @@ import (
 // upkeepInterval is the interval between checks for PostgreSQL warnings.
 const upkeepInterval = 20 * time.Second
 
-// upkeepWatch collects the controller's warnings about PostgreSQL, such as needlessly retained WAL.
+// upkeepWatch collects warnings about PostgreSQL, such as needlessly retained WAL or a lack of space.
 // Each warning is logged once. Until the problem is resolved, the warning is also published in the
 // node's record, so that pghad list and pghad why show it.
 type upkeepWatch struct {
-	fetch  func(context.Context) ([]string, error) // pgctl.Controller.Warnings
+	fetch  func(context.Context) ([]string, error)
 	logger *slog.Logger
 
 	mu       sync.Mutex // protects warnings

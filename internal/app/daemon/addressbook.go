@@ -1,0 +1,62 @@
+package daemon
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"os"
+	"path/filepath"
+
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/durable"
+)
+
+// addressFile is the file in the state directory that lists the PostgreSQL servers of the cluster, so
+// that pghad dsn and pghad psql work while the store is unavailable.
+const addressFile = "servers.json"
+
+// savedAddresses is the content of addressFile.
+type savedAddresses struct {
+	Cluster string            `json:"cluster"`   // includes the namespace
+	URLs    map[string]string `json:"conn_urls"` // by node name; "" if the address is unknown
+}
+
+// addressBook keeps addressFile up to date.
+type addressBook struct {
+	cfg   *config.Config
+	saved map[string]string
+}
+
+// update saves the addresses in the records if they have changed.
+func (b *addressBook) update(records record.Cluster) error {
+	urls := map[string]string{}
+	for _, node := range clusterstate.Nodes(records) {
+		published, _ := records.Member(node)
+		urls[node] = cmp.Or(published.ConnURL, records.Status.Value.Nodes[node].ConnURL, b.saved[node])
+	}
+	if len(urls) == 0 || maps.Equal(urls, b.saved) {
+		return nil
+	}
+	content := record.Encode(savedAddresses{Cluster: b.cfg.Namespace + "/" + b.cfg.Cluster, URLs: urls})
+	if err := durable.WriteFile(filepath.Join(b.cfg.Postgres.StateDir, addressFile), content); err != nil {
+		return err
+	}
+	b.saved = urls
+	return nil
+}
+
+// SavedAddresses returns the connection URLs of the cluster's nodes by name, as the local agent last
+// saw them. It returns nil if they are not available.
+func SavedAddresses(cfg *config.Config) map[string]string {
+	if cfg.Postgres.StateDir == "" {
+		return nil
+	}
+	var saved savedAddresses
+	data, err := os.ReadFile(filepath.Join(cfg.Postgres.StateDir, addressFile))
+	if err != nil || json.Unmarshal(data, &saved) != nil || saved.Cluster != cfg.Namespace+"/"+cfg.Cluster {
+		return nil
+	}
+	return saved.URLs
+}

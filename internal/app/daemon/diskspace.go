@@ -1,0 +1,53 @@
+package daemon
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/durable"
+)
+
+// A disk is nearly full if less than lowSpacePercent of it is free, unless at least ampleSpace is.
+const (
+	lowSpacePercent = 10
+	ampleSpace      = 20 << 30
+)
+
+// spaceFunc has the signature of durable.Space.
+type spaceFunc func(dir string) (free, size uint64, err error)
+
+// nodeDirs returns the directories that a node writes to. Some may not exist.
+func nodeDirs(cfg *config.Config) []string {
+	if cfg.Postgres.DataDir == "" {
+		return nil
+	}
+	return []string{cfg.Postgres.DataDir, filepath.Join(cfg.Postgres.DataDir, "pg_wal"), cfg.Postgres.StateDir, cfg.DCS.Embedded.DataDir}
+}
+
+// lowSpaceWarnings warns about each of a node's file systems that is nearly full. The text stays the
+// same while the condition lasts.
+func lowSpaceWarnings(cfg *config.Config, space spaceFunc) (warnings []string) {
+	var reported []uint64 // The size identifies a file system well enough to avoid duplicates.
+	for _, dir := range nodeDirs(cfg) {
+		free, size, err := space(dir)
+		if err != nil || free >= min(size/100*lowSpacePercent, ampleSpace) || slices.Contains(reported, size) {
+			continue
+		}
+		reported = append(reported, size)
+		warnings = append(warnings, fmt.Sprintf("less than %d%% of the disk is free in %s; free up space or enlarge the file system", lowSpacePercent, dir))
+	}
+	return warnings
+}
+
+// FullDisk describes a full file system of the local node, or returns "" if there is none. A node
+// that cannot save its state does not publish it either, so the records may not show the problem.
+func FullDisk(cfg *config.Config) string {
+	for _, dir := range nodeDirs(cfg) {
+		if free, _, err := durable.Space(dir); err == nil && free < minFreeToRun {
+			return fmt.Sprintf("on %s, the disk is full: less than %d MB is available in %s; free up space on the file system", cfg.Node, minFreeToRun>>20, dir)
+		}
+	}
+	return ""
+}
