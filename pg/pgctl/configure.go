@@ -247,7 +247,7 @@ func (c *configuration) readParameters(dir string, parameters map[string]string)
 	if err := c.cfg.account.MakeDir(dir, 0o700); err != nil {
 		return err
 	}
-	if err := c.cfg.account.WriteFile(filepath.Join(dir, conf.MainFile), []byte(conf.Lines(parameters))); err != nil {
+	if err := c.cfg.account.WriteFile(filepath.Join(dir, conf.MainFile), []byte(conf.Lines(withoutCustom(parameters)))); err != nil {
 		return err
 	}
 	_, err := c.programs.Run(c.lifetime, "", "postgres", "-D", dir, "-C", "server_version")

@@ -1,10 +1,18 @@
 package pgctl
 
 import (
+	"cmp"
+	"context"
 	"errors"
+	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/conf"
@@ -13,44 +21,228 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
-// trialVersion is the first PostgreSQL version that supports postgres -C shared_memory_size. That
-// command performs most of a start, including reading the control file and loading libraries,
-// without starting the server.
-const trialVersion = 150000
+const (
+	// trialVersion is the first PostgreSQL version that supports postgres -C shared_memory_size.
+	// Without it, a trial start could allocate any amount of memory next to a running server.
+	trialVersion = 150000
+	// maxTrialMemory limits the shared memory of a trial start, in MB.
+	maxTrialMemory = 512
+	// trialTimeout limits all runs of one trial. It is measured in real time, like the runs.
+	trialTimeout = 30 * time.Second
+	// maxTrialCustom is the number of custom parameters above which a trial omits them all.
+	// PostgreSQL 15 needs quadratic time to read them, and extensions do not define that many.
+	maxTrialCustom = 1000
+)
+
+// isolation holds the settings that keep a trial away from the ports, files and logs of the real
+// server, and that make its messages readable.
+var isolation = map[string]string{
+	"listen_addresses": "", "unix_socket_directories": ".", "external_pid_file": "trial.pid", "restart_after_crash": "off",
+	"logging_collector": "off", "log_destination": "stderr", "log_min_messages": "warning", "log_error_verbosity": "default", "lc_messages": "C",
+}
+
+// smallMemory holds the settings that keep a trial start from taking the memory of the real server.
+var smallMemory = map[string]string{"shared_buffers": "16MB", "wal_buffers": "-1", "huge_pages": "off"}
+
+// relativeTLSFile matches a complaint about a TLS file that may exist in the real data directory.
+var relativeTLSFile = regexp.MustCompile(`(certificate|key|list|parameters) (file|directory) "[^/]`)
 
 // tryStart returns pg.ErrParameter if parameters that are individually valid would still prevent
-// the server from starting. It creates the scratch directory dir, copies the control file into it
-// from the data directory in the second argument, and does not remove it afterward. It ignores
+// the server from starting on this host, in combination with the configuration files of the data
+// directory like. It creates the scratch directory dir and does not remove it afterward. It ignores
 // failures that the trial itself may have caused.
+//
+// The trial starts a postmaster that has only a copy of the control file. The postmaster loads its
+// libraries and certificates, and creates its socket and shared memory. It then exits by itself,
+// because there is no WAL to recover.
 func (c *configuration) tryStart(dir, like string, parameters map[string]string) error {
 	control, err := os.ReadFile(filepath.Join(like, "global", "pg_control")) //nolint:gosec // the path is in a configured directory
 	if c.cfg.version < trialVersion || errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
 	version, errVersion := host.ReadIfExists(filepath.Join(like, "PG_VERSION"))
+	settings, errSettings := trialSettings(like, parameters)
 	account := c.cfg.account
 	if err := errors.Join(
-		err, errVersion, account.MakeDir(dir, 0o700), account.MakeDir(filepath.Join(dir, "global"), 0o700),
+		err, errVersion, errSettings, account.MakeDir(dir, 0o700),
+		account.MakeDir(filepath.Join(dir, "global"), 0o700),
+		account.MakeDir(filepath.Join(dir, "pg_notify"), 0o700),
+		account.MakeDir(filepath.Join(dir, "pg_dynshmem"), 0o700),
 		account.WriteFile(filepath.Join(dir, "PG_VERSION"), []byte(version)),
 		account.WriteFile(filepath.Join(dir, "global", "pg_control"), control),
-		account.WriteFile(filepath.Join(dir, conf.MainFile), []byte(conf.Lines(parameters)+conf.Setting{Name: "shared_preload_libraries", Value: conf.Libraries(parameters)}.String())),
+		account.WriteFile(filepath.Join(dir, conf.HBAFile), []byte("local all all reject\n")),
 	); err != nil {
 		return err
 	}
-	_, err = c.programs.Run(c.lifetime, "", "postgres", "-D", dir, "-C", "shared_memory_size")
-	failed, ok := errors.AsType[*process.ToolError](err)
-	if !ok {
+	ctx, cancel := context.WithTimeout(c.lifetime, trialTimeout)
+	defer cancel()
+	failure, err := trial{c.programs, dir}.run(ctx, settings)
+	if ctx.Err() != nil && c.lifetime.Err() == nil {
+		c.log.Warn("could not validate parameters", "error", "the trial start timed out")
+		return nil
+	}
+	if failure == nil {
 		return err
 	}
-	message := process.LastLine(failed.Output)
+	return &pg.FaultError{Kind: pg.ErrParameter, Path: c.cfg.BinDir, Err: errors.New("PostgreSQL would not start: " + failure.message), Remedy: failure.remedy}
+}
+
+// trialSettings returns the user's settings for a server in dataDir, by name in lower case. It
+// omits those that the controller would override.
+func trialSettings(dataDir string, parameters map[string]string) (map[string]string, error) {
+	file, errFile := conf.ReadExpanded(filepath.Join(dataDir, conf.MainFile))
+	altered, err := host.ReadIfExists(filepath.Join(dataDir, conf.AutoFile))
+	settings := map[string]string{}
+	set := func(name, value string) {
+		if conf.CheckParameters(map[string]string{name: value}) == nil {
+			settings[strings.ToLower(name)] = value
+		}
+	}
+	for line := range strings.Lines(file.Text) {
+		set(conf.SplitSetting(line))
+	}
+	for name, value := range parameters {
+		set(name, value)
+	}
+	for line := range strings.Lines(altered) {
+		set(conf.SplitSetting(line))
+	}
+	if builtIn := withoutCustom(settings); len(settings)-len(builtIn) > maxTrialCustom {
+		settings = builtIn
+	}
+	settings["shared_preload_libraries"] = conf.Libraries(settings)
+	return settings, errors.Join(errFile, err)
+}
+
+// withoutCustom returns the parameters without those, such as app.mode, that PostgreSQL accepts
+// with any value unless a library defines them. A dollar sign is a syntax error in any name.
+func withoutCustom(parameters map[string]string) map[string]string {
+	builtIn := maps.Clone(parameters)
+	maps.DeleteFunc(builtIn, func(name, _ string) bool { return strings.Contains(name, ".") && !strings.Contains(name, "$") })
+	return builtIn
+}
+
+func overlay(settings, overrides map[string]string) map[string]string {
+	merged := maps.Clone(settings)
+	maps.Copy(merged, overrides)
+	return merged
+}
+
+// isOn reports whether a value that PostgreSQL has accepted for a Boolean is true.
+func isOn(value string) bool {
+	return slices.Contains([]string{"on", "1", "t", "tr", "tru", "true", "y", "ye", "yes"}, strings.ToLower(value))
+}
+
+// startFailure describes why a server would not start.
+type startFailure struct{ message, remedy string }
+
+// trial runs PostgreSQL in a scratch directory.
+type trial struct {
+	programs process.Programs
+	dir      string
+}
+
+// run returns the reason why a server with these settings would not start, or nil if it finds none.
+func (t trial) run(ctx context.Context, settings map[string]string) (*startFailure, error) {
+	size, message, err := t.rehearse(ctx, settings)
+	if relativeTLSFile.MatchString(message) {
+		settings = overlay(settings, map[string]string{"ssl": "off"})
+		size, message, err = t.rehearse(ctx, settings)
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case message != "":
+		return t.classify(ctx, settings, message)
+	}
+	// The trial has replaced the settings for logging and memory, so they need checks of their own.
+	if dir := settings["log_directory"]; isOn(settings["logging_collector"]) && filepath.IsAbs(dir) {
+		const writable = `if [ -e "$1" ]; then [ -d "$1" ] && [ -w "$1" ]; else [ -w "$2" ]; fi`
+		_, err := t.programs.Execute(ctx, process.Tool{Argv: []string{"/bin/sh", "-c", writable, "sh", dir, filepath.Dir(filepath.Clean(dir))}})
+		if _, failed := errors.AsType[*process.ToolError](err); failed {
+			return &startFailure{"log_directory " + dir + " is not writable", "create the directory, and make " + t.programs.User.Name + " its owner"}, nil
+		}
+	}
+	need := memoryNeed{size: size << 10, hugePages: settings["huge_pages"]}
+	if settings["huge_page_size"] != "" {
+		if need.hugePageSize, _, err = t.number(ctx, settings, "huge_page_size"); err != nil {
+			return nil, err
+		}
+	}
+	return need.check(os.DirFS("/")), nil
+}
+
+// rehearse performs the steps of a start. It returns the size of the real server's shared memory
+// in MB, and the message with which a step failed, if any.
+func (t trial) rehearse(ctx context.Context, settings map[string]string) (size int64, message string, err error) {
+	if size, message, err = t.number(ctx, settings, "shared_memory_size"); message != "" || err != nil {
+		return 0, message, err
+	}
+	small := overlay(settings, smallMemory)
+	if size > maxTrialMemory {
+		if rest, failed, err := t.number(ctx, small, "shared_memory_size"); rest > maxTrialMemory || failed != "" || err != nil {
+			return size, "", err
+		}
+	}
+	output, message, err := t.postgres(ctx, small)
+	if strings.Contains(output, "startup process failure") { // The postmaster got as far as recovery.
+		message = ""
+	}
+	return size, message, err
+}
+
+// classify decides whether the settings are responsible for the message of a failed step.
+func (t trial) classify(ctx context.Context, settings map[string]string, message string) (*startFailure, error) {
+	if known, ok := diagnose.Trial(message); ok {
+		return &startFailure{message, known.Remedy}, nil
+	}
+	if known, ok := diagnose.Message(message, ""); ok && !errors.Is(known.Kind, pg.ErrParameter) {
+		return nil, nil //nolint:nilnil // this process may have other resource limits than the server
+	}
+	// Any other failure counts only if it disappears with PostgreSQL's own parameters. An extension
+	// may fail because it needs the real data directory.
+	extensions := maps.Clone(settings)
+	maps.DeleteFunc(extensions, func(name, _ string) bool {
+		return !strings.Contains(name, ".") && name != "shared_preload_libraries" && name != "dynamic_library_path"
+	})
+	if _, still, err := t.rehearse(ctx, extensions); still != "" || err != nil {
+		return nil, err
+	}
+	return &startFailure{message, "correct Parameters"}, nil
+}
+
+var numberLine = regexp.MustCompile(`(?m)^\d+$`)
+
+// number returns the value of an integer parameter without starting the server.
+func (t trial) number(ctx context.Context, settings map[string]string, name string) (value int64, message string, err error) {
+	output, message, err := t.postgres(ctx, settings, "-C", name)
+	if message != "" || err != nil {
+		return 0, message, err
+	}
+	if value, err = strconv.ParseInt(numberLine.FindString(output), 10, 64); err != nil {
+		return 0, "", fmt.Errorf("could not read %s: %w", name, err)
+	}
+	return value, "", nil
+}
+
+// postgres runs the server's binary. If it fails, message is its explanation.
+func (t trial) postgres(ctx context.Context, settings map[string]string, args ...string) (output, message string, err error) {
+	if err := t.programs.User.WriteFile(filepath.Join(t.dir, conf.MainFile), []byte(conf.Lines(overlay(settings, isolation)))); err != nil {
+		return "", "", err
+	}
+	output, err = t.programs.Run(ctx, "", "postgres", append([]string{"-D", t.dir}, args...)...)
+	if _, failed := errors.AsType[*process.ToolError](err); !failed {
+		return output, "", err
+	}
+	message = strings.TrimPrefix(process.LastLine(output), "postgres: ")
 	if _, text, ok := strings.Cut(message, "FATAL:  "); ok {
 		message = text
 	}
-	s, known := diagnose.Trial(message)
-	if !known {
-		return nil
+	// These messages only summarize an earlier one, which names the setting.
+	if strings.Contains(message, "contains errors") || strings.Contains(message, "could not create any") {
+		message = cmp.Or(diagnose.Complaint(output), message)
 	}
-	return &pg.FaultError{Kind: pg.ErrParameter, Path: c.cfg.BinDir, Err: errors.New("PostgreSQL would not start: " + strings.TrimPrefix(message, "postgres: ")), Remedy: s.Remedy}
+	return output, cmp.Or(message, err.Error()), nil
 }
 
 // tryNewServer is like tryStart for a node without data. It runs initdb in a temporary directory
