@@ -341,7 +341,11 @@ func (e *configEdit) showReplacedRules(after *config.Record) {
 	if err != nil || e.before.Sets(key) || !after.Sets(key) {
 		return
 	}
-	lost := slices.DeleteFunc(slices.Clone(e.client.cfg.Postgres.HBA), func(rule string) bool { return slices.Contains(cfg.Postgres.HBA, rule) })
+	kept := slices.Sorted(slices.Values(cfg.Postgres.HBA))
+	lost := slices.DeleteFunc(slices.Clone(e.client.cfg.Postgres.HBA), func(rule string) bool {
+		_, found := slices.BinarySearch(kept, rule)
+		return found
+	})
 	for _, rule := range lost {
 		e.app.sayf("- %s: %s", key, rule)
 	}

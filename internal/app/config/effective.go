@@ -2,6 +2,7 @@ package config
 
 import (
 	"maps"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
@@ -21,6 +22,9 @@ func (c *Config) WithMode(mode string) *Config {
 	running.Mode, running.origins["mode"] = mode, origin{variable: "the running cluster"}
 	return running
 }
+
+// AgentPIDFile returns the path of the file that identifies the node's running agent.
+func (c *Config) AgentPIDFile() string { return filepath.Join(c.Postgres.StateDir, "agent.pid") }
 
 // Record returns the cluster-wide configuration that c includes, or nil if there is none.
 func (c *Config) Record() *Record { return c.record }
@@ -53,9 +57,12 @@ func (l *loader) fromRecord(r *Record) {
 // mergeFold merges two maps. An entry of the second map replaces any entry of the first map that
 // has the same name, ignoring case.
 func mergeFold(under, over map[string]string) map[string]string {
-	merged := maps.Clone(over)
+	merged, replaced := maps.Clone(over), make(map[string]bool, len(over))
+	for name := range over {
+		replaced[strings.ToLower(name)] = true
+	}
 	for name, text := range under {
-		if !hasFold(over, name) {
+		if !replaced[strings.ToLower(name)] {
 			merged[name] = text
 		}
 	}
@@ -94,14 +101,4 @@ func (c *Config) Effective(wanted *Config, fixed ...string) (mixed *Config, keys
 		return nil, nil, nil, &Error{Problems: l.problems}
 	}
 	return mixed, keys, pending, nil
-}
-
-// hasFold reports whether names contains name, ignoring case.
-func hasFold(names map[string]string, name string) bool {
-	for other := range names {
-		if strings.EqualFold(other, name) {
-			return true
-		}
-	}
-	return false
 }

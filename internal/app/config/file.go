@@ -3,17 +3,16 @@ package config
 import (
 	"bytes"
 	"errors"
-	"fmt"
+	"io"
 	"strings"
 	"unicode/utf8"
 
-	"github.com/goccy/go-yaml"
-	"github.com/goccy/go-yaml/ast"
-	"github.com/goccy/go-yaml/parser"
-	"github.com/goccy/go-yaml/token"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/pghad/pghad/internal/input"
 )
+
+var lineEndings = strings.NewReplacer("\r\n", "\n", "\r", "\n")
 
 // parse parses one YAML document into a mapping. It rejects anchors, aliases, merge keys and tags,
 // because the configuration does not need them and they can obscure the meaning of a key.
@@ -22,124 +21,78 @@ func parse(name string, data []byte) (value, *Problem) {
 	if !utf8.Valid(data) || bytes.IndexByte(data, 0) >= 0 {
 		return value{}, &Problem{Where: name, Sentence: "invalid encoding; save the file as UTF-8"}
 	}
+	data = []byte(lineEndings.Replace(string(data)))
 	if line, err := input.CheckYAML(data); err != nil {
 		return value{}, &Problem{Where: origin{file: name, line: line, column: 1}.String(), Sentence: err.Error()}
 	}
-	file, err := parser.ParseBytes(data, 0)
-	if err != nil {
-		return value{}, syntaxProblem(name, err)
-	}
-	whole := origin{file: name}
-	var body ast.Node
-	for i, doc := range file.Docs {
-		if i > 0 {
-			return value{}, &Problem{Where: position(name, doc.Start).String(), Sentence: "unexpected second YAML document; the file must contain only one"}
-		}
-		body = doc.Body
-	}
-	if body == nil || body.Type() == ast.NullType || body.Type() == ast.CommentType {
-		return value{at: whole, kind: mapping}, nil
-	}
-	v, problem := convert(name, body)
-	if problem == nil && v.kind != mapping {
-		problem = &Problem{Where: v.at.String(), Sentence: "expected keys such as cluster: NAME, but found " + string(v.kind)}
-	}
-	return v, problem
-}
-
-func syntaxProblem(name string, err error) *Problem {
-	where, message := origin{file: name}, err.Error()
-	if syntax, ok := errors.AsType[yaml.Error](err); ok {
-		where, message = position(name, syntax.GetToken()), syntax.GetMessage()
-	}
-	if strings.Contains(message, "character '\t'") {
-		message = "found a tab; indent with spaces"
-	}
-	return &Problem{Where: where.String(), Sentence: "invalid YAML: " + message}
-}
-
-func position(name string, tk *token.Token) origin {
-	if tk == nil || tk.Position == nil {
-		return origin{file: name}
-	}
-	return origin{file: name, line: tk.Position.Line, column: tk.Position.Column}
-}
-
-func convert(name string, node ast.Node) (value, *Problem) {
-	v := value{at: position(name, node.GetToken())}
-	switch n := node.(type) {
-	case *ast.MappingNode:
-		return convertMapping(name, v, n.Values)
-	case *ast.MappingValueNode:
-		return convertMapping(name, v, []*ast.MappingValueNode{n})
-	case *ast.SequenceNode:
-		v.kind = list
-		for _, item := range n.Values {
-			if text, is := textWithColon(item); is {
-				v.items = append(v.items, value{at: position(name, item.GetToken()), kind: scalar, text: text})
-				continue
-			}
-			converted, problem := convert(name, item)
-			if problem != nil {
-				return value{}, problem
-			}
-			v.items = append(v.items, converted)
-		}
-	case *ast.NullNode:
-		v.kind = null
-	case *ast.StringNode:
-		v.kind, v.text = scalar, n.Value
-	case *ast.LiteralNode:
-		v.kind, v.text = scalar, n.Value.Value
-	case *ast.IntegerNode, *ast.FloatNode, *ast.BoolNode, *ast.InfinityNode, *ast.NanNode:
-		v.kind, v.text = scalar, node.GetToken().Value // keep the original spelling
-	default:
-		return value{}, &Problem{Where: v.at.String(), Sentence: fmt.Sprintf("the YAML feature %s is not supported; specify the value directly", node.Type())}
-	}
-	return v, nil
-}
-
-// textWithColon recovers a list element such as http://10.0.0.1:2379, which the YAML parser
-// misreads as a map when the list is inside braces. A real map key has a space after its colon.
-func textWithColon(item ast.Node) (string, bool) {
-	whole, is := item.(*ast.MappingNode)
-	if !is || len(whole.Values) != 1 || whole.Start.Type == token.MappingStartType {
-		return "", false
-	}
-	key, plain := whole.Values[0].Key.(*ast.StringNode)
-	colon, after := whole.Values[0].Start, whole.Values[0].Value.GetToken()
-	if !plain || key.Token.Type != token.StringType || after.Position.Line != colon.Position.Line || after.Position.Column != colon.Position.Column+1 {
-		return "", false
-	}
-	return key.Value + ":" + after.Value, true
-}
-
-func convertMapping(name string, v value, pairs []*ast.MappingValueNode) (value, *Problem) {
-	v.kind = mapping
-	if len(pairs) > 0 {
-		v.at = position(name, pairs[0].Key.GetToken())
-	}
-	for _, pair := range pairs {
-		at := position(name, pair.Key.GetToken())
-		key, ok := keyText(pair.Key)
-		if !ok {
-			return value{}, &Problem{Where: at.String(), Sentence: "invalid key; use a plain name followed by a colon"}
-		}
-		converted, problem := convert(name, pair.Value)
-		if problem != nil {
+	v, ok := parseStandard(name, data)
+	if !ok {
+		var problem *Problem
+		if v, problem = parseLenient(name, data); problem != nil {
 			return value{}, problem
 		}
-		v.fields = append(v.fields, field{name: key, at: at, value: converted})
 	}
-	return v, nil
+	switch v.kind {
+	case mapping:
+		return v, nil
+	case null:
+		return value{at: origin{file: name}, kind: mapping}, nil
+	default:
+		return value{}, &Problem{Where: v.at.String(), Sentence: "expected keys such as cluster: NAME, but found " + string(v.kind)}
+	}
 }
 
-func keyText(key ast.MapKeyNode) (string, bool) {
-	switch k := key.(type) {
-	case *ast.StringNode:
-		return k.Value, true
-	case *ast.IntegerNode, *ast.FloatNode, *ast.BoolNode, *ast.NullNode:
-		return key.GetToken().Value, true
+// parseStandard parses a document with the rules of libyaml. It returns false unless the input is
+// one valid document that uses only supported features.
+func parseStandard(name string, data []byte) (value, bool) {
+	var root, second yaml.Node
+	decoder := yaml.NewDecoder(bytes.NewReader(data))
+	if decoder.Decode(&root) != nil || len(root.Content) != 1 || !errors.Is(decoder.Decode(&second), io.EOF) {
+		return value{}, false
 	}
-	return "", false
+	return fromNode(name, root.Content[0])
+}
+
+func fromNode(name string, node *yaml.Node) (value, bool) {
+	v := value{at: origin{file: name, line: node.Line, column: node.Column}}
+	if node.Anchor != "" || node.Kind == yaml.AliasNode || node.Style&yaml.TaggedStyle != 0 || node.Tag == "!!merge" {
+		return v, false
+	}
+	children := make([]value, len(node.Content))
+	for i, child := range node.Content {
+		var ok bool
+		if children[i], ok = fromNode(name, child); !ok {
+			return v, false
+		}
+	}
+	switch {
+	case node.Kind == yaml.MappingNode:
+		return pairUp(v, children)
+	case node.Kind == yaml.SequenceNode:
+		v.kind, v.items = list, children
+	case node.Tag == "!!null":
+		v.kind = null
+	default:
+		v.kind, v.text = scalar, node.Value
+	}
+	return v, true
+}
+
+// pairUp makes v a mapping of alternating keys and values. It returns false for an invalid or
+// repeated key, and for {name:value}, which libyaml reads as a key without a value.
+func pairUp(v value, children []value) (value, bool) {
+	v.kind = mapping
+	seen := make(map[string]bool, len(children)/2)
+	for i := 0; i+1 < len(children); i += 2 {
+		key, held := children[i], children[i+1]
+		if key.kind != scalar || seen[key.text] || held.kind == null && strings.Contains(key.text, ":") {
+			return v, false
+		}
+		seen[key.text] = true
+		v.fields = append(v.fields, field{name: key.text, at: key.at, value: held})
+	}
+	if len(v.fields) > 0 {
+		v.at = v.fields[0].at
+	}
+	return v, true
 }

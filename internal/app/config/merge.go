@@ -90,8 +90,12 @@ func isClusterKey(name string) bool {
 // like PostgreSQL parameter names.
 func mergeElements(before, change value) value {
 	after := value{at: change.at, kind: mapping}
+	changed := make(map[string]bool, len(change.fields))
+	for _, f := range change.fields {
+		changed[strings.ToLower(f.name)] = true
+	}
 	for _, f := range before.fields {
-		if !slices.ContainsFunc(change.fields, func(c field) bool { return strings.EqualFold(c.name, f.name) }) {
+		if !changed[strings.ToLower(f.name)] {
 			after.fields = append(after.fields, f)
 		}
 	}

@@ -272,13 +272,24 @@ func (r *Record) With(edits []Edit) (*Record, error) {
 		fields[v.key.Name] = field{name: v.key.Name, at: v.value.at, value: v.value}
 	}
 	var problems []Problem
+	keys, entries := clusterKeys(), entryEdits{}
 	for _, edit := range edits {
-		if problem := edit.apply(fields); problem != nil {
+		if problem := edit.apply(keys, fields, entries); problem != nil {
 			problems = append(problems, *problem)
 		}
 	}
 	if len(problems) > 0 {
 		return nil, &Error{problems}
+	}
+	for name, edited := range entries {
+		change := value{kind: mapping}
+		for _, entry := range slices.Sorted(maps.Keys(edited)) {
+			change.at, change.fields = edited[entry].at, append(change.fields, edited[entry])
+		}
+		merged := mergeElements(fields[name].value, change)
+		if fields[name] = (field{name: name, at: merged.at, value: merged}); len(merged.fields) == 0 {
+			delete(fields, name)
+		}
 	}
 	var all []field
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
@@ -287,49 +298,38 @@ func (r *Record) With(edits []Edit) (*Record, error) {
 	return newRecord(all)
 }
 
-func (e Edit) apply(fields map[string]field) *Problem {
-	at := origin{variable: "--set"}
+// entryEdits holds the last edit of each map entry, by key and by the entry's name in lower case.
+// Collecting them lets each map be rebuilt only once. A null value removes the entry.
+type entryEdits map[string]map[string]field
+
+func (e Edit) apply(keys []Key, fields map[string]field, entries entryEdits) *Problem {
+	v := value{at: origin{variable: "--set"}, kind: scalar, text: e.Text}
 	if e.Unset {
-		at = origin{variable: "--unset"}
+		v = value{at: origin{variable: "--unset"}, kind: null}
 	}
-	for _, key := range clusterKeys() {
-		element, inside := strings.CutPrefix(e.Key, key.Name+".")
-		_, isMap := key.field(&Config{}).(*map[string]string)
+	for _, key := range keys {
+		entry, inside := strings.CutPrefix(e.Key, key.Name+".")
 		switch {
 		case e.Key == key.Name && e.Unset:
 			delete(fields, key.Name)
+			delete(entries, key.Name)
 			return nil
 		case e.Key == key.Name:
-			v, problem := key.parse(at, e.Text)
+			whole, problem := key.parse(v.at, e.Text)
 			if problem == nil {
-				fields[key.Name] = field{name: key.Name, at: at, value: v}
+				fields[key.Name] = field{name: key.Name, at: v.at, value: whole}
+				delete(entries, key.Name)
 			}
 			return problem
-		case inside && isMap && element != "":
-			e.applyElement(fields, key.Name, element, at)
+		case inside && entry != "" && key.Type() == "map":
+			if entries[key.Name] == nil {
+				entries[key.Name] = map[string]field{}
+			}
+			entries[key.Name][strings.ToLower(entry)] = field{name: entry, at: v.at, value: v}
 			return nil
 		}
 	}
-	return &Problem{Where: at.String(), Key: e.Key, Sentence: notClusterWide(e.Key)}
-}
-
-// applyElement changes one map entry. Names are compared case-insensitively, like PostgreSQL
-// parameter names.
-func (e Edit) applyElement(fields map[string]field, name, element string, at origin) {
-	changed := value{at: at, kind: mapping}
-	for _, f := range fields[name].fields {
-		if !strings.EqualFold(f.name, element) {
-			changed.fields = append(changed.fields, f)
-		}
-	}
-	if !e.Unset {
-		changed.fields = append(changed.fields, field{name: element, at: at, value: value{at: at, kind: scalar, text: e.Text}})
-	}
-	if len(changed.fields) == 0 {
-		delete(fields, name)
-		return
-	}
-	fields[name] = field{name: name, at: at, value: changed}
+	return &Problem{Where: v.at.String(), Key: e.Key, Sentence: notClusterWide(e.Key)}
 }
 
 // Change is one difference between two records. Its JSON encoding is a stable interface.

@@ -74,7 +74,7 @@ func AddSettings(text string, settings []Setting) string {
 	for _, s := range settings {
 		path := strings.Split(s.Key, ".")
 		if s.Entry != "" {
-			path = append(path, scalarText(s.Entry))
+			path = append(path, plain(s.Entry))
 		}
 		start, end, indent := 0, len(lines), ""
 		for ; len(path) > 1; path = path[1:] {
@@ -124,22 +124,14 @@ func (s Setting) lines(path []string, indent string) []string {
 		indent += "  "
 	}
 	for _, item := range s.List {
-		lines = append(lines, indent+"- "+scalarText(item))
+		lines = append(lines, indent+"- "+plain(item))
 	}
 	switch {
 	case len(s.List) > 0:
 	case slices.ContainsFunc(Keys(), func(k Key) bool { return k.Name == s.Key && k.Type() == "list" }):
 		lines[len(lines)-1] += " []"
 	default:
-		lines[len(lines)-1] += " " + scalarText(s.Value)
+		lines[len(lines)-1] += " " + plain(s.Value)
 	}
 	return lines
-}
-
-// scalarText is like plain, but also quotes the word null.
-func scalarText(text string) string {
-	if strings.EqualFold(text, "null") {
-		return `"` + text + `"`
-	}
-	return plain(text)
 }

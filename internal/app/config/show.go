@@ -130,7 +130,7 @@ var bare = regexp.MustCompile(`^[A-Za-z/][A-Za-z0-9_./-]*$`)
 
 // plain formats a string as a YAML scalar, with quotes if necessary.
 func plain(text string) string {
-	if bare.MatchString(text) {
+	if bare.MatchString(text) && !strings.EqualFold(text, "null") {
 		return text
 	}
 	return strconv.Quote(text)

@@ -1,0 +1,105 @@
+package config_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/app/config"
+)
+
+// savedForms are the ways in which editors and people change a file without changing its meaning.
+var savedForms = map[string]func(string) string{
+	"unchanged":        func(text string) string { return text },
+	"CRLF":             strings.NewReplacer("\n", "\r\n").Replace,
+	"CR":               strings.NewReplacer("\n", "\r").Replace,
+	"byte order mark":  func(text string) string { return "\ufeff" + text },
+	"no final newline": func(text string) string { return strings.TrimSuffix(text, "\n") },
+	"document markers": func(text string) string { return "# orders\n---\n" + text + "...\n" },
+	"tab after colon":  strings.NewReplacer(": ", ":\t").Replace,
+	"wider indentation": func(text string) string {
+		return strings.NewReplacer("\n      ", "\n            ", "\n    ", "\n        ", "\n  ", "\n    ").Replace(text)
+	},
+}
+
+// TestScalarsInEverySavedForm verifies each YAML spelling of a value in every pair of saved forms.
+func TestScalarsInEverySavedForm(t *testing.T) {
+	t.Parallel()
+	for spelling, want := range map[string]string{
+		"a b":                     "a b",
+		"a\tb\t\tc":               "a\tb\t\tc",
+		"a,\tb\t# comment":        "a,\tb",
+		"a  \t":                   "a",
+		"'a\t''b'":                "a\t'b",
+		"\"a\tb\\tc\"":            "a\tb\tc",
+		"a &&\n      b":           "a && b",
+		"'a &&\n      b'":         "a && b",
+		"\"a &&  \n      b\"":     "a && b",
+		"\"a\\\n      b\"":        "ab",
+		">-\n      a\tb\n      c": "a\tb c",
+		"|-\n      a\n      b":    "a\nb",
+		"'null'":                  "null",
+		"010":                     "010",
+		"off":                     "off",
+		"é#ü":                     "é#ü",
+	} {
+		text := "postgres:\n  parameters:\n    app.first: " + spelling + "\n    app.next: x\n"
+		for first, before := range savedForms {
+			for second, after := range savedForms {
+				if first >= second {
+					continue
+				}
+				saved := after(before(text))
+				if strings.Contains(saved, "\n\ufeff") || strings.Contains(saved, "\r\r") {
+					continue // no editor writes these
+				}
+				r, err := config.ParseRecord("saved", []byte(saved))
+				require.NoError(t, err, "%q", saved)
+				require.JSONEq(t, fmt.Sprintf(`{"app.first": %q, "app.next": "x"}`, want), string(r.Values()["postgres.parameters"]), "%q", saved)
+				require.Empty(t, config.Changes(r, parseRecord(t, r.YAML())), "%q", saved)
+			}
+		}
+	}
+}
+
+// TestLenientForms verifies forms that libyaml rejects but existing files may contain.
+func TestLenientForms(t *testing.T) {
+	t.Parallel()
+	cfg := load(t, minimal+"  listen: [::1, 127.0.0.1]\n  connect_address: 127.0.0.1\n  parameters: {work_mem:4MB, app.port: :8008}\n  hba:\n    -\tlocal\tall\tall\tpeer\n")
+	require.Equal(t, []string{"::1", "127.0.0.1"}, cfg.Postgres.Listen)
+	require.Equal(t, map[string]string{"work_mem": "4MB", "app.port": ":8008"}, cfg.Postgres.Parameters)
+	require.Equal(t, []string{"local all all peer"}, cfg.Postgres.HBA)
+}
+
+// BenchmarkEdit performs the work of edit-config with a file, with flags and with a JSON patch. The
+// time per parameter should not grow with the number of parameters.
+func BenchmarkEdit(b *testing.B) {
+	for _, count := range []int{1000, 3000, 9000} {
+		var local, replacement, patch strings.Builder
+		var edits []config.Edit
+		for i := range count {
+			fmt.Fprintf(&local, "    local.p%d: x\n", i)
+			fmt.Fprintf(&replacement, "    app.p%d: x\n", i)
+			fmt.Fprintf(&patch, `"app.q%d": "y", `, i)
+			edits = append(edits, config.Edit{Key: fmt.Sprint("postgres.parameters.app.p", i), Text: "z"})
+		}
+		b.Run(fmt.Sprint(count), func(b *testing.B) {
+			for b.Loop() {
+				cfg, err := config.Load(config.Options{File: "local", Text: []byte(minimal + "  parameters:\n" + local.String())})
+				require.NoError(b, err)
+				before, err := config.ParseRecord("replacement", []byte("postgres:\n  parameters:\n"+replacement.String()))
+				require.NoError(b, err)
+				after, err := before.With(edits)
+				require.NoError(b, err)
+				after, err = after.Merge("patch", []byte(`{"postgres.parameters": {`+patch.String()+`"app.last": null}}`))
+				require.NoError(b, err)
+				_, err = cfg.WithRecord(after)
+				require.NoError(b, err)
+				require.Len(b, config.Changes(before, after), 2*count)
+			}
+			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*count), "ns/parameter")
+		})
+	}
+}
