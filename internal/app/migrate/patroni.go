@@ -93,7 +93,12 @@ func FromPatroni(files [][]byte, site Site) (Result, error) {
 	return c.Result, nil
 }
 
-const mustEdit = "edit the result before you start pghad"
+// These texts are shared by several notes.
+const (
+	mustEdit     = "edit the result before you start pghad"
+	overridden   = "overridden by a setting with higher precedence"
+	unrecognized = "was not converted, because pghad has no equivalent or the value is invalid"
+)
 
 // validate reports the problems that prevent pghad from loading the converted configuration.
 func (c *converter) validate() {
@@ -110,7 +115,8 @@ func (c *converter) validate() {
 func (c *converter) identity() {
 	c.set("namespace", "pghad")
 	c.setName("cluster", c.get("scope"))
-	c.setName("node", c.get("name"))
+	c.setName("node", c.get("name", "postgresql.name"))
+	c.omit(overridden, c.get("postgresql.name"), c.get("postgresql.scope"))
 	c.report("pghad keeps its records under /pghad/"+c.key("cluster")+"/ instead; allow the store's user to access that prefix, "+
 		"and update tools that read the store, such as vip-manager or confd", orDefault(c.get("namespace"), "namespace"))
 	c.set("bootstrap_from", config.FromExisting)
@@ -251,19 +257,30 @@ func (c *converter) tags() {
 		number, isNumber := parseInt(s.text(), nil)
 		switch name {
 		case "nofailover", "noloadbalance", "nosync", "clonefrom":
-			// Patroni tests these tags for Python truth, so that any string other than "" is true.
-			on := !slices.Contains([]any{false, int64(0), 0.0, ""}, s.value)
+			on := s.isTruthy()
 			c.set("tags."+name, on, s)
 			if on && !s.isTrue() {
 				c.report("was converted to true, because Patroni treats any value other than an unquoted false as true", s)
 			}
 		case "failover_priority":
-			if isNumber && tags["nofailover"] == nil {
+			switch nofailover := tags["nofailover"]; {
+			case !isNumber:
+			case nofailover.isTruthy():
+				c.omit(overridden, s)
+			case nofailover != nil && number <= 0:
+				c.report("was not converted, because nofailover: false overrides it in Patroni, whereas 0 prevents promotion in pghad", s)
+			default:
 				c.set("tags.failover_priority", max(0, number), s)
 			}
 		case "sync_priority":
-			if isNumber && number <= 0 && tags["nosync"] == nil {
+			switch nosync := tags["nosync"]; {
+			case !isNumber:
+			case nosync.isTruthy(), nosync != nil && number <= 0:
+				c.omit(overridden, s)
+			case number <= 0:
 				c.set("tags.nosync", true, s)
+			default:
+				c.report("was not converted, because pghad does not rank synchronous standbys", s)
 			}
 		case "replicatefrom":
 			c.setName("tags.replicatefrom", s)
@@ -388,7 +405,7 @@ func (c *converter) remaining() {
 	} {
 		c.report(group.text, unhandled(c.below(group.paths...))...)
 	}
-	c.report("was not converted, because pghad has no equivalent or the value is invalid", unhandled(c.all)...)
+	c.report(unrecognized, unhandled(c.all)...)
 }
 
 // YAML formats the result as a configuration file.

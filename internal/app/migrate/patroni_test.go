@@ -213,6 +213,33 @@ func TestFilesOfTheNode(t *testing.T) {
 	require.NotContains(t, fmt.Sprint(result.Notes), "secret")
 }
 
+// TestPrecedence verifies settings whose effect in Patroni depends on another setting. They are
+// valid, so none of them may be reported as unrecognized.
+func TestPrecedence(t *testing.T) {
+	t.Parallel()
+	site := newSite(t, nil)
+	run := func(text string) *config.Config {
+		result := convert(t, text, site)
+		require.False(t, slices.ContainsFunc(result.Notes, func(n Note) bool { return n.Text == unrecognized }), "%s: %q", text, result.Notes)
+		return requireRoundTrip(t, result)
+	}
+	for _, flag := range []string{"null", "false", "true"} {
+		for _, priority := range []int{-1, 0, 1, 5} {
+			text := fmt.Sprintf("tags: {nofailover: %s, nosync: %[1]s, failover_priority: %d, sync_priority: %[2]d}", flag, priority)
+			tags := run(minimal + text).Tags
+			excluded := flag == "true" || flag == "null" && priority <= 0
+			require.Equal(t, excluded, tags.NoFailover || tags.FailoverPriority == 0, text)
+			require.Equal(t, excluded, tags.NoSync, text)
+			if !excluded {
+				require.Equal(t, max(1, priority), tags.FailoverPriority, text)
+			}
+		}
+	}
+	nested := minimal + "  name: b\n  scope: other\n"
+	require.Equal(t, "a", run(nested).Node)
+	require.Equal(t, "b", run(strings.Replace(nested, "name: a\n", "", 1)).Node)
+}
+
 func TestEnvironmentAndDirectory(t *testing.T) {
 	t.Parallel()
 	site := newSite(t, map[string]string{

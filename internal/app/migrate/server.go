@@ -101,7 +101,7 @@ func (c *converter) configuredParameters() map[string]*setting {
 		if n, _ := parseInt(segments.text(), nil); configured["wal_keep_size"] == nil {
 			segments.value, configured["wal_keep_size"] = strconv.Itoa(16*n)+"MB", segments
 		} else {
-			c.omit("overridden by a setting with higher precedence", segments)
+			c.omit(overridden, segments)
 		}
 	}
 	for _, name := range []string{"recovery_min_apply_delay", "archive_cleanup_command", "recovery_end_command"} {
@@ -143,7 +143,7 @@ func (c *converter) parametersBefore(files pgctl.TakeOverPreview, wanted map[str
 	maps.Copy(before, files.Files)
 	maps.Copy(before, wanted)
 	for name, value := range files.Altered {
-		if _, overridden := commandLine[name]; !overridden || name == "wal_keep_size" {
+		if _, isCommandLine := commandLine[name]; !isCommandLine || name == "wal_keep_size" {
 			before[name] = value
 		}
 	}

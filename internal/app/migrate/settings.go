@@ -39,6 +39,12 @@ func (s *setting) isTrue() bool {
 	return value
 }
 
+// isTruthy reports whether Python treats the value as true, which it does for any string other than
+// "". Patroni tests its Boolean tags in that way.
+func (s *setting) isTruthy() bool {
+	return s != nil && !slices.Contains([]any{false, int64(0), 0.0, ""}, s.value)
+}
+
 // dynamicKey is the first key of the settings that exist only in the dynamic configuration. A
 // section of that name in the local file is only reported.
 const dynamicKey = "@"
@@ -84,7 +90,7 @@ func (c *converter) load(local document) {
 		case slices.Contains([]string{"connect_address", "proxy_address", "listen", "config_dir", "data_dir", "pgpass", "authentication"}, keys[1]):
 			c.report("was not converted, because Patroni ignores it in the dynamic configuration", s)
 		case isLocal && keys[1] != "parameters" && keys[1] != "use_slots":
-			c.omit("overridden by a setting with higher precedence", s)
+			c.omit(overridden, s)
 		default:
 			c.add(s)
 		}
@@ -153,7 +159,7 @@ func (c *converter) add(s *setting) {
 		c.effective[path], c.all = s, append(c.all, s)
 		return
 	}
-	c.omit("overridden by a setting with higher precedence", s)
+	c.omit(overridden, s)
 }
 
 // parameterName returns the lowercase name of the PostgreSQL parameter at a position, or "".

@@ -53,7 +53,7 @@ func Inspect(ctx context.Context, file string) (View, error) {
 	view := View{File: file}
 	files, err := Read(file)
 	if err != nil {
-		return view, fmt.Errorf("%w; specify Patroni's configuration file, which must be readable by the pghad user", err)
+		return view, fmt.Errorf("%w; specify Patroni's configuration file, which must be readable by the user that runs pghad", err)
 	}
 	own, err := parseFiles(files)
 	if err != nil {

@@ -187,6 +187,7 @@ log:
 # restapi.allowlist, restapi.allowlist_include_members: Patroni applies the allowlist only to requests that change something, whereas api.allow also applies to health checks, so it was not set; such requests now need only the credentials, unless you list all nodes, load balancers and monitoring hosts in api.allow
 # tags.replicatefrom: "Ledger.3" was renamed to "ledger-3", because names may contain only a-z, 0-9, - and _
 # tags.replicatefrom: pghad never elects a cascading replica
+# tags.sync_priority: was not converted, because pghad does not rank synchronous standbys
 # postgresql.callbacks.on_start, postgresql.callbacks.on_role_change: pghad passes only the roles primary and replica, never master or demoted, and kills a callback after callbacks.timeout (1m)
 # watchdog.mode, watchdog.safety_margin: pghad requires the device, and its timeout is guard.watchdog_timeout (5s)
 # bootstrap.dcs.primary_start_timeout, bootstrap.dcs.primary_stop_timeout: pghad restarts a failed primary in place or replaces it, and stops a primary when its lease expires
@@ -194,7 +195,7 @@ log:
 # postgresql.pre_promote: pghad does not run this hook
 # postgresql.pgpass: pghad does not update this file; it keeps its own in postgres.state_dir
 # log.dir, log.file_num, log.format, log.loggers."patroni.api": pghad writes its log to standard error, in its own format
-# postgresql.authentication.replication.channel_binding, postgresql.authentication.replication.sslcrl, postgresql.bin_name.pg_ctl, postgresql.callbacks.on_crash, postgresql.proxy_address, postgresql.recovery_conf.recovery_target_timeline, restapi.ciphers, restapi.http_extra_headers.X-Frame-Options, tags.nostream, tags.sync_priority, bootstrap.dcs.maximum_lag_on_syncnode, bootstrap.dcs.owner_team, bootstrap.dcs.slots.reports.cluster_type: was not converted, because pghad has no equivalent or the value is invalid
+# postgresql.authentication.replication.channel_binding, postgresql.authentication.replication.sslcrl, postgresql.bin_name.pg_ctl, postgresql.callbacks.on_crash, postgresql.proxy_address, postgresql.recovery_conf.recovery_target_timeline, restapi.ciphers, restapi.http_extra_headers.X-Frame-Options, tags.nostream, bootstrap.dcs.maximum_lag_on_syncnode, bootstrap.dcs.owner_team, bootstrap.dcs.slots.reports.cluster_type: was not converted, because pghad has no equivalent or the value is invalid
 # not needed (overridden by a setting with higher precedence): bootstrap.dcs.postgresql.parameters.work_mem, bootstrap.dcs.postgresql.pg_hba
 # not needed (always on in pghad): bootstrap.dcs.failsafe_mode, bootstrap.dcs.postgresql.use_pg_rewind, bootstrap.dcs.postgresql.remove_data_directory_on_rewind_failure, bootstrap.dcs.postgresql.use_slots
 # not needed (the configuration is in the data directory): postgresql.config_dir
