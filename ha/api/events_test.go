@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -147,6 +148,23 @@ func TestEvents(t *testing.T) {
 
 	require.NoError(t, server.Close(within(t, testTimeout)), "Close must end the streams")
 	require.NoError(t, <-served)
+}
+
+// TestNewClusterHasNoOutage verifies that the wait for the first primary is not called an outage.
+func TestNewClusterHasNoOutage(t *testing.T) {
+	t.Parallel()
+	feed := api.NewFeed()
+	server := httptest.NewServer(newHandler(t, api.HandlerConfig{Promiser: member(alwaysPromise), Feed: feed}))
+	t.Cleanup(server.Close)
+	first := statusWithLeader("a", 1)
+	feed.Note(ha.NodeStatus{At: first.At.Add(-time.Minute), Records: &record.Cluster{}})
+	feed.Note(first)
+	events := follow(t, server.URL, "begin")
+	e := events.next()
+	for e.Type != api.EventOutage {
+		e = events.next()
+	}
+	require.Equal(t, "outage|a|over|a is accepting connections", brief(e))
 }
 
 // TestEventsOfACluster verifies the events that an uninvolved node reports for a switchover.

@@ -149,10 +149,7 @@ func (f *Feed) Note(status ha.NodeStatus) {
 	defer f.mu.Unlock()
 	before := f.snapshot
 	f.snapshot = now
-	if before == nil {
-		if !now.open {
-			f.begun = status.At
-		}
+	if before == nil { // Without an earlier primary, as in a new cluster, no outage has begun.
 		return
 	}
 	if events := f.changes(before, now, status.At); len(events) > 0 {
