@@ -36,10 +36,11 @@ func TestExtensions(t *testing.T) {
 		status  atomic.Pointer[ha.NodeStatus]
 		version atomic.Uint64
 	)
+	dataDir := filepath.Join(testbed.Dir(t), "data")
 	cfg := Config{
 		Env: []string{
 			"PGHAD_CLUSTER=orders", "PGHAD_NODE=a", "PGHAD_BOOTSTRAP=true", "PGHAD_MODE=async",
-			"PGHAD_POSTGRES_DATA_DIR=" + filepath.Join(testbed.Dir(t), "data"), "PGHAD_POSTGRES_REPLICATION_PASSWORD=secret",
+			"PGHAD_POSTGRES_DATA_DIR=" + dataDir, "PGHAD_POSTGRES_REPLICATION_PASSWORD=secret",
 			"PGHAD_POSTGRES_LISTEN=127.0.0.1", fmt.Sprint("PGHAD_POSTGRES_PORT=", ports[0]),
 			"PGHAD_API_LISTEN=" + address, "PGHAD_API_USERNAME=admin", "PGHAD_API_PASSWORD=a-long-enough-password",
 		},
@@ -92,6 +93,9 @@ func TestExtensions(t *testing.T) {
 	await(func(now *ha.NodeStatus) bool {
 		return now.Admitted && call(http.MethodGet, "/primary", "", false) == http.StatusOK
 	})
+	pid, err := os.ReadFile(dataDir + ".pghad/agent.pid")
+	require.NoError(t, err)
+	require.Equal(t, fmt.Sprintln(os.Getpid()), string(pid), "pghad join must be able to find a custom agent")
 	require.Equal(t, http.StatusTeapot, call(http.MethodGet, "/app", "", true))
 	require.Equal(t, http.StatusUnauthorized, call(http.MethodGet, "/app", "", false))
 	for _, path := range []string{"/", "/metrics", "/why"} {

@@ -216,13 +216,13 @@ func (a *app) writeInitialBundles(ctx context.Context, place setup.Place, dir st
 func nextSteps(place setup.Place, others []setup.Node, bundles []string) string {
 	var text strings.Builder
 	if len(others) > 0 {
-		text.WriteString("\nTo join the other nodes, run:\n" + joinCommands(others, bundles, ""))
+		text.WriteString("\nTo join the other nodes and delete their bundles, run:\n" + joinCommands(others, bundles, ""))
 	}
 	file := ""
 	if place.File != setup.DefaultFile {
-		file = " -c " + place.File
+		file = " -c " + shellQuote(place.File)
 	}
-	fmt.Fprintf(&text, "\nThen connect to the cluster, for example from this host:\n  psql \"$(sudo pghad dsn --url%s)\"\n", file)
+	fmt.Fprintf(&text, "\nThen connect to the cluster, for example from this host:\n  psql \"$(sudo pghad dsn --url --driver libpq%s)\"\n", file)
 	fmt.Fprintf(&text, "\nBack up %s to a safe place. It is needed to add nodes and renew certificates.\n", filepath.Join(place.Dir(), "authority"))
 	return text.String()
 }
@@ -249,15 +249,16 @@ func setupError(err error) error {
 // can still be removed after a failure. The member argument is true if the node runs an embedded
 // etcd member.
 func (a *app) prepareNode(ctx context.Context, place setup.Place, member bool) error {
-	if _, err := config.Load(config.Options{File: place.File}); err != nil { // before any server is stopped
+	cfg, err := config.Load(config.Options{File: place.File}) // before any server is stopped
+	if err != nil {
 		return err
 	}
-	stopped, err := place.StopDefaultServer(ctx)
+	change, err := place.DisableDefaultServer(ctx, cfg.Postgres.Port)
 	if err != nil {
 		return &outcomeError{code: ExitRefused, err: err}
 	}
-	if stopped {
-		a.sayf("stopped and disabled postgresql.service, the empty server that the PostgreSQL package had started")
+	if change != "" {
+		a.sayf("%s", change)
 	}
 	program, err := os.Executable()
 	if err != nil {

@@ -37,7 +37,7 @@ differ, but does not change them.
 
 If the bundle gives the node a new address or a member of the embedded etcd, join
 updates the addresses in the configuration file and restarts pghad. The data is kept.`,
-		Example: "  sudo pghad join n2.bundle\n  ssh 10.0.0.12 sudo pghad join - < n2.bundle",
+		Example: "  sudo pghad join n2.bundle && rm n2.bundle\n  ssh 10.0.0.12 sudo pghad join - < n2.bundle && rm n2.bundle",
 		Args:    oneArgument("the bundle file, such as n2.bundle"),
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -143,7 +143,7 @@ func (a *app) reloadNode(ctx context.Context, place setup.Place, timeout time.Du
 		return running, err
 	}
 	if !running {
-		a.sayf("the node is not running; it will load its files when it starts")
+		a.sayf("found no running agent; the node will load its files when it starts or is reloaded")
 		return false, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)

@@ -37,7 +37,7 @@ func checkService(cfg *config.Config, configurations string) error {
 			continue
 		}
 		if _, err := exec.LookPath(command.argv[0]); err != nil {
-			return cfg.Problem(command.key, fmt.Sprintf("%v; specify a program that the pghad user can execute", err))
+			return cfg.Problem(command.key, fmt.Sprintf("%v; specify a program that is executable by the user that runs pghad", err))
 		}
 	}
 	found, _ := filepath.Glob(configurations) // The pattern is a valid constant.

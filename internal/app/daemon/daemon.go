@@ -167,6 +167,7 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 	}
 	cfg := start.config
 	defer func() { err = errors.Join(err, controller.Close()) }()
+	defer writePIDFile(ctx, cfg.AgentPIDFile(), logger)()
 	if err := linkLog(cfg); err != nil {
 		return err
 	}

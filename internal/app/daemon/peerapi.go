@@ -128,7 +128,7 @@ func credentialsProblem(cfg *config.Config, err error) error {
 // credentialKey returns the configuration key for a file field of api.CredentialsConfig, and a hint
 // for the operator.
 func credentialKey(field string) (key, advice string) {
-	const pair = "cert_file and key_file must contain a PEM certificate and its key, and be readable by the pghad user"
+	const pair = "cert_file and key_file must contain a PEM certificate and its key, and be readable by the user that runs pghad"
 	switch field {
 	case "CertFile":
 		return "api.tls.cert_file", pair

@@ -122,19 +122,19 @@ func TestAPIConfigurationErrors(t *testing.T) {
 			"no certificate", "127.0.0.1",
 			[]string{"PGHAD_API_TLS_CERT_FILE=/nowhere", "PGHAD_API_TLS_KEY_FILE=/nowhere"},
 			"PGHAD_API_TLS_CERT_FILE: api.tls.cert_file: open /nowhere: no such file or directory; " +
-				"cert_file and key_file must contain a PEM certificate and its key, and be readable by the pghad user",
+				"cert_file and key_file must contain a PEM certificate and its key, and be readable by the user that runs pghad",
 		},
 		{
 			"junk", "127.0.0.1",
 			[]string{"PGHAD_API_TLS_CERT_FILE=" + junk, "PGHAD_API_TLS_KEY_FILE=" + junk},
 			"PGHAD_API_TLS_CERT_FILE: api.tls.cert_file: " + junk + " and " + junk + ": tls: failed to find any PEM data in certificate input; " +
-				"cert_file and key_file must contain a PEM certificate and its key, and be readable by the pghad user",
+				"cert_file and key_file must contain a PEM certificate and its key, and be readable by the user that runs pghad",
 		},
 		{
 			"no key", "127.0.0.1",
 			[]string{"PGHAD_API_TLS_CERT_FILE=" + junk, "PGHAD_API_TLS_KEY_FILE=/nowhere"},
 			"PGHAD_API_TLS_KEY_FILE: api.tls.key_file: open /nowhere: no such file or directory; " +
-				"cert_file and key_file must contain a PEM certificate and its key, and be readable by the pghad user",
+				"cert_file and key_file must contain a PEM certificate and its key, and be readable by the user that runs pghad",
 		},
 		{
 			"no CA file", "127.0.0.1",

@@ -160,7 +160,7 @@ func checkDataDir(cfg *config.Config) error {
 	parent := filepath.Dir(dir)
 	if err := unix.Access(parent, unix.W_OK|unix.X_OK); err != nil && (!exists || unix.Access(dir, unix.W_OK|unix.X_OK) != nil) {
 		return cfg.Problem(key, fmt.Sprintf("directory %s is not writable (%v), so clones cannot be created there; "+
-			"give the pghad user write permission, or use a subdirectory", parent, err))
+			"make it writable by the user that runs pghad, or use a subdirectory", parent, err))
 	}
 	if !exists {
 		return nil
@@ -192,7 +192,7 @@ func checkStateDir(cfg *config.Config) error {
 		dir = filepath.Dir(dir)
 	}
 	if err := unix.Access(dir, unix.W_OK|unix.X_OK); err != nil {
-		return cfg.Problem(key, fmt.Sprintf("directory %s is not writable (%v); give the pghad user write permission", dir, err))
+		return cfg.Problem(key, fmt.Sprintf("directory %s is not writable (%v); make it writable by the user that runs pghad", dir, err))
 	}
 	return nil
 }
@@ -226,7 +226,7 @@ func permissionHint(dir string, uid int) string {
 	}
 	info, err := os.Stat(dir)
 	if err != nil {
-		return "give the pghad user read permission"
+		return "make it readable by the user that runs pghad"
 	}
 	if owner, ok := info.Sys().(*syscall.Stat_t); ok && owner.Uid != 0 && int(owner.Uid) != uid {
 		return fmt.Sprintf("it is owned by %s; run pghad as that user", name(int(owner.Uid)))

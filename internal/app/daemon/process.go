@@ -2,6 +2,8 @@ package daemon
 
 import (
 	"context"
+	"fmt"
+	"log/slog"
 	"os"
 	"os/signal"
 	"runtime/debug"
@@ -31,6 +33,20 @@ func Interrupted() context.Context {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop)
 	return ctx
+}
+
+// writePIDFile identifies this process as the node's agent, which pghad join may send SIGHUP. The
+// file stays open until the returned function removes it, so that a reader can detect a stale file.
+// A failure is only logged, because an agent must be able to run on a full disk.
+func writePIDFile(ctx context.Context, path string, logger *slog.Logger) (remove func()) {
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600) //nolint:gosec // a file in the state directory
+	if err == nil {
+		_, err = fmt.Fprintln(file, os.Getpid())
+	}
+	if err != nil {
+		logger.WarnContext(ctx, "could not write the PID file; pghad join may be unable to reload this agent", "error", err)
+	}
+	return func() { _, _ = os.Remove(path), file.Close() } // A leftover file is harmless.
 }
 
 // Hangups returns a channel that receives a value after each SIGHUP, until stop is called. Signals

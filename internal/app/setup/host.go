@@ -7,14 +7,12 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/procfs"
@@ -47,9 +45,12 @@ type programError struct {
 func (e *programError) Error() string { return e.stderr }
 func (e *programError) Unwrap() error { return e.error }
 
+// systemdDir exists if the host was booted with systemd.
+const systemdDir = "/run/systemd/system"
+
 // Managed reports whether the node can be run by the packaged systemd unit.
 func (p Place) Managed(ctx context.Context) bool {
-	_, err := os.Stat("/run/systemd/system")
+	_, err := os.Stat(systemdDir)
 	return err == nil && p.File == DefaultFile && p.Run(ctx, false, io.Discard, "systemctl", "cat", "pghad.service") == nil
 }
 
@@ -80,7 +81,9 @@ func (p Place) Reload(ctx context.Context) (running bool, err error) {
 		return false, err
 	}
 	pid, args := runningProcess(filepath.Join(cfg.Postgres.StateDir, "lock"))
-	if !slices.Contains(args, "run") { // Commands such as pghad restore take the same lock.
+	// Commands such as pghad restore take the same lock, so the holder must also be known as an
+	// agent. Agents of earlier versions write no PID file, and are recognized by their arguments.
+	if agent, _ := runningProcess(cfg.AgentPIDFile()); pid == 0 || agent != pid && !slices.Contains(args, "run") {
 		return false, nil
 	}
 	// The PostgreSQL user controls the lock file, so the signal is not sent as root.
@@ -122,74 +125,4 @@ func runningProcess(path string) (pid int, args []string) {
 		return pid, procfs.Arguments(pid)
 	}
 	return 0, nil
-}
-
-// userObjects counts the objects that users have created in the server and in the current database.
-// Built-in objects have OIDs below 16384, and pg_depend has a row for every object in a schema.
-const userObjects = `SELECT count(*) FROM (
- SELECT oid FROM pg_database UNION ALL SELECT oid FROM pg_authid UNION ALL SELECT oid FROM pg_tablespace
- UNION ALL SELECT objid FROM pg_depend UNION ALL SELECT oid FROM pg_namespace UNION ALL SELECT oid FROM pg_publication
- UNION ALL SELECT oid FROM pg_subscription UNION ALL SELECT oid FROM pg_foreign_data_wrapper
- UNION ALL SELECT 16384 FROM pg_largeobject_metadata UNION ALL SELECT 16384 FROM pg_replication_slots) o WHERE oid >= 16384`
-
-// StopDefaultServer ensures that no other server uses the node's socket. Debian starts a server
-// when PostgreSQL is installed. If that server contains no user objects, StopDefaultServer stops
-// and disables it, verifies that it has exited and that its port is free, and returns true. The
-// server's data is retained.
-func (p Place) StopDefaultServer(ctx context.Context) (stopped bool, err error) {
-	dir := p.socketDir()
-	if dir == "" {
-		return false, nil
-	}
-	return p.stopDebianServer(ctx, "/etc/postgresql", dir, "5432")
-}
-
-// stopDebianServer implements StopDefaultServer. Debian keeps the configuration of each server in
-// configDir/VERSION/NAME.
-func (p Place) stopDebianServer(ctx context.Context, configDir, socketDir, port string) (stopped bool, err error) {
-	socket := filepath.Join(socketDir, ".s.PGSQL."+port)
-	conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "unix", socket)
-	if err != nil {
-		return false, nil //nolint:nilerr // no server is running
-	}
-	_ = conn.Close()
-	clusters, _ := fs.Glob(os.DirFS(configDir), "*/*/postgresql.conf") // The pattern is a valid constant.
-	if len(clusters) != 1 || !p.isEmptyServer(ctx, socketDir, port) {
-		return false, fmt.Errorf("a PostgreSQL server that may contain user data is already running on port %s; to create the cluster from its data, "+
-			"see \"Bootstrapping a cluster\" in docs/configuration.md; otherwise change its port or stop it (on Debian: %s)",
-			port, "systemctl disable --now postgresql && systemctl stop 'postgresql@*'")
-	}
-	postmaster := readPID(socket + ".lock") // The server removes this file before it exits.
-
-	// postgresql.service starts the server's own unit at boot, so it must be disabled. Stopping it
-	// also stops that unit, but systemctl waits only for the units on its command line.
-	unit := "postgresql@" + strings.ReplaceAll(filepath.Dir(clusters[0]), "/", "-") + ".service"
-	args := []string{"disable", "--now", "postgresql.service", unit}
-	if err := p.Run(ctx, false, io.Discard, "systemctl", args...); err != nil {
-		return false, fmt.Errorf("could not stop the server on port %s: systemctl %s: %w", port, strings.Join(args, " "), err)
-	}
-
-	// systemctl also succeeds if the server was started without systemd and keeps running.
-	if process, _ := procfs.Read(postmaster); process.Alive() { // The result is zero after an error.
-		return false, fmt.Errorf("could not stop the server on port %s: process %d %w after %s was stopped; "+
-			"stop the server with pg_ctlcluster, and run the command again", port, postmaster, ErrRunning, unit)
-	}
-	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", net.JoinHostPort("127.0.0.1", port))
-	if err != nil {
-		return false, fmt.Errorf("port %s is unavailable after %s was stopped: %w; stop the program that uses it, and run the command again", port, unit, err)
-	}
-	_ = listener.Close()
-	return true, nil
-}
-
-// isEmptyServer reports whether a server is known to contain no user objects.
-func (p Place) isEmptyServer(ctx context.Context, socketDir, port string) bool {
-	for _, database := range []string{"postgres", "template1"} {
-		var count bytes.Buffer
-		err := p.Run(ctx, true, &count, "psql", "-X", "-h", socketDir, "-p", port, "-U", "postgres", "-d", database, "-Atc", userObjects)
-		if err != nil || strings.TrimSpace(count.String()) != "0" {
-			return false
-		}
-	}
-	return true
 }

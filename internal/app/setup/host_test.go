@@ -1,99 +1,55 @@
 package setup
 
 import (
-	"net"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
 
-// fakeSystemctl stops the server only if the server's own unit is named. The real systemctl returns
-// while the server is still running if only postgresql.service is named.
-const fakeSystemctl = `#!/bin/sh
-cd "$(dirname "$0")"
-echo "$@" >>calls
-case "$*" in *--now*postgresql@15-main*)
-  pid=$(cat main-pid) || exit 0
-  kill "$pid"
-  while kill -0 "$pid"; do sleep 0.01; done
-esac
-`
-
-func TestStopDebianServer(t *testing.T) {
+// TestReload verifies that every agent gets SIGHUP, whatever its arguments, and that other holders
+// of the lock do not.
+func TestReload(t *testing.T) {
+	t.Parallel()
 	for name, test := range map[string]struct {
-		unmanaged bool // the server was started without systemd
-		portTaken bool // another process keeps the port
-		userData  bool
-		want      error
+		argument        string
+		pidFile, reload bool
 	}{
-		"default server":          {},
-		"started without systemd": {unmanaged: true, want: ErrRunning},
-		"port stays in use":       {portTaken: true, want: syscall.EADDRINUSE},
-		"user data":               {userData: true},
+		"custom agent":                {"--serve", true, true},
+		"agent of an earlier version": {"run", false, true},
+		"restore":                     {"restore", false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			dir := t.TempDir()
-			t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
-			port, pid := startFakeServer(t, dir, test.portTaken)
-			files := map[string]string{
-				"15/main/postgresql.conf": "", ".s.PGSQL." + port + ".lock": pid + "\n", "main-pid": pid,
-				"systemctl": fakeSystemctl, "psql": "#!/bin/sh\necho 0\n",
-			}
-			if test.unmanaged {
-				delete(files, "main-pid")
-			}
-			if test.userData {
-				files["psql"] = "#!/bin/sh\necho 1\n"
-			}
-			require.NoError(t, os.MkdirAll(filepath.Join(dir, "15/main"), 0o700))
-			for file, content := range files {
-				require.NoError(t, os.WriteFile(filepath.Join(dir, file), []byte(content), 0o700))
+			place := Place{File: filepath.Join(dir, "pghad.yaml")}
+			text := fmt.Sprintf("cluster: orders\ndcs: {endpoints: [http://127.0.0.1:1]}\npostgres: {data_dir: /data, state_dir: %q}\n", dir)
+			require.NoError(t, os.WriteFile(place.File, []byte(text), 0o600))
+
+			holder := exec.CommandContext(t.Context(), "sleep", "600")
+			holder.Args[0], holder.Dir = test.argument, dir
+			require.NoError(t, holder.Start())
+			pid := fmt.Appendln(nil, holder.Process.Pid)
+			require.NoError(t, os.WriteFile(filepath.Join(dir, "lock"), pid, 0o600))
+			if test.pidFile {
+				require.NoError(t, os.WriteFile(filepath.Join(dir, "agent.pid"), pid, 0o600))
 			}
 
-			stopped, err := Place{}.stopDebianServer(t.Context(), dir, dir, port)
-			if test.userData {
-				require.Error(t, err)
-				require.NoFileExists(t, filepath.Join(dir, "calls"))
-				return
-			}
-			require.ErrorIs(t, err, test.want)
-			require.Equal(t, test.want == nil, stopped)
-			calls, err := os.ReadFile(filepath.Join(dir, "calls"))
+			running, err := place.Reload(t.Context())
 			require.NoError(t, err)
-			require.Regexp(t, `disable .*postgresql\.service`, string(calls), "the server must not start at boot")
+			require.Equal(t, test.reload, running)
+			want := syscall.SIGHUP
+			if !test.reload {
+				want = syscall.SIGTERM
+				require.NoError(t, holder.Process.Signal(want))
+			}
+			require.Error(t, holder.Wait())
+			status, _ := holder.ProcessState.Sys().(syscall.WaitStatus)
+			require.Equal(t, want, status.Signal())
 		})
 	}
-}
-
-// startFakeServer starts a process that holds a free TCP port and the corresponding Unix socket in
-// dir. If sharePort is true, the port stays in use after the process has exited.
-func startFakeServer(t *testing.T, dir string, sharePort bool) (port, pid string) {
-	t.Helper()
-	tcp, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	require.NoError(t, err)
-	_, port, err = net.SplitHostPort(tcp.Addr().String())
-	require.NoError(t, err)
-	socket, err := net.ListenUnix("unix", &net.UnixAddr{Name: filepath.Join(dir, ".s.PGSQL."+port)})
-	require.NoError(t, err)
-	file, err := tcp.File()
-	require.NoError(t, err)
-	server := exec.CommandContext(t.Context(), "sleep", "600")
-	server.ExtraFiles = []*os.File{file}
-	require.NoError(t, server.Start())
-	require.NoError(t, file.Close())
-	if !sharePort {
-		require.NoError(t, tcp.Close())
-	}
-	exited := make(chan error)
-	go func() { exited <- server.Wait() }()
-	t.Cleanup(func() {
-		require.Error(t, <-exited, "a signal ends the process")
-		_, _ = tcp.Close(), socket.Close() // The port may already be closed.
-	})
-	return port, strconv.Itoa(server.Process.Pid)
 }

@@ -108,7 +108,7 @@ type fileSpec struct {
 	path     string
 	content  string
 	mode     fs.FileMode
-	root     bool      // owned by root instead of the pghad user
+	root     bool      // owned by root instead of Place.Owner
 	modified time.Time // the zero value means the current time
 }
 
