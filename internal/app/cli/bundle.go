@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"time"
 
@@ -89,19 +90,24 @@ func (a *app) runBundle(ctx context.Context, flags bundleFlags, node setup.Node)
 		undo()
 		return setupError(err)
 	}
-	return a.print(paths[0] + " was created. It contains a private key: copy it to the node securely, run sudo pghad join " + filepath.Base(paths[0]) + " there, and then delete it\n")
+	return a.print(paths[0] + " was created. It contains a private key, so this command installs it and then deletes it:\n" + joinCommands([]setup.Node{node}, paths, issuer.Node()))
 }
 
 func bundlePath(dir, node string) string { return filepath.Join(dir, node+".bundle") }
 
 // checkBundlePaths returns an error if the bundle of any of the nodes already exists.
 func checkBundlePaths(dir string, nodes []setup.Node) error {
+	var found []string
 	for _, node := range nodes {
 		if _, err := os.Lstat(bundlePath(dir, node.Name)); err == nil {
-			return setupError(fmt.Errorf("%s %w; delete it if it is no longer needed (nothing was changed)", bundlePath(dir, node.Name), setup.ErrExists))
+			found = append(found, shellQuote(bundlePath(dir, node.Name)))
 		}
 	}
-	return nil
+	if len(found) == 0 {
+		return nil
+	}
+	return setupError(fmt.Errorf("%s %w; nothing was changed; if the earlier bundles are installed or no longer needed, run: rm %s",
+		found[0], setup.ErrExists, strings.Join(found, " ")))
 }
 
 // writeBundles writes either all bundles or none, readable by the user who ran sudo. The returned
@@ -128,19 +134,31 @@ func (a *app) writeBundles(dir string, bundles []setup.Bundle) (paths []string, 
 	return written, undo, nil
 }
 
-// joinCommands returns the commands that install the bundles of the nodes, one on each line.
+// joinCommands returns the commands that install the bundles of the nodes, one on each line. Each
+// command deletes every copy of its bundle, unless it fails and must be repeated.
 func joinCommands(nodes []setup.Node, paths []string, self string) string {
 	var text strings.Builder
+	install := func(path string) string { return "sudo pghad join " + path + " && rm " + path }
 	for i, node := range nodes {
-		host := node.Address
-		if strings.Contains(host, ":") { // scp treats the text before a colon as the host
-			host = "[" + host + "]"
+		path, target := shellQuote(paths[i]), node.Address+":"
+		if strings.Contains(node.Address, ":") { // scp treats the text before a colon as the host
+			target = shellQuote("[" + node.Address + "]:")
 		}
 		if node.Name == self {
-			fmt.Fprintf(&text, "  sudo pghad join %s\n", paths[i])
+			fmt.Fprintf(&text, "  %s\n", install(path))
 		} else {
-			fmt.Fprintf(&text, "  scp %s %s: && ssh -t %s sudo pghad join %s\n", paths[i], host, node.Address, filepath.Base(paths[i]))
+			fmt.Fprintf(&text, "  scp %s %s && ssh -t %s '%s' && rm %[1]s\n", path, target, node.Address, install(filepath.Base(paths[i])))
 		}
 	}
 	return text.String()
+}
+
+var shellWord = regexp.MustCompile(`^[\w./-]+$`)
+
+// shellQuote returns text as one word of a shell command.
+func shellQuote(text string) string {
+	if shellWord.MatchString(text) {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }

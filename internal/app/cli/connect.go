@@ -63,13 +63,17 @@ func (a *app) dsn() *cobra.Command {
 It sets target_session_attrs, so the client finds the primary even after a failover,
 and connect_timeout, so the client skips hosts that are down.
 
-The default string works with both libpq and pgx, but an open connection can hang
-for minutes if its host loses power. --driver adds the settings that prevent this:
+Specify --driver, because each driver has its own settings for detecting that the host
+of an open connection has lost power:
 
   libpq         TCP keepalives and a TCP user timeout (psql, psycopg, Ruby, PHP)
-  pgx           the default string, for use with the Go package pgxha
+  pgx           none, because the Go package pgxha sets the socket options
   jdbc          a JDBC URL with a socket timeout
   subscription  the CONNECTION string of a subscription to this cluster
+
+Without --driver, the string has only the settings that both libpq and pgx accept. A
+libpq client then detects a dead host within 30 seconds of sending a request, but a
+client that was already waiting for a result can hang.
 
 If the nodes verify each other's certificates, the client is set up to do the same;
 copy the sslrootcert file to the client's host.
@@ -77,7 +81,7 @@ copy the sslrootcert file to the client's host.
 With --url or --driver jdbc, dsn prints a URL that includes the database from
 initdb.database, its owner and the owner's password, so treat it as a secret.
 Otherwise the client supplies its own user, database and password.`,
-		Example: "  psql \"$(pghad dsn) dbname=orders user=app\"\n  pghad dsn --role replica\n  psql \"$(sudo pghad dsn --url --driver libpq)\"\n  sudo pghad dsn --driver jdbc",
+		Example: "  psql \"$(pghad dsn --driver libpq) dbname=orders user=app\"\n  pghad dsn --driver libpq --role replica\n  psql \"$(sudo pghad dsn --url --driver libpq)\"\n  sudo pghad dsn --driver jdbc",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
 			note, known := driverNotes[driver]
@@ -107,6 +111,9 @@ Otherwise the client supplies its own user, database and password.`,
 					a.sayf("warning: the URL has no user, password or database, because initdb.database is not set on this node; "+
 						"add them, or, if pghad init created the cluster, run pghad bundle %s and join that bundle here", cmp.Or(c.cfg.Node, "NODE"))
 				}
+			}
+			if !known && a.terminal() {
+				note = "without --driver, a client that is waiting for a result can hang if its host loses power; for psql, add --driver libpq"
 			}
 			if note != "" {
 				a.sayf("note: %s", note)
@@ -247,6 +254,11 @@ func (s servers) parameters(escape func(string) string) []string {
 	timeout := strconv.Itoa(connectTimeout)
 	list := []string{"target_session_attrs=" + s.Session, "connect_timeout=" + timeout}
 	switch s.driver {
+	case "":
+		// This string must also work with pgx, which passes unknown parameters to the server. The
+		// server rejects libpq's keepalive parameters, but has a tcp_user_timeout of its own. The
+		// value is generous because it also ends a connection whose receiver stops reading.
+		list = append(list, "tcp_user_timeout=30000")
 	case driverLibpq:
 		// Keepalives cover a client that waits for a result, and the user timeout covers one whose
 		// request is unacknowledged. pgx would send these parameters to the server.

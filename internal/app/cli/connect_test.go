@@ -3,6 +3,7 @@ package cli
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -11,6 +12,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -26,9 +28,9 @@ func TestChooseServers(t *testing.T) {
 		records.Members = append(records.Members, member)
 	}
 	for _, tt := range []struct{ node, session, want string }{
-		{"", "read-write", "host=10.0.0.2,10.0.0.1,10.0.0.3 port=5433,5432,5434 target_session_attrs=read-write connect_timeout=2"},
-		{"", "standby", "host=10.0.0.3,10.0.0.1,10.0.0.2 port=5434,5432,5433 target_session_attrs=standby connect_timeout=2"},
-		{"c", "read-write", "host=10.0.0.3 port=5434 target_session_attrs=any connect_timeout=2"},
+		{"", "read-write", "host=10.0.0.2,10.0.0.1,10.0.0.3 port=5433,5432,5434 target_session_attrs=read-write connect_timeout=2 tcp_user_timeout=30000"},
+		{"", "standby", "host=10.0.0.3,10.0.0.1,10.0.0.2 port=5434,5432,5433 target_session_attrs=standby connect_timeout=2 tcp_user_timeout=30000"},
+		{"c", "read-write", "host=10.0.0.3 port=5434 target_session_attrs=any connect_timeout=2 tcp_user_timeout=30000"},
 	} {
 		got, err := chooseServers(records, tt.node, tt.session)
 		require.NoError(t, err)
@@ -66,7 +68,7 @@ func TestDriverStrings(t *testing.T) {
 	require.NoError(t, os.WriteFile(first.PasswordFile, []byte("a&b+\n"), 0o600))
 	const plain = "postgresql://shop%3Aeu:a%26b%2B@h:1/shop%3Aeu?target_session_attrs=standby&connect_timeout=2"
 	for driver, want := range map[string]string{
-		"":                 plain,
+		"":                 plain + "&tcp_user_timeout=30000",
 		driverPgx:          plain,
 		driverSubscription: strings.TrimSuffix(plain, "&connect_timeout=2") + "&keepalives_idle=1&keepalives_interval=1&keepalives_count=3&tcp_user_timeout=3000",
 		driverLibpq:        plain + "&keepalives_idle=1&keepalives_interval=1&keepalives_count=4&tcp_user_timeout=5000",
@@ -81,6 +83,34 @@ func TestDriverStrings(t *testing.T) {
 	require.Equal(t, []string{"shop:eu", "a&b+", "shop:eu"}, []string{parsed.User, parsed.Password, parsed.Database})
 }
 
+// TestExamplesNameADriver verifies that the manual, the help and the output of init show only
+// connection strings that detect a dead host. The string without --driver does not.
+func TestExamplesNameADriver(t *testing.T) {
+	t.Parallel()
+	texts := map[string]string{"init": nextSteps(setup.Place{File: setup.DefaultFile}, nil, nil)}
+	for _, pattern := range []string{"README.md", "docs/*.md", "examples/*/README.md"} {
+		files, err := filepath.Glob("../../../" + pattern)
+		require.NoError(t, err)
+		require.NotEmpty(t, files)
+		for _, file := range files {
+			text, err := os.ReadFile(file)
+			require.NoError(t, err)
+			texts[file] = string(text)
+		}
+	}
+	command := regexp.MustCompile(`(?m)(^ *|\$\()(sudo )?pghad dsn( --.*|\).*|$)`)
+	hostList := regexp.MustCompile(`.*(host=|postgres(ql)?://)[^\s,]+,\S.*`)
+	for name, text := range texts {
+		for _, line := range command.FindAllString(text, -1) {
+			require.Contains(t, line, "--driver", name)
+		}
+		for _, line := range hostList.FindAllString(text, -1) {
+			require.Contains(t, line, "connect_timeout", name)
+			require.Contains(t, line, "keepalives_idle", name)
+		}
+	}
+}
+
 // TestPsql verifies that psql gets its arguments and the server list, and that its exit code is
 // passed on.
 func TestPsql(t *testing.T) {
@@ -88,12 +118,12 @@ func TestPsql(t *testing.T) {
 	var out, errs strings.Builder
 	a := &app{Streams: Streams{Out: &out, Err: &errs, Env: []string{"PGHOST=elsewhere", "PGUSER=app"}}}
 	dir := t.TempDir()
-	program := "#!/bin/sh\necho \"$PGHOST $PGPORT $PGTARGETSESSIONATTRS $PGUSER $*\"; exit 3\n"
+	program := "#!/bin/sh\necho \"$PGHOST $PGPORT $PGTARGETSESSIONATTRS $PGUSER $PGCONNECT_TIMEOUT $*\"; exit 3\n"
 	require.NoError(t, testbed.WriteExecutable(dir+"/psql", []byte(program)))
 	err := a.runPsql(dir, servers{Hosts: []string{"a", "b"}, Ports: []int{1, 2}, Session: "any"}, []string{"-c", "select 1"})
 	require.EqualError(t, err, "psql exited with status 3")
 	require.Equal(t, 3, exitCode(err))
-	require.Equal(t, "a,b 1,2 any app -c select 1\n", out.String())
+	require.Equal(t, "a,b 1,2 any app 2 -c select 1\n", out.String())
 }
 
 // TestConnectionStrings verifies that clients get the nodes' TLS verification settings if the CA
@@ -108,7 +138,7 @@ func TestConnectionStrings(t *testing.T) {
 	found := servers{Hosts: []string{"10.0.0.1", "::1"}, Ports: []int{5432, 5433}, Session: "read-write"}
 	verified := found
 	verified.verify(config.Replication{SSLMode: "verify-full", SSLRootCert: ca})
-	require.Equal(t, "host=10.0.0.1,::1 port=5432,5433 target_session_attrs=read-write connect_timeout=2 sslmode=verify-full sslrootcert='"+ca+"'", verified.dsn())
+	require.Equal(t, "host=10.0.0.1,::1 port=5432,5433 target_session_attrs=read-write connect_timeout=2 tcp_user_timeout=30000 sslmode=verify-full sslrootcert='"+ca+"'", verified.dsn())
 	for _, nodes := range []config.Replication{{SSLMode: "verify-full", SSLRootCert: password}, {SSLMode: "prefer", SSLRootCert: ca}, {SSLMode: "require"}} {
 		before := found
 		before.verify(nodes)
@@ -117,10 +147,10 @@ func TestConnectionStrings(t *testing.T) {
 
 	plain, err := found.url(config.Initdb{})
 	require.NoError(t, err)
-	require.Equal(t, "postgresql://10.0.0.1:5432,[::1]:5433/?target_session_attrs=read-write&connect_timeout=2", plain)
+	require.Equal(t, "postgresql://10.0.0.1:5432,[::1]:5433/?target_session_attrs=read-write&connect_timeout=2&tcp_user_timeout=30000", plain)
 	full, err := found.url(config.Initdb{Database: "orders", Owner: "app", PasswordFile: password})
 	require.NoError(t, err)
-	require.Equal(t, "postgresql://app:a%20b%2Fc%40@10.0.0.1:5432,[::1]:5433/orders?target_session_attrs=read-write&connect_timeout=2", full)
+	require.Equal(t, "postgresql://app:a%20b%2Fc%40@10.0.0.1:5432,[::1]:5433/orders?target_session_attrs=read-write&connect_timeout=2&tcp_user_timeout=30000", full)
 	_, err = found.url(config.Initdb{Database: "orders", PasswordFile: dir + "/none"})
 	require.EqualError(t, err, "could not read the password of role orders: "+dir+"/none: no such file")
 }

@@ -94,7 +94,7 @@ func (a *app) runPsql(binDir string, s servers, args []string, more ...string) e
 	cmd := exec.Command(program, args...) //nolint:gosec // runs psql with the user's arguments
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = a.In, a.Out, a.Err
 	cmd.Env = append(config.WithoutSecrets(a.Env), "PGHOST="+strings.Join(s.Hosts, ","), "PGPORT="+s.portText(), "PGTARGETSESSIONATTRS="+s.Session)
-	for _, variable := range more {
+	for _, variable := range append(more, "PGCONNECT_TIMEOUT="+strconv.Itoa(connectTimeout)) {
 		if name, _, _ := strings.Cut(variable, "="); !slices.ContainsFunc(a.Env, func(e string) bool { return strings.HasPrefix(e, name+"=") }) {
 			cmd.Env = append(cmd.Env, variable)
 		}

@@ -107,7 +107,7 @@ func (a *app) rotation(cmd *cobra.Command, create func(context.Context, *setup.I
 		if err != nil {
 			return err
 		}
-		text := "Install the bundles one node at a time, with the primary last, and then delete them:\n" + joinCommands(issuer.Cluster.Nodes, paths, issuer.Node())
+		text := "Install the bundles one node at a time, with the primary last. These commands also delete them:\n" + joinCommands(issuer.Cluster.Nodes, paths, issuer.Node())
 		if next != "" {
 			text += next + "\n"
 		}

@@ -31,6 +31,7 @@ func TestInstallation(t *testing.T) {
 		c.nodes = append(c.nodes, c.newPackagedHost())
 	}
 	first := c.nodes[0]
+	c.must(c.nodes[1], "systemctl", "stop", defaultUnit) // It is still enabled, but must not return after the reboot.
 	for _, line := range documentedCommands(t, "README.md", "## Installation") {
 		c.enter(first, line)
 	}
@@ -42,10 +43,13 @@ func TestInstallation(t *testing.T) {
 
 	rebooted := slices.Clone(c.nodes)
 	fourth := c.newPackagedHost()
-	c.enter(first, "sudo pghad bundle db4="+fourth.address)
-	c.enter(first, fmt.Sprintf("scp db4.bundle %s: && ssh -t %[1]s sudo pghad join db4.bundle", fourth.address))
+	printed := c.must(first, asAdmin("sudo pghad bundle db4="+fourth.address)...)
+	c.enter(first, printed[strings.LastIndexByte(printed, '\n')+1:])
 	c.nodes = append(c.nodes, fourth)
 	c.awaitHealthy()
+	for _, n := range c.nodes {
+		c.equal("", c.must(n, "find", "/home", "/root", "-name", "*.bundle"))
+	}
 
 	c.reboot(rebooted...)
 	c.awaitHealthy()
