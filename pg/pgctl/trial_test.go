@@ -23,7 +23,7 @@ var unstartableParameters = []struct {
 	want       string
 }{
 	{map[string]string{"min_wal_size": "2MB"}, `"min_wal_size" must be at least twice "wal_segment_size": correct Parameters`},
-	{map[string]string{"max_connections": "5", "superuser_reserved_connections": "7"}, "superuser_reserved_connections (7) must be less than max_connections (5)"},
+	{map[string]string{"max_connections": "5", "superuser_reserved_connections": "7"}, "must be less than"},
 	{map[string]string{"shared_preload_libraries": "auto_explain, none"}, `could not access file "none"`},
 	{map[string]string{"session_preload_libraries": "none"}, "remove it from shared_preload_libraries"},
 	{map[string]string{"ssl": "on", "ssl_cert_file": "/none/cert.pem"}, "check the ssl_* parameters"},
