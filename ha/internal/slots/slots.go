@@ -9,6 +9,7 @@ package slots
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/pghad/pghad/ha/record"
@@ -44,7 +45,7 @@ type Plan struct {
 // Step decides whether the slots need an update. If no slot is missing, the slots are advanced only
 // periodically, because they retain little WAL in between and each update costs a query.
 func (s *State) Step(v View) Plan {
-	plan := Plan{Slots: append(v.nodeSlots(), v.permanentSlots()...)}
+	plan := Plan{Slots: slices.Concat(v.nodeSlots(), v.permanentSlots(), v.formerSlots())}
 	for _, slot := range plan.Slots {
 		switch there := slices.Contains(v.Server.Slots, slot.Name); {
 		case slot.Logical(): // Server.Slots lists only physical slots
@@ -131,6 +132,25 @@ func (v View) permanentSlots() []pg.Slot {
 	settled := leader.Gate == "open" || leader.Source != nil // until then, the leader does not publish its archive slot
 	if !primary && (archives || settled && slices.Contains(v.Server.Slots, pg.ArchiveSlot)) {
 		all = append(all, pg.Slot{Name: pg.ArchiveSlot, Advance: at, Absent: !archives})
+	}
+	return all
+}
+
+// formerSlots returns the slots that Patroni has left on a standby. Patroni 4 keeps a slot with the
+// name of each member on every server, and nothing advances those slots after a migration. A slot is
+// dropped only once its node is the leader or streams under pghad, which uses another slot.
+func (v View) formerSlots() []pg.Slot {
+	if !v.Server.IsStandby() {
+		return nil
+	}
+	var all []pg.Slot
+	for _, h := range v.Records.Members {
+		name := strings.ReplaceAll(h.Name, "-", "_")
+		migrated := h.Name == v.Records.Leader.Holder || h.Value.State == "streaming" && h.Value.Incarnation != ""
+		wanted := strings.HasPrefix(name, record.SlotPrefix) || slices.ContainsFunc(v.Wanted, func(s pg.Slot) bool { return s.Name == name })
+		if migrated && !wanted && slices.Contains(v.Server.Slots, name) {
+			all = append(all, pg.Slot{Name: name, Absent: true})
+		}
 	}
 	return all
 }

@@ -70,6 +70,15 @@ func (s *story) execute(words []string) (string, error) {
 		}
 	case "removed": // by an operator
 		v.Records.Removals = words[1:]
+	case "patroni-left": // the names of slots
+		for _, name := range words[1:] {
+			v.Server.Slots, v.Server.SlotsFrom[name] = append(v.Server.Slots, name), 0x100
+		}
+	case "leader":
+		v.Records.Leader.Holder = rest
+	case "streams": // NODE
+		member := &v.Records.Members[slices.IndexFunc(v.Records.Members, func(h record.Host) bool { return h.Name == rest })].Value
+		member.State, member.Incarnation = "streaming", "1"
 	case "loses-wal": // SLOT
 		v.Server.SlotsFrom[rest] = 0
 	case "settings": // NAME TYPE

@@ -68,7 +68,7 @@ func (k *Manager) remove(ctx context.Context, s *client.Session, slot pg.Slot, r
 	if !found || row.active || row.synced || row.physical == slot.Logical() {
 		return nil
 	}
-	k.Log.Warn("dropping unusable replication slot", "slot", slot.Name)
+	k.Log.Warn("dropping unneeded replication slot", "slot", slot.Name)
 	return k.drop(ctx, s, slot.Name)
 }
 
