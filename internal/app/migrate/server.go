@@ -132,7 +132,8 @@ func parameterValue(name string, s *setting) string {
 // postgresDefaults holds PostgreSQL's or Patroni's defaults for the parameters that pghad sets.
 var postgresDefaults = map[string]string{
 	"archive_mode": "off", "fsync": "on", "full_page_writes": "on", "hot_standby": "on", "hot_standby_feedback": "off", "lc_messages": "C",
-	"logging_collector": "off", "max_slot_wal_keep_size": "-1", "recovery_init_sync_method": "fsync", "restart_after_crash": "on",
+	"idle_replication_slot_timeout": "0",
+	"logging_collector":             "off", "max_slot_wal_keep_size": "-1", "recovery_init_sync_method": "fsync", "restart_after_crash": "on",
 	"sync_replication_slots": "off", "synchronous_commit": "on", "wal_keep_size": "128MB", "wal_level": "replica", "wal_log_hints": "on",
 	"wal_receiver_status_interval": "10s", "wal_receiver_timeout": "60s", "wal_retrieve_retry_interval": "5s", "wal_sender_timeout": "60s",
 }

@@ -32,6 +32,13 @@ var overrides = map[string]override{
 		}
 		return wanted + ":$libdir"
 	}},
+	// The slot is never active, and does not advance during an outage of the archive.
+	"idle_replication_slot_timeout": {"it would invalidate the slot that retains unarchived WAL", func(cfg *Config, _ string) string {
+		if cfg.Version < 180000 || cfg.ArchiveCommand == "" {
+			return ""
+		}
+		return "0"
+	}},
 	"lc_messages": {"the controller parses the server log to diagnose startup failures", func(*Config, string) string { return "C" }},
 	"log_min_messages": {"the controller parses the server log to diagnose startup failures", func(_ *Config, wanted string) string {
 		// Since PostgreSQL 19, the value can be a list with a level for each process type.
