@@ -216,6 +216,7 @@ func (f *follower) view(v observation, term followedTerm, to follow.Target) foll
 		view.MayDiscard, view.Beside = published.Spared[f.cfg.Name] == question, published.Beside[f.cfg.Name] == question
 	}
 	_, view.Checkable = f.cfg.Postgres.(StreamChecker)
+	view.HasArchive = f.archiveReader() != nil
 	return view
 }
 
@@ -228,6 +229,8 @@ func (f *follower) step(ctx context.Context, v observation, term followedTerm, v
 	switch plan.Action {
 	case follow.Keep:
 		return f.keepFollowing(ctx, v, term)
+	case follow.CatchUp:
+		return 0, f.catchUp(ctx, v, term, plan, view.Holds())
 	case follow.Rewind, follow.Clone, follow.CloneAlongside, follow.AskToDiscard:
 	default:
 		return f.execute(ctx, term, plan)

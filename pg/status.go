@@ -66,6 +66,9 @@ type Status struct {
 	// DiskFull identifies a file system of the server that is full or nearly full, or is "" if
 	// there is none. A primary may still respond while it rejects operations that need disk space.
 	DiskFull string
+	// ArchiveProblem describes why a primary has not been able to archive its WAL for some time, or
+	// is "". The text stays the same while the problem lasts.
+	ArchiveProblem string
 	// Recovering is the WAL file that recovery has reached according to the title of the startup
 	// process, or "" if that is unavailable. It shows progress during a long startup.
 	Recovering string
@@ -286,7 +289,7 @@ type Remote struct {
 
 // Copying is the progress of a rewind or clone.
 type Copying struct {
-	How   string    // "rewind" or "clone"; "recovery" in Status
+	How   string    // "rewind", "clone" or "archive"; "recovery" in Status
 	From  string    // host and port of the source
 	Since time.Time // start time, by the controller's clock
 	Done  uint64    // bytes copied

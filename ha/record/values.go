@@ -205,6 +205,8 @@ type Member struct {
 	// NoRoom is true if the server's disk is full or nearly full. A leader with a full disk does
 	// not hand over to such a node.
 	NoRoom bool `json:"no_room,omitempty"`
+	// ArchiveProblem describes why the primary cannot archive its WAL, or is "".
+	ArchiveProblem string `json:"archive_problem,omitempty"`
 	// ShortHistory is true if the node can read a history whose oldest entries were dropped.
 	ShortHistory bool `json:"short_history,omitempty"`
 	// StandbyClusters is true if the node supports standby clusters.
@@ -271,7 +273,7 @@ type ScheduledRestart struct {
 
 // Progress is the progress of a rewind, a clone, or a server's crash recovery.
 type Progress struct {
-	How   string   `json:"how"`  // rewind, clone or recovery
+	How   string   `json:"how"`  // rewind, clone, archive or recovery
 	From  string   `json:"from"` // host:port of the source; "" for a recovery
 	Done  uint64   `json:"done_bytes"`
 	Total uint64   `json:"total_bytes"` // may be an estimate

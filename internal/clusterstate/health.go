@@ -43,13 +43,14 @@ const (
 	warnSlotsLost        = "logical_slots_lost"
 	warnConsumersStalled = "consumers_stalled"
 	warnSubscription     = "subscription"
+	warnArchive          = "archive"
 )
 
 // HealthCodes returns all values of HealthWarning.Code.
 func HealthCodes() []string {
 	return []string{
 		warnNoWrites, warnMaintenance, warnNodeDown, warnStandbys, warnCandidates, warnStoreMemberDown, warnStoreMembers, warnStrictOff, warnConfigDiffers,
-		warnPreserved, warnStray, warnLogicalSlot, warnSlotsLost, warnConsumersStalled, warnSubscription,
+		warnPreserved, warnStray, warnLogicalSlot, warnSlotsLost, warnConsumersStalled, warnSubscription, warnArchive,
 	}
 }
 
@@ -98,6 +99,9 @@ func (r Reading) Health() Health {
 	}
 	r.compareSettings(&h)
 	r.checkLogical(&h)
+	if leader, _ := r.Member(r.Leader.Holder); leader.ArchiveProblem != "" {
+		h.warnf(warnArchive, "%s cannot archive WAL: %s; check the PostgreSQL log on that node", r.Leader.Holder, leader.ArchiveProblem)
+	}
 	for _, stray := range r.Strays {
 		h.warnf(warnStray, "%s", stray)
 	}

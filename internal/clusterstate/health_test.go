@@ -60,6 +60,7 @@ func TestHealth(t *testing.T) {
 		"strict off on one node":     {"b", []change{setting("strict", "false", "true")}, 0, "standbys strict_off config_differs"},
 		"preserved replica":          {"bc", []change{func(r *clusterstate.Reading) { r.Members[2].Value.Preserved = "why" }}, 0, "preserved standbys"},
 		"stray node":                 {"bc", []change{func(r *clusterstate.Reading) { r.Strays = []record.Stray{{Node: "c"}} }}, 1, "stray"},
+		"failing archive":            {"bc", []change{func(r *clusterstate.Reading) { r.Members[0].Value.ArchiveProblem = "why" }}, 1, "archive"},
 		"no candidate":               {"bc", []change{noFailover}, 0, "candidates"},
 		"archive command is missing": {"bc", []change{setting("postgres.archive.command", "1a", "1a", "")}, 1, "config_differs"},
 		"node of an old version":     {"bc", []change{setting("postgres.archive.command", "1a", "1a")}, 1, ""},

@@ -22,10 +22,14 @@ import (
 // After a promotion, the preceding WAL is archived again, because the former primary may not have
 // archived all of it.
 type Archive struct {
-	// Command is the archive_command, with the placeholders %p and %f. As the PostgreSQL
-	// documentation requires, it must succeed without changes if the archive already has the file
-	// with identical content, and fail if the content differs. Default: archiving is disabled.
+	// Command is the archive_command, with the placeholders %p and %f. It must not overwrite a file
+	// with different content. It may fail if the archive already has an identical file. Default:
+	// archiving is disabled.
 	Command string
+	// RestoreCommand is a restore_command that reads the archive, with %f and %p. The controller runs
+	// it for CatchUp, to complete the backup of a CloneCommand, and to check whether a file that
+	// Command refuses is already archived. The server never runs it. Default: none.
+	RestoreCommand string
 	// Resend is the number of bytes of WAL to archive again after a promotion. Default: 1 GiB.
 	Resend uint64
 }

@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -243,4 +244,53 @@ func TestArchiveHangs(t *testing.T) {
 		return slices.Contains(place.files(t), "begun")
 	})
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
+}
+
+// TestArchiveCommandThatNeverOverwrites verifies that archiving continues after a promotion, and that
+// an outage is not mistaken for a file that is already archived.
+func TestArchiveCommandThatNeverOverwrites(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	for _, readable := range []bool{false, true} {
+		t.Run("restore command "+strconv.FormatBool(readable), func(t *testing.T) {
+			t.Parallel()
+			place := newArchive(t)
+			outage := place.path("outage")
+			strict := func(cfg *pgctl.Config) {
+				// History files still fit, as on a full disk.
+				cfg.Archive.Command = "case %f in *.history) ;; *) test ! -e " + outage + ";; esac && test ! -f " + place.path("%f") + " && cp %p " + place.path("%f")
+				if readable {
+					cfg.Archive.RestoreCommand = "cp " + place.path("%f") + " %p"
+				}
+			}
+			a := newPrimary(t, "a", strict)
+			b := newStandby(t, "b", a, strict)
+			a.switchSegment()
+			place.awaitArchived(a, a.switchSegment())
+			require.NoError(t, os.WriteFile(outage, nil, 0o600))
+			unarchived := a.switchSegment()
+			a.sql("INSERT INTO t VALUES (2)")
+			b.awaitStreaming(a)
+			require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
+			b.promoteTo(2)
+			waiting := func() []string {
+				marks, err := filepath.Glob(filepath.Join(b.cfg.DataDir, "pg_wal", "archive_status", "*.ready"))
+				require.NoError(t, err)
+				return marks
+			}
+
+			b.await("the failure is reported", func() bool {
+				require.NoError(t, b.SelfCheck(b.ctx()))
+				for _, mark := range waiting() {
+					_ = os.Chtimes(mark, time.Time{}, time.Now().Add(-time.Minute)) // the file may have been archived
+				}
+				return b.status().ArchiveProblem != ""
+			})
+			require.Contains(t, strings.Join(waiting(), " "), unarchived)
+			require.NoError(t, os.Remove(outage))
+			own := b.switchSegment()
+			b.await("the queue is empty", func() bool { return b.status().ArchiveProblem == "" && len(waiting()) == 0 })
+			require.Subset(t, place.files(t), []string{unarchived, own})
+		})
+	}
 }

@@ -11,7 +11,6 @@ import (
 
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
 	"github.com/pghad/pghad/pg/pgctl/internal/conf"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
@@ -23,15 +22,16 @@ import (
 // copier replaces the data with a copy from another server.
 type copier struct {
 	*base
-	config   *configuration
-	server   *server
-	launcher *launcher
-	peers    *peers
-	data     *data
-	swap     *swap.Replacement
-	attempts *attemptLimit
-	walSaver *walSaver
-	copies   copyTracker // the current rewind or clone
+	config     *configuration
+	server     *server
+	launcher   *launcher
+	peers      *peers
+	data       *data
+	swap       *swap.Replacement
+	attempts   *attemptLimit
+	walSaver   *walSaver
+	walFetcher *walFetcher
+	copies     copyTracker // the current rewind or clone
 }
 
 func (c *copier) clone(ctx context.Context, source pg.Upstream) (floor pg.Position, err error) {
@@ -271,26 +271,7 @@ func (c *copier) copyHistories(ctx context.Context, plan copyPlan) error {
 		return fmt.Errorf("fetch timeline history files: %w", err)
 	}
 	defer s.Close()
-	for timeline := pg.Timeline(2); timeline <= newest.Lineage.Timeline; timeline++ {
-		path := filepath.Join(plan.dir(), "pg_wal", datadir.HistoryName(timeline))
-		if there, err := host.Exists(path); err != nil || there {
-			if err != nil {
-				return err
-			}
-			continue
-		}
-		text, err := historyText(ctx, s, timeline)
-		if client.SQLState(err) == client.UndefinedFile {
-			continue // the source may itself be a clone that lacks the file
-		}
-		if err != nil {
-			return err
-		}
-		if err := c.cfg.account.WriteFile(path, []byte(text)); err != nil {
-			return err
-		}
-	}
-	return nil
+	return c.peers.copyHistories(ctx, s, newest.Lineage.Timeline, filepath.Join(plan.dir(), "pg_wal"))
 }
 
 // putInPlace swaps the finished copy with the old data and advances the journal to the given phase,
@@ -306,6 +287,11 @@ func (c *copier) putInPlace(ctx context.Context, plan copyPlan, journal swap.Jou
 	}
 	if err := c.configureCopy(); err != nil {
 		return err
+	}
+	if len(c.cfg.CloneCommand) > 0 { // unlike pg_basebackup, the command may have restored an old backup
+		if err := c.walFetcher.completeBackup(ctx, plan.source); err != nil {
+			return fmt.Errorf("the restored backup cannot catch up: %w", err)
+		}
 	}
 	control, err := datadir.ReadControl(c.cfg.DataDir)
 	if err != nil {

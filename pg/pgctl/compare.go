@@ -30,9 +30,12 @@ func (p *peers) openWAL(ctx context.Context, up pg.Upstream) (*remoteWAL, error)
 	ctx, cancel := p.withStatementTimeout(ctx, "WAL segment size query on "+up.Address())
 	defer cancel()
 	w := &remoteWAL{session: s, address: up.Address(), remote: remote}
-	row, err := s.Row(ctx, "SELECT pg_size_bytes(current_setting('wal_segment_size'))")
+	row, err := s.Row(ctx, "SELECT pg_size_bytes(current_setting('wal_segment_size')), current_setting('wal_block_size')")
 	if err == nil {
 		w.geometry.Segment, err = strconv.ParseUint(row[0], 10, 64)
+	}
+	if err == nil {
+		w.geometry.Page, err = strconv.ParseUint(row[1], 10, 64)
 	}
 	if err != nil {
 		s.Close()

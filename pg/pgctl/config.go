@@ -96,8 +96,9 @@ type Config struct {
 	//
 	// In each argument, {dir} is replaced with the target directory, which exists and is empty.
 	// {host}, {port}, {user}, {passfile} and {conninfo} describe the source server. The command
-	// must produce a base backup that can start as a standby of that server, and the server must
-	// still have all WAL since the start of the backup.
+	// must produce a base backup that can start as a standby of that server. WAL that the server has
+	// removed since the backup is fetched with Archive.RestoreCommand. If that is not possible, the
+	// clone fails and the old data stays in place.
 	CloneCommand []string
 	// Rejoin limits failed rewinds and clones.
 	Rejoin RejoinPolicy

@@ -20,6 +20,7 @@ var (
 	_ pg.AccessKeeper      = (*Controller)(nil)
 	_ pg.WALComparer       = (*Controller)(nil)
 	_ pg.ConsumerKeeper    = (*Controller)(nil)
+	_ pg.ArchiveReader     = (*Controller)(nil)
 	_ pg.Retainer          = (*Controller)(nil)
 	_ pg.Pinger            = (*Controller)(nil)
 	_ pg.DeadlineSetter    = (*Controller)(nil)
@@ -42,6 +43,7 @@ type Controller struct {
 	archiver     *archiver
 	server       *server
 	sessions     *sessions
+	archiveQueue *archiveQueue
 	files        *conf.Files
 	data         *data
 	swap         *swap.Replacement
@@ -80,6 +82,7 @@ func assemble(cfg Config, lock *os.File) *Controller {
 		base: b, settings: c.settings, server: c.server,
 		superuser: newPersistentSession(cfg.Superuser), monitor: newPersistentSession(cfg.MonitorUser), maintenance: newPersistentSession(cfg.Superuser),
 	}
+	c.archiveQueue = &archiveQueue{base: b, archiver: c.archiver, sessions: c.sessions}
 	c.files = &conf.Files{Config: cfg.files(c.archiver.archiveCommand()), Parameters: cfg.Parameters, HBA: cfg.HBA, SyncSlots: cfg.SyncSlots}
 	c.data = &data{base: b}
 	c.swap = swap.New(swap.Config{DataDir: cfg.DataDir, StateDir: cfg.StateDir, User: cfg.account, Logger: cfg.Logger}, c.files)
@@ -112,6 +115,7 @@ func assemble(cfg Config, lock *os.File) *Controller {
 		base: b, config: c.config, server: c.server, launcher: c.launcher, peers: c.peers, data: c.data, swap: c.swap, attempts: c.attempts,
 		walSaver: &walSaver{base: b, data: c.data},
 	}
+	c.copier.walFetcher = &walFetcher{base: b, server: c.server, peers: c.peers, fencer: c.fencer, copies: &c.copier.copies}
 	c.rewinder = &rewinder{
 		base: b, server: c.server, peers: c.peers, data: c.data, swap: c.swap, attempts: c.attempts, copier: c.copier,
 		launcher: c.launcher, fencer: c.fencer,
@@ -121,9 +125,9 @@ func assemble(cfg Config, lock *os.File) *Controller {
 		base: b, settings: c.settings, files: c.files, config: c.config, server: c.server, sessions: c.sessions, launcher: c.launcher, peers: c.peers, role: c.role,
 		data: c.data, swap: c.swap,
 	}
-	c.observer = &observer{base: b, settings: c.settings, config: c.config, archiver: c.archiver, server: c.server, sessions: c.sessions}
+	c.observer = &observer{base: b, settings: c.settings, config: c.config, archiver: c.archiver, archiveQueue: c.archiveQueue, server: c.server, sessions: c.sessions}
 	c.selfChecks = &selfChecks{base: b, sessions: c.sessions}
-	c.server.background = []*backgroundTask{&c.promoter.checkpoints, &c.slots.logical.work, &c.consumers.work}
+	c.server.background = []*backgroundTask{&c.promoter.checkpoints, &c.slots.logical.work, &c.consumers.work, &c.archiveQueue.work}
 	return c
 }
 
@@ -294,6 +298,7 @@ func (c *Controller) Close() error {
 	c.launcher.zeroFill.End()
 	c.slots.logical.work.End()
 	c.consumers.work.End()
+	c.archiveQueue.work.End()
 	c.tasks.Wait()
 	return errors.Join(c.server.runner.Close(), process.Unlock(c.lock))
 }

@@ -10,8 +10,9 @@ import (
 
 // These are the kinds of copy, as reported in pg.Copying.How.
 const (
-	copyRewind = "rewind"
-	copyClone  = "clone"
+	copyRewind  = "rewind"
+	copyClone   = "clone"
+	copyArchive = "archive"
 )
 
 // copyTracker tracks the progress of the current rewind or clone.
@@ -54,9 +55,14 @@ func (p *copyTracker) line(text string) {
 	if errDone != nil || errTotal != nil {
 		return
 	}
+	p.advance(done<<10, total<<10)
+}
+
+// advance sets the progress in bytes.
+func (p *copyTracker) advance(done, total uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.now != nil {
-		p.now.Done, p.now.Total = done<<10, total<<10
+		p.now.Done, p.now.Total = done, total
 	}
 }

@@ -94,7 +94,11 @@
 //
 // A standby marks the WAL that it receives as already archived. After a promotion, the controller
 // therefore queues the remaining WAL from before the promotion, and the history files of the
-// ancestor timelines, for archiving again. Placeholder history files are never archived.
+// ancestor timelines, for archiving again. Placeholder history files are never archived. If the
+// command refuses a file because the archive already has it, the controller skips that file.
+//
+// The server never has a restore_command, except during Restore. CatchUp and Clone fetch archived
+// WAL themselves, and check that it leads to the upstream's WAL before the server can replay it.
 //
 // # Bootstrap
 //

@@ -135,6 +135,9 @@ func (l *launcher) launch(ctx context.Context, edit func(*conf.State), warrant p
 	if _, err := l.data.removePlaceholders(); err != nil {
 		return err
 	}
+	if err := l.removeScratch(); err != nil {
+		l.log.Warn("could not remove WAL that was fetched from the archive", "error", err.Error())
+	}
 	if err := l.data.padTruncatedWAL(); err != nil {
 		return err
 	}

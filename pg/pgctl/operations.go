@@ -545,6 +545,20 @@ func (c *Controller) CloneBeside(ctx context.Context, source pg.Upstream) (pg.Po
 	return floor, nil
 }
 
+// ReadsArchive implements pg.ArchiveReader.
+func (c *Controller) ReadsArchive() bool { return c.cfg.Archive.RestoreCommand != "" }
+
+// CatchUp implements pg.ArchiveReader. The file system of pg_wal needs room for all of the missing
+// WAL, because none of it is replayed before all of it has been checked.
+func (c *Controller) CatchUp(ctx context.Context, up pg.Upstream) error {
+	ctx, done, err := c.opLock.begin(ctx, "fetch WAL from the archive")
+	if err != nil {
+		return err
+	}
+	defer done()
+	return c.copier.walFetcher.catchUp(ctx, up)
+}
+
 // CanRetain implements pg.Retainer. Each file system needs as much free space as the data and the
 // WAL use on it, plus a margin.
 func (c *Controller) CanRetain(ctx context.Context) error {
@@ -607,7 +621,7 @@ func (c *Controller) GiveUp(ctx context.Context) error {
 	return nil
 }
 
-// Copying returns the progress of the current rewind or clone, or false if there is none. It may be
+// Copying returns the progress of a rewind, clone or CatchUp, or false if there is none. It may be
 // called at any time. A CloneCommand reports progress only if it prints it in the format of
 // pg_basebackup.
 func (c *Controller) Copying() (pg.Copying, bool) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"strconv"
 	"strings"
 
@@ -183,6 +184,30 @@ func historyText(ctx context.Context, s *client.Session, timeline pg.Timeline) (
 		return "", fmt.Errorf("TIMELINE_HISTORY %d returned only %d columns", timeline, len(row))
 	}
 	return row[1], nil
+}
+
+// copyHistories copies the history files up to the newest timeline that walDir lacks.
+func (p *peers) copyHistories(ctx context.Context, s *client.Session, newest pg.Timeline, walDir string) error {
+	for timeline := pg.Timeline(2); timeline <= newest; timeline++ {
+		path := filepath.Join(walDir, datadir.HistoryName(timeline))
+		if there, err := host.Exists(path); err != nil || there {
+			if err != nil {
+				return err
+			}
+			continue
+		}
+		text, err := historyText(ctx, s, timeline)
+		if client.SQLState(err) == client.UndefinedFile {
+			continue // the source may itself be a clone that lacks the file
+		}
+		if err != nil {
+			return err
+		}
+		if err := p.cfg.account.WriteFile(path, []byte(text)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // checkSameVersion returns an error if the server has a different major version, because a copy of

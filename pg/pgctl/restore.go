@@ -7,12 +7,13 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/pghad/pghad/internal/timectx"
@@ -137,7 +138,10 @@ func (f *bootstrapper) recover(ctx context.Context, backup Backup) error {
 	}
 	backup.reportf("searching the archive for timelines")
 	requested, _ := pg.ParseTimeline(backup.Timeline) // zero unless it is a number
-	archive, err := wal.OpenArchive(base, requested, func(name string) ([]byte, error) { return f.fetch(ctx, backup.RestoreCommand, name) })
+	archive, err := wal.OpenArchive(base, requested, wal.Source{
+		Fetch:   func(name string) ([]byte, error) { return f.fetch(ctx, backup.RestoreCommand, name, "pg_wal") },
+		Missing: func(names []string) ([]string, error) { return f.findMissing(ctx, backup, names) },
+	})
 	if err != nil {
 		return err
 	}
@@ -179,10 +183,6 @@ func (f *bootstrapper) recover(ctx context.Context, backup Backup) error {
 	return nil
 }
 
-func (f *bootstrapper) archiveFault(err error, remedy string) error {
-	return &pg.FaultError{Kind: pg.ErrRestoreCommand, Path: f.cfg.DataDir, Err: err, Remedy: remedy}
-}
-
 // chooseTimeline returns the value of recovery_target_timeline.
 func chooseTimeline(archive *wal.Archive, base wal.Backup, backup Backup) (pg.Timeline, error) {
 	reachable := archive.Reachable()
@@ -214,37 +214,63 @@ func chooseTimeline(archive *wal.Archive, base wal.Backup, backup Backup) (pg.Ti
 }
 
 // fetch returns a WAL or history file the way recovery finds it: through the restore command, or
-// else in pg_wal. It returns nil if the file does not exist.
-func (f *bootstrapper) fetch(ctx context.Context, command, name string) ([]byte, error) {
-	path := f.dataPath("pg_wal", name)
+// else in pg_wal. It returns nil if the file does not exist. The command writes to dir.
+func (f *bootstrapper) fetch(ctx context.Context, command, name, dir string) ([]byte, error) {
 	if command != "" {
-		// Use the same destination name as PostgreSQL, because archive tools recognize it.
-		destination := "pg_wal/RECOVERYXLOG"
-		if strings.HasSuffix(name, ".history") {
-			destination = "pg_wal/RECOVERYHISTORY"
-		}
-		if err := host.RemoveIfExists(f.dataPath(destination)); err != nil {
-			return nil, err
-		}
-		defer host.RemoveIfExists(f.dataPath(destination)) //nolint:errcheck // PostgreSQL removes it too
-		command = strings.NewReplacer("%%", "%", "%f", name, "%p", destination, "%r", strings.Repeat("0", 24)).Replace(command)
-		// The command does not inherit the controller's lock, because it may leave a prefetching process behind.
-		_, err := process.Programs{User: f.cfg.account}.Execute(ctx, process.Tool{Argv: []string{"/bin/sh", "-c", command}, Dir: f.cfg.DataDir})
-		const highestNotFound = 125 // as in PostgreSQL, a higher status or a signal is an error
-		switch exit, failed := errors.AsType[*exec.ExitError](err); {
-		case err == nil, errors.Is(err, exec.ErrWaitDelay):
-			path = f.dataPath(destination)
-		case !failed:
-			return nil, err
-		case exit.ExitCode() < 0 || exit.ExitCode() > highestNotFound:
-			return nil, f.archiveFault(fmt.Errorf("could not restore %s: %w", name, err), "correct the restore command")
+		if data, err := f.restoreFile(ctx, command, name, dir); !errors.Is(err, errDeclined) {
+			return data, err
 		}
 	}
-	data, err := os.ReadFile(path) //nolint:gosec // a file in the data directory
+	data, err := os.ReadFile(f.dataPath("pg_wal", name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	return data, err
+}
+
+// concurrentFetches stays below the ten unauthenticated connections that sshd accepts by default. A
+// rejected connection would look like a missing file.
+const concurrentFetches = 8
+
+// findMissing returns the files that fetch does not find. It runs several restore commands at once,
+// because each of them may take seconds to connect to the archive.
+func (f *bootstrapper) findMissing(ctx context.Context, backup Backup, names []string) ([]string, error) {
+	command := backup.RestoreCommand
+	if command != "" && !strings.HasSuffix(names[0], ".history") {
+		// In asynchronous mode, pgBackRest's requests for segments share one queue and evict each other.
+		command = "export PGBACKREST_ARCHIVE_ASYNC=n\n" + command
+	}
+	defer f.removeScratch() //nolint:errcheck // the next start of the server removes it too
+	if err := f.cfg.account.MakeDir(f.dataPath(scratchDir), 0o700); err != nil {
+		return nil, err
+	}
+	var (
+		next    atomic.Int64
+		workers sync.WaitGroup
+		errs    [concurrentFetches]error
+		missing [concurrentFetches][]string
+	)
+	defer f.reportPeriodically(ctx, backup, func() string {
+		return fmt.Sprintf("searching the archive: requested %d of %d files", min(int(next.Load()), len(names)), len(names))
+	})()
+	for worker := range concurrentFetches {
+		dir := filepath.Join(scratchDir, strconv.Itoa(worker))
+		errs[worker] = f.cfg.account.MakeDir(f.dataPath(dir), 0o700)
+		workers.Go(func() {
+			for errs[worker] == nil {
+				i := int(next.Add(1)) - 1
+				if i >= len(names) {
+					return
+				}
+				var data []byte
+				if data, errs[worker] = f.fetch(ctx, command, names[i], dir); len(data) == 0 {
+					missing[worker] = append(missing[worker], names[i])
+				}
+			}
+		})
+	}
+	workers.Wait()
+	return slices.Concat(missing[:]...), cmp.Or(errs[:]...)
 }
 
 // recoveryEnd describes where recovery stopped.

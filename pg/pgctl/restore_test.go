@@ -173,6 +173,25 @@ func TestRestoreCrossesSkippedTimelines(t *testing.T) {
 	require.Equal(t, pg.Timeline(41), f.restore(own).status().Timeline, "the new timeline must not reuse a number")
 }
 
+// TestRestoreSearchesConcurrently counts the requests for missing files that run one at a time.
+func TestRestoreSearchesConcurrently(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	f := newRestoreFixture(t)
+	f.insert("1")
+	f.retire()
+	log, backup := f.archive.path("requests"), f.backup
+	// A request of the search waits until another one has started, so a serial search never ends.
+	backup.RestoreCommand += " || { case %p in pg_wal/RECOVERY*) echo serial %f >>" + log + ";; *) echo search %f >>" + log +
+		"; until [ $(grep -c search " + log + ") -gt 1 ]; do sleep 0.01; done;; esac; exit 1; }"
+	require.Equal(t, "1", f.rows(backup))
+	requests, err := os.ReadFile(log)
+	require.NoError(t, err)
+	serial := strings.Count(string(requests), "serial")
+	t.Logf("missing files: %d serial and %d concurrent requests", serial, strings.Count(string(requests), "search"))
+	require.LessOrEqual(t, serial, 10)
+}
+
 func TestRestoreRejectsAnArchiveWithAGap(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)

@@ -27,6 +27,7 @@ type observer struct {
 	settings     *settingsRecord
 	config       *configuration
 	archiver     *archiver
+	archiveQueue *archiveQueue
 	server       *server
 	sessions     *sessions
 	unresponsive unresponsive // protected by mu
@@ -210,6 +211,7 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 		status.Flushed, status.Writes = row.Flushed, o.clientWrites.Load()
 		status.Timeline, err = datadir.ParseHexTimeline(row.File[:min(8, len(row.File))])
 		status.Lineage = datadir.LineageOf(o.dataPath("pg_wal"), status.Timeline)
+		status.ArchiveProblem = o.archiveQueue.observe(status.Timeline)
 		if _, exists := status.SlotsFrom[pg.ArchiveSlot]; exists {
 			if from := o.archiver.noteUnarchived(row.Segment, status.Flushed); from > 0 {
 				status.SlotsFrom[pg.ArchiveSlot] = from

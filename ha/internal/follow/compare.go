@@ -116,9 +116,6 @@ func (s *State) decide(v View, remote pg.Lineage) (rejoin.Plan, error) {
 		// leader.
 		return rejoin.Plan{Action: rejoin.Clone, Why: "the copy has not reached its minimum recovery point, and its source is no longer the primary"}, nil
 	}
-	if view.HasData {
-		view.NoStream = s.NoStream(v)
-	}
 	if view.HasData && !v.Inconsistent && lostWAL(v.Crashed, view.Own, remote) {
 		view.NoStream = fmt.Sprintf("this node lost WAL when it crashed as the primary (recovery ended at %s), so its data cannot be rewound", view.Own)
 	}
@@ -128,5 +125,5 @@ func (s *State) decide(v View, remote pg.Lineage) (rejoin.Plan, error) {
 	if t := v.DivergedTimeline; t != 0 && (remote.Timeline == t || remote.History.Has(t)) {
 		view.NoStream = fmt.Sprintf("the local timeline %d was not started by the cluster and differs from the primary's timeline %d", t, t)
 	}
-	return rejoin.Decide(view), nil
+	return s.decideWithStream(v, &view), nil
 }

@@ -12,6 +12,8 @@
 //     certain to be part of the leader's history. Otherwise the server is isolated and the
 //     histories are compared. The node then follows, is rewound, or is re-cloned (compare.go and
 //     package rejoin).
+//   - A node that only lacks WAL that its upstream has removed gets that WAL from the archive, and is
+//     re-cloned if that fails (archive.go).
 //   - A failed rewind or clone is retried with backoff, and from another node if possible
 //     (copies.go).
 //
@@ -103,6 +105,7 @@ type View struct {
 	MayDiscard   bool // the leader has answered that the node may discard its data
 	Beside       bool // the leader has answered that it needs both the data and this node's acknowledgments
 	Checkable    bool // the controller can diagnose a missing stream
+	HasArchive   bool // the controller can fetch WAL from an archive
 
 	// Possible sources for a clone.
 	Offers    []rejoin.Source // nodes with the clonefrom tag
@@ -166,6 +169,8 @@ const (
 	Hold           Action = "hold"            // leave the data alone in this step
 	Detach         Action = "detach"          // remove the upstream without a restart
 	MarkConsistent Action = "count the copy"  // it has reached its minimum recovery point
+
+	CatchUp Action = "catch up" // fetch removed WAL from the archive, and then follow
 
 	// Actions for data that cannot follow in its current state. See package rejoin.
 	Rewind         = Action(rejoin.Rewind)

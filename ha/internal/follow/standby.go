@@ -91,9 +91,10 @@ func (s *State) stepStandby(v View) Plan {
 		if own.Err != nil {
 			return Plan{Action: Wait, Err: own.Err}
 		}
-		view.Own, view.Lineage, view.NoStream = own.Own, own.Lineage, s.NoStream(v)
+		view.Own, view.Lineage = own.Own, own.Lineage
 	}
-	switch plan := rejoin.Decide(view); {
+	plan := s.decideWithStream(v, &view)
+	switch {
 	case plan.Action == rejoin.Follow:
 		return Plan{Action: SetUpstream}
 	case view.NoStream == "" && remote.Standby && own.Own.Timeline > remote.Lineage.Timeline && v.Primary == nil:

@@ -26,6 +26,7 @@ type story struct {
 	unreachable error // the error from querying b
 	found       error // the result of diagnosing the stream
 	broken      error // the error from rewinds and clones, or nil
+	archive     error // the error from catching up, or nil
 	differs     string
 	receivers   int
 	maintenance *follow.Maintenance // nil outside maintenance mode
@@ -130,6 +131,14 @@ func (s *story) execute(words []string) (string, error) {
 			"work": nil, "no room": &pg.FaultError{Kind: pg.ErrDiskFull, Err: errors.New("no room")},
 			"broken off": errors.New("broken off"),
 		}[rest]
+	case "archive": // "works", or the reason why catching up fails
+		v.HasArchive, s.archive = true, map[string]error{
+			"works": nil, "has a gap": &pg.FaultError{Kind: pg.ErrRestoreCommand}, "interrupted": errors.New("connection lost"),
+		}[rest]
+	case "election":
+		v.ElectionOpen = on
+	case "promised": // a newer term
+		v.Barred = on
 	case "offers": // the node with the clonefrom tag
 		v.Offers = []rejoin.Source{{Name: rest, Streams: true, Holds: pg.Position{Timeline: 4, LSN: 0x200}}}
 		v.Published = pg.Position{Timeline: 4, LSN: 0x200}
@@ -197,6 +206,14 @@ func (s *story) step() string {
 		case follow.Restart:
 			s.state.Stream.Restarted()
 			s.view.Current = follow.Target{}
+			return output
+		case follow.CatchUp:
+			if s.archive != nil {
+				s.state.Stream.CatchUpFailed(s.archive, v.Now, v.Timing)
+				return output
+			}
+			s.state.Stream.CaughtUp(v.Holds())
+			s.view.Current, s.view.PromisedTerm = v.Target(), v.Term
 			return output
 		case follow.Preserve:
 			s.view.Ahead, s.view.Recorded = true, false

@@ -26,6 +26,7 @@ type Stream struct {
 	upSince     time.Time // since when every observation has shown a stream, or zero
 	repointed   bool      // the upstream has changed within the term, and there has been no stable stream since
 	mustCompare bool      // streaming was found to be impossible, so the histories must be compared
+	archive     archiveAttempts
 }
 
 // keep monitors a server that already points at its upstream. The node keeps following while the

@@ -143,8 +143,8 @@ func bootstrapKeys() []Key {
 			Doc: "command that restores a base backup, or a copy of a stopped server, into the empty directory {dir}; {target} and {value} are replaced with the recovery target; used by bootstrap_from: backup and by pghad restore",
 		},
 		{
-			Name: "backup.restore_command", Note: "use only the WAL that backup.command restores", field: func(c *Config) any { return &c.Backup.RestoreCommand },
-			Doc: "restore_command for recovery from the backup, with %f and %p",
+			Name: "backup.restore_command", Note: "the WAL archive is not read", field: func(c *Config) any { return &c.Backup.RestoreCommand },
+			Doc: "restore_command, with %f and %p, for recovery from the backup and for replicas that need WAL that their upstream has removed",
 		},
 		{
 			Name: "backup.target", Note: "end of the WAL", field: func(c *Config) any { return &c.Backup.Target },
@@ -365,7 +365,7 @@ func managementKeys() []Key {
 		},
 		{
 			Name: "postgres.archive.command", Note: "WAL is not archived", field: func(c *Config) any { return &c.Postgres.Archive.Command },
-			Doc: "archive_command, with %p and %f, which runs only on a primary with a valid write lease; it must succeed if the archive already has an identical file, and fail if the existing file differs",
+			Doc: "archive_command, with %p and %f, which runs only on a primary with a valid write lease; it must not overwrite a file with different content",
 		},
 		{
 			Name: "postgres.archive.resend", Default: "1073741824", field: func(c *Config) any { return &c.Postgres.Archive.Resend },
@@ -373,7 +373,7 @@ func managementKeys() []Key {
 		},
 		{
 			Name: "postgres.clone_command", Note: "pg_basebackup", field: func(c *Config) any { return &c.Postgres.CloneCommand },
-			Doc: "command that clones another node, for example with pgBackRest, Barman or WAL-G; {dir}, {host}, {port}, {user}, {passfile} and {conninfo} are substituted",
+			Doc: "command that clones another node, for example with pgBackRest, Barman or WAL-G; {dir}, {host}, {port}, {user}, {passfile} and {conninfo} are substituted; restoring an older backup requires backup.restore_command",
 		},
 		{
 			Name: "postgres.rejoin.attempts", Cluster: true, Default: "10", field: func(c *Config) any { return &c.Postgres.Rejoin.Attempts },

@@ -361,7 +361,7 @@ func controllerConfig(cfg *config.Config, at address, binDir string, logger *slo
 		SelfCheckTimeout:    p.SelfCheckTimeout,
 		StreamTimeout:       cfg.Timing.ElectionTimeout * 4 / 5,
 		MemberSlotsTTL:      p.MemberSlotsTTL,
-		Archive:             pgctl.Archive{Command: p.Archive.Command, Resend: uint64(p.Archive.Resend)}, //nolint:gosec // validated to be positive
+		Archive:             pgctl.Archive{Command: p.Archive.Command, RestoreCommand: cfg.Backup.RestoreCommand, Resend: uint64(p.Archive.Resend)}, //nolint:gosec // validated to be positive
 		CloneCommand:        p.CloneCommand,
 		Rejoin:              pgctl.RejoinPolicy{Attempts: p.Rejoin.Attempts, Within: p.Rejoin.Within, Then: pgctl.RejoinThen(p.Rejoin.Then)},
 		InitArgs:            initArgs(cfg.Initdb),

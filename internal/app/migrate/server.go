@@ -113,7 +113,7 @@ func (c *converter) configuredParameters() map[string]*setting {
 		c.report("set tags.nosync: true on a delayed replica, so that commits and elections do not wait for it", configured["recovery_min_apply_delay"])
 	}
 	c.copy("backup.restore_command", "postgresql.recovery_conf.restore_command")
-	c.report("only pghad restore uses this command; replicas always stream, and are re-cloned if the primary no longer has the WAL that they need",
+	c.report("replicas stream, and use this command only for WAL that the primary no longer has; pghad restore uses it too",
 		c.get("postgresql.recovery_conf.restore_command"))
 	return configured
 }

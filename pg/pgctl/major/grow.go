@@ -17,7 +17,9 @@ import (
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
+	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // CopyLabel is the label of the base backups with which nodes clone each other.
@@ -88,7 +90,21 @@ func Grow(ctx context.Context, conninfo, oldDir, dir string, link bool) error {
 			return err
 		}
 	}
-	return nil
+	return requireWAL(ctx, session, dir)
+}
+
+// requireWAL returns an error if the primary has removed the WAL at which the copy in dir starts.
+// The controller may reject such a copy, and every further attempt would build the same one.
+func requireWAL(ctx context.Context, session *client.Session, dir string) error {
+	copied, err := wal.ReadBackup(dir)
+	if err != nil {
+		return err
+	}
+	missing, err := diagnose.FirstMissingWAL(ctx, session, copied.Geometry, map[string]bool{}, copied.Start.LSN, copied.Start.LSN+1)
+	if missing != "" {
+		return errors.New("the primary no longer has all WAL since the upgrade")
+	}
+	return err
 }
 
 // check verifies that this node's old data has the same files as the primary had before the

@@ -166,7 +166,7 @@ log:
 # bootstrap.dcs.slots.reports.type, slots.wal_archiver.type (default): remove a slot from postgres.slots if it belongs to a Patroni member, because pghad's nodes use their own slots and it would retain WAL
 # role streamer: pghad grants it the functions that pg_rewind needs, which can read the server's files, and resets its password, expiry and settings; see postgres.replication.manage_role
 # postgresql.recovery_conf.recovery_min_apply_delay: set tags.nosync: true on a delayed replica, so that commits and elections do not wait for it
-# postgresql.recovery_conf.restore_command: only pghad restore uses this command; replicas always stream, and are re-cloned if the primary no longer has the WAL that they need
+# postgresql.recovery_conf.restore_command: replicas stream, and use this command only for WAL that the primary no longer has; pghad restore uses it too
 # postgresql.conf: could not be read, so parameters outside Patroni's configuration were not compared; run this command on the node, as root
 # bootstrap.dcs.postgresql.parameters.archive_mode: changes from "always" to "on"
 # parameter cluster_name: changes from "ledger" to "ledger-2"

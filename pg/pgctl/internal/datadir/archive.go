@@ -20,7 +20,7 @@ func Unarchived(dataDir string, segment uint64, flushed pg.LSN) (from pg.LSN, er
 	if segment == 0 {
 		return 0, nil
 	}
-	files, err := waiting(dataDir)
+	files, err := Waiting(dataDir)
 	from = flushed - flushed%pg.LSN(segment)
 	for _, file := range files {
 		if _, end, ok := SegmentEnd(file, segment); ok {
@@ -33,11 +33,11 @@ func Unarchived(dataDir string, segment uint64, flushed pg.LSN) (from pg.LSN, er
 // WaitingSince returns the time at which the oldest file that is waiting for the archive command
 // became ready, or zero if no file is waiting.
 func WaitingSince(dataDir string) (since time.Time) {
-	files, err := waiting(dataDir)
+	files, err := Waiting(dataDir)
 	if err != nil || len(files) == 0 {
 		return since // the server logs the cause of an error
 	}
-	info, err := os.Stat(filepath.Join(dataDir, archiveStatus, slices.Min(files)+".ready"))
+	info, err := os.Stat(filepath.Join(dataDir, archiveStatus, files[0]+".ready"))
 	if err != nil {
 		return since // the file was archived in the meantime
 	}
@@ -58,10 +58,22 @@ func SendAgain(user host.User, dataDir string, files []string) error {
 	return nil
 }
 
+// MarkArchived records that the archive has a file, so that PostgreSQL does not archive it again.
+func MarkArchived(user host.User, dataDir, name string) error {
+	if err := user.MakeDir(filepath.Join(dataDir, archiveStatus), 0o700); err != nil { // a backup may lack it
+		return err
+	}
+	mark := filepath.Join(dataDir, archiveStatus, name)
+	if err := user.WriteFile(mark+".done", nil); err != nil {
+		return err
+	}
+	return host.RemoveIfExists(mark + ".ready")
+}
+
 const archiveStatus = "pg_wal/archive_status"
 
-// waiting returns the names of the files that are waiting for the archive command.
-func waiting(dataDir string) (files []string, err error) {
+// Waiting returns the sorted names of the files that are waiting for the archive command.
+func Waiting(dataDir string) (files []string, err error) {
 	directory, err := os.Open(filepath.Join(dataDir, archiveStatus)) //nolint:gosec // the path is in the data directory
 	if err != nil {
 		return nil, err
@@ -73,6 +85,7 @@ func waiting(dataDir string) (files []string, err error) {
 			files = append(files, file)
 		}
 	}
+	slices.Sort(files)
 	return files, err
 }
 

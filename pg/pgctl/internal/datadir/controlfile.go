@@ -32,6 +32,8 @@ type Control struct {
 	checkpoint  pg.LSN      // start of the last checkpoint record
 	Timeline    pg.Timeline // timeline of the last checkpoint
 	minRecovery pg.LSN      // a standby is consistent once it has replayed up to here
+
+	minRecoveryTimeline pg.Timeline
 }
 
 // SystemID returns the system identifier in decimal, as PostgreSQL prints it.
@@ -39,6 +41,11 @@ func (f Control) SystemID() string { return strconv.FormatUint(f.system, 10) }
 
 // Checkpoint returns the start of the last checkpoint record.
 func (f Control) Checkpoint() pg.LSN { return f.checkpoint }
+
+// MinRecovery returns the minimum recovery point. It is zero for a primary.
+func (f Control) MinRecovery() pg.Position {
+	return pg.Position{Timeline: f.minRecoveryTimeline, LSN: f.minRecovery}
+}
 
 // Clean reports whether the server shut down cleanly, either as a primary or in recovery.
 func (f Control) Clean() bool {
@@ -87,6 +94,8 @@ func ReadControlFile(path string) (Control, error) {
 		checkpoint:  pg.LSN(binary.NativeEndian.Uint64(content[checkpointAt:])),
 		Timeline:    pg.Timeline(binary.NativeEndian.Uint32(content[timelineAt:])),
 		minRecovery: pg.LSN(binary.NativeEndian.Uint64(content[minRecoveryAt+CheckpointGrowth(content):])),
+
+		minRecoveryTimeline: pg.Timeline(binary.NativeEndian.Uint32(content[minRecoveryAt+8+CheckpointGrowth(content):])),
 	}, nil
 }
 

@@ -33,19 +33,29 @@ func SlotIsFree(ctx context.Context, s *client.Session, name string) error {
 // set of available segments nor on the server, or "" if none is missing. Segments are identified by
 // file name without the timeline.
 func FirstMissingWAL(ctx context.Context, s *client.Session, geometry datadir.Geometry, available map[string]bool, from, to pg.LSN) (string, error) {
+	missing, err := MissingSegments(ctx, s, geometry, available, from, to)
+	if len(missing) == 0 {
+		return "", err
+	}
+	return geometry.FileName(0, missing[0])[8:], nil
+}
+
+// MissingSegments is like FirstMissingWAL, but returns the start of every missing segment.
+func MissingSegments(ctx context.Context, s *client.Session, geometry datadir.Geometry, available map[string]bool, from, to pg.LSN) ([]pg.LSN, error) {
 	rows, err := s.Rows(ctx, "SELECT pg_ls_dir('pg_wal', true, false)")
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	for _, row := range rows {
 		if name := row[0]; len(name) == 24 {
 			available[name[8:]] = true
 		}
 	}
-	for at := uint64(from) / geometry.Segment * geometry.Segment; at < uint64(to); at += geometry.Segment {
-		if name := geometry.FileName(0, pg.LSN(at))[8:]; !available[name] {
-			return name, nil
+	var missing []pg.LSN
+	for at := from - from%pg.LSN(geometry.Segment); at < to; at += pg.LSN(geometry.Segment) {
+		if !available[geometry.FileName(0, at)[8:]] {
+			missing = append(missing, at)
 		}
 	}
-	return "", nil
+	return missing, nil
 }

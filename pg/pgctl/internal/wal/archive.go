@@ -23,10 +23,20 @@ const (
 
 const unbounded = pg.LSN(math.MaxUint64)
 
+// Source provides the files of an archive.
+type Source struct {
+	// Fetch returns the content of a file, or nil if the file does not exist.
+	Fetch func(name string) ([]byte, error)
+	// Missing returns those of the given files that do not exist. A search requests many such files,
+	// and Missing is faster than a call of Fetch for each of them.
+	Missing func(names []string) ([]string, error)
+}
+
 // Archive is the set of timelines that recovery of a backup can see.
 type Archive struct {
-	backup Backup
-	fetch  func(name string) ([]byte, error)
+	backup  Backup
+	source  Source
+	missing map[string]bool // files that are known not to exist
 	// paths has an entry for the backup's timeline and for each later timeline with a history file.
 	paths map[pg.Timeline]path
 	// used contains the timeline ID of every history file, including placeholders.
@@ -80,30 +90,79 @@ func (p path) contains(at pg.Position) bool {
 	return i >= 0 && at.LSN < p[i].to
 }
 
+// spansIn returns the spans that overlap a segment. The newest comes first, because the first segment
+// of a timeline also contains the end of the parent timeline.
+func (p path) spansIn(segment, size pg.LSN) (spans []span) {
+	for _, s := range slices.Backward(p) {
+		if s.from < segment+size && s.to > segment {
+			spans = append(spans, s)
+		}
+	}
+	return spans
+}
+
 // spanAt returns the span that includes a position.
 func (p path) spanAt(at pg.LSN) span {
 	return p[slices.IndexFunc(p, func(s span) bool { return at < s.to })]
 }
 
 // OpenArchive finds the timelines that follow the backup's timeline. Unlike PostgreSQL, it does not
-// stop at the first missing history file. The fetch function returns the content of a file, or nil
-// if the file does not exist. If the known argument is not zero, the history file of that timeline
-// is requested even if the search ends at a lower ID.
-func OpenArchive(backup Backup, known pg.Timeline, fetch func(name string) ([]byte, error)) (*Archive, error) {
+// stop at the first missing history file. If the known argument is not zero, the history file of that
+// timeline is requested even if the search ends at a lower ID.
+func OpenArchive(backup Backup, known pg.Timeline, source Source) (*Archive, error) {
 	base := backup.Checkpoint.Timeline
-	a := &Archive{backup: backup, fetch: fetch, paths: map[pg.Timeline]path{base: newPath(base, nil)}, used: map[pg.Timeline]bool{base: true}}
-	for timeline := base + 1; timeline <= a.Newest()+timelineSearch || timeline <= known; timeline++ {
-		if timeline > a.Newest()+timelineSearch {
-			timeline = known
+	a := &Archive{
+		backup: backup, source: source, missing: map[string]bool{},
+		paths: map[pg.Timeline]path{base: newPath(base, nil)}, used: map[pg.Timeline]bool{base: true},
+	}
+	for searched := base; ; {
+		var batch []pg.Timeline
+		for searched < math.MaxUint32 && uint64(searched) < uint64(a.Newest())+timelineSearch {
+			searched++
+			batch = append(batch, searched)
 		}
-		if err := a.readHistory(timeline); err != nil {
+		if len(batch) == 0 && known > searched {
+			searched, batch = known, []pg.Timeline{known}
+		}
+		if len(batch) == 0 {
+			return a, nil
+		}
+		if err := a.readHistories(batch); err != nil {
 			return nil, err
 		}
-		if timeline == math.MaxUint32 {
-			break
+	}
+}
+
+func (a *Archive) readHistories(timelines []pg.Timeline) error {
+	names := make([]string, len(timelines))
+	for i, timeline := range timelines {
+		names[i] = datadir.HistoryName(timeline)
+	}
+	if err := a.probe(names); err != nil {
+		return err
+	}
+	for _, timeline := range timelines {
+		if err := a.readHistory(timeline); err != nil {
+			return err
 		}
 	}
-	return a, nil
+	return nil
+}
+
+// probe finds out which of the files are missing, so that fetch does not request them one by one.
+func (a *Archive) probe(names []string) error {
+	missing, err := a.source.Missing(names)
+	for _, name := range missing {
+		a.missing[name] = true
+	}
+	return err
+}
+
+func (a *Archive) fetch(name string) ([]byte, error) {
+	if a.missing[name] {
+		return nil, nil
+	}
+	return a.source.Fetch(name)
 }
 
 func (a *Archive) readHistory(timeline pg.Timeline) error {
@@ -165,12 +224,7 @@ func (a *Archive) Branched() bool {
 func (a *Archive) reader(p path) *Reader {
 	geometry := a.backup.Geometry
 	return &Reader{Geometry: geometry, Load: func(start pg.LSN) ([]byte, error) {
-		// The first segment of a timeline also contains the end of the parent timeline, so try the
-		// newest timeline first.
-		for _, s := range slices.Backward(p) {
-			if s.from >= start+pg.LSN(geometry.Segment) || s.to <= start {
-				continue
-			}
+		for _, s := range p.spansIn(start, pg.LSN(geometry.Segment)) {
 			data, err := a.fetch(geometry.FileName(s.timeline, start))
 			if err != nil {
 				return nil, err
@@ -192,6 +246,16 @@ func (a *Archive) reader(p path) *Reader {
 // such a record proves that the archive has a gap or that the restore command failed.
 func (a *Archive) ContinuesAfter(timeline pg.Timeline, end pg.LSN) (pg.LSN, error) {
 	p, size := a.paths[timeline], pg.LSN(a.backup.Geometry.Segment)
+	var names []string
+	for i := range pg.LSN(segmentSearch + 1) {
+		segment := (end/size + i) * size
+		for _, s := range p.spansIn(segment, size) {
+			names = append(names, a.backup.Geometry.FileName(s.timeline, segment))
+		}
+	}
+	if err := a.probe(names); err != nil {
+		return 0, err
+	}
 	reader := a.reader(p)
 	if record, found, err := reader.read(uint64(end)); err != nil || found {
 		return record.Start, err

@@ -21,8 +21,22 @@ type Backup struct {
 	Checkpoint pg.Position
 	Time       time.Time
 	Geometry   datadir.Geometry
+	// Start is the first record that recovery replays, or the last checkpoint of a stopped server.
+	Start pg.Position
+	// MinRecovery is the minimum recovery point of a backup that was taken from a standby, or zero.
+	MinRecovery pg.Position
 
-	system uint64
+	system       uint64
+	hasEndRecord bool // a primary has marked the end of the backup in its WAL
+}
+
+// EndsAt reports whether the backup becomes consistent at a record.
+func (b Backup) EndsAt(r Record) bool {
+	if !b.hasEndRecord {
+		return r.End >= b.MinRecovery.LSN
+	}
+	c := r.mainData()
+	return r.manager == managerXLOG && r.info == xlogBackupEnd && pg.LSN(order.Uint64(c.take(8))) == b.Start.LSN
 }
 
 // ReadBackup reads the control file and the backup label of a data directory.
@@ -54,25 +68,40 @@ func ReadBackup(dataDir string) (Backup, error) {
 	if backup.Geometry.Page == 0 || backup.Geometry.Segment < backup.Geometry.Page {
 		return Backup{}, fmt.Errorf("could not find the WAL segment size in %s", datadir.ControlPath(dataDir))
 	}
-	// Some backup tools invalidate the checkpoint in the control file.
-	label, err := readIfExists(filepath.Join(dataDir, "backup_label"))
-	if start := labelCheckpoint(string(label)); start.Timeline != 0 && start.LSN > backup.Checkpoint.LSN {
-		backup.Checkpoint = start
+	text, err := readIfExists(filepath.Join(dataDir, "backup_label"))
+	backup.Start, backup.MinRecovery = backup.Checkpoint, control.MinRecovery()
+	if label := parseLabel(string(text)); label.timeline != 0 {
+		backup.Start, backup.hasEndRecord = pg.Position{Timeline: label.timeline, LSN: label.start}, !label.fromStandby
+		if label.checkpoint > backup.Checkpoint.LSN { // some backup tools invalidate the checkpoint in the control file
+			backup.Checkpoint = pg.Position{Timeline: label.timeline, LSN: label.checkpoint}
+		}
 	}
 	return backup, err
 }
 
-// labelCheckpoint returns the starting checkpoint in a backup label. Invalid fields are zero, and
-// PostgreSQL reports them when recovery starts.
-func labelCheckpoint(label string) (start pg.Position) {
-	for line := range strings.Lines(label) {
+// backupLabel holds fields of the file backup_label.
+type backupLabel struct {
+	start, checkpoint pg.LSN
+	timeline          pg.Timeline
+	fromStandby       bool
+}
+
+// parseLabel parses a backup label. Invalid fields are zero, and PostgreSQL reports them when recovery
+// starts.
+func parseLabel(text string) (label backupLabel) {
+	for line := range strings.Lines(text) {
 		switch name, value, _ := strings.Cut(strings.TrimSpace(line), ": "); name {
+		case "START WAL LOCATION":
+			value, _, _ = strings.Cut(value, " ") // the file name follows
+			label.start, _ = pg.ParseLSN(value)
 		case "CHECKPOINT LOCATION":
-			start.LSN, _ = pg.ParseLSN(value)
+			label.checkpoint, _ = pg.ParseLSN(value)
 		case "START TIMELINE":
 			timeline, _ := strconv.ParseUint(value, 10, 32)
-			start.Timeline = pg.Timeline(timeline)
+			label.timeline = pg.Timeline(timeline)
+		case "BACKUP FROM":
+			label.fromStandby = value == "standby"
 		}
 	}
-	return start
+	return label
 }

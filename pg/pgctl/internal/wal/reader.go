@@ -50,6 +50,27 @@ func (r *Reader) Scan(from pg.LSN, visit func(Record) bool) (pg.LSN, error) {
 	}
 }
 
+// ScanChain is like Scan, but also stops at a record that does not point back to the preceding one.
+// The position may be the start of a segment that begins in the middle of a record.
+func (r *Reader) ScanChain(from pg.LSN, visit func(Record) bool) (pg.LSN, error) {
+	read := func() (Record, bool, error) { return r.read(uint64(from)) }
+	if uint64(from)%r.Geometry.Segment == 0 {
+		read = func() (Record, bool, error) { return r.First(from) }
+	}
+	last, found, err := read()
+	if err != nil || !found {
+		return from, err
+	}
+	for visit(last) {
+		next, found, err := r.read(uint64(last.End))
+		if err != nil || !found || next.previous != last.Start {
+			return last.End, err
+		}
+		last = next
+	}
+	return last.End, nil
+}
+
 // First returns the first complete record that starts in the segment at the given position.
 func (r *Reader) First(segment pg.LSN) (Record, bool, error) {
 	for address := uint64(segment); address < uint64(segment)+r.Geometry.Segment; address += r.Geometry.Page {
@@ -136,7 +157,7 @@ func (r *Reader) read(at uint64) (Record, bool, error) {
 		return Record{}, false, nil
 	}
 	record := Record{
-		Start: pg.LSN(start), End: pg.LSN(align(end)), xid: order.Uint32(data[4:]),
+		Start: pg.LSN(start), End: pg.LSN(align(end)), xid: order.Uint32(data[4:]), previous: pg.LSN(order.Uint64(data[8:])),
 		info: data[16] & 0xF0, manager: data[17], magic: order.Uint16(page), body: data[recordHeader:],
 	}
 	if record.manager == managerXLOG && record.info == xlogSwitch { // the rest of the segment is unused

@@ -17,6 +17,7 @@ const (
 
 	xlogShutdown      = 0x00
 	xlogSwitch        = 0x40
+	xlogBackupEnd     = 0x50
 	xlogRestorePoint  = 0x70
 	xlogEndOfRecovery = 0x90
 
@@ -44,6 +45,7 @@ type Record struct {
 	Start pg.LSN
 	End   pg.LSN // the position from which to read the next record
 
+	previous      pg.LSN // the start of the preceding record
 	xid           uint32
 	manager, info byte
 	magic         uint16

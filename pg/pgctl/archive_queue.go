@@ -1,0 +1,216 @@
+package pgctl
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/client"
+	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
+)
+
+// archiveQueue monitors the files that a primary has not archived yet.
+//
+// A new primary cannot know exactly which files its predecessor archived, so it queues some of them
+// again. Many archive commands refuse to overwrite a file, even with identical content, and
+// PostgreSQL would retry such a file forever. archiveQueue removes it from the queue once there is
+// evidence that the archive has it.
+type archiveQueue struct {
+	*base
+	archiver *archiver
+	sessions *sessions
+	work     backgroundTask // runs check
+
+	// The following fields are protected by mu.
+	busy    bool
+	checked time.Time // when the last check ended
+	failure string    // the failure that the last check could not resolve, or ""
+}
+
+const (
+	// archiveCheckInterval is the interval between checks while a file is waiting.
+	archiveCheckInterval = 3 * time.Second
+	// archiveFailureThreshold is how long a file may wait before a failing command is reported.
+	archiveFailureThreshold = 30 * time.Second
+)
+
+// observe returns the value of pg.Status.ArchiveProblem for a primary. If a file is waiting, it also
+// starts a check in the background, because pg_stat_archiver can block before PostgreSQL 15.
+func (q *archiveQueue) observe(timeline pg.Timeline) string {
+	if q.cfg.Archive.Command == "" {
+		return ""
+	}
+	now, since := q.clock.Now(), datadir.WaitingSince(q.cfg.DataDir)
+	waiting := !since.IsZero() && now.Sub(since) >= archiveCheckInterval
+	q.mu.Lock()
+	if !waiting {
+		q.failure = ""
+	}
+	failure, due := q.failure, waiting && !q.busy && now.Sub(q.checked) >= archiveCheckInterval
+	q.busy = q.busy || due
+	q.mu.Unlock()
+	if due {
+		q.work.Start(q.lifetime, func(ctx context.Context) {
+			failure, err := q.check(ctx, timeline)
+			if err != nil {
+				q.log.Debug("could not resolve a failure of the archive command", "error", err.Error())
+			}
+			q.mu.Lock()
+			defer q.mu.Unlock()
+			q.busy, q.checked, q.failure = false, q.clock.Now(), failure
+		})
+	}
+	switch {
+	case failure != "" && now.Sub(since) >= archiveFailureThreshold:
+		return failure
+	case waiting && now.Sub(since) >= archiveDelayThreshold: // a command that hangs or cannot run has no recorded failures
+		return "WAL has been waiting for the archive command for more than " + archiveDelayThreshold.String()
+	}
+	return ""
+}
+
+// check tries to unblock the queue if the archive command is failing. It returns a description of the
+// failure if the queue remains blocked.
+func (q *archiveQueue) check(ctx context.Context, timeline pg.Timeline) (failure string, err error) {
+	session, err := q.sessions.connect(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer session.Close()
+	rows, err := session.Rows(ctx, "SELECT last_failed_wal FROM pg_stat_archiver WHERE last_failed_time > pg_postmaster_start_time()")
+	if err != nil || len(rows) == 0 {
+		return "", err
+	}
+	failed := rows[0][0]
+	waiting, err := datadir.Waiting(q.cfg.DataDir)
+	if err != nil || !slices.Contains(waiting, failed) {
+		return "", err
+	}
+	// File names start with the timeline. Only a former primary can have archived the files of
+	// earlier timelines.
+	inherited := func(name string) bool { return name < timeline.Hex() }
+	others := slices.DeleteFunc(waiting, func(name string) bool { return name == failed || !inherited(name) })
+	switch {
+	case q.cfg.Archive.RestoreCommand != "":
+		err = q.skipIdentical(ctx, failed, others)
+	case inherited(failed):
+		err = q.skipRefused(ctx, session, timeline, failed, others)
+	default:
+		err = errDeclined
+	}
+	switch {
+	case errors.Is(err, errArchiveDiffers):
+		return "the archive already has a file named " + failed + " with different content", err
+	case err != nil:
+		return "the archive command fails for " + failed, err
+	}
+	return "", session.Exec(ctx, "SELECT pg_reload_conf()") // wakes the archiver
+}
+
+var errArchiveDiffers = errors.New("the archived file has different content")
+
+// skipIdentical removes the files from the queue that the archive has with the same content. It
+// returns an error if the failed file is not one of them.
+func (q *archiveQueue) skipIdentical(ctx context.Context, failed string, others []string) error {
+	if err := q.compare(ctx, failed); err != nil {
+		return err
+	}
+	identical := []string{failed}
+	for _, name := range others {
+		if q.compare(ctx, name) == nil { // PostgreSQL tries the remaining files itself
+			identical = append(identical, name)
+		}
+	}
+	q.log.Info("skipping WAL files that are already in the archive", "files", len(identical))
+	return q.markArchived(identical...)
+}
+
+// compare returns nil if the archive has an identical copy of a file in pg_wal.
+func (q *archiveQueue) compare(ctx context.Context, name string) error {
+	archived, err := q.readArchive(ctx, name)
+	if err != nil {
+		return err
+	}
+	local, err := os.ReadFile(q.dataPath("pg_wal", name))
+	if err == nil && !bytes.Equal(local, archived) {
+		return errArchiveDiffers
+	}
+	return err
+}
+
+// skipRefused is the equivalent of skipIdentical for an archive that cannot be read. The command's
+// exit status does not distinguish an existing file from an outage, so the files are skipped only if
+// the archive accepts a new segment both just before and just after it has refused them.
+func (q *archiveQueue) skipRefused(ctx context.Context, session *client.Session, timeline pg.Timeline, failed string, others []string) error {
+	if err := q.archiveNewSegment(ctx, session, timeline); err != nil {
+		return err
+	}
+	// PostgreSQL does not get past the failed file, so it cannot run the command for another file at
+	// the same time as this function. That ends if the failure was transient.
+	if err := q.archive(ctx, failed); !errors.Is(err, errDeclined) {
+		return err
+	}
+	refused := []string{failed}
+	for _, name := range others {
+		if err := q.archive(ctx, name); errors.Is(err, errDeclined) {
+			refused = append(refused, name)
+		} else if err != nil {
+			return err
+		}
+	}
+	if err := q.archiveNewSegment(ctx, session, timeline); err != nil {
+		return err
+	}
+	q.log.Warn("the archive command accepts new WAL but refuses files of the former primary; assuming that they are already archived",
+		"files", len(refused), "first", slices.Min(refused), "last", slices.Max(refused), "hint", "configure a restore command so that their content can be verified")
+	return q.markArchived(refused...)
+}
+
+// archiveNewSegment archives a segment of the current timeline. If none is waiting, it completes one.
+func (q *archiveQueue) archiveNewSegment(ctx context.Context, session *client.Session, timeline pg.Timeline) error {
+	for range 2 {
+		waiting, err := datadir.Waiting(q.cfg.DataDir)
+		if err != nil {
+			return err
+		}
+		for _, name := range waiting {
+			if owner, _, isSegment := datadir.SegmentEnd(name, 1); isSegment && owner == timeline {
+				return q.archive(ctx, name)
+			}
+		}
+		// An empty segment cannot be completed, so write a commit record first.
+		for _, statement := range []string{"SELECT txid_current()", "SELECT pg_switch_wal()"} {
+			if err := session.Exec(ctx, statement); err != nil {
+				return fmt.Errorf("could not complete a WAL segment: %w", err)
+			}
+		}
+	}
+	return errors.New("no WAL segment is waiting after a segment switch")
+}
+
+// archive runs the archive command for a waiting file, subject to the same permit as in PostgreSQL.
+func (q *archiveQueue) archive(ctx context.Context, name string) error {
+	ctx, cancel := timectx.With(ctx, q.clock, fileCommandTimeout, "archive command for "+name)
+	defer cancel()
+	if err := q.runFileCommand(ctx, q.archiver.archiveCommand(), name, "pg_wal/"+name); err != nil {
+		return fmt.Errorf("could not archive %s: %w", name, err)
+	}
+	return q.markArchived(name)
+}
+
+// markArchived removes files from the queue. It handles the first file last, because that is the one
+// that holds PostgreSQL back from the others.
+func (q *archiveQueue) markArchived(names ...string) error {
+	for _, name := range slices.Backward(names) {
+		if err := datadir.MarkArchived(q.cfg.account, q.cfg.DataDir, name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
