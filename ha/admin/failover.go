@@ -82,6 +82,8 @@ func previewFailover(now record.Cluster, req FailoverRequest) (FailoverPreview, 
 		return refuse("this is a standby cluster; use a switchover to change the standby leader, or pghad promote-cluster to make it writable")
 	case recorded.Version == 0 || state.ID == 0:
 		return refuse("the quorum or election record is missing; see pghad rebuild-records")
+	case clusterstate.LostLeader(now):
+		return refuse("%s was declared lost, but its leader lock has not expired yet; retry after timing.ttl", now.Leader.Holder)
 	case now.Leader.Held():
 		return refuse("%s is the leader; use a switchover instead", now.Leader.Holder)
 	case now.Maintenance.On():
@@ -250,7 +252,8 @@ type FailoverProgress struct {
 
 // AwaitVotes watches an election and returns the latest records once there is a leader, all
 // recorded nodes have voted without producing a winner, another election has started, or limit has
-// elapsed. The progress function may be nil.
+// elapsed. It does not wait for nodes that a repair of the store has declared lost. The progress
+// function may be nil.
 //
 // It returns the cause of ctx if ctx is done.
 func (o *Operator) AwaitVotes(ctx context.Context, id uint64, limit time.Duration, progress func(FailoverProgress)) (record.Cluster, error) {
@@ -262,7 +265,7 @@ func (o *Operator) AwaitVotes(ctx context.Context, id uint64, limit time.Duratio
 		if state.ID != id || now.Leader.Held() {
 			return true
 		}
-		if state.Phase != record.PhaseFencing || len(now.ValidVotes()) < len(now.Quorum.Value.D()) {
+		if state.Phase != record.PhaseFencing || clusterstate.AwaitsVotes(now) {
 			all = time.Time{}
 			return false
 		}

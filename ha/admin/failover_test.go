@@ -3,12 +3,14 @@ package admin_test
 import (
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/test/storefault"
 )
 
@@ -58,6 +60,51 @@ func TestOpenElectionWithoutReply(t *testing.T) {
 					require.EqualValues(t, 9, id)
 					require.Equal(t, "jo", d.records().Failover.Value.Manager)
 				}
+			})
+		})
+	}
+}
+
+// TestFailoverAfterARepair verifies that a failover does not wait for the nodes that a repair of the
+// store has declared lost, unless they may be back.
+func TestFailoverAfterARepair(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		lost  []string
+		after func(d *fakeCluster)
+		waits bool
+	}{
+		"both are lost":      {lost: []string{"a", "c"}},
+		"one is merely down": {lost: []string{"a"}, waits: true},
+		"one has returned": {lost: []string{"a", "c"}, waits: true, after: func(d *fakeCluster) {
+			d.put(map[string]any{d.keys.Member("c"): record.Member{Format: 1, Incarnation: "1"}})
+		}},
+		"the repair is history": {lost: []string{"a", "c"}, waits: true, after: func(d *fakeCluster) {
+			d.put(map[string]any{d.keys.Quorum(): d.records().Quorum.Value})
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				d := newFakeCluster(t)
+				require.False(t, clusterstate.HasLostSessions(d.records()))
+				d.put(map[string]any{d.keys.Repair("r"): record.Repair{Format: 1, Node: "b", Lost: c.lost}})
+				require.True(t, clusterstate.LostLeader(d.records()))
+				require.True(t, clusterstate.HasLostSessions(d.records()))
+				d.put(map[string]any{
+					d.keys.Leader(): nil, d.keys.Member("a"): nil, d.keys.Member("c"): nil,
+					d.keys.FailoverState(): record.FailoverState{Format: 1, ID: 9, Nonce: "n", Phase: record.PhaseFencing, Electorate: members},
+					d.keys.Vote(9, "b"):    record.Vote{Format: 1, ID: 9, Nonce: "n", Member: members[1]},
+				})
+				if c.after != nil {
+					c.after(d)
+				}
+				require.False(t, clusterstate.HasLostSessions(d.records()))
+				o, _ := d.operator("o")
+				began := time.Now()
+				_, err := o.AwaitVotes(t.Context(), 9, time.Minute, nil)
+				require.NoError(t, err)
+				require.Equal(t, c.waits, time.Since(began) >= time.Minute)
 			})
 		})
 	}

@@ -17,8 +17,8 @@ import (
 // for it. The node's data is not touched. If its agent is started again, the node rejoins and may
 // need to be re-cloned. The call has no effect if the node has already been removed.
 //
-// It returns ErrRefused if the node is unknown, running or the recorded primary, or if there is no
-// leader.
+// It returns ErrRefused if the node is unknown, running or the recorded primary, or if a cluster
+// that is not a standby cluster has no leader.
 func (o *Operator) RemoveNode(ctx context.Context, node, by string) error {
 	removal := record.Removal{Format: record.Format, By: by, At: o.cfg.Wall().UTC()}
 	err := o.commit(ctx, write{what: "remove " + node, plan: func(now record.Cluster) (dcs.Txn, error) {
@@ -59,7 +59,7 @@ func notRemovable(now record.Cluster, node string) string {
 		return node + " is the recorded primary; promote another node first"
 	case !slices.Contains(clusterstate.Nodes(now), node):
 		return fmt.Sprintf("unknown node %s; the nodes are %s", node, strings.Join(clusterstate.Nodes(now), ", "))
-	case !now.Leader.Held():
+	case !now.Leader.Held() && !now.Follows(): // a standby cluster has no quorum that must change
 		return "the cluster has no leader, and only the leader can remove nodes; see pghad why"
 	}
 	return ""

@@ -35,7 +35,14 @@ func TestRemoveNode(t *testing.T) {
 		"server alive":     {node: "c", prepare: func(d *fakeCluster) { gone(d); d.put(map[string]any{d.keys.Alive("c"): "c"}) }, refused: "c is running"},
 		"recorded primary": {node: "a", prepare: func(d *fakeCluster) { d.put(map[string]any{d.keys.Member("a"): nil, d.keys.Alive("a"): nil}) }, refused: "a is the recorded primary"},
 		"no leader":        {node: "c", prepare: func(d *fakeCluster) { gone(d); d.put(map[string]any{d.keys.Leader(): nil}) }, refused: "the cluster has no leader"},
-		"invalid name":     {node: "C!", prepare: gone, refused: "node name"},
+		"standby cluster": {node: "c", prepare: func(d *fakeCluster) {
+			gone(d)
+			d.put(map[string]any{
+				d.keys.Leader(): nil, d.keys.StandbyLeader(): "a", d.keys.Quorum(): d.records().Quorum.Value.Follow("s", record.Standby{}),
+				d.keys.Status(): record.Status{Format: 1, Leader: "a", Nodes: map[string]record.NodeStatus{"c": {}}},
+			})
+		}},
+		"invalid name": {node: "C!", prepare: gone, refused: "node name"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -90,6 +90,7 @@ type Cluster struct {
 	Removals  []string   // nodes that an operator has removed, sorted; see Removed
 	Namesakes []Namesake // duplicate agents, which stay idle because their node name is in use
 	Strays    []Stray    // agents whose data does not belong to this cluster
+	Repairs   []Repair   // repairs of the embedded store, oldest first
 	Votes     []HeldVote // votes of all elections that are still in the store
 	Errs      []error    // errors for unreadable records, whose values are zero
 	// Spoilt lists the records in Errs that are corrupt, as opposed to being in a newer format. The
@@ -282,6 +283,8 @@ func (c *parser) addChild(name string, kv dcs.KV) error {
 		c.Alive = append(c.Alive, host)
 	case folder == "removed":
 		c.Removals = append(c.Removals, host)
+	case folder == "repairs":
+		return c.addRepair(host, kv)
 	case folder == "quorum/members":
 		member, err := quorum.ParseMember(string(kv.Value))
 		if err != nil {

@@ -95,6 +95,7 @@ func (k Keys) MaintenanceMaster() string    { return k.prefix + "maintenance/mas
 func (k Keys) Config() string               { return k.prefix + "config" }
 func (k Keys) Member(host string) string    { return k.prefix + "members/" + host }
 func (k Keys) Removed(host string) string   { return k.prefix + "removed/" + host }
+func (k Keys) Repair(id string) string      { return k.prefix + "repairs/" + id }
 
 // Vote returns the key of host's vote in election id.
 func (k Keys) Vote(id uint64, host string) string {

@@ -41,6 +41,17 @@ func Nodes(now record.Cluster) []string {
 	return slices.Sorted(maps.Keys(found))
 }
 
+// RemovalNeedsReplica reports whether a removed node stays in the quorum until another replica
+// streams. That is the case if the primary is the only running node, and strict does not let it
+// commit alone.
+func RemovalNeedsReplica(now record.Cluster, node string) bool {
+	recorded := now.Quorum.Value.Config
+	if len(now.Members) != 1 || now.Members[0].Name != now.Leader.Holder {
+		return false
+	}
+	return recorded.K > 0 && hasNode(recorded, node) && settingsOf(now.Members[0].Value)[SettingStrict] != "false"
+}
+
 // Absence describes a node whose agent is not publishing its status. The WAL retained for such a
 // node uses disk space on all other nodes.
 type Absence struct {

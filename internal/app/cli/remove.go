@@ -32,6 +32,8 @@ type removeFlags struct {
 type removed struct {
 	Node    string `json:"node"`
 	Removed bool   `json:"removed"`
+	// Pending is true if the node stays in the quorum until another replica is streaming.
+	Pending bool `json:"pending,omitempty"`
 }
 
 func (a *app) remove() *cobra.Command {
@@ -43,8 +45,9 @@ func (a *app) remove() *cobra.Command {
 		Long: `remove takes a node that will not return out of the quorum, without waiting for
 timing.removal_delay. The other nodes drop their replication slots for it, which
 releases the WAL retained for it. The primary changes the quorum safely, so a commit
-never has fewer copies than the replication mode guarantees. With strict, the last
-member stays in the quorum until another one joins.
+never has fewer copies than the replication mode guarantees. With strict, if no
+replica is running, the node stays in the quorum until one is streaming. The command
+reports that and does not wait.
 
 With embedded etcd, the node's etcd member is removed too. No file needs to be edited.
 
@@ -106,7 +109,7 @@ func (a *app) runRemove(ctx context.Context, flags removeFlags, node string) err
 	}
 	if reading.Store != nil && !slices.Contains(clusterstate.Nodes(records), node) &&
 		slices.ContainsFunc(reading.Store.Members, func(m clusterstate.StoreMember) bool { return m.Node == node && !m.Responds }) {
-		return a.finishRemoval(ctx, c, node, true) // The node has joined only the store.
+		return a.finishRemoval(ctx, c, removed{Node: node}, true) // The node has joined only the store.
 	}
 	err = o.RemoveNode(ctx, node, a.by())
 	// The records of a node that was just stopped can outlive it, and a failover may be in progress.
@@ -116,12 +119,16 @@ func (a *app) runRemove(ctx context.Context, flags removeFlags, node string) err
 		}
 	}
 	if err == nil {
+		records, err = c.records(ctx)
+	}
+	result := removed{Node: node, Pending: clusterstate.RemovalNeedsReplica(records, node)}
+	if err == nil && !result.Pending {
 		err = a.awaitRemoval(ctx, c, o, node, flags.timeout)
 	}
 	if err != nil {
 		return c.words(ctx, err)
 	}
-	return a.finishRemoval(ctx, c, node, reading.Store != nil)
+	return a.finishRemoval(ctx, c, result, reading.Store != nil)
 }
 
 // ownService reports whether the node is this host's pghad.service, and the user may stop it.
@@ -147,14 +154,19 @@ func (a *app) awaitRemoval(ctx context.Context, c *client, o *admin.Operator, no
 }
 
 // finishRemoval removes the node's member of the embedded etcd, if any, and reports the result.
-func (a *app) finishRemoval(ctx context.Context, c *client, node string, embedded bool) error {
+func (a *app) finishRemoval(ctx context.Context, c *client, result removed, embedded bool) error {
+	node := result.Node
 	if embedded {
 		if err := member.Remove(ctx, c.cfg, node); err != nil && !errors.Is(err, member.ErrNoMember) {
 			return &outcomeError{code: ExitFailed, err: fmt.Errorf("removed %s from the quorum, but not from the embedded etcd: %w; then run pghad remove %[1]s again", node, err)}
 		}
 	}
-	if c.json {
-		return a.printJSON(removed{Node: node, Removed: true})
+	result.Removed = true
+	switch {
+	case c.json:
+		return a.printJSON(result)
+	case result.Pending:
+		return a.print(node + " was removed, and will leave the quorum when another replica is streaming; commits wait until then, so add a node\n")
 	}
 	return a.print(node + " was removed from the quorum; the other nodes will drop their replication slots for it\n")
 }

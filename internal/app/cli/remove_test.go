@@ -37,6 +37,12 @@ func TestRemove(t *testing.T) {
 	got = remove("c", "-o", "json")
 	require.Equal(t, 0, got.code, got.err)
 	require.JSONEq(t, `{"node": "c", "removed": true}`, got.out)
+
+	// The last member cannot leave the quorum until another replica is streaming.
+	s.put(map[string]any{s.keys.Member("b"): nil, s.keys.Alive("b"): nil})
+	got = remove("b", "-o", "json")
+	require.Equal(t, 0, got.code, got.err)
+	require.JSONEq(t, `{"node": "b", "removed": true, "pending": true}`, got.out)
 }
 
 // TestRemoveWithItsMember verifies that removing a node also removes its embedded etcd member, and
