@@ -304,6 +304,9 @@ func (n *Node) act(ctx context.Context, plan role.Plan, v observation) (time.Dur
 	case role.Foreign:
 		return 0, fmt.Errorf("%w: %s; the data directory was not modified", ErrForeignData, plan.Why)
 	case role.Wait:
+		if v.lost {
+			return n.cfg.Timing.Observe, n.stopLostServer(ctx, v)
+		}
 	}
 	return n.cfg.Timing.Observe, nil
 }

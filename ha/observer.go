@@ -47,6 +47,7 @@ type observation struct {
 	misled      bool // only other nodes have seen newer records than the store has
 	// foreign is true if this node is a stray; staleReason is set as well.
 	foreign bool
+	lost    bool // the node is a stray because an operator has declared it lost
 }
 
 func (v observation) recorded() quorum.Config { return v.records.Quorum.Value.Config }
@@ -78,11 +79,12 @@ func (o *observer) observe(ctx context.Context, idle bool) observation {
 	}
 	// A stray remains one if the other cluster's store is emptied. It would otherwise rebuild its own
 	// records there.
-	if err := safeguard.Judge(o.memory.State(), o.saved(), v.records); !errors.Is(o.refusal, safeguard.ErrForeign) || !errors.Is(err, safeguard.ErrStale) {
+	if err := safeguard.JudgeNode(o.cfg.Name, o.memory.State(), o.saved(), v.records); !errors.Is(o.refusal, safeguard.ErrForeign) || !errors.Is(err, safeguard.ErrStale) {
 		o.refusal = err
 	}
 	if o.refusal != nil {
 		v.foreign, v.staleReason = errors.Is(o.refusal, safeguard.ErrForeign), o.refusal.Error()
+		v.lost = errors.Is(o.refusal, safeguard.ErrLost)
 		return v
 	}
 	// A node that was down may have seen nothing newer than a store that was restored from a

@@ -27,6 +27,17 @@ func (p *publisher) withdraw(ctx context.Context, v observation) {
 	})))
 }
 
+// stopLostServer stops the server of a stray node that was declared lost. Unlike other strays, it has
+// an address that the cluster's clients use, and they must not read from another history. A primary
+// is stopped when its term ends.
+func (n *Node) stopLostServer(ctx context.Context, v observation) error {
+	if v.server.Ended() || n.leader.active() || n.memory.State().Maintenance {
+		return nil
+	}
+	n.cfg.Logger.WarnContext(ctx, "stopping PostgreSQL", "because", v.staleReason)
+	return n.server.stopWithin(ctx, n.cfg.Timing.TTL)
+}
+
 // connURL returns the address that this node publishes for its server.
 func (e *env) connURL() string {
 	var own record.Member

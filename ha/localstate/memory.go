@@ -48,6 +48,9 @@ type LocalState struct {
 	SeenTermNonce   string `json:"seen_term_nonce,omitempty"`
 	SeenQuorum      uint64 `json:"seen_quorum,omitempty"`
 	SeenQuorumNonce string `json:"seen_quorum_nonce,omitempty"`
+	// SeenRepair is the ID of the newest repair in the records that the node has accepted. That repair
+	// and earlier ones no longer apply to the node, even if they declared it lost.
+	SeenRepair string `json:"seen_repair,omitempty"`
 
 	// Remembered is the JSON encoding of the record.Remembered that the node last read. The store
 	// can be rebuilt from it; see admin.Operator.ProposeRecords.
@@ -175,6 +178,9 @@ func (s *LocalState) Learn(name string, now record.Cluster, text string) {
 	}
 	if recorded.Version > s.SeenQuorum {
 		s.SeenQuorum, s.SeenQuorumNonce = recorded.Version, recorded.Nonce
+	}
+	if n := len(now.Repairs); n > 0 {
+		s.SeenRepair = now.Repairs[n-1].ID
 	}
 	// If this incarnation is recorded, it has created the cluster even if the response was lost, so
 	// its data may no longer be discarded.

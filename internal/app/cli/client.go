@@ -125,6 +125,9 @@ func (a *app) openFor(ctx context.Context, flags clientFlags, useAPI bool) (*cli
 	if err != nil {
 		return nil, err
 	}
+	if why := daemon.Refusal(cfg); why != "" { // This host's store may not be the cluster's.
+		a.sayf("warning: %s", why)
+	}
 	store, err := daemon.OpenStore(ctx, cfg, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return nil, err

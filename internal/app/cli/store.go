@@ -11,7 +11,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/timectx"
 )
 
 func (a *app) store() *cobra.Command {
@@ -154,14 +157,20 @@ on one surviving node, while pghad is running there. That member restarts as a
 single-member etcd, and the other running nodes rejoin it automatically. If no running
 node has etcd data, the new store is empty. PostgreSQL's data is not affected.
 
-Then continue with these steps:
+The nodes that are not running are declared lost. Then continue with these steps:
 
   1. If the cluster has no leader, run pghad failover with --allow-data-loss.
   2. Replace each lost node with pghad bundle and pghad join, or run pghad remove.
      Writes resume when the first replica is streaming.
 
-If a lost host returns with its etcd data, delete its dcs.embedded.data_dir before you
-start it. Otherwise several such nodes could form a second etcd with different records.`,
+Keep the lost hosts powered off or disconnected, and remove their addresses from your
+connection strings and load balancers. If several of them boot while they cannot reach
+a survivor, they elect a second primary, and pghad cannot prevent that.
+
+A lost host stops PostgreSQL at its first contact with a survivor. It rejoins by itself
+if it can. Otherwise it keeps its data, and pghad list on that host explains why. Copy
+the rows that you need, run pghad reset there, and add the node again with pghad bundle
+and pghad join.`,
 		Example: "  pghad store repair",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
@@ -171,6 +180,9 @@ start it. Otherwise several such nodes could form a second etcd with different r
 			}
 			if err := a.checkCanConfirm(yes); err != nil {
 				return err
+			}
+			if why := daemon.Refusal(cfg); why != "" {
+				return &outcomeError{code: ExitRefused, err: fmt.Errorf("a repair could create a second cluster: %s", why)}
 			}
 			ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("timed out after %s", timeout))
 			defer cancel()
@@ -185,6 +197,10 @@ start it. Otherwise several such nodes could form a second etcd with different r
 			if !keeps {
 				question, result = "No running node has etcd data, so an empty store will be created. Is the data of all other members permanently lost?", "created empty on "
 			}
+			lost := member.NotRunning(ctx, cfg)
+			if len(lost) > 0 {
+				a.sayf("these nodes are not running and will be declared lost: %s", listText(lost))
+			}
 			if !yes {
 				if err := a.confirm(cmd.Context(), question); err != nil {
 					return err
@@ -192,16 +208,20 @@ start it. Otherwise several such nodes could form a second etcd with different r
 			}
 			ctx, cancel = context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("timed out after %s", timeout))
 			defer cancel()
-			if err := member.Repair(ctx, cfg); err != nil {
+			if err := member.Repair(ctx, cfg, lost...); err != nil {
 				return err
+			}
+			if err := a.awaitLostSessions(ctx, file); err != nil {
+				a.sayf("warning: the lost nodes may appear to be running for up to timing.ttl: %v", err)
 			}
 			return a.print("embedded etcd was " + result + cfg.Node + `; the other running nodes will rejoin
 
 Next steps:
-  1. Wait for timing.ttl (10 s by default), and then run pghad why.
-     If there is no leader, run pghad failover --allow-data-loss.
+  1. Run pghad why. If there is no leader, run pghad failover --allow-data-loss.
   2. Replace each lost node with pghad bundle and pghad join, or run pghad remove.
      Writes resume when the first replica is streaming.
+  3. Keep the lost hosts powered off or disconnected, and remove their addresses from
+     your connection strings and load balancers.
 `)
 		}),
 	}
@@ -209,4 +229,27 @@ Next steps:
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	addDuration(cmd.Flags(), &timeout, "timeout", time.Minute, "maximum `DURATION` to wait")
 	return cmd
+}
+
+// awaitLostSessions waits until the sessions of the lost nodes have expired in the repaired store.
+// Until then, other commands would take those nodes for running ones.
+func (a *app) awaitLostSessions(ctx context.Context, file string) error {
+	c, err := a.open(ctx, clientFlags{file: file, output: "table"})
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	for announced := false; ; {
+		records, err := c.records(ctx)
+		if err == nil && !clusterstate.HasLostSessions(records) {
+			return nil
+		}
+		if err == nil && !announced {
+			announced = true
+			a.sayf("the store is repaired; waiting for the locks of the lost nodes to expire")
+		}
+		if timectx.Pause(ctx, time.Second/2) != nil {
+			return stopReason(ctx)
+		}
+	}
 }

@@ -80,9 +80,23 @@ func Run(ctx context.Context, base *config.Config, opts Options) error {
 	if err != nil {
 		return err
 	}
-	defer own.Close() // runs after the node has released its locks
+	lost := startLostWatch(ctx, base, own, logger)
+	defer lost.close() // stops the member after the node has released its locks
 	grace := startClaimGrace(ctx, base, store)
 	defer grace.stop()
+	return lost.supervise(ctx, at, func(ctx context.Context, again bool) (err error) {
+		if again && opts.Read != nil { // The node may have reloaded its configuration.
+			if base, err = opts.Read(); err != nil {
+				return err
+			}
+		}
+		return runGenerations(ctx, base, at, warnings, store, grace, opts)
+	})
+}
+
+// runGenerations runs the node, and starts it again after each replacement of its data.
+func runGenerations(ctx context.Context, base *config.Config, at address, warnings []config.Problem, store dcs.Store, grace *claimGrace, opts Options) error {
+	logger := opts.Logger
 	for {
 		if err := resumeReplacement(ctx, base, at, store, logger); err != nil || ctx.Err() != nil {
 			return unlessCanceled(ctx, err)
@@ -287,9 +301,9 @@ func runWithTasks(ctx context.Context, node *ha.Node, systemd *service, loopback
 	wait.Go(func() { loopbacks.run(watching, node, end) })
 	wait.Go(func() { replaced.run(watching, end) })
 	defer context.AfterFunc(running, func() {
-		// After a data replacement the process keeps running, so it must not notify systemd that it
-		// is stopping. systemd would kill it.
-		if !errors.Is(context.Cause(running), errReplaced) {
+		// In these cases the process keeps running, so it must not notify systemd that it is stopping.
+		// systemd would kill it.
+		if cause := context.Cause(running); !errors.Is(cause, errReplaced) && !errors.Is(cause, errFenced) {
 			systemd.stopping()
 		}
 	})()

@@ -254,8 +254,9 @@ const repairMark = "repair"
 
 // Repair restarts this node's member as a single-member cluster, and waits until it is ready. The
 // other members then rejoin. If the member has no data, and no reachable member has any, the new
-// store is empty. Repair returns ErrMajority if the store is still available.
-func Repair(ctx context.Context, cfg *config.Config) error {
+// store is empty. Repair returns ErrMajority if the store is still available. The lost nodes are
+// recorded in the repaired store; see NotRunning.
+func Repair(ctx context.Context, cfg *config.Config, lost ...string) error {
 	dir := cfg.DCS.Embedded.DataDir
 	if _, err := RepairKeepsData(ctx, cfg); err != nil {
 		return err
@@ -264,7 +265,7 @@ func Repair(ctx context.Context, cfg *config.Config) error {
 		return err
 	}
 	mark := filepath.Join(dir, repairMark)
-	if err := os.WriteFile(mark, nil, 0o600); err != nil {
+	if err := requestRepair(cfg, lost); err != nil {
 		return fmt.Errorf("could not request a repair of the embedded etcd: %w; pghad must be running on this node", err)
 	}
 	for {
@@ -322,12 +323,18 @@ func awaitRepair(ctx context.Context, cfg *config.Config, server *etcdserver.Etc
 	close(requested)
 }
 
-// finishRepair removes the repair request once the single-member cluster is ready.
+// finishRepair records the repair and removes the request once the single-member cluster is ready.
 func finishRepair(ctx context.Context, cfg *config.Config, server *etcdserver.EtcdServer, logger *slog.Logger) {
 	select {
 	case <-server.ReadyNotify():
 	case <-ctx.Done():
 		return
+	}
+	for err := recordRepair(ctx, cfg, server); err != nil; err = recordRepair(ctx, cfg, server) {
+		logger.WarnContext(ctx, "could not record the repair of the embedded etcd; retrying", "error", err)
+		if timectx.Pause(ctx, requestTimeout) != nil {
+			return
+		}
 	}
 	err := os.Remove(filepath.Join(cfg.DCS.Embedded.DataDir, repairMark))
 	logger.WarnContext(ctx, "embedded etcd restarted as a single-member cluster, as requested; the other members will rejoin", "error", err)

@@ -184,6 +184,9 @@ func join(ctx context.Context, cfg *config.Config, settings *embed.Config) (why 
 	if err != nil {
 		return "a majority of the members that have data; " + Diagnose(ctx, cfg)
 	}
+	if why := checkNotLost(ctx, cfg, client); why != "" {
+		return why
+	}
 	requestCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	url := cfg.DCS.Embedded.Members[cfg.Node]

@@ -34,10 +34,11 @@ const organization = "pghad"
 // authority is the CA that signs the certificates of a cluster's nodes.
 type authority struct{ certs.Pair }
 
-func newAuthority(cluster string, now time.Time) (authority, error) {
+// newAuthority creates a CA. For the predecessors, see certs.Predecessors.
+func newAuthority(cluster string, now time.Time, predecessors ...string) (authority, error) {
 	pair, err := certs.Pair{}.Issue(&x509.Certificate{
 		// The subject is unique, because a TLS server identifies the CAs that it trusts by subject.
-		Subject:   pkix.Name{Organization: []string{organization}, CommonName: "cluster " + cluster, SerialNumber: rand.Text()},
+		Subject:   pkix.Name{Organization: []string{organization}, OrganizationalUnit: predecessors, CommonName: "cluster " + cluster, SerialNumber: rand.Text()},
 		NotBefore: now.Add(-clockSkew), NotAfter: now.AddDate(authorityYears, 0, 0),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/certs"
 )
 
 // A CA is replaced in three rounds of bundles, so that any two nodes trust each other at all times
@@ -49,7 +50,11 @@ func (i *Issuer) NewCA(now time.Time) ([]Bundle, error) {
 	if i.Cluster.Store.Type == config.StoreEtcd && i.cfg.DCS.TLS.CAFile == i.place.path(caFile) {
 		return nil, fmt.Errorf("this node runs no embedded etcd member, so it cannot describe the store in bundles; run the command on a member; %w", ErrNotReady)
 	}
-	signer, err := newAuthority(i.Cluster.Name, now)
+	current, err := readCertificate(trusted)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", i.place.path(caFile), err)
+	}
+	signer, err := newAuthority(i.Cluster.Name, now, certs.Predecessors(current)...)
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,76 @@
+package member_test
+
+import (
+	"context"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/test/prove"
+	"github.com/pghad/pghad/internal/test/testbed"
+)
+
+// TestInquire verifies that member a obeys a repair only if it was made at a recorded address, and
+// only until a has joined the repaired store.
+func TestInquire(t *testing.T) {
+	prove.OnlyExhaustive(t)
+	t.Parallel()
+	ports, err := testbed.FreePorts(8)
+	require.NoError(t, err)
+	names := []string{"a", "b", "c"}
+	all := nodeConfigs(t, "http", ports, names)
+	a := all[0]
+	ctx, cancel := context.WithTimeout(t.Context(), 3*eventTimeout)
+	defer cancel()
+	inquire := func(node string) (report member.Report) {
+		require.Eventually(t, func() bool {
+			report, err = member.Inquire(ctx, a, node)
+			return err == nil
+		}, eventTimeout, 10*time.Millisecond)
+		return report
+	}
+	// repair starts a member and repairs the store on it.
+	repair := func(cfg *config.Config) (stop func()) {
+		lost := member.NotRunning(ctx, cfg)
+		require.Equal(t, []string{"a", "b"}, lost)
+		require.NoError(t, member.RequestRepair(cfg, lost))
+		stop = run(t, cfg)
+		awaitVoters(t, cfg, 1)
+		return stop
+	}
+	stops := []func(){run(t, a), run(t, all[1]), run(t, all[2])}
+	require.Eventually(t, func() bool {
+		nodes, _ := member.Recorded(a)
+		return len(nodes) == 2
+	}, eventTimeout, 10*time.Millisecond)
+	require.Empty(t, inquire("c").Repairs)
+	for _, stop := range stops {
+		stop()
+	}
+
+	t.Log("c is repaired at another address, and b joins that store")
+	copies := nodeConfigs(t, "http", slices.Concat(ports[:4], ports[6:]), names)
+	require.NoError(t, os.MkdirAll(copies[2].DCS.Embedded.DataDir, 0o700))
+	stops = []func(){repair(copies[2]), run(t, copies[1])}
+	awaitVoters(t, copies[2], 2)
+	require.Empty(t, inquire("b").Repairs)
+	stops[1]()
+	stops[0]()
+
+	t.Log("c is repaired at its recorded address")
+	repair(all[2])
+	var report member.Report
+	require.Eventually(t, func() bool { report = inquire("c"); return len(report.Repairs) == 1 }, eventTimeout, 10*time.Millisecond)
+	require.True(t, report.HasOldData(a))
+	require.NoError(t, report.RenameOldData(a))
+
+	run(t, a)
+	awaitVoters(t, all[2], 2)
+	require.False(t, report.HasOldData(a), "an outdated report must not remove the new data")
+	require.Empty(t, inquire("c").Repairs)
+}

@@ -1,0 +1,58 @@
+package safeguard
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/pghad/pghad/ha/localstate"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/clusterstate"
+)
+
+// ErrLost means that an operator has declared a node lost, and that the cluster has continued
+// without something that the node has. Such a node is a stray, so the error also matches ErrForeign.
+var ErrLost error = lostError{}
+
+type lostError struct{}
+
+func (lostError) Error() string { return "this node was declared lost" }
+func (lostError) Unwrap() error { return ErrForeign }
+
+// DeclaredLost returns the first repair that has declared the node lost since the node last
+// accepted the records of the repaired store.
+func DeclaredLost(node string, state localstate.LocalState, repairs []record.Repair) (record.Repair, bool) {
+	accepted := slices.IndexFunc(repairs, func(r record.Repair) bool { return r.ID == state.SeenRepair })
+	for _, r := range repairs[accepted+1:] {
+		if slices.Contains(r.Lost, node) {
+			return r, true
+		}
+	}
+	return record.Repair{}, false
+}
+
+// JudgeNode is like Judge, but also applies the operator's repairs of the store. Lost nodes can hold
+// elections among themselves, so their records may look newer than those of the survivors. The
+// repair wins: such a node is a stray (ErrLost), and does not make the store stale.
+func JudgeNode(node string, state localstate.LocalState, kept record.Remembered, now record.Cluster) error {
+	err := Judge(state, kept, now)
+	repair, lost := DeclaredLost(node, state, now.Repairs)
+	if err == nil || !lost || errors.Is(err, ErrStale) && !hasContinued(now, repair) {
+		return err
+	}
+	kept.Committed = state.Committed.Record()
+	has := "has seen elections or quorum changes that this cluster lacks"
+	if !clusterstate.Descends(clusterstate.Copy(now), kept) {
+		has = fmt.Sprintf("holds commits that this cluster lacks, up to %s", kept.Committed.Position)
+	}
+	return fmt.Errorf("%w by pghad store repair on %s at %s, and %s; its data is kept; "+
+		"copy the rows that you need, run pghad reset on it, and add it again with pghad bundle and pghad join",
+		ErrLost, repair.Node, clusterstate.Time(repair.At), has)
+}
+
+// hasContinued reports whether the cluster has had a primary of its own since a repair. Until then,
+// no commit depends on the repair, and the records of returning nodes can restore all lost commits.
+func hasContinued(now record.Cluster, repair record.Repair) bool {
+	primary := now.Quorum.Value.Primary.Node
+	return now.Quorum.Revision > repair.Revision || primary != "" && !slices.Contains(repair.Lost, primary)
+}
