@@ -274,8 +274,10 @@ func TestNodeServesAPI(t *testing.T) {
 
 	stop()
 	require.NoError(t, <-ended)
-	_, err = net.Dial("tcp", strings.TrimPrefix(member.APIURL, "http://"))
-	require.Error(t, err)
+	require.Eventually(t, func() bool { // a process that is being started holds a copy of the socket
+		conn, err := net.Dial("tcp", strings.TrimPrefix(member.APIURL, "http://"))
+		return err != nil || conn.Close() != nil
+	}, time.Minute, 10*time.Millisecond)
 }
 
 // awaitPublished waits for the node to publish its member record.
