@@ -25,6 +25,9 @@ type FailoverRequest struct {
 	// AllowLoss permits the data loss that the preview shows. By setting it, the operator confirms
 	// that every node in Override.Missing is down, because nothing fences those nodes.
 	AllowLoss bool
+	// Depose permits a failover although the cluster has a leader. OpenElection then makes the leader
+	// stop its server and abstain from the election.
+	Depose bool
 }
 
 // FailoverPreview is the state of an election as shown to an operator. A decision based on it
@@ -43,6 +46,8 @@ type FailoverPreview struct {
 	// its local state or was rolled back. Choosing such a candidate requires no votes, and its data
 	// replaces all other copies.
 	Unrecorded bool
+	// Deposes is the leader that OpenElection would depose, or "".
+	Deposes string
 
 	now record.Cluster
 }
@@ -84,13 +89,16 @@ func previewFailover(now record.Cluster, req FailoverRequest) (FailoverPreview, 
 		return refuse("the quorum or election record is missing; see pghad rebuild-records")
 	case clusterstate.LostLeader(now):
 		return refuse("%s was declared lost, but its leader lock has not expired yet; retry after timing.ttl", now.Leader.Holder)
-	case now.Leader.Held():
-		return refuse("%s is the leader; use a switchover instead", now.Leader.Holder)
+	case now.Leader.Held() && !req.Depose:
+		return refuse("%s is the leader; use a switchover instead, or pghad failover --depose if it cannot commit", now.Leader.Holder)
 	case now.Maintenance.On():
 		return refuse("maintenance mode is on")
 	}
 	if stale := clusterstate.Stale(now); stale != "" {
 		return refuse("%s", stale)
+	}
+	if now.Leader.Held() {
+		return previewDeposition(p, req)
 	}
 	view := clusterstate.Election(now)
 	view.MaxLag = clusterstate.DefaultMaxLag
@@ -162,6 +170,9 @@ func (o *Operator) OpenElection(ctx context.Context, shown FailoverPreview, by s
 	txn := dcs.Txn{
 		If:   append(electionGuards(now, keys), dcs.Guard{Key: keys.EpochManager(), Absent: true}),
 		Then: []dcs.Op{{Key: keys.FailoverState(), Value: record.Encode(state)}},
+	}
+	if shown.Deposes != "" {
+		txn = depose(now, keys, state)
 	}
 	err = o.commit(ctx, write{
 		what: "start an election", previewed: true,

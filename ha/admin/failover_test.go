@@ -109,3 +109,40 @@ func TestFailoverAfterARepair(t *testing.T) {
 		})
 	}
 }
+
+// TestDepose verifies that a leader is deposed only on request, only in the term that was shown, and
+// only with consent to a possible loss.
+func TestDepose(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := newFakeCluster(t)
+		o, _ := d.operator("o")
+		leader := d.records().Leader.Holder
+		for _, refused := range []admin.FailoverRequest{{}, {Depose: true, Candidate: leader}} {
+			_, err := o.PreviewFailover(t.Context(), refused)
+			require.ErrorIs(t, err, admin.ErrRefused)
+		}
+		preview := func(req admin.FailoverRequest) admin.FailoverPreview {
+			shown, err := o.PreviewFailover(t.Context(), req)
+			require.NoError(t, err)
+			require.Equal(t, leader, shown.Deposes)
+			return shown
+		}
+		outdated := preview(admin.FailoverRequest{Depose: true})
+		require.ErrorIs(t, o.DecideElection(t.Context(), outdated, admin.FailoverRequest{AllowLoss: true}), admin.ErrRefused)
+
+		alone := d.records().Quorum.Value
+		alone.K = 0
+		d.put(map[string]any{d.keys.Quorum(): alone})
+		_, err := o.OpenElection(t.Context(), outdated, "jo")
+		require.ErrorIs(t, err, dcs.ErrConflict)
+		_, err = o.PreviewFailover(t.Context(), admin.FailoverRequest{Depose: true})
+		require.ErrorIs(t, err, admin.ErrRefused)
+		require.True(t, d.records().Leader.Held())
+
+		_, err = o.OpenElection(t.Context(), preview(admin.FailoverRequest{Depose: true, AllowLoss: true}), "jo")
+		require.NoError(t, err)
+		require.False(t, d.records().Leader.Held())
+		require.Equal(t, "deposed", d.records().Failover.Value.Cause)
+	})
+}

@@ -20,6 +20,7 @@ const (
 	CodeChanged      Code = "changed"       // the quorum record changed after the election started
 	CodeNotCaughtUp  Code = "not-caught-up" // a candidate did not catch up in time
 	CodeOperator     Code = "operator"      // an operator requested or decided the election
+	CodeDeposed      Code = "deposed"       // an operator deposed the leader
 )
 
 // Reasons for choosing a winner, in addition to CodeOperator.

@@ -25,6 +25,8 @@ func (e *Elector) MayReturn(now record.Cluster) error {
 		return fmt.Errorf("the recorded primary is %s", now.Quorum.Value.Primary)
 	case state.Phase == record.PhaseWon:
 		return fmt.Errorf("%s has won election %d", state.Winner, state.ID)
+	case clusterstate.Deposed(now):
+		return fmt.Errorf("an operator has deposed the primary in election %d", state.ID)
 	}
 	if _, err := clusterstate.LastTerm(now); err != nil {
 		return err

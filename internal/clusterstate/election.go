@@ -106,3 +106,10 @@ func WithWinner(now record.Cluster, plan election.Plan) record.FailoverState {
 	state.Phase, state.Winner, state.Reason, state.Report = record.PhaseWon, plan.Winner, plan.Why, report
 	return state
 }
+
+// Deposed reports whether an operator has deposed the recorded primary, and the election of its
+// successor is still in progress.
+func Deposed(now record.Cluster) bool {
+	state := now.Failover.Value
+	return state.Phase == record.PhaseFencing && state.Cause == string(election.CodeDeposed)
+}

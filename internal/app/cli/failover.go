@@ -25,6 +25,7 @@ type failoverFlags struct {
 	clientFlags
 	candidate string
 	allowLoss bool
+	depose    bool
 	yes       bool
 	timeout   time.Duration // 0 derives the timeout from the timing settings
 }
@@ -35,7 +36,8 @@ func (a *app) failover() *cobra.Command {
 		Use:   "failover",
 		Short: "Force a failover when the cluster cannot elect a primary automatically",
 		Long: `failover promotes a node in a cluster that has no leader. If the cluster has a
-leader, use switchover instead.
+leader, use switchover instead. If that fails because the leader cannot commit,
+--depose makes the leader stop its server and abstain from the election.
 
 The command starts an election if none is in progress, waits for the votes and shows
 them. If there are enough votes, the nodes elect a primary automatically and no data
@@ -57,7 +59,7 @@ Your confirmation applies only to the election and the votes that were shown.
 
 Exit codes: 0 the cluster has a primary, 1 refused, 2 usage or configuration error,
 3 failed or unreachable, 4 outcome unknown.`,
-		Example: "  pghad failover\n  pghad failover --to db3 --allow-data-loss",
+		Example: "  pghad failover\n  pghad failover --depose\n  pghad failover --to db3 --allow-data-loss",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
 			return a.runFailover(cmd.Context(), flags)
@@ -68,6 +70,7 @@ Exit codes: 0 the cluster has a primary, 1 refused, 2 usage or configuration err
 	f.StringVar(&flags.candidate, "to", "", "`NODE` to promote; defaults to the best candidate among the voters")
 	f.StringVar(&flags.candidate, "candidate", "", "alias for --to `NODE`")
 	f.BoolVar(&flags.allowLoss, "allow-data-loss", false, "accept the data loss that is shown")
+	f.BoolVar(&flags.depose, "depose", false, "stop the current primary if there is one, and elect another node")
 	f.BoolVarP(&flags.yes, "yes", "y", false, "do not ask for confirmation")
 	addDuration(f, &flags.timeout, "timeout", 0, "maximum `DURATION` to wait for votes, and again for the new primary; defaults to twice the TTL plus the election timeout")
 	return cmd
@@ -98,6 +101,7 @@ type failoverRun struct {
 	limit    time.Duration
 	begun    time.Time
 	shown    admin.FailoverPreview
+	deposed  string // the leader that this command has deposed, or ""
 }
 
 func (a *app) runFailover(ctx context.Context, flags failoverFlags) error {
@@ -115,7 +119,7 @@ func (a *app) runFailover(ctx context.Context, flags failoverFlags) error {
 	t := c.cfg.Timing
 	f := &failoverRun{
 		app: a, client: c, operator: o, flags: flags, begun: time.Now(), limit: flags.timeout,
-		request: admin.FailoverRequest{Candidate: flags.candidate, By: a.by(), AllowLoss: flags.allowLoss},
+		request: admin.FailoverRequest{Candidate: flags.candidate, By: a.by(), AllowLoss: flags.allowLoss, Depose: flags.depose},
 	}
 	if f.limit == 0 {
 		f.limit = 2*t.TTL + t.ElectionTimeout
@@ -132,7 +136,11 @@ func (f *failoverRun) run(ctx context.Context) error {
 	}
 	id := f.shown.Election
 	if !f.shown.Open {
-		f.app.sayf("cluster %s has no leader, and no election is in progress", f.client.cfg.Cluster)
+		if f.deposed = f.shown.Deposes; f.deposed != "" {
+			f.app.sayf("cluster %s: the primary %s is stopped at once, and its open transactions are aborted", f.client.cfg.Cluster, f.deposed)
+		} else {
+			f.app.sayf("cluster %s has no leader, and no election is in progress", f.client.cfg.Cluster)
+		}
 		f.app.sayf("  an election fences %s: they stop streaming from the old primary", clusterstate.Names(f.shown.Recorded.D()))
 		if err := f.confirm(ctx, "Start an election?"); err != nil {
 			return err
@@ -319,6 +327,9 @@ func (f *failoverRun) await(ctx context.Context) error {
 	}
 	if _, leaderErr := now.InOffice(); leaderErr != nil {
 		return f.end(now, outcomeUnknown, ExitUnknown, fmt.Errorf("there is still no leader after %s: %w; see pghad why", f.limit, leaderErr))
+	}
+	if f.deposed != "" && now.Leader.Holder == f.deposed {
+		return f.end(now, "failed", ExitFailed, fmt.Errorf("%s is the leader again, because no other node was elected; see pghad why", f.deposed))
 	}
 	return f.end(now, outcomeDone, ExitDone, nil)
 }
