@@ -165,6 +165,9 @@ func (n *Node) assemble() error {
 			if n.server.stuck.Load() {
 				return errors.New("PostgreSQL cannot serve clients and could not be stopped")
 			}
+			if n.leader.mayNotRenew.Load() {
+				return errors.New("commits are stalled and the store cannot be read")
+			}
 			return e.watchdog.check()
 		},
 	})
@@ -209,6 +212,10 @@ func (n *Node) assemble() error {
 		Pinger: pinger, Bound: promiser.Bound, OnChange: e.notify, Promised: make(chan struct{}, 1), Timing: cfg.Timing, Clock: cfg.Clock,
 		AwaitTurn: e.awaitTurn,
 	}}
+	tester, _ := cfg.Postgres.(TransferTester)
+	n.promises.transfer = &reach.Transfer{
+		Tester: tester, OnChange: e.notify, Starved: make(chan struct{}, 1), Timing: cfg.Timing, Clock: cfg.Clock, AwaitTurn: e.awaitTurn,
+	}
 	return nil
 }
 

@@ -85,6 +85,7 @@ func (n *Node) Run(ctx context.Context) error {
 	wait.Go(func() { n.peers.Watch(sources) })
 	wait.Go(func() { n.access.Watch(sources) })
 	wait.Go(func() { n.promises.detector.Watch(sources) })
+	wait.Go(func() { n.promises.transfer.Watch(sources) })
 	unhook := context.AfterFunc(ctx, n.notify)
 	err := n.loop(ctx)
 	unhook()
@@ -331,7 +332,8 @@ func (n *Node) housekeep(ctx context.Context, plan role.Plan, v observation) (ag
 		return false // a duplicate node publishes nothing
 	}
 	n.drop(ctx, &n.duplicate.notice)
-	if v.storeErr != nil {
+	// A node that cannot save its state still reports that, or its record would show it as healthy.
+	if v.storeErr != nil && !errors.Is(v.storeErr, localstate.ErrNotSaved) {
 		return false
 	}
 	n.drop(ctx, &n.publisher.stray)
@@ -344,7 +346,7 @@ func (n *Node) housekeep(ctx context.Context, plan role.Plan, v observation) (ag
 			return true // the next observation shows which agent owns the name
 		}
 	}
-	if n.mayLeaveMaintenance(v) {
+	if v.storeErr == nil && n.mayLeaveMaintenance(v) {
 		if err := n.leaveMaintenance(ctx, v.records.Maintenance); err != nil {
 			n.cfg.Logger.WarnContext(ctx, "could not confirm the end of maintenance mode", "error", err)
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/internal/writelease"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/pg"
 )
 
 // Promise handles a primary's request that this node not vote for an interval; see PromiseRequest.
@@ -35,6 +36,8 @@ type promises struct {
 
 	promiser *writelease.Promiser // answers the requests; called from other goroutines
 	detector *reach.Primary
+	transfer *reach.Transfer
+	watched  reach.Watched // the input of both detectors
 	primary  follow.Target // the last known address of the primary of a term
 }
 
@@ -43,7 +46,13 @@ type promises struct {
 func (p *promises) prepare(v observation, following follow.Target) {
 	local, state := p.memory.State(), v.records.Failover.Value
 	if v.storeErr == nil && v.server.IsStandby() { // otherwise the detector keeps its addresses
-		p.detector.SetTarget(p.monitored(v.records, following.Term, v.server.Streams()))
+		p.watched = p.monitored(v.records, following.Term, v.server.Streams())
+		p.detector.SetTarget(p.watched)
+	}
+	if v.server.IsStandby() {
+		p.transfer.SetTarget(p.watched, v.server.Held())
+	} else if v.server.IsPrimary() {
+		p.transfer.SetTarget(reach.Watched{}, pg.Position{})
 	}
 	why := follow.RefusePromise(follow.Promising{
 		Server: v.server, Name: p.streamName(), Following: following.Term, Inconsistent: local.BelowFloor(),
@@ -63,6 +72,16 @@ func (p *promises) prepare(v observation, following follow.Target) {
 	if local.Promising > p.promiser.Brief() && v.storeErr == nil && p.promiser.Disarm() {
 		p.save(p.promiser.Brief())
 	}
+}
+
+// suspicion combines the conclusions of both detectors.
+func (p *promises) suspicion() reach.Suspicion {
+	s := p.detector.Suspicion()
+	if s.Unreachable == 0 {
+		starved := p.transfer.Suspicion()
+		s.Unreachable, s.Reaches = starved.Unreachable, starved.Reaches
+	}
+	return s
 }
 
 // monitored builds the input of the failure detector for a standby that follows the given term. It

@@ -190,7 +190,7 @@ func (n *Node) publishView(v observation) publish.View {
 		Upstream: following.Upstream.Host, Follows: following.Node,
 		Progress: cmp.Or(n.copying, n.recovery), Preserved: n.follower.preservedReason(),
 	}
-	suspicion := n.promises.detector.Suspicion()
+	suspicion := n.promises.suspicion()
 	own.Missing, own.Unreachable, own.Reaches = suspicion.Missing, suspicion.Unreachable, suspicion.Reaches
 	own.SetAddress(n.cfg.Host, n.cfg.Port)
 	if !local.Restart.At.IsZero() {

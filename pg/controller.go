@@ -235,6 +235,16 @@ type Pinger interface {
 	Ping(ctx context.Context, up Upstream) error
 }
 
+// TransferTester is an optional interface of a Controller that checks whether another server could
+// send WAL to this one. If the controller implements it, ha.Node can replace a primary whose server
+// responds but delivers no WAL.
+type TransferTester interface {
+	// TestTransfer connects to the given server as a standby would, fetches the history of its
+	// timeline, and receives more data than fits into one packet. The result must not depend on the
+	// local data. TestTransfer may be called while another method is running.
+	TestTransfer(ctx context.Context, up Upstream) error
+}
+
 // SyncSetter changes and reads a server's synchronous replication setting.
 type SyncSetter interface {
 	// SetSync writes synchronous_standby_names and reloads the configuration. It returns once a new

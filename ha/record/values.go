@@ -198,8 +198,8 @@ type Member struct {
 	Silence Duration `json:"silence,omitempty"`
 	Missing uint64   `json:"missing,omitempty"`
 	// Unreachable is set to the primary's term while the primary's server does not respond to this
-	// node, whether or not heartbeats from its agent arrive. The Reaches field lists the other
-	// replicas that responded during that time.
+	// node or cannot send it data, whether or not heartbeats from its agent arrive. The Reaches field
+	// lists the other replicas that passed the same check during that time.
 	Unreachable uint64   `json:"primary_unreachable,omitempty"`
 	Reaches     []string `json:"reaches,omitempty"`
 	// NoRoom is true if the server's disk is full or nearly full. A leader with a full disk does

@@ -204,7 +204,9 @@ func TestCloneRejectsOtherMajorVersion(t *testing.T) {
 func TestMissingHistoryFault(t *testing.T) {
 	t.Parallel()
 	a, b := diverge(t)
+	require.NoError(t, a.TestTransfer(a.ctx(), b.up("a")), "diverged local data should not matter")
 	require.NoError(t, os.Remove(b.walFile("00000002.history")))
+	requireFault(t, a.TestTransfer(a.ctx(), b.up("a")), pg.ErrNoHistory, "00000002.history")
 	_, err := a.Identify(a.ctx(), b.up("a"))
 	requireFault(t, err, pg.ErrNoHistory, "00000002.history")
 	requireFault(t, err, pg.ErrNoHistory, b.up("a").Address())

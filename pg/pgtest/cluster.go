@@ -28,6 +28,11 @@ type Config struct {
 	// back into the cluster.
 	Reachable func(from, to string) bool
 
+	// DropsLarge reports whether large packets between two nodes are lost, although small ones
+	// arrive. WAL and copies of the data then cannot be transferred. It may be nil, and is called
+	// like Reachable.
+	DropsLarge func(from, to string) bool
+
 	// Now returns the simulated time for pg.Status.StartedAt. If it is nil, StartedAt is zero.
 	Now func() time.Time
 
@@ -164,6 +169,11 @@ func (c *Cluster) reachable(a, b string) bool {
 // passes reports whether packets get through in one direction.
 func (c *Cluster) passes(from, to string) bool {
 	return from == to || c.cfg.Reachable(from, to)
+}
+
+// carries reports whether large packets get through in one direction.
+func (c *Cluster) carries(from, to string) bool {
+	return c.passes(from, to) && (from == to || c.cfg.DropsLarge == nil || !c.cfg.DropsLarge(from, to))
 }
 
 // do runs the change function under the cluster's lock as one step, then calls Config.OnStep.

@@ -14,9 +14,10 @@ import (
 var errStopRequested = errors.New("server is being stopped")
 
 var (
-	_ pg.Controller    = (*Controller)(nil)
-	_ pg.StreamChecker = (*Controller)(nil)
-	_ pg.Pinger        = (*Controller)(nil)
+	_ pg.Controller     = (*Controller)(nil)
+	_ pg.StreamChecker  = (*Controller)(nil)
+	_ pg.Pinger         = (*Controller)(nil)
+	_ pg.TransferTester = (*Controller)(nil)
 )
 
 // Controller implements pg.Controller for one simulated server, for the lifetime of one agent

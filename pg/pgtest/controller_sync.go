@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/pghad/pghad/pg"
 )
@@ -52,6 +53,19 @@ func (k *Controller) Ping(ctx context.Context, up pg.Upstream) error {
 	return k.remote(ctx, "look/ping", up, func(*process) error { return nil })
 }
 
+// TestTransfer implements pg.TransferTester.
+func (k *Controller) TestTransfer(ctx context.Context, up pg.Upstream) error {
+	return k.remote(ctx, "look/transfer", up, func(p *process) error {
+		if t := p.current(); t > 1 && !p.s.disk.hasHistory(t) {
+			return &pg.FaultError{Kind: pg.ErrNoHistory, Address: up.Address(), Err: fmt.Errorf("no history file for timeline %d", t)}
+		}
+		return nil
+	})
+}
+
+// isBulk reports whether a remote operation needs large packets.
+func isBulk(name string) bool { return name == "look/transfer" || !strings.HasPrefix(name, "look/") }
+
 // remote connects to another server and calls the given function with the cluster's lock held.
 func (k *Controller) remote(ctx context.Context, name string, up pg.Upstream, use func(*process) error) error {
 	if err := k.run.Effect(ctx, name); err != nil {
@@ -62,7 +76,7 @@ func (k *Controller) remote(ctx context.Context, name string, up pg.Upstream, us
 		if s != nil && k.c.without(RuleCopyNeedsItsSource) && (s.proc == nil || !s.proc.admits()) {
 			return false
 		}
-		return s != nil && k.c.reachable(k.s.Name, s.Name) && (s.proc == nil || !s.proc.unresponsive())
+		return s != nil && k.c.reachable(k.s.Name, s.Name) && (!isBulk(name) || k.c.carries(s.Name, k.s.Name)) && (s.proc == nil || !s.proc.unresponsive())
 	})
 	if err != nil {
 		return err

@@ -108,7 +108,7 @@ func (r *receiver) streamingEvents(a *eventCollector) {
 		r.lossEvents(a)
 		return
 	}
-	a.may(len(c.data) > 0 && world.passes(c.to, c.from), r.label, actionReceive, r.receive)
+	a.may(len(c.data) > 0 && world.carries(c.to, c.from), r.label, actionReceive, r.receive)
 	a.may(r.written > r.flushed, r.label, actionFlush, r.flush)
 	now := report{valid: true, write: r.written, flush: r.flushed, replied: r.p.replayed}
 	if world.without(RuleReplayedCountsAsFlushed) && c.sender != nil {
@@ -141,7 +141,7 @@ func (r *receiver) lossEvents(a *eventCollector) {
 	c, world := r.conn, r.p.s.c
 	closed := c.sender == nil && len(c.data) == 0 || c.forgotten
 	a.may(closed && world.passes(c.to, c.from), r.label, "closed", r.exit)
-	silent := !world.passes(c.to, c.from) || !closed && c.sender != nil && c.sender.frozen
+	silent := !world.passes(c.to, c.from) || len(c.data) > 0 && !world.carries(c.to, c.from) || !closed && c.sender != nil && c.sender.frozen
 	a.may(silent, r.label, actionTimeout, r.exit)
 }
 

@@ -31,7 +31,7 @@ func Elect(v Leaderless) Plan {
 	case v.LeaderSuspected:
 		return Plan{Action: Depose}
 	case v.WasIsolated:
-		return Plan{Action: Abstain, Why: "abstaining from the election because the other members could not reach this node while it was the primary"}
+		return Plan{Action: Abstain, Why: "abstaining from the election because this node could not commit as the primary"}
 	case v.Promised > 0 && (!handed || !v.Own): // unless the primary is handing over to this node
 		return Plan{Action: Promised, For: v.Promised}
 	case aside.Step == rejoin.TakeBack: // deleting superseded data can wait

@@ -9,7 +9,9 @@
 //     failover. The leader resigns if the restart fails, or if replaying the WAL would take longer
 //     than a failover. If the other nodes cannot elect without this one, recovery continues as long
 //     as it makes progress (recovery.go).
-//   - If the server does not respond or cannot write for one TTL, the leader resigns (tolerate).
+//   - If the server does not respond or cannot write for one TTL, the leader resigns (tolerate). So
+//     does a leader that gets no closer to accepting writes for as long (progress.go).
+//   - If the standbys receive no WAL and another node could commit, the leader resigns (stall.go).
 //   - While the store is unavailable, the primary serves as long as its write lease lasts and
 //     writes no records (withoutStore). Afterward it reacquires the lock, or steps down if another
 //     node was elected (withoutLease).
@@ -58,6 +60,7 @@ type View struct {
 	Won      bool   // that election is the one this leader won, including its nonce
 	Primary  string // the recorded primary
 	Recorded bool   // the recorded primary is this incarnation
+	Deposed  bool   // an operator has deposed this leader
 
 	// The recorded quorum.
 	Quorum  quorum.Config
@@ -166,6 +169,7 @@ type State struct {
 	failures     int // consecutive attempts to restart in place
 	barrier      barrier
 	acks         acks
+	blocked      blockage
 	failure      string    // the latest symptom since failingSince
 	tried        time.Time // the time of the last self-check
 	failingSince time.Time // since when the server has failed to respond or write; zero if healthy
@@ -175,11 +179,17 @@ type State struct {
 func (s *State) Step(v View) Plan {
 	s.barrier.note(v)
 	s.acks.note(v)
+	return s.requireProgress(v, s.decide(v))
+}
+
+func (s *State) decide(v View) Plan {
 	switch {
 	case v.Suspended && v.StoreErr == "" && !v.Same:
 		return Plan{Action: Concede, Why: "the leader lock was lost while PostgreSQL was suspended"}
 	case v.Suspended:
 		return Plan{Action: Watch, Why: "PostgreSQL is suspended until the standbys or the store confirm that it is still the primary"}
+	case v.Deposed:
+		return Plan{Action: Concede, Why: "an operator has deposed this primary"}
 	case v.Vanished:
 		return Plan{Action: ReleaseLease}
 	case v.StoreErr != "":
@@ -272,8 +282,8 @@ func (s *State) serve(v View) Plan {
 	}
 	s.Promoted, s.Served = true, v.Server
 	switch {
-	case v.Replacement != "" && s.Stalled(v.Now) >= 2*v.Timing.Observe && !v.Maintenance:
-		return Plan{Action: Resign, Abstain: true, Why: "commits are stalled because the standbys cannot reach this primary, and " + v.Replacement + " can replace it"}
+	case s.mustYield(v):
+		return yield(v)
 	case !v.Switched:
 		return Plan{Action: RecordSwitch}
 	case !v.Server.GateOpen:
@@ -384,6 +394,10 @@ func (s *State) withoutStore(v View) Plan {
 	switch {
 	case v.Maintenance:
 		return Plan{Action: Wait, Why: why}
+	case s.mustYield(v):
+		return yield(v)
+	case v.Server.Ended() && !v.Recovery.Runs && s.failures >= MaxStarts:
+		return Plan{Action: Resign, Why: fmt.Sprintf("PostgreSQL could not be restarted in %d attempts; %s", s.failures, why)}
 	// The quorum tracker needs the store, but commits must not go unreplicated for the whole outage if
 	// someone has changed the setting. A probe makes the tracker finish the repair later.
 	case v.Server.IsPrimary() && v.Settled && !v.Repaired && !quorum.Safe(v.Quorum, v.Server.Sync):
@@ -391,12 +405,15 @@ func (s *State) withoutStore(v View) Plan {
 	case v.Server.IsPrimary() && v.Server.GateOpen:
 		return s.tryWrite(v, Plan{Action: Wait, Why: why})
 	case v.Recovery.Runs && !v.Server.IsPrimary():
+		if plan := recovering(v); plan.Action == Resign {
+			return plan
+		}
 		return Plan{Action: Wait, Why: v.Recovery.String() + "; " + why}
 	case v.Recovery.Runs:
 		return Plan{Action: Wait, Why: why}
 	case v.Server.Ended() && !v.Lease && v.Lasts < minLeaseForStart:
 		return Plan{Action: Wait, Why: why + "; the write lease expires too soon to start PostgreSQL"}
-	case v.Server.Ended() && v.Settled && s.Promoted && !v.PromisedNext && s.failures < MaxStarts:
+	case v.Server.Ended() && v.Settled && s.Promoted && !v.PromisedNext:
 		return s.startPrimary(v, why) // the quorum, and therefore the setting, is known
 	case v.Server.IsPrimary() && v.Settled && !v.Saved:
 		// If the store came back without this record, the node would confirm the previous one,

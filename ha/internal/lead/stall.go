@@ -49,6 +49,15 @@ func (s *State) Stalled(now time.Time) time.Duration {
 	return now.Sub(s.acks.since)
 }
 
+// mustYield reports whether commits are stalled and another node could do better.
+func (s *State) mustYield(v View) bool {
+	return v.Replacement != "" && s.Stalled(v.Now) >= 2*v.Timing.Observe && !v.Maintenance
+}
+
+func yield(v View) Plan {
+	return Plan{Action: Resign, Abstain: true, Why: "commits are stalled because the standbys cannot get WAL from this primary, and " + v.Replacement + " can replace it"}
+}
+
 // CannotCommit returns why the primary has been unable to commit for half a TTL, or "" if it has not.
 // Shorter interruptions are not reported, because load balancers would end sessions that survive them.
 func (s *State) CannotCommit(v View) string {
@@ -67,8 +76,8 @@ type Replica struct {
 	Votes  bool // it is a recorded member with a running server
 	MayWin bool
 	MayAck bool // it may become a synchronous standby
-	// CutOff is true if the node cannot reach the primary's server. Reaches lists the nodes that it
-	// can reach.
+	// CutOff is true if the node cannot get WAL from the primary's server. Reaches lists the nodes
+	// from which it could.
 	CutOff  bool
 	Reaches []string
 }

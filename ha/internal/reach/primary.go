@@ -167,7 +167,7 @@ func (p *Primary) Watch(ctx context.Context) {
 			timeout = max(bound, every) // the result is needed when the promise expires
 		}
 		began := p.Clock.Now()
-		if reached, ok := p.probe(ctx, w, timeout, every/2); ok {
+		if reached, ok := probe(ctx, p.Clock, p.Pinger.Ping, w, timeout, every/2); ok {
 			failed, answered = outage{}, p.Clock.Now()
 		} else {
 			failed.add(began, p.Clock.Now(), reached, w.Voters)
@@ -180,10 +180,10 @@ func (p *Primary) Watch(ctx context.Context) {
 	}
 }
 
-// probe reports whether the primary's server responds. If that check fails or takes longer than
-// headStart, the peers are probed too, and probe returns the peers that responded.
-func (p *Primary) probe(ctx context.Context, w Watched, timeout, headStart time.Duration) (reached []string, ok bool) {
-	ctx, cancel := timectx.With(ctx, p.Clock, timeout, "probe of the primary's server")
+// probe reports whether the primary's server passes a check. If the check fails or takes longer than
+// headStart, the peers are checked too, and probe returns the peers that passed.
+func probe(ctx context.Context, clk clock.Clock, check func(context.Context, pg.Upstream) error, w Watched, timeout, headStart time.Duration) (reached []string, ok bool) {
+	ctx, cancel := timectx.With(ctx, clk, timeout, "probe of the primary's server")
 	defer cancel()
 	waiting, failed := context.WithCancel(ctx)
 	defer failed()
@@ -191,11 +191,11 @@ func (p *Primary) probe(ctx context.Context, w Watched, timeout, headStart time.
 	var wait sync.WaitGroup
 	for i, peer := range w.Peers {
 		wait.Go(func() {
-			_ = timectx.Sleep(waiting, p.Clock, headStart) // ends early when the primary has failed
-			responded[i] = ctx.Err() == nil && p.Pinger.Ping(ctx, peer.Server) == nil
+			_ = timectx.Sleep(waiting, clk, headStart) // ends early when the primary has failed
+			responded[i] = ctx.Err() == nil && check(ctx, peer.Server) == nil
 		})
 	}
-	if ok = p.Pinger.Ping(ctx, w.Server) == nil; ok {
+	if ok = check(ctx, w.Server) == nil; ok {
 		cancel()
 	}
 	failed()
@@ -245,16 +245,22 @@ const recoveryGrace = 3
 // suspicion evaluates the outage. The silent argument is true if heartbeats were expected and have
 // stopped.
 func (o *outage) suspicion(now time.Time, t timing.Timing, silent bool) Suspicion {
-	var s Suspicion
+	s := o.unreachable(now, t.Promise())
 	if silent && !o.contact.IsZero() && (!o.alone || now.Sub(o.contact) >= recoveryGrace*t.Silence) {
 		s.Missing = o.term
 	}
-	if o.since.IsZero() || now.Sub(o.since) < t.Promise() {
-		return s
+	return s
+}
+
+// unreachable reports the primary if it has failed for a whole window, along with the peers that
+// have passed for as long.
+func (o *outage) unreachable(now time.Time, window time.Duration) Suspicion {
+	if o.since.IsZero() || now.Sub(o.since) < window {
+		return Suspicion{}
 	}
-	s.Unreachable = o.term
+	s := Suspicion{Unreachable: o.term}
 	for node, since := range o.reached {
-		if now.Sub(since) >= t.Promise() {
+		if now.Sub(since) >= window {
 			s.Reaches = append(s.Reaches, node)
 		}
 	}

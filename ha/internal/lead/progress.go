@@ -1,0 +1,54 @@
+package lead
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/pghad/pghad/pg"
+)
+
+// stage identifies how far a leader has come on its way to accepting writes.
+type stage struct {
+	generation uint64
+	process    pg.Process
+	role       pg.Role
+	switched   bool
+}
+
+// blockage tracks a leader that does not accept writes and does not get any closer.
+type blockage struct {
+	stage stage
+	since time.Time // zero while the leader serves or makes progress
+}
+
+// requireProgress replaces a plan with a resignation if the leader has been at the same stage for a
+// TTL without accepting writes. The cause does not matter: any action can keep failing, for example
+// on a read-only disk, while the lock is still being renewed.
+func (s *State) requireProgress(v View, plan Plan) Plan {
+	server, b := v.Server, &s.blocked
+	switch {
+	case plan.Action == Resign, plan.Action == Concede, plan.Action == StepDown:
+		return plan
+	case v.Maintenance, v.Suspended, v.Recovery.Runs, // these have their own limits, or none
+		server.IsPrimary() && server.GateOpen,                                       // see tryWrite
+		server.IsPrimary() && (v.Switched || v.StoreErr != "") && s.closed(v) != "": // the members are late; see Replacement
+		*b = blockage{}
+		return plan
+	}
+	if now := (stage{server.Generation, server.Process, server.Role, v.Switched}); b.since.IsZero() || now != b.stage {
+		*b = blockage{stage: now, since: v.Now}
+	}
+	if v.Now.Sub(b.since) < v.Timing.TTL {
+		return plan
+	}
+	why := cmp.Or(plan.Why, fmt.Sprintf("the step %q has not succeeded", plan.Action))
+	return Plan{Action: Resign, Why: fmt.Sprintf("not accepting writes, and no progress for %s: %s", v.Timing.TTL, why)}
+}
+
+// MayRenew reports whether the leader may renew its lock. A leader whose commits are stalled and
+// that cannot read the store would never learn that another node can replace it. Without the lock,
+// it depends on the promises of the members, which then make that decision.
+func (s *State) MayRenew(v View) bool {
+	return v.StoreErr == "" || v.Unsaved || v.Maintenance || s.Stalled(v.Now) < v.Timing.TTL/2
+}
