@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"syscall"
 	"time"
 
 	"github.com/benbjohnson/clock"
@@ -142,6 +143,9 @@ func (d *disk) Load() (localstate.LocalState, error) {
 // state.
 func (d *disk) Save(state localstate.LocalState) error {
 	h, w := d.agent.host, d.agent.world
+	if h.readOnlyState > 0 {
+		return syscall.EROFS
+	}
 	says := func() string {
 		return fmt.Sprintf("%s saved promised term %d, seen %d/%d, published %s, minimum recovery point %s", h.name,
 			state.Pledge, state.SeenTerm, state.SeenQuorum, state.Published, state.Floor)

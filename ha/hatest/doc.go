@@ -133,6 +133,7 @@
 //	F13 one-way partition            cut
 //	F14 partial partition            part; ring (each host reaches one neighbor)
 //	F15 one service unreachable      dcs-cut, peers-cut, clients-cut, postgres-cut
+//	    large packets lost           drop-large NODE wal|store
 //	F16 links healed out of order    swizzle (a generated series of cut and part)
 //	F17 flapping link                flap (a generated series of cut)
 //	F18 link latency                 slow; Network for all links
@@ -154,6 +155,7 @@
 //	F31 wall clock step              wall
 //	F32 clock drift                  rate; the setting rates for all hosts
 //	F33 disk full                    fill-disk (only the creation of WAL files fails)
+//	    disk read-only               readonly-disk NODE all|data|state
 //	F34 slow disk                    slow-disk; for an fsync error, use kill-backend
 //	F35 corrupt files                lose-history, damage
 //	    corrupt WAL tail, no reboot  damage-wal NODE BYTES server|agent
@@ -171,7 +173,7 @@
 //	F44 client behavior              cancel, disconnect, freeze-commit, long-lived sessions,
 //	                                 Plan.Careless (lowers synchronous_commit), Plan.Consumer
 //	F45 uncoordinated operators      storm, switchover, schedule, maintenance-on, mode, strict,
-//	                                 failover
+//	                                 failover, depose
 //	F46 rare code paths              extreme timing, long latency tails, slow processes
 //	F47 CPU starvation               starve (delays all of an agent's input and output)
 //	F48 stale PID files              not modeled; a killed process may take time to exit

@@ -60,6 +60,7 @@ func newMixedPlan(seed uint64) Plan {
 	drawWrongStore(&p, newRand(seed, streamForeign))
 	drawFastFailover(&p, newRand(seed, streamSilence))
 	drawPartitions(&p, newRand(seed, streamPartitions))
+	drawSingleFault(&p, newRand(seed, streamSingleFault))
 	p.Incidents = slices.DeleteFunc(p.Incidents, func(i Incident) bool { return p.unknownNode(i) != "" }) // a two-node cluster has no replica2
 	return p
 }

@@ -20,6 +20,8 @@ func drawPartitions(p *Plan, r *rand.Rand) {
 			Incident{Verb: "part", Args: []string{"leader", replica(p, r)}},
 			Incident{Verb: "cut", Args: pick(r, []string{"leader", replica(p, r)}, []string{replica(p, r), "leader"})},
 			Incident{Verb: "postgres-cut", Args: []string{"leader"}},
+			Incident{Verb: "drop-large", Args: []string{target(p, r), pick(r, "wal", "store")}},
+			Incident{Verb: "readonly-disk", Args: []string{target(p, r), pick(r, "all", "data", "state")}},
 			Incident{Verb: pick(r, "dcs-cut", "peers-cut", "postgres-cut", "isolate", "crash"), Args: []string{target(p, r)}},
 		)
 		i.At = at

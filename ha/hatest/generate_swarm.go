@@ -47,6 +47,13 @@ var swarm = []struct {
 			{At: 50 * time.Millisecond, Verb: "load", Args: []string{whose, strconv.Itoa(17 << 20)}},
 		}
 	}},
+	{"readonly-disk", func(p *Plan, r *rand.Rand) []Incident {
+		return []Incident{{Verb: "readonly-disk", Args: []string{target(p, r), pick(r, "all", "data", "state")}, For: span(p, r)}}
+	}},
+	{"drop-large", func(p *Plan, r *rand.Rand) []Incident {
+		return []Incident{{Verb: "drop-large", Args: []string{target(p, r), pick(r, "wal", "store")}, For: span(p, r)}}
+	}},
+	{"depose", func(*Plan, *rand.Rand) []Incident { return []Incident{{Verb: "depose"}} }},
 	{"lose-history", func(p *Plan, r *rand.Rand) []Incident {
 		return []Incident{{Verb: "lose-history", Args: []string{target(p, r)}}}
 	}},

@@ -2,6 +2,7 @@ package hatest
 
 import (
 	"strconv"
+	"strings"
 
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
@@ -56,6 +57,47 @@ func (s *simulation) damageWAL(i Incident, h *host) (undo func()) {
 		return h.Start
 	}
 	return func() {}
+}
+
+// scopes lists the valid second arguments of the incidents that can affect different parts of a host.
+var scopes = map[string][]string{"readonly-disk": {"all", "data", "state"}, "drop-large": {"wal", "store"}}
+
+// readOnlyDisk implements "readonly-disk NODE all|data|state". A running server crashes, because it
+// can no longer write WAL, and no server can be started or reconfigured.
+func (s *simulation) readOnlyDisk(i Incident, h *host) (undo func()) {
+	data, state := 1, 1
+	switch i.Args[1] {
+	case "data":
+		state = 0
+	case "state":
+		data = 0
+	}
+	if data > 0 {
+		_ = s.servers.cluster.KillBackend(h.name) // the server may not be running
+	}
+	h.readOnlyData, h.readOnlyState = h.readOnlyData+data, h.readOnlyState+state
+	return func() { h.readOnlyData, h.readOnlyState = h.readOnlyData-data, h.readOnlyState-state }
+}
+
+// writesToDisk reports whether a step of a server operation fails on a read-only disk.
+func writesToDisk(step string) bool {
+	return !strings.HasPrefix(step, "stop/") && step != "start/kill"
+}
+
+// dropLarge implements "drop-large NODE wal|store". The host's links lose large packets, so its
+// server can neither send nor receive WAL. With "store", its agent cannot read the records either,
+// although it can still renew its session.
+func (s *simulation) dropLarge(i Incident, h *host) (undo func()) {
+	s.servers.narrow[h.name]++
+	restore := func() {}
+	if i.Args[1] == "store" {
+		restore = h.DropLists()
+	}
+	return func() {
+		s.servers.touch()
+		s.servers.narrow[h.name]--
+		restore()
+	}
 }
 
 func (s *simulation) holdReplay(h *host) (undo func()) {

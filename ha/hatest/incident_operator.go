@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/test/simworld"
@@ -43,6 +44,15 @@ func cancelSwitchover(ctx context.Context, _ *simulation, d *console, _ []string
 
 func requestFailover(ctx context.Context, s *simulation, d *console, args []string) error {
 	return d.failover(ctx, successor(args[0]), args[1] == "lossy", s.isOff)
+}
+
+func deposeLeader(ctx context.Context, _ *simulation, d *console, _ []string) error {
+	req := admin.FailoverRequest{By: d.agent.Name, Depose: true}
+	shown, err := d.cmd.PreviewFailover(ctx, req)
+	if err == nil && shown.Deposes != "" {
+		_, err = d.cmd.OpenElection(ctx, shown, req.By)
+	}
+	return err
 }
 
 func rebuilds(ctx context.Context, s *simulation, d *console, _ []string) error {

@@ -118,6 +118,7 @@ func init() { //nolint:gochecknoinits // avoids an initialization cycle
 		"peers-cut":    {args: 1, impact: unimpaired, begin: genericFault},
 		"clients-cut":  {args: 1, impact: unimpaired, begin: onHost((*simulation).cutClients)},
 		"postgres-cut": {args: 1, impact: unimpaired, begin: func(s *simulation, _ Incident, h *host) func() { return s.servers.cut(h.name) }},
+		"drop-large":   {args: 2, impact: unimpaired, begin: (*simulation).dropLarge},
 		"disconnect":   {args: 1, lasts: untracked, impact: unimpaired, begin: onHost((*simulation).disconnect)},
 
 		// Faults in the store and in the agents' connections to it.
@@ -162,22 +163,24 @@ func init() { //nolint:gochecknoinits // avoids an initialization cycle
 		"forget":          {args: 1, lasts: momentary, impact: unimpaired, begin: onServer((*pgtest.Cluster).ForgetConnections, nil)},
 
 		// Disks.
-		"lose-disk":    {args: 1, begin: func(s *simulation, _ Incident, h *host) func() { return s.loseDisk(h, true) }},
-		"lose-state":   {args: 1, begin: onHost((*simulation).loseState)},
-		"set-back":     {args: 1, begin: func(s *simulation, _ Incident, h *host) func() { return s.loseTail(h, "all") }},
-		"lose-tail":    {args: 2, begin: func(s *simulation, i Incident, h *host) func() { return s.loseTail(h, i.Args[1]) }},
-		"damage-wal":   {args: 3, begin: (*simulation).damageWAL},
-		"lose-history": {args: 1, lasts: momentary, impact: unimpaired, begin: onHost((*simulation).loseHistory)},
-		"damage":       {args: 1, lasts: momentary, impact: unimpaired, begin: onHost((*simulation).damage)},
-		"recycle":      {args: 1, lasts: momentary, impact: unimpaired, begin: onHost((*simulation).recycle)},
-		"fill-disk":    {args: 1, impact: unimpaired, begin: onServer((*pgtest.Cluster).FillDisk, (*pgtest.Cluster).FreeDisk)},
-		"slow-disk":    {args: 2, begin: genericFault},
+		"lose-disk":     {args: 1, begin: func(s *simulation, _ Incident, h *host) func() { return s.loseDisk(h, true) }},
+		"lose-state":    {args: 1, begin: onHost((*simulation).loseState)},
+		"set-back":      {args: 1, begin: func(s *simulation, _ Incident, h *host) func() { return s.loseTail(h, "all") }},
+		"lose-tail":     {args: 2, begin: func(s *simulation, i Incident, h *host) func() { return s.loseTail(h, i.Args[1]) }},
+		"damage-wal":    {args: 3, begin: (*simulation).damageWAL},
+		"lose-history":  {args: 1, lasts: momentary, impact: unimpaired, begin: onHost((*simulation).loseHistory)},
+		"damage":        {args: 1, lasts: momentary, impact: unimpaired, begin: onHost((*simulation).damage)},
+		"recycle":       {args: 1, lasts: momentary, impact: unimpaired, begin: onHost((*simulation).recycle)},
+		"fill-disk":     {args: 1, impact: unimpaired, begin: onServer((*pgtest.Cluster).FillDisk, (*pgtest.Cluster).FreeDisk)},
+		"readonly-disk": {args: 2, begin: (*simulation).readOnlyDisk},
+		"slow-disk":     {args: 2, begin: genericFault},
 
 		// Operator actions. The arguments of "schedule" are the target, the delay and the
 		// tolerance. The second argument of "failover" is "lossy" if the operator permits data
 		// loss, and otherwise "safe".
 		"switchover":        {args: 1, words: true, manual: true, begin: byOperator(requestSwitchover)},
 		"schedule":          {args: 3, words: true, manual: true, begin: byOperator(scheduleSwitchover)},
+		"depose":            {manual: true, begin: byOperator(deposeLeader)},
 		"cancel-switchover": {manual: true, begin: byOperator(cancelSwitchover)},
 		"failover":          {args: 2, words: true, manual: true, begin: byOperator(requestFailover)},
 		"garbage":           {args: 1, words: true, manual: true, begin: byOperator(writeGarbage)},

@@ -16,6 +16,11 @@ type progress struct {
 	active  []*Incident   // incidents that have not ended, with their targets resolved
 	since   time.Duration // start of the period in which the faults are unchanged and some nodes could serve
 	checked time.Duration
+	// healthy is true if the cluster has had no problem and no fault for a TTL. single
+	// is true while the only fault is one that hit such a cluster.
+	healthy, single bool
+	troubled        time.Duration // when the cluster last had a problem or a fault
+	polled          time.Duration
 }
 
 // progressBound returns how long the cluster may take to resume writes under an unchanging set of
@@ -25,11 +30,23 @@ func (p Plan) progressBound() time.Duration {
 	return time.Duration(float64(3*t.TTL+3*t.ElectionTimeout+t.RemovalDelay+3*p.Retry) * (1 + p.SlowDown/10))
 }
 
+// promptBound returns how long one fault may interrupt the writes of a healthy cluster, as stated in
+// docs/failover.md. The rest allows for a standby's retry interval, for slow servers, and for the
+// model's rare delays.
+func (p Plan) promptBound() time.Duration {
+	t := p.slowest()
+	return time.Duration(float64(t.TTL+t.ElectionTimeout+p.Retry)*(1+p.SlowDown/10)) + 3*time.Second
+}
+
 // trackIncident records an incident as active. It returns a wrapper around the undo function that
 // also records the end of the incident.
 func (s *simulation) trackIncident(i Incident, undo func()) func() {
 	p := &s.progress
-	p.since = s.world.Now()
+	if i.Verb == "load" { // not a fault
+		s.restartTenure()
+		return undo
+	}
+	p.since, p.single, p.healthy, p.troubled = s.world.Now(), p.healthy, false, s.world.Now()
 	if s.mayUnseat(i) {
 		s.restartTenure()
 	}
@@ -40,7 +57,7 @@ func (s *simulation) trackIncident(i Incident, undo func()) func() {
 	s.trackTenure()
 	return func() {
 		p.active = slices.DeleteFunc(p.active, func(other *Incident) bool { return other == &i })
-		p.since = s.world.Now()
+		p.since, p.single, p.troubled = s.world.Now(), false, s.world.Now()
 		undo()
 		s.trackTenure()
 	}
@@ -50,25 +67,51 @@ func (s *simulation) trackIncident(i Incident, undo func()) func() {
 // and only while no commit is acknowledged.
 func (s *simulation) checkProgress() {
 	p, now := &s.progress, s.world.Now()
+	s.trackHealth()
 	if s.Healed || now-max(p.checked, s.oracle.lastAck) < time.Second {
 		return
 	}
 	p.checked = now
-	able := s.ableNodes()
+	able, bound := s.ableNodes(), s.plan.progressBound()
+	if p.single {
+		bound = s.plan.promptBound()
+		if slices.ContainsFunc(p.active, func(i *Incident) bool { return i.Verb == "drop-large" && i.Args[1] == "store" }) {
+			bound += s.plan.Timing.TTL
+		}
+	}
 	if able == nil {
 		p.since = now
-	} else if idle := now - max(p.since, s.oracle.lastAck); idle > s.plan.progressBound() {
+	} else if idle := now - max(p.since, s.oracle.lastAck); idle > bound {
 		s.violatef(ruleProgress, "%v could have served for %s: %s", able, idle.Round(time.Second), s.healthProblem())
 	}
+}
+
+// trackHealth determines once per second whether a fault would hit a healthy cluster.
+func (s *simulation) trackHealth() {
+	p, now := &s.progress, s.world.Now()
+	if now-p.polled < time.Second {
+		return
+	}
+	p.polled = now
+	if len(p.active) > 0 || !s.plan.hasReliableLeases() || s.healthProblem() != "" {
+		p.troubled = now
+	}
+	if p.healthy = now-p.troubled >= s.plan.Timing.TTL; p.healthy {
+		p.single = false
+	}
+}
+
+// instantaneous lists the incidents that remain active until the end of a plan, but whose effect is
+// either over at once or is checked directly.
+var instantaneous = []string{
+	"wall", "kill-guard", "forget", "recycle", "empty-setting", "lose-history", "damage",
+	"dcs-untrue", "dcs-wipe", "dcs-restore", "dcs-relapse", "dcs-kill-member", "dcs-freeze-member",
 }
 
 // ableNodes returns healthy, mutually connected nodes that can elect a primary and commit, or nil.
 func (s *simulation) ableNodes() []string {
 	if s.staleStore || s.records.Maintenance.On() || s.plan.Interval > 0 {
 		return nil
-	}
-	if s.historyLostByLeader() != 0 && len(s.core())-1-len(s.notStreaming()) < s.records.Quorum.Value.K {
-		return nil // commits wait for an operator; see docs/disks.md
 	}
 	var healthy []string
 	preserved := s.preservedNodes() // they wait for an operator by design
@@ -80,11 +123,15 @@ func (s *simulation) ableNodes() []string {
 	for _, i := range s.progress.active {
 		switch h := s.hostOf(*i); {
 		case i.Verb == "cut", i.Verb == "part", i.Verb == "ring": // see linked
+		case slices.Contains(instantaneous, i.Verb):
 		case h == nil, i.Verb == "clients-cut": // the store is affected, or only clients can notice
 			return nil
 		default:
 			healthy = slices.DeleteFunc(healthy, func(name string) bool { return name == h.name })
 		}
+	}
+	if s.historyLostByLeader() != 0 { // no other node can start to stream from it
+		healthy = slices.DeleteFunc(healthy, func(name string) bool { return name == s.leader() })
 	}
 	for subset := 1; subset < 1<<len(healthy); subset++ {
 		var nodes []string

@@ -36,6 +36,8 @@ func (s *simulation) mayUnseat(i Incident) bool {
 	switch i.Verb {
 	case "cut", "part":
 		return slices.Contains(i.Args, storeHost) && slices.Contains(i.Args, s.leader())
+	case "drop-large":
+		return i.Args[0] == s.leader() && i.Args[1] == "store"
 	case "postgres-cut", "peers-cut", "clients-cut", "replicatefrom":
 		return false
 	case "crash", "isolate", "dcs-cut", "kill-server", "kill-agent", "pause-host", "freeze", "slow-disk":

@@ -328,6 +328,9 @@ func parseIncident(line string) (Incident, error) {
 	if i.Verb == "wrong-store" && !slices.Contains(foreignKinds, i.Args[1]) {
 		return i, fmt.Errorf("unknown kind of cluster %q: expected one of %q", i.Args[1], foreignKinds)
 	}
+	if choices := scopes[i.Verb]; choices != nil && !slices.Contains(choices, i.Args[1]) {
+		return i, fmt.Errorf("invalid argument %q: expected one of %q", i.Args[1], choices)
+	}
 	if i.Verb == "damage-wal" {
 		if _, err := strconv.ParseUint(i.Args[1], 10, 40); err != nil || i.Args[2] != "server" && i.Args[2] != "agent" {
 			return i, fmt.Errorf("invalid arguments %q: expected a node, a number of bytes, and \"server\" or \"agent\"", i.Args)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/pghad/pghad/internal/test/simworld"
@@ -29,6 +30,7 @@ type servers struct {
 	retry   time.Duration        // wal_retrieve_retry_interval
 	timeout time.Duration        // wal_sender_timeout and wal_receiver_timeout
 	cutOff  map[string]int       // hosts whose server is disconnected from the network
+	narrow  map[string]int       // hosts whose links lose large packets
 	lazy    float64              // fraction of events with a long delay
 }
 
@@ -77,13 +79,14 @@ func waiting(plans []*pending, e pgtest.Event) *pending {
 
 // newServers puts a PostgreSQL server on each host.
 func newServers(w *world, cfg pgtest.Config, retry time.Duration) (*servers, error) {
-	s := &servers{world: w, retry: cmp.Or(retry, time.Second), timeout: cmp.Or(w.cfg.streamTimeout, defaultStreamTimeout), lazy: 0.005, cutOff: map[string]int{}}
+	s := &servers{world: w, retry: cmp.Or(retry, time.Second), timeout: cmp.Or(w.cfg.streamTimeout, defaultStreamTimeout), lazy: 0.005, cutOff: map[string]int{}, narrow: map[string]int{}}
 	for _, h := range w.withServers() {
 		cfg.Nodes = append(cfg.Nodes, pgtest.Node{Name: h.name})
 	}
 	cfg.Reachable = func(from, to string) bool {
 		return w.Reachable(from, to) && (len(s.cutOff) == 0 || from == to || s.cutOff[from]+s.cutOff[to] == 0)
 	}
+	cfg.DropsLarge = func(from, to string) bool { return s.narrow[from]+s.narrow[to] > 0 }
 	cfg.Now = func() time.Time { return simworld.Epoch.Add(w.Now()) }
 	cluster, err := pgtest.New(cfg)
 	if err != nil {
@@ -119,13 +122,14 @@ func (s *servers) controller(a *agent, name string) *controller {
 // controller wraps the model's controller and differs from it in five ways:
 //
 //   - Status can hang.
-//   - A paused host does not answer Ping.
+//   - A paused host answers neither Ping nor TestTransfer.
 //   - CheckStream misses problems during the incident "fail NODE stream/check".
 //   - Stop first yields to the scheduler. It aborts all other operations, so it must wait until the
 //     agent's other goroutines are blocked. Otherwise the run would depend on goroutine order when
 //     one event, such as a lease expiry, wakes several of them.
-//   - Ping first waits for its turn. An agent pings several hosts concurrently, and the operation
-//     has the same name for every host, so the order of the calls determines their latencies.
+//   - Ping and TestTransfer first wait for their turn. An agent probes several hosts concurrently,
+//     and the operation has the same name for every host, so the order of the calls determines
+//     their latencies.
 type controller struct {
 	*pgtest.Controller
 	agent *agent
@@ -150,20 +154,29 @@ func (c *controller) Status(ctx context.Context) (pg.Status, error) {
 
 // Ping implements ha.Pinger.
 func (c *controller) Ping(ctx context.Context, up pg.Upstream) error {
-	c.agent.AwaitTurn("ping", up.Host)
+	return c.probe(ctx, "ping", up, c.Controller.Ping)
+}
+
+// TestTransfer implements ha.TransferTester.
+func (c *controller) TestTransfer(ctx context.Context, up pg.Upstream) error {
+	return c.probe(ctx, "transfer", up, c.Controller.TestTransfer)
+}
+
+func (c *controller) probe(ctx context.Context, name string, up pg.Upstream, check func(context.Context, pg.Upstream) error) error {
+	c.agent.AwaitTurn(name, up.Host)
 	if h := c.agent.world.host(up.Host); h != nil && h.Halted {
 		<-ctx.Done()
-		return fmt.Errorf("ping %s: %w", up.Host, context.Cause(ctx))
+		return fmt.Errorf("%s %s: %w", name, up.Host, context.Cause(ctx))
 	}
 	if to := c.agent.world.host(up.Host); to != nil {
 		const roundTrips = 3 // to open a connection
 		if delay := roundTrips * (c.agent.host.Slowness() + to.Slowness()); delay > 0 {
-			if err := c.agent.Effect(ctx, "ping "+up.Host, func() time.Duration { return delay }, func() error { return nil }); err != nil {
+			if err := c.agent.Effect(ctx, name+" "+up.Host, func() time.Duration { return delay }, func() error { return nil }); err != nil {
 				return err
 			}
 		}
 	}
-	return c.Controller.Ping(ctx, up)
+	return check(ctx, up)
 }
 
 // CheckStream implements ha.StreamChecker.
@@ -320,6 +333,9 @@ func (r *runner) Effect(ctx context.Context, name string) error {
 			return nil
 		}
 		r.servers.touch()
+		if r.host.readOnlyData > 0 && writesToDisk(name) {
+			return fmt.Errorf("%s on %s: %w", name, r.host.name, syscall.EROFS)
+		}
 		if err := r.host.failure(name); err != nil {
 			return err
 		}

@@ -242,7 +242,9 @@ type host struct {
 	clockOKAt    time.Duration
 	revokedUntil time.Duration // until then, the host may not know that the store revoked its locks
 	failing      []string      // name prefixes of server operations that fail; see host.failure
-	hanging      []hang        // server operations that hang
+	// The numbers of "readonly-disk" incidents that affect the data and the agent's state.
+	readOnlyData, readOnlyState int
+	hanging                     []hang // server operations that hang
 	// maintenanceLost is true if the host was in maintenance mode when the store was replaced, and
 	// its guard has had no ordinary deadline since.
 	maintenanceLost bool

@@ -51,6 +51,7 @@ type Host struct {
 	// While unwritable is positive, the agents' writes to the store are dropped. While muted is
 	// positive, their watch updates are withheld.
 	unwritable, muted int
+	unlistable        int // see DropLists
 	falseFailures     int // number of upcoming writes that are applied but reported as failed
 }
 

@@ -37,6 +37,17 @@ func (h *Host) delayWatches() (undo func()) {
 	}
 }
 
+// DropLists keeps the host's agent from listing and watching keys, whose replies are large. Its
+// other calls still succeed.
+func (h *Host) DropLists() (undo func()) {
+	h.unlistable++
+	deliver := h.delayWatches()
+	return func() {
+		h.unlistable--
+		deliver()
+	}
+}
+
 // reset resets the connection between the host's agent and the store. Calls in progress fail
 // immediately and receive no reply.
 func (h *Host) reset() (undo func()) {

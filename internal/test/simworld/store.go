@@ -116,7 +116,7 @@ func (c *storeCall) send(t *Task, id ID) {
 // arrive runs at the time when the request is due at the store.
 func (c *storeCall) arrive() {
 	w := c.world()
-	if c.write && c.store.agent.Host.unwritable > 0 {
+	if h := c.store.agent.Host; c.write && h.unwritable > 0 || c.kind == "list" && h.unlistable > 0 {
 		return
 	}
 	if !w.storeReachable(c.from(), StoreHost) || (!c.retried && w.Network.Of("lost request", c.id).Chance(w.cfg.Network.Loss)) {
