@@ -35,7 +35,7 @@ type env struct {
 	doubts     localstate.Doubts
 	settings   Settings  // currently in effect; see applySettings
 	watchdog   *watchdog // lets other goroutines detect a hung loop
-	isolatedAt time.Time // when this node last resigned because no member could reach it, or was deposed
+	isolatedAt time.Time // when this node last gave up the leadership because it could not commit
 	why        string    // what the active role is waiting for in this reconcile step
 	idle       bool      // the active role had nothing to do or wait for in this step
 	unsaved    string    // the last logged error from saving the local state

@@ -333,7 +333,8 @@ func (n *Node) housekeep(ctx context.Context, plan role.Plan, v observation) (ag
 	}
 	n.drop(ctx, &n.duplicate.notice)
 	// A node that cannot save its state still reports that, or its record would show it as healthy.
-	if v.storeErr != nil && !errors.Is(v.storeErr, localstate.ErrNotSaved) {
+	// It cannot tell whether it is a duplicate, so it only updates a record that it already owns.
+	if v.storeErr != nil && (!errors.Is(v.storeErr, localstate.ErrNotSaved) || !n.publisher.ownsRecord(v.records)) {
 		return false
 	}
 	n.drop(ctx, &n.publisher.stray)

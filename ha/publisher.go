@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/lock"
@@ -70,6 +71,12 @@ func (p *publisher) openSession(ctx context.Context) error {
 	_, err := p.locker.Session(ctx)
 	p.noteDenied(err)
 	return err
+}
+
+// ownsRecord reports whether members/<host> belongs to this agent's session.
+func (p *publisher) ownsRecord(records record.Cluster) bool {
+	session := leasing.LockerOf(p.locker).InForce()
+	return slices.ContainsFunc(records.Members, func(h record.Host) bool { return h.Name == p.cfg.Name && h.Session == session })
 }
 
 // publishMember writes members/<host> if an update is due.

@@ -7,19 +7,21 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/election"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/clusterstate"
 )
 
 // previewDeposition completes the preview of a failover that replaces a running leader.
 func previewDeposition(p FailoverPreview, req FailoverRequest) (FailoverPreview, error) {
 	leader := p.now.Leader.Holder
 	switch {
-	case req.Candidate == leader:
-		return p, fmt.Errorf("failover %w: %s is already the leader", ErrRefused, leader)
+	case req.Candidate != "":
+		return p, fmt.Errorf("failover %w: the election that follows chooses the successor of %s; do not name a candidate", ErrRefused, leader)
 	case len(p.Recorded.Members) == 0:
 		return p, fmt.Errorf("failover %w: %s is the only recorded node, so no other node could be elected", ErrRefused, leader)
-	// The former primary abstains, and with k = 0 no other node is known to have every commit.
-	case p.Recorded.K == 0 && !req.AllowLoss:
-		return p, fmt.Errorf("failover %w: commits on %s do not wait for a standby and may be lost; use a switchover, or allow data loss", ErrRefused, leader)
+	// The former primary abstains, so the other votes alone must cover every commit.
+	case !clusterstate.CanElectWithoutPrimary(p.now) && !req.AllowLoss:
+		return p, fmt.Errorf("failover %w: the other running nodes cannot elect a primary that is sure to have every commit of %s (commits wait for %s); "+
+			"start the missing nodes, use a switchover, or allow data loss", ErrRefused, leader, clusterstate.WaitsFor(p.Recorded))
 	}
 	p.Open, p.Deposes, p.Undecided = false, leader, errors.New(leader+" is still the leader")
 	return p, nil

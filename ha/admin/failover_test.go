@@ -118,7 +118,10 @@ func TestDepose(t *testing.T) {
 		d := newFakeCluster(t)
 		o, _ := d.operator("o")
 		leader := d.records().Leader.Holder
-		for _, refused := range []admin.FailoverRequest{{}, {Depose: true, Candidate: leader}} {
+		for _, m := range d.records().Quorum.Value.Members {
+			d.put(map[string]any{d.keys.Alive(m.Node): m.Node, d.keys.Member(m.Node): record.Member{Format: 1, Incarnation: m.Incarnation}})
+		}
+		for _, refused := range []admin.FailoverRequest{{}, {Depose: true, Candidate: "b"}} {
 			_, err := o.PreviewFailover(t.Context(), refused)
 			require.ErrorIs(t, err, admin.ErrRefused)
 		}

@@ -1,6 +1,7 @@
 package clusterstate
 
 import (
+	"slices"
 	"time"
 
 	"github.com/pghad/pghad/ha/election"
@@ -112,4 +113,16 @@ func WithWinner(now record.Cluster, plan election.Plan) record.FailoverState {
 func Deposed(now record.Cluster) bool {
 	state := now.Failover.Value
 	return state.Phase == record.PhaseFencing && state.Cause == string(election.CodeDeposed)
+}
+
+// CanElectWithoutPrimary reports whether the recorded members with running servers have enough votes
+// for an election, and one of them may win it.
+func CanElectWithoutPrimary(now record.Cluster) bool {
+	voters, eligible := 0, false
+	for _, m := range now.Quorum.Value.Members {
+		if node, there := now.Member(m.Node); there && node.Incarnation == m.Incarnation && node.Floor == nil && slices.Contains(now.Alive, m.Node) {
+			voters, eligible = voters+1, eligible || !node.NoFailover
+		}
+	}
+	return eligible && voters >= now.Quorum.Value.R()
 }

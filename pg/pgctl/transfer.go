@@ -5,23 +5,25 @@ import (
 	"fmt"
 
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/client"
 )
 
 var _ pg.TransferTester = (*Controller)(nil)
 
-// transferQuery returns enough data to fill the largest packets, including jumbo frames.
-const transferQuery = "SELECT repeat('x', 16384)"
-
-// TestTransfer implements pg.TransferTester.
+// TestTransfer implements pg.TransferTester. It does not stream WAL, because the server would list
+// the connection as a standby. The output of SHOW ALL is large enough to fill even jumbo frames.
 func (c *Controller) TestTransfer(ctx context.Context, up pg.Upstream) error {
-	s, remote, err := c.peers.openReplication(ctx, up)
-	if err == nil {
-		defer s.Close()
-		_, err = fetchHistory(ctx, s, up.Address(), remote.Lineage.Timeline)
-	}
-	if err == nil {
-		_, err = s.Row(ctx, transferQuery)
-	}
+	err := c.peers.tryAccess(ctx, up, "true", func(ctx context.Context, s *client.Session) error {
+		var remote pg.Remote
+		if err := identifySystem(ctx, s, &remote); err != nil {
+			return err
+		}
+		if _, err := fetchHistory(ctx, s, up.Address(), remote.Lineage.Timeline); err != nil {
+			return err
+		}
+		_, err := s.Rows(ctx, "SHOW ALL")
+		return err
+	})
 	if err != nil {
 		return fmt.Errorf("could not transfer data from %s: %w", up.Address(), err)
 	}

@@ -12,7 +12,7 @@ type Leaderless struct {
 	Replica
 
 	LeaderSuspected bool             // a suspected leader still holds the lock, and this node may help depose it
-	WasIsolated     bool             // this node recently resigned because no member could reach it
+	WasIsolated     bool             // this node recently gave up the leadership because it could not commit
 	Promised        time.Duration    // remaining time of the node's promise not to vote
 	Data            bool             // the node has data, possibly incomplete
 	Aside           rejoin.AsideView // as in View

@@ -61,6 +61,8 @@ type View struct {
 	Primary  string // the recorded primary
 	Recorded bool   // the recorded primary is this incarnation
 	Deposed  bool   // an operator has deposed this leader
+	// OthersCanElect is true if enough members are running to elect one of them without this node.
+	OthersCanElect bool
 
 	// The recorded quorum.
 	Quorum  quorum.Config
@@ -184,12 +186,12 @@ func (s *State) Step(v View) Plan {
 
 func (s *State) decide(v View) Plan {
 	switch {
+	case v.Deposed:
+		return Plan{Action: Concede, Why: "an operator has deposed this primary"}
 	case v.Suspended && v.StoreErr == "" && !v.Same:
 		return Plan{Action: Concede, Why: "the leader lock was lost while PostgreSQL was suspended"}
 	case v.Suspended:
 		return Plan{Action: Watch, Why: "PostgreSQL is suspended until the standbys or the store confirm that it is still the primary"}
-	case v.Deposed:
-		return Plan{Action: Concede, Why: "an operator has deposed this primary"}
 	case v.Vanished:
 		return Plan{Action: ReleaseLease}
 	case v.StoreErr != "":

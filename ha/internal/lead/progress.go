@@ -24,15 +24,14 @@ type blockage struct {
 
 // requireProgress replaces a plan with a resignation if the leader has been at the same stage for a
 // TTL without accepting writes. The cause does not matter: any action can keep failing, for example
-// on a read-only disk, while the lock is still being renewed.
+// on a read-only disk, while the lock is still being renewed. A suspension and a crash recovery have
+// their own limits.
 func (s *State) requireProgress(v View, plan Plan) Plan {
 	server, b := v.Server, &s.blocked
 	switch {
 	case plan.Action == Resign, plan.Action == Concede, plan.Action == StepDown:
 		return plan
-	case v.Maintenance, v.Suspended, v.Recovery.Runs, // these have their own limits, or none
-		server.IsPrimary() && server.GateOpen,                                       // see tryWrite
-		server.IsPrimary() && (v.Switched || v.StoreErr != "") && s.closed(v) != "": // the members are late; see Replacement
+	case v.Maintenance, v.Suspended, v.Recovery.Runs, server.IsPrimary() && server.GateOpen, s.awaitsMembers(v):
 		*b = blockage{}
 		return plan
 	}
@@ -43,7 +42,17 @@ func (s *State) requireProgress(v View, plan Plan) Plan {
 		return plan
 	}
 	why := cmp.Or(plan.Why, fmt.Sprintf("the step %q has not succeeded", plan.Action))
-	return Plan{Action: Resign, Why: fmt.Sprintf("not accepting writes, and no progress for %s: %s", v.Timing.TTL, why)}
+	return Plan{
+		Action: Resign, Why: fmt.Sprintf("not accepting writes, and no progress for %s: %s", v.Timing.TTL, why),
+		Abstain: v.OthersCanElect, // its own vote would win, and it would be blocked again
+	}
+}
+
+// awaitsMembers reports whether only the members keep the primary from accepting connections.
+// Replacement then decides. They follow only after the switch point has been recorded.
+func (s *State) awaitsMembers(v View) bool {
+	unknown := v.StoreErr != "" && !v.Unsaved
+	return v.Server.IsPrimary() && (v.Switched || unknown) && s.closed(v) != ""
 }
 
 // MayRenew reports whether the leader may renew its lock. A leader whose commits are stalled and

@@ -83,6 +83,7 @@ func (d *Transfer) Watch(ctx context.Context) {
 // investigate tests the primary repeatedly until WAL arrives or the primary passes the test.
 func (d *Transfer) investigate(ctx context.Context) {
 	window := d.Timing.TTL / 2
+	timeout := max(window/2, d.Timing.Request) // one unlucky test must not fill the window
 	var failed outage
 	var since time.Time
 	for ctx.Err() == nil {
@@ -95,10 +96,10 @@ func (d *Transfer) investigate(ctx context.Context) {
 		if !starved {
 			return
 		}
-		// The replicas get half as much time as the primary, so that links that are equally slow
-		// never make one of them look better.
+		// The primary has a head start, so that links that are equally slow do not make a replica
+		// look better.
 		began := d.Clock.Now()
-		reached, ok := probe(ctx, d.Clock, d.Tester.TestTransfer, w, window, window/2)
+		reached, ok := probe(ctx, d.Clock, d.Tester.TestTransfer, w, timeout, timeout/2)
 		if ok {
 			d.conclude(since, Suspicion{})
 			_ = timectx.Sleep(ctx, d.Clock, window) // each test opens a connection

@@ -33,7 +33,7 @@ func TestTransferComparesThePrimaryWithItsPeers(t *testing.T) {
 	}{
 		"only the primary fails":     {links: links{"a": time.Hour}, want: Suspicion{Unreachable: 7, Reaches: []string{"b"}}},
 		"every link fails":           {links: links{"a": time.Hour, "b": time.Hour}, want: Suspicion{Unreachable: 7}},
-		"every link is equally slow": {links: links{"a": 6 * time.Second, "b": 6 * time.Second}, want: Suspicion{Unreachable: 7}},
+		"every link is equally slow": {links: links{"a": 3 * time.Second, "b": 3 * time.Second}, want: Suspicion{Unreachable: 7}},
 		"the fault is on this node":  {},
 		"WAL arrives":                {links: links{"a": time.Hour}, received: 1},
 	} {
@@ -53,7 +53,7 @@ func TestTransferComparesThePrimaryWithItsPeers(t *testing.T) {
 					d.SetTarget(watched, held)
 					time.Sleep(time.Second)
 					synctest.Wait()
-					if second < 7 { // three seconds without WAL, and a test of five
+					if second < 8 { // three seconds without WAL, and two tests
 						require.Zero(t, d.Suspicion(), "after %d s", second)
 					} else {
 						require.Equal(t, tc.want, d.Suspicion(), "after %d s", second)

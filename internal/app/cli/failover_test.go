@@ -34,7 +34,7 @@ func TestFailover(t *testing.T) {
 		t.Parallel()
 		got := newFakeCluster(t, server, "leads").run(t.Context(), "failover", "--yes")
 		require.Equal(t, 1, got.code)
-		require.Equal(t, "pghad: failover refused: a is the leader; use a switchover instead\n", got.err)
+		require.Contains(t, got.err, "--depose")
 	})
 	t.Run("data loss  not allowed", func(t *testing.T) {
 		t.Parallel()
