@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -71,6 +72,16 @@ func (i Info) Votes() bool { return !i.learner }
 
 // Responds reports whether the member is running and reachable.
 func (i Info) Responds() bool { return i.State != stateSilent && i.State != stateNotStarted }
+
+// listens reports whether a process accepts connections at the member's peer URL.
+func (i Info) listens(ctx context.Context) bool {
+	peer, err := url.Parse(i.URL)
+	if err != nil {
+		return false
+	}
+	conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", peer.Host)
+	return err == nil && conn.Close() == nil
+}
 
 // Address returns the host in the member's peer URL.
 func (i Info) Address() string {

@@ -193,7 +193,9 @@ func join(ctx context.Context, cfg *config.Config, settings *embed.Config) (why 
 	for _, m := range members {
 		switch {
 		case m.Node != cfg.Node && m.URL != url:
-		case m.Responds(): // The two would replace each other indefinitely.
+		// The two would replace each other indefinitely. A status request can time out on a busy host,
+		// whose kernel still accepts connections.
+		case m.Responds(), m.URL != url && m.listens(ctx):
 			return fmt.Sprintf("pghad to be stopped at %s, where node %s is still running", m.Address(), m.Node)
 		default:
 			if _, err := client.MemberRemove(requestCtx, m.id); err != nil {
