@@ -235,7 +235,9 @@ func FileFault(path string, err error) error {
 		return nil
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
 		return &pg.FaultError{Kind: pg.ErrDiskFull, Path: path, Err: err, Remedy: "free up space on the file system"}
-	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
+	case errors.Is(err, syscall.EROFS):
+		return &pg.FaultError{Kind: pg.ErrPermission, Path: path, Err: err, Remedy: "check the kernel log for disk errors, and mount the file system for writing"}
+	case errors.Is(err, fs.ErrPermission):
 		return &pg.FaultError{Kind: pg.ErrPermission, Path: path, Err: err, Remedy: "give this process's user read and write access"}
 	}
 	return err
