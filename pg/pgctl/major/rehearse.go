@@ -80,7 +80,8 @@ func (u *Upgrade) Rehearse(ctx context.Context, version int, parameters map[stri
 	}
 	began = time.Now()
 	if err := errors.Join(r.start(ctx, r.cfg.NewBin, r.cfg.NewDir), stopTools(ctx, r.cfg.NewDir)); err != nil {
-		return result, fmt.Errorf("could not start PostgreSQL %d on the upgraded copy: %w", version/10000, err)
+		return result, fmt.Errorf("could not start PostgreSQL %d on the upgraded copy: %w; check the configured parameters, and %s and %s in %s",
+			version/10000, err, conf.MainFile, conf.AutoFile, u.cfg.DataDir)
 	}
 	result.Restart = time.Since(began)
 	return result, nil

@@ -280,7 +280,7 @@ func (u *Upgrade) run(ctx context.Context, line func(string), more ...string) er
 	if _, failed := errors.AsType[*process.ToolError](err); !failed {
 		return err
 	}
-	failure := "pg_upgrade failed: " + failureOf(output)
+	failure := "pg_upgrade failed: " + withLoggedError(failureOf(output))
 	if u.cfg.LogDir == "" {
 		return errors.New(failure)
 	}
@@ -340,6 +340,18 @@ func failureOf(output string) string {
 		return process.LastLine(strings.ReplaceAll(output, "Failure, exiting", ""))
 	}
 	return strings.Join(parts, " ")
+}
+
+var consultedLog = regexp.MustCompile(`"(/[^"]*\.log)"`)
+
+// withLoggedError adds the error of the failed tool, for which pg_upgrade only refers to a log.
+func withLoggedError(failure string) string {
+	for _, match := range consultedLog.FindAllStringSubmatch(failure, -1) {
+		if text, err := host.ReadIfExists(match[1]); err == nil && text != "" {
+			return process.LastLine(text) + ". " + failure
+		}
+	}
+	return failure
 }
 
 // excerpt returns the beginning of a pg_upgrade report file as one line.

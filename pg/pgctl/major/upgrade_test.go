@@ -1,6 +1,8 @@
 package major
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -22,4 +24,11 @@ the probable cause of the failure.
 Failure, exiting
 `
 	require.Equal(t, `Consult the last few lines of "cause.log" for the probable cause of the failure.`, failureOf(output))
+}
+
+func TestFailureIncludesLoggedError(t *testing.T) {
+	t.Parallel()
+	log := filepath.Join(t.TempDir(), "dump.log")
+	require.NoError(t, os.WriteFile(log, []byte("pg_restore: creating\npg_restore: error: no such function\nCommand was: x\n"), 0o600))
+	require.Contains(t, withLoggedError(`Consult the last few lines of "`+log+`"`), "no such function")
 }
