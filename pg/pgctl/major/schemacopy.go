@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -210,20 +209,8 @@ func (c *schemaCopy) create(entry copyEntry) error {
 	return nil
 }
 
-// copyFile copies a file that may be changing. It skips the fsync, because the copy is temporary.
 func (c *schemaCopy) copyFile(name string) error {
-	source, err := os.Open(filepath.Join(c.cfg.DataDir, name)) //nolint:gosec // a file in the data directory
-	if err != nil {
-		return err
-	}
-	defer source.Close() //nolint:errcheck // read only
-	path := filepath.Join(c.dir, name)
-	target, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) //nolint:gosec // a file in the copy
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(target, source)
-	return errors.Join(err, target.Close(), c.user.Own(path))
+	return copyUnsynced(c.user, filepath.Join(c.dir, name), filepath.Join(c.cfg.DataDir, name))
 }
 
 // copyWAL copies the segments of the backup. The arguments are in PostgreSQL's text format.

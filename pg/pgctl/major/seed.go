@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -97,8 +98,14 @@ func Seed(dataDir, oldDir, userName string, ended pg.LSN) error {
 			return err
 		}
 		s.Files = append(s.Files, name)
-		return user.CopyFile(filepath.Join(dir, name), path)
+		return copyUnsynced(user, filepath.Join(dir, name), path)
 	})
+	// Clients are waiting, and syncing the files only now lets the file system combine the writes.
+	for _, name := range slices.Concat(s.Files, s.Dirs) {
+		if err == nil {
+			err = syncPath(filepath.Join(dir, name))
+		}
+	}
 	if err != nil {
 		return fmt.Errorf("could not save the files that replicas need: %w", err)
 	}
@@ -107,6 +114,29 @@ func Seed(dataDir, oldDir, userName string, ended pg.LSN) error {
 		return err
 	}
 	return user.WriteFile(filepath.Join(dir, seedList), text)
+}
+
+// copyUnsynced copies a file, which may be changing, to a new file without an fsync.
+func copyUnsynced(user host.User, to, from string) error {
+	source, err := os.Open(from) //nolint:gosec // a file in the data directory
+	if err != nil {
+		return err
+	}
+	defer source.Close()                                                     //nolint:errcheck // read only
+	target, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) //nolint:gosec // a file in a directory of the upgrade
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(target, source)
+	return errors.Join(err, target.Close(), user.Own(to))
+}
+
+func syncPath(path string) error {
+	file, err := os.Open(path) //nolint:gosec // a file in SeedDir
+	if err != nil {
+		return err
+	}
+	return errors.Join(file.Sync(), file.Close())
 }
 
 // usedSize returns the size of a relation file without the pages at its end that hold no data and
