@@ -37,6 +37,8 @@ type ClientConfig struct {
 	// Timeout limits a promise request or probe, unless its context expires earlier. The default is
 	// 5 seconds.
 	Timeout time.Duration
+	// DialTimeout limits a connection attempt, including the TLS handshake. The default is Timeout.
+	DialTimeout time.Duration
 
 	Clock clock.Clock // nil means the system clock
 }
@@ -62,6 +64,9 @@ var (
 func NewClient(cfg ClientConfig) *Client {
 	if cfg.Timeout <= 0 {
 		cfg.Timeout = defaultClientTimeout
+	}
+	if cfg.DialTimeout <= 0 {
+		cfg.DialTimeout = cfg.Timeout
 	}
 	if cfg.Clock == nil {
 		cfg.Clock = clock.New()
@@ -95,7 +100,7 @@ func (c *Client) Close() {
 // dialer returns a Dialer with its own timeout, because a connection attempt can outlive the
 // request that started it.
 func (c *Client) dialer() *net.Dialer {
-	return &net.Dialer{Timeout: c.cfg.Timeout, KeepAlive: keepAlive}
+	return &net.Dialer{Timeout: c.cfg.DialTimeout, KeepAlive: keepAlive}
 }
 
 // dialTLS opens a TLS connection with the current credentials.

@@ -38,12 +38,12 @@ func (k *Heartbeat) Enabled() bool { return k.Peers != nil && k.Timing.Promise()
 // its own. Wakeups are the main cost of an idle process.
 func (k *Heartbeat) Ask(ctx context.Context, run func(func())) {
 	for k.Enabled() && ctx.Err() == nil {
-		pause, timeout := k.Timing.AskEvery(), k.Timing.Silence
+		// The network may only be slow. A late response still extends the promise, whereas a timeout
+		// closes the connection, and opening another takes several round trips.
+		pause, timeout := k.Timing.AskEvery(), max(k.Timing.Silence, 2*k.Timing.Request)
 		left, reclaimDue := k.Lease.ReclaimDue()
-		if k.Lease.Suspended() {
-			timeout = max(timeout, k.Timing.Request) // the network may only be slow
-		} else if reclaimDue {
-			pause, timeout = pause/4, pause
+		if reclaimDue && !k.Lease.Suspended() {
+			pause /= 4
 		}
 		k.Lease.noteLatency()
 		if left <= pause {

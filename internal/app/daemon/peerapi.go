@@ -67,11 +67,12 @@ func openPeerAPI(ctx context.Context, cfg *config.Config, host string, logger *s
 	return &peerAPI{
 		credentials: credentials,
 		server:      server,
-		client:      api.NewClient(api.ClientConfig{Credentials: credentials, Timeout: cfg.Timing.Request}),
-		host:        hostOf(advertise),
-		url:         api.URL(advertise, credentials.Encrypted()),
-		feed:        api.NewFeed(),
-		logger:      logger,
+		// A request that has to connect first needs time for both, or no connection survives on a slow network.
+		client: api.NewClient(api.ClientConfig{Credentials: credentials, DialTimeout: cfg.Timing.Request, Timeout: 2 * cfg.Timing.Request}),
+		host:   hostOf(advertise),
+		url:    api.URL(advertise, credentials.Encrypted()),
+		feed:   api.NewFeed(),
+		logger: logger,
 	}, nil
 }
 
