@@ -170,6 +170,18 @@ func (d *data) padTruncatedWAL() error {
 	return nil
 }
 
+// completeFirstSegments repairs the WAL of a standby that was interrupted during a timeline switch.
+func (d *data) completeFirstSegments() error {
+	repaired, err := datadir.CompleteFirstSegments(d.cfg.DataDir)
+	for _, path := range repaired {
+		d.log.Warn("completed a partly received WAL file from its parent timeline", "path", path)
+	}
+	if err != nil {
+		return host.FileFault(d.dataPath("pg_wal"), err)
+	}
+	return nil
+}
+
 // placeSignal creates or removes standby.signal, and removes any recovery.signal.
 func (d *data) placeSignal(standby bool) error {
 	if err := d.cfg.account.RemoveDurably(d.dataPath("recovery.signal")); err != nil {

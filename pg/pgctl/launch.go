@@ -141,6 +141,9 @@ func (l *launcher) launch(ctx context.Context, edit func(*conf.State), warrant p
 	if err := l.data.padTruncatedWAL(); err != nil {
 		return err
 	}
+	if err := l.data.completeFirstSegments(); err != nil {
+		return err
+	}
 	if err := l.archiver.forbidArchiving(); err != nil {
 		return err
 	}
