@@ -69,7 +69,7 @@ func requestRepair(cfg *config.Config, lost []string) error {
 func recordRepair(ctx context.Context, cfg *config.Config, server *etcdserver.EtcdServer) error {
 	path := filepath.Join(cfg.DCS.Embedded.DataDir, repairMark)
 	if info, err := os.Stat(path); err != nil || info.Size() == 0 {
-		return nil //nolint:nilerr // nothing was declared
+		return nil // Nothing was declared.
 	}
 	var request repairRequest
 	data, err := os.ReadFile(path) //nolint:gosec // in the member's directory
