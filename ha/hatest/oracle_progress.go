@@ -24,7 +24,9 @@ type progress struct {
 }
 
 // progressBound returns how long the cluster may take to resume writes under an unchanging set of
-// faults. It allows for an expiring lease, a failed election and a re-clone.
+// faults that began in any state. It is the sum of the waits in docs/protocol.md that can follow each
+// other: a lease (TTL), a former primary's abstention (twice TTL + ElectionTimeout), an election, and
+// the removal of a member.
 func (p Plan) progressBound() time.Duration {
 	t := p.slowest()
 	return time.Duration(float64(3*t.TTL+3*t.ElectionTimeout+t.RemovalDelay+3*p.Retry) * (1 + p.SlowDown/10))
