@@ -31,7 +31,8 @@ func (s *State) requireProgress(v View, plan Plan) Plan {
 	switch {
 	case plan.Action == Resign, plan.Action == Concede, plan.Action == StepDown:
 		return plan
-	case v.Maintenance, v.Suspended, v.Recovery.Runs, server.IsPrimary() && server.GateOpen, s.awaitsMembers(v):
+	case v.Maintenance, v.Suspended, v.Recovery.Runs, server.IsPrimary() && server.GateOpen, s.awaitsMembers(v),
+		v.storeIsDown() && len(v.Quorum.Members) < v.Quorum.R(): // no election could succeed without this node
 		*b = blockage{}
 		return plan
 	}
@@ -51,13 +52,14 @@ func (s *State) requireProgress(v View, plan Plan) Plan {
 // awaitsMembers reports whether only the members keep the primary from accepting connections.
 // Replacement then decides. They follow only after the switch point has been recorded.
 func (s *State) awaitsMembers(v View) bool {
-	unknown := v.StoreErr != "" && !v.Unsaved
-	return v.Server.IsPrimary() && (v.Switched || unknown) && s.closed(v) != ""
+	return v.Server.IsPrimary() && (v.Switched || v.storeIsDown()) && s.closed(v) != ""
 }
+
+func (v View) storeIsDown() bool { return v.StoreErr != "" && !v.Unsaved }
 
 // MayRenew reports whether the leader may renew its lock. A leader whose commits are stalled and
 // that cannot read the store would never learn that another node can replace it. Without the lock,
 // it depends on the promises of the members, which then make that decision.
 func (s *State) MayRenew(v View) bool {
-	return v.StoreErr == "" || v.Unsaved || v.Maintenance || s.Stalled(v.Now) < v.Timing.TTL/2
+	return !v.storeIsDown() || v.Maintenance || s.Stalled(v.Now) < v.Timing.TTL/2
 }
