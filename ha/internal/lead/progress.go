@@ -32,7 +32,7 @@ func (s *State) requireProgress(v View, plan Plan) Plan {
 	case plan.Action == Resign, plan.Action == Concede, plan.Action == StepDown:
 		return plan
 	case v.Maintenance, v.Suspended, v.Recovery.Runs, server.IsPrimary() && server.GateOpen, s.awaitsMembers(v),
-		v.storeIsDown() && len(v.Quorum.Members) < v.Quorum.R(): // no election could succeed without this node
+		v.storeIsDown() && len(v.Quorum.Members) < max(v.Quorum.R(), v.Quorum.W()): // too few to take over
 		*b = blockage{}
 		return plan
 	}

@@ -89,7 +89,7 @@ func (d *Transfer) investigate(ctx context.Context) {
 	for ctx.Err() == nil {
 		d.mu.Lock()
 		w, starved := d.watched, d.isStarved()
-		if since != d.since {
+		if !since.Equal(d.since) {
 			failed, since = outage{term: w.Term}, d.since
 		}
 		d.mu.Unlock()
@@ -115,7 +115,7 @@ func (d *Transfer) investigate(ctx context.Context) {
 // time.
 func (d *Transfer) conclude(since time.Time, s Suspicion) {
 	d.mu.Lock()
-	changed := since == d.since && (s.Unreachable != d.suspicion.Unreachable || !slices.Equal(s.Reaches, d.suspicion.Reaches))
+	changed := since.Equal(d.since) && (s.Unreachable != d.suspicion.Unreachable || !slices.Equal(s.Reaches, d.suspicion.Reaches))
 	if changed {
 		d.suspicion = s
 	}
