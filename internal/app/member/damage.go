@@ -34,8 +34,8 @@ func countCrashes(ctx context.Context, cfg *config.Config, logger *slog.Logger) 
 	// etcd also crashes if it cannot write. Its data is then intact, and the other members will need
 	// it, because their disks tend to fill up at the same time.
 	if checkDisk(cfg.DCS.Embedded.DataDir) != nil {
-		_ = os.Remove(path) // fails on a read-only disk, where the count cannot grow either
-		return func() {}, nil
+		_ = os.Remove(path)   // fails on a read-only disk, where the count cannot grow either
+		return func() {}, nil //nolint:nilerr // the member may still be able to run
 	}
 	crashes, err := os.ReadFile(path) //nolint:gosec // in the configured directory
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
