@@ -22,6 +22,12 @@ import (
 	"github.com/pghad/pghad/internal/app/member"
 )
 
+// runsOnNodes reports whether etcd is the embedded one. A node without a member reaches it with
+// dcs.type etcd, and trusts the cluster's own CA for it.
+func runsOnNodes(cfg *config.Config) bool {
+	return cfg.DCS.Type == config.StoreEmbedded || cfg.DCS.TLS.CAFile != "" && cfg.DCS.TLS.CAFile == cfg.API.TLS.CAFile
+}
+
 // OpenStore creates a client for the configured store. It does not connect, so an unreachable store
 // is detected only by the first request. Errors are of type *config.Error. The caller must close
 // the store.
@@ -41,7 +47,7 @@ func OpenStore(ctx context.Context, cfg *config.Config, logger *slog.Logger) (dc
 		store, err = etcd.Open(ctx, etcd.Config{
 			Endpoints:       endpoints,
 			PreferFirst:     slices.Contains(endpoints, cfg.DCS.Embedded.Listen),
-			NoProxy:         true, // also for dcs.type etcd, which is how a node without a member uses the embedded etcd
+			NoProxy:         runsOnNodes(cfg),
 			TLS:             credentials.tls,
 			CurrentRoots:    credentials.roots,
 			Username:        cfg.DCS.Username,
