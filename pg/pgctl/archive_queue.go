@@ -97,12 +97,12 @@ func (q *archiveQueue) check(ctx context.Context, timeline pg.Timeline) (failure
 	inherited := func(name string) bool { return name < timeline.Hex() }
 	others := slices.DeleteFunc(waiting, func(name string) bool { return name == failed || !inherited(name) })
 	switch {
+	case !inherited(failed): // a readable copy does not show that the command has done all of its work
+		err = errDeclined
 	case q.cfg.Archive.RestoreCommand != "":
 		err = q.skipIdentical(ctx, failed, others)
-	case inherited(failed):
-		err = q.skipRefused(ctx, session, timeline, failed, others)
 	default:
-		err = errDeclined
+		err = q.skipRefused(ctx, session, timeline, failed, others)
 	}
 	switch {
 	case errors.Is(err, errArchiveDiffers):
@@ -146,26 +146,29 @@ func (q *archiveQueue) compare(ctx context.Context, name string) error {
 
 // skipRefused is the equivalent of skipIdentical for an archive that cannot be read. The command's
 // exit status does not distinguish an existing file from an outage, so the files are skipped only if
-// the archive accepts a new segment both just before and just after it has refused them.
+// they are refused in two successive passes, the second of which archives nothing, and the archive
+// accepts a new segment before and after each pass.
 func (q *archiveQueue) skipRefused(ctx context.Context, session *client.Session, timeline pg.Timeline, failed string, others []string) error {
-	if err := q.archiveNewSegment(ctx, session, timeline); err != nil {
-		return err
-	}
-	// PostgreSQL does not get past the failed file, so it cannot run the command for another file at
-	// the same time as this function. That ends if the failure was transient.
-	if err := q.archive(ctx, failed); !errors.Is(err, errDeclined) {
-		return err
-	}
-	refused := []string{failed}
-	for _, name := range others {
-		if err := q.archive(ctx, name); errors.Is(err, errDeclined) {
-			refused = append(refused, name)
-		} else if err != nil {
+	refused := append([]string{failed}, others...)
+	for pass, progressed := 0, false; ; pass++ {
+		if err := q.archiveNewSegment(ctx, session, timeline); err != nil {
 			return err
 		}
-	}
-	if err := q.archiveNewSegment(ctx, session, timeline); err != nil {
-		return err
+		if pass >= 2 && !progressed {
+			break
+		}
+		var again []string
+		for _, name := range refused {
+			switch err := q.archive(ctx, name); {
+			case errors.Is(err, errDeclined):
+				again = append(again, name)
+			// PostgreSQL does not get past the failed file, so it cannot run the command for another
+			// file at the same time as this function. That ends if the failure was transient.
+			case err != nil, name == failed:
+				return err
+			}
+		}
+		refused, progressed = again, len(again) < len(refused)
 	}
 	q.log.Warn("the archive command accepts new WAL but refuses files of the former primary; assuming that they are already archived",
 		"files", len(refused), "first", slices.Min(refused), "last", slices.Max(refused), "hint", "configure a restore command so that their content can be verified")

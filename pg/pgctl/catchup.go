@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -284,6 +285,13 @@ func (g *walGap) restore(ctx context.Context, name string) ([]byte, error) {
 		}
 	}
 	data, err := g.readArchive(ctx, name)
+	// The exit status does not distinguish a missing file from a dropped connection, and giving up
+	// costs a re-clone.
+	for _, pause := range []time.Duration{200 * time.Millisecond, time.Second} {
+		if errors.Is(err, errDeclined) && timectx.Sleep(ctx, g.clock, pause) == nil {
+			data, err = g.readArchive(ctx, name)
+		}
+	}
 	if size := g.upstream.geometry.Segment; err == nil && uint64(len(data)) != size {
 		return nil, g.archiveFault(fmt.Errorf("archived file %s has %d bytes instead of %d", name, len(data), size), foreignWALRemedy)
 	}
