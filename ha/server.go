@@ -213,7 +213,7 @@ type slotManager struct {
 func (k *slotManager) update(ctx context.Context, records record.Cluster, server pg.Status, upstream string) {
 	view := slots.View{
 		Now: k.cfg.Clock.Now(), Every: k.cfg.Timing.RenewEvery, Name: k.cfg.Name, Records: records, Server: server, Wanted: k.settings.Slots,
-		FollowsPrimary: upstream != "" && upstream == records.Leader.Holder,
+		FollowsPrimary: upstream != "" && upstream == records.Leader.Holder, Adopted: k.cfg.Existing,
 	}
 	k.consumers.update(ctx, view)
 	plan := k.state.Step(view)

@@ -27,6 +27,8 @@ type View struct {
 	Wanted  []pg.Slot // the configured permanent slots
 	// FollowsPrimary is true if the server streams directly from the cluster's primary.
 	FollowsPrimary bool
+	// Adopted is true if the node is configured to take over existing data.
+	Adopted bool
 }
 
 // State records the last successful update of the slots.
@@ -138,9 +140,10 @@ func (v View) permanentSlots() []pg.Slot {
 
 // formerSlots returns the slots that Patroni has left on a standby. Patroni 4 keeps a slot with the
 // name of each member on every server, and nothing advances those slots after a migration. A slot is
-// dropped only once its node is the leader or streams under pghad, which uses another slot.
+// dropped only once its node is the leader or streams under pghad, which uses another slot. On
+// data that pghad has created, a slot with such a name belongs to a user.
 func (v View) formerSlots() []pg.Slot {
-	if !v.Server.IsStandby() {
+	if !v.Adopted || !v.Server.IsStandby() {
 		return nil
 	}
 	var all []pg.Slot

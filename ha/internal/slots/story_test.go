@@ -74,6 +74,8 @@ func (s *story) execute(words []string) (string, error) {
 		for _, name := range words[1:] {
 			v.Server.Slots, v.Server.SlotsFrom[name] = append(v.Server.Slots, name), 0x100
 		}
+	case "adopted":
+		v.Adopted = true
 	case "leader":
 		v.Records.Leader.Holder = rest
 	case "streams": // NODE
