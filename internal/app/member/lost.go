@@ -160,6 +160,11 @@ func readExclusion(ctx context.Context, cfg *config.Config, client *clientv3.Cli
 	if err != nil || !slices.ContainsFunc(now.Repairs, excludes) {
 		return nil, err
 	}
+	// A node that has rejoined since is listed with its former address while it is moving to a new one.
+	_, lost := safeguard.DeclaredLost(cfg.Node, NodeState(cfg), now.Repairs)
+	if !lost && slices.ContainsFunc(members.Members, func(m *pb.Member) bool { return m.Name == cfg.Node }) {
+		return nil, nil
+	}
 	return now.Repairs, nil
 }
 
