@@ -144,6 +144,9 @@ type trial struct {
 
 // run returns the reason why a server with these settings would not start, or nil if it finds none.
 func (t trial) run(ctx context.Context, settings map[string]string) (*startFailure, error) {
+	if settings["ssl_passphrase_command"] != "" { // The command may need the real data directory, or prompt.
+		settings = overlay(settings, map[string]string{"ssl": "off"})
+	}
 	size, message, err := t.rehearse(ctx, settings)
 	if relativeTLSFile.MatchString(message) {
 		settings = overlay(settings, map[string]string{"ssl": "off"})
@@ -184,6 +187,7 @@ func (t trial) rehearse(ctx context.Context, settings map[string]string) (size i
 			return size, "", err
 		}
 	}
+	small["max_worker_processes"] = "0" // The worker of an extension could act on other systems.
 	output, message, err := t.postgres(ctx, small)
 	if strings.Contains(output, "startup process failure") { // The postmaster got as far as recovery.
 		message = ""

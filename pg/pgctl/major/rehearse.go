@@ -142,6 +142,9 @@ func (r *rehearsal) isolate(dir string, version int) error {
 	for _, setting := range noWorkers {
 		settings[setting.Name] = setting.Value
 	}
+	if version < 150000 { // Debian sets an absolute path, which the real server uses.
+		settings["stats_temp_directory"] = "pg_stat_tmp"
+	}
 	if version >= 170000 {
 		settings["event_triggers"], settings["synchronized_standby_slots"] = "off", ""
 	}
