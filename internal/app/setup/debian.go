@@ -82,26 +82,28 @@ func lastMatch(pattern *regexp.Regexp, path, fallback string) string {
 // units that it disabled. It changes nothing if that would affect a running server or a server on
 // another port.
 func (p Place) disableDebianServer(ctx context.Context, configDir, port string) (units []string, err error) {
-	enabled := func(unit string) bool {
+	is := func(want, unit string) bool {
 		var state bytes.Buffer // The exit status is also zero for units that are not started at boot.
-		return p.Run(ctx, false, &state, "systemctl", "is-enabled", unit) == nil && strings.TrimSpace(state.String()) == "enabled"
+		return p.Run(ctx, false, &state, "systemctl", "is-"+want, unit) == nil && strings.TrimSpace(state.String()) == want
 	}
 	// postgresql.service starts every server whose start mode is auto.
 	var conflicting, others []string
 	for _, server := range debianServers(configDir) {
 		auto := lastMatch(startMode, filepath.Join(configDir, server, "start.conf"), "auto") == "auto"
 		samePort := lastMatch(portSetting, filepath.Join(configDir, server, "postgresql.conf"), "5432") == port
+		// A running server that leaves the port free gets its own from another configuration file.
+		samePort = samePort && (!is("active", debianUnit(server)) || checkPortFree(ctx, port) != nil)
 		switch {
 		case auto && samePort:
 			conflicting = append(conflicting, server)
 		case auto:
 			others = append(others, server)
 		}
-		if samePort && enabled(debianUnit(server)) {
+		if samePort && is("enabled", debianUnit(server)) {
 			units = append(units, debianUnit(server))
 		}
 	}
-	if len(conflicting) > 0 && enabled("postgresql.service") {
+	if len(conflicting) > 0 && is("enabled", "postgresql.service") {
 		if len(others) > 0 {
 			return nil, fmt.Errorf("the stopped PostgreSQL server %s would take port %s at the next boot; change its port, or replace auto with manual in %s",
 				conflicting[0], port, filepath.Join(configDir, conflicting[0], "start.conf"))

@@ -78,12 +78,13 @@ func TestDisableDebianServer(t *testing.T) {
 cd "$(dirname "$0")"
 case $1 in
   is-enabled) grep -qxF "$2" enabled && echo enabled || echo indirect ;;
+  is-active) cat active ;;
   *) echo "$@" >>calls ;;
 esac
 `
 	const all, own = "postgresql.service", "postgresql@15-main.service"
 	for name, test := range map[string]struct {
-		enabled, mode            string
+		enabled, mode, active    string
 		otherPort, second, inUse bool
 		want                     string // the unit to disable
 		refused                  bool
@@ -94,6 +95,7 @@ esac
 		"manual":                    {enabled: all, mode: "manual"},
 		"manual, but unit enabled":  {enabled: own, mode: "manual", want: own},
 		"another port":              {enabled: all, otherPort: true},
+		"port set in another file":  {enabled: all, active: "active"},
 		"second server":             {enabled: all, second: true, refused: true},
 		"running with other socket": {enabled: all, inUse: true, refused: true},
 	} {
@@ -109,7 +111,7 @@ esac
 				require.NoError(t, listener.Close())
 			}
 			files := map[string]string{
-				"systemctl": systemctl, "enabled": test.enabled + "\n", "calls": "",
+				"systemctl": systemctl, "enabled": test.enabled + "\n", "active": test.active, "calls": "",
 				"15/main/start.conf": test.mode, "15/main/postgresql.conf": "port = " + port + "\t# comment\n#port = 1\n",
 			}
 			if test.otherPort {
