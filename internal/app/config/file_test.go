@@ -67,10 +67,10 @@ func TestScalarsInEverySavedForm(t *testing.T) {
 // TestLenientForms verifies forms that libyaml rejects but existing files may contain.
 func TestLenientForms(t *testing.T) {
 	t.Parallel()
-	cfg := load(t, minimal+"  listen: [::1, 127.0.0.1]\n  connect_address: 127.0.0.1\n  parameters: {work_mem:4MB, app.port: :8008}\n  hba:\n    -\tlocal\tall\tall\tpeer\n")
+	cfg := load(t, minimal+"  listen: [::1, 127.0.0.1]\n  connect_address: 127.0.0.1\n  parameters: {work_mem:4MB, app.port: :8008, app.text: 'a\tb,\tc'}\n  hba:\n    -\tlocal\tall\tall\tpeer\n")
 	require.Equal(t, []string{"::1", "127.0.0.1"}, cfg.Postgres.Listen)
-	require.Equal(t, map[string]string{"work_mem": "4MB", "app.port": ":8008"}, cfg.Postgres.Parameters)
-	require.Equal(t, []string{"local all all peer"}, cfg.Postgres.HBA)
+	require.Equal(t, map[string]string{"work_mem": "4MB", "app.port": ":8008", "app.text": "a\tb,\tc"}, cfg.Postgres.Parameters)
+	require.Equal(t, []string{"local\tall\tall\tpeer"}, cfg.Postgres.HBA)
 }
 
 // BenchmarkEdit performs the work of edit-config with a file, with flags and with a JSON patch. The

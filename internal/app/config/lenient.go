@@ -1,7 +1,6 @@
 package config
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"regexp"
@@ -13,15 +12,20 @@ import (
 	"github.com/goccy/go-yaml/token"
 )
 
-// lineContent matches a line without its indentation.
-var lineContent = regexp.MustCompile(`\S.*`)
+// innerTab matches a tab between two words of a value, where it cannot be YAML's white space.
+var innerTab = regexp.MustCompile(`([^\s:,\[{?-])\t(\t*(?:[^\s#,\]}:]|:\S))`)
+
+// hiddenTab replaces those tabs while the parser runs. It is a Unicode noncharacter.
+const hiddenTab = "\ufdd0"
 
 // parseLenient parses a document that parseStandard has rejected. Its parser accepts some forms that
 // existing files rely on, such as [::1] and {listen: :8008}, and reports the column of an error. It
-// is not the first choice because it needs quadratic time for a large map and deletes the tabs in a
-// value. Those tabs are replaced with spaces, so that the words stay apart.
+// is not the first choice because it needs quadratic time for a large map and deletes the tabs in an
+// unquoted value, so those are hidden from it.
 func parseLenient(name string, data []byte) (value, *Problem) {
-	data = lineContent.ReplaceAllFunc(data, func(line []byte) []byte { return bytes.ReplaceAll(line, []byte("\t"), []byte(" ")) })
+	for innerTab.Match(data) {
+		data = innerTab.ReplaceAll(data, []byte("${1}"+hiddenTab+"${2}"))
+	}
 	file, err := parser.ParseBytes(data, 0)
 	if err != nil {
 		return value{}, syntaxProblem(name, err)
@@ -88,6 +92,7 @@ func convert(name string, node ast.Node) (value, *Problem) {
 	default:
 		return value{}, &Problem{Where: v.at.String(), Sentence: fmt.Sprintf("the YAML feature %s is not supported; specify the value directly", node.Type())}
 	}
+	v.text = strings.ReplaceAll(v.text, hiddenTab, "\t")
 	return v, nil
 }
 
