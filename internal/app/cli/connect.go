@@ -71,9 +71,8 @@ of an open connection has lost power:
   jdbc          a JDBC URL with a socket timeout
   subscription  the CONNECTION string of a subscription to this cluster
 
-Without --driver, the string has only the settings that both libpq and pgx accept. A
-libpq client then detects a dead host within 30 seconds of sending a request, but a
-client that was already waiting for a result can hang.
+Without --driver, the string has only the settings that both libpq and pgx accept, and
+an open connection can hang for minutes or hours.
 
 If the nodes verify each other's certificates, the client is set up to do the same;
 copy the sslrootcert file to the client's host.
@@ -113,7 +112,7 @@ Otherwise the client supplies its own user, database and password.`,
 				}
 			}
 			if !known && a.terminal() {
-				note = "without --driver, a client that is waiting for a result can hang if its host loses power; for psql, add --driver libpq"
+				note = "without --driver, a connection can hang if its host loses power; for psql, add --driver libpq"
 			}
 			if note != "" {
 				a.sayf("note: %s", note)
@@ -254,11 +253,6 @@ func (s servers) parameters(escape func(string) string) []string {
 	timeout := strconv.Itoa(connectTimeout)
 	list := []string{"target_session_attrs=" + s.Session, "connect_timeout=" + timeout}
 	switch s.driver {
-	case "":
-		// This string must also work with pgx, which passes unknown parameters to the server. The
-		// server rejects libpq's keepalive parameters, but has a tcp_user_timeout of its own. The
-		// value is generous because it also ends a connection whose receiver stops reading.
-		list = append(list, "tcp_user_timeout=30000")
 	case driverLibpq:
 		// Keepalives cover a client that waits for a result, and the user timeout covers one whose
 		// request is unacknowledged. pgx would send these parameters to the server.

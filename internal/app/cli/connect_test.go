@@ -28,9 +28,9 @@ func TestChooseServers(t *testing.T) {
 		records.Members = append(records.Members, member)
 	}
 	for _, tt := range []struct{ node, session, want string }{
-		{"", "read-write", "host=10.0.0.2,10.0.0.1,10.0.0.3 port=5433,5432,5434 target_session_attrs=read-write connect_timeout=2 tcp_user_timeout=30000"},
-		{"", "standby", "host=10.0.0.3,10.0.0.1,10.0.0.2 port=5434,5432,5433 target_session_attrs=standby connect_timeout=2 tcp_user_timeout=30000"},
-		{"c", "read-write", "host=10.0.0.3 port=5434 target_session_attrs=any connect_timeout=2 tcp_user_timeout=30000"},
+		{"", "read-write", "host=10.0.0.2,10.0.0.1,10.0.0.3 port=5433,5432,5434 target_session_attrs=read-write connect_timeout=2"},
+		{"", "standby", "host=10.0.0.3,10.0.0.1,10.0.0.2 port=5434,5432,5433 target_session_attrs=standby connect_timeout=2"},
+		{"c", "read-write", "host=10.0.0.3 port=5434 target_session_attrs=any connect_timeout=2"},
 	} {
 		got, err := chooseServers(records, tt.node, tt.session)
 		require.NoError(t, err)
@@ -68,7 +68,7 @@ func TestDriverStrings(t *testing.T) {
 	require.NoError(t, os.WriteFile(first.PasswordFile, []byte("a&b+\n"), 0o600))
 	const plain = "postgresql://shop%3Aeu:a%26b%2B@h:1/shop%3Aeu?target_session_attrs=standby&connect_timeout=2"
 	for driver, want := range map[string]string{
-		"":                 plain + "&tcp_user_timeout=30000",
+		"":                 plain,
 		driverPgx:          plain,
 		driverSubscription: strings.TrimSuffix(plain, "&connect_timeout=2") + "&keepalives_idle=1&keepalives_interval=1&keepalives_count=3&tcp_user_timeout=3000",
 		driverLibpq:        plain + "&keepalives_idle=1&keepalives_interval=1&keepalives_count=4&tcp_user_timeout=5000",
@@ -138,7 +138,7 @@ func TestConnectionStrings(t *testing.T) {
 	found := servers{Hosts: []string{"10.0.0.1", "::1"}, Ports: []int{5432, 5433}, Session: "read-write"}
 	verified := found
 	verified.verify(config.Replication{SSLMode: "verify-full", SSLRootCert: ca})
-	require.Equal(t, "host=10.0.0.1,::1 port=5432,5433 target_session_attrs=read-write connect_timeout=2 tcp_user_timeout=30000 sslmode=verify-full sslrootcert='"+ca+"'", verified.dsn())
+	require.Equal(t, "host=10.0.0.1,::1 port=5432,5433 target_session_attrs=read-write connect_timeout=2 sslmode=verify-full sslrootcert='"+ca+"'", verified.dsn())
 	for _, nodes := range []config.Replication{{SSLMode: "verify-full", SSLRootCert: password}, {SSLMode: "prefer", SSLRootCert: ca}, {SSLMode: "require"}} {
 		before := found
 		before.verify(nodes)
@@ -147,10 +147,10 @@ func TestConnectionStrings(t *testing.T) {
 
 	plain, err := found.url(config.Initdb{})
 	require.NoError(t, err)
-	require.Equal(t, "postgresql://10.0.0.1:5432,[::1]:5433/?target_session_attrs=read-write&connect_timeout=2&tcp_user_timeout=30000", plain)
+	require.Equal(t, "postgresql://10.0.0.1:5432,[::1]:5433/?target_session_attrs=read-write&connect_timeout=2", plain)
 	full, err := found.url(config.Initdb{Database: "orders", Owner: "app", PasswordFile: password})
 	require.NoError(t, err)
-	require.Equal(t, "postgresql://app:a%20b%2Fc%40@10.0.0.1:5432,[::1]:5433/orders?target_session_attrs=read-write&connect_timeout=2&tcp_user_timeout=30000", full)
+	require.Equal(t, "postgresql://app:a%20b%2Fc%40@10.0.0.1:5432,[::1]:5433/orders?target_session_attrs=read-write&connect_timeout=2", full)
 	_, err = found.url(config.Initdb{Database: "orders", PasswordFile: dir + "/none"})
 	require.EqualError(t, err, "could not read the password of role orders: "+dir+"/none: no such file")
 }
