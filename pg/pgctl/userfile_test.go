@@ -72,32 +72,35 @@ func TestUserFileIsKept(t *testing.T) {
 // server, with ALTER SYSTEM or in a file, is reported and then restored.
 func TestOverriddenSettingsAreRestored(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a")
-	require.NoError(t, a.SetSync(a.ctx(), anyOf(0)))
-	for name, override := range map[string]func(){
-		"ALTER SYSTEM": func() {
+	const overrides = "restart_after_crash = on\nfsync = off\nwork_mem = 9MB\n"
+	for name, override := range map[string]func(a *node){
+		"ALTER SYSTEM": func(a *node) {
 			a.sql("ALTER SYSTEM SET restart_after_crash = on")
 			a.sql("ALTER SYSTEM SET fsync = off")
 			a.sql("ALTER SYSTEM SET synchronous_commit = off")
 			a.sql("ALTER SYSTEM SET work_mem = '9MB'")
 		},
-		"below the include line": func() { a.append("postgresql.conf", "restart_after_crash = on\nfsync = off\nwork_mem = 9MB\n") },
-		"instead": func() {
-			a.place(filepath.Join(a.cfg.DataDir, "postgresql.conf"), "restart_after_crash = on\nfsync = off\nwork_mem = 9MB\n")
-		},
+		"below the include line": func(a *node) { a.append("postgresql.conf", overrides) },
+		"instead":                func(a *node) { a.place(filepath.Join(a.cfg.DataDir, "postgresql.conf"), overrides) },
 	} {
-		override()
-		a.sql("SELECT pg_reload_conf()")
-		a.await(name+": the override takes effect", func() bool { return a.sql("SHOW fsync") == "off" })
-		seen := false
-		a.await(name+": the override is reverted", func() bool {
-			status := a.status()
-			seen = seen || strings.HasPrefix(strings.Join(status.Overridden, " "), "fsync restart_after_crash") || len(status.Overridden) > 3
-			return seen && len(status.Overridden) == 0
+		// Each case has its own server, because a queued restore would revert the next case's override.
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			a := newPrimary(t, "a")
+			require.NoError(t, a.SetSync(a.ctx(), anyOf(0)))
+			override(a)
+			a.sql("SELECT pg_reload_conf()")
+			a.await("the override takes effect", func() bool { return a.sql("SHOW fsync") == "off" })
+			seen := false
+			a.await("the override is reverted", func() bool {
+				status := a.status()
+				seen = seen || strings.HasPrefix(strings.Join(status.Overridden, " "), "fsync restart_after_crash") || len(status.Overridden) > 3
+				return seen && len(status.Overridden) == 0
+			})
+			require.Equal(t, "on", a.sql("SHOW synchronous_commit"))
+			require.Equal(t, "on off 9MB", a.sql("SELECT current_setting('fsync') || ' ' || current_setting('restart_after_crash') || ' ' || current_setting('work_mem')"))
+			require.True(t, a.status().GateOpen)
 		})
-		require.Equal(t, "on", a.sql("SHOW synchronous_commit"), name)
-		require.Equal(t, "on off 9MB", a.sql("SELECT current_setting('fsync') || ' ' || current_setting('restart_after_crash') || ' ' || current_setting('work_mem')"), name)
-		require.True(t, a.status().GateOpen)
 	}
 }
 
