@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/pghad/pghad/dcs"
@@ -48,9 +50,9 @@ type LocalState struct {
 	SeenTermNonce   string `json:"seen_term_nonce,omitempty"`
 	SeenQuorum      uint64 `json:"seen_quorum,omitempty"`
 	SeenQuorumNonce string `json:"seen_quorum_nonce,omitempty"`
-	// SeenRepair is the ID of the newest repair in the records that the node has accepted. That repair
-	// and earlier ones no longer apply to the node, even if they declared it lost.
-	SeenRepair string `json:"seen_repair,omitempty"`
+	// SeenRepairs lists the IDs of the repairs in all records that the node has accepted, separated by
+	// spaces. They no longer apply to the node, even in a store that was restored from an old snapshot.
+	SeenRepairs string `json:"seen_repairs,omitempty"`
 
 	// Remembered is the JSON encoding of the record.Remembered that the node last read. The store
 	// can be rebuilt from it; see admin.Operator.ProposeRecords.
@@ -179,8 +181,10 @@ func (s *LocalState) Learn(name string, now record.Cluster, text string) {
 	if recorded.Version > s.SeenQuorum {
 		s.SeenQuorum, s.SeenQuorumNonce = recorded.Version, recorded.Nonce
 	}
-	if n := len(now.Repairs); n > 0 {
-		s.SeenRepair = now.Repairs[n-1].ID
+	for _, repair := range now.Repairs {
+		if !slices.Contains(strings.Fields(s.SeenRepairs), repair.ID) {
+			s.SeenRepairs = strings.TrimSpace(s.SeenRepairs + " " + repair.ID)
+		}
 	}
 	// If this incarnation is recorded, it has created the cluster even if the response was lost, so
 	// its data may no longer be discarded.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/record"
@@ -19,12 +20,12 @@ type lostError struct{}
 func (lostError) Error() string { return "this node was declared lost" }
 func (lostError) Unwrap() error { return ErrForeign }
 
-// DeclaredLost returns the first repair that has declared the node lost since the node last
-// accepted the records of the repaired store.
+// DeclaredLost returns the first repair that has declared the node lost, unless the node has accepted
+// the records of the repaired store since.
 func DeclaredLost(node string, state localstate.LocalState, repairs []record.Repair) (record.Repair, bool) {
-	accepted := slices.IndexFunc(repairs, func(r record.Repair) bool { return r.ID == state.SeenRepair })
-	for _, r := range repairs[accepted+1:] {
-		if slices.Contains(r.Lost, node) {
+	accepted := strings.Fields(state.SeenRepairs)
+	for _, r := range repairs {
+		if slices.Contains(r.Lost, node) && !slices.Contains(accepted, r.ID) {
 			return r, true
 		}
 	}

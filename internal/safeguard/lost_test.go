@@ -41,11 +41,18 @@ func TestJudgeNode(t *testing.T) {
 		"the survivors have no primary":  {elect, safeguard.ErrStale},
 		"the repaired store is empty":    {func(w *world) { w.now = record.Cluster{Keys: w.now.Keys, Repairs: w.now.Repairs} }, safeguard.ErrStale},
 		"it is a survivor":               {func(w *world) { elect(w); w.now.Repairs[0].Lost = []string{"d"} }, safeguard.ErrStale},
-		"it has rejoined since":          {func(w *world) { elect(w); w.now.Quorum.Revision, w.state.SeenRepair = 11, "first" }, safeguard.ErrStale},
-		"it has seen only another store": {func(w *world) { force(w); elect(w); w.state.SeenRepair = "other" }, safeguard.ErrLost},
+		"it has rejoined since":          {func(w *world) { elect(w); w.now.Quorum.Revision, w.state.SeenRepairs = 11, "first" }, safeguard.ErrStale},
+		"it has seen only another store": {func(w *world) { force(w); elect(w); w.state.SeenRepairs = "other" }, safeguard.ErrLost},
+		"the store is a snapshot from before a later repair": {func(w *world) {
+			later := w.now
+			later.Repairs = append(later.Repairs, record.Repair{ID: "second", Revision: 20, Lost: []string{"d"}})
+			elect(w)
+			w.state.Learn("b", later, "")
+			w.now.Quorum.Revision = 11
+		}, safeguard.ErrStale},
 		"it was lost again": {func(w *world) {
 			elect(w)
-			w.state.SeenRepair = "first"
+			w.state.SeenRepairs = "first"
 			w.now.Repairs = append(w.now.Repairs, record.Repair{ID: "second", Revision: 20, Lost: []string{"b"}})
 		}, safeguard.ErrLost},
 		"a later repair does not name it": {func(w *world) {
