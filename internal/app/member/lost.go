@@ -109,11 +109,14 @@ type Report struct {
 	data fs.FileInfo // the directory of this node's member before the query, or nil
 }
 
+// inquiryTimeout allows for a slow network, because an inquiry takes about ten round trips.
+const inquiryTimeout = 4 * requestTimeout
+
 // Inquire queries a member from Recorded, at its recorded address. An error means that nothing is
 // known. In particular, a server with the certificate of an unrelated CA is ignored.
 func Inquire(ctx context.Context, cfg *config.Config, node string) (Report, error) {
 	list, _ := readMembership(cfg)
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, inquiryTimeout)
 	defer cancel()
 	options, err := clientOptions(cfg, []string{list.Clients[node]})
 	if err != nil {
@@ -207,6 +210,8 @@ func handshake(ctx context.Context, cfg *config.Config, security *tls.Config, pe
 			return &own, nil
 		},
 	}}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout) // A dead host must not delay the next inquiry.
+	defer cancel()
 	conn, err := dialer.DialContext(ctx, "tcp", peer.Host)
 	if err != nil {
 		return seen, err
