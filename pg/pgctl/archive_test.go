@@ -247,7 +247,7 @@ func TestArchiveHangs(t *testing.T) {
 }
 
 // TestArchiveCommandThatNeverOverwrites verifies that archiving continues after a promotion, and that
-// an outage is not mistaken for a file that is already archived.
+// neither an outage nor a single failure is mistaken for a file that is already archived.
 func TestArchiveCommandThatNeverOverwrites(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)
@@ -258,7 +258,8 @@ func TestArchiveCommandThatNeverOverwrites(t *testing.T) {
 			outage := place.path("outage")
 			strict := func(cfg *pgctl.Config) {
 				// History files still fit, as on a full disk.
-				cfg.Archive.Command = "case %f in *.history) ;; *) test ! -e " + outage + ";; esac && test ! -f " + place.path("%f") + " && cp %p " + place.path("%f")
+				cfg.Archive.Command = "case %f in *.history) ;; *) test ! -e " + outage + ";; esac && ! rm " + place.path("%f.fail-once") +
+					" 2>/dev/null && test ! -f " + place.path("%f") + " && cp %p " + place.path("%f")
 				if readable {
 					cfg.Archive.RestoreCommand = "cp " + place.path("%f") + " %p"
 				}
@@ -287,6 +288,7 @@ func TestArchiveCommandThatNeverOverwrites(t *testing.T) {
 				return b.status().ArchiveProblem != ""
 			})
 			require.Contains(t, strings.Join(waiting(), " "), unarchived)
+			require.NoError(t, os.WriteFile(place.path(unarchived+".fail-once"), nil, 0o600))
 			require.NoError(t, os.Remove(outage))
 			own := b.switchSegment()
 			b.await("the queue is empty", func() bool { return b.status().ArchiveProblem == "" && len(waiting()) == 0 })

@@ -49,13 +49,16 @@ func (n *node) values() string {
 }
 
 // TestCatchUpIgnoresAbandonedWAL uses an archive that also has the WAL of a deposed primary beyond
-// the switch point, and a newer timeline of a restored copy.
+// the switch point, and a newer timeline of a restored copy. The first read of each file fails.
 func TestCatchUpIgnoresAbandonedWAL(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)
 	place := newArchive(t)
 	a := newPrimary(t, "a", place.readable)
-	b, c, restored := newStandby(t, "b", a, place.readable), newStandby(t, "c", a, place.readable), newStandby(t, "d", a, place.readable)
+	unreliable := func(cfg *pgctl.Config) {
+		cfg.Archive.RestoreCommand = "! mkdir " + place.path("%f.tried") + " 2>/dev/null && " + cfg.Archive.RestoreCommand
+	}
+	b, c, restored := newStandby(t, "b", a, place.readable), newStandby(t, "c", a, place.readable, unreliable), newStandby(t, "d", a, place.readable)
 	a.sql("INSERT INTO t VALUES (2)")
 	c.awaitStreaming(a)
 	require.NoError(t, c.Fence(c.ctx()))

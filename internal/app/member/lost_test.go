@@ -3,6 +3,7 @@ package member_test
 import (
 	"context"
 	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 	"time"
@@ -72,5 +73,14 @@ func TestInquire(t *testing.T) {
 	run(t, a)
 	awaitVoters(t, all[2], 2)
 	require.False(t, report.HasOldData(a), "an outdated report must not remove the new data")
+	require.Empty(t, inquire("c").Repairs)
+
+	t.Log("a moves to another address, while the store still lists the former one")
+	a = nodeConfigs(t, "http", slices.Concat(ports[6:], ports[2:6]), names)[0]
+	a.DCS.Embedded.DataDir = all[0].DCS.Embedded.DataDir
+	require.Len(t, inquire("c").Repairs, 1, "the node has not accepted the repaired records")
+	require.NoError(t, os.MkdirAll(a.Postgres.StateDir, 0o700))
+	state := `{"seen_repairs": "` + report.Repairs[0].ID + `"}`
+	require.NoError(t, os.WriteFile(filepath.Join(a.Postgres.StateDir, "state.json"), []byte(state), 0o600))
 	require.Empty(t, inquire("c").Repairs)
 }
