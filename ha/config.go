@@ -68,11 +68,16 @@ type NodeConfig struct {
 	// Exit specifies what happens to the server when Run's context is canceled. The default is
 	// ExitHandOver. In maintenance mode, the server is always left running.
 	Exit Exit
-	// DrainTimeout limits the wait for open transactions before a planned stop of the server: a
-	// switchover, a restart or an exit. NodeStatus.Leaving is true during the wait, which lasts at
-	// least 400 ms. Zero selects 3 s, and a negative value disables the drain. It is capped at
-	// Timing.ElectionTimeout. See pg.TransactionReporter.
+	// DrainTimeout is the time that each open transaction has to finish before a planned stop of the
+	// server: a switchover, a restart, a requested re-clone, a demotion or an exit. NodeStatus.Leaving
+	// is true during the wait, which is limited to Timing.ElectionTimeout. Zero selects 3 s, and a
+	// negative value disables the drain. See pg.TransactionReporter.
 	DrainTimeout time.Duration
+	// DrainingClients lets a drain end as soon as the clients have finished; see the method of
+	// api.Handler with that name. It reports whether a client has yet to confirm the notice, which is
+	// awaited for up to a second, and whether there are clients that follow the notice without
+	// confirming it, which get at least 400 ms. If it is nil, such clients are assumed. It must not block.
+	DrainingClients func() (busy, unconfirmed bool)
 
 	Priority   int
 	NoFailover bool
@@ -186,6 +191,7 @@ func (n *Node) assemble() error {
 	coordinator, err := leadership.NewSwitchoverCoordinator(leadership.SwitchoverConfig{
 		Store: cfg.Store, Keys: e.keys, Postgres: cfg.Postgres, Memory: e.memory, Name: cfg.Name, Timing: cfg.Timing,
 		Clock: cfg.Clock, Wall: cfg.Wall, Rand: cfg.Rand, Logger: cfg.Logger, OnPhase: cfg.Events.Switchover, Effects: cfg.Effects,
+		DrainingClients: cfg.DrainingClients,
 	})
 	if err != nil {
 		return err
@@ -204,7 +210,7 @@ func (n *Node) assemble() error {
 	}
 	n.follower = &follower{
 		env: e, server: n.server, publisher: n.publisher, slots: slots, access: n.access, duplicate: n.duplicate, source: source,
-		promised: promiser.Bound, reportCopy: n.reportCopy,
+		promised: promiser.Bound, reportCopy: n.reportCopy, drain: n.drainServer,
 	}
 	n.standby = &standbyCluster{env: e, follower: n.follower, publisher: n.publisher, source: source}
 	pinger, _ := cfg.Postgres.(Pinger)

@@ -35,7 +35,8 @@ type follower struct {
 	access    *reach.Access
 	duplicate *duplicateDetector
 	source    *sourceCluster
-	promised  func() time.Duration // the remaining time of this node's promise not to vote
+	promised  func() time.Duration      // the remaining time of this node's promise not to vote
+	drain     func(ctx context.Context) // prepares the clients for a planned stop of the server
 	// reportCopy publishes a rewind or clone until the returned function is called.
 	reportCopy func(ctx context.Context, records record.Cluster, server pg.Status, data role.Data, why string) (end func())
 

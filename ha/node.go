@@ -285,7 +285,7 @@ func (n *Node) act(ctx context.Context, plan role.Plan, v observation) (time.Dur
 		return shortPause, n.leader.rebuildRecords(ctx, v.records)
 	case role.Lead:
 		if v.records.Demotion.Value.Asked() && v.storeErr == nil {
-			if done, pause, err := n.leader.demote(ctx, n.leader.demotionView(v.records, v.server), v.records); done {
+			if done, pause, err := n.leader.demote(ctx, n.leader.demotionView(v.records, v.server), v.records, n.drainServer); done {
 				return pause, err
 			}
 		}
@@ -581,7 +581,7 @@ func (n *Node) shutdown(ctx context.Context) error {
 	if n.leader.active() && n.leader.activeTerm.writeLease.Suspended() {
 		mode = pg.StopImmediate // a suspended server cannot shut down cleanly, and must not be resumed
 	} else {
-		n.drainAtExit(ctx)
+		n.drainServer(ctx)
 	}
 	bounded, cancel := timectx.With(ctx, n.cfg.Clock, n.cfg.Timing.TTL, "fast shutdown")
 	err := n.server.stop(bounded, mode)
@@ -602,38 +602,6 @@ func (n *Node) shutdown(ctx context.Context) error {
 		n.leader.endTerm(ctx, true, lock.ErrReleased)
 	}
 	return n.closeLocker(ctx)
-}
-
-// drainAtExit announces the stop and waits for open transactions. It runs no reconcile steps, which
-// could start an election or a clone. The write lease is still enforced in the background, and the
-// drain ends as soon as the lease does or the server fails.
-func (n *Node) drainAtExit(ctx context.Context) {
-	status, term := n.status, n.leader.activeTerm
-	if !status.Server.GateOpen || !status.Server.IsStandby() && term == nil {
-		return // the server has no clients, or has been handed over
-	}
-	status.Leaving = true
-	n.setStatus(status, n.writeLease)
-	if term != nil {
-		ctx = term.ctx
-	}
-	var d drain.Drain
-	for !d.Step(ctx, n.drainConfig()) && n.serverResponds(ctx) && timectx.Sleep(ctx, n.cfg.Clock, drain.Poll) == nil {
-		n.watchdog.note()
-	}
-}
-
-// serverResponds reports whether the local server passes a status check.
-func (n *Node) serverResponds(ctx context.Context) bool {
-	ctx, cancel := n.request(ctx, "server status query")
-	defer cancel()
-	status, err := n.cfg.Postgres.Status(ctx)
-	return err == nil && status.Health == pg.HealthAlive
-}
-
-// drainConfig returns the configuration for draining the local server.
-func (n *Node) drainConfig() drain.Config {
-	return drain.Config{Postgres: n.cfg.Postgres, Timeout: n.settings.DrainTimeout, Timing: n.cfg.Timing, Clock: n.cfg.Clock, Logger: n.cfg.Logger}
 }
 
 func (n *Node) closeLocker(ctx context.Context) error {

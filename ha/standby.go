@@ -281,7 +281,7 @@ func (l *leader) demotionView(records record.Cluster, server pg.Status) standby.
 
 // demote executes the plans of package standby that turn the cluster into a standby cluster. It
 // returns false if the node should continue with its regular work as the leader.
-func (l *leader) demote(ctx context.Context, view standby.Demoting, records record.Cluster) (done bool, pause time.Duration, err error) {
+func (l *leader) demote(ctx context.Context, view standby.Demoting, records record.Cluster, drain func(context.Context)) (done bool, pause time.Duration, err error) {
 	for {
 		plan := l.demotion.Demote(view)
 		switch plan.Action {
@@ -289,9 +289,11 @@ func (l *leader) demote(ctx context.Context, view standby.Demoting, records reco
 			other, err := l.source.search(ctx, records.Initialize.Value)
 			view.Other, view.OtherErr = &other, err
 		case standby.Ship:
+			drain(ctx)
 			view.Server, view.End, view.ShipErr = l.ship(ctx, records.Initialize.Value, view.Receiver())
 			view.Shipped = view.ShipErr == nil
 		case standby.Stop:
+			drain(ctx)
 			l.cfg.Logger.WarnContext(ctx, "stopping PostgreSQL", "because", errDemoted)
 			return true, 0, l.server.stopWithin(ctx, l.cfg.Timing.ElectionTimeout)
 		case standby.Refuse:

@@ -55,7 +55,7 @@ type NodeStatus struct {
 	Hangs string
 	// Admitted is true once the server has accepted client connections in this term.
 	Admitted bool
-	// Leaving is true from the notice of a planned stop (a switchover, a restart or an exit) until
+	// Leaving is true from the notice of a planned stop (see NodeConfig.DrainTimeout) until
 	// the stop is complete or canceled. The server may still serve open transactions, but clients
 	// should not start new ones. After a restart, it stays true until the server accepts clients.
 	Leaving bool

@@ -33,6 +33,8 @@ type check struct {
 	// bare is true if the check has no response body. Such checks are meant for process
 	// supervisors.
 	bare bool
+	// ignoresDrain is true if the check still passes during a drain.
+	ignoresDrain bool
 }
 
 // checks returns the Patroni-compatible health checks by path.
@@ -53,8 +55,8 @@ func checks() map[string]check {
 		"/quorum":           {passes: func(a checkResults) bool { return a.replica && a.quorum }},
 		"/read-only-quorum": {passes: func(a checkResults) bool { return a.primary || a.replica && a.quorum }},
 		"/async":            async, "/asynchronous": async,
-		"/health":    {untagged: true, passes: func(a checkResults) bool { return a.running }},
-		"/liveness":  {untagged: true, bare: true, passes: func(a checkResults) bool { return a.live }},
+		"/health":    {untagged: true, ignoresDrain: true, passes: func(a checkResults) bool { return a.running }},
+		"/liveness":  {untagged: true, ignoresDrain: true, bare: true, passes: func(a checkResults) bool { return a.live }},
 		"/readiness": {untagged: true, bare: true, passes: func(a checkResults) bool { return a.ready }},
 	}
 }

@@ -99,6 +99,7 @@ type Handler struct {
 	heartbeats   *limiter         // separate rate limiter for promise requests, so that reads cannot starve them
 	polls        *limiter         // separate rate limiter for GET /watch
 	watched      watchState
+	followers    followers
 	promiseSlots chan struct{} // semaphore for promise requests
 	commandSlots chan struct{} // semaphore for commands
 	streams      chan struct{} // semaphore for event streams
@@ -322,6 +323,9 @@ func (h *Handler) check(w http.ResponseWriter, r *http.Request, c check) {
 	if err != nil {
 		fail(w, http.StatusBadRequest, err.Error())
 		return
+	}
+	if !c.ignoresDrain {
+		h.followers.note("", "", h.cfg.Clock.Now())
 	}
 	health := h.cfg.Health.Health()
 	a := health.evaluate(h.cfg.Clock.Now(), l)

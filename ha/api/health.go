@@ -36,8 +36,8 @@ type Health struct {
 	// Admitted is true if the server has been opened to clients since the node acquired the write
 	// lease. If such a server stops responding, it is still reported as the primary for TTL/2.
 	Admitted bool
-	// Leaving is true if the server is being drained or stopped for a switchover, a restart or a
-	// shutdown. It is then reported neither as the primary nor as a replica.
+	// Leaving is true if the server is being drained or stopped for planned work, such as a
+	// switchover. It is then reported neither as the primary nor as a replica.
 	Leaving bool
 	// PoolerClosed is true while a connection pooler in front of the server is still being opened.
 	// The node is not reported as the primary until then.

@@ -2,10 +2,12 @@ package api
 
 import (
 	"crypto/rand"
+	"fmt"
 	"net"
 	"net/http"
 	"reflect"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -16,6 +18,9 @@ import (
 
 // maxPollTime is how long GET /watch waits for a change.
 const maxPollTime = 30 * time.Second
+
+// maxWatchParameter limits the length of the parameters of GET /watch, which are kept in memory.
+const maxWatchParameter = 64
 
 // watchRequests limits the request rate of GET /watch. Every watcher polls again after each change,
 // and a switchover consists of several changes.
@@ -64,6 +69,11 @@ func (h *Handler) refreshWatch(maxAge time.Duration) *watchResponse {
 
 // watch serves GET /watch.
 func (h *Handler) watch(w http.ResponseWriter, r *http.Request) {
+	id, known := strings.Clone(r.URL.Query().Get("client")), strings.Clone(r.URL.Query().Get("version"))
+	if id != "" && max(len(id), len(known)) > maxWatchParameter {
+		fail(w, http.StatusBadRequest, fmt.Sprintf("invalid client or version: the maximum length is %d bytes", maxWatchParameter))
+		return
+	}
 	if c, ok := r.Context().Value(connectionKey{}).(*trackedConn); ok && !c.listener.admitWatcher(c) {
 		w.Header().Set("Retry-After", "5")
 		w.Header().Set("Connection", "close")
@@ -74,8 +84,16 @@ func (h *Handler) watch(w http.ResponseWriter, r *http.Request) {
 	defer stop()
 	w.Header().Set("Content-Type", "application/json")
 	s := stream{handler: h, w: w, control: http.NewResponseController(w)}
-	known, deadline := r.URL.Query().Get("version"), h.cfg.Clock.Now().Add(maxPollTime)
+	deadline := h.cfg.Clock.Now().Add(maxPollTime)
+	defer func() {
+		if r.Context().Err() != nil {
+			h.followers.forget(id)
+		}
+	}()
 	for {
+		if id != "" || known != "" { // a single request, as from curl, does not follow the notice
+			h.followers.note(id, known, h.cfg.Clock.Now())
+		}
 		// A write lease can expire without a new status, for example if the node's loop hangs.
 		response := h.refreshWatch(watch.KeepAlive / 10)
 		if response.version != known || ctx.Err() != nil || !h.cfg.Clock.Now().Before(deadline) {
@@ -114,7 +132,8 @@ func reportOf(health Health, records *record.Cluster, address string, now time.T
 		report.Address = published
 	}
 	leaving := health.Leaving
-	health.Leaving, health.PoolerClosed = false, false // watchers connect directly to PostgreSQL
+	// Watchers connect directly to PostgreSQL, and can still read from a primary that cannot commit.
+	health.Leaving, health.PoolerClosed, health.CannotCommit = false, false, false
 	checks := health.evaluate(now, limits{})
 	if checks.primary || health.Term == 0 && (checks.replica || checks.standby) {
 		if report.State = watch.Open; leaving {
@@ -149,7 +168,7 @@ func recordedPrimary(records *record.Cluster) watch.Server {
 		Node: term.Primary, Address: addressOf(records, term.Primary), Term: term.ID, Timeline: uint32(term.Timeline), State: watch.Closed,
 	}
 	status := records.Status.Value
-	if status.Term == term.ID && status.Gate == "open" && status.CannotCommit == "" && records.SwitchoverState.Value != record.SwitchoverStopping {
+	if status.Term == term.ID && status.Gate == "open" && records.SwitchoverState.Value != record.SwitchoverStopping {
 		primary.State = watch.Open
 	}
 	return primary

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -29,6 +30,7 @@ type watchedNode struct {
 	credentials *api.Credentials
 	status      atomic.Pointer[ha.NodeStatus]
 	feed        *api.Feed
+	handler     *api.Handler
 }
 
 func newWatchedNode(t *testing.T, maxWatchers int) *watchedNode {
@@ -46,6 +48,7 @@ func newWatchedNode(t *testing.T, maxWatchers int) *watchedNode {
 		Promiser: member(alwaysPromise), Health: api.NodeHealth(node), Cluster: api.NodeCluster(node), Feed: n.feed, Credentials: n.credentials,
 	})
 	require.NoError(t, err)
+	n.handler = handler
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(handler) }()
 	t.Cleanup(func() {
@@ -99,6 +102,7 @@ func TestWatchReports(t *testing.T) {
 	}{
 		"primary":             {func(*ha.NodeStatus) {}, watch.RolePrimary, watch.Open, watch.Open},
 		"draining":            {func(s *ha.NodeStatus) { s.Leaving = true }, watch.RolePrimary, watch.Draining, watch.Draining},
+		"cannot commit":       {func(s *ha.NodeStatus) { s.CannotCommit = "no standby" }, watch.RolePrimary, watch.Open, watch.Open},
 		"restarting":          {func(s *ha.NodeStatus) { s.Leaving, s.Server.GateOpen = true, false }, watch.RolePrimary, watch.Closed, watch.Closed},
 		"no write lease":      {func(s *ha.NodeStatus) { s.WritableUntil = time.Time{} }, watch.RolePrimary, watch.Closed, watch.Closed},
 		"stepped down":        {func(s *ha.NodeStatus) { s.Term, s.WritableUntil = 0, time.Time{} }, watch.RoleNone, watch.Closed, watch.Closed},
@@ -134,6 +138,32 @@ func TestWatchWaitsAndIsLimited(t *testing.T) {
 	for _, r := range waiting {
 		require.Equal(t, watch.Closed, readReport(t, r.Body).Primary.State)
 	}
+}
+
+//nolint:bodyclose // get closes the body
+func TestDrainingClients(t *testing.T) {
+	t.Parallel()
+	n := newWatchedNode(t, 0)
+	// Clients are forgotten after a short time, so each step repeats its request until the result is seen.
+	expect := func(path string, busy, unconfirmed bool) {
+		t.Helper()
+		require.Eventually(t, func() bool {
+			n.get(t, path)
+			b, u := n.handler.DrainingClients()
+			return b == busy && u == unconfirmed
+		}, testTimeout, time.Millisecond, path)
+	}
+	expect("/health", false, false)
+	expect("/watch", false, false)
+	open := readReport(t, n.get(t, "/watch").Body).Version
+	n.set(func(s *ha.NodeStatus) { s.Leaving = true })
+	expect("/watch?client=x&version="+open, true, false)
+	expect("/watch?client=x&version="+readReport(t, n.get(t, "/watch").Body).Version, false, false)
+	expect("/primary", false, true)
+	require.Equal(t, http.StatusBadRequest, n.get(t, "/watch?client="+strings.Repeat("x", 65)).StatusCode)
+
+	n = newWatchedNode(t, 0)
+	expect("/watch?version=outdated", false, true)
 }
 
 // TestThousandWatchers verifies that watchers use up neither the connections nor the request rates

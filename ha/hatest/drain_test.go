@@ -29,6 +29,10 @@ func restartNode(ctx context.Context, node *ha.Node, _ context.CancelCauseFunc) 
 	_ = node.Restart(ctx, ha.RestartRequest{}) // the tests check the server instead
 }
 
+func reinitializeNode(ctx context.Context, node *ha.Node, _ context.CancelCauseFunc) {
+	_ = node.Reinitialize(ctx, ha.ReinitializeRequest{}) // the tests check the server instead
+}
+
 func exitNode(how ha.Exit) plannedStop {
 	return func(_ context.Context, _ *ha.Node, exit context.CancelCauseFunc) { exit(how.Cause()) }
 }
@@ -94,6 +98,7 @@ func TestDrain(t *testing.T) {
 		"switchover":         {"a", exitNode(ha.ExitHandOver), false},
 		"restart of primary": {"a", restartNode, true},
 		"restart of replica": {"b", restartNode, true},
+		"re-clone":           {"b", reinitializeNode, false},
 		"exit of primary":    {"a", exitNode(ha.ExitStop), false},
 		"exit of replica":    {"b", exitNode(ha.ExitHandOver), false},
 	} {
@@ -103,7 +108,7 @@ func TestDrain(t *testing.T) {
 				notice := w.Now()
 				require.True(t, w.RunUntil(2*timeout, func() bool { return !isRunning(w, c.host) || !status().Leaving }))
 				require.False(t, isRunning(w, c.host), "the notice was withdrawn")
-				require.InDelta(t, timeout, w.Now()-notice, float64(time.Second))
+				require.InDelta(t, time.Second+timeout, w.Now()-notice, float64(time.Second), "clients have a second to follow the notice")
 				if c.returns {
 					require.True(t, w.RunUntil(time.Minute, func() bool { return !status().Leaving }))
 					require.True(t, status().Server.GateOpen && isRunning(w, c.host))

@@ -49,6 +49,8 @@ type SwitchoverConfig struct {
 	Logger  *slog.Logger     // if nil, nothing is logged
 	Effects Effects
 	OnPhase func(SwitchoverInfo) // optional; called when this node advances a switchover
+	// DrainingClients is optional; see the field of ha.NodeConfig with that name.
+	DrainingClients func() (busy, unconfirmed bool)
 }
 
 const (
@@ -120,9 +122,10 @@ type SwitchoverSeen struct {
 	Server      pg.Status
 	Maintenance bool
 	Busy        string // what must finish before the server may be stopped, or ""
-	// DrainTimeout limits the wait for open transactions before the server is stopped. Zero selects
-	// 3 s, and a negative value disables the drain. It is capped at Timing.ElectionTimeout. Unless
-	// SwitchoverConfig.Postgres implements pg.TransactionReporter, the drain lasts 400 ms.
+	// DrainTimeout is the time that each open transaction has to finish before the server is stopped.
+	// Zero selects 3 s, and a negative value disables the drain. The drain is limited to
+	// Timing.ElectionTimeout, and waits for transactions only if SwitchoverConfig.Postgres implements
+	// pg.TransactionReporter.
 	DrainTimeout time.Duration
 	// Upstream returns the connection details of a node's server.
 	Upstream func(host string) (pg.Upstream, error)
@@ -251,7 +254,8 @@ func (c *SwitchoverCoordinator) draining(ctx context.Context, plan switchover.Pl
 		return plan.Action == switchover.Wait && c.drain.Active(c.cfg.Clock.Now())
 	}
 	return !c.drain.Step(ctx, drain.Config{
-		Postgres: c.cfg.Postgres, Timeout: seen.DrainTimeout, Timing: c.cfg.Timing, Clock: c.cfg.Clock, Logger: c.cfg.Logger,
+		Postgres: c.cfg.Postgres, Timeout: seen.DrainTimeout, Clients: c.cfg.DrainingClients,
+		Timing: c.cfg.Timing, Clock: c.cfg.Clock, Logger: c.cfg.Logger,
 	})
 }
 

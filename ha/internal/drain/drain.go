@@ -20,17 +20,15 @@ import (
 )
 
 const (
-	// DefaultTimeout is the default limit for a drain.
+	// DefaultTimeout is the default for Config.Timeout.
 	DefaultTimeout = 3 * time.Second
 	// Poll is the interval at which the caller should call [Drain.Step].
 	Poll = 20 * time.Millisecond
 
-	// notice is the minimum duration of a drain. It lets load balancers, which poll the health
-	// checks, learn of the stop even if no transaction is open.
+	// notice is the minimum duration of a drain if some clients do not confirm it. It lets load
+	// balancers, which poll the health checks, learn of the stop even if no transaction is open.
 	notice = 400 * time.Millisecond
-	// grace is how long after the notice a transaction may begin and still be waited for. A later
-	// one belongs to a client that ignores the notice. Waiting for such clients would make every
-	// drain run to its timeout while the other clients are on hold.
+	// grace is the time that clients have to stop beginning transactions.
 	grace = time.Second
 )
 
@@ -39,9 +37,11 @@ type Config struct {
 	// Postgres is the server's controller. Unless it implements pg.TransactionReporter, a drain
 	// consists of the notice only.
 	Postgres any
-	// Timeout limits the drain. Zero selects DefaultTimeout, and a negative value disables the
-	// drain. It is capped at Timing.ElectionTimeout.
+	// Timeout is the time that each transaction has to finish. Zero selects DefaultTimeout, and a
+	// negative value disables the drain. The whole drain is limited to Timing.ElectionTimeout.
 	Timeout time.Duration
+	// Clients is described at ha.NodeConfig.DrainingClients.
+	Clients func() (busy, unconfirmed bool)
 	Timing  timing.Timing
 	Clock   clock.Clock
 	Logger  *slog.Logger
@@ -50,7 +50,10 @@ type Config struct {
 // Drain is the state of one drain. The zero value has not started.
 type Drain struct {
 	began, deadline time.Time
-	done            bool
+	// A transaction that begins after cutoff belongs to a client that ignores the notice. Waiting for
+	// such clients would make every drain run to its timeout while the other clients are on hold.
+	cutoff time.Time
+	done   bool
 }
 
 // Began returns the time of the notice, or zero if the drain has not started.
@@ -62,18 +65,25 @@ func (d *Drain) Active(now time.Time) bool { return !d.done && now.Before(d.dead
 // Step starts or continues the drain and reports whether the server may be stopped. The caller must
 // publish the notice after the first call.
 func (d *Drain) Step(ctx context.Context, cfg Config) (done bool) {
-	now := cfg.Clock.Now()
+	now, timeout := cfg.Clock.Now(), cmp.Or(cfg.Timeout, DefaultTimeout)
+	busy, unconfirmed := false, true
 	if d.began.IsZero() {
-		d.began, d.deadline = now, now.Add(min(cmp.Or(cfg.Timeout, DefaultTimeout), cfg.Timing.ElectionTimeout))
+		d.began, d.cutoff = now, now.Add(min(grace, timeout))
+	} else if cfg.Clients != nil {
+		busy, unconfirmed = cfg.Clients()
 	}
-	switch elapsed := now.Sub(d.began); {
+	if !busy && !unconfirmed && now.Before(d.cutoff) {
+		d.cutoff = now
+	}
+	d.deadline = d.began.Add(min(d.cutoff.Sub(d.began)+timeout, cfg.Timing.ElectionTimeout))
+	switch {
 	case d.done:
 	case !now.Before(d.deadline):
 		d.done = true
-		if d.deadline.Sub(d.began) > notice {
-			cfg.Logger.WarnContext(ctx, "drain timed out; open transactions will be aborted", "timeout", d.deadline.Sub(d.began))
+		if timeout > 0 {
+			cfg.Logger.WarnContext(ctx, "drain timed out; open transactions will be aborted", "after", now.Sub(d.began))
 		}
-	case elapsed >= notice:
+	case !now.Before(d.cutoff), !busy && now.Sub(d.began) >= notice:
 		d.done = d.transactionsFinished(ctx, cfg, now)
 	}
 	return d.done
@@ -93,5 +103,5 @@ func (d *Drain) transactionsFinished(ctx context.Context, cfg Config, now time.T
 		cfg.Logger.DebugContext(ctx, "could not check for open transactions", "error", err)
 		return false
 	}
-	return !open || now.Add(-age).After(d.began.Add(grace))
+	return !open || now.Add(-age).After(d.cutoff)
 }

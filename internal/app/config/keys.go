@@ -555,7 +555,7 @@ func policyKeys() []Key {
 		},
 		{
 			Name: "drain_timeout", Cluster: true, Live: true, Default: "3s", zeroDisables: true, field: func(c *Config) any { return &c.DrainTimeout },
-			Doc: "maximum time to wait for open transactions before a switchover, restart or shutdown stops PostgreSQL; limited to timing.election_timeout; 0s stops PostgreSQL without notice",
+			Doc: "time that each open transaction has to finish before a planned stop of PostgreSQL; the whole drain is limited to timing.election_timeout; 0s stops PostgreSQL without notice",
 		},
 		{
 			Name: "on_exit", Live: true, Default: string(ha.ExitHandOver), OneOf: []string{string(ha.ExitHandOver), string(ha.ExitStop), string(ha.ExitKeep)}, field: func(c *Config) any { return &c.OnExit },

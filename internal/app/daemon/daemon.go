@@ -202,6 +202,7 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 	replacements := replacementWatch{cfg: cfg, store: store, logger: logger, binDir: start.binDir}
 	node, collector, err := metrics.NewNode(ha.NodeConfig{
 		MinFailoverInterval: cfg.MinimumFailoverInterval,
+		DrainingClients:     peerAPI.drainingClients,
 
 		Namespace:  cfg.Namespace,
 		Cluster:    cfg.Cluster,

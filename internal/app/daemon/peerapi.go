@@ -33,6 +33,7 @@ type peerAPI struct {
 	url         string // the advertised URL
 	host        string // the host part of url
 	feed        *api.Feed
+	handler     *api.Handler // set by serve, before the node runs
 	logger      *slog.Logger
 	serving     sync.WaitGroup
 }
@@ -215,6 +216,7 @@ func (l *peerAPI) serve(ctx context.Context, node apiNode, more ...func(*api.Han
 	if err != nil {
 		return fmt.Errorf("could not set up the REST API: %w", err)
 	}
+	l.handler = handler
 	l.serving.Go(func() {
 		if err := l.server.Serve(handler); err != nil {
 			l.logger.ErrorContext(ctx, "REST API server failed; this node no longer answers requests", "error", err)
@@ -228,6 +230,14 @@ func (l *peerAPI) publishStatus(status ha.NodeStatus) {
 	if l != nil {
 		l.feed.Note(status)
 	}
+}
+
+// drainingClients implements ha.NodeConfig.DrainingClients.
+func (l *peerAPI) drainingClients() (busy, unconfirmed bool) {
+	if l == nil {
+		return false, false
+	}
+	return l.handler.DrainingClients()
 }
 
 // close shuts down the server and the client.

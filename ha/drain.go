@@ -1,0 +1,44 @@
+package ha
+
+import (
+	"context"
+
+	"github.com/pghad/pghad/ha/internal/drain"
+	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pg"
+)
+
+// drainServer announces the stop and waits for open transactions. It runs no reconcile steps, which
+// could start an election or a clone. The write lease is still enforced in the background, and the
+// drain ends as soon as the lease does or the server fails.
+func (n *Node) drainServer(ctx context.Context) {
+	status, term := n.status, n.leader.activeTerm
+	if !status.Server.GateOpen || !status.Server.IsStandby() && term == nil {
+		return // the server has no clients, or has been handed over
+	}
+	status.Leaving = true
+	n.setStatus(status, n.writeLease)
+	if term != nil {
+		ctx = term.ctx
+	}
+	var d drain.Drain
+	for !d.Step(ctx, n.drainConfig()) && n.serverResponds(ctx) && timectx.Sleep(ctx, n.cfg.Clock, drain.Poll) == nil {
+		n.watchdog.note()
+	}
+}
+
+// serverResponds reports whether the local server passes a status check.
+func (n *Node) serverResponds(ctx context.Context) bool {
+	ctx, cancel := n.request(ctx, "server status query")
+	defer cancel()
+	status, err := n.cfg.Postgres.Status(ctx)
+	return err == nil && status.Health == pg.HealthAlive
+}
+
+// drainConfig returns the configuration for draining the local server.
+func (n *Node) drainConfig() drain.Config {
+	return drain.Config{
+		Postgres: n.cfg.Postgres, Timeout: n.settings.DrainTimeout, Clients: n.cfg.DrainingClients,
+		Timing: n.cfg.Timing, Clock: n.cfg.Clock, Logger: n.cfg.Logger,
+	}
+}
