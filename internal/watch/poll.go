@@ -2,6 +2,7 @@ package watch
 
 import (
 	"context"
+	cryptorand "crypto/rand"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
@@ -26,14 +27,8 @@ const (
 	// then counts against the connection rate that heartbeats and health checks also use.
 	maxRejectedBackoff = 15 * time.Second
 
-	probeTimeout = time.Second
-	// PostgreSQL forks for every probe, and there may be many watchers, so the interval grows while
-	// the probes succeed.
-	minProbeInterval = 250 * time.Millisecond
-	maxProbeInterval = 10 * time.Second
-	// stopGrace delays the first probe of a primary whose agent announced a stop and then became
-	// unreachable. Until the server stops, its port responds and the other nodes report it as open.
-	stopGrace = 10 * time.Second
+	// drainTimeout limits Config.Drain. The agent does not wait longer for a confirmation.
+	drainTimeout = time.Second
 )
 
 var (
@@ -46,8 +41,12 @@ func (w *Watcher) follow(ctx context.Context, base string, a *agent) {
 	transport := &http.Transport{DialContext: w.cfg.Dial, TLSHandshakeTimeout: 2 * silenceTimeout, TLSClientConfig: w.tlsConfig()}
 	defer transport.CloseIdleConnections()
 	version, backoff, failing := "", minBackoff, false
+	endpoint := base + Path + "?"
+	if w.cfg.Drain != nil {
+		endpoint += "client=" + cryptorand.Text() + "&"
+	}
 	for {
-		report, err := poll(ctx, transport, base, version)
+		report, err := poll(ctx, transport, endpoint+"version="+url.QueryEscape(version))
 		if ctx.Err() != nil {
 			return
 		}
@@ -58,11 +57,17 @@ func (w *Watcher) follow(ctx context.Context, base string, a *agent) {
 			if err == nil && report.Cluster != "" && report.Cluster != w.cluster {
 				err = fmt.Errorf("the agent belongs to cluster %q, not %q", report.Cluster, w.cluster)
 			}
-			a.report, a.err = report, err
+			if a.report, a.err = report, err; err == nil {
+				a.server = report.Server
+			}
 		})
 		if err == nil {
 			if report.Version == version { // do not spin if a proxy answers without waiting
 				sleep(ctx, minBackoff)
+			} else if report.Role == RolePrimary && report.State == Draining && w.cfg.Drain != nil {
+				draining, cancel := context.WithTimeout(ctx, drainTimeout)
+				w.cfg.Drain(draining) // The next poll is the confirmation.
+				cancel()
 			}
 			version, backoff, failing = report.Version, minBackoff, false
 			continue
@@ -97,13 +102,13 @@ func (w *Watcher) tlsConfig() *tls.Config {
 	return cfg
 }
 
-// poll returns the agent's report as soon as it differs from the given version.
-func poll(ctx context.Context, transport *http.Transport, base, version string) (report Report, err error) {
+// poll returns the agent's report as soon as it differs from the version in the URL.
+func poll(ctx context.Context, transport *http.Transport, target string) (report Report, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	silence := time.AfterFunc(silenceTimeout, func() { cancel(errSilent) })
 	defer silence.Stop()
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, base+Path+"?version="+url.QueryEscape(version), nil)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, target, nil)
 	if err != nil {
 		return report, err
 	}
@@ -138,63 +143,6 @@ func (r activityReader) Read(p []byte) (int, error) {
 		r.silence.Reset(silenceTimeout)
 	}
 	return n, err
-}
-
-// probe is a repeated check of the primary's port.
-type probe struct {
-	address string
-	stop    context.CancelFunc
-	failed  bool // guarded by Watcher.mu
-}
-
-// probePort makes address the target of the probe, or stops probing if address is empty. If the
-// server is stopping, the first probe is delayed. The caller must hold mu.
-func (w *Watcher) probePort(address string, stopping bool) {
-	if w.probe != nil && w.probe.address != address {
-		w.probe.stop()
-		w.probe = nil
-	}
-	if w.probe != nil || address == "" {
-		return
-	}
-	ctx, stop := context.WithCancel(w.lifetime)
-	current := w.View().Primary // remains open until a probe fails; any other must pass one first
-	p := &probe{address: address, stop: stop, failed: current.State != Open || current.Address != address}
-	w.probe = p
-	w.tasks.Go(func() {
-		if stopping {
-			sleep(ctx, stopGrace)
-		}
-		for interval := minProbeInterval; ctx.Err() == nil; interval = min(3*interval, maxProbeInterval) {
-			failed := !w.responds(ctx, address)
-			w.update(func() { p.failed = failed })
-			if failed {
-				interval = minProbeInterval
-			}
-			sleep(ctx, interval)
-		}
-	})
-}
-
-// responds reports whether a PostgreSQL server is running at address. The kernel accepts
-// connections even for a frozen server, so the check also waits for the server to close a connection
-// on which nothing was sent. PostgreSQL does not log such connections.
-func (w *Watcher) responds(ctx context.Context, address string) bool {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	conn, err := w.cfg.Dial(ctx, "tcp", address)
-	if err != nil {
-		return false
-	}
-	context.AfterFunc(ctx, func() { _ = conn.Close() })
-	tcp, ok := conn.(interface{ CloseWrite() error })
-	if !ok {
-		return true
-	}
-	if err = tcp.CloseWrite(); err == nil {
-		_, err = conn.Read(make([]byte, 1))
-	}
-	return err == nil || errors.Is(err, io.EOF)
 }
 
 // sleep waits for a random time between d/2 and d, so that watchers do not act in lockstep.

@@ -2,9 +2,9 @@
 // the PgBouncer driver. It long-polls every agent and merges their reports into a [View].
 //
 // The report with the highest term wins, and within a term the primary's own report takes
-// precedence over those of the other nodes. PostgreSQL can outlive its agent, so a primary whose
-// agent is unreachable remains open for as long as its port responds. If that agent last reported
-// that the primary is draining or closed, the other nodes cannot reopen it for several seconds.
+// precedence over those of the other nodes. PostgreSQL can outlive its agent, and a client may reach
+// a server but not its agent. Unless a primary reports that it is open or draining, the Watcher
+// therefore checks the servers directly.
 //
 // The view is advisory. Fencing on the servers, not this package, prevents writes to a former
 // primary. The package imports only the standard library, because applications link it.
@@ -41,8 +41,16 @@ type Config struct {
 	// TLS is used for https URLs. Its ServerName and NextProtos are ignored. If it is nil, the
 	// system's root certificates are trusted.
 	TLS *tls.Config
-	// Dial connects to agents and to the primary's port. The default is net.Dialer.DialContext.
-	Dial   func(ctx context.Context, network, address string) (net.Conn, error)
+	// Dial connects to agents and to the servers' ports. The default is net.Dialer.DialContext.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	// Login opens a session on the server at address, or returns ErrStandby. If Login is nil or fails
+	// for another reason, the Watcher can check only whether the last known primary is still running.
+	Login func(ctx context.Context, address string) (Session, error)
+	// Servers lists the host:port addresses that are checked in addition to the reported ones.
+	Servers []string
+	// Drain is called when the primary reports that it is draining. It returns when the client has
+	// stopped using the server, or when ctx ends. The Watcher then confirms the notice to the agent.
+	Drain  func(ctx context.Context)
 	Logger *slog.Logger // nil disables logging
 }
 
@@ -64,7 +72,8 @@ func URLs(hosts []string, encrypted bool) []string {
 // View is a snapshot of the cluster. The caller must not modify it.
 type View struct {
 	// Primary is the current primary. While there is none, it is the last known one, with the state
-	// Closed. Its address is empty until an agent has reported a primary.
+	// Closed. Its address is empty until a primary is known. A primary that was found by a direct check
+	// has the last reported term, and has no node name unless its agent has responded before.
 	Primary Server
 	// Epoch increases each time a primary becomes open, including the same server after a restart.
 	// Connections from an earlier epoch may have been terminated.
@@ -90,8 +99,8 @@ type Watcher struct {
 	agents   map[string]*agent // by URL
 	cluster  string            // the cluster name in the first report
 	reported Server            // the primary according to the best report so far
-	stopping uint64            // the term of a primary that last reported itself as not open, or 0
-	probe    *probe            // non-nil while the primary's agent is unreachable
+	draining bool              // the primary's last own report was Draining, and it is not probed yet
+	probes   map[string]*probe // by address
 	changed  chan struct{}     // the Changed channel of the current view
 }
 
@@ -99,6 +108,7 @@ type Watcher struct {
 type agent struct {
 	stop   context.CancelFunc
 	report Report // valid if err is nil
+	server Server // from the last valid report
 	err    error
 }
 
@@ -114,7 +124,7 @@ func Start(cfg Config) (*Watcher, error) {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	cfg.URLs = slices.Clone(cfg.URLs)
-	w := &Watcher{cfg: cfg, encrypted: true, agents: map[string]*agent{}, reported: Server{State: Closed}, changed: make(chan struct{})}
+	w := &Watcher{cfg: cfg, encrypted: true, agents: map[string]*agent{}, probes: map[string]*probe{}, reported: Server{State: Closed}, changed: make(chan struct{})}
 	for i, text := range cfg.URLs {
 		if !validURL(text) {
 			return nil, fmt.Errorf("invalid agent URL %q: use the form https://db1:8008 or http://db1:8008", text)
@@ -259,23 +269,26 @@ func (w *Watcher) primary(reports []Report) Server {
 	// A lower term is outdated information, unless it comes from a primary that holds a write
 	// lease. That happens after the cluster has been re-created.
 	if best.Address != "" && (best.Term >= w.reported.Term || own && best.State == Open) {
+		if best.Term != w.reported.Term { // a former primary may still accept connections
+			w.draining = false
+			w.keepProbes(nil)
+		}
 		w.reported = best
 	}
 	primary := w.reported
-	i := slices.IndexFunc(reports, func(r Report) bool { return r.Node == primary.Node })
-	if i >= 0 && reports[i].Primary.Node != primary.Node {
+	i := slices.IndexFunc(reports, func(r Report) bool { return r.Node == primary.Node && r.Node != "" })
+	if i < 0 {
+		return w.findPrimary(w.candidates(), false)
+	}
+	if reports[i].Primary.Node != primary.Node {
 		primary.State = Closed // the node itself no longer claims to be the primary
 	}
-	if i >= 0 {
-		w.stopping = 0
-		if primary.State != Open {
-			w.stopping = primary.Term
-		}
+	switch w.draining = primary.State == Draining; {
+	case primary.State != Closed:
+		w.keepProbes(nil)
+		return primary
+	case reports[i].Role == RolePrimary: // it is the leader, so any other primary is a former one
+		return w.findPrimary([]string{primary.Address}, true)
 	}
-	if i >= 0 || primary.State != Open {
-		w.probePort("", false)
-	} else if w.probePort(primary.Address, primary.Term == w.stopping); w.probe.failed {
-		primary.State = Closed
-	}
-	return primary
+	return w.findPrimary(w.candidates(), true)
 }

@@ -9,7 +9,9 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -24,7 +26,8 @@ type fakeNode struct {
 
 	mu     sync.Mutex
 	report Report
-	frozen bool // neither the agent nor PostgreSQL responds
+	login  error // the result of a login; sessions fail while it is not nil
+	frozen bool  // neither the agent nor PostgreSQL responds
 	held   []net.Conn
 }
 
@@ -84,6 +87,20 @@ func (n *fakeNode) freeze() {
 	n.frozen = true
 }
 
+func (n *fakeNode) setLogin(err error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.login = err
+}
+
+func (n *fakeNode) Ping(context.Context) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.login
+}
+
+func (n *fakeNode) Close(context.Context) error { return nil }
+
 func (n *fakeNode) killAgent() {
 	_ = n.agent.Listener.Close()
 	n.agent.CloseClientConnections()
@@ -122,7 +139,20 @@ func startCluster(t *testing.T) (a, b *fakeNode, w *Watcher) {
 
 func start(t *testing.T, urls ...string) *Watcher {
 	t.Helper()
-	w, err := Start(Config{URLs: urls})
+	return startWith(t, Config{URLs: urls})
+}
+
+// logIn returns a Config.Login for the given nodes.
+func logIn(nodes ...*fakeNode) func(context.Context, string) (Session, error) {
+	return func(ctx context.Context, address string) (Session, error) {
+		n := nodes[slices.IndexFunc(nodes, func(n *fakeNode) bool { return n.postgres.Addr().String() == address })]
+		return n, n.Ping(ctx)
+	}
+}
+
+func startWith(t *testing.T, cfg Config) *Watcher {
+	t.Helper()
+	w, err := Start(cfg)
 	require.NoError(t, err)
 	t.Cleanup(w.Close)
 	return w
@@ -206,6 +236,66 @@ func TestDrainingPrimaryLosesAgent(t *testing.T) {
 	a.killAgent()
 	awaitPrimary(t, w, a.server(1, Open))
 	require.GreaterOrEqual(t, time.Since(killed), stopGrace/2)
+}
+
+// TestPrimaryIsFoundWithoutAgents loses all agents during the drain of a switchover.
+func TestPrimaryIsFoundWithoutAgents(t *testing.T) {
+	t.Parallel()
+	a, b := newFakeNode(t, "a"), newFakeNode(t, "b")
+	b.setLogin(ErrStandby)
+	a.reports(a.server(1, Draining), a, b)
+	b.reports(a.server(1, Open), a, b)
+	w := startWith(t, Config{URLs: []string{a.agent.URL, b.agent.URL}, Login: logIn(a, b)})
+	await(t, w, func(v View) bool { return v.Primary.State == Draining && len(v.Replicas) == 1 })
+	a.killAgent()
+	b.killAgent()
+	a.setLogin(ErrStandby) // its port still responds
+	b.setLogin(nil)
+	awaitPrimary(t, w, b.server(1, Open))
+	b.setLogin(ErrStandby)
+	awaitPrimary(t, w, b.server(1, Closed))
+	a.setLogin(errors.New("too many clients")) // the role of the last reported primary is then assumed
+	awaitPrimary(t, w, a.server(1, Open))
+}
+
+// TestPrimaryIsFoundWithoutALeader starts in maintenance mode, after the primary's agent has stopped.
+func TestPrimaryIsFoundWithoutALeader(t *testing.T) {
+	t.Parallel()
+	a, b := newFakeNode(t, "a"), newFakeNode(t, "b")
+	b.setLogin(ErrStandby)
+	b.reports(Server{}, b)
+	address := a.server(0, Open).Address
+	w := startWith(t, Config{URLs: []string{b.agent.URL}, Login: logIn(a, b), Servers: []string{address}})
+	awaitPrimary(t, w, Server{Address: address, State: Open})
+
+	// A new leader excludes the former primary, although that server still accepts logins.
+	b.reports(b.server(2, Closed), b)
+	v := awaitPrimary(t, w, b.server(2, Closed))
+	select {
+	case <-v.Changed:
+		require.Fail(t, "the view changed", "%+v", w.View())
+	case <-time.After(searchDelay + minProbeInterval):
+	}
+}
+
+func TestDrainIsConfirmedByTheNextPoll(t *testing.T) {
+	t.Parallel()
+	a := newFakeNode(t, "a")
+	a.reports(a.server(1, Draining))
+	var drained atomic.Bool
+	confirmed := make(chan bool, 1)
+	agent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if query := r.URL.Query(); query.Get("version") != "" && len(confirmed) == 0 {
+			confirmed <- drained.Load() && query.Get("client") != ""
+		}
+		a.ServeHTTP(w, r)
+	}))
+	t.Cleanup(agent.Close)
+	startWith(t, Config{URLs: []string{agent.URL}, Drain: func(ctx context.Context) {
+		sleep(ctx, 50*time.Millisecond)
+		drained.Store(true)
+	}})
+	require.True(t, <-confirmed)
 }
 
 func TestPrimaryWithOlderAgent(t *testing.T) {
