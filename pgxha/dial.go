@@ -47,7 +47,7 @@ func (d *dialer) connect(ctx context.Context, cfg *pgconn.Config, address string
 	host, portText, err := net.SplitHostPort(address)
 	port, portErr := strconv.ParseUint(portText, 10, 16)
 	if err != nil || portErr != nil {
-		return fmt.Errorf("an agent reported the invalid address %q", address)
+		return fmt.Errorf("invalid server address %q", address)
 	}
 	s, err := d.open(ctx, "tcp", address)
 	if err != nil {

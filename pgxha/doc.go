@@ -14,6 +14,7 @@
 // [Cluster.Write] also covers the transactions in flight. It runs a function in a transaction and
 // commits its effects exactly once, even if the reply to COMMIT is lost. It returns a [Token],
 // with which [Cluster.Read] reads from a replica without missing that commit.
+// [Cluster.OpenDB] provides the same for database/sql, and so for GORM, ent and sqlx.
 //
 // The package never reconnects a session. If the application holds a connection for LISTEN or for
 // an advisory lock, the next or current call on that connection returns an error when the primary

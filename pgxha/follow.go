@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"slices"
 	"strconv"
 	"sync"
@@ -44,14 +45,6 @@ const (
 	defaultHostTimeout = 5 * time.Second
 	minHostTimeout     = 2 * time.Second
 
-	// During a drain, a transaction that has been idle for stallTime may be waiting for a second
-	// connection from the same pool. Holding that request would block the transaction until the
-	// drain times out, so the pool resumes handing out connections while such a transaction exists.
-	// It stops at stallWindow, because the agent waits only for transactions that begin within a
-	// second of its notice.
-	stallTime   = 250 * time.Millisecond
-	stallWindow = 800 * time.Millisecond
-
 	// startupWait is how long a new pool waits for the first report before it connects unguided.
 	startupWait = 500 * time.Millisecond
 
@@ -72,7 +65,9 @@ type Cluster struct {
 	base        *pgxpool.Config // the configuration before Follow installed its hooks
 
 	state    atomic.Pointer[state]
-	sessions sync.Map      // the open *socket values of the primary pool
+	sessions sync.Map // the open *socket values of the primary pool
+	inUse    sync.Map // the start time of each checkout (by *pgx.Conn) and login (by *dialer)
+	counters counters
 	turn     atomic.Uint64 // distributes reads over the replicas
 
 	stop    func()
@@ -96,7 +91,8 @@ type state struct {
 //
 // While the primary is draining or unavailable, acquiring a connection blocks until a primary
 // accepts connections or the caller's context ends. Connections to a former primary are closed as
-// soon as its successor is known. If no agent responds, or the agents are too old to report the
+// soon as its successor is known. If no agent reports an open primary, Follow checks the servers
+// with connections of its own. If no agent responds, or the agents are too old to report the
 // primary, the pool tries the hosts of the connection string in order, as it does without Follow.
 //
 // The pool must connect to PostgreSQL directly, not through a connection pooler.
@@ -109,7 +105,7 @@ func Follow(pool *pgxpool.Config, cfg Config) (*Cluster, error) {
 	}
 	c := &Cluster{log: cmp.Or(cfg.Logger, slog.Default()), hostTimeout: cmp.Or(cfg.HostTimeout, defaultHostTimeout), base: pool.Copy()} //nolint:forbidigo // the documented default
 
-	var hosts []string
+	var hosts, servers []string
 	encryption := cfg.AgentTLS
 	for _, target := range targets(&pool.ConnConfig.Config) {
 		if network, _ := pgconn.NetworkAddress(target.Host, target.Port); network != "tcp" {
@@ -118,21 +114,25 @@ func Follow(pool *pgxpool.Config, cfg Config) (*Cluster, error) {
 		if !slices.Contains(hosts, target.Host) {
 			hosts = append(hosts, target.Host)
 		}
+		servers = append(servers, net.JoinHostPort(target.Host, strconv.Itoa(int(target.Port))))
 		encryption = cmp.Or(encryption, target.TLSConfig)
 	}
 	if len(cfg.Agents) == 0 {
 		cfg.Agents = watch.URLs(hosts, encryption != nil)
 	}
-	watcher, err := watch.Start(watch.Config{URLs: cfg.Agents, TLS: encryption.Clone(), Dial: pool.ConnConfig.DialFunc, Logger: c.log})
+	c.state.Store(&state{changed: make(chan struct{})})
+	watcher, err := watch.Start(watch.Config{
+		URLs: cfg.Agents, TLS: encryption.Clone(), Dial: pool.ConnConfig.DialFunc, Login: c.login, Servers: servers, Drain: c.drain, Logger: c.log,
+	})
 	if err != nil {
 		return nil, fmt.Errorf("pgxha: %w", err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	c.stop = sync.OnceFunc(func() { cancel(); c.running.Wait(); watcher.Close() })
-	c.state.Store(&state{changed: make(chan struct{})})
 	c.running.Go(func() { c.track(ctx, watcher) })
 
-	pool.BeforeConnect, pool.PrepareConn = c.beforeConnect, c.prepareConn
+	pool.BeforeConnect, pool.AfterConnect, pool.PrepareConn = c.beforeConnect, c.afterConnect, c.prepareConn
+	pool.ConnConfig.Tracer = c.newPoolTracer(pool.ConnConfig.Tracer)
 	return c, nil
 }
 
@@ -151,7 +151,9 @@ func (c *Cluster) track(ctx context.Context, watcher *watch.Watcher) {
 			next.since = time.Now()
 		}
 		retireOld := func() {}
-		if was := old.view.Primary.Address; was != "" && was != next.view.Primary.Address {
+		// An open primary without a node name may be the same server under another host name.
+		if was := old.view.Primary; was.Address != "" && was.Address != next.view.Primary.Address && (was.Node != "" || was.State != watch.Open) {
+			c.counters.primaryChanges.Add(1)
 			retireOld = retire
 			primary, retire = context.WithCancel(ctx) //nolint:fatcontext // derived from ctx, not nested
 		}
@@ -172,70 +174,18 @@ func (c *Cluster) track(ctx context.Context, watcher *watch.Watcher) {
 	c.updateReplicas(ctx, old.replicas, nil)
 }
 
-// await blocks until new work may start.
-func (c *Cluster) await(ctx context.Context) (*state, error) {
-	for {
-		s := c.state.Load()
-		var poll <-chan time.Time
-		switch {
-		case s.closed:
-			return nil, errClosed
-		case s.view.Primary.State == watch.Open || s.unguided:
-			return s, nil
-		case s.view.Primary.State == watch.Draining && time.Since(s.since) < stallWindow:
-			if c.stalled(s.since) {
-				return s, nil
-			}
-			poll = time.After(pollInterval)
-		}
-		select {
-		case <-s.changed:
-		case <-poll:
-		case <-ctx.Done():
-			return nil, fmt.Errorf("pgxha: no primary accepts connections: %w", ctx.Err())
-		}
-	}
-}
-
-// stalled reports whether a session has been idle in a transaction for stallTime of the drain that
-// started at the given time.
-func (c *Cluster) stalled(drain time.Time) bool {
-	if time.Since(drain) < stallTime {
-		return false
-	}
-	for key := range c.sessions.Range {
-		if s, ok := key.(*socket); ok && s.idleInTransaction() >= stallTime {
-			return true
-		}
-	}
-	return false
-}
-
-// prepareConn is the pool's PrepareConn hook. It holds the caller while no primary is open, and
-// rejects connections from before the primary last opened.
-func (c *Cluster) prepareConn(ctx context.Context, conn *pgx.Conn) (bool, error) {
-	s, err := c.await(ctx)
-	if err != nil {
-		return true, err
-	}
-	if own := socketOf(conn); own != nil && (own.epoch != s.view.Epoch || own.server.Err() != nil) {
-		return false, nil //nolint:nilerr // the pool discards the connection and opens another
-	}
-	if c.base.PrepareConn != nil {
-		return c.base.PrepareConn(ctx, conn)
-	}
-	legacy := c.base.BeforeAcquire //nolint:staticcheck // pgxpool ignores this hook once PrepareConn is set
-	return legacy == nil || legacy(ctx, conn), nil
-}
-
 // beforeConnect is the pool's BeforeConnect hook. It directs the new connection to the primary.
 //
 // The pool passes a failed connection attempt on to a query, and a server can die shortly before
 // the agents report it. The hook therefore opens the socket itself, and retries until it succeeds.
 func (c *Cluster) beforeConnect(ctx context.Context, cfg *pgx.ConnConfig) error {
+	if tracer, ok := cfg.Tracer.(*poolTracer); ok {
+		cfg.Tracer = tracer.application
+	}
 	if err := c.configure(ctx, cfg); err != nil {
 		return err
 	}
+	c.forgetOldUses()
 	if cfg.ValidateConnect == nil {
 		cfg.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsPrimary
 	}
@@ -244,11 +194,12 @@ func (c *Cluster) beforeConnect(ctx context.Context, cfg *pgx.ConnConfig) error 
 		deadline time.Time
 	)
 	for {
-		s, err := c.await(ctx)
+		d := &dialer{dial: cfg.DialFunc, timeout: c.hostTimeout, sessions: &c.sessions}
+		s, err := c.admit(ctx, d)
 		if err != nil {
 			return err
 		}
-		d := &dialer{dial: cfg.DialFunc, timeout: c.hostTimeout, server: s.primary, epoch: s.view.Epoch, sessions: &c.sessions}
+		d.server, d.epoch = s.primary, s.view.Epoch
 		if s.unguided {
 			d.install(&cfg.Config)
 			return nil
@@ -260,6 +211,7 @@ func (c *Cluster) beforeConnect(ctx context.Context, cfg *pgx.ConnConfig) error 
 			cfg.ConnectTimeout = max(cfg.ConnectTimeout, loginTimeout)
 			return nil
 		}
+		c.inUse.Delete(d)
 		if time.Now().After(deadline) && c.state.Load().view.Primary == s.view.Primary {
 			return fmt.Errorf("pgxha: could not connect to primary %s: %w", s.view.Primary.Node, err)
 		}
@@ -267,6 +219,26 @@ func (c *Cluster) beforeConnect(ctx context.Context, cfg *pgx.ConnConfig) error 
 			return err
 		}
 	}
+}
+
+// login implements watch.Config.Login with the pool's credentials.
+func (c *Cluster) login(ctx context.Context, address string) (watch.Session, error) {
+	cfg := c.base.ConnConfig.Copy()
+	if err := c.configure(ctx, cfg); err != nil {
+		return nil, err
+	}
+	cfg.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsPrimary
+	d := &dialer{dial: cfg.DialFunc, timeout: c.hostTimeout, server: context.WithoutCancel(ctx)}
+	if err := d.connect(ctx, &cfg.Config, address); err != nil {
+		return nil, err
+	}
+	conn, err := pgconn.ConnectConfig(ctx, &cfg.Config)
+	if errors.Is(err, pgconn.ErrStandbyConnection) {
+		return nil, watch.ErrStandby
+	} else if err != nil {
+		return nil, err
+	}
+	return conn, nil
 }
 
 // configure runs the application's BeforeConnect hook and adds the settings that every connection

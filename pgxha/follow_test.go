@@ -56,6 +56,17 @@ func (f *fixture) awaitView(good func(watch.View) bool) {
 	}
 }
 
+// awaitWaiting waits until the given number of requests is on hold.
+func (f *fixture) awaitWaiting(want int64) {
+	f.t.Helper()
+	require.NoError(f.t, testbed.Until(f.t.Context(), time.Millisecond, "requests on hold", func(context.Context) error {
+		if stat := f.Stat(); stat.Waiting != want || !stat.Holding {
+			return fmt.Errorf("%+v", stat)
+		}
+		return nil
+	}))
+}
+
 // copyServer starts a writable copy of the fixture's server.
 func (f *fixture) copyServer() *testbed.PostgresServer {
 	f.t.Helper()
@@ -148,8 +159,39 @@ func TestFollow(t *testing.T) {
 	require.NoError(t, errors.Join(err, a.Resume()))
 	require.Equal(t, b.Port(), port)
 
+	stat := f.Stat()
+	require.Equal(t, []any{b.Address(), "open", false, int64(3)}, []any{stat.Address, stat.State, stat.Holding, stat.PrimaryChanges})
+	require.Positive(t, stat.HeldTime)
+
 	f.Close()
 	require.ErrorIs(t, f.pool.Ping(ctx), errClosed)
+}
+
+// TestDrainWaitsForRelease verifies that the pool confirms a drain only when no connection is in use.
+func TestDrainWaitsForRelease(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	f, agent := newGuidedFixture(t, nil)
+	conn, err := f.pool.Acquire(ctx)
+	require.NoError(t, err)
+	own := conn.Conn()
+	_, registered := f.inUse.Swap(own, time.Now().Add(time.Hour)) // It must not expire on a slow machine.
+	require.True(t, registered)
+	f.announce(agent, f.server, 1, watch.Draining)
+	held := f.startQuery()
+	f.awaitWaiting(1)
+	brief, cancel := context.WithTimeout(ctx, 10*drainPollInterval)
+	defer cancel()
+	f.drain(brief)
+	require.Error(t, brief.Err())
+	conn.Release()
+	_, used := f.inUse.Load(own)
+	require.False(t, used)
+	f.drain(ctx)
+
+	// Without a leader, as in maintenance mode, the pool finds the primary itself.
+	agent.set(watch.Report{Server: watch.Server{Node: "replica"}})
+	require.Equal(t, f.server.Port(), <-held)
 }
 
 // TestReadIsNeverStale uses a diverged server, whose WAL position is far ahead of the commit.

@@ -1,6 +1,7 @@
 package pgxha
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -9,13 +10,12 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgproto3"
 )
 
 // marker identifies a transaction by a row in pghad.commit_markers. Each connection has its own row,
-// and each transaction stores the next sequence number in it before doing anything else. The row
-// therefore shows whether the transaction has committed, on any server and on any timeline.
+// and each transaction stores the next sequence number in it just before COMMIT. The row therefore
+// shows whether the transaction has committed, on any server and on any timeline. The statement comes
+// last because it takes a snapshot, which must not precede the application's LOCK TABLE.
 //
 // The answer is reliable for these reasons:
 //
@@ -30,71 +30,113 @@ type marker struct {
 	id      string
 	seq     int64
 	created time.Time
+	role    string // the value of the setting "role" with which the row was created
 }
 
 const (
-	// markerName is both the key in PgConn.CustomData and the name of the prepared statement.
-	markerName = "pghad_marker"
+	markerKey = "pghad_marker" // in PgConn.CustomData
 	// markerLifetime is the time after which a connection switches to a new row. It is much shorter
 	// than the day for which registerSQL retains rows.
 	markerLifetime = time.Hour
 
 	// beginDurable overrides the session's defaults for the package's own writes.
-	beginDurable = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = on; "
+	beginDurable = "BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE; SET LOCAL synchronous_commit = on; "
 
-	// The advisory lock serializes concurrent attempts, which IF NOT EXISTS does not. Its key is
-	// "pghad" in ASCII.
-	createSQL = beginDurable + `SELECT pg_advisory_xact_lock(482771231076);
-CREATE SCHEMA IF NOT EXISTS pghad;
+	createSQL = beginDurable + `CREATE SCHEMA IF NOT EXISTS pghad;
 CREATE TABLE IF NOT EXISTS pghad.commit_markers (
   id text PRIMARY KEY, seq bigint NOT NULL, created timestamptz NOT NULL DEFAULT now()
 ) WITH (fillfactor = 20); `
 
 	registerSQL = beginDurable + `DELETE FROM pghad.commit_markers WHERE id IN (
   SELECT id FROM pghad.commit_markers WHERE created < now() - interval '1 day' LIMIT 100 FOR UPDATE SKIP LOCKED);
-INSERT INTO pghad.commit_markers (id, seq) VALUES ('%s', 0); `
+INSERT INTO pghad.commit_markers (id, seq) VALUES ('%s', 0) RETURNING current_setting('role'); `
 
-	// An UPDATE would scan the table, and the resulting predicate lock would make unrelated
-	// serializable transactions conflict.
-	advanceSQL = "INSERT INTO pghad.commit_markers (id, seq) VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET seq = excluded.seq"
+	// The first line fails, without aborting the transaction, if the application has made it read-only.
+	// The application may also have switched to a role that cannot access the table. An UPDATE would
+	// scan the table, and its predicate lock would make unrelated serializable transactions conflict.
+	recordSQL = `SAVEPOINT pghad; SET TRANSACTION READ WRITE; RELEASE pghad;
+SHOW role; SET LOCAL role = %s;
+INSERT INTO pghad.commit_markers (id, seq) VALUES ('%s', %d) ON CONFLICT (id) DO UPDATE SET seq = excluded.seq`
+	hasWrittenSQL = "SELECT pg_catalog.txid_current_if_assigned() IS NOT NULL"
 
 	resolveSQL = beginDurable + "UPDATE pghad.commit_markers SET seq = seq WHERE id = '%s' RETURNING seq; "
 	visibleSQL = "SELECT EXISTS (SELECT FROM pghad.commit_markers WHERE id = $1 AND seq >= $2)"
 )
 
-var (
-	errMarkerMissing = errors.New("the transaction's row in pghad.commit_markers no longer exists")
-	errUnconfirmed   = errors.New("the server committed with a warning and may not have waited for the synchronous standbys")
-)
+var errReadOnly = errors.New("the transaction is read-only")
 
 // nextMarker returns the marker for the next transaction on conn. It creates the connection's row,
 // and the table, if necessary.
 func nextMarker(ctx context.Context, conn *pgx.Conn) (marker, error) {
 	data := conn.PgConn().CustomData()
-	m, ok := data[markerName].(*marker)
+	m, ok := data[markerKey].(*marker)
 	if !ok || time.Since(m.created) > markerLifetime {
 		m = &marker{id: rand.Text(), created: time.Now()}
-		register := fmt.Sprintf(registerSQL, m.id)
-		_, err := commit(ctx, conn, register)
-		if code := sqlState(err); code == undefinedTable || code == undefinedSchema {
-			if _, err = commit(ctx, conn, "ROLLBACK; "+createSQL); err == nil {
-				_, err = commit(ctx, conn, register)
-			}
-		}
-		if err == nil {
-			_, err = conn.Prepare(ctx, markerName, advanceSQL)
-		}
-		if err != nil {
+		if err := m.register(ctx, conn); err != nil {
 			return marker{}, fmt.Errorf("pgxha: could not create a row in pghad.commit_markers: %w", err)
 		}
-		data[markerName] = m
+		data[markerKey] = m
 	}
 	m.seq++
 	return *m, nil
 }
 
-// advance returns the statement that records m in the current transaction.
-func (m marker) advance() string { return fmt.Sprintf("EXECUTE %s('%s', %d)", markerName, m.id, m.seq) }
+// register commits m's row.
+func (m *marker) register(ctx context.Context, conn *pgx.Conn) (err error) {
+	insert := fmt.Sprintf(registerSQL, m.id)
+	if m.role, err = commit(ctx, conn, insert); !tableMissing(err) {
+		return err
+	}
+	// IF NOT EXISTS fails if another session creates the object concurrently, so the error matters
+	// only if the table is still missing.
+	_, creation := commit(ctx, conn, "ROLLBACK; "+createSQL)
+	if conn.IsClosed() {
+		return creation
+	} else if conn.PgConn().TxStatus() != 'I' {
+		insert = "ROLLBACK; " + insert
+	}
+	if m.role, err = commit(ctx, conn, insert); tableMissing(err) {
+		return cmp.Or(creation, err)
+	}
+	return err
+}
+
+func tableMissing(err error) bool {
+	code := sqlState(err)
+	return code == undefinedTable || code == undefinedSchema
+}
+
+// record stores m in the current transaction, and returns the statements that must precede COMMIT.
+// If it returns errReadOnly, the transaction can still commit.
+func (m marker) record(ctx context.Context, conn *pgx.Conn) (epilogue string, err error) {
+	if m.id == "" {
+		return "", errReadOnly
+	}
+	role, err := query(ctx, conn, fmt.Sprintf(recordSQL, pgx.Identifier{m.role}.Sanitize(), m.id, m.seq))
+	switch {
+	case sqlState(err) == activeTransaction:
+		_, err = query(ctx, conn, "ROLLBACK TO pghad")
+		return "", cmp.Or(err, errReadOnly)
+	case tableMissing(err):
+		// The table was dropped. Without a SQLSTATE, the attempt is repeated on a new connection.
+		_ = conn.Close(ctx)
+		return "", fmt.Errorf("pgxha: could not record the transaction: %s", err.Error())
+	case err == nil && role != m.role: // Deferred triggers must run with the application's role.
+		return "SET LOCAL role = " + pgx.Identifier{role}.Sanitize() + "; ", nil
+	}
+	return "", err
+}
+
+// query runs the statements and returns the first value that they produce.
+func query(ctx context.Context, conn *pgx.Conn, statements string) (string, error) {
+	results, err := conn.PgConn().Exec(ctx, statements).ReadAll()
+	for _, result := range results {
+		if len(result.Rows) > 0 {
+			return string(result.Rows[0][0]), err
+		}
+	}
+	return "", err
+}
 
 // committed determines whether m's transaction has committed. The answer is final.
 func (m marker) committed(ctx context.Context, conn *pgx.Conn) (bool, error) {
@@ -103,10 +145,10 @@ func (m marker) committed(ctx context.Context, conn *pgx.Conn) (bool, error) {
 		return false, err
 	}
 	if value == "" {
-		return false, errMarkerMissing
+		return false, ErrNoMarker
 	}
 	seq, err := strconv.ParseInt(value, 10, 64)
-	return seq == m.seq, err
+	return seq >= m.seq, err
 }
 
 // visible reports whether the server of conn shows m's transaction.
@@ -118,58 +160,4 @@ func (m marker) visible(ctx context.Context, conn *pgx.Conn) (found bool, err er
 		return false, nil
 	}
 	return found, err
-}
-
-// commit sends the statements followed by COMMIT, and returns the first column of the last row that
-// they produce. If it returns an error and conn is still open, the transaction has not committed
-// and never will.
-//
-// A cancel request ends a commit's wait for the standbys, and PostgreSQL then reports success with
-// only a warning. commit uses the protocol directly in order to see that warning, and because pgx
-// would send such a request when ctx ends.
-func commit(ctx context.Context, conn *pgx.Conn, statements string) (value string, err error) {
-	pg := conn.PgConn()
-	own := socketOf(conn)
-	if own != nil {
-		own.committing.Store(true)
-	}
-	stop := context.AfterFunc(ctx, func() { _ = pg.Conn().SetDeadline(time.Now()) })
-	// pgx must not see the end of ctx, because its handler may be configured to send a cancel request.
-	detached := context.WithoutCancel(ctx)
-	pg.Frontend().Send(&pgproto3.Query{String: statements + "SET LOCAL client_min_messages = warning; COMMIT"})
-	err = pg.Frontend().Flush()
-
-	var rejected error
-	committed, warned := false, false
-	for ready := false; err == nil && !ready; {
-		var message pgproto3.BackendMessage
-		message, err = pg.ReceiveMessage(detached)
-		switch message := message.(type) {
-		case *pgproto3.DataRow:
-			value = string(message.Values[0])
-		case *pgproto3.NoticeResponse:
-			warned = warned || message.SeverityUnlocalized == "WARNING"
-		case *pgproto3.CommandComplete:
-			committed = string(message.CommandTag) == "COMMIT"
-		case *pgproto3.ErrorResponse:
-			rejected = pgconn.ErrorResponseToPgError(message)
-		case *pgproto3.ReadyForQuery:
-			ready = true
-		}
-	}
-	switch {
-	case err != nil:
-		err = errors.Join(ctx.Err(), err)
-	case rejected != nil && !committed:
-		err = rejected
-	case warned || !committed:
-		err = errUnconfirmed
-	}
-	if interrupted := !stop(); interrupted || conn.IsClosed() || err != nil && !errors.Is(err, rejected) {
-		_ = pg.Conn().SetDeadline(time.Now())
-		_ = conn.Close(detached)
-	} else if own != nil {
-		own.committing.Store(false)
-	}
-	return value, err
 }

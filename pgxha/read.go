@@ -15,9 +15,9 @@ import (
 	"github.com/pghad/pghad/internal/watch"
 )
 
-// Token identifies a commit for [Cluster.Read]. It is opaque printable text, which can be stored in
-// a cookie or passed to another process that uses the same database. The empty token imposes no
-// condition.
+// Token identifies a commit for [Cluster.Read] and [Cluster.Settle]. It is opaque printable text,
+// which can be stored in a cookie or passed to another process that uses the same database. The empty
+// token imposes no condition on Read.
 //
 // A token stays correct forever, but after about a day each Read with it costs a write on the
 // primary.
@@ -25,7 +25,12 @@ type Token string
 
 // A token names the commit's marker instead of a WAL position. A server that shows the marker has
 // the commit, whereas a position can also be reached on a timeline that lacks it.
-func (m marker) token() Token { return Token(m.id + "." + strconv.FormatInt(m.seq, 10)) }
+func (m marker) token() Token {
+	if m.id == "" {
+		return ""
+	}
+	return Token(m.id + "." + strconv.FormatInt(m.seq, 10))
+}
 
 func (t Token) marker() (marker, error) {
 	if t == "" {
@@ -57,18 +62,22 @@ func (c *Cluster) Read(ctx context.Context, pool *pgxpool.Pool, token Token, fn 
 	}
 	var r retrier
 	for conn := c.acquireReplica(ctx, m); ; conn = nil {
+		reads := &c.counters.replicaReads
 		if conn == nil {
+			reads = &c.counters.primaryReads
 			if conn, err = c.acquirePrimary(ctx, pool, m); err != nil {
 				return err
 			}
 		}
 		a := attemptRead(ctx, conn, fn)
 		if a.err == nil {
+			reads.Add(1)
 			return nil
 		}
 		if err := r.wait(ctx, a.err, a.lost); err != nil {
 			return err
 		}
+		c.counters.retries.Add(1)
 	}
 }
 
@@ -78,7 +87,7 @@ func attemptRead(ctx context.Context, conn *pgxpool.Conn, fn func(pgx.Tx) error)
 	tx, err := conn.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly})
 	if err == nil {
 		defer func() { _ = tx.Rollback(ctx) }() // There is nothing to commit.
-		err = fn(managedTx{tx})
+		err = fn(&managedTx{Tx: tx})
 	}
 	return attempt{err: err, lost: conn.Conn().IsClosed()}
 }
@@ -112,7 +121,7 @@ func (c *Cluster) acquireReplica(ctx context.Context, m marker) *pgxpool.Conn {
 func (c *Cluster) acquirePrimary(ctx context.Context, pool *pgxpool.Pool, m marker) (*pgxpool.Conn, error) {
 	var r retrier
 	for {
-		conn, err := acquire(ctx, pool)
+		conn, err := acquire(ctx, pool.Acquire)
 		if err != nil {
 			return nil, err
 		}
@@ -130,10 +139,7 @@ func (c *Cluster) acquirePrimary(ctx context.Context, pool *pgxpool.Pool, m mark
 		}
 		// Either the marker has been deleted, or this server is a former primary. Only the current
 		// primary can commit, and a new commit follows m in the history, so it can replace m.
-		token, err := c.Write(ctx, pool, pgx.TxOptions{}, func(tx pgx.Tx) error {
-			_, err := tx.Exec(ctx, "SET LOCAL synchronous_commit = on")
-			return err
-		})
+		token, err := c.advance(ctx, pool)
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("pgxha: could not verify that the primary is current: %s", err.Error()), ctx.Err())
 		}

@@ -2,13 +2,8 @@ package pgxha
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"net"
-	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -16,30 +11,20 @@ import (
 )
 
 // ErrOutcomeUnknown indicates that [Cluster.Write] sent COMMIT and could not determine the outcome,
-// usually because the context ended first. The transaction may have committed, or may still commit.
-// The error can also match the context's error, so test for ErrOutcomeUnknown first.
+// usually because the context ended first. The transaction may have committed, or may still commit;
+// [Cluster.Settle] determines which. The error can also match the context's error, so test for
+// ErrOutcomeUnknown first.
 var ErrOutcomeUnknown = errors.New("pgxha: the outcome of the commit is unknown")
+
+// ErrNoMarker accompanies [ErrOutcomeUnknown] if the outcome can never be determined, because the
+// transaction has no row in pghad.commit_markers.
+var ErrNoMarker = errors.New("the transaction has no row in pghad.commit_markers")
 
 var errEndedByFunction = errors.New("pgxha: the function must not commit or roll back the transaction")
 
-// SQLSTATE codes.
-const (
-	undefinedTable       = "42P01"
-	undefinedSchema      = "3F000"
-	undefinedStatement   = "26000"
-	serializationFailure = "40001"
-	deadlockDetected     = "40P01"
-	lockNotAvailable     = "55P03"
-	tooManyConnections   = "53300"
-	notAuthorized        = "28000" // a new primary rejects clients until it has opened
-)
-
-// maxLostAttempts limits the retries of a function whose connection is lost every time, because
-// the function itself may be crashing the server.
-const maxLostAttempts = 10
-
-// Write runs fn in a transaction on the primary and commits its effects exactly once. The pool must
-// have been created from the configuration that was passed to [Follow].
+// Write is like [pgx.BeginTxFunc], but commits the effects of fn exactly once. The pool must have
+// been created from the configuration that was passed to [Follow]. The CommitQuery of options must
+// be empty.
 //
 // Write runs fn again after a lost connection, a serialization failure or a deadlock, so fn must
 // have no effects outside the transaction. It must return the errors of its statements, and must not
@@ -47,40 +32,58 @@ const maxLostAttempts = 10
 // transaction has committed, and runs fn again only if it has not and never will.
 //
 // A nil error means that exactly one run of fn, the last one, has committed. An error that matches
-// [ErrOutcomeUnknown] means that at most one run has committed. After any other error, none has.
-// Write is only as durable as the cluster: in async mode, or with a lowered synchronous_commit, a
-// failover can lose the commit.
+// [ErrOutcomeUnknown] means that at most one run has committed; pass the token to [Cluster.Settle].
+// After any other error, none has. Write is only as durable as the cluster: in async mode, or with a
+// lowered synchronous_commit, a failover can lose the commit.
 //
-// Write records each transaction in the table pghad.commit_markers, which it creates on first use.
-// That statement takes the transaction's snapshot, so set the isolation level in options and not
-// with SET TRANSACTION. The other fields of options must be empty.
+// Write records each transaction in the table pghad.commit_markers, which it creates on first use. A
+// read-only transaction cannot be recorded. If it has written nothing, its token is empty. If it has
+// written, such as to a temporary table, an unanswered commit fails with [ErrNoMarker].
 func (c *Cluster) Write(ctx context.Context, pool *pgxpool.Pool, options pgx.TxOptions, fn func(pgx.Tx) error) (Token, error) {
-	if options != (pgx.TxOptions{IsoLevel: options.IsoLevel}) {
-		return "", errors.New("pgxha: invalid transaction options: Write supports only IsoLevel")
+	if options.CommitQuery != "" {
+		return "", errors.New("pgxha: invalid transaction options: Write does not support CommitQuery")
 	}
-	begin := "BEGIN; "
-	if options.IsoLevel != "" {
-		begin = "BEGIN ISOLATION LEVEL " + string(options.IsoLevel) + "; "
-	}
-	var r retrier
-	for {
-		conn, err := acquire(ctx, pool)
+	return c.write(ctx, pool, func() (attempt, error) {
+		conn, err := acquire(ctx, pool.Acquire)
+		if err != nil {
+			return attempt{}, err
+		}
+		defer conn.Release()
+		return attemptWrite(ctx, conn.Conn(), options, fn), nil
+	})
+}
+
+// write calls try until the transaction has committed. An error from try means that it could not get
+// a connection.
+func (c *Cluster) write(ctx context.Context, pool *pgxpool.Pool, try func() (attempt, error)) (token Token, err error) {
+	defer func() {
+		if errors.Is(err, ErrOutcomeUnknown) {
+			c.counters.unknown.Add(1)
+		}
+	}()
+	for r := (retrier{}); ; c.counters.retries.Add(1) {
+		a, err := try()
 		if err != nil {
 			return "", err
 		}
-		a := attemptWrite(ctx, conn, begin, fn)
 		if a.unanswered {
-			committed, err := resolve(ctx, pool, a.marker)
+			committed, err := c.Settle(ctx, pool, a.marker.token())
 			if err != nil {
-				// The causes are not wrapped, so that no caller takes their SQLSTATE for a rollback.
-				return "", errors.Join(fmt.Errorf("%w: %s; could not resolve it: %s", ErrOutcomeUnknown, a.err.Error(), err.Error()), ctx.Err())
+				return a.marker.token(), fmt.Errorf("%w; the commit failed with: %s", err, a.err.Error())
 			}
+			c.counters.resolved.Add(1)
 			c.log.InfoContext(ctx, "resolved an unanswered commit", "committed", committed, "cause", a.err)
 			if committed {
 				a.err = nil
 			}
 		}
-		if a.err == nil {
+		switch {
+		case a.err == nil && a.unrecorded:
+			if token, err = c.advance(ctx, pool); err != nil {
+				return "", unknownOutcome(ctx, err)
+			}
+			return token, nil
+		case a.err == nil:
 			return a.marker.token(), nil
 		}
 		if err := r.wait(ctx, a.err, a.lost); err != nil {
@@ -89,43 +92,46 @@ func (c *Cluster) Write(ctx context.Context, pool *pgxpool.Pool, options pgx.TxO
 	}
 }
 
-// attempt is the result of one run of a transaction.
-type attempt struct {
-	marker     marker
-	err        error
-	lost       bool // the connection is closed
-	unanswered bool // COMMIT may have been sent, and its outcome is unknown
+// advance commits an empty transaction, whose token implies all earlier commits.
+func (c *Cluster) advance(ctx context.Context, pool *pgxpool.Pool) (Token, error) {
+	return c.Write(ctx, pool, pgx.TxOptions{AccessMode: pgx.ReadWrite}, func(tx pgx.Tx) error {
+		_, err := tx.Exec(ctx, "SET LOCAL synchronous_commit = on")
+		return err
+	})
 }
 
-// attemptWrite runs the transaction once and releases the connection.
-func attemptWrite(ctx context.Context, pooled *pgxpool.Conn, begin string, fn func(pgx.Tx) error) (a attempt) {
-	defer pooled.Release()
-	conn := pooled.Conn()
-	var tx pgx.Tx
+// attempt is the result of one run of a transaction.
+type attempt struct {
+	marker     marker // zero if the transaction is read-only
+	err        error
+	lost       bool // the connection is closed
+	unrecorded bool // the transaction has written, but has no marker
+	unanswered bool // COMMIT may have been sent for a transaction that has written
+}
+
+// attemptWrite runs the transaction once.
+func attemptWrite(ctx context.Context, conn *pgx.Conn, options pgx.TxOptions, fn func(pgx.Tx) error) (a attempt) {
+	var tx managedTx
 	defer func() {
 		a.lost = conn.IsClosed()
-		if tx != nil && conn.PgConn().TxStatus() != 'I' {
-			_ = tx.Rollback(ctx) // If this fails, the connection is closed.
+		if tx.Tx != nil && conn.PgConn().TxStatus() != 'I' {
+			_ = tx.Tx.Rollback(ctx) // If this fails, the connection is closed.
 		}
 	}()
-	if a.marker, a.err = nextMarker(ctx, conn); a.err != nil {
-		return a
-	}
-	tx, err := conn.BeginTx(ctx, pgx.TxOptions{BeginQuery: begin + a.marker.advance()})
-	if err != nil {
-		// The application may have deallocated the statement or dropped the table. A new connection
-		// creates both again.
-		if code := sqlState(err); code == undefinedStatement || code == undefinedTable {
-			_ = conn.Close(ctx)
-			err = fmt.Errorf("pgxha: could not record the transaction: %s", err.Error())
+	if options.AccessMode != pgx.ReadOnly {
+		if a.marker, a.err = nextMarker(ctx, conn); a.err != nil {
+			return a
 		}
-		a.err = err
+	}
+	if tx.Tx, a.err = conn.BeginTx(ctx, options); a.err != nil {
 		return a
 	}
-	switch a.err = fn(managedTx{tx}); {
+	switch a.err = fn(&tx); {
 	case !conn.IsClosed() && conn.PgConn().TxStatus() == 'I':
 		a.err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, errEndedByFunction)
 	case a.err != nil:
+	case tx.ended:
+		a.err = errEndedByFunction
 	case ctx.Err() != nil:
 		a.err = ctx.Err()
 	case conn.IsClosed():
@@ -135,98 +141,76 @@ func attemptWrite(ctx context.Context, pooled *pgxpool.Conn, begin string, fn fu
 	case conn.PgConn().TxStatus() == 'E':
 		a.err = pgx.ErrTxCommitRollback
 	default:
-		_, a.err = commit(ctx, conn, "")
-		a.unanswered = a.err != nil && conn.IsClosed()
+		a.err = a.finish(ctx, conn)
 	}
 	return a
 }
 
+// finish records and commits the transaction.
+func (a *attempt) finish(ctx context.Context, conn *pgx.Conn) error {
+	epilogue, err := a.marker.record(ctx, conn)
+	if errors.Is(err, errReadOnly) {
+		var written string
+		written, err = query(ctx, conn, hasWrittenSQL)
+		a.marker, a.unrecorded = marker{}, written == "t"
+	}
+	if err != nil {
+		return err
+	}
+	err = tracedCommit(ctx, conn, epilogue)
+	a.unanswered = err != nil && conn.IsClosed() && (a.marker.id != "" || a.unrecorded)
+	return err
+}
+
 // managedTx is a transaction that only this package may end.
-type managedTx struct{ pgx.Tx }
+type managedTx struct {
+	pgx.Tx
 
-func (managedTx) Commit(context.Context) error   { return errEndedByFunction }
-func (managedTx) Rollback(context.Context) error { return errEndedByFunction }
+	ended bool // the application has tried to end it
+}
 
-// resolve determines on the current primary whether m's transaction has committed.
-func resolve(ctx context.Context, pool *pgxpool.Pool, m marker) (bool, error) {
+func (tx *managedTx) Commit(context.Context) error {
+	tx.ended = true
+	return errEndedByFunction
+}
+
+func (tx *managedTx) Rollback(ctx context.Context) error { return tx.Commit(ctx) }
+
+// Settle reports whether the transaction for which [Cluster.Write] returned token has committed. The
+// answer is final, so the transaction may be run again if it is false. Any process that uses the same
+// database can call Settle, any number of times, for up to 23 hours after the transaction.
+//
+// Settle waits until the transaction has ended and a primary can commit. Unless the token is
+// invalid, an error matches [ErrOutcomeUnknown]. It also matches [ErrNoMarker] if trying again
+// cannot help.
+func (c *Cluster) Settle(ctx context.Context, pool *pgxpool.Pool, token Token) (committed bool, err error) {
+	m, err := token.marker()
+	if err != nil {
+		return false, err
+	} else if m.id == "" {
+		return false, unknownOutcome(ctx, ErrNoMarker)
+	}
 	for try := 0; ; try++ {
-		conn, err := acquire(ctx, pool)
+		conn, err := acquire(ctx, pool.Acquire)
 		if err != nil {
-			return false, err
+			return false, unknownOutcome(ctx, err)
 		}
 		committed, err := m.committed(ctx, conn.Conn())
 		retry := conn.Conn().IsClosed() || transient(err) || sqlState(err) == lockNotAvailable
 		conn.Release()
-		if err == nil || !retry || !backoff(ctx, try) {
-			return committed, err
+		if err == nil {
+			return committed, nil
+		} else if !retry || !backoff(ctx, try) {
+			return false, unknownOutcome(ctx, err)
 		}
 	}
 }
 
-// acquire acquires a connection, and retries the errors that a change of the primary can cause.
-func acquire(ctx context.Context, pool *pgxpool.Pool) (*pgxpool.Conn, error) {
-	var previous error
-	for try := 0; ; try++ {
-		conn, err := pool.Acquire(ctx)
-		switch {
-		case err == nil:
-			return conn, nil
-		case ctx.Err() != nil:
-			return nil, errors.Join(err, previous)
-		case !transient(err):
-			return nil, err
-		case !backoff(ctx, try):
-			return nil, errors.Join(ctx.Err(), err)
-		}
-		previous = err
+// unknownOutcome returns ErrOutcomeUnknown with a cause. It does not wrap a server's error, so that
+// no caller takes its SQLSTATE for a rollback.
+func unknownOutcome(ctx context.Context, cause error) error {
+	if errors.Is(cause, ErrNoMarker) || tableMissing(cause) {
+		return fmt.Errorf("%w: %w", ErrOutcomeUnknown, ErrNoMarker)
 	}
-}
-
-// retrier decides whether a transaction that did not commit is run again.
-type retrier struct{ tries, lost int }
-
-// wait waits until the next attempt may start, or returns the error to report instead.
-func (r *retrier) wait(ctx context.Context, err error, lost bool) error {
-	switch code := sqlState(err); {
-	case code == serializationFailure || code == deadlockDetected:
-	case !lost, code != "" && !transient(err), errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		// A timeout of the application or of the session also closes the connection.
-		return err
-	default:
-		if r.lost++; r.lost == maxLostAttempts {
-			return fmt.Errorf("pgxha: the connection was lost in %d attempts: %w", r.lost, err)
-		}
-	}
-	if r.tries++; !backoff(ctx, r.tries-1) {
-		return errors.Join(ctx.Err(), err)
-	}
-	return nil
-}
-
-// transient reports whether err is a network error, or a server error that is expected while a
-// server starts or stops.
-func transient(err error) bool {
-	if code := sqlState(err); code != "" {
-		return strings.HasPrefix(code, "57") || strings.HasPrefix(code, "08") || code == notAuthorized || code == tooManyConnections
-	}
-	if _, invalid := errors.AsType[*tls.CertificateVerificationError](err); invalid {
-		return false
-	}
-	_, connecting := errors.AsType[*pgconn.ConnectError](err)
-	_, network := errors.AsType[net.Error](err)
-	return connecting || network
-}
-
-// sqlState returns the SQLSTATE of a server error, or "" for any other error.
-func sqlState(err error) string {
-	if server, ok := errors.AsType[*pgconn.PgError](err); ok {
-		return server.Code
-	}
-	return ""
-}
-
-// backoff waits for a random time whose limit doubles with each try, from 4 ms to 256 ms. It returns
-// false if ctx ends first.
-func backoff(ctx context.Context, try int) bool {
-	return sleep(ctx, rand.N(4*time.Millisecond<<min(try, 6))) //nolint:gosec // jitter
+	return errors.Join(fmt.Errorf("%w: %s", ErrOutcomeUnknown, cause.Error()), ctx.Err())
 }

@@ -3,12 +3,14 @@ package pgxha
 import (
 	"bytes"
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -18,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/test/testbed"
+	"github.com/pghad/pghad/internal/watch"
 )
 
 // fixture is a server with an unprivileged application role, and a pool for that role.
@@ -30,6 +33,7 @@ type fixture struct {
 	// onCommit, if set, replaces the next write of a COMMIT that follows the application's function.
 	onCommit atomic.Pointer[func(conn net.Conn, message []byte)]
 	runs     atomic.Int32
+	tracer   pgx.QueryTracer // for the next call of connect
 }
 
 // newFixture creates a fixture whose agent is too old to report the primary.
@@ -40,6 +44,15 @@ func newFixture(t *testing.T) *fixture {
 	f := &fixture{t: t, server: startServer(t)}
 	f.connect(old.URL)
 	return f
+}
+
+// newGuidedFixture creates a fixture whose agent reports the server as the primary.
+func newGuidedFixture(t *testing.T, tracer pgx.QueryTracer) (*fixture, *fakeAgent) {
+	t.Helper()
+	f, agent := &fixture{t: t, server: startServer(t), tracer: tracer}, startAgent(t)
+	f.connect(agent.url)
+	f.announce(agent, f.server, 1, watch.Open)
+	return f, agent
 }
 
 func startServer(t *testing.T) *testbed.PostgresServer {
@@ -55,6 +68,7 @@ func (f *fixture) connect(agents ...string) {
 	f.t.Helper()
 	cfg, err := pgxpool.ParseConfig(fmt.Sprintf("postgresql://app:app@%s/postgres?sslmode=disable&pool_max_conns=4&client_min_messages=error", f.server.Address()))
 	require.NoError(f.t, err)
+	cfg.ConnConfig.Tracer = f.tracer
 	cfg.ConnConfig.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, network, address)
 		if err != nil {
@@ -181,7 +195,7 @@ func (f *fixture) requireStandby(name string) {
 // TestExactlyOnce breaks the connection in every phase of a commit.
 func TestExactlyOnce(t *testing.T) {
 	t.Parallel()
-	shared := newFixture(t)
+	shared, _ := newGuidedFixture(t, nil)
 	id := 0
 	run := func(name string, test func(t *testing.T, f *fixture)) {
 		t.Run(name, func(t *testing.T) {
@@ -224,9 +238,51 @@ func TestExactlyOnce(t *testing.T) {
 	run("context ends", func(t *testing.T, f *fixture) {
 		ctx, cancel := context.WithCancel(t.Context())
 		f.breakNextCommit(func(conn net.Conn, message []byte) { loseReply(conn, message); cancel() })
-		_, err := f.insert(ctx, id)
+		token, err := f.insert(ctx, id)
 		require.ErrorIs(t, err, ErrOutcomeUnknown)
 		require.ErrorIs(t, err, context.Canceled)
+		f.requireRows(id, "1")
+		f.requireSettled(token, true)
+	})
+	run("context ends and commit is lost", func(t *testing.T, f *fixture) {
+		ctx, cancel := context.WithCancel(t.Context())
+		f.breakNextCommit(func(conn net.Conn, _ []byte) { _ = conn.Close(); cancel() })
+		token, err := f.insert(ctx, id)
+		require.ErrorIs(t, err, ErrOutcomeUnknown)
+		f.requireSettled(token, false)
+		f.requireRows(id, "0")
+	})
+	run("database/sql", func(t *testing.T, f *fixture) {
+		db, before := f.OpenDB(f.pool), f.Stat()
+		defer func() { require.NoError(t, db.Close()) }()
+		for i, fault := range []func(net.Conn, []byte){loseReply, func(conn net.Conn, _ []byte) { _ = conn.Close() }} {
+			f.breakNextCommit(fault)
+			_, err := db.Write(t.Context(), nil, func(tx *sql.Tx) error {
+				f.runs.Add(1)
+				_, err := tx.ExecContext(t.Context(), "INSERT INTO rows VALUES ($1)", id)
+				return err
+			})
+			require.NoError(t, err)
+			f.requireRows(id, strconv.Itoa(i+1))
+		}
+		require.EqualValues(t, 3, f.runs.Load())
+		after := f.Stat()
+		require.Equal(t, []int64{1, 2}, []int64{after.Retries - before.Retries, after.ResolvedCommits - before.ResolvedCommits})
+	})
+	run("read-only", func(t *testing.T, f *fixture) {
+		readOnly := func(statements string) (Token, error) {
+			f.breakNextCommit(loseReply)
+			return f.Write(t.Context(), f.pool, pgx.TxOptions{}, func(tx pgx.Tx) error {
+				_, err := tx.Exec(t.Context(), statements+"; SET TRANSACTION READ ONLY")
+				return err
+			})
+		}
+		token, err := readOnly("SELECT")
+		require.NoError(t, err)
+		require.Empty(t, token)
+		_, err = readOnly(fmt.Sprintf("INSERT INTO rows VALUES (%d)", id))
+		require.ErrorIs(t, err, ErrOutcomeUnknown)
+		require.ErrorIs(t, err, ErrNoMarker)
 		f.requireRows(id, "1")
 	})
 	run("marker is deleted", func(t *testing.T, f *fixture) {
@@ -236,6 +292,7 @@ func TestExactlyOnce(t *testing.T) {
 		})
 		_, err := f.insert(t.Context(), id)
 		require.ErrorIs(t, err, ErrOutcomeUnknown)
+		require.ErrorIs(t, err, ErrNoMarker)
 		f.requireRows(id, "1")
 	})
 	run("session is terminated", func(t *testing.T, f *fixture) {
@@ -278,6 +335,19 @@ func TestExactlyOnce(t *testing.T) {
 	})
 }
 
+// requireSettled settles a token twice, with a Cluster and a pool of its own.
+func (f *fixture) requireSettled(token Token, want bool) {
+	f.t.Helper()
+	other, agent := &fixture{t: f.t, server: f.server}, startAgent(f.t)
+	other.connect(agent.url)
+	other.announce(agent, f.server, 1, watch.Open)
+	for range 2 {
+		committed, err := other.Settle(f.t.Context(), other.pool, token)
+		require.NoError(f.t, err)
+		require.Equal(f.t, want, committed)
+	}
+}
+
 func (f *fixture) awaitNoConnections() {
 	f.t.Helper()
 	require.NoError(f.t, testbed.Until(f.t.Context(), pollInterval, "the pool to close its connections", func(context.Context) error {
@@ -308,8 +378,19 @@ func TestWriteErrors(t *testing.T) {
 		}
 	}
 
-	// Concurrent first uses create the table, and serializable transactions that touch different
-	// data do not conflict on it.
+	// Concurrent first uses create the table, even on connections that have cached its absence.
+	// Serializable transactions that touch different data do not conflict on it.
+	var conns []*pgxpool.Conn
+	for range 4 {
+		conn, err := f.pool.Acquire(ctx)
+		require.NoError(t, err)
+		_, err = conn.Exec(ctx, "CREATE TEMPORARY TABLE warm (); DROP SCHEMA IF EXISTS pghad")
+		require.NoError(t, err)
+		conns = append(conns, conn)
+	}
+	for _, conn := range conns {
+		conn.Release()
+	}
 	var started, finished sync.WaitGroup
 	started.Add(4)
 	errs := make([]error, 4)
@@ -341,6 +422,7 @@ func TestWriteErrors(t *testing.T) {
 		"error at commit":   {fn: exec("INSERT INTO rows VALUES (1); INSERT INTO uniques VALUES (1), (1)"), state: "23505"},
 		"ignored error":     {fn: func(tx pgx.Tx) error { _ = exec("INSERT INTO rows VALUES (1); SELECT 1/0")(tx); return nil }, is: pgx.ErrTxCommitRollback},
 		"Commit method":     {fn: func(tx pgx.Tx) error { return tx.Commit(ctx) }, is: errEndedByFunction},
+		"Rollback method":   {fn: func(tx pgx.Tx) error { _ = exec("INSERT INTO rows VALUES (1)")(tx); _ = tx.Rollback(ctx); return nil }, is: errEndedByFunction},
 		"COMMIT statement":  {fn: exec("COMMIT"), is: ErrOutcomeUnknown},
 		"always terminated": {fn: exec("SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(60)"), state: "57P01", runs: maxLostAttempts},
 		"own timeout": {is: context.DeadlineExceeded, fn: func(tx pgx.Tx) error {
@@ -367,15 +449,10 @@ func TestWriteErrors(t *testing.T) {
 		}
 		return nil
 	}))
-	require.Error(t, write(pgx.TxOptions{AccessMode: pgx.ReadOnly}, exec("SELECT")))
+	require.Error(t, write(pgx.TxOptions{CommitQuery: "COMMIT AND CHAIN"}, exec("SELECT")))
 	require.Zero(t, f.runs.Load())
 
-	// Write recovers if its prepared statement or its table disappears.
-	for _, conn := range f.pool.AcquireAllIdle(ctx) {
-		require.NoError(t, conn.Conn().DeallocateAll(ctx))
-		conn.Release()
-	}
-	require.NoError(t, write(pgx.TxOptions{}, exec("SELECT")))
+	// Write recovers if its table disappears.
 	f.sql("DROP SCHEMA pghad CASCADE")
 	require.NoError(t, write(pgx.TxOptions{}, exec("SELECT")))
 
