@@ -1,6 +1,7 @@
 # promtool test rules alerts_test.yml
 rule_files:
   - alerts.yml
+  - pgbouncer-alerts.yml
 
 evaluation_interval: 15s
 
@@ -203,3 +204,22 @@ tests:
             exp_annotations:
               summary: orders is in maintenance mode
               description: Failover is disabled until you run `pghad maintenance disable`.
+
+  - name: PgBouncer is paused briefly and then for long, and later its driver stops
+    interval: 15s
+    input_series:
+      - {series: 'pghad_pgbouncer_paused_databases{job="pghad-pgbouncer",instance="app1"}', values: 0x3 1 0x15 1x20}
+      - {series: 'up{job="pghad-pgbouncer",instance="app1"}', values: 1x40 0x20}
+    alert_rule_test:
+      - {alertname: PghadPgBouncerPaused, eval_time: 1m, exp_alerts: []}
+      - {alertname: PghadPgBouncerUnmanaged, eval_time: 7m, exp_alerts: []}
+      - alertname: PghadPgBouncerPaused
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {job: pghad-pgbouncer, instance: app1, severity: critical}
+            exp_annotations: {summary: PgBouncer on app1 is holding its clients}
+      - alertname: PghadPgBouncerUnmanaged
+        eval_time: 14m
+        exp_alerts:
+          - exp_labels: {job: pghad-pgbouncer, instance: app1, severity: warning}
+            exp_annotations: {summary: PgBouncer on app1 may not follow the next switchover}

@@ -5,8 +5,11 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
+	"net/http"
 	"os"
 	"slices"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/spf13/cobra"
@@ -18,10 +21,13 @@ import (
 	"github.com/pghad/pghad/internal/watch"
 )
 
+// metricsTimeout limits a request for the metrics.
+const metricsTimeout = 10 * time.Second
+
 // pgbouncerFlags holds the flags of pghad pgbouncer.
 type pgbouncerFlags struct {
 	agents, databases         []string
-	console, file             string
+	console, file, metrics    string
 	caFile, certFile, keyFile string
 }
 
@@ -39,6 +45,9 @@ It needs no node configuration and no API password. It writes the databases to -
 which pgbouncer.ini must name in an %include line at its end. It runs until it is
 stopped, logs to standard error, and retries while PgBouncer or the cluster is down.
 
+While no agent reports an open primary, it checks the servers directly, with a login from
+PgBouncer's auth_file.
+
 If transactions are stuck on a frozen former primary, it disconnects their clients.
 PgBouncer versions before 1.24 can only disconnect all clients of a database.`,
 		Example: "  pghad pgbouncer --agents https://db1:8008,https://db2:8008 --ca-file ca.crt --database orders",
@@ -47,9 +56,10 @@ PgBouncer versions before 1.24 can only disconnect all clients of a database.`,
 	}
 	f := cmd.Flags()
 	f.StringSliceVar(&flags.agents, "agents", nil, "comma-separated `URLS` of the REST API of one or more nodes; the others are discovered")
-	f.StringArrayVar(&flags.databases, "database", nil, "database `NAME`, or NAME=SETTINGS with PgBouncer settings such as 'orders=pool_size=20'; can be repeated")
+	f.StringArrayVar(&flags.databases, "database", nil, "database `NAME` or '*' for all, or NAME=SETTINGS with PgBouncer settings such as 'orders=pool_size=20'; can be repeated")
 	f.StringVar(&flags.console, "console", "host=/var/run/postgresql port=6432 user=pgbouncer", "connection `STRING` for PgBouncer's admin console")
 	f.StringVar(&flags.file, "file", "/var/lib/pghad-pgbouncer/databases.ini", "`FILE` that pgbouncer.ini includes")
+	f.StringVar(&flags.metrics, "metrics-listen", "", "serve Prometheus metrics without authentication at this `HOST:PORT`")
 	f.StringVar(&flags.caFile, "ca-file", "", "`FILE` with the cluster's CA certificate; defaults to the system's certificates")
 	f.StringVar(&flags.certFile, "cert-file", "", "client certificate `FILE`, if the nodes set api.tls.client_certificates")
 	f.StringVar(&flags.keyFile, "key-file", "", "`FILE` with the key for --cert-file")
@@ -67,15 +77,28 @@ func (a *app) drivePgBouncer(ctx context.Context, flags pgbouncerFlags) error {
 	}
 	var logging daemon.Options
 	defer logging.LogTo(a.Err, config.Log{Level: "info"})()
-	watcher, err := watch.Start(watch.Config{URLs: flags.agents, TLS: security, Logger: logging.Logger})
+	cfg.Logger = logging.Logger
+	driver, err := pgbouncer.New(cfg)
+	if err != nil {
+		return &outcomeError{ExitUsage, fmt.Errorf("--file: %w", err)}
+	}
+	watcher, err := watch.Start(driver.WatchConfig(watch.Config{URLs: flags.agents, TLS: security, Logger: logging.Logger}))
 	if err != nil {
 		return &usageError{fmt.Errorf("--agents: %w", err)}
 	}
 	defer watcher.Close()
-	cfg.Cluster, cfg.Logger = watcher, logging.Logger
-	if err := pgbouncer.Run(ctx, cfg); err != nil {
-		return &outcomeError{ExitUsage, fmt.Errorf("--file: %w", err)}
+	if flags.metrics != "" {
+		listener, err := new(net.ListenConfig).Listen(ctx, "tcp", flags.metrics)
+		if err != nil {
+			return fmt.Errorf("--metrics-listen: %w", err) // not a usage error, so that systemd tries again
+		}
+		routes := http.NewServeMux()
+		routes.Handle("GET /metrics", driver.Metrics())
+		server := &http.Server{Handler: routes, ReadTimeout: metricsTimeout, WriteTimeout: metricsTimeout}
+		defer server.Close()      //nolint:errcheck // the command is exiting
+		go server.Serve(listener) //nolint:errcheck // it returns only after Close
 	}
+	driver.Run(ctx, watcher)
 	return nil
 }
 
@@ -92,6 +115,9 @@ func (f pgbouncerFlags) driverConfig() (cfg pgbouncer.Config, err error) {
 			return cfg, fmt.Errorf("--database: %s is given twice", db.Name)
 		}
 		cfg.Databases = append(cfg.Databases, db)
+	}
+	if _, _, err := net.SplitHostPort(f.metrics); f.metrics != "" && err != nil {
+		return cfg, fmt.Errorf("--metrics-listen: invalid address %q: use the form 127.0.0.1:8009", f.metrics)
 	}
 	if cfg.Console, err = pgconn.ParseConfig(f.console); err != nil {
 		return cfg, fmt.Errorf("--console: %w", err)

@@ -10,12 +10,13 @@ import (
 
 func TestPgBouncerRejectsInvalidFlags(t *testing.T) {
 	t.Parallel()
-	missing := filepath.Join(t.TempDir(), "missing", "file")
+	missing, writable := filepath.Join(t.TempDir(), "missing", "file"), filepath.Join(t.TempDir(), "file")
 	const agents, database = "--agents=http://127.0.0.1:1", "--database=orders"
 	for _, args := range [][]string{
 		{agents},
-		{database},
-		{database, "--agents=db1"},
+		{database, "--file", writable},
+		{database, "--file", writable, "--agents=db1"},
+		{agents, database, "--file", writable, "--metrics-listen=8009"},
 		{agents, database, database},
 		{agents, "--database=orders=host=db1"},
 		{agents, database, "--console=port=x"},

@@ -3,21 +3,21 @@ package pgbouncer
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
-)
 
-// pauseWait is how long to wait for the response to PAUSE, which arrives only after all transactions
-// have finished. The pause itself takes effect immediately.
-const pauseWait = 10 * time.Millisecond
+	"github.com/pghad/pghad/internal/timectx"
+)
 
 // console is a connection to PgBouncer's admin console. It connects on demand.
 type console struct {
-	config *pgconn.Config
-	conn   *pgconn.PgConn
+	config    *pgconn.Config
+	databases []Database // the managed ones
+	conn      *pgconn.PgConn
 }
 
 // row is a row of a SHOW command, by column name. The columns vary between PgBouncer versions.
@@ -61,9 +61,9 @@ func (c *console) run(ctx context.Context, command string) ([]row, error) {
 	return rows, nil
 }
 
-// pause sends PAUSE without waiting for open transactions, which never finish on a frozen server.
-// The connection is unusable while the response is outstanding, so it is closed. The caller must
-// verify the result.
+// pause sends PAUSE, which takes effect immediately. The response arrives only after all transactions
+// have finished, which never happens on a frozen server. The connection is unusable until then, so it
+// is closed. The caller must verify the result.
 func (c *console) pause(ctx context.Context, database string) error {
 	if err := c.connect(ctx); err != nil {
 		return err
@@ -74,13 +74,41 @@ func (c *console) pause(ctx context.Context, database string) error {
 	if err := c.conn.Frontend().Flush(); err != nil {
 		return fmt.Errorf("%s failed: %w", command, err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, pauseWait)
-	defer cancel()
-	message, _ := c.conn.ReceiveMessage(ctx) // a timeout is expected
-	if refusal, ok := message.(*pgproto3.ErrorResponse); ok {
-		return fmt.Errorf("%s failed: %w", command, pgconn.ErrorResponseToPgError(refusal))
-	}
 	return nil
+}
+
+// show returns the rows of a SHOW command in which the given column names a managed database.
+func (c *console) show(ctx context.Context, what, column string) ([]row, error) {
+	rows, err := c.run(ctx, "SHOW "+what)
+	return slices.DeleteFunc(rows, func(r row) bool {
+		return r[column] == consoleDatabase ||
+			!slices.ContainsFunc(c.databases, func(db Database) bool { return db.Name == r[column] || db.Name == wildcard })
+	}), err
+}
+
+// awaitNone repeats a SHOW command until none of its rows matches, or until the timeout has expired.
+// It returns the rows that still match.
+func (c *console) awaitNone(ctx context.Context, timeout time.Duration, what, column string, matches func(row) bool) ([]row, error) {
+	for deadline := time.Now().Add(timeout); ; {
+		rows, err := c.show(ctx, what, column)
+		rows = slices.DeleteFunc(rows, func(r row) bool { return !matches(r) })
+		if err != nil || len(rows) == 0 || time.Now().After(deadline) {
+			return rows, err
+		}
+		if err := timectx.Pause(ctx, settlePoll); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// settings returns PgBouncer's settings by name.
+func (c *console) settings(ctx context.Context) (map[string]string, error) {
+	rows, err := c.run(ctx, "SHOW CONFIG")
+	settings := map[string]string{}
+	for _, r := range rows {
+		settings[r["key"]] = r["value"]
+	}
+	return settings, err
 }
 
 // quote quotes a database name for the console.

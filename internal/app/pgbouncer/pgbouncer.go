@@ -9,22 +9,15 @@
 package pgbouncer
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
-	"net"
-	"os"
-	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/watch"
 )
@@ -34,78 +27,54 @@ const (
 	checkInterval = 250 * time.Millisecond
 	// passTimeout limits one pass.
 	passTimeout = 5 * time.Second
-	// settleTime is how long to wait for server connections that are about to open or close. It is
-	// shorter than the minimum duration of a drain.
+	// settleTime is how long to wait for server connections that are about to open or close.
 	settleTime = 200 * time.Millisecond
 	settlePoll = 5 * time.Millisecond
 )
 
-var (
-	databasePattern = regexp.MustCompile(`^\s*([\w.-]+)\s*(?:=([^\r\n]*))?$`)
-	addressSetting  = regexp.MustCompile(`(^|\s)(host|port)\s*=`)
-	hostPattern     = regexp.MustCompile(`^[\w.:-]+$`)
-)
-
-// Database is an entry in PgBouncer's [databases] section.
-type Database struct {
-	Name     string
-	Settings string // everything except host and port, such as "pool_size=20"
-}
-
-// ParseDatabase parses NAME or NAME=SETTINGS.
-func ParseDatabase(text string) (Database, error) {
-	match := databasePattern.FindStringSubmatch(text)
-	switch {
-	case match == nil:
-		return Database{}, fmt.Errorf("invalid database %q: use a name such as orders, or a name with settings such as 'orders=pool_size=20'", text)
-	case match[1] == "pgbouncer":
-		return Database{}, errors.New("invalid database \"pgbouncer\": that name is reserved for PgBouncer's console")
-	case addressSetting.MatchString(match[2]):
-		return Database{}, fmt.Errorf("invalid settings for database %s: omit host and port, which follow the primary", match[1])
-	}
-	return Database{Name: match[1], Settings: strings.TrimSpace(match[2])}, nil
-}
-
-// Config configures Run. All fields are required.
+// Config configures a Driver. All fields are required.
 type Config struct {
 	Console   *pgconn.Config // connects as one of PgBouncer's admin_users
 	File      string         // the file that pgbouncer.ini includes
 	Databases []Database
-	Cluster   interface{ View() watch.View }
 	Logger    *slog.Logger
 }
 
-// driver holds the state of Run.
-type driver struct {
+// Driver drives one PgBouncer.
+type Driver struct {
 	Config
-	console console
+
+	initialHost, initialPort string // the server in the file at startup, if any
+	metrics                  *metrics
+
+	// Only Run uses these fields.
+	console *console
+	loaded  bool // PgBouncer has been reloaded since the file last changed
 	checked bool // PgBouncer's settings have been checked
 }
 
-// Run drives PgBouncer until ctx is canceled, and then leaves it in its current state. It returns an
-// error only if the file cannot be written at startup. It logs and retries all other failures.
-func Run(ctx context.Context, cfg Config) error {
-	d := &driver{Config: cfg, console: console{config: cfg.Console}}
+// New returns a Driver. It fails if the file cannot be written.
+func New(cfg Config) (_ *Driver, err error) {
+	d := &Driver{Config: cfg, metrics: newMetrics()}
+	if d.initialHost, d.initialPort, err = claimFile(cfg.File); err != nil {
+		return nil, err
+	}
+	d.console = d.newConsole()
+	return d, nil
+}
+
+func (d *Driver) newConsole() *console { return &console{config: d.Console, databases: d.Databases} }
+
+// Run drives PgBouncer until ctx is canceled, and then leaves it in its current state. It logs and
+// retries all failures.
+func (d *Driver) Run(ctx context.Context, cluster interface{ View() watch.View }) {
 	defer d.console.close()
-	// PgBouncer does not start without the file. Rewriting it also verifies the permissions.
-	content, err := os.ReadFile(d.File)
-	if errors.Is(err, os.ErrNotExist) {
-		content, err = []byte(fileHeader), nil
-	}
-	switch {
-	case err != nil:
-		return fmt.Errorf("could not read the file for PgBouncer: %w", err)
-	case len(content) > 0 && !bytes.HasPrefix(content, []byte(fileHeader)):
-		return fmt.Errorf("refusing to overwrite %s, which pghad did not create; choose a new file and add %%include for it to pgbouncer.ini", d.File)
-	}
-	if err := d.write(content); err != nil {
-		return err
-	}
 	ticker := time.NewTicker(checkInterval)
 	defer ticker.Stop()
 	for logged := ""; ctx.Err() == nil; {
-		view := d.Cluster.View()
-		switch err := d.reconcile(ctx, view.Primary); {
+		view := cluster.View()
+		err := d.reconcile(ctx, view.Primary)
+		switch d.metrics.observe(view, err); {
 		case err != nil && err.Error() != logged && ctx.Err() == nil:
 			logged, d.checked = err.Error(), false
 			d.Logger.ErrorContext(ctx, "could not update PgBouncer; retrying", "error", err)
@@ -119,87 +88,87 @@ func Run(ctx context.Context, cfg Config) error {
 		case <-ctx.Done():
 		}
 	}
-	return nil
 }
 
 // reconcile performs one pass.
-func (d *driver) reconcile(ctx context.Context, primary watch.Server) error {
+func (d *Driver) reconcile(ctx context.Context, primary watch.Server) error {
 	ctx, cancel := context.WithTimeout(ctx, passTimeout)
 	defer cancel()
-	switch {
-	case primary.Address == "": // the driver has just started, and knows less than PgBouncer does
-		return nil
-	case primary.State == watch.Open:
+	if primary.State == watch.Open {
 		return d.serve(ctx, primary)
 	}
-	databases, err := d.show(ctx, "DATABASES", "name")
-	if err != nil {
+	databases, err := d.databases(ctx)
+	if err != nil || primary.Address == "" { // the driver has just started, and knows less than PgBouncer does
 		return err
 	}
 	return d.pause(ctx, databases, primary)
 }
 
-// show returns the rows of a SHOW command in which the given column names one of the databases.
-func (d *driver) show(ctx context.Context, what, column string) ([]row, error) {
-	rows, err := d.console.run(ctx, "SHOW "+what)
-	return slices.DeleteFunc(rows, func(r row) bool {
-		return !slices.ContainsFunc(d.Databases, func(db Database) bool { return db.Name == r[column] })
-	}), err
+// databases returns the managed databases that PgBouncer has.
+func (d *Driver) databases(ctx context.Context) ([]row, error) {
+	databases, err := d.console.show(ctx, "DATABASES", "name")
+	if err == nil {
+		d.metrics.paused.Set(float64(len(slices.DeleteFunc(slices.Clone(databases), isRunning))))
+	}
+	return databases, err
 }
 
-// awaitNoServers waits up to settleTime until no server connection has the given value in a column.
-// It returns those that still do.
-func (d *driver) awaitNoServers(ctx context.Context, column, value string) ([]row, error) {
-	for deadline := time.Now().Add(settleTime); ; {
-		servers, err := d.show(ctx, "SERVERS", "database")
-		servers = slices.DeleteFunc(servers, func(r row) bool { return r[column] != value })
-		if err != nil || len(servers) == 0 || time.Now().After(deadline) {
-			return servers, err
-		}
-		if err := timectx.Pause(ctx, settlePoll); err != nil {
-			return nil, err
-		}
-	}
-}
+func isRunning(database row) bool { return database["paused"] != "1" }
 
 // pause pauses those of the databases that are not paused yet.
-func (d *driver) pause(ctx context.Context, databases []row, primary watch.Server) error {
-	running := slices.DeleteFunc(slices.Clone(databases), isPaused)
-	if len(running) > 0 && primary.State == watch.Draining {
+func (d *Driver) pause(ctx context.Context, databases []row, primary watch.Server) error {
+	var names []string
+	for _, db := range databases {
+		if isRunning(db) {
+			names = append(names, db["name"])
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	if primary.State == watch.Draining {
 		// PAUSE aborts logins in progress. PgBouncer counts that as a failed login, and after RESUME
 		// it would reject clients until the next login has succeeded.
-		if _, err := d.awaitNoServers(ctx, "state", "new"); err != nil {
+		if _, err := d.console.awaitNone(ctx, settleTime, "SERVERS", "database", func(server row) bool { return server["state"] == "new" }); err != nil {
 			return err
 		}
 	}
-	for _, db := range running {
-		if err := d.console.pause(ctx, db["name"]); err != nil {
+	for _, name := range names {
+		if err := d.console.pause(ctx, name); err != nil {
 			return err
 		}
-		d.Logger.InfoContext(ctx, "pausing database", "database", db["name"], "primary", primary.Node, "state", string(primary.State))
 	}
+	running, err := d.console.awaitNone(ctx, passTimeout/2, "DATABASES", "name", func(db row) bool { return isRunning(db) && slices.Contains(names, db["name"]) })
+	if err != nil {
+		return err
+	} else if len(running) > 0 {
+		return fmt.Errorf("PgBouncer did not pause database %s; add the user %s to its admin_users", running[0]["name"], d.Console.User)
+	}
+	d.metrics.pauses.Inc()
+	d.Logger.InfoContext(ctx, "paused databases", "count", len(names), "primary", primary.Node, "state", string(primary.State))
 	return nil
 }
 
-func isPaused(database row) bool { return database["paused"] == "1" }
-
 // serve points the databases at an open primary and resumes them.
-func (d *driver) serve(ctx context.Context, primary watch.Server) error {
-	host, port, err := net.SplitHostPort(primary.Address)
-	if _, invalid := strconv.ParseUint(port, 10, 16); err != nil || invalid != nil || !hostPattern.MatchString(host) {
-		return fmt.Errorf("node %s reports the invalid address %q", primary.Node, primary.Address)
-	}
-	rewritten, err := d.updateFile(host, port) // first, so that a PgBouncer that is down starts with it
+func (d *Driver) serve(ctx context.Context, primary watch.Server) error {
+	host, port, err := splitAddress(primary)
 	if err != nil {
 		return err
 	}
-	databases, err := d.show(ctx, "DATABASES", "name")
+	changed, err := updateFile(d.File, d.Databases, host, port) // first, so that a PgBouncer that is down starts with it
+	if d.loaded = d.loaded && !changed; err != nil {
+		return err
+	}
+	databases, err := d.databases(ctx)
 	if err != nil {
 		return err
 	}
 	elsewhere := func(db row) bool { return db["host"] != host || db["port"] != port }
-	outdated := func() bool { return len(databases) < len(d.Databases) || slices.ContainsFunc(databases, elsewhere) }
-	if rewritten || outdated() {
+	// The wildcard has no row, and the rows that it covers include those that pgbouncer.ini defines.
+	outdated := func(want Database) bool {
+		return want.Name != wildcard && !slices.ContainsFunc(databases, func(db row) bool { return db["name"] == want.Name && !elsewhere(db) })
+	}
+	if !d.loaded || slices.ContainsFunc(d.Databases, outdated) {
 		// After a quick failover, PgBouncer may not be paused yet. The paused state also indicates to
 		// the next pass, even after a restart of the driver, that stuck clients remain to be disconnected.
 		if err := d.pause(ctx, slices.DeleteFunc(databases, func(db row) bool { return !elsewhere(db) }), primary); err != nil {
@@ -208,50 +177,69 @@ func (d *driver) serve(ctx context.Context, primary watch.Server) error {
 		if _, err := d.console.run(ctx, "RELOAD"); err != nil {
 			return err
 		}
-		if databases, err = d.show(ctx, "DATABASES", "name"); err != nil {
+		if databases, err = d.databases(ctx); err != nil {
 			return err
 		}
-		if outdated() {
+		if d.loaded = !slices.ContainsFunc(d.Databases, outdated); !d.loaded {
 			return fmt.Errorf("PgBouncer did not apply %[1]s; end pgbouncer.ini with the line \"%%include %[1]s\", and check PgBouncer's log", d.File)
 		}
 		d.Logger.InfoContext(ctx, "pointed PgBouncer at the primary", "primary", primary.Node, "address", primary.Address, "term", primary.Term)
 	}
-	for _, db := range databases {
-		if isPaused(db) {
-			if err := d.resume(ctx, db["name"]); err != nil {
-				return err
-			}
+	if paused := slices.DeleteFunc(databases, isRunning); len(paused) > 0 {
+		if err := d.resume(ctx, paused); err != nil {
+			return err
 		}
+		d.Logger.InfoContext(ctx, "resumed databases", "count", len(paused))
 	}
 	return d.checkSettings(ctx)
 }
 
-// resume resumes a database. It first disconnects the clients whose transactions are stuck on a
-// former primary, because they occupy the pool. RELOAD has marked their server connections.
-func (d *driver) resume(ctx context.Context, database string) error {
-	stuck, err := d.awaitNoServers(ctx, "close_needed", "1")
-	if err != nil {
-		return err
-	}
-	stuck = slices.DeleteFunc(stuck, func(server row) bool { return server["database"] != database || server["link"] == "" })
-	if len(stuck) > 0 {
-		if err := d.disconnect(ctx, database, stuck); err != nil {
+// resume resumes the databases. Transactions that are stuck on a former primary occupy the pool, so
+// their clients are disconnected first, after settleTime. That wait delays no other database.
+func (d *Driver) resume(ctx context.Context, paused []row) error {
+	for deadline := time.Now().Add(settleTime); ; {
+		servers, err := d.console.show(ctx, "SERVERS", "database")
+		if err != nil {
+			return err
+		}
+		stuck := map[string][]row{}
+		for _, server := range servers {
+			if server["close_needed"] == "1" && server["link"] != "" { // RELOAD has marked them
+				stuck[server["database"]] = append(stuck[server["database"]], server)
+			}
+		}
+		var waiting []row
+		for _, db := range paused {
+			name := db["name"]
+			if len(stuck[name]) > 0 && time.Now().Before(deadline) {
+				waiting = append(waiting, db)
+				continue
+			} else if len(stuck[name]) > 0 {
+				if err := d.disconnect(ctx, name, stuck[name]); err != nil {
+					return err
+				}
+			}
+			if _, err := d.console.run(ctx, "RESUME "+quote(name)); err != nil {
+				return err
+			}
+			d.metrics.paused.Dec()
+		}
+		if paused = waiting; len(paused) == 0 {
+			return nil
+		}
+		if err := timectx.Pause(ctx, settlePoll); err != nil {
 			return err
 		}
 	}
-	if _, err := d.console.run(ctx, "RESUME "+quote(database)); err != nil {
-		return err
-	}
-	d.Logger.InfoContext(ctx, "resumed database", "database", database)
-	return nil
 }
 
 // disconnect disconnects the clients of the given server connections.
-func (d *driver) disconnect(ctx context.Context, database string, servers []row) error {
-	clients, err := d.show(ctx, "CLIENTS", "database")
+func (d *Driver) disconnect(ctx context.Context, database string, servers []row) error {
+	clients, err := d.console.show(ctx, "CLIENTS", "database")
 	if err != nil {
 		return err
 	}
+	d.metrics.disconnects.Add(float64(len(servers)))
 	for _, client := range clients {
 		if !slices.ContainsFunc(servers, func(server row) bool { return server["link"] == client["ptr"] }) {
 			continue
@@ -271,16 +259,16 @@ func (d *driver) disconnect(ctx context.Context, database string, servers []row)
 }
 
 // checkSettings warns once about settings that make clients fail during a switchover.
-func (d *driver) checkSettings(ctx context.Context) error {
+func (d *Driver) checkSettings(ctx context.Context) error {
 	if d.checked {
 		return nil
 	}
-	settings, err := d.console.run(ctx, "SHOW CONFIG")
-	for _, s := range settings {
-		number, _ := strconv.ParseFloat(s["value"], 64)
+	settings, err := d.console.settings(ctx)
+	for key, value := range settings {
+		number, _ := strconv.ParseFloat(value, 64)
 		var advice string
-		switch key := s["key"]; {
-		case key == "pool_mode" && s["value"] == "session":
+		switch {
+		case key == "pool_mode" && value == "session":
 			advice = "sessions are terminated at every switchover; set it to transaction"
 		case key == "server_login_retry" && number > 1:
 			advice = "clients can be rejected for this long after a failover; set it to 0.1"
@@ -289,31 +277,8 @@ func (d *driver) checkSettings(ctx context.Context) error {
 		default:
 			continue
 		}
-		d.Logger.WarnContext(ctx, "unsuitable PgBouncer setting", "setting", s["key"], "value", s["value"], "hint", advice)
+		d.Logger.WarnContext(ctx, "unsuitable PgBouncer setting", "setting", key, "value", value, "hint", advice)
 	}
 	d.checked = err == nil
 	return err
-}
-
-// fileHeader identifies a file that the driver may overwrite.
-const fileHeader = "; Generated by pghad pgbouncer. Do not edit.\n[databases]\n"
-
-// updateFile points the file at a server, and reports whether that changed it.
-func (d *driver) updateFile(host, port string) (changed bool, err error) {
-	content := []byte(fileHeader)
-	for _, db := range d.Databases {
-		content = fmt.Appendln(content, strings.TrimSpace(fmt.Sprintf("%s = host=%s port=%s %s", db.Name, host, port, db.Settings)))
-	}
-	if current, err := os.ReadFile(d.File); err == nil && bytes.Equal(current, content) {
-		return false, nil
-	}
-	return true, d.write(content)
-}
-
-// write replaces the file. It is world-readable, because PgBouncer may run as another user.
-func (d *driver) write(content []byte) error {
-	if err := durable.WriteFile(d.File, content, func(f *os.File) error { return f.Chmod(0o644) }); err != nil {
-		return fmt.Errorf("could not write the file for PgBouncer: %w; its directory must be writable", err)
-	}
-	return nil
 }

@@ -4,9 +4,13 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -27,6 +31,8 @@ type fixture struct {
 	t       *testing.T
 	a, b    *testbed.Proxy
 	primary atomic.Pointer[watch.Server]
+	entry   string // the name in the driver's file
+	driver  *pgbouncer.Driver
 	stop    func() // stops the driver
 }
 
@@ -36,10 +42,10 @@ func (f *fixture) report(at *testbed.Proxy, state watch.State) {
 	f.primary.Store(&watch.Server{Node: "node", Address: at.Address(), State: state})
 }
 
-func newFixture(t *testing.T) *fixture {
+func newFixture(t *testing.T, entry string) *fixture {
 	t.Helper()
 	testbed.Need(t, "/usr/sbin/pgbouncer", "apt-get install pgbouncer")
-	server, f := testbed.StartPostgres(t, nil), &fixture{t: t}
+	server, f := testbed.StartPostgres(t, nil), &fixture{t: t, entry: entry}
 	var err error
 	for _, proxy := range []**testbed.Proxy{&f.a, &f.b} {
 		*proxy, err = testbed.NewProxy(server.Address(), nil)
@@ -59,7 +65,7 @@ func newFixture(t *testing.T) *fixture {
 	f.report(f.a, watch.Open)
 	f.startDriver() // before PgBouncer
 	require.NoError(t, f.Start(f.ctx()))
-	f.await("0")
+	f.awaitMetric("up_to_date 1")
 	return f
 }
 
@@ -72,19 +78,29 @@ func (f *fixture) ctx() context.Context {
 func (f *fixture) startDriver() {
 	console, err := pgconn.ParseConfig(f.Console)
 	require.NoError(f.t, err)
-	ctx, cancel := context.WithCancel(f.t.Context())
-	done := make(chan error, 1)
-	go func() {
-		done <- pgbouncer.Run(ctx, pgbouncer.Config{
-			Console: console, File: f.File, Databases: []pgbouncer.Database{{Name: "postgres", Settings: "pool_size=2"}},
-			Cluster: f, Logger: slog.New(slog.NewTextHandler(f.t.Output(), nil)),
-		})
-	}()
-	f.stop = sync.OnceFunc(func() {
-		cancel()
-		require.NoError(f.t, <-done)
+	f.driver, err = pgbouncer.New(pgbouncer.Config{
+		Console: console, File: f.File, Databases: []pgbouncer.Database{{Name: f.entry, Settings: "dbname=postgres pool_size=2"}},
+		Logger: slog.New(slog.NewTextHandler(f.t.Output(), nil)),
 	})
+	require.NoError(f.t, err)
+	ctx, cancel := context.WithCancel(f.t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { f.driver.Run(ctx, f) })
+	f.stop = func() { cancel(); running.Wait() }
 	f.t.Cleanup(f.stop)
+}
+
+// awaitMetric waits until the driver's metrics contain a line that starts with the given text.
+func (f *fixture) awaitMetric(text string) {
+	f.t.Helper()
+	require.NoError(f.t, testbed.Until(f.ctx(), 10*time.Millisecond, text, func(ctx context.Context) error {
+		response := httptest.NewRecorder()
+		f.driver.Metrics().ServeHTTP(response, httptest.NewRequestWithContext(ctx, http.MethodGet, "/metrics", nil))
+		if body := response.Body.String(); !strings.Contains(body, "\npghad_pgbouncer_"+text) {
+			return errors.New(body)
+		}
+		return nil
+	}))
 }
 
 func (f *fixture) connect(connString string) *pgconn.PgConn {
@@ -99,8 +115,9 @@ func (f *fixture) show(what, column string) (values []string, exists bool) {
 	results, err := f.connect(f.Console).Exec(f.ctx(), "SHOW "+what).ReadAll()
 	require.NoError(f.t, err)
 	i := slices.IndexFunc(results[0].FieldDescriptions, func(d pgconn.FieldDescription) bool { return d.Name == column })
+	database := max(0, slices.IndexFunc(results[0].FieldDescriptions, func(d pgconn.FieldDescription) bool { return d.Name == "database" }))
 	for _, row := range results[0].Rows {
-		if i >= 0 && string(row[0]) == "postgres" {
+		if i >= 0 && string(row[database]) == "postgres" {
 			values = append(values, string(row[i]))
 		}
 	}
@@ -128,27 +145,52 @@ func (f *fixture) send(conn *pgconn.PgConn, sql string) <-chan error {
 // TestDriver runs its steps in sequence, so that they can share the servers.
 func TestDriver(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t)
+	for name, entry := range map[string]string{"named": "postgres", "wildcard": "*"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			testDriver(t, newFixture(t, entry))
+		})
+	}
+}
+
+func testDriver(t *testing.T, f *fixture) { //nolint:thelper // the body of a test
 	busy, idle := f.connect(f.Conn), f.connect(f.Conn)
 
 	t.Log("a canceled drain keeps the open transaction")
 	require.NoError(t, <-f.send(busy, "BEGIN"))
 	f.report(f.a, watch.Draining)
 	f.await("1")
+	f.awaitMetric("paused_databases 1")
+	f.awaitMetric(`primary_info{address="` + f.a.Address() + `",node="node",state="draining"} 1`)
+	drain := f.driver.WatchConfig(watch.Config{}).Drain
+	brief, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	drain(brief)
+	require.Error(t, brief.Err(), "the drain must not be confirmed while a transaction is open")
 	f.report(f.a, watch.Open)
 	f.await("0")
+	f.awaitMetric("paused_databases 0")
 	require.NoError(t, <-f.send(busy, "SELECT 1"))
+
+	t.Log("the driver can log in to a server")
+	session, err := f.driver.WatchConfig(watch.Config{}).Login(f.ctx(), f.b.Address())
+	require.NoError(t, err)
+	require.NoError(t, session.Close(f.ctx()))
 
 	t.Log("a switchover fails no query, even if the driver restarts in the middle")
 	f.report(f.a, watch.Draining)
 	f.await("1")
 	held := f.send(idle, "SELECT 1")
 	require.NoError(t, <-f.send(busy, "COMMIT"))
+	drain(f.ctx())
+	servers, _ := f.show("SERVERS", "state")
+	require.Empty(t, servers)
 	f.stop()
 	require.Empty(t, held)
 	f.a.Cut()
 	f.report(f.b, watch.Open)
 	f.startDriver()
+	require.Equal(t, []string{f.a.Address()}, f.driver.WatchConfig(watch.Config{}).Servers)
 	require.NoError(t, <-held)
 	f.a.Heal()
 
@@ -162,7 +204,8 @@ func TestDriver(t *testing.T) {
 	f.report(f.a, watch.Open)
 	require.Error(t, <-first)
 	require.Error(t, <-second)
-	f.await("0")
+	f.awaitMetric("stuck_clients_total 2")
+	f.awaitMetric("paused_databases 0")
 	_, canKillClients := f.show("CLIENTS", "id")
 	require.Equal(t, canKillClients, <-f.send(idle, "SELECT 1") == nil, "only PgBouncer 1.24 and later keep the other clients")
 	require.NoError(t, <-f.send(f.connect(f.Conn), "SELECT 1"))
@@ -173,22 +216,54 @@ func TestDriver(t *testing.T) {
 	f.await("1")
 	require.NoError(t, f.Kill())
 	require.NoError(t, f.Start(f.ctx()))
+	// A wildcard's database exists only while it has clients. The login waits if it is already paused.
+	go func(ctx context.Context) {
+		if conn, err := pgconn.Connect(ctx, f.Conn); err == nil {
+			<-ctx.Done()
+			_ = conn.Conn().Close()
+		}
+	}(f.ctx())
 	f.await("1")
 	f.a.Cut()
 	f.report(f.b, watch.Open)
-	f.await("0")
+	f.awaitMetric(`primary_info{address="` + f.b.Address())
 	require.NoError(t, <-f.send(f.connect(f.Conn), "SELECT 1"))
+}
+
+// TestSeveralDatabases verifies that one stuck transaction affects only its own database.
+func TestSeveralDatabases(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, "*")
+	var conns []*pgconn.PgConn
+	for i := range 5 {
+		conns = append(conns, f.connect(f.Conn+strconv.Itoa(i)))
+	}
+	require.NoError(t, <-f.send(conns[0], "BEGIN"))
+	f.a.Cut()
+	f.report(f.a, watch.Closed)
+	f.awaitMetric("paused_databases 5")
+	var results []<-chan error
+	for _, conn := range conns {
+		results = append(results, f.send(conn, "SELECT 1"))
+	}
+	f.report(f.b, watch.Open)
+	require.Error(t, <-results[0])
+	for _, result := range results[1:] {
+		require.NoError(t, <-result)
+	}
 }
 
 func TestForeignFileIsKept(t *testing.T) {
 	t.Parallel()
 	path, content := filepath.Join(t.TempDir(), "pgbouncer.ini"), []byte("[pgbouncer]\n")
 	require.NoError(t, os.WriteFile(path, content, 0o600))
-	require.Error(t, pgbouncer.Run(t.Context(), pgbouncer.Config{File: path}))
+	_, err := pgbouncer.New(pgbouncer.Config{File: path})
+	require.Error(t, err)
 	after, err := os.ReadFile(path)
 	require.NoError(t, err)
 	require.Equal(t, content, after)
-	require.ErrorIs(t, pgbouncer.Run(t.Context(), pgbouncer.Config{File: filepath.Join(t.TempDir(), "missing", "file")}), os.ErrNotExist)
+	_, err = pgbouncer.New(pgbouncer.Config{File: filepath.Join(t.TempDir(), "missing", "file")})
+	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
 func TestParseDatabase(t *testing.T) {
@@ -196,7 +271,7 @@ func TestParseDatabase(t *testing.T) {
 	db, err := pgbouncer.ParseDatabase("orders = dbname=shop pool_size=5")
 	require.NoError(t, err)
 	require.Equal(t, pgbouncer.Database{Name: "orders", Settings: "dbname=shop pool_size=5"}, db)
-	for _, text := range []string{"", "*", "pgbouncer", "a b", "a=host=db1", "a=user=x port = 1", "a=x\n[pgbouncer]"} {
+	for _, text := range []string{"", "a*", "pgbouncer", "a b", "a=host=db1", "a=user=x port = 1", "a=x\n[pgbouncer]"} {
 		_, err := pgbouncer.ParseDatabase(text)
 		require.Error(t, err, "%q", text)
 	}
