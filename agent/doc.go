@@ -18,4 +18,10 @@
 //
 // While it runs, the agent also handles SIGHUP and makes the process a child subreaper. Processes
 // that the program starts with os/exec are not affected.
+//
+// # Global registries
+//
+// The embedded etcd's packages register debugging endpoints on [net/http.DefaultServeMux], and
+// metrics in the default Prometheus registry. Serve your own mux and registry, so that your program
+// does not expose them.
 package agent

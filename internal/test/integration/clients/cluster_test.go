@@ -4,6 +4,7 @@ package clients_test
 import (
 	"bytes"
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -199,6 +200,27 @@ func (c *cluster) follow(size int32, log slog.Handler) (*pgxha.Cluster, *pgxpool
 	require.NoError(c.tb, err)
 	c.tb.Cleanup(pool.Close)
 	return followed, pool
+}
+
+// openDB returns a DB that keeps idle connections.
+func (c *cluster) openDB(followed *pgxha.Cluster, pool *pgxpool.Pool) *pgxha.DB {
+	db := followed.OpenDB(pool)
+	db.SetMaxIdleConns(connections)
+	c.tb.Cleanup(func() { require.NoError(c.tb, db.Close()) })
+	return db
+}
+
+// beginSQLFunc is pgx.BeginFunc for database/sql.
+func beginSQLFunc(ctx context.Context, db *sql.DB, fn func(*sql.Tx) error) error {
+	tx, err := db.BeginTx(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer tx.Rollback() //nolint:errcheck // it has no effect after a commit
+	if err := fn(tx); err != nil {
+		return err
+	}
+	return tx.Commit()
 }
 
 // cut applies a network partition and returns the function that heals it.

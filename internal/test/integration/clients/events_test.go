@@ -2,6 +2,7 @@ package clients_test
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"flag"
 	"fmt"
@@ -29,6 +30,7 @@ import (
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pgxha"
 )
 
 var (
@@ -71,7 +73,7 @@ var events = []event{
 }
 
 // The clients. Each connection pauses for thinkTime before COMMIT, so that every event finds open
-// transactions, and for up to maxPause between transactions.
+// transactions, and for up to maxPause between transactions. Half of the Go clients use database/sql.
 const (
 	viaPgBouncer = "pgbench through PgBouncer"
 	viaPool      = "Go pool"
@@ -260,16 +262,37 @@ func (c *cluster) startClients(r *results) (stop func()) {
 		}
 	}
 
-	_, pool := c.follow(connections, slog.DiscardHandler)
+	insertWithSQL := func(ctx context.Context, client string, worker int, id int64) func(*sql.Tx) error {
+		return func(tx *sql.Tx) error {
+			_, err := tx.ExecContext(ctx, insertSQL, client, worker, id)
+			_ = timectx.Pause(ctx, thinkTime)
+			return err
+		}
+	}
+
+	plain, pool := c.follow(connections, slog.DiscardHandler)
+	db := c.openDB(plain, pool)
 	start(func(ctx context.Context, worker int) {
-		id := r.ids.Add(1)
-		r.add(viaPool, id, pgx.BeginFunc(ctx, pool, insert(ctx, viaPool, worker, id)))
+		if id := r.ids.Add(1); worker%2 == 0 {
+			r.add(viaPool, id, pgx.BeginFunc(ctx, pool, insert(ctx, viaPool, worker, id)))
+		} else {
+			r.add(viaPool, id, beginSQLFunc(ctx, db.DB, insertWithSQL(ctx, viaPool, worker, id)))
+		}
 	})
 
 	followed, writers := c.follow(connections, r)
+	writersDB := c.openDB(followed, writers)
 	start(func(ctx context.Context, worker int) {
-		id := r.ids.Add(1)
-		token, err := followed.Write(ctx, writers, pgx.TxOptions{}, insert(ctx, viaWrite, worker, id))
+		var (
+			id    = r.ids.Add(1)
+			token pgxha.Token
+			err   error
+		)
+		if worker%2 == 0 {
+			token, err = followed.Write(ctx, writers, pgx.TxOptions{}, insert(ctx, viaWrite, worker, id))
+		} else {
+			token, err = writersDB.Write(ctx, nil, insertWithSQL(ctx, viaWrite, worker, id))
+		}
 		if r.add(viaWrite, id, err); err != nil {
 			return
 		}
