@@ -2,6 +2,7 @@ package hatest_test
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/hatest"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -116,6 +118,23 @@ func TestDrain(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestDemotionDrains verifies that the primary keeps running for its open transaction.
+func TestDemotionDrains(t *testing.T) {
+	t.Parallel()
+	agent := func(ctx context.Context, env hatest.Env) error {
+		env.Postgres = busyServer{env.Postgres}
+		return siteAgent(ctx, env)
+	}
+	hatest.Run(t, hatest.Config{Seed: 1, Hosts: slices.Concat(near.hosts, far.hosts), Postgres: &pgtest.Config{}, Agent: agent}, func(w *hatest.World) {
+		s := &sites{World: w, t: t}
+		s.Start()
+		s.awaitFollowing(far, near)
+		s.operate(near, func(ctx context.Context, o *admin.Operator) error { return o.DemoteCluster(ctx, "test") })
+		require.False(t, s.RunUntil(2*time.Second, func() bool { return !isRunning(w, "a") }))
+		require.True(t, s.RunUntil(time.Minute, func() bool { return s.records(near).Follows() }))
+	})
 }
 
 // TestDrainDoesNotDelayFencing isolates a primary during a drain that is longer than its lease.
