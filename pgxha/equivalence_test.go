@@ -87,6 +87,7 @@ func TestWriteIsLikeBeginTxFunc(t *testing.T) {
 		"read-only after write": {next, "SET CONSTRAINTS ALL IMMEDIATE", "SET TRANSACTION READ ONLY"},
 		"made writable":         {"SET TRANSACTION READ WRITE", next},
 		"role":                  {"SET LOCAL ROLE guest", next},
+		"session authorization": {"SET LOCAL SESSION AUTHORIZATION guest", next},
 		"search path":           {"SET LOCAL search_path = ''", next},
 		"deallocation":          {"DEALLOCATE ALL", next},
 	}
@@ -104,8 +105,8 @@ func TestWriteIsLikeBeginTxFunc(t *testing.T) {
 		compare(pgx.TxOptions{IsoLevel: level})
 		compare(pgx.TxOptions{IsoLevel: level, AccessMode: pgx.ReadOnly})
 	}
-	for _, setting := range []string{"default_transaction_isolation = 'repeatable read'", "default_transaction_read_only = on"} {
-		f.sql("ALTER ROLE app SET " + setting)
+	for _, setting := range []string{"SUPERUSER", "SET default_transaction_isolation = 'repeatable read'", "SET default_transaction_read_only = on"} {
+		f.sql("ALTER ROLE app " + setting)
 		f.pool.Reset()
 		compare(pgx.TxOptions{})
 	}

@@ -70,8 +70,9 @@ type Cluster struct {
 	counters counters
 	turn     atomic.Uint64 // distributes reads over the replicas
 
-	stop    func()
-	running sync.WaitGroup
+	lifetime context.Context // canceled by Close
+	stop     func()
+	running  sync.WaitGroup
 }
 
 // state is an immutable snapshot of the cluster.
@@ -128,6 +129,7 @@ func Follow(pool *pgxpool.Config, cfg Config) (*Cluster, error) {
 		return nil, fmt.Errorf("pgxha: %w", err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
+	c.lifetime = ctx
 	c.stop = sync.OnceFunc(func() { cancel(); c.running.Wait(); watcher.Close() })
 	c.running.Go(func() { c.track(ctx, watcher) })
 
@@ -201,6 +203,7 @@ func (c *Cluster) beforeConnect(ctx context.Context, cfg *pgx.ConnConfig) error 
 		}
 		d.server, d.epoch = s.primary, s.view.Epoch
 		if s.unguided {
+			d.server = c.lifetime // The connection may reach a newer primary than the known one.
 			d.install(&cfg.Config)
 			return nil
 		}

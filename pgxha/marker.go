@@ -30,7 +30,8 @@ type marker struct {
 	id      string
 	seq     int64
 	created time.Time
-	role    string // the value of the setting "role" with which the row was created
+
+	user, role string // the session authorization and the role with which the row was created
 }
 
 const (
@@ -55,7 +56,7 @@ INSERT INTO pghad.commit_markers (id, seq) VALUES ('%s', 0) RETURNING current_se
 	// The application may also have switched to a role that cannot access the table. An UPDATE would
 	// scan the table, and its predicate lock would make unrelated serializable transactions conflict.
 	recordSQL = `SAVEPOINT pghad; SET TRANSACTION READ WRITE; RELEASE pghad;
-SHOW role; SET LOCAL role = %s;
+SHOW role; %s
 INSERT INTO pghad.commit_markers (id, seq) VALUES ('%s', %d) ON CONFLICT (id) DO UPDATE SET seq = excluded.seq`
 	hasWrittenSQL = "SELECT pg_catalog.txid_current_if_assigned() IS NOT NULL"
 
@@ -71,7 +72,7 @@ func nextMarker(ctx context.Context, conn *pgx.Conn) (marker, error) {
 	data := conn.PgConn().CustomData()
 	m, ok := data[markerKey].(*marker)
 	if !ok || time.Since(m.created) > markerLifetime {
-		m = &marker{id: rand.Text(), created: time.Now()}
+		m = &marker{id: rand.Text(), created: time.Now(), user: sessionUser(conn)}
 		if err := m.register(ctx, conn); err != nil {
 			return marker{}, fmt.Errorf("pgxha: could not create a row in pghad.commit_markers: %w", err)
 		}
@@ -112,7 +113,14 @@ func (m marker) record(ctx context.Context, conn *pgx.Conn) (epilogue string, er
 	if m.id == "" {
 		return "", errReadOnly
 	}
-	role, err := query(ctx, conn, fmt.Sprintf(recordSQL, pgx.Identifier{m.role}.Sanitize(), m.id, m.seq))
+	user := sessionUser(conn)
+	become := func(newUser, newRole string) (statements string) {
+		if user != m.user {
+			statements = "SET LOCAL SESSION AUTHORIZATION " + pgx.Identifier{newUser}.Sanitize() + "; "
+		}
+		return statements + "SET LOCAL role = " + pgx.Identifier{newRole}.Sanitize() + "; "
+	}
+	role, err := query(ctx, conn, fmt.Sprintf(recordSQL, become(m.user, m.role), m.id, m.seq))
 	switch {
 	case sqlState(err) == activeTransaction:
 		_, err = query(ctx, conn, "ROLLBACK TO pghad")
@@ -121,10 +129,14 @@ func (m marker) record(ctx context.Context, conn *pgx.Conn) (epilogue string, er
 		// The table was dropped. Without a SQLSTATE, the attempt is repeated on a new connection.
 		_ = conn.Close(ctx)
 		return "", fmt.Errorf("pgxha: could not record the transaction: %s", err.Error())
-	case err == nil && role != m.role: // Deferred triggers must run with the application's role.
-		return "SET LOCAL role = " + pgx.Identifier{role}.Sanitize() + "; ", nil
+	case err == nil && (user != m.user || role != m.role): // Deferred triggers must run as the application chose.
+		return become(user, role), nil
 	}
 	return "", err
+}
+
+func sessionUser(conn *pgx.Conn) string {
+	return conn.PgConn().ParameterStatus("session_authorization")
 }
 
 // query runs the statements and returns the first value that they produce.

@@ -139,7 +139,10 @@ func (c *Cluster) acquirePrimary(ctx context.Context, pool *pgxpool.Pool, m mark
 		}
 		// Either the marker has been deleted, or this server is a former primary. Only the current
 		// primary can commit, and a new commit follows m in the history, so it can replace m.
-		token, err := c.advance(ctx, pool)
+		token, err := c.Write(ctx, pool, pgx.TxOptions{AccessMode: pgx.ReadWrite}, func(tx pgx.Tx) error {
+			_, err := tx.Exec(ctx, "SET LOCAL synchronous_commit = on")
+			return err
+		})
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("pgxha: could not verify that the primary is current: %s", err.Error()), ctx.Err())
 		}

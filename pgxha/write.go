@@ -37,8 +37,9 @@ var errEndedByFunction = errors.New("pgxha: the function must not commit or roll
 // lowered synchronous_commit, a failover can lose the commit.
 //
 // Write records each transaction in the table pghad.commit_markers, which it creates on first use. A
-// read-only transaction cannot be recorded. If it has written nothing, its token is empty. If it has
-// written, such as to a temporary table, an unanswered commit fails with [ErrNoMarker].
+// read-only transaction cannot be recorded, so its token is empty. After an unanswered commit it is
+// run again, which can repeat a NOTIFY. If it has written rows, as to a temporary table, it fails
+// with [ErrNoMarker] instead.
 func (c *Cluster) Write(ctx context.Context, pool *pgxpool.Pool, options pgx.TxOptions, fn func(pgx.Tx) error) (Token, error) {
 	if options.CommitQuery != "" {
 		return "", errors.New("pgxha: invalid transaction options: Write does not support CommitQuery")
@@ -55,7 +56,7 @@ func (c *Cluster) Write(ctx context.Context, pool *pgxpool.Pool, options pgx.TxO
 
 // write calls try until the transaction has committed. An error from try means that it could not get
 // a connection.
-func (c *Cluster) write(ctx context.Context, pool *pgxpool.Pool, try func() (attempt, error)) (token Token, err error) {
+func (c *Cluster) write(ctx context.Context, pool *pgxpool.Pool, try func() (attempt, error)) (_ Token, err error) {
 	defer func() {
 		if errors.Is(err, ErrOutcomeUnknown) {
 			c.counters.unknown.Add(1)
@@ -77,13 +78,7 @@ func (c *Cluster) write(ctx context.Context, pool *pgxpool.Pool, try func() (att
 				a.err = nil
 			}
 		}
-		switch {
-		case a.err == nil && a.unrecorded:
-			if token, err = c.advance(ctx, pool); err != nil {
-				return "", unknownOutcome(ctx, err)
-			}
-			return token, nil
-		case a.err == nil:
+		if a.err == nil {
 			return a.marker.token(), nil
 		}
 		if err := r.wait(ctx, a.err, a.lost); err != nil {
@@ -92,20 +87,11 @@ func (c *Cluster) write(ctx context.Context, pool *pgxpool.Pool, try func() (att
 	}
 }
 
-// advance commits an empty transaction, whose token implies all earlier commits.
-func (c *Cluster) advance(ctx context.Context, pool *pgxpool.Pool) (Token, error) {
-	return c.Write(ctx, pool, pgx.TxOptions{AccessMode: pgx.ReadWrite}, func(tx pgx.Tx) error {
-		_, err := tx.Exec(ctx, "SET LOCAL synchronous_commit = on")
-		return err
-	})
-}
-
 // attempt is the result of one run of a transaction.
 type attempt struct {
 	marker     marker // zero if the transaction is read-only
 	err        error
 	lost       bool // the connection is closed
-	unrecorded bool // the transaction has written, but has no marker
 	unanswered bool // COMMIT may have been sent for a transaction that has written
 }
 
@@ -149,16 +135,16 @@ func attemptWrite(ctx context.Context, conn *pgx.Conn, options pgx.TxOptions, fn
 // finish records and commits the transaction.
 func (a *attempt) finish(ctx context.Context, conn *pgx.Conn) error {
 	epilogue, err := a.marker.record(ctx, conn)
+	written := "t"
 	if errors.Is(err, errReadOnly) {
-		var written string
+		a.marker = marker{}
 		written, err = query(ctx, conn, hasWrittenSQL)
-		a.marker, a.unrecorded = marker{}, written == "t"
 	}
 	if err != nil {
 		return err
 	}
 	err = tracedCommit(ctx, conn, epilogue)
-	a.unanswered = err != nil && conn.IsClosed() && (a.marker.id != "" || a.unrecorded)
+	a.unanswered = err != nil && conn.IsClosed() && written == "t"
 	return err
 }
 

@@ -38,8 +38,11 @@ type Session interface {
 
 // probe is the repeated direct check of one server.
 type probe struct {
-	stop   context.CancelFunc
-	result probeResult // guarded by Watcher.mu
+	stop context.CancelFunc
+
+	// Watcher.mu guards these fields.
+	result  probeResult
+	checked bool // the result is not merely assumed
 }
 
 type probeResult int
@@ -63,14 +66,20 @@ func (w *Watcher) candidates() []string {
 // far. The closed argument is true if the agent of the reported primary responds and reports that its
 // server is not open. The caller must hold mu.
 func (w *Watcher) findPrimary(addresses []string, closed bool) Server {
+	current, earlierChecked := w.View().Primary, true
 	for _, address := range addresses {
-		if p := w.probes[address]; p != nil && p.result == verified {
-			w.keepProbes([]string{address})
-			return w.serverAt(address, Open)
+		p := w.probes[address]
+		if p != nil && p.result == verified {
+			// An address without a node may be another name for an earlier candidate, which takes
+			// precedence. Clients would take the different address for a change of the primary.
+			if found := w.serverAt(address, Open); earlierChecked || found.Node != "" || found == current {
+				w.keepProbes([]string{address})
+				return found
+			}
 		}
+		earlierChecked = earlierChecked && p != nil && p.checked
 	}
 	w.keepProbes(addresses)
-	current := w.View().Primary
 	for _, address := range addresses {
 		switch {
 		case w.probes[address] != nil:
@@ -130,7 +139,7 @@ func (w *Watcher) startProbe(address string, delay time.Duration, assumed probeR
 		}
 		for interval := minProbeInterval; ctx.Err() == nil; interval *= 2 {
 			session, result := w.check(ctx, address)
-			w.update(func() { p.result = result })
+			w.update(func() { p.result, p.checked = result, true })
 			switch result {
 			case verified:
 				monitor(ctx, session)

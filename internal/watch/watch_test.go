@@ -278,6 +278,20 @@ func TestPrimaryIsFoundWithoutALeader(t *testing.T) {
 	}
 }
 
+// TestAliasDoesNotEndADrain gives the watcher a second name for a primary whose agent is lost in a drain.
+func TestAliasDoesNotEndADrain(t *testing.T) {
+	t.Parallel()
+	a := newFakeNode(t, "a")
+	a.reports(a.server(1, Draining))
+	w := startWith(t, Config{
+		URLs: []string{a.agent.URL}, Servers: []string{"alias:5432"},
+		Login: func(context.Context, string) (Session, error) { return a, nil },
+	})
+	awaitPrimary(t, w, a.server(1, Draining))
+	a.killAgent()
+	require.Equal(t, a.server(1, Open), await(t, w, func(v View) bool { return v.Primary.State == Open }).Primary)
+}
+
 func TestDrainIsConfirmedByTheNextPoll(t *testing.T) {
 	t.Parallel()
 	a := newFakeNode(t, "a")

@@ -49,13 +49,13 @@ type Driver struct {
 
 	// Only Run uses these fields.
 	console *console
-	loaded  bool // PgBouncer has been reloaded since the file last changed
-	checked bool // PgBouncer's settings have been checked
+	foreign map[string]bool // the databases that the wildcard covers, but that pgbouncer.ini points elsewhere
+	checked bool            // PgBouncer's settings have been checked
 }
 
 // New returns a Driver. It fails if the file cannot be written.
 func New(cfg Config) (_ *Driver, err error) {
-	d := &Driver{Config: cfg, metrics: newMetrics()}
+	d := &Driver{Config: cfg, metrics: newMetrics(), foreign: map[string]bool{}}
 	if d.initialHost, d.initialPort, err = claimFile(cfg.File); err != nil {
 		return nil, err
 	}
@@ -156,7 +156,7 @@ func (d *Driver) serve(ctx context.Context, primary watch.Server) error {
 		return err
 	}
 	changed, err := updateFile(d.File, d.Databases, host, port) // first, so that a PgBouncer that is down starts with it
-	if d.loaded = d.loaded && !changed; err != nil {
+	if err != nil {
 		return err
 	}
 	databases, err := d.databases(ctx)
@@ -164,11 +164,13 @@ func (d *Driver) serve(ctx context.Context, primary watch.Server) error {
 		return err
 	}
 	elsewhere := func(db row) bool { return db["host"] != host || db["port"] != port }
-	// The wildcard has no row, and the rows that it covers include those that pgbouncer.ini defines.
-	outdated := func(want Database) bool {
+	outdated := func(db row) bool { return elsewhere(db) && !d.foreign[db["name"]] }
+	unapplied := func(want Database) bool { // The wildcard has no row of its own.
 		return want.Name != wildcard && !slices.ContainsFunc(databases, func(db row) bool { return db["name"] == want.Name && !elsewhere(db) })
 	}
-	if !d.loaded || slices.ContainsFunc(d.Databases, outdated) {
+	// Reload only if necessary. With TLS, a reload marks all server connections before PgBouncer 1.24,
+	// so open transactions would count as stuck.
+	if changed || slices.ContainsFunc(databases, outdated) || slices.ContainsFunc(d.Databases, unapplied) {
 		// After a quick failover, PgBouncer may not be paused yet. The paused state also indicates to
 		// the next pass, even after a restart of the driver, that stuck clients remain to be disconnected.
 		if err := d.pause(ctx, slices.DeleteFunc(databases, func(db row) bool { return !elsewhere(db) }), primary); err != nil {
@@ -180,8 +182,14 @@ func (d *Driver) serve(ctx context.Context, primary watch.Server) error {
 		if databases, err = d.databases(ctx); err != nil {
 			return err
 		}
-		if d.loaded = !slices.ContainsFunc(d.Databases, outdated); !d.loaded {
+		if slices.ContainsFunc(d.Databases, unapplied) {
 			return fmt.Errorf("PgBouncer did not apply %[1]s; end pgbouncer.ini with the line \"%%include %[1]s\", and check PgBouncer's log", d.File)
+		}
+		for _, db := range databases {
+			if outdated(db) {
+				d.foreign[db["name"]] = true
+				d.Logger.WarnContext(ctx, "database does not follow the primary; remove its entry from pgbouncer.ini", "database", db["name"])
+			}
 		}
 		d.Logger.InfoContext(ctx, "pointed PgBouncer at the primary", "primary", primary.Node, "address", primary.Address, "term", primary.Term)
 	}

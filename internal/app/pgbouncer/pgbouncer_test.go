@@ -172,6 +172,18 @@ func testDriver(t *testing.T, f *fixture) { //nolint:thelper // the body of a te
 	f.awaitMetric("paused_databases 0")
 	require.NoError(t, <-f.send(busy, "SELECT 1"))
 
+	t.Log("a restart of the driver does not reload PgBouncer")
+	reloads := func() int {
+		log, err := os.ReadFile(filepath.Join(filepath.Dir(f.File), "pgbouncer.log"))
+		require.NoError(t, err)
+		return strings.Count(string(log), "RELOAD command issued")
+	}
+	f.stop()
+	before := reloads()
+	f.startDriver()
+	f.awaitMetric("up_to_date 1")
+	require.Equal(t, before, reloads())
+
 	t.Log("the driver can log in to a server")
 	session, err := f.driver.WatchConfig(watch.Config{}).Login(f.ctx(), f.b.Address())
 	require.NoError(t, err)
@@ -192,6 +204,7 @@ func testDriver(t *testing.T, f *fixture) { //nolint:thelper // the body of a te
 	f.startDriver()
 	require.Equal(t, []string{f.a.Address()}, f.driver.WatchConfig(watch.Config{}).Servers)
 	require.NoError(t, <-held)
+	require.Greater(t, reloads(), before)
 	f.a.Heal()
 
 	t.Log("transactions that are stuck on a frozen server do not block the pool")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"net/url"
 	"os"
@@ -97,6 +98,8 @@ func chooseLogin(ctx context.Context, c *console, authFile string) (url.Values, 
 		return nil, errors.New("no client has connected to PgBouncer yet")
 	}
 	passwords := readPasswords(authFile)
+	// The server may reject some pools, such as one with a mistyped database, so vary the choice.
+	rand.Shuffle(len(pools), func(i, j int) { pools[i], pools[j] = pools[j], pools[i] })
 	pool := pools[max(0, slices.IndexFunc(pools, func(pool row) bool { return passwords[pool["user"]] != "" }))]
 	parameters := url.Values{"user": {pool["user"]}}
 	if password := passwords[pool["user"]]; password != "" {
