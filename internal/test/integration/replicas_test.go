@@ -102,9 +102,11 @@ func TestCascadingReplicaAndPermanentSlots(t *testing.T) {
 	}
 
 	t.Log("permanent slots: physical slots on all nodes, logical slots on the primary")
+	var synchronized bool // to the primary's own standbys
+	require.NoError(t, c.sql("a", "SELECT current_setting('server_version_num')::int >= 170000", &synchronized))
 	for _, name := range []string{"a", "b", "c", "d"} {
 		c.awaitSlot(name, "receiver", true)
-		c.awaitSlot(name, "changes", name == "a")
+		c.awaitSlot(name, "changes", name == "a" || synchronized && name != "d")
 	}
 	require.NoError(t, c.sql("a", "CREATE TABLE t (i int)"))
 	var read string
@@ -138,7 +140,7 @@ func TestCascadingReplicaAndPermanentSlots(t *testing.T) {
 
 	start("a")
 	c.await("a healthy cluster", func(r record.Cluster) bool { return r.Leader.Holder == leader && counted(r) })
-	c.awaitSlot("a", "changes", false)
+	c.awaitSlot("a", "changes", synchronized)
 	require.Len(t, copied.of("d"), 1, "d should be cloned only once")
 	var rows int
 	require.Eventually(t, func() bool { return c.sql("d", "SELECT count(*) FROM t", &rows) == nil && rows == 2 }, time.Minute, timing.Observe/3)
