@@ -27,6 +27,8 @@ const (
 	checkInterval = 250 * time.Millisecond
 	// passTimeout limits one pass.
 	passTimeout = 5 * time.Second
+	// reminderInterval is the interval at which a lasting error is logged again.
+	reminderInterval = 30 * time.Second
 	// settleTime is how long to wait for server connections that are about to open or close.
 	settleTime = 200 * time.Millisecond
 	settlePoll = 5 * time.Millisecond
@@ -71,12 +73,12 @@ func (d *Driver) Run(ctx context.Context, cluster interface{ View() watch.View }
 	defer d.console.close()
 	ticker := time.NewTicker(checkInterval)
 	defer ticker.Stop()
-	for logged := ""; ctx.Err() == nil; {
+	for logged, loggedAt := "", time.Now(); ctx.Err() == nil; {
 		view := cluster.View()
 		err := d.reconcile(ctx, view.Primary)
 		switch d.metrics.observe(view, err); {
-		case err != nil && err.Error() != logged && ctx.Err() == nil:
-			logged, d.checked = err.Error(), false
+		case err != nil && ctx.Err() == nil && (err.Error() != logged || time.Since(loggedAt) >= reminderInterval):
+			logged, loggedAt, d.checked = err.Error(), time.Now(), false
 			d.Logger.ErrorContext(ctx, "could not update PgBouncer; retrying", "error", err)
 		case err == nil && logged != "":
 			logged = ""
