@@ -58,20 +58,21 @@ func TestWriteIsLikeBeginTxFunc(t *testing.T) {
 		},
 	}
 	outcome := func(run transactor, options pgx.TxOptions, script []string) string {
-		var rows, errs string
+		var rows string
+		var errs []string
 		err := run(options, func(exec func(string) error) error {
 			for _, step := range script {
 				if statement, foreign := strings.CutPrefix(step, "other:"); foreign {
 					_, err := other.Exec(ctx, statement)
 					require.NoError(t, err)
 				} else {
-					errs += "[" + sqlState(exec(step)) + "]"
+					errs = append(errs, sqlState(exec(step)))
 				}
 			}
 			return nil
 		})
 		require.NoError(t, other.QueryRow(ctx, `WITH d AS (DELETE FROM numbers RETURNING *) SELECT coalesce(string_agg(d::text, ' ' ORDER BY n), '') FROM d`).Scan(&rows))
-		return fmt.Sprintf("statements %s, result %v, rows %s", errs, err, rows)
+		return fmt.Sprintf("statements %q, result %v, rows %s", errs, err, rows)
 	}
 
 	const next = "INSERT INTO public.numbers SELECT coalesce(max(n), 0) + 1 FROM public.numbers"
@@ -91,8 +92,8 @@ func TestWriteIsLikeBeginTxFunc(t *testing.T) {
 		"search path":           {"SET LOCAL search_path = ''", next},
 		"deallocation":          {"DEALLOCATE ALL", next},
 	}
-	require.Equal(t, "statements [][], result <nil>, rows (1,app) (2,app)", outcome(plain, pgx.TxOptions{IsoLevel: pgx.RepeatableRead}, scripts["lock"]))
-	require.Equal(t, "statements [][], result <nil>, rows (1,guest)", outcome(plain, pgx.TxOptions{}, scripts["role"]))
+	require.Equal(t, `statements ["" ""], result <nil>, rows (1,app) (2,app)`, outcome(plain, pgx.TxOptions{IsoLevel: pgx.RepeatableRead}, scripts["lock"]))
+	require.Equal(t, `statements ["" ""], result <nil>, rows (1,guest)`, outcome(plain, pgx.TxOptions{}, scripts["role"]))
 	compare := func(options pgx.TxOptions) {
 		for name, script := range scripts {
 			want := outcome(plain, options, script)

@@ -201,7 +201,7 @@ func (c *Cluster) beforeConnect(ctx context.Context, cfg *pgx.ConnConfig) error 
 		if err != nil {
 			return err
 		}
-		d.server, d.epoch = s.primary, s.view.Epoch
+		d.server, d.epoch = s.primary, s.view.Epoch //nolint:fatcontext // not derived from ctx
 		if s.unguided {
 			d.server = c.lifetime // The connection may reach a newer primary than the known one.
 			d.install(&cfg.Config)

@@ -124,7 +124,7 @@ func (c *Cluster) prepareConn(ctx context.Context, conn *pgx.Conn) (usable bool,
 		}
 	}()
 	if own := socketOf(conn); own != nil && (own.epoch != s.view.Epoch || own.server.Err() != nil) {
-		return false, nil //nolint:nilerr // the pool discards the connection and opens another
+		return false, nil // The pool discards the connection and opens another.
 	}
 	if c.base.PrepareConn != nil {
 		return c.base.PrepareConn(ctx, conn)

@@ -153,7 +153,7 @@ func TestDriver(t *testing.T) {
 	}
 }
 
-func testDriver(t *testing.T, f *fixture) { //nolint:thelper // the body of a test
+func testDriver(t *testing.T, f *fixture) {
 	busy, idle := f.connect(f.Conn), f.connect(f.Conn)
 
 	t.Log("a canceled drain keeps the open transaction")
