@@ -86,6 +86,32 @@ func (c *console) show(ctx context.Context, what, column string) ([]row, error) 
 	}), err
 }
 
+// listDatabases returns the managed databases.
+//
+// SHOW DATABASES omits a wildcard's idle databases. A database also counts as idle if its only client
+// is logging in, and then stays hidden although it has a client. Any command that names it lists it
+// again, and ENABLE has no other effect on a database that has just accepted a client.
+func (c *console) listDatabases(ctx context.Context) ([]row, error) {
+	databases, err := c.show(ctx, "DATABASES", "name")
+	if err != nil || !slices.ContainsFunc(c.databases, func(db Database) bool { return db.Name == wildcard }) {
+		return databases, err
+	}
+	pools, err := c.show(ctx, "POOLS", "database")
+	hidden := slices.DeleteFunc(pools, func(pool row) bool {
+		return pool["cl_active"] == "0" && pool["cl_waiting"] == "0" ||
+			slices.ContainsFunc(databases, func(db row) bool { return db["name"] == pool["database"] })
+	})
+	if err != nil || len(hidden) == 0 {
+		return databases, err
+	}
+	for _, pool := range hidden {
+		if _, err := c.run(ctx, "ENABLE "+quote(pool["database"])); err != nil {
+			return nil, err
+		}
+	}
+	return c.show(ctx, "DATABASES", "name")
+}
+
 // awaitNone repeats a SHOW command until none of its rows matches, or until the timeout has expired.
 // It returns the rows that still match.
 func (c *console) awaitNone(ctx context.Context, timeout time.Duration, what, column string, matches func(row) bool) ([]row, error) {

@@ -108,7 +108,7 @@ func (d *Driver) reconcile(ctx context.Context, primary watch.Server) error {
 
 // databases returns the managed databases that PgBouncer has.
 func (d *Driver) databases(ctx context.Context) ([]row, error) {
-	databases, err := d.console.show(ctx, "DATABASES", "name")
+	databases, err := d.console.listDatabases(ctx)
 	if err == nil {
 		d.metrics.paused.Set(float64(len(slices.DeleteFunc(slices.Clone(databases), isRunning))))
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -243,14 +244,41 @@ func testDriver(t *testing.T, f *fixture) {
 	require.NoError(t, <-f.send(f.connect(f.Conn), "SELECT 1"))
 }
 
+// slowConn delays its writes until fast is true.
+type slowConn struct {
+	net.Conn
+
+	fast *atomic.Bool
+}
+
+func (c slowConn) Write(p []byte) (int, error) {
+	if !c.fast.Load() {
+		time.Sleep(300 * time.Millisecond)
+	}
+	return c.Conn.Write(p)
+}
+
 // TestSeveralDatabases verifies that one stuck transaction affects only its own database.
 func TestSeveralDatabases(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, "*")
 	var conns []*pgconn.PgConn
-	for i := range 5 {
+	for i := range 4 {
 		conns = append(conns, f.connect(f.Conn+strconv.Itoa(i)))
 	}
+	// PgBouncer hides a database if its maintenance task runs during the only client's login.
+	slow, err := pgconn.ParseConfig(f.Conn)
+	require.NoError(t, err)
+	var loggedIn atomic.Bool
+	slow.AfterNetConnect = func(_ context.Context, _ *pgconn.Config, conn net.Conn) (net.Conn, error) {
+		return slowConn{conn, &loggedIn}, nil
+	}
+	conn, err := pgconn.ConnectConfig(f.ctx(), slow)
+	require.NoError(t, err)
+	defer conn.Conn().Close() //nolint:errcheck // the test has ended
+	loggedIn.Store(true)
+	conns = append(conns, conn)
+
 	require.NoError(t, <-f.send(conns[0], "BEGIN"))
 	f.a.Cut()
 	f.report(f.a, watch.Closed)
