@@ -60,28 +60,22 @@ func TestRestartsOneAtATime(t *testing.T) {
 	for _, name := range []string{"b", "c"} {
 		c.configure[name] = func(cfg *ha.NodeConfig) {
 			cfg.Postgres = struct{ ha.PostgresController }{cfg.Postgres} // hide the optional interface that diagnoses the cause
-			cfg.Effects = ha.Effects{
-				Before: func(effect string) {
-					mu.Lock()
-					counts := both && effect == "server/stop"
-					if counts {
-						down++
-						stopped = append(stopped, fmt.Sprint(name, " as number ", down))
-					}
-					mu.Unlock()
-					if counts {
-						stopping <- name
-						<-resume
-					}
-				},
-				After: func(effect string) {
-					mu.Lock()
-					defer mu.Unlock()
-					if both && effect == "server/start-standby" {
-						down--
-					}
-				},
-			}
+			// The node is held after the stop, because the stop itself has a timeout.
+			cfg.Effects = ha.Effects{After: func(effect string) {
+				mu.Lock()
+				counts := both && effect == "server/stop"
+				if counts {
+					down++
+					stopped = append(stopped, fmt.Sprint(name, " as number ", down))
+				} else if both && effect == "server/start-standby" {
+					down--
+				}
+				mu.Unlock()
+				if counts {
+					stopping <- name
+					<-resume
+				}
+			}}
 		}
 		c.start(name, false)
 	}
