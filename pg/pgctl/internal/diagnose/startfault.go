@@ -162,7 +162,9 @@ func MissingWAL(dir, command, message, log string) error {
 var serverLogLine = regexp.MustCompile(`\b(DEBUG[1-5]?|INFO|NOTICE|WARNING|LOG|ERROR|FATAL|PANIC|DETAIL|HINT|CONTEXT|STATEMENT|QUERY|LOCATION|BACKTRACE):  `)
 
 // harmlessPatterns match routine messages that a server logs early during startup.
-var harmlessPatterns = []Pattern{{text: "starting PostgreSQL"}, {text: "listening on"}, {text: "skipping missing configuration file"}}
+var harmlessPatterns = []Pattern{
+	{text: "starting PostgreSQL"}, {text: "listening on"}, {text: "skipping missing configuration file"}, {text: "too many background workers"},
+}
 
 // Complaint returns the first log message that describes a configuration problem.
 func Complaint(log string) string {
