@@ -79,8 +79,8 @@ func (c *Cluster) idleInTransaction() (longest time.Duration) {
 	return longest
 }
 
-// drain implements watch.Config.Drain. It waits for the release of the connections, because the
-// server cannot tell whether an idle one is about to be used.
+// drain implements watch.Config.Drain. It waits until all connections have been released, because a
+// connection that appears idle on the server may be about to send its next statement.
 func (c *Cluster) drain(ctx context.Context) {
 	for c.state.Load().admits() || c.forgetOldUses() > 0 || c.idleInTransaction() > 0 {
 		if !sleep(ctx, drainPollInterval) {

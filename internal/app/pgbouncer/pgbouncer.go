@@ -4,7 +4,7 @@
 // failing. When a primary opens, it rewrites a file that pgbouncer.ini includes, reloads PgBouncer,
 // disconnects the clients that are stuck on a former primary, and resumes.
 //
-// The driver keeps no state. Each pass compares PgBouncer's actual state with the cluster's, so it
+// The driver saves no state. Each pass compares PgBouncer's actual state with the cluster's, so it
 // recovers from its own restart at any point, and from a restart of PgBouncer.
 package pgbouncer
 
