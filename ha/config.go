@@ -26,7 +26,8 @@ import (
 
 // NodeConfig configures a [Node]. Cluster, Name, Store, Postgres, Disk, Host and Port are required.
 // Typically Store comes from dcs/etcd or one of its sibling packages, Postgres from pg/pgctl, Disk
-// from FileDisk, and Peers from ha/api.
+// from FileDisk, and Peers from ha/api. The node is a witness if Postgres is a pg.Witness, such as
+// pgctl.Witness.
 type NodeConfig struct {
 	Namespace string // default "service"
 	Cluster   string
@@ -83,6 +84,7 @@ type NodeConfig struct {
 	NoFailover bool
 	NoSync     bool // commits never wait for this node
 	Tags       record.Tags
+	Zone       string // see Settings.Zone
 	Version    string // the program's version, published in members/<host>
 	// Warnings optionally returns additional warnings to publish in the node's record, such as a
 	// certificate that is about to expire. Each warning is one sentence. The function is called
@@ -125,7 +127,7 @@ func NewNode(cfg NodeConfig) (*Node, error) {
 	case !cfg.Mode.Valid():
 		return nil, fmt.Errorf("node: invalid mode %q: must be %q, %q or %q", cfg.Mode, quorum.ModeQuorum, quorum.ModeSync, quorum.ModeAsync)
 	}
-	if err := cfg.Tags.Check(cfg.Name); err != nil {
+	if err := errors.Join(cfg.Tags.Check(cfg.Name), checkZone(cfg.Zone)); err != nil {
 		return nil, fmt.Errorf("node: %w", err)
 	}
 	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
@@ -145,6 +147,9 @@ func NewNode(cfg NodeConfig) (*Node, error) {
 		return nil, fmt.Errorf("node: %w", err)
 	}
 	e := &env{cfg: cfg, keys: keys, memory: memory, wake: make(chan struct{}, 1), settings: cfg.settings()}
+	if err := e.checkKind(); err != nil {
+		return nil, fmt.Errorf("node: %w", err)
+	}
 	e.watchdog = newWatchdog(cfg.Clock, cfg.Timing)
 	e.cfg.Effects = e.watchdog.wrap(cfg.Effects)
 	n := &Node{env: e, wanted: e.settings}
@@ -247,6 +252,10 @@ type Settings struct {
 	NoSync bool
 	// Tags are published in the node's record.
 	Tags record.Tags
+	// Zone names the group of hosts that can fail together with this node, such as a data center. If
+	// every node has a zone, the primary chooses its quorum members so that the cluster survives the
+	// loss of any one zone, as far as the layout allows.
+	Zone string
 	// Slots lists permanent replication slots, in addition to the slots that the nodes keep for
 	// each other. They are never dropped, and they retain WAL for their consumers. Physical slots
 	// exist on every node and advance with the primary's. Logical slots are created on the primary.
@@ -268,7 +277,7 @@ type Settings struct {
 
 // check validates the settings.
 func (s Settings) check() error {
-	if err := checkSlots(s.Slots); err != nil {
+	if err := errors.Join(checkSlots(s.Slots), checkZone(s.Zone)); err != nil {
 		return fmt.Errorf("node: %w", err)
 	}
 	switch {
@@ -282,11 +291,18 @@ func (s Settings) check() error {
 	return nil
 }
 
+func checkZone(zone string) error {
+	if zone == "" {
+		return nil
+	}
+	return record.ValidName("zone", zone)
+}
+
 // settings returns the node's initial settings.
 func (cfg NodeConfig) settings() Settings {
 	return Settings{
 		MaxLag: cfg.MaxLag, MinFailoverInterval: cfg.MinFailoverInterval, Relaxed: cfg.Relaxed, Priority: cfg.Priority,
-		NoFailover: cfg.NoFailover, NoSync: cfg.NoSync, Tags: cfg.Tags, Exit: cfg.Exit, DrainTimeout: cfg.DrainTimeout,
+		NoFailover: cfg.NoFailover, NoSync: cfg.NoSync, Tags: cfg.Tags, Zone: cfg.Zone, Exit: cfg.Exit, DrainTimeout: cfg.DrainTimeout,
 	}
 }
 
@@ -314,6 +330,9 @@ func (n *Node) applySettings() {
 	n.mu.Lock()
 	s := n.wanted
 	n.mu.Unlock()
+	if n.isWitness() {
+		s.NoFailover, s.Tags.NoLoadBalance, s.Tags.CloneFrom, s.Tags.ReplicateFrom = true, true, false, ""
+	}
 	n.settings = s
 	n.elector.Reconfigure(leadership.ElectorSettings{
 		Priority: s.Priority, NoFailover: s.NoFailover, MaxLag: s.MaxLag, MinInterval: s.MinFailoverInterval,

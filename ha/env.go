@@ -195,7 +195,7 @@ func (e *env) newIncarnation(ctx context.Context, cause error) (string, error) {
 		return "", err
 	}
 	e.cfg.Logger.WarnContext(ctx, "treating the local data as a new incarnation; it will be compared with the primary before use", "cause", cause)
-	return nonce[:8], nil
+	return e.incarnationFrom(nonce), nil
 }
 
 // isSwitchoverTarget reports whether the primary is being stopped for a switchover to this node.

@@ -217,7 +217,7 @@ func (f *follower) view(v observation, term followedTerm, to follow.Target) foll
 		view.MayDiscard, view.Beside = published.Spared[f.cfg.Name] == question, published.Beside[f.cfg.Name] == question
 	}
 	_, view.Checkable = f.cfg.Postgres.(StreamChecker)
-	view.HasArchive = f.archiveReader() != nil
+	view.HasArchive, view.Witness = f.archiveReader() != nil, f.isWitness()
 	return view
 }
 
@@ -242,11 +242,12 @@ func (f *follower) step(ctx context.Context, v observation, term followedTerm, v
 		return f.cfg.Timing.Observe, err
 	case plan.Action == follow.AskToDiscard:
 		return shortPause, f.askToDiscard(term)
-	case plan.Action == follow.CloneAlongside:
-		return 0, f.cloneAlongside(ctx, c)
-	default:
-		return 0, f.rebuild(ctx, c)
 	}
+	f.keepWAL(ctx, v.records)
+	if plan.Action == follow.CloneAlongside {
+		return 0, f.cloneAlongside(ctx, c)
+	}
+	return 0, f.rebuild(ctx, c)
 }
 
 // plan calls the decide function until its result is not a request for information. It adds the
@@ -512,6 +513,7 @@ func (f *follower) keepFollowing(ctx context.Context, v observation, term follow
 	if routine.PresetSync {
 		f.presetSync(ctx)
 	}
+	f.keepWAL(ctx, v.records)
 	f.slots.update(ctx, v.records, v.server, f.server.following.Node)
 	f.access.SetTargets(ctx, f.targets(v.records, term))
 	// Client access comes last, so that invalid client rules do not keep the node out of the quorum.
@@ -623,6 +625,9 @@ func (f *follower) maintenanceStep(ctx context.Context, v observation, why strin
 	}
 	if err != nil || noLeader != nil {
 		return f.cfg.Timing.Observe, err
+	}
+	if f.server.following.Term == term.ID {
+		f.keepWAL(ctx, v.records)
 	}
 	if f.replicaState(v).Eligible() {
 		f.publisher.takeMemberLock(ctx)
@@ -806,7 +811,7 @@ func (f *follower) cascadeView(records record.Cluster, term followedTerm, stream
 		published := h.Value
 		peer := cascade.Peer{
 			Name: h.Name, Source: published.Tags.ReplicateFrom, Follows: published.Follows,
-			Streams: streamsInTerm(published, term),
+			Streams: streamsInTerm(published, term) && !published.Witness,
 		}
 		if peer.Follows == "" && published.Upstream != "" {
 			peer.Follows = term.Primary // an older release, which can only follow the primary

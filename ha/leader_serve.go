@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/switchover"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/injected"
 	"github.com/pghad/pghad/pg"
 )
@@ -92,7 +93,7 @@ func (l *leader) newSpares() leadership.Spares {
 
 // quorumSeen builds the input of the quorum tracker.
 func (l *leader) quorumSeen(records record.Cluster) QuorumSeen {
-	seen := QuorumSeen{Record: records.Quorum.Value, Revision: records.Quorum.Revision, Removed: records.Removed()}
+	seen := QuorumSeen{Record: records.Quorum.Value, Revision: records.Quorum.Revision, Removed: records.Removed(), Zones: clusterstate.Zones(records)}
 	for _, m := range records.QuorumMembers {
 		if m == l.self() {
 			continue // this node was a replica until recently

@@ -252,6 +252,9 @@ func (n *Node) act(ctx context.Context, plan role.Plan, v observation) (time.Dur
 			return 0, err
 		}
 	}
+	if done, err := n.witnessStep(ctx, plan, v); done {
+		return n.cfg.Timing.Observe, err
+	}
 	switch plan.Action {
 	case role.Stop:
 		return 0, n.server.stop(ctx, pg.StopImmediate)

@@ -185,7 +185,7 @@ func (n *Node) publishView(v observation) publish.View {
 	own := record.Member{
 		APIURL: n.cfg.APIURL, Format: record.Format, Version: n.cfg.Version, Place: n.cfg.Place,
 		TTL: record.Duration(n.cfg.Timing.TTL), Silence: record.Duration(max(n.cfg.Timing.Silence, 0)),
-		ShortHistory: true, StandbyClusters: true,
+		ShortHistory: true, StandbyClusters: true, Witnesses: true, Witness: n.isWitness(), Zone: n.settings.Zone,
 
 		Pledge: local.Pledge, Incarnation: local.Incarnation, Origin: local.Origin,
 		SeenQuorum: local.SeenQuorum, SeenQuorumNonce: local.SeenQuorumNonce, Remembers: n.observer.recordsToPublish(v.staleReason, v.records.Initialize.Value),

@@ -211,6 +211,9 @@ type slotManager struct {
 // update updates the slots if an update is due. A slot that cannot be created now is retried
 // after the next observation. The upstream argument is the node that the server streams from, or "".
 func (k *slotManager) update(ctx context.Context, records record.Cluster, server pg.Status, upstream string) {
+	if k.isWitness() { // see keepWAL
+		return
+	}
 	view := slots.View{
 		Now: k.cfg.Clock.Now(), Every: k.cfg.Timing.RenewEvery, Name: k.cfg.Name, Records: records, Server: server, Wanted: k.settings.Slots,
 		FollowsPrimary: upstream != "" && upstream == records.Leader.Holder, Adopted: k.cfg.Existing,

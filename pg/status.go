@@ -100,6 +100,8 @@ type Status struct {
 	// Replayed is the replay position of a standby.
 	Replayed     LSN
 	ReplayPaused bool
+	// OldestWAL is the start of the WAL that a Witness keeps. It is zero on other servers.
+	OldestWAL LSN
 
 	Receiver *Receiver   // the walreceiver; nil if none is streaming
 	Upstream string      // the server's primary_conninfo, without the password
@@ -152,7 +154,7 @@ func (s Status) Held() Position {
 // as WAL positions and sample times.
 func (s Status) Standing() Status {
 	s.SampledAt, s.AnsweredAt = time.Time{}, time.Time{}
-	s.Flushed, s.Writes, s.Received, s.Replayed, s.Startup, s.SlotsFrom = 0, 0, 0, 0, "", nil
+	s.Flushed, s.Writes, s.Received, s.Replayed, s.OldestWAL, s.Startup, s.SlotsFrom = 0, 0, 0, 0, 0, "", nil
 	s.Senders = slices.Clone(s.Senders)
 	for i := range s.Senders {
 		s.Senders[i].Flush, s.Senders[i].Replay = 0, 0

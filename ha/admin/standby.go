@@ -173,7 +173,7 @@ func initialQuorum(now record.Cluster) (quorum.Config, pg.Timeline, error) {
 	able := slices.DeleteFunc(slices.Clone(now.Members), func(h record.Host) bool {
 		info := h.Value
 		return info.Incarnation == "" || info.Role != "replica" || info.Timeline == 0 || !slices.Contains(now.Alive, h.Name) ||
-			info.NoSync || info.Tags.ReplicateFrom != ""
+			info.NoSync || info.Tags.ReplicateFrom != "" || info.Witness
 	})
 	first := quorum.Config{Mode: now.Quorum.Value.Mode}
 	if len(able) == 0 {

@@ -60,6 +60,8 @@ type Vote struct {
 	Doubt string
 	// Lineage is the recorded lineage of the timeline of Position.
 	Lineage pg.Lineage
+	// OldestWAL is the start of the WAL that a witness can send. It is zero for other voters.
+	OldestWAL pg.LSN
 }
 
 // View is the input of the decision. Votes must contain only votes with the ID and nonce of the
@@ -395,6 +397,8 @@ func deprioritize(votes []Vote) (given []Vote, some bool) {
 // barred explains why a voter with a position may not win.
 func (v Vote) barred() string {
 	switch {
+	case v.Member.IsWitness():
+		return "is a witness"
 	case v.Failed >= maxTries:
 		return fmt.Sprintf("could not be promoted in its last %d terms", v.Failed)
 	case v.Delayed:
@@ -581,6 +585,15 @@ func behind(held []Vote, missing []quorum.Member) Plan {
 	next := slices.IndexFunc(held, func(v Vote) bool { return v.MayWin && best.Lineage.Contains(v.Position) })
 	diverged := slices.IndexFunc(held, func(v Vote) bool { return v.MayWin })
 	switch {
+	case best.Member.IsWitness() && diverged < 0:
+		return wait(CodeNoFailover, "witness %s has the highest WAL position %s, and no node that may be promoted has voted; missing: %s",
+			best.Member.Node, best.Position, names(missing)).without(missing)
+	case best.Member.IsWitness() && next < 0:
+		return wait(CodeDiverged, "witness %s has the highest WAL position %s, and %s cannot catch up because its position %s is not known to be part of that history; missing: %s",
+			best.Member.Node, best.Position, held[diverged].Member.Node, held[diverged].Position, names(missing)).without(missing)
+	case next >= 0 && held[next].Position.LSN < best.OldestWAL:
+		return wait(CodeWALGap, "witness %s has the highest WAL position %s, and %s cannot catch up because its WAL ends at %s and the witness's starts at %s; missing: %s",
+			best.Member.Node, best.Position, held[next].Member.Node, held[next].Position, best.OldestWAL, names(missing)).without(missing)
 	case diverged < 0:
 		return wait(CodeNoFailover, "%s has the highest WAL position %s, but no voter may win (nofailover); missing: %s",
 			best.Member.Node, best.Position, names(missing)).without(missing)

@@ -95,9 +95,10 @@ func Replace(v View, candidate quorum.Member, position pg.Position, known map[qu
 
 // candidateOf returns the vote of the requested candidate.
 func candidateOf(v View, held []Vote, candidate string) (Vote, error) {
+	held = slices.DeleteFunc(held, func(vote Vote) bool { return vote.Member.IsWitness() })
 	if candidate == "" {
 		if len(held) == 0 {
-			return Vote{}, errors.New("no voter has a valid WAL position")
+			return Vote{}, errors.New("no voter has a data directory with a valid WAL position")
 		}
 		if i := slices.IndexFunc(held, func(vote Vote) bool { return vote.MayWin }); i >= 0 {
 			return held[i], nil
@@ -108,6 +109,8 @@ func candidateOf(v View, held []Vote, candidate string) (Vote, error) {
 		return held[i], nil
 	}
 	switch {
+	case slices.ContainsFunc(v.Recorded.Members, func(m quorum.Member) bool { return m.Node == candidate && m.IsWitness() }):
+		return Vote{}, fmt.Errorf("%s is a witness and cannot be promoted", candidate)
 	case !slices.ContainsFunc(v.Recorded.D(), func(m quorum.Member) bool { return m.Node == candidate }):
 		return Vote{}, fmt.Errorf("%s is not a member of the recorded quorum %s", candidate, v.Recorded)
 	case slices.ContainsFunc(v.Votes, func(vote Vote) bool { return vote.Member.Node == candidate }):

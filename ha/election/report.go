@@ -45,6 +45,7 @@ const (
 	CodeNoFailover      Code = "nofailover"        // no voter may win
 	CodeCatchingUp      Code = "catching-up"       // an eligible node is streaming missing WAL
 	CodeDiverged        Code = "diverged"          // no eligible node is known to share the most advanced node's history
+	CodeWALGap          Code = "wal-gap"           // the witness lacks the WAL that the best eligible node needs next
 	CodeLagUnknown      Code = "lag-unknown"       // async mode: the possible loss is unknown
 	CodeLagTooLarge     Code = "lag-too-large"     // async mode: the possible loss is too large
 	CodeWinnerComes     Code = "winner-comes"      // the winner is becoming the leader

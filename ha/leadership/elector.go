@@ -414,11 +414,18 @@ func (e *Elector) vote(ctx context.Context, now record.Cluster, plan election.Pl
 	}
 	vote := record.Vote{
 		Format: record.Format, ID: state.ID, Nonce: state.Nonce, Member: e.self(),
-		Position: position, HasPosition: counts, Priority: e.cfg.Priority, MayWin: counts && !e.cfg.NoFailover,
+		Position: position, HasPosition: counts, Priority: e.cfg.Priority, MayWin: counts && !e.cfg.NoFailover && !e.self().IsWitness(),
 		Delayed: counts && e.cfg.Delayed != nil && e.cfg.Delayed(),
 		Doubt:   e.cfg.Memory.State().Doubt,
 	}
 	vote.Whole = vote.Doubt == ""
+	if server, ok := e.cfg.Postgres.(Streamer); ok && vote.Member.IsWitness() {
+		status, err := server.Status(ctx)
+		if err != nil {
+			return fmt.Errorf("could not read the status of the witness: %w", err)
+		}
+		vote.OldestWAL = status.OldestWAL
+	}
 	if counts {
 		if err := e.cfg.Memory.Update(func(s *localstate.LocalState) { s.Published = position }); err != nil {
 			return err

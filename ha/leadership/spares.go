@@ -112,10 +112,12 @@ func (s *Spares) isSpared(v SparesSeen, host string) bool {
 		view.Rebuilding = s.isRebuilt(v, host)
 	}
 	sync := pg.SyncView{Setting: v.Server.Sync, Flush: v.Server.Flushed, Senders: v.Server.Senders}
-	for _, m := range recorded.Members {
-		if m.Node == host {
-			continue
-		}
+	// A witness's WAL is useless without a data directory, so it is no substitute for one.
+	others := slices.DeleteFunc(slices.Clone(recorded.Members), func(m quorum.Member) bool { return m.Node == host || m.IsWitness() })
+	if asker, _ := v.Records.Member(host); asker.Witness || recorded.HasWitness() && len(others) < recorded.K {
+		view.Patience = 0 // the clone of a witness costs little, and otherwise no member can make waiting worthwhile
+	}
+	for _, m := range others {
 		alone := quorum.Config{Members: []quorum.Member{m}, K: 1}
 		if passed, _ := quorum.Passed(sync, alone, question.lsn); passed {
 			view.Flushed++

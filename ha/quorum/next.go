@@ -196,8 +196,10 @@ func (v View) with(m Member) target {
 // members, then adjusts k.
 func (v View) goal() target {
 	now := v.Recorded
-	leaving, admissible := v.leaving(), v.admissible()
-	left := len(now.Members) - len(leaving)
+	leaving := v.leaving()
+	staying := v.staying(leaving)
+	left, admissible := len(staying), v.admissible(staying)
+	leaving = v.keepLastReplica(leaving)
 	if left < now.K {
 		minK := v.minK()
 		if len(admissible) > 0 {
@@ -212,7 +214,10 @@ func (v View) goal() target {
 		return v.stay("commits are blocked: no other standby is streaming, and strict mode does not allow the primary to commit alone", v.absent()...)
 	}
 	if len(leaving) > 0 {
-		return v.removal(leaving[0].member, leaving[0].why)
+		// With zones, the other members may stay down indefinitely, so the replacement comes first.
+		if to := v.removal(leaving[0].member, leaving[0].why); to.changes || !v.usesZones() || len(admissible) == 0 {
+			return to
+		}
 	}
 	if m, surplus := v.surplus(); surplus && now.K > 1 {
 		return v.toK(1, "sync mode requires k = 1")
@@ -220,9 +225,9 @@ func (v View) goal() target {
 		return v.removal(m, fmt.Sprintf("removing %s, which %s mode does not need", m, now.Mode))
 	}
 	if len(admissible) > 0 && (now.Mode != ModeSync || v.allMembersDown()) {
-		return v.with(admissible[0])
+		return v.addition(staying, admissible[0])
 	}
-	return v.adjustK()
+	return v.adjustK(staying)
 }
 
 // removal returns the target that removes a member, once the other members can provide k
@@ -236,8 +241,11 @@ func (v View) removal(m Member, why string) target {
 }
 
 // adjustK moves k toward the value for the mode and the number of members.
-func (v View) adjustK() target {
-	now, want := v.Recorded, v.wantK()
+func (v View) adjustK(staying []Member) target {
+	now, want := v.Recorded, v.wantK(len(v.Recorded.Members))
+	if len(staying) < len(now.Members) { // commits must not wait for a member that only keepLastReplica retains
+		want = min(want, len(staying))
+	}
 	switch {
 	case now.K > want:
 		return v.toK(want, fmt.Sprintf("setting k = %d for %s", want, formatMemberCount(len(now.Members))))
@@ -257,8 +265,8 @@ func formatMemberCount(n int) string {
 	return fmt.Sprintf("%d members", n)
 }
 
-func (v View) wantK() int {
-	n := len(v.Recorded.Members)
+// wantK returns the value of k for n members.
+func (v View) wantK(n int) int {
 	var k int
 	switch v.Recorded.Mode {
 	case ModeQuorum:
@@ -295,7 +303,17 @@ func (v View) leaving() []memberRemoval {
 			leavers = append(leavers, memberRemoval{m, why})
 		}
 	}
+	if surplus, found := v.zoneSurplus(v.staying(leavers)); found {
+		leavers = append(leavers, surplus)
+	}
 	return leavers
+}
+
+// staying returns the recorded members that are not being removed.
+func (v View) staying(leaving []memberRemoval) []Member {
+	return slices.DeleteFunc(slices.Clone(v.Recorded.Members), func(m Member) bool {
+		return slices.ContainsFunc(leaving, func(r memberRemoval) bool { return r.member == m })
+	})
 }
 
 // leaves returns the reason why a recorded member must be removed, or "".
@@ -311,18 +329,22 @@ func (v View) leaves(m Member) string {
 			return fmt.Sprintf("removing %s, which was replaced by %s", m, c.Member)
 		}
 	}
-	if slices.Contains(v.Lost, m) {
+	if m.IsWitness() && !slices.ContainsFunc(v.Recorded.Members, hasData) {
+		return fmt.Sprintf("removing %s, a witness whose WAL no member could replay", m)
+	}
+	if slices.Contains(v.Lost, m) && !v.holdsPlace(m) {
 		return fmt.Sprintf("removing %s, which is down", m)
 	}
 	return ""
 }
 
-// allMembersDown reports whether no member is streaming or holds its lock. In sync mode, another
-// standby is then added immediately, so that commits do not have to wait for the removal delay.
+// allMembersDown reports whether no member with data is streaming or holds its lock. In sync mode,
+// another standby is then added immediately, so that commits do not have to wait for the removal
+// delay.
 func (v View) allMembersDown() bool {
 	return !slices.ContainsFunc(v.Recorded.Members, func(m Member) bool {
 		holds := slices.ContainsFunc(v.Candidates, func(c Candidate) bool { return c.Member == m })
-		return holds || Streams(v.Sync, m)
+		return hasData(m) && (holds || Streams(v.Sync, m))
 	})
 }
 
@@ -333,10 +355,13 @@ func (v View) surplus() (Member, bool) {
 	if v.Recorded.Mode != ModeSync || len(members) < 2 {
 		return Member{}, false
 	}
-	worst := slices.MinFunc(members, func(a, b Member) int {
-		return cmp.Or(cmp.Compare(v.priorityOf(a), v.priorityOf(b)), b.Compare(a))
-	})
-	return worst, true
+	return slices.MinFunc(members, v.comparePreference), true
+}
+
+// comparePreference orders members from the least to the most preferred: witnesses first, then by
+// priority, then by name in reverse.
+func (v View) comparePreference(a, b Member) int {
+	return cmp.Or(compareBools(hasData(a), hasData(b)), cmp.Compare(v.priorityOf(a), v.priorityOf(b)), b.Compare(a))
 }
 
 func (v View) priorityOf(m Member) int {
@@ -348,21 +373,26 @@ func (v View) priorityOf(m Member) int {
 	return 0
 }
 
-// admissible returns the candidates that can be added now, best first. They must be streaming with
-// their exact name and have little lag.
-func (v View) admissible() []Member {
-	fit := slices.DeleteFunc(slices.Clone(v.Candidates), func(c Candidate) bool {
+// ready returns the candidates that are streaming with their exact name and have little lag.
+func (v View) ready() (members []Member) {
+	for _, c := range v.Candidates {
 		w, ok := sender(v.Sync, c.Member)
-		return !ok || w.State != "streaming" || c.NoSync || v.Recorded.InD(c.Member) ||
-			c.Member.Node == v.Recorded.Primary.Node || uint64(w.Flush)+v.MaxLag < uint64(v.Sync.Flush)
-	})
-	slices.SortFunc(fit, func(a, b Candidate) int {
-		return cmp.Or(-cmp.Compare(a.Priority, b.Priority), a.Member.Compare(b.Member))
-	})
-	members := make([]Member, len(fit))
-	for i, c := range fit {
-		members[i] = c.Member
+		if ok && w.State == "streaming" && !c.NoSync && !v.Recorded.InD(c.Member) &&
+			c.Member.Node != v.Recorded.Primary.Node && uint64(w.Flush)+v.MaxLag >= uint64(v.Sync.Flush) {
+			members = append(members, c.Member)
+		}
 	}
+	return members
+}
+
+// admissible returns the candidates that can be added now, best first. A witness must wait for a member
+// with data; see keepLastReplica. Nodes in the primary's zone come last; see addition.
+func (v View) admissible(staying []Member) []Member {
+	members := slices.DeleteFunc(v.ready(), func(m Member) bool {
+		return m.IsWitness() && !slices.ContainsFunc(v.Recorded.Members, hasData) || v.room(staying, m.Node) <= 0
+	})
+	near := func(m Member) bool { return v.usesZones() && v.Zones[m.Node] == v.Zones[v.Recorded.Primary.Node] }
+	slices.SortFunc(members, func(a, b Member) int { return cmp.Or(compareBools(near(a), near(b)), v.comparePreference(b, a)) })
 	return members
 }
 

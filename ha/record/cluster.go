@@ -378,6 +378,13 @@ func (c Cluster) SeenBy(timeline pg.Timeline, flushed pg.LSN, senders []pg.Walse
 	for _, s := range senders {
 		replayed[s.Name] = min(s.Replay, flushed)
 		count[s.Name]++
+		// A witness replays nothing, and its flush position may be inside a record.
+		if m, err := quorum.ParseMember(s.Name); err == nil && m.IsWitness() {
+			replayed[s.Name] = 0
+			if info, _ := c.Member(m.Node); info.Incarnation == m.Incarnation && info.Timeline == timeline && info.Floor == nil {
+				replayed[s.Name] = min(info.Replayed, s.Flush, flushed)
+			}
+		}
 	}
 	for _, m := range recorded.D() {
 		name := m.String()

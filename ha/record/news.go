@@ -13,7 +13,7 @@ import (
 // Standing returns the record without the fields that change constantly: positions, progress and
 // the sample time.
 func (m Member) Standing() Member {
-	m.XlogLSN, m.Received, m.Replayed, m.Sampled, m.Progress = 0, 0, 0, time.Time{}, nil
+	m.XlogLSN, m.Received, m.Replayed, m.OldestWAL, m.Sampled, m.Progress = 0, 0, 0, 0, time.Time{}, nil
 	return m
 }
 

@@ -18,6 +18,10 @@ import (
 // Format is the record format that this version writes, and the newest that it can read.
 const Format = 1
 
+// witnessFormat is the format of a `quorum` record that has a witness. Older versions reject it, because
+// they would count the witness as a copy of the data.
+const witnessFormat = 3
+
 // ErrNewer means that a record was written in a format that is too new for this version.
 var ErrNewer = errors.New("record of a newer format")
 
@@ -40,7 +44,11 @@ type Quorum struct {
 
 // Next returns the next version of the record, with the given configuration.
 func (q Quorum) Next(nonce string, config quorum.Config) Quorum {
-	return Quorum{Format: Format, Version: q.Version + 1, Nonce: nonce, Config: config}
+	next := Quorum{Format: Format, Version: q.Version + 1, Nonce: nonce, Config: config}
+	if config.HasWitness() {
+		next.Format = witnessFormat
+	}
+	return next
 }
 
 // Phase is the phase of an election.
@@ -140,6 +148,8 @@ type Vote struct {
 	// field.
 	Whole bool   `json:"whole,omitempty"`
 	Doubt string `json:"doubt,omitempty"`
+	// OldestWAL is the start of the WAL that a witness can send to a candidate.
+	OldestWAL pg.LSN `json:"oldest_wal,omitempty"`
 }
 
 // Promoting is the value of `current_promoting_host`. Only this host may complete the promotion for
@@ -211,6 +221,13 @@ type Member struct {
 	ShortHistory bool `json:"short_history,omitempty"`
 	// StandbyClusters is true if the node supports standby clusters.
 	StandbyClusters bool `json:"standby_clusters,omitempty"`
+	// Witnesses is true if the node supports clusters with a witness.
+	Witnesses bool `json:"witnesses,omitempty"`
+	// Witness is true if the node stores only WAL, and OldestWAL is the start of that WAL.
+	Witness   bool   `json:"witness,omitempty"`
+	OldestWAL pg.LSN `json:"oldest_wal,omitempty"`
+	// Zone names the group of hosts that can fail together with this node, or is "".
+	Zone string `json:"zone,omitempty"`
 	// ScheduledRestart is the server restart that an operator has scheduled, if any.
 	ScheduledRestart *ScheduledRestart `json:"scheduled_restart,omitempty"`
 	// Progress is the progress of a running clone, rewind or recovery, or nil.
@@ -410,6 +427,9 @@ type NodeStatus struct {
 	// that connection strings can include a node that is down. It is empty in records from older
 	// versions.
 	ConnURL string `json:"conn_url,omitempty"`
+	// Witness and Zone are copied from the member record, and outlive it too.
+	Witness bool   `json:"witness,omitempty"`
+	Zone    string `json:"zone,omitempty"`
 }
 
 // ReplicsInfo is the value of `replics_info`, a copy of the primary's pg_stat_replication. It is
@@ -446,6 +466,8 @@ func Decode[T any](key string, data []byte) (T, error) {
 	newest := Format
 	if q, ok := any(value).(Quorum); ok && q.Standby != nil {
 		newest = StandbyFormat
+	} else if ok && q.HasWitness() {
+		newest = witnessFormat
 	}
 	if format > newest {
 		var none T

@@ -78,6 +78,8 @@ type Candidate struct {
 // fault returns the reason why a node cannot be the target regardless of its lag, or "".
 func (c Candidate) fault() string {
 	switch {
+	case c.Member.IsWitness():
+		return fmt.Sprintf("%s is a witness and cannot become the leader", c.Member.Node)
 	case c.NoFailover:
 		return fmt.Sprintf("%s may not become the leader (nofailover)", c.Member.Node)
 	case c.Unknown:

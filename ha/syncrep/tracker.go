@@ -63,6 +63,8 @@ type QuorumSeen struct {
 	// Removed lists nodes that will not return. Their members are removed without waiting for
 	// RemovalDelay.
 	Removed []string
+	// Zones maps nodes to their zones, including nodes that are down. See quorum.View.
+	Zones map[string]string
 }
 
 // QuorumTrackerConfig configures a [QuorumTracker]. Store, Keys, Postgres and Self are required.
@@ -301,7 +303,7 @@ func (t *QuorumTracker) observe(ctx context.Context) (quorum.View, error) {
 	rec := t.seen.Record
 	t.required.set(rec.Setting(), sync.Setting)
 	view := quorum.View{
-		Recorded: rec.Config, Sync: sync, Progress: t.progress,
+		Recorded: rec.Config, Sync: sync, Progress: t.progress, Removed: t.seen.Removed, Zones: t.seen.Zones,
 		Mode: t.cfg.Mode, Strict: t.cfg.Strict, MaxK: t.cfg.MaxK, MaxLag: t.cfg.MaxLag,
 	}
 	held := make(map[quorum.Member]bool, len(t.seen.Replicas))

@@ -21,6 +21,9 @@ func Candidates(now record.Cluster, primary pg.Status) []switchover.Candidate {
 		}
 		for _, s := range primary.Senders {
 			if s.Name == m.String() && s.State == "streaming" {
+				if m.IsWitness() { // it has nothing to replay
+					s.Replay = s.Flush
+				}
 				c.Streams, c.Lag, c.ReplayLag = true, lagBytes(primary.Flushed, s.Flush), lagBytes(primary.Flushed, s.Replay)
 			}
 		}

@@ -85,7 +85,7 @@ func Votes(now record.Cluster) []election.Vote {
 		}
 		votes = append(votes, election.Vote{
 			Doubt: v.Doubt, Member: v.Member, Position: v.Position, HasPosition: v.HasPosition, Priority: v.Priority, MayWin: v.MayWin, Delayed: v.Delayed,
-			Lineage: now.History.Value.Lineage(v.Position.Timeline), Failed: failed[v.Member.Node],
+			Lineage: now.History.Value.Lineage(v.Position.Timeline), Failed: failed[v.Member.Node], OldestWAL: v.OldestWAL,
 		})
 	}
 	return votes

@@ -1,6 +1,7 @@
 package clusterstate
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -16,6 +17,9 @@ type Health struct {
 	Healthy bool `json:"healthy"`
 	// Tolerated is the number of arbitrary hosts that can be lost at the same time.
 	Tolerated int `json:"tolerated_failures"`
+	// SurvivesZone is true if the cluster keeps every commit and resumes writes automatically after the
+	// loss of any one zone. It is nil if no node has a zone.
+	SurvivesZone *bool `json:"survives_zone,omitempty"`
 	// Warnings has at least one entry if Healthy is false. A healthy cluster can have warnings too.
 	Warnings []HealthWarning `json:"warnings"`
 }
@@ -44,6 +48,9 @@ const (
 	warnConsumersStalled = "consumers_stalled"
 	warnSubscription     = "subscription"
 	warnArchive          = "archive"
+	warnAtRisk           = "at_risk"
+	warnWitnessFull      = "witness_full"
+	warnZones            = "zones"
 )
 
 // HealthCodes returns all values of HealthWarning.Code.
@@ -51,6 +58,7 @@ func HealthCodes() []string {
 	return []string{
 		warnNoWrites, warnMaintenance, warnNodeDown, warnStandbys, warnCandidates, warnStoreMemberDown, warnStoreMembers, warnStrictOff, warnConfigDiffers,
 		warnPreserved, warnStray, warnLogicalSlot, warnSlotsLost, warnConsumersStalled, warnSubscription, warnArchive,
+		warnAtRisk, warnWitnessFull, warnZones,
 	}
 }
 
@@ -93,10 +101,19 @@ func (h *Health) warnf(code, format string, args ...any) {
 // independent of the cluster's hosts.
 func (r Reading) Health() Health {
 	h := Health{Warnings: []HealthWarning{}}
-	h.Tolerated = r.replicationTolerance(&h)
+	leader := r.workingLeader()
+	if leader == "" {
+		h.warnf(warnNoWrites, "no leader is known to accept writes")
+	}
+	available := r.availableReplicas(&h, leader)
+	if leader != "" {
+		h.Tolerated = r.replicationTolerance(&h, leader, available)
+		r.checkWitness(&h, available)
+	}
 	if r.Store != nil {
 		h.Tolerated = min(h.Tolerated, r.storeTolerance(&h))
 	}
+	r.checkZones(&h, available, leader != "")
 	r.compareSettings(&h)
 	r.checkLogical(&h)
 	if leader, _ := r.Member(r.Leader.Holder); leader.ArchiveProblem != "" {
@@ -121,7 +138,7 @@ func (r Reading) availableReplicas(h *Health, leader string) map[string]record.M
 			h.warnf(warnNodeDown, "node %s is down; check its host and its log, and start pghad there", name)
 		case info.Preserved != "":
 			h.warnf(warnPreserved, "%s", r.describePreserved(name, info.Preserved))
-		case leader == "" || name == leader:
+		case leader == "" || name == leader || info.Witness && info.NoSync: // such a witness receives no WAL
 		case !mayBeStreaming(info) || r.ProbeError(name) != "" || direct && !r.Follows() && report.Nodes[name].Stream != stateStreaming:
 			h.warnf(warnNodeDown, "node %s is not streaming, or is still catching up", name)
 		default:
@@ -142,23 +159,26 @@ func (r Reading) describePreserved(node, why string) string {
 		node, why, keep)
 }
 
+// workingLeader returns the node that accepts writes or leads a standby cluster, or "".
+func (r Reading) workingLeader() string {
+	switch {
+	case r.Follows() && r.Stale.IsZero():
+		return r.StandbyLeader.Holder
+	case !r.Follows() && r.Judge().Code == Accepting:
+		return cmp.Or(r.Leader.Holder, r.ServingPrimary)
+	default:
+		return ""
+	}
+}
+
 // replicationTolerance returns the number of nodes that can fail. In the worst case, the leader is
 // one of them, and the rest must then hold an election, provide a candidate, and provide a
 // synchronous standby for that candidate.
-func (r Reading) replicationTolerance(h *Health) int {
-	leader := r.Leader.Holder
-	if r.Follows() {
-		leader = r.StandbyLeader.Holder
-	}
-	if r.Follows() && (leader == "" || !r.Stale.IsZero()) || !r.Follows() && r.Judge().Code != Accepting {
-		h.warnf(warnNoWrites, "no leader is known to accept writes")
-		r.availableReplicas(h, "")
-		return 0
-	}
+func (r Reading) replicationTolerance(h *Health, leader string, available map[string]record.Member) int {
 	recorded := r.Quorum.Value.Config
 	synchronous := recorded.Mode != quorum.ModeAsync && !r.Follows()
 	var voters, standbys, candidates int
-	for name, replica := range r.availableReplicas(h, leader) {
+	for name, replica := range available {
 		votes := recorded.InD(quorum.Member{Node: name, Incarnation: replica.Incarnation})
 		if votes {
 			voters++

@@ -9,6 +9,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 )
 
@@ -43,9 +44,14 @@ func Nodes(now record.Cluster) []string {
 
 // RemovalNeedsReplica reports whether a removed node stays in the quorum until another replica
 // streams. That is the case if the primary is the only running node, and strict does not let it
-// commit alone.
+// commit alone, or if only witnesses would remain as members.
 func RemovalNeedsReplica(now record.Cluster, node string) bool {
 	recorded := now.Quorum.Value.Config
+	otherReplica := func(h record.Host) bool { return h.Name != now.Leader.Holder && !h.Value.Witness }
+	if recorded.K > 0 && recorded.HasWitness() && len(now.Members) > 1 && !IsWitness(now, node) {
+		return hasNode(recorded, node) && !slices.ContainsFunc(now.Members, otherReplica) &&
+			!slices.ContainsFunc(recorded.Members, func(m quorum.Member) bool { return m.Node != node && !m.IsWitness() })
+	}
 	if len(now.Members) != 1 || now.Members[0].Name != now.Leader.Holder {
 		return false
 	}
@@ -96,7 +102,7 @@ func (a Absence) String() string {
 	case !a.SlotLost.IsZero():
 		add("required WAL was removed at %s, so it will be re-cloned when it returns", Time(a.SlotLost))
 	case a.HeldWAL > 0:
-		add("%d MB of WAL is retained for it until it returns or is removed", (a.HeldWAL+1<<20-1)>>20)
+		add("%d MB of WAL is retained for it until it returns or is removed", megabytes(a.HeldWAL))
 	}
 	if len(parts) == 0 {
 		return ""

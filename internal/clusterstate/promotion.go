@@ -39,7 +39,7 @@ func MayHoldMore(now record.Cluster, voters quorum.Config) []string {
 	var nodes []string
 	for _, node := range append([]string{now.StandbyLeader.Holder, status.Leader}, others...) {
 		info, _ := now.Member(node)
-		empty := info.Role == "uninitialized"
+		empty := info.Role == "uninitialized" || IsWitness(now, node) // a witness has only WAL that a standby leader sent
 		if node != "" && !empty && !hasNode(voters, node) && !walCovered(now, voters, node) &&
 			!slices.Contains(now.Removed(), node) && !slices.Contains(nodes, node) {
 			nodes = append(nodes, node)

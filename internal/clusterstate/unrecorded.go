@@ -21,7 +21,7 @@ func Unrecorded(now record.Cluster) []NodePosition {
 	var found []NodePosition
 	for _, h := range now.Members {
 		info, m := h.Value, quorum.Member{Node: h.Name, Incarnation: h.Value.Incarnation}
-		complete := info.Incarnation != "" && info.Floor == nil && info.Timeline != 0 && info.Role != "uninitialized"
+		complete := info.Incarnation != "" && info.Floor == nil && info.Timeline != 0 && info.Role != "uninitialized" && !info.Witness
 		if complete && !now.Quorum.Value.InD(m) {
 			found = append(found, NodePosition{Member: m, Position: pg.Position{Timeline: info.Timeline, LSN: pg.LSN(info.XlogLSN)}})
 		}
@@ -35,5 +35,6 @@ func Unrecorded(now record.Cluster) []NodePosition {
 // then.
 func NoRecordedDataLeft(now record.Cluster) bool {
 	view := Election(now)
-	return view.Recorded.Primary != (quorum.Member{}) && len(view.Gone) == len(view.Recorded.D())
+	left := func(m quorum.Member) bool { return !m.IsWitness() && !slices.Contains(view.Gone, m) }
+	return view.Recorded.Primary != (quorum.Member{}) && !slices.ContainsFunc(view.Recorded.D(), left)
 }

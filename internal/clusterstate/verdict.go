@@ -563,12 +563,12 @@ func Names(members []quorum.Member) string {
 func (r Reading) noDataHint() []string {
 	hasData := func(name string) bool {
 		info, present := r.Member(name)
-		return present && info.Role != "uninitialized"
+		return present && info.Role != "uninitialized" && !info.Witness
 	}
 	if len(r.Members) == 0 || !r.Initialize.Exists() || slices.ContainsFunc(Nodes(r.Cluster), hasData) {
 		return nil
 	}
-	if absent := Absent(r.Cluster); len(absent) > 0 {
+	if absent := slices.DeleteFunc(Absent(r.Cluster), func(a Absence) bool { return IsWitness(r.Cluster, a.Node) }); len(absent) > 0 {
 		return []string{"No running node has data, but " + absent[0].Node + " is down and may have some. Start the nodes that are down. For the loss of all data, see docs/backup.md."}
 	}
 	return []string{"No running node has data. If all data is lost, stop pghad on every node, run pghad restore --latest on one of them, and start pghad again."}

@@ -83,7 +83,7 @@ func (s *State) compare(v View) Plan {
 	if aside := rejoin.Settle(v.Aside); aside.Step == rejoin.TakeBack || aside.Step == rejoin.GiveUp {
 		return Plan{Action: Action(aside.Step), Why: aside.Why}
 	}
-	if plan.Action == rejoin.Beside && v.CloneRequested { // the data is usable, so wait until the request times out
+	if plan.Action == rejoin.Beside && v.CloneRequested && v.CommitsWait { // the data is usable, so wait until the request times out
 		plan.Action = rejoin.Wait
 	}
 	return s.copy(v, Plan{Action: Action(plan.Action), Why: plan.Why})
@@ -94,6 +94,9 @@ func (s *State) decide(v View, remote pg.Lineage) (rejoin.Plan, error) {
 	view := rejoin.View{
 		HasData: v.Data == role.DataPresent, Remote: remote, Expected: v.Timeline, Checkpointed: v.Remote.CheckpointTimeline,
 		Recorded: v.Recorded, NoRewind: s.NoRewind, ElectionOpen: v.ElectionOpen, Spared: v.MayDiscard, Beside: v.Beside, NoBeside: s.Copies.Beside.Reason(v.Now),
+	}
+	if v.Witness {
+		view.NoRewind = "the witness has WAL that is not part of the primary's history"
 	}
 	if v.Inconsistent { // an inconsistent clone does not count as a copy
 		view.Recorded, view.NoRewind = false, "the copy has not reached its minimum recovery point"

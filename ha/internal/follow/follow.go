@@ -106,6 +106,7 @@ type View struct {
 	Beside       bool // the leader has answered that it needs both the data and this node's acknowledgments
 	Checkable    bool // the controller can diagnose a missing stream
 	HasArchive   bool // the controller can fetch WAL from an archive
+	Witness      bool // the node stores only WAL
 
 	// Possible sources for a clone.
 	Offers    []rejoin.Source // nodes with the clonefrom tag

@@ -9,6 +9,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -140,6 +141,9 @@ func (s *State) nodeStatuses(v View) (nodes map[string]record.NodeStatus, lost [
 			if sender.Flush != 0 && sender.Flush < v.Server.Flushed { // a new connection has not reported a position yet
 				status.Lag = uint64(v.Server.Flushed - sender.Flush)
 			}
+			if member.IsWitness() { // it replays nothing
+				sender.Replay = sender.Flush
+			}
 			status.LagTime = record.Duration(s.flushed.since(sender.Replay, v.Now).Truncate(time.Second))
 		}
 		before := v.Records.Status.Value.Nodes[node] // possibly written by an earlier leader
@@ -157,7 +161,9 @@ func (s *State) nodeStatuses(v View) (nodes map[string]record.NodeStatus, lost [
 		}
 		nodes[node] = status
 	}
+	zones := clusterstate.Zones(v.Records)
 	for node, status := range nodes {
+		status.Witness, status.Zone = clusterstate.IsWitness(v.Records, node), zones[node]
 		member, _ := v.Records.Member(node)
 		status.ConnURL = cmp.Or(member.ConnURL, v.Records.Status.Value.Nodes[node].ConnURL)
 		nodes[node] = status

@@ -68,7 +68,7 @@ func isFailover(slot pg.LogicalSlot) bool { return slot.Failover }
 func (v View) awaitsSlot() bool {
 	if v.Server.IsPrimary() {
 		return slices.ContainsFunc(v.Records.Members, func(h record.Host) bool {
-			return h.Value.Follows == v.Name && len(v.Server.Logical.Lacking(h.Value.SyncedSlots)) > 0
+			return h.Value.Follows == v.Name && !h.Value.Witness && len(v.Server.Logical.Lacking(h.Value.SyncedSlots)) > 0
 		})
 	}
 	// A standby logs every failed attempt, and the slot may not advance for days without a consumer.

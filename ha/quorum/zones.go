@@ -1,0 +1,98 @@
+package quorum
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/pghad/pghad/internal/zones"
+)
+
+// SpansZones reports whether every commit is flushed in two zones. That is the case if the members in
+// the primary's zone are too few to acknowledge a commit. The map gives the zone of each node.
+func (c Config) SpansZones(zoneOf map[string]string) bool {
+	home := zoneOf[c.Primary.Node]
+	near := slices.DeleteFunc(slices.Clone(c.Members), func(m Member) bool { return zoneOf[m.Node] != "" && zoneOf[m.Node] != home })
+	return home != "" && len(near) < c.K
+}
+
+// usesZones reports whether zones affect the choice of members.
+func (v View) usesZones() bool {
+	return v.Recorded.Mode == ModeQuorum && !slices.ContainsFunc(v.Recorded.D(), func(m Member) bool { return v.Zones[m.Node] == "" })
+}
+
+// holdsPlace reports whether a member that is down stays recorded. A quorum that shrank to the nodes
+// of one zone would acknowledge commits that only that zone has. The member therefore leaves only if
+// an operator removes it, if a node of its zone can take its place, or if commits are blocked and
+// Strict is off.
+func (v View) holdsPlace(m Member) bool {
+	if !v.usesZones() || !v.Recorded.SpansZones(v.Zones) || slices.Contains(v.Removed, m.Node) {
+		return false
+	}
+	replaces := func(c Member) bool { return v.Zones[c.Node] == v.Zones[m.Node] && (hasData(c) || m.IsWitness()) }
+	return !slices.ContainsFunc(v.ready(), replaces) && (v.Strict || streaming(v.Sync, v.Recorded.Members) >= v.Recorded.K)
+}
+
+// layout returns the nodes from which the quorum is chosen: the primary, the given members, and the
+// candidates that could be added.
+func (v View) layout(members []Member) (layout zones.Layout) {
+	for _, m := range slices.Concat([]Member{v.Recorded.Primary}, members, v.ready()) {
+		if !slices.ContainsFunc(layout, func(n zones.Node) bool { return n.Name == m.Node }) {
+			layout = append(layout, zones.Node{Name: m.Node, Zone: v.Zones[m.Node], Witness: m.IsWitness()})
+		}
+	}
+	return layout
+}
+
+// room returns how many members a node's zone may have in addition to the given ones. The result is
+// negative if the zone has too many.
+func (v View) room(members []Member, node string) int {
+	if !v.usesZones() {
+		return math.MaxInt
+	}
+	zone := v.Zones[node]
+	return v.layout(members).Limit(zone) - len(v.inZone(append(slices.Clone(members), v.Recorded.Primary), zone))
+}
+
+func (v View) inZone(members []Member, zone string) []Member {
+	return slices.DeleteFunc(slices.Clone(members), func(m Member) bool { return v.Zones[m.Node] != zone })
+}
+
+// zoneSurplus returns the least preferred member of a zone that has too many.
+func (v View) zoneSurplus(staying []Member) (memberRemoval, bool) {
+	crowded := slices.DeleteFunc(slices.Clone(staying), func(m Member) bool { return v.room(staying, m.Node) >= 0 })
+	if len(crowded) == 0 {
+		return memberRemoval{}, false
+	}
+	worst := slices.MinFunc(crowded, func(a, b Member) int {
+		return cmp.Or(compareBools(Streams(v.Sync, a), Streams(v.Sync, b)), v.comparePreference(a, b))
+	})
+	return memberRemoval{worst, fmt.Sprintf("removing %s, because zone %s must have fewer than half of the votes", worst, v.Zones[worst.Node])}, true
+}
+
+// addition returns the target that adds a candidate. A member in the primary's zone could let commits
+// stay within that zone while k is still low, so k is raised first if that prevents it.
+func (v View) addition(staying []Member, m Member) target {
+	now, home := v.Recorded, v.Zones[v.Recorded.Primary.Node]
+	if !v.usesZones() || v.Zones[m.Node] != home || !now.SpansZones(v.Zones) {
+		return v.with(m)
+	}
+	near := len(v.inZone(staying, home)) + 1
+	if near < now.K || near >= v.wantK(len(now.Members)+1) || streaming(v.Sync, now.Members) <= now.K {
+		return v.with(m)
+	}
+	return v.toK(now.K+1, fmt.Sprintf("setting k = %d before adding %s, so that every commit stays in two zones", now.K+1, m))
+}
+
+// compareBools orders false before true.
+func compareBools(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case b:
+		return -1
+	default:
+		return 1
+	}
+}

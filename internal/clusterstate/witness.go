@@ -1,0 +1,106 @@
+package clusterstate
+
+import (
+	"slices"
+
+	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/pg"
+)
+
+// IsWitness reports whether a node is a witness, even if it is down.
+func IsWitness(now record.Cluster, node string) bool {
+	if info, present := now.Member(node); present {
+		return info.Witness
+	}
+	recorded := func(m quorum.Member) bool { return m.Node == node && m.IsWitness() }
+	return now.Status.Value.Nodes[node].Witness || slices.ContainsFunc(now.Quorum.Value.Members, recorded)
+}
+
+// WithoutWitnessSupport returns the running nodes whose pghad version would mistake a witness for a
+// replica.
+func WithoutWitnessSupport(now record.Cluster) (nodes []string) {
+	for _, h := range now.Members {
+		if !h.Value.Witnesses {
+			nodes = append(nodes, h.Name)
+		}
+	}
+	return nodes
+}
+
+// NeededWAL returns the position from which a witness must keep WAL, and the node that needs it. That
+// is the slowest node that could win an election, now or after it has joined the quorum. The position
+// is zero if it is unknown.
+func NeededWAL(now record.Cluster) (from pg.LSN, node string) {
+	note := func(name string, at pg.LSN) {
+		if node == "" || at < from {
+			from, node = at, name
+		}
+	}
+	for _, m := range now.Quorum.Value.D() {
+		if at, needed := neededBy(now, m); needed {
+			note(m.Node, at)
+		}
+	}
+	for _, h := range now.Members {
+		if info := h.Value; !info.Witness && info.State == stateStreaming && !info.NoSync && info.Tags.ReplicateFrom == "" {
+			note(h.Name, pg.LSN(info.XlogLSN))
+		}
+	}
+	return from, node
+}
+
+// neededBy returns the position from which a recorded node would request WAL. It returns false if the
+// node cannot use a witness's WAL, because its data is gone or has diverged.
+func neededBy(now record.Cluster, m quorum.Member) (from pg.LSN, needed bool) {
+	info, present := now.Member(m.Node)
+	switch {
+	case m.IsWitness() || slices.Contains(now.Removed(), m.Node) || present && info.Incarnation != m.Incarnation:
+		return 0, false
+	// A node with an incomplete clone may return to its old data, whose position it no longer publishes.
+	case info.XlogLSN == 0 || info.Floor != nil:
+		return now.Replics.Value.Seen[m.String()].LSN, true
+	}
+	term, _ := LastTerm(now)
+	lineage, replayed := now.History.Value.Lineage(term.Timeline), pg.Position{Timeline: info.Timeline, LSN: info.Replayed}
+	return pg.LSN(info.XlogLSN), !lineage.History.Has(info.Timeline) || lineage.Contains(replayed)
+}
+
+// checkWitness warns if the commits are on only one node that has data files, and if a witness has no
+// room for more WAL.
+func (r Reading) checkWitness(h *Health, available map[string]record.Member) {
+	recorded := r.Quorum.Value.Config
+	for _, m := range recorded.Members {
+		if info, _ := r.Member(m.Node); m.IsWitness() && info.NoRoom {
+			h.warnf(warnWitnessFull, "witness %s has no room for more WAL and does not acknowledge commits; %s", m.Node, r.fullWitnessRemedy())
+		}
+	}
+	replicas := slices.DeleteFunc(slices.Clone(recorded.Members), quorum.Member.IsWitness)
+	if !recorded.HasWitness() || slices.ContainsFunc(replicas, func(m quorum.Member) bool { return available[m.Node].Incarnation == m.Incarnation }) {
+		return
+	}
+	for _, replica := range replicas {
+		for _, witness := range recorded.Members {
+			info, up := available[witness.Node]
+			if from, needed := neededBy(r.Cluster, replica); needed && up && witness.IsWitness() && info.OldestWAL <= from {
+				h.warnf(warnAtRisk, "data is at risk: %s has the only current data directory; witness %s keeps %d MB of WAL for %s, "+
+					"which counts as a second copy only if %[4]s returns with its data", recorded.Primary.Node, witness.Node, megabytes(info.XlogLSN-min(info.XlogLSN, uint64(from))), replica.Node)
+				return
+			}
+		}
+	}
+	h.warnf(warnAtRisk, "data is at risk: new commits have only one copy, on %s, because no replica can use the WAL of a witness; "+
+		"they are protected again once a replica is streaming", recorded.Primary.Node)
+}
+
+func (r Reading) fullWitnessRemedy() string {
+	const room = "free up disk space or raise witness.max_wal_size"
+	_, slowest := NeededWAL(r.Cluster)
+	if _, present := r.Member(slowest); slowest != "" && !present {
+		return "it keeps the WAL for " + slowest + ", so start that node, " + room + "; if " + slowest + " is permanently lost, run pghad remove " + slowest
+	}
+	return room
+}
+
+// megabytes converts a size to MB, rounding up.
+func megabytes(size uint64) uint64 { return (size + 1<<20 - 1) >> 20 }
