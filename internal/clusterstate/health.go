@@ -275,10 +275,12 @@ func (r Reading) compareSettings(h *Health) {
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		groups := map[string][]string{}
 		for _, node := range nodes {
-			value := settingsOf(node.Value)[key]
-			groups[value] = append(groups[value], node.Name)
+			// A witness never becomes the primary, so only its timing has to match.
+			if value := settingsOf(node.Value)[key]; !node.Value.Witness || strings.HasPrefix(key, "timing.") {
+				groups[value] = append(groups[value], node.Name)
+			}
 		}
-		if len(groups) == 1 {
+		if len(groups) <= 1 {
 			continue
 		}
 		var parts []string

@@ -18,6 +18,10 @@ const maxSocketPath = 107
 
 // derive fills in the defaults that depend on other keys.
 func (l *loader) derive() {
+	if l.config.Witness.Enabled {
+		l.deriveWitness()
+		return
+	}
 	pg := &l.config.Postgres
 	if pg.DataDir == "" {
 		return
@@ -43,6 +47,7 @@ func (l *loader) check() {
 	l.checkManagement()
 	l.checkStandby()
 	if !l.opts.Client {
+		l.checkWitness()
 		l.checkDirectories()
 		l.checkPostgres()
 		l.checkBootstrap()
@@ -53,8 +58,8 @@ func (l *loader) check() {
 
 func (l *loader) checkNames() {
 	c := l.config
-	for _, name := range []struct{ key, value string }{{"namespace", c.Namespace}, {"cluster", c.Cluster}, {"node", c.Node}} {
-		if name.value == "" && l.opts.Client {
+	for _, name := range []struct{ key, value string }{{"namespace", c.Namespace}, {"cluster", c.Cluster}, {"node", c.Node}, {"zone", c.Zone}} {
+		if name.value == "" && (l.opts.Client || name.key == "zone") {
 			continue
 		}
 		if bare := strings.Trim(name.value, "/"); bare != name.value && record.ValidName(name.key, bare) == nil {
@@ -102,6 +107,7 @@ func (l *loader) checkPaths() {
 		{"dcs.tls.cert_file", tls.CertFile},
 		{"dcs.tls.key_file", tls.KeyFile},
 		{"dcs.embedded.data_dir", l.config.DCS.Embedded.DataDir},
+		{"witness.dir", l.config.Witness.Dir},
 		{"postgres.bin_dir", pg.BinDir},
 		{"postgres.data_dir", pg.DataDir},
 		{"postgres.state_dir", pg.StateDir},
@@ -128,6 +134,9 @@ func (l *loader) checkPaths() {
 }
 
 func (l *loader) checkDirectories() {
+	if l.config.Witness.Enabled {
+		return
+	}
 	pg := l.config.Postgres
 	if inside(pg.StateDir, pg.DataDir) {
 		l.at("postgres.state_dir", fmt.Sprintf("%s is inside data_dir and would be copied by a clone; choose a directory outside it", pg.StateDir))

@@ -14,6 +14,8 @@ type Config struct {
 	Namespace               string
 	Cluster                 string
 	Node                    string
+	Zone                    string
+	Witness                 Witness
 	Bootstrap               bool
 	BootstrapFrom           string
 	Initdb                  Initdb

@@ -326,14 +326,14 @@ func TestEachKeySetsOneField(t *testing.T) {
 		"boolean": "true", "integer": "7", "size": "7MB", "duration": "9s", "list": "http://z:9", "map": "{a: b}", "secret": "s3cret", "string": "/z",
 	}
 	special := map[string]string{
-		"namespace": "zz", "cluster": "zz", "node": "zz", "strict": "false", "postgres.replication.manage_role": "false", "log.level": "warn", "log.format": "json", "postgres.listen": "zz", "postgres.hba": "local all all peer", "postgres.connect_address": "zz:9",
+		"namespace": "zz", "cluster": "zz", "node": "zz", "zone": "zz", "strict": "false", "postgres.replication.manage_role": "false", "log.level": "warn", "log.format": "json", "postgres.listen": "zz", "postgres.hba": "local all all peer", "postgres.connect_address": "zz:9",
 		"timing.ttl": "11s", "timing.renew": "2s", "timing.margin": "1s", "timing.observe": "2s", "timing.request": "1s",
 		"postgres.replication.password": "s3cret", "api.listen": "127.0.0.1:7", "api.advertise": "zz:7",
 		"initdb.data_checksums": "false", "initdb.database": "zz", "initdb.arguments": "--no-clean", "guard.use": "always", "on_exit": "stop", "mode": "async", "bootstrap_from": "existing",
 		"postgres.rejoin.then": "hold", "postgres.clone_command": "/copy,{dir}", "tags.replicatefrom": "zz", "postgres.slots": "{z: physical}", "standby_cluster.hosts": "zz:9", "standby_cluster.slot": "z", "api.allow": "10.0.0.0/8",
 	}
 	// Skip the keys that have restricted values or affect other fields. Other tests cover them.
-	skip := regexp.MustCompile(`^(backup\..*|initdb\.(owner|password_file)|dcs\.(type|chroot|acl|username|password|password_file|kubeconfig|register_service|bucket|table|region)|dcs\.(tls|embedded)\..*|postgres\.replication\.(password_file|ssl[a-z]*)|postgres\.commands\.(start|stop|status)|postgres\.(data|state)_dir|api\.(username|password|password_file)|api\.tls\..*)$`)
+	skip := regexp.MustCompile(`^((backup|witness)\..*|initdb\.(owner|password_file)|dcs\.(type|chroot|acl|username|password|password_file|kubeconfig|register_service|bucket|table|region)|dcs\.(tls|embedded)\..*|postgres\.replication\.(password_file|ssl[a-z]*)|postgres\.commands\.(start|stop|status)|postgres\.(data|state)_dir|api\.(username|password|password_file)|api\.tls\..*)$`)
 	plain := load(t, minimal)
 	for _, key := range config.Keys() {
 		if skip.MatchString(key.Name) {
@@ -394,7 +394,7 @@ func TestExamples(t *testing.T) {
 	load(t, main)
 	full := load(t, strings.ReplaceAll(switchOn(main), "http://", "https://")) // the example also sets dcs.tls
 	shown := []*config.Config{full}
-	for _, name := range []string{"pghad-zookeeper.yaml", "pghad-embedded.yaml", "pghad-debian.yaml"} {
+	for _, name := range []string{"pghad-zookeeper.yaml", "pghad-embedded.yaml", "pghad-debian.yaml", "pghad-witness.yaml"} {
 		text := read(name)
 		load(t, text)
 		shown = append(shown, load(t, switchOn(text)))

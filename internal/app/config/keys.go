@@ -76,7 +76,7 @@ func (k Key) Type() string {
 // Keys returns all configuration keys in the order in which they are documented.
 func Keys() []Key {
 	var keys []Key
-	for _, part := range [][]Key{identityKeys(), bootstrapKeys(), dcsKeys(), postgresKeys(), commandKeys(), managementKeys(), guardKeys(), apiKeys(), timingKeys(), policyKeys(), tagKeys(), standbyKeys(), callbackKeys(), logKeys()} {
+	for _, part := range [][]Key{identityKeys(), witnessKeys(), bootstrapKeys(), dcsKeys(), postgresKeys(), commandKeys(), managementKeys(), guardKeys(), apiKeys(), timingKeys(), policyKeys(), tagKeys(), standbyKeys(), callbackKeys(), logKeys()} {
 		keys = append(keys, part...)
 	}
 	return keys
@@ -95,6 +95,10 @@ func identityKeys() []Key {
 		{
 			Name: "node", need: forRun, field: func(c *Config) any { return &c.Node },
 			Doc: "name of this node, which must be unique in the cluster",
+		},
+		{
+			Name: "zone", Live: true, Note: "none", field: func(c *Config) any { return &c.Zone },
+			Doc: "group of hosts that can fail together with this node, such as a data center; zones take effect once every node has one (see topologies.md)",
 		},
 		{
 			Name: "bootstrap", Default: "false", field: func(c *Config) any { return &c.Bootstrap },
@@ -200,7 +204,7 @@ func dcsKeys() []Key {
 			Doc: "client URL of this node's embedded etcd member, which must be one of dcs.endpoints",
 		},
 		{
-			Name: "dcs.embedded.data_dir", Note: "<postgres.data_dir>.etcd", field: func(c *Config) any { return &c.DCS.Embedded.DataDir },
+			Name: "dcs.embedded.data_dir", Note: "<postgres.data_dir>.etcd, or <postgres.state_dir>/etcd on a witness", field: func(c *Config) any { return &c.DCS.Embedded.DataDir },
 			Doc: "data directory of this node's embedded etcd member",
 		},
 	}...)
@@ -399,7 +403,7 @@ func serverKeys() []Key {
 		},
 		{
 			Name: "postgres.data_dir", need: forRun, field: func(c *Config) any { return &c.Postgres.DataDir },
-			Doc: "PostgreSQL data directory",
+			Doc: "PostgreSQL data directory, on every node except a witness",
 		},
 		{
 			Name: "postgres.state_dir", Note: "<data_dir>.pghad", field: func(c *Config) any { return &c.Postgres.StateDir },

@@ -320,7 +320,7 @@ func (l *loader) required() {
 		return
 	}
 	for _, key := range l.keys {
-		if key.Name == "dcs.endpoints" && (l.opts.CustomStore || l.config.DCS.endpointsOptional()) {
+		if key.Name == "dcs.endpoints" && (l.opts.CustomStore || l.config.DCS.endpointsOptional()) || key.Name == "postgres.data_dir" && l.config.Witness.Enabled {
 			continue
 		}
 		if key.need == optional || (l.opts.Client && key.need != forClient) || l.isSet(key.Name) || l.hasProblem(key.Name) {

@@ -18,7 +18,7 @@ type Setting struct {
 
 // hostKeys matches the keys that describe one host or its files, and the keys that apply only to
 // the bootstrap.
-var hostKeys = regexp.MustCompile(`^(cluster|node|bootstrap|bootstrap_from|.*_file|(existing|standby_cluster|guard|tags)\..*|` +
+var hostKeys = regexp.MustCompile(`^(cluster|node|zone|bootstrap|bootstrap_from|.*_file|(witness|existing|standby_cluster|guard|tags)\..*|` +
 	`initdb\.(locale|encoding|data_checksums|arguments)|backup\.(target|value|exclusive|timeline)|` +
 	`dcs\.(type|endpoints|kubeconfig|bucket|table|chroot|username|embedded\..*)|api\.(listen|advertise)|` +
 	`postgres\.(.*_dir|listen|connect_address|os_user|log|commands\..*|replication\.ssl.*))$`)
