@@ -64,6 +64,8 @@ type NodeStatus struct {
 	// Diverged is true if the node is preserved or a stray, so that its data may differ from the
 	// cluster's. See docs/safeguards.md.
 	Diverged bool
+	// Witness is true if the node stores only WAL, so that its server accepts no clients.
+	Witness bool
 
 	Cluster      string
 	AgentVersion string   // NodeConfig.Version
@@ -88,6 +90,7 @@ func (n *Node) Status() NodeStatus {
 	if err := n.watchdog.check(); err != nil {
 		status.Hangs = err.Error()
 	}
+	status.Witness = n.isWitness()
 	return status
 }
 
@@ -101,7 +104,7 @@ func (n *Node) announce(ctx context.Context, plan role.Plan, v observation, why 
 		Upstream: n.server.following.Upstream, Member: n.publisher.memberLock != nil, Namesake: n.duplicate.idle,
 		Warnings: n.warnings(), StoreDenied: n.publisher.denied,
 		Cluster: n.cfg.Cluster, AgentVersion: n.cfg.Version, Settings: n.settings, Timing: n.cfg.Timing,
-		Records: n.status.Records, ReadAt: n.status.ReadAt,
+		Records: n.status.Records, ReadAt: n.status.ReadAt, Witness: n.isWitness(),
 	}
 	if v.storeErr == nil && v.staleReason == "" {
 		records := v.records

@@ -87,6 +87,8 @@ func previewFailover(now record.Cluster, req FailoverRequest) (FailoverPreview, 
 		return refuse("this is a standby cluster; use a switchover to change the standby leader, or pghad promote-cluster to make it writable")
 	case recorded.Version == 0 || state.ID == 0:
 		return refuse("the quorum or election record is missing; see pghad rebuild-records")
+	case clusterstate.IsWitness(now, req.Candidate):
+		return refuse("%s is a witness and cannot be promoted", req.Candidate)
 	case clusterstate.LostLeader(now):
 		return refuse("%s was declared lost, but its leader lock has not expired yet; retry after timing.ttl", now.Leader.Holder)
 	case now.Leader.Held() && !req.Depose:

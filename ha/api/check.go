@@ -116,10 +116,10 @@ func (h Health) evaluate(now time.Time, l limits) checkResults {
 	alive := s.Health == pg.HealthAlive
 	a := checkResults{
 		primary: h.isPrimary(now),
-		running: alive,
+		running: alive && !h.Witness, // load balancers use /health too
 		live:    !h.Hangs || h.Maintenance,
 	}
-	standby := alive && s.Role == pg.RoleStandby && s.GateOpen && !h.Hangs && !h.Leaving && !h.Diverged
+	standby := a.running && s.Role == pg.RoleStandby && s.GateOpen && !h.Hangs && !h.Leaving && !h.Diverged
 	lag, known := h.lag(now, false)
 	a.standby = standby && h.StandbyLeader && !h.SeenStore.IsZero() && now.Sub(h.SeenStore) < h.TTL
 	a.replica = standby && !a.standby && h.Tags["noloadbalance"] != true && (!l.limited || known && lag <= l.lag) &&

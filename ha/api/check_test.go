@@ -110,6 +110,8 @@ func TestChecks(t *testing.T) {
 		{"standby that is far behind", healthyReplica, func(h *Health) { h.MaxLag = 1<<20 - 1 }, replicaPaths + " /quorum /read-only-quorum /health /liveness"},
 		{"standby whose agent hangs", healthyReplica, func(h *Health) { h.Hangs = true }, "/health"},
 		{"standby whose agent hangs in maintenance mode", healthyReplica, func(h *Health) { h.Hangs, h.Maintenance = true, true }, "/health /liveness"},
+		{"witness", healthyReplica, func(h *Health) { h.Witness = true }, "/liveness"},
+		{"witness outside the quorum", healthyReplica, func(h *Health) { h.Witness, h.Member = true, false }, "/liveness"},
 		{"unknown state", func() Health { return Health{} }, func(*Health) {}, "/liveness"},
 	}
 	for _, tt := range tests {

@@ -69,6 +69,7 @@ type clusterMember struct {
 	Tags           map[string]any `json:"tags,omitempty"`
 
 	ScheduledRestart *record.ScheduledRestart `json:"scheduled_restart,omitempty"`
+	Zone             string                   `json:"zone,omitempty"` // a pghad extension
 	*positions
 }
 
@@ -101,10 +102,10 @@ func (h *Handler) clusterOf(ctx context.Context, name string, records *record.Cl
 	for _, host := range records.Members {
 		m := host.Value
 		member := clusterMember{
-			Name: host.Name, Role: roleIn(records, host), State: m.State, APIURL: m.APIURL, Timeline: m.Timeline,
+			Name: host.Name, Role: roleIn(records, host), State: m.State, APIURL: m.APIURL, Timeline: m.Timeline, Zone: m.Zone,
 			ScheduledRestart: m.ScheduledRestart, PendingRestart: len(m.Pending) > 0, Tags: tagsOf(m.Tags, m.NoFailover, m.NoSync, m.Priority),
 		}
-		if host, port, err := m.Address(); err == nil {
+		if host, port, err := m.Address(); err == nil && !m.Witness { // clients take every address for a database
 			member.Host, member.Port = host, port
 		}
 		if host.Name == leaderName && body.Verdict.Code == clusterstate.Unreachable {
@@ -126,6 +127,8 @@ func roleIn(records *record.Cluster, h record.Host) string {
 	recorded := records.Quorum.Value.Config
 	waited := recorded.K > 0 && recorded.InD(quorum.Member{Node: h.Name, Incarnation: h.Value.Incarnation})
 	switch {
+	case h.Value.Witness:
+		return roleWitness
 	case h.Name == records.Leader.Holder:
 		return "leader"
 	case records.Follows() && h.Name == records.StandbyLeader.Holder:

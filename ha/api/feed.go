@@ -43,8 +43,8 @@ const (
 	EventState EventType = "state"
 	// EventLeader reports that the leader changed or that there is none. State is "".
 	EventLeader EventType = "leader"
-	// EventRole reports a role change. State is "primary", "replica" or "uninitialized", or "" if
-	// the node has stopped publishing its status.
+	// EventRole reports a role change. State is "primary", "replica", "witness" or "uninitialized",
+	// or "" if the node has stopped publishing its status.
 	EventRole EventType = "role"
 	// EventElection reports the phase of an election. State is "fencing" (collecting votes), "won",
 	// or "taken" (the winner is the leader).
@@ -118,7 +118,9 @@ func snapshotOf(status ha.NodeStatus) *snapshot {
 		maintenance: r.Maintenance.Mode.Value, roles: make(map[string]string, len(r.Members)), away: status.StoreErr,
 	}
 	for _, m := range r.Members {
-		s.roles[m.Name] = m.Value.Role
+		if s.roles[m.Name] = m.Value.Role; m.Value.Witness {
+			s.roles[m.Name] = roleWitness
+		}
 	}
 	term, err := r.InOffice()
 	info := r.Status.Value

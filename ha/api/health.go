@@ -48,6 +48,8 @@ type Health struct {
 	// Diverged is true if the node's data may differ from the cluster's. It is then not reported as a
 	// replica or as the standby leader.
 	Diverged bool
+	// Witness is true if the node stores only WAL. It then passes no health check except /liveness.
+	Witness bool
 	// Hangs is true if the agent is stuck and should be restarted.
 	Hangs bool
 
@@ -87,7 +89,7 @@ func (n nodeHealth) Health() Health {
 		Cluster: status.Cluster, Name: status.Name, Version: status.AgentVersion,
 		Server: status.Server, Copying: status.Local.Copying,
 		WritableUntil: status.WritableUntil, Admitted: status.Admitted, Leaving: status.Leaving, Diverged: status.Diverged, Hangs: status.Hangs != "",
-		CannotCommit: status.CannotCommit != "", Term: status.Term,
+		CannotCommit: status.CannotCommit != "", Term: status.Term, Witness: status.Witness,
 		Maintenance: status.Local.Maintenance, SeenStore: status.ReadAt, TTL: status.Timing.TTL,
 		MaxLag: settings.MaxLag, Tags: tagsOf(settings.Tags, settings.NoFailover, settings.NoSync, settings.Priority),
 	}

@@ -10,10 +10,13 @@ import (
 // PatroniVersion is the Patroni version that the responses are compatible with.
 const PatroniVersion = record.PatroniVersion
 
+// roleWitness is the role of a witness. Patroni has no such role, so its clients ignore the node.
+const roleWitness = "witness"
+
 // Summary describes a node in Patroni's terms.
 type Summary struct {
 	State string // PostgreSQL's state: running, starting, stopped, crashed, creating replica, etc.
-	Role  string // primary, standby_leader, replica, or demoted (a primary that must not accept writes)
+	Role  string // primary, standby_leader, replica, witness, or demoted (a primary that must not accept writes)
 	// Streaming is true for a standby that is streaming.
 	Streaming bool
 	// SyncStandby and QuorumStandby are true if commits wait for this replica in sync mode or
@@ -29,6 +32,8 @@ func (h Health) summary(a checkResults) Summary {
 		State: h.state(), Role: "replica", Streaming: h.replicationState() != "", SyncStandby: a.sync, QuorumStandby: a.quorum,
 	}
 	switch {
+	case h.Witness:
+		s.Role = roleWitness
 	case a.primary:
 		s.Role = "primary"
 	case a.standby:

@@ -128,7 +128,7 @@ func reportOf(health Health, records *record.Cluster, address string, now time.T
 			report.Agents = append(report.Agents, m.Value.APIURL)
 		}
 	}
-	if published := addressOf(records, health.Name); published != "" {
+	if published := addressOf(records, health.Name); published != "" && !health.Witness { // clients try every address that they learn
 		report.Address = published
 	}
 	leaving := health.Leaving
@@ -148,7 +148,7 @@ func reportOf(health Health, records *record.Cluster, address string, now time.T
 		report.Primary = report.Server
 		return report
 	}
-	if health.Server.Role == pg.RoleStandby {
+	if health.Server.Role == pg.RoleStandby && !health.Witness {
 		report.Role = watch.RoleReplica
 	}
 	report.Primary = recordedPrimary(records)

@@ -107,6 +107,7 @@ func TestWatchReports(t *testing.T) {
 		"no write lease":      {func(s *ha.NodeStatus) { s.WritableUntil = time.Time{} }, watch.RolePrimary, watch.Closed, watch.Closed},
 		"stepped down":        {func(s *ha.NodeStatus) { s.Term, s.WritableUntil = 0, time.Time{} }, watch.RoleNone, watch.Closed, watch.Closed},
 		"replica":             {replica, watch.RoleReplica, watch.Open, watch.Open},
+		"witness":             {func(s *ha.NodeStatus) { replica(s); s.Witness = true }, watch.RoleNone, watch.Closed, watch.Open},
 		"draining replica":    {func(s *ha.NodeStatus) { replica(s); s.Leaving = true }, watch.RoleReplica, watch.Draining, watch.Open},
 		"replica, old record": {func(s *ha.NodeStatus) { replica(s); s.ReadAt = time.Unix(1, 0) }, watch.RoleReplica, watch.Open, watch.Closed},
 	} {

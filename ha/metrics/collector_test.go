@@ -69,7 +69,10 @@ pghad_store_errors_total counter operation
 pghad_store_request_duration_seconds histogram operation
 pghad_switchover_failures_total counter
 pghad_warnings gauge
+pghad_witness gauge
+pghad_witness_wal_bytes gauge
 pghad_write_lease_remaining_seconds gauge
+pghad_zone_info gauge zone
 `
 
 // statusFunc adapts a function to the Status method of a node.
@@ -191,6 +194,18 @@ func TestExpiredWriteLease(t *testing.T) {
 	require.InDelta(t, 1, got["patroni_failsafe_mode_is_active"], 0)
 	status.WritableUntil = now.Add(365 * 24 * time.Hour)
 	require.True(t, math.IsInf(values(gather(t, now, status))["pghad_write_lease_remaining_seconds"], 1))
+}
+
+func TestWitness(t *testing.T) {
+	t.Parallel()
+	status := ha.NodeStatus{Witness: true, Settings: ha.Settings{Zone: "north"}, Server: pg.Status{
+		Process: pg.ProcessRunning, Health: pg.HealthAlive, Role: pg.RoleStandby, OldestWAL: 1000, Replayed: 5000,
+	}}
+	got := values(gather(t, now, status))
+	for name, want := range map[string]float64{"pghad_witness": 1, "pghad_witness_wal_bytes": 4000, "pghad_zone_info,zone=north": 1, "patroni_replica": 0} {
+		require.Contains(t, got, name)
+		require.InDelta(t, want, got[name], 0, name)
+	}
 }
 
 // TestScrapeBeforeFirstStatus verifies that a scrape works before the node has observed anything.

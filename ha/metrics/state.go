@@ -38,8 +38,20 @@ func stateGauges() []gauge {
 			read: func(v view, emit func(float64, ...string)) { emit(float64(len(v.Warnings))) },
 		},
 		{
-			name: "pghad_disk_full", help: "1 if PostgreSQL is out of disk space.",
+			name: "pghad_disk_full", help: "1 if PostgreSQL is out of disk space, or if a witness has no room for more WAL.",
 			read: func(v view, emit func(float64, ...string)) { emit(number(v.Server.DiskFull != "")) },
+		},
+		{
+			name: "pghad_witness", help: "1 if this node is a witness.",
+			read: func(v view, emit func(float64, ...string)) { emit(number(v.Witness)) },
+		},
+		{
+			name: "pghad_witness_wal_bytes", help: "Bytes of WAL that this node keeps as a witness; 0 on other nodes.",
+			read: readWitnessWAL,
+		},
+		{
+			name: "pghad_zone_info", help: "Always 1; the zone label contains this node's zone, if it has one.", labels: []string{"zone"},
+			read: func(v view, emit func(float64, ...string)) { emit(1, v.Settings.Zone) },
 		},
 		{
 			name: "pghad_cannot_commit", help: "1 if this node is the primary and has been unable to commit for half of timing.ttl.",
@@ -94,6 +106,14 @@ func readLease(v view, emit func(float64, ...string)) {
 	}
 }
 
+func readWitnessWAL(v view, emit func(float64, ...string)) {
+	if oldest := v.Server.OldestWAL; v.Witness && oldest > 0 {
+		emit(float64(max(v.Server.Held().LSN, oldest) - oldest))
+	} else {
+		emit(0)
+	}
+}
+
 // available returns the number of quorum members that are streaming.
 func available(v view, recorded quorum.Config) int {
 	streaming := 0
@@ -123,6 +143,9 @@ func readLag(of func(progress) pg.LSN) func(view, func(float64, ...string)) {
 				if s.Name == own && s.Flush > 0 {
 					at = progress{flushed: s.Flush, replayed: s.Replay}
 				}
+			}
+			if h.Value.Witness { // it has nothing to replay
+				at.replayed = at.flushed
 			}
 			if has := of(at); h.Name != v.Name && has > 0 {
 				emit(float64(max(v.Server.Flushed, has)-has), h.Name)

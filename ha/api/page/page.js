@@ -41,7 +41,10 @@ function showVerdict(why) {
 function notesOf(member, info) {
   const notes = element("td", undefined, { "data-label": "Notes" });
   if (member.pending_restart) notes.append(element("span", "restart pending ", { class: "trouble" }));
+  if (info && info.zone) notes.append(element("span", `zone: ${info.zone}`, { class: "tag" }));
+  if (info && info.surplus) notes.append(element("span", "not in the quorum, because its zone has enough members "));
   for (const [name, value] of Object.entries(member.tags || {})) {
+    if (member.role === "witness" && (name === "nofailover" || name === "noloadbalance")) continue; // implied
     if (name === "failover_priority" && value === 1) continue; // the default
     notes.append(element("span", value === true ? name : `${name}: ${value}`, { class: "tag" }));
   }
@@ -95,7 +98,8 @@ function showQuorum(why) {
   }
   const members = q.members.map((m) => m.node).join(", ");
   const copies = q.k > 0 ? `Commits on ${q.primary.node} wait for ${q.k} of ${members}.` : `Commits on ${q.primary.node} do not wait for any standby.`;
-  $("quorum").textContent = `${copies} An election requires votes from ${q.votes_needed} of ${q.members.length + 1} nodes. Replication mode: ${q.mode}.`;
+  const zones = why.health?.survives_zone ? " The cluster survives the loss of any one zone." : ""; // otherwise there is a warning
+  $("quorum").textContent = `${copies} An election requires votes from ${q.votes_needed} of ${q.members.length + 1} nodes. Replication mode: ${q.mode}.${zones}`;
 }
 
 function showElection(election) {
@@ -131,13 +135,13 @@ function showActions(cluster, why) {
   };
   const members = new Set(((why.quorum || {}).members || []).map((m) => m.node));
   for (const member of state.members) {
-    if (state.leader && member.name !== state.leader && members.has(member.name)) {
+    if (state.leader && member.name !== state.leader && member.role !== "witness" && members.has(member.name)) {
       add(`Switch over to ${member.name}`, `Make ${member.name} the primary?`,
         `All sessions on ${state.leader} will be terminated, and writes will pause for about a second. No committed transaction is lost.`,
         "switchover", { method: "POST", body: JSON.stringify({ leader: state.leader, candidate: member.name }) });
     }
   }
-  if (state.self) {
+  if (state.self && !state.members.some((m) => m.name === state.self && m.role === "witness")) {
     const isLeader = state.self === state.leader;
     add(`Restart PostgreSQL on ${state.self}`, `Restart PostgreSQL on ${state.self}?`,
       isLeader ? "This node is the primary. All sessions will be terminated, and clients cannot write until it has restarted." : "Sessions on this replica will be terminated. The primary is not affected.",

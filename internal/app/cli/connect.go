@@ -59,9 +59,9 @@ func (a *app) dsn() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "dsn",
 		Short: "Print a connection string for the cluster",
-		Long: `dsn prints a connection string that lists all nodes, including those that are down.
-It sets target_session_attrs, so the client finds the primary even after a failover,
-and connect_timeout, so the client skips hosts that are down.
+		Long: `dsn prints a connection string that lists all database servers, including those that
+are down. It sets target_session_attrs, so the client finds the primary even after a
+failover, and connect_timeout, so the client skips hosts that are down.
 
 Specify --driver, because each driver has its own settings for detecting that the host
 of an open connection has lost power:
@@ -186,11 +186,14 @@ func (a *app) findServers(ctx context.Context, flags connectFlags) (*client, ser
 // that are down come last, because each of them can delay a connection by the timeout.
 func chooseServers(records record.Cluster, node, session string) (servers, error) {
 	found := servers{Session: session}
+	if clusterstate.IsWitness(records, node) {
+		return found, fmt.Errorf("%s is a witness and accepts no clients; choose a database server", node)
+	}
 	var names []string
 	for _, member := range records.Members {
 		host, port, err := member.Value.Address()
 		names = append(names, member.Name)
-		if node != "" && member.Name != node {
+		if node != "" && member.Name != node || member.Value.Witness {
 			continue
 		}
 		if err != nil {
@@ -205,7 +208,7 @@ func chooseServers(records record.Cluster, node, session string) (servers, error
 	}
 	for _, absent := range clusterstate.Absent(records) {
 		names = append(names, absent.Node)
-		if node != "" && absent.Node != node {
+		if node != "" && absent.Node != node || clusterstate.IsWitness(records, absent.Node) {
 			continue
 		}
 		if host, port, err := (record.Member{ConnURL: records.Status.Value.Nodes[absent.Node].ConnURL}).Address(); err == nil {

@@ -61,6 +61,23 @@ func TestChooseServersIncludesNodesThatAreDown(t *testing.T) {
 	require.Equal(t, servers{Hosts: []string{"10.0.0.1"}, Ports: []int{5433}, Session: "any"}, got)
 }
 
+// TestChooseServersOmitsWitnesses verifies that a witness is never listed, whether it is up or down.
+func TestChooseServersOmitsWitnesses(t *testing.T) {
+	t.Parallel()
+	records := record.Cluster{Members: []record.Host{{Name: "a"}, {Name: "up"}}}
+	records.Members[0].Value.SetAddress("10.0.0.1", 5432)
+	records.Members[1].Value = record.Member{Witness: true, ConnURL: "postgres://10.0.0.2:5432/postgres"}
+	records.Status.Value.Nodes = map[string]record.NodeStatus{"down": {Witness: true, ConnURL: "postgres://10.0.0.3:5432/postgres"}}
+
+	got, err := chooseServers(records, "", "any")
+	require.NoError(t, err)
+	require.Equal(t, servers{Hosts: []string{"10.0.0.1"}, Ports: []int{5432}, Session: "any"}, got)
+	for _, witness := range []string{"up", "down"} {
+		_, err = chooseServers(records, witness, "any")
+		require.Error(t, err, witness)
+	}
+}
+
 // TestDriverStrings verifies the output for each driver, and that pgx can use the default output.
 func TestDriverStrings(t *testing.T) {
 	t.Parallel()

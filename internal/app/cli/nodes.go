@@ -13,10 +13,13 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/api"
+	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pg"
 )
 
 // nodeFlags holds the flags of commands that call the nodes' REST API.
@@ -75,16 +78,39 @@ reinit also decides for a node that preserves its data because it may hold commi
 the primary lacks. The old data directory is then kept. If there is no room for it,
 reinit asks again.
 
+A replica whose data a witness depends on keeps that data until the clone is complete, so
+it needs room for both. If it has none, --without-copy discards the old data first, and
+the primary has the only copy until the clone finishes. A witness that is reinitialized
+discards its WAL and receives it again.
+
 If --timeout expires or you press Ctrl-C, the clone continues; see pghad list.`,
 		Example: "  pghad reinit orders-3",
 		RunE: a.onNodes(&flags, func(ctx context.Context, r *nodeRun) error {
-			return r.each(ctx, "reinit", true, func(node record.Host) error { return r.reinit(ctx, node, flags) })
+			return r.reclone(ctx, flags)
 		}),
 	}
 	flags.addCommon(cmd)
 	cmd.Flags().BoolVar(&flags.leader, "from-leader", false, "clone from the primary, even if another node has the clonefrom tag")
-	cmd.Flags().BoolVar(&flags.withoutCopy, "without-copy", false, "discard preserved data even if there is no room to keep it")
+	cmd.Flags().BoolVar(&flags.withoutCopy, "without-copy", false, "discard the old data if there is no room to keep it during or after the clone")
 	return cmd
+}
+
+// reclone re-clones the selected node and waits for the result.
+func (r *nodeRun) reclone(ctx context.Context, flags nodeFlags) error {
+	c := newReclone(r.records, r.nodes[0])
+	err := r.each(ctx, "reinit", c, func(node record.Host) error { return r.reinit(ctx, node, flags) })
+	// Only an attempt shows that a clone does not fit alongside the old data.
+	if !c.alongside || !errors.Is(err, errCopyFailed) || !strings.Contains(err.Error(), pg.ErrDiskFull.Error()) {
+		return err
+	}
+	if !flags.withoutCopy {
+		return fmt.Errorf("%w; free some space, or use --without-copy to discard the old data first", err)
+	}
+	r.app.sayf("%s has no room for a second data directory; discarding its old data", r.nodes[0].Name)
+	c.alongside = false
+	return r.each(ctx, "reinit", c, func(node record.Host) error {
+		return r.ask(ctx, node, "/reinitialize", map[string]any{"from_leader": flags.leader, "without_copy": true})
+	})
 }
 
 // reinit requests a re-clone. If the node has no room to keep its preserved data, reinit prompts
@@ -109,11 +135,12 @@ func (r *nodeRun) reinit(ctx context.Context, node record.Host, flags nodeFlags)
 
 // nodeRun holds the state of one reload, restart or reinit command.
 type nodeRun struct {
-	app    *app
-	client *client
-	nodes  []record.Host // replicas first
-	send   func(ctx context.Context, peer ha.Peer, method, path string, body, into any) error
-	begun  time.Time
+	app     *app
+	client  *client
+	records record.Cluster // as of the start of the command
+	nodes   []record.Host  // replicas first
+	send    func(ctx context.Context, peer ha.Peer, method, path string, body, into any) error
+	begun   time.Time
 }
 
 // onNodes returns a command function that selects the nodes, asks for confirmation, and calls the
@@ -135,14 +162,20 @@ func (a *app) onNodes(flags *nodeFlags, work func(context.Context, *nodeRun) err
 		if err != nil {
 			return err
 		}
-		r := &nodeRun{app: a, client: c, begun: time.Now()}
+		r := &nodeRun{app: a, client: c, records: records, begun: time.Now()}
 		if _, is := records.Member(c.cfg.Cluster); len(names) > 0 && names[0] == c.cfg.Cluster && !is {
 			names = names[1:] // patronictl takes the cluster name as the first argument
 		}
 		if cmd.Name() == "reinit" && len(names) != 1 {
 			return &usageError{errors.New("reinit requires exactly one node")}
 		}
-		if r.nodes, err = chooseNodes(records, names, flags.role, flags.pending); err != nil {
+		if cmd.Name() == "restart" && !flags.cancel {
+			records, err = withoutWitnesses(records, names)
+		}
+		if err == nil {
+			r.nodes, err = chooseNodes(records, names, flags.role, flags.pending)
+		}
+		if err != nil {
 			return &outcomeError{code: ExitRefused, err: err}
 		}
 		asker, err := daemon.OpenClient(c.cfg)
@@ -158,6 +191,17 @@ func (a *app) onNodes(flags *nodeFlags, work func(context.Context, *nodeRun) err
 		}
 		return work(ctx, r)
 	}
+}
+
+// withoutWitnesses removes the witnesses from the members. It fails if one of them is named.
+func withoutWitnesses(records record.Cluster, names []string) (record.Cluster, error) {
+	for _, name := range names {
+		if clusterstate.IsWitness(records, name) {
+			return records, fmt.Errorf("%s is a witness and runs no PostgreSQL server; nothing was changed", name)
+		}
+	}
+	records.Members = slices.DeleteFunc(slices.Clone(records.Members), func(h record.Host) bool { return h.Value.Witness })
+	return records, nil
 }
 
 // chooseNodes returns the nodes that match the names and filters, with the leader last.
@@ -204,6 +248,8 @@ func (r *nodeRun) question(command, leader, at string) string {
 	switch {
 	case at != "":
 		return fmt.Sprintf("PostgreSQL on %s will be restarted at %s, which terminates its sessions. Continue?", strings.Join(names, ", "), at)
+	case command == "reinit" && r.nodes[0].Value.Witness:
+		return fmt.Sprintf("The witness %s will discard its WAL and receive it again. Until then, it provides no redundancy. Continue?", names[0])
 	case command == "reinit" && r.nodes[0].Value.Preserved != "":
 		return fmt.Sprintf("%s may hold commits that no other node has. Its data directory will be set aside and replaced by a new clone. Continue?", names[0])
 	case command == "reinit":
@@ -226,19 +272,14 @@ func (r *nodeRun) request(ctx context.Context, node record.Host, method, path st
 }
 
 // each calls the do function for one node at a time, and waits for that node to return to service
-// before it continues. If the copies argument is true, the operation is a re-clone, and the node
-// must also have a new incarnation.
-func (r *nodeRun) each(ctx context.Context, what string, copies bool, do func(record.Host) error) error {
+// before it continues. The clone argument is nil unless the operation is a re-clone.
+func (r *nodeRun) each(ctx context.Context, what string, clone *reclone, do func(record.Host) error) error {
 	for i, node := range r.nodes {
 		r.app.sayf("%6.1fs  %s %s (%d of %d)", time.Since(r.begun).Seconds(), what, node.Name, i+1, len(r.nodes))
 		if err := do(node); err != nil {
 			return fmt.Errorf("%s: %w; the remaining nodes were skipped", node.Name, err)
 		}
-		old := ""
-		if copies {
-			old = node.Value.Incarnation
-		}
-		err := r.await(ctx, node.Name, old)
+		err := r.await(ctx, node.Name, clone)
 		if errors.Is(err, errCopyFailed) {
 			return &outcomeError{code: ExitFailed, err: fmt.Errorf("%s: %w", node.Name, err)}
 		}
@@ -252,18 +293,51 @@ func (r *nodeRun) each(ctx context.Context, what string, copies bool, do func(re
 // errCopyFailed is the error for a re-clone that started but failed.
 var errCopyFailed = errors.New("re-clone failed")
 
-// await waits until the named node is a primary that accepts clients, or a streaming replica whose
-// incarnation differs from the old argument. It prints the node's progress in the meantime.
-func (r *nodeRun) await(ctx context.Context, name, old string) error {
+// reclone recognizes the outcome of a re-clone that a node has accepted.
+type reclone struct {
+	incarnation string // of the old data
+	// alongside is true if the node is expected to keep its incarnation. It does so if the WAL of a
+	// witness would be useless without its old data.
+	alongside bool
+	reported  string // the failure that outcome has returned, which stays published until the next clone starts
+}
+
+func newReclone(records record.Cluster, node record.Host) *reclone {
+	recorded, self := records.Quorum.Value.Config, quorum.Member{Node: node.Name, Incarnation: node.Value.Incarnation}
+	others := slices.DeleteFunc(slices.Clone(recorded.Members), func(m quorum.Member) bool { return m == self || m.IsWitness() })
+	return &reclone{incarnation: self.Incarnation, alongside: recorded.HasWitness() && recorded.InD(self) && !self.IsWitness() && len(others) < recorded.K}
+}
+
+// outcome reports whether a member record describes the new data, or returns the error of the clone.
+// It reports true if c is nil.
+func (c *reclone) outcome(member record.Member) (replaced bool, err error) {
+	switch {
+	case c == nil:
+		return true, nil
+	case member.Incarnation == c.incarnation && !c.alongside, member.CopyFailed != "" && member.CopyFailed == c.reported:
+		return false, nil
+	case member.CopyFailed != "":
+		c.reported = member.CopyFailed
+		return false, fmt.Errorf("%w: %s; the node keeps its previous data and retries with backoff", errCopyFailed, member.CopyFailed)
+	}
+	// A node that clones alongside its data has asked the primary first. It publishes that question
+	// until the clone is in place, and then the minimum recovery point until it has reached it.
+	return member.Incarnation != c.incarnation || member.Rejoin == "" && member.Floor == nil, nil
+}
+
+// await waits until the named node is a primary that accepts clients or a streaming replica, with new
+// data after a re-clone. It prints the node's progress in the meantime.
+func (r *nodeRun) await(ctx context.Context, name string, clone *reclone) error {
 	said := ""
 	for {
 		records, err := r.client.records(ctx)
 		if err == nil {
 			member, _ := records.Member(name)
-			if old != "" && member.Incarnation != old && member.CopyFailed != "" {
-				return fmt.Errorf("%w: %s; the node keeps its previous data and retries with backoff", errCopyFailed, member.CopyFailed)
+			replaced, err := clone.outcome(member)
+			if err != nil {
+				return err
 			}
-			if records.Leader.Holder == name && records.Status.Value.Gate == "open" || member.State == "streaming" && member.Incarnation != old {
+			if records.Leader.Holder == name && records.Status.Value.Gate == "open" || member.State == "streaming" && replaced {
 				return nil
 			}
 			now := member.Why

@@ -5,7 +5,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/pg"
 )
 
 // TestChooseNodes verifies that replicas come first regardless of the argument order, and that an
@@ -48,5 +50,45 @@ func TestChooseNodes(t *testing.T) {
 		}
 		require.NoError(t, err)
 		require.Equal(t, tt.want, got)
+	}
+}
+
+func TestRestartSkipsWitnesses(t *testing.T) {
+	t.Parallel()
+	records := record.Cluster{Members: []record.Host{{Name: "a"}, {Name: "w"}}}
+	records.Members[1].Value.Witness = true
+	servers, err := withoutWitnesses(records, nil)
+	require.NoError(t, err)
+	require.Equal(t, records.Members[:1], servers.Members)
+	_, err = withoutWitnesses(records, []string{"a", "w"})
+	require.Error(t, err)
+}
+
+// TestRecloneOutcome verifies that reinit recognizes the end of a clone with and without a new
+// incarnation.
+func TestRecloneOutcome(t *testing.T) {
+	t.Parallel()
+	node := record.Host{Name: "b"}
+	node.Value.Incarnation = "old"
+	for _, tt := range []struct {
+		other    string // the incarnation of the other member
+		member   record.Member
+		replaced bool
+		err      error
+	}{
+		{other: "1", member: record.Member{Incarnation: "old"}},
+		{other: "1", member: record.Member{Incarnation: "old", CopyFailed: "an earlier attempt"}},
+		{other: "1", member: record.Member{Incarnation: "new", CopyFailed: "no"}, err: errCopyFailed},
+		{other: "1", member: record.Member{Incarnation: "new"}, replaced: true},
+		{other: "1-wal", member: record.Member{Incarnation: "old", Rejoin: "question"}},
+		{other: "1-wal", member: record.Member{Incarnation: "old", Floor: &pg.Position{LSN: 1}}},
+		{other: "1-wal", member: record.Member{Incarnation: "old", Rejoin: "question", CopyFailed: "no"}, err: errCopyFailed},
+		{other: "1-wal", member: record.Member{Incarnation: "old"}, replaced: true},
+	} {
+		var records record.Cluster
+		records.Quorum.Value.Config = quorum.Config{K: 1, Members: []quorum.Member{{Node: "b", Incarnation: "old"}, {Node: "c", Incarnation: tt.other}}}
+		replaced, err := newReclone(records, node).outcome(tt.member)
+		require.ErrorIs(t, err, tt.err, "%+v", tt)
+		require.Equal(t, tt.replaced, replaced, "%+v", tt)
 	}
 }

@@ -20,9 +20,9 @@ func (a *app) restart() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restart [NODE...]",
 		Short: "Restart PostgreSQL on nodes, one at a time",
-		Long: `restart restarts PostgreSQL on the given nodes, or on all nodes. It restarts the
-replicas first, waiting for each to resume streaming, and the primary last. The primary
-keeps its role, and writes are typically interrupted for less than a second.
+		Long: `restart restarts PostgreSQL on the given nodes, or on all database servers. It
+restarts the replicas first, waiting for each to resume streaming, and the primary last.
+The primary keeps its role, and writes are typically interrupted for less than a second.
 
 With --at, the command schedules the restart and returns. Each node restarts at that
 time by its own clock, one node at a time, if it still matches --role and --pending.
@@ -36,7 +36,7 @@ pghad list shows scheduled restarts, and --cancel cancels them.`,
 		case flags.at != "":
 			return r.scheduleRestarts(ctx, &flags)
 		}
-		return r.each(ctx, "restart", false, func(node record.Host) error {
+		return r.each(ctx, "restart", nil, func(node record.Host) error {
 			return r.ask(ctx, node, "/restart", map[string]any{"restart_pending": flags.pending})
 		})
 	})

@@ -220,7 +220,10 @@ func (a *app) announce(c *client, p admin.SwitchoverPreview, req admin.Switchove
 		a.sayf("  to        %s: %s", p.Target, lagText(target))
 	}
 	for _, other := range p.Candidates {
-		if other.Member != target.Member {
+		switch {
+		case other.Member.IsWitness():
+			a.sayf("  witness   %s: %s", other.Member.Node, lagText(other))
+		case other.Member != target.Member:
 			a.sayf("  replica   %s: %s", other.Member.Node, lagText(other))
 		}
 	}

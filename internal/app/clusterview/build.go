@@ -296,6 +296,11 @@ func buildNode(reading clusterstate.Reading, name string, verdict clusterstate.V
 	if records.Follows() && records.StandbyLeader.Holder == name {
 		n.Role = StandbyLeader
 	}
+	if clusterstate.IsWitness(records, name) {
+		n.Role = Witness
+	}
+	n.Zone = clusterstate.Zones(records)[name]
+	n.Surplus = n.Quorum == NotCounted && n.State == "streaming" && !n.NoSync && info.Tags.ReplicateFrom == "" && isZoneFull(records, n.Zone)
 	if host, port, err := info.Address(); err == nil {
 		n.Host = net.JoinHostPort(host, strconv.Itoa(port))
 	}
@@ -311,6 +316,13 @@ func buildNode(reading clusterstate.Reading, name string, verdict clusterstate.V
 		}
 	}
 	return n
+}
+
+// isZoneFull reports whether the quorum has as many nodes of a zone as the layout allows.
+func isZoneFull(records record.Cluster, zone string) bool {
+	layout, recorded := clusterstate.Layout(records), records.Quorum.Value
+	members := slices.DeleteFunc(recorded.D(), func(m quorum.Member) bool { return !slices.Contains(layout.In(zone), m.Node) })
+	return recorded.Mode == quorum.ModeQuorum && !records.Follows() && len(members) >= layout.Limit(zone)
 }
 
 // addReport adds the leader's information about a node.

@@ -98,6 +98,7 @@ func nodeColumns(v View) []column {
 	}
 	add("NODE", "", func(n *Node) string { return n.Name })
 	add("HOST", "host", func(n *Node) string { return strings.TrimSuffix(n.Host, v.defaultPortSuffix()) })
+	add("ZONE", "zone", func(n *Node) string { return n.Zone })
 	add("ROLE", "", v.roleText)
 	add("STATE", "", func(n *Node) string { return n.State })
 	add("TIMELINE", "", func(n *Node) string { return number(uint64(n.Timeline)) })
@@ -139,6 +140,8 @@ func (v View) roleText(n *Node) string {
 	switch {
 	case n.Leader:
 		return "leader"
+	case n.Role == Witness:
+		return Witness
 	case n.Role == StandbyLeader:
 		return "standby leader"
 	case n.Quorum == InQuorumMember && waited && v.Quorum.Mode == string(quorum.ModeSync):
@@ -186,7 +189,7 @@ func serverVersion(number int) string {
 // tagsText lists the tags that differ from the defaults.
 func tagsText(n *Node) string {
 	var tags []string
-	if n.NoFailover {
+	if n.NoFailover && n.Role != Witness {
 		tags = append(tags, "nofailover")
 	}
 	if n.NoSync {
@@ -196,9 +199,11 @@ func tagsText(n *Node) string {
 		tags = append(tags, fmt.Sprintf("failover_priority=%d", n.Priority))
 	}
 	for _, name := range slices.Sorted(maps.Keys(n.Tags)) {
-		if n.Tags[name] == true {
+		switch {
+		case n.Role == Witness && name == "noloadbalance": // implied, like nofailover
+		case n.Tags[name] == true:
 			tags = append(tags, name)
-		} else {
+		default:
 			tags = append(tags, fmt.Sprintf("%s=%v", name, n.Tags[name]))
 		}
 	}
@@ -216,6 +221,15 @@ func (v View) notes(n *Node) []string {
 	}
 	if n.Quorum == OldIncarnation {
 		texts = append(texts, "not in the quorum yet: its data was replaced since it was last a member")
+	}
+	switch {
+	case n.Surplus:
+		texts = append(texts, "not in the quorum, because zone "+n.Zone+" already has as many members as one zone may have")
+	case n.Role != Witness || n.Quorum != NotCounted || !n.Present:
+	case n.NoSync:
+		texts = append(texts, "receives no WAL, because it has the nosync tag")
+	case v.Quorum != nil: // the role column shows this for a replica
+		texts = append(texts, "not in the quorum")
 	}
 	if len(n.Pending) > 0 {
 		texts = append(texts, "PostgreSQL restart required to apply "+strings.Join(n.Pending, ", "))

@@ -42,6 +42,9 @@ func writeHead(text *strings.Builder, v View) {
 	line("cluster", "%s", v.Cluster)
 	line("writes", "%s", writesLine(v.Verdict, v.unverified))
 	line("health", "%s", healthLine(v.Health))
+	if v.Health.SurvivesZone != nil {
+		line("zones", "%s", zonesLine(*v.Health.SurvivesZone))
+	}
 	switch {
 	case v.Term > 0 && v.Gate != "" && v.Gate != "open":
 		line("leader", "%s, timeline %s, client access %s", v.Leader, v.Timeline, v.Gate)
@@ -105,6 +108,13 @@ func healthLine(h clusterstate.Health) string {
 		return "healthy: survives the loss of any one host"
 	}
 	return fmt.Sprintf("healthy: survives the loss of any %d hosts", h.Tolerated)
+}
+
+func zonesLine(survives bool) string {
+	if survives {
+		return "healthy: survives the loss of any one zone"
+	}
+	return "at risk: the loss of one zone can stop writes or lose commits"
 }
 
 func quorumLine(q *Quorum) string {

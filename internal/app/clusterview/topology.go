@@ -21,7 +21,11 @@ func WriteTopology(w io.Writer, v View) error {
 		if node.Lag != nil {
 			lag = fmt.Sprintf(", %d B behind", *node.Lag)
 		}
-		fmt.Fprintf(&text, "%s%s  %s, %s%s\n", strings.Repeat("  ", depth), node.Name, node.Role, node.State, lag)
+		zone := ""
+		if node.Zone != "" {
+			zone = ", zone " + node.Zone
+		}
+		fmt.Fprintf(&text, "%s%s  %s, %s%s%s\n", strings.Repeat("  ", depth), node.Name, node.Role, node.State, lag, zone)
 		for i := range v.Nodes {
 			if child := &v.Nodes[i]; !shown[child.Name] && v.source(child) == node.Name {
 				branch(child, depth+1)

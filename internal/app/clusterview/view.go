@@ -157,6 +157,9 @@ type Maintenance struct {
 // StandbyLeader is the role of the node in a standby cluster that streams from the source cluster.
 const StandbyLeader = "standby_leader"
 
+// Witness is the role of a node that stores only WAL. It has that role even while it is down.
+const Witness = "witness"
+
 // Values of Node.Quorum.
 const (
 	InQuorumPrimary = "primary" // the recorded primary
@@ -174,7 +177,7 @@ type Node struct {
 	// contain only what other nodes know about the node.
 	Present bool   `json:"present"`
 	Leader  bool   `json:"leader"` // holds the leader lock
-	Role    string `json:"role"`   // primary, replica, standby_leader, uninitialized, unknown
+	Role    string `json:"role"`   // primary, replica, standby_leader, witness, uninitialized, unknown
 	State   string `json:"state"`  // running, streaming, stopped, ..., unreachable, absent
 	Alive   bool   `json:"alive"`  // holds the lock alive/<node>, so PostgreSQL is running
 
@@ -200,6 +203,10 @@ type Node struct {
 	// Quorum is the node's quorum membership: "primary", "member", "former life" or "".
 	Quorum      string `json:"quorum"`
 	Incarnation string `json:"incarnation"`
+	// Zone is omitted if the node has none. Surplus is true if the node streams but is left out of the
+	// quorum, because its zone has as many members as it may have.
+	Zone    string `json:"zone,omitempty"`
+	Surplus bool   `json:"surplus,omitempty"`
 	// Pledge is the node's promised term. The node does not follow a primary of an earlier term.
 	Pledge uint64 `json:"pledge"`
 	// Why describes what the node is doing or waiting for.

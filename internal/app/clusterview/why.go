@@ -86,7 +86,9 @@ type NodeStatus struct {
 	Since       string `json:"since"` // see Node.Since
 	// Away describes the absence of a node whose agent is not publishing its status. It is "" for
 	// other nodes.
-	Away string `json:"away"`
+	Away    string `json:"away"`
+	Zone    string `json:"zone,omitempty"`
+	Surplus bool   `json:"surplus,omitempty"` // see Node.Surplus
 }
 
 // Explain creates an Explanation from the records.
@@ -151,7 +153,7 @@ func buildNodeStatus(reading clusterstate.Reading, name string, verdict clusters
 	return NodeStatus{
 		Node: n.Name, Present: n.Present, Alive: n.Alive, Leader: n.Leader, Role: n.Role, State: n.State,
 		Quorum: n.Quorum, Pledge: n.Pledge, NoFailover: n.NoFailover, NoSync: n.NoSync, Maintenance: n.Maintenance, Why: n.Why,
-		Since: n.Since, Away: n.Away,
+		Since: n.Since, Away: n.Away, Zone: n.Zone, Surplus: n.Surplus,
 	}
 }
 

@@ -38,6 +38,9 @@ func WriteExplanation(w io.Writer, e Explanation) error {
 	writeLogicalSlots(&text, e.LogicalSlots)
 	heading(&text, "health")
 	fmt.Fprintln(&text, "  "+healthLine(e.Health))
+	if e.Health.SurvivesZone != nil {
+		fmt.Fprintln(&text, "  "+zonesLine(*e.Health.SurvivesZone))
+	}
 	for _, warning := range e.Health.Warnings {
 		fmt.Fprintln(&text, "  "+oneLine(warning.Text))
 	}
@@ -263,14 +266,19 @@ func writeNodeStatuses(text *strings.Builder, e Explanation) {
 		if w.Leader {
 			what[0] = "leader"
 		}
+		if w.Zone != "" {
+			what = append(what, "zone "+w.Zone)
+		}
 		switch {
 		case e.Verdict.Code == clusterstate.StandbyCluster: // a standby cluster has no quorum
+		case w.Surplus:
+			what = append(what, "not in the quorum (its zone has enough members)")
 		case w.Quorum == NotCounted:
 			what = append(what, "not in the quorum")
 		case w.Quorum == OldIncarnation:
 			what = append(what, "not in the quorum yet (data was replaced)")
 		}
-		if w.NoFailover {
+		if w.NoFailover && w.Role != Witness {
 			what = append(what, "nofailover")
 		}
 		if w.NoSync {

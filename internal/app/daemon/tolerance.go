@@ -138,17 +138,19 @@ func (w *clusterWatch) checkMembers(ctx context.Context) {
 	}
 }
 
-func (w *clusterWatch) descriptions() (tolerated, warnings *prometheus.Desc) {
+func (w *clusterWatch) descriptions() (tolerated, warnings, zone *prometheus.Desc) {
 	labels := prometheus.Labels{"scope": w.cfg.Cluster, "name": w.cfg.Node}
 	return prometheus.NewDesc("pghad_tolerated_failures", "Number of arbitrary hosts that the cluster can lose and still resume writes automatically.", nil, labels),
-		prometheus.NewDesc("pghad_health_warnings", "Number of warnings about reduced fault tolerance or differing configurations.", []string{"code"}, labels)
+		prometheus.NewDesc("pghad_health_warnings", "Number of warnings about reduced fault tolerance or differing configurations.", []string{"code"}, labels),
+		prometheus.NewDesc("pghad_survives_zone", "1 if the cluster keeps every commit and resumes writes after the loss of any one zone; absent without zones.", nil, labels)
 }
 
 // Describe implements prometheus.Collector.
 func (w *clusterWatch) Describe(out chan<- *prometheus.Desc) {
-	tolerated, warnings := w.descriptions()
+	tolerated, warnings, zone := w.descriptions()
 	out <- tolerated
 	out <- warnings
+	out <- zone
 }
 
 // Collect implements prometheus.Collector.
@@ -157,9 +159,12 @@ func (w *clusterWatch) Collect(out chan<- prometheus.Metric) {
 	if status.Records == nil {
 		return
 	}
-	tolerated, warnings := w.descriptions()
+	tolerated, warnings, zone := w.descriptions()
 	health, counts := w.reading(status).Health(), map[string]float64{}
 	out <- prometheus.MustNewConstMetric(tolerated, prometheus.GaugeValue, float64(health.Tolerated))
+	if health.SurvivesZone != nil {
+		out <- prometheus.MustNewConstMetric(zone, prometheus.GaugeValue, map[bool]float64{true: 1}[*health.SurvivesZone])
+	}
 	for _, warning := range health.Warnings {
 		counts[warning.Code]++
 	}
