@@ -49,6 +49,14 @@ type ClusterConfig struct {
 	Dir string
 	// Names lists the nodes. The first one bootstraps the cluster. The default is a, b and c.
 	Names []string
+	// Witnesses lists the nodes in Names that are witnesses. A witness keeps its WAL where another
+	// node has its data directory.
+	Witnesses []string
+	// Zones holds the nodes' zones by name.
+	Zones map[string]string
+	// Init creates the certificates and configuration files with `pghad init` and `pghad join`, so
+	// that everything uses TLS. It requires Net and StoreEmbedded.
+	Init bool
 	// Store is the cluster's store. For StoreEmbedded, each node runs an etcd member, and
 	// NewCluster fills in the store's endpoints and TLS configuration.
 	Store *Store
@@ -108,11 +116,12 @@ type Cluster struct {
 
 // clusterNode is one node of a Cluster.
 type clusterNode struct {
-	name string
-	dir  string
-	host *Host
-	port int // PostgreSQL port
-	api  int // agent API port
+	name    string
+	dir     string
+	host    *Host
+	port    int // PostgreSQL port
+	api     int // agent API port
+	witness bool
 	// Client and peer ports of the node's embedded etcd member.
 	client, peer int
 
@@ -170,11 +179,17 @@ func NewCluster(cfg ClusterConfig) (*Cluster, error) {
 		}
 		c.nodes = append(c.nodes, &clusterNode{
 			name: name, dir: filepath.Join(cfg.Dir, name), host: host, port: ports[0], api: ports[1], client: ports[2], peer: ports[3],
-			binary: cfg.Binary,
+			binary: cfg.Binary, witness: slices.Contains(cfg.Witnesses, name),
 		})
 	}
 	if c.keys, err = record.NewKeys("service", clusterName); err != nil {
 		return nil, err
+	}
+	if cfg.Init {
+		if err := c.initNodes(); err != nil {
+			return nil, err
+		}
+		return c, nil
 	}
 	if err := c.embedStore(); err != nil {
 		return nil, err
@@ -234,10 +249,19 @@ func (c *Cluster) settings(node *clusterNode, first bool) yaml.MapSlice {
 				{Key: "password", Value: c.replication},
 			}},
 			{Key: "parameters", Value: c.cfg.Parameters},
-			{Key: "hba", Value: []string{"host all " + clientRole + " " + node.host.Subnet() + " scram-sha-256"}},
+			{Key: "hba", Value: []string{clientRule(node)}},
 		}},
 		{Key: "api", Value: c.apiSection(node)},
 		{Key: "log", Value: yaml.MapSlice{{Key: "level", Value: c.cfg.LogLevel}}},
+	}
+	if node.witness {
+		setItem(settings, "postgres", slices.DeleteFunc(sectionOf(settings, "postgres"), func(item yaml.MapItem) bool {
+			return slices.Contains([]any{"bin_dir", "data_dir", "socket_dir", "log"}, item.Key)
+		}))
+		settings = append(settings, yaml.MapItem{Key: "witness", Value: yaml.MapSlice{{Key: "enabled", Value: true}, {Key: "dir", Value: node.data()}}})
+	}
+	if zone := c.cfg.Zones[node.name]; zone != "" {
+		settings = append(settings, yaml.MapItem{Key: "zone", Value: zone})
 	}
 	if c.cfg.Mode != "" {
 		settings = append(settings, yaml.MapItem{Key: "mode", Value: c.cfg.Mode})
@@ -257,6 +281,11 @@ func (c *Cluster) settings(node *clusterNode, first bool) yaml.MapSlice {
 		settings = append(settings, yaml.MapItem{Key: "timing", Value: timing})
 	}
 	return settings
+}
+
+// clientRule returns the line of pg_hba.conf that admits the client role.
+func clientRule(node *clusterNode) string {
+	return "host all " + clientRole + " " + node.host.Subnet() + " scram-sha-256"
 }
 
 // apiSection returns the api section of a node's configuration. pghad requires a password if other
@@ -335,11 +364,15 @@ func (c *Cluster) Names() []string { return slices.Clone(c.cfg.Names) }
 // Name returns the cluster name.
 func (c *Cluster) Name() string { return clusterName }
 
-// Addresses returns the host:port of every node's PostgreSQL server.
-func (c *Cluster) Addresses() []string {
-	addresses := make([]string, len(c.nodes))
-	for i, node := range c.nodes {
-		addresses[i] = node.host.at(node.port)
+// databaseNodes returns the nodes that are not witnesses.
+func (c *Cluster) databaseNodes() []*clusterNode {
+	return slices.DeleteFunc(slices.Clone(c.nodes), func(n *clusterNode) bool { return n.witness })
+}
+
+// Addresses returns the host:port of every PostgreSQL server.
+func (c *Cluster) Addresses() (addresses []string) {
+	for _, node := range c.databaseNodes() {
+		addresses = append(addresses, node.host.at(node.port))
 	}
 	return addresses
 }
@@ -363,10 +396,11 @@ func (c *Cluster) DialAt(ctx context.Context, name, address string) (net.Conn, e
 	return host.Dial(ctx, address)
 }
 
-// Target returns the connection details for clients. They work once AwaitReady has returned.
+// Target returns the connection details for clients, without the witnesses. They work once AwaitReady
+// has returned.
 func (c *Cluster) Target() workload.Target {
 	target := workload.Target{User: clientRole, Password: c.password, Database: "postgres"}
-	for _, node := range c.nodes {
+	for _, node := range c.databaseNodes() {
 		target.Nodes = append(target.Nodes, workload.Node{Name: node.name, Host: node.host.Address(), Port: node.port})
 	}
 	return target

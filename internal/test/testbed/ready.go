@@ -19,13 +19,17 @@ import (
 // CheckHealthy returns nil if the records describe a fully healthy cluster of n nodes in the given
 // mode, or else an error that says what is missing. In a healthy cluster the leader accepts
 // connections, all other nodes stream from it, and commits wait for as many standbys as the mode
-// requires.
+// requires. The surplus nodes of a large zone are not quorum members.
 func CheckHealthy(r record.Cluster, n int, mode quorum.Mode) error {
 	leader, err := ServingLeader(r)
 	if err != nil {
 		return err
 	}
-	recorded, members, k := r.Quorum.Value, n-1, n/2 // k is half of the members, rounded up
+	voters, layout := n, clusterstate.Layout(r)
+	for _, zone := range layout.Zones() {
+		voters -= max(0, len(layout.In(zone))-layout.Limit(zone))
+	}
+	recorded, members, k := r.Quorum.Value, voters-1, voters/2 // k is half of the members, rounded up
 	switch mode {
 	case quorum.ModeSync:
 		members, k = min(members, 1), min(members, 1)

@@ -1,0 +1,117 @@
+package testbed
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/goccy/go-yaml"
+)
+
+// initNodes creates the nodes' files with `pghad init` and `pghad join`, and then adds the settings
+// that a Cluster relies on.
+func (c *Cluster) initNodes() error {
+	if c.cfg.Net == nil || c.cfg.Store.Kind != StoreEmbedded || c.cfg.Service || c.cfg.Follows != nil {
+		return errors.New("ClusterConfig.Init requires Net and the embedded store, and supports neither Service nor Follows")
+	}
+	for i, node := range c.nodes {
+		if err := errors.Join(c.account.MakeDir(node.dir), c.account.MakeDir(node.socket())); err != nil {
+			return err
+		}
+		args := []string{"join", node.name + ".bundle"}
+		if i == 0 {
+			args = c.initArguments()
+		}
+		if args = append(args, "-c", node.config(), "--data-dir", node.data()); !node.witness {
+			args = append(args, "--bin-dir", c.cfg.BinDir)
+		}
+		cmd := exec.Command(c.cfg.Binary, args...) //nolint:gosec // the caller's program
+		var output strings.Builder
+		cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = c.cfg.Dir, AgentEnv(), &output, &output
+		if err := node.host.Do(cmd.Run); err != nil {
+			return fmt.Errorf("pghad %s on %s: %w: %s", args[0], node.name, err, &output)
+		}
+	}
+	for _, node := range c.nodes {
+		if err := c.amend(node); err != nil {
+			return fmt.Errorf("could not change the configuration of %s: %w", node.name, err)
+		}
+	}
+	dir := filepath.Join(c.nodes[0].dir, "pghad")
+	password, err := os.ReadFile(filepath.Join(dir, "replication-password")) //nolint:gosec // written by pghad init
+	if err != nil {
+		return err
+	}
+	c.replication = strings.TrimSpace(string(password))
+	c.cfg.Store.TLS, err = Certificate{CA: filepath.Join(dir, "ca.crt"), Cert: filepath.Join(dir, "node.crt"), Key: filepath.Join(dir, "node.key")}.Config()
+	return err
+}
+
+// initArguments returns the command line of `pghad init` for the cluster's layout.
+func (c *Cluster) initArguments() []string {
+	lists := map[string][]string{}
+	for _, node := range c.nodes {
+		flag := "--nodes"
+		if node.witness {
+			flag = "--witness"
+		}
+		lists[flag] = append(lists[flag], node.name+"="+node.host.Address())
+		if zone := c.cfg.Zones[node.name]; zone != "" {
+			lists["--zones"] = append(lists["--zones"], node.name+"="+zone)
+		}
+	}
+	args := []string{"init", "--cluster", clusterName}
+	for _, flag := range slices.Sorted(maps.Keys(lists)) {
+		args = append(args, flag, strings.Join(lists[flag], ","))
+	}
+	return args
+}
+
+// amend adds the cluster's directories, parameters, client rule, mode and timing to a generated
+// configuration file. It also notes the node's store member, if it has one.
+func (c *Cluster) amend(node *clusterNode) error {
+	text, err := os.ReadFile(node.config())
+	if err != nil {
+		return err
+	}
+	var file map[string]any
+	if err := yaml.Unmarshal(text, &file); err != nil {
+		return err
+	}
+	postgres := section(file, "postgres")
+	postgres["state_dir"] = node.state()
+	if !node.witness {
+		rules, _ := postgres["hba"].([]any)
+		postgres["hba"], postgres["socket_dir"], postgres["log"] = append(rules, clientRule(node)), node.socket(), node.server()
+		for name, value := range c.cfg.Parameters {
+			section(postgres, "parameters")[name] = value
+		}
+	}
+	for _, item := range c.settings(node, false) {
+		if slices.Contains([]any{"log", "mode", "timing", "witness"}, item.Key) {
+			file[fmt.Sprint(item.Key)] = item.Value
+		}
+	}
+	if embedded, has := section(file, "dcs")["embedded"].(map[string]any); has {
+		embedded["data_dir"] = filepath.Join(node.dir, "etcd")
+		c.cfg.Store.Endpoints = append(c.cfg.Store.Endpoints, fmt.Sprint(embedded["listen"]))
+	}
+	if text, err = yaml.Marshal(file); err != nil {
+		return err
+	}
+	return os.WriteFile(node.config(), text, 0o600)
+}
+
+// section returns the mapping under a key, which it creates if necessary.
+func section(parent map[string]any, key string) map[string]any {
+	if _, has := parent[key].(map[string]any); !has {
+		parent[key] = map[string]any{}
+	}
+	child, _ := parent[key].(map[string]any)
+	return child
+}
