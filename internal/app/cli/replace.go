@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"path/filepath"
 
@@ -32,6 +33,9 @@ func (a *app) replaceData(ctx context.Context, flags replaceFlags, logName strin
 	cfg, err := loadNode(ctx, a, flags.clientFlags)
 	if err != nil {
 		return err
+	}
+	if cfg.Witness.Enabled {
+		return &outcomeError{code: ExitRefused, err: errors.New(cfg.Node + " is a witness and has no data directory; run the command on a database server, and the witness will follow")}
 	}
 	log := ""
 	if logName != "" {

@@ -33,6 +33,9 @@ type addressBook struct {
 func (b *addressBook) update(records record.Cluster) error {
 	urls := map[string]string{}
 	for _, node := range clusterstate.Nodes(records) {
+		if clusterstate.IsWitness(records, node) {
+			continue
+		}
 		published, _ := records.Member(node)
 		urls[node] = cmp.Or(published.ConnURL, records.Status.Value.Nodes[node].ConnURL, b.saved[node])
 	}

@@ -18,7 +18,7 @@ import (
 func binariesToJoin(cfg *config.Config, now record.Cluster) (binDir string, err error) {
 	const key = "postgres.bin_dir"
 	major := majorOf(cfg, now)
-	if _, err := os.Stat(filepath.Join(cfg.Postgres.DataDir, "PG_VERSION")); major == 0 || !errors.Is(err, os.ErrNotExist) {
+	if _, err := os.Stat(filepath.Join(cfg.Postgres.DataDir, "PG_VERSION")); cfg.Witness.Enabled || major == 0 || !errors.Is(err, os.ErrNotExist) {
 		return "", nil
 	}
 	if cfg.Postgres.BinDir == "" {
@@ -59,7 +59,7 @@ func needsOtherBinaries(cfg *config.Config, now record.Cluster, binDir string) b
 func majorOf(cfg *config.Config, now record.Cluster) (major int) {
 	for _, h := range now.Members {
 		switch version := h.Value.Server / 10000; {
-		case version == 0 || h.Name == cfg.Node:
+		case version == 0 || h.Name == cfg.Node || h.Value.Witness:
 		case h.Name == now.Quorum.Value.Primary.Node:
 			return version
 		default:

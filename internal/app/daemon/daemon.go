@@ -226,6 +226,7 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 		Priority:   cfg.Tags.FailoverPriority,
 		NoFailover: !cfg.Tags.MayWin(), NoSync: cfg.Tags.NoSync,
 		Tags:    cfg.Tags.Published(),
+		Zone:    cfg.Zone,
 		Version: opts.Version, Warnings: func() []string { return slices.Concat(certificates.current(), upkeep.current(), disks.current()) },
 		Logger:  logger,
 		Events:  opts.Extensions.events(changes.notifyRecord, peerAPI.publishStatus),

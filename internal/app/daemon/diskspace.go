@@ -20,6 +20,9 @@ type spaceFunc func(dir string) (free, size uint64, err error)
 
 // nodeDirs returns the directories that a node writes to. Some may not exist.
 func nodeDirs(cfg *config.Config) []string {
+	if cfg.Witness.Enabled {
+		return []string{cfg.Witness.Dir, cfg.Postgres.StateDir, cfg.DCS.Embedded.DataDir}
+	}
 	if cfg.Postgres.DataDir == "" {
 		return nil
 	}

@@ -58,6 +58,31 @@ func (p *pendingReplacement) lockNode(ctx context.Context) error {
 	}
 }
 
+// resume completes or rolls back the replacement that was started on this node, if there is one.
+func (p *pendingReplacement) resume(ctx context.Context, at address) error {
+	if err := p.node.Clean(ctx); err != nil {
+		return fmt.Errorf("could not finish an interrupted rollback: %w", err)
+	}
+	work, begun, err := p.node.Work()
+	if err == nil && !begun {
+		work, begun, err = upgradedByHand(ctx, p.cfg, p.store, p.node)
+	}
+	switch {
+	case err != nil:
+		return fmt.Errorf("could not resume the data replacement: %w", err)
+	case begun && work.Phase == succession.Making:
+		p.logger.WarnContext(ctx, "an upgrade of this node was interrupted; continuing with the old data")
+		if err := p.node.Abandon(ctx, work); err != nil {
+			return fmt.Errorf("could not roll back an interrupted upgrade: %w", err)
+		}
+	case begun:
+		if err := p.settle(ctx, at, work); err != nil || ctx.Err() != nil {
+			return err
+		}
+	}
+	return p.node.ForgetEnd()
+}
+
 // settle blocks until a replacement has taken effect, or until the old data is back in place.
 func (p *pendingReplacement) settle(ctx context.Context, at address, work succession.Work) error {
 	defer serveIdleAPI(ctx, p.cfg, at, p.store, p.logger)()

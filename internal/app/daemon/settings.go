@@ -379,6 +379,7 @@ func nodeSettings(cfg *config.Config, state *record.ConfigState) ha.Settings {
 		Priority:   cfg.Tags.FailoverPriority,
 		NoFailover: !cfg.Tags.MayWin(), NoSync: cfg.Tags.NoSync,
 		Tags:   cfg.Tags.Published(),
+		Zone:   cfg.Zone,
 		Exit:   ha.Exit(cfg.OnExit),
 		Config: state,
 	}

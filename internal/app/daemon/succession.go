@@ -50,28 +50,10 @@ func resumeReplacement(ctx context.Context, cfg *config.Config, at address, stor
 	if err := pending.lockNode(ctx); err != nil {
 		return err
 	}
-	if err := node.Clean(ctx); err != nil {
-		return fmt.Errorf("could not finish an interrupted rollback: %w", err)
-	}
-	work, begun, err := node.Work()
-	if err == nil && !begun {
-		work, begun, err = upgradedByHand(ctx, cfg, store, node)
-	}
-	switch {
-	case err != nil:
-		return fmt.Errorf("could not resume the data replacement: %w", err)
-	case begun && work.Phase == succession.Making:
-		logger.WarnContext(ctx, "an upgrade of this node was interrupted; continuing with the old data")
-		if err := node.Abandon(ctx, work); err != nil {
-			return fmt.Errorf("could not roll back an interrupted upgrade: %w", err)
-		}
-	case begun:
-		if err := pending.settle(ctx, at, work); err != nil || ctx.Err() != nil {
+	if !cfg.Witness.Enabled {
+		if err := pending.resume(ctx, at); err != nil || ctx.Err() != nil {
 			return err
 		}
-	}
-	if err := node.ForgetEnd(); err != nil {
-		return err
 	}
 	now, err := readRecords(ctx, cfg, store)
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -317,7 +318,7 @@ func (u *upgrader) upgradeData(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("could not verify the shutdown of PostgreSQL: %w", err)
 	}
-	if members := u.records.Quorum.Value.Members; len(members) > 0 {
+	if members := u.replicas(); len(members) > 0 {
 		caughtUp, err := u.awaitReplica(ctx, members, end)
 		if err != nil {
 			return err
@@ -341,6 +342,11 @@ func (u *upgrader) upgradeData(ctx context.Context) error {
 	}
 	u.work = placing
 	return nil
+}
+
+// replicas returns the quorum members whose data could undo the upgrade. The WAL of a witness cannot.
+func (u *upgrader) replicas() []quorum.Member {
+	return slices.DeleteFunc(slices.Clone(u.records.Quorum.Value.Members), quorum.Member.IsWitness)
 }
 
 // replicaTimeout is the time for a replica to report that it has received all WAL.

@@ -92,7 +92,7 @@ func (u *upgrader) confirm(report UpgradeReport) error {
 	switch {
 	case u.request.Copy:
 		u.Say("The old data stays usable, so the disk needs space for both copies.")
-	case len(u.records.Quorum.Value.Members) == 0:
+	case len(u.replicas()) == 0:
 		u.Say("The new data shares its files with the old, and there is no replica. Once it has started, only a backup can undo the upgrade. Use --copy to keep the old data.")
 	default:
 		u.Say("The new data shares its files with the old. One replica retains its old data for pghad upgrade --undo until you run --finish.")

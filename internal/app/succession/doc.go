@@ -7,6 +7,8 @@
 // effect with a single transaction in the store. The other nodes then retire their data and clone
 // the new primary. Retired data is kept until an operator finishes the replacement.
 //
+// A witness follows a replacement in the same way, with its WAL in place of a data directory.
+//
 // A replacement covers only the commits from before the operator's confirmation. If the cluster may
 // have accepted later commits, the replacement is void, and the node returns to its old data.
 //

@@ -75,10 +75,10 @@ func (n *Node) retire(ctx context.Context, f safeguard.Facts) error {
 	if err := n.Stop(ctx); err != nil {
 		return err
 	}
-	if err := n.keeper.SetAside(former.Data{Number: f.Marker.Number}); err != nil {
+	if err := n.data.SetAside(former.Data{Number: f.Marker.Number}); err != nil {
 		return err
 	}
-	if _, err := n.keeper.Inspect(); err == nil {
+	if _, err := n.data.Inspect(); err == nil {
 		return fmt.Errorf("could not retire %s: retired data of generation %d already exists; move the data directory away",
 			n.cfg.Postgres.DataDir, f.Marker.Number)
 	}
@@ -89,11 +89,14 @@ func (n *Node) deleteRetired(ctx context.Context, f safeguard.Facts) error {
 	if err := safeguard.Check(safeguard.DeleteRetired, f); err != nil {
 		return err
 	}
-	kept, err := n.keeper.List()
+	kept, err := n.data.List()
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(n.keeper.Delete(), os.RemoveAll(filepath.Join(n.cfg.Postgres.DataDir, major.SeedDir))); err != nil {
+	if err = n.data.Delete(); !n.cfg.Witness.Enabled {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(n.cfg.Postgres.DataDir, major.SeedDir)))
+	}
+	if err != nil {
 		return err
 	}
 	for _, d := range kept {
@@ -120,7 +123,7 @@ type Growth struct {
 func (n *Node) Growth(now record.Cluster) (Growth, bool, error) {
 	g := now.Generation.Value
 	f, err := n.facts(now)
-	if err != nil || f.Data.Present || g.Cause != record.GenerationUpgraded || g.Keeper == "" {
+	if err != nil || n.cfg.Witness.Enabled || f.Data.Present || g.Cause != record.GenerationUpgraded || g.Keeper == "" {
 		return Growth{}, false, err
 	}
 	kept, err := n.keeper.List()

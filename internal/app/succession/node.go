@@ -37,10 +37,20 @@ var ErrBusy = errors.New("another pghad process is replacing the data of this no
 // Node gives access to the data directory and the retired data of the local node.
 type Node struct {
 	cfg    *config.Config
-	keeper *former.Keeper
+	data   localData
+	keeper *former.Keeper // nil on a witness, which follows replacements but never makes one
 	logger *slog.Logger
 	open   func(major int) (*pgctl.Controller, error)
 	lock   *os.File
+}
+
+// localData is what a node needs to follow a replacement that another node has made. It is a
+// *former.Keeper, or the WAL of a witness.
+type localData interface {
+	Inspect() (former.Found, error)
+	SetAside(d former.Data) error
+	List() ([]former.Data, error)
+	Delete() error
 }
 
 // Open is New followed by Lock.
@@ -56,12 +66,15 @@ func Open(cfg *config.Config, logger *slog.Logger, open func(major int) (*pgctl.
 // creates a controller for the data that is in the data directory at the time of the call. Unless
 // major is 0, it prefers the binaries of that version.
 func New(cfg *config.Config, logger *slog.Logger, open func(major int) (*pgctl.Controller, error)) (*Node, error) {
+	if cfg.Witness.Enabled {
+		return &Node{cfg: cfg, data: witnessWAL{cfg}, logger: logger}, nil
+	}
 	p := cfg.Postgres
 	keeper, err := former.New(former.Config{DataDir: p.DataDir, StateDir: p.StateDir, User: p.OSUser, Logger: logger})
 	if err != nil {
 		return nil, fmt.Errorf("could not inspect retired data: %w", err)
 	}
-	return &Node{cfg: cfg, keeper: keeper, logger: logger, open: open}, nil
+	return &Node{cfg: cfg, data: keeper, keeper: keeper, logger: logger, open: open}, nil
 }
 
 // Lock locks the node until Close. It fails with ErrBusy instead of waiting.
@@ -96,7 +109,7 @@ type Former = former.Data
 
 // Former returns the retired data of the node, newest last.
 func (n *Node) Former() ([]Former, error) {
-	return n.keeper.List()
+	return n.data.List()
 }
 
 // NewDir returns a path alongside the data directory in which new data can be built.
@@ -120,7 +133,7 @@ func (n *Node) facts(now record.Cluster) (safeguard.Facts, error) {
 	work, _, err := n.Work()
 	f.Replacing = work.Replacement.Member.Incarnation
 	// Unreadable data counts as present.
-	found, unreadable := n.keeper.Inspect()
+	found, unreadable := n.data.Inspect()
 	f.Data = safeguard.Data{Present: !errors.Is(unreadable, pg.ErrNoData) && !errors.Is(unreadable, pg.ErrIncompleteCopy), SystemID: found.SystemID}
 	return f, err
 }
@@ -139,7 +152,12 @@ func (n *Node) saveState(state localstate.LocalState) error {
 const stopTimeout = 10 * time.Minute
 
 // Stop performs a fast shutdown of PostgreSQL, if it is running, and waits until it has exited.
-func (n *Node) Stop(ctx context.Context) error { return n.stop(ctx, n.cfg.Postgres.DataDir) }
+func (n *Node) Stop(ctx context.Context) error {
+	if n.cfg.Witness.Enabled {
+		return nil
+	}
+	return n.stop(ctx, n.cfg.Postgres.DataDir)
+}
 
 func (n *Node) stop(ctx context.Context, dir string) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, stopTimeout, fmt.Errorf("PostgreSQL did not exit within %s", stopTimeout))

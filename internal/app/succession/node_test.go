@@ -443,3 +443,41 @@ func TestCleanRemovesKilledCheck(t *testing.T) {
 	require.NoDirExists(t, made)
 	require.NoDirExists(t, made+".rehearsal")
 }
+
+// TestWitnessJoins verifies that a witness retires its WAL after each replacement, and deletes it
+// only after --finish.
+func TestWitnessJoins(t *testing.T) {
+	t.Parallel()
+	m := newMember(t)
+	m.cfg.Witness, m.cfg.Postgres.DataDir = config.Witness{Enabled: true, Dir: testbed.Dir(t)}, ""
+	m.data = succession.WitnessDir(m.cfg)
+	retired := func() (labels []string) {
+		n := m.open()
+		defer n.Close()
+		kept, err := n.Former()
+		require.NoError(t, err)
+		for _, d := range kept {
+			labels = append(labels, holds(d.Dir))
+		}
+		return labels
+	}
+	m.fill("first")
+	require.NoError(t, m.join(records(t, "ours", 0, "")))
+	require.ErrorIs(t, m.join(records(t, "theirs", 1, "")), safeguard.ErrForeign)
+	require.Equal(t, "first", holds(m.data))
+
+	require.NoError(t, m.join(records(t, "ours", 1, "")))
+	require.NoDirExists(t, m.data)
+	state, err := m.disk().Load()
+	require.NoError(t, err)
+	require.Empty(t, state.Incarnation, "the witness has no vote")
+	m.fill("second")
+	require.NoError(t, m.join(records(t, "ours", 2, "")))
+	m.fill("third")
+	require.NoError(t, m.join(records(t, "ours", 2, "")))
+	require.Equal(t, []string{"first", "second"}, retired())
+
+	require.NoError(t, m.join(records(t, "ours", 2, "today")))
+	require.Empty(t, retired())
+	require.Equal(t, "third", holds(m.data))
+}

@@ -52,7 +52,7 @@ func (n *Node) saveUndoPoint(old, next safeguard.Marker, g record.Generation) er
 	if err != nil || last.Number == next.Number {
 		return err
 	}
-	kept, err := n.keeper.List()
+	kept, err := n.data.List()
 	if err != nil {
 		return err
 	}
