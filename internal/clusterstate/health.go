@@ -224,10 +224,9 @@ func (r Reading) storeTolerance(h *Health) int {
 		return 0
 	}
 	voters, responding := 0, 0
-	nodes := Nodes(r.Cluster)
-	without := slices.Clone(nodes)
+	var members []string
 	for _, m := range r.Store.Members {
-		without = slices.DeleteFunc(without, func(name string) bool { return name == m.Node })
+		members = append(members, m.Node)
 		if m.Votes {
 			voters++
 		}
@@ -240,6 +239,9 @@ func (r Reading) storeTolerance(h *Health) int {
 			responding++
 		}
 	}
+	rule := NewVoters(r.Cluster, members)
+	nodes := slices.DeleteFunc(Nodes(r.Cluster), func(name string) bool { return !slices.Contains(members, name) && rule.Surplus(name, "") })
+	without := slices.DeleteFunc(slices.Clone(nodes), func(name string) bool { return slices.Contains(members, name) })
 	switch tolerates := (len(r.Store.Members) - 1) / 2; {
 	case len(without) > 0 && tolerates < (min(len(nodes), 7)-1)/2:
 		h.warnf(warnStoreMembers, "the store has only %d members for %d nodes; to add one, run pghad bundle NODE and pghad join for %s",

@@ -46,7 +46,7 @@ func OpenStore(ctx context.Context, cfg *config.Config, logger *slog.Logger) (dc
 		endpoints := etcdEndpoints(cfg)
 		store, err = etcd.Open(ctx, etcd.Config{
 			Endpoints:       endpoints,
-			PreferFirst:     slices.Contains(endpoints, cfg.DCS.Embedded.Listen),
+			PreferFirst:     slices.Contains(endpoints, cfg.DCS.Embedded.Listen) || runsOnNodes(cfg) && cfg.Zone != "",
 			NoProxy:         runsOnNodes(cfg),
 			TLS:             credentials.tls,
 			CurrentRoots:    credentials.roots,

@@ -90,6 +90,7 @@ type clusterWatch struct {
 	node     interface{ Status() ha.NodeStatus }
 	logger   *slog.Logger
 	embedded atomic.Pointer[clusterstate.EmbeddedStore]
+	members  []member.Info // the last list that could be read; only run uses it
 }
 
 // reading returns the records that the node read last. The status must contain records.
@@ -117,7 +118,7 @@ func (w *clusterWatch) run(ctx context.Context) {
 			}
 		}
 		if client, ok := w.store.(*etcd.Store); ok && w.embedded.Load() != nil {
-			if current := etcdEndpoints(w.cfg); !slices.Equal(current, endpoints) {
+			if current := w.endpoints(); !slices.Equal(current, endpoints) {
 				endpoints = current
 				client.SetEndpoints(endpoints)
 			}
@@ -128,10 +129,34 @@ func (w *clusterWatch) run(ctx context.Context) {
 	}
 }
 
+func (w *clusterWatch) hasMember() bool {
+	return slices.ContainsFunc(w.members, func(m member.Info) bool { return m.Name() == w.cfg.Node })
+}
+
+// endpoints returns the endpoints of the embedded etcd in order of preference. A node without a member
+// prefers one in its own zone, so that the loss of another zone interrupts none of its requests.
+func (w *clusterWatch) endpoints() []string {
+	endpoints, status := etcdEndpoints(w.cfg), w.node.Status()
+	if w.hasMember() || status.Records == nil || status.Settings.Zone == "" {
+		return endpoints
+	}
+	zoneOf := clusterstate.Zones(*status.Records)
+	for _, m := range w.members {
+		if i := slices.Index(endpoints, m.ClientURL()); i >= 0 && zoneOf[m.Node] == status.Settings.Zone {
+			endpoints = slices.Insert(slices.Delete(endpoints, i, i+1), 0, m.ClientURL())
+		}
+	}
+	return endpoints
+}
+
 func (w *clusterWatch) checkMembers(ctx context.Context) {
 	members, err := member.Members(ctx, w.cfg)
 	w.embedded.Store(embeddedStore(members, err))
-	if err == nil && w.cfg.DCS.Type != config.StoreEmbedded { // A member saves the list itself.
+	if err != nil {
+		return
+	}
+	w.members = members
+	if !w.hasMember() { // A member saves the list itself.
 		if err := member.Remember(w.cfg, members); err != nil {
 			w.logger.WarnContext(ctx, "could not save the store's member list", "error", err)
 		}

@@ -83,6 +83,9 @@ func (i Info) listens(ctx context.Context) bool {
 	return err == nil && conn.Close() == nil
 }
 
+// ClientURL returns the member's endpoint, or "" if it has never started.
+func (i Info) ClientURL() string { return i.clientURL }
+
 // Address returns the host in the member's peer URL.
 func (i Info) Address() string {
 	peer, err := url.Parse(i.URL)
@@ -114,7 +117,13 @@ func Members(ctx context.Context, cfg *config.Config) ([]Info, error) {
 func listMembers(ctx context.Context, cfg *config.Config, client *clientv3.Client) ([]Info, error) {
 	requestCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+	// A member that is cut off from the leader would hold the request until it times out. This makes
+	// it fail at once, so that the next attempt goes to another member.
+	requestCtx = clientv3.WithRequireLeader(requestCtx)
 	list, err := client.MemberList(requestCtx)
+	for errors.Is(err, rpctypes.ErrNoLeader) && timectx.Pause(requestCtx, pollInterval/10) == nil {
+		list, err = client.MemberList(requestCtx)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("could not list the members of the embedded etcd: no majority is available: %s", rpctypes.ErrorDesc(err))
 	}

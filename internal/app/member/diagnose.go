@@ -20,12 +20,16 @@ const RecoveryHint = "check that pghad is running on a majority of the nodes, an
 // Diagnose probes the members of an embedded etcd that has no majority, and describes their states
 // for the operator.
 func Diagnose(ctx context.Context, cfg *config.Config) string {
+	list, saved := readMembership(cfg)
 	cfg = Current(cfg)
 	files := cfg.DCS.TLS
 	security := transport.TLSInfo{CertFile: files.CertFile, KeyFile: files.KeyFile, TrustedCAFile: files.CAFile}
 	states, err := probeMembers(ctx, cfg, security, cfg.DCS.Embedded.Members)
 	if err != nil || len(states) == 0 || ctx.Err() != nil {
 		return RecoveryHint
+	}
+	if saved && list.Peers[cfg.Node] == "" { // This node is not a member, so it has lost no data.
+		delete(states, cfg.Node)
 	}
 	text := describeStates(states) + "; " + advise(cfg, states)
 	if err := checkDisk(cfg.DCS.Embedded.DataDir); err != nil && !states[cfg.Node].reachable {

@@ -23,6 +23,7 @@ type memberSettings struct {
 	Namespace string            `json:"namespace"`
 	Cluster   string            `json:"cluster"`
 	Node      string            `json:"node"`
+	Zone      string            `json:"zone,omitempty"`
 	Endpoints []string          `json:"endpoints"`
 	Members   map[string]string `json:"members"`
 	Listen    string            `json:"listen"`
@@ -43,7 +44,7 @@ type memberSettings struct {
 func environment(cfg *config.Config) ([]string, error) {
 	own, files := cfg.DCS.Embedded, cfg.DCS.TLS
 	text, err := json.Marshal(memberSettings{
-		Namespace: cfg.Namespace, Cluster: cfg.Cluster, Node: cfg.Node, Endpoints: cfg.DCS.Endpoints,
+		Namespace: cfg.Namespace, Cluster: cfg.Cluster, Node: cfg.Node, Zone: cfg.Zone, Endpoints: cfg.DCS.Endpoints,
 		Members: own.Members, Listen: own.Listen, DataDir: own.DataDir, StateDir: cfg.Postgres.StateDir,
 		CAFile: files.CAFile, CertFile: files.CertFile, KeyFile: files.KeyFile, ServerName: files.ServerName,
 		Request: cfg.Timing.Request, LogLevel: cfg.Log.Level, LogFormat: cfg.Log.Format,
@@ -72,7 +73,7 @@ func LoadConfig(opts config.Options) (*config.Config, error) {
 			return nil, fmt.Errorf("invalid value for %s: %w", settingsVariable, err)
 		}
 		return &config.Config{
-			Namespace: s.Namespace, Cluster: s.Cluster, Node: s.Node,
+			Namespace: s.Namespace, Cluster: s.Cluster, Node: s.Node, Zone: s.Zone,
 			DCS: config.DCS{
 				Type: config.StoreEmbedded, Endpoints: s.Endpoints,
 				Embedded: config.Embedded{Members: s.Members, Listen: s.Listen, DataDir: s.DataDir},

@@ -47,7 +47,8 @@ const (
 // If a cluster already exists, the member joins it, which requires a majority of the existing
 // members. Any entry under its name is removed, and it is added with a new ID for its new data. It
 // starts as a non-voting learner, so joining never makes a majority harder to reach.
-func bootstrapOrJoin(ctx context.Context, cfg *config.Config, settings *embed.Config, logger *slog.Logger) error {
+func bootstrapOrJoin(ctx context.Context, configured *config.Config, settings *embed.Config, logger *slog.Logger) error {
+	cfg := Current(configured)
 	if err := renameData(cfg.DCS.Embedded.DataDir, "unusable"); err != nil {
 		return err
 	}
@@ -61,7 +62,7 @@ func bootstrapOrJoin(ctx context.Context, cfg *config.Config, settings *embed.Co
 	}
 	defer listener.close()
 	logged := ""
-	for !wantsRestore(cfg) {
+	for ; !wantsRestore(cfg); cfg = Current(configured) { // A surplus member can outwait all the others.
 		if wantsRepair(cfg) {
 			settings.ClusterState = embed.ClusterStateFlagNew
 			settings.InitialCluster, settings.InitialClusterToken = onlyMember(cfg), token(cfg, rand.Text())
@@ -75,16 +76,23 @@ func bootstrapOrJoin(ctx context.Context, cfg *config.Config, settings *embed.Co
 			// A member must never start twice with the same ID and empty data.
 			return identity.forget()
 		}
+		level, interval := slog.LevelWarn, pollInterval
+		if why == roomInZone {
+			level, interval = slog.LevelInfo, zoneCheckInterval
+		}
 		if why != logged {
 			logged = why
-			logger.WarnContext(ctx, "embedded etcd member has no data and is waiting to bootstrap or join", "for", why)
+			logger.Log(ctx, level, "embedded etcd member has no data and is waiting to bootstrap or join", "for", why)
 		}
-		if err := timectx.Pause(ctx, pollInterval); err != nil {
+		if err := timectx.Pause(ctx, interval); err != nil {
 			return err
 		}
 	}
 	return errRestored
 }
+
+// roomInZone is what a surplus member waits for.
+const roomInZone = "room in its zone, which must have fewer than half of the votes; until then, this node uses the other members"
 
 // errRestored interrupts bootstrapOrJoin when a snapshot has been restored.
 var errRestored = errors.New("a snapshot was restored")
@@ -184,11 +192,15 @@ func join(ctx context.Context, cfg *config.Config, settings *embed.Config) (why 
 	if err != nil {
 		return "a majority of the members that have data; " + Diagnose(ctx, cfg)
 	}
-	if why := checkNotLost(ctx, cfg, client); why != "" {
+	requestCtx, cancel := context.WithTimeout(ctx, 2*requestTimeout)
+	defer cancel()
+	now, err := readRecords(requestCtx, cfg, client)
+	if err != nil {
+		return "the other members to respond: " + err.Error()
+	}
+	if why := checkNotLost(ctx, cfg, now); why != "" {
 		return why
 	}
-	requestCtx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
 	url := cfg.DCS.Embedded.Members[cfg.Node]
 	for _, m := range members {
 		switch {
@@ -202,6 +214,9 @@ func join(ctx context.Context, cfg *config.Config, settings *embed.Config) (why 
 				return "the other members to remove its previous membership: " + err.Error()
 			}
 		}
+	}
+	if IsSurplus(cfg, now, members) {
+		return roomInZone
 	}
 	added, err := client.MemberAddAsLearner(requestCtx, []string{url})
 	if err != nil {
@@ -306,7 +321,7 @@ func handleUnexpectedStop(ctx context.Context, cfg *config.Config, id uint64, ca
 	if err := renameData(cfg.DCS.Embedded.DataDir, "removed"); err != nil {
 		return err
 	}
-	return errors.New("embedded etcd member was removed from the cluster; its data was renamed to member.removed, and it will rejoin")
+	return errors.New("embedded etcd member was removed from the cluster; its data was renamed to member.removed, and it will rejoin unless its zone has enough members")
 }
 
 // hasData reports whether dir contains etcd WAL files.

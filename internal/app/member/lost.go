@@ -18,6 +18,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver"
 
@@ -182,9 +183,13 @@ func readRecords(ctx context.Context, cfg *config.Config, client *clientv3.Clien
 	}
 	var kvs []dcs.KV
 	for _, kv := range response.Kvs {
-		kvs = append(kvs, dcs.KV{Key: string(kv.Key), Value: kv.Value, Revision: dcs.Revision(kv.ModRevision), Created: dcs.Revision(kv.CreateRevision)}) //nolint:gosec // revisions are positive
+		kvs = append(kvs, toKV(kv))
 	}
 	return record.Parse(keys, kvs), nil
+}
+
+func toKV(kv *mvccpb.KeyValue) dcs.KV {
+	return dcs.KV{Key: string(kv.Key), Value: kv.Value, Revision: dcs.Revision(kv.ModRevision), Created: dcs.Revision(kv.CreateRevision)} //nolint:gosec // revisions are positive
 }
 
 // peerTLS describes the TLS configuration of another member.
@@ -254,13 +259,7 @@ const lostRetryInterval = 5 * time.Second
 // checkNotLost returns what the member is waiting for if its node was declared lost and cannot
 // rejoin the cluster. The operator will shut down or reset such hosts, so the majority of the
 // repaired store must not depend on them.
-func checkNotLost(ctx context.Context, cfg *config.Config, client *clientv3.Client) (why string) {
-	requestCtx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	now, err := readRecords(requestCtx, cfg, client)
-	if err != nil {
-		return "the other members to respond: " + err.Error()
-	}
+func checkNotLost(ctx context.Context, cfg *config.Config, now record.Cluster) (why string) {
 	state := NodeState(cfg)
 	if err := safeguard.JudgeNode(cfg.Node, state, safeguard.Remembered(state), now); errors.Is(err, safeguard.ErrLost) {
 		_ = timectx.Pause(ctx, lostRetryInterval) // The caller notices a cancellation.

@@ -75,7 +75,7 @@ func start(ctx context.Context, cfg *config.Config, settings *embed.Config, logg
 		}
 		there, err := hasData(cfg.DCS.Embedded.DataDir)
 		if err == nil && !there {
-			err = bootstrapOrJoin(ctx, Current(cfg), settings, logger)
+			err = bootstrapOrJoin(ctx, cfg, settings, logger)
 		}
 		if errors.Is(err, errRestored) {
 			continue
@@ -109,6 +109,7 @@ func serve(ctx context.Context, cfg *config.Config, server *embed.Etcd, logger *
 	go promote(background, server.Server, logger)
 	go followMembership(background, cfg, server.Server, logger)
 	go moveLeaderOffPrimary(background, cfg, server.Server, logger)
+	go removeSurplusMembers(background, cfg, server.Server, logger)
 	repair := make(chan struct{})
 	go awaitRepair(background, cfg, server.Server, repair)
 	select {
