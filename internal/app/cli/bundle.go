@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/setup"
 )
 
@@ -35,7 +36,11 @@ func (f *bundleFlags) open() (setup.Place, *setup.Issuer, error) {
 }
 
 func (a *app) bundle() *cobra.Command {
-	var flags bundleFlags
+	var (
+		flags   bundleFlags
+		witness bool
+		zone    string
+	)
 	cmd := &cobra.Command{
 		Use:   "bundle NODE[=ADDRESS]",
 		Short: "Create a join bundle to add, replace or move a node, or renew its certificate",
@@ -47,21 +52,38 @@ For a new node, or to change a node's address, also specify the address. With em
 etcd, each node that has an IP address runs a member, up to seven. The command refuses
 a new member or address if too many members are down.
 
+A node keeps its zone, and a witness remains a witness, unless you specify --zone or
+--witness. A new witness is refused until every database server is running a version
+of pghad that supports witnesses.
+
 Run the command on the host that has the CA key in /etc/pghad/authority. If that host
 is lost, see pghad rotate ca.`,
-		Example: "  sudo pghad bundle n4=10.0.0.14     # add a node, or change its address\n  sudo pghad bundle n2               # renew the certificate of n2, or replace its host",
-		Args:    oneArgument("the node, such as n2, or n4=10.0.0.14 for a new node"),
+		Example: "  sudo pghad bundle n4=10.0.0.14     # add a node, or change its address\n  sudo pghad bundle n2               # renew the certificate of n2, or replace its host\n" +
+			"  sudo pghad bundle w=10.2.0.11 --witness --zone third",
+		Args: oneArgument("the node, such as n2, or n4=10.0.0.14 for a new node"),
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		a.begun = true
 		name, address, _ := strings.Cut(args[0], "=")
-		return a.runBundle(cmd.Context(), flags, setup.Node{Name: name, Address: address})
+		var topology topologyFlags
+		if cmd.Flags().Changed("witness") {
+			topology.witness = &witness
+		}
+		if cmd.Flags().Changed("zone") {
+			if err := record.ValidName("zone", zone); err != nil {
+				return &usageError{fmt.Errorf("invalid --zone: %w", err)}
+			}
+			topology.zone = zone
+		}
+		return a.runBundle(cmd.Context(), flags, topology, setup.Node{Name: name, Address: address})
 	}
 	flags.add(cmd)
+	cmd.Flags().BoolVar(&witness, "witness", false, "make the new node a witness, which stores only WAL and never becomes the primary")
+	cmd.Flags().StringVar(&zone, "zone", "", "`ZONE` of the node, such as its data center; also changes the zone of an existing node")
 	return cmd
 }
 
-func (a *app) runBundle(ctx context.Context, flags bundleFlags, node setup.Node) error {
+func (a *app) runBundle(ctx context.Context, flags bundleFlags, topology topologyFlags, node setup.Node) error {
 	place, issuer, err := flags.open()
 	if err != nil {
 		return err
@@ -71,6 +93,11 @@ func (a *app) runBundle(ctx context.Context, flags bundleFlags, node setup.Node)
 		if node, err = issuer.Cluster.Known(node.Name); err != nil {
 			return setupError(fmt.Errorf("%w; specify NODE=ADDRESS to add a new node", err))
 		}
+	}
+	records, readErr := a.nodeRecords(ctx, place)
+	layout, err := topology.apply(&issuer.Cluster, node.Name, records, readErr)
+	if err != nil {
+		return err
 	}
 	if err := issuer.Cluster.Add(node); err != nil {
 		return setupError(err)
@@ -82,6 +109,7 @@ func (a *app) runBundle(ctx context.Context, flags bundleFlags, node setup.Node)
 	if err != nil {
 		return setupError(err)
 	}
+	bundles[0].SetsZone = topology.zone != ""
 	paths, undo, err := a.writeBundles(flags.dir, bundles)
 	if err != nil {
 		return err
@@ -90,6 +118,7 @@ func (a *app) runBundle(ctx context.Context, flags bundleFlags, node setup.Node)
 		undo()
 		return setupError(err)
 	}
+	a.warnAboutZones(issuer.Cluster, layout)
 	return a.print(paths[0] + " was created. It contains a private key, so this command installs it and then deletes it:\n" + joinCommands([]setup.Node{node}, paths, issuer.Node()))
 }
 

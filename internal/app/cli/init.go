@@ -26,7 +26,7 @@ type placeFlags struct{ file, dataDir, binDir string }
 
 func (f *placeFlags) add(cmd *cobra.Command) {
 	cmd.Flags().StringVarP(&f.file, "config", "c", setup.DefaultFile, "configuration `FILE` to create; certificates and passwords go in a directory next to it, such as /etc/pghad")
-	cmd.Flags().StringVar(&f.dataDir, "data-dir", "", "PostgreSQL data `DIRECTORY`; defaults to a directory named after the cluster in the home of the postgres user")
+	cmd.Flags().StringVar(&f.dataDir, "data-dir", "", "PostgreSQL data `DIRECTORY`; defaults to a directory named after the cluster in the home of the postgres user; a witness keeps its WAL and state there")
 	cmd.Flags().StringVar(&f.binDir, "bin-dir", "", "`DIRECTORY` of the PostgreSQL binaries, if pghad should not search for them")
 }
 
@@ -45,7 +45,7 @@ func (f *placeFlags) place() (setup.Place, error) {
 type initFlags struct {
 	placeFlags
 	cluster, store, database, bundles string
-	nodes, clients                    []string
+	nodes, witnesses, zones, clients  []string
 	storeUser                         string
 	storeFiles                        map[string]*string // source path by destination file name
 }
@@ -64,12 +64,18 @@ it contains the node's private key and the cluster's passwords.
 The cluster is created with one application database and a role that owns it.
 pghad dsn prints the connection string.
 
+With only two database servers, add a small third host with --witness. It stores only
+WAL and needs no PostgreSQL. With --zones, every commit is stored in two zones, and a
+cluster in three zones survives the loss of any one.
+
 init prompts for any required value that is not given as a flag. It never overwrites
 a file. The CA key is stored in /etc/pghad/authority, readable only by root.
 pghad bundle needs it to add nodes and renew certificates; running nodes do not.
 To start over after a mistake, run pghad reset.`,
-		Example: "  sudo pghad init --cluster orders --nodes n1=10.0.0.11,n2=10.0.0.12,n3=10.0.0.13",
-		Args:    cobra.NoArgs,
+		Example: "  sudo pghad init --cluster orders --nodes n1=10.0.0.11,n2=10.0.0.12,n3=10.0.0.13\n" +
+			"  sudo pghad init --cluster orders --nodes db1=10.0.0.11,db2=10.1.0.11 --witness w=10.2.0.11 \\\n" +
+			"      --zones db1=east,db2=west,w=third",
+		Args: cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
 			return a.runInit(cmd.Context(), flags)
 		}),
@@ -78,6 +84,8 @@ To start over after a mistake, run pghad reset.`,
 	set := cmd.Flags()
 	set.StringVar(&flags.cluster, "cluster", "", "cluster `NAME`")
 	set.StringSliceVar(&flags.nodes, "nodes", nil, "`NODES` and their addresses, including this host, such as n1=10.0.0.11,n2=10.0.0.12,n3=10.0.0.13")
+	set.StringSliceVar(&flags.witnesses, "witness", nil, "additional `NODE` that stores only WAL and never becomes the primary, such as w=10.0.0.13")
+	set.StringSliceVar(&flags.zones, "zones", nil, "`ZONES` of all nodes, such as n1=east,n2=west,w=third")
 	set.StringVar(&flags.store, "store", "", "`STORE` for the cluster state: embedded (etcd run by the nodes), http://HOST:2379 (etcd), zookeeper://HOST:2181, consul, s3://BUCKET or dynamodb://TABLE (default embedded)")
 	set.StringVar(&flags.database, "database", "", "`NAME` of the initial database and its owner; defaults to the cluster name, or app if that name is reserved")
 	set.StringSliceVar(&flags.clients, "clients", nil, "`NETWORKS` that applications connect from, such as 10.0.0.0/24; defaults to each node's own networks")
@@ -149,6 +157,12 @@ func (a *app) plan(ctx context.Context, flags initFlags) (cluster setup.Cluster,
 		return cluster, &usageError{err}
 	}
 	cluster.Store.Username = flags.storeUser
+	if err := cluster.AddWitnesses(flags.witnesses); err != nil {
+		return cluster, &usageError{err}
+	}
+	if err := cluster.AssignZones(flags.zones); err != nil {
+		return cluster, &usageError{err}
+	}
 	return cluster, nil
 }
 
@@ -165,6 +179,9 @@ func (a *app) runInit(ctx context.Context, flags initFlags) error {
 		if files[name], err = setup.ReadStoreFile(name, *path); err != nil {
 			return setupError(err)
 		}
+	}
+	if _, err := cluster.Self(); err != nil { // On the witness's host, flags.place would ask for PostgreSQL.
+		return setupError(err)
 	}
 	place, err := flags.place()
 	if err != nil {
@@ -186,6 +203,7 @@ func (a *app) runInit(ctx context.Context, flags initFlags) error {
 		return err
 	}
 	a.sayf("configured node %s of cluster %s in %s; certificates and passwords are in %s", self.Name, cluster.Name, place.File, place.Dir())
+	a.warnAboutZones(cluster, cluster.Layout())
 	if err := a.startNode(ctx, place); err != nil {
 		return err
 	}

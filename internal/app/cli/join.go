@@ -29,6 +29,7 @@ func (a *app) join() *cobra.Command {
 		Short: "Add this host to a cluster, using a join bundle from pghad init or pghad bundle",
 		Long: `join writes the node's configuration, certificates and passwords, checks that the node
 can run, starts it, and enables it at boot. The node clones its data automatically.
+A witness needs no PostgreSQL; join creates the user postgres if it does not exist.
 
 On a node that is already set up, join installs the certificates and passwords that
 are newer than the node's own, and waits until pghad has loaded them. It also adds the
@@ -53,6 +54,11 @@ func (a *app) runJoin(ctx context.Context, flags placeFlags, path string, timeou
 	bundle, err := a.readBundle(path)
 	if err != nil {
 		return &outcomeError{code: ExitUsage, err: err}
+	}
+	if created, err := bundle.CreateOwner(ctx); err != nil {
+		return setupError(err)
+	} else if created {
+		a.sayf("created the system user postgres, which runs the witness")
 	}
 	place, err := flags.place()
 	if err != nil {
@@ -116,7 +122,9 @@ func (a *app) reportUpdate(place setup.Place, bundle setup.Bundle, done setup.Jo
 			a.sayf(line.format, strings.Join(line.names, ", "), line.where)
 		}
 	}
-	if len(done.Installed)+len(done.Added) == 0 {
+	if done.Zone != "" {
+		a.sayf("set zone to %s in %s", done.Zone, place.File)
+	} else if len(done.Installed)+len(done.Added) == 0 {
 		a.sayf("node %s of cluster %s is already set up, and the bundle contains nothing newer; nothing was changed", bundle.Node, bundle.Cluster.Name)
 	}
 }

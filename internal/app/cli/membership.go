@@ -68,7 +68,7 @@ func (a *app) moveNode(ctx context.Context, place setup.Place, bundle setup.Bund
 }
 
 // checkJoined returns an error unless the node is registered at its configured address, and its
-// member of the embedded etcd, if it has one, votes. The node may still be cloning its data.
+// member of the embedded etcd, if it needs one, votes. The node may still be cloning its data.
 func checkJoined(ctx context.Context, cfg *config.Config, records record.Cluster) error {
 	own, _ := records.Member(cfg.Node)
 	if host, _, err := own.Address(); err != nil || cfg.Postgres.ConnectAddress != "" && host != cfg.Postgres.ConnectAddress {
@@ -81,7 +81,7 @@ func checkJoined(ctx context.Context, cfg *config.Config, records record.Cluster
 	if err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(members, func(m member.Info) bool {
+	if !member.IsSurplus(cfg, records, members) && !slices.ContainsFunc(members, func(m member.Info) bool {
 		return m.Node == cfg.Node && m.URL == cfg.DCS.Embedded.Members[cfg.Node] && m.Votes() && m.Responds()
 	}) {
 		return errors.New("this node is not a voting member of the embedded etcd yet; see pghad store members")

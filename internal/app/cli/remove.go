@@ -34,6 +34,8 @@ type removed struct {
 	Removed bool   `json:"removed"`
 	// Pending is true if the node stays in the quorum until another replica is streaming.
 	Pending bool `json:"pending,omitempty"`
+
+	onWitness bool // a witness acknowledges the commits while the removal is pending
 }
 
 func (a *app) remove() *cobra.Command {
@@ -47,7 +49,8 @@ timing.removal_delay. The other nodes drop their replication slots for it, which
 releases the WAL retained for it. The primary changes the quorum safely, so a commit
 never has fewer copies than the replication mode guarantees. With strict, if no
 replica is running, the node stays in the quorum until one is streaming. The command
-reports that and does not wait.
+reports that and does not wait. The last replica next to a witness stays too. Commits
+then continue without a second copy, so the command exits with status 3.
 
 With embedded etcd, the node's etcd member is removed too. No file needs to be edited.
 
@@ -122,6 +125,7 @@ func (a *app) runRemove(ctx context.Context, flags removeFlags, node string) err
 		records, err = c.records(ctx)
 	}
 	result := removed{Node: node, Pending: clusterstate.RemovalNeedsReplica(records, node)}
+	result.onWitness = result.Pending && records.Quorum.Value.HasWitness() && len(records.Members) > 1 && !clusterstate.IsWitness(records, node)
 	if err == nil && !result.Pending {
 		err = a.awaitRemoval(ctx, c, o, node, flags.timeout)
 	}
@@ -163,6 +167,14 @@ func (a *app) finishRemoval(ctx context.Context, c *client, result removed, embe
 	}
 	result.Removed = true
 	switch {
+	case result.onWitness:
+		if c.json {
+			if err := a.printJSON(result); err != nil {
+				return err
+			}
+		}
+		return &outcomeError{code: ExitFailed, err: fmt.Errorf("the removal is pending: %s stays in the quorum until another replica is streaming, because a witness cannot replace the primary; "+
+			"until then, commits have only one copy and failover is not possible, so add a database server with pghad bundle", node)}
 	case c.json:
 		return a.printJSON(result)
 	case result.Pending:

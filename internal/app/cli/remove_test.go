@@ -74,3 +74,19 @@ func TestRemoveWithItsMember(t *testing.T) {
 	require.NotContains(t, got.out, "etcd3")
 	require.Equal(t, result{0, "embedded etcd has no member for etcd3\n", ""}, pghad(t.Context(), "store", "remove", "--yes", "etcd3", "-c", file))
 }
+
+// TestRemoveNextToAWitness verifies that the removal of the last replica stays pending and is not
+// reported as a success.
+func TestRemoveNextToAWitness(t *testing.T) {
+	t.Parallel()
+	s := newFakeCluster(t, testbed.StartEtcd(t), "orders")
+	members := []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}, {Node: "c", Incarnation: quorum.WitnessIncarnation("1")}}
+	s.put(map[string]any{
+		s.keys.Quorum():    record.Quorum{Version: 12}.Next("r", quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0], Members: members[1:], K: 1}),
+		s.keys.Member("c"): record.Member{Format: 1, Incarnation: members[2].Incarnation, Witness: true},
+		s.keys.Member("b"): nil, s.keys.Alive("b"): nil,
+	})
+	got := s.run(t.Context(), "remove", "--yes", "b", "-o", "json")
+	require.Equal(t, 3, got.code, got.err)
+	require.JSONEq(t, `{"node": "b", "removed": true, "pending": true}`, got.out)
+}

@@ -48,7 +48,7 @@ func (a *app) runReset(ctx context.Context, file string, yes bool) error {
 	if err != nil {
 		return err
 	}
-	if cfg.Postgres.DataDir == "" {
+	if cfg.Postgres.DataDir == "" && cfg.Witness.Dir == "" {
 		return cfg.Problem("postgres.data_dir", "is not set; specify the configuration file of a node")
 	}
 	paths := strings.Join(place.Paths(cfg), ", ")

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/clusterstate"
 )
 
 func (a *app) rotate() *cobra.Command {
@@ -95,7 +96,7 @@ func (a *app) rotation(cmd *cobra.Command, create func(context.Context, *setup.I
 			return err
 		}
 		refreshMembers(cmd.Context(), place, &issuer.Cluster)
-		a.addRunningNodes(cmd.Context(), place, &issuer.Cluster)
+		a.addRecordedNodes(cmd.Context(), place, &issuer.Cluster)
 		if err := checkBundlePaths(flags.dir, issuer.Cluster.Nodes); err != nil {
 			return err
 		}
@@ -116,24 +117,23 @@ func (a *app) rotation(cmd *cobra.Command, create func(context.Context, *setup.I
 	return cmd
 }
 
-// addRunningNodes adds the nodes in the store to a cluster description that lacks them.
-func (a *app) addRunningNodes(ctx context.Context, place setup.Place, cluster *setup.Cluster) {
-	const warning = "warning: could not read the list of nodes from the store, so a node may get no bundle: %v"
-	c, err := a.open(ctx, clientFlags{file: place.File, output: "table"})
+// addRecordedNodes adds the nodes in the store to a cluster description that lacks them.
+func (a *app) addRecordedNodes(ctx context.Context, place setup.Place, cluster *setup.Cluster) {
+	records, err := a.nodeRecords(ctx, place)
 	if err != nil {
-		a.sayf(warning, err)
+		a.sayf("warning: could not read the list of nodes from the store, so a node may get no bundle: %v", err)
 		return
 	}
-	defer c.close()
-	records, err := c.records(ctx)
-	if err != nil {
-		a.sayf(warning, err)
-		return
-	}
-	for _, member := range records.Members {
-		host, _, err := member.Value.Address()
-		if _, unknown := cluster.Find(member.Name); err == nil && unknown != nil {
-			cluster.Nodes = append(cluster.Nodes, setup.Node{Name: member.Name, Address: host})
+	cluster.Learn(records)
+	for _, name := range clusterstate.Nodes(records) {
+		if _, err := cluster.Find(name); err == nil {
+			continue
+		}
+		member, _ := records.Member(name)
+		if host, _, err := member.Address(); err == nil {
+			cluster.Nodes = append(cluster.Nodes, setup.Node{Name: name, Address: host})
+		} else if node, err := cluster.Known(name); err == nil { // It is down and has no store member.
+			cluster.Nodes = append(cluster.Nodes, node)
 		}
 	}
 }

@@ -157,6 +157,9 @@ on one surviving node, while pghad is running there. That member restarts as a
 single-member etcd, and the other running nodes rejoin it automatically. If no running
 node has etcd data, the new store is empty. PostgreSQL's data is not affected.
 
+A witness cannot recover the cluster alone, so the command refuses to run on one unless
+a database server is running too.
+
 The nodes that are not running are declared lost. Then continue with these steps:
 
   1. If the cluster has no leader, run pghad failover with --allow-data-loss.
@@ -188,6 +191,10 @@ and pghad join.`,
 			defer cancel()
 			if err := member.NeedsRepair(ctx, cfg); err != nil {
 				return &outcomeError{code: ExitRefused, err: err}
+			}
+			if cfg.Witness.Enabled && !daemon.DatabaseServerResponds(ctx, cfg) {
+				return &outcomeError{code: ExitRefused, err: errors.New("this node is a witness, and no database server is running; a witness has no data files to recover the cluster from; " +
+					`start pghad on a database server and run this command there; if all of them are permanently lost, see "Only the witness survives" in docs/store.md`)}
 			}
 			keeps, err := member.RepairKeepsData(ctx, cfg)
 			if err != nil {

@@ -42,7 +42,7 @@ func witnessKeys() []Key {
 var notOnWitness = regexp.MustCompile(`^(bootstrap|bootstrap_from|existing\..*|guard\.watchdog|tags\.(clonefrom|replicatefrom)|postgres\.(data_dir|commands\.start))$`)
 
 // serverOnlyKeys matches the shared keys that have no effect on a witness.
-var serverOnlyKeys = regexp.MustCompile(`^((initdb|backup|callbacks|pooler)\..*|postgres\.(parameters|hba|ident|slots|clone_command|archive\..*|rejoin\..*))$`)
+var serverOnlyKeys = regexp.MustCompile(`^((backup|callbacks|pooler)\..*|postgres\.(parameters|hba|ident|slots|clone_command|archive\..*|rejoin\..*))$`)
 
 // AppliesToWitness reports whether a witness has any use for the setting.
 func (s Setting) AppliesToWitness() bool { return !serverOnlyKeys.MatchString(s.Key) }

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -294,4 +296,31 @@ func (w *lostWatch) stopServer(ctx context.Context, at address) error {
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
 	return errors.Join(controller.Stop(ctx, pg.StopImmediate), controller.Close())
+}
+
+// DatabaseServerResponds reports whether PostgreSQL or an etcd member accepts connections on another
+// node. It uses the saved addresses, because a surplus node is not among the store's members.
+func DatabaseServerResponds(ctx context.Context, cfg *config.Config) bool {
+	own, err := url.Parse(cfg.DCS.Embedded.Members[cfg.Node])
+	if err != nil {
+		return false // already validated
+	}
+	for node, running := range member.Probe(ctx, cfg) {
+		if running && node != cfg.Node {
+			return true
+		}
+	}
+	for node, address := range SavedAddresses(cfg) {
+		server, err := url.Parse(address)
+		if err != nil || server.Host == "" || node == cfg.Node {
+			continue
+		}
+		for _, port := range []string{server.Port(), own.Port()} {
+			at := net.JoinHostPort(server.Hostname(), port)
+			if conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", at); err == nil && conn.Close() == nil && at != own.Host {
+				return true
+			}
+		}
+	}
+	return false
 }

@@ -28,7 +28,11 @@ import (
 
 // checkHost runs the checks of the local host. It writes nothing.
 func checkHost(cfg *config.Config) error {
-	for _, check := range []func(*config.Config) error{checkDataDir, checkStateDir, checkLog, checkGuard, checkExisting, checkCommands} {
+	checks := []func(*config.Config) error{checkDataDir, checkStateDir, checkLog, checkGuard, checkExisting, checkCommands}
+	if cfg.Witness.Enabled {
+		checks = []func(*config.Config) error{checkStateDir, checkWitnessDir}
+	}
+	for _, check := range checks {
 		if err := check(cfg); err != nil {
 			return err
 		}
@@ -182,8 +186,18 @@ func checkDataDir(cfg *config.Config) error {
 }
 
 func checkStateDir(cfg *config.Config) error {
-	const key = "postgres.state_dir"
-	dir := cfg.Postgres.StateDir
+	return checkWritable(cfg, "postgres.state_dir", cfg.Postgres.StateDir)
+}
+
+func checkWitnessDir(cfg *config.Config) error {
+	if filepath.Dir(cfg.Witness.Dir) == cfg.Postgres.StateDir { // which may not exist yet
+		return nil
+	}
+	return checkWritable(cfg, "witness.dir", cfg.Witness.Dir)
+}
+
+// checkWritable verifies that a directory is writable or can be created.
+func checkWritable(cfg *config.Config, key, dir string) error {
 	exists, err := checkDirectory(cfg, key, dir)
 	if err != nil {
 		return err
@@ -249,6 +263,9 @@ func checkLog(cfg *config.Config) error {
 
 // serverRunning reports whether a server is running in the node's data directory.
 func serverRunning(cfg *config.Config) (bool, error) {
+	if cfg.Witness.Enabled {
+		return false, nil
+	}
 	pid, err := pgctl.Running(cfg.Postgres.DataDir)
 	if err != nil {
 		return false, cfg.Problem("postgres.data_dir", err.Error())
@@ -271,6 +288,9 @@ func checkCluster(ctx context.Context, cfg *config.Config, store dcs.Store) (sto
 	}
 	if err != nil {
 		return err.Error(), nil // The node retries.
+	}
+	if cfg.Witness.Enabled {
+		return "", nil // The node compares the identifier of its WAL.
 	}
 	recorded := strings.TrimSpace(string(kv.Value))
 	local, err := systemID(cfg.Postgres.DataDir)

@@ -28,6 +28,9 @@ const maxSettings = 2000
 const (
 	formatComplete = 1 // everything that a new node needs
 	formatUpdate   = 2 // some files for an existing node
+	// formatTopology is formatComplete for a node with a zone, or for a cluster with a witness. Earlier
+	// versions must reject it, because they would ignore the zone and set up a witness as a replica.
+	formatTopology = 3
 )
 
 // Bundle is a join bundle. It contains secrets. Fields may be added but never renamed or removed.
@@ -46,6 +49,8 @@ type Bundle struct {
 	PrivateConfig bool `json:"private_config,omitempty"`
 	// Initial is true if the bundle was created together with the cluster.
 	Initial bool `json:"initial,omitempty"`
+	// SetsZone is true if the node's zone in Cluster replaces the one in its configuration file.
+	SetsZone bool `json:"sets_zone,omitempty"`
 }
 
 // Encode returns the content of the bundle's file.
@@ -108,7 +113,7 @@ func ReadBundle(in io.Reader) (Bundle, error) {
 	if err := json.Unmarshal(bytes.TrimPrefix(data, []byte("\ufeff")), &b); err != nil || b.Format == 0 {
 		return b, errors.New("is not a join bundle, or is incomplete; copy it again, or create one with pghad bundle")
 	}
-	if b.Format != formatComplete && b.Format != formatUpdate {
+	if b.Format < formatComplete || b.Format > formatTopology {
 		return b, fmt.Errorf("has unsupported format %d; install the version of pghad that created it", b.Format)
 	}
 	if err := b.check(); err != nil {
@@ -128,6 +133,11 @@ func (b Bundle) check() error {
 	}
 	for _, name := range append([]string{b.Node}, b.Cluster.Store.Members...) {
 		if _, err := b.Cluster.Find(name); err != nil {
+			return err
+		}
+	}
+	if zone := b.Cluster.Zones[b.Node]; zone != "" {
+		if err := record.ValidName("zone", zone); err != nil {
 			return err
 		}
 	}
@@ -152,7 +162,7 @@ func (b Bundle) checkFiles() error {
 		}
 	}
 	for _, name := range []string{caFile, certFile, keyFile, replicationPassword, apiPassword} {
-		if b.Format == formatComplete && b.Files[name] == "" {
+		if b.Format != formatUpdate && b.Files[name] == "" {
 			return fmt.Errorf("%s is missing", name)
 		}
 	}

@@ -225,7 +225,7 @@ func TestReplaceLostCA(t *testing.T) {
 	trusts := func(verifier, presenter string) bool {
 		own := contents(t, places[presenter])
 		files := map[string]string{caFile: contents(t, places[verifier])["pghad/ca.crt"].text, certFile: own["pghad/node.crt"].text, keyFile: own["pghad/node.key"].text}
-		return Bundle{Files: files}.checkFiles() == nil
+		return Bundle{Format: formatUpdate, Files: files}.checkFiles() == nil
 	}
 	round := func(bundles []Bundle, err error) {
 		require.NoError(t, err)
@@ -266,7 +266,7 @@ func TestBundlesAreChecked(t *testing.T) {
 	t.Parallel()
 	good, foreign := bundleFor(t, first(t), Node{Name: "n2"}), bundleFor(t, first(t), Node{Name: "n2"})
 	for want, change := range map[string]func(*Bundle){
-		"has unsupported format":  func(b *Bundle) { b.Format = 3 },
+		"has unsupported format":  func(b *Bundle) { b.Format = 4 },
 		"unexpected file":         func(b *Bundle) { b.Files["../../cron.d/x"] = "x" },
 		"api-password is missing": func(b *Bundle) { delete(b.Files, apiPassword) },
 		`has no node "x"`:         func(b *Bundle) { b.Node = "x" },

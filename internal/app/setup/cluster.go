@@ -26,6 +26,9 @@ type Cluster struct {
 	Clients []string `json:"clients"`
 	// Former lists the nodes that have left the embedded etcd or have not joined it yet.
 	Former []Node `json:"former,omitempty"`
+	// Witnesses and Zones refer to current and former nodes by name.
+	Witnesses []string          `json:"witnesses,omitempty"`
+	Zones     map[string]string `json:"zones,omitempty"`
 }
 
 // Node is a node's name and the address at which other nodes and clients reach it.
@@ -53,26 +56,32 @@ const (
 )
 
 // ParseNodes parses a list such as "n1=10.0.0.11,n2=10.0.0.12".
-func ParseNodes(text string) ([]Node, error) {
-	var nodes []Node
+func ParseNodes(text string) (nodes []Node, err error) {
 	for item := range strings.SplitSeq(text, ",") {
-		name, address, _ := strings.Cut(strings.TrimSpace(item), "=")
-		node := Node{strings.TrimSpace(name), strings.TrimSpace(address)}
-		if err := node.check(); err != nil {
+		if nodes, err = appendNode(nodes, item); err != nil {
 			return nil, err
-		}
-		for _, other := range nodes {
-			if other.Name == node.Name || other.Address == node.Address {
-				return nil, fmt.Errorf("nodes %s=%s and %s=%s conflict: each node needs a unique name and address", other.Name, other.Address, node.Name, node.Address)
-			}
-		}
-		nodes = append(nodes, node)
-		if first := nodes[0]; first.loopback() != node.loopback() {
-			return nil, fmt.Errorf("nodes %s=%s and %s=%s cannot reach each other, because only one of them has a loopback address; specify addresses that all hosts can reach",
-				first.Name, first.Address, node.Name, node.Address)
 		}
 	}
 	return nodes, nil
+}
+
+// appendNode parses NAME=ADDRESS, and appends the node unless it conflicts with the others.
+func appendNode(nodes []Node, item string) ([]Node, error) {
+	name, address, _ := strings.Cut(item, "=")
+	node := Node{strings.TrimSpace(name), strings.TrimSpace(address)}
+	if err := node.check(); err != nil {
+		return nil, err
+	}
+	for _, other := range nodes {
+		if other.Name == node.Name || other.Address == node.Address {
+			return nil, fmt.Errorf("nodes %s=%s and %s=%s conflict: each node needs a unique name and address", other.Name, other.Address, node.Name, node.Address)
+		}
+		if other.loopback() != node.loopback() {
+			return nil, fmt.Errorf("nodes %s=%s and %s=%s cannot reach each other, because only one of them has a loopback address; specify addresses that all hosts can reach",
+				other.Name, other.Address, node.Name, node.Address)
+		}
+	}
+	return append(nodes, node), nil
 }
 
 func (n Node) loopback() bool {
@@ -150,14 +159,18 @@ func (c *Cluster) complete(first Node) error {
 		return nil
 	}
 	if len(c.Nodes) == 2 {
-		return errors.New("the embedded etcd needs three or five nodes, because with two it cannot survive the loss of either; add a node, or use an external store")
+		return errors.New("the embedded etcd needs three or five nodes, because with two it cannot survive the loss of either; " +
+			"add a small third host with --witness NAME=ADDRESS, add a database server, or use an external store")
 	}
 	members := slices.DeleteFunc(slices.Clone(c.Nodes), func(n Node) bool { return n == first })
 	members = slices.Insert(members, 0, first)
-	for i, node := range members {
-		if i < 3 && net.ParseIP(node.Address) == nil {
+	for _, node := range members[:min(3, len(members))] {
+		if net.ParseIP(node.Address) == nil {
 			return fmt.Errorf("node %s: the embedded etcd needs an IP address to listen on, but %s is a host name; specify the IP address", node.Name, node.Address)
 		}
+	}
+	c.spreadOverZones(members)
+	for _, node := range members {
 		c.enroll(node)
 	}
 	return nil
@@ -182,14 +195,18 @@ func (c *Cluster) Find(name string) (Node, error) {
 	return Node{}, fmt.Errorf("cluster %s has no node %q; its nodes are %s", c.Name, name, strings.Join(names, ", "))
 }
 
-// self returns the first node whose address belongs to this host.
-func (c *Cluster) self() (Node, error) {
+// Self returns the node that creates the cluster: the first whose address belongs to this host.
+func (c *Cluster) Self() (Node, error) {
 	var all []string
 	for _, node := range c.Nodes {
-		if isLocal(node.Address) {
+		switch {
+		case !isLocal(node.Address):
+			all = append(all, node.Address)
+		case c.IsWitness(node.Name):
+			return Node{}, fmt.Errorf("this host is the witness %s, which cannot create a cluster; run init on a database server, such as %s, and then pghad join here", node.Name, c.Nodes[0].Name)
+		default:
 			return node, nil
 		}
-		all = append(all, node.Address)
 	}
 	return Node{}, fmt.Errorf("this host has none of the addresses %s; run init on one of the nodes", strings.Join(all, ", "))
 }

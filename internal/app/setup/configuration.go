@@ -17,6 +17,14 @@ var configuration = template.Must(template.New("").Funcs(template.FuncMap{"q": q
 # Use "pghad edit-config" for cluster-wide settings, such as PostgreSQL parameters.
 cluster: {{q .Cluster.Name}}
 node: {{q .Node.Name}}
+{{- with index .Cluster.Zones .Node.Name}}
+zone: {{q .}}
+{{- end}}
+{{- if .Witness}}
+
+witness:
+  enabled: true # this node stores only WAL and runs no PostgreSQL server
+{{- end}}
 {{- if .Bootstrap}}
 bootstrap: true # this node creates the cluster and the application database
 {{- end}}
@@ -59,6 +67,9 @@ dcs:
 {{- end}}
 
 postgres:
+{{- if .Witness}}
+  state_dir: {{q .StateDir}}
+{{- else}}
   data_dir: {{q .DataDir}}
 {{- if .BinDir}}
   bin_dir: {{q .BinDir}}
@@ -66,10 +77,11 @@ postgres:
 {{- if .SocketDir}}
   socket_dir: {{.SocketDir}}
 {{- end}}
+{{- end}}
   connect_address: {{q .Node.Address}}
 {{- if .ListenOnAll}}
   listen: '*'
-{{- else if not .Loopback}}
+{{- else if not (or .Loopback .Witness)}}
   listen: [{{q .Node.Address}}, 127.0.0.1] # pg_cron and other local clients connect to localhost
 {{- end}}
   parameters:
@@ -82,7 +94,7 @@ postgres:
     sslrootcert: {{q (.File "ca.crt")}}
     sslcert: {{q (.File "node.crt")}}
     sslkey: {{q (.File "node.key")}}
-{{- if not (.Sets "postgres.hba")}}
+{{- if not (or .Witness (.Sets "postgres.hba"))}}
   hba:
     - hostssl all postgres all cert # lets "pghad psql" on other nodes connect with the node certificate
 {{- range .Cluster.Clients}}
@@ -122,6 +134,12 @@ func (p templateData) Has(name string) bool { return p.files[name] != "" }
 
 // DataDir returns PostgreSQL's data directory.
 func (p templateData) DataDir() string { return p.place.dataDir(p.Cluster.Name) }
+
+// Witness reports whether the node is a witness.
+func (p templateData) Witness() bool { return p.Cluster.IsWitness(p.Node.Name) }
+
+// StateDir returns the state directory of a witness.
+func (p templateData) StateDir() string { return p.place.witnessDir(p.Cluster.Name) }
 
 // BinDir returns the directory of PostgreSQL's binaries, or an empty string to search for them.
 func (p templateData) BinDir() string { return p.place.BinDir }

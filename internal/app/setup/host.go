@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
+	"os/user"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -44,6 +45,27 @@ type programError struct {
 
 func (e *programError) Error() string { return e.stderr }
 func (e *programError) Unwrap() error { return e.error }
+
+// CreateOwner creates the user postgres on the host of a new witness, which needs no PostgreSQL
+// package. The packaged systemd unit runs as that user. CreateOwner reports whether it was missing.
+func (b Bundle) CreateOwner(ctx context.Context) (created bool, err error) {
+	node, err := b.Cluster.Find(b.Node)
+	if err != nil || !b.Cluster.IsWitness(b.Node) || os.Geteuid() != 0 {
+		return false, err
+	}
+	if _, err := user.Lookup("postgres"); err == nil {
+		return false, nil
+	}
+	if err := node.checkLocal(); err != nil {
+		return false, err
+	}
+	// PostgreSQL's packages accept an existing user, in case they are installed later.
+	args := []string{"--system", "--user-group", "--home-dir", "/var/lib/postgresql", "--create-home", "--shell", "/bin/bash", "postgres"}
+	if err := (Place{}).Run(ctx, false, io.Discard, "useradd", args...); err != nil {
+		return false, fmt.Errorf("could not create the user postgres: useradd %s: %w", strings.Join(args, " "), err)
+	}
+	return true, nil
+}
 
 // systemdDir exists if the host was booted with systemd.
 const systemdDir = "/run/systemd/system"

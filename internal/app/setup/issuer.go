@@ -97,6 +97,8 @@ func describe(cfg *config.Config) Cluster {
 		host, _ := cfg.Postgres.Reached()
 		c.Nodes = append(c.Nodes, Node{cfg.Node, host})
 	}
+	c.SetWitness(cfg.Node, cfg.Witness.Enabled)
+	c.SetZone(cfg.Node, cfg.Zone)
 	return c
 }
 
@@ -118,9 +120,16 @@ func (i *Issuer) Save() error {
 	return i.place.replace(plan)
 }
 
+// errOnWitness keeps a witness from becoming the CA host. Its bundles would create database servers
+// without the cluster's parameters, pg_hba.conf entries and archive command.
+var errOnWitness = fmt.Errorf("a witness cannot issue certificates, because it lacks the settings that other nodes need; run this command on a database server; %w", ErrNotReady)
+
 // signer returns the CA that issues certificates.
 func (i *Issuer) signer() (authority, error) {
 	path := i.place.path(authorityKey)
+	if i.cfg.Witness.Enabled {
+		return authority{}, errOnWitness
+	}
 	if i.keys == "" {
 		return authority{}, fmt.Errorf("%s is missing; run this command on the host that has the directory %s, or replace a lost CA with pghad rotate ca", path, filepath.Dir(path))
 	}
@@ -153,6 +162,12 @@ func (i *Issuer) issue(signer authority, nodes []Node, now time.Time) ([]Bundle,
 	for _, node := range nodes {
 		b := i.shared
 		b.Cluster, b.Node, b.Files, b.Modified = i.Cluster, node.Name, maps.Clone(b.Files), maps.Clone(b.Modified)
+		if i.Cluster.Zones[node.Name] != "" || slices.ContainsFunc(i.Cluster.Nodes, func(n Node) bool { return i.Cluster.IsWitness(n.Name) }) {
+			b.Format = formatTopology
+		}
+		if i.Cluster.IsWitness(node.Name) {
+			b.Settings = slices.DeleteFunc(slices.Clone(b.Settings), func(s config.Setting) bool { return !s.AppliesToWitness() })
+		}
 		b.Modified[certFile], b.Modified[keyFile] = now, now
 		var err error
 		if b.Files[certFile], b.Files[keyFile], err = signer.issue(i.Cluster.Name, node, now); err != nil {

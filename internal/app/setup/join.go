@@ -22,6 +22,7 @@ type Joined struct {
 	Installed []string // files that were written
 	Kept      []string // files that were not written because the node's copy is newer
 	Added     []string // settings that were added to the configuration file
+	Zone      string   // the node's new zone, if it was changed
 	Different []string // settings of the bundle that the node lacks or sets differently
 }
 
@@ -32,13 +33,13 @@ func Join(b Bundle, place Place) (Joined, error) {
 	if err != nil {
 		return Joined{}, err
 	}
-	if !isLocal(node.Address) {
-		return Joined{}, fmt.Errorf("the bundle is for node %s at %s, but this host does not have that address", node.Name, node.Address)
+	if err := node.checkLocal(); err != nil {
+		return Joined{}, err
 	}
 	if _, err := os.Stat(place.File); err == nil {
 		return b.update(place)
 	}
-	if b.Format != formatComplete {
+	if b.Format == formatUpdate {
 		return Joined{}, fmt.Errorf("%s does not exist, and the bundle only updates an existing node; create a complete bundle with pghad bundle %s", place.File, b.Node)
 	}
 	if b.Initial {
@@ -52,6 +53,13 @@ func Join(b Bundle, place Place) (Joined, error) {
 	}
 	undo, err := place.create(specs)
 	return Joined{New: true, Undo: undo}, err
+}
+
+func (n Node) checkLocal() error {
+	if !isLocal(n.Address) {
+		return fmt.Errorf("the bundle is for node %s at %s, but this host does not have that address", n.Name, n.Address)
+	}
+	return nil
 }
 
 // update applies the bundle to an existing node.
@@ -86,7 +94,26 @@ func (b Bundle) update(place Place) (done Joined, err error) {
 		}
 		done.Installed = append(done.Installed, name)
 	}
+	if err := b.updateZone(place, cfg, &done); err != nil {
+		return done, err
+	}
 	return done, b.updateSettings(place, cfg, &done)
+}
+
+// updateZone applies the zone from pghad bundle --zone, unless the node has a newer bundle.
+func (b Bundle) updateZone(place Place, cfg *config.Config, done *Joined) error {
+	zone := b.Cluster.Zones[b.Node]
+	switch {
+	case zone == cfg.Zone || b.Format == formatUpdate:
+		return nil
+	case !b.SetsZone || slices.Contains(done.Kept, certFile):
+		done.Different = append(done.Different, "zone")
+		return nil
+	}
+	done.Zone = zone
+	return place.editConfig(false, func(text string) string {
+		return strings.Join(setKey(strings.Split(strings.TrimRight(text, "\n"), "\n"), "", quote(zone), "zone"), "\n") + "\n"
+	})
 }
 
 // renewsWithoutTimes reports whether a bundle from a version of pghad that recorded no modification
@@ -104,6 +131,9 @@ func (b Bundle) checkSameNode(place Place, cfg *config.Config) error {
 	if cfg.Cluster != b.Cluster.Name || cfg.Node != b.Node {
 		return fmt.Errorf("%s %w for node %s of cluster %s, but the bundle is for node %s of cluster %s; %s",
 			place.File, ErrExists, cfg.Node, cfg.Cluster, b.Node, b.Cluster.Name, hint)
+	}
+	if kind := map[bool]string{false: "a database server", true: "a witness"}; b.Format != formatUpdate && cfg.Witness.Enabled != b.Cluster.IsWitness(b.Node) {
+		return fmt.Errorf("%s %w for %s, but the bundle is for %s; %s", place.File, ErrExists, kind[cfg.Witness.Enabled], kind[!cfg.Witness.Enabled], hint)
 	}
 	trusted, err := readFile(place.path(caFile))
 	if err != nil {

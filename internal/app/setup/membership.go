@@ -22,7 +22,9 @@ func (c *Cluster) enroll(node Node) {
 	if c.Store.Type != config.StoreEmbedded {
 		return
 	}
-	if !slices.Contains(c.Store.Members, node.Name) && len(c.Store.Members) < maxMembers && net.ParseIP(node.Address) != nil {
+	// A zone without a member always gets one. The store then removes the surplus of a larger zone.
+	firstInZone := c.Zones[node.Name] != "" && !slices.ContainsFunc(c.Store.Members, func(name string) bool { return c.Zones[name] == c.Zones[node.Name] })
+	if !slices.Contains(c.Store.Members, node.Name) && (len(c.Store.Members) < maxMembers || firstInZone) && net.ParseIP(node.Address) != nil {
 		c.Store.Members = append(c.Store.Members, node.Name)
 	}
 	c.Store.Endpoints = nil

@@ -103,6 +103,11 @@ func (p Place) dataDir(cluster string) string {
 	return filepath.Clean(cmp.Or(p.DataDir, filepath.Join(p.Owner.Home, cluster)))
 }
 
+// witnessDir returns the state directory of a new witness, which holds all of its data.
+func (p Place) witnessDir(cluster string) string {
+	return filepath.Clean(cmp.Or(p.DataDir, p.dataDir(cluster)+".pghad"))
+}
+
 // fileSpec describes a file to write.
 type fileSpec struct {
 	path     string

@@ -10,6 +10,8 @@ import (
 	"io"
 	"net"
 	"net/url"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"syscall"
@@ -110,7 +112,8 @@ func (p Place) AwaitLoaded(ctx context.Context) error {
 			return err
 		}
 	}
-	if member { // Without a majority, the member does not serve clients. That is not an error here.
+	// The member of a surplus node has no data, and never serves clients.
+	if _, err := os.Stat(filepath.Join(cfg.DCS.Embedded.DataDir, "member")); member && err == nil { // Without a majority, the member does not serve clients. That is not an error here.
 		ctx, cancel := context.WithTimeout(ctx, rejoinTimeout)
 		defer cancel()
 		_ = p.awaitEndpoint(ctx, endpoint{address: client.Host})

@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -19,8 +20,10 @@ var ErrRunning = errors.New("is still running")
 // Paths returns the existing files and directories that belong to the node. The configuration file
 // comes last, so that an interrupted Reset can be repeated.
 func (p Place) Paths(cfg *config.Config) []string {
-	paths, _ := filepath.Glob(cfg.Postgres.DataDir + ".former-*[0-9]") // An invalid pattern matches nothing.
-	paths = append(paths, cfg.Postgres.DataDir, cfg.DCS.Embedded.DataDir, cfg.Postgres.StateDir)
+	data := cmp.Or(cfg.Postgres.DataDir, cfg.Witness.Dir)
+	paths, _ := filepath.Glob(data + ".former-*[0-9]") // An invalid pattern matches nothing.
+	paths = slices.DeleteFunc(append(paths, data, cfg.DCS.Embedded.DataDir), func(path string) bool { return filepath.Dir(path) == cfg.Postgres.StateDir })
+	paths = append(paths, cfg.Postgres.StateDir)
 	if _, err := os.Stat(p.path(caFile)); err == nil {
 		paths = append(paths, p.Dir())
 	}
@@ -33,7 +36,7 @@ func (p Place) Paths(cfg *config.Config) []string {
 // Reset renames the files and directories of a stopped node, so that the host can create or join
 // another cluster. It deletes nothing, and returns the suffix of the new names.
 func (p Place) Reset(cfg *config.Config, now time.Time) (suffix string, err error) {
-	for _, file := range []string{filepath.Join(cfg.Postgres.StateDir, "lock"), filepath.Join(cfg.Postgres.DataDir, "postmaster.pid")} {
+	for _, file := range []string{filepath.Join(cfg.Postgres.StateDir, "lock"), filepath.Join(cmp.Or(cfg.Postgres.DataDir, cfg.Witness.Dir), "postmaster.pid")} {
 		if pid, _ := runningProcess(file); pid != 0 {
 			return "", fmt.Errorf("process %d from %s %w; stop pghad and PostgreSQL first", pid, file, ErrRunning)
 		}

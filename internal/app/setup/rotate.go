@@ -43,6 +43,9 @@ func (i *Issuer) updates(files map[string]string, now time.Time) []Bundle {
 // the CA to the trusted ones. If this host has already started a replacement, NewCA returns the
 // bundles for that CA again.
 func (i *Issuer) NewCA(now time.Time) ([]Bundle, error) {
+	if i.cfg.Witness.Enabled {
+		return nil, errOnWitness
+	}
 	trusted := i.shared.Files[caFile]
 	if _, err := i.signer(); err == nil && i.ReplacingCA() {
 		return i.updates(map[string]string{caFile: trusted}, now), nil

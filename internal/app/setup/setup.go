@@ -50,7 +50,7 @@ type Options struct {
 // New writes the files for the first node of a new cluster, which is the node whose address belongs
 // to this host. The returned undo function removes the files.
 func New(cluster Cluster, opts Options) (self Node, undo func(), err error) {
-	if self, err = cluster.self(); err != nil {
+	if self, err = cluster.Self(); err != nil {
 		return self, nil, err
 	}
 	if err := cluster.complete(self); err != nil {
@@ -108,7 +108,7 @@ func (p Place) checkUnused(cluster string, since time.Time) error {
 		return fmt.Errorf("%s %w; nothing was changed; to start over, run pghad reset", p.File, ErrExists)
 	}
 	dir := p.dataDir(cluster)
-	for _, path := range []string{dir + "/PG_VERSION", dir + ".etcd/member", dir + ".pghad/state.json"} {
+	for _, path := range []string{dir + "/PG_VERSION", dir + ".etcd/member", dir + ".pghad/state.json", p.witnessDir(cluster) + "/etcd/member"} {
 		if info, err := os.Stat(path); err == nil && (since.IsZero() || info.ModTime().Before(since)) {
 			return fmt.Errorf("%s %w and contains data from before this cluster was created; nothing was changed; "+
 				"rename %s, %[3]s.etcd and %[3]s.pghad, or choose another directory with --data-dir", filepath.Dir(path), ErrExists, dir)

@@ -1,0 +1,56 @@
+package cli
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/setup"
+)
+
+func TestBundleTopology(t *testing.T) {
+	t.Parallel()
+	host := func(name, zone string, witnesses bool) record.Host {
+		h := record.Host{Name: name}
+		h.Value = record.Member{Zone: zone, Witnesses: witnesses, Witness: name == "w"}
+		return h
+	}
+	a, b, w := host("a", "east", true), host("b", "west", true), host("w", "third", true)
+	running := func(hosts ...record.Host) record.Cluster { return record.Cluster{Members: hosts} }
+	down := running(a, b)
+	down.Status.Value.Nodes = map[string]record.NodeStatus{"c": {Zone: "west"}}
+	witness := topologyFlags{witness: new(true), zone: "third"}
+	for name, tt := range map[string]struct {
+		flags   topologyFlags
+		node    string
+		now     record.Cluster
+		readErr error
+		code    int
+	}{
+		"new witness":       {witness, "w", running(a, b), nil, 0},
+		"renewal":           {topologyFlags{}, "w", running(a, w), nil, 0},
+		"outdated node":     {witness, "w", running(a, host("b", "west", false)), nil, ExitRefused},
+		"node is down":      {witness, "w", down, nil, ExitRefused},
+		"one server":        {witness, "w", running(a), nil, ExitRefused},
+		"store unavailable": {witness, "w", running(), errors.New("unavailable"), ExitRefused},
+		"existing replica":  {witness, "b", running(a, b), nil, ExitRefused},
+		"missing zone":      {topologyFlags{}, "c", running(a, b), nil, ExitUsage},
+	} {
+		var cluster setup.Cluster
+		_, err := tt.flags.apply(&cluster, tt.node, tt.now, tt.readErr)
+		switch tt.code {
+		case 0:
+			require.NoError(t, err, name)
+			require.True(t, cluster.IsWitness("w"), name)
+			require.Equal(t, "third", cluster.Zones["w"], name)
+		case ExitUsage:
+			require.ErrorAs(t, err, new(*usageError), name)
+		default:
+			var outcome *outcomeError
+			require.ErrorAs(t, err, &outcome, name)
+			require.Equal(t, tt.code, outcome.code, name)
+		}
+	}
+}
