@@ -42,11 +42,8 @@ func Check(ctx context.Context, cfg *config.Config, logger *slog.Logger) ([]conf
 	if err != nil {
 		return nil, err
 	}
-	if err := pgctl.Check(controllerConfig(cfg, at, seen.binDir, logger)); err != nil {
-		return nil, cfg.Problem("postgres", config.InKeys(err.Error()))
-	}
-	if err := pgctl.CheckTLS(controllerConfig(cfg, at, seen.binDir, logger), at.host); err != nil {
-		return nil, cfg.Problem("postgres.replication.sslmode", config.InKeys(err.Error()))
+	if err := checkServer(cfg, at, seen.binDir, logger); err != nil {
+		return nil, err
 	}
 	if err := checkBootstrap(cfg, at, seen, logger); err != nil {
 		return nil, err
@@ -95,6 +92,20 @@ func Check(ctx context.Context, cfg *config.Config, logger *slog.Logger) ([]conf
 	}
 	peerAPI.close()
 	return warnings, storeErr
+}
+
+// checkServer checks the binaries and the settings of PostgreSQL. A witness has neither.
+func checkServer(cfg *config.Config, at address, binDir string, logger *slog.Logger) error {
+	if cfg.Witness.Enabled {
+		return nil
+	}
+	if err := pgctl.Check(controllerConfig(cfg, at, binDir, logger)); err != nil {
+		return cfg.Problem("postgres", config.InKeys(err.Error()))
+	}
+	if err := pgctl.CheckTLS(controllerConfig(cfg, at, binDir, logger), at.host); err != nil {
+		return cfg.Problem("postgres.replication.sslmode", config.InKeys(err.Error()))
+	}
+	return nil
 }
 
 // denied reports whether the text of a store error indicates that access was denied.

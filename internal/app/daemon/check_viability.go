@@ -36,7 +36,7 @@ func checkViability(ctx context.Context, cfg *config.Config, at address, seen st
 		warnings, err = checkOrphan(cfg, seen)
 		warnings = append(warnings, joinWarnings(cfg, seen)...)
 	}
-	if err != nil || seen.primary.IsZero() {
+	if err != nil || seen.primary.IsZero() || cfg.Witness.Enabled { // CheckUpstream needs PostgreSQL's binaries.
 		return warnings, err
 	}
 	err = pgctl.CheckUpstream(ctx, controllerConfig(cfg, at, seen.binDir, logger), seen.primary)
@@ -65,6 +65,9 @@ func checkFreeSpace(cfg *config.Config, seen storeView) error {
 	}
 	for _, place := range []struct{ key, dir string }{{"postgres.data_dir", cfg.Postgres.DataDir}, {"postgres.state_dir", cfg.Postgres.StateDir}} {
 		dir := place.dir
+		if dir == "" { // a witness
+			continue
+		}
 		if _, err := os.Stat(dir); errors.Is(err, os.ErrNotExist) {
 			dir = filepath.Dir(dir)
 		}
