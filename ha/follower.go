@@ -521,6 +521,7 @@ func (f *follower) keepFollowing(ctx context.Context, v observation, term follow
 	switch {
 	case !v.server.Streams():
 		return f.cfg.Timing.Observe / 4, nil
+	case f.isWitness(): // it has no clients
 	case routine.OpenAccess:
 		err = f.cfg.Effects.Run("server/open-gate", func() error { return f.cfg.Postgres.OpenGate(ctx) })
 	case routine.CloseAccess:

@@ -98,6 +98,15 @@ func (l Lineage) Begin(timeline Timeline) LSN {
 	return 0
 }
 
+// End returns the LSN at which this lineage leaves an ancestor timeline, or zero if the timeline is not
+// an ancestor.
+func (l Lineage) End(timeline Timeline) LSN {
+	if i := slices.IndexFunc(l.History, func(s Switch) bool { return s.Timeline == timeline }); i >= 0 {
+		return l.History.endOf(i)
+	}
+	return 0
+}
+
 // Owner returns the timeline of this lineage that wrote the last byte before the given LSN. That is
 // the oldest ancestor whose switch point is at or after the LSN, or the lineage's own timeline if
 // there is no such ancestor.

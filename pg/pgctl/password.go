@@ -17,6 +17,7 @@ type passwords struct {
 	wanted string     // the configured password
 	before string     // the previously configured password; "" if unknown
 	used   string     // the password in the passfile
+	worked string     // the password that a server last accepted
 }
 
 // credentials manages the replication role's passwords and the passfile from which libpq reads the
@@ -45,6 +46,24 @@ func (c *credentials) candidates() []string {
 		}
 	}
 	return list
+}
+
+func (c *credentials) noteAccepted(password string) {
+	c.passwords.mu.Lock()
+	defer c.passwords.mu.Unlock()
+	c.passwords.worked = password
+}
+
+// accepted returns the passwords that a witness accepts. Other nodes may still need the previous one
+// until the primary has set the configured one.
+func (c *credentials) accepted() []string {
+	p := &c.passwords
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.before == "" || p.worked == p.wanted {
+		return []string{p.wanted}
+	}
+	return []string{p.wanted, p.before}
 }
 
 // checkPasswordCurrent returns an error if the server that was just contacted accepts the previous

@@ -31,6 +31,11 @@ type peers struct {
 // replication connection that also accepts SQL, or "" for a regular session. The password that the
 // server accepts is written to the passfile for the local server to use.
 func (p *peers) dialServer(ctx context.Context, up pg.Upstream, kind string) (*pgconn.PgConn, error) {
+	return p.dialAs(ctx, up, kind, "")
+}
+
+// dialAs is like dialServer, with an application name unless that is "".
+func (p *peers) dialAs(ctx context.Context, up pg.Upstream, kind, name string) (*pgconn.PgConn, error) {
 	if up.IsZero() {
 		return nil, errors.New("no server address specified")
 	}
@@ -39,6 +44,9 @@ func (p *peers) dialServer(ctx context.Context, up pg.Upstream, kind string) (*p
 	settings := client.SettingsOf(p.cfg.version, false)
 	if kind != "" {
 		settings["replication"] = kind
+	}
+	if name != "" {
+		settings["application_name"] = name
 	}
 	var refused error
 	for i, password := range p.credentials.candidates() {
@@ -55,9 +63,11 @@ func (p *peers) dialServer(ctx context.Context, up pg.Upstream, kind string) (*p
 				_ = conn.Conn().Close() // no query was sent
 				return nil, err
 			}
+			p.credentials.noteAccepted(password)
 			p.log.Info("switching to the replication password that the primary accepts", "server", up.Address())
 			return conn, nil
 		case err == nil:
+			p.credentials.noteAccepted(password)
 			return conn, nil
 		case client.SQLState(err) != client.InvalidPassword:
 			return nil, diagnose.DialFault(up.Address(), err)
@@ -211,10 +221,10 @@ func (p *peers) copyHistories(ctx context.Context, s *client.Session, newest pg.
 }
 
 // checkSameVersion returns an error if the server has a different major version, because a copy of
-// its data could not be started here.
+// its data could not be started here. A witness has no version of its own.
 func (p *peers) checkSameVersion(s *client.Session, source pg.Upstream) error {
 	there, _ := leadingNumber(s.Conn.ParameterStatus("server_version"))
-	if there == 0 || there == p.cfg.version/10000 {
+	if there == 0 || p.cfg.version == 0 || there == p.cfg.version/10000 {
 		return nil
 	}
 	return p.otherVersion(source, strconv.Itoa(there))

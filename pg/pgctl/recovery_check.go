@@ -6,7 +6,9 @@ import (
 	"fmt"
 
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/client"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
+	"github.com/pghad/pghad/pg/pgctl/internal/walserver"
 )
 
 var _ pg.RecoveryChecker = (*Controller)(nil)
@@ -36,16 +38,8 @@ func (c *Controller) StandbyEnd(ctx context.Context, up pg.Upstream) (pg.Positio
 	if err := c.data.checkSystemID(remote.SystemID, up.Address()); err != nil {
 		return pg.Position{}, err
 	}
-	row, err := session.Row(ctx, standbyEndQuery)
-	switch {
-	case err != nil:
+	if err := checkPositionIsFinal(ctx, session); err != nil {
 		return pg.Position{}, err
-	case row[0] != "t":
-		return pg.Position{}, errors.New("the server is not a standby")
-	case row[1] != "t":
-		return pg.Position{}, errors.New("the standby has not requested WAL since it started")
-	case row[2] == "t":
-		return pg.Position{}, errors.New("the standby is still connected to an upstream")
 	}
 	// Query the position again, because the first value was read at connection time, before it was
 	// known to be final.
@@ -53,4 +47,25 @@ func (c *Controller) StandbyEnd(ctx context.Context, up pg.Upstream) (pg.Positio
 		return pg.Position{}, err
 	}
 	return pg.Position{Timeline: remote.Lineage.Timeline, LSN: remote.Flushed}, nil
+}
+
+func checkPositionIsFinal(ctx context.Context, session *client.Session) error {
+	if session.Conn.ParameterStatus(walserver.Parameter) != "" {
+		row, err := session.Row(ctx, "SHOW "+walserver.Receiving)
+		if err == nil && row[0] != "off" {
+			err = errors.New("the witness is still connected to an upstream")
+		}
+		return err
+	}
+	switch row, err := session.Row(ctx, standbyEndQuery); {
+	case err != nil:
+		return err
+	case row[0] != "t":
+		return errors.New("the server is not a standby")
+	case row[1] != "t":
+		return errors.New("the standby has not requested WAL since it started")
+	case row[2] == "t":
+		return errors.New("the standby is still connected to an upstream")
+	}
+	return nil
 }

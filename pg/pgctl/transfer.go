@@ -13,7 +13,11 @@ var _ pg.TransferTester = (*Controller)(nil)
 // TestTransfer implements pg.TransferTester. It does not stream WAL, because the server would list
 // the connection as a standby. The output of SHOW ALL is large enough to fill even jumbo frames.
 func (c *Controller) TestTransfer(ctx context.Context, up pg.Upstream) error {
-	err := c.peers.tryAccess(ctx, up, "true", func(ctx context.Context, s *client.Session) error {
+	return c.peers.testTransfer(ctx, up)
+}
+
+func (p *peers) testTransfer(ctx context.Context, up pg.Upstream) error {
+	err := p.tryAccess(ctx, up, "true", func(ctx context.Context, s *client.Session) error {
 		var remote pg.Remote
 		if err := identifySystem(ctx, s, &remote); err != nil {
 			return err

@@ -8,15 +8,16 @@ import (
 
 // These are the SQLSTATE codes that the controller handles.
 const (
-	FeatureNotSupported = "0A000"
-	InvalidPassword     = "28P01"
-	NotAdmitted         = "28000"
-	NotGranted          = "42501"
-	UndefinedObject     = "42704"
-	TooManyConnections  = "53300"
-	ObjectInUse         = "55006"
-	CannotConnectNow    = "57P03" // the server is starting up or shutting down
-	UndefinedFile       = "58P01"
+	FeatureNotSupported    = "0A000"
+	InvalidPassword        = "28P01"
+	NotAdmitted            = "28000"
+	NotGranted             = "42501"
+	UndefinedObject        = "42704"
+	TooManyConnections     = "53300"
+	NotInPrerequisiteState = "55000"
+	ObjectInUse            = "55006"
+	CannotConnectNow       = "57P03" // the server is starting up or shutting down
+	UndefinedFile          = "58P01"
 )
 
 // SQLState returns the SQLSTATE of a server error, or "" for any other error.

@@ -14,7 +14,6 @@ import (
 // connection. StreamWAL never reports a position to the server, so no commit can count the
 // connection as a synchronous standby.
 func (s *Session) StreamWAL(ctx context.Context, timeline pg.Timeline, start, end pg.LSN) ([]byte, error) {
-	const dataHeaderSize = 25 // of an XLogData message: its type, two positions and a timestamp
 	if err := s.send(&pgproto3.Query{String: fmt.Sprintf("START_REPLICATION PHYSICAL %s TIMELINE %d", start, timeline)}); err != nil {
 		return nil, err
 	}
@@ -28,8 +27,8 @@ func (s *Session) StreamWAL(ctx context.Context, timeline pg.Timeline, start, en
 		stop := false
 		switch message := received.(type) {
 		case *pgproto3.CopyData:
-			if !stopped && len(message.Data) > dataHeaderSize && message.Data[0] == 'w' {
-				data = append(data, message.Data[dataHeaderSize:]...)
+			if _, wal, ok := ParseWALData(message); ok && !stopped {
+				data = append(data, wal...)
 				stop = pg.LSN(len(data)) >= end-start
 			}
 		case *pgproto3.CopyDone: // the timeline has ended

@@ -2,9 +2,13 @@ package host
 
 import (
 	"fmt"
+	"os"
 
 	"golang.org/x/sys/unix"
 )
+
+// SyncData flushes the content of a file, without the metadata that is not needed to read it.
+func SyncData(file *os.File) error { return unix.Fdatasync(int(file.Fd())) }
 
 // SyncfsReportsErrors reports whether syncfs returns I/O errors, which it does in Linux 5.8 and
 // later.

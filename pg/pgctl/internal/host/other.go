@@ -5,6 +5,7 @@ package host
 import (
 	"errors"
 	"io/fs"
+	"os"
 )
 
 // MountPoints returns nothing on this platform. Comparing device numbers detects most mount points.
@@ -15,6 +16,9 @@ func Boot() string { return "" }
 
 // BirthTime returns "" because creation times are not supported on this platform.
 func BirthTime(string) string { return "" }
+
+// SyncData flushes a file.
+func SyncData(file *os.File) error { return file.Sync() }
 
 // SyncfsReportsErrors returns false because PostgreSQL does not use syncfs on this platform.
 func SyncfsReportsErrors() bool { return false }

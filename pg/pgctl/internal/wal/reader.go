@@ -31,6 +31,8 @@ type Reader struct {
 	// segment does not exist. The content may be shorter than a segment.
 	Load func(start pg.LSN) ([]byte, error)
 
+	loadPage func(address uint64) ([]byte, error) // if set, replaces Load; see Files
+
 	loaded  bool
 	start   uint64
 	segment []byte
@@ -71,6 +73,24 @@ func (r *Reader) ScanChain(from pg.LSN, visit func(Record) bool) (pg.LSN, error)
 	return last.End, nil
 }
 
+// ScanFrom is like ScanChain, but if it starts at a segment that a long record fills, it continues with
+// the following segments up to a limit.
+func (r *Reader) ScanFrom(from, limit pg.LSN, visit func(Record) bool) (pg.LSN, error) {
+	for size := pg.LSN(r.Geometry.Segment); from%size == 0 && from+size < limit && r.continuesAfter(from+size); {
+		if _, found, err := r.First(from); found || err != nil {
+			break
+		}
+		from += size
+	}
+	return r.ScanChain(from, visit)
+}
+
+// continuesAfter reports whether the page before a position belongs entirely to an earlier record.
+func (r *Reader) continuesAfter(end pg.LSN) bool {
+	page, err := r.page(uint64(end) - r.Geometry.Page)
+	return err == nil && page != nil && shortPageHeader+align(remainder(page)) >= r.Geometry.Page
+}
+
 // First returns the first complete record that starts in the segment at the given position.
 func (r *Reader) First(segment pg.LSN) (Record, bool, error) {
 	for address := uint64(segment); address < uint64(segment)+r.Geometry.Segment; address += r.Geometry.Page {
@@ -88,6 +108,18 @@ func (r *Reader) First(segment pg.LSN) (Record, bool, error) {
 // page returns the page at an address, or nil if it was never written. A recycled segment contains
 // pages with older addresses.
 func (r *Reader) page(address uint64) ([]byte, error) {
+	load := r.loadPage
+	if load == nil {
+		load = r.pageOfSegment
+	}
+	page, err := load(address)
+	if err != nil || page == nil || order.Uint16(page)>>8 != 0xD1 || order.Uint64(page[8:]) != address {
+		return nil, err
+	}
+	return page, nil
+}
+
+func (r *Reader) pageOfSegment(address uint64) ([]byte, error) {
 	offset := address % r.Geometry.Segment
 	if start := address - offset; !r.loaded || start != r.start {
 		segment, err := r.Load(pg.LSN(start))
@@ -99,11 +131,7 @@ func (r *Reader) page(address uint64) ([]byte, error) {
 	if offset+r.Geometry.Page > uint64(len(r.segment)) {
 		return nil, nil
 	}
-	page := r.segment[offset : offset+r.Geometry.Page]
-	if order.Uint16(page)>>8 != 0xD1 || order.Uint64(page[8:]) != address {
-		return nil, nil
-	}
-	return page, nil
+	return r.segment[offset : offset+r.Geometry.Page], nil
 }
 
 func (r *Reader) headerSize(page uint64) uint64 {

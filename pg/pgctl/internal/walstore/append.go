@@ -1,0 +1,212 @@
+package walstore
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
+	"github.com/pghad/pghad/pg/pgctl/internal/host"
+)
+
+// overlap is the amount of stored WAL that a new stream must repeat.
+const overlap = 32 << 10
+
+// StreamStart returns the position from which a new stream should start. The stream repeats the last
+// stored WAL, so that Append can show that it continues the same history. It stays within the last
+// segment, which is all that the replication slot retains.
+func (s *Store) StreamStart() pg.LSN {
+	at := s.Flushed()
+	return at - min(overlap, at-s.segmentOf(at))
+}
+
+// Append adds WAL of a timeline, without flushing it. The history file of that timeline must exist.
+//
+// Stored WAL is compared and never overwritten, and a difference is reported as pg.ErrDiverged.
+// pg.ErrDiskFull means that there is no room for the next segment.
+func (s *Store) Append(timeline pg.Timeline, at pg.LSN, data []byte) error {
+	for len(data) > 0 {
+		written := pg.LSN(s.written.Load())
+		part := data[:min(pg.LSN(len(data)), s.segmentOf(at)+s.segmentSize()-at)]
+		var err error
+		switch {
+		case at > written:
+			err = fmt.Errorf("received WAL at %s, but expected %s", at, written)
+		case at < written:
+			part = part[:min(pg.LSN(len(part)), written-at)]
+			err = s.compare(at, part)
+		default:
+			err = s.write(timeline, at, part)
+		}
+		if err != nil {
+			return err
+		}
+		at, data = at+pg.LSN(len(part)), data[len(part):]
+	}
+	return nil
+}
+
+func (s *Store) compare(at pg.LSN, data []byte) error {
+	stored := make([]byte, len(data))
+	if err := datadir.ReadAt(s.Snapshot().Files.Path(at), stored, s.offsetOf(at)); err != nil {
+		return s.damaged(err)
+	}
+	if bytes.Equal(stored, data) {
+		return nil
+	}
+	if err := s.CheckTail(); err != nil {
+		return err
+	}
+	return &pg.FaultError{Kind: pg.ErrDiverged, Err: fmt.Errorf("the upstream has different WAL between %s and %s", at, at+pg.LSN(len(data)))}
+}
+
+// write writes WAL at the end of the store, within one segment.
+func (s *Store) write(timeline pg.Timeline, at pg.LSN, data []byte) error {
+	if s.file == nil || s.offsetOf(at) == 0 || timeline != s.Snapshot().Timeline {
+		if err := s.openSegment(timeline, at); err != nil {
+			return err
+		}
+	}
+	if _, err := s.file.WriteAt(data, s.offsetOf(at)); err != nil {
+		return host.FileFault(s.file.Name(), err)
+	}
+	s.written.Store(uint64(at) + uint64(len(data)))
+	return nil
+}
+
+// Sync makes the appended WAL durable and returns its end.
+func (s *Store) Sync() (pg.LSN, error) {
+	s.syncMu.Lock()
+	defer s.syncMu.Unlock()
+	// After a failed fsync, a later one can succeed although the WAL was never written.
+	if written := s.written.Load(); written > s.flushed.Load() && s.Err() == nil {
+		if err := host.SyncData(s.file); err != nil {
+			return 0, s.fail(host.FileFault(s.file.Name(), fmt.Errorf("could not flush WAL: %w", err)))
+		}
+		s.flushed.Store(written)
+	}
+	return s.Flushed(), s.Err()
+}
+
+func (s *Store) closeSegment() error {
+	_, err := s.Sync()
+	s.syncMu.Lock()
+	defer s.syncMu.Unlock()
+	if s.file != nil {
+		err, s.file = errors.Join(err, s.file.Close()), nil
+	}
+	return err
+}
+
+// openSegment opens the file that receives the WAL at a position, and creates it if necessary.
+func (s *Store) openSegment(timeline pg.Timeline, at pg.LSN) error {
+	if err := s.closeSegment(); err != nil {
+		return err
+	}
+	now := s.Snapshot()
+	before := now.Files.Path(at)
+	now.Files.Lineage = datadir.LineageOf(now.Files.Directory, timeline)
+	path := now.Files.Path(at)
+	exists, err := host.Exists(path)
+	if err == nil && (timeline != now.Timeline || !exists) {
+		err = s.createSegment(path, before, s.offsetOf(at))
+	}
+	if err == nil && (timeline != now.Timeline || now.Clean) {
+		err = s.beginWriting(now.Files.Lineage)
+	}
+	if err != nil {
+		return err
+	}
+	file, err := os.OpenFile(path, os.O_WRONLY, 0) //nolint:gosec // the path is in a configured directory
+	s.syncMu.Lock()
+	defer s.syncMu.Unlock()
+	s.file = file
+	return host.FileFault(path, err)
+}
+
+// beginWriting saves the timeline of the new WAL, and that the saved position is no longer final.
+func (s *Store) beginWriting(lineage pg.Lineage) error {
+	s.scanMu.Lock()
+	defer s.scanMu.Unlock()
+	if err := s.scan(); err != nil {
+		return err
+	}
+	if err := s.save(func(state *State) { state.Timeline, state.Clean = lineage.Timeline, false }); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lineage = lineage
+	return nil
+}
+
+// createSegment durably creates a file of full size, so that later flushes need no metadata and no
+// disk space. The first segment of a timeline begins with the given number of bytes of its parent.
+func (s *Store) createSegment(path, parent string, inherited int64) error {
+	if err := s.Room(); err != nil {
+		return err
+	}
+	// Only this goroutine consumes the spare file. Trim never replaces one.
+	file, err := os.OpenFile(s.sparePath(), os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return host.FileFault(s.sparePath(), err)
+	}
+	err = s.fill(file, parent, inherited)
+	if err = errors.Join(err, file.Close()); err == nil {
+		err = s.user.Own(s.sparePath())
+	}
+	if err != nil {
+		return errors.Join(host.FileFault(s.sparePath(), err), host.RemoveIfExists(s.sparePath()))
+	}
+	return s.user.Rename(s.sparePath(), path)
+}
+
+func (s *Store) fill(file *os.File, parent string, inherited int64) error {
+	size, err := file.Seek(0, io.SeekEnd)
+	for zeros := make([]byte, 256<<10); err == nil && size < int64(s.geometry.Segment); size += int64(len(zeros)) { //nolint:gosec // at most 1 GB
+		_, err = file.WriteAt(zeros[:min(int64(len(zeros)), int64(s.geometry.Segment)-size)], size) //nolint:gosec // at most 1 GB
+	}
+	if err == nil && inherited > 0 {
+		err = s.damagedIfMissing(copyPrefix(file, parent, inherited))
+	}
+	if err != nil {
+		return err
+	}
+	return file.Sync()
+}
+
+func (s *Store) damagedIfMissing(err error) error {
+	if errors.Is(err, os.ErrNotExist) || errors.Is(err, io.EOF) {
+		return s.damaged(err)
+	}
+	return err
+}
+
+// copyPrefix copies the first bytes of a file to the start of another one.
+func copyPrefix(to *os.File, from string, length int64) error {
+	source, err := os.Open(from) //nolint:gosec // the path is in a configured directory
+	if err != nil {
+		return err
+	}
+	defer source.Close() //nolint:errcheck // opened read-only
+	_, err = io.CopyN(io.NewOffsetWriter(to, 0), source, length)
+	return err
+}
+
+// rewrite writes the content of a file again and flushes it.
+func rewrite(path string) error {
+	file, err := os.OpenFile(path, os.O_WRONLY, 0) //nolint:gosec // the path is in a configured directory
+	if err != nil {
+		return host.FileFault(path, err)
+	}
+	size, err := file.Seek(0, io.SeekEnd)
+	if err == nil {
+		err = copyPrefix(file, path, size)
+	}
+	return host.FileFault(path, errors.Join(err, file.Sync(), file.Close()))
+}
+
+func (s *Store) offsetOf(at pg.LSN) int64 { return int64(at % s.segmentSize()) } //nolint:gosec // less than the segment size

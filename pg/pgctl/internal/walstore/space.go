@@ -1,0 +1,93 @@
+package walstore
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
+	"github.com/pghad/pghad/pg/pgctl/internal/host"
+)
+
+const (
+	// minSegments is the smallest limit with which WAL can still be removed and added.
+	minSegments = 4
+	// maxReserve is the most space that is left free for the agent's state and its store member.
+	maxReserve = 1 << 30
+)
+
+// sparePath returns the file that becomes the next segment. Reusing an old segment saves writing it
+// twice. Its old content is never taken for WAL, because its pages have other addresses.
+func (s *Store) sparePath() string { return filepath.Join(s.dir, spareFile) }
+
+// Room returns pg.ErrDiskFull if another segment would exceed the limit or fill the file system.
+func (s *Store) Room() error {
+	size := s.geometry.Segment
+	used := uint64(s.segmentOf(pg.LSN(s.written.Load())+s.segmentSize()-1) - s.Snapshot().Oldest)
+	if limit := s.limit(); limit > 0 && used+size > max(limit, minSegments*size) {
+		return &pg.FaultError{
+			Kind: pg.ErrDiskFull, Path: s.dir, Err: fmt.Errorf("the WAL that other nodes still need has reached the limit of %d MB", limit>>20),
+			Remedy: "let the slowest replica catch up, or raise the limit",
+		}
+	}
+	if spare, err := host.Exists(s.sparePath()); spare || err != nil {
+		return err
+	}
+	free, errFree := host.FreeSpace(s.dir)
+	total, errTotal := host.SizeOfFileSystem(s.dir)
+	if err := errors.Join(errFree, errTotal); err != nil {
+		return s.damagedIfMissing(err)
+	}
+	if reserve := min(total/10, maxReserve); free < reserve+size {
+		return &pg.FaultError{
+			Kind: pg.ErrDiskFull, Path: s.dir, Err: fmt.Errorf("more WAL would leave less than %d MB free", reserve>>20),
+			Remedy: "let the slowest replica catch up, or free up space on the file system",
+		}
+	}
+	return nil
+}
+
+// Trim removes the WAL that is not needed to stream from the given position, and saves the progress.
+// It keeps one more segment, because a standby requests the whole record that its position is in.
+func (s *Store) Trim(needed pg.LSN) error {
+	s.scanMu.Lock()
+	if err := s.scan(); err != nil {
+		s.scanMu.Unlock()
+		return err
+	}
+	now := s.Snapshot()
+	oldest := max(now.Oldest, s.segmentOf(min(needed-min(needed, s.segmentSize()), now.Last)))
+	var err error
+	if oldest > now.Oldest || s.segmentOf(now.Last) > s.segmentOf(s.saved.Last) {
+		err = s.save(func(state *State) { state.Oldest = oldest })
+	}
+	s.scanMu.Unlock()
+	// On a full disk, the state can be saved only after the files have been removed.
+	if errors.Is(err, pg.ErrDiskFull) {
+		return errors.Join(err, s.removeBefore(min(oldest, s.segmentOf(s.savedLast()))))
+	}
+	if err != nil || oldest == now.Oldest {
+		return err
+	}
+	return s.removeBefore(oldest)
+}
+
+func (s *Store) savedLast() pg.LSN {
+	s.scanMu.Lock()
+	defer s.scanMu.Unlock()
+	return s.saved.Last
+}
+
+func (s *Store) removeBefore(oldest pg.LSN) error {
+	entries, err := os.ReadDir(WALDir(s.dir))
+	for _, entry := range entries {
+		if _, end, ok := datadir.SegmentEnd(entry.Name(), s.geometry.Segment); ok && end <= oldest && err == nil {
+			path := filepath.Join(WALDir(s.dir), entry.Name())
+			_ = os.Link(path, s.sparePath()) // fails if there is a spare file already
+			err = os.Remove(path)
+		}
+	}
+	return host.FileFault(WALDir(s.dir), err)
+}

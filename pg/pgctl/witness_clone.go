@@ -1,0 +1,167 @@
+package pgctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/client"
+	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/pg/pgctl/internal/walstore"
+)
+
+// Clone implements pg.Rebuilder; see pg.Witness. It removes the old WAL first, to make room.
+func (w *Witness) Clone(ctx context.Context, source pg.Upstream) (pg.Position, error) {
+	return w.clone(ctx, source, false)
+}
+
+// CloneBeside implements pg.Rebuilder.
+func (w *Witness) CloneBeside(ctx context.Context, source pg.Upstream) (pg.Position, error) {
+	return w.clone(ctx, source, true)
+}
+
+func (w *Witness) clone(ctx context.Context, source pg.Upstream, keep bool) (floor pg.Position, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	w.operation.Lock()
+	defer w.operation.Unlock()
+	w.mu.Lock()
+	w.cancelCopy = cancel
+	w.mu.Unlock()
+	switch kept, err := host.Exists(w.path(witnessPrevious)); {
+	case err != nil:
+		return floor, err
+	case kept:
+		return floor, errors.New("the previous WAL is still retained; restore or discard it first")
+	case !keep && w.running() != nil:
+		return floor, errors.New("the witness is running; stop it first")
+	case !keep:
+		if err := w.remove(witnessCurrent); err != nil {
+			return floor, err
+		}
+	}
+	if floor, err = w.copyWAL(ctx, source); err != nil {
+		return floor, errors.Join(fmt.Errorf("could not copy WAL from %s: %w", source.Address(), err), w.remove(witnessNew))
+	}
+	if keep {
+		_ = w.stop() // damaged WAL is retained as it is
+		if err := w.cfg.account.Rename(w.path(witnessCurrent), w.path(witnessPrevious)); err != nil {
+			return floor, err
+		}
+	}
+	w.setServer(nil, pg.ProcessStopped) // an earlier crash concerned the old WAL
+	return floor, w.cfg.account.Rename(w.path(witnessNew), w.path(witnessCurrent))
+}
+
+// copyWAL creates a new store with the source's WAL up to its current position, which it returns.
+func (w *Witness) copyWAL(ctx context.Context, source pg.Upstream) (floor pg.Position, err error) {
+	if err := w.remove(witnessNew); err != nil {
+		return floor, err
+	}
+	remote, err := w.peers.openWAL(ctx, source)
+	if err != nil {
+		return floor, err
+	}
+	defer remote.session.Close()
+	start, err := w.firstSegment(ctx, remote)
+	if err != nil {
+		return floor, err
+	}
+	store, err := walstore.Create(w.cfg.account, w.path(witnessNew), walstore.Origin{
+		SystemID: remote.remote.SystemID, Version: remote.session.Conn.ParameterStatus("server_version"),
+		SegmentSize: remote.geometry.Segment, PageSize: remote.geometry.Page,
+	}, start, w.maxSize.Load)
+	if err != nil {
+		return floor, err
+	}
+	floor = pg.Position{Timeline: remote.remote.Lineage.Timeline, LSN: remote.remote.Flushed}
+	receiver := &walReceiver{peers: w.peers, store: store, up: pg.Upstream{Host: source.Host, Port: source.Port, Name: "pghad copy"}, until: floor.LSN}
+	if err = receiver.run(ctx); errors.Is(err, errCopied) {
+		err = nil
+	}
+	return floor, errors.Join(err, store.Close())
+}
+
+// firstSegment returns the start of the oldest WAL that the other nodes need and the source still has.
+func (w *Witness) firstSegment(ctx context.Context, source *remoteWAL) (start pg.LSN, err error) {
+	ctx, cancel := w.peers.withStatementTimeout(ctx, "check for available WAL")
+	defer cancel()
+	lineage, size, end := source.remote.Lineage, pg.LSN(source.geometry.Segment), source.remote.Flushed
+	if lineage.History, err = fetchHistory(ctx, source.session, source.address, lineage.Timeline); err != nil {
+		return 0, err
+	}
+	start = end - end%size
+	files, err := source.session.Rows(ctx, "SELECT pg_ls_dir('pg_wal', true, false)")
+	if client.SQLState(err) == client.NotGranted {
+		return start, nil
+	}
+	// One more segment is copied, as in walstore.Store.Trim.
+	for needed := min(pg.LSN(w.needed.Load()), end); start+size > needed && start >= size; start -= size {
+		name := source.geometry.FileName(lineage.Owner(start), start-size)
+		if !slices.ContainsFunc(files, func(row []string) bool { return row[0] == name }) {
+			break
+		}
+	}
+	return start, err
+}
+
+// remove deletes a store. The rename makes that atomic, because a partial store would look damaged.
+func (w *Witness) remove(name string) error {
+	path, trash := w.path(name), w.path(witnessNew)
+	if exists, err := host.Exists(path); err != nil || !exists {
+		return err
+	}
+	if path != trash {
+		if err := errors.Join(w.remove(witnessNew), w.cfg.account.Rename(path, trash)); err != nil {
+			return err
+		}
+	}
+	return w.cfg.account.RemoveAll(trash)
+}
+
+// TakeBack implements pg.Rebuilder.
+func (w *Witness) TakeBack(context.Context) error {
+	w.operation.Lock()
+	defer w.operation.Unlock()
+	if kept, err := host.Exists(w.path(witnessPrevious)); err != nil || !kept {
+		return errors.Join(err, w.remove(witnessNew))
+	}
+	_ = w.stop() // the clone is discarded
+	if err := w.remove(witnessCurrent); err != nil {
+		return err
+	}
+	return w.cfg.account.Rename(w.path(witnessPrevious), w.path(witnessCurrent))
+}
+
+// GiveUp implements pg.Rebuilder.
+func (w *Witness) GiveUp(context.Context) error {
+	w.operation.Lock()
+	defer w.operation.Unlock()
+	return w.remove(witnessPrevious)
+}
+
+// CanRetain implements pg.Retainer. Retaining only renames a directory, so it needs no room.
+func (w *Witness) CanRetain(context.Context) error { return nil }
+
+// Retain implements pg.Retainer. If move is false, the files are shared by hard links, which is safe
+// because a witness never overwrites its WAL.
+func (w *Witness) Retain(_ context.Context, label string, move bool) (string, error) {
+	w.operation.Lock()
+	defer w.operation.Unlock()
+	if w.running() != nil {
+		return "", errors.New("the witness is running; stop it first")
+	}
+	dir := w.path(witnessRetained + label)
+	if exists, err := host.Exists(dir); err != nil || exists {
+		return dir, err
+	}
+	if move {
+		return dir, w.cfg.account.Rename(w.cfg.DataDir, dir)
+	}
+	if err := errors.Join(w.remove(witnessNew), walstore.Link(w.cfg.account, w.path(witnessNew), w.cfg.DataDir)); err != nil {
+		return "", err
+	}
+	return dir, w.cfg.account.Rename(w.path(witnessNew), dir)
+}

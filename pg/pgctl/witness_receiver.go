@@ -1,0 +1,212 @@
+package pgctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/client"
+	"github.com/pghad/pghad/pg/pgctl/internal/walstore"
+)
+
+// walReceiver streams WAL from one upstream into the store of a witness.
+type walReceiver struct {
+	peers *peers
+	store *walstore.Store
+	up    pg.Upstream
+	// until, if not zero, makes this a copy that ends at that position and acknowledges nothing.
+	until pg.LSN
+	// onStream, if not nil, is called whenever streaming starts on a timeline.
+	onStream func(pg.Timeline)
+
+	session  *client.Session
+	received atomic.Uint64 // the end of the WAL that this connection has delivered
+}
+
+// errCopied ends the stream of a copy.
+var errCopied = errors.New("the copy is complete")
+
+// run streams over one connection until it fails or ctx is done. It follows the upstream across
+// timelines.
+func (r *walReceiver) run(ctx context.Context) error {
+	conn, err := r.peers.dialAs(ctx, r.up, "true", r.up.Name)
+	if err != nil {
+		return err
+	}
+	r.session = &client.Session{Conn: conn}
+	defer conn.Conn().Close() //nolint:errcheck // the connection may be broken
+	defer context.AfterFunc(ctx, func() { _ = conn.Conn().Close() })()
+	r.received.Store(uint64(r.store.StreamStart()))
+	for err == nil {
+		var timeline pg.Timeline
+		if timeline, err = r.nextTimeline(ctx); err == nil {
+			err = r.stream(timeline)
+		}
+	}
+	return client.WithCause(ctx, err)
+}
+
+// nextTimeline checks that the upstream continues the stored WAL, and returns the timeline to request.
+func (r *walReceiver) nextTimeline(ctx context.Context) (_ pg.Timeline, err error) {
+	ctx, cancel := r.peers.withStatementTimeout(ctx, "identification of "+r.up.Address())
+	defer cancel()
+	var remote pg.Remote
+	if err := errors.Join(identifySystem(ctx, r.session, &remote), r.store.Scan()); err != nil {
+		return 0, err
+	}
+	own := r.store.Snapshot()
+	if remote.SystemID != own.SystemID {
+		return 0, &pg.FaultError{Kind: pg.ErrForeign, Address: r.up.Address(), Err: fmt.Errorf("system identifier %s instead of %s", remote.SystemID, own.SystemID)}
+	}
+	if remote.Lineage.History, err = fetchHistory(ctx, r.session, r.up.Address(), remote.Lineage.Timeline); err != nil {
+		return 0, err
+	}
+	if own.End != 0 && !remote.Lineage.Contains(own.Position()) {
+		return 0, fmt.Errorf("%s is not part of timeline %d of %s", own.Position(), remote.Lineage.Timeline, r.up.Address())
+	}
+	// A standby that catches up from the witness requests the same history files.
+	err = r.peers.copyHistories(ctx, r.session, remote.Lineage.Timeline, own.Files.Directory)
+	return remote.Lineage.Owner(pg.LSN(r.received.Load()) + 1), err
+}
+
+// stream receives the WAL of one timeline. It returns nil when that timeline has ended.
+func (r *walReceiver) stream(timeline pg.Timeline) error {
+	slot, start := "", pg.LSN(r.received.Load())
+	if r.up.Slot != "" {
+		slot = "SLOT " + client.QuoteIdentifier(r.up.Slot) + " "
+	}
+	err := r.send(&pgproto3.Query{String: fmt.Sprintf("START_REPLICATION %sPHYSICAL %s TIMELINE %d", slot, start, timeline)})
+	for err == nil {
+		var message pgproto3.BackendMessage
+		switch message, err = r.receive(); message.(type) {
+		case *pgproto3.CopyBothResponse:
+			if err = r.copyWAL(timeline); err == nil {
+				err = r.send(&pgproto3.CopyDone{})
+			}
+		case *pgproto3.ReadyForQuery:
+			return nil
+		}
+	}
+	return err
+}
+
+// copyWAL appends WAL until the upstream ends the stream. Another goroutine flushes it, so that each
+// flush covers everything that arrived during the previous one.
+func (r *walReceiver) copyWAL(timeline pg.Timeline) (err error) {
+	if r.onStream != nil {
+		r.onStream(timeline)
+	}
+	var flusher sync.WaitGroup
+	var flushErr error
+	due := make(chan struct{}, 1)
+	flusher.Go(func() {
+		if flushErr = r.flush(due); flushErr != nil {
+			_ = r.session.Conn.Conn().Close() // interrupts receive
+		}
+	})
+	defer func() {
+		if close(due); err != nil {
+			_ = r.session.Conn.Conn().Close() // interrupts send
+		}
+		if flusher.Wait(); err == nil {
+			err = flushErr
+		}
+	}()
+	for report := true; ; {
+		if report {
+			select {
+			case due <- struct{}{}:
+			default:
+			}
+		}
+		received, err := r.receive()
+		switch message := received.(type) {
+		case *pgproto3.CopyData:
+			report, err = r.handle(timeline, message)
+		case *pgproto3.CopyDone:
+			return nil
+		case *pgproto3.CommandComplete:
+			err = errors.New("the upstream has shut down")
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// handle processes a message of the stream, and reports whether a status update is due.
+func (r *walReceiver) handle(timeline pg.Timeline, message *pgproto3.CopyData) (report bool, err error) {
+	start, data, ok := client.ParseWALData(message)
+	if !ok {
+		return client.RequestsReply(message), nil
+	}
+	if err := r.store.Append(timeline, start, data); err != nil {
+		return false, err
+	}
+	end := start + pg.LSN(len(data))
+	if r.received.Store(uint64(end)); r.until == 0 {
+		return true, nil
+	}
+	if end >= r.until {
+		if _, err := r.store.Sync(); err != nil || r.store.Scan() != nil || r.store.Snapshot().End != 0 {
+			return false, errors.Join(err, r.store.Err(), errCopied)
+		}
+	}
+	return false, nil
+}
+
+// flush flushes and acknowledges the WAL whenever that is due, until the channel is closed. It also
+// asks an idle upstream for a sign of life.
+func (r *walReceiver) flush(due <-chan struct{}) error {
+	ticker := time.NewTicker(r.peers.cfg.StreamTimeout / 4)
+	defer ticker.Stop()
+	for ping, open := false, true; open; {
+		select {
+		case _, open = <-due:
+			ping = false
+		case <-ticker.C:
+			ping = true
+		}
+		// Stored WAL is acknowledged only as far as this connection has shown it to be the upstream's.
+		received := pg.LSN(r.received.Load())
+		flushed, err := r.store.Sync()
+		if flushed = min(flushed, received); r.until != 0 {
+			flushed = 0
+		}
+		if err == nil {
+			err = r.send(client.FlushReport(flushed, time.Now(), ping))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *walReceiver) receive() (pgproto3.BackendMessage, error) {
+	_ = r.session.Conn.Conn().SetReadDeadline(time.Now().Add(r.peers.cfg.StreamTimeout)) // fails only on a closed connection
+	message, err := r.session.Conn.Frontend().Receive()
+	if failure, ok := message.(*pgproto3.ErrorResponse); ok {
+		return nil, pgconn.ErrorResponseToPgError(failure)
+	}
+	return message, err
+}
+
+// send writes to the connection directly, because another goroutine may be receiving.
+func (r *walReceiver) send(message pgproto3.FrontendMessage) error {
+	data, err := message.Encode(nil)
+	if err != nil {
+		return err
+	}
+	conn := r.session.Conn.Conn()
+	_ = conn.SetWriteDeadline(time.Now().Add(r.peers.cfg.StreamTimeout)) // fails only on a closed connection
+	_, err = conn.Write(data)
+	return err
+}

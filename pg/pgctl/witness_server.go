@@ -1,0 +1,205 @@
+package pgctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
+	"github.com/pghad/pghad/pg/pgctl/internal/walserver"
+	"github.com/pghad/pghad/pg/pgctl/internal/walstore"
+)
+
+const (
+	// A witness reconnects after a pause that doubles from the first value to the second.
+	minReconnectPause, maxReconnectPause = 10 * time.Millisecond, 500 * time.Millisecond
+	trimInterval                         = 250 * time.Millisecond
+)
+
+// witnessConnections numbers the connections of all witnesses; see pg.Receiver.PID.
+var witnessConnections atomic.Int64
+
+// witnessServer is one run of a witness. The holder of Witness.operation calls follow and stop.
+type witnessServer struct {
+	w       *Witness
+	store   *walstore.Store
+	started time.Time
+
+	serving, following taskGroup
+
+	mu       sync.Mutex // protects the fields below; never held while blocking
+	up       pg.Upstream
+	receiver *pg.Receiver // nil unless streaming
+	failure  error        // why the last connection ended
+}
+
+// taskGroup runs goroutines that are stopped together.
+type taskGroup struct {
+	cancels []context.CancelFunc
+	running sync.WaitGroup
+}
+
+func (g *taskGroup) start(task func(context.Context)) {
+	ctx, cancel := context.WithCancel(context.Background())
+	g.cancels = append(g.cancels, cancel)
+	g.running.Go(func() { task(ctx) })
+}
+
+func (g *taskGroup) stop() {
+	for _, cancel := range g.cancels {
+		cancel()
+	}
+	g.cancels = nil
+	g.running.Wait()
+}
+
+func startWitnessServer(ctx context.Context, w *Witness) (*witnessServer, error) {
+	store, err := walstore.Open(w.cfg.account, w.cfg.DataDir, w.maxSize.Load)
+	if err != nil {
+		return nil, err
+	}
+	s := &witnessServer{w: w, store: store, started: w.cfg.Clock.Now()}
+	server := &walserver.Server{
+		Store: store, User: w.cfg.ReplicationUser, Passwords: w.peers.credentials.accepted, TLS: w.config.serverTLS(), Receives: s.receives, Logger: w.cfg.Logger,
+	}
+	for name := range strings.SplitSeq(w.cfg.ListenHost, ",") {
+		address := net.JoinHostPort(strings.Trim(name, " *"), strconv.Itoa(w.cfg.Port))
+		listener, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
+		if errors.Is(err, syscall.EADDRINUSE) {
+			err = &pg.FaultError{Kind: pg.ErrPortInUse, Address: address, Remedy: "stop the other process, or configure another port"}
+		}
+		if err != nil {
+			s.serving.stop()
+			return nil, err
+		}
+		s.serving.start(func(ctx context.Context) { server.Serve(ctx, listener) })
+	}
+	return s, nil
+}
+
+func (s *witnessServer) stop() error {
+	s.following.stop()
+	s.serving.stop()
+	return s.store.Close()
+}
+
+// follow changes the upstream. With the zero value, it returns once no more WAL can be acknowledged.
+func (s *witnessServer) follow(up pg.Upstream) error {
+	if up.NoDelay = false; up == s.upstream() {
+		return s.store.Err()
+	}
+	s.following.stop()
+	s.mu.Lock()
+	s.up, s.failure = up, nil
+	s.mu.Unlock()
+	if !up.IsZero() {
+		s.following.start(s.receive)
+		s.following.start(s.trim)
+	}
+	return s.store.Err()
+}
+
+func (s *witnessServer) upstream() pg.Upstream {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.up
+}
+
+func (s *witnessServer) receives() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.receiver != nil
+}
+
+// receive streams from the upstream, and reconnects until ctx is done or the store has failed.
+func (s *witnessServer) receive(ctx context.Context) {
+	up := s.upstream()
+	for pause := minReconnectPause; s.store.Err() == nil; pause = min(2*pause, maxReconnectPause) {
+		err := s.obstacle()
+		if errors.Is(err, pg.ErrDiskFull) {
+			err = s.store.Room()
+		}
+		if !errors.Is(err, pg.ErrDiskFull) {
+			before := s.store.Flushed()
+			if err = s.connect(ctx, up); s.store.Flushed() > before {
+				pause = minReconnectPause
+			}
+		}
+		s.disconnected(ctx, err)
+		if timectx.Sleep(ctx, s.w.cfg.Clock, pause) != nil {
+			return
+		}
+	}
+}
+
+func (s *witnessServer) connect(ctx context.Context, up pg.Upstream) error {
+	id := int(witnessConnections.Add(1))
+	r := &walReceiver{peers: s.w.peers, store: s.store, up: up, onStream: func(timeline pg.Timeline) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.receiver = &pg.Receiver{State: "streaming", Host: up.Host, Port: up.Port, Slot: up.Slot, Timeline: timeline, PID: id}
+		if errors.Is(s.failure, pg.ErrDiskFull) {
+			s.failure = nil
+		}
+	}}
+	return errors.Join(r.run(ctx), s.store.Rewind())
+}
+
+// disconnected records why the stream is down, and logs a reason that is new.
+func (s *witnessServer) disconnected(ctx context.Context, err error) {
+	s.mu.Lock()
+	before := s.failure
+	s.receiver, s.failure = nil, err
+	s.mu.Unlock()
+	if ctx.Err() == nil && (before == nil || before.Error() != err.Error()) {
+		s.w.cfg.Logger.WarnContext(ctx, "the witness is not receiving WAL", "upstream", s.upstream().Address(), "error", err)
+	}
+}
+
+// obstacle returns the reason why the last connection ended, if only this side can know that reason.
+func (s *witnessServer) obstacle() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if errors.Is(s.failure, pg.ErrDiskFull) || errors.Is(s.failure, pg.ErrDiverged) || errors.Is(s.failure, pg.ErrPermission) {
+		return s.failure
+	}
+	return nil
+}
+
+// trim removes the WAL that is no longer needed, until ctx is done.
+func (s *witnessServer) trim(ctx context.Context) {
+	for failed := false; timectx.Sleep(ctx, s.w.cfg.Clock, trimInterval) == nil; {
+		err := s.store.Trim(pg.LSN(s.w.needed.Load()))
+		if err != nil && !failed {
+			s.w.cfg.Logger.WarnContext(ctx, "could not remove old WAL", "error", err)
+		}
+		failed = err != nil
+	}
+}
+
+// describe fills in the status of a running witness.
+func (s *witnessServer) describe(status *pg.Status) {
+	now := s.store.Snapshot()
+	status.Process, status.Health, status.Role, status.StartedAt = pg.ProcessRunning, pg.HealthAlive, pg.RoleStandby, s.started
+	status.SystemID, status.Replayed, status.OldestWAL = now.SystemID, now.End, now.Oldest
+	status.Received, status.ReceivedValid = s.store.Flushed(), true
+	status.Timeline = now.Files.Lineage.Owner(status.Held().LSN)
+	status.Lineage = datadir.LineageOf(now.Files.Directory, status.Timeline)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if status.Receiver = s.receiver; !s.up.IsZero() {
+		status.Upstream = fmt.Sprintf("host=%s port=%d application_name=%s", s.up.Host, s.up.Port, s.up.Name)
+	}
+	if errors.Is(s.failure, pg.ErrDiskFull) {
+		status.DiskFull = s.failure.Error()
+	}
+}
