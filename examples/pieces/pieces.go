@@ -5,6 +5,7 @@ package pieces
 import (
 	"context"
 	"errors"
+	"path/filepath"
 	"time"
 
 	"github.com/benbjohnson/clock"
@@ -12,6 +13,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // RunExclusively runs job in one process at a time. The job's context ends before another process
@@ -110,4 +112,26 @@ func sleep(ctx context.Context, clk clock.Clock, d time.Duration) {
 	case <-clk.After(d):
 	case <-ctx.Done():
 	}
+}
+
+// RunWitness runs a witness until ctx is done. The node's configuration needs neither Postgres nor
+// Disk.
+func RunWitness(ctx context.Context, cfg ha.NodeConfig, dir, replicationPassword string) (err error) {
+	witness, err := pgctl.NewWitness(pgctl.WitnessConfig{
+		Dir: filepath.Join(dir, "wal"), StateDir: filepath.Join(dir, "state"),
+		ListenHost: cfg.Host, Port: cfg.Port, ReplicationPassword: replicationPassword,
+	})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, witness.Close()) }()
+	cfg.Postgres = witness
+	if cfg.Disk, err = ha.FileDisk(filepath.Join(dir, "agent")); err != nil {
+		return err
+	}
+	node, err := ha.NewNode(cfg)
+	if err != nil {
+		return err
+	}
+	return node.Run(ctx)
 }

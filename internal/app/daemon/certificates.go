@@ -50,6 +50,9 @@ func certificatesOf(cfg *config.Config, server string) []certificateFile {
 
 // serverCertificate returns the path of PostgreSQL's server certificate, or an empty string.
 func serverCertificate(cfg *config.Config, at address, binDir string, logger *slog.Logger) string {
+	if cfg.Witness.Enabled {
+		return witnessConfig(cfg, at, logger).ServerCert
+	}
 	path, err := pgctl.CertificateFile(controllerConfig(cfg, at, binDir, logger))
 	if err != nil {
 		return "" // The controller validates these files before it starts the server.

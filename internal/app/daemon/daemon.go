@@ -136,8 +136,10 @@ func runOnce(ctx context.Context, base *config.Config, at address, warnings []co
 	}
 	start.binDir, start.grace = seen.binDir, grace
 	start.grow = upgradeCloneCommand(ctx, cfg, at, store, seen.binDir, logger)
-	if err := pgctl.CheckTLS(controllerConfig(cfg, at, seen.binDir, logger), at.host); err != nil {
-		warnings = append(warnings, cfg.Remark("postgres.replication.sslmode", config.InKeys(err.Error())))
+	if !cfg.Witness.Enabled { // A witness checks its files when it is opened.
+		if err := pgctl.CheckTLS(controllerConfig(cfg, at, seen.binDir, logger), at.host); err != nil {
+			warnings = append(warnings, cfg.Remark("postgres.replication.sslmode", config.InKeys(err.Error())))
+		}
 	}
 	for _, warning := range slices.Concat(warnings, seen.warnings, bootstrapWarnings(cfg, seen, debianConfigurations), guardWarnings(cfg), watchdogWarnings(cfg, watchdogClass), passwordFileWarnings(cfg), joinWarnings(cfg, seen), apiWarnings(ctx, cfg, at.host)) {
 		logger.WarnContext(ctx, "configuration warning", "remark", warning.String())
@@ -175,10 +177,11 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 	if err != nil {
 		return err
 	}
-	controller, err := start.open(ctx, at, logger)
+	controller, err := start.openController(ctx, at, logger)
 	if err != nil {
-		return start.config.Problem("postgres", config.InKeys(err.Error()))
+		return err
 	}
+	server, hasData := controller.(bootstrapController)
 	cfg := start.config
 	defer func() { err = errors.Join(err, controller.Close()) }()
 	defer writePIDFile(ctx, cfg.AgentPIDFile(), logger)()
@@ -208,7 +211,7 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 		Cluster:    cfg.Cluster,
 		Name:       cfg.Node,
 		Store:      store,
-		Postgres:   bootstrapController{controller, cfg},
+		Postgres:   controller,
 		Disk:       disk,
 		Peers:      peerAPI.peers(),
 		Host:       at.host,
@@ -256,12 +259,14 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 	loopbacks := &loopbackWatch{cfg: cfg, at: at, store: store, logger: logger}
 	if start.takesOver { // This comes last, because clients cannot write from here until the node becomes the leader.
 		logger.InfoContext(ctx, "restarting PostgreSQL to take it over from Patroni", "patroni", cfg.Existing.Patroni)
-		if err := controller.TakeOver(ctx, adoptionConfig(cfg)); err != nil {
+		if err := server.TakeOver(ctx, adoptionConfig(cfg)); err != nil {
 			return fmt.Errorf("node %s: %w", cfg.Node, err)
 		}
 		found = false
 	}
-	resumePrimary(ctx, cfg, store, disk, controller, logger)
+	if hasData {
+		resumePrimary(ctx, cfg, store, disk, server.Controller, logger)
+	}
 	err = runWithTasks(ctx, node, systemd, loopbacks, replacements,
 		func(ctx context.Context) { watch.run(ctx, node, &addressBook{cfg: cfg}) },
 		(&healthWatch{cfg: cfg, store: store, logger: logger}).run,
@@ -271,9 +276,13 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 		cluster.run,
 		func(ctx context.Context) { systemd.run(ctx, node) },
 		func(ctx context.Context) { changes.run(ctx, opts.Hangups) },
-		func(ctx context.Context) { hooks.run(ctx, node, controller) },
+		func(ctx context.Context) {
+			if hasData { // Callbacks, poolers and service discovery would lead clients to a witness.
+				hooks.run(ctx, node, controller)
+			}
+		},
 		func(ctx context.Context) { runTrimmer(ctx, logger) })
-	if runs, unknown := serverRunning(cfg); unknown == nil && !runs {
+	if runs, unknown := serverRunning(cfg); hasData && unknown == nil && !runs {
 		if err := succession.NoteEnd(context.WithoutCancel(ctx), cfg); err != nil {
 			logger.DebugContext(ctx, "could not record the final WAL position of the data", "error", err)
 		}
@@ -338,7 +347,7 @@ func hostName() string {
 }
 
 // stopServer stops PostgreSQL after the node has failed.
-func stopServer(controller *pgctl.Controller) error {
+func stopServer(controller nodeController) error {
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
 	if err := controller.Stop(ctx, pg.StopFast); err != nil {
@@ -394,7 +403,7 @@ func controllerConfig(cfg *config.Config, at address, binDir string, logger *slo
 // guardOf returns the configuration of the guard, or nil if PostgreSQL runs without one.
 func guardOf(cfg *config.Config) *pgctl.Guard {
 	g := cfg.Guard
-	if cfg.Postgres.Commands.Used() || g.Use == config.GuardNever || g.Use == config.GuardAuto && runtime.GOOS != "linux" {
+	if cfg.Witness.Enabled || cfg.Postgres.Commands.Used() || g.Use == config.GuardNever || g.Use == config.GuardAuto && runtime.GOOS != "linux" {
 		return nil
 	}
 	return &pgctl.Guard{Program: g.Program, Watchdog: g.Watchdog, WatchdogTimeout: g.WatchdogTimeout}
@@ -402,7 +411,7 @@ func guardOf(cfg *config.Config) *pgctl.Guard {
 
 // guardWarnings warns if PostgreSQL runs without a guard.
 func guardWarnings(cfg *config.Config) []config.Problem {
-	if guardOf(cfg) != nil {
+	if guardOf(cfg) != nil || cfg.Witness.Enabled {
 		return nil
 	}
 	without := "PostgreSQL runs without a guard process (guard.use is never, or the system is not Linux): "

@@ -338,6 +338,9 @@ func (s *settings) commit(ctx context.Context, next attempt, effective *config.C
 	s.running = effective
 	s.current.Store(effective)
 	s.state = record.ConfigState{Version: effective.Record().Version(), Nonce: effective.Record().Nonce(), Pending: pending}
+	if witness, is := s.controller.(*witnessController); is {
+		witness.SetMaxWALSize(maxWitnessWAL(effective))
+	}
 	s.hooks.configure(effective, live)
 	s.logger.InfoContext(ctx, "configuration is in effect", "reason", next.reason, "version", s.state.Version, "changed", live)
 	for _, key := range pending {
