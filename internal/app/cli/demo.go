@@ -23,6 +23,9 @@ live display shows the leader, replication lag, acknowledged rows and write outa
 You can press keys to kill the leader's postmaster, agent or entire node, to stop
 the store, or to request a switchover.
 
+With --witness, the cluster consists of two database servers and a witness, which stores
+only WAL. Kill the primary to see the other server take over without losing a commit.
+
 By default the store is the built-in etcd. With --dcs, the demo uses a store that is
 installed on this host: etcd and zookeeper (Debian packages etcd-server and
 zookeeper), kubernetes (kube-apiserver), consul, s3 (minio), or dynamodb (the moto
@@ -39,7 +42,7 @@ at the same time, and the cluster behaved as expected. The demo stops its proces
 and removes its files when it exits.
 
 Scripts: ` + strings.Join(demo.Scripts(), ", "),
-		Example: "  pghad demo\n  pghad demo --script kill-node --json\n  pghad demo --dcs zookeeper --dcs-members 3 --script dcs-outage\n  pghad demo --haproxy --script stop-each",
+		Example: "  pghad demo\n  pghad demo --witness\n  pghad demo --script kill-node --json\n  pghad demo --dcs zookeeper --dcs-members 3 --script dcs-outage\n  pghad demo --haproxy --script stop-each",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
 			return a.runDemo(cmd.Context(), options)
@@ -52,6 +55,7 @@ Scripts: ` + strings.Join(demo.Scripts(), ", "),
 	f.StringVar(&options.DCS, "dcs", demo.DCSEmbedded, "store `TYPE`: "+strings.Join(demo.DCSKinds(), ", "))
 	f.IntVar(&options.DCSMembers, "dcs-members", 1, "`NUMBER` of store servers: 1, or 3 for etcd and zookeeper")
 	f.StringVar(&options.Mode, "mode", demo.ModeQuorum, "replication `MODE`: "+demo.ModeQuorum+", or "+demo.ModeAsync+", in which a failover may lose commits")
+	f.BoolVar(&options.Witness, "witness", false, "run two database servers and a witness instead of three servers")
 	f.BoolVar(&options.HAProxy, "haproxy", false, "route the clients' writes through HAProxy")
 	f.BoolVar(&options.Quick, "quick", false, "use short timeouts: a lease of 3s instead of the default 10s")
 	f.BoolVar(&options.Keep, "keep", false, "keep the files if the verdict is not ok")

@@ -31,6 +31,8 @@ type Options struct {
 	// ModeAsync a failover may lose commits, but two nodes must still never accept writes at the
 	// same time.
 	Mode string
+	// Witness makes the third node a witness, which leaves two database servers.
+	Witness bool
 	// HAProxy routes the clients' writes through an HAProxy in front of the nodes.
 	HAProxy bool
 	// Quick shortens the nodes' timing (a TTL of 3 s). By default the demo uses the agent's

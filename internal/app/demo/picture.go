@@ -51,6 +51,9 @@ const keysLine = "kill: p postmaster  a agent  n node   r restart   s switchover
 // haproxyKey is appended to keysLine if HAProxy is in use.
 const haproxyKey = "   h stop/start HAProxy"
 
+// nodeFormat is the format of a row in the table of nodes.
+const nodeFormat = "%-6s %-9s %-10s %10s  %-8s %s"
+
 // lines renders the picture. The output is deterministic.
 func (p picture) lines() []string {
 	leader := p.View.Leader
@@ -64,11 +67,16 @@ func (p picture) lines() []string {
 	lines := []string{
 		fmt.Sprintf("leader %-8s term %-4d timeline %-4d %s", leader, p.View.Term, p.View.Timeline, news),
 		"",
-		fmt.Sprintf("%-6s %-9s %-10s %10s  %-8s %s", "node", "role", "state", "lag", "quorum", "waits for"),
+		fmt.Sprintf(nodeFormat, "node", "role", "state", "lag", "quorum", "waits for"),
 	}
 	head := p.head()
 	for _, look := range p.Looks {
 		lines = append(lines, p.nodeLine(look, head))
+	}
+	for _, node := range p.View.Nodes {
+		if node.Role == clusterview.Witness {
+			lines = append(lines, witnessLine(node))
+		}
 	}
 	lines = append(
 		lines, "",
@@ -113,7 +121,16 @@ func (p picture) nodeLine(look workload.Look, head uint64) string {
 	if role == "standby" && head > 0 {
 		lag = fmt.Sprintf("%d B", max(head, look.LSN)-look.LSN)
 	}
-	return fmt.Sprintf("%-6s %-9s %-10s %10s  %-8s %s", look.Node, role, state, lag, node.Quorum, node.Why)
+	return fmt.Sprintf(nodeFormat, look.Node, role, state, lag, node.Quorum, node.Why)
+}
+
+// witnessLine describes a witness from the records, because it answers no queries.
+func witnessLine(node clusterview.Node) string {
+	lag := ""
+	if node.Lag != nil {
+		lag = fmt.Sprintf("%d B", *node.Lag)
+	}
+	return fmt.Sprintf(nodeFormat, node.Name, node.Role, node.State, lag, node.Quorum, node.Why)
 }
 
 func quorumText(view clusterview.View) string {

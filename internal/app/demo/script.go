@@ -160,7 +160,7 @@ func (p *play) begin(ctx context.Context) error {
 		return err
 	}
 	p.victim = view.Leader
-	p.sayf("%s is the primary (timeline %d), and both replicas are streaming", view.Leader, view.Timeline)
+	p.sayf("%s is the primary (timeline %d), and the other nodes are streaming", view.Leader, view.Timeline)
 	return nil
 }
 

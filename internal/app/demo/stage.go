@@ -34,20 +34,21 @@ var quickTiming = ha.Timing{
 type stage struct {
 	testbed.Load
 
-	dir     string
-	program string // the pghad executable
-	began   time.Time
-	err     io.Writer // receives progress messages and logs
-	events  *events   // the live view's events; if nil, progress goes to err
-	timing  ha.Timing // the nodes' timing
-	mode    string    // the replication mode
-	reaper  *reaper.Reaper
-	sweeper *testbed.Sweeper
-	servers *servers
-	cluster *testbed.Cluster
-	haproxy *testbed.HAProxy // if nil, clients find the primary themselves
-	looker  *workload.Looker
-	twin    *testbed.PostgresServer
+	dir       string
+	program   string // the pghad executable
+	began     time.Time
+	err       io.Writer // receives progress messages and logs
+	events    *events   // the live view's events; if nil, progress goes to err
+	timing    ha.Timing // the nodes' timing
+	mode      string    // the replication mode
+	witnesses []string
+	reaper    *reaper.Reaper
+	sweeper   *testbed.Sweeper
+	servers   *servers
+	cluster   *testbed.Cluster
+	haproxy   *testbed.HAProxy // if nil, clients find the primary themselves
+	looker    *workload.Looker
+	twin      *testbed.PostgresServer
 }
 
 // setUp starts all processes but does not wait for the cluster. After an error, it leaves nothing
@@ -84,9 +85,13 @@ func (s *stage) build(ctx context.Context, o Options) error {
 		timing = quickTiming
 	}
 	s.timing = timing.Defaults()
+	names := []string{"a", "b", "c"}
+	if o.Witness {
+		names[2], s.witnesses = "w", []string{"w"}
+	}
 	s.cluster, err = testbed.NewCluster(testbed.ClusterConfig{
 		Binary: o.Program, Dir: s.dir, Store: s.servers.Store, BinDir: o.BinDir, Timing: timing, Mode: o.Mode,
-		Parameters: map[string]string{"shared_buffers": "32MB"},
+		Names: names, Witnesses: s.witnesses, Parameters: map[string]string{"shared_buffers": "32MB"},
 	})
 	if err != nil {
 		return err
@@ -123,7 +128,11 @@ func (s *stage) show(records record.Cluster, err error) (clusterview.View, error
 
 // awaitCluster waits until the cluster is bootstrapped and healthy.
 func (s *stage) awaitCluster(ctx context.Context) (clusterview.View, error) {
-	s.sayf("started three nodes and %s; the first node runs initdb, and the others clone it", s.servers.Title())
+	if len(s.witnesses) > 0 {
+		s.sayf("started two database servers, a witness and %s; the first server runs initdb, the second clones it, and the witness receives only WAL", s.servers.Title())
+	} else {
+		s.sayf("started three nodes and %s; the first node runs initdb, and the others clone it", s.servers.Title())
+	}
 	return s.show(s.cluster.Launch(ctx, quorum.Mode(s.mode)))
 }
 
