@@ -57,6 +57,7 @@ type machine interface {
 type node struct {
 	machine
 	name, address string
+	witness       bool
 }
 
 // cluster is a running cluster and the model of its expected state.
@@ -64,6 +65,7 @@ type cluster struct {
 	t      *testing.T
 	site   site
 	seed   uint64
+	layout string
 	random *rand.Rand
 	logs   string // kept after a failure
 	done   map[string]int
@@ -95,7 +97,7 @@ func newCluster(t *testing.T, s site, seed uint64) *cluster {
 		}
 	})
 	return &cluster{
-		t: t, site: s, seed: seed, random: rand.New(rand.NewPCG(seed, 0)), logs: logs, done: map[string]int{}, client: client{rows: rows{}}, major: firstMajor, oldest: firstMajor, newest: firstMajor,
+		t: t, site: s, seed: seed, layout: layoutServers, random: rand.New(rand.NewPCG(seed, 0)), logs: logs, done: map[string]int{}, client: client{rows: rows{}}, major: firstMajor, oldest: firstMajor, newest: firstMajor,
 		parameters: map[string]string{"wal_level": "logical", "shared_preload_libraries": "pg_stat_statements", "pg_stat_statements.max": "1234"},
 	}
 }
@@ -310,18 +312,30 @@ func (c *cluster) started(n *node) {
 // createNodes creates a cluster of three nodes.
 func (c *cluster) createNodes() {
 	c.t.Helper()
-	var list []string
-	for range 3 {
+	var list, zones []string
+	options := ""
+	for i := range 3 {
+		if i == 2 && c.layout != layoutServers {
+			n := c.newWitnessHost(c.newName(), "")
+			options = " --witness " + n.name + "=" + n.address
+			continue
+		}
 		n := c.newHost(c.newName(), "")
 		list = append(list, n.name+"="+n.address)
-		if m, ok := n.machine.(*container); ok && m.site.release != "" && c.seed%2 == 1 {
+		if m, ok := n.machine.(*container); ok && m.site.release != "" && c.seed%2 == 1 && c.layout == layoutServers {
 			c.released = true
 			c.check(m.installPghad(c.t.Context(), m.site.release))
 		}
 	}
+	if c.layout == layoutZones {
+		for _, n := range c.hosts {
+			zones = append(zones, n.name+"="+c.zoneOf(n.name))
+		}
+		options += " --zones " + strings.Join(zones, ",")
+	}
 	first := c.hosts[0]
 	c.authority = first
-	c.pghad(first, "init --cluster orders --nodes "+strings.Join(list, ","))
+	c.pghad(first, "init --cluster orders --nodes "+strings.Join(list, ",")+options)
 	c.started(first)
 	for _, n := range c.hosts[1:] {
 		c.join(first, n)
@@ -351,7 +365,9 @@ func (c *cluster) create() {
 
 	// One rolling restart applies the archive settings and upgrades an earlier release.
 	for _, n := range c.primaryLast() {
-		c.addArchiveSettings(n)
+		if !n.witness {
+			c.addArchiveSettings(n)
+		}
 		if m, ok := n.machine.(*container); ok {
 			c.check(m.installPghad(c.t.Context(), m.site.current))
 		}
@@ -402,7 +418,7 @@ func (c *cluster) load(tablespace bool) {
 // dsn returns the application's connection settings, as printed by `pghad dsn`.
 func (c *cluster) dsn(flags ...string) *pgconn.Config {
 	c.t.Helper()
-	from := c.nodes[0]
+	from := c.servers()[0]
 	if slices.Contains(c.nodes, c.authority) {
 		from = c.authority
 	}
@@ -434,8 +450,11 @@ func (c *cluster) updateClient() {
 
 // connect connects to a node as the superuser, with the node's own certificate.
 func (n *node) connect(ctx context.Context) (*pgconn.PgConn, error) {
-	return pgconn.Connect(ctx, fmt.Sprintf("host=%s port=5432 user=postgres dbname=orders sslmode=verify-full "+
-		"sslrootcert=%[2]s/ca.crt sslcert=%[2]s/node.crt sslkey=%[2]s/node.key", n.address, n.path("/etc/pghad")))
+	return pgconn.Connect(ctx, n.conninfo()+" user=postgres dbname=orders")
+}
+
+func (n *node) conninfo() string {
+	return fmt.Sprintf("host=%s port=5432 sslmode=verify-full sslrootcert=%[2]s/ca.crt sslcert=%[2]s/node.crt sslkey=%[2]s/node.key", n.address, n.path("/etc/pghad"))
 }
 
 // query runs statements on a node as the superuser, and returns the first column of the last result.

@@ -143,21 +143,22 @@ func (c *cluster) finish() {
 		c.until(n.name+" to delete its old data", func() error {
 			left, errData := filepath.Glob(n.path(dataDir + "?*"))
 			spaces, errSpace := filepath.Glob(n.path(tablespaceDir + "*/*"))
-			left = slices.DeleteFunc(append(left, spaces...), func(path string) bool {
+			wal, errWAL := filepath.Glob(n.path(retiredWAL))
+			left = slices.DeleteFunc(slices.Concat(left, spaces, wal), func(path string) bool {
 				return path == n.path(dataDir+".pghad") || path == n.path(dataDir+".etcd") ||
 					strings.HasPrefix(path, n.path(fmt.Sprintf("%s/PG_%d_", tablespaceDir, c.major))) && !strings.Contains(path, "former")
 			})
 			if len(left) > 0 {
 				return fmt.Errorf("found %v", left)
 			}
-			return errors.Join(errData, errSpace)
+			return errors.Join(errData, errSpace, errWAL)
 		})
 	}
 }
 
-// installPostgres installs a major version on every host that lacks it.
+// installPostgres installs a major version on every database server that lacks it.
 func (c *cluster) installPostgres(major int) {
-	for _, n := range c.nodes {
+	for _, n := range c.servers() {
 		m, _ := n.machine.(*container) // only containers change their version
 		c.check(m.installPostgres(major))
 	}
@@ -207,7 +208,7 @@ func (c *cluster) upgrade(interrupt bool) {
 	c.pgBackRest("stanza-upgrade")
 	view, err := c.list(primary)
 	c.check(err)
-	i := slices.IndexFunc(c.nodes, func(n *node) bool { return view.Data != nil && n.name == view.Data.Keeper })
+	i := slices.IndexFunc(c.nodes, func(n *node) bool { return view.Data != nil && n.name == view.Data.Keeper && !n.witness })
 	if i < 0 {
 		c.check(fmt.Errorf("pghad list names no replica that retains the old data: %+v", view.Data))
 	}
@@ -259,14 +260,14 @@ func (c *cluster) loseAllData() {
 		c.replaceAllHosts()
 	} else {
 		c.stop(c.primaryLast()...)
-		for _, n := range c.nodes {
+		for _, n := range c.servers() { // A witness keeps its WAL, which is of no use now.
 			c.must(n, "sh", "-ec", `rm -rf "$0" "$0".pghad "$1"/*`, dataDir, tablespaceDir)
 		}
 	}
 	c.client.mayLoseSince(archived)
-	first := c.pick()
+	first := c.pickServer()
 	if storeLost { // The store is created on the restored node, before another node can bootstrap a cluster.
-		first = c.nodes[0]
+		first = c.servers()[0]
 	}
 	c.complete(first, restoreLines, c.asAnyone("pghad restore --yes --latest"))
 	c.backedUp = false
@@ -287,7 +288,7 @@ func (c *cluster) loseAllData() {
 // recreateStore creates an empty store, which is necessary if the configuration files list different
 // members.
 func (c *cluster) recreateStore() {
-	oldest := c.nodes[0]
+	oldest := c.servers()[0]
 	lists := map[string]bool{}
 	var uninformed []*node
 	for _, n := range c.nodes {
@@ -320,7 +321,7 @@ func (c *cluster) replaceAllHosts() {
 	}
 	c.destroy(old...)
 	for _, lost := range old {
-		n := c.newHost(lost.name, lost.address)
+		n := c.newHostLike(lost, lost.address)
 		c.check(shell(c.t.Context(), `cp -a "$1"/* "$2"`, filepath.Join(saved, n.name), n.path("/etc")))
 		// This procedure runs neither init nor join, so the operator stops Debian's default cluster.
 		c.must(n, "sh", "-c", stopDefaultCluster)

@@ -21,13 +21,14 @@ type directories struct {
 	dir     string
 	binary  string
 	account testbed.Account
+	subnet  string
 	hosts   int
 }
 
 func newDirectories(t *testing.T) *directories {
 	t.Helper()
 	testbed.NeedPostgres(t)
-	d := &directories{t: t, dir: testbed.Dir(t)}
+	d := &directories{t: t, dir: testbed.Dir(t), subnet: "127.77.0."}
 	var err error
 	d.account, err = testbed.ServerAccount()
 	require.NoError(t, err)
@@ -47,7 +48,7 @@ func (d *directories) newMachine(address string) (machine, string) {
 		require.NoError(d.t, d.account.MakeDir(m.path(dir)))
 	}
 	if address == "" {
-		address = fmt.Sprint("127.77.0.", d.hosts)
+		address = fmt.Sprint(d.subnet, d.hosts)
 	}
 	return m, address
 }

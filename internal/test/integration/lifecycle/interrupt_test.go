@@ -153,7 +153,7 @@ func (n *node) hasPendingReplacement() bool {
 func (c *cluster) interruptCommand() {
 	command, target := "pghad restart --yes", (*node)(nil)
 	if c.random.IntN(2) == 0 {
-		target = c.pick(c.primary())
+		target = c.pickServer(c.primary())
 		command = "pghad switchover --yes --to " + target.name
 	}
 	run := c.interrupt(c.pick(), 3, allInterruptions, strings.Fields(command))

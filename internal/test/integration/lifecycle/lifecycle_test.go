@@ -29,6 +29,7 @@ var (
 	seedsFlag   = flag.String("seeds", "1", "comma-separated seeds; each seed has its own cluster")
 	tasksFlag   = flag.Int("tasks", 25, "number of tasks per seed")
 	scriptFlag  = flag.String("script", "", "comma-separated kinds of task to run instead of random ones; a slash starts the list for the next seed")
+	layoutsFlag = flag.String("layouts", layoutServers, "comma-separated layouts, which the seeds use in turn: servers, witness or zones")
 	releaseFlag = flag.String("release", "", "for odd seeds, create the cluster with this commit or directory of binaries, and then upgrade pghad")
 	debFlag     = flag.String("deb", "", "absolute path of the Debian package to test")
 	spendFlag   = flag.Duration("spend", 0, "start no further task after this time")
@@ -48,6 +49,22 @@ func TestFixedSequence(t *testing.T) {
 	c := newCluster(t, newDirectories(t), 0)
 	c.create()
 	for _, kind := range []string{"configure", "switch-over", "rotate-certificates", "add-node", "remove-node"} {
+		c.perform(kind)
+	}
+	c.survive(c.primary())
+	c.verifyRows()
+}
+
+// TestWitnessSequence is like TestFixedSequence, for two database servers and a witness in three zones.
+func TestWitnessSequence(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	d := newDirectories(t)
+	d.subnet = "127.77.1."
+	c := newCluster(t, d, 0)
+	c.layout = layoutZones
+	c.create()
+	for _, kind := range []string{"configure", "switch-over", "reinit", "rotate-passwords", "rotate-certificates", "replace-witness", "add-node", "remove-witness", "add-witness", "remove-node"} {
 		c.perform(kind)
 	}
 	c.survive(c.primary())
@@ -74,13 +91,15 @@ func TestRandomTasks(t *testing.T) {
 		}
 		t.Logf("%4d tasks passed", total)
 	})
-	scripts := strings.Split(*scriptFlag, "/")
+	scripts, layouts := strings.Split(*scriptFlag, "/"), strings.Split(*layoutsFlag, ",")
 	for number, text := range strings.Split(*seedsFlag, ",") {
 		seed, err := strconv.ParseUint(text, 10, 64)
 		require.NoError(t, err, "invalid value for -seeds")
 		t.Run(text, func(t *testing.T) {
 			t.Parallel()
 			c := newCluster(t, newContainers(t, image, number), seed)
+			c.layout = layouts[number%len(layouts)]
+			require.Contains(t, []string{layoutServers, layoutWitness, layoutZones}, c.layout, "invalid value for -layouts")
 			c.create()
 			perform := func(kind string) {
 				c.perform(kind)

@@ -27,8 +27,12 @@ const maxNodes = 5
 
 var tasks = map[string]task{
 	"add-node":            {run: (*cluster).addNode, possible: func(c *cluster) bool { return len(c.nodes) < maxNodes }},
-	"remove-node":         {run: (*cluster).removeNode, possible: func(c *cluster) bool { return len(c.nodes) > 3 }, weight: 3},
-	"replace-node":        {run: (*cluster).replaceNode},
+	"remove-node":         {run: func(c *cluster) { c.remove(c.pickServer(c.authority)) }, possible: func(c *cluster) bool { return len(c.nodes) > 3 }, weight: 3},
+	"replace-node":        {run: func(c *cluster) { c.replaceHost(c.pickServer(c.authority)) }},
+	"add-witness":         {run: (*cluster).addWitness, possible: (*cluster).canAddWitness},
+	"remove-witness":      {run: func(c *cluster) { c.remove(c.witness()) }, possible: (*cluster).canRemoveWitness},
+	"replace-witness":     {run: func(c *cluster) { c.replaceHost(c.witness()) }, possible: (*cluster).hasWitness},
+	"reinit":              {run: (*cluster).reinitialize},
 	"move-node":           {run: (*cluster).moveNode},
 	"switch-over":         {run: (*cluster).switchOver},
 	"configure":           {run: (*cluster).configure},
@@ -52,16 +56,23 @@ var tasks = map[string]task{
 }
 
 // enroll creates a bundle for a node at its current address, and joins the node.
-func (c *cluster) enroll(n *node) {
-	c.pghad(c.authority, "bundle "+n.name+"="+n.address)
+func (c *cluster) enroll(n *node, options ...string) {
+	c.pghad(c.authority, "bundle "+strings.Join(options, " ")+" "+n.name+"="+n.address)
 	c.join(c.authority, n)
 }
 
-func (c *cluster) addNode() { c.enroll(c.newHost(c.newName(), "")) }
+// enrollNew is like enroll, for a node whose zone the cluster does not know yet.
+func (c *cluster) enrollNew(n *node, options ...string) {
+	if zone := c.zoneOf(n.name); zone != "" {
+		options = append(options, "--zone", zone)
+	}
+	c.enroll(n, options...)
+}
 
-// removeNode removes a node, either on its own host or, after stopping it, on another one.
-func (c *cluster) removeNode() {
-	n := c.pick(c.authority)
+func (c *cluster) addNode() { c.enrollNew(c.newHost(c.newName(), "")) }
+
+// remove removes a node, either on its own host or, after stopping it, on another one.
+func (c *cluster) remove(n *node) {
 	on := n
 	if _, systemd := n.machine.(*container); !systemd || c.random.IntN(2) == 0 {
 		on = c.pick(n)
@@ -71,9 +82,8 @@ func (c *cluster) removeNode() {
 	c.destroy(n)
 }
 
-// replaceNode replaces a working host as planned maintenance.
-func (c *cluster) replaceNode() {
-	old := c.pick(c.authority)
+// replaceHost replaces a working host as planned maintenance.
+func (c *cluster) replaceHost(old *node) {
 	c.stop(old)
 	c.destroy(old)
 	c.replace(old)
@@ -81,7 +91,7 @@ func (c *cluster) replaceNode() {
 
 // replace sets up an empty host for a node, with the old address or a new one.
 func (c *cluster) replace(old *node) {
-	c.enroll(c.newHost(old.name, []string{old.address, ""}[c.random.IntN(2)]))
+	c.enroll(c.newHostLike(old, []string{old.address, ""}[c.random.IntN(2)]))
 }
 
 // moveNode changes the address of a host, which keeps its data.
@@ -95,7 +105,7 @@ func (c *cluster) moveNode() {
 }
 
 func (c *cluster) switchOver() {
-	target := c.pick(c.primary())
+	target := c.pickServer(c.primary())
 	c.pghad(c.pick(), "switchover --yes --to "+target.name)
 	c.check(c.expect(target, "SELECT pg_is_in_recovery()", "f"))
 	if c.major < firstFailoverSlots {
@@ -112,7 +122,7 @@ func (c *cluster) configure() {
 		c.parameters[limit] = strconv.Itoa(1000 + c.random.IntN(1000))
 	}
 	c.editConfig(c.parameters[limit] != before)
-	for _, n := range c.nodes {
+	for _, n := range c.servers() {
 		for name, value := range c.parameters {
 			c.check(c.expect(n, "SELECT setting FROM pg_settings WHERE name = '"+name+"'", value))
 		}
@@ -175,7 +185,7 @@ func (c *cluster) loseTwoHosts() {
 	c.verifyRows() // every node has these rows
 	primary := c.primary()
 	c.destroy(lost...)
-	survivor := c.pick()
+	survivor := c.pickServer()
 	c.pghad(survivor, "store repair --yes")
 	c.check(timectx.Pause(c.t.Context(), timing.DefaultTTL))
 	if slices.Contains(lost, primary) {
@@ -202,7 +212,7 @@ func (c *cluster) loseTwoHosts() {
 func (c *cluster) loseFirstHost() {
 	old := c.authority
 	c.survive(old)
-	c.authority = c.pick()
+	c.authority = c.pickServer()
 	c.rotate(c.authority, "ca")
 	c.check(os.RemoveAll(c.authority.path("/root/" + old.name + ".bundle")))
 	c.replace(old)

@@ -29,6 +29,7 @@ func (c *cluster) verify() {
 	c.verifyArchiving()
 	c.verifyUnits()
 	c.verifyHealth(0)
+	c.verifyWitness()
 }
 
 // list returns the output of `pghad list` on a node.
@@ -72,6 +73,8 @@ func (c *cluster) awaitHealthy() {
 			switch {
 			case i < 0 || !listed.Leader && listed.State != "streaming":
 				return fmt.Errorf("%s at %s is %s: %s", listed.Name, listed.Host, listed.State, listed.Why)
+			case c.nodes[i].witness != (listed.Role == clusterview.Witness) || listed.Zone != c.zoneOf(listed.Name):
+				return fmt.Errorf("%s has role %s and zone %q", listed.Name, listed.Role, listed.Zone)
 			case listed.Leader:
 				err = c.expect(c.nodes[i], "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'", strconv.Itoa(len(c.nodes)-1))
 			}
@@ -116,7 +119,7 @@ func (c *cluster) verifyRows() {
 	})
 	summary := fmt.Sprintf(`SELECT concat_ws(' ', current_setting('server_version_num')::int / 10000, (SELECT count(*) FROM ledger WHERE id <= %d),
 		(SELECT count(*) FROM copied), (SELECT count(*) FROM copied_to_space))`, found[len(found)-1])
-	for _, n := range c.nodes {
+	for _, n := range c.servers() {
 		c.until(n.name+" to have the right version and rows", func() error {
 			return c.expect(n, summary, fmt.Sprint(c.major, len(found), c.copied, c.copied))
 		})
@@ -145,7 +148,7 @@ func (c *cluster) verifyConfiguration() {
 	c.t.Helper()
 	c.until("all nodes to have the same configuration", func() error {
 		count := map[string]int{}
-		for _, n := range c.nodes {
+		for _, n := range c.servers() {
 			lines, err := c.query(n, effectiveConfiguration)
 			if err != nil {
 				return err
@@ -159,8 +162,8 @@ func (c *cluster) verifyConfiguration() {
 			count[name+"="+value] += 0
 		}
 		for line, nodes := range count {
-			if nodes != len(c.nodes) {
-				errs = append(errs, fmt.Errorf("%d of %d nodes have %s", nodes, len(c.nodes), line))
+			if nodes != len(c.servers()) {
+				errs = append(errs, fmt.Errorf("%d of %d servers have %s", nodes, len(c.servers()), line))
 			}
 		}
 		return errors.Join(errs...)
@@ -174,7 +177,11 @@ func (c *cluster) verifyCertificates() {
 		installed, err := tls.LoadX509KeyPair(n.path("/etc/pghad/node.crt"), n.path("/etc/pghad/node.key"))
 		c.check(err)
 		c.until(n.name+" to present its certificate", func() error {
-			conn, err := n.connect(c.t.Context())
+			connect := n.connect
+			if n.witness {
+				connect = n.connectForWAL
+			}
+			conn, err := connect(c.t.Context())
 			if err != nil {
 				return err
 			}
@@ -187,11 +194,11 @@ func (c *cluster) verifyCertificates() {
 	}
 }
 
-// verifyAccess verifies that `pghad psql` reaches the primary from every host, and that the
+// verifyAccess verifies that `pghad psql` reaches the primary from every server, and that the
 // application can read from a replica.
 func (c *cluster) verifyAccess() {
 	c.t.Helper()
-	for _, n := range c.nodes {
+	for _, n := range c.servers() {
 		if got := c.must(n, "pghad", "psql", "--", "-U", "postgres", "-XAtc", "SELECT current_user, pg_is_in_recovery()"); got != "postgres|f" {
 			c.check(fmt.Errorf("pghad psql on %s returns %q", n.name, got))
 		}
@@ -222,7 +229,7 @@ func (c *cluster) verifyArchiving() {
 		})
 		return errors.Join(err, missing)
 	})
-	for _, n := range c.others(primary) {
+	for _, n := range c.servers(primary) {
 		c.until(n.name+" to release the archived WAL", func() error {
 			return c.expect(n, "SELECT restart_lsn >= '"+end+"' FROM pg_replication_slots WHERE slot_name = '"+pg.ArchiveSlot+"'", "t")
 		})
