@@ -91,7 +91,10 @@ func (w *world) program(life *simworld.Agent) func(context.Context) {
 	}
 	env.Disk, env.Peers, env.APIURL = &disk{agent: a}, &peers{agent: a}, apiURL(a.host.name)
 	if w.servers != nil {
-		env.Postgres = w.servers.controller(a, a.host.name)
+		c := w.servers.controller(a, a.host.name)
+		if env.Postgres = c; a.host.name == w.cfg.witness {
+			env.Postgres = witnessController{c}
+		}
 	}
 	return a.runs(w.cfg.Agent, env)
 }

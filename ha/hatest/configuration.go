@@ -153,6 +153,9 @@ func (s *simulation) goal() goal {
 // quorumProblem returns how the quorum differs from what the configured mode requires, or "" if it
 // does not.
 func (s *simulation) quorumProblem() string {
+	if len(s.plan.Zones) > 0 {
+		return s.zoneProblem()
+	}
 	recorded, mode := s.records.Quorum.Value, s.goal().mode
 	members := -1
 	for _, name := range s.core() {

@@ -63,6 +63,8 @@
 //     handover, or because it was the leader before and its server never stopped. A vote does not
 //     count if the voter has more WAL than the winner or is still receiving WAL.
 //   - A node that is tagged nofailover becomes leader only by an operator's decision.
+//   - A witness is never the primary or the only quorum member, and never permits a rewind.
+//   - With zones, every commit is in two of them.
 //   - A healthy primary that is cut off from its standbys resigns only if another node could be
 //     elected and commit.
 //   - A handover happens only after all processes of the old primary have exited and the successor

@@ -18,6 +18,8 @@ func NewPlan(seed uint64) Plan {
 	p := newMixedPlan(seed)
 	drawTaggedPartitions(&p, newRand(seed, streamTags))
 	drawRepeatedFaults(&p, newRand(seed, streamRepeats))
+	drawWitness(&p, newRand(seed, streamWitness))
+	drawZones(&p, newRand(seed, streamZones))
 	return p
 }
 

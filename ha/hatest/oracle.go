@@ -60,15 +60,17 @@ type oracle struct {
 	healthySince time.Duration
 	lastPoll     time.Duration
 
-	recorded  quorum.Config        // the last quorum record; survives a wipe of the store
-	version   uint64               // the highest version that the quorum record ever had
-	taken     uint64               // the highest term in which a node became leader
-	handover  record.FailoverState // the latest handover, which stays valid if the store then loses its record
-	promises  []promiseGiven
-	confirmed map[string]bool   // nodes that have confirmed maintenance mode
-	gates     map[string]uint64 // by node, the server generation that last opened client access
-	delivered map[string]bool   // IDs of the commits that the consumer has received
-	seen      map[string]bool   // IDs of unacknowledged commits that became visible to clients
+	recorded    quorum.Config        // the last quorum record; survives a wipe of the store
+	version     uint64               // the highest version that the quorum record ever had
+	taken       uint64               // the highest term in which a node became leader
+	handover    record.FailoverState // the latest handover, which stays valid if the store then loses its record
+	promises    []promiseGiven
+	fewReplicas map[string]bool   // see trackReplicas
+	zoned       bool              // see checkZones
+	confirmed   map[string]bool   // nodes that have confirmed maintenance mode
+	gates       map[string]uint64 // by node, the server generation that last opened client access
+	delivered   map[string]bool   // IDs of the commits that the consumer has received
+	seen        map[string]bool   // IDs of unacknowledged commits that became visible to clients
 
 	appeared map[string]time.Duration // when each existing member record was created
 	left     map[string]time.Duration // when each member record was deleted; only tracked with duplicates
@@ -117,7 +119,7 @@ func (o *oracle) init(s *simulation) {
 	o.impostors, o.emptied = map[string]int{}, map[string]bool{}
 	o.gates, o.seen, o.delivered = map[string]uint64{}, map[string]bool{}, map[string]bool{}
 	o.elections, o.erased, o.stale = map[uint64]electionFacts{}, map[pgtest.RecordID][]quorum.Member{}, map[string]bool{}
-	o.erasedLate = map[pgtest.RecordID]bool{}
+	o.erasedLate, o.fewReplicas = map[pgtest.RecordID]bool{}, map[string]bool{}
 	o.useKeys()
 	s.world.OnCommit = append(s.world.OnCommit, s.detectCluster()) // must run before the oracles' hooks
 }
@@ -177,6 +179,9 @@ func (o *oracle) acknowledged(row pgtest.Commit) {
 	}
 	if o.forks(row) {
 		return
+	}
+	if len(s.plan.Zones) > 0 {
+		o.checkZones(row)
 	}
 	o.acked = append(o.acked, row)
 	o.updateTop(row)
@@ -280,6 +285,10 @@ func (o *oracle) mayPromote(node string, t pg.Timeline) {
 func (o *oracle) recordsChanged() {
 	o.dirty = true
 	if recorded := o.sim.records.Quorum.Value; recorded.Version > 0 {
+		if o.sim.plan.Witness != "" {
+			o.checkWitnessRecord(recorded.Config)
+			o.trackReplicas(o.recorded, recorded.Config)
+		}
 		o.recorded, o.version = recorded.Config, max(o.version, recorded.Version)
 	}
 	if o.sim.records.Maintenance.Mode.Value != record.MaintenanceOn {

@@ -49,6 +49,9 @@ func (o *oracle) checkEffect(a *agent, h *host, effect string) {
 	if strings.HasPrefix(effect, "beside/") {
 		o.checkSideBySide(h, effect)
 	}
+	if effect == "rewind/begin" {
+		o.checkWitnessRewind(h)
+	}
 	starts := strings.HasPrefix(effect, "start/launch") || strings.HasPrefix(effect, "promote/signal")
 	if effect == "start/launch" {
 		o.counts[tally{"start", h.name}]++
@@ -63,7 +66,7 @@ func (o *oracle) checkEffect(a *agent, h *host, effect string) {
 		o.gates[h.name] = o.sim.servers.cluster.Server(h.name).Generation // the operator is responsible for what becomes visible
 	}
 	stops := strings.HasPrefix(effect, "stop/signal") || strings.HasPrefix(effect, "stop/kill") || strings.HasPrefix(effect, "yield/signal")
-	if !starts && !stops || a.host.name == operatorHost {
+	if !starts && !stops || a.host.name == operatorHost || h.name == o.sim.plan.Witness { // a witness is part of its agent
 		return
 	}
 	s := o.sim

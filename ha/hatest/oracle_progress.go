@@ -162,7 +162,7 @@ func (s *simulation) blocksCandidate(voter, candidate string) bool {
 		return false
 	}
 	log, own := cluster.Log(voter), cluster.Log(candidate)
-	return len(own) > len(log) || !slices.Equal(own, log[:len(own)])
+	return s.lacksWALFor(voter, candidate) || len(own) > len(log) || !slices.Equal(own, log[:len(own)])
 }
 
 // canServe reports whether the nodes are connected, hold enough recorded copies for an election, and

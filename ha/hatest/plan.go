@@ -38,6 +38,10 @@ type Plan struct {
 	// between automatic failovers.
 	NoFailover []string
 	Interval   time.Duration
+	// Witness is the node that stores only WAL, or "". Zones has the zone of each node, in order, or is
+	// empty. Both apply only to [Simulate].
+	Witness string
+	Zones   []string
 	// First lists the nodes that have a higher failover priority than the others.
 	First []string
 	// Own overrides Timing for individual nodes. The Next field, if not zero, is the timing of
@@ -116,10 +120,18 @@ func (p Plan) retriesRenewals() bool {
 // settings returns the local settings of a node.
 func (p Plan) settings(node string) ha.Settings {
 	own := ha.Settings{NoFailover: slices.Contains(p.NoFailover, node), MinFailoverInterval: p.Interval, Relaxed: slices.Contains(p.Relaxed, node)}
-	if slices.Contains(p.First, node) {
+	if own.Zone = p.zoneOf(node); slices.Contains(p.First, node) {
 		own.Priority = 1
 	}
 	return own
+}
+
+// zoneOf returns the zone of a node, or "".
+func (p Plan) zoneOf(node string) string {
+	if n := slices.Index(p.nodeNames(), node); n >= 0 && n < len(p.Zones) {
+		return p.Zones[n]
+	}
+	return ""
 }
 
 // Incident is a fault or an operator action. It occurs at time At or, if Point is set, the Nth time
@@ -163,6 +175,12 @@ func (p Plan) String() string {
 	}
 	if p.Guard {
 		b.WriteString("guard\n")
+	}
+	if p.Witness != "" {
+		fmt.Fprintf(&b, "witness %s\n", p.Witness)
+	}
+	if len(p.Zones) > 0 {
+		fmt.Fprintf(&b, "zones %s\n", strings.Join(p.Zones, " "))
 	}
 	if len(p.NoFailover) > 0 {
 		fmt.Fprintf(&b, "nofailover %s\n", strings.Join(p.NoFailover, " "))
@@ -288,6 +306,10 @@ func (p *Plan) parse(line string) error {
 		p.Guard = true
 	case "nofailover":
 		p.NoFailover, r.Words = r.Words, nil
+	case "witness":
+		p.Witness = r.Word()
+	case "zones":
+		p.Zones, r.Words = r.Words, nil
 	case "first":
 		p.First, r.Words = r.Words, nil
 	case "interval":

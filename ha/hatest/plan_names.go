@@ -20,7 +20,7 @@ func (p Plan) checkNames() error {
 	for _, setting := range []struct {
 		name  string
 		nodes []string
-	}{{"core", p.Core}, {"nofailover", p.NoFailover}, {"first", p.First}, {"relaxed", p.Relaxed}} {
+	}{{"core", p.Core}, {"nofailover", p.NoFailover}, {"first", p.First}, {"relaxed", p.Relaxed}, {"witness", strings.Fields(p.Witness)}} {
 		for _, name := range setting.nodes {
 			if err := there(setting.name, name); err != nil {
 				return err

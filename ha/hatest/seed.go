@@ -40,6 +40,8 @@ const (
 	streamOverrides   randStream = "overrides"
 	streamRestores    randStream = "restores"
 	streamNoFailover  randStream = "nofailover"
+	streamWitness     randStream = "witness"
+	streamZones       randStream = "zones"
 	streamMeddling    randStream = "meddling"
 	streamRelapses    randStream = "relapses"
 	streamOutages     randStream = "outages"

@@ -81,7 +81,7 @@ func waiting(plans []*pending, e pgtest.Event) *pending {
 func newServers(w *world, cfg pgtest.Config, retry time.Duration) (*servers, error) {
 	s := &servers{world: w, retry: cmp.Or(retry, time.Second), timeout: cmp.Or(w.cfg.streamTimeout, defaultStreamTimeout), lazy: 0.005, cutOff: map[string]int{}, narrow: map[string]int{}}
 	for _, h := range w.withServers() {
-		cfg.Nodes = append(cfg.Nodes, pgtest.Node{Name: h.name})
+		cfg.Nodes = append(cfg.Nodes, pgtest.Node{Name: h.name, Witness: h.name == w.cfg.witness})
 	}
 	cfg.Reachable = func(from, to string) bool {
 		return w.Reachable(from, to) && (len(s.cutOff) == 0 || from == to || s.cutOff[from]+s.cutOff[to] == 0)

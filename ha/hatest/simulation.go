@@ -75,7 +75,7 @@ func NodeAgent(plan Plan) Agent {
 		node, err = ha.NewNode(ha.NodeConfig{
 			Cluster: cluster, Name: env.Name, Store: env.Store, Postgres: env.Postgres, Disk: env.Disk,
 			Host: env.Address, Port: env.Port, Place: env.Address, Timing: plan.timingOf(env.Name, env.Life), Mode: plan.Mode, Bootstrap: env.Name == "a", Version: "simulated",
-			Relaxed: own.Relaxed, Priority: own.Priority, NoFailover: own.NoFailover, MinFailoverInterval: own.MinFailoverInterval,
+			Relaxed: own.Relaxed, Zone: own.Zone, Priority: own.Priority, NoFailover: own.NoFailover, MinFailoverInterval: own.MinFailoverInterval,
 			Peers: env.Peers, APIURL: env.APIURL, Clock: env.Clock, Wall: env.Wall, Rand: env.Rand, Logger: env.Logger, Effects: env.Effects, Reader: reader,
 			Events: ha.Events{Config: applyConfig(env.Clock, env.Name, own, func() *ha.Node { return node })},
 		})
@@ -99,7 +99,11 @@ func SimulateAgent(t *testing.T, plan Plan, agent Agent, transcript io.Writer) R
 
 func simulateAgent(t *testing.T, plan Plan, agent Agent, transcript io.Writer, appliesTags bool) Result {
 	t.Helper()
+	if !appliesTags {
+		plan.Witness, plan.Zones = "", nil
+	}
 	cfg := Config{
+		witness: plan.Witness,
 		careful: transcript != nil,
 		Seed:    plan.Seed, Hosts: plan.nodeNames(), Agent: agent, Network: plan.Network, SlowDown: plan.SlowDown,
 		Postgres: &pgtest.Config{Logical: plan.Consumer}, Guard: plan.Guard, spare: plan.hasIncident("namesake"), Retry: plan.Retry, Transcript: transcript,
@@ -177,6 +181,9 @@ func newSimulation(w *world, plan Plan) (*simulation, error) {
 	if err := plan.checkNames(); err != nil {
 		return nil, err
 	}
+	if plan.Witness != "" { // the oracles treat it like any node that may not win
+		plan.NoFailover = append(slices.Clone(plan.NoFailover), plan.Witness)
+	}
 	s := &simulation{world: w, plan: plan, timing: plan.slowest(), destroyed: map[quorum.Member]bool{}, corrupted: map[string]dcs.KV{}, workload: newNoise(plan.Seed, streamWorkload)}
 	s.Injector = simworld.NewInjector(w.World, scene{s})
 	var err error
@@ -205,6 +212,9 @@ func newSimulation(w *world, plan Plan) (*simulation, error) {
 	s.servers.fired = append(s.servers.fired, s.oracle.fired)
 	s.servers.touched = func() { s.oracle.dirty = true }
 	w.Background = append(w.Background, s.oracle.check, s.watchAll, s.checkProgress, s.pollTenure)
+	if plan.Witness != "" {
+		w.Background = append(w.Background, s.stopOrphanedWitness)
+	}
 	s.watchLastCopies()
 	s.Await(incidentsOf(plan.Incidents))
 	s.expectAt()
@@ -353,14 +363,14 @@ func (s *simulation) healthProblem() string {
 		if server.Receiver != cmp.Or(source, leader) {
 			return fmt.Sprintf("%s (%s, %s) streams from %q instead of %s: %s", name, server.Process, server.Startup, server.Receiver, cmp.Or(source, leader), server.Refusal)
 		}
-		if !server.GateOpen {
+		if !server.GateOpen && name != s.plan.Witness {
 			return name + " is streaming but does not accept connections"
 		}
 		if s.goal().sources[name] != "" {
 			continue
 		}
 		member := s.world.host(name).disk.Member(name)
-		if !slices.Contains(recorded.Members, member) && s.goal().mode != quorum.ModeSync {
+		if !slices.Contains(recorded.Members, member) && s.goal().mode != quorum.ModeSync && len(s.plan.Zones) == 0 {
 			return fmt.Sprintf("%s is not a quorum member: %v", member, recorded.Config)
 		}
 	}
@@ -460,7 +470,7 @@ func (s *simulation) blockedByNoFailover() string {
 	for _, m := range voters {
 		own, node := s.servers.cluster.Log(m.Node), s.servers.cluster.Server(m.Node)
 		mayWin := !slices.Contains(s.plan.NoFailover, m.Node) && !s.world.host(m.Node).disk.BelowFloor()
-		if mayWin && lineage.Contains(node.Held) && len(own) <= len(log) && slices.Equal(own, log[:len(own)]) {
+		if mayWin && !s.lacksWALFor(best, m.Node) && lineage.Contains(node.Held) && len(own) <= len(log) && slices.Equal(own, log[:len(own)]) {
 			return "" // this node can stream the missing WAL
 		}
 	}

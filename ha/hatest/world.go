@@ -41,6 +41,7 @@ type Config struct {
 
 	// streamTimeout is the replication timeout; zero selects defaultStreamTimeout.
 	streamTimeout time.Duration
+	witness       string // see Plan.Witness
 	// spare adds an idle host that is not listed in Hosts.
 	spare bool
 	// object selects a store that keeps all keys in a single object.

@@ -127,7 +127,9 @@ func (p *process) removeWAL() {
 		}
 		keep = min(keep, slot.restart)
 	}
-	d.wal.from = max(d.wal.from, keep-keep%p.s.c.cfg.SegmentSize)
+	if !p.s.Witness {
+		d.wal.from = max(d.wal.from, keep-keep%p.s.c.cfg.SegmentSize)
+	}
 }
 
 // exceeds reports whether a slot retains more WAL than max_slot_wal_keep_size allows.

@@ -17,6 +17,8 @@ type Node struct {
 	Name string // must be unique; also identifies the node to Config.Reachable
 	Host string // defaults to Name
 	Port int    // defaults to 5432
+	// Witness makes the server store only WAL; see [WitnessController].
+	Witness bool
 }
 
 // Config configures a Cluster. Nodes is required.

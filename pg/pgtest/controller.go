@@ -328,7 +328,9 @@ func (p *process) fill(status *pg.Status) {
 	}
 	status.Role = pg.RoleStandby
 	status.Received, status.ReceivedValid = p.received.lsn, p.received.valid
-	status.Replayed = p.replayed
+	if status.Replayed = p.replayed; s.Witness {
+		status.OldestWAL = s.disk.wal.from
+	}
 	if u := p.startup; u != nil {
 		status.ReplayPaused, status.Startup = u.paused, u.wait(p)
 	}

@@ -11,6 +11,9 @@ import (
 
 // Promote implements pg.Promoter.
 func (k *Controller) Promote(ctx context.Context, warrant pg.Warrant, next pg.Timeline, kept pg.Position) (pg.Promotion, error) {
+	if err := k.s.needsData(); err != nil {
+		return pg.Promotion{}, err
+	}
 	ctx, done, err := k.begin(ctx, "promote")
 	if err != nil {
 		return pg.Promotion{}, err

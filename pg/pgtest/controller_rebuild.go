@@ -25,7 +25,7 @@ func (k *Controller) Rewind(ctx context.Context, source pg.Upstream) (pg.Positio
 }
 
 func (k *Controller) rewind(ctx context.Context, source pg.Upstream) (pg.Position, error) {
-	if err := k.drain(ctx); err != nil {
+	if err := errors.Join(k.s.needsData(), k.drain(ctx)); err != nil {
 		return pg.Position{}, err
 	}
 	d := &k.s.disk
@@ -338,6 +338,10 @@ func (k *Controller) backUp(ctx context.Context, source pg.Upstream) (_ *server,
 			return errors.New("source was restarted or promoted during the backup")
 		}
 		staged.takeCopy(p, start)
+		if k.s.Witness {
+			staged.disk.wal.from = p.s.disk.wal.from
+			staged.trim(k.s.needed)
+		}
 		end := staged.disk.wal.end()
 		staged.disk.control.Minimum, staged.disk.control.MinimumTimeline = end, staged.disk.wal.timelineAt(end)
 		return nil

@@ -88,6 +88,9 @@ func (k *Controller) startStandby(ctx context.Context, up pg.Upstream) error {
 
 // StartPrimary implements pg.Starter.
 func (k *Controller) StartPrimary(ctx context.Context, warrant pg.Warrant, setting pg.SyncSetting) error {
+	if err := k.s.needsData(); err != nil {
+		return err
+	}
 	ctx, done, err := k.begin(ctx, "start as a primary")
 	if err != nil {
 		return err

@@ -115,6 +115,9 @@ func (r *receiver) streamingEvents(a *eventCollector) {
 		shared := r.p.s.disk.wal.shared(&c.sender.p.s.disk.wal)
 		now = report{valid: true, write: min(now.write, shared), flush: min(now.flush, shared), replied: min(now.replied, shared)}
 	}
+	if r.p.s.Witness {
+		now.replied = 0
+	}
 	say := func() {
 		r.lastReport = now
 		c.reports = append(c.reports, now)
@@ -256,7 +259,7 @@ func (r *receiver) handshake(upstream *server) error {
 	if again {
 		name = r.conn.sender.slot
 	}
-	if name != "" {
+	if name != "" && !upstream.Witness { // a witness ignores slots
 		slot := upstream.disk.slots[name]
 		if slot == nil {
 			return fmt.Errorf("slot %s does not exist on %s", name, upstream.Name)

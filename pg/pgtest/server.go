@@ -29,7 +29,8 @@ type server struct {
 	keptOrigin string         // origin of the retained data
 	retained   []wal          // the WAL of the data directories that Retain has kept
 
-	boots int // number of host reboots
+	boots  int    // number of host reboots
+	needed pg.LSN // the last position that was given to KeepWAL
 
 	unseen   []*Record // hidden commits from the previous run; used only if RuleFlushedIsCommitted is disabled
 	received received  // receive position from the previous run; used only if RuleReceivedIsForgotten is disabled

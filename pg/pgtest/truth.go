@@ -20,11 +20,12 @@ type Server struct {
 	Signal     bool // standby.signal exists, so the server would restart as a standby
 
 	// Held is the end of the durable WAL, including any trailing partial record.
-	Held     pg.Position
-	Replayed pg.LSN // replay position of a standby
-	Data     bool   // the data directory is complete
-	Corrupt  bool   // the data is damaged, so the server cannot start
-	Kept     bool   // a previous data directory is retained; see pg.Rebuilder.CloneBeside
+	Held      pg.Position
+	Replayed  pg.LSN // replay position of a standby
+	OldestWAL pg.LSN // the start of the WAL that the server can send
+	Data      bool   // the data directory is complete
+	Corrupt   bool   // the data is damaged, so the server cannot start
+	Kept      bool   // a previous data directory is retained; see pg.Rebuilder.CloneBeside
 
 	Receiver  string // node that the walreceiver streams from, or ""
 	Receiving bool   // a walreceiver exists, even if it is still connecting
@@ -55,7 +56,7 @@ func (s *server) truth() Server {
 		Node: s.Name, Process: s.ended, Role: pg.RoleUnknown, Generation: s.generation, Refusal: s.refusal,
 		Origin: s.origin, Slots: s.disk.slotNames(),
 		Held: pg.Position{Timeline: w.timelineAt(w.durable), LSN: w.durable}, Data: s.disk.complete() == nil,
-		Corrupt: s.disk.damaged, Kept: s.disk.kept != nil, Signal: s.disk.signal,
+		Corrupt: s.disk.damaged, OldestWAL: w.from, Kept: s.disk.kept != nil, Signal: s.disk.signal,
 	}
 	p := s.proc
 	if p == nil {
