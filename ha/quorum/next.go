@@ -200,6 +200,9 @@ func (v View) goal() target {
 	staying := v.staying(leaving)
 	left, admissible := len(staying), v.admissible(staying)
 	leaving = v.keepLastReplica(leaving)
+	if left < now.K && v.usesZones() && len(admissible) > 0 && !v.isNear(admissible[0]) {
+		return v.with(admissible[0]) // a lower k could let commits stay in the primary's zone
+	}
 	if left < now.K {
 		minK := v.minK()
 		if len(admissible) > 0 {
@@ -391,8 +394,7 @@ func (v View) admissible(staying []Member) []Member {
 	members := slices.DeleteFunc(v.ready(), func(m Member) bool {
 		return m.IsWitness() && !slices.ContainsFunc(v.Recorded.Members, hasData) || v.room(staying, m.Node) <= 0
 	})
-	near := func(m Member) bool { return v.usesZones() && v.Zones[m.Node] == v.Zones[v.Recorded.Primary.Node] }
-	slices.SortFunc(members, func(a, b Member) int { return cmp.Or(compareBools(near(a), near(b)), v.comparePreference(b, a)) })
+	slices.SortFunc(members, func(a, b Member) int { return cmp.Or(compareBools(v.isNear(a), v.isNear(b)), v.comparePreference(b, a)) })
 	return members
 }
 

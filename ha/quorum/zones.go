@@ -30,8 +30,10 @@ func (v View) holdsPlace(m Member) bool {
 	if !v.usesZones() || !v.Recorded.SpansZones(v.Zones) || slices.Contains(v.Removed, m.Node) {
 		return false
 	}
+	// Members are replaced one at a time, because one node cannot take two places.
 	replaces := func(c Member) bool { return v.Zones[c.Node] == v.Zones[m.Node] && (hasData(c) || m.IsWitness()) }
-	return !slices.ContainsFunc(v.ready(), replaces) && (v.Strict || streaming(v.Sync, v.Recorded.Members) >= v.Recorded.K)
+	replaced := v.inZone(v.Lost, v.Zones[m.Node])[0] == m && slices.ContainsFunc(v.ready(), replaces)
+	return !replaced && (v.Strict || streaming(v.Sync, v.Recorded.Members) >= v.Recorded.K)
 }
 
 // layout returns the nodes from which the quorum is chosen: the primary, the given members, and the
@@ -55,6 +57,11 @@ func (v View) room(members []Member, node string) int {
 	return v.layout(members).Limit(zone) - len(v.inZone(append(slices.Clone(members), v.Recorded.Primary), zone))
 }
 
+// isNear reports whether zones are in use and a node is in the primary's zone.
+func (v View) isNear(m Member) bool {
+	return v.usesZones() && v.Zones[m.Node] == v.Zones[v.Recorded.Primary.Node]
+}
+
 func (v View) inZone(members []Member, zone string) []Member {
 	return slices.DeleteFunc(slices.Clone(members), func(m Member) bool { return v.Zones[m.Node] != zone })
 }
@@ -75,7 +82,7 @@ func (v View) zoneSurplus(staying []Member) (memberRemoval, bool) {
 // stay within that zone while k is still low, so k is raised first if that prevents it.
 func (v View) addition(staying []Member, m Member) target {
 	now, home := v.Recorded, v.Zones[v.Recorded.Primary.Node]
-	if !v.usesZones() || v.Zones[m.Node] != home || !now.SpansZones(v.Zones) {
+	if !v.isNear(m) || !now.SpansZones(v.Zones) {
 		return v.with(m)
 	}
 	near := len(v.inZone(staying, home)) + 1

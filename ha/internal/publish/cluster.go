@@ -9,7 +9,6 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -161,10 +160,12 @@ func (s *State) nodeStatuses(v View) (nodes map[string]record.NodeStatus, lost [
 		}
 		nodes[node] = status
 	}
-	zones := clusterstate.Zones(v.Records)
 	for node, status := range nodes {
-		status.Witness, status.Zone = clusterstate.IsWitness(v.Records, node), zones[node]
-		member, _ := v.Records.Member(node)
+		member, present := v.Records.Member(node)
+		if status.Witness, status.Zone = member.Witness, member.Zone; !present {
+			before := v.Records.Status.Value.Nodes[node]
+			status.Witness, status.Zone = before.Witness, before.Zone
+		}
 		status.ConnURL = cmp.Or(member.ConnURL, v.Records.Status.Value.Nodes[node].ConnURL)
 		nodes[node] = status
 	}

@@ -34,7 +34,7 @@ var (
 // Pure packages only make decisions; they neither block nor have side effects. Some of them combine
 // the decisions of the leaf packages.
 var (
-	pureLeaves = []string{"./ha/quorum", "./ha/election", "./ha/switchover", "./ha/rejoin", "./ha/role", "./ha/internal/retry"}
+	pureLeaves = []string{"./ha/quorum", "./ha/election", "./ha/switchover", "./ha/rejoin", "./ha/role", "./ha/internal/retry", "./internal/zones"}
 	onRecords  = []string{"./ha/internal/publish", "./ha/internal/slots"}
 	pure       = slices.Concat(pureLeaves, onRecords, []string{"./ha/internal/lead", "./ha/internal/follow", "./ha/internal/requests", "./ha/internal/standby"})
 )
@@ -91,9 +91,9 @@ var rules = []rule{
 		never:       metrics,
 	},
 	{
-		description:  "a pure leaf may import only pg, ha/quorum and the standard library",
+		description:  "a pure leaf may import only pg, ha/quorum, internal/zones and the standard library",
 		from:         pureLeaves,
-		onlyDirectly: []string{"std", "./pg", "./ha/quorum"},
+		onlyDirectly: []string{"std", "./pg", "./ha/quorum", "./internal/zones"},
 	},
 	{
 		description:  "other pure packages may also import pure packages and ha/timing",
@@ -161,7 +161,7 @@ var rules = []rule{
 		only: []string{
 			"std", "./dcs", "./dcs/lock", "./dcs/internal/...", "./pg", "./ha/...",
 			"./internal/clusterstate", "./internal/durable", "./internal/injected", "./internal/leasing", "./internal/safeguard", "./internal/timectx",
-			"github.com/benbjohnson/clock",
+			"./internal/zones", "github.com/benbjohnson/clock",
 		},
 	},
 	{
