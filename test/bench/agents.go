@@ -53,7 +53,7 @@ func newAgents(dir string, network *testbed.Net, extra ...string) (*agents, erro
 		return nil, err
 	}
 	a := &agents{
-		machines: newMachines(dir), dir: dir, hosts: places, binDir: binDir, account: account, password: rand.Text(),
+		machines: newMachines(dir, names), dir: dir, hosts: places, binDir: binDir, account: account, password: rand.Text(),
 		ports: make(map[string]int), children: make(map[string]*testbed.Child),
 	}
 	for i, name := range names {

@@ -27,7 +27,7 @@ func newFloor(dir string, network *testbed.Net) (*floor, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &floor{machines: newMachines(dir), dir: dir, servers: make(map[string]*testbed.PostgresServer), leader: names[0]}
+	f := &floor{machines: newMachines(dir, names), dir: dir, servers: make(map[string]*testbed.PostgresServer), leader: names[0]}
 	settings := parameters()
 	maps.Copy(settings, tunedParameters())
 	settings["synchronous_standby_names"] = "ANY 1 (*)"

@@ -7,6 +7,7 @@
 //	go run ./test/bench -systems pghad,patroni -scenarios kill-node -repeats 1
 //	go run ./test/bench -systems patroni-async -scenarios kill-agent # shows two writers
 //	go run ./test/bench -routes # counts failed requests by client route, and keeps the other results
+//	go run ./test/bench -witness # measures clusters with a witness and zones, and keeps the other results
 //
 // With -systems or -scenarios, the command prints the report and writes files only if -out is
 // given.
@@ -43,6 +44,7 @@ type options struct {
 	systems   []string
 	scenarios []string
 	routes    bool
+	witness   bool
 	repeats   int
 	waits     int
 	rest      time.Duration
@@ -67,6 +69,7 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	flags.StringVar(&systems, "systems", "", "comma-separated systems to run: "+strings.Join(namesOf(contenders(), func(c contender) string { return c.name }), ", "))
 	flags.StringVar(&plays, "scenarios", "", "comma-separated scenarios to run: "+strings.Join(namesOf(scenarios(), func(s scenario) string { return s.name }), ", "))
 	flags.BoolVar(&o.routes, "routes", false, "count failed requests by client route instead of measuring downtime")
+	flags.BoolVar(&o.witness, "witness", false, "measure clusters with a witness and zones; the scenarios are then "+strings.Join(witnessScenarios(), ", "))
 	flags.IntVar(&o.repeats, "repeats", 4, "number of runs of each short scenario")
 	flags.IntVar(&o.waits, "waits", 1, "minimum number of runs of each long scenario; most of these run on all clusters concurrently until the slowest cluster has finished")
 	flags.DurationVar(&o.rest, "rest", time.Minute, "duration of the idle resource measurement; 0 skips it")
@@ -104,7 +107,13 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	if o.routes && plays != "" {
 		return o, errors.New("-scenarios cannot be used with -routes")
 	}
-	if o.scenarios, err = choose(plays, namesOf(scenarios(), func(s scenario) string { return s.name })); err != nil {
+	known := namesOf(scenarios(), func(s scenario) string { return s.name })
+	if o.witness {
+		if known = witnessScenarios(); o.routes || systems != "" {
+			return o, errors.New("-routes and -systems cannot be used with -witness")
+		}
+	}
+	if o.scenarios, err = choose(plays, known); err != nil {
 		return o, err
 	}
 	if o.out == "" && systems == "" && plays == "" {

@@ -85,6 +85,9 @@ func measure(ctx context.Context, o options, stderr io.Writer) (_ *results, err 
 		b.results.Routes = &routeResults{Began: b.results.Began, Command: o.command, Machine: b.results.Machine, Versions: b.results.Versions, Runs: b.routeRuns}
 		return &b.results, err
 	}
+	if o.witness {
+		return &b.results, b.measureWitness(ctx)
+	}
 	groups := b.groups()
 	for i, group := range groups {
 		b.deadline = o.limit * time.Duration(i+1) / time.Duration(len(groups))
@@ -144,6 +147,9 @@ func (b *bench) countOthers(allBefore, ownBefore time.Duration) error {
 	b.results.Others = max(0, float64(all-allBefore-own+ownBefore)/float64(whole))
 	if b.results.Routes != nil {
 		b.results.Routes.Others = b.results.Others
+	}
+	if b.results.Witness != nil {
+		b.results.Witness.Others = b.results.Others
 	}
 	return err
 }

@@ -12,8 +12,9 @@ import (
 func page(r *results) string {
 	var text strings.Builder
 	text.WriteString("# Benchmarks\n\n")
-	if len(r.Runs) == 0 && r.Routes != nil {
+	if len(r.Runs) == 0 && (r.Routes != nil || r.Witness != nil) {
 		r.Routes.write(&text)
+		r.Witness.write(&text)
 		return text.String()
 	}
 	fmt.Fprintf(&text, "This page is generated; do not edit it. The results are from `%s` on %s, which took %s.\n\n", r.Command, r.Began.Format(time.DateOnly), r.Took)
@@ -31,6 +32,7 @@ func page(r *results) string {
 		fmt.Fprintf(&text, "%s\n\n", note)
 	}
 	r.Routes.write(&text)
+	r.Witness.write(&text)
 	r.writeScenarios(&text)
 	r.writeMilestones(&text)
 	r.writeIdle(&text)
@@ -63,7 +65,7 @@ after another node had taken over.
 After the store outage has been measured, Patroni's agents are restarted. Otherwise the leader in Patroni 3.0 may never
 select a synchronous standby again.
 
-The benchmark does not cover slow networks, a store with several members (such as the embedded etcd), or databases that
+The comparison does not cover slow networks, a store with several members (such as the embedded etcd), or databases that
 take long to recover or clone. It kills processes, not hosts. A dead host does not reset connections, so the frozen-node
 scenario is closer to a power failure.
 
@@ -71,6 +73,7 @@ scenario is closer to a power failure.
 scripts/install-deps bench       # installs Patroni and pg_auto_failover from Debian's packages
 make bench                       # runs everything, with the newest Patroni in Debian, and writes this page
 make bench ARGS=-routes          # counts failed requests by route, and updates only that section
+make bench ARGS=-witness         # measures witnesses and zones, and updates only that section
 make bench ARGS="-systems pghad,patroni -scenarios kill-node -repeats 1"
 `+"```"+`
 `, everyAlone, everySideBySide)
@@ -199,13 +202,7 @@ func (r *results) writeScenarios(text *strings.Builder) {
 			if len(values) == 0 || values[len(values)-1] == 0 && s.Profile == profileFloor {
 				continue
 			}
-			lost, second := 0, 0
-			for _, run := range r.Runs {
-				if run.System == s.Name && run.Scenario == b.scenario {
-					lost += run.Lost
-					second += run.TwoWriters
-				}
-			}
+			lost, second := r.violations(s.Name, b.scenario)
 			fmt.Fprintf(&rows, "| %s | %s | %s | %s | %s | %d | %d | %d |\n", s.Product, s.Profile, seconds(values.median()), seconds(values[0]),
 				seconds(values[len(values)-1]), len(values), lost, second)
 		}

@@ -31,7 +31,7 @@ var shortest = ha.Timing{
 }
 
 func newPghad(at place, timing ha.Timing) *pghad {
-	return &pghad{machines: newMachines(at.dir), place: at, timing: timing}
+	return &pghad{machines: newMachines(at.dir, names), place: at, timing: timing}
 }
 
 func (p *pghad) start(ctx context.Context) error {
@@ -54,7 +54,7 @@ func (p *pghad) target() workload.Target { return p.cluster.Target() }
 func (p *pghad) ready(ctx context.Context) (string, error) {
 	records, err := p.cluster.Records(ctx)
 	if err == nil {
-		err = testbed.CheckHealthy(records, len(names), quorum.ModeQuorum)
+		err = testbed.CheckHealthy(records, len(p.machines), quorum.ModeQuorum)
 	}
 	return records.Leader.Holder, err
 }

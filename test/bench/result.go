@@ -22,8 +22,9 @@ type results struct {
 	Missing  []string          `json:"missing,omitempty"` // selected systems that are not installed
 	Runs     []measured        `json:"runs"`
 	Rest     []cost            `json:"rest,omitempty"`
-	Notes    []string          `json:"notes,omitempty"`  // remarks added to the file after the run
-	Routes   *routeResults     `json:"routes,omitempty"` // from a separate run with -routes
+	Notes    []string          `json:"notes,omitempty"`   // remarks added to the file after the run
+	Routes   *routeResults     `json:"routes,omitempty"`  // from a separate run with -routes
+	Witness  *witnessResults   `json:"witness,omitempty"` // from a separate run with -witness
 }
 
 // entry describes a contender that took part in the run.
@@ -75,8 +76,8 @@ func (r *results) write(path string) error {
 	return os.WriteFile(path, append(text, '\n'), 0o644) //nolint:gosec // the results are not secret
 }
 
-// mergedWith completes r with the results in dir. Downtime and routes are measured in separate runs,
-// and each keeps the other's results.
+// mergedWith completes r with the results in dir. Downtime, routes and witnesses are measured in
+// separate runs, and each keeps the results of the others.
 func (r *results) mergedWith(dir string) (*results, error) {
 	if dir == "" {
 		return r, nil
@@ -90,8 +91,11 @@ func (r *results) mergedWith(dir string) (*results, error) {
 	case r.Routes != nil:
 		earlier.Routes = r.Routes
 		return earlier, nil
+	case r.Witness != nil:
+		earlier.Witness = r.Witness
+		return earlier, nil
 	}
-	r.Routes = earlier.Routes
+	r.Routes, r.Witness = earlier.Routes, earlier.Witness
 	return r, nil
 }
 
@@ -120,6 +124,18 @@ func (r *results) series(system, scenario string, figure func(measured) time.Dur
 	}
 	slices.Sort(s)
 	return s
+}
+
+// violations returns the lost rows and the writes by a second writer in all runs of a scenario on a
+// system.
+func (r *results) violations(system, scenario string) (lost, second int) {
+	for _, run := range r.Runs {
+		if run.System == system && run.Scenario == scenario {
+			lost += run.Lost
+			second += run.TwoWriters
+		}
+	}
+	return lost, second
 }
 
 // median returns the middle value, or the mean of the two middle values.

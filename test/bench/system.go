@@ -10,7 +10,7 @@ import (
 	"github.com/pghad/pghad/internal/test/workload"
 )
 
-// system is a three-node cluster of one product.
+// system is a cluster of one product.
 type system interface {
 	// start creates the cluster. Call the other methods only afterwards, from one goroutine at a
 	// time.
@@ -62,7 +62,7 @@ var names = []string{"a", "b", "c"}
 type machines map[string]testbed.Machine
 
 // newMachines returns one machine for each node, with its own directory under dir.
-func newMachines(dir string) machines {
+func newMachines(dir string, names []string) machines {
 	m := make(machines)
 	for _, name := range names {
 		m[name] = testbed.Machine{Dir: filepath.Join(dir, name), Data: filepath.Join(dir, name, "data")}
@@ -83,8 +83,8 @@ func (m machines) killAll() error {
 	ctx, cancel := context.WithTimeout(context.Background(), cleanUpTime)
 	defer cancel()
 	var errs []error
-	for _, name := range names {
-		errs = append(errs, m[name].Kill(ctx))
+	for _, machine := range m {
+		errs = append(errs, machine.Kill(ctx))
 	}
 	return errors.Join(errs...)
 }

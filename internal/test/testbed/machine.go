@@ -79,6 +79,7 @@ func (m Machine) agents() []proc {
 type Usage struct {
 	Processes int
 	PSS       int64         // proportional set size in bytes
+	PeakRSS   int64         // sum of each process's largest resident set size, in bytes
 	CPU       time.Duration // cumulative, including exited children; 10 ms resolution
 }
 
@@ -91,7 +92,7 @@ func (m Machine) Usage() (Usage, error) { return usage(processesIn(m.Dir)) }
 func usage(procs []proc) (Usage, error) {
 	var sum Usage
 	for _, p := range procs {
-		pss, cpu, err := p.usage()
+		used, err := p.usage()
 		// Agents start short-lived programs, whose CPU time is added to the parent when they exit.
 		// An exiting process can have released its memory without being a zombie yet.
 		if errors.Is(err, syscall.ESRCH) || err != nil && !p.alive() {
@@ -101,23 +102,30 @@ func usage(procs []proc) (Usage, error) {
 			return sum, fmt.Errorf("read resource usage of process %d: %w", p.pid, err)
 		}
 		sum.Processes++
-		sum.PSS += pss
-		sum.CPU += cpu
+		sum.PSS += used.PSS
+		sum.PeakRSS += used.PeakRSS
+		sum.CPU += used.CPU
 	}
 	return sum, nil
 }
 
 // usage reads the memory and the CPU time of a process.
-func (p proc) usage() (pss int64, cpu time.Duration, err error) {
+func (p proc) usage() (used Usage, err error) {
 	rollup, err := os.ReadFile(procfs.Path(p.pid, "smaps_rollup"))
 	if err != nil {
-		return 0, 0, err
+		return used, err
 	}
-	if pss, err = kilobytes(string(rollup), "Pss:"); err != nil {
-		return 0, 0, err
+	if used.PSS, err = kilobytes(string(rollup), "Pss:"); err != nil {
+		return used, err
 	}
+	status, err := os.ReadFile(procfs.Path(p.pid, "status"))
+	if err != nil {
+		return used, err
+	}
+	used.PeakRSS, _ = kilobytes(string(status), "VmHWM:") // missing once an exiting process has released its memory
 	stat, err := procfs.Read(p.pid)
-	return pss, stat.CPU, err
+	used.CPU = stat.CPU
+	return used, err
 }
 
 // kilobytes parses a line such as "Pss:  123 kB" and returns the value in bytes.

@@ -2,6 +2,7 @@ package testbed
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -192,13 +193,40 @@ func (c *Cluster) AwaitLeader(ctx context.Context, not ...string) (leader string
 // AwaitFastFailover waits until the primary has waived its lease. If it fails after that, the other
 // nodes replace it without waiting for the lease to expire.
 func (c *Cluster) AwaitFastFailover(ctx context.Context) error {
-	return Until(ctx, 50*time.Millisecond, "fast failover to be available", func(ctx context.Context) error {
-		r, err := c.Records(ctx)
-		if err == nil && !r.Quorum.Value.Deposable {
-			err = errors.New("the primary has not waived its lease")
-		}
+	return Until(ctx, 50*time.Millisecond, "fast failover to be available", c.checkFastFailover)
+}
+
+func (c *Cluster) checkFastFailover(ctx context.Context) error {
+	r, err := c.Records(ctx)
+	if err == nil && !r.Quorum.Value.Deposable {
+		err = errors.New("the primary has not waived its lease")
+	}
+	return err
+}
+
+// Health returns the health that `pghad list` reports.
+func (c *Cluster) Health(ctx context.Context) (clusterstate.Health, error) {
+	var view struct {
+		Health clusterstate.Health `json:"health"`
+	}
+	out, err := c.Command(ctx, "list", "-o", "json")
+	if err == nil {
+		err = json.Unmarshal([]byte(out), &view)
+	}
+	return view.Health, err
+}
+
+// CheckProtected returns nil if fast failover is available and `pghad list` reports no warning and, for
+// a cluster with zones, that it survives the loss of one.
+func (c *Cluster) CheckProtected(ctx context.Context) error {
+	if err := c.checkFastFailover(ctx); err != nil {
 		return err
-	})
+	}
+	health, err := c.Health(ctx)
+	if err == nil && (!health.Healthy || len(health.Warnings) > 0 || len(c.cfg.Zones) > 0 && (health.SurvivesZone == nil || !*health.SurvivesZone)) {
+		err = fmt.Errorf("the cluster is not fully protected: %v", health.Warnings)
+	}
+	return err
 }
 
 // createClientRole creates the role used by Target on the primary, unless it exists.
