@@ -94,9 +94,13 @@ func Check(ctx context.Context, cfg *config.Config, logger *slog.Logger) ([]conf
 	return warnings, storeErr
 }
 
-// checkServer checks the binaries and the settings of PostgreSQL. A witness has neither.
+// checkServer checks the binaries and the settings of PostgreSQL, or the settings and the
+// directory of a witness.
 func checkServer(cfg *config.Config, at address, binDir string, logger *slog.Logger) error {
 	if cfg.Witness.Enabled {
+		if err := pgctl.CheckWitness(witnessConfig(cfg, at, logger)); err != nil {
+			return cfg.Problem("witness", config.InKeys(err.Error()))
+		}
 		return nil
 	}
 	if err := pgctl.Check(controllerConfig(cfg, at, binDir, logger)); err != nil {
