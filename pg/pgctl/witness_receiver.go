@@ -27,8 +27,13 @@ type walReceiver struct {
 	onStream func(pg.Timeline)
 
 	session  *client.Session
+	lineage  pg.Lineage    // the upstream's, when the current stream started
 	received atomic.Uint64 // the end of the WAL that this connection has delivered
 }
+
+// maxSendSize is the size of a WAL sender's messages while it catches up. A stream starts at a multiple
+// of it, so that no message spans two segments and is lost because only the second one is missing.
+const maxSendSize = 128 << 10
 
 // errCopied ends the stream of a copy.
 var errCopied = errors.New("the copy is complete")
@@ -73,7 +78,15 @@ func (r *walReceiver) nextTimeline(ctx context.Context) (_ pg.Timeline, err erro
 	}
 	// A standby that catches up from the witness requests the same history files.
 	err = r.peers.copyHistories(ctx, r.session, remote.Lineage.Timeline, own.Files.Directory)
-	return remote.Lineage.Owner(pg.LSN(r.received.Load()) + 1), err
+	r.lineage = remote.Lineage
+	return r.segmentTimeline(), err
+}
+
+// segmentTimeline returns the last timeline in the segment that is received next. Its file also contains
+// the WAL of the earlier timelines, whose own files a server that archives renames when it is promoted.
+func (r *walReceiver) segmentTimeline() pg.Timeline {
+	at, size := pg.LSN(r.received.Load()), pg.LSN(r.store.Snapshot().SegmentSize)
+	return r.lineage.Owner(at - at%size + size)
 }
 
 // stream receives the WAL of one timeline. It returns nil when that timeline has ended.
@@ -82,7 +95,7 @@ func (r *walReceiver) stream(timeline pg.Timeline) error {
 	if r.up.Slot != "" {
 		slot = "SLOT " + client.QuoteIdentifier(r.up.Slot) + " "
 	}
-	err := r.send(&pgproto3.Query{String: fmt.Sprintf("START_REPLICATION %sPHYSICAL %s TIMELINE %d", slot, start, timeline)})
+	err := r.send(&pgproto3.Query{String: fmt.Sprintf("START_REPLICATION %sPHYSICAL %s TIMELINE %d", slot, start-start%maxSendSize, timeline)})
 	for err == nil {
 		var message pgproto3.BackendMessage
 		switch message, err = r.receive(); message.(type) {
@@ -129,11 +142,14 @@ func (r *walReceiver) copyWAL(timeline pg.Timeline) (err error) {
 		received, err := r.receive()
 		switch message := received.(type) {
 		case *pgproto3.CopyData:
-			report, err = r.handle(timeline, message)
+			report, err = r.handle(message)
 		case *pgproto3.CopyDone:
 			return nil
 		case *pgproto3.CommandComplete:
 			err = errors.New("the upstream has shut down")
+		}
+		if client.SQLState(err) == client.UndefinedFile && r.segmentTimeline() != timeline {
+			return nil // the stream continues with the file of a later timeline
 		}
 		if err != nil {
 			return err
@@ -142,16 +158,16 @@ func (r *walReceiver) copyWAL(timeline pg.Timeline) (err error) {
 }
 
 // handle processes a message of the stream, and reports whether a status update is due.
-func (r *walReceiver) handle(timeline pg.Timeline, message *pgproto3.CopyData) (report bool, err error) {
+func (r *walReceiver) handle(message *pgproto3.CopyData) (report bool, err error) {
 	start, data, ok := client.ParseWALData(message)
 	if !ok {
 		return client.RequestsReply(message), nil
 	}
-	if err := r.store.Append(timeline, start, data); err != nil {
+	if err := r.append(start, data); err != nil {
 		return false, err
 	}
 	end := start + pg.LSN(len(data))
-	if r.received.Store(uint64(end)); r.until == 0 {
+	if r.received.Store(max(r.received.Load(), uint64(end))); r.until == 0 {
 		return true, nil
 	}
 	if end >= r.until {
@@ -160,6 +176,21 @@ func (r *walReceiver) handle(timeline pg.Timeline, message *pgproto3.CopyData) (
 		}
 	}
 	return false, nil
+}
+
+// append stores each part of the data under the timeline that wrote it.
+func (r *walReceiver) append(at pg.LSN, data []byte) error {
+	for len(data) > 0 {
+		timeline, part := r.lineage.Owner(at+1), data
+		if end := r.lineage.End(timeline); end != 0 {
+			part = data[:min(pg.LSN(len(data)), end-at)]
+		}
+		if err := r.store.Append(timeline, at, part); err != nil {
+			return err
+		}
+		at, data = at+pg.LSN(len(part)), data[len(part):]
+	}
+	return nil
 }
 
 // flush flushes and acknowledges the WAL whenever that is due, until the channel is closed. It also

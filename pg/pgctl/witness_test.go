@@ -124,6 +124,47 @@ func TestWitnessFailover(t *testing.T) {
 	require.Equal(t, "1002", c.sql("SELECT count(*) FROM kept"))
 }
 
+// TestWitnessAfterTwoPromotions verifies that a witness can stream and clone a segment with three
+// timelines from a server that archives, and so has renamed the file of the second timeline.
+func TestWitnessAfterTwoPromotions(t *testing.T) {
+	prove.OnlyExhaustive(t)
+	t.Parallel()
+	keep := func(cfg *pgctl.Config) { cfg.Parameters["wal_keep_size"] = "128MB" }
+	a := newPrimary(t, "a", keep)
+	b, c := newStandby(t, "b", a, keep), newStandby(t, "c", a, keep, newArchive(t).command)
+	a.sql("INSERT INTO t SELECT generate_series(1, 10000)")
+	early := newWitness(t, a)
+	require.NoError(t, early.Fence(a.ctx()))
+	a.sql("SELECT pg_switch_wal(); INSERT INTO t VALUES (1)")
+	late := newWitness(t, a)
+	require.NoError(t, late.Fence(a.ctx()))
+	promote := func(n, upstream *node, timeline pg.Timeline) {
+		end := upstream.status().Held()
+		require.NoError(t, n.Follow(n.ctx(), upstream.up(n.cfg.Name)))
+		n.await("the standby has caught up", func() bool { return n.status().Held().Compare(end) >= 0 })
+		require.NoError(t, n.Fence(n.ctx()))
+		_, err := n.Promote(n.ctx(), warrant{}, timeline, pg.Position{})
+		require.NoError(t, err)
+	}
+	require.NoError(t, c.Fence(c.ctx()))
+	promote(b, a, 2)
+	promote(c, b, 3)
+	renamed, err := filepath.Glob(filepath.Join(c.cfg.DataDir, "pg_wal", "00000002*.partial"))
+	require.NoError(t, err)
+	require.Len(t, renamed, 1)
+
+	for _, w := range []*witness{early, late} {
+		w.primary = c
+		require.NoError(t, w.Follow(c.ctx(), c.up("w")))
+	}
+	for _, w := range []*witness{early, late, newWitness(t, c)} {
+		w.awaitCaughtUp(t)
+		last, err := w.Fingerprint(c.ctx(), w.vote(t))
+		require.NoError(t, err)
+		require.NoError(t, w.CompareWAL(c.ctx(), c.up(""), last))
+	}
+}
+
 // TestWitnessRetention verifies that a full witness stops acknowledging instead of removing needed WAL.
 func TestWitnessRetention(t *testing.T) {
 	prove.OnlyExhaustive(t)
