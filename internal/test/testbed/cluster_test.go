@@ -191,6 +191,7 @@ func TestComeback(t *testing.T) {
 		"similar messages":        {log: "time=1 msg=\"is following\"\ntime=1 msg=followings\n", text: "no rejoin logged"},
 		"rewound":                 {log: "time=1 msg=rebuilding how=rewind from=b\ntime=2 msg=following term=2\n", text: "rewind, follow"},
 		"cloned":                  {log: "time=1 msg=rebuilding how=clone from=b\n", data: cloned, text: "clone; its data was copied"},
+		"cloned alongside":        {log: "time=1 msg=\"cloning alongside the old data\" from=b\n", data: cloned, text: "clone; its data was copied"},
 		"rewound without logging": {log: "time=1 msg=following term=2\n", data: rewound, text: "follow; its data was copied"},
 	}
 	for name, test := range tests {

@@ -2,6 +2,7 @@ package testbed
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -42,7 +43,7 @@ func (c Comeback) String() string {
 const stepFollow = "follow"
 
 // comebackStep matches the log lines in which an agent starts to follow a primary, rewind or clone.
-var comebackStep = regexp.MustCompile(`\bmsg=(?:(following)\b|rebuilding\b.*\bhow=([a-z]+))`)
+var comebackStep = regexp.MustCompile(`\bmsg=(?:(following)\b|rebuilding\b.*\bhow=([a-z]+)|"cloning alongside )`)
 
 // Traces is a baseline of a node's log and data directory. Comeback reports the changes since then.
 type Traces struct {
@@ -94,7 +95,7 @@ func (t Traces) Comeback() (Comeback, error) {
 		case found[1] != "":
 			back.Steps = append(back.Steps, stepFollow)
 		default:
-			back.Steps = append(back.Steps, found[2])
+			back.Steps = append(back.Steps, cmp.Or(found[2], "clone"))
 		}
 	}
 	if err := lines.Err(); err != nil {
