@@ -32,7 +32,9 @@ var tasks = map[string]task{
 	"add-witness":         {run: (*cluster).addWitness, possible: (*cluster).canAddWitness},
 	"remove-witness":      {run: func(c *cluster) { c.remove(c.witness()) }, possible: (*cluster).canRemoveWitness},
 	"replace-witness":     {run: func(c *cluster) { c.replaceHost(c.witness()) }, possible: (*cluster).hasWitness},
-	"reinit":              {run: (*cluster).reinitialize},
+	"reinit":              {run: func(c *cluster) { c.reinitialize(c.pickServer(c.primary())) }},
+	"reinit-witness":      {run: func(c *cluster) { c.reinitialize(c.witness()) }, possible: (*cluster).hasWitness},
+	"maintenance":         {run: (*cluster).maintain},
 	"move-node":           {run: (*cluster).moveNode},
 	"switch-over":         {run: (*cluster).switchOver},
 	"configure":           {run: (*cluster).configure},
@@ -111,6 +113,22 @@ func (c *cluster) switchOver() {
 	if c.major < firstFailoverSlots {
 		c.verifyLostSlot("cdc")
 	}
+}
+
+// maintain restarts the agent of every node except the primary in maintenance mode. Commits must
+// continue.
+func (c *cluster) maintain() {
+	primary := c.primary()
+	c.pghad(c.pick(), "maintenance enable --wait")
+	for _, n := range c.others(primary) {
+		c.stop(n)
+		c.awaitWrite()
+		c.start(n)
+		c.until("every standby to stream", func() error {
+			return c.expect(primary, "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'", strconv.Itoa(len(c.nodes)-1))
+		})
+	}
+	c.pghad(c.pick(), "maintenance disable --wait")
 }
 
 // configure changes a parameter that needs a reload and, sometimes, one that needs a restart.

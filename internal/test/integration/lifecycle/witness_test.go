@@ -75,8 +75,7 @@ func (c *cluster) addWitness() { c.enrollNew(c.newWitnessHost(c.newName(), ""), 
 
 // reinitialize re-clones a replica or the witness. The command must not return before the new data
 // is in place.
-func (c *cluster) reinitialize() {
-	n := c.pick(c.primary())
+func (c *cluster) reinitialize(n *node) {
 	identify := func() string {
 		if n.witness {
 			view, err := c.list(n)
@@ -102,14 +101,15 @@ func (n *node) connectForWAL(ctx context.Context) (*pgconn.PgConn, error) {
 	return pgconn.Connect(ctx, n.conninfo()+" user=replicator replication=true password="+strings.TrimSpace(string(password)))
 }
 
-// verifyWitness verifies that the connection strings do not list the witness, and that the commands
-// that need a database server refuse it.
+// verifyWitness verifies that `pghad check` passes on the witness, that the connection strings do not
+// list it, and that the commands that need a database server refuse it.
 func (c *cluster) verifyWitness() {
 	c.t.Helper()
 	w := c.witness()
 	if w == nil {
 		return
 	}
+	c.pghad(w, "check")
 	if dsn := c.pghad(c.pick(), "dsn --role any"); slices.Contains(strings.FieldsFunc(dsn, func(r rune) bool { return strings.ContainsRune("=, ", r) }), w.address) {
 		c.check(fmt.Errorf("pghad dsn lists the witness: %s", dsn))
 	}
