@@ -267,8 +267,10 @@ func (c *Cluster) settings(node *clusterNode, first bool) yaml.MapSlice {
 		settings = append(settings, yaml.MapItem{Key: "mode", Value: c.cfg.Mode})
 	}
 	if c.cfg.Follows != nil {
-		settings = append(settings, yaml.MapItem{Key: "bootstrap_from", Value: "standby"},
-			yaml.MapItem{Key: "standby_cluster", Value: yaml.MapSlice{{Key: "hosts", Value: c.cfg.Follows.Addresses()}}})
+		if !node.witness {
+			settings = append(settings, yaml.MapItem{Key: "bootstrap_from", Value: "standby"})
+		}
+		settings = append(settings, yaml.MapItem{Key: "standby_cluster", Value: yaml.MapSlice{{Key: "hosts", Value: c.cfg.Follows.Addresses()}}})
 	}
 	if t := c.cfg.Timing.Defaults(); c.cfg.Timing != (ha.Timing{}) {
 		timing := map[string]string{

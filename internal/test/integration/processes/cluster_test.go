@@ -146,6 +146,9 @@ func startAs(t *testing.T, cfg testbed.ClusterConfig, kind string, nodes int) *c
 	c.write(c.waitCtx())
 	var err error
 	for _, name := range c.Names() {
+		if slices.Contains(cfg.Witnesses, name) {
+			continue
+		}
 		c.traces[name], err = c.Traces(name)
 		require.NoError(t, err)
 		c.servers[name], err = c.Postmaster(name)

@@ -17,7 +17,8 @@ import (
 	"github.com/pghad/pghad/internal/test/workload"
 )
 
-// startStandby starts a standby cluster that follows c and waits until all its nodes stream.
+// startStandby starts a standby cluster that follows c and waits until all its nodes stream. A
+// node named w is a witness.
 func startStandby(c *cluster, names ...string) *cluster {
 	c.t.Helper()
 	binary := program(c.t)
@@ -25,7 +26,7 @@ func startStandby(c *cluster, names ...string) *cluster {
 	site.store = testbed.StartStore(c.t, testbed.StoreConfig{Kind: "etcd", Servers: 1})
 	site.Cluster = testbed.PrepareCluster(c.t, testbed.ClusterConfig{
 		Binary: binary, Names: names, Store: site.store, Timing: cmp.Or(c.timing, timing),
-		Parameters: map[string]string{"shared_buffers": "16MB"}, Follows: c.Cluster,
+		Parameters: map[string]string{"shared_buffers": "16MB"}, Follows: c.Cluster, Witnesses: []string{"w"},
 	})
 	require.NoError(c.t, site.Start())
 	site.awaitFollowing(len(names))
@@ -66,6 +67,21 @@ func (c *cluster) awaitCaughtUp(node string, of *cluster, primary string) {
 		rows, err := c.Query(ctx, node, "SELECT (pg_last_wal_replay_lsn() >= '"+end[0]+"')::text")
 		return err == nil && rows[0] == "true"
 	}, waitTimeout, ttl/50, "%s did not reach %s", node, end[0])
+}
+
+// demote turns the cluster into a standby cluster of another one.
+func (c *cluster) demote(source *cluster) {
+	c.t.Helper()
+	hosts := strings.Join(source.Addresses(), ",")
+	// The primary gives the other cluster a fixed 1.5 s to flush a marker, and otherwise refuses
+	// without stopping. A busy host can take longer, so only this refusal is retried.
+	require.NoError(c.t, testbed.Until(c.waitCtx(), pollInterval, "the demotion", func(ctx context.Context) error {
+		_, err := c.Command(ctx, "demote-cluster", "--hosts", hosts, "--yes")
+		if err != nil && !strings.Contains(err.Error(), "target standby did not flush") {
+			return testbed.FinalError{Err: err}
+		}
+		return err
+	}))
 }
 
 // TestStandbyCluster verifies that a standby cluster survives the failure of its own leader and
@@ -134,15 +150,7 @@ func TestSitesSwapRoles(t *testing.T) {
 	c.awaitWrites()
 	site.awaitCaughtUp(site.awaitFollowing(2), c, "a") // the records may predate the suspension
 
-	// The primary gives the other cluster a fixed 1.5 s to flush a marker, and otherwise refuses
-	// without stopping. A busy host can take longer, so only this refusal is retried.
-	require.NoError(t, testbed.Until(c.waitCtx(), pollInterval, "the demotion", func(ctx context.Context) error {
-		_, err := c.Command(ctx, "demote-cluster", "--hosts", hosts, "--yes")
-		if err != nil && !strings.Contains(err.Error(), "target standby did not flush") {
-			return testbed.FinalError{Err: err}
-		}
-		return err
-	}))
+	c.demote(site)
 	out, err = site.Command(site.waitCtx(), "promote-cluster", "--yes")
 	require.NoError(t, err, out)
 	promoted := site.awaitHealthy("")
@@ -161,4 +169,42 @@ func TestSitesSwapRoles(t *testing.T) {
 		rows, err := c.Query(c.waitCtx(), "a", "SELECT id::text FROM own")
 		return err == nil && len(rows) == 1 && rows[0] == "7"
 	}, waitTimeout, ttl/50, "the old primary is not replicating")
+}
+
+// TestSitesWithWitnessesSwapRoles swaps the roles of two clusters that each have a witness, and swaps
+// them back. The witness must then acknowledge commits on its own, and no row may be lost.
+func TestSitesWithWitnessesSwapRoles(t *testing.T) {
+	t.Parallel()
+	prove.Only(t, "clusters")
+	c := startAs(t, testbed.ClusterConfig{Timing: testbed.TolerantTiming(), Witnesses: []string{"c"}}, "etcd", 3)
+	site := startStandby(c, "d", "e", "w")
+	swap := func(from, to *cluster) (primary string) {
+		from.demote(to)
+		out, err := to.Command(to.waitCtx(), "promote-cluster", "--yes")
+		require.NoError(t, err, out)
+		primary = to.awaitHealthy("")
+		from.awaitFollowing(3)
+		return primary
+	}
+	c.awaitWrites()
+	_, err := site.Query(site.waitCtx(), swap(c, site), "CREATE TABLE own AS SELECT 7 AS id")
+	require.NoError(t, err)
+	primary := swap(site, c)
+	rows, err := c.Query(c.waitCtx(), primary, "SELECT id::text FROM own")
+	require.NoError(t, err)
+	require.Equal(t, []string{"7"}, rows)
+
+	require.NoError(t, c.KillNode(c.other(primary, "c")))
+	c.awaitWrites()
+	require.NoError(t, c.writers.Stop())
+	c.writers = nil
+	site.awaitCaughtUp(site.awaitFollowing(3), c, primary)
+	out, err := site.Command(site.waitCtx(), "promote-cluster", "--yes")
+	require.NoError(t, err, out)
+	promoted := site.awaitHealthy("")
+	require.NoError(t, c.ledger.Close())
+	report, err := workload.Check(site.waitCtx(), workload.CheckConfig{Ledger: c.path, Target: site.Target(), Primary: promoted, CatchUp: waitTimeout})
+	require.NoError(t, err)
+	require.Equal(t, workload.VerdictOK, report.Verdict(), "%+v", report)
+	require.Positive(t, report.Acknowledged)
 }
