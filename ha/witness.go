@@ -60,7 +60,7 @@ func (e *env) keepWAL(ctx context.Context, records record.Cluster) {
 // reports whether it did.
 func (n *Node) witnessStep(ctx context.Context, plan role.Plan, v observation) (done bool, err error) {
 	recorded, following := v.recorded().InD(n.self()), plan.Action == role.Follow || plan.Action == role.FollowCluster
-	if !n.isWitness() || v.storeErr != nil || !following && plan.Action != role.Keep {
+	if known := v.storeErr == nil; !n.isWitness() || !known || !following && plan.Action != role.Keep {
 		return false, nil
 	}
 	switch outdated := clusterstate.WithoutWitnessSupport(v.records); {

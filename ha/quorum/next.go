@@ -392,9 +392,12 @@ func (v View) ready() (members []Member) {
 // with data; see keepLastReplica. Nodes in the primary's zone come last; see addition.
 func (v View) admissible(staying []Member) []Member {
 	members := slices.DeleteFunc(v.ready(), func(m Member) bool {
-		return m.IsWitness() && !slices.ContainsFunc(v.Recorded.Members, hasData) || v.room(staying, m.Node) <= 0
+		unneeded := v.Recorded.Mode == ModeSync && !v.allMembersDown()
+		return m.IsWitness() && (unneeded || !slices.ContainsFunc(v.Recorded.Members, hasData)) || v.room(staying, m.Node) <= 0
 	})
-	slices.SortFunc(members, func(a, b Member) int { return cmp.Or(compareBools(v.isNear(a), v.isNear(b)), v.comparePreference(b, a)) })
+	slices.SortFunc(members, func(a, b Member) int {
+		return cmp.Or(compareBools(v.isNear(a), v.isNear(b)), v.comparePreference(b, a))
+	})
 	return members
 }
 

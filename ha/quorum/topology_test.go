@@ -15,14 +15,15 @@ import (
 // site is a primary named a1 with walsenders that reload and flush immediately. The zone of a node is
 // the first letter of its name, and w is a witness.
 type site struct {
-	t    *testing.T
-	view quorum.View
+	t      *testing.T
+	view   quorum.View
+	noSync string
 }
 
 func newSite(t *testing.T, mode quorum.Mode, zones bool) *site {
-	s := &site{t, quorum.View{Recorded: quorum.Config{Mode: mode, Primary: siteMember("a1")}, Strict: true, Zones: map[string]string{}}}
+	s := &site{t: t, view: quorum.View{Recorded: quorum.Config{Mode: mode, Primary: siteMember("a1")}, Strict: true, Zones: map[string]string{}}}
 	s.view.Sync.Flush = 100
-	for _, node := range strings.Fields("a1 a2 a3 b1 b2 w") {
+	for node := range strings.FieldsSeq("a1 a2 a3 b1 b2 w") {
 		if zones {
 			s.view.Zones[node] = node[:1]
 		}
@@ -49,7 +50,7 @@ func (s *site) settle(streaming string) (records []quorum.Config) {
 			if v.Sync.Setting.Method == pg.SyncAny {
 				priority = min(priority, 1)
 			}
-			v.Candidates = append(v.Candidates, quorum.Candidate{Member: m})
+			v.Candidates = append(v.Candidates, quorum.Candidate{Member: m, NoSync: node == s.noSync})
 			v.Sync.Senders = append(v.Sync.Senders, pg.Walsender{PID: i + 1, Name: m.String(), State: "streaming", Flush: 100, Priority: priority})
 		}
 		v.Lost = slices.DeleteFunc(slices.Clone(v.Recorded.Members), func(m quorum.Member) bool { return quorum.Streams(v.Sync, m) })
@@ -76,11 +77,11 @@ func (s *site) settle(streaming string) (records []quorum.Config) {
 func (s *site) expect(streaming, want string) []quorum.Config {
 	s.t.Helper()
 	records := s.settle(streaming)
-	got := fmt.Sprintf("%d of", s.view.Recorded.K)
+	got := []string{fmt.Sprintf("%d of", s.view.Recorded.K)}
 	for _, m := range s.view.Recorded.Members {
-		got += " " + m.Node
+		got = append(got, m.Node)
 	}
-	require.Equal(s.t, want, got, "while %q are streaming", streaming)
+	require.Equal(s.t, want, strings.Join(got, " "), "while %q are streaming", streaming)
 	return records
 }
 
@@ -100,6 +101,8 @@ func TestWitnessIsNeverTheOnlyMember(t *testing.T) {
 	s = newSite(t, quorum.ModeSync, false)
 	s.expect("a2 w", "1 of a2")
 	s.expect("w", "1 of a2 w")
+	s.expect("a3 w", "1 of a3")
+	s.noSync = "a3"
 	s.expect("a3 w", "1 of a3")
 }
 

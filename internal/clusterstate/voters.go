@@ -46,3 +46,11 @@ func (v Voters) Surplus(node, defaultZone string) bool {
 	others := slices.DeleteFunc(slices.Clone(v.members), func(m string) bool { return m == node || v.zoneOf[m] != zone })
 	return len(others) >= limit
 }
+
+// Removable reports whether a member is surplus even if no other node joins. A node that is ready to
+// join may never succeed, and the store would then be left with too few members.
+func (v Voters) Removable(node string) bool {
+	actual := v
+	actual.layout = v.layout[:len(v.members)]
+	return v.Surplus(node, "") && actual.Surplus(node, "")
+}

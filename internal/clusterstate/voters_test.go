@@ -38,6 +38,13 @@ func TestSurplus(t *testing.T) {
 	}
 }
 
+func TestRemovalWaitsForTheOtherZones(t *testing.T) {
+	t.Parallel()
+	now := embeddedNodes("e1 e2 w1 x")
+	require.False(t, NewVoters(now, strings.Fields("e1 e2 w1")).Removable("e2"), "x has not joined the store")
+	require.True(t, NewVoters(now, strings.Fields("e1 e2 w1 x")).Removable("e2"))
+}
+
 func TestSurplusNodesNeedNoMember(t *testing.T) {
 	t.Parallel()
 	r := Reading{Cluster: embeddedNodes("e1 e2 e3 w1 x"), Store: &EmbeddedStore{}}

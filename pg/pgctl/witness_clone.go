@@ -73,6 +73,9 @@ func (w *Witness) copyWAL(ctx context.Context, source pg.Upstream) (floor pg.Pos
 		SystemID: remote.remote.SystemID, Version: remote.session.Conn.ParameterStatus("server_version"),
 		SegmentSize: remote.geometry.Segment, PageSize: remote.geometry.Page,
 	}, start, w.maxSize.Load)
+	if err == nil {
+		err = store.RoomUpTo(remote.remote.Flushed)
+	}
 	if err != nil {
 		return floor, err
 	}

@@ -28,6 +28,7 @@ type walReceiver struct {
 
 	session  *client.Session
 	lineage  pg.Lineage    // the upstream's, when the current stream started
+	start    pg.LSN        // the first position that was requested
 	received atomic.Uint64 // the end of the WAL that this connection has delivered
 }
 
@@ -48,7 +49,8 @@ func (r *walReceiver) run(ctx context.Context) error {
 	r.session = &client.Session{Conn: conn}
 	defer conn.Conn().Close() //nolint:errcheck // the connection may be broken
 	defer context.AfterFunc(ctx, func() { _ = conn.Conn().Close() })()
-	r.received.Store(uint64(r.store.StreamStart()))
+	r.start = r.store.StreamStart()
+	r.received.Store(uint64(r.start))
 	for err == nil {
 		var timeline pg.Timeline
 		if timeline, err = r.nextTimeline(ctx); err == nil {
@@ -198,17 +200,17 @@ func (r *walReceiver) append(at pg.LSN, data []byte) error {
 func (r *walReceiver) flush(due <-chan struct{}) error {
 	ticker := time.NewTicker(r.peers.cfg.StreamTimeout / 4)
 	defer ticker.Stop()
-	for ping, open := false, true; open; {
+	for open := true; open; {
+		ping := false
 		select {
 		case _, open = <-due:
-			ping = false
 		case <-ticker.C:
 			ping = true
 		}
 		// Stored WAL is acknowledged only as far as this connection has shown it to be the upstream's.
 		received := pg.LSN(r.received.Load())
 		flushed, err := r.store.Sync()
-		if flushed = min(flushed, received); r.until != 0 {
+		if flushed = min(flushed, received); r.until != 0 || received == r.start {
 			flushed = 0
 		}
 		if err == nil {

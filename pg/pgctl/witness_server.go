@@ -151,7 +151,7 @@ func (s *witnessServer) connect(ctx context.Context, up pg.Upstream) error {
 			s.failure = nil
 		}
 	}}
-	return errors.Join(r.run(ctx), s.store.Rewind())
+	return errors.Join(r.run(ctx), s.store.EndStream())
 }
 
 // disconnected records why the stream is down, and logs a reason that is new.

@@ -62,7 +62,7 @@ func surplusMember(ctx context.Context, cfg *config.Config, server *etcdserver.E
 	}
 	now, names := localRecords(ctx, cfg, server), namesOf(localMembers(server))
 	voters := clusterstate.NewVoters(now, names)
-	names = slices.DeleteFunc(slices.Clone(names), func(node string) bool { return node == cfg.Node || !voters.Surplus(node, "") })
+	names = slices.DeleteFunc(slices.Clone(names), func(node string) bool { return node == cfg.Node || !voters.Removable(node) })
 	if len(names) > 1 {
 		names = slices.DeleteFunc(names, func(node string) bool { return node == now.Leader.Holder })
 	}

@@ -39,11 +39,12 @@ var unchecked = map[string]struct{ calls, reason string }{
 	"examples/store":          {"Rename:1", "the example's own file"},
 
 	// These packages implement the destructive methods; their callers perform the check.
-	"pg/pgctl":               {"Clone:1 RemoveAll:5 Rename:2 Rewind:1", "Rewind and Clone; scratch directories; saved diverged WAL; fetched WAL"},
-	"pg/pgctl/former":        {"DeleteTablespaceVersion:1 MoveContent:1 RemoveAll:4 RemoveContent:2 Rename:2", "former.Keeper"},
-	"pg/pgctl/internal/host": {"RemoveAll:2 RemoveContent:1 Rename:3", "file operations"},
-	"pg/pgctl/internal/swap": {"MoveContent:4 RemoveAll:7 RemoveContent:1 Rename:4", "the directory swap of a clone; Retain"},
-	"pg/pgctl/major":         {"RemoveAll:4", "the scratch, log, seed and target directories of an upgrade"},
+	"pg/pgctl":                   {"Clone:1 RemoveAll:6 Rename:8 Rewind:1", "Rewind and Clone, also of a witness; scratch directories; saved diverged WAL; fetched WAL"},
+	"pg/pgctl/former":            {"DeleteTablespaceVersion:1 MoveContent:1 RemoveAll:4 RemoveContent:2 Rename:2", "former.Keeper"},
+	"pg/pgctl/internal/host":     {"RemoveAll:2 RemoveContent:1 Rename:3", "file operations"},
+	"pg/pgctl/internal/swap":     {"MoveContent:4 RemoveAll:7 RemoveContent:1 Rename:4", "the directory swap of a clone; Retain"},
+	"pg/pgctl/major":             {"RemoveAll:4", "the scratch, log, seed and target directories of an upgrade"},
+	"pg/pgctl/internal/walstore": {"Rename:3", "the segments of a witness that pg.Witness.KeepWAL has released"},
 }
 
 // TestDestructiveCallsAreChecked fails when code can destroy data without asking package safeguard.

@@ -82,7 +82,7 @@ func (c *session) execute(command string) error {
 func (c *session) row(columns ...string) {
 	var description pgproto3.RowDescription
 	var row pgproto3.DataRow
-	for i := 0; i < len(columns); i += 2 {
+	for i := 0; i+1 < len(columns); i += 2 {
 		description.Fields = append(description.Fields, pgproto3.FieldDescription{
 			Name: []byte(columns[i]), DataTypeOID: pgtype.TextOID, DataTypeSize: -1, TypeModifier: -1,
 		})

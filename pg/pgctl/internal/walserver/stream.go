@@ -39,8 +39,8 @@ func (c *session) startReplication(position, timeline string) (err error) {
 	case err != nil:
 		return &protocolError{protocolViolation, err.Error()}
 	case s.sent > now.End || !now.Files.Lineage.Contains(pg.Position{Timeline: s.timeline, LSN: s.sent}):
-		return &protocolError{client.NotInPrerequisiteState,
-			fmt.Sprintf("requested starting point %s on timeline %d is not in the WAL of the witness, which ends at %s", s.sent, s.timeline, now.Position())}
+		text := fmt.Sprintf("requested starting point %s on timeline %d is not in the WAL of the witness, which ends at %s", s.sent, s.timeline, now.Position())
+		return &protocolError{client.NotInPrerequisiteState, text}
 	case s.sent < now.Oldest:
 		return &protocolError{client.UndefinedFile, fmt.Sprintf("requested starting point %s is before the WAL of the witness, which starts at %s", s.sent, now.Oldest)}
 	}

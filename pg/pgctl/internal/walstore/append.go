@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
@@ -113,6 +114,8 @@ func (s *Store) openSegment(timeline pg.Timeline, at pg.LSN) error {
 	exists, err := host.Exists(path)
 	if err == nil && (timeline != now.Timeline || !exists) {
 		err = s.createSegment(path, before, s.offsetOf(at))
+	} else if err == nil {
+		err = host.SyncDir(now.Files.Directory) // an earlier attempt may have failed before that
 	}
 	if err == nil && (timeline != now.Timeline || now.Clean) {
 		err = s.beginWriting(now.Files.Lineage)
@@ -149,19 +152,26 @@ func (s *Store) createSegment(path, parent string, inherited int64) error {
 	if err := s.Room(); err != nil {
 		return err
 	}
-	// Only this goroutine consumes the spare file. Trim never replaces one.
-	file, err := os.OpenFile(s.sparePath(), os.O_WRONLY|os.O_CREATE, 0o600)
+	next := filepath.Join(s.dir, nextFile)
+	if err := host.RemoveIfExists(next); err != nil {
+		return err
+	}
+	_ = os.Rename(s.sparePath(), next)                             // fails if there is no spare file
+	file, err := os.OpenFile(next, os.O_WRONLY|os.O_CREATE, 0o600) //nolint:gosec // the path is in a configured directory
 	if err != nil {
-		return host.FileFault(s.sparePath(), err)
+		return host.FileFault(next, err)
 	}
 	err = s.fill(file, parent, inherited)
 	if err = errors.Join(err, file.Close()); err == nil {
-		err = s.user.Own(s.sparePath())
+		err = s.user.Own(next)
 	}
 	if err != nil {
-		return errors.Join(host.FileFault(s.sparePath(), err), host.RemoveIfExists(s.sparePath()))
+		return errors.Join(host.FileFault(next, err), host.RemoveIfExists(next))
 	}
-	return s.user.Rename(s.sparePath(), path)
+	if err := s.user.Rename(next, path); err != nil {
+		return err
+	}
+	return host.SyncDir(s.dir) // the file must not reappear as the spare one
 }
 
 func (s *Store) fill(file *os.File, parent string, inherited int64) error {

@@ -17,7 +17,7 @@ func IsStore(dir string) bool {
 	entries, err := os.ReadDir(dir)
 	return err == nil && !slices.ContainsFunc(entries, func(entry os.DirEntry) bool {
 		name := entry.Name()
-		return name != "pg_wal" && name != spareFile && !strings.Contains(name, stateFile) // including a temporary file
+		return name != "pg_wal" && name != spareFile && name != nextFile && !strings.Contains(name, stateFile) // including a temporary file
 	})
 }
 

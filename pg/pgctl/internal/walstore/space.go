@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
@@ -23,24 +24,27 @@ const (
 func (s *Store) sparePath() string { return filepath.Join(s.dir, spareFile) }
 
 // Room returns pg.ErrDiskFull if another segment would exceed the limit or fill the file system.
-func (s *Store) Room() error {
-	size := s.geometry.Segment
-	used := uint64(s.segmentOf(pg.LSN(s.written.Load())+s.segmentSize()-1) - s.Snapshot().Oldest)
-	if limit := s.limit(); limit > 0 && used+size > max(limit, minSegments*size) {
+func (s *Store) Room() error { return s.RoomUpTo(pg.LSN(s.written.Load()) + s.segmentSize()) }
+
+// RoomUpTo is like Room for all segments up to a position.
+func (s *Store) RoomUpTo(end pg.LSN) error {
+	roundUp := func(at pg.LSN) pg.LSN { return s.segmentOf(at + s.segmentSize() - 1) }
+	total, size := uint64(roundUp(end)-s.Snapshot().Oldest), uint64(roundUp(end)-roundUp(pg.LSN(s.written.Load())))
+	if limit := s.limit(); limit > 0 && total > max(limit, minSegments*s.geometry.Segment) {
 		return &pg.FaultError{
 			Kind: pg.ErrDiskFull, Path: s.dir, Err: fmt.Errorf("the WAL that other nodes still need has reached the limit of %d MB", limit>>20),
 			Remedy: "let the slowest replica catch up, or raise the limit",
 		}
 	}
-	if spare, err := host.Exists(s.sparePath()); spare || err != nil {
+	if spare, err := host.Exists(s.sparePath()); spare && size <= s.geometry.Segment || err != nil {
 		return err
 	}
 	free, errFree := host.FreeSpace(s.dir)
-	total, errTotal := host.SizeOfFileSystem(s.dir)
+	capacity, errTotal := host.SizeOfFileSystem(s.dir)
 	if err := errors.Join(errFree, errTotal); err != nil {
 		return s.damagedIfMissing(err)
 	}
-	if reserve := min(total/10, maxReserve); free < reserve+size {
+	if reserve := min(capacity/10, maxReserve); free < reserve+size {
 		return &pg.FaultError{
 			Kind: pg.ErrDiskFull, Path: s.dir, Err: fmt.Errorf("more WAL would leave less than %d MB free", reserve>>20),
 			Remedy: "let the slowest replica catch up, or free up space on the file system",
@@ -84,10 +88,22 @@ func (s *Store) removeBefore(oldest pg.LSN) error {
 	entries, err := os.ReadDir(WALDir(s.dir))
 	for _, entry := range entries {
 		if _, end, ok := datadir.SegmentEnd(entry.Name(), s.geometry.Segment); ok && end <= oldest && err == nil {
-			path := filepath.Join(WALDir(s.dir), entry.Name())
-			_ = os.Link(path, s.sparePath()) // fails if there is a spare file already
-			err = os.Remove(path)
+			if path := filepath.Join(WALDir(s.dir), entry.Name()); isShared(entry) {
+				err = os.Remove(path)
+			} else {
+				err = os.Rename(path, s.sparePath())
+			}
 		}
 	}
 	return host.FileFault(WALDir(s.dir), err)
+}
+
+// isShared reports whether a file may also belong to a copy of the store; see Link.
+func isShared(entry os.DirEntry) bool {
+	info, err := entry.Info()
+	if err != nil {
+		return true
+	}
+	stat, ok := info.Sys().(*syscall.Stat_t)
+	return !ok || stat.Nlink > 1
 }

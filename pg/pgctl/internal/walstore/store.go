@@ -22,7 +22,8 @@ import (
 const (
 	format    = 1
 	stateFile = "witness.json"
-	spareFile = "spare"
+	spareFile = "spare" // an old segment that can be reused
+	nextFile  = "next"  // a segment that is being prepared
 )
 
 // Origin describes the server that wrote the WAL.
@@ -45,7 +46,7 @@ type State struct {
 	Clean bool `json:"clean"`
 }
 
-// Store is an open store. Only one goroutine at a time may call Append, Rewind and Close. The other
+// Store is an open store. Only one goroutine at a time may call Append, EndStream and Close. The other
 // methods may be called at any time.
 type Store struct {
 	dir      string
@@ -227,9 +228,9 @@ func (s *Store) save(change func(*State)) error {
 	return nil
 }
 
-// Rewind flushes the WAL and forgets an incomplete last record, so that the next stream continues at
+// EndStream flushes the WAL and forgets an incomplete last record, so that the next stream continues at
 // the end of a record.
-func (s *Store) Rewind() error {
+func (s *Store) EndStream() error {
 	err := s.closeSegment()
 	s.scanMu.Lock()
 	defer s.scanMu.Unlock()
@@ -240,9 +241,9 @@ func (s *Store) Rewind() error {
 	return err
 }
 
-// Close is like Rewind, and also saves the position as final. The store can still be used.
+// Close is like EndStream, and also saves the position as final. The store can still be used.
 func (s *Store) Close() error {
-	if err := s.Rewind(); err != nil {
+	if err := s.EndStream(); err != nil {
 		return err
 	}
 	s.scanMu.Lock()
