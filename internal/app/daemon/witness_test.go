@@ -1,0 +1,45 @@
+package daemon
+
+import (
+	"net"
+	"os"
+	"path/filepath"
+	"strconv"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/test/testbed"
+	"github.com/pghad/pghad/pg/pgctl"
+)
+
+// TestCheckWitness verifies that a witness does not conflict with its own running agent, and that it
+// is kept out of a data directory.
+func TestCheckWitness(t *testing.T) {
+	t.Parallel()
+	ports, err := testbed.FreePorts(1)
+	require.NoError(t, err)
+	cfg := load(t, "", "PGHAD_POSTGRES_DATA_DIR=", "PGHAD_WITNESS_ENABLED=true", "PGHAD_POSTGRES_STATE_DIR="+testbed.Dir(t),
+		"PGHAD_POSTGRES_LISTEN=127.0.0.1", "PGHAD_POSTGRES_PORT="+strconv.Itoa(ports[0]))
+	at, _, err := findAddress(t.Context(), cfg)
+	require.NoError(t, err)
+	require.NoError(t, checkServer(cfg, at, "", quiet))
+
+	taken, err := net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(ports[0]))
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, taken.Close()) })
+	var problem *config.Error
+	_, _, err = findAddress(t.Context(), cfg)
+	require.ErrorAs(t, err, &problem, "another program has the port")
+	witness, err := pgctl.NewWitness(witnessConfig(cfg, at, quiet))
+	require.NoError(t, err)
+	_, _, err = findAddress(t.Context(), cfg)
+	require.NoError(t, err)
+	require.NoError(t, witness.Close())
+
+	require.NoError(t, os.MkdirAll(succession.WitnessDir(cfg), 0o700))
+	require.NoError(t, os.WriteFile(filepath.Join(succession.WitnessDir(cfg), "PG_VERSION"), []byte("15\n"), 0o600))
+	require.ErrorAs(t, checkServer(cfg, at, "", quiet), &problem)
+}
