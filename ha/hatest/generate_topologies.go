@@ -31,7 +31,7 @@ func drawWitness(p *Plan, r *rand.Rand) {
 // drawZones replaces some plans with a cluster in three zones, whose zones fail one at a time. The last
 // failure may be permanent.
 func drawZones(p *Plan, r *rand.Rand) {
-	if r.IntN(12) > 0 || len(p.Expect) > 0 {
+	if r.IntN(8) > 0 || len(p.Expect) > 0 || p.Budget {
 		return
 	}
 	*p = Plan{
