@@ -266,7 +266,7 @@ func TestWitnessAuthentication(t *testing.T) {
 	require.NoError(t, w.SetReplicationPassword("new"))
 	require.Empty(t, state("replicator", password, "true"))
 	require.Empty(t, state("replicator", "new", "true"))
-	a.sql("ALTER ROLE replicator PASSWORD 'new'")
+	a.sql("SET password_encryption = 'scram-sha-256'; ALTER ROLE replicator PASSWORD 'new'")
 	require.NoError(t, w.TryAccess(a.ctx(), a.up(""), false))
 	require.Equal(t, "28P01", state("replicator", password, "true"))
 }
