@@ -108,8 +108,8 @@ func (r Reading) Health() Health {
 	available := r.availableReplicas(&h, leader)
 	if leader != "" {
 		h.Tolerated = r.replicationTolerance(&h, leader, available)
-		r.checkWitness(&h, available)
 	}
+	r.checkWitness(&h, available, leader != "")
 	if r.Store != nil {
 		h.Tolerated = min(h.Tolerated, r.storeTolerance(&h))
 	}

@@ -67,8 +67,8 @@ func neededBy(now record.Cluster, m quorum.Member) (from pg.LSN, needed bool) {
 }
 
 // checkWitness warns if the commits are on only one node that has data files, and if a witness has no
-// room for more WAL.
-func (r Reading) checkWitness(h *Health, available map[string]record.Member) {
+// room for more WAL. The latter matters most while commits are blocked, because it may be the cause.
+func (r Reading) checkWitness(h *Health, available map[string]record.Member, writing bool) {
 	recorded := r.Quorum.Value.Config
 	for _, m := range recorded.Members {
 		if info, _ := r.Member(m.Node); m.IsWitness() && info.NoRoom {
@@ -76,7 +76,7 @@ func (r Reading) checkWitness(h *Health, available map[string]record.Member) {
 		}
 	}
 	replicas := slices.DeleteFunc(slices.Clone(recorded.Members), quorum.Member.IsWitness)
-	if !recorded.HasWitness() || slices.ContainsFunc(replicas, func(m quorum.Member) bool { return available[m.Node].Incarnation == m.Incarnation }) {
+	if !writing || !recorded.HasWitness() || slices.ContainsFunc(replicas, func(m quorum.Member) bool { return available[m.Node].Incarnation == m.Incarnation }) {
 		return
 	}
 	for _, replica := range replicas {

@@ -89,6 +89,18 @@ func TestWitnessCopy(t *testing.T) {
 	}
 }
 
+// TestFullWitness verifies that a full witness is reported while it blocks commits.
+func TestFullWitness(t *testing.T) {
+	t.Parallel()
+	r := withWitness("b")
+	down("b")(&r)
+	edit("w", func(m *record.Member) { m.State, m.NoRoom = "running", true })(&r)
+	r.Status.Value.Nodes = nil
+	warnings := warningsOf(r.Health())
+	require.Contains(t, warnings, "no_writes")
+	require.Contains(t, warnings, "witness_full")
+}
+
 func TestSurvivesZone(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
