@@ -243,11 +243,17 @@ func (s *Store) EndStream() error {
 
 // Close is like EndStream, and also saves the position as final. The store can still be used.
 func (s *Store) Close() error {
-	if err := s.EndStream(); err != nil {
-		return err
-	}
+	err := s.EndStream()
 	s.scanMu.Lock()
 	defer s.scanMu.Unlock()
+	if errors.Is(err, pg.ErrCorrupt) {
+		// Otherwise Open would take the damage for the end of the WAL, and the witness would vote with
+		// a position below the one that it has acknowledged.
+		_ = s.save(func(state *State) { state.End = max(state.End, s.Flushed()) }) // fails if the directory is gone
+	}
+	if err != nil {
+		return err
+	}
 	return s.save(func(state *State) { state.Clean = true })
 }
 
