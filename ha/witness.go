@@ -46,7 +46,7 @@ func (e *env) incarnationFrom(nonce string) string {
 	return nonce[:8]
 }
 
-// keepWAL tells a witness which WAL the other nodes still need. The node must be following the term
+// keepWAL passes the position that the other nodes need to a witness. The node must be following the term
 // of the records, or be about to discard its WAL. Otherwise that WAL may have commits that no other
 // node has.
 func (e *env) keepWAL(ctx context.Context, records record.Cluster) {

@@ -51,7 +51,7 @@ func NeededWAL(now record.Cluster) (from pg.LSN, node string) {
 }
 
 // neededBy returns the position from which a recorded node would request WAL. It returns false if the
-// node cannot use a witness's WAL, because its data is gone or has diverged.
+// node cannot use a witness's WAL, because its data was replaced or has diverged.
 func neededBy(now record.Cluster, m quorum.Member) (from pg.LSN, needed bool) {
 	info, present := now.Member(m.Node)
 	switch {

@@ -196,7 +196,7 @@ func (r *walReceiver) append(at pg.LSN, data []byte) error {
 }
 
 // flush flushes and acknowledges the WAL whenever that is due, until the channel is closed. It also
-// asks an idle upstream for a sign of life.
+// requests a keepalive message from an idle upstream.
 func (r *walReceiver) flush(due <-chan struct{}) error {
 	ticker := time.NewTicker(r.peers.cfg.StreamTimeout / 4)
 	defer ticker.Stop()

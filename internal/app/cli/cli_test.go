@@ -51,7 +51,7 @@ func TestUsage(t *testing.T) {
 			result{
 				2, "",
 				config + ":5:8: timing.ttl: 10 has no unit; did you mean 10s?\n" +
-					config + ": postgres.data_dir: is required (PostgreSQL data directory); set it in the file, or set PGHAD_POSTGRES_DATA_DIR\n",
+					config + ": postgres.data_dir: is required (PostgreSQL data directory, on every node except a witness); set it in the file, or set PGHAD_POSTGRES_DATA_DIR\n",
 			},
 		},
 		{

@@ -111,7 +111,7 @@ func TestFailover(t *testing.T) {
 		s.put(map[string]any{s.keys.Leader(): nil})
 		got := s.run(t.Context(), "failover", "--yes", "--timeout", "300ms", "--allow-data-loss")
 		require.Equal(t, 1, got.code, got.err)
-		require.Contains(t, got.err, "no node can be promoted: no voter has a valid WAL position")
+		require.Contains(t, got.err, "no node can be promoted: no voter has a data directory with a valid WAL position")
 		opened := s.records().Failover.Value
 		require.Equal(t, record.PhaseFencing, opened.Phase)
 		require.Equal(t, "operator", opened.Cause)

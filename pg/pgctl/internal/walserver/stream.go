@@ -146,7 +146,7 @@ func (s *stream) verify(files wal.Files, end pg.LSN) error {
 	return err
 }
 
-// endTimeline ends the stream and tells the standby which timeline to request next.
+// endTimeline ends the stream and reports the timeline that the standby must request next.
 func (s *stream) endTimeline(ended <-chan error, next pg.Timeline, at pg.LSN) error {
 	if err := s.send(&pgproto3.CopyDone{}); err != nil {
 		return err
