@@ -252,9 +252,9 @@ type Settings struct {
 	NoSync bool
 	// Tags are published in the node's record.
 	Tags record.Tags
-	// Zone names the group of hosts that can fail together with this node, such as a data center. If
-	// every node has a zone, the primary chooses its quorum members so that the cluster survives the
-	// loss of any one zone, as far as the layout allows.
+	// Zone names the group of hosts that can fail together with this node, such as a data center.
+	// If every node has a zone, the primary chooses its quorum members so that the cluster survives
+	// the loss of any one zone, as far as the layout allows.
 	Zone string
 	// Slots lists permanent replication slots, in addition to the slots that the nodes keep for
 	// each other. They are never dropped, and they retain WAL for their consumers. Physical slots

@@ -13,8 +13,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// A node is a witness if its controller is a pg.Witness. It runs the same loop as a replica that may
-// not be promoted. This file contains the differences.
+// A node is a witness if its controller is a pg.Witness. It runs the same loop as a replica that
+// may not be promoted. This file contains the differences.
 
 // isWitness reports whether the node stores only WAL.
 func (e *env) isWitness() bool {
@@ -46,9 +46,9 @@ func (e *env) incarnationFrom(nonce string) string {
 	return nonce[:8]
 }
 
-// keepWAL passes the position that the other nodes need to a witness. The node must be following the term
-// of the records, or be about to discard its WAL. Otherwise that WAL may have commits that no other
-// node has.
+// keepWAL passes the position that the other nodes need to a witness. The node must be following
+// the term of the records, or be about to discard its WAL. Otherwise that WAL may have commits that
+// no other node has.
 func (e *env) keepWAL(ctx context.Context, records record.Cluster) {
 	if witness, is := e.cfg.Postgres.(pg.Witness); is {
 		from, _ := clusterstate.NeededWAL(records)
@@ -56,8 +56,8 @@ func (e *env) keepWAL(ctx context.Context, records record.Cluster) {
 	}
 }
 
-// witnessStep replaces the reconcile step of a witness that must not stream or has to be started. It
-// reports whether it did.
+// witnessStep replaces the reconcile step of a witness that must not stream or has to be started.
+// It reports whether it did.
 func (n *Node) witnessStep(ctx context.Context, plan role.Plan, v observation) (done bool, err error) {
 	recorded, following := v.recorded().InD(n.self()), plan.Action == role.Follow || plan.Action == role.FollowCluster
 	if known := v.storeErr == nil; !n.isWitness() || !known || !following && plan.Action != role.Keep {

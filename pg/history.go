@@ -98,8 +98,8 @@ func (l Lineage) Begin(timeline Timeline) LSN {
 	return 0
 }
 
-// End returns the LSN at which this lineage leaves an ancestor timeline, or zero if the timeline is not
-// an ancestor.
+// End returns the LSN at which this lineage leaves an ancestor timeline, or zero if the timeline is
+// not an ancestor.
 func (l Lineage) End(timeline Timeline) LSN {
 	if i := slices.IndexFunc(l.History, func(s Switch) bool { return s.Timeline == timeline }); i >= 0 {
 		return l.History.endOf(i)

@@ -8,9 +8,9 @@ import "context"
 // is a witness.
 //
 // The methods of Controller differ as follows. Status.Replayed is the end of the last complete
-// record. Clone discards the stored WAL and starts again at the position given to KeepWAL, or at the
-// source's oldest WAL if that is later. Methods that need data files, such as Promote and Rewind,
-// return ErrUnsupported.
+// record. Clone discards the stored WAL and starts again at the position given to KeepWAL, or at
+// the source's oldest WAL if that is later. Methods that need data files, such as Promote and
+// Rewind, return ErrUnsupported.
 type Witness interface {
 	// KeepWAL sets the oldest position that a standby may request. The witness removes older WAL
 	// while it has an upstream, and never removes newer WAL. If there is no room for more, it stops

@@ -16,7 +16,8 @@ func drawWitness(p *Plan, r *rand.Rand) {
 		return
 	}
 	p.Witness = p.nodeNames()[p.Nodes-1]
-	// A witness cannot stream from another standby or serve one, and a second agent would not be a witness.
+	// A witness cannot stream from another standby or serve one, and a second agent would not be a
+	// witness.
 	p.Incidents = slices.DeleteFunc(p.Incidents, func(i Incident) bool { return i.Verb == "replicatefrom" || i.Verb == "namesake" })
 	if r.IntN(2) == 0 {
 		at, lag := (warmUp + within(p, r)).Round(time.Millisecond), (time.Second + long(p, r)).Round(time.Millisecond)
@@ -28,8 +29,8 @@ func drawWitness(p *Plan, r *rand.Rand) {
 	}
 }
 
-// drawZones replaces some plans with a cluster in three zones, whose zones fail one at a time. The last
-// failure may be permanent.
+// drawZones replaces some plans with a cluster in three zones, whose zones fail one at a time. The
+// last failure may be permanent.
 func drawZones(p *Plan, r *rand.Rand) {
 	if r.IntN(8) > 0 || len(p.Expect) > 0 || p.Budget {
 		return

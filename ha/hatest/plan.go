@@ -38,8 +38,8 @@ type Plan struct {
 	// between automatic failovers.
 	NoFailover []string
 	Interval   time.Duration
-	// Witness is the node that stores only WAL, or "". Zones has the zone of each node, in order, or is
-	// empty. Both apply only to [Simulate].
+	// Witness is the node that stores only WAL, or "". Zones has the zone of each node, in order,
+	// or is empty. Both apply only to [Simulate].
 	Witness string
 	Zones   []string
 	// First lists the nodes that have a higher failover priority than the others.

@@ -48,8 +48,8 @@ func (o *oracle) checkWitnessRewind(h *host) {
 	}
 }
 
-// trackReplicas notes the members that could not have been allowed to discard their data at any time
-// since the primary changed. The permission stays valid when the quorum shrinks afterward.
+// trackReplicas notes the members that could not have been allowed to discard their data at any
+// time since the primary changed. The permission stays valid when the quorum shrinks afterward.
 func (o *oracle) trackReplicas(before, now quorum.Config) {
 	witness := func(m quorum.Member) bool { return m.Node == o.sim.plan.Witness }
 	few := slices.ContainsFunc(now.Members, witness) && len(slices.DeleteFunc(slices.Clone(now.Members), witness))-1 < now.K
@@ -59,8 +59,8 @@ func (o *oracle) trackReplicas(before, now quorum.Config) {
 	}
 }
 
-// checkZones requires that a standby in another zone has confirmed a commit. That applies from the time
-// at which the cluster has first been complete.
+// checkZones requires that a standby in another zone has confirmed a commit. That applies from the
+// time at which the cluster has first been complete.
 func (o *oracle) checkZones(row pgtest.Commit) {
 	s := o.sim
 	if o.zoned = o.zoned || s.healthProblem() == ""; !o.zoned {
@@ -75,8 +75,9 @@ func (o *oracle) checkZones(row pgtest.Commit) {
 	}
 }
 
-// zoneProblem is the equivalent of quorumProblem for a plan with zones. Every zone must have fewer than
-// half of the votes, and no running node may be left out unless its zone would otherwise reach half.
+// zoneProblem is the equivalent of quorumProblem for a plan with zones. Every zone must have fewer
+// than half of the votes, and no running node may be left out unless its zone would otherwise reach
+// half.
 func (s *simulation) zoneProblem() string {
 	recorded := s.records.Quorum.Value.Config
 	votes, total := map[string]int{}, len(recorded.D())
@@ -99,9 +100,9 @@ func (s *simulation) zoneProblem() string {
 	return ""
 }
 
-// lacksWALFor reports whether the witness has removed WAL that a node needs, although it may have. That
-// is so only if a fault has taken WAL from a disk, or if a primary had removed the WAL before the witness
-// was cloned. Any other gap counts as a violation when it blocks an election.
+// lacksWALFor reports whether the witness has removed WAL that a node needs, although it may have.
+// That is so only if a fault has taken WAL from a disk, or if a primary had removed the WAL before
+// the witness was cloned. Any other gap counts as a violation when it blocks an election.
 func (s *simulation) lacksWALFor(voter, candidate string) bool {
 	cluster := s.servers.cluster
 	excused := len(s.oracle.erased) > 0 || s.plan.hasIncident("recycle") || s.plan.hasIncident("load") || s.oracle.recorded.Mode == quorum.ModeAsync

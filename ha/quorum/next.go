@@ -388,8 +388,8 @@ func (v View) ready() (members []Member) {
 	return members
 }
 
-// admissible returns the candidates that can be added now, best first. A witness must wait for a member
-// with data; see keepLastReplica. Nodes in the primary's zone come last; see addition.
+// admissible returns the candidates that can be added now, best first. A witness must wait for a
+// member with data; see keepLastReplica. Nodes in the primary's zone come last; see addition.
 func (v View) admissible(staying []Member) []Member {
 	members := slices.DeleteFunc(v.ready(), func(m Member) bool {
 		unneeded := v.Recorded.Mode == ModeSync && !v.allMembersDown()

@@ -12,8 +12,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// site is a primary named a1 with walsenders that reload and flush immediately. The zone of a node is
-// the first letter of its name, and w is a witness.
+// site is a primary named a1 with walsenders that reload and flush immediately. The zone of a node
+// is the first letter of its name, and w is a witness.
 type site struct {
 	t      *testing.T
 	view   quorum.View
@@ -38,8 +38,8 @@ func siteMember(node string) quorum.Member {
 	return quorum.Member{Node: node, Incarnation: "1"}
 }
 
-// settle runs the tracker while the given nodes are streaming and all others are lost. It returns each
-// record that was written.
+// settle runs the tracker while the given nodes are streaming and all others are lost. It returns
+// each record that was written.
 func (s *site) settle(streaming string) (records []quorum.Config) {
 	v := &s.view
 	for range 200 {

@@ -29,8 +29,8 @@ type View struct {
 	Lost []Member
 	// Removed lists the nodes that an operator has removed. Their members must be in Lost too.
 	Removed []string
-	// Zones maps nodes to their zones. In quorum mode, if every recorded node has a zone, Next leaves
-	// out the surplus nodes of a large zone, and keeps members that are down.
+	// Zones maps nodes to their zones. In quorum mode, if every recorded node has a zone, Next
+	// leaves out the surplus nodes of a large zone, and keeps members that are down.
 	Zones map[string]string
 	// Progress is the caller's state from earlier steps, or zero at startup.
 	Progress Progress

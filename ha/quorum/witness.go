@@ -5,15 +5,15 @@ import (
 	"strings"
 )
 
-// witnessSuffix ends the incarnation of a witness. The kind of data is part of a member's identity, so
-// every copy of a record shows it, even while the node is down.
+// witnessSuffix ends the incarnation of a witness. The kind of data is part of a member's identity,
+// so every copy of a record shows it, even while the node is down.
 const witnessSuffix = "-wal"
 
 // WitnessIncarnation returns the incarnation of a witness for a random ID.
 func WitnessIncarnation(id string) string { return id + witnessSuffix }
 
-// IsWitness reports whether the member stores only WAL. A witness acknowledges commits and votes, but
-// never becomes the primary.
+// IsWitness reports whether the member stores only WAL. A witness acknowledges commits and votes,
+// but never becomes the primary.
 func (m Member) IsWitness() bool { return strings.HasSuffix(m.Incarnation, witnessSuffix) }
 
 // HasWitness reports whether any member is a witness.
@@ -22,8 +22,8 @@ func (c Config) HasWitness() bool { return slices.ContainsFunc(c.Members, Member
 func hasData(m Member) bool { return !m.IsWitness() }
 
 // keepLastReplica returns the removals without that of the last member with data, if only witnesses
-// would remain. A witness's WAL is a copy of a commit only while another recorded node can replay it.
-// Without such a node, no election could have a winner once the primary fails.
+// would remain. A witness's WAL is a copy of a commit only while another recorded node can replay
+// it. Without such a node, no election could have a winner once the primary fails.
 func (v View) keepLastReplica(leaving []memberRemoval) []memberRemoval {
 	staying := v.staying(leaving)
 	if v.Recorded.K == 0 || len(staying) == 0 || slices.ContainsFunc(staying, hasData) {

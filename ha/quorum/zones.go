@@ -9,8 +9,8 @@ import (
 	"github.com/pghad/pghad/internal/zones"
 )
 
-// SpansZones reports whether every commit is flushed in two zones. That is the case if the members in
-// the primary's zone are too few to acknowledge a commit. The map gives the zone of each node.
+// SpansZones reports whether every commit is flushed in two zones. That is the case if the members
+// in the primary's zone are too few to acknowledge a commit. The map gives the zone of each node.
 func (c Config) SpansZones(zoneOf map[string]string) bool {
 	home := zoneOf[c.Primary.Node]
 	near := slices.DeleteFunc(slices.Clone(c.Members), func(m Member) bool { return zoneOf[m.Node] != "" && zoneOf[m.Node] != home })
@@ -22,10 +22,10 @@ func (v View) usesZones() bool {
 	return v.Recorded.Mode == ModeQuorum && !slices.ContainsFunc(v.Recorded.D(), func(m Member) bool { return v.Zones[m.Node] == "" })
 }
 
-// holdsPlace reports whether a member that is down stays recorded. A quorum that shrank to the nodes
-// of one zone would acknowledge commits that only that zone has. The member therefore leaves only if
-// an operator removes it, if a node of its zone can take its place, or if commits are blocked and
-// Strict is off.
+// holdsPlace reports whether a member that is down stays recorded. A quorum that shrank to the
+// nodes of one zone would acknowledge commits that only that zone has. The member therefore leaves
+// only if an operator removes it, if a node of its zone can take its place, or if commits are
+// blocked and Strict is off.
 func (v View) holdsPlace(m Member) bool {
 	if !v.usesZones() || !v.Recorded.SpansZones(v.Zones) || slices.Contains(v.Removed, m.Node) {
 		return false
@@ -78,8 +78,8 @@ func (v View) zoneSurplus(staying []Member) (memberRemoval, bool) {
 	return memberRemoval{worst, fmt.Sprintf("removing %s, because zone %s must have fewer than half of the votes", worst, v.Zones[worst.Node])}, true
 }
 
-// addition returns the target that adds a candidate. A member in the primary's zone could let commits
-// stay within that zone while k is still low, so k is raised first if that prevents it.
+// addition returns the target that adds a candidate. A member in the primary's zone could let
+// commits stay within that zone while k is still low, so k is raised first if that prevents it.
 func (v View) addition(staying []Member, m Member) target {
 	now, home := v.Recorded, v.Zones[v.Recorded.Primary.Node]
 	if !v.isNear(m) || !now.SpansZones(v.Zones) {

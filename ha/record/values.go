@@ -18,8 +18,8 @@ import (
 // Format is the record format that this version writes, and the newest that it can read.
 const Format = 1
 
-// witnessFormat is the format of a `quorum` record that has a witness. Older versions reject it, because
-// they would count the witness as a copy of the data.
+// witnessFormat is the format of a `quorum` record that has a witness. Older versions reject it,
+// because they would count the witness as a copy of the data.
 const witnessFormat = 3
 
 // ErrNewer means that a record was written in a format that is too new for this version.

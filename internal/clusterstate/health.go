@@ -17,8 +17,8 @@ type Health struct {
 	Healthy bool `json:"healthy"`
 	// Tolerated is the number of arbitrary hosts that can be lost at the same time.
 	Tolerated int `json:"tolerated_failures"`
-	// SurvivesZone is true if the cluster keeps every commit and resumes writes automatically after the
-	// loss of any one zone. It is nil if no node has a zone.
+	// SurvivesZone is true if the cluster keeps every commit and resumes writes automatically after
+	// the loss of any one zone. It is nil if no node has a zone.
 	SurvivesZone *bool `json:"survives_zone,omitempty"`
 	// Warnings has at least one entry if Healthy is false. A healthy cluster can have warnings too.
 	Warnings []HealthWarning `json:"warnings"`

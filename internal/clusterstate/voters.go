@@ -47,8 +47,8 @@ func (v Voters) Surplus(node, defaultZone string) bool {
 	return len(others) >= limit
 }
 
-// Removable reports whether a member is surplus even if no other node joins. A node that is ready to
-// join may never succeed, and the store would then be left with too few members.
+// Removable reports whether a member is surplus even if no other node joins. A node that is ready
+// to join may never succeed, and the store would then be left with too few members.
 func (v Voters) Removable(node string) bool {
 	actual := v
 	actual.layout = v.layout[:len(v.members)]

@@ -28,9 +28,9 @@ func WithoutWitnessSupport(now record.Cluster) (nodes []string) {
 	return nodes
 }
 
-// NeededWAL returns the position from which a witness must keep WAL, and the node that needs it. That
-// is the slowest node that could win an election, now or after it has joined the quorum. The position
-// is zero if it is unknown.
+// NeededWAL returns the position from which a witness must keep WAL, and the node that needs it.
+// That is the slowest node that could win an election, now or after it has joined the quorum. The
+// position is zero if it is unknown.
 func NeededWAL(now record.Cluster) (from pg.LSN, node string) {
 	note := func(name string, at pg.LSN) {
 		if node == "" || at < from {
@@ -50,14 +50,15 @@ func NeededWAL(now record.Cluster) (from pg.LSN, node string) {
 	return from, node
 }
 
-// neededBy returns the position from which a recorded node would request WAL. It returns false if the
-// node cannot use a witness's WAL, because its data was replaced or has diverged.
+// neededBy returns the position from which a recorded node would request WAL. It returns false if
+// the node cannot use a witness's WAL, because its data was replaced or has diverged.
 func neededBy(now record.Cluster, m quorum.Member) (from pg.LSN, needed bool) {
 	info, present := now.Member(m.Node)
 	switch {
 	case m.IsWitness() || slices.Contains(now.Removed(), m.Node) || present && info.Incarnation != m.Incarnation:
 		return 0, false
-	// A node with an incomplete clone may return to its old data, whose position it no longer publishes.
+	// A node with an incomplete clone may return to its old data, whose position it no longer
+	// publishes.
 	case info.XlogLSN == 0 || info.Floor != nil:
 		return now.Replics.Value.Seen[m.String()].LSN, true
 	}
@@ -66,8 +67,9 @@ func neededBy(now record.Cluster, m quorum.Member) (from pg.LSN, needed bool) {
 	return pg.LSN(info.XlogLSN), !lineage.History.Has(info.Timeline) || lineage.Contains(replayed)
 }
 
-// checkWitness warns if the commits are on only one node that has data files, and if a witness has no
-// room for more WAL. The latter matters most while commits are blocked, because it may be the cause.
+// checkWitness warns if the commits are on only one node that has data files, and if a witness has
+// no room for more WAL. The latter matters most while commits are blocked, because it may be the
+// cause.
 func (r Reading) checkWitness(h *Health, available map[string]record.Member, writing bool) {
 	recorded := r.Quorum.Value.Config
 	for _, m := range recorded.Members {

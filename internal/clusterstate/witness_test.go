@@ -13,8 +13,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// withWitness returns a healthy cluster with the primary a, the given replicas and the witness w. All
-// nodes are at position 900, and the primary has seen the replicas at 500.
+// withWitness returns a healthy cluster with the primary a, the given replicas and the witness w.
+// All nodes are at position 900, and the primary has seen the replicas at 500.
 func withWitness(replicas string) clusterstate.Reading {
 	var others []record.Host
 	seen := map[string]pg.Position{}

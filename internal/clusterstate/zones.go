@@ -35,8 +35,9 @@ func Layout(now record.Cluster) (layout zones.Layout) {
 	return layout
 }
 
-// checkZones determines whether the cluster survives the loss of any one zone. It judges the recorded
-// quorum and the nodes that are available now, because a planned quorum protects no commit yet.
+// checkZones determines whether the cluster survives the loss of any one zone. It judges the
+// recorded quorum and the nodes that are available now, because a planned quorum protects no commit
+// yet.
 func (r Reading) checkZones(h *Health, available map[string]record.Member, hasLeader bool) {
 	layout := Layout(r.Cluster)
 	if len(layout.Zones()) == 0 {

@@ -1,6 +1,7 @@
-// Package zones implements the rule by which a cluster survives the loss of a zone: every zone holds
-// fewer than half of the voters. Any majority then spans two zones, and the voters outside any one
-// zone are a majority. The rule applies both to the recorded quorum and to the embedded store.
+// Package zones implements the rule by which a cluster survives the loss of a zone: every zone
+// holds fewer than half of the voters. Any majority then spans two zones, and the voters outside
+// any one zone are a majority. The rule applies both to the recorded quorum and to the embedded
+// store.
 package zones
 
 import (
@@ -46,11 +47,11 @@ func (l Layout) hasDataOutside(zone string) bool {
 	return slices.ContainsFunc(l, func(n Node) bool { return n.Zone != zone && !n.Witness })
 }
 
-// Limit returns the number of voters that a zone may have, which is at least 1. Only the largest zone
-// can have more nodes than that.
+// Limit returns the number of voters that a zone may have, which is at least 1. Only the largest
+// zone can have more nodes than that.
 //
-// Two zones cannot meet the rule, but equal halves still put every commit in both. A zone has no limit
-// if leaving its nodes out would gain nothing, or would leave fewer than three voters.
+// Two zones cannot meet the rule, but equal halves still put every commit in both. A zone has no
+// limit if leaving its nodes out would gain nothing, or would leave fewer than three voters.
 func (l Layout) Limit(zone string) int {
 	outside := len(l) - len(l.In(zone))
 	switch {
@@ -63,8 +64,8 @@ func (l Layout) Limit(zone string) int {
 	}
 }
 
-// Problem explains why no choice of voters lets the cluster survive the loss of every zone, and how to
-// fix that. It returns "" if there is such a choice, or if no node has a zone.
+// Problem explains why no choice of voters lets the cluster survive the loss of every zone, and how
+// to fix that. It returns "" if there is such a choice, or if no node has a zone.
 func (l Layout) Problem() string {
 	zones := l.Zones()
 	if len(zones) == 0 {

@@ -11,8 +11,8 @@ import (
 	"github.com/pghad/pghad/internal/zones"
 )
 
-// layout has one node for each letter, which is its zone. A capital letter is a witness, and a question
-// mark is a node without a zone.
+// layout has one node for each letter, which is its zone. A capital letter is a witness, and a
+// question mark is a node without a zone.
 func layout(letters string) (l zones.Layout) {
 	for i, letter := range strings.Split(letters, "") {
 		zone := strings.Trim(strings.ToLower(letter), "?")

@@ -54,8 +54,8 @@ func (c *credentials) noteAccepted(password string) {
 	c.passwords.worked = password
 }
 
-// accepted returns the passwords that a witness accepts. Other nodes may still need the previous one
-// until the primary has set the configured one.
+// accepted returns the passwords that a witness accepts. Other nodes may still need the previous
+// one until the primary has set the configured one.
 func (c *credentials) accepted() []string {
 	p := &c.passwords
 	p.mu.Lock()

@@ -30,9 +30,9 @@ var (
 	_ pg.TransferTester = (*Witness)(nil)
 )
 
-// Witness is the controller of a node that stores only WAL; see pg.Witness for its contract. It receives
-// and serves WAL in this process, needs no PostgreSQL binaries, and works with every major version.
-// Unlike a PostgreSQL server, it stops when it is closed.
+// Witness is the controller of a node that stores only WAL; see pg.Witness for its contract. It
+// receives and serves WAL in this process, needs no PostgreSQL binaries, and works with every major
+// version. Unlike a PostgreSQL server, it stops when it is closed.
 //
 // A Witness is safe for concurrent use.
 type Witness struct {
@@ -56,7 +56,8 @@ type Witness struct {
 	sync       pg.SyncSetting
 }
 
-// NewWitness validates the configuration and returns a stopped witness. It creates Dir and StateDir.
+// NewWitness validates the configuration and returns a stopped witness. It creates Dir and
+// StateDir.
 func NewWitness(config WitnessConfig) (*Witness, error) {
 	cfg, err := config.complete()
 	if err != nil {
@@ -96,8 +97,8 @@ func (w *Witness) Close() error {
 	return err
 }
 
-// SetReplicationPassword changes the password of the replication role. The previous password remains
-// valid until another server has accepted the new one.
+// SetReplicationPassword changes the password of the replication role. The previous password
+// remains valid until another server has accepted the new one.
 func (w *Witness) SetReplicationPassword(password string) error {
 	if password == "" || checkPassword(password) != nil {
 		return errPassword

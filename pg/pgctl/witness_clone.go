@@ -87,7 +87,8 @@ func (w *Witness) copyWAL(ctx context.Context, source pg.Upstream) (floor pg.Pos
 	return floor, errors.Join(err, store.Close())
 }
 
-// firstSegment returns the start of the oldest WAL that the other nodes need and the source still has.
+// firstSegment returns the start of the oldest WAL that the other nodes need and the source still
+// has.
 func (w *Witness) firstSegment(ctx context.Context, source *remoteWAL) (start pg.LSN, err error) {
 	ctx, cancel := w.peers.withStatementTimeout(ctx, "check for available WAL")
 	defer cancel()
@@ -148,8 +149,8 @@ func (w *Witness) GiveUp(context.Context) error {
 // CanRetain implements pg.Retainer. Retaining only renames a directory, so it needs no room.
 func (w *Witness) CanRetain(context.Context) error { return nil }
 
-// Retain implements pg.Retainer. If move is false, the files are shared by hard links, which is safe
-// because a witness never overwrites its WAL.
+// Retain implements pg.Retainer. If move is false, the files are shared by hard links, which is
+// safe because a witness never overwrites its WAL.
 func (w *Witness) Retain(_ context.Context, label string, move bool) (string, error) {
 	w.operation.Lock()
 	defer w.operation.Unlock()

@@ -22,12 +22,12 @@ import (
 // WitnessConfig configures a [Witness]. Dir, StateDir and ReplicationPassword are required. Fields
 // without a comment have the same meaning and default as in [Config].
 type WitnessConfig struct {
-	// Dir holds all of the WAL. If it is renamed or deleted while no Witness is open, the witness starts
-	// again without data.
+	// Dir holds all of the WAL. If it is renamed or deleted while no Witness is open, the witness
+	// starts again without data.
 	Dir      string
 	StateDir string
-	// MaxWALSize limits the size of the WAL in bytes, but to no fewer than four segments. With or without
-	// a limit, the witness leaves a tenth of the file system free, up to 1 GB.
+	// MaxWALSize limits the size of the WAL in bytes, but to no fewer than four segments. With or
+	// without a limit, the witness leaves a tenth of the file system free, up to 1 GB.
 	MaxWALSize uint64
 
 	// ListenHost and Port are the address at which standbys can fetch WAL from the witness.
@@ -57,7 +57,8 @@ const (
 	witnessRetained = "retained-"
 )
 
-// complete validates the configuration and returns the settings that a witness shares with a server.
+// complete validates the configuration and returns the settings that a witness shares with a
+// server.
 func (w WitnessConfig) complete() (cfg Config, err error) {
 	if !filepath.IsAbs(w.Dir) || !filepath.IsAbs(w.StateDir) {
 		return cfg, fmt.Errorf("invalid Dir %q or StateDir %q: both must be absolute paths", w.Dir, w.StateDir)
@@ -105,8 +106,9 @@ func (w WitnessConfig) checkDir() error {
 	return nil
 }
 
-// loadTLS reads the certificate files. Like PostgreSQL, the witness names the CAs that it trusts in the
-// handshake, which shows an operator that it has loaded a new one. It requires no client certificate.
+// loadTLS reads the certificate files. Like PostgreSQL, the witness names the CAs that it trusts in
+// the handshake, which shows an operator that it has loaded a new one. It requires no client
+// certificate.
 func (w WitnessConfig) loadTLS(*tls.ClientHelloInfo) (*tls.Config, error) {
 	certificate, err := tls.LoadX509KeyPair(w.ServerCert, w.ServerKey)
 	if err != nil {
@@ -128,7 +130,8 @@ func (w WitnessConfig) serverTLS() *tls.Config {
 	return &tls.Config{GetConfigForClient: w.loadTLS, MinVersion: tls.VersionTLS12}
 }
 
-// CheckWitness validates the configuration and the directory as NewWitness does, but makes no changes.
+// CheckWitness validates the configuration and the directory as NewWitness does, but makes no
+// changes.
 func CheckWitness(config WitnessConfig) error {
 	_, err := config.complete()
 	return err

@@ -32,8 +32,9 @@ type walReceiver struct {
 	received atomic.Uint64 // the end of the WAL that this connection has delivered
 }
 
-// maxSendSize is the size of a WAL sender's messages while it catches up. A stream starts at a multiple
-// of it, so that no message spans two segments and is lost because only the second one is missing.
+// maxSendSize is the size of a WAL sender's messages while it catches up. A stream starts at a
+// multiple of it, so that no message spans two segments and is lost because only the second one is
+// missing.
 const maxSendSize = 128 << 10
 
 // errCopied ends the stream of a copy.
@@ -60,7 +61,8 @@ func (r *walReceiver) run(ctx context.Context) error {
 	return client.WithCause(ctx, err)
 }
 
-// nextTimeline checks that the upstream continues the stored WAL, and returns the timeline to request.
+// nextTimeline checks that the upstream continues the stored WAL, and returns the timeline to
+// request.
 func (r *walReceiver) nextTimeline(ctx context.Context) (_ pg.Timeline, err error) {
 	ctx, cancel := r.peers.withStatementTimeout(ctx, "identification of "+r.up.Address())
 	defer cancel()
@@ -84,8 +86,9 @@ func (r *walReceiver) nextTimeline(ctx context.Context) (_ pg.Timeline, err erro
 	return r.segmentTimeline(), err
 }
 
-// segmentTimeline returns the last timeline in the segment that is received next. Its file also contains
-// the WAL of the earlier timelines, whose own files a server that archives renames when it is promoted.
+// segmentTimeline returns the last timeline in the segment that is received next. Its file also
+// contains the WAL of the earlier timelines, whose own files a server that archives renames when it
+// is promoted.
 func (r *walReceiver) segmentTimeline() pg.Timeline {
 	at, size := pg.LSN(r.received.Load()), pg.LSN(r.store.Snapshot().SegmentSize)
 	return r.lineage.Owner(at - at%size + size)
@@ -112,8 +115,8 @@ func (r *walReceiver) stream(timeline pg.Timeline) error {
 	return err
 }
 
-// copyWAL appends WAL until the upstream ends the stream. Another goroutine flushes it, so that each
-// flush covers everything that arrived during the previous one.
+// copyWAL appends WAL until the upstream ends the stream. Another goroutine flushes it, so that
+// each flush covers everything that arrived during the previous one.
 func (r *walReceiver) copyWAL(timeline pg.Timeline) (err error) {
 	if r.onStream != nil {
 		r.onStream(timeline)
@@ -207,7 +210,8 @@ func (r *walReceiver) flush(due <-chan struct{}) error {
 		case <-ticker.C:
 			ping = true
 		}
-		// Stored WAL is acknowledged only as far as this connection has shown it to be the upstream's.
+		// Stored WAL is acknowledged only as far as this connection has shown it to be the
+		// upstream's.
 		received := pg.LSN(r.received.Load())
 		flushed, err := r.store.Sync()
 		if flushed = min(flushed, received); r.until != 0 || received == r.start {

@@ -92,7 +92,8 @@ func (s *witnessServer) stop() error {
 	return s.store.Close()
 }
 
-// follow changes the upstream. With the zero value, it returns once no more WAL can be acknowledged.
+// follow changes the upstream. With the zero value, it returns once no more WAL can be
+// acknowledged.
 func (s *witnessServer) follow(up pg.Upstream) error {
 	if up.NoDelay = false; up == s.upstream() {
 		return s.store.Err()
@@ -165,7 +166,8 @@ func (s *witnessServer) disconnected(ctx context.Context, err error) {
 	}
 }
 
-// obstacle returns the reason why the last connection ended, if only this side can know that reason.
+// obstacle returns the reason why the last connection ended, if only this side can know that
+// reason.
 func (s *witnessServer) obstacle() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -77,8 +77,8 @@ func (w *witness) damage(t *testing.T, name string, offset int64) {
 	require.NoError(t, file.Close())
 }
 
-// TestWitnessFailover verifies that a standby gets the commits that only a witness has, also across a
-// change of the timeline, and that the witness acknowledges commits on the new timeline.
+// TestWitnessFailover verifies that a standby gets the commits that only a witness has, also across
+// a change of the timeline, and that the witness acknowledges commits on the new timeline.
 func TestWitnessFailover(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -165,7 +165,8 @@ func TestWitnessAfterTwoPromotions(t *testing.T) {
 	}
 }
 
-// TestWitnessRetention verifies that a full witness stops acknowledging instead of removing needed WAL.
+// TestWitnessRetention verifies that a full witness stops acknowledging instead of removing needed
+// WAL.
 func TestWitnessRetention(t *testing.T) {
 	prove.OnlyExhaustive(t)
 	t.Parallel()
@@ -195,7 +196,8 @@ func TestWitnessRetention(t *testing.T) {
 	require.NoError(t, w.CompareWAL(a.ctx(), a.up(""), last))
 }
 
-// TestWitnessDamage verifies that damaged or missing WAL never results in a lower vote, and is not sent.
+// TestWitnessDamage verifies that damaged or missing WAL never results in a lower vote, and is not
+// sent.
 func TestWitnessDamage(t *testing.T) {
 	prove.OnlyExhaustive(t)
 	t.Parallel()

@@ -15,16 +15,16 @@ import (
 
 const (
 	witnessName = "w"
-	// faultLength is the minimum length of a fault that needs no failover. It exceeds the TTL, so that an
-	// outage that starts when a lease expires is measured too.
+	// faultLength is the minimum length of a fault that needs no failover. It exceeds the TTL, so
+	// that an outage that starts when a lease expires is measured too.
 	faultLength = 12 * time.Second
 	// linkOutage is the length of a failure of the link between two sites. It exceeds the target.
 	linkOutage = 20 * time.Second
 	// backlog is the amount of WAL that the replica lacks in the catch-up scenario.
 	backlog = 100 << 20
 
-	// Throughput is measured in pairs of short bursts, so that changes in the host's speed affect both
-	// clusters equally.
+	// Throughput is measured in pairs of short bursts, so that changes in the host's speed affect
+	// both clusters equally.
 	burstClients   = 8
 	burstLength    = 2 * time.Second
 	pairsPerRepeat = 4
@@ -148,7 +148,8 @@ func (p *play) loseHost(ctx context.Context, name string, minLength time.Duratio
 	})
 }
 
-// losePrimaryAhead interrupts replication to the replica, writes the backlog, and kills the primary.
+// losePrimaryAhead interrupts replication to the replica, writes the backlog, and kills the
+// primary.
 func (p *play) losePrimaryAhead(ctx context.Context) error {
 	nodes := p.deployment().cluster
 	_, replicas := p.sites()
@@ -184,8 +185,8 @@ func (p *play) loseOtherSite(ctx context.Context) error {
 	return p.loseSite(ctx, other, own)
 }
 
-// loseSite cuts a site off from the other nodes, and later deletes its data. Clients can reach the site
-// until then, so any commit that it acknowledges alone is lost.
+// loseSite cuts a site off from the other nodes, and later deletes its data. Clients can reach the
+// site until then, so any commit that it acknowledges alone is lost.
 func (p *play) loseSite(ctx context.Context, lost, remaining []string) error {
 	return p.duringCut(ctx, testbed.Cut{From: lost, To: append(remaining, witnessName)}, func() error {
 		if err := timectx.Pause(ctx, faultLength/2); err != nil {

@@ -11,7 +11,8 @@ import (
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
-// TestWitnessSection verifies the section's figures, and that separate runs keep each other's results.
+// TestWitnessSection verifies the section's figures, and that separate runs keep each other's
+// results.
 func TestWitnessSection(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

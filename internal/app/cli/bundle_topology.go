@@ -30,8 +30,8 @@ func (a *app) nodeRecords(ctx context.Context, place setup.Place) (record.Cluste
 	return c.records(ctx)
 }
 
-// apply records the node's kind and zone in the cluster description, and returns the resulting layout.
-// The records are empty if readErr is not nil.
+// apply records the node's kind and zone in the cluster description, and returns the resulting
+// layout. The records are empty if readErr is not nil.
 func (f topologyFlags) apply(cluster *setup.Cluster, node string, now record.Cluster, readErr error) (zones.Layout, error) {
 	cluster.Learn(now)
 	was, exists := cluster.IsWitness(node), slices.Contains(clusterstate.Nodes(now), node)

@@ -61,7 +61,8 @@ func TestChooseServersIncludesNodesThatAreDown(t *testing.T) {
 	require.Equal(t, servers{Hosts: []string{"10.0.0.1"}, Ports: []int{5433}, Session: "any"}, got)
 }
 
-// TestChooseServersOmitsWitnesses verifies that a witness is never listed, whether it is up or down.
+// TestChooseServersOmitsWitnesses verifies that a witness is never listed, whether it is up or
+// down.
 func TestChooseServersOmitsWitnesses(t *testing.T) {
 	t.Parallel()
 	records := record.Cluster{Members: []record.Host{{Name: "a"}, {Name: "up"}}}

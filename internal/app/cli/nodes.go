@@ -308,8 +308,8 @@ func newReclone(records record.Cluster, node record.Host) *reclone {
 	return &reclone{incarnation: self.Incarnation, alongside: recorded.HasWitness() && recorded.InD(self) && !self.IsWitness() && len(others) < recorded.K}
 }
 
-// outcome reports whether a member record describes the new data, or returns the error of the clone.
-// It reports true if c is nil.
+// outcome reports whether a member record describes the new data, or returns the error of the
+// clone. It reports true if c is nil.
 func (c *reclone) outcome(member record.Member) (replaced bool, err error) {
 	switch {
 	case c == nil:
@@ -325,8 +325,8 @@ func (c *reclone) outcome(member record.Member) (replaced bool, err error) {
 	return member.Incarnation != c.incarnation || member.Rejoin == "" && member.Floor == nil, nil
 }
 
-// await waits until the named node is a primary that accepts clients or a streaming replica, with new
-// data after a re-clone. It prints the node's progress in the meantime.
+// await waits until the named node is a primary that accepts clients or a streaming replica, with
+// new data after a re-clone. It prints the node's progress in the meantime.
 func (r *nodeRun) await(ctx context.Context, name string, clone *reclone) error {
 	said := ""
 	for {

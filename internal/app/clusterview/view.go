@@ -203,8 +203,8 @@ type Node struct {
 	// Quorum is the node's quorum membership: "primary", "member", "former life" or "".
 	Quorum      string `json:"quorum"`
 	Incarnation string `json:"incarnation"`
-	// Zone is omitted if the node has none. Surplus is true if the node streams but is left out of the
-	// quorum, because its zone has as many members as it may have.
+	// Zone is omitted if the node has none. Surplus is true if the node streams but is left out of
+	// the quorum, because its zone has as many members as it may have.
 	Zone    string `json:"zone,omitempty"`
 	Surplus bool   `json:"surplus,omitempty"`
 	// Pledge is the node's promised term. The node does not follow a primary of an earlier term.

@@ -47,7 +47,8 @@ var serverOnlyKeys = regexp.MustCompile(`^((backup|callbacks|pooler)\..*|postgre
 // AppliesToWitness reports whether a witness has any use for the setting.
 func (s Setting) AppliesToWitness() bool { return !serverOnlyKeys.MatchString(s.Key) }
 
-// deriveWitness places the directories of a witness, which has no data directory to name them after.
+// deriveWitness places the directories of a witness, which has no data directory to name them
+// after.
 func (l *loader) deriveWitness() {
 	c := l.config
 	if c.Postgres.StateDir == "" {

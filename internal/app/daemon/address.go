@@ -65,7 +65,8 @@ func awaitNetwork(ctx context.Context, logger *slog.Logger, attempt func() error
 
 // findAddress determines PostgreSQL's addresses and verifies that it could listen on them. The
 // verification is skipped if a server is already running in the data directory, because the agent
-// will adopt that server, and if the node is a witness whose agent is running and so holds the port.
+// will adopt that server, and if the node is a witness whose agent is running and so holds the
+// port.
 func findAddress(ctx context.Context, cfg *config.Config) (at address, warnings []config.Problem, err error) {
 	at, err = addressOf(ctx, cfg)
 	if err != nil {

@@ -298,8 +298,9 @@ func (w *lostWatch) stopServer(ctx context.Context, at address) error {
 	return errors.Join(controller.Stop(ctx, pg.StopImmediate), controller.Close())
 }
 
-// DatabaseServerResponds reports whether PostgreSQL or an etcd member accepts connections on another
-// node. It uses the saved addresses, because a surplus node is not among the store's members.
+// DatabaseServerResponds reports whether PostgreSQL or an etcd member accepts connections on
+// another node. It uses the saved addresses, because a surplus node is not among the store's
+// members.
 func DatabaseServerResponds(ctx context.Context, cfg *config.Config) bool {
 	own, err := url.Parse(cfg.DCS.Embedded.Members[cfg.Node])
 	if err != nil {

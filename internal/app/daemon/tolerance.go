@@ -133,8 +133,9 @@ func (w *clusterWatch) hasMember() bool {
 	return slices.ContainsFunc(w.members, func(m member.Info) bool { return m.Name() == w.cfg.Node })
 }
 
-// endpoints returns the endpoints of the embedded etcd in order of preference. A node without a member
-// prefers one in its own zone, so that the loss of another zone interrupts none of its requests.
+// endpoints returns the endpoints of the embedded etcd in order of preference. A node without a
+// member prefers one in its own zone, so that the loss of another zone interrupts none of its
+// requests.
 func (w *clusterWatch) endpoints() []string {
 	endpoints, status := etcdEndpoints(w.cfg), w.node.Status()
 	if w.hasMember() || status.Records == nil || status.Settings.Zone == "" {

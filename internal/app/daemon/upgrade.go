@@ -344,7 +344,8 @@ func (u *upgrader) upgradeData(ctx context.Context) error {
 	return nil
 }
 
-// replicas returns the quorum members whose data could undo the upgrade. The WAL of a witness cannot.
+// replicas returns the quorum members whose data could undo the upgrade. The WAL of a witness
+// cannot.
 func (u *upgrader) replicas() []quorum.Member {
 	return slices.DeleteFunc(slices.Clone(u.records.Quorum.Value.Members), quorum.Member.IsWitness)
 }

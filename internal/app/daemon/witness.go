@@ -12,8 +12,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// nodeController controls the node's server. It is a bootstrapController on a database server, and a
-// witnessController on a witness.
+// nodeController controls the node's server. It is a bootstrapController on a database server, and
+// a witnessController on a witness.
 type nodeController interface {
 	ha.PostgresController
 	Reconfigure(ctx context.Context, s pgctl.Settings) error
@@ -67,8 +67,8 @@ func maxWitnessWAL(cfg *config.Config) uint64 {
 	return uint64(cfg.Witness.MaxWALSize) //nolint:gosec // validated not to be negative
 }
 
-// witnessCertificate returns the files with which a witness identifies itself to the other nodes. They
-// are the ones that PostgreSQL would use with the same parameters.
+// witnessCertificate returns the files with which a witness identifies itself to the other nodes.
+// They are the ones that PostgreSQL would use with the same parameters.
 func witnessCertificate(parameters map[string]string) (cert, key string) {
 	for name, value := range parameters {
 		switch strings.ToLower(name) {

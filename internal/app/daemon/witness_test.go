@@ -15,8 +15,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// TestCheckWitness verifies that a witness does not conflict with its own running agent, and that it
-// is kept out of a data directory.
+// TestCheckWitness verifies that a witness does not conflict with its own running agent, and that
+// it is kept out of a data directory.
 func TestCheckWitness(t *testing.T) {
 	t.Parallel()
 	ports, err := testbed.FreePorts(1)

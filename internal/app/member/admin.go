@@ -117,8 +117,8 @@ func Members(ctx context.Context, cfg *config.Config) ([]Info, error) {
 func listMembers(ctx context.Context, cfg *config.Config, client *clientv3.Client) ([]Info, error) {
 	requestCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	// A member that is cut off from the leader would hold the request until it times out. This makes
-	// it fail at once, so that the next attempt goes to another member.
+	// A member that is cut off from the leader would hold the request until it times out. This
+	// makes it fail at once, so that the next attempt goes to another member.
 	requestCtx = clientv3.WithRequireLeader(requestCtx)
 	list, err := client.MemberList(requestCtx)
 	for errors.Is(err, rpctypes.ErrNoLeader) && timectx.Pause(requestCtx, pollInterval/10) == nil {

@@ -30,8 +30,8 @@ const (
 )
 
 // moveLeaderOffPrimary moves the etcd leadership away from the host and the zone of the PostgreSQL
-// primary. If either then fails, the failover does not have to wait for an etcd election. It returns
-// when ctx is done.
+// primary. If either then fails, the failover does not have to wait for an etcd election. It
+// returns when ctx is done.
 func moveLeaderOffPrimary(ctx context.Context, cfg *config.Config, server *etcdserver.EtcdServer, logger *slog.Logger) {
 	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
 	if err != nil {
@@ -79,8 +79,8 @@ func lockHolder(ctx context.Context, server *etcdserver.EtcdServer, lock string)
 }
 
 // betterLeaders returns the members to which the etcd leader should transfer its leadership, best
-// first. A witness is the last resort, because its host tends to be small and distant. A leader outside
-// the primary's zone stays where it is, because each transfer interrupts the store.
+// first. A witness is the last resort, because its host tends to be small and distant. A leader
+// outside the primary's zone stays where it is, because each transfer interrupts the store.
 func betterLeaders(now record.Cluster, leader string, members []string) []string {
 	const onPrimary, onWitness, inPrimaryZone, elsewhere = 0, 1, 2, 3
 	primary, zoneOf := now.Leader.Holder, clusterstate.Zones(now)
@@ -103,8 +103,9 @@ func betterLeaders(now record.Cluster, leader string, members []string) []string
 	return better
 }
 
-// transferTarget returns the ID of the first candidate that votes, is up to date and responds quickly,
-// or 0 if there is none. On a slow network, a transfer would interrupt the store for seconds.
+// transferTarget returns the ID of the first candidate that votes, is up to date and responds
+// quickly, or 0 if there is none. On a slow network, a transfer would interrupt the store for
+// seconds.
 func transferTarget(ctx context.Context, cfg *config.Config, server *etcdserver.EtcdServer, candidates []string) uint64 {
 	const maxLag = 100 // Raft entries
 	members := server.Cluster().Members()

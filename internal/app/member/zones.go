@@ -69,8 +69,8 @@ func surplusMember(ctx context.Context, cfg *config.Config, server *etcdserver.E
 	return slices.Max(append(names, ""))
 }
 
-// removeIfHealthy removes a member unless another one is down or still joining. The store might then
-// need that member's vote.
+// removeIfHealthy removes a member unless another one is down or still joining. The store might
+// then need that member's vote.
 func removeIfHealthy(ctx context.Context, cfg *config.Config, server *etcdserver.EtcdServer, node string) error {
 	members, err := Members(ctx, cfg)
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
-// TestSurplusMemberLeavesAndReturns verifies that a store in zones of 2, 1 and 1 nodes drops a member
-// of the first zone, and that the member returns when its node moves to a fourth zone.
+// TestSurplusMemberLeavesAndReturns verifies that a store in zones of 2, 1 and 1 nodes drops a
+// member of the first zone, and that the member returns when its node moves to a fourth zone.
 func TestSurplusMemberLeavesAndReturns(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)

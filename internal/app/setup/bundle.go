@@ -28,8 +28,9 @@ const maxSettings = 2000
 const (
 	formatComplete = 1 // everything that a new node needs
 	formatUpdate   = 2 // some files for an existing node
-	// formatTopology is formatComplete for a node with a zone, or for a cluster with a witness. Earlier
-	// versions must reject it, because they would ignore the zone and set up a witness as a replica.
+	// formatTopology is formatComplete for a node with a zone, or for a cluster with a witness.
+	// Earlier versions must reject it, because they would ignore the zone and set up a witness as a
+	// replica.
 	formatTopology = 3
 )
 

@@ -96,8 +96,8 @@ func (c *Cluster) Layout() (layout zones.Layout) {
 	return layout
 }
 
-// ZoneProblem explains why a cluster of the given nodes would not survive the loss of every zone, and
-// how to fix that. It returns "" if it would, or if no node has a zone.
+// ZoneProblem explains why a cluster of the given nodes would not survive the loss of every zone,
+// and how to fix that. It returns "" if it would, or if no node has a zone.
 func (c *Cluster) ZoneProblem(layout zones.Layout) string {
 	if problem := layout.Problem(); problem != "" || c.Store.Type != config.StoreEmbedded {
 		return problem

@@ -22,9 +22,9 @@ func WitnessDir(cfg *config.Config) string { return filepath.Join(cfg.Witness.Di
 
 const retiredWALPrefix = "former-"
 
-// witnessWAL is the localData of a witness. The cluster never returns to retired WAL, because an undo
-// starts another generation. It is retained like any other data, since it may hold commits that only
-// the former primary has besides.
+// witnessWAL is the localData of a witness. The cluster never returns to retired WAL, because an
+// undo starts another generation. It is retained like any other data, since it may hold commits
+// that only the former primary has besides.
 type witnessWAL struct{ cfg *config.Config }
 
 // Inspect returns pg.ErrNoData if the witness has no WAL. A witness accepts only WAL of the system
@@ -41,8 +41,8 @@ func (w witnessWAL) Inspect() (former.Found, error) {
 	return former.Found{SystemID: state.SystemID}, err
 }
 
-// SetAside renames the current WAL. The name is unique, because the witness may have received WAL of
-// the same generation again if it crashed before it saved its generation marker.
+// SetAside renames the current WAL. The name is unique, because the witness may have received WAL
+// of the same generation again if it crashed before it saved its generation marker.
 func (w witnessWAL) SetAside(d former.Data) error {
 	if isEmpty(WitnessDir(w.cfg)) {
 		return nil

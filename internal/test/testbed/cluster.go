@@ -398,8 +398,8 @@ func (c *Cluster) DialAt(ctx context.Context, name, address string) (net.Conn, e
 	return host.Dial(ctx, address)
 }
 
-// Target returns the connection details for clients, without the witnesses. They work once AwaitReady
-// has returned.
+// Target returns the connection details for clients, without the witnesses. They work once
+// AwaitReady has returned.
 func (c *Cluster) Target() workload.Target {
 	target := workload.Target{User: clientRole, Password: c.password, Database: "postgres"}
 	for _, node := range c.databaseNodes() {

@@ -216,8 +216,8 @@ func (c *Cluster) Health(ctx context.Context) (clusterstate.Health, error) {
 	return view.Health, err
 }
 
-// CheckProtected returns nil if fast failover is available and `pghad list` reports no warning and, for
-// a cluster with zones, that it survives the loss of one.
+// CheckProtected returns nil if fast failover is available and `pghad list` reports no warning and,
+// for a cluster with zones, that it survives the loss of one.
 func (c *Cluster) CheckProtected(ctx context.Context) error {
 	if err := c.checkFastFailover(ctx); err != nil {
 		return err

@@ -55,7 +55,8 @@ func TestFixedSequence(t *testing.T) {
 	c.verifyRows()
 }
 
-// TestWitnessSequence is like TestFixedSequence, for two database servers and a witness in three zones.
+// TestWitnessSequence is like TestFixedSequence, for two database servers and a witness in three
+// zones.
 func TestWitnessSequence(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)

@@ -17,7 +17,8 @@ const (
 	layoutZones   = "zones"   // like layoutWitness, and every node ever added has a zone of its own
 )
 
-// retiredWAL matches the directories in which a witness retains the WAL of earlier data generations.
+// retiredWAL matches the directories in which a witness retains the WAL of earlier data
+// generations.
 const retiredWAL = dataDir + ".pghad/witness/former-*"
 
 // servers returns the nodes that are not witnesses, except the given ones.
@@ -101,8 +102,8 @@ func (n *node) connectForWAL(ctx context.Context) (*pgconn.PgConn, error) {
 	return pgconn.Connect(ctx, n.conninfo()+" user=replicator replication=true password="+strings.TrimSpace(string(password)))
 }
 
-// verifyWitness verifies that `pghad check` passes on the witness, that the connection strings do not
-// list it, and that the commands that need a database server refuse it.
+// verifyWitness verifies that `pghad check` passes on the witness, that the connection strings do
+// not list it, and that the commands that need a database server refuse it.
 func (c *cluster) verifyWitness() {
 	c.t.Helper()
 	w := c.witness()

@@ -171,8 +171,8 @@ func TestSitesSwapRoles(t *testing.T) {
 	}, waitTimeout, ttl/50, "the old primary is not replicating")
 }
 
-// TestSitesWithWitnessesSwapRoles swaps the roles of two clusters that each have a witness, and swaps
-// them back. The witness must then acknowledge commits on its own, and no row may be lost.
+// TestSitesWithWitnessesSwapRoles swaps the roles of two clusters that each have a witness, and
+// swaps them back. The witness must then acknowledge commits on its own, and no row may be lost.
 func TestSitesWithWitnessesSwapRoles(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")

@@ -28,9 +28,9 @@ type witnessed struct {
 	dir string // the witness's directory
 }
 
-// TestWitnessDiskFaults damages the witness's disk while it has the only second copy of some commits,
-// and then kills the primary. The replica must not be promoted without those commits, unless the
-// history reports the loss and the old primary preserves them.
+// TestWitnessDiskFaults damages the witness's disk while it has the only second copy of some
+// commits, and then kills the primary. The replica must not be promoted without those commits,
+// unless the history reports the loss and the old primary preserves them.
 func TestWitnessDiskFaults(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -117,8 +117,8 @@ func (c *witnessed) awaitWarning(code string) {
 	}, waitTimeout, 200*time.Millisecond, "pghad list does not report %s", code)
 }
 
-// reinitPreserved follows the advice of `pghad list` for a node that has stopped replicating because
-// the election could not rule out a loss.
+// reinitPreserved follows the advice of `pghad list` for a node that has stopped replicating
+// because the election could not rule out a loss.
 func (c *witnessed) reinitPreserved(ctx context.Context) {
 	records, _ := c.Records(ctx) // the caller retries
 	for _, node := range records.Members {

@@ -21,8 +21,8 @@ func Keepalive(end pg.LSN, now time.Time) *pgproto3.CopyData {
 	return streamMessage('k', now, []byte{0}, end)
 }
 
-// FlushReport returns a standby status update that requests an answer if ping is true. It reports no
-// replay position, so it never satisfies synchronous_commit = remote_apply.
+// FlushReport returns a standby status update that requests an answer if ping is true. It reports
+// no replay position, so it never satisfies synchronous_commit = remote_apply.
 func FlushReport(flushed pg.LSN, now time.Time, ping bool) *pgproto3.CopyData {
 	request := []byte{0}
 	if ping {
@@ -41,7 +41,8 @@ func streamMessage(kind byte, now time.Time, tail []byte, positions ...pg.LSN) *
 	return &pgproto3.CopyData{Data: append(data, tail...)}
 }
 
-// ParseWALData returns the position and the WAL of an XLogData message, or false for another message.
+// ParseWALData returns the position and the WAL of an XLogData message, or false for another
+// message.
 func ParseWALData(message *pgproto3.CopyData) (start pg.LSN, data []byte, ok bool) {
 	const headerSize = 25 // the type, two positions and a timestamp
 	if len(message.Data) < headerSize || message.Data[0] != 'w' {

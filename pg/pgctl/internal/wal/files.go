@@ -52,9 +52,9 @@ func (f Files) Reader() *Reader {
 	}}
 }
 
-// Last returns the last complete record, searching from a record or from the start of a segment. The
-// record is zero if there is none. The intact result is false if the WAL between that record and Limit
-// is not the beginning of another record, which means that it is damaged.
+// Last returns the last complete record, searching from a record or from the start of a segment.
+// The record is zero if there is none. The intact result is false if the WAL between that record
+// and Limit is not the beginning of another record, which means that it is damaged.
 func (f Files) Last(from pg.LSN) (last Record, intact bool, err error) {
 	r, beyond := f.Reader(), false
 	_, err = r.ScanFrom(from, f.Limit, func(record Record) bool {

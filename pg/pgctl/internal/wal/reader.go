@@ -73,8 +73,8 @@ func (r *Reader) ScanChain(from pg.LSN, visit func(Record) bool) (pg.LSN, error)
 	return last.End, nil
 }
 
-// ScanFrom is like ScanChain, but if it starts at a segment that a long record fills, it continues with
-// the following segments up to a limit.
+// ScanFrom is like ScanChain, but if it starts at a segment that a long record fills, it continues
+// with the following segments up to a limit.
 func (r *Reader) ScanFrom(from, limit pg.LSN, visit func(Record) bool) (pg.LSN, error) {
 	for size := pg.LSN(r.Geometry.Segment); from%size == 0 && from+size < limit && r.continuesAfter(from+size); {
 		if _, found, err := r.First(from); found || err != nil {

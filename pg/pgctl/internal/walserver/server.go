@@ -1,8 +1,9 @@
 // Package walserver serves the WAL of a witness over PostgreSQL's streaming replication protocol. A
-// standby can therefore catch up from a witness as it does from any other standby, without a restart.
+// standby can therefore catch up from a witness as it does from any other standby, without a
+// restart.
 //
-// The server accepts only the replication role, authenticates it with SCRAM-SHA-256, and executes no
-// SQL. See the chapter "Streaming Replication Protocol" of the PostgreSQL manual.
+// The server accepts only the replication role, authenticates it with SCRAM-SHA-256, and executes
+// no SQL. See the chapter "Streaming Replication Protocol" of the PostgreSQL manual.
 package walserver
 
 import (
@@ -22,7 +23,8 @@ import (
 const (
 	// Parameter is the name of a parameter that only a witness reports at the start of a session.
 	Parameter = "pghad.witness"
-	// Receiving is the name of a parameter that SHOW reports as "on" while the witness receives WAL.
+	// Receiving is the name of a parameter that SHOW reports as "on" while the witness receives
+	// WAL.
 	Receiving = "pghad.receiving"
 
 	maxConnections = 128

@@ -86,8 +86,8 @@ func (c *session) admit(message *pgproto3.StartupMessage, encrypted bool) error 
 // authenticate performs the SCRAM exchange up to the server's final message, which it returns. The
 // result is "" if the password is wrong.
 //
-// Two passwords are valid while the password is being changed. Their conversations share the salt and
-// the nonce, so the client sees a single one.
+// Two passwords are valid while the password is being changed. Their conversations share the salt
+// and the nonce, so the client sees a single one.
 func (c *session) authenticate() (final string, _ error) {
 	conversations, err := c.verifiers.conversations(c.Passwords())
 	if err != nil {

@@ -52,7 +52,8 @@ func (c *session) startReplication(position, timeline string) (err error) {
 	return s.run(ended)
 }
 
-// awaitCopyDone reads the standby's reports, which the witness does not need, until it ends the stream.
+// awaitCopyDone reads the standby's reports, which the witness does not need, until it ends the
+// stream.
 func (c *session) awaitCopyDone() error {
 	_ = c.conn.SetReadDeadline(time.Time{}) // a dead standby is noticed by the keepalive messages
 	for {
@@ -124,8 +125,8 @@ func (s *stream) sendChunk(files wal.Files, limit pg.LSN) error {
 	return s.send(client.WALData(start, limit, s.sentAt, data))
 }
 
-// verify checks the records up to a position before they are sent. A standby requests its last segment
-// from the start, so damaged WAL would overwrite valid WAL there.
+// verify checks the records up to a position before they are sent. A standby requests its last
+// segment from the start, so damaged WAL would overwrite valid WAL there.
 func (s *stream) verify(files wal.Files, end pg.LSN) error {
 	if s.verified.End >= end {
 		return nil

@@ -16,9 +16,9 @@ import (
 // overlap is the amount of stored WAL that a new stream must repeat.
 const overlap = 32 << 10
 
-// StreamStart returns the position from which a new stream should start. The stream repeats the last
-// stored WAL, so that Append can show that it continues the same history. It stays within the last
-// segment, which is all that the replication slot retains.
+// StreamStart returns the position from which a new stream should start. The stream repeats the
+// last stored WAL, so that Append can show that it continues the same history. It stays within the
+// last segment, which is all that the replication slot retains.
 func (s *Store) StreamStart() pg.LSN {
 	at := s.Flushed()
 	return at - min(overlap, at-s.segmentOf(at))

@@ -53,8 +53,9 @@ func (s *Store) RoomUpTo(end pg.LSN) error {
 	return nil
 }
 
-// Trim removes the WAL that is not needed to stream from the given position, and saves the progress.
-// It keeps one more segment, because a standby requests the whole record that its position is in.
+// Trim removes the WAL that is not needed to stream from the given position, and saves the
+// progress. It keeps one more segment, because a standby requests the whole record that its
+// position is in.
 func (s *Store) Trim(needed pg.LSN) error {
 	s.scanMu.Lock()
 	if err := s.scan(); err != nil {

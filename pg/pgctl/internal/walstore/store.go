@@ -1,7 +1,7 @@
 // Package walstore keeps the WAL of a witness.
 //
-// A store is a directory with witness.json and pg_wal. The files in pg_wal have PostgreSQL's names and
-// format, so pg_waldump and a restore_command can read them.
+// A store is a directory with witness.json and pg_wal. The files in pg_wal have PostgreSQL's names
+// and format, so pg_waldump and a restore_command can read them.
 package walstore
 
 import (
@@ -46,8 +46,8 @@ type State struct {
 	Clean bool `json:"clean"`
 }
 
-// Store is an open store. Only one goroutine at a time may call Append, EndStream and Close. The other
-// methods may be called at any time.
+// Store is an open store. Only one goroutine at a time may call Append, EndStream and Close. The
+// other methods may be called at any time.
 type Store struct {
 	dir      string
 	user     host.User
@@ -92,8 +92,8 @@ func newStore(user host.User, dir string, state State, limit func() uint64) *Sto
 	return s
 }
 
-// Create creates a store whose WAL begins with the segment at the given position. The limit function
-// returns the maximum size of the WAL, or zero.
+// Create creates a store whose WAL begins with the segment at the given position. The limit
+// function returns the maximum size of the WAL, or zero.
 func Create(user host.User, dir string, origin Origin, start pg.LSN, limit func() uint64) (*Store, error) {
 	if err := user.MakeDir(WALDir(dir), 0o700); err != nil {
 		return nil, err
@@ -118,8 +118,8 @@ func Open(user host.User, dir string, limit func() uint64) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The WAL after the saved position may be only in the page cache. After a failed fsync, the kernel
-	// no longer knows that, so the WAL is written again.
+	// The WAL after the saved position may be only in the page cache. After a failed fsync, the
+	// kernel no longer knows that, so the WAL is written again.
 	for at := state.End; at < last.End; at = s.segmentOf(at) + s.segmentSize() {
 		if err := rewrite(files.Path(at)); err != nil {
 			return nil, err
@@ -160,8 +160,8 @@ func (s *Store) fail(err error) error {
 	return s.failure
 }
 
-// Err returns the reason why the store has become unusable, or nil. The position of such a store may
-// be lower than one that the witness has acknowledged.
+// Err returns the reason why the store has become unusable, or nil. The position of such a store
+// may be lower than one that the witness has acknowledged.
 func (s *Store) Err() error { return s.fail(nil) }
 
 // Snapshot describes the stored WAL at one time.
@@ -185,8 +185,8 @@ func (s *Store) Snapshot() Snapshot {
 // Flushed returns the end of the durable WAL, which may be inside a record.
 func (s *Store) Flushed() pg.LSN { return pg.LSN(s.flushed.Load()) }
 
-// Scan finds the last complete record of the durable WAL. It reads the new WAL back from the files, so
-// it notices if they were removed or damaged.
+// Scan finds the last complete record of the durable WAL. It reads the new WAL back from the files,
+// so it notices if they were removed or damaged.
 func (s *Store) Scan() error {
 	s.scanMu.Lock()
 	defer s.scanMu.Unlock()
@@ -228,8 +228,8 @@ func (s *Store) save(change func(*State)) error {
 	return nil
 }
 
-// EndStream flushes the WAL and forgets an incomplete last record, so that the next stream continues at
-// the end of a record.
+// EndStream flushes the WAL and forgets an incomplete last record, so that the next stream
+// continues at the end of a record.
 func (s *Store) EndStream() error {
 	err := s.closeSegment()
 	s.scanMu.Lock()
@@ -247,8 +247,8 @@ func (s *Store) Close() error {
 	s.scanMu.Lock()
 	defer s.scanMu.Unlock()
 	if errors.Is(err, pg.ErrCorrupt) {
-		// Otherwise Open would take the damage for the end of the WAL, and the witness would vote with
-		// a position below the one that it has acknowledged.
+		// Otherwise Open would take the damage for the end of the WAL, and the witness would vote
+		// with a position below the one that it has acknowledged.
 		_ = s.save(func(state *State) { state.End = max(state.End, s.Flushed()) }) // fails if the directory is gone
 	}
 	if err != nil {
