@@ -22,7 +22,7 @@ func (e *env) isWitness() bool {
 	return is
 }
 
-// checkKind rejects a saved state of the wrong kind. The other nodes tell a witness by its
+// checkKind rejects a saved state of the wrong kind. Other nodes identify a witness by its
 // incarnation, so a node can change its kind only together with its state.
 func (e *env) checkKind() error {
 	const remedy = "; to change the kind of this node, remove it from the cluster and start it with an empty state directory"

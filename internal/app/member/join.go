@@ -91,7 +91,7 @@ func bootstrapOrJoin(ctx context.Context, configured *config.Config, settings *e
 	return errRestored
 }
 
-// roomInZone is what a surplus member waits for.
+// roomInZone describes the condition under which a surplus member can join.
 const roomInZone = "room in its zone, which must have fewer than half of the votes; until then, this node uses the other members"
 
 // errRestored interrupts bootstrapOrJoin when a snapshot has been restored.

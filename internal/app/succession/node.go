@@ -44,7 +44,7 @@ type Node struct {
 	lock   *os.File
 }
 
-// localData is what a node needs to follow a replacement that another node has made. It is a
+// localData provides the operations for following a data replacement on another node. It is a
 // *former.Keeper, or the WAL of a witness.
 type localData interface {
 	Inspect() (former.Found, error)

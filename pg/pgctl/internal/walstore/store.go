@@ -65,7 +65,7 @@ type Store struct {
 	mu      sync.Mutex // protects the fields below; never held while blocking
 	state   State
 	lineage pg.Lineage
-	failure error // why the store must not be used any more
+	failure error // the error that made the store unusable
 }
 
 // ReadState returns the saved state of the store in dir, or pg.ErrNoData.
