@@ -29,7 +29,8 @@ type Locker = lock.Locker
 
 // Types that a [Locker] uses.
 type (
-	// LockerConfig configures a Locker. Only Store is required.
+	// LockerConfig configures a Locker. Only Store is required. See [lock.LockerConfig] for all
+	// fields.
 	LockerConfig = lock.LockerConfig
 	// Lease represents one acquisition of a lock.
 	Lease = lock.Lease
@@ -48,9 +49,11 @@ type QuorumTracker = syncrep.QuorumTracker
 // Types that a [QuorumTracker] uses.
 type (
 	// QuorumTrackerConfig configures a QuorumTracker. Store, Keys, Postgres and Self are required.
-	// Set Strict unless commits may proceed without any standby.
+	// Set Strict unless commits may proceed without any standby. See [syncrep.QuorumTrackerConfig]
+	// for all fields.
 	QuorumTrackerConfig = syncrep.QuorumTrackerConfig
-	// QuorumSeen is the input of a step: the recorded quorum and the available replicas.
+	// QuorumSeen is the input of a step: the recorded quorum and the available replicas. See
+	// [syncrep.QuorumSeen] for its fields.
 	QuorumSeen = syncrep.QuorumSeen
 	// Replica describes a replica that can become a quorum member.
 	Replica = syncrep.Replica
@@ -163,7 +166,8 @@ type SwitchoverConfig struct {
 type (
 	// Leaver is the part of a PostgresController that a SwitchoverCoordinator needs.
 	Leaver = leadership.Leaver
-	// SwitchoverSeen is the input of a step: the current records and the server's status.
+	// SwitchoverSeen is the input of a step: the current records and the server's status. See
+	// [leadership.SwitchoverSeen] for its fields.
 	SwitchoverSeen = leadership.SwitchoverSeen
 	// SwitchoverOutcome is the result of a step.
 	SwitchoverOutcome = leadership.SwitchoverOutcome
@@ -305,7 +309,7 @@ type (
 )
 
 // Timing contains the intervals and timeouts of a node. All nodes of a cluster should use the same
-// values.
+// values. Every field has a default. See [timing.Timing] for the fields.
 type Timing = timing.Timing
 
 // Default values that Timing.Defaults applies.

@@ -11,7 +11,8 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// Config is the configuration of a Locker.
+// Config is the configuration of a Locker. Only Store is required. See [LockerConfig] for all
+// fields.
 type Config = LockerConfig
 
 // New validates cfg and returns a Locker. It does not contact the store. A validation error wraps
