@@ -45,9 +45,6 @@
 //   - The order of fencing tokens, but only if the new primary's clock is behind. A token is at
 //     least the server's time in microseconds, so it normally exceeds all tokens that were lost.
 //
-// Clients built from older versions use the same tables and can run alongside this one, but two of them
-// can still both pass Fence after a failover. Upgrade all clients to get the guarantee.
-//
 // # Sessions
 //
 // The database stores each session's expiration time by the server's clock. A client that has
@@ -75,7 +72,7 @@
 // lock. Under load it opens at most nine. A holder writes one row per renewal, however many locks
 // it holds. Waiting is read-only. Concurrent requests of one store are batched into single round
 // trips. Writes of different stores are serialized on one row, so the package suits locks and
-// settings, not bulk data. docs/library.md has measurements.
+// settings, not bulk data.
 //
 // # Limits
 //
