@@ -2,47 +2,56 @@
 // code. It is a guide to the other packages, and docs/library.md has a program and a test for each
 // piece. README.md introduces the pghad daemon.
 //
-// # Core API
+// # Packages to import
 //
-// Package [github.com/pghad/pghad/ha] has five pieces, each of which can be used on its own:
+// To manage PostgreSQL servers:
 //
-//   - [github.com/pghad/pghad/ha.Locker] holds named locks with leases and fencing tokens.
-//   - [github.com/pghad/pghad/ha.QuorumTracker] keeps synchronous_standby_names and the recorded
-//     quorum consistent.
-//   - [github.com/pghad/pghad/ha.Elector] elects the standby that has every acknowledged commit.
-//   - [github.com/pghad/pghad/ha.SwitchoverCoordinator] moves the primary without data loss.
-//   - [github.com/pghad/pghad/ha.PostgresController] controls the local server. Package
-//     [github.com/pghad/pghad/pg/pgctl] implements it.
+//   - [github.com/pghad/pghad/agent] runs the complete daemon inside your own program.
+//   - [github.com/pghad/pghad/ha] has five pieces that each work on their own (Locker,
+//     QuorumTracker, Elector, SwitchoverCoordinator and PostgresController), and Node, the control
+//     loop that combines them.
+//   - [github.com/pghad/pghad/ha/record] defines a cluster's keys and records, which the pieces and
+//     failover policies take as input.
+//   - [github.com/pghad/pghad/pg] defines the types and interfaces for a PostgreSQL server, and
+//     [github.com/pghad/pghad/pg/pgctl] implements them for a server on the local host.
 //
-// [github.com/pghad/pghad/ha.Node] is the control loop that combines them. Package
-// [github.com/pghad/pghad/agent] runs the complete daemon inside your own program.
+// In an application:
 //
-// The pieces keep their state in a [github.com/pghad/pghad/dcs.Store]. Choose one of dcs/etcd, dcs/zk,
-// dcs/consul, dcs/kubernetes, dcs/s3 and dcs/dynamodb. A service that only needs locks can use
-// [github.com/pghad/pghad/dcs/lock] with [github.com/pghad/pghad/dcs/postgres], which keeps them in
-// the service's own database and fences its transactions.
+//   - [github.com/pghad/pghad/pgxha] makes a pgx pool follow the primary, and commits transactions
+//     exactly once across a failover.
+//   - [github.com/pghad/pghad/dcs/lock] provides named locks with leases and fencing tokens.
 //
-// # Applications
+// The pieces and the locks keep their state in a store. [github.com/pghad/pghad/dcs] defines its
+// interface. Import one implementation:
 //
-// Package [github.com/pghad/pghad/pgxha] makes a pgx pool follow the primary, and commits
-// transactions exactly once across a failover.
+//   - [github.com/pghad/pghad/dcs/etcd]
+//   - [github.com/pghad/pghad/dcs/zk], for ZooKeeper
+//   - [github.com/pghad/pghad/dcs/consul]
+//   - [github.com/pghad/pghad/dcs/kubernetes]
+//   - [github.com/pghad/pghad/dcs/s3]
+//   - [github.com/pghad/pghad/dcs/dynamodb]
+//   - [github.com/pghad/pghad/dcs/postgres], for locks only. It keeps them in the application's own
+//     database and fences the holder's transactions.
 //
-// # Testing
+// In tests:
 //
 //   - [github.com/pghad/pghad/dcs/memory] is an in-memory store that works with a mock clock.
-//   - [github.com/pghad/pghad/ha/hatest] provides a cluster fixture, and simulates agents under faults.
-//   - [github.com/pghad/pghad/dcs/sim] simulates programs that only use locks.
-//   - pg/pgtest models PostgreSQL, and dcs/dcstest is the conformance suite for a custom store.
+//   - [github.com/pghad/pghad/ha/hatest] provides a cluster fixture, and simulates agents under
+//     faults.
 //
-// # Supporting packages
+// # Low-level packages
 //
-// Most programs use these packages only through the types that appear in the core API:
+// The other public packages are low-level. They stay compatible too, but a program needs them only
+// for these tasks:
 //
-//   - ha/admin, ha/api and ha/metrics provide operator commands, the REST API and Prometheus metrics.
-//   - ha/leadership, ha/syncrep and ha/localstate implement the pieces.
-//   - ha/record defines the records in the store, and ha/timing defines the timeouts.
-//   - ha/cascade, ha/election, ha/quorum, ha/rejoin, ha/role and ha/switchover contain the decision
-//     rules, as pure functions.
-//   - pg defines the controller's interfaces, and pg/pgremote reaches a server over SQL only.
-//   - dcs/object implements a store on top of a single versioned object.
+//   - Writing a control loop of its own: ha/cascade, ha/election, ha/quorum, ha/rejoin, ha/role and
+//     ha/switchover contain the decision rules. ha/leadership, ha/localstate, ha/syncrep and
+//     ha/timing implement the types that package ha exports.
+//   - Adding operator commands, the REST API or Prometheus metrics to a Node: ha/admin, ha/api and
+//     ha/metrics.
+//   - Tracking the quorum of servers that another tool manages: ha/syncrep and pg/pgremote.
+//   - Upgrading and replacing data directories: pg/pgctl/major and pg/pgctl/former.
+//   - Implementing a store: dcs/object builds one on a single versioned object, and dcs/dcstest is
+//     the conformance suite.
+//   - Simulating a program that only uses locks, or PostgreSQL alone: dcs/sim and pg/pgtest.
 package pghad

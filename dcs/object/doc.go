@@ -3,6 +3,9 @@
 //
 //	store, err := object.Open(object.Config{Object: mine})
 //
+// This low-level package stays compatible, but most programs need only an existing store, such as
+// [github.com/pghad/pghad/dcs/s3].
+//
 // All keys are stored in that object, so a transaction on any number of keys is a single write.
 // Concurrent calls are batched into one write. A write that conflicts with another client's is
 // retried against the new content.

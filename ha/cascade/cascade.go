@@ -1,6 +1,8 @@
 // Package cascade chooses the upstream of a node that is configured to stream from another standby
 // (the replicatefrom tag). It performs no I/O; ha.Node executes the plan.
 //
+// This low-level package stays compatible, but most programs need only [github.com/pghad/pghad/ha].
+//
 // The configured source is used while it streams from the current primary, directly or through
 // other standbys. If the source fails, the node switches to the primary after a delay. If the
 // source recovers, the node switches back after the same delay, which prevents flapping.

@@ -2,6 +2,8 @@
 // isolate its server and vote, name a winner, take the leadership, or wait for other nodes. It
 // performs no I/O; leadership.Elector executes the plan.
 //
+// This low-level package stays compatible, but most programs need only [github.com/pghad/pghad/ha].
+//
 // Let D be the recorded primary and members. Every acknowledged commit is on W = k+1 of them. Any R
 // = |D|-W+1 nodes overlap every such set, so the most advanced of R isolated voters has every
 // acknowledged commit. So does the recorded primary by itself, once it runs as an isolated standby,

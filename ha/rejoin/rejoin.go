@@ -1,6 +1,8 @@
 // Package rejoin decides how a node rejoins a primary: by following it, by a rewind, by a re-clone,
 // or not yet. It performs no I/O; ha.Node executes the plan.
 //
+// This low-level package stays compatible, but most programs need only [github.com/pghad/pghad/ha].
+//
 // The cluster uses each timeline ID only once, but a manual promotion may reuse one. Lineage is
 // therefore determined from the timeline ID, the timeline's start position, and the history. A node
 // follows the primary if its WAL is part of the primary's lineage, and must be rewound or re-cloned

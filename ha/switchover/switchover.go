@@ -2,6 +2,8 @@
 // for the target to catch up, stop, and hand over, or fail and continue as before. It performs no
 // I/O; leadership.SwitchoverCoordinator executes the plan.
 //
+// This low-level package stays compatible, but most programs need only [github.com/pghad/pghad/ha].
+//
 // Each phase is recorded before its work is done, so that the next leader can continue from it.
 // Before the commit point, a switchover can be rolled back and the cluster keeps its primary. After
 // it, either the target takes over or an election decides.

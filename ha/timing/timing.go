@@ -1,4 +1,6 @@
 // Package timing defines the intervals and timeouts of a cluster.
+//
+// This low-level package stays compatible, but most programs need only [github.com/pghad/pghad/ha].
 package timing
 
 import (

@@ -21,6 +21,7 @@ const module = "github.com/pghad/pghad"
 // listed holds the fields of go list's output that the rules need.
 type listed struct {
 	ImportPath string   `json:"ImportPath"`
+	Name       string   `json:"Name"`
 	Dir        string   `json:"Dir"`
 	GoFiles    []string `json:"GoFiles"`
 	Imports    []string `json:"Imports"` // direct, without tests
@@ -51,7 +52,7 @@ func root(t *testing.T) string {
 // packages that do not compile.
 func list(t *testing.T, goos string) []listed {
 	t.Helper()
-	out := runGo(t, goos, "list", "-e", "-json=ImportPath,Dir,GoFiles,Imports,Deps", "./...")
+	out := runGo(t, goos, "list", "-e", "-json=ImportPath,Name,Dir,GoFiles,Imports,Deps", "./...")
 	var packages []listed
 	for decoder := json.NewDecoder(bytes.NewReader(out)); ; {
 		var p listed
