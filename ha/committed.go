@@ -60,11 +60,6 @@ func (e *env) saveCommitted(ctx context.Context, committed record.Committed, hel
 }
 
 // noteCommitted determines what the primary has committed in its term.
-//
-// Like the replicas, the primary saves only the position that it has published. Every later election
-// then accounts for that position, even an election that an operator decides. The exception is a
-// primary that keeps committing long after it lost the store: no operator can have seen those
-// commits, so no order may cover them. In async mode, any failover may lose them up to the lag limit.
 func (l *leader) noteCommitted(ctx context.Context, v observation) {
 	term, now := l.activeTerm, l.cfg.Clock.Now()
 	if v.storeErr == nil || term.storeSeen.IsZero() {
@@ -80,8 +75,13 @@ func (l *leader) noteCommitted(ctx context.Context, v observation) {
 			l.observer.served = next.Record()
 		}
 	}
+	// Like the replicas, the primary saves only the position that it has published. Every later
+	// election then accounts for that position, even an election that an operator decides.
 	published := v.records.Status.Value.Committed
 	withinLag := recorded.Mode == quorum.ModeAsync && uint64(at.LSN) <= uint64(term.published)+cmp.Or(l.settings.MaxLag, DefaultMaxLag)
+	// The exception is a primary that keeps committing long after it lost the store. No operator
+	// can have seen those commits, so no order may discard them. In async mode, any failover may
+	// lose them up to the lag limit.
 	if now.Sub(term.storeSeen) > l.cfg.Timing.TTL && l.observer.served != before && !withinLag {
 		published = l.observer.served
 	}
@@ -115,6 +115,8 @@ func (f *follower) noteCommitted(ctx context.Context, v observation, term follow
 // the server has replayed.
 func (f *follower) noteStream(ctx context.Context, server pg.Status) {
 	f.replica.Tail.Note(f.cfg.Clock.Now(), server, f.memory.State().Committed.Position)
+	// The record is also taken when the connection has just ended. With only the one from the
+	// previous observation, a primary that has lost just the last record would pass the comparison.
 	if !f.replica.Verified(server) && !f.replica.NoteDisconnect(server) {
 		return
 	}

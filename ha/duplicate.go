@@ -103,9 +103,10 @@ func (d *duplicateDetector) duplicateRecord(records record.Cluster) (record.Host
 	return records.Members[at], true
 }
 
-// isOwn reports whether this agent wrote the member record, possibly before a restart. An agent on a
-// cloned disk has the same saved state, but it has another address or is recognized by detectCopy.
+// isOwn reports whether this agent wrote the member record, possibly before a restart.
 func (d *duplicateDetector) isOwn(h record.Host) bool {
+	// The saved state is not enough, because an agent on a cloned disk has it too and would take
+	// the original's locks. Such an agent has another address, or is recognized by detectCopy.
 	return h.Session == leasing.LockerOf(d.locker).InForce() || d.hasSameState(h) && h.Value.ConnURL == d.connURL() && (d.copy == "" || h.Session != d.copy)
 }
 
@@ -138,12 +139,13 @@ func (d *duplicateDetector) detectCopy(ctx context.Context, records record.Clust
 	}
 }
 
-// mayBeCopy reports whether the apparent predecessor may still take its record back. That is worth
-// waiting for only if other nodes claim to be streaming, although this node's server is stopped, or
-// if the quorum has no member that could make that claim.
+// mayBeCopy reports whether the apparent predecessor may still take its record back.
 func (d *duplicateDetector) mayBeCopy(records record.Cluster) bool {
 	recent := d.published.IsZero() || d.cfg.Clock.Since(d.published) < d.cfg.Timing.Observe+d.cfg.Timing.Request
 	streaming := slices.ContainsFunc(records.Members, func(h record.Host) bool { return h.Value.State == "streaming" })
+	// A replica that streams while this node's server is stopped suggests that the original is
+	// running. A primary without members has no replica to show that, so its clone always waits.
+	// Otherwise the clone would stop the original.
 	return d.predecessor != "" && recent && (streaming || len(records.Quorum.Value.Members) == 0)
 }
 

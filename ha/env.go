@@ -115,11 +115,12 @@ func (e *env) upstreamOf(records record.Cluster, host string) (pg.Upstream, erro
 	}, nil
 }
 
-// streamName returns the application_name for replication. A clone that has not reached its minimum
-// recovery point uses a name that never appears in synchronous_standby_names.
+// streamName returns the application_name for replication.
 func (e *env) streamName() string {
 	local := e.memory.State()
 	name := local.Member(e.cfg.Name).String()
+	// A clone that has not reached its minimum recovery point could acknowledge commits that it
+	// does not have. It therefore uses a name that never appears in synchronous_standby_names.
 	if local.BelowFloor() {
 		name += follow.Uncounted
 	}

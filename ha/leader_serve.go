@@ -338,7 +338,9 @@ func (l *leader) waive(ctx context.Context, recorded record.Rec[record.Quorum]) 
 		Then: []dcs.Op{{Key: l.keys.Quorum(), Value: record.Encode(next)}},
 	})
 	if err != nil {
-		term.writeLease.RequestReclaim() // the write may still be applied
+		// The write may still be applied, so the lease must not count again until the waiver has
+		// been revoked. Otherwise the members could depose a primary that keeps serving clients.
+		term.writeLease.RequestReclaim()
 	}
 	return err
 }

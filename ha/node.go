@@ -227,6 +227,7 @@ func (n *Node) view(v observation) role.View {
 	view.Deposed = view.Records && v.recorded().Primary != local.Member(n.cfg.Name)
 	view.Forgotten, view.Misled, view.Unrelated = v.staleReason, v.misled, v.foreign
 	view.Mends = len(n.leader.damagedRecords(v.records)) > 0
+	// A stray never rebuilds the records, because it would overwrite those of another cluster.
 	if !view.Mends && !v.foreign && n.observer.recordsToPublish(v.staleReason, v.records.Initialize.Value) != nil {
 		if _, err := n.leader.proposeRebuild(v.records); err != nil {
 			view.NoRebuild = err.Error()

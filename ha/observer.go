@@ -72,6 +72,9 @@ func (o *observer) observe(ctx context.Context, idle bool) observation {
 	if v.server.Ended() {
 		v.disk, v.data = o.onDisk(ctx)
 	}
+	// Only an idle node takes its records from the watch, because a watch can lag. A primary that
+	// had just written the quorum record could see the previous version and apply its setting, so
+	// that commits would have fewer copies than the record claims.
 	if kvs, rests := o.cachedRecords(idle, v.server); rests {
 		v.records, v.fromCache = o.cfg.Reader.Parse(kvs), true
 	} else if v.records, v.storeErr = o.read(ctx); v.storeErr != nil {
@@ -82,6 +85,8 @@ func (o *observer) observe(ctx context.Context, idle bool) observation {
 	if err := safeguard.JudgeNode(o.cfg.Name, o.memory.State(), o.saved(), v.records); !errors.Is(o.refusal, safeguard.ErrForeign) || !errors.Is(err, safeguard.ErrStale) {
 		o.refusal = err
 	}
+	// The node ignores records that do not continue its own, and not only older ones. It would
+	// otherwise join a cluster that was created from a backup of its data, and be rewound.
 	if o.refusal != nil {
 		v.foreign, v.staleReason = errors.Is(o.refusal, safeguard.ErrForeign), o.refusal.Error()
 		v.lost = errors.Is(o.refusal, safeguard.ErrLost)
@@ -149,10 +154,10 @@ func ownLock(records record.Cluster, local LocalState, name string) (OfficeMark,
 
 // idleCache lets an idle node observe the cluster without reading the store.
 //
-// A watch can lag by an unknown amount, so no decision is based on it. An idle node makes no
-// decisions: its last step had nothing to do or wait for, its server is unchanged, and the watch
-// shows no changes since the records were last read. Another read would only confirm that. WAL
-// positions, which change constantly, are taken from the watch.
+// No decision is based on the watch. An idle node makes no decisions: its last step had nothing to
+// do or wait for, its server is unchanged, and the watch shows no changes since the records were
+// last read. Another read would only confirm that. WAL positions, which change constantly, are
+// taken from the watch.
 //
 // Any event that wakes the node forces a read. So does the passage of time, because a silent watch
 // may have lost its connection. The watch is trusted for RenewEvery + Observe after the latest of
@@ -499,9 +504,7 @@ func (o *observer) onLostBranch(records record.Cluster, at pg.Timeline) (pg.Time
 }
 
 // rememberCrash records on disk that the primary needs crash recovery, before anything starts the
-// server. If commits waited for standbys, the node's vote is marked as possibly missing WAL until
-// the recovered WAL has been compared with that of the standbys. The mark survives a restart of the
-// agent.
+// server.
 func (o *observer) rememberCrash(recorded quorum.Config) error {
 	local := o.memory.State()
 	if local.BelowFloor() {
@@ -519,6 +522,9 @@ func (o *observer) rememberCrash(recorded quorum.Config) error {
 	}
 	return o.memory.Update(func(s *LocalState) {
 		s.Crashed = crashed
+		// The crash may have damaged WAL that a standby still has, so the vote is doubtful until
+		// the WAL has been compared. Otherwise, after a restart of the agent, the damaged copy
+		// could win an election with its own vote.
 		if waited {
 			s.Doubt = cmp.Or(s.Doubt, "the node crashed as the primary and its WAL has not been verified")
 		}

@@ -46,9 +46,7 @@ func (s *server) seen(status pg.Status, recorded quorum.Config) {
 	}
 }
 
-// standbySync returns synchronous_standby_names for a standby. The value is never empty, so that a
-// promoted server cannot acknowledge commits before its own setting is in effect (rule X4 in
-// pg/pgtest).
+// standbySync returns synchronous_standby_names for a standby.
 func standbySync(recorded quorum.Config, self string) pg.SyncSetting {
 	setting := pg.SyncSetting{Method: pg.SyncAny, K: max(1, recorded.K)}
 	for _, m := range recorded.D() {
@@ -56,6 +54,8 @@ func standbySync(recorded quorum.Config, self string) pg.SyncSetting {
 			setting.Names = append(setting.Names, m.String())
 		}
 	}
+	// The value is never empty. At a promotion, the checkpointer would load the new setting too
+	// late, and the first commits would not wait for any standby (rule X4 in pg/pgtest).
 	if len(setting.Names) == 0 {
 		setting.Names = []string{"pghad!nobody"}
 	}

@@ -70,6 +70,7 @@ func (r Replacement) VoidReason(now record.Cluster) string {
 		return ""
 	case confirmed.ID == 0 && last.ID != 0:
 		return fmt.Sprintf("%s could not establish that term %d (primary %s) ended before the confirmation", r.Member.Node, last.ID, last.Primary)
+	// The operator has agreed to discard only the commits from before the confirmation.
 	case last.ID > confirmed.ID:
 		return fmt.Sprintf("%s became the primary in term %d and may have accepted commits, but the confirmation only covers term %d", last.Primary, last.ID, confirmed.ID)
 	case last.ID != confirmed.ID || last.Primary != confirmed.Primary || last.At != confirmed.At:
@@ -187,6 +188,7 @@ func notReplaceable(now record.Cluster, r Replacement) string {
 // data generation.
 func replacementTxn(now record.Cluster, r Replacement, nonce, at string) (dcs.Txn, record.Generation) {
 	keys, recorded := now.Keys, now.Quorum.Value
+	// The new data is the only recorded node, so no older copy can vote or win an election.
 	next := recorded.Next(nonce, quorum.Config{Mode: recorded.Mode, Primary: r.Member})
 	state := record.FailoverState{
 		Format: record.Format, ID: max(now.Failover.Value.ID, now.HighestPledge(), r.Promised) + 1, Nonce: nonce, Phase: record.PhaseTaken,

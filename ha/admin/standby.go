@@ -134,11 +134,15 @@ func (o *Operator) promotionTxn(now record.Cluster, nonce string, req PromotionR
 		}
 		term.Loss = promotionLoss(now, ahead)
 	}
+	// If that node won, the cluster would lose the commits that it has received from its source
+	// since the demotion.
 	if node := clusterstate.Outdated(now, first); node != "" && !req.AllowDataLoss {
 		return dcs.Txn{}, fmt.Errorf("promotion %w: %s still has its data from before the demotion, and would become the primary; wait until it has rejoined, or run pghad reinit %[2]s",
 			ErrRefused, node)
 	}
 	peak := now.Status.Value.Peak
+	// The names of the voters do not show that they have all WAL, because the standby leader may
+	// have been re-cloned from a node that was behind.
 	if term.Loss == nil && clusterstate.LostPeak(now, first) {
 		if !req.AllowDataLoss {
 			return dcs.Txn{}, fmt.Errorf("promotion %w: %s had WAL up to %s, and no running node has reached that position; wait until a node has caught up, or use --allow-data-loss",

@@ -216,6 +216,7 @@ func Decide(v View) Plan {
 		return depose(v)
 	case v.LeaderPresent:
 		return Plan{Action: Idle}
+	// The holder may not have noticed the deletion yet, so its server may still accept writes.
 	case v.LettingGo != "":
 		return wait(CodeLettingGo, "the leader lock's key was deleted, but its holder %s has not released the lock yet", v.LettingGo)
 	case !v.Recorded.InD(v.Self):
@@ -295,6 +296,8 @@ func decideFencing(v View) Plan {
 		if choice := Choose(v); v.ManagerIsMe && v.Overdue > v.Deadline && choice.Action == Name {
 			return choice.of(v.ID) // the other votes suffice, and this node could not isolate itself
 		}
+		// The primary's write lease rests on this node's promise not to vote. An earlier vote could
+		// elect another node while the primary still serves clients.
 		if v.Promised > 0 {
 			return bound(v, fmt.Sprintf("election %d is open", v.ID))
 		}
@@ -307,7 +310,8 @@ func decideFencing(v View) Plan {
 		return vote.Member == choice.Source && vote.MayWin && vote.Doubt != ""
 	})
 	limit := v.Deadline + v.TTL
-	// The wait for missing votes can take that long by itself, and begins with the last vote.
+	// The wait for missing votes can take that long by itself, and begins with the last vote. With
+	// the normal limit, every election would be restarted before its candidate had caught up.
 	if counted, missing := count(v.Recorded, v.Votes); len(missing) > 0 && len(v.doubtful(counted, missing)) > 0 {
 		limit *= 3
 	}
@@ -409,12 +413,13 @@ func (v Vote) barred() string {
 	return "may not win (nofailover)"
 }
 
-// MissingRequired returns the members of Required that have not voted. A member whose data is gone
-// is omitted only if a voter has reached Peak, because an operator must agree to lose that WAL.
+// MissingRequired returns the members of Required that the election still waits for.
 func (v View) MissingRequired() []quorum.Member {
 	counted, missing := count(v.Recorded, v.Votes)
 	reached := slices.ContainsFunc(counted, func(vote Vote) bool { return vote.Position.Compare(v.Peak) >= 0 })
 	return slices.DeleteFunc(missing, func(m quorum.Member) bool {
+		// A member whose data is gone is skipped only if a voter has reached Peak. Otherwise the
+		// WAL up to Peak would be lost without an operator's consent.
 		return !slices.Contains(v.Required, m) || reached && slices.Contains(v.Gone, m)
 	})
 }
@@ -422,6 +427,8 @@ func (v View) MissingRequired() []quorum.Member {
 func (v View) choose() Plan {
 	recorded := v.Recorded
 	counted, missing := count(recorded, v.Votes)
+	// The recorded primary has every commit, so its vote is enough. The incarnation must match,
+	// because a new copy of that node's data may lack commits.
 	primaryVoted := slices.ContainsFunc(counted, func(v Vote) bool { return v.Member == recorded.Primary && v.HasPosition })
 	lossy := recorded.Mode == quorum.ModeAsync && len(counted) < recorded.R() && !primaryVoted
 	switch awaited := v.awaited(missing); {
@@ -435,6 +442,8 @@ func (v View) choose() Plan {
 		return wait(CodeVotesAwaited,
 			"async mode: waiting up to %s for the votes of all running nodes; missing: %s",
 			v.Deadline, names(awaited)).without(awaited)
+	// It takes R votes to be certain that some voter has each acknowledged commit. With fewer, the
+	// missing nodes may be the only ones that have some commit.
 	case !lossy && len(counted) < recorded.R() && !primaryVoted:
 		return wait(CodeVotesMissing,
 			"%d of %d required votes (each commit is on %d of %d nodes); missing: %s",
@@ -448,9 +457,14 @@ func (v View) choose() Plan {
 		return wait(CodeNoPosition, "no voter has a valid WAL position; missing: %s", names(missing)).without(missing)
 	}
 	best := held[0]
+	// No other voter may simply win instead, because the WAL that it lacks may contain acknowledged
+	// commits.
 	if !best.MayWin {
 		return behind(held, missing)
 	}
+	// A missing member is not isolated, and may be ahead of a former primary that lost WAL. It
+	// would reconnect to the same address and report its old position, which PostgreSQL counts as
+	// an acknowledgment of new commits that the member does not have.
 	if v.yields(best, counted, missing) {
 		others := slices.Clone(held)
 		others[0].MayWin = false
@@ -467,8 +481,9 @@ func (v View) choose() Plan {
 	if lossy {
 		return v.bounded(plan, best)
 	}
-	// Doubtful votes make the result lossy, except if k = 0 and all nodes have voted: no other
-	// winner could then have preserved more commits.
+	// Doubtful votes make the result lossy, so that the history shows operators that commits may be
+	// gone. The exception is k = 0 when all nodes have voted: no other winner could then have
+	// preserved more commits.
 	if doubtful := v.doubtful(counted, missing); len(doubtful) > 0 && (recorded.K > 0 || len(missing) > 0) {
 		return v.unproven(plan, best, doubtful)
 	}
@@ -476,11 +491,8 @@ func (v View) choose() Plan {
 }
 
 // yields reports whether the most advanced voter should let another node win, because it is the
-// former primary, its disk may have lost WAL, and a member has not voted. That member is not
-// isolated and may be ahead. It would reconnect to the same address and report its old position,
-// which PostgreSQL counts as an acknowledgement of new commits that the member does not have.
-//
-// The former primary wins anyway if no other voter has caught up within an election timeout.
+// former primary, its disk may have lost WAL, and a member has not voted. The former primary wins
+// anyway if no other voter has caught up within an election timeout.
 func (v View) yields(best Vote, counted []Vote, missing []quorum.Member) bool {
 	if best.Member != v.Recorded.Primary || best.Doubt == "" || v.Recorded.K == 0 ||
 		!slices.ContainsFunc(missing, func(m quorum.Member) bool { return !slices.Contains(v.Gone, m) }) {
@@ -534,12 +546,7 @@ func (v View) unproven(plan Plan, best Vote, doubtful []Vote) Plan {
 }
 
 // awaitDoubtful decides whether the election must wait for more votes because some voters may have
-// lost commits that they acknowledged (see Vote.Doubt). These doubtful voters and the missing nodes
-// may together be the only nodes that ever had a commit.
-//
-// A single doubtful vote never decides an election. Several doubtful votes can, if they reach the
-// quorum and the missing nodes have had one election timeout to start. With k = 0, only the primary
-// had every commit, and the election waits just as long for the missing nodes.
+// lost commits that they acknowledged (see Vote.Doubt).
 func (v View) awaitDoubtful(counted []Vote, missing []quorum.Member) (Plan, bool) {
 	recorded := v.Recorded
 	awaited := slices.DeleteFunc(slices.Clone(missing), func(m quorum.Member) bool { return slices.Contains(v.Gone, m) })
@@ -547,6 +554,9 @@ func (v View) awaitDoubtful(counted []Vote, missing []quorum.Member) (Plan, bool
 	for _, vote := range v.withDoubt(counted) {
 		doubts = append(doubts, fmt.Sprintf("%s (%s)", vote.Member.Node, vote.Doubt))
 	}
+	// A single doubtful vote never decides an election, because one disk that lost its last writes
+	// would be enough to lose commits. With k = 0, only the primary had every commit, so the
+	// election waits only for the timeout.
 	enough := recorded.K == 0 || len(counted) >= recorded.R() && len(counted) > 1
 	// A new incarnation may be a duplicate node that has taken the name while the original is briefly
 	// unavailable. Such members get the timeout too, but never block the election for longer.
@@ -557,6 +567,9 @@ func (v View) awaitDoubtful(counted []Vote, missing []quorum.Member) (Plan, bool
 	if slices.ContainsFunc(awaited, func(m quorum.Member) bool { return slices.Contains(v.There, m) }) {
 		timeout += v.TTL // a restarted node may be bound by a promise for this long
 	}
+	// If the doubtful voters and the missing nodes together number W, they may be the only nodes
+	// that ever had some commit. The only intact copy may be on a host that is still booting, so
+	// the election waits even with enough votes, but then only for the timeout.
 	if len(awaited) == 0 || len(doubts) == 0 || len(missing)+len(doubts) < recorded.W() || enough && v.Quiet > timeout {
 		return Plan{}, false
 	}
@@ -643,6 +656,8 @@ func (v View) bounded(plan Plan, best Vote) Plan {
 // compareVotes orders votes by timeline, LSN, eligibility, priority and name.
 func compareVotes(a, b Vote) int {
 	return cmp.Or(
+		// The timeline counts before the LSN. A former primary with much unacknowledged WAL would
+		// otherwise beat the nodes on a newer timeline, and their commits would be lost.
 		b.Position.Compare(a.Position),
 		cmp.Compare(btoi(b.MayWin), btoi(a.MayWin)),
 		cmp.Compare(b.Priority, a.Priority),
@@ -654,6 +669,8 @@ func compareVotes(a, b Vote) int {
 // not.
 func count(recorded quorum.Config, votes []Vote) (counted []Vote, missing []quorum.Member) {
 	for _, m := range recorded.D() {
+		// The incarnation must match. A node that was re-cloned or lost its disk would otherwise
+		// vote in place of the copy that had the commits.
 		i := slices.IndexFunc(votes, func(v Vote) bool { return v.Member == m })
 		if i < 0 {
 			missing = append(missing, m)

@@ -331,12 +331,12 @@ func (e *Elector) electionGuards(now record.Cluster) []dcs.Guard {
 	}
 }
 
-// deposeGuards returns the conditions for opening an election that deletes the leader's lock: the
-// lock has the same token, and the leader has not revoked its waiver, which would change the quorum
-// record.
+// deposeGuards returns the conditions for opening an election that deletes the leader's lock.
 func (e *Elector) deposeGuards(now record.Cluster) []dcs.Guard {
 	return []dcs.Guard{
 		dcs.Held(e.cfg.Keys.Leader(), now.Leader.Created),
+		// A leader revokes its waiver by rewriting this record, and then relies on its lease again.
+		// Without this condition, it would keep serving clients after it had been deposed.
 		now.Quorum.Guard(e.cfg.Keys.Quorum()),
 		now.Failover.Guard(e.cfg.Keys.FailoverState()),
 		now.Maintenance.Mode.Guard(e.cfg.Keys.Maintenance()),
@@ -401,10 +401,11 @@ func (e *Elector) commit(ctx context.Context, txn dcs.Txn) error {
 }
 
 // vote saves the election's ID as the promised term, isolates the server, reads its position and
-// writes the vote. The order matters: the promised term must be durable before the position is
-// read, and the position is meaningless unless the server is isolated.
+// writes the vote.
 func (e *Elector) vote(ctx context.Context, now record.Cluster, plan election.Plan) error {
 	state := now.Failover.Value
+	// The promised term is saved first, so that a voter never follows the former primary again, even
+	// if a restored store shows that primary as the leader.
 	if err := e.pledge(state.ID, state.Nonce); err != nil {
 		return err
 	}
@@ -502,6 +503,8 @@ func (e *Elector) fencedPosition(ctx context.Context, now record.Cluster) (posit
 	ctx, cancel := timectx.With(ctx, e.cfg.Clock, e.cfg.Timing.ElectionTimeout, "fence")
 	defer cancel()
 	local := e.cfg.Memory.State()
+	// The old data may have a needed copy of a commit. A vote without its position would still
+	// count toward R, and the winner could lack that commit.
 	if local.Aside == rejoin.AsideVote {
 		return pg.Position{}, false, errors.New("cannot vote until the old data directory has been restored in place of the unfinished clone")
 	}
@@ -512,6 +515,8 @@ func (e *Elector) fencedPosition(ctx context.Context, now record.Cluster) (posit
 		}
 		return pg.Position{}, false, nil
 	}
+	// The server is isolated before its position is read. Otherwise it could acknowledge more
+	// commits afterward, which would be in no vote and which the winner could lack.
 	if err := e.cfg.Effects.Run("election/fence", func() error { return e.cfg.Postgres.Fence(ctx) }); err != nil {
 		return pg.Position{}, false, fmt.Errorf("isolate the standby: %w", err)
 	}
@@ -519,6 +524,8 @@ func (e *Elector) fencedPosition(ctx context.Context, now record.Cluster) (posit
 	if err != nil {
 		return pg.Position{}, false, fmt.Errorf("read the WAL position: %w", err)
 	}
+	// Data that ends before a position that it is known to have reached has been rolled back. It
+	// may lack commits that it acknowledged, so it must not vote as the recorded incarnation.
 	if position.Compare(local.Published) < 0 {
 		return pg.Position{}, false, fmt.Errorf("%w: its WAL ends at %s, but the node has voted with %s", ErrRolledBack, position, local.Published)
 	}
@@ -619,9 +626,11 @@ func (e *Elector) takeOver(ctx context.Context, now record.Cluster, plan electio
 }
 
 // newTermTxn returns the transaction that makes the winner of the given election the primary of its
-// term. All affected records change together, and only if none has changed since it was read.
+// term.
 func newTermTxn(keys record.Keys, now record.Cluster, state record.FailoverState, next record.Quorum, history record.History) dcs.Txn {
 	return dcs.Txn{
+		// The new records are derived from the ones that were read. Without these conditions, the
+		// transaction could overwrite a newer quorum or election with an older one.
 		If: []dcs.Guard{
 			now.Failover.Guard(keys.FailoverState()),
 			now.Quorum.Guard(keys.Quorum()),
@@ -668,13 +677,16 @@ func (e *Elector) mayTakeOver(ctx context.Context, now record.Cluster) (position
 	return position, handover.From, nil
 }
 
-// reserve returns the history with the winner's term added. The term's timeline is higher than any
-// that was ever recorded or voted with. After a switchover, the history already contains the term.
+// reserve returns the history with the winner's term added. After a switchover, the history already
+// contains the term.
 func (e *Elector) reserve(now record.Cluster, position pg.Position) (record.History, record.Term) {
 	state := now.Failover.Value
 	if term, ok := now.History.Value.Find(state.ID); ok && state.Handover != nil {
 		return now.History.Value, term
 	}
+	// The new timeline is higher than any that was ever recorded or voted with. If two promotions
+	// used the same ID, a standby of one primary could follow the other and acknowledge commits
+	// that it does not have.
 	timeline := max(now.History.Value.Newest(), position.Timeline, now.Timeline.Value)
 	for _, v := range now.Votes {
 		timeline = max(timeline, v.Position.Timeline)

@@ -110,6 +110,8 @@ func (e *Elector) sameTimeline(now record.Cluster, state record.FailoverState, l
 	term := record.Term{
 		ID: state.ID, Primary: e.cfg.Name, Timeline: last.Timeline, At: e.wallText(), Cause: record.CauseReturned, Nonce: state.Nonce,
 	}
+	// The transaction also ends any open election. Its votes would otherwise stay valid, although
+	// this primary continues to commit, and could elect a leader when the lock is next lost.
 	txn := newTermTxn(e.cfg.Keys, now, state, next, now.Began(term))
 	return &Office{Term: state.ID, Nonce: state.Nonce, Timeline: last.Timeline, Recorded: next.Config}, txn, nil
 }

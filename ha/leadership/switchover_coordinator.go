@@ -65,7 +65,7 @@ const (
 //
 // Until the node has saved the target's term as its promised term, a failure at worst leaves the
 // server stopped. The caller restarts it in the same term, and the switchover is recorded as
-// failed. After that promise, the old term is over. The coordinator determines whether the
+// failed. Once that term is saved, the old term is over. The coordinator determines whether the
 // transaction was applied. If not, it starts a new term for this node in a way that prevents the
 // transaction from being applied later. Every step starts from the records, so a switchover can be
 // resumed after any crash.
@@ -73,9 +73,9 @@ const (
 // A scheduled switchover is ignored until it is due according to SwitchoverConfig.Wall. The node
 // that is the leader at that time performs it.
 //
-// Preparation times out after Timing.ElectionTimeout, or after the time given in the request.
-// The drain follows it; see SwitchoverSeen.DrainTimeout. Stopping and confirming time out after
-// half of Timing.ElectionTimeout.
+// Preparation times out after Timing.ElectionTimeout, or after the time given in the request. The
+// drain follows it; see SwitchoverSeen.DrainTimeout. Stopping and confirming time out after half of
+// Timing.ElectionTimeout.
 //
 // A SwitchoverCoordinator is not safe for concurrent use. Call Close when the term ends.
 type SwitchoverCoordinator struct {
@@ -436,6 +436,9 @@ func (c *SwitchoverCoordinator) handOver(ctx context.Context, seen SwitchoverSee
 	if err != nil {
 		return false, err
 	}
+	// The promised term is saved before the transaction is sent. If the response were lost, this
+	// node would otherwise restart its server in the old term while the handover could still be
+	// applied.
 	err = c.cfg.Effects.Run("switchover/pledge", func() error {
 		return c.cfg.Memory.Update(func(s *localstate.LocalState) { s.BindOwn(next.state.ID, next.state.Nonce, seen.Office.Term) })
 	})
@@ -455,7 +458,9 @@ func (c *SwitchoverCoordinator) handOver(ctx context.Context, seen SwitchoverSee
 		}
 	}
 	if err != nil {
-		return false, err // Resolve determines the outcome
+		// The transaction may still be applied, and the target would then take over without any
+		// later commits. The server therefore stays stopped until Resolve has settled the outcome.
+		return false, err
 	}
 	c.report(ctx, record.SwitchoverCommitted, next.asked)
 	return true, nil
@@ -479,6 +484,8 @@ func (c *SwitchoverCoordinator) yield(ctx context.Context, seen SwitchoverSeen, 
 	if err != nil {
 		return end, err
 	}
+	// A clean shutdown does not prove that the target has received the last WAL. If the target took
+	// over without that WAL, this node would need a rewind.
 	return end, c.confirm(ctx, seen, target, end)
 }
 

@@ -124,7 +124,7 @@ func (c Config) Setting() pg.SyncSetting {
 func (c Config) After(winner Member) Config {
 	next := Config{Mode: c.Mode, Primary: winner, K: c.K}
 	for _, m := range c.D() {
-		if m != winner {
+		if m != winner { // as a member too, the winner's copy of each commit would count twice
 			next.Members = append(next.Members, m)
 		}
 	}

@@ -115,17 +115,23 @@ func (v View) claim(goal target) Step {
 		return step
 	}
 	if p.Barrier == 0 {
+		// A walsender that still uses the old setting can acknowledge commits with fewer copies,
+		// and a barrier that was read now would not cover those commits.
 		if adopted, missing := Adopted(v.Sync, v.listed(), v.Sync.Setting); !adopted {
 			return on(AwaitAdoption, missing...)
 		}
 		if to.K == 0 {
 			return on(WriteRecord) // the record claims no copies, so no barrier is needed
 		}
+		// The setting may have been empty. Commits then do not wait for any standby until the
+		// checkpointer has loaded the new setting; see Checkpoints.
 		if !p.Armed && !v.sound() {
 			return on(Checkpoint)
 		}
 		return on(ReadBarrier)
 	}
+	// Commits from under the old setting may have fewer copies than the new record claims. If the
+	// record were written before the barrier is passed, R votes could include none of those copies.
 	if passed, missing := Passed(v.Sync, to, p.Barrier); !passed {
 		return on(AwaitBarrier, missing...)
 	}
@@ -199,6 +205,8 @@ func (v View) goal() target {
 	leaving := v.leaving()
 	staying := v.staying(leaving)
 	left, admissible := len(staying), v.admissible(staying)
+	// A witness's WAL is a copy of a commit only while another recorded node can replay it. Without
+	// such a node, no election could have a winner once the primary fails.
 	leaving = v.keepLastReplica(leaving)
 	if left < now.K && v.usesZones() && len(admissible) > 0 && !v.isNear(admissible[0]) {
 		return v.with(admissible[0]) // a lower k could let commits stay in the primary's zone
@@ -335,6 +343,8 @@ func (v View) leaves(m Member) string {
 	if m.IsWitness() && !slices.ContainsFunc(v.Recorded.Members, hasData) {
 		return fmt.Sprintf("removing %s, a witness whose WAL no member could replay", m)
 	}
+	// With zones, a member that is down normally stays recorded. A quorum that shrank to the nodes
+	// of one zone would acknowledge commits that only that zone has.
 	if slices.Contains(v.Lost, m) && !v.holdsPlace(m) {
 		return fmt.Sprintf("removing %s, which is down", m)
 	}

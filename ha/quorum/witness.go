@@ -22,8 +22,7 @@ func (c Config) HasWitness() bool { return slices.ContainsFunc(c.Members, Member
 func hasData(m Member) bool { return !m.IsWitness() }
 
 // keepLastReplica returns the removals without that of the last member with data, if only witnesses
-// would remain. A witness's WAL is a copy of a commit only while another recorded node can replay
-// it. Without such a node, no election could have a winner once the primary fails.
+// would remain.
 func (v View) keepLastReplica(leaving []memberRemoval) []memberRemoval {
 	staying := v.staying(leaving)
 	if v.Recorded.K == 0 || len(staying) == 0 || slices.ContainsFunc(staying, hasData) {

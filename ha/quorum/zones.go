@@ -22,10 +22,9 @@ func (v View) usesZones() bool {
 	return v.Recorded.Mode == ModeQuorum && !slices.ContainsFunc(v.Recorded.D(), func(m Member) bool { return v.Zones[m.Node] == "" })
 }
 
-// holdsPlace reports whether a member that is down stays recorded. A quorum that shrank to the
-// nodes of one zone would acknowledge commits that only that zone has. The member therefore leaves
-// only if an operator removes it, if a node of its zone can take its place, or if commits are
-// blocked and Strict is off.
+// holdsPlace reports whether a member that is down stays recorded. The member leaves only if an
+// operator removes it, if a node of its zone can take its place, or if commits are blocked and
+// Strict is off.
 func (v View) holdsPlace(m Member) bool {
 	if !v.usesZones() || !v.Recorded.SpansZones(v.Zones) || slices.Contains(v.Removed, m.Node) {
 		return false

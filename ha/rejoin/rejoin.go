@@ -110,10 +110,16 @@ func Decide(v View) Plan {
 		return Plan{Wait, fmt.Sprintf("the primary is on timeline %d, but its term is on timeline %d", v.Remote.Timeline, v.Expected)}
 	case !v.HasData:
 		return Plan{Clone, "the node has no data"}
+	// All local WAL must be part of the primary's history, and not just its timeline. A standby
+	// that is past the fork would report positions beyond it, and so acknowledge commits that it
+	// does not have.
 	case v.Remote.Contains(v.Own) && v.NoStream == "" && !v.clashes():
 		return Plan{Follow, fmt.Sprintf("%s is part of timeline %d", v.Own, v.Remote.Timeline)}
+	// Every remaining action destroys this copy of the data, and the election may need its vote.
 	case v.ElectionOpen:
 		return Plan{Wait, "data cannot be discarded while an election is open"}
+	// A recorded node may have one of the k+1 copies of a commit. If it destroyed that copy before
+	// k other members had the commit, the next election could lose the commit.
 	case v.Recorded && !v.Spared:
 		return v.needed()
 	case v.NoStream != "":

@@ -150,6 +150,8 @@ func Decide(v View) Plan {
 	if v.RecordsErr != "" {
 		return Plan{Wait, v.RecordsErr}
 	}
+	// Two agents with one name would share its records and replication slots, and an acknowledgment
+	// from one could count for the data of the other.
 	if v.Namesake != "" && !v.Office {
 		return Plan{StepAside, v.Namesake}
 	}
@@ -164,6 +166,8 @@ func Decide(v View) Plan {
 	if v.Data == DataPresent && v.SystemID != "" && v.SystemID != v.Initialized && !v.Creating {
 		return Plan{Foreign, v.foreign()}
 	}
+	// This comes before the rules for a stale store, which would delete the other cluster's leader
+	// lock if it had this node's name.
 	if v.Unrelated {
 		return Plan{Wait, v.Forgotten}
 	}
@@ -221,7 +225,7 @@ func withoutWriteLease(v View) Plan {
 		return Plan{Wait, "this node holds the leader lock, but its server is not responding; no other node can lead until the lock expires"}
 	case v.Maintenance && (!v.Deposed || v.Unrelated):
 		return Plan{Keep, "maintenance mode is on: servers are not started or stopped"}
-	default:
+	default: // another node may have been elected, and clients would then reach two primaries
 		return Plan{Stop, "the server accepts writes, but this node has no write lease"}
 	}
 }
@@ -250,6 +254,8 @@ func member(v View) Plan {
 		return Plan{Lead, "this node holds the leader lock"}
 	case v.Maintenance:
 		return Plan{Keep, "maintenance mode is on: servers are not started, stopped or reconfigured"}
+	// A clone of the primary's host has the same saved state. If it deleted the lock at once, it
+	// would cause a failover of the running original.
 	case v.Mine && v.MayBeCopy && v.stopped():
 		return Plan{Wait, "the leader lock matches this node's saved state, but its holder may be running; checking whether this host is a clone of the primary"}
 	case v.Mine && (v.stopped() || v.Role == pg.RoleStandby):

@@ -207,6 +207,8 @@ func Decide(v View) Plan {
 		return Plan{Action: Fail, Why: v.Garbled}
 	case v.Phase == Scheduled:
 		return decideScheduled(v)
+	// This leader is the target, so the switchover has succeeded. The cases below would report it
+	// to the waiting client as failed.
 	case v.Phase == Committed && v.Next == v.Term:
 		return Plan{Action: Finish, Target: v.Self}
 	case !v.Phase.Open():

@@ -20,6 +20,8 @@ func (t *QuorumTracker) Confirmed(view pg.SyncView) pg.LSN {
 	if !r.known {
 		return 0
 	}
+	// The primary's own flush position is not enough. A failover can lose that WAL, and the
+	// consumer would then have changes that never committed and skip the ones that replace them.
 	return min(view.FlushedBy(view.Setting), view.FlushedBy(r.recorded), view.FlushedBy(r.inForce))
 }
 

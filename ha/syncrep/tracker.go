@@ -258,6 +258,9 @@ func (t *QuorumTracker) Step(ctx context.Context, lock LeaderLock, seen QuorumSe
 		t.guard, t.unsettled = guard, true
 		t.Forget()
 	}
+	// An earlier write with an unknown outcome may still be applied, even if the record looks
+	// correct now. The record could then claim more copies than the setting enforces. A rewrite
+	// changes the revision on which that write depends.
 	if t.unsettled {
 		step := quorum.Step{Kind: quorum.WriteRecord, Record: seen.Record.Config, Why: "invalidating earlier writes with an unknown outcome"}
 		if err := t.execute(ctx, lock, quorum.View{Recorded: seen.Record.Config}, step); err != nil {
@@ -431,6 +434,8 @@ func (t *QuorumTracker) write(ctx context.Context, lock LeaderLock, next quorum.
 		Then: []dcs.Op{{Key: key, Value: record.Encode(rec)}},
 	})
 	if err != nil {
+		// Neither outcome may be assumed. With the wrong guess, the setting could require fewer
+		// copies than the record claims.
 		t.unsettled = t.unsettled || !dcs.SurelyNotDone(err)
 		return fmt.Errorf("write quorum version %d: %w", rec.Version, err)
 	}

@@ -49,8 +49,7 @@ func MayHoldMore(now record.Cluster, voters quorum.Config) []string {
 }
 
 // LostPeak reports whether no voter is known to have the highest WAL position that a standby leader
-// has published. The names of the nodes cannot show that, because a node may have been re-cloned from
-// one that was behind.
+// has published.
 func LostPeak(now record.Cluster, voters quorum.Config) bool {
 	peak := now.Status.Value.Peak
 	return !slices.ContainsFunc(voters.D(), func(m quorum.Member) bool {

@@ -55,6 +55,8 @@ func NeededWAL(now record.Cluster) (from pg.LSN, node string) {
 func neededBy(now record.Cluster, m quorum.Member) (from pg.LSN, needed bool) {
 	info, present := now.Member(m.Node)
 	switch {
+	// A node that is merely down still counts. It may return with its data, and would then need the
+	// witness's WAL to catch up and win an election.
 	case m.IsWitness() || slices.Contains(now.Removed(), m.Node) || present && info.Incarnation != m.Incarnation:
 		return 0, false
 	// A node with an incomplete clone may return to its old data, whose position it no longer

@@ -129,6 +129,8 @@ func (f Facts) trust() (proven bool, err error) {
 	case now.Initialize.Value == "" || record.Origin(now.History.Value, now.Quorum.Value) == "" || now.Quorum.Value.Version == 0:
 		return false, fmt.Errorf("%w: the records under %s are missing or incomplete", ErrUnproven, now.Keys.Prefix())
 	}
+	// Foreign records are refused as well as stale ones. A node would otherwise give up its data
+	// for the restore of another cluster.
 	if err := Judge(f.State, kept, now); err != nil {
 		return false, err
 	}

@@ -89,6 +89,8 @@ func Discard(f Facts) (ordered bool, err error) {
 	case whole && w.AtCommitted != Different:
 		return false, nil
 	}
+	// The upstream must have the committed position before its data replaces this copy. A server
+	// that was rebuilt from a backup lacks those commits, and this may be their last copy.
 	if committed := state.Committed.Record(); w.holds(committed.Position) && !w.contains(committed.Position, w.AtCommitted) {
 		return f.discardCommitted(committed)
 	}
@@ -96,14 +98,15 @@ func Discard(f Facts) (ordered bool, err error) {
 }
 
 // discardCommitted decides for an upstream that lacks the node's committed position. The position
-// must have been given up knowingly. An order does not cover positions that nobody had published
-// when it was given.
+// must have been given up knowingly.
 func (f Facts) discardCommitted(committed record.Committed) (ordered bool, err error) {
 	term, dropped := clusterstate.Dropping(f.Records.History.Value, committed)
 	switch {
 	case GivenUp(f.State, f.Records):
 		return true, nil
 	case !dropped || term.Loss == nil || len(term.Loss.Doubtful) > 0:
+	// An order covers only positions that had been published when it was given. The operator could
+	// not know of any later commits.
 	case byOperator(term) && clusterstate.Covers(term, committed.Position):
 		return true, nil
 	case committed.Position.Compare(term.Loss.Published) <= 0: // async mode, within the lag limit
@@ -115,6 +118,8 @@ func (f Facts) discardCommitted(committed record.Committed) (ordered bool, err e
 // GivenUp reports whether a node's commits predate a demotion that allowed their loss.
 func GivenUp(state localstate.LocalState, now record.Cluster) bool {
 	standby := now.Quorum.Value.Standby
+	// A demotion whose WAL the other cluster confirmed was meant to lose nothing, so it is not an
+	// order to discard commits.
 	return standby != nil && !standby.Shipped && state.Committed.Term != 0
 }
 
@@ -124,6 +129,7 @@ func (f Facts) discardTail() (ordered bool, err error) {
 	w := f.WAL
 	if standby := f.Records.Quorum.Value.Standby; standby != nil {
 		confirmed := pg.Position{Timeline: standby.End.Timeline, LSN: min(standby.End.LSN, w.End.LSN)}
+		// The other cluster has lost WAL that it had confirmed, so this may be the last copy.
 		if standby.Shipped && w.End.Timeline == confirmed.Timeline && !w.contains(confirmed, Removed) {
 			return false, fmt.Errorf("%w: the demotion confirmed WAL up to %s, and the upstream does not have that WAL", ErrCommitted, standby.End)
 		}
@@ -136,6 +142,8 @@ func (f Facts) discardTail() (ordered bool, err error) {
 		switch {
 		case term.Loss == nil && start.LSN == 0, start.Compare(remaining) >= 0: // the term began with all of it
 			continue
+		// An election with doubtful votes can drop the newest commits, and this node may be the
+		// only one that still has them.
 		case term.Loss != nil && len(term.Loss.Doubtful) > 0:
 			return false, fmt.Errorf("%w: the election of term %d may have lost commits, and this node may have WAL after %s, where that term began",
 				ErrCommitted, term.ID, start)

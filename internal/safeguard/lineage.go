@@ -30,11 +30,15 @@ func Judge(state localstate.LocalState, kept record.Remembered, now record.Clust
 	switch stale := olderRecords(state, kept.History, now); {
 	case !clusterstate.Related(store, kept):
 		return fmt.Errorf("%w: the records under %s share no history with this node; %s", ErrForeign, now.Keys.Prefix(), remedy)
+	// Higher numbers alone do not make the store stale. A node from a copy of the cluster can have
+	// them too, and would stop the original's failovers.
 	case stale != "" && clusterstate.Descends(kept, store):
 		return fmt.Errorf("%w: %s", ErrStale, stale)
 	case stale != "":
 		return fmt.Errorf("%w: the cluster under %s has committed WAL up to %s, and this node has followed a different history; %s",
 			ErrForeign, now.Keys.Prefix(), store.Committed.Position, remedy)
+	// Nor do higher numbers make the store newer. The node would join a copy of its cluster that
+	// has counted faster but lacks the node's commits.
 	case !clusterstate.Descends(store, kept):
 		return fmt.Errorf("%w: this node has committed WAL up to %s, which the records under %s do not account for, "+
 			"so they belong to a copy of its cluster or have continued without its commits; %s",

@@ -119,6 +119,8 @@ func (s *State) decide(v View, remote pg.Lineage) (rejoin.Plan, error) {
 		// leader.
 		return rejoin.Plan{Action: rejoin.Clone, Why: "the copy has not reached its minimum recovery point, and its source is no longer the primary"}, nil
 	}
+	// The data files may contain changes from the lost WAL, which neither streaming nor pg_rewind
+	// would undo.
 	if view.HasData && !v.Inconsistent && lostWAL(v.Crashed, view.Own, remote) {
 		view.NoStream = fmt.Sprintf("this node lost WAL when it crashed as the primary (recovery ended at %s), so its data cannot be rewound", view.Own)
 	}

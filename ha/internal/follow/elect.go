@@ -34,6 +34,7 @@ func Elect(v Leaderless) Plan {
 		return Plan{Action: Abstain, Why: "abstaining from the election because this node could not commit as the primary"}
 	case v.Promised > 0 && (!handed || !v.Own): // unless the primary is handing over to this node
 		return Plan{Action: Promised, For: v.Promised}
+	// The node votes with its old data, which may have commits that the unfinished clone lacks.
 	case aside.Step == rejoin.TakeBack: // deleting superseded data can wait
 		return Plan{Action: RestoreOldData, Why: aside.Why}
 	case !v.Data:
@@ -48,6 +49,8 @@ func Elect(v Leaderless) Plan {
 	case handed && !v.Own:
 		return Plan{Action: StayIsolated, Isolation: v.Isolation()}
 
+	// Even the recorded primary starts as a standby. It has no write lease, and another node may
+	// have been elected in the meantime.
 	case v.Server.Ended() && !v.Inconsistent:
 		return Plan{Action: StartAlone}
 	default:

@@ -267,6 +267,8 @@ func (s *State) step(v View) Plan {
 		return Plan{Action: NewIncarnation, Why: "the node has data but no saved state"}
 	case v.Untouched:
 		return Plan{Action: ReuseData}
+	// An election for the promised term may rely on this node's position. That election would miss
+	// any commit that this node acknowledged to an older primary.
 	case v.Barred:
 		return Plan{Action: Refuse, Why: fmt.Sprintf("%d, but %s is the leader of term %d", v.PromisedTerm, v.Leader, v.Term)}
 	case v.Upstream.IsZero():

@@ -38,6 +38,8 @@ func (r Replica) HasPosition() bool { return r.Present && (!r.Inconsistent || r.
 // Eligible reports whether the node can count toward the quorum: it is streaming in the current
 // term, has passed its minimum recovery point, and is not a cascading standby.
 func (r Replica) Eligible() bool {
+	// An inconsistent clone could acknowledge commits that it does not have. PostgreSQL never counts
+	// the acknowledgments of a cascading standby, so commits could wait for it forever.
 	return r.Server.IsStandby() && r.Server.Streams() && r.Current.Term != 0 && r.Current.Term == r.Election &&
 		!r.Inconsistent && !r.Cascades
 }
@@ -136,6 +138,7 @@ func RefusePromise(v Promising) string {
 	// isolates its standby nor votes, so it can keep giving promises.
 	case v.NoStore, v.Stale && !v.Unreadable && !v.Open && v.Election < v.PromisedTerm:
 		return ""
+	// A new promise would keep this node from voting in that election.
 	case v.Election != v.PromisedTerm || v.Nonce != v.PromisedNonce || !v.Taken:
 		return fmt.Sprintf("this node sees election %d (%s)", v.Election, v.Phase)
 	// A primary that cannot reach the store does not learn that it should hand over.

@@ -59,8 +59,10 @@ func (v View) verify() (Plan, bool) {
 	return Plan{}, false
 }
 
-// verifyStream verifies a connection that the WAL receiver may have opened by itself.
+// verifyStream verifies the server's current connection.
 func (s *State) verifyStream(v View) (Plan, bool) {
+	// Streaming alone proves nothing, because a WAL receiver reconnects by itself to whatever
+	// server has the address. Each new connection is therefore verified.
 	if s.Verified(v.Server) {
 		return Plan{}, false
 	}

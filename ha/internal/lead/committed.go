@@ -12,5 +12,7 @@ import (
 // them can be the stricter one, and the next election may use either.
 func Committed(server pg.Status, recorded quorum.Config) pg.LSN {
 	view := syncView(server)
+	// The primary's own flush position is not enough. An ordinary failover can drop that WAL, and
+	// the former primary would then be unable to rejoin.
 	return min(view.FlushedBy(recorded.Setting()), view.FlushedBy(server.Sync))
 }

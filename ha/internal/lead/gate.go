@@ -10,8 +10,7 @@ import (
 )
 
 // barrier is the WAL position that k members must flush before client access opens after a
-// promotion or crash. Waiting for this position ensures that the next failover cannot lose data
-// that clients have seen. The position is read once after each start of the server, as soon as the
+// promotion or crash. The position is read once after each start of the server, as soon as the
 // server is writable.
 type barrier struct {
 	generation uint64
@@ -46,10 +45,12 @@ func (s *State) admit(v View, why string) Plan {
 // everything that clients could see.
 func (s *State) closed(v View) string {
 	// A deposed primary does not know about the election. Its server stops during the election or
-	// shortly afterward.
+	// shortly afterward, and until then both servers would serve clients.
 	if v.Now.Sub(s.Won) < v.Timing.AskEvery() {
 		return "not accepting connections yet: waiting for an isolated former primary to stop"
 	}
+	// After a promotion or crash, commits that no standby has acknowledged become visible. A client
+	// could read such a commit, and the next failover could then lose it.
 	if passed, missing := quorum.Passed(syncView(v.Server), v.Quorum, s.barrier.lsn); !passed {
 		return fmt.Sprintf("not accepting connections until %d of the quorum members have flushed WAL up to %s: %s",
 			v.Quorum.K, s.barrier.lsn, strings.Join(missing, ", "))

@@ -6,14 +6,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// RecoveryCheck compares the WAL of a crashed primary with the WAL of its standbys. Crash recovery
-// stops at the first invalid record. If WAL is damaged, a restart in place would drop the commits
-// after that record, and the standbys would then overwrite their copies with the primary's new WAL.
-//
-// Every standby that may have received WAL must report its position: the recorded members, and any
-// other replica that was streaming. A subset would be enough to cover every acknowledged commit.
-// However, an unchecked standby that is ahead by unacknowledged WAL would diverge from the primary,
-// and no timeline switch would reveal the divergence.
+// RecoveryCheck compares the WAL of a crashed primary with the WAL of every standby that may have
+// received some: the recorded members, and any other replica that was streaming.
 type RecoveryCheck struct {
 	Primary  WALEnd
 	Standbys []WALEnd
@@ -49,6 +43,9 @@ func (c *RecoveryCheck) decide(timeline pg.Timeline, start Plan) Plan {
 		plan.Written = s.Position
 		return plan
 	}
+	// A standby that does not answer may have the only intact copy of a commit. Even if enough
+	// others have answered to rule that out, an unchecked standby that is ahead by unacknowledged
+	// WAL would diverge from the primary, and no timeline switch would reveal the divergence.
 	for _, node := range append([]WALEnd{c.Primary}, c.Standbys...) {
 		switch {
 		case node.Err != nil:
@@ -65,6 +62,9 @@ func (c *RecoveryCheck) decide(timeline pg.Timeline, start Plan) Plan {
 // start.
 func (s *State) startPrimary(v View, why string) Plan {
 	plan := Plan{Action: StartPrimary, Why: why, Setting: v.Quorum.Setting()}
+	// Crash recovery stops at the first invalid record. If WAL is damaged, a restart in place would
+	// drop the commits after that record, and the standbys would then overwrite their copies with
+	// the primary's new WAL.
 	if v.Unverified && v.Quorum.K > 0 {
 		if v.Check == nil {
 			return Plan{Action: CheckRecovery, Why: why, Members: v.Quorum.Members}

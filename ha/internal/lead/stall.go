@@ -105,6 +105,8 @@ func Replacement(recorded quorum.Config, replicas []Replica) string {
 				standbys++
 			}
 		}
+		// The primary abstains after it resigns. If no other node could win, the cluster would have
+		// no primary for that time.
 		if candidate.Votes && candidate.MayWin && candidate.CutOff && standbys >= recorded.K {
 			return candidate.Node
 		}

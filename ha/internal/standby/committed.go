@@ -6,10 +6,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Confirmation estimates which WAL the source cluster has committed. The source does not report
-// that, and it sends WAL before its own standbys have it. However, a primary that cannot replicate
-// is replaced within about one lease. WAL therefore counts as committed once the server that sent it
-// has remained a streaming primary for that long.
+// Confirmation estimates which WAL the source cluster has committed, which the source does not
+// report.
 type Confirmation struct {
 	Position pg.Position // the newest confirmed position, or zero
 
@@ -31,6 +29,10 @@ func (c *Confirmation) Note(server pg.Status, responded time.Time, lease time.Du
 	if n := len(c.samples); n == 0 || responded.After(c.samples[n-1].at) {
 		c.samples = append(c.samples, sample{server.Held(), responded})
 	}
+	// The source sends WAL before its own standbys have it. If that WAL counted at once, this
+	// cluster could not follow a failover of the source. A primary that cannot replicate is
+	// replaced within about one lease, so WAL counts once its sender has remained a streaming
+	// primary for that long.
 	for len(c.samples) > 0 && responded.Sub(c.samples[0].at) >= lease {
 		c.Position, c.samples = c.samples[0].held, c.samples[1:]
 	}

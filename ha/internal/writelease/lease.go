@@ -37,7 +37,7 @@ type Lease struct {
 	lease   *lock.Lease
 	request leadership.PromiseRequest // the template for promise requests, without Member
 	// claims lists the quorum records that may be in effect. There is more than one while a write
-	// has an unknown outcome. The promises must satisfy all of them.
+	// has an unknown outcome.
 	claims      []quorum.Config
 	promises    map[quorum.Member]promised
 	peers       []leadership.Peer
@@ -151,6 +151,8 @@ func (w *Lease) valid() time.Duration {
 		return Unlimited
 	}
 	left, _ := w.byPromises()
+	// After a waiver, the members may elect another primary before the lock's lease expires. If
+	// that lease still counted, this server would serve stale reads in the meantime.
 	if !w.waiver.on {
 		left = max(left, leasing.LeaseOf(w.lease).Remaining())
 	}
@@ -247,6 +249,8 @@ func (w *Lease) HasLeft() bool {
 func (w *Lease) Propose(next quorum.Config) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	// Until the outcome of the write is known, the promises must satisfy both records. Otherwise
+	// members that have given no promise could decide an election under the new one.
 	w.claims = append(w.claims, next)
 }
 
@@ -314,10 +318,13 @@ func (w *Lease) AskBriefly(ctx context.Context, peers leadership.Peers, timeout 
 }
 
 // ask requests a promise from one member and reports whether the member's promise was extended. The
-// window argument is the validity of the promise, measured from before the request was sent.
+// window argument is the validity of the promise.
 func (w *Lease) ask(ctx context.Context, peers leadership.Peers, q peerRequest, window time.Duration) bool {
+	// The promise is measured from before the request. Measured from the response, it would expire
+	// on the member first, and another node could be elected while this one still accepts writes.
 	m, sent := q.ask.Member, w.clocks.Now()
 	promise, err := peers.AskPromise(ctx, q.peer, q.ask)
+	// No response is not a promise. The member may be on the other side of a partition, and voting.
 	if err != nil {
 		w.log.DebugContext(ctx, "promise request failed", "member", m.String(), "error", err)
 		return false
