@@ -217,7 +217,7 @@ func (n *Node) assemble() error {
 	}
 	n.follower = &follower{
 		env: e, server: n.server, publisher: n.publisher, slots: slots, access: n.access, duplicate: n.duplicate, source: source,
-		promised: promiser.Bound, reportCopy: n.reportCopy, drain: n.drainServer,
+		promiseLeft: promiser.Bound, reportCopy: n.reportCopy, drain: n.drainServer,
 	}
 	n.standby = &standbyCluster{env: e, follower: n.follower, publisher: n.publisher, source: source}
 	pinger, _ := cfg.Postgres.(Pinger)

@@ -29,14 +29,14 @@ import (
 type follower struct {
 	*env
 
-	server    *server
-	publisher *publisher
-	slots     *slotManager
-	access    *reach.Access
-	duplicate *duplicateDetector
-	source    *sourceCluster
-	promised  func() time.Duration      // the remaining time of this node's promise not to vote
-	drain     func(ctx context.Context) // prepares the clients for a planned stop of the server
+	server      *server
+	publisher   *publisher
+	slots       *slotManager
+	access      *reach.Access
+	duplicate   *duplicateDetector
+	source      *sourceCluster
+	promiseLeft func() time.Duration      // the remaining time of this node's promise not to vote
+	drain       func(ctx context.Context) // prepares the clients for a planned stop of the server
 	// reportCopy publishes a rewind or clone until the returned function is called.
 	reportCopy func(ctx context.Context, records record.Cluster, server pg.Status, data role.Data, why string) (end func())
 
@@ -93,7 +93,7 @@ func (f *follower) elect(ctx context.Context, v observation, urgent bool) (won *
 		// an election takes to start and to wait for a missing vote. Otherwise it would win with its
 		// unreplicated WAL and stall again. The node stops abstaining when it follows a later term.
 		WasIsolated: f.cfg.Clock.Since(f.isolatedAt) < 2*(f.cfg.Timing.ElectionTimeout+f.cfg.Timing.TTL) && local.Pledge <= local.Office.Term,
-		Promised:    f.promised(), Data: v.data == role.DataPresent || local.BelowFloor(), Aside: f.oldData(v.server.Ended() && v.disk.Kept, 0),
+		Promised:    f.promiseLeft(), Data: v.data == role.DataPresent || local.BelowFloor(), Aside: f.oldData(v.server.Ended() && v.disk.Kept, 0),
 		Own: state.Winner == f.self(), CanWait: urgent && f.othersCanAck(v.records),
 	}
 	if view.Own || state.Phase == record.PhaseWon {
@@ -420,7 +420,7 @@ func (f *follower) checkStream(ctx context.Context, up pg.Upstream, own pg.Posit
 // startFollowing saves the term as the node's promised term and then points the server at its
 // upstream. The term is saved first so that the node can never return to an older term.
 func (f *follower) startFollowing(ctx context.Context, term followedTerm, to follow.Target) error {
-	if err := f.promiseTerm(term); err != nil {
+	if err := f.savePromisedTerm(term); err != nil {
 		return err
 	}
 	err := f.cfg.Effects.Run("follow/point", func() error { return f.cfg.Postgres.Follow(ctx, to.Upstream) })
@@ -435,7 +435,7 @@ func (f *follower) startFollowing(ctx context.Context, term followedTerm, to fol
 // startAndFollow saves the term as the node's promised term and starts the stopped server as a
 // standby of its upstream.
 func (f *follower) startAndFollow(ctx context.Context, term followedTerm, to follow.Target) error {
-	if err := f.promiseTerm(term); err != nil {
+	if err := f.savePromisedTerm(term); err != nil {
 		return err
 	}
 	f.setFollowing(to)
@@ -449,7 +449,7 @@ func (f *follower) startAndFollow(ctx context.Context, term followedTerm, to fol
 // continueFollowing saves the term as the node's promised term and records the upstream, without
 // affecting the server.
 func (f *follower) continueFollowing(ctx context.Context, term followedTerm, to follow.Target) error {
-	if err := f.promiseTerm(term); err != nil {
+	if err := f.savePromisedTerm(term); err != nil {
 		return err
 	}
 	f.setFollowing(to)
@@ -457,7 +457,7 @@ func (f *follower) continueFollowing(ctx context.Context, term followedTerm, to 
 	return nil
 }
 
-func (f *follower) promiseTerm(term followedTerm) error {
+func (f *follower) savePromisedTerm(term followedTerm) error {
 	if term.ID == 0 {
 		return nil
 	}

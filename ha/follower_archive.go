@@ -24,7 +24,7 @@ func (f *follower) archiveReader() pg.ArchiveReader {
 // controller stops the server before it adds WAL, so a later vote covers all of that WAL.
 func (f *follower) catchUp(ctx context.Context, v observation, term followedTerm, plan follow.Plan, own pg.Position) error {
 	// As for streaming, the term is saved before the node receives any of its WAL.
-	if err := f.promiseTerm(term); err != nil {
+	if err := f.savePromisedTerm(term); err != nil {
 		return err
 	}
 	f.replica.Question = "" // an answer would be about the data without the new WAL

@@ -268,8 +268,8 @@ func (l *leader) handedOver(ctx context.Context) {
 	l.endTerm(ctx, true, ErrHandedOver)
 }
 
-// resolveSwitchover determines the outcome of a switchover after this node has promised the next
-// term.
+// resolveSwitchover determines the outcome of a switchover after this node has saved the next term
+// as its promised term.
 func (l *leader) resolveSwitchover(ctx context.Context, seen SwitchoverSeen) error {
 	out, err := l.coordinator.Resolve(ctx, seen)
 	switch {

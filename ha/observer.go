@@ -287,7 +287,7 @@ type stateUpdate struct {
 	// that the cluster is not on.
 	diverged error
 	timeline pg.Timeline
-	election record.FailoverState // the latest election, which the new incarnation promises
+	election record.FailoverState // the latest election, the promised term of the new incarnation
 
 	crashed bool // the server stopped as a primary without a shutdown checkpoint
 
@@ -304,7 +304,7 @@ func (o *observer) learn(v observation, leads bool) stateUpdate {
 	if !leads {
 		l.timeline, l.diverged = o.diverged(v)
 	}
-	if v.staleReason == "" { // a promise for another cluster's term would bar the node from its own cluster
+	if v.staleReason == "" { // a promised term from another cluster would bar the node from its own
 		l.election = v.records.Failover.Value
 	}
 	if v.storeErr != nil || v.staleReason != "" || v.fromCache {

@@ -33,8 +33,7 @@ type Replacement struct {
 	Timeline pg.Timeline `json:"timeline"`
 	Parent   pg.Timeline `json:"parent,omitempty"`
 	SwitchAt pg.LSN      `json:"switch_at,omitempty"`
-	// Promised is the highest term that the node has voted in, followed or chosen for a
-	// transaction of its own; see localstate.LocalState.Pledge.
+	// Promised is the node's promised term; see localstate.LocalState.Pledge.
 	Promised uint64 `json:"promised"`
 	// LastTerm is the last entry of the history when the operator confirmed the replacement. The
 	// primary of that term must have stopped before the confirmation, so that every later commit

@@ -72,10 +72,11 @@ type View struct {
 	Self          quorum.Member
 	Recorded      quorum.Config
 	LeaderPresent bool
-	// Deposable is true if the leader has agreed that its members may depose it before its lock
-	// expires. Missed lists the recorded members that suspect that the leader has failed.
+	// Deposable is true if the leader has waived its lease, so that its members may depose it
+	// before its lock expires.
 	Deposable bool
-	Missed    []quorum.Member
+	// Missed lists the recorded members that suspect the leader. It is unrelated to Plan.Missing.
+	Missed []quorum.Member
 	// LettingGo is the node whose leader lock key was deleted manually and that has not released
 	// the lock yet.
 	LettingGo string
@@ -159,15 +160,15 @@ type Action string
 const (
 	Idle     Action = "idle"      // there is a leader
 	Open     Action = "open"      // open election ID with Electorate, deleting a suspected leader's lock
-	CastVote Action = "vote"      // promise term ID, isolate the server, read the position, vote
+	CastVote Action = "vote"      // save ID as the promised term, isolate the server, and vote
 	CatchUp  Action = "catch-up"  // this node (Winner) streams from Source and votes again
 	Name     Action = "name"      // record Winner
 	TakeOver Action = "take-over" // this node has won: acquire the leader lock
 	Wait     Action = "wait"
 )
 
-// Plan is the next action, with its reason as a code and as text. Missing lists the nodes whose
-// votes are missing.
+// Plan is the next action, with its reason as a code and as text. Missing lists the recorded nodes
+// that have not voted.
 type Plan struct {
 	Action     Action
 	Code       Code
@@ -241,9 +242,9 @@ func Decide(v View) Plan {
 	}
 }
 
-// IsMissed reports whether the leader allows itself to be deposed before its lock expires, and
-// enough members suspect that it has failed. Those members can hold an election without the leader,
-// which stops accepting writes when their promises not to vote expire.
+// IsMissed reports whether the leader has waived its lease and enough members suspect it. Those
+// members can hold an election without the leader, which stops accepting writes when their promises
+// not to vote expire.
 func (v View) IsMissed() bool {
 	return v.Deposable && v.Phase == PhaseTaken && len(v.Missed) >= v.Recorded.R()
 }
@@ -565,7 +566,7 @@ func (v View) awaitDoubtful(counted []Vote, missing []quorum.Member) (Plan, bool
 	}
 	timeout := v.Deadline
 	if slices.ContainsFunc(awaited, func(m quorum.Member) bool { return slices.Contains(v.There, m) }) {
-		timeout += v.TTL // a restarted node may be bound by a promise for this long
+		timeout += v.TTL // a restarted node may have promised not to vote for this long
 	}
 	// If the doubtful voters and the missing nodes together number W, they may be the only nodes
 	// that ever had some commit. The only intact copy may be on a host that is still booting, so

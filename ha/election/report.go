@@ -15,7 +15,7 @@ type Code string
 const (
 	CodeNoLeader     Code = "no-leader"     // no node holds the leader lock
 	CodeMissed       Code = "missed"        // enough members suspect the leader
-	CodePledgedAbove Code = "pledged-above" // a node has promised a newer term than the open election
+	CodePledgedAbove Code = "pledged-above" // a node's promised term is newer than the open election
 	CodeWinnerLate   Code = "winner-late"   // the winner did not become the leader in time
 	CodeChanged      Code = "changed"       // the quorum record changed after the election started
 	CodeNotCaughtUp  Code = "not-caught-up" // a candidate did not catch up in time

@@ -406,7 +406,7 @@ func (e *Elector) vote(ctx context.Context, now record.Cluster, plan election.Pl
 	state := now.Failover.Value
 	// The promised term is saved first, so that a voter never follows the former primary again, even
 	// if a restored store shows that primary as the leader.
-	if err := e.pledge(state.ID, state.Nonce); err != nil {
+	if err := e.savePromisedTerm(state.ID, state.Nonce); err != nil {
 		return err
 	}
 	position, counts, err := e.fencedPosition(ctx, now)
@@ -456,8 +456,8 @@ func (e *Elector) vote(ctx context.Context, now record.Cluster, plan election.Pl
 // catchUp streams the missing WAL from another voter of the same election and then votes again. It
 // does not wait for the WAL; the next Step checks again. The WAL comes from the failed primary, or
 // from a newer leader if the source has since followed one. This node's acknowledgments of it do
-// not count toward any commit, unless the source itself wins, for example by an operator's decision.
-// This node is then an ordinary standby of the term that it has promised.
+// not count toward any commit, unless the source itself wins, for example by an operator's
+// decision. This node is then an ordinary standby of its promised term.
 func (e *Elector) catchUp(ctx context.Context, now record.Cluster, plan election.Plan) (again bool, err error) {
 	server, ok := e.cfg.Postgres.(Streamer)
 	if !ok || e.cfg.Upstream == nil {
@@ -549,9 +549,9 @@ func (e *Elector) Lineage(ctx context.Context, position pg.Position) pg.Lineage 
 	return pg.Lineage{Timeline: position.Timeline}
 }
 
-// pledge saves the election's ID as the promised term. An election with the same ID but a different
-// nonce counts as a different one.
-func (e *Elector) pledge(id uint64, nonce string) error {
+// savePromisedTerm saves the election's ID as the promised term. An election with the same ID but a
+// different nonce counts as a different one.
+func (e *Elector) savePromisedTerm(id uint64, nonce string) error {
 	local := e.cfg.Memory.State()
 	if local.Bars(id, nonce) {
 		return fmt.Errorf("%w: this node has promised term %d", localstate.ErrPledged, local.Pledge)
@@ -658,7 +658,7 @@ func (e *Elector) mayTakeOver(ctx context.Context, now record.Cluster) (position
 	case handover != nil && recorded.Primary != e.self():
 		return position, former, fmt.Errorf("%w: the term was handed over to %s, but the recorded primary is %s", dcs.ErrConflict, e.self(), recorded.Primary)
 	case handover != nil:
-		if err := e.pledge(state.ID, state.Nonce); err != nil {
+		if err := e.savePromisedTerm(state.ID, state.Nonce); err != nil {
 			return position, former, err
 		}
 	}

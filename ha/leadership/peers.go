@@ -32,7 +32,8 @@ type Peer struct {
 
 // PromiseRequest is a primary's request that a quorum member not vote for an interval, so that no
 // other node can be elected. It is sent as a heartbeat, and whenever the leader lock cannot be
-// renewed.
+// renewed. The primary's write lease can rest on such a promise not to vote, which is unrelated to
+// a node's promised term.
 type PromiseRequest struct {
 	Cluster string        `json:"cluster"` // the cluster's key prefix; see record.Keys
 	Term    uint64        `json:"term"`

@@ -408,8 +408,8 @@ func (c *SwitchoverCoordinator) prepared(timeLeft bool) bool {
 }
 
 // handOver stops the server, confirms that the target has flushed all WAL, and commits the
-// handover. It reports whether the term is over. A failure that occurs before this node has
-// promised the next term is saved in c.trouble, and is written to the store once the server is
+// handover. It reports whether the term is over. A failure that occurs before the next term becomes
+// this node's promised term is saved in c.trouble, and is written to the store once the server is
 // running again.
 func (c *SwitchoverCoordinator) handOver(ctx context.Context, seen SwitchoverSeen, asked record.Switchover) (bool, error) {
 	limit := c.cfg.Timing.ElectionTimeout / 2
@@ -417,8 +417,8 @@ func (c *SwitchoverCoordinator) handOver(ctx context.Context, seen SwitchoverSee
 	defer cancel()
 	end, err := c.yield(bounded, seen, asked.Target)
 	if err == nil {
-		// Check that the store is still available. Once this node has promised the next term, the
-		// server cannot be restarted until the store responds.
+		// Check that the store is still available. Once the next term is this node's promised term,
+		// the server cannot be restarted until the store responds.
 		err = c.commit(bounded, seen, dcs.Txn{})
 	}
 	if err != nil {

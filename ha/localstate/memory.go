@@ -40,7 +40,7 @@ type LocalState struct {
 	// PledgeOwn is true if the node itself chose the promised term for a store transaction. No
 	// other node knows that term until the transaction is applied. The transaction can no longer be
 	// applied once the store shows an election with an ID above PledgeAfter. In any case, the node
-	// is bound as if it had promised the term PledgeAfter.
+	// is bound as if its promised term were PledgeAfter.
 	PledgeOwn   bool   `json:"pledge_own,omitempty"`
 	PledgeAfter uint64 `json:"pledge_after,omitempty"`
 
@@ -291,11 +291,11 @@ func (m *Memory) Advance(committed Committed) error {
 	return err
 }
 
-// Pledge durably sets the promised term to a term or election in the store. A node must promise a
+// Pledge durably sets the promised term to a term or election in the store. A node must do so for a
 // primary's term before following that primary. Afterward it neither votes in an older election nor
-// follows an older primary. Pledge returns [ErrPledged] without changing anything if the node has
-// promised a newer term, or the same ID with another nonce. [LocalState.Bars] describes the
-// exception for a term that the node chose itself.
+// follows an older primary. Pledge returns [ErrPledged] without changing anything if the promised
+// term is newer, or has the same ID with another nonce. [LocalState.Bars] describes the exception
+// for a term that the node chose itself.
 func (m *Memory) Pledge(id uint64, nonce string) error {
 	if m.state.Bars(id, nonce) {
 		return fmt.Errorf("%w: this node has promised term %d", ErrPledged, m.state.Pledge)
@@ -306,7 +306,7 @@ func (m *Memory) Pledge(id uint64, nonce string) error {
 // ErrNotSaved indicates that the state could not be written to disk. The cached state is unchanged.
 var ErrNotSaved = errors.New("could not save the node's state")
 
-// ErrPledged indicates that the node has promised a newer election.
+// ErrPledged indicates that the node's promised term rules out the requested one.
 var ErrPledged = errors.New("already promised to another election")
 
 // stateFormat is the format that this code writes and the newest that it reads.

@@ -413,13 +413,13 @@ func (v View) admissible(staying []Member) []Member {
 
 // absent returns a message for each recorded member that is not streaming.
 func (v View) absent() []string {
-	var missed []string
+	var messages []string
 	for _, m := range v.Recorded.Members {
 		if !Streams(v.Sync, m) {
-			missed = append(missed, fmt.Sprintf("%s is not streaming", m))
+			messages = append(messages, fmt.Sprintf("%s is not streaming", m))
 		}
 	}
-	return missed
+	return messages
 }
 
 // alarms reports application names that have the form of a member name and are used by more than

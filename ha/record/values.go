@@ -173,7 +173,7 @@ type Member struct {
 	Server      int          `json:"server_version,omitempty"`
 	Received    pg.LSN       `json:"received_lsn,omitempty"`
 	Replayed    pg.LSN       `json:"replayed_lsn,omitempty"`
-	Pledge      uint64       `json:"pledge"`
+	Pledge      uint64       `json:"pledge"` // the promised term
 	Incarnation string       `json:"incarnation,omitempty"`
 	Origin      string       `json:"origin,omitempty"` // the first incarnation in the agent's local state
 	Place       string       `json:"place,omitempty"`  // host and directory of the agent's local state
@@ -202,11 +202,12 @@ type Member struct {
 	Remembers *Remembered `json:"remembers,omitempty"`
 	TTL       Duration    `json:"ttl,omitempty"` // the agent's configured TTL
 	// Silence is the agent's timeout for fast failover (Timing.Silence), or zero if fast failover
-	// is disabled. The Missing field is set to the current term when the node suspects that the
-	// primary has failed, because the node's promise not to vote has expired and the primary's
-	// server does not respond either.
+	// is disabled.
 	Silence Duration `json:"silence,omitempty"`
-	Missing uint64   `json:"missing,omitempty"`
+	// Missing is the term whose primary this node suspects, or zero. A node suspects the primary
+	// when its promise not to vote has expired and the primary's server does not respond either.
+	// The field is unrelated to Loss.Missing.
+	Missing uint64 `json:"missing,omitempty"`
 	// Unreachable is set to the primary's term while the primary's server does not respond to this
 	// node or cannot send it data, whether or not heartbeats from its agent arrive. The Reaches field
 	// lists the other replicas that passed the same check during that time.

@@ -103,11 +103,11 @@ func (f Facts) firstMarker() Marker {
 	// A node saves a primary's term as its promised term before it follows or clones that primary.
 	// Standby clusters have no primary terms, so their nodes use the last term that they read from
 	// the store.
-	promised := f.State.Pledge
+	promisedTerm := f.State.Pledge
 	if now.Follows() {
-		promised = Remembered(f.State).Term
+		promisedTerm = Remembered(f.State).Term
 	}
-	missed := f.Data.Present && (promised != 0 && promised < g.Term || f.Data.SystemID != "" && f.Data.SystemID != now.Initialize.Value)
+	missed := f.Data.Present && (promisedTerm != 0 && promisedTerm < g.Term || f.Data.SystemID != "" && f.Data.SystemID != now.Initialize.Value)
 	switch {
 	case g.Term == 0:
 		marker.Term = max(now.Failover.Value.ID, 1)

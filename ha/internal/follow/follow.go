@@ -89,7 +89,7 @@ type View struct {
 	Timeline     pg.Timeline
 	SameTimeline bool // the term in Current had the same timeline
 	Promoted     bool // the timeline's switch point is recorded
-	Barred       bool // the node has promised a newer term
+	Barred       bool // the node's promised term rules out this term
 
 	UpstreamNode string      // the node to stream from: the leader or a cascading source
 	Upstream     pg.Upstream // that node's server; zero if this node must wait
@@ -214,7 +214,7 @@ type Plan struct {
 	Source    string        // for Clone, the node to copy from; "" for the upstream
 	Isolation Isolation     // for Isolate and StayIsolated
 	Needed    bool          // for Restart: commits are waiting, so do not wait for other restarts
-	For       time.Duration // for Promised: the remaining time of the promise
+	For       time.Duration // for Promised: the remaining time of the promise not to vote
 }
 
 // String formats the plan for logs and tests.

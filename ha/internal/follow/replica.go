@@ -122,7 +122,7 @@ type Promising struct {
 	Replaceable bool // the leader lock is free, and the standbys could commit without the primary
 }
 
-// RefusePromise returns the reason why the node must not promise, or "" if it may.
+// RefusePromise returns the reason why the node must refuse a promise not to vote, or "" if it may.
 func RefusePromise(v Promising) string {
 	follows := v.Following == v.PromisedTerm
 	if v.Following == 0 {

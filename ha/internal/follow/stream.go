@@ -223,7 +223,8 @@ func (s *Stream) noteStreaming(now time.Time, lasting time.Duration) (stable boo
 	return stable
 }
 
-// Suspect reports whether the node should check if streaming is possible at all.
+// Suspect reports whether the node should check if streaming is possible at all. It concerns the
+// local stream, and is not a suspicion of the primary.
 func (s *Stream) Suspect() bool { return s.mustCompare || s.Restarts > 0 }
 
 // noteNotStreaming records an observation without a stream and returns how long there has been

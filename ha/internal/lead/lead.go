@@ -50,7 +50,7 @@ type View struct {
 	Vanished     bool          // the lock's key has disappeared, but the write lease holds without it
 	Lasts        time.Duration // remaining time of the write lease
 	Stopping     bool          // the server is about to be stopped for a switchover
-	PromisedNext bool          // this node promised the next term for a switchover, which must be resolved
+	PromisedNext bool          // the promised term is that of a switchover, which must be resolved
 
 	// The leadership according to the store.
 	Holder   string // the holder of the leader lock, or ""

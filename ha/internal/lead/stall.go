@@ -76,8 +76,8 @@ type Replica struct {
 	Votes  bool // it is a recorded member with a running server
 	MayWin bool
 	MayAck bool // it may become a synchronous standby
-	// CutOff is true if the node cannot get WAL from the primary's server. Reaches lists the nodes
-	// from which it could.
+	// CutOff is true if the node cannot get WAL from the primary's server
+	// (record.Member.Unreachable). Reaches lists the nodes from which it could.
 	CutOff  bool
 	Reaches []string
 }

@@ -43,7 +43,8 @@ type Watched struct {
 	Server pg.Upstream
 	// Heartbeats means that the primary sends heartbeats to this node.
 	Heartbeats bool
-	// Doubted means that the primary reports stalled commits or that this node is not streaming.
+	// Doubted means that the primary reports stalled commits or that this node is not streaming. It
+	// is a reason to probe the primary, and not yet a suspicion.
 	Doubted bool
 	// Peers lists the other replicas. Voters is the number of votes that an election needs from
 	// them, in addition to this node's vote.
@@ -53,8 +54,8 @@ type Watched struct {
 
 // Suspicion is what a replica has concluded about the primary.
 type Suspicion struct {
-	// Missing is the current term if its primary sends no heartbeats and the primary's server does
-	// not respond. Otherwise it is zero.
+	// Missing is the current term if this node suspects the primary: its heartbeats have stopped,
+	// and its server does not respond. Otherwise it is zero.
 	Missing uint64
 	// Unreachable is the current term if the primary's server has not responded for a whole
 	// detection window, and zero otherwise. Reaches lists the replicas that responded throughout
@@ -84,14 +85,14 @@ func (p *Primary) Suspicion() Suspicion {
 	return p.suspicion
 }
 
-// Heard records a heartbeat. It clears Suspicion.Missing immediately, without waiting for a running
-// probe.
+// Heard records a heartbeat. It withdraws the suspicion (Suspicion.Missing) immediately, without
+// waiting for a running probe.
 func (p *Primary) Heard() {
 	p.mu.Lock()
-	missed := p.suspicion.Missing != 0
+	suspected := p.suspicion.Missing != 0
 	p.suspicion.Missing = 0
 	p.mu.Unlock()
-	if missed {
+	if suspected {
 		p.OnChange()
 	}
 	p.wake()
@@ -244,11 +245,10 @@ func (o *outage) add(began, ended time.Time, reached []string, voters int) {
 // contact too, because TCP connections resume only with their next retransmission.
 const recoveryGrace = 3
 
-// suspicion evaluates the outage. The silent argument is true if heartbeats were expected and have
-// stopped.
-func (o *outage) suspicion(now time.Time, t timing.Timing, silent bool) Suspicion {
+// suspicion evaluates the outage.
+func (o *outage) suspicion(now time.Time, t timing.Timing, heartbeatsStopped bool) Suspicion {
 	s := o.unreachable(now, t.Promise())
-	if silent && !o.contact.IsZero() && (!o.alone || now.Sub(o.contact) >= recoveryGrace*t.Silence) {
+	if heartbeatsStopped && !o.contact.IsZero() && (!o.alone || now.Sub(o.contact) >= recoveryGrace*t.Silence) {
 		s.Missing = o.term
 	}
 	return s
