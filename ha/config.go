@@ -164,8 +164,9 @@ func (n *Node) assemble() error {
 	e, cfg := n.env, n.cfg
 	n.server = &server{env: e, writable: true}
 	promiser := writelease.NewPromiser(cfg.Clock, cfg.Timing.TTL, cfg.Timing.Promise(), e.notify)
-	// A primary may still rely on a promise not to vote that this node gave before it restarted. An
-	// earlier vote could elect another node while that primary accepts writes.
+	// A primary may still rely on a promise not to vote that this node gave before it restarted.
+	// Voting before that promise expires could elect another node while that primary accepts
+	// writes.
 	if longest := e.memory.State().Promising; longest > 0 {
 		promiser.Bind(longest)
 	}

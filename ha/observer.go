@@ -287,7 +287,7 @@ type stateUpdate struct {
 	// that the cluster is not on.
 	diverged error
 	timeline pg.Timeline
-	election record.FailoverState // the latest election, the promised term of the new incarnation
+	election record.FailoverState // the latest election; it becomes the promised term
 
 	crashed bool // the server stopped as a primary without a shutdown checkpoint
 

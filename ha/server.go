@@ -54,8 +54,9 @@ func standbySync(recorded quorum.Config, self string) pg.SyncSetting {
 			setting.Names = append(setting.Names, m.String())
 		}
 	}
-	// The value is never empty. At a promotion, the checkpointer would load the new setting too
-	// late, and the first commits would not wait for any standby (rule X4 in pg/pgtest).
+	// The value is never empty. Otherwise the checkpointer of a promoted server could load the new
+	// setting too late, and the first commits would not wait for any standby (rule X4 in
+	// pg/pgtest).
 	if len(setting.Names) == 0 {
 		setting.Names = []string{"pghad!nobody"}
 	}

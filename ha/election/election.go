@@ -297,7 +297,7 @@ func decideFencing(v View) Plan {
 		if choice := Choose(v); v.ManagerIsMe && v.Overdue > v.Deadline && choice.Action == Name {
 			return choice.of(v.ID) // the other votes suffice, and this node could not isolate itself
 		}
-		// The primary's write lease rests on this node's promise not to vote. An earlier vote could
+		// The primary's write lease rests on this node's promise not to vote. Voting sooner could
 		// elect another node while the primary still serves clients.
 		if v.Promised > 0 {
 			return bound(v, fmt.Sprintf("election %d is open", v.ID))
@@ -458,8 +458,8 @@ func (v View) choose() Plan {
 		return wait(CodeNoPosition, "no voter has a valid WAL position; missing: %s", names(missing)).without(missing)
 	}
 	best := held[0]
-	// No other voter may simply win instead, because the WAL that it lacks may contain acknowledged
-	// commits.
+	// Another voter must catch up before it wins, because the WAL that it lacks may contain
+	// acknowledged commits.
 	if !best.MayWin {
 		return behind(held, missing)
 	}

@@ -404,8 +404,8 @@ func (e *Elector) commit(ctx context.Context, txn dcs.Txn) error {
 // writes the vote.
 func (e *Elector) vote(ctx context.Context, now record.Cluster, plan election.Plan) error {
 	state := now.Failover.Value
-	// The promised term is saved first, so that a voter never follows the former primary again, even
-	// if a restored store shows that primary as the leader.
+	// The promised term is saved first, so that a voter never follows the former primary again,
+	// even if a restored store shows that primary as the leader.
 	if err := e.savePromisedTerm(state.ID, state.Nonce); err != nil {
 		return err
 	}

@@ -115,7 +115,7 @@ func Decide(v View) Plan {
 	// does not have.
 	case v.Remote.Contains(v.Own) && v.NoStream == "" && !v.clashes():
 		return Plan{Follow, fmt.Sprintf("%s is part of timeline %d", v.Own, v.Remote.Timeline)}
-	// Every remaining action destroys this copy of the data, and the election may need its vote.
+	// A rewind or re-clone destroys a copy of the data that the election may need.
 	case v.ElectionOpen:
 		return Plan{Wait, "data cannot be discarded while an election is open"}
 	// A recorded node may have one of the k+1 copies of a commit. If it destroyed that copy before

@@ -38,8 +38,8 @@ func (r Replica) HasPosition() bool { return r.Present && (!r.Inconsistent || r.
 // Eligible reports whether the node can count toward the quorum: it is streaming in the current
 // term, has passed its minimum recovery point, and is not a cascading standby.
 func (r Replica) Eligible() bool {
-	// An inconsistent clone could acknowledge commits that it does not have. PostgreSQL never counts
-	// the acknowledgments of a cascading standby, so commits could wait for it forever.
+	// An inconsistent clone could acknowledge commits that it does not have. PostgreSQL never
+	// counts the acknowledgments of a cascading standby, so commits could wait for it forever.
 	return r.Server.IsStandby() && r.Server.Streams() && r.Current.Term != 0 && r.Current.Term == r.Election &&
 		!r.Inconsistent && !r.Cascades
 }

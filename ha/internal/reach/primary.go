@@ -169,7 +169,7 @@ func (p *Primary) Watch(ctx context.Context) {
 		}
 		began := p.Clock.Now()
 		// Late heartbeats alone are no reason for suspicion. Every slow restart of the primary's
-		// agent would cause a failover, although its server is healthy.
+		// agent would otherwise cause a failover, although its server is healthy.
 		if reached, ok := probe(ctx, p.Clock, p.Pinger.Ping, w, timeout, every/2); ok {
 			failed, answered = outage{}, p.Clock.Now()
 		} else {

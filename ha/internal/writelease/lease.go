@@ -324,7 +324,7 @@ func (w *Lease) ask(ctx context.Context, peers leadership.Peers, q peerRequest, 
 	// on the member first, and another node could be elected while this one still accepts writes.
 	m, sent := q.ask.Member, w.clocks.Now()
 	promise, err := peers.AskPromise(ctx, q.peer, q.ask)
-	// No response is not a promise. The member may be on the other side of a partition, and voting.
+	// A failed request does not count. The member may be cut off from this node and free to vote.
 	if err != nil {
 		w.log.DebugContext(ctx, "promise request failed", "member", m.String(), "error", err)
 		return false
