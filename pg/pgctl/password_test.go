@@ -106,7 +106,10 @@ func TestCheckUpstream(t *testing.T) {
 	require.NoError(t, pgctl.CheckUpstream(a.ctx(), cfg, a.up("b")))
 	require.NoDirExists(t, cfg.StateDir)
 	require.NoDirExists(t, cfg.DataDir)
-	cfg.ReplicationPassword = "wrong"
+	witness := pgctl.WitnessConfig{Dir: cfg.DataDir, StateDir: cfg.StateDir, ReplicationPassword: cfg.ReplicationPassword}
+	require.NoError(t, pgctl.CheckWitnessUpstream(a.ctx(), witness, a.up("w")))
+	cfg.ReplicationPassword, witness.ReplicationPassword = "wrong", "wrong"
 	require.ErrorIs(t, pgctl.CheckUpstream(a.ctx(), cfg, a.up("b")), pg.ErrPassword)
+	require.ErrorIs(t, pgctl.CheckWitnessUpstream(a.ctx(), witness, a.up("w")), pg.ErrPassword)
 	require.NoDirExists(t, cfg.StateDir)
 }

@@ -70,9 +70,8 @@ func NewWitness(config WitnessConfig) (*Witness, error) {
 	if err != nil {
 		return nil, fmt.Errorf("state directory %s: %w", cfg.StateDir, err)
 	}
-	b := &base{cfg: cfg, clock: cfg.Clock, log: cfg.Logger}
 	w := &Witness{
-		config: config, cfg: cfg, peers: &peers{base: b, credentials: &credentials{base: b}}, lock: lock,
+		config: config, cfg: cfg, peers: newWitnessPeers(cfg), lock: lock,
 		ended: pg.ProcessStopped, generation: 1, changed: make(chan struct{}),
 	}
 	w.maxSize.Store(config.MaxWALSize)
@@ -83,6 +82,11 @@ func NewWitness(config WitnessConfig) (*Witness, error) {
 		return nil, errors.Join(err, process.Unlock(lock))
 	}
 	return w, nil
+}
+
+func newWitnessPeers(cfg Config) *peers {
+	b := &base{cfg: cfg, clock: cfg.Clock, log: cfg.Logger}
+	return &peers{base: b, credentials: &credentials{base: b}}
 }
 
 // Close stops the witness and releases its resources.

@@ -38,7 +38,7 @@ func (w *Witness) clone(ctx context.Context, source pg.Upstream, keep bool) (flo
 	case !keep && w.running() != nil:
 		return floor, errors.New("the witness is running; stop it first")
 	case !keep:
-		if err := w.remove(witnessCurrent); err != nil {
+		if err := w.remove(witnessActive); err != nil {
 			return floor, err
 		}
 	}
@@ -47,12 +47,12 @@ func (w *Witness) clone(ctx context.Context, source pg.Upstream, keep bool) (flo
 	}
 	if keep {
 		_ = w.stop() // damaged WAL is retained as it is
-		if err := w.cfg.account.Rename(w.path(witnessCurrent), w.path(witnessPrevious)); err != nil {
+		if err := w.cfg.account.Rename(w.path(witnessActive), w.path(witnessPrevious)); err != nil {
 			return floor, err
 		}
 	}
 	w.setServer(nil, pg.ProcessStopped) // an earlier crash concerned the old WAL
-	return floor, w.cfg.account.Rename(w.path(witnessNew), w.path(witnessCurrent))
+	return floor, w.cfg.account.Rename(w.path(witnessNew), w.path(witnessActive))
 }
 
 // copyWAL creates a new store with the source's WAL up to its current position, which it returns.
@@ -133,10 +133,10 @@ func (w *Witness) TakeBack(context.Context) error {
 		return errors.Join(err, w.remove(witnessNew))
 	}
 	_ = w.stop() // the clone is discarded
-	if err := w.remove(witnessCurrent); err != nil {
+	if err := w.remove(witnessActive); err != nil {
 		return err
 	}
-	return w.cfg.account.Rename(w.path(witnessPrevious), w.path(witnessCurrent))
+	return w.cfg.account.Rename(w.path(witnessPrevious), w.path(witnessActive))
 }
 
 // GiveUp implements pg.Rebuilder.

@@ -1,6 +1,7 @@
 package pgctl
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -51,7 +52,7 @@ type WitnessConfig struct {
 
 // These are the subdirectories of WitnessConfig.Dir. Each is a store; see package walstore.
 const (
-	witnessCurrent  = "current"
+	witnessActive   = "active"
 	witnessNew      = "new"      // an unfinished clone
 	witnessPrevious = "previous" // retained by CloneBeside
 	witnessRetained = "retained-"
@@ -70,7 +71,7 @@ func (w WitnessConfig) complete() (cfg Config, err error) {
 		return cfg, fmt.Errorf("invalid TCP port %d: must be between 1 and 65535", w.Port)
 	}
 	cfg = Config{
-		DataDir: filepath.Join(w.Dir, witnessCurrent), StateDir: filepath.Clean(w.StateDir), ListenHost: w.ListenHost, Port: w.Port, Database: w.Database,
+		DataDir: filepath.Join(w.Dir, witnessActive), StateDir: filepath.Clean(w.StateDir), ListenHost: w.ListenHost, Port: w.Port, Database: w.Database,
 		ReplicationUser: w.ReplicationUser, ReplicationPassword: w.ReplicationPassword, SSLMode: w.SSLMode, SSLRootCert: w.SSLRootCert,
 		SSLCert: w.SSLCert, SSLKey: w.SSLKey, StreamTimeout: w.StreamTimeout, Clock: w.Clock, Logger: w.Logger,
 	}
@@ -96,11 +97,11 @@ func (w WitnessConfig) checkDir() error {
 	}
 	// These names are removed without asking, so they must belong to a witness.
 	for _, entry := range entries {
-		if dir := filepath.Join(w.Dir, entry.Name()); slices.Contains([]string{witnessCurrent, witnessNew, witnessPrevious}, entry.Name()) && !walstore.IsStore(dir) {
+		if dir := filepath.Join(w.Dir, entry.Name()); slices.Contains([]string{witnessActive, witnessNew, witnessPrevious}, entry.Name()) && !walstore.IsStore(dir) {
 			return &pg.FaultError{Kind: pg.ErrNotEmpty, Path: dir, Err: errors.New("it has files that a witness did not write"), Remedy: "give the witness its own directory"}
 		}
 	}
-	if _, err := walstore.ReadState(filepath.Join(w.Dir, witnessCurrent)); errors.Is(err, pg.ErrUnsupported) || errors.Is(err, pg.ErrPermission) {
+	if _, err := walstore.ReadState(filepath.Join(w.Dir, witnessActive)); errors.Is(err, pg.ErrUnsupported) || errors.Is(err, pg.ErrPermission) {
 		return err
 	}
 	return nil
@@ -135,4 +136,17 @@ func (w WitnessConfig) serverTLS() *tls.Config {
 func CheckWitness(config WitnessConfig) error {
 	_, err := config.complete()
 	return err
+}
+
+// CheckWitnessUpstream checks that a witness could connect to the given running server with its
+// replication role. Like CheckWitness, it makes no changes.
+func CheckWitnessUpstream(ctx context.Context, config WitnessConfig, up pg.Upstream) error {
+	cfg, err := config.complete()
+	if err != nil {
+		return err
+	}
+	p := newWitnessPeers(cfg)
+	defer p.remote.Close()
+	p.credentials.passwords.wanted, p.credentials.passwords.used = cfg.ReplicationPassword, cfg.ReplicationPassword
+	return p.tryRoles(ctx, up, false)
 }

@@ -70,7 +70,7 @@ func (w *witness) vote(t *testing.T) pg.Position {
 
 // damage overwrites eight bytes of the stored WAL of timeline 1. The name is that of the segment.
 func (w *witness) damage(t *testing.T, name string, offset int64) {
-	file, err := os.OpenFile(filepath.Join(w.cfg.Dir, "current", "pg_wal", name), os.O_WRONLY, 0)
+	file, err := os.OpenFile(filepath.Join(w.cfg.Dir, "active", "pg_wal", name), os.O_WRONLY, 0)
 	require.NoError(t, err)
 	_, err = file.WriteAt([]byte("damaged!"), offset)
 	require.NoError(t, err)
@@ -233,7 +233,7 @@ func TestWitnessDamage(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, w.StartStandby(a.ctx(), a.up("w")))
 	w.awaitCaughtUp(t)
-	require.NoError(t, os.RemoveAll(filepath.Join(w.cfg.Dir, "current")))
+	require.NoError(t, os.RemoveAll(filepath.Join(w.cfg.Dir, "active")))
 	a.sql("INSERT INTO t VALUES (1)")
 	a.await("the witness notices that its files are gone", func() bool { return w.status(t).Ended() })
 	_, err = w.OnDisk(a.ctx())

@@ -36,10 +36,14 @@ func checkViability(ctx context.Context, cfg *config.Config, at address, seen st
 		warnings, err = checkOrphan(cfg, seen)
 		warnings = append(warnings, joinWarnings(cfg, seen)...)
 	}
-	if err != nil || seen.primary.IsZero() || cfg.Witness.Enabled { // CheckUpstream needs PostgreSQL's binaries.
+	if err != nil || seen.primary.IsZero() {
 		return warnings, err
 	}
-	err = pgctl.CheckUpstream(ctx, controllerConfig(cfg, at, seen.binDir, logger), seen.primary)
+	if cfg.Witness.Enabled {
+		err = pgctl.CheckWitnessUpstream(ctx, witnessConfig(cfg, at, logger), seen.primary)
+	} else {
+		err = pgctl.CheckUpstream(ctx, controllerConfig(cfg, at, seen.binDir, logger), seen.primary)
+	}
 	// Ignore the error if the node is running, because pghad list and pghad why report its
 	// problems. A wrong password is the exception: a running node keeps using the previous
 	// password, so the mistake would go unnoticed.

@@ -176,7 +176,7 @@ func (c *witnessed) fillDisk() {
 
 // segments returns the witness's WAL files, oldest first.
 func (c *witnessed) segments() []string {
-	files, _ := filepath.Glob(filepath.Join(c.dir, "current", "current", "pg_wal", "00000001????????????????")) // the pattern is valid
+	files, _ := filepath.Glob(filepath.Join(c.dir, "current", "active", "pg_wal", "00000001????????????????")) // the pattern is valid
 	return files
 }
 
