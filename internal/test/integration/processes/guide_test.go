@@ -6,8 +6,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
-	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -16,7 +16,8 @@ import (
 )
 
 // guide runs the command blocks of a documentation section in order, on the nodes that the test
-// specifies.
+// specifies. It emulates sudo and systemctl. TestManual in the lifecycle package runs the commands
+// unchanged, and verifies that none is left out.
 type guide struct {
 	c      *cluster
 	page   string
@@ -56,6 +57,14 @@ func (c *cluster) follow(page, heading string) *guide {
 	return g
 }
 
+// without drops the blocks whose first command contains one of the fragments.
+func (g *guide) without(fragments ...string) *guide {
+	for _, fragment := range fragments {
+		g.blocks = slices.DeleteFunc(g.blocks, func(block []string) bool { return strings.Contains(block[0], fragment) })
+	}
+	return g
+}
+
 // next runs the next block on each of the nodes in turn and returns the output of the last command.
 func (g *guide) next(nodes ...string) (out string) {
 	g.c.t.Helper()
@@ -82,6 +91,8 @@ func (g *guide) end() {
 func (g *guide) run(node, command string) (string, error) {
 	ctx, cancel := context.WithTimeout(g.c.t.Context(), 2*waitTimeout)
 	defer cancel()
+	command, asServer := strings.CutPrefix(command, "sudo -u postgres ")
+	command = strings.TrimPrefix(command, "sudo ")
 	switch command {
 	case "systemctl stop pghad":
 		return "", g.c.StopAgent(ctx, node)
@@ -96,8 +107,7 @@ func (g *guide) run(node, command string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	command, asServer := strings.CutPrefix(command, "sudo -u postgres ")
-	if asServer && os.Geteuid() == 0 && !strings.HasPrefix(command, "pghad ") { // pghad must read a file owned by the test's user
+	if asServer && os.Geteuid() == 0 {
 		command = "setpriv --reuid=postgres --regid=postgres --init-groups " + command
 	}
 	shell := exec.CommandContext(ctx, "bash", "-c", command)
@@ -108,12 +118,4 @@ func (g *guide) run(node, command string) (string, error) {
 		return string(output), fmt.Errorf("%w: %s", err, output)
 	}
 	return string(output), nil
-}
-
-// TestGuideCommands tests the parser for documentation pages.
-func TestGuideCommands(t *testing.T) {
-	t.Parallel()
-	g := (&cluster{t: t}).follow("upgrade.md", "## Major version upgrades")
-	require.Equal(t, []string{"sudo -u postgres pghad upgrade --check"}, g.blocks[0])
-	require.Len(t, g.blocks[1], 4)
 }

@@ -113,7 +113,7 @@ func TestMajorUpgrade(t *testing.T) {
 	for _, name := range c.Names() {
 		c.setBinDir(name, before, after)
 	}
-	g := c.follow("upgrade.md", "## Major version upgrades")
+	g := c.follow("upgrade.md", "## Major version upgrades").without("/postgresql/18/", "pgbackrest")
 	g.env = c.socketOf("a")
 	conf := filepath.Join(filepath.Dir(c.configFile("a")), "data", "postgresql.conf")
 	own, err := os.ReadFile(conf)

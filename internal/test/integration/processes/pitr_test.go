@@ -124,7 +124,7 @@ func runPointInTimeRecovery(t *testing.T, section string, prepare func(c *cluste
 	dir := filepath.Join(testbed.Dir(t), "backup")
 	require.NoError(t, c.makeDir(dir))
 	vary, env := prepare(c, dir)
-	taking := c.follow("backup.md", section)
+	taking := c.follow("backup.md", section).without("ssh-keygen")
 	taking.vary, taking.env = strings.NewReplacer(vary...), env
 	for len(taking.blocks) > 1 { // steps that precede enabling archiving
 		taking.next("b")
