@@ -35,6 +35,8 @@ type Controller struct {
 	cancel context.CancelCauseFunc
 	stops  int // number of Stop calls in progress
 
+	cancelStop context.CancelCauseFunc // cancels the latest Stop
+
 	// The remaining fields are protected by the cluster's lock.
 	kept      *process // server process that the persistent status session is connected to
 	confirmed uint64   // latest settings revision observed to be in effect

@@ -208,14 +208,17 @@ func (k *Controller) awaitReady(ctx context.Context, warrant pg.Warrant) error {
 	return nil
 }
 
-// Stop implements pg.Starter. It cancels any running operation.
+// Stop implements pg.Starter. It cancels any running operation, including another Stop.
 func (k *Controller) Stop(ctx context.Context, mode pg.StopMode) error {
 	if mode != pg.StopFast && mode != pg.StopImmediate {
 		return fmt.Errorf("stop %s: invalid shutdown mode %q; use %s or %s", k.s.Name, mode, pg.StopFast, pg.StopImmediate)
 	}
+	ctx, cancelOwn := context.WithCancelCause(ctx)
+	defer cancelOwn(nil)
 	k.mu.Lock()
 	k.stops++
-	cancel := k.cancel
+	cancel, cancelEarlier, overtakes := k.cancel, k.cancelStop, k.stops > 1
+	k.cancelStop = cancelOwn
 	k.mu.Unlock()
 	if cancel != nil {
 		cancel(errStopRequested)
@@ -225,6 +228,13 @@ func (k *Controller) Stop(ctx context.Context, mode pg.StopMode) error {
 		k.stops--
 		k.mu.Unlock()
 	}()
+	if overtakes {
+		// The signal comes first, so the earlier Stop may still see the server exit and succeed.
+		if err := errors.Join(k.signalStop(ctx, mode), k.run.Effect(ctx, "stop/overtake")); err != nil {
+			return fmt.Errorf("stop %s: %w", k.s.Name, err)
+		}
+		cancelEarlier(errStopRequested)
+	}
 	if err := k.stopAwaiting(ctx, mode, awaitStopped); err != nil {
 		return fmt.Errorf("stop %s: %w", k.s.Name, err)
 	}
@@ -239,17 +249,21 @@ func (k *Controller) stop(ctx context.Context, mode pg.StopMode) error {
 	return k.stopAwaiting(ctx, mode, "the end of the server")
 }
 
-func (k *Controller) stopAwaiting(ctx context.Context, mode pg.StopMode, what string) error {
-	gone := func() bool { return k.s.proc == nil }
-	if locked(k.c, gone) {
-		return nil
-	}
-	err := k.effect(ctx, "stop/signal-"+string(mode), func() error {
+func (k *Controller) signalStop(ctx context.Context, mode pg.StopMode) error {
+	return k.effect(ctx, "stop/signal-"+string(mode), func() error {
 		if p := k.s.proc; p != nil && p.postmaster.stopping != pg.StopImmediate {
 			p.postmaster.stopping = mode
 		}
 		return nil
 	})
+}
+
+func (k *Controller) stopAwaiting(ctx context.Context, mode pg.StopMode, what string) error {
+	gone := func() bool { return k.s.proc == nil }
+	if locked(k.c, gone) {
+		return nil
+	}
+	err := k.signalStop(ctx, mode)
 	if err != nil {
 		return err
 	}

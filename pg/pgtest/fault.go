@@ -105,7 +105,7 @@ func (c *Cluster) KillPostmaster(node string) error {
 			return nil
 		}
 		if p.postmaster.alive {
-			p.postmaster.alive = false
+			p.postmaster.alive, p.postmaster.expected = false, p.postmaster.stopping != ""
 			p.s.generation++
 		}
 		return nil

@@ -24,7 +24,7 @@ type script struct {
 	lines  []string
 	rows   int
 	frozen []string // entries have the form "PROCESS of NODE"
-	begun  bool     // a background operation is running
+	busy   string   // the server with a background operation, or empty
 }
 
 // drawScript generates the script for a seed. The result is deterministic.
@@ -108,16 +108,17 @@ func (s *script) take(action, line string) {
 	switch word {
 	case "commit":
 		s.rows++
-	case "kill": // the status is meaningless until the controller notices the crash
-		s.lines = append(s.lines, "see process of "+object[strings.LastIndex(object, " ")+1:]+" = crashed")
+	case "kill": // the status is meaningless until the controller notices the exit
+		s.lines = append(s.lines, "see process of "+object[strings.LastIndex(object, " ")+1:]+" = crashed | stopped")
 	case "freeze":
 		s.frozen = append(s.frozen, object)
 	case "thaw":
 		s.frozen = slices.DeleteFunc(s.frozen, func(f string) bool { return f == object })
 	case "begin":
-		s.begun = true
+		s.busy = strings.Fields(object)[1]
+		s.lines = append(s.lines, "wait 1ms") // a real operation may advance before the next action
 	case "end":
-		s.begun = false
+		s.busy = ""
 	}
 	if s.rand.IntN(2) == 0 {
 		return
@@ -134,7 +135,7 @@ func (s *script) close() {
 		s.lines = append(s.lines, "thaw "+process+" -> any")
 	}
 	s.lines = append(s.lines, "heal")
-	if s.begun {
+	if s.busy != "" {
 		s.lines = append(s.lines, "end -> any")
 	}
 	s.lines = append(s.lines, "wait 2s")
@@ -169,11 +170,19 @@ func (s *script) choices(m *modelServers) []string {
 	for _, process := range s.frozen {
 		all = append(all, "thaw "+process, "thaw "+process, "thaw "+process)
 	}
-	if s.begun {
-		all = slices.DeleteFunc(all, func(a string) bool { return strings.HasPrefix(a, "begin ") })
+	if s.busy != "" {
+		all = slices.DeleteFunc(all, s.conflicts)
 		all = append(all, "end", "end", "end", "end")
 	}
 	return all
+}
+
+// conflicts reports whether an action must wait for the end of the background operation. Only one
+// runs at a time, and pg.Controller allows no call except Stop while another one is running.
+func (s *script) conflicts(action string) bool {
+	words := strings.Fields(strings.Replace(action, "position of ", "position ", 1))
+	calls := []string{"start", "rewind", "clone", "open", "check", "checkpoint", "set", "sync", "fence", "position", "follow", "promote"}
+	return words[0] == "begin" || slices.Contains(calls, words[0]) && words[1] == s.busy
 }
 
 // others returns all server names except n.

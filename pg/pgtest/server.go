@@ -92,6 +92,15 @@ type postmaster struct {
 	read     settings // loaded configuration, which new sessions inherit
 	stopping pg.StopMode
 	shutting bool // sessions have been terminated, and the shutdown checkpoint is next
+	expected bool // it died after a stop was requested, which the controller does not report as a crash
+}
+
+// outcome returns the state that the controller reports after the postmaster was killed.
+func (m postmaster) outcome() pg.Process {
+	if m.expected {
+		return pg.ProcessStopped
+	}
+	return pg.ProcessCrashed
 }
 
 const (
@@ -327,7 +336,7 @@ func (p *process) postmasterEvents(a *eventCollector) {
 	m := &p.postmaster
 	if !m.alive {
 		last := p.startup == nil && p.receiver == nil && len(p.senders)+len(p.sessions) == 0 && !p.checkpointer.alive
-		a.may(last, processPostmaster, "gone", func() { p.end(pg.ProcessCrashed) })
+		a.may(last, processPostmaster, "gone", func() { p.end(m.outcome()) })
 		return
 	}
 	if m.frozen {
