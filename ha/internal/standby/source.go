@@ -21,23 +21,20 @@ func Choose(servers []Server, now pg.Upstream) (Server, bool) {
 	if len(servers) == 0 {
 		return Server{}, false
 	}
-	return slices.MaxFunc(servers, func(a, b Server) int {
+	if primaries := slices.DeleteFunc(slices.Clone(servers), func(s Server) bool { return s.Remote.Standby }); len(primaries) > 0 {
+		servers = primaries
+	}
+	best := slices.MaxFunc(servers, func(a, b Server) int {
 		return cmp.Or(
-			compareBool(!a.Remote.Standby, !b.Remote.Standby),
 			cmp.Compare(a.Remote.Lineage.Timeline, b.Remote.Lineage.Timeline),
-			compareBool(a.Upstream == now, b.Upstream == now),
 			cmp.Compare(a.Remote.Flushed, b.Remote.Flushed),
 			cmp.Compare(b.Upstream.Address(), a.Upstream.Address()),
 		)
-	}), true
-}
-
-func compareBool(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case a:
-		return 1
+	})
+	for _, s := range servers {
+		if s.Upstream == now && s.Remote.Lineage.Timeline == best.Remote.Lineage.Timeline {
+			return s, true
+		}
 	}
-	return -1
+	return best, true
 }
