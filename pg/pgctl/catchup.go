@@ -60,7 +60,7 @@ func (f *walFetcher) catchUp(ctx context.Context, up pg.Upstream) error {
 // the WAL that the source has removed. It runs while the clone can still be rolled back, but after
 // the backup has been moved into place, because restore commands read the configured data directory.
 func (f *walFetcher) completeBackup(ctx context.Context, source pg.Upstream) error {
-	backup, err := wal.ReadBackup(f.cfg.DataDir)
+	backup, err := datadir.ReadBackup(f.cfg.DataDir)
 	if err != nil {
 		return err
 	}
@@ -202,7 +202,7 @@ func (g *walGap) fetch(ctx context.Context, start pg.LSN, required func(wal.Reco
 	defer g.copies.begin(pg.Copying{How: copyArchive, From: g.up.Address(), Since: g.clock.Now()})()
 	reader := &wal.Reader{Geometry: g.upstream.geometry, Load: func(segment pg.LSN) ([]byte, error) { return g.load(ctx, segment) }}
 	var passed, joined bool
-	end, err := reader.ScanChain(start, func(r wal.Record) bool {
+	end, err := reader.ScanSegment(start, func(r wal.Record) bool {
 		passed = passed || required(r)
 		joined = r.Start >= g.archivedEnd && len(g.missing) == 0
 		return !passed || !joined

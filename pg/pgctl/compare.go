@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // remoteWAL reads the WAL of another server over a replication connection.
@@ -18,7 +19,7 @@ type remoteWAL struct {
 	session  *client.Session
 	address  string
 	remote   pg.Remote
-	geometry datadir.Geometry
+	geometry wal.Geometry
 }
 
 // openWAL connects to another server to inspect its WAL. The caller must close the session.
@@ -112,10 +113,10 @@ func (w *remoteWAL) sumFiles(ctx context.Context, span datadir.Span) (map[string
 	}
 	rows, err := w.session.Rows(ctx, fmt.Sprintf(`SELECT encode(pg_read_binary_file(path, 0, %d, true), 'hex'),
  encode(sha256(pg_read_binary_file(path, %d, %d, true)), 'hex') FROM unnest('{%s}'::text[]) path`,
-		datadir.PageHeaderSize, offset, uint64(span.End-span.Start), strings.Join(paths, ",")))
+		wal.PageHeaderSize, offset, uint64(span.End-span.Start), strings.Join(paths, ",")))
 	sums := map[string]bool{}
 	for _, row := range rows {
-		if header, err := hex.DecodeString(row[0]); err == nil && datadir.IsPage(header, segment) && row[1] != "" {
+		if header, err := hex.DecodeString(row[0]); err == nil && wal.IsPage(header, segment) && row[1] != "" {
 			sums[row[1]] = true
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 const (
@@ -141,7 +142,7 @@ func (w *walSaver) fill(ctx context.Context, dir string, source pg.Upstream, tai
 		}
 	}
 	for _, timeline := range slices.Compact(timelines) {
-		if err := copyFile(datadir.HistoryName(timeline), -1); err != nil && !errors.Is(err, fs.ErrNotExist) { // timeline 1 has none
+		if err := copyFile(wal.HistoryName(timeline), -1); err != nil && !errors.Is(err, fs.ErrNotExist) { // timeline 1 has none
 			return err
 		}
 	}

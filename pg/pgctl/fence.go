@@ -17,6 +17,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/conf"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // fencer stops a standby from receiving WAL and determines its final position.
@@ -175,7 +176,7 @@ type fenceSample struct {
 	counted         uint64 // its sleep count after the query, including the current sleep; see wake
 	received        pg.LSN
 	replayed        pg.LSN
-	geometry        datadir.Geometry
+	geometry        wal.Geometry
 }
 
 // fenced reports whether the fence is complete, based on this sample and the previous one, which

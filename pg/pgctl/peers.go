@@ -17,6 +17,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // peers connects to the other servers in the cluster.
@@ -154,7 +155,7 @@ func fetchHistory(ctx context.Context, s *client.Session, address string, timeli
 	}
 	text, err := historyText(ctx, s, timeline)
 	if client.SQLState(err) == client.UndefinedFile {
-		err = &pg.FaultError{Kind: pg.ErrNoHistory, Path: datadir.HistoryName(timeline), Address: address, Err: err, Remedy: diagnose.HistoryRemedy}
+		err = &pg.FaultError{Kind: pg.ErrNoHistory, Path: wal.HistoryName(timeline), Address: address, Err: err, Remedy: diagnose.HistoryRemedy}
 	}
 	if err != nil {
 		return nil, err
@@ -199,7 +200,7 @@ func historyText(ctx context.Context, s *client.Session, timeline pg.Timeline) (
 // copyHistories copies the history files up to the newest timeline that walDir lacks.
 func (p *peers) copyHistories(ctx context.Context, s *client.Session, newest pg.Timeline, walDir string) error {
 	for timeline := pg.Timeline(2); timeline <= newest; timeline++ {
-		path := filepath.Join(walDir, datadir.HistoryName(timeline))
+		path := filepath.Join(walDir, wal.HistoryName(timeline))
 		if there, err := host.Exists(path); err != nil || there {
 			if err != nil {
 				return err
@@ -328,7 +329,7 @@ func (p *peers) checkStream(ctx context.Context, up pg.Upstream, own pg.Position
 // before it streams. A standby requests all the history files that it does not have locally.
 func (p *peers) checkHistories(ctx context.Context, s *client.Session, up pg.Upstream, from, to pg.Timeline) error {
 	for timeline := from; timeline <= to; timeline++ {
-		there, err := host.Exists(p.dataPath("pg_wal", datadir.HistoryName(timeline)))
+		there, err := host.Exists(p.dataPath("pg_wal", wal.HistoryName(timeline)))
 		if err != nil {
 			return err
 		}
@@ -337,7 +338,7 @@ func (p *peers) checkHistories(ctx context.Context, s *client.Session, up pg.Ups
 		}
 		_, err = historyText(ctx, s, timeline)
 		if client.SQLState(err) == client.UndefinedFile {
-			return &pg.FaultError{Kind: pg.ErrNoHistory, Path: datadir.HistoryName(timeline), Address: up.Address(), Err: err, Remedy: diagnose.HistoryRemedy}
+			return &pg.FaultError{Kind: pg.ErrNoHistory, Path: wal.HistoryName(timeline), Address: up.Address(), Err: err, Remedy: diagnose.HistoryRemedy}
 		}
 		if err != nil {
 			return err

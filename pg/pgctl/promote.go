@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // promoter promotes a fenced standby to primary on a given timeline.
@@ -117,12 +118,12 @@ func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Time
 func (p *promoter) removeUnreachedHistories(ctx context.Context, held pg.Position, next pg.Timeline) error {
 	var future []string
 	for timeline := held.Timeline + 1; timeline < next; timeline++ {
-		path := p.dataPath("pg_wal", datadir.HistoryName(timeline))
+		path := p.dataPath("pg_wal", wal.HistoryName(timeline))
 		text, err := host.ReadIfExists(path)
 		if err != nil {
 			return err
 		}
-		if text != "" && !datadir.IsPlaceholder(text) {
+		if text != "" && !wal.IsPlaceholder(text) {
 			future = append(future, path)
 		}
 	}
@@ -163,15 +164,15 @@ func (p *promoter) reserve(held pg.Position, next pg.Timeline) (bool, error) {
 	directory := p.dataPath("pg_wal")
 	var missing []string
 	for timeline := held.Timeline + 1; timeline < next; timeline++ {
-		exists, err := host.Exists(filepath.Join(directory, datadir.HistoryName(timeline)))
+		exists, err := host.Exists(filepath.Join(directory, wal.HistoryName(timeline)))
 		if err != nil {
 			return false, err
 		}
 		if !exists {
-			missing = append(missing, datadir.HistoryName(timeline))
+			missing = append(missing, wal.HistoryName(timeline))
 		}
 	}
-	if exists, err := host.Exists(filepath.Join(directory, datadir.HistoryName(next))); err != nil {
+	if exists, err := host.Exists(filepath.Join(directory, wal.HistoryName(next))); err != nil {
 		return false, err
 	} else if exists {
 		return false, fmt.Errorf("timeline %d has already been used: its history file exists: %w", next, pg.ErrWrongTimeline)
@@ -182,7 +183,7 @@ func (p *promoter) reserve(held pg.Position, next pg.Timeline) (bool, error) {
 	if err := p.data.placeholderFile().Write(placeholders{Next: next, Files: missing}); err != nil {
 		return false, err
 	}
-	content := pg.History{{Timeline: held.Timeline, At: placeholderLSN, Reason: datadir.PlaceholderReason}}.String()
+	content := pg.History{{Timeline: held.Timeline, At: placeholderLSN, Reason: wal.PlaceholderReason}}.String()
 	for _, name := range missing {
 		if err := p.cfg.account.WriteFile(filepath.Join(directory, name), []byte(content)); err != nil {
 			return true, err

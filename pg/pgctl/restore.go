@@ -118,7 +118,7 @@ func (f *bootstrapper) copyBackup(ctx context.Context, backup Backup) error {
 // checkTargetAfterBackup rejects a target that precedes the backup. PostgreSQL notices this only if
 // a transaction committed while the backup ran; otherwise it returns data from after the target.
 func (f *bootstrapper) checkTargetAfterBackup(backup Backup) error {
-	base, err := wal.ReadBackup(f.cfg.DataDir)
+	base, err := datadir.ReadBackup(f.cfg.DataDir)
 	if err != nil {
 		return err
 	}
@@ -132,7 +132,7 @@ func (f *bootstrapper) checkTargetAfterBackup(backup Backup) error {
 
 // recover recovers the restored backup to its target and leaves the server shut down.
 func (f *bootstrapper) recover(ctx context.Context, backup Backup) error {
-	base, err := wal.ReadBackup(f.cfg.DataDir)
+	base, err := datadir.ReadBackup(f.cfg.DataDir)
 	if err != nil {
 		return err
 	}
@@ -152,9 +152,9 @@ func (f *bootstrapper) recover(ctx context.Context, backup Backup) error {
 	// PostgreSQL gives the new timeline the first ID above the target timeline that has no history
 	// file. Write placeholder history files for the skipped IDs, so that the new ID is higher than
 	// every ID already in use.
-	placeholder := pg.History{{Timeline: timeline, At: placeholderLSN, Reason: datadir.PlaceholderReason}}.String()
+	placeholder := pg.History{{Timeline: timeline, At: placeholderLSN, Reason: wal.PlaceholderReason}}.String()
 	for _, skipped := range archive.Skipped(timeline) {
-		if err := f.cfg.account.WriteFile(f.dataPath("pg_wal", datadir.HistoryName(skipped)), []byte(placeholder)); err != nil {
+		if err := f.cfg.account.WriteFile(f.dataPath("pg_wal", wal.HistoryName(skipped)), []byte(placeholder)); err != nil {
 			return err
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 	"github.com/pghad/pghad/pg/pgctl/internal/swap"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // rewinder rewinds the data to another server's timeline history.
@@ -255,7 +256,7 @@ func (r *rewinder) notRewindable(source pg.Upstream, seen error) error {
 // survivingWAL returns the local WAL segments from before the divergence point that the rewind will
 // keep, identified by file name without the timeline. Newer versions of pg_rewind keep the segments
 // that they have read.
-func (r *rewinder) survivingWAL(geometry datadir.Geometry, fork pg.LSN, seen diagnose.DryRun) (map[string]bool, error) {
+func (r *rewinder) survivingWAL(geometry wal.Geometry, fork pg.LSN, seen diagnose.DryRun) (map[string]bool, error) {
 	entries, err := os.ReadDir(r.dataPath("pg_wal"))
 	if err != nil {
 		return nil, err

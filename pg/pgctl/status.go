@@ -19,6 +19,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // observer reports the status of the server.
@@ -224,7 +225,7 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 	if row.Received != nil {
 		status.Received, status.ReceivedValid = *row.Received, true
 	}
-	status.Timeline, err = datadir.TimelineOf(o.dataPath("pg_wal"), datadir.Geometry{Segment: row.Segment, Page: row.Page}, status.Held().LSN)
+	status.Timeline, err = datadir.TimelineOf(o.dataPath("pg_wal"), wal.Geometry{Segment: row.Segment, Page: row.Page}, status.Held().LSN)
 	status.Lineage = datadir.LineageOf(o.dataPath("pg_wal"), status.Timeline)
 	return err
 }

@@ -19,7 +19,6 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
-	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // CopyLabel is the label of the base backups with which nodes clone each other.
@@ -96,7 +95,7 @@ func Grow(ctx context.Context, conninfo, oldDir, dir string, link bool) error {
 // requireWAL returns an error if the primary has removed the WAL at which the copy in dir starts.
 // The controller may reject such a copy, and every further attempt would build the same one.
 func requireWAL(ctx context.Context, session *client.Session, dir string) error {
-	copied, err := wal.ReadBackup(dir)
+	copied, err := datadir.ReadBackup(dir)
 	if err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -148,11 +149,13 @@ func (u *Upgrade) unreadNow(ctx context.Context, s *client.Session, slots []slot
 // unread returns the logical slots that have unconfirmed changes before the given position. It
 // ignores invalidated slots, which have already lost their changes regardless of the upgrade.
 func (u *Upgrade) unread(slots []slot, end pg.Position) (names []string, err error) {
+	directory := filepath.Join(u.cfg.DataDir, "pg_wal")
+	files := wal.Files{Directory: directory, Geometry: u.geometry, Lineage: datadir.LineageOf(directory, end.Timeline), Limit: end.LSN}
 	for _, slot := range slots {
 		if !slot.logical() || slot.invalid || slot.Confirmed >= end.LSN {
 			continue
 		}
-		unread, err := wal.HasUnread(u.cfg.DataDir, u.geometry, slot.Slot, end)
+		unread, err := wal.HasUnread(files, slot.Slot)
 		if err != nil {
 			return nil, fmt.Errorf("could not check slot %s for unread changes: %w", slot.name, err)
 		}

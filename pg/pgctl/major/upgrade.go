@@ -18,6 +18,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // Config configures an upgrade. Fields that pgctl.Config also has mean the same here.
@@ -47,7 +48,7 @@ type Upgrade struct {
 	// The following fields describe the old server.
 	of       Server
 	version  int
-	geometry datadir.Geometry
+	geometry wal.Geometry
 	limits   []conf.Setting // settings that the new server needs during pg_upgrade
 	slots    []slot         // as of StopWrites
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // Values of DBState in catalog/pg_control.h.
@@ -110,6 +111,8 @@ func CheckpointGrowth(content []byte) int {
 	return 0
 }
 
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
 // hasValidChecksum reports whether a control file is intact. The checksum follows the data that it
 // covers, whose length depends on the PostgreSQL version, so every plausible length is tried.
 func hasValidChecksum(content []byte) bool {
@@ -140,146 +143,48 @@ func ShutdownEnd(dataDir string) (pg.Position, error) {
 	return pg.Position{Timeline: control.Timeline, LSN: end}, nil
 }
 
-// These constants are from access/xlogrecord.h and access/xlog_internal.h.
-const (
-	recordHeaderSize    = 24
-	recordInfoAt        = 16 // xl_info, then xl_rmid
-	recordCRCAt         = 20
-	recordAlignment     = 8
-	shortPageHeaderSize = 24
-	longPageHeaderSize  = 40 // first page of a segment; includes the segment and page sizes
-	segmentSizeAt       = 32
-	pageSizeAt          = 36
-	blockDataShort      = 255 // XLR_BLOCK_ID_DATA_SHORT: a length byte followed by the data
-	infoMask            = 0xF0
-)
-
 // shutdownRecordEnd returns the end of the record at the control file's checkpoint location. It
 // fails unless the record is a valid shutdown checkpoint on the control file's timeline.
 func shutdownRecordEnd(directory string, control Control) (pg.LSN, error) {
-	geometry, err := geometryOf(directory, control)
+	_, record, err := readCheckpoint(directory, control.Timeline, control.checkpoint)
 	if err != nil {
 		return 0, err
 	}
-	r := &recordReader{directory: directory, geometry: geometry, timeline: control.Timeline, at: uint64(control.checkpoint)}
-	record, err := r.checkpoint()
-	if err != nil {
-		return 0, err
-	}
-	const checkpointShutdown = 0x00
-	if record.info != checkpointShutdown || record.redo != control.checkpoint || record.timeline != control.Timeline {
+	if !record.Shutdown || record.Redo != (pg.Position{Timeline: control.Timeline, LSN: control.checkpoint}) {
 		return 0, errors.New("record is not a shutdown checkpoint")
 	}
-	return pg.LSN(r.aligned()), nil
+	return record.End, nil
 }
 
-// checkpointRecord holds the relevant fields of a checkpoint record in the WAL.
-type checkpointRecord struct {
-	info     byte   // the kind of checkpoint
-	redo     pg.LSN // where recovery from this checkpoint starts
-	timeline pg.Timeline
-}
-
-// checkpoint reads a checkpoint record and validates it.
-func (r *recordReader) checkpoint() (found checkpointRecord, err error) {
-	header, err := r.read(recordHeaderSize)
+// readCheckpoint reads a checkpoint record from the files of one timeline.
+func readCheckpoint(directory string, timeline pg.Timeline, at pg.LSN) (wal.Geometry, wal.Checkpoint, error) {
+	geometry, err := geometryOf(directory, timeline, at)
 	if err != nil {
-		return found, err
+		return geometry, wal.Checkpoint{}, err
 	}
-	length := binary.NativeEndian.Uint32(header)
-	const maxSize = 1 << 10 // a checkpoint record is about 100 bytes
-	if length < recordHeaderSize+2+12 || length > maxSize {
-		return found, fmt.Errorf("invalid record length %d", length)
-	}
-	data, err := r.read(int(length - recordHeaderSize))
-	if err != nil {
-		return found, err
-	}
-	sum := crc32.Update(crc32.Checksum(data, castagnoli), castagnoli, header[:recordCRCAt])
-	if sum != binary.NativeEndian.Uint32(header[recordCRCAt:]) {
-		return found, errors.New("record checksum mismatch")
-	}
-	const resourceManagerXLOG = 0
-	if header[recordInfoAt+1] != resourceManagerXLOG || data[0] != blockDataShort {
-		return found, errors.New("record is not a checkpoint")
-	}
-	return checkpointRecord{
-		info: header[recordInfoAt] & infoMask, redo: pg.LSN(binary.NativeEndian.Uint64(data[2:])),
-		timeline: pg.Timeline(binary.NativeEndian.Uint32(data[10:])),
-	}, nil
+	reader := &wal.Reader{Geometry: geometry, LoadPage: func(address uint64) ([]byte, error) {
+		return readPages(directory, geometry, timeline, address, geometry.Page)
+	}}
+	record, err := reader.Checkpoint(at)
+	return geometry, record, err
 }
 
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
-// The WAL segment size is a power of two in this range.
-const (
-	smallestSegment = 1 << 20
-	largestSegment  = 1 << 30
-)
-
-// geometryOf reads the segment and page sizes from the header of the segment that contains the
-// checkpoint. The name of that file depends on the segment size, so every possible size is tried.
-func geometryOf(directory string, control Control) (Geometry, error) {
-	for size := uint64(smallestSegment); size <= largestSegment; size *= 2 {
-		name := Geometry{Segment: size}.FileName(control.Timeline, control.checkpoint)
-		header := make([]byte, longPageHeaderSize)
-		if err := ReadAt(filepath.Join(directory, name), header, 0); errors.Is(err, os.ErrNotExist) {
+// geometryOf reads the segment and page sizes from the header of the segment that contains a
+// position. The name of that file depends on the segment size, so every possible size is tried.
+func geometryOf(directory string, timeline pg.Timeline, at pg.LSN) (wal.Geometry, error) {
+	for size := uint64(wal.SmallestSegment); size <= wal.LargestSegment; size *= 2 {
+		name := wal.Geometry{Segment: size}.FileName(timeline, at)
+		header := make([]byte, wal.SegmentHeaderSize)
+		if err := wal.ReadAt(filepath.Join(directory, name), header, 0); errors.Is(err, os.ErrNotExist) {
 			continue
 		} else if err != nil {
-			return Geometry{}, err
+			return wal.Geometry{}, err
 		}
-		start := uint64(control.checkpoint) / size * size
-		page := pageHeader{magic: binary.NativeEndian.Uint16(header), address: binary.NativeEndian.Uint64(header[8:])}
-		segment, pages := binary.NativeEndian.Uint32(header[segmentSizeAt:]), binary.NativeEndian.Uint32(header[pageSizeAt:])
-		if page.is(start) && uint64(segment) == size && pages >= longPageHeaderSize {
-			return Geometry{Segment: size, Page: uint64(pages)}, nil
+		if geometry := wal.ParseGeometry(header); geometry.Segment == size && wal.IsPage(header, at-at%pg.LSN(size)) {
+			return geometry, nil
 		}
 	}
-	return Geometry{}, errors.New("no WAL file contains the record")
-}
-
-// recordReader reads the bytes of one WAL record, skipping any page headers.
-type recordReader struct {
-	directory string
-	geometry  Geometry
-	timeline  pg.Timeline
-	at        uint64 // position of the next byte
-}
-
-func (r *recordReader) read(n int) ([]byte, error) {
-	data := make([]byte, 0, n)
-	for len(data) < n {
-		if r.at%r.geometry.Page == 0 {
-			if r.at += shortPageHeaderSize; (r.at-shortPageHeaderSize)%r.geometry.Segment == 0 {
-				r.at += longPageHeaderSize - shortPageHeaderSize
-			}
-		}
-		part := make([]byte, min(uint64(n-len(data)), r.geometry.Page-r.at%r.geometry.Page)) //nolint:gosec // the remaining length is positive
-		path := filepath.Join(r.directory, r.geometry.FileName(r.timeline, pg.LSN(r.at)))
-		if err := ReadAt(path, part, int64(r.at%r.geometry.Segment)); err != nil { //nolint:gosec // less than the segment size
-			return nil, err
-		}
-		data = append(data, part...)
-		r.at += uint64(len(part))
-	}
-	return data, nil
-}
-
-// aligned returns the aligned end of the record that was read. The next record starts there, or
-// after the page header if that is a page boundary.
-func (r *recordReader) aligned() uint64 { return aligned(r.at) }
-
-// ReadAt fills data from the given offset of a WAL file.
-func ReadAt(path string, data []byte, offset int64) error {
-	f, err := os.Open(path) //nolint:gosec // the path is in a configured directory
-	if err != nil {
-		return fmt.Errorf("read WAL: %w", err)
-	}
-	defer f.Close() //nolint:errcheck // opened read-only
-	if _, err := f.ReadAt(data, offset); err != nil {
-		return fmt.Errorf("read WAL: %w", err)
-	}
-	return nil
+	return wal.Geometry{}, errors.New("no WAL file contains the record")
 }
 
 // SignalFile is the file that makes a server start as a standby.

@@ -10,17 +10,31 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // logSegment is the WAL segment size used in these tests.
 const logSegment = 1 << 20
+
+// The tests build WAL with this layout.
+const (
+	recordHeaderSize    = 24
+	recordInfoAt        = 16
+	recordCRCAt         = 20
+	shortPageHeaderSize = 24
+	longPageHeaderSize  = 40
+	longHeaderFlag      = 0x02
+	segmentSizeAt       = 32
+	pageSizeAt          = 36
+	blockDataShort      = 255
+)
 
 // writeShutdown writes WAL files that contain only a shutdown checkpoint record with a body of the
 // given length, and returns a control file that points to the record.
 func writeShutdown(t *testing.T, directory string, at pg.LSN, body int, damage func(record []byte)) Control {
 	t.Helper()
 	const timeline, pageSize = 3, 8 << 10
-	geometry := Geometry{Segment: logSegment, Page: pageSize}
+	geometry := wal.Geometry{Segment: logSegment, Page: pageSize}
 	data := []byte{blockDataShort, byte(body)}
 	data = binary.NativeEndian.AppendUint64(data, uint64(at))
 	data = binary.NativeEndian.AppendUint32(data, timeline)
@@ -35,28 +49,31 @@ func writeShutdown(t *testing.T, directory string, at pg.LSN, body int, damage f
 	}
 
 	start := uint64(at) / logSegment * logSegment
-	wal := make([]byte, 2*logSegment) // this segment and the next one
-	for page := uint64(0); page < uint64(len(wal)); page += pageSize {
-		binary.NativeEndian.PutUint16(wal[page:], 0xD110)
-		binary.NativeEndian.PutUint64(wal[page+8:], start+page)
+	pages := make([]byte, 2*logSegment) // this segment and the next one
+	for page := uint64(0); page < uint64(len(pages)); page += pageSize {
+		binary.NativeEndian.PutUint16(pages[page:], 0xD110)
+		binary.NativeEndian.PutUint64(pages[page+8:], start+page)
 		if page%logSegment == 0 {
-			binary.NativeEndian.PutUint32(wal[page+segmentSizeAt:], logSegment)
-			binary.NativeEndian.PutUint32(wal[page+pageSizeAt:], pageSize)
+			binary.NativeEndian.PutUint16(pages[page+2:], longHeaderFlag)
+			binary.NativeEndian.PutUint32(pages[page+segmentSizeAt:], logSegment)
+			binary.NativeEndian.PutUint32(pages[page+pageSizeAt:], pageSize)
 		}
 	}
 	for i, to := 0, uint64(at)-start; i < len(record); to++ {
-		if to%pageSize == 0 {
+		if to%pageSize == 0 { // the record continues on this page
+			binary.NativeEndian.PutUint16(pages[to+2:], binary.NativeEndian.Uint16(pages[to+2:])|1)
+			binary.NativeEndian.PutUint32(pages[to+16:], uint32(len(record)-i))
 			to += shortPageHeaderSize
 			if (to-shortPageHeaderSize)%logSegment == 0 {
 				to += longPageHeaderSize - shortPageHeaderSize
 			}
 		}
-		wal[to] = record[i]
+		pages[to] = record[i]
 		i++
 	}
 	for segment := range uint64(2) {
 		name := geometry.FileName(timeline, pg.LSN(start+segment*logSegment))
-		content := wal[segment*logSegment:][:logSegment]
+		content := pages[segment*logSegment:][:logSegment]
 		require.NoError(t, os.WriteFile(filepath.Join(directory, name), content, 0o600))
 	}
 	return Control{State: StateShutDown, checkpoint: at, Timeline: timeline}
@@ -95,7 +112,7 @@ func TestInvalidShutdownRecord(t *testing.T) {
 		damage func(record []byte)
 		want   string
 	}{
-		"zeros":                {func(r []byte) { clear(r) }, "invalid record length 0"},
+		"zeros":                {func(r []byte) { clear(r) }, "invalid record length"},
 		"damaged":              {func(r []byte) { r[60]++ }, "checksum"},
 		"online checkpoint":    {func(r []byte) { r[recordInfoAt] = 0x10; resum(r) }, "not a shutdown checkpoint"},
 		"other record type":    {func(r []byte) { r[recordInfoAt+1] = 1; resum(r) }, "not a checkpoint"},

@@ -10,6 +10,7 @@ import (
 
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // FindDamage checks for corruption that would prevent any server from starting: a missing or
@@ -41,8 +42,8 @@ func FindDamage(dataDir string) error {
 	}
 	// The segment size is unknown, so accept the file name for any possible size.
 	wanted := make(map[string]bool)
-	for size := uint64(smallestSegment); size <= largestSegment; size *= 2 {
-		wanted[Geometry{Segment: size}.FileName(0, control.checkpoint)[8:]] = true
+	for size := uint64(wal.SmallestSegment); size <= wal.LargestSegment; size *= 2 {
+		wanted[wal.Geometry{Segment: size}.FileName(0, control.checkpoint)[8:]] = true
 	}
 	for _, entry := range entries {
 		if name := entry.Name(); len(name) >= 24 && wanted[name[8:24]] {
@@ -89,17 +90,12 @@ func FindMissingWAL(ctx context.Context, dataDir string, isolated bool) error {
 func hasCheckpoint(directory string, entries []os.DirEntry, control Control) bool {
 	tried := map[pg.Timeline]bool{}
 	for _, entry := range entries {
-		timeline, _, ok := SegmentEnd(entry.Name(), smallestSegment)
+		timeline, _, ok := SegmentEnd(entry.Name(), wal.SmallestSegment)
 		if !ok || tried[timeline] {
 			continue
 		}
-		tried[timeline], control.Timeline = true, timeline
-		geometry, err := geometryOf(directory, control)
-		if err == nil {
-			r := &recordReader{directory: directory, geometry: geometry, timeline: timeline, at: uint64(control.checkpoint)}
-			_, err = r.checkpoint()
-		}
-		if _, unreadable := errors.AsType[*fs.PathError](err); err == nil || unreadable && !errors.Is(err, fs.ErrNotExist) {
+		tried[timeline] = true
+		if _, _, err := readCheckpoint(directory, timeline, control.checkpoint); err == nil || isIOError(err) {
 			return true
 		}
 	}

@@ -51,7 +51,9 @@ func ReadTail(directory string, fork func(pg.Lineage) pg.LSN) (tail Tail, _ erro
 			continue // the file is preallocated or recycled
 		}
 		if lineage.Timeline == 0 {
-			lineage = LineageOf(directory, file.timeline)
+			if lineage, err = readLineage(directory, file.timeline); err != nil {
+				return Tail{}, err
+			}
 			from = fork(lineage)
 			if tail.End, err = newLineageReader(directory, geometry, lineage, end).fingerprint(); err != nil {
 				return Tail{}, err

@@ -2,7 +2,6 @@ package datadir
 
 import (
 	"crypto/sha256"
-	"encoding/binary"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -14,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 const (
@@ -77,7 +77,11 @@ func Fingerprint(directory string, at pg.Position) (pg.Fingerprint, error) {
 	if err != nil {
 		return pg.Fingerprint{}, err
 	}
-	at.Timeline = LineageOf(directory, at.Timeline).Owner(at.LSN)
+	own, err := readLineage(directory, at.Timeline)
+	if err != nil {
+		return pg.Fingerprint{}, err
+	}
+	at.Timeline = own.Owner(at.LSN)
 	// The segment that contains a switch point exists on several timelines, and any of these files
 	// may be missing or incomplete.
 	var best pg.Fingerprint
@@ -85,7 +89,10 @@ func Fingerprint(directory string, at pg.Position) (pg.Fingerprint, error) {
 		if at.LSN <= file.start || at.LSN > file.start+pg.LSN(geometry.Segment) {
 			continue
 		}
-		lineage := LineageOf(directory, file.timeline)
+		lineage, err := readLineage(directory, file.timeline)
+		if err != nil {
+			return pg.Fingerprint{}, err
+		}
 		if !lineage.Contains(at) {
 			continue
 		}
@@ -112,13 +119,13 @@ type segmentFile struct {
 
 // listSegments returns the WAL files in directory, sorted by name, and their geometry. It returns
 // no files if none has a valid header.
-func listSegments(directory string) (files []segmentFile, geometry Geometry, err error) {
+func listSegments(directory string) (files []segmentFile, geometry wal.Geometry, err error) {
 	entries, err := os.ReadDir(directory)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, geometry, fmt.Errorf("could not list WAL files: %w", err)
 	}
 	for _, entry := range entries {
-		if _, _, ok := SegmentEnd(strings.TrimSuffix(entry.Name(), PartialSuffix), smallestSegment); ok && geometry.Segment == 0 {
+		if _, _, ok := SegmentEnd(strings.TrimSuffix(entry.Name(), PartialSuffix), wal.SmallestSegment); ok && geometry.Segment == 0 {
 			if geometry, err = geometryInHeader(filepath.Join(directory, entry.Name())); err != nil {
 				return nil, geometry, err
 			}
@@ -132,26 +139,16 @@ func listSegments(directory string) (files []segmentFile, geometry Geometry, err
 	return files, geometry, nil
 }
 
-// PageHeaderSize is the number of bytes that IsPage needs.
-const PageHeaderSize = 16
-
-// IsPage reports whether data starts with the header of the WAL page at the given address. A
-// preallocated or recycled file has zeros or an older address there.
-func IsPage(data []byte, address pg.LSN) bool {
-	return len(data) >= PageHeaderSize &&
-		pageHeader{magic: binary.NativeEndian.Uint16(data), address: binary.NativeEndian.Uint64(data[8:])}.is(uint64(address))
-}
-
 // lineageReader reads the WAL of one lineage backward from a position.
 type lineageReader struct {
 	directory string
-	geometry  Geometry
+	geometry  wal.Geometry
 	lineage   pg.Lineage
 	limit     uint64            // pages from this position onward count as unwritten
 	pages     map[uint64][]byte // by address; nil for an unwritten page
 }
 
-func newLineageReader(directory string, geometry Geometry, lineage pg.Lineage, limit pg.LSN) *lineageReader {
+func newLineageReader(directory string, geometry wal.Geometry, lineage pg.Lineage, limit pg.LSN) *lineageReader {
 	return &lineageReader{directory: directory, geometry: geometry, lineage: lineage, limit: uint64(limit), pages: map[uint64][]byte{}}
 }
 
@@ -164,14 +161,14 @@ func (r *lineageReader) page(address uint64) ([]byte, error) {
 	timeline := r.lineage.Owner(pg.LSN(address - offset + r.geometry.Segment))
 	path := filepath.Join(r.directory, r.geometry.FileName(timeline, pg.LSN(address)))
 	page := make([]byte, r.geometry.Page)
-	err := ReadAt(path, page, int64(offset)) //nolint:gosec // less than the segment size
+	err := wal.ReadAt(path, page, int64(offset)) //nolint:gosec // less than the segment size
 	if errors.Is(err, fs.ErrNotExist) {
-		err = ReadAt(path+PartialSuffix, page, int64(offset)) //nolint:gosec // less than the segment size
+		err = wal.ReadAt(path+PartialSuffix, page, int64(offset)) //nolint:gosec // less than the segment size
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
-	if err != nil || !IsPage(page, pg.LSN(address)) {
+	if err != nil || !wal.IsPage(page, pg.LSN(address)) {
 		page = nil
 	}
 	r.pages[address] = page
@@ -199,39 +196,26 @@ func (r *lineageReader) lastPage(end uint64) (uint64, error) {
 	return found, nil
 }
 
-// recordBounds locates a WAL record. It is zero if there is no record.
-type recordBounds struct {
-	start, end uint64
-	next       uint64 // end plus any padding, which is the position that PostgreSQL reports
-}
-
-// lastRecord returns the last complete record that ends at or before a position.
-func (r *lineageReader) lastRecord(at uint64) (last recordBounds, err error) {
-	s := &walScan{geometry: r.geometry, readPage: r.page}
+// lastRecord returns the last complete record that ends at or before a position, or zero.
+func (r *lineageReader) lastRecord(at uint64) (last wal.Record, err error) {
+	reader := &wal.Reader{Geometry: r.geometry, LoadPage: r.page}
 	page := at
 	for range searchLimit / r.geometry.Page {
 		if page, err = r.lastPage(page); err != nil || page == 0 {
 			return last, err
 		}
-		if _, err := s.load(page); err != nil {
+		start, _, err := reader.StartOnPage(page)
+		if start != 0 {
+			_, err = reader.Scan(start, func(record wal.Record) bool {
+				if uint64(record.End) > at {
+					return false
+				}
+				last = record
+				return true
+			})
+		}
+		if err != nil || last.End != 0 {
 			return last, err
-		}
-		next := page + s.headerSize(page) + aligned(s.remainder())
-		if next >= page+r.geometry.Page {
-			continue // no record starts on this page
-		}
-		for {
-			var start uint64
-			if start, next, err = s.record(next, last.start); err != nil {
-				return last, err
-			}
-			if next == 0 || next > at {
-				break
-			}
-			last = recordBounds{start: start, end: s.recordEnd, next: next}
-		}
-		if last.next != 0 {
-			break
 		}
 	}
 	return last, nil
@@ -241,21 +225,21 @@ func (r *lineageReader) lastRecord(at uint64) (last recordBounds, err error) {
 // there is no such record.
 func (r *lineageReader) fingerprint() (pg.Fingerprint, error) {
 	record, err := r.lastRecord(r.limit)
-	if err != nil || record.next == 0 {
+	if err != nil || record.End == 0 {
 		return pg.Fingerprint{}, err
 	}
-	size := r.geometry.Segment
-	segment := record.start / size * size
+	size, first, last := r.geometry.Segment, uint64(record.Start), uint64(record.DataEnd)
+	segment := first / size * size
 	var spans []Span
-	for start := record.start - min(contextSize, record.start-segment); start < record.end; start = (start/size + 1) * size {
-		span, err := r.span(start, min(record.end, (start/size+1)*size))
+	for start := first - min(contextSize, first-segment); start < last; start = (start/size + 1) * size {
+		span, err := r.span(start, min(last, (start/size+1)*size))
 		if err != nil || span.Sum == "" {
 			return pg.Fingerprint{}, err
 		}
 		spans = append(spans, span)
 	}
 	slices.Reverse(spans)
-	if record.start-segment < contextSize {
+	if first-segment < contextSize {
 		span, err := r.spanBefore(segment)
 		if err != nil {
 			return pg.Fingerprint{}, err
@@ -264,8 +248,7 @@ func (r *lineageReader) fingerprint() (pg.Fingerprint, error) {
 			spans = append(spans, span)
 		}
 	}
-	end := pg.LSN(record.next)
-	return pg.Fingerprint{Position: pg.Position{Timeline: r.lineage.Owner(end), LSN: end}, Digest: formatDigest(spans)}, nil
+	return pg.Fingerprint{Position: pg.Position{Timeline: r.lineage.Owner(record.End), LSN: record.End}, Digest: formatDigest(spans)}, nil
 }
 
 // spanBefore returns the span that ends with the last record before a segment, or zero if the
@@ -273,10 +256,11 @@ func (r *lineageReader) fingerprint() (pg.Fingerprint, error) {
 func (r *lineageReader) spanBefore(segment uint64) (Span, error) {
 	previous := segment - r.geometry.Segment
 	record, err := r.lastRecord(segment)
-	if err != nil || record.end <= previous {
+	end := uint64(record.DataEnd)
+	if err != nil || end <= previous {
 		return Span{}, err
 	}
-	return r.span(record.end-min(contextSize, record.end-previous), record.end)
+	return r.span(end-min(contextSize, end-previous), end)
 }
 
 // span hashes a range of WAL. It returns zero if a page is missing.

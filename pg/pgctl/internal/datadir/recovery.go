@@ -5,26 +5,22 @@ import (
 	"path/filepath"
 
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // RecoveryStart returns the redo position of a checkpoint, read from its record in the local WAL.
 // It also searches later timelines, because a promotion renames the last segment of the old
 // timeline to .partial for archiving and copies its content to the new timeline.
-func RecoveryStart(dataDir string, checkpoint pg.LSN, timeline pg.Timeline) (geometry Geometry, redo pg.LSN, err error) {
+func RecoveryStart(dataDir string, checkpoint pg.LSN, timeline pg.Timeline) (geometry wal.Geometry, redo pg.LSN, err error) {
 	control, err := ReadControl(dataDir)
 	if err != nil {
 		return geometry, 0, err
 	}
-	directory, newest := filepath.Join(dataDir, "pg_wal"), control.Timeline
-	control.checkpoint = checkpoint
 	var first error
-	for control.Timeline = timeline; control.Timeline <= newest; control.Timeline++ {
-		if geometry, err = geometryOf(directory, control); err == nil {
-			r := &recordReader{directory: directory, geometry: geometry, timeline: control.Timeline, at: uint64(checkpoint)}
-			var record checkpointRecord
-			if record, err = r.checkpoint(); err == nil {
-				return geometry, record.redo, nil
-			}
+	for ; timeline <= control.Timeline; timeline++ {
+		var record wal.Checkpoint
+		if geometry, record, err = readCheckpoint(filepath.Join(dataDir, "pg_wal"), timeline, checkpoint); err == nil {
+			return geometry, record.Redo.LSN, nil
 		}
 		first = cmp.Or(first, err)
 	}

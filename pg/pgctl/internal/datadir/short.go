@@ -1,13 +1,14 @@
 package datadir
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // ShortSegments returns the WAL files that are shorter than the segment size, and the segment size.
@@ -59,14 +60,10 @@ const segmentNameLength = 24
 
 // geometryInHeader returns the sizes in a WAL file's header, or zero if the header is invalid or the
 // file was removed.
-func geometryInHeader(path string) (Geometry, error) {
-	header := make([]byte, longPageHeaderSize)
-	if err := ReadAt(path, header, 0); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, io.EOF) {
-		return Geometry{}, err
+func geometryInHeader(path string) (wal.Geometry, error) {
+	header := make([]byte, wal.SegmentHeaderSize)
+	if err := wal.ReadAt(path, header, 0); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, io.EOF) {
+		return wal.Geometry{}, err
 	}
-	size, page := uint64(binary.NativeEndian.Uint32(header[segmentSizeAt:])), uint64(binary.NativeEndian.Uint32(header[pageSizeAt:]))
-	if size < smallestSegment || size > largestSegment || size&(size-1) != 0 || page <= longPageHeaderSize || size%page != 0 {
-		return Geometry{}, nil
-	}
-	return Geometry{Segment: size, Page: page}, nil
+	return wal.ParseGeometry(header), nil
 }

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // CompleteFirstSegments repairs the first WAL file of each timeline if it ends before the switch point,
@@ -51,7 +52,7 @@ func CompleteFirstSegments(dataDir string) (repaired []string, _ error) {
 
 // completeSegment copies the missing WAL between start and fork from the file parent to the file path.
 // It does nothing unless a page is missing in path and the parent has all pages.
-func completeSegment(path, parent string, geometry Geometry, start, fork pg.LSN) (bool, error) {
+func completeSegment(path, parent string, geometry wal.Geometry, start, fork pg.LSN) (bool, error) {
 	size := uint64(fork - start)
 	missing, _, err := firstMissingPage(path, geometry, start, size)
 	if err != nil || missing >= size {
@@ -75,9 +76,9 @@ func completeSegment(path, parent string, geometry Geometry, start, fork pg.LSN)
 
 // firstMissingPage returns the offset of the first unwritten page in a WAL file, and the file's content.
 // It stops searching when the offset has reached size.
-func firstMissingPage(path string, geometry Geometry, start pg.LSN, size uint64) (offset uint64, data []byte, err error) {
+func firstMissingPage(path string, geometry wal.Geometry, start pg.LSN, size uint64) (offset uint64, data []byte, err error) {
 	data, err = os.ReadFile(path) //nolint:gosec // the path is in a configured directory
-	for offset < min(size, uint64(len(data))) && IsPage(data[offset:], start+pg.LSN(offset)) {
+	for offset < min(size, uint64(len(data))) && wal.IsPage(data[offset:], start+pg.LSN(offset)) {
 		offset += geometry.Page
 	}
 	return offset, data, err

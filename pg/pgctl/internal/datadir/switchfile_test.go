@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 func TestCompleteFirstSegments(t *testing.T) {
@@ -19,7 +20,7 @@ func TestCompleteFirstSegments(t *testing.T) {
 		start      = pg.LSN(5 * size)
 		fork       = 10*page + 104
 	)
-	geometry := Geometry{Segment: size, Page: page}
+	geometry := wal.Geometry{Segment: size, Page: page}
 	// segment returns a file that ends at the given offset. Its WAL after the switch point consists of tail.
 	segment := func(end int, tail byte) []byte {
 		data := append(bytes.Repeat([]byte{'w'}, fork), bytes.Repeat([]byte{tail}, size-fork)...)
@@ -42,7 +43,7 @@ func TestCompleteFirstSegments(t *testing.T) {
 		directory := filepath.Join(dataDir, "pg_wal")
 		require.NoError(t, os.Mkdir(directory, 0o700))
 		for file, content := range map[string][]byte{
-			HistoryName(7):              []byte(pg.History{{Timeline: 2, At: start + fork, Reason: "test"}}.String()),
+			wal.HistoryName(7):          []byte(pg.History{{Timeline: 2, At: start + fork, Reason: "test"}}.String()),
 			geometry.FileName(2, start): segment(c.parent, 'o'),
 			geometry.FileName(7, start): segment(c.before, 'n'),
 		} {

@@ -1,9 +1,9 @@
 package datadir
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -13,20 +13,8 @@ import (
 
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
-
-// Geometry holds a server's WAL segment size and page size, in bytes.
-type Geometry struct {
-	Segment uint64
-	Page    uint64
-}
-
-// FileName returns the name of the WAL file that contains the given position on a timeline.
-func (g Geometry) FileName(timeline pg.Timeline, at pg.LSN) string {
-	number := uint64(at) / g.Segment
-	perID := uint64(1<<32) / g.Segment
-	return fmt.Sprintf("%s%08X%08X", timeline.Hex(), number/perID, number%perID)
-}
 
 // TimelineOf returns the timeline of the last byte before end, based on the WAL files in directory.
 // It exists because the equivalent SQL functions fail or lag behind on a standby. It returns zero
@@ -45,7 +33,7 @@ func (g Geometry) FileName(timeline pg.Timeline, at pg.LSN) string {
 // The same applies to an incomplete promotion. A promotion copies the segment before it writes the
 // history file, so a server that is killed in between has a segment of a timeline that recovery
 // does not know. Such a file is used only if there is no other.
-func TimelineOf(directory string, geometry Geometry, end pg.LSN) (pg.Timeline, error) {
+func TimelineOf(directory string, geometry wal.Geometry, end pg.LSN) (pg.Timeline, error) {
 	if end == 0 || geometry.Segment == 0 || geometry.Page == 0 {
 		return 0, nil
 	}
@@ -69,7 +57,7 @@ func TimelineOf(directory string, geometry Geometry, end pg.LSN) (pg.Timeline, e
 // fileWith finds the WAL files that contain a position, as described for TimelineOf. It returns two
 // candidates: the best file of a timeline that recovery knows, and the best file of a timeline
 // whose history file is missing.
-func fileWith(directory string, entries []os.DirEntry, geometry Geometry, at pg.LSN) (known, unknown walFile, err error) {
+func fileWith(directory string, entries []os.DirEntry, geometry wal.Geometry, at pg.LSN) (known, unknown walFile, err error) {
 	suffix := geometry.FileName(0, at)[8:]
 	for _, entry := range slices.Backward(entries) { // entries are sorted by name, so the highest timeline comes first
 		name := entry.Name()
@@ -85,7 +73,7 @@ func fileWith(directory string, entries []os.DirEntry, geometry Geometry, at pg.
 			return known, unknown, err
 		}
 		best := &unknown
-		if exists, err := host.Exists(filepath.Join(directory, HistoryName(timeline))); err != nil {
+		if exists, err := host.Exists(filepath.Join(directory, wal.HistoryName(timeline))); err != nil {
 			return known, unknown, err
 		} else if exists || timeline == 1 {
 			best = &known
@@ -113,7 +101,7 @@ const (
 )
 
 // pageOf classifies the page of a WAL file that contains a position.
-func pageOf(path string, geometry Geometry, at pg.LSN) (pageState, error) {
+func pageOf(path string, geometry wal.Geometry, at pg.LSN) (pageState, error) {
 	f, err := os.Open(path) //nolint:gosec // the path is in a configured directory
 	if errors.Is(err, fs.ErrNotExist) {
 		return pageForeign, nil // the file was recycled in the meantime
@@ -125,35 +113,20 @@ func pageOf(path string, geometry Geometry, at pg.LSN) (pageState, error) {
 	start := uint64(at) / geometry.Segment * geometry.Segment
 	page := uint64(at) / geometry.Page * geometry.Page
 	for state := pageWritten; ; state = pageTail {
-		header, err := readPageHeader(f, int64(page-start)) //nolint:gosec // less than the segment size
+		var header [wal.PageHeaderSize]byte
+		_, err := f.ReadAt(header[:], int64(page-start)) //nolint:gosec // less than the segment size
 		switch {
-		case err != nil:
+		case errors.Is(err, io.EOF):
 			return pageForeign, nil // a truncated file does not contain the page
-		case header.is(page):
+		case err != nil:
+			return pageForeign, fmt.Errorf("read WAL: %w", err)
+		case wal.IsPage(header[:], pg.LSN(page)):
 			return state, nil
-		case header != pageHeader{} || page == start:
+		case header != [wal.PageHeaderSize]byte{} || page == start:
 			return pageForeign, nil
 		}
 		page -= geometry.Page
 	}
-}
-
-// pageHeader holds the header fields that identify a WAL page.
-type pageHeader struct {
-	magic   uint16
-	address uint64
-}
-
-// is reports whether the header belongs to the page at address. The page address must match, and
-// the magic number must be in the range that all supported versions use (0xD1xx).
-func (h pageHeader) is(address uint64) bool { return h.magic>>8 == 0xD1 && h.address == address }
-
-func readPageHeader(f *os.File, offset int64) (pageHeader, error) {
-	var header [16]byte // xlp_magic, xlp_info, xlp_tli, xlp_pageaddr
-	if _, err := f.ReadAt(header[:], offset); err != nil {
-		return pageHeader{}, err
-	}
-	return pageHeader{magic: binary.NativeEndian.Uint16(header[:]), address: binary.NativeEndian.Uint64(header[8:])}, nil
 }
 
 // ParseHexTimeline parses the timeline ID in the name of a WAL or history file.
@@ -188,12 +161,25 @@ func LineageOf(directory string, timeline pg.Timeline) pg.Lineage {
 	return pg.Lineage{Timeline: timeline, History: history}
 }
 
-// HistoryName returns the name of a timeline's history file.
-func HistoryName(timeline pg.Timeline) string { return timeline.Hex() + ".history" }
+// readLineage is like LineageOf, but returns an I/O error. Without the history, the files of the
+// ancestor timelines would seem to be missing.
+func readLineage(directory string, timeline pg.Timeline) (pg.Lineage, error) {
+	history, err := ReadHistory(directory, timeline)
+	if isIOError(err) {
+		return pg.Lineage{}, err
+	}
+	return pg.Lineage{Timeline: timeline, History: history}, nil
+}
+
+// isIOError reports whether err means that a file exists but could not be read.
+func isIOError(err error) bool {
+	_, unreadable := errors.AsType[*fs.PathError](err)
+	return unreadable && !errors.Is(err, fs.ErrNotExist)
+}
 
 // ReadHistory reads a timeline's history file. It returns fs.ErrNotExist if the file is missing.
 func ReadHistory(directory string, timeline pg.Timeline) (pg.History, error) {
-	text, err := os.ReadFile(filepath.Join(directory, HistoryName(timeline))) //nolint:gosec // the path is in a configured directory
+	text, err := os.ReadFile(filepath.Join(directory, wal.HistoryName(timeline))) //nolint:gosec // the path is in a configured directory
 	if err != nil {
 		return nil, fmt.Errorf("read history of timeline %d: %w", timeline, err)
 	}
@@ -203,10 +189,6 @@ func ReadHistory(directory string, timeline pg.Timeline) (pg.History, error) {
 	}
 	return history, nil
 }
-
-// PlaceholderReason is the reason field of a placeholder history file, which only reserves a
-// timeline ID.
-const PlaceholderReason = "reserved by pghad, not a timeline"
 
 // FindPlaceholders returns the placeholder history files that an interrupted promotion left in
 // pg_wal. These are the placeholders whose ID is higher than that of every real timeline.
@@ -228,17 +210,12 @@ func FindPlaceholders(walDir string) ([]string, error) {
 		if err != nil {
 			return nil, fmt.Errorf("find placeholder history files: %w", err)
 		}
-		if !IsPlaceholder(string(text)) {
+		if !wal.IsPlaceholder(string(text)) {
 			break
 		}
 		found = append(found, path)
 	}
 	return found, nil
-}
-
-// IsPlaceholder reports whether the content of a history file only reserves a timeline ID.
-func IsPlaceholder(history string) bool {
-	return strings.Contains(history, PlaceholderReason) && !strings.Contains(strings.TrimSpace(history), "\n")
 }
 
 // EscapeGlob escapes a path so that filepath.Glob matches it literally.

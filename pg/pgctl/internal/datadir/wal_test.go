@@ -9,10 +9,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // testGeometry uses 64 KiB segments and 8 KiB pages.
-var testGeometry = Geometry{Segment: 64 << 10, Page: 8 << 10}
+var testGeometry = wal.Geometry{Segment: 64 << 10, Page: 8 << 10}
 
 // writeSegment writes a WAL segment in which the pages from start to end are written and the rest
 // are zero.
@@ -63,13 +64,4 @@ func TestTimelineOf(t *testing.T) {
 	writeSegment(t, directory, 3, 4*segment, 5*segment)
 	require.NoError(t, os.Rename(filepath.Join(directory, testGeometry.FileName(3, 4*segment)), filepath.Join(directory, testGeometry.FileName(3, 5*segment))))
 	require.Equal(t, pg.Timeline(2), timelineAt(5*segment+14000))
-}
-
-func TestWalFileName(t *testing.T) {
-	t.Parallel()
-	standard := Geometry{Segment: 16 << 20, Page: 8 << 10}
-	require.Equal(t, "000000010000000000000003", standard.FileName(1, 0x3000028))
-	require.Equal(t, "0000000A00000016000000B3", standard.FileName(10, 0x16B374D848))
-	big := Geometry{Segment: 1 << 30, Page: 8 << 10}
-	require.Equal(t, "000000010000000100000002", big.FileName(1, 0x1_8000_0000))
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // SlotIsFree returns an error if a standby could not use the named slot.
@@ -32,7 +32,7 @@ func SlotIsFree(ctx context.Context, s *client.Session, name string) error {
 // FirstMissingWAL returns the first WAL segment between two positions that is neither in the given
 // set of available segments nor on the server, or "" if none is missing. Segments are identified by
 // file name without the timeline.
-func FirstMissingWAL(ctx context.Context, s *client.Session, geometry datadir.Geometry, available map[string]bool, from, to pg.LSN) (string, error) {
+func FirstMissingWAL(ctx context.Context, s *client.Session, geometry wal.Geometry, available map[string]bool, from, to pg.LSN) (string, error) {
 	missing, err := MissingSegments(ctx, s, geometry, available, from, to)
 	if len(missing) == 0 {
 		return "", err
@@ -41,7 +41,7 @@ func FirstMissingWAL(ctx context.Context, s *client.Session, geometry datadir.Ge
 }
 
 // MissingSegments is like FirstMissingWAL, but returns the start of every missing segment.
-func MissingSegments(ctx context.Context, s *client.Session, geometry datadir.Geometry, available map[string]bool, from, to pg.LSN) ([]pg.LSN, error) {
+func MissingSegments(ctx context.Context, s *client.Session, geometry wal.Geometry, available map[string]bool, from, to pg.LSN) ([]pg.LSN, error) {
 	rows, err := s.Rows(ctx, "SELECT pg_ls_dir('pg_wal', true, false)")
 	if err != nil {
 		return nil, err

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 )
 
 // A restore_command cannot list the archive, so files are found by requesting them by name.
@@ -136,7 +135,7 @@ func OpenArchive(backup Backup, known pg.Timeline, source Source) (*Archive, err
 func (a *Archive) readHistories(timelines []pg.Timeline) error {
 	names := make([]string, len(timelines))
 	for i, timeline := range timelines {
-		names[i] = datadir.HistoryName(timeline)
+		names[i] = HistoryName(timeline)
 	}
 	if err := a.probe(names); err != nil {
 		return err
@@ -166,16 +165,16 @@ func (a *Archive) fetch(name string) ([]byte, error) {
 }
 
 func (a *Archive) readHistory(timeline pg.Timeline) error {
-	text, err := a.fetch(datadir.HistoryName(timeline))
+	text, err := a.fetch(HistoryName(timeline))
 	if err != nil || len(text) == 0 {
 		return err
 	}
-	if a.used[timeline] = true; datadir.IsPlaceholder(string(text)) {
+	if a.used[timeline] = true; IsPlaceholder(string(text)) {
 		return nil
 	}
 	history, err := pg.ParseHistory(string(text))
 	if err != nil {
-		return fmt.Errorf("invalid history file %s: %w", datadir.HistoryName(timeline), err)
+		return fmt.Errorf("invalid history file %s: %w", HistoryName(timeline), err)
 	}
 	a.paths[timeline] = newPath(timeline, history)
 	return nil
@@ -229,7 +228,7 @@ func (a *Archive) reader(p path) *Reader {
 			if err != nil {
 				return nil, err
 			}
-			if len(data) < longPageHeader || order.Uint64(data[shortPageHeader:]) != a.backup.system {
+			if len(data) < SegmentHeaderSize || order.Uint64(data[systemAt:]) != a.backup.System {
 				continue
 			}
 			if uint64(s.to-start) < uint64(len(data)) {

@@ -1,4 +1,7 @@
-// Package wal reads WAL records without a running server. Point-in-time recovery uses it to find
-// the timeline that contains a recovery target, and major version upgrades use it to find changes
-// that a logical replication slot has not delivered. Replicas use it to check WAL from the archive.
+// Package wal decodes the pages and records of PostgreSQL's WAL without a running server. [Reader]
+// is the only parser; its callers decide which file supplies a page. The package also finds the
+// timeline that contains a recovery target, and the changes that a logical replication slot has not
+// delivered.
+//
+// The WAL must have the byte order of this host.
 package wal

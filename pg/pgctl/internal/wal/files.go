@@ -2,11 +2,13 @@ package wal
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 )
 
 // readAhead is the number of bytes that a Reader from Files.Reader reads at once.
@@ -15,7 +17,7 @@ const readAhead = 256 << 10
 // Files is the WAL of one lineage in a directory.
 type Files struct {
 	Directory string
-	Geometry  datadir.Geometry
+	Geometry  Geometry
 	Lineage   pg.Lineage
 	Limit     pg.LSN // the end of the WAL that has been written
 }
@@ -29,26 +31,18 @@ func (f Files) Path(at pg.LSN) string {
 
 // Reader returns a reader for the pages before Limit. It needs little memory for any segment size.
 func (f Files) Reader() *Reader {
-	var start uint64
-	var buffer []byte
 	size, limit := f.Geometry.Page, uint64(f.Limit)
-	return &Reader{Geometry: f.Geometry, loadPage: func(address uint64) ([]byte, error) {
+	return &Reader{Geometry: f.Geometry, LoadPage: func(address uint64) ([]byte, error) {
 		if address >= limit {
 			return nil, nil
 		}
-		if address < start || address >= start+uint64(len(buffer)) {
-			offset := address % f.Geometry.Segment
-			next := make([]byte, min(max(readAhead, size), f.Geometry.Segment-offset, (limit-address+size-1)/size*size))
-			err := datadir.ReadAt(f.Path(pg.LSN(address)), next, int64(offset)) //nolint:gosec // less than the segment size
-			if errors.Is(err, fs.ErrNotExist) {
-				return nil, nil
-			}
-			if err != nil {
-				return nil, err
-			}
-			start, buffer = address, next
+		offset := address % f.Geometry.Segment
+		pages := make([]byte, min(max(readAhead, size), f.Geometry.Segment-offset, (limit-address+size-1)/size*size))
+		err := ReadAt(f.Path(pg.LSN(address)), pages, int64(offset)) //nolint:gosec // less than the segment size
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil, nil
 		}
-		return buffer[address-start:][:size], nil
+		return pages, err
 	}}
 }
 
@@ -63,5 +57,33 @@ func (f Files) Last(from pg.LSN) (last Record, intact bool, err error) {
 		}
 		return !beyond
 	})
-	return last, last.End == f.Limit || beyond || last.End != 0 && r.writtenUpTo(last.End, f.Limit), err
+	if intact = last.End == f.Limit || beyond; err == nil && !intact && last.End != 0 {
+		intact, err = r.writtenUpTo(last.End, f.Limit)
+	}
+	return last, intact, err
+}
+
+// ReadAt fills data from the given offset of a WAL file.
+func ReadAt(path string, data []byte, offset int64) error {
+	f, err := os.Open(path) //nolint:gosec // the path is in a configured directory
+	if err != nil {
+		return fmt.Errorf("read WAL: %w", err)
+	}
+	defer f.Close() //nolint:errcheck // opened read-only
+	if _, err := f.ReadAt(data, offset); err != nil {
+		return fmt.Errorf("read WAL: %w", err)
+	}
+	return nil
+}
+
+// HistoryName returns the name of a timeline's history file.
+func HistoryName(timeline pg.Timeline) string { return timeline.Hex() + ".history" }
+
+// PlaceholderReason is the reason field of a placeholder history file, which only reserves a
+// timeline ID.
+const PlaceholderReason = "reserved by pghad, not a timeline"
+
+// IsPlaceholder reports whether the content of a history file only reserves a timeline ID.
+func IsPlaceholder(history string) bool {
+	return strings.Contains(history, PlaceholderReason) && !strings.Contains(strings.TrimSpace(history), "\n")
 }

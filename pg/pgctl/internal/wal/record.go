@@ -16,6 +16,7 @@ const (
 	managerMessage     = 21
 
 	xlogShutdown      = 0x00
+	xlogOnline        = 0x10
 	xlogSwitch        = 0x40
 	xlogBackupEnd     = 0x50
 	xlogRestorePoint  = 0x70
@@ -42,10 +43,10 @@ const (
 
 // Record is one WAL record.
 type Record struct {
-	Start pg.LSN
-	End   pg.LSN // the position from which to read the next record
+	Start   pg.LSN
+	DataEnd pg.LSN // the position after the last byte
+	End     pg.LSN // the position from which to read the next record, which follows any padding
 
-	previous      pg.LSN // the start of the preceding record
 	xid           uint32
 	manager, info byte
 	magic         uint16
@@ -162,6 +163,22 @@ func (r Record) restorePoint() (string, time.Time, bool) {
 	return string(name), at, true
 }
 
+// Checkpoint holds fields of a checkpoint record.
+type Checkpoint struct {
+	Shutdown bool
+	Redo     pg.Position // where recovery from this checkpoint starts
+	End      pg.LSN      // as in Record
+}
+
+func (r Record) checkpoint() (Checkpoint, bool) {
+	c := r.mainData()
+	if r.manager != managerXLOG || r.info != xlogShutdown && r.info != xlogOnline || len(c) < 8+4 {
+		return Checkpoint{}, false
+	}
+	redo := pg.Position{LSN: pg.LSN(order.Uint64(c)), Timeline: pg.Timeline(order.Uint32(c[8:]))}
+	return Checkpoint{Shutdown: r.info == xlogShutdown, Redo: redo, End: r.End}, true
+}
+
 // timelineStart returns the time of a record of the kind that starts a timeline: an
 // end-of-recovery record or a shutdown checkpoint.
 func (r Record) timelineStart() (time.Time, bool) {
@@ -172,7 +189,7 @@ func (r Record) timelineStart() (time.Time, bool) {
 	case xlogEndOfRecovery:
 		return c.timestamp(), true
 	case xlogShutdown:
-		c.skip(checkpointTimeAt)
+		c.skip(CheckpointTimeAt)
 		if r.magic >= magic19 {
 			c.skip(8) // the logical decoding status and a wider multixact offset
 		}
@@ -181,8 +198,8 @@ func (r Record) timelineStart() (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// checkpointTimeAt is the offset of the time in a CheckPoint (catalog/pg_control.h).
-const checkpointTimeAt = 64
+// CheckpointTimeAt is the offset of the time in a CheckPoint (catalog/pg_control.h).
+const CheckpointTimeAt = 64
 
 // changesUserRow reports whether the record inserts, updates, deletes or truncates rows outside
 // the system catalogs.

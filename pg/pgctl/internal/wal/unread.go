@@ -5,10 +5,8 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 )
 
 // Slot is the position of a logical replication slot.
@@ -22,17 +20,13 @@ const selfCheckPrefix = "pghad"
 
 // HasUnread reports whether the WAL of a primary contains a change that the slot's consumer has not
 // confirmed. It ignores other databases and transactions that changed only system catalogs, such as
-// ANALYZE. It returns an error if the WAL cannot be read up to the given end position.
+// ANALYZE. It returns an error if the WAL cannot be read up to files.Limit.
 //
 // Unlike peeking into the slot, reading the WAL works for every output plugin, for a slot that is
 // in use, and after the server has stopped.
-func HasUnread(dataDir string, geometry datadir.Geometry, slot Slot, end pg.Position) (bool, error) {
-	directory := filepath.Join(dataDir, "pg_wal")
-	lineage := datadir.LineageOf(directory, end.Timeline)
-	reader := &Reader{Geometry: geometry, Load: func(start pg.LSN) ([]byte, error) {
-		timeline := lineage.Owner(start + pg.LSN(geometry.Segment))
-		return readIfExists(filepath.Join(directory, geometry.FileName(timeline, start)))
-	}}
+func HasUnread(files Files, slot Slot) (bool, error) {
+	end := files.Limit
+	reader := &Reader{Geometry: files.Geometry, Load: func(start pg.LSN) ([]byte, error) { return readIfExists(files.Path(start)) }}
 	changed, unread := map[uint32]bool{}, false
 	reached, err := reader.Scan(slot.Restart, func(r Record) bool {
 		confirmed := r.Start < slot.Confirmed
@@ -45,25 +39,28 @@ func HasUnread(dataDir string, geometry datadir.Geometry, slot Slot, end pg.Posi
 		} else if r.changesUserRow() {
 			changed[r.xid] = true
 		}
-		return !unread && r.End < end.LSN
+		return !unread && r.End < end
 	})
+	if err != nil || unread || reached >= end {
+		return unread, err
+	}
 	// On a busy server, the end position can be a page boundary inside a record that is still being
 	// written.
-	if err == nil && !unread && reached < end.LSN && !reader.writtenUpTo(reached, end.LSN) {
-		err = fmt.Errorf("could not read the WAL between %s and %s", reached, end.LSN)
+	if written, err := reader.writtenUpTo(reached, end); err != nil || written {
+		return false, err
 	}
-	return unread, err
+	return false, fmt.Errorf("could not read the WAL between %s and %s", reached, end)
 }
 
 // writtenUpTo reports whether the record that starts at the first position extends past the second,
 // and whether its pages have been written that far.
-func (r *Reader) writtenUpTo(from, end pg.LSN) bool {
+func (r *Reader) writtenUpTo(from, end pg.LSN) (bool, error) {
 	for address := uint64(from) - uint64(from)%r.Geometry.Page + r.Geometry.Page; address < uint64(end); address += r.Geometry.Page {
-		if page, err := r.page(address); err != nil || page == nil || remainder(page) <= r.Geometry.Page-r.headerSize(address) {
-			return false
+		if page, err := r.page(address); page == nil || remainder(page) <= r.Geometry.Page-r.Geometry.headerSize(address) {
+			return false, err
 		}
 	}
-	return uint64(end)%r.Geometry.Page == 0
+	return uint64(end)%r.Geometry.Page == 0, nil
 }
 
 func readIfExists(path string) ([]byte, error) {

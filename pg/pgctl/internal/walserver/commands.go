@@ -15,7 +15,7 @@ import (
 
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 const dataCorrupted = "XX001"
@@ -63,11 +63,11 @@ func (c *session) execute(command string) error {
 		if err != nil {
 			return &protocolError{protocolViolation, err.Error()}
 		}
-		text, err := os.ReadFile(filepath.Join(now.Files.Directory, datadir.HistoryName(timeline)))
+		text, err := os.ReadFile(filepath.Join(now.Files.Directory, wal.HistoryName(timeline)))
 		if err != nil {
 			return &protocolError{client.UndefinedFile, err.Error()}
 		}
-		c.row("filename", datadir.HistoryName(timeline), "content", string(text))
+		c.row("filename", wal.HistoryName(timeline), "content", string(text))
 	case command == "SHOW "+Receiving:
 		c.row(Receiving, map[bool]string{true: "on", false: "off"}[c.Receives()])
 	case command == "SHOW ALL": // pg.TransferTester needs a result that fills several packets

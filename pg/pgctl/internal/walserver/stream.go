@@ -10,7 +10,6 @@ import (
 
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
@@ -114,7 +113,7 @@ func (s *stream) sendChunk(files wal.Files, limit pg.LSN) error {
 	data := make([]byte, end-s.sent)
 	err := s.verify(files, end)
 	if err == nil {
-		err = datadir.ReadAt(files.Path(s.sent), data, int64(uint64(s.sent)%files.Geometry.Segment)) //nolint:gosec // less than the segment size
+		err = wal.ReadAt(files.Path(s.sent), data, int64(uint64(s.sent)%files.Geometry.Segment)) //nolint:gosec // less than the segment size
 	}
 	if err != nil {
 		s.Logger.Error("could not send WAL to a standby", "client", s.conn.RemoteAddr().String(), "error", err)

@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // overlap is the amount of stored WAL that a new stream must repeat.
@@ -52,7 +53,7 @@ func (s *Store) Append(timeline pg.Timeline, at pg.LSN, data []byte) error {
 
 func (s *Store) compare(at pg.LSN, data []byte) error {
 	stored := make([]byte, len(data))
-	if err := datadir.ReadAt(s.Snapshot().Files.Path(at), stored, s.offsetOf(at)); err != nil {
+	if err := wal.ReadAt(s.Snapshot().Files.Path(at), stored, s.offsetOf(at)); err != nil {
 		return s.damaged(err)
 	}
 	if bytes.Equal(stored, data) {

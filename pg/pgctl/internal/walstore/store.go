@@ -51,7 +51,7 @@ type State struct {
 type Store struct {
 	dir      string
 	user     host.User
-	geometry datadir.Geometry
+	geometry wal.Geometry
 	limit    func() uint64 // the maximum size of the WAL, or zero
 
 	written, flushed atomic.Uint64
@@ -86,7 +86,7 @@ func ReadState(dir string) (State, error) {
 func newStore(user host.User, dir string, state State, limit func() uint64) *Store {
 	s := &Store{
 		dir: dir, user: user, limit: limit, state: state, saved: state,
-		geometry: datadir.Geometry{Segment: state.SegmentSize, Page: state.PageSize}, lineage: datadir.LineageOf(WALDir(dir), state.Timeline),
+		geometry: wal.Geometry{Segment: state.SegmentSize, Page: state.PageSize}, lineage: datadir.LineageOf(WALDir(dir), state.Timeline),
 	}
 	s.setPosition(max(state.End, state.Oldest))
 	return s
