@@ -226,7 +226,7 @@ func (n *Node) assemble() error {
 		Pinger: pinger, Bound: promiser.Bound, OnChange: e.notify, Promised: make(chan struct{}, 1), Timing: cfg.Timing, Clock: cfg.Clock,
 		AwaitTurn: e.awaitTurn,
 	}}
-	tester, _ := cfg.Postgres.(TransferTester)
+	tester, _ := cfg.Postgres.(pg.TransferTester)
 	n.promises.transfer = &reach.Transfer{
 		Tester: tester, OnChange: e.notify, Starved: make(chan struct{}, 1), Timing: cfg.Timing, Clock: cfg.Clock, AwaitTurn: e.awaitTurn,
 	}

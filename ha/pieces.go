@@ -300,8 +300,6 @@ type (
 	AccessKeeper = pg.AccessKeeper
 	// Pinger checks whether another server responds.
 	Pinger = pg.Pinger
-	// TransferTester checks whether another server could send WAL.
-	TransferTester = pg.TransferTester
 	// DeadlineSetter has a guard stop the server at a deadline, even if this process cannot.
 	DeadlineSetter = pg.DeadlineSetter
 	// DeadlineShortener is a DeadlineSetter that can also move the deadline earlier.

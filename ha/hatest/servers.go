@@ -157,7 +157,7 @@ func (c *controller) Ping(ctx context.Context, up pg.Upstream) error {
 	return c.probe(ctx, "ping", up, c.Controller.Ping)
 }
 
-// TestTransfer implements ha.TransferTester.
+// TestTransfer implements pg.TransferTester.
 func (c *controller) TestTransfer(ctx context.Context, up pg.Upstream) error {
 	return c.probe(ctx, "transfer", up, c.Controller.TestTransfer)
 }
