@@ -33,7 +33,8 @@
 //
 // [NodeConfig] configures a node, [Node.Status] reports what it is doing and why, and [Policy] can
 // veto some of its actions. Package [github.com/pghad/pghad/ha/admin] implements the operator
-// commands, and package [github.com/pghad/pghad/ha/api] the REST API.
+// commands, and package [github.com/pghad/pghad/ha/api] the REST API. [Architecture] traces a
+// failover through the code.
 //
 // A program that runs a Node must meet these requirements:
 //
@@ -45,36 +46,6 @@
 //   - All nodes of a cluster use the same [Timing], and Margin allows for an immediate shutdown.
 //   - No other program starts or promotes the server, or changes the settings that the node
 //     manages.
-//
-// # A failover, step by step
-//
-// Suppose that db1 is the primary, db2 and db3 are its quorum members, and db1 loses its network.
-// The code for the voters is in follower.go, and the code for the winner is in leader.go.
-//
-//  1. In normal operation, db1 sends heartbeats to its members, which respond by promising not to
-//     vote for 1.3 times Timing.Silence. These promises are the basis of its write lease. When they
-//     expire and the store is unreachable too, db1 suspends its server, and later stops it unless
-//     it can confirm that it is still the leader (package internal/writelease).
-//  2. On db2 and db3, the promises expire and the primary's server does not respond. Both publish
-//     that they suspect db1 (package internal/reach).
-//  3. One of them opens an election and deletes the leader lock in the same transaction. If fast
-//     failover is not in effect, they wait up to Timing.TTL for the lock to expire instead.
-//  4. Each voter stores the election ID on disk as its promised term, disconnects its standby from
-//     the primary, and votes with its WAL position ([Elector]).
-//  5. When there are enough votes, the coordinator names the most advanced node, say db2. In one
-//     transaction, db2 acquires the leader lock, becomes the recorded primary and reserves a
-//     timeline.
-//  6. The new leader sets synchronous_standby_names and promotes its server (package
-//     internal/lead). Meanwhile db3 verifies that its WAL is part of the new history and streams
-//     from db2 (package internal/follow).
-//  7. Once db3 has flushed everything that is visible on db2, db2 accepts client connections.
-//  8. When db1 returns, it may have WAL that no other node received. It follows db2 if its WAL is
-//     part of the new history, and is rewound or re-cloned otherwise ([rejoin.Decide]).
-//
-// If only the server crashes and the agent keeps running, the leader first tries to restart the
-// server in place. It checks that crash recovery reaches the WAL positions of its standbys. It
-// resigns if that check fails, if the server does not start, or if a member can take over sooner
-// than recovery would finish.
 //
 // # Using the pieces without a Node
 //
@@ -110,6 +81,7 @@
 // After an unknown outcome, reread the record instead of repeating the write. Sizes and lags are
 // measured in bytes of WAL.
 //
+// [Architecture]: https://github.com/pghad/pghad/blob/main/ARCHITECTURE.md#a-failover-through-the-code
 // [Guarantees]: https://github.com/pghad/pghad/blob/main/docs/guarantees.md
 // [Protocol]: https://github.com/pghad/pghad/blob/main/docs/protocol.md
 // [library guide]: https://github.com/pghad/pghad/blob/main/docs/library.md
