@@ -30,11 +30,18 @@ const (
 	segmentSizeAt   = 32
 	pageSizeAt      = 36
 
-	pageContinues  = 0x01 // XLP_FIRST_IS_CONTRECORD
-	pageIsFirst    = 0x02 // XLP_LONG_HEADER
-	pageOverwrites = 0x08 // XLP_FIRST_IS_OVERWRITE_CONTRECORD
-	allPageFlags   = 0x0F
+	pageContinues = 0x01 // XLP_FIRST_IS_CONTRECORD
+	pageIsFirst   = 0x02 // XLP_LONG_HEADER
 )
+
+// overwriteFlag returns XLP_FIRST_IS_OVERWRITE_CONTRECORD for the version that wrote a page. It is
+// the highest flag, and PostgreSQL 19 renumbered it.
+func overwriteFlag(page []byte) uint16 {
+	if order.Uint16(page) >= magic19 {
+		return 0x04
+	}
+	return 0x08
+}
 
 var order = binary.NativeEndian
 
@@ -87,8 +94,8 @@ func (g Geometry) isValidPage(page []byte, address uint64) bool {
 	if !IsPage(page, pg.LSN(address)) {
 		return false
 	}
-	first := address%g.Segment == 0
-	return !hasFlag(page, ^uint16(allPageFlags)) && hasFlag(page, pageIsFirst) == first && (!first || sizesIn(page) == g)
+	first, known := address%g.Segment == 0, 2*overwriteFlag(page)-1
+	return !hasFlag(page, ^known) && hasFlag(page, pageIsFirst) == first && (!first || sizesIn(page) == g)
 }
 
 func hasFlag(page []byte, flag uint16) bool { return order.Uint16(page[pageFlagsAt:])&flag != 0 }

@@ -212,7 +212,7 @@ func (r *Reader) readAfter(previous pg.LSN, at uint64) (Record, bool, error) {
 			r.missingPage = address
 			return r.reject("missing or invalid continuation page", err)
 		}
-		if hasFlag(page, pageOverwrites) { // a crash left this record incomplete
+		if hasFlag(page, overwriteFlag(page)) { // a crash left this record incomplete
 			return r.readAfter(previous, address)
 		}
 		if remainder(page) != missing {

@@ -96,6 +96,15 @@ func TestScanEnd(t *testing.T) {
 			return long
 		}
 	}
+	overwrite := func(magic, flag uint16) func(*testWAL) pg.LSN {
+		return func(w *testWAL) pg.LSN {
+			w.data, w.previous = w.data[:2*testPage], testStart+SegmentHeaderSize
+			w.beginPage(flag, 0)
+			order.PutUint16(w.data[2*testPage:], magic)
+			w.add(noop, 100)
+			return w.end()
+		}
+	}
 	for name, test := range map[string]struct {
 		change  func(*testWAL) pg.LSN // returns the expected end
 		missing pg.LSN
@@ -125,12 +134,8 @@ func TestScanEnd(t *testing.T) {
 			clear(w.at(w.end() - w.end()%testPage))
 			return start
 		}},
-		"overwritten continuation": {change: func(w *testWAL) pg.LSN {
-			w.data, w.previous = w.data[:2*testPage], testStart+SegmentHeaderSize
-			w.beginPage(pageOverwrites, 0)
-			w.add(noop, 100)
-			return w.end()
-		}},
+		"overwritten continuation":               {change: overwrite(magic18, 0x08)},
+		"overwritten continuation in version 19": {change: overwrite(magic19, 0x04)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
