@@ -150,7 +150,11 @@ func (u *Upgrade) unreadNow(ctx context.Context, s *client.Session, slots []slot
 // ignores invalidated slots, which have already lost their changes regardless of the upgrade.
 func (u *Upgrade) unread(slots []slot, end pg.Position) (names []string, err error) {
 	directory := filepath.Join(u.cfg.DataDir, "pg_wal")
-	files := wal.Files{Directory: directory, Geometry: u.geometry, Lineage: datadir.LineageOf(directory, end.Timeline), Limit: end.LSN}
+	lineage, err := datadir.ReadLineage(directory, end.Timeline)
+	if err != nil {
+		return nil, err
+	}
+	files := wal.Files{Directory: directory, Geometry: u.geometry, Lineage: lineage, Limit: end.LSN}
 	for _, slot := range slots {
 		if !slot.logical() || slot.invalid || slot.Confirmed >= end.LSN {
 			continue

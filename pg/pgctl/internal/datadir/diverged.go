@@ -51,7 +51,7 @@ func ReadTail(directory string, fork func(pg.Lineage) pg.LSN) (tail Tail, _ erro
 			continue // the file is preallocated or recycled
 		}
 		if lineage.Timeline == 0 {
-			if lineage, err = readLineage(directory, file.timeline); err != nil {
+			if lineage, err = ReadLineage(directory, file.timeline); err != nil {
 				return Tail{}, err
 			}
 			from = fork(lineage)

@@ -77,7 +77,7 @@ func Fingerprint(directory string, at pg.Position) (pg.Fingerprint, error) {
 	if err != nil {
 		return pg.Fingerprint{}, err
 	}
-	own, err := readLineage(directory, at.Timeline)
+	own, err := ReadLineage(directory, at.Timeline)
 	if err != nil {
 		return pg.Fingerprint{}, err
 	}
@@ -89,7 +89,7 @@ func Fingerprint(directory string, at pg.Position) (pg.Fingerprint, error) {
 		if at.LSN <= file.start || at.LSN > file.start+pg.LSN(geometry.Segment) {
 			continue
 		}
-		lineage, err := readLineage(directory, file.timeline)
+		lineage, err := ReadLineage(directory, file.timeline)
 		if err != nil {
 			return pg.Fingerprint{}, err
 		}

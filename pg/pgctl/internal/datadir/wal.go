@@ -161,9 +161,9 @@ func LineageOf(directory string, timeline pg.Timeline) pg.Lineage {
 	return pg.Lineage{Timeline: timeline, History: history}
 }
 
-// readLineage is like LineageOf, but returns an I/O error. Without the history, the files of the
+// ReadLineage is like LineageOf, but returns an I/O error. Without the history, the files of the
 // ancestor timelines would seem to be missing.
-func readLineage(directory string, timeline pg.Timeline) (pg.Lineage, error) {
+func ReadLineage(directory string, timeline pg.Timeline) (pg.Lineage, error) {
 	history, err := ReadHistory(directory, timeline)
 	if isIOError(err) {
 		return pg.Lineage{}, err

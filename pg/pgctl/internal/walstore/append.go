@@ -110,7 +110,11 @@ func (s *Store) openSegment(timeline pg.Timeline, at pg.LSN) error {
 	}
 	now := s.Snapshot()
 	before := now.Files.Path(at)
-	now.Files.Lineage = datadir.LineageOf(now.Files.Directory, timeline)
+	lineage, err := datadir.ReadLineage(now.Files.Directory, timeline)
+	if err != nil {
+		return err
+	}
+	now.Files.Lineage = lineage
 	path := now.Files.Path(at)
 	exists, err := host.Exists(path)
 	if err == nil && (timeline != now.Timeline || !exists) {

@@ -83,13 +83,17 @@ func ReadState(dir string) (State, error) {
 	return state, err
 }
 
-func newStore(user host.User, dir string, state State, limit func() uint64) *Store {
+func newStore(user host.User, dir string, state State, limit func() uint64) (*Store, error) {
+	lineage, err := datadir.ReadLineage(WALDir(dir), state.Timeline)
+	if err != nil {
+		return nil, err
+	}
 	s := &Store{
 		dir: dir, user: user, limit: limit, state: state, saved: state,
-		geometry: wal.Geometry{Segment: state.SegmentSize, Page: state.PageSize}, lineage: datadir.LineageOf(WALDir(dir), state.Timeline),
+		geometry: wal.Geometry{Segment: state.SegmentSize, Page: state.PageSize}, lineage: lineage,
 	}
 	s.setPosition(max(state.End, state.Oldest))
-	return s
+	return s, nil
 }
 
 // Create creates a store whose WAL begins with the segment at the given position. The limit
@@ -98,7 +102,7 @@ func Create(user host.User, dir string, origin Origin, start pg.LSN, limit func(
 	if err := user.MakeDir(WALDir(dir), 0o700); err != nil {
 		return nil, err
 	}
-	return newStore(user, dir, State{Format: format, Origin: origin, Oldest: start}, limit), nil
+	return newStore(user, dir, State{Format: format, Origin: origin, Oldest: start}, limit)
 }
 
 // Open opens an existing store. It returns pg.ErrCorrupt if the WAL ends before the saved position,
@@ -108,7 +112,10 @@ func Open(user host.User, dir string, limit func() uint64) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := newStore(user, dir, state, limit)
+	s, err := newStore(user, dir, state, limit)
+	if err != nil {
+		return nil, err
+	}
 	if err := s.CheckTail(); err != nil || state.Clean {
 		return s, err
 	}
