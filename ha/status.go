@@ -131,7 +131,7 @@ func (n *Node) announce(ctx context.Context, plan role.Plan, v observation, why 
 	}
 	switch was, is := before.Server.DiskFull, v.server.DiskFull; {
 	case is != "" && was == "":
-		n.cfg.Logger.ErrorContext(ctx, "disk is full; PostgreSQL cannot write", "reason", is)
+		n.cfg.Logger.ErrorContext(ctx, "disk is full; the server cannot write", "reason", is)
 	case is == "" && was != "":
 		n.cfg.Logger.InfoContext(ctx, "disk space is available again")
 	}
