@@ -62,11 +62,26 @@ func neededBy(now record.Cluster, m quorum.Member) (from pg.LSN, needed bool) {
 	// A node with an incomplete clone may return to its old data, whose position it no longer
 	// publishes.
 	case info.XlogLSN == 0 || info.Floor != nil:
-		return now.Replics.Value.Seen[m.String()].LSN, true
+		return max(now.Replics.Value.Seen[m.String()].LSN, writtenBy(now, m.Node)), true
 	}
 	term, _ := LastTerm(now)
 	lineage, replayed := now.History.Value.Lineage(term.Timeline), pg.Position{Timeline: info.Timeline, LSN: info.Replayed}
 	return pg.LSN(info.XlogLSN), !lineage.History.Has(info.Timeline) || lineage.Contains(replayed)
+}
+
+// writtenBy returns the end of the WAL in the current lineage that a node wrote as a former
+// primary, or zero. Its last published position may be much older. Keeping WAL from there could
+// leave a full witness unable to acknowledge the new primary's commits.
+func writtenBy(now record.Cluster, node string) (end pg.LSN) {
+	last, _ := LastTerm(now)
+	history := now.History.Value
+	lineage := history.Lineage(last.Timeline)
+	for i := 1; i < len(history); i++ {
+		if before, next := history[i-1], history[i]; before.Primary == node && next.Parent == before.Timeline && lineage.End(next.Parent) == next.SwitchAt {
+			end = max(end, next.SwitchAt)
+		}
+	}
+	return end
 }
 
 // checkWitness warns if the commits are on only one node that has data files, and if a witness has

@@ -60,6 +60,13 @@ func TestWitnessCopy(t *testing.T) {
 		edit("a", func(m *record.Member) { m.Timeline = 2 })(r)
 		edit("b", func(m *record.Member) { m.State, m.XlogLSN, m.Replayed = "running", 700, 700 })(r)
 	}
+	failedOver := func(from string) change {
+		return func(r *clusterstate.Reading) {
+			r.History.Value = record.History{{ID: 6, Primary: from, Timeline: 1}, {ID: 7, Primary: "a", Timeline: 2, Parent: 1, SwitchAt: 800}}
+			edit("a", func(m *record.Member) { m.Timeline = 2 })(r)
+			down("b")(r)
+		}
+	}
 	for name, c := range map[string]struct {
 		changes []change
 		needed  pg.LSN
@@ -68,6 +75,8 @@ func TestWitnessCopy(t *testing.T) {
 		"healthy":          {nil, 900, none},
 		"lagging replica":  {[]change{edit("b", func(m *record.Member) { m.XlogLSN = 600 })}, 600, none},
 		"replica down":     {[]change{down("b")}, 500, second},
+		"former primary":   {[]change{failedOver("b")}, 800, second},
+		"former replica":   {[]change{failedOver("c")}, 500, second},
 		"server stopped":   {[]change{edit("b", func(m *record.Member) { m.State, m.XlogLSN = "stopped", 0 })}, 500, second},
 		"incomplete clone": {[]change{edit("b", func(m *record.Member) { m.State, m.Floor = "running", &pg.Position{Timeline: 1, LSN: 950} })}, 500, second},
 		"witness is new":   {[]change{down("b"), edit("w", func(m *record.Member) { m.OldestWAL = 800 })}, 500, one},

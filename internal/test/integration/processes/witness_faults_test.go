@@ -41,7 +41,7 @@ func TestWitnessDiskFaults(t *testing.T) {
 		mayLose        bool // the witness cannot know which WAL it has acknowledged
 	}{
 		"restarted":                      {fault: (*witnessed).stopWitness, intact: true, resumes: true},
-		"full disk":                      {prepare: (*witnessed).mountSmallDisk, fault: (*witnessed).fillDisk, intact: true},
+		"full disk":                      {prepare: (*witnessed).mountSmallDisk, fault: (*witnessed).fillDisk, intact: true, resumes: true},
 		"old WAL damaged":                {fault: func(c *witnessed) { c.damageSegment(2) }},
 		"last WAL damaged":               {fault: func(c *witnessed) { c.damageSegment(1) }},
 		"last WAL damaged after a stop":  {fault: func(c *witnessed) { c.stopWitness(); c.damageSegment(1) }},
