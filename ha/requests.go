@@ -31,8 +31,8 @@ type RestartRequest struct {
 // ReinitializeRequest requests a re-clone of a replica.
 type ReinitializeRequest struct {
 	FromLeader bool // clone from the leader even if a node has the clonefrom tag
-	// WithoutCopy allows a re-clone although there is no room to keep the old data directory. It
-	// applies to a preserved node, and to a node whose clone alongside its data has failed.
+	// WithoutCopy allows the re-clone of a preserved node although there is no room to keep its old
+	// data directory afterward.
 	WithoutCopy bool
 }
 
@@ -142,7 +142,7 @@ func (n *Node) executeRequest(ctx context.Context, req *operatorRequest, view re
 // startReclone passes a re-clone request to the follower. It reports whether the node must observe
 // again.
 func (n *Node) startReclone(ctx context.Context, req *operatorRequest) bool {
-	preserved := n.follower.preservedReason() != "" || req.reclone.WithoutCopy && n.follower.replica.Copies.Beside.Why != ""
+	preserved := n.follower.preservedReason() != ""
 	if preserved {
 		if err := n.follower.releasePreserved(ctx, req.reclone.WithoutCopy); err != nil {
 			n.endRequest(ctx, req, err)

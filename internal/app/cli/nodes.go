@@ -19,7 +19,6 @@ import (
 	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
-	"github.com/pghad/pghad/pg"
 )
 
 // nodeFlags holds the flags of commands that call the nodes' REST API.
@@ -78,39 +77,19 @@ reinit also decides for a node that preserves its data because it may hold commi
 the primary lacks. The old data directory is then kept. If there is no room for it,
 reinit asks again.
 
-A replica whose data a witness depends on keeps that data until the clone is complete, so
-it needs room for both. If it has none, --without-copy discards the old data first, and
-the primary has the only copy until the clone finishes. A witness that is reinitialized
-discards its WAL and receives it again.
+A replica keeps its old data until the clone is complete, so it needs room for both. A
+witness discards its WAL and receives it again.
 
 If --timeout expires or you press Ctrl-C, the clone continues; see pghad list.`,
 		Example: "  pghad reinit orders-3",
 		RunE: a.onNodes(&flags, func(ctx context.Context, r *nodeRun) error {
-			return r.reclone(ctx, flags)
+			return r.each(ctx, "reinit", newReclone(r.records, r.nodes[0]), func(node record.Host) error { return r.reinit(ctx, node, flags) })
 		}),
 	}
 	flags.addCommon(cmd)
 	cmd.Flags().BoolVar(&flags.leader, "from-leader", false, "clone from the primary, even if another node has the clonefrom tag")
-	cmd.Flags().BoolVar(&flags.withoutCopy, "without-copy", false, "discard the old data if there is no room to keep it during or after the clone")
+	cmd.Flags().BoolVar(&flags.withoutCopy, "without-copy", false, "discard preserved data if there is no room to keep it after the clone")
 	return cmd
-}
-
-// reclone re-clones the selected node and waits for the result.
-func (r *nodeRun) reclone(ctx context.Context, flags nodeFlags) error {
-	c := newReclone(r.records, r.nodes[0])
-	err := r.each(ctx, "reinit", c, func(node record.Host) error { return r.reinit(ctx, node, flags) })
-	// Only an attempt shows that a clone does not fit alongside the old data.
-	if !c.alongside || !errors.Is(err, errCopyFailed) || !strings.Contains(err.Error(), pg.ErrDiskFull.Error()) {
-		return err
-	}
-	if !flags.withoutCopy {
-		return fmt.Errorf("%w; free some space, or use --without-copy to discard the old data first", err)
-	}
-	r.app.sayf("%s has no room for a second data directory; discarding its old data", r.nodes[0].Name)
-	c.alongside = false
-	return r.each(ctx, "reinit", c, func(node record.Host) error {
-		return r.ask(ctx, node, "/reinitialize", map[string]any{"from_leader": flags.leader, "without_copy": true})
-	})
 }
 
 // reinit requests a re-clone. If the node has no room to keep its preserved data, reinit prompts
