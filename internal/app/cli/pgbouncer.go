@@ -50,7 +50,7 @@ PgBouncer's auth_file.
 
 If transactions are stuck on a frozen former primary, it disconnects their clients.
 PgBouncer versions before 1.24 can only disconnect all clients of a database.`,
-		Example: "  pghad pgbouncer --agents https://db1:8008,https://db2:8008 --ca-file ca.crt --database orders",
+		Example: "  pghad pgbouncer --agents https://10.0.0.11:8008,https://10.0.0.12:8008 --ca-file ca.crt --database orders",
 		Args:    cobra.NoArgs,
 		RunE:    a.command(func(cmd *cobra.Command) error { return a.drivePgBouncer(cmd.Context(), flags) }),
 	}
