@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -71,7 +72,7 @@ affected, and the nodes use their cached records to detect that the snapshot is 
 				if err != nil {
 					return err
 				}
-				if err := a.checkCanConfirm(yes); err != nil {
+				if err := cmp.Or(a.checkCanConfirm(yes), a.becomeAgentUser(cfg)); err != nil {
 					return err
 				}
 				found, err := member.Read(args[0])

@@ -79,6 +79,9 @@ func Read(path string) (Content, error) {
 		return Content{}, fmt.Errorf("%s is larger than the limit of %d GiB; specify a file created by pghad store snapshot", path, maxSnapshot>>30)
 	}
 	status, err := snapshot.NewV3(zap.NewNop()).Status(path)
+	if errors.Is(err, fs.ErrPermission) {
+		return Content{}, fmt.Errorf("could not read the snapshot: %w; give the file to the user that runs pghad", err)
+	}
 	if err != nil {
 		return Content{}, fmt.Errorf("%s is damaged or is not an etcd snapshot (%w); use another snapshot", path, err)
 	}
