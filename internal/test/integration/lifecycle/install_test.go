@@ -20,8 +20,8 @@ import (
 const stopDefaultCluster = "systemctl disable --now postgresql && systemctl stop 'postgresql@*'"
 
 // TestInstallation runs the installation commands of docs/install.md and README.md on stock Debian
-// hosts, as a user with sudo at a terminal. It then adds a fourth node, reboots the first three,
-// and writes through a failover.
+// hosts, as a user with sudo at a terminal. It then restores the store from a snapshot, adds a
+// fourth node, reboots the first three, and writes through a failover.
 //
 // The tests in this file are not parallel, because they all use the addresses in README.md.
 func TestInstallation(t *testing.T) {
@@ -32,7 +32,7 @@ func TestInstallation(t *testing.T) {
 	}
 	first := c.nodes[0]
 	c.must(c.nodes[1], "systemctl", "stop", defaultUnit) // It is still enabled, but must not return after the reboot.
-	for _, line := range documentedCommands(t, "README.md", "## Installation") {
+	for _, line := range documentedCommands(t, "README.md", "## Creating a cluster") {
 		c.enter(first, line)
 	}
 	c.awaitHealthy()
@@ -40,6 +40,8 @@ func TestInstallation(t *testing.T) {
 		got := c.must(n, asAdmin(`cd / && sudo -u postgres pghad psql -- -Atc 'SELECT current_user, pg_is_in_recovery()'`)...)
 		c.equal("postgres|f", got)
 	}
+
+	c.restoreStore(first)
 
 	rebooted := slices.Clone(c.nodes)
 	fourth := c.newPackagedHost()
@@ -70,6 +72,22 @@ func TestInstallation(t *testing.T) {
 		return err
 	})
 	c.equal("1\n2", c.must(application, psql("SELECT id FROM first ORDER BY id")...))
+}
+
+// restoreStore deletes the data of every store member, and restores a snapshot as root.
+func (c *cluster) restoreStore(on *node) {
+	c.t.Helper()
+	c.must(on, asPostgres("pghad store snapshot /tmp/store.db")...)
+	for _, n := range c.primaryLast() {
+		c.stop(n)
+	}
+	for _, n := range c.nodes {
+		c.must(n, "rm", "-r", dataDir+".etcd")
+	}
+	c.must(on, "systemctl", "start", "--no-block", "pghad")
+	c.enter(on, "sudo pghad store restore --yes /tmp/store.db")
+	c.start(c.others(on)...)
+	c.awaitHealthy()
 }
 
 // singleNode configures a node with the embedded etcd, without `pghad init`.
