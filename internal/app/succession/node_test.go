@@ -24,6 +24,7 @@ import (
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg/pgctl"
 	"github.com/pghad/pghad/pg/pgctl/former"
+	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
 // member is a stopped replica with fake data.
@@ -185,6 +186,7 @@ func TestAbandon(t *testing.T) {
 			_, err := n.Proceed(t.Context(), work)
 			require.Error(t, err)
 			require.Equal(t, "old", holds(m.data+".former-0"))
+			require.NoError(t, os.Mkdir(filepath.Join(m.data, major.SeedDir), 0o700)) // as the last step of Proceed does
 		}
 		found, begun, err := n.Work()
 		require.NoError(t, err)

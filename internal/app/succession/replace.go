@@ -267,6 +267,10 @@ func (n *Node) putBack(ctx context.Context, w Work) error {
 		if upgraded == 0 {
 			upgraded, _ = major.Version(data)
 		}
+		// Undo does not delete pghad's own directories, and the seed would block the old data.
+		if err := os.RemoveAll(filepath.Join(data, major.SeedDir)); err != nil {
+			return fmt.Errorf("could not delete the new data: %w", err)
+		}
 		err = n.keeper.Undo(w.Number)
 	}
 	if err != nil {
