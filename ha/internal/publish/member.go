@@ -101,7 +101,7 @@ func (v View) awaited(next record.Member) string {
 		{"promised term", before.Pledge != next.Pledge},
 		{"synchronized slots", !slices.Equal(before.SyncedSlots, next.SyncedSlots)},
 		{"upstream", before.Follows != next.Follows},
-		{"missing primary", before.Missing != next.Missing},
+		{"suspicion", before.Missing != next.Missing},
 		{"unreachable primary", before.Unreachable != next.Unreachable || !slices.Equal(before.Reaches, next.Reaches)},
 		{"quorum on disk", !v.Leads && counts && before.SeenQuorum != next.SeenQuorum},
 		{"remembered records", (before.Remembers == nil) != (next.Remembers == nil)},
