@@ -1,5 +1,5 @@
-// Package routes counts the requests that fail on each route from an application to the primary.
-// The benchmark and the demo use it.
+// Package routes measures the downtime and counts the failed requests on each route from an
+// application to the primary. The benchmark and the demo use it.
 package routes
 
 import (
@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -51,12 +50,18 @@ type Set struct {
 	Routes  []Route
 	Skipped []error // why routes are missing
 
-	stops []func() error
+	stops   []func() error
+	closing sync.WaitGroup // the pools of finished measurements
 }
 
 // AddHAProxy starts an HAProxy in front of a cluster. apiPorts maps node names to the ports of their
 // health checks. The route is skipped if HAProxy is not installed.
 func (s *Set) AddHAProxy(ctx context.Context, dir string, target workload.Target, apiPorts map[string]int) error {
+	return s.addHAProxy(ctx, dir, target, apiPorts, "")
+}
+
+// addHAProxy is like AddHAProxy. If caFile is set, the clients and the health checks use TLS.
+func (s *Set) addHAProxy(ctx context.Context, dir string, target workload.Target, apiPorts map[string]int, caFile string) error {
 	proxy, err := testbed.NewHAProxy(target, apiPorts, filepath.Join(dir, "route-haproxy"))
 	if errors.Is(err, testbed.ErrNoHAProxy) {
 		s.Skipped = append(s.Skipped, err)
@@ -65,29 +70,29 @@ func (s *Set) AddHAProxy(ctx context.Context, dir string, target workload.Target
 	if err != nil {
 		return err
 	}
+	conn := connString(proxy.Target())
+	if proxy.CAFile = caFile; caFile != "" {
+		conn += " sslmode=verify-ca sslrootcert=" + caFile // the certificates do not name the proxy
+	}
 	s.stops = append(s.stops, proxy.Kill)
-	s.Routes = append(s.Routes, Route{Name: HAProxy, Conn: connString(proxy.Target())})
+	s.Routes = append(s.Routes, Route{Name: HAProxy, Conn: conn})
 	return proxy.Start(ctx)
 }
 
-// AddAll adds every route to a healthy pghad cluster. binary is the pghad executable.
+// AddAll adds every route to a healthy pghad cluster. binary is the pghad executable. On a cluster
+// from `pghad init`, the routes use TLS and the application's role, as the manual describes.
 func (s *Set) AddAll(ctx context.Context, dir, binary string, c *testbed.Cluster) error {
-	target := c.Target()
-	dsn, err := c.Command(ctx, "dsn")
+	app, err := accessTo(ctx, dir, c)
 	if err != nil {
 		return err
 	}
-	s.Routes = append(s.Routes, Route{Name: DSN, Conn: strings.TrimSpace(dsn) + login(target)})
-	if err := s.AddHAProxy(ctx, dir, target, c.APIPorts()); err != nil {
+	s.Routes = append(s.Routes, Route{Name: DSN, Conn: app.dsn})
+	if err := s.addHAProxy(ctx, dir, app.target, c.APIPorts(), app.caFile); err != nil {
 		return err
 	}
-	var agents []string
-	for _, node := range target.Nodes {
-		node.Port = c.APIPorts()[node.Name]
-		agents = append(agents, "http://"+node.Address())
-	}
 	pooler, err := testbed.NewPgBouncer(testbed.PgBouncerConfig{
-		Dir: filepath.Join(dir, "route-pgbouncer"), User: target.User, Password: target.Password, Database: target.Database, Binary: binary, Agents: agents,
+		Dir: filepath.Join(dir, "route-pgbouncer"), User: app.target.User, Password: app.target.Password, Database: app.target.Database,
+		CAFile: app.caFile, Binary: binary, Agents: app.agents,
 	})
 	switch {
 	case errors.Is(err, testbed.ErrNoPgBouncer):
@@ -102,12 +107,13 @@ func (s *Set) AddAll(ctx context.Context, dir, binary string, c *testbed.Cluster
 		// PgBouncer supports prepared statements only since 1.21.
 		s.Routes = append(s.Routes, Route{Name: PgBouncer, Conn: pooler.Conn + " default_query_exec_mode=exec"})
 	}
-	s.Routes = append(s.Routes, Route{GoPool, connString(target), agents}, Route{GoHelper, connString(target), agents})
+	s.Routes = append(s.Routes, Route{GoPool, app.pgx, app.agents}, Route{GoHelper, app.pgx, app.agents})
 	return nil
 }
 
 // Close stops the servers of the routes.
 func (s *Set) Close() (err error) {
+	defer s.closing.Wait()
 	for _, stop := range s.stops {
 		err = errors.Join(err, stop())
 	}
@@ -129,6 +135,7 @@ type Count struct {
 	Requests   int    `json:"requests"`
 	Failed     int    `json:"failed"`
 	LongestMS  int64  `json:"longest_ms"` // the duration of the slowest request
+	OutageMS   int64  `json:"outage_ms"`  // the longest time in which no client committed
 	FirstError string `json:"first_error,omitempty"`
 }
 
@@ -138,7 +145,10 @@ func (s *Set) Measure(ctx context.Context, event func() error) ([]Count, error) 
 	var apps []*application
 	defer func() {
 		for _, app := range apps {
-			app.stop()
+			app.cancel()
+			app.clients.Wait()
+			// Closing a connection to a failed host blocks until the caller repairs the host.
+			s.closing.Go(app.close)
 		}
 	}()
 	for _, route := range s.Routes {
@@ -184,9 +194,10 @@ type application struct {
 	cancel  context.CancelFunc
 	clients sync.WaitGroup
 
-	mu        sync.Mutex // guards the fields below
-	count     Count
-	committed [Clients]time.Time // when each client began its last successful request
+	mu         sync.Mutex // guards the fields below
+	count      Count
+	committed  [Clients]time.Time // when each client began its last successful request
+	lastCommit time.Time          // when the last successful request of any client ended
 }
 
 func start(ctx context.Context, route Route) (*application, error) {
@@ -195,6 +206,9 @@ func start(ctx context.Context, route Route) (*application, error) {
 		return nil, err
 	}
 	cfg.MaxConns = Clients
+	if err := applySocketOptions(&cfg.ConnConfig.Config); err != nil {
+		return nil, err
+	}
 	app := &application{name: route.Name}
 	if route.Agents != nil {
 		if app.cluster, err = pgxha.Follow(cfg, pgxha.Config{Agents: route.Agents, Logger: slog.New(slog.DiscardHandler)}); err != nil {
@@ -210,7 +224,8 @@ func start(ctx context.Context, route Route) (*application, error) {
 		})
 	}
 	if err != nil {
-		app.stop()
+		app.cancel()
+		app.close()
 		return nil, err
 	}
 	for i := range Clients {
@@ -247,7 +262,11 @@ func (a *application) record(client int, began time.Time, err error) {
 	a.count.Requests++
 	a.count.LongestMS = max(a.count.LongestMS, time.Since(began).Milliseconds())
 	if err == nil {
-		a.committed[client] = began
+		now := time.Now()
+		if !a.lastCommit.IsZero() {
+			a.count.OutageMS = max(a.count.OutageMS, now.Sub(a.lastCommit).Milliseconds())
+		}
+		a.committed[client], a.lastCommit = began, now
 	} else if a.count.Failed++; a.count.FirstError == "" {
 		a.count.FirstError = err.Error()
 	}
@@ -273,9 +292,7 @@ func (a *application) takeCount() (count Count) {
 	return count
 }
 
-func (a *application) stop() {
-	a.cancel()
-	a.clients.Wait()
+func (a *application) close() {
 	if a.pool != nil {
 		a.pool.Close()
 	}

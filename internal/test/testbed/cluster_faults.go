@@ -12,7 +12,7 @@ import (
 )
 
 // processTitles maps the process kinds of Cluster.Process to a substring of their process title.
-// The postmaster and the guard are identified in other ways.
+// The other kinds are identified in other ways.
 var processTitles = map[string]string{
 	"startup": "startup", "receiver": "walreceiver", "checkpointer": "checkpointer", "backend": "client ",
 }
@@ -24,7 +24,7 @@ type Process struct{ proc }
 func (p Process) Signal(sig syscall.Signal) error { return signalAll([]proc{p.proc}, sig) }
 
 // Process finds a node's process of the given kind: postmaster, startup, receiver, checkpointer,
-// backend (a client backend) or guard.
+// backend (a client backend), guard or member (of the embedded store).
 func (c *Cluster) Process(name, kind string) (Process, error) {
 	node, err := c.node(name)
 	if err != nil {
@@ -42,6 +42,8 @@ func (c *Cluster) Process(name, kind string) (Process, error) {
 			program, _, _ := strings.Cut(p.commandLine(), " ")
 			return filepath.Base(program) != "pghad-guard"
 		})
+	case kind == "member":
+		found = slices.DeleteFunc(node.processes(), func(p proc) bool { return !strings.Contains(p.commandLine(), " pghad-helper member") })
 	default:
 		return Process{}, fmt.Errorf("unknown process kind %q", kind)
 	}

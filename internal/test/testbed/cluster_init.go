@@ -42,14 +42,23 @@ func (c *Cluster) initNodes() error {
 			return fmt.Errorf("could not change the configuration of %s: %w", node.name, err)
 		}
 	}
-	dir := filepath.Join(c.nodes[0].dir, "pghad")
+	dir := filepath.Dir(c.CAFile())
 	password, err := os.ReadFile(filepath.Join(dir, "replication-password")) //nolint:gosec // written by pghad init
 	if err != nil {
 		return err
 	}
 	c.replication = strings.TrimSpace(string(password))
-	c.cfg.Store.TLS, err = Certificate{CA: filepath.Join(dir, "ca.crt"), Cert: filepath.Join(dir, "node.crt"), Key: filepath.Join(dir, "node.key")}.Config()
+	c.cfg.Store.TLS, err = Certificate{CA: c.CAFile(), Cert: filepath.Join(dir, "node.crt"), Key: filepath.Join(dir, "node.key")}.Config()
 	return err
+}
+
+// CAFile returns the first node's copy of the CA certificate, or "" unless ClusterConfig.Init is
+// set.
+func (c *Cluster) CAFile() string {
+	if !c.cfg.Init {
+		return ""
+	}
+	return filepath.Join(c.nodes[0].dir, "pghad", "ca.crt")
 }
 
 // initArguments returns the command line of `pghad init` for the cluster's layout.

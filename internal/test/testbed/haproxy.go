@@ -26,6 +26,8 @@ type HAProxy struct {
 	*Server
 
 	Primary, Replica int // ports that route to the primary and to the replicas
+	// CAFile, if it is set before Start, makes the health checks use TLS and verifies the agents.
+	CAFile string
 
 	servers  workload.Target
 	apiPorts map[string]int
@@ -47,12 +49,12 @@ func NewHAProxy(servers workload.Target, apiPorts map[string]int, dir string) (*
 	}
 	h := &HAProxy{Primary: ports[0], Replica: ports[1], servers: servers, apiPorts: apiPorts}
 	config := filepath.Join(dir, "haproxy.cfg")
-	if err := os.WriteFile(config, []byte(h.fill(haproxy.Config)), 0o600); err != nil {
-		return nil, fmt.Errorf("prepare HAProxy: %w", err)
-	}
 	h.Server = NewServer(ServerConfig{
 		Name: "HAProxy", Log: filepath.Join(dir, "haproxy.log"),
 		Command: func() (*exec.Cmd, error) {
+			if err := os.WriteFile(config, []byte(h.fill(haproxy.Config)), 0o600); err != nil {
+				return nil, fmt.Errorf("prepare HAProxy: %w", err)
+			}
 			cmd := exec.Command(program, "-db", "-f", config) //nolint:gosec // a locally installed program
 			cmd.Dir = "/"
 			return cmd, nil
@@ -113,6 +115,9 @@ func (h *HAProxy) fill(example string) string {
 			line = strings.ReplaceAll(line, "*:5000", h.address())
 			config.WriteString(strings.ReplaceAll(line, "*:5001", "127.0.0.1:"+strconv.Itoa(h.Replica)))
 		case fields[1] == "db1": // use this line as the template for all nodes
+			if h.CAFile != "" {
+				line = strings.TrimSuffix(line, "\n") + " check-ssl verify required ca-file " + h.CAFile + "\n"
+			}
 			for _, node := range h.servers.Nodes {
 				config.WriteString(strings.NewReplacer(
 					"db1 10.0.0.11:5432", node.Name+" "+node.Address(), "port 8008", "port "+strconv.Itoa(h.apiPorts[node.Name]),
