@@ -29,7 +29,7 @@ exhaustive: ## run the cases that make test leaves out, and the race detector
 prove: ## run the slow tests (PART=... TIME=3m selects some; PART=--list lists them)
 	@scripts/prove $(if $(TIME),--for $(TIME)) $(PART)
 
-bench: ## compare downtime with Patroni and pg_auto_failover, and write docs/benchmarks.md (ARGS=...)
+bench: ## compare downtime with Patroni and pg_auto_failover, and write docs/benchmarks.md and the README's table (as root; ARGS=...)
 	@scripts/install-deps bench || echo 'bench: continuing without the missing dependencies' >&2
 	@patroni=$$(scripts/patroni) || echo "bench: continuing with the installed Patroni" >&2; \
 	scripts/go run ./test/bench $${patroni:+-patroni "$$patroni"} $(ARGS)

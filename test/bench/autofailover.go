@@ -31,8 +31,7 @@ type autoFailover struct {
 	node    map[string]string
 	tuned   bool // also apply tunedParameters
 
-	port    int // port of the monitor
-	running *testbed.Child
+	port int // port of the monitor
 }
 
 func newAutoFailover(at place) (*autoFailover, error) {
@@ -114,12 +113,12 @@ func (f *autoFailover) startMonitor(ctx context.Context) error {
 	if err := f.appendSettings(monitorName, f.monitor); err != nil {
 		return err
 	}
-	if err := f.restore(ctx); err != nil {
+	if _, err := f.launch(monitorName, f.autoctl(monitorName, "run")); err != nil {
 		return err
 	}
 	// An agent exits if the monitor is not available yet.
 	return testbed.Until(ctx, 100*time.Millisecond, "the monitor", func(ctx context.Context) error {
-		_, err := f.requests(ctx)
+		_, err := f.ask(ctx, "SELECT 1")
 		return err
 	})
 }
@@ -207,40 +206,17 @@ func (f *autoFailover) switchover(ctx context.Context, _ string) error {
 	return f.run(ctx, monitorName, f.autoctl(monitorName, "perform", "switchover"))
 }
 
-func (f *autoFailover) components() components { return components{nodes: f.machines, store: f} }
-
-func (f *autoFailover) machine() testbed.Machine {
-	dir := filepath.Join(f.dir, monitorName)
-	return testbed.Machine{Dir: dir, Data: filepath.Join(dir, "data")}
+func (f *autoFailover) components() components {
+	return components{nodes: f.machines, store: &testbed.Machine{Dir: filepath.Join(f.dir, monitorName)}, storeHosts: []string{monitorName}}
 }
 
-// lose kills the monitor. Together with restore, it implements the store interface.
-func (f *autoFailover) lose(ctx context.Context) error { return f.machine().Kill(ctx) }
-
-func (f *autoFailover) restore(ctx context.Context) error {
-	if f.running != nil {
-		select {
-		case <-f.running.Done():
-		case <-ctx.Done():
-			return fmt.Errorf("previous monitor did not exit: %w", context.Cause(ctx))
-		}
-	}
-	var err error
-	f.running, err = f.launch(monitorName, f.autoctl(monitorName, "run"))
-	return err
-}
-
-// requests returns the number of transactions on the monitor.
-func (f *autoFailover) requests(ctx context.Context) (int64, error) {
-	sum, err := f.ask(ctx, `SELECT sum(xact_commit + xact_rollback) FROM pg_stat_database`)
-	if err != nil {
-		return 0, err
-	}
-	return strconv.ParseInt(sum[0], 10, 64)
+func (f *autoFailover) freezeStore() (thaw func() error, err error) {
+	store := f.components().store
+	return store.Thaw, store.Freeze()
 }
 
 func (f *autoFailover) stop() error {
 	ctx, cancel := context.WithTimeout(context.Background(), cleanUpTime)
 	defer cancel()
-	return errors.Join(f.killAll(), f.lose(ctx))
+	return errors.Join(f.killAll(), f.components().store.Kill(ctx))
 }

@@ -7,8 +7,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
+	"github.com/pghad/pghad/internal/test/routes"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/workload"
 	"github.com/pghad/pghad/internal/timectx"
@@ -21,25 +23,23 @@ type cluster struct {
 	system system
 	parent string // parent of the cluster's directories
 	place
-	logs   string // directory in which to keep the logs; empty to discard them
-	starts int
-	began  time.Time // start of the whole benchmark run
-	// recovery is a semaphore shared by all clusters. It is held while a failed node rejoins.
-	recovery chan struct{}
+	logs    string      // directory in which to keep the logs; empty to discard them
+	healthy time.Time   // when the cluster first became healthy
+	routes  *routes.Set // nil until a scenario needs the routes
 }
+
+// starts numbers the clusters, so that each one has its own directory for its logs.
+var starts atomic.Int64
 
 // start creates the cluster in a new directory and waits until it is healthy.
 func (c *cluster) start(ctx context.Context) error {
-	c.starts++
-	c.dir = filepath.Join(c.parent, fmt.Sprintf("%s-%d", c.name, c.starts))
+	c.dir = filepath.Join(c.parent, fmt.Sprintf("%s-%d", c.name, starts.Add(1)))
 	if err := os.Mkdir(c.dir, 0o755); err != nil { //nolint:gosec // the PostgreSQL user needs access
 		return err
 	}
-	if testbed.Isolated() {
-		var err error
-		if c.network, err = testbed.NewNet(ctx); err != nil {
-			return err
-		}
+	var err error
+	if c.network, err = testbed.NewNet(ctx); err != nil {
+		return err
 	}
 	made, err := c.make(c.place)
 	if err != nil {
@@ -57,6 +57,7 @@ func (c *cluster) start(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("start %s: %w", c.name, err)
 	}
+	c.healthy = time.Now()
 	return nil
 }
 
@@ -69,7 +70,10 @@ func (c *cluster) stop() error {
 	if c.system != nil {
 		err = c.system.stop()
 	}
-	c.system = nil
+	if c.routes != nil {
+		err = errors.Join(err, c.routes.Close())
+	}
+	c.system, c.routes = nil, nil
 	// A child of a killed process may have started further processes in the meantime.
 	ctx, cancel := context.WithTimeout(context.Background(), cleanUpTime)
 	defer cancel()
@@ -108,17 +112,17 @@ func (c *cluster) keepLogs() error {
 	})
 }
 
-// target returns the connection settings for clients. The connect timeout is generous, because
-// clients that retry too quickly can overload a slow server so that no connection succeeds.
+// target returns the connection settings for clients.
 func (c *cluster) target() workload.Target {
 	target := c.system.target()
-	target.ConnectTimeout = connectTimeout
+	target.ConnectTimeout, target.StatementTimeout = clientTimeout, clientTimeout
 	return target
 }
 
-// connectTimeout is the clients' connect timeout. It does not delay the search for a primary,
-// because clients try each node independently.
-const connectTimeout = 2 * time.Second
+// clientTimeout is the clients' timeout for a statement and for a connection attempt. The two are
+// equal, because a session uses the longer one for its statements. Clients cannot notice a dead
+// host sooner, but with a shorter timeout their retries can overload a slow server.
+const clientTimeout = time.Second
 
 // awaitReady waits until both the system's own records and its servers show a healthy cluster. It
 // returns the name of the leader.
@@ -159,36 +163,37 @@ func (c *cluster) awaitStreaming(ctx context.Context) error {
 	})
 }
 
+// warmUp is the minimum time between the start of a cluster and an idle measurement.
+const warmUp = 10 * time.Second
+
 // measureIdle measures the resource usage of the idle cluster.
-func (c *cluster) measureIdle(ctx context.Context, length time.Duration) (cost, error) {
+func (c *cluster) measureIdle(ctx context.Context, b *bench, result *measured) error {
+	if err := timectx.Pause(ctx, max(time.Millisecond, warmUp-time.Since(c.healthy))); err != nil {
+		return err
+	}
 	parts := c.system.components()
-	before, err := parts.spent(ctx)
+	before, err := parts.spent()
 	if err != nil {
-		return cost{}, err
+		return err
 	}
 	began := time.Now()
-	if err := timectx.Pause(ctx, length); err != nil {
-		return cost{}, err
+	if err := timectx.Pause(ctx, b.rest); err != nil {
+		return err
 	}
-	after, err := parts.spent(ctx)
+	after, err := parts.spent()
 	took := time.Since(began).Seconds()
-	nodes := float64(len(names))
-	return cost{
-		System:     c.name,
-		NodeMemory: after.nodes.PSS / int64(len(names)), NodeCPU: (after.nodes.CPU - before.nodes.CPU).Seconds() / took / nodes,
+	result.Idle = &cost{
+		Length:     b.rest,
+		NodeMemory: after.nodes.PSS / int64(len(names)), NodeCPU: (after.nodes.CPU - before.nodes.CPU).Seconds() / took / float64(len(names)),
 		StoreMemory: after.store.PSS, StoreCPU: (after.store.CPU - before.store.CPU).Seconds() / took,
-		Requests: float64(after.requests-before.requests) / took,
-	}, err
+	}
+	return err
 }
 
 // spent is the cumulative resource usage of a cluster's agents and store.
-type spent struct {
-	nodes, store testbed.Usage
-	requests     int64
-}
+type spent struct{ nodes, store testbed.Usage }
 
-func (r components) spent(ctx context.Context) (spent, error) {
-	var sum spent
+func (r components) spent() (sum spent, err error) {
 	for _, machine := range r.nodes {
 		used, err := machine.AgentUsage()
 		if err != nil {
@@ -197,10 +202,8 @@ func (r components) spent(ctx context.Context) (spent, error) {
 		sum.nodes.PSS += used.PSS
 		sum.nodes.CPU += used.CPU
 	}
-	var err error
-	if sum.store, err = r.store.machine().Usage(); err != nil {
-		return sum, err
+	if r.store != nil {
+		sum.store, err = r.store.Usage()
 	}
-	sum.requests, err = r.store.requests(ctx)
 	return sum, err
 }

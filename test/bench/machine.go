@@ -79,6 +79,24 @@ func valueIn(path, key, separator string) string {
 	return ""
 }
 
+// commit returns the last commit that changed the code of the product or the testbed. Unlike HEAD,
+// it does not change when the results are committed.
+func commit(ctx context.Context) string {
+	git := func(args ...string) string {
+		args = append(args, "--", ":(top)*.go", ":(top)go.mod", ":(top,exclude)*_test.go", ":(top,exclude)test")
+		output, err := exec.CommandContext(ctx, "git", args...).Output() //nolint:gosec // the arguments are fixed
+		if err != nil {
+			return "unknown"
+		}
+		return strings.TrimSpace(string(output))
+	}
+	last := git("log", "-1", "--format=%h")
+	if last != "unknown" && git("status", "--porcelain") != "" {
+		last += ", modified"
+	}
+	return last
+}
+
 // versions returns the versions of all installed programs that the benchmark uses.
 func versions(ctx context.Context, patroni string) map[string]string {
 	found := map[string]string{"Go": strings.TrimPrefix(runtime.Version(), "go")}
@@ -89,8 +107,6 @@ func versions(ctx context.Context, patroni string) map[string]string {
 			found[name] = fields[words]
 		}
 	}
-	// Identify pghad by the last commit that changed the product code.
-	probe("pghad", 0, "git", "log", "-1", "--format=%h", "--", "cmd", "dcs", "ha", "pg", "internal/app", "internal/guard")
 	if dir, err := testbed.PostgresBinDir(); err == nil {
 		probe("PostgreSQL", 2, filepath.Join(dir, "postgres"), "--version")
 	}

@@ -1,16 +1,18 @@
-// Command bench measures the write downtime that various failures cause in a cluster. It runs pghad
-// and its alternatives on the same host in one run, and writes the report to docs/benchmarks.md and
-// the raw results to docs/benchmarks.json.
+// Command bench measures the write downtime that various failures cause in clusters of pghad and
+// its alternatives. It adds each run to docs/benchmarks.json, and generates docs/benchmarks.md and
+// the table in README.md from that file. It requires root.
 //
 //	scripts/install-deps bench
-//	go run ./test/bench
-//	go run ./test/bench -systems pghad,patroni -scenarios kill-node -repeats 1
-//	go run ./test/bench -systems patroni-async -scenarios kill-agent # shows two writers
-//	go run ./test/bench -routes # counts failed requests by client route, and keeps the other results
-//	go run ./test/bench -witness # measures clusters with a witness and zones, and keeps the other results
+//	go run ./test/bench          # measures downtime and idle resource usage
+//	go run ./test/bench -routes  # measures the client routes
+//	go run ./test/bench -witness # measures clusters with a witness and zones
+//	go run ./test/bench -resume  # continues after an interruption
+//	go run ./test/bench -systems pghad,patroni -scenarios lose-host -out docs
+//	go run ./test/bench -systems patroni-async -scenarios kill-agent -repeats 1 # shows two writers
 //
-// With -systems or -scenarios, the command prints the report and writes files only if -out is
-// given.
+// An invocation replaces the results of each scenario that it runs on a system, and keeps all other
+// results. With -systems or -scenarios, the command prints the report and writes files only if -out
+// is given.
 package main
 
 import (
@@ -43,8 +45,8 @@ func main() {
 type options struct {
 	systems   []string
 	scenarios []string
-	routes    bool
-	witness   bool
+	section   string
+	resume    bool
 	repeats   int
 	waits     int
 	rest      time.Duration
@@ -62,18 +64,21 @@ type options struct {
 const pages = "docs"
 
 func parse(args []string, stderr io.Writer) (options, error) {
-	var o options
+	o := options{section: sectionDowntime}
 	var systems, plays string
+	var routes, witness bool
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	flags.SetOutput(stderr)
-	flags.StringVar(&systems, "systems", "", "comma-separated systems to run: "+strings.Join(namesOf(contenders(), func(c contender) string { return c.name }), ", "))
-	flags.StringVar(&plays, "scenarios", "", "comma-separated scenarios to run: "+strings.Join(namesOf(scenarios(), func(s scenario) string { return s.name }), ", "))
-	flags.BoolVar(&o.routes, "routes", false, "count failed requests by client route instead of measuring downtime")
-	flags.BoolVar(&o.witness, "witness", false, "measure clusters with a witness and zones; the scenarios are then "+strings.Join(witnessScenarios(), ", "))
-	flags.IntVar(&o.repeats, "repeats", 4, "number of runs of each short scenario")
-	flags.IntVar(&o.waits, "waits", 1, "minimum number of runs of each long scenario; most of these run on all clusters concurrently until the slowest cluster has finished")
-	flags.DurationVar(&o.rest, "rest", time.Minute, "duration of the idle resource measurement; 0 skips it")
-	flags.DurationVar(&o.limit, "limit", 23*time.Minute, "time after which no new scenario starts, divided equally among the profiles; 0 means no limit")
+	flags.StringVar(&systems, "systems", "", "comma-separated systems to run: "+strings.Join(systemNames(contenders(sectionDowntime)), ", "))
+	flags.StringVar(&plays, "scenarios", "", "comma-separated scenarios to run: "+strings.Join(scenarioNames(sectionDowntime), ", "))
+	flags.BoolVar(&routes, "routes", false, "measure the client routes; the scenarios are then "+strings.Join(scenarioNames(sectionRoutes), ", "))
+	flags.BoolVar(&witness, "witness", false, "measure clusters with a witness and zones; the systems are then "+strings.Join(systemNames(contenders(sectionWitness)), ", ")+
+		", and the scenarios "+strings.Join(scenarioNames(sectionWitness), ", "))
+	flags.BoolVar(&o.resume, "resume", false, "keep the runs that the output directory already has, and add only the missing ones")
+	flags.IntVar(&o.repeats, "repeats", 0, fmt.Sprintf("number of runs of each scenario; the default is %d for pghad and %d for the other systems", ownRuns, peerRuns))
+	flags.IntVar(&o.waits, "waits", 0, "number of runs of each long scenario, if it differs from -repeats")
+	flags.DurationVar(&o.rest, "rest", 20*time.Second, "duration of one run of the scenario idle; 0 skips it")
+	flags.DurationVar(&o.limit, "limit", 0, "time after which no new run starts; the command then fails and lists the missing runs")
 	flags.StringVar(&o.out, "out", "", "directory for benchmarks.md and benchmarks.json; the default is "+pages+" for a full run and none for a partial run")
 	flags.StringVar(&o.from, "from", "", "generate the report from this results file instead of measuring")
 	flags.StringVar(&o.program, "pghad", "", "use this pghad binary, and the pghad-guard next to it, instead of building them")
@@ -92,42 +97,35 @@ func parse(args []string, stderr io.Writer) (options, error) {
 			o.command += strings.TrimSuffix(" -"+f.Name+" "+f.Value.String(), " true")
 		}
 	})
-	if o.repeats < 1 || o.waits < 1 {
-		return o, errors.New("-repeats and -waits must be at least 1")
+	switch {
+	case o.repeats < 0 || o.waits < 0:
+		return o, errors.New("-repeats and -waits must not be negative")
+	case routes && witness:
+		return o, errors.New("-routes cannot be used with -witness")
+	case routes:
+		o.section = sectionRoutes
+	case witness:
+		o.section = sectionWitness
 	}
 	var err error
-	if o.systems, err = choose(systems, namesOf(contenders(), func(c contender) string { return c.name })); err != nil {
+	all := contenders(o.section)
+	if systems == "" {
+		all = slices.DeleteFunc(all, func(c contender) bool { return c.onRequest })
+	}
+	// The tuned profile is also known as fastest.
+	if o.systems, err = choose(strings.ReplaceAll(systems, "-fastest", "-tuned"), systemNames(all)); err != nil {
 		return o, err
 	}
-	if systems == "" {
-		if o.systems = defaultSystems(); o.routes {
-			o.systems = routedSystems
-		}
-	}
-	if o.routes && plays != "" {
-		return o, errors.New("-scenarios cannot be used with -routes")
-	}
-	known := namesOf(scenarios(), func(s scenario) string { return s.name })
-	if o.witness {
-		if known = witnessScenarios(); o.routes || systems != "" {
-			return o, errors.New("-routes and -systems cannot be used with -witness")
-		}
-	}
-	if o.scenarios, err = choose(plays, known); err != nil {
+	if o.scenarios, err = choose(plays, scenarioNames(o.section)); err != nil {
 		return o, err
 	}
 	if o.out == "" && systems == "" && plays == "" {
 		o.out = pages
 	}
-	return o, nil
-}
-
-func namesOf[T any](all []T, name func(T) string) []string {
-	var found []string
-	for _, one := range all {
-		found = append(found, name(one))
+	if o.resume && o.out == "" {
+		return o, errors.New("-resume with -systems or -scenarios requires -out")
 	}
-	return found
+	return o, nil
 }
 
 // choose parses a comma-separated list of known names. An empty list selects all of them.
@@ -152,21 +150,17 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if o.sweep != "" {
 		return testbed.RunSweeper(context.WithoutCancel(ctx), os.Stdin, o.sweep, sweepGrace)
 	}
-	var r *results
 	if o.from != "" {
-		r, err = readResults(o.from)
-	} else {
-		if isolated := testbed.IsolateBuilder(ctx); isolated != nil { // on success, the process re-executes itself
-			_, _ = fmt.Fprintf(stderr, "%v: running all nodes on loopback and skipping the network partition scenarios\n", isolated)
+		r, err := readResults(o.from)
+		if err != nil {
+			return err
 		}
-		if r, err = measure(ctx, o, stderr); err == nil {
-			r, err = r.mergedWith(o.out)
-		}
+		return publish(r, o.out, stdout)
 	}
-	if err != nil {
-		return err
+	if err := testbed.IsolateBuilder(ctx); err != nil { // on success, the process re-executes itself
+		return fmt.Errorf("could not simulate the nodes' hosts: %w", err)
 	}
-	return publish(r, o.out, stdout)
+	return measure(ctx, o, stdout, stderr)
 }
 
 // sweepGrace is the time that agents get to exit after the benchmark was killed. The kernel has

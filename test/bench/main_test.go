@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"bytes"
 	"os"
 	"os/exec"
@@ -36,16 +37,16 @@ func TestFlags(t *testing.T) {
 	require.Contains(t, o.systems, "patroni")
 	require.NotContains(t, o.systems, "patroni-async", "patroni-async runs only on request")
 
-	o, err = parse([]string{"-systems", "pghad,floor", "-scenarios", "kill-node"}, nil)
+	o, err = parse([]string{"-systems", "pghad,patroni-fastest", "-scenarios", "kill-node"}, nil)
 	require.NoError(t, err)
 	require.Empty(t, o.out, "a partial run must not overwrite the report")
-	require.Equal(t, []string{"pghad", "floor"}, o.systems)
+	require.Equal(t, []string{"pghad", "patroni-tuned"}, o.systems)
 	require.Equal(t, []string{"kill-node"}, o.scenarios)
-	require.Equal(t, "go run ./test/bench -scenarios kill-node -systems pghad,floor", o.command)
+	require.Equal(t, "go run ./test/bench -scenarios kill-node -systems pghad,patroni-fastest", o.command)
 
 	for flag, want := range map[string]string{
-		"-systems=stolon": `unknown name "stolon"; valid names are pghad, `, "-scenarios=rain": `unknown name "rain"; valid names are kill-postmaster, `,
-		"-repeats=0": "must be at least 1", "rain": `unexpected argument "rain"`,
+		"-systems=stolon": `unknown name "stolon"; valid names are pghad, `, "-scenarios=rain": `unknown name "rain"; valid names are idle, `,
+		"-repeats=-1": "must not be negative", "rain": `unexpected argument "rain"`,
 	} {
 		_, err := parse([]string{flag}, new(bytes.Buffer))
 		require.ErrorContains(t, err, want)
@@ -55,12 +56,33 @@ func TestFlags(t *testing.T) {
 // TestShortRun runs one scenario against pghad.
 func TestShortRun(t *testing.T) {
 	prove.Only(t, "programs")
-	testbed.NeedPostgres(t)
-	testbed.NeedEtcd(t)
-	found := runOnce(t, "pghad", "kill-postmaster")
+	needHosts(t)
+	found := runOnce(t, "-systems", "pghad", "-scenarios", hostScenario)
+	require.Positive(t, found.Acknowledged)
+	require.Empty(t, found.Stuck)
 	require.Zero(t, found.Lost)
 	require.Zero(t, found.TwoWriters)
-	require.Positive(t, found.Outage, "a restart must cause measurable downtime")
+	require.Positive(t, found.Outage, "a failover must cause measurable downtime")
+}
+
+// TestRunCounts verifies the default numbers of runs, and which earlier runs count toward them.
+func TestRunCounts(t *testing.T) {
+	t.Parallel()
+	o, err := parse([]string{"-systems", "pghad,patroni,pg_auto_failover", "-scenarios", hostScenario}, nil)
+	require.NoError(t, err)
+	require.Zero(t, o.limit)
+	b := &bench{options: o, results: recorded(), part: &part{Section: sectionDowntime}}
+	missing := func() (counts []int) {
+		for _, c := range b.selected() {
+			counts = append(counts, b.missingRuns(c, c.scenarios[0]))
+		}
+		return counts
+	}
+	require.Equal(t, []int{5, 3, 3}, missing())
+	b.resume = true
+	require.Equal(t, []int{1, 0, 3}, missing())
+	b.results.add(b.part, measured{System: "pghad", Scenario: hostScenario, Error: "timed out"}, true)
+	require.ErrorContains(t, b.checkComplete(), ": pghad lose-host (1), pg_auto_failover lose-host (3);")
 }
 
 // TestTwoWriters verifies that the benchmark detects two writers. When Patroni's agent is killed,
@@ -68,55 +90,83 @@ func TestShortRun(t *testing.T) {
 // another node has taken over.
 func TestTwoWriters(t *testing.T) {
 	prove.Only(t, "patroni")
-	testbed.NeedPostgres(t)
+	needHosts(t)
 	if missing := (contender{needs: []string{patroniProgram, etcdProgram}}).missing(patroniProgram); missing != "" {
 		testbed.Skipf(t, "%s is not installed; run scripts/install-deps patroni", missing) // also skip in CI, because some distributions do not package it
 	}
-	found := runOnce(t, "patroni-async", "kill-agent")
+	found := runOnce(t, "-systems", "patroni-async", "-scenarios", "kill-agent")
 	require.Positive(t, found.TwoWriters)
 	require.Contains(t, found.Conflict, "sent after the newer timeline", "the conflict must follow a takeover")
 }
 
+// TestWitnessRun measures throughput and a failover that needs the witness's WAL.
+func TestWitnessRun(t *testing.T) {
+	prove.Only(t, "programs")
+	needHosts(t)
+	run := runOnce(t, "-witness", "-scenarios", throughputScenario)
+	require.Len(t, run.Rates, pairsPerRun)
+	require.Positive(t, run.WitnessMemory)
+	run = runOnce(t, "-witness", "-scenarios", "lose-primary-ahead")
+	require.Empty(t, run.Stuck)
+	require.Zero(t, run.Lost+run.TwoWriters)
+	require.Positive(t, run.Outage)
+}
+
 // runOnce runs one scenario against one system through the command line. It checks the generated
 // report and that nothing is left behind.
-func runOnce(t *testing.T, system, scenario string) measured {
+func runOnce(t *testing.T, args ...string) measured {
 	t.Helper()
 	out, temporary := t.TempDir(), testbed.Dir(t)
-	cmd := program(t, temporary, "-systems", system, "-scenarios", scenario, "-repeats", "1", "-rest", "0", "-out", out)
+	cmd := program(t, temporary, append(args, "-repeats", "1", "-out", out)...)
 	output, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", output)
 	r, err := readResults(filepath.Join(out, "benchmarks.json"))
 	require.NoError(t, err)
-	require.Len(t, r.Runs, 1, "%s", output)
-	require.Empty(t, r.Runs[0].Error)
-	require.Positive(t, r.Runs[0].Acknowledged)
+	require.Len(t, r.Parts, 1)
+	require.Len(t, r.Parts[0].Runs, 1, "%s", output)
 	text, err := os.ReadFile(filepath.Join(out, "benchmarks.md"))
 	require.NoError(t, err)
 	require.Equal(t, page(r), string(text))
 	requireNothingLeft(t, temporary)
-	return r.Runs[0]
+	return r.Parts[0].Runs[0]
 }
 
-// TestInterrupted verifies that an interrupted or killed run leaves no processes or files behind.
+// TestInterrupted verifies that an interrupted or killed invocation keeps its finished runs, and
+// leaves no processes or temporary files behind.
 func TestInterrupted(t *testing.T) {
 	prove.Only(t, "programs")
-	testbed.NeedPostgres(t)
-	testbed.NeedEtcd(t)
+	needHosts(t)
 	for _, sig := range []syscall.Signal{syscall.SIGINT, syscall.SIGKILL} {
 		t.Run(sig.String(), func(t *testing.T) {
-			temporary := testbed.Dir(t)
-			cmd := program(t, temporary, "-systems", "floor", "-rest", "0", "-pghad", "/nowhere", "-scenarios", "kill-node")
+			out, temporary := t.TempDir(), testbed.Dir(t)
+			cmd := program(t, temporary, "-systems", "pghad", "-scenarios", idleScenario, "-rest", "1s", "-repeats", "1000", "-out", out)
 			progress, err := cmd.StderrPipe()
 			require.NoError(t, err)
 			require.NoError(t, cmd.Start())
-			buffer := make([]byte, 4096)
-			n, err := progress.Read(buffer) // wait for the first progress line
-			require.NoError(t, err)
-			require.Contains(t, string(buffer[:n]), "floor is healthy")
+			lines := bufio.NewScanner(progress)
+			for runs := 0; runs < 2; { // the first run is saved before the second one starts
+				require.True(t, lines.Scan(), "the benchmark exited")
+				t.Log(lines.Text())
+				if strings.Contains(lines.Text(), "per node") {
+					runs++
+				}
+			}
 			require.NoError(t, cmd.Process.Signal(sig))
 			require.Error(t, cmd.Wait())
 			requireNothingLeft(t, temporary)
+			r, err := earlierResults(out)
+			require.NoError(t, err)
+			require.NotEmpty(t, r.runs(sectionDowntime, "pghad", idleScenario))
 		})
+	}
+}
+
+// needHosts skips the test unless the benchmark can run PostgreSQL on simulated hosts.
+func needHosts(t *testing.T) {
+	t.Helper()
+	testbed.NeedPostgres(t)
+	if os.Geteuid() != 0 {
+		testbed.Skipf(t, "the benchmark requires root")
 	}
 }
 

@@ -4,287 +4,331 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
+
+	"github.com/pghad/pghad/internal/test/routes"
+	"github.com/pghad/pghad/internal/test/workload"
 )
 
 // page returns the content of docs/benchmarks.md. Every measured figure in it comes from r.
 func page(r *results) string {
-	var text strings.Builder
-	text.WriteString("# Benchmarks\n\n")
-	if len(r.Runs) == 0 && (r.Routes != nil || r.Witness != nil) {
-		r.Routes.write(&text)
-		r.Witness.write(&text)
-		return text.String()
+	var text report
+	text.heading("# Benchmarks")
+	text.paragraphf(`This page is generated from benchmarks.json; do not edit it. It shows how long clients cannot commit after
+		a failure. A cell of the form "median (minimum–maximum, runs)" is in seconds, and %s means not measured.`, notMeasured)
+	if slices.ContainsFunc(r.Parts, func(p *part) bool { return p.Others != nil && *p.Others > quiet }) {
+		text.paragraphf(`**The host was busy during [some measurements](#measurements). Their figures are too high, the small ones by
+			a large factor. Repeat them before you rely on them.**`)
 	}
-	fmt.Fprintf(&text, "This page is generated; do not edit it. The results are from `%s` on %s, which took %s.\n\n", r.Command, r.Began.Format(time.DateOnly), r.Took)
-	fmt.Fprintf(&text, "The benchmark measures how long clients cannot write after a failure in a three-node cluster. All systems ran on one host\n"+
-		"with the same clients and PostgreSQL settings, and every commit waited for one standby. The host:\n%s.\n\n", r.Machine)
-	fmt.Fprintf(&text, "Other processes used %.0f%% of the host's CPU time during the run.\n\n", 100*r.Others)
-	if r.Others > quiet {
-		text.WriteString("**The host was busy. These figures are too high, the small ones by a large factor. Repeat the run before you rely on them.**\n\n")
-	}
-	for _, name := range r.Missing {
-		fmt.Fprintf(&text, "**%s was not installed and is not included.**\n\n", name)
-	}
-	r.writeSummary(&text)
-	for _, note := range r.Notes {
-		fmt.Fprintf(&text, "%s\n\n", note)
-	}
-	r.Routes.write(&text)
-	r.Witness.write(&text)
-	r.writeScenarios(&text)
-	r.writeMilestones(&text)
+	r.writeDowntime(&text)
+	r.writeRoutes(&text)
+	r.writeWitness(&text)
 	r.writeIdle(&text)
-	r.writeFailures(&text)
-	r.writeSystems(&text)
-	text.WriteString(method)
-	return text.String()
+	r.writeSetup(&text)
+	r.writeParts(&text)
+	return strings.TrimSuffix(text.String(), "\n")
 }
 
 // quiet is the share of CPU time that other processes may use before the report shows a warning.
 const quiet = 0.05
 
-// method is the part of the report that does not depend on the results.
-var method = fmt.Sprintf(`## Method
+// These functions each select one figure from a run, in seconds.
+func outage(m measured) float64          { return m.Outage.Seconds() }
+func rejoin(m measured) float64          { return m.Rejoin.Seconds() }
+func routeOutage(c routes.Count) float64 { return float64(c.OutageMS) / 1000 }
 
-Four clients each insert one row per transaction every %s, or every %s when several clusters run scenarios at the
-same time. When a write fails or takes more than 1 s, the client searches all three nodes for the primary, as libpq does
-with `+"`target_session_attrs=read-write`"+`. Downtime is the longest interval in which no client receives an
-acknowledgment, starting with the last one before the fault. An interval of less than 100 ms counts as zero. Faults are
-injected at a random point in the agents' main loop.
-
-The systems of one profile run at the same time, and the baseline runs with the fastest profile. Short scenarios run on
-one cluster at a time, in random order, while the other clusters are idle. Long scenarios consist mostly of waiting and
-run on several clusters concurrently. The clusters share a disk, so a delay of a few tenths of a second in several
-clusters at once is caused by the host.
-
-After each run, every acknowledged row must exist on every node. "Two writers" counts the writes that a node acknowledged
-after another node had taken over.
-
-After the store outage has been measured, Patroni's agents are restarted. Otherwise the leader in Patroni 3.0 may never
-select a synchronous standby again.
-
-The comparison does not cover slow networks, a store with several members (such as the embedded etcd), or databases that
-take long to recover or clone. It kills processes, not hosts. A dead host does not reset connections, so the frozen-node
-scenario is closer to a power failure.
-
-`+"```"+`
-scripts/install-deps bench       # installs Patroni and pg_auto_failover from Debian's packages
-make bench                       # runs everything, with the newest Patroni in Debian, and writes this page
-make bench ARGS=-routes          # counts failed requests by route, and updates only that section
-make bench ARGS=-witness         # measures witnesses and zones, and updates only that section
-make bench ARGS="-systems pghad,patroni -scenarios kill-node -repeats 1"
-`+"```"+`
-`, everyAlone, everySideBySide)
-
-// seconds formats a duration in seconds with two decimals, or as "0" if there was no downtime.
-func seconds(d time.Duration) string {
-	if d == 0 {
-		return "0"
-	}
-	return fmt.Sprintf("%.2f", d.Seconds())
+// measuredIn returns the contenders that have runs in a section.
+func (r *results) measuredIn(section string) []contender {
+	return slices.DeleteFunc(contenders(section), func(c contender) bool {
+		return !slices.ContainsFunc(r.section(section), func(m measured) bool { return m.System == c.name })
+	})
 }
 
-// outage and rejoin each select one figure from a run.
-func outage(m measured) time.Duration { return m.Outage }
-func rejoin(m measured) time.Duration { return m.Rejoin }
-
-// bar is a measurement that the report shows, together with pghad's target value for it.
-type bar struct {
-	scenario, title string
-	figure          func(measured) time.Duration
-	target          map[string]time.Duration
-}
-
-// bars returns the downtime figure of every scenario, and the time that a killed node takes to
-// rejoin.
-func bars() []bar {
-	var all []bar
-	for _, s := range scenarios() {
-		all = append(all, bar{s.name, s.title, outage, s.target})
-		if s.name == "kill-node" {
-			target := map[string]time.Duration{profileDefault: rejoinTarget, profileFastest: rejoinTarget}
-			all = append(all, bar{s.name, "Rejoin of the killed node, until it streams", rejoin, target})
-		}
-	}
-	return all
-}
-
-func (r *results) writeSummary(text *strings.Builder) {
-	text.WriteString("## Summary\n\nValues are median seconds. The best alternative is the system with the lowest median in the same profile: `default` uses\n" +
-		"each system's default timing, and `fastest` uses the shortest timeouts that it supports. The ratio is the alternative's time\ndivided by pghad's. Many figures are based on only one or two runs; see the [results by scenario](#results-by-scenario).\n\n")
-	text.WriteString("| Scenario | Profile | pghad | Target | Best alternative | Ratio |\n|---|---|---|---|---|---|\n")
-	for _, b := range bars() {
-		for _, profile := range []string{profileDefault, profileFastest} {
-			own, found := r.best(b, profile, true)
-			if !found {
-				continue
-			}
-			peer, compared := r.best(b, profile, false)
-			fmt.Fprintf(text, "| %s | %s | %s | %s | %s | %s |\n", b.title, profile, seconds(own.median), b.aim(profile, own.median),
-				peer.text(compared), ratio(own.median, peer.median, compared))
-		}
-	}
-	text.WriteString("\n")
-}
-
-// productMedian is a product and its median for one figure.
-type productMedian struct {
-	product string
-	median  time.Duration
-}
-
-func (p productMedian) text(found bool) string {
-	if !found {
-		return "–"
-	}
-	return seconds(p.median) + " " + p.product
-}
-
-// best returns the system with the lowest median. It compares the pghad configurations if the own
-// argument is true, and the other products otherwise.
-func (r *results) best(b bar, profile string, own bool) (productMedian, bool) {
-	var all []productMedian
-	for _, s := range r.Systems {
-		if s.Profile != profile || s.Beyond || (s.Product == ours) != own {
-			continue
-		}
-		if values := r.series(s.Name, b.scenario, b.figure); len(values) > 0 {
-			all = append(all, productMedian{s.Product, values.median()})
-		}
-	}
+func (r *results) writeDowntime(text *report) {
+	all := r.measuredIn(sectionDowntime)
 	if len(all) == 0 {
-		return productMedian{}, false
-	}
-	return slices.MinFunc(all, func(a, b productMedian) int { return int(a.median - b.median) }), true
-}
-
-// aim formats the target and whether it was met.
-func (b bar) aim(profile string, median time.Duration) string {
-	target, set := b.target[profile]
-	switch {
-	case !set:
-		return "–"
-	case median <= target && target == 0:
-		return "0, met"
-	case median <= target:
-		return "≤ " + seconds(target) + ", met"
-	case target == 0:
-		return "0, **missed**"
-	default:
-		return "≤ " + seconds(target) + ", **missed**"
-	}
-}
-
-// ratio formats the alternative's time divided by pghad's.
-func ratio(own, peer time.Duration, compared bool) string {
-	switch {
-	case !compared:
-		return "–"
-	case own == 0 && peer == 0:
-		return "no downtime"
-	case own == 0:
-		return "only the alternative is down"
-	case peer == 0:
-		return "**only pghad is down**"
-	default:
-		return fmt.Sprintf("%.1f", peer.Seconds()/own.Seconds())
-	}
-}
-
-func (r *results) writeScenarios(text *strings.Builder) {
-	text.WriteString("## Results by scenario\n\nValues are seconds without an acknowledged write. The last two columns are totals over all runs.\n")
-	for _, b := range bars() {
-		var rows strings.Builder
-		for _, s := range r.Systems {
-			values := r.series(s.Name, b.scenario, b.figure)
-			if len(values) == 0 || values[len(values)-1] == 0 && s.Profile == profileFloor {
-				continue
-			}
-			lost, second := r.violations(s.Name, b.scenario)
-			fmt.Fprintf(&rows, "| %s | %s | %s | %s | %s | %d | %d | %d |\n", s.Product, s.Profile, seconds(values.median()), seconds(values[0]),
-				seconds(values[len(values)-1]), len(values), lost, second)
-		}
-		if rows.Len() > 0 {
-			fmt.Fprintf(text, "\n### %s\n\n| System | Profile | Median | Minimum | Maximum | Runs | Lost rows | Two writers |\n|---|---|---|---|---|---|---|---|\n%s", b.title, &rows)
-		}
-	}
-	text.WriteString("\n")
-}
-
-func (r *results) writeIdle(text *strings.Builder) {
-	if len(r.Rest) == 0 {
 		return
 	}
-	text.WriteString("## Idle resource usage\n\nThe figures exclude the three PostgreSQL servers. Memory is the proportional set size (PSS), and CPU is a percentage of one\n" +
-		"core. The store is etcd, except for pg_auto_failover, where it is the monitor and each transaction counts as a request.\n\n" +
-		"| System | Profile | MiB per node | CPU per node | Store MiB | Store CPU | Requests per second |\n|---|---|---|---|---|---|---|\n")
-	for _, c := range r.Rest {
-		at := slices.IndexFunc(r.Systems, func(s entry) bool { return s.Name == c.System })
-		if at < 0 {
+	text.heading("## Downtime")
+	for _, profile := range []string{profileDefault, profileTuned} {
+		systems := slices.DeleteFunc(slices.Clone(all), func(c contender) bool { return c.profile != profile })
+		head := []string{"Profile: " + profile}
+		for _, c := range systems {
+			head = append(head, c.product)
+		}
+		var rows [][]string
+		addRow := func(title, scenario string, figure func(measured) float64) {
+			row := []string{title}
+			for _, c := range systems {
+				row = append(row, seriesOf(r.runs(sectionDowntime, c.name, scenario), figure).cell(seconds))
+			}
+			rows = append(rows, row)
+		}
+		for _, s := range scenariosOf(systems) {
+			if s.play != nil {
+				addRow(s.title, s.name, outage)
+			}
+			if s.name == killScenario {
+				addRow("That node rejoins (not downtime)", s.name, rejoin)
+			}
+		}
+		text.table(head, rows)
+	}
+	r.writeChecks(text, sectionDowntime)
+	text.table([]string{"Scenario", "What the benchmark does"}, [][]string{
+		{"Host dies", "It drops all packets of the host and kills all its processes, including pghad's store member. No connection is reset."},
+		{"Processes are killed", "It kills the same processes, but the host's kernel resets their connections. The rejoin lasts from the restart of the agent until all replicas stream."},
+		{"Processes freeze", "It suspends the same processes. The host's kernel still acknowledges packets."},
+		{"Cut off", "It drops the packets between the primary's host and all other nodes and store servers. Clients can still reach the primary."},
+		{"Agent restarts", fmt.Sprintf("It kills the agent and starts it after %s, as pghad's systemd unit does. PostgreSQL and pghad's guard keep running, but pghad's store member exits with its agent.", duration(restartDelay))},
+		{"Agent stays down", fmt.Sprintf("The same, but the agent starts %s after another node was promoted, or after %s.", duration(settleTime), duration(outageLength))},
+		{"Store is unavailable", fmt.Sprintf("It suspends all three members of pghad's store, Patroni's etcd or the monitor for %s. After the measurement it restarts Patroni's agents, because version 3.0 may otherwise never select a synchronous standby again.", duration(outageLength))},
+		{"Store leader's host dies", fmt.Sprintf("The host of the replica whose member leads pghad's store dies for %s. The other systems have no store on their nodes.", duration(faultLength))},
+	})
+}
+
+// writeChecks reports the lost rows, second writers and failed runs of a section.
+func (r *results) writeChecks(text *report, section string) {
+	var problems []string
+	checked := 0
+	for _, m := range r.section(section) {
+		report := func(format string, args ...any) {
+			problems = append(problems, fmt.Sprintf("A run of `%s` on `%s` ", m.Scenario, m.System)+fmt.Sprintf(format, args...))
+		}
+		if m.Lost+m.TwoWriters > 0 {
+			report("**lost %d acknowledged rows and had %d commits by a second writer.**", m.Lost, m.TwoWriters)
+		}
+		switch {
+		case m.Error != "":
+			report("failed and is not counted. benchmarks.json has the error.")
+		case m.Stuck != "":
+			report("is counted, but the cluster did not recover within %s, so its rows were not checked.", duration(healTime))
+		case m.Acknowledged > 0 && m.Lost+m.TwoWriters == 0:
+			checked++
+		}
+	}
+	if checked > 0 {
+		text.paragraphf("In %d runs, no acknowledged row was lost and there was no second writer.", checked)
+	}
+	for _, problem := range problems {
+		text.paragraphf("%s", problem)
+	}
+}
+
+// counts returns the results of one route in all successful runs of a scenario on a system.
+func (r *results) counts(system, scenario, route string) []routes.Count {
+	var all []routes.Count
+	for _, m := range r.runs(sectionRoutes, system, scenario) {
+		all = append(all, m.Routes...)
+	}
+	return slices.DeleteFunc(all, func(c routes.Count) bool { return c.Route != route })
+}
+
+func (r *results) writeRoutes(text *report) {
+	systems := r.measuredIn(sectionRoutes)
+	if len(systems) == 0 {
+		return
+	}
+	table := func(figure func(routes.Count) float64, format func(float64) string) {
+		head, events := []string{"System", "Route"}, scenariosOf(systems)
+		for _, s := range events {
+			head = append(head, s.title)
+		}
+		var rows [][]string
+		for _, c := range systems {
+			for _, route := range [][2]string{
+				{routes.GoHelper, "`pgxha.Write`"},
+				{routes.GoPool, "`pgxha.Follow`"},
+				{routes.PgBouncer, "Driven PgBouncer"},
+				{routes.DSN, "`pghad dsn`"},
+				{routes.HAProxy, "HAProxy"},
+			} {
+				row := []string{c.product + ", " + c.profile, route[1]}
+				for _, s := range events {
+					row = append(row, seriesOf(r.counts(c.name, s.name, route[0]), figure).cell(format))
+				}
+				if slices.ContainsFunc(row[2:], func(cell string) bool { return cell != notMeasured }) {
+					rows = append(rows, row)
+				}
+			}
+		}
+		text.table(head, rows)
+	}
+	text.heading("## Downtime by route")
+	table(routeOutage, seconds)
+	r.writeChecks(text, sectionRoutes)
+	text.paragraphf(`On each [route](applications.md), %d clients share a pgx pool. A client runs a transaction that inserts a row
+		and stays open for %s, waits %s, and repeats. It does not retry, and a request fails after %s. Downtime is the longest
+		time in which no client of the route committed. Rows are not checked afterward. All routes of a cluster are measured during the same event,
+		so their clients compete for the CPUs when they reconnect.`, routes.Clients, duration(routes.Work), duration(routes.Interval), duration(routes.Timeout))
+	text.paragraphf("pghad's routes use TLS, except between the clients and PgBouncer. The `pghad dsn` route uses the URL for " +
+		"`--driver libpq`, whose keepalives and TCP user timeout the benchmark applies to pgx's sockets. Such a client cannot detect " +
+		"frozen processes, so it waits for its request timeout. Both systems use the HAProxy configuration in " +
+		"[examples/haproxy](../examples/haproxy).")
+	text.heading("## Failed requests by route")
+	text.paragraphf("These are numbers of requests in the same runs, counted until every client has committed again.")
+	table(func(c routes.Count) float64 { return float64(c.Failed) }, func(n float64) string { return strconv.FormatFloat(n, 'f', -1, 64) })
+}
+
+func (r *results) writeWitness(text *report) {
+	systems := r.measuredIn(sectionWitness)
+	if len(systems) == 0 {
+		return
+	}
+	text.heading("## Witness and zones")
+	var rows [][]string
+	for _, c := range systems {
+		for _, s := range c.scenarios {
+			if s.play != nil {
+				rows = append(rows, []string{c.name, s.title, seriesOf(r.runs(sectionWitness, c.name, s.name), outage).cell(seconds)})
+			}
+		}
+	}
+	text.table([]string{"[Layout](topologies.md)", "Fault", "Downtime"}, rows)
+	r.writeChecks(text, sectionWitness)
+	text.paragraphf(`These clusters use the default timing. A site is destroyed %s after it was cut off, and clients can reach it
+		until then. The primary changes sites with every failover, so the runs of 3+2+witness alternate between the larger and
+		the smaller site. Faults other than the death of the primary's host last at least %s, and the link between the sites
+		is down for %s.`, duration(faultLength/2), duration(faultLength), duration(linkOutage))
+	runs := r.runs(sectionWitness, witnessPair, throughputScenario)
+	if len(runs) == 0 {
+		return
+	}
+	var pairs []commitRates
+	for _, m := range runs {
+		pairs = append(pairs, m.Rates...)
+	}
+	ratios := seriesOf(pairs, func(p commitRates) float64 { return p.Witness / p.Servers })
+	text.paragraphf(`With %d clients that insert single rows without a pause, %s commits %.0f transactions per second, and three
+		database servers commit %.0f. The ratio is %.2f (%.2f–%.2f). These are the medians of %d pairs of alternating %s bursts.
+		All nodes share the host's CPUs and a witness replays no WAL, so the ratio may be lower on separate hosts. The witness's
+		peak RSS during the bursts, including its store member, is %.0f MiB.`, burstClients, witnessPair,
+		seriesOf(pairs, func(p commitRates) float64 { return p.Witness }).median(), seriesOf(pairs, func(p commitRates) float64 { return p.Servers }).median(),
+		ratios.median(), slices.Min(ratios), slices.Max(ratios), len(pairs), duration(burstLength),
+		slices.Max(seriesOf(runs, func(m measured) float64 { return float64(m.WitnessMemory) }))/(1<<20))
+}
+
+func (r *results) writeIdle(text *report) {
+	var rows [][]string
+	for _, c := range contenders(sectionDowntime) {
+		runs := r.runs(sectionDowntime, c.name, idleScenario)
+		if len(runs) == 0 {
 			continue
 		}
-		mib := func(n int64) float64 { return float64(n) / (1 << 20) }
-		fmt.Fprintf(text, "| %s | %s | %.1f | %.2f %% | %.1f | %.2f %% | %.1f |\n", r.Systems[at].Product, r.Systems[at].Profile,
-			mib(c.NodeMemory), 100*c.NodeCPU, mib(c.StoreMemory), 100*c.StoreCPU, c.Requests)
-	}
-	text.WriteString("\n")
-}
-
-// writeFailures lists the runs that failed and the scenarios that were skipped.
-func (r *results) writeFailures(text *strings.Builder) {
-	if unplayed := r.unplayed(); len(unplayed) > 0 {
-		fmt.Fprintf(text, "## Not measured\n\nThese were skipped because time ran out or the cluster could not be recreated:\n%s.\n\n", strings.Join(unplayed, "; "))
-	}
-	failed := make(map[string]int)
-	for _, run := range r.Runs {
-		if run.Error != "" {
-			failed[run.System+" in "+run.Scenario+", not counted"]++
+		mean := func(figure func(*cost) float64) float64 {
+			return seriesOf(runs, func(m measured) float64 { return figure(m.Idle) }).mean()
 		}
-		if run.Stuck != "" {
-			failed[run.System+" in "+run.Scenario+", did not recover, so its rows were not checked"]++
+		usage := func(memory, cpu float64) string { return fmt.Sprintf("%.0f MiB, %.2f%%", memory/(1<<20), 100*cpu) }
+		store := usage(mean(func(c *cost) float64 { return float64(c.StoreMemory) }), mean(func(c *cost) float64 { return c.StoreCPU }))
+		if c.product == ours {
+			store = "None"
 		}
+		rows = append(rows, []string{
+			c.product + ", " + c.profile,
+			usage(mean(func(c *cost) float64 { return float64(c.NodeMemory) }), mean(func(c *cost) float64 { return c.NodeCPU })),
+			store,
+			fmt.Sprintf("%d of %s", len(runs), duration(runs[0].Idle.Length)),
+		})
 	}
-	if len(failed) == 0 {
+	if len(rows) == 0 {
 		return
 	}
-	text.WriteString("## Failed runs\n\nThe cluster was recreated after each of these runs. benchmarks.json contains the errors.\n\n")
-	for _, what := range slices.Sorted(maps.Keys(failed)) {
-		fmt.Fprintf(text, "- %s: %d\n", what, failed[what])
-	}
-	text.WriteString("\n")
+	text.heading("## Idle resource usage")
+	text.table([]string{"System", "Each node", "Separate store", "Runs"}, rows)
+	text.paragraphf(`These are means of the memory and of the share of one core, over consecutive runs on a new cluster. A node
+		excludes its PostgreSQL server, and for pghad it includes the guard and the store member. Memory is the proportional set
+		size (PSS), which divides an executable's pages among the three nodes, so a node on its own host uses more.`)
 }
 
-// unplayed lists each combination of a system and a scenario that was not run, although other
-// systems ran that scenario.
-func (r *results) unplayed() []string {
-	var all []string
-	for _, s := range scenarios() {
-		played := func(system string) bool {
-			return slices.ContainsFunc(r.Runs, func(run measured) bool { return run.Scenario == s.name && (system == "" || run.System == system) })
+func (r *results) writeSetup(text *report) {
+	text.heading("## Method")
+	text.paragraphf("Each node has its own network namespace on one host, with a shared disk and no added network delay. The " +
+		"databases are small, so the figures do not cover a long recovery or re-clone. All systems use the same PostgreSQL " +
+		"binaries with `shared_buffers` 64MB, `wal_keep_size` 256MB and `max_connections` 200. In a three-node cluster, every commit waits for one standby.")
+	text.paragraphf("pghad's clusters come from `pghad init`, so they use TLS between the nodes and run a member of the embedded etcd " +
+		"on each node. Patroni uses one etcd server with the default timing, and pg_auto_failover uses its monitor. Each of these has " +
+		"its own host, which no node failure affects, and neither system uses TLS.")
+	var rows [][]string
+	used := systemNames(slices.Concat(r.measuredIn(sectionDowntime), r.measuredIn(sectionRoutes)))
+	for _, c := range products() {
+		if slices.Contains(used, c.name) {
+			rows = append(rows, []string{c.product + ", " + c.profile, c.about})
 		}
-		for _, system := range r.Systems {
-			if played("") && !played(system.Name) && (system.Profile != profileFloor || !s.agents) {
-				all = append(all, system.Name+" in "+s.name)
+	}
+	text.table([]string{"System", "Configuration"}, rows)
+	text.paragraphf("When tuned, Patroni and pg_auto_failover also get `wal_retrieve_retry_interval` 100ms, `recovery_init_sync_method` " +
+		"syncfs and `wal_init_zero` off, which pghad sets by itself (the last one for 10 s).")
+	text.paragraphf(`Except on the routes, four clients connect without TLS, and each inserts one row per transaction every %s.
+		When a write fails or takes more than %s, the client polls all nodes until one accepts writes. Downtime is the longest
+		interval in which no client receives an acknowledgment, and less than %s counts as zero. Another client on each node
+		writes whenever that node allows it. A second writer is a node that acknowledges a write after another has taken over.
+		After each run, every acknowledged row must exist on every database server.`, duration(everyAlone), duration(clientTimeout), duration(workload.GapFloor))
+	text.paragraphf(`A fault starts at a random point in the agents' main loop, once the cluster is healthy. For pghad, that means
+		that fast failover is available and that the store's leadership has [moved off the primary's host](store.md#embedded-etcd).
+		A failure in the few seconds before that move would also need an election in the store, and is not measured.`)
+	text.paragraphf(`No other cluster runs while a fault of pghad is measured. The same holds for the other systems when the
+		postmaster is killed, in a switchover and when the agent restarts. For their remaining scenarios, which consist mostly of
+		waiting, and for the routes, their clusters run at the same time, and the four clients write every %s. That can add some
+		tenths of a second to their figures.`, duration(everySideBySide))
+}
+
+// writeParts lists the invocations that the results come from.
+func (r *results) writeParts(text *report) {
+	text.heading("## Measurements")
+	var rows [][]string
+	var hosts []string
+	for _, p := range r.Parts {
+		var versions []string
+		for _, name := range slices.Sorted(maps.Keys(p.Versions)) {
+			versions = append(versions, name+" "+p.Versions[name])
+		}
+		host := p.Machine + "; " + strings.Join(versions, ", ")
+		if !slices.Contains(hosts, host) {
+			hosts = append(hosts, host)
+		}
+		others := "Unknown"
+		if p.Others != nil {
+			others = fmt.Sprintf("%.0f%%", 100**p.Others)
+		}
+		rows = append(rows, []string{
+			p.coverage(), "`" + p.Command + "`", p.Began.Format(time.DateOnly), p.Took.String(), p.Commit, strconv.Itoa(slices.Index(hosts, host) + 1), others,
+		})
+	}
+	text.table([]string{"Results", "Command", "Date", "Duration", "Commit", "Host", "CPU used by others"}, rows)
+	for i, host := range hosts {
+		text.paragraphf("Host %d: %s.", i+1, host)
+	}
+	text.paragraphf("To measure again, run `make bench`, `make bench ARGS=-routes` and `make bench ARGS=-witness` as root on an idle " +
+		"host. See [Contributing](../CONTRIBUTING.md#benchmarks).")
+}
+
+// coverage describes the systems and scenarios that a part has runs of.
+func (p *part) coverage() string {
+	var lists []string
+	systems := map[string][]string{} // by list of scenarios
+	for _, c := range contenders(p.Section) {
+		var played []string
+		for _, s := range c.scenarios {
+			if slices.ContainsFunc(p.Runs, func(m measured) bool { return m.System == c.name && m.Scenario == s.name }) {
+				played = append(played, s.name)
 			}
 		}
+		list := strings.Join(played, ", ")
+		switch len(played) {
+		case 0:
+			continue
+		case len(c.scenarios):
+			list = "all scenarios"
+		}
+		if !slices.Contains(lists, list) {
+			lists = append(lists, list)
+		}
+		systems[list] = append(systems[list], c.name)
 	}
-	return all
-}
-
-func (r *results) writeSystems(text *strings.Builder) {
-	text.WriteString("## Systems\n\n| System | Profile | Configuration |\n|---|---|---|\n")
-	for _, s := range r.Systems {
-		fmt.Fprintf(text, "| %s | %s | %s |\n", s.Product, s.Profile, s.About)
+	for i, list := range lists {
+		lists[i] = list + " on " + strings.Join(systems[list], ", ")
 	}
-	fmt.Fprintf(text, "\nVersions: %s.\n\n", listVersions(r.Versions))
-}
-
-func listVersions(versions map[string]string) string {
-	var list []string
-	for _, name := range slices.Sorted(maps.Keys(versions)) {
-		list = append(list, name+" "+versions[name])
-	}
-	return strings.Join(list, ", ")
+	return strings.ToUpper(p.Section[:1]) + p.Section[1:] + ": " + strings.Join(lists, "; ")
 }

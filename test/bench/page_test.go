@@ -8,63 +8,61 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/test/routes"
 )
 
-// TestPageMatchesResults verifies that docs/benchmarks.md is generated from docs/benchmarks.json,
-// so that no figure in it is edited manually.
+// TestPageMatchesResults verifies that docs/benchmarks.md and the README's table are generated from
+// docs/benchmarks.json, so that no figure in them is edited manually.
 func TestPageMatchesResults(t *testing.T) {
 	t.Parallel()
+	const hint = "regenerate it: go run ./test/bench -from docs/benchmarks.json -out docs"
 	dir := filepath.Join("..", "..", pages)
 	r, err := readResults(filepath.Join(dir, "benchmarks.json"))
 	require.NoError(t, err)
-	text, err := os.ReadFile(filepath.Join(dir, "benchmarks.md"))
+	require.Equal(t, page(r), contentOf(t, dir, "benchmarks.md"), hint)
+	readme := contentOf(t, dir, "..", "README.md")
+	require.Equal(t, withHeadlines(readme, r), readme, hint)
+}
+
+func contentOf(t *testing.T, path ...string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(path...))
 	require.NoError(t, err)
-	require.Equal(t, page(r), string(text), "regenerate the page: go run ./test/bench -from docs/benchmarks.json -out docs")
+	return string(text)
 }
 
 // recorded returns results that exercise every part of the report.
 func recorded() *results {
-	runs := func(system, scenario string, milliseconds ...int64) []measured {
-		var all []measured
-		for _, outage := range milliseconds {
-			all = append(all, measured{System: system, Scenario: scenario, Outage: time.Duration(outage) * time.Millisecond})
+	r := new(results)
+	newPart := func(section string, day int, commit string) *part {
+		return &part{
+			Section: section, Began: time.Date(2030, 1, day, 3, 4, 5, 0, time.UTC), Took: 90 * time.Second, Command: "bench " + section, Commit: commit,
+			Machine: "2 cores", Others: new(0.01), Versions: map[string]string{"Patroni": "3.0"},
 		}
-		return all
 	}
-	r := &results{
-		Began: time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC), Took: 90 * time.Second, Command: "go run ./test/bench", Machine: "2 cores",
-		Versions: map[string]string{"pghad": "abc", "Patroni": "3.0"}, Missing: []string{"pg_auto_failover"},
-		Systems: []entry{
-			{Name: "pghad", Product: ours, Profile: profileDefault, About: "default settings"},
-			{Name: "patroni", Product: "Patroni", Profile: profileDefault, About: "default settings"},
-			{Name: "pghad-fastest", Product: ours, Profile: profileFastest},
-			{Name: "patroni-fastest", Product: "Patroni", Profile: profileFastest},
-			{Name: "patroni-beyond", Product: "Patroni below its minimum TTL", Profile: profileFastest, Beyond: true},
-			{Name: "floor", Product: "baseline script", Profile: profileFloor},
-		},
-		Rest: []cost{{System: "pghad", NodeMemory: 30 << 20, NodeCPU: 0.0025, StoreMemory: 20 << 20, StoreCPU: 0.01, Requests: 3}},
-	}
-	for _, some := range [][]measured{
-		runs("pghad", "switchover", 300, 100, 200, 400), runs("patroni", "switchover", 3000, 2000, 5000), runs("floor", "switchover", 110),
-		runs("pghad-fastest", "kill-node", 4000), runs("patroni-fastest", "kill-node", 20000), runs("patroni-beyond", "kill-node", 1000),
-		runs("pghad", "restart-agent", 0, 0), runs("patroni", "restart-agent", 0), runs("pghad", "dcs-outage", 0), runs("patroni", "dcs-outage", 29000),
-		runs("pghad", "kill-agent", 3000), runs("patroni", "kill-agent", 0),
-	} {
-		r.Runs = append(r.Runs, some...)
-	}
-	for _, at := range []time.Duration{10 * time.Millisecond, 20 * time.Millisecond, 60 * time.Millisecond} {
-		r.Runs = append(r.Runs, measured{System: "pghad", Scenario: "kill-postmaster", Outage: 10 * at, Milestones: []time.Duration{at, 2 * at, 3 * at, 4 * at}})
-	}
-	r.Runs = append(r.Runs, measured{System: "patroni", Scenario: "switchover", Outage: 1, Error: "did not recover"})
-	for i := range r.Runs {
-		switch r.Runs[i].System {
-		case "pghad-fastest":
-			r.Runs[i].Rejoin = 2 * time.Second
-		case "patroni-fastest":
-			r.Runs[i].Rejoin = 5 * time.Second
-		case "patroni":
-			r.Runs[i].Lost = 2
+	downtime, routed, witness := newPart(sectionDowntime, 1, "aaa"), newPart(sectionRoutes, 2, "bbb"), newPart(sectionWitness, 3, "ccc")
+	witness.Machine, witness.Others = "4 cores", nil
+	outages := func(to *part, system, scenario string, seconds ...int) {
+		for _, s := range seconds {
+			r.add(to, measured{System: system, Scenario: scenario, Outage: time.Duration(s) * time.Second, Acknowledged: 1}, false)
 		}
+	}
+	outages(downtime, "pghad", hostScenario, 3, 1, 2, 4)
+	outages(downtime, "patroni", hostScenario, 30, 20, 50)
+	outages(downtime, "pghad-tuned", switchoverScenario, 0)
+	outages(witness, witnessPair, "lose-primary", 2, 4)
+	downtime.Runs = append(downtime.Runs,
+		measured{System: "patroni", Scenario: hostScenario, Outage: 1, Error: "timed out"},
+		measured{System: "patroni", Scenario: killScenario, Outage: time.Second, Rejoin: 7 * time.Second, Acknowledged: 9, Lost: 2},
+		measured{System: "pghad", Scenario: idleScenario, Idle: &cost{Length: time.Second, NodeMemory: 30 << 20, NodeCPU: 0.0025}})
+	witness.Runs = append(witness.Runs,
+		measured{System: "3+2+witness", Scenario: "lose-other-site", Acknowledged: 1, Stuck: "timed out"},
+		measured{System: witnessPair, Scenario: throughputScenario, Rates: []commitRates{{90, 100}, {200, 200}, {600, 300}}, WitnessMemory: 50 << 20})
+	for i, milliseconds := range []int64{1500, 9000, 2200} {
+		r.add(routed, measured{System: "pghad", Scenario: hostScenario, Routes: []routes.Count{
+			{Route: routes.PgBouncer, OutageMS: milliseconds, Failed: i}, {Route: routes.DSN, OutageMS: 7000},
+		}}, false)
 	}
 	return r
 }
@@ -72,46 +70,70 @@ func recorded() *results {
 func TestPage(t *testing.T) {
 	t.Parallel()
 	r := recorded()
-	require.NotContains(t, page(r), "host was busy")
-	r.Others = 0.3
-	text := page(r)
-	for _, line := range []string{
-		"Other processes used 30%", "**The host was busy.",
-		"**pg_auto_failover was not installed and is not included.**",
+	text := strings.Join(strings.Fields(page(r)), " ")
+	for _, want := range []string{
 		// The median of four values is the mean of the middle two. A failed run is excluded.
-		"| Planned switchover | default | 0.25 | ≤ 0.40, met | 3.00 Patroni | 12.0 |",
-		"| pghad | default | 0.25 | 0.10 | 0.40 | 4 | 0 | 0 |",
-		"| Patroni | default | 3.00 | 2.00 | 5.00 | 3 | 8 | 0 |",
-		"- patroni in switchover, not counted: 1",
-		// A configuration below the documented minimum is excluded from the comparison.
-		"| All processes on the primary's node killed | fastest | 4.00 | ≤ 2.00, **missed** | 20.00 Patroni | 5.0 |",
-		"| Patroni below its minimum TTL | fastest | 1.00 | 1.00 | 1.00 | 1 | 0 | 0 |",
-		"| Rejoin of the killed node, until it streams | fastest | 2.00 | ≤ 3.00, met | 5.00 Patroni | 2.5 |",
-		"| Primary's agent killed and restarted after 0.1 s | default | 0 | 0, met | 0 Patroni | no downtime |",
-		"| Store unavailable for 40 s | default | 0 | 0, met | 29.00 Patroni | only the alternative is down |",
-		"| Primary's agent killed and down for 40 s | default | 3.00 | – | 0 Patroni | **only pghad is down** |",
-		"| pghad | default | 30.0 | 0.25 % | 20.0 | 1.00 % | 3.0 |",
-		"| Phase | default |\n|---|---|\n| all server processes have exited | 0.02 |\n", "| a standby is streaming, and client access is open | 0.08 |\n| first write is acknowledged | 0.20 |\n",
-		"Versions: Patroni 3.0, pghad abc.",
+		"| Primary's host dies | **2.50** (1.00–4.00, 4) | **30.00** (20.00–50.00, 3) |",
+		"(not downtime) | – | **7.00** (7.00–7.00, 1) |",
+		"| Switchover | **0** (0–0, 1) |",
+		"In 8 runs, no acknowledged row was lost", "`lose-host` on `patroni` failed", "`kill-node` on `patroni` **lost 2 ",
+		"| pghad, default | Driven PgBouncer | **2.20** (1.50–9.00, 3) | – |",
+		"| pghad, default | Driven PgBouncer | **1** (0–2, 3) | – |",
+		"| 1+1+witness | The primary's host dies | **3.00** (2.00–4.00, 2) |", "`lose-other-site` on `3+2+witness` is counted, but",
+		"ratio is 1.00 (0.90–2.00)", "is 50 MiB",
+		"| pghad, default | 30 MiB, 0.25% | None | 1 of 1 s |",
+		"| Routes: lose-host on pghad | `bench routes` | 2030-01-02 | 1m30s | bbb | 1 | 1% |",
+		"| 2030-01-03 | 1m30s | ccc | 2 | Unknown |", "Host 2: 4 cores; Patroni 3.0.",
 	} {
-		require.Contains(t, text, line)
+		require.Contains(t, text, want)
 	}
+	require.NotContains(t, text, "host was busy")
+	r.Parts[0].Others = new(0.3)
+	require.Contains(t, page(r), "host was busy")
 }
 
-// TestMilestones verifies that milestones are matched in order and only within the outage.
-func TestMilestones(t *testing.T) {
+// TestMerge verifies that a run replaces only the earlier runs of its own section, system and
+// scenario.
+func TestMerge(t *testing.T) {
 	t.Parallel()
-	dir, began := t.TempDir(), time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
-	log := func(node string, lines ...string) {
-		require.NoError(t, os.MkdirAll(filepath.Join(dir, node), 0o755))
-		require.NoError(t, os.WriteFile(filepath.Join(dir, node, "pghad.log"), []byte(strings.Join(lines, "\n")), 0o644))
+	dir := filepath.Join(t.TempDir(), pages)
+	require.NoError(t, publish(recorded(), dir, nil))
+	r, err := earlierResults(dir)
+	require.NoError(t, err)
+	require.Equal(t, recorded(), r)
+
+	run, later := measured{System: "pghad", Scenario: hostScenario}, &part{Section: sectionDowntime}
+	r.add(later, run, true)
+	require.Len(t, r.runs(sectionDowntime, "pghad", hostScenario), 5)
+	r.add(later, run, false)
+	require.Len(t, r.runs(sectionDowntime, "pghad", hostScenario), 2)
+	require.Len(t, r.runs(sectionDowntime, "patroni", hostScenario), 3)
+	require.Len(t, r.runs(sectionRoutes, "pghad", hostScenario), 3)
+
+	r.add(&part{Section: sectionRoutes}, run, false)
+	require.NotContains(t, page(r), "`bench routes`", "a part without runs is removed")
+
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "benchmarks.json"), []byte(`{"runs": []}`), 0o644))
+	_, err = earlierResults(dir)
+	require.Error(t, err, "results in another format")
+}
+
+// TestReadmeTable verifies that only the text between the README's markers is replaced.
+func TestReadmeTable(t *testing.T) {
+	t.Parallel()
+	updated := func(readme string) string {
+		root := t.TempDir()
+		require.NoError(t, os.WriteFile(filepath.Join(root, "README.md"), []byte(readme), 0o644))
+		require.NoError(t, publish(recorded(), filepath.Join(root, pages), nil))
+		return contentOf(t, root, "README.md")
 	}
-	log("a", `time=2030-01-02T03:04:04.900Z level=INFO msg="accepting client connections" term=1`, `not a log line`,
-		`time=2030-01-02T03:04:05.030Z level=INFO msg="PostgreSQL exited unexpectedly" pid=7`)
-	log("b", `time=2030-01-02T03:04:05.020Z level=INFO msg="restarting the primary in place"`, `time=2030-01-02T03:04:05.050Z level=INFO msg="restarting the primary in place"`,
-		`time=2030-01-02T03:04:05.070Z level=INFO msg="started PostgreSQL"`, `time=2030-01-02T03:04:05.110Z level=INFO msg="accepting client connections"`)
-	on := milestones("kill-postmaster")
-	times := milestoneTimes(agentLogs(dir), on, began, began.Add(time.Second))
-	require.Equal(t, []time.Duration{30 * time.Millisecond, 50 * time.Millisecond, 70 * time.Millisecond, 110 * time.Millisecond}, times)
-	require.Empty(t, milestoneTimes(agentLogs(dir), on, began, began.Add(100*time.Millisecond)), "the last milestone is after the end of the outage")
+	for _, unmarked := range []string{"text\n", openMarker + "\ntext\n", closeMarker + "\n" + openMarker} {
+		require.Equal(t, unmarked, updated(unmarked))
+	}
+	text := updated("before\n" + openMarker + "\nstale\n" + closeMarker + "\nafter\n")
+	require.Equal(t, "before\n"+openMarker+"\n\n"+headlines(recorded())+closeMarker+"\nafter\n", text)
+	require.Equal(t, text, updated(text))
+	require.Contains(t, text, "| pghad | Reconnects at once | 2.5 s | – | – | 0.0 s |\n")
+	require.Contains(t, text, "| pghad | PgBouncer, driven by pghad | 2.2 s | – | – | – |\n")
+	require.Contains(t, text, "at least 1 runs for pghad and 3 for Patroni")
 }

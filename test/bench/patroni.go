@@ -225,21 +225,13 @@ func (p *patroni) switchover(ctx context.Context, leader string) error {
 	return err
 }
 
-func (p *patroni) components() components {
-	return components{nodes: p.machines, store: patroniStore{p.store, p}}
-}
+func (p *patroni) components() components { return p.store.components(p.machines) }
 
-// patroniStore is an etcd store that marks its Patroni cluster as stale after an outage; see
-// revive.
-type patroniStore struct {
-	*etcd
-
-	cluster *patroni
-}
-
-func (s patroniStore) lose(ctx context.Context) error {
-	s.cluster.stale = true
-	return s.etcd.lose(ctx)
+// freezeStore also marks the cluster as stale; see revive.
+func (p *patroni) freezeStore() (thaw func() error, err error) {
+	p.stale = true
+	store := p.components().store
+	return store.Thaw, store.Freeze()
 }
 
 // revive restarts the agents that have exited or, after a store outage, all agents. Otherwise

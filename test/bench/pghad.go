@@ -2,8 +2,11 @@ package main
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
-	"path/filepath"
+	"slices"
+	"syscall"
 	"time"
 
 	"github.com/pghad/pghad/ha"
@@ -12,55 +15,113 @@ import (
 	"github.com/pghad/pghad/internal/test/workload"
 )
 
-// pghad is a pghad cluster that runs with guards.
+// tunedTiming halves the time after which the replicas suspect the primary. Its lease still outlasts
+// one lost renewal, and its TTL exceeds an election of the embedded store, which takes up to 2 s.
+var tunedTiming = ha.Timing{
+	Silence: 500 * time.Millisecond, TTL: 4 * time.Second, RenewEvery: time.Second, Margin: time.Second, Observe: 500 * time.Millisecond,
+	Request: 750 * time.Millisecond, RemovalDelay: 2 * time.Second, ElectionTimeout: 5 * time.Second,
+}
+
+// layout describes a pghad cluster.
+type layout struct {
+	nodes  []string
+	zones  map[string]string
+	timing ha.Timing // zero for the default timing
+}
+
+func (l layout) make(at place) (system, error) {
+	nodes, err := testbed.NewCluster(testbed.ClusterConfig{
+		Binary: at.pghad, Dir: at.dir, Net: at.network, Init: true, Store: &testbed.Store{Kind: testbed.StoreEmbedded},
+		Names: l.nodes, Witnesses: []string{witnessName}, Zones: l.zones, Timing: l.timing, Parameters: parameters(),
+	})
+	return &pghad{machines: newMachines(at.dir, l.nodes), place: at, layout: l, cluster: nodes}, err
+}
+
+// pghad is a cluster as `pghad init` creates it, with the embedded store and TLS.
 type pghad struct {
 	machines
-
 	place
 
-	timing ha.Timing
-
-	store   *etcd
+	layout  layout
 	cluster *testbed.Cluster
 }
 
-// shortest is the timing for a TTL of 2 s, the minimum that etcd grants with its default settings.
-var shortest = ha.Timing{
-	TTL: 2 * time.Second, RenewEvery: 600 * time.Millisecond, Margin: 700 * time.Millisecond, Observe: 500 * time.Millisecond,
-	Request: 500 * time.Millisecond, RemovalDelay: 2 * time.Second, ElectionTimeout: 5 * time.Second,
-}
-
-func newPghad(at place, timing ha.Timing) *pghad {
-	return &pghad{machines: newMachines(at.dir, names), place: at, timing: timing}
+// deployment returns the cluster of a scenario that runs only on pghad.
+func (c *cluster) deployment() *pghad {
+	p, _ := c.system.(*pghad)
+	return p
 }
 
 func (p *pghad) start(ctx context.Context) error {
-	var err error
-	if p.store, err = startEtcd(ctx, filepath.Join(p.dir, "etcd"), p.network); err != nil {
-		return err
-	}
-	p.cluster, err = testbed.NewCluster(testbed.ClusterConfig{
-		Binary: p.pghad, Dir: p.dir, Net: p.network, Names: names, Store: p.store.Store, Timing: p.timing, Mode: string(quorum.ModeQuorum), Parameters: parameters(),
-	})
-	if err != nil {
-		return err
-	}
-	_, err = p.cluster.Launch(ctx, quorum.ModeQuorum)
+	_, err := p.cluster.Launch(ctx, quorum.ModeQuorum)
 	return err
 }
 
 func (p *pghad) target() workload.Target { return p.cluster.Target() }
 
+// ready implements system. It also waits until pghad has moved the store's leadership off the
+// primary's host, because faults in quick succession would otherwise hit a transient state.
 func (p *pghad) ready(ctx context.Context) (string, error) {
 	records, err := p.cluster.Records(ctx)
 	if err == nil {
 		err = testbed.CheckHealthy(records, len(p.machines), quorum.ModeQuorum)
 	}
+	if err == nil {
+		err = p.cluster.CheckProtected(ctx)
+	}
+	if err != nil {
+		return "", err
+	}
+	node, err := p.storeLeader(ctx)
+	if err == nil && node == records.Leader.Holder {
+		err = fmt.Errorf("the store's leader is still on the primary, %s", node)
+	}
 	return records.Leader.Holder, err
 }
 
-// killAgent kills the agent but not the guard, whose purpose is to handle this case.
+// storeLeader returns the node whose member leads the embedded store.
+func (p *pghad) storeLeader(ctx context.Context) (string, error) {
+	type member struct {
+		Node  string `json:"node"`
+		State string `json:"state"`
+	}
+	var members []member
+	out, err := p.cluster.Command(ctx, "store", "members", "-o", "json")
+	if err == nil {
+		err = json.Unmarshal([]byte(out), &members)
+	}
+	if err != nil {
+		return "", err
+	}
+	at := slices.IndexFunc(members, func(m member) bool { return m.State == "leader" })
+	if at < 0 {
+		return "", fmt.Errorf("the store has no leader: %v", members)
+	}
+	return members[at].Node, nil
+}
+
+// killAgent kills the agent but not the guard, whose purpose is to handle this case. The node's
+// store member exits with its agent.
 func (p *pghad) killAgent(_ context.Context, name string) error { return p.cluster.KillAgent(name) }
+
+// freezeStore implements system. A member that was killed instead would be restarted by its agent.
+func (p *pghad) freezeStore() (thaw func() error, err error) {
+	var members []testbed.Process
+	signal := func(sig syscall.Signal) (err error) {
+		for _, member := range members {
+			err = errors.Join(err, member.Signal(sig))
+		}
+		return err
+	}
+	for _, name := range p.layout.nodes {
+		member, err := p.cluster.Process(name, "member")
+		if err != nil {
+			return nil, err
+		}
+		members = append(members, member)
+	}
+	return func() error { return signal(syscall.SIGCONT) }, signal(syscall.SIGSTOP)
+}
 
 func (p *pghad) startNode(ctx context.Context, name string) error {
 	select {
@@ -78,12 +139,6 @@ func (p *pghad) switchover(ctx context.Context, _ string) error {
 	return err
 }
 
-func (p *pghad) components() components { return components{nodes: p.machines, store: p.store} }
+func (p *pghad) components() components { return components{nodes: p.machines} }
 
-func (p *pghad) stop() error {
-	err := p.killAll()
-	if p.store != nil {
-		err = joined(err, p.store.Kill())
-	}
-	return err
-}
+func (p *pghad) stop() error { return errors.Join(p.killAll(), p.cluster.CloseClient()) }

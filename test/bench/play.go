@@ -22,20 +22,10 @@ type play struct {
 	leader         string        // the node that the fault is injected into
 	fault          time.Duration // time of the fault on the ledger's clock
 	outageRecorded bool
-	result         measured
+	result         *measured
 }
 
-// play starts the clients, runs a scenario, and returns what the clients observed.
-func (c *cluster) play(ctx context.Context, s scenario, every time.Duration) measured {
-	p := &play{cluster: c, result: measured{System: c.name, Scenario: s.name, At: time.Since(c.began)}}
-	ctx, cancel := context.WithTimeoutCause(ctx, scenarioTimeout, fmt.Errorf("scenario timed out after %s", scenarioTimeout))
-	defer cancel()
-	if err := p.perform(ctx, s, every); err != nil {
-		p.result.Error = err.Error()
-	}
-	return p.result
-}
-
+// perform starts the clients, runs a scenario, and records what the clients observed.
 func (p *play) perform(ctx context.Context, s scenario, every time.Duration) (err error) {
 	if p.leader, err = p.awaitReady(ctx); err != nil {
 		return err
@@ -49,8 +39,7 @@ func (p *play) perform(ctx context.Context, s scenario, every time.Duration) (er
 		err = p.AwaitWrite(ctx, 0) // downtime is measured between acknowledgments
 	}
 	if err == nil {
-		// Add a random delay, so that the fault is not synchronized with the agents' timers.
-		err = timectx.Pause(ctx, steady+rand.N(p.loop+time.Millisecond)) //nolint:gosec // not used for security
+		err = p.awaitRandomPhase(ctx)
 	}
 	if err == nil {
 		p.fault = p.Ledger.Now()
@@ -68,6 +57,12 @@ func (p *play) perform(ctx context.Context, s scenario, every time.Duration) (er
 	return p.check(ctx)
 }
 
+// awaitRandomPhase lets the clients write for a random time, so that the next fault is not
+// synchronized with the agents' timers.
+func (c *cluster) awaitRandomPhase(ctx context.Context) error {
+	return timectx.Pause(ctx, steady+rand.N(c.loop)) //nolint:gosec // not used for security
+}
+
 // recordOutage records the downtime observed so far. Later interruptions are not counted.
 func (p *play) recordOutage() {
 	if p.outageRecorded {
@@ -76,10 +71,6 @@ func (p *play) recordOutage() {
 	p.outageRecorded = true
 	longest := p.Writers.Gaps().Longest(p.fault)
 	p.result.Outage = max(longest.Length(), p.Writers.Gaps().Open(p.Ledger.Now()))
-	if p.product == ours {
-		began := time.Now().Add(-p.Ledger.Now())
-		p.result.Milestones = milestoneTimes(agentLogs(p.dir), milestones(p.result.Scenario), began.Add(longest.From), began.Add(longest.To))
-	}
 }
 
 // check compares the acknowledged writes with the rows on all nodes.

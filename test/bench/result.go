@@ -1,102 +1,119 @@
 package main
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
+
+	"github.com/pghad/pghad/internal/test/routes"
 )
 
-// results holds all measurements of one benchmark run. The report is generated from it alone.
+// results holds the measurements of any number of invocations.
 type results struct {
-	Began    time.Time         `json:"began"`
-	Took     time.Duration     `json:"took"`
-	Command  string            `json:"command"`
-	Machine  string            `json:"machine"`
-	Others   float64           `json:"others"` // share of the host's CPU time used by unrelated processes
-	Versions map[string]string `json:"versions"`
-	Systems  []entry           `json:"systems"`
-	Missing  []string          `json:"missing,omitempty"` // selected systems that are not installed
-	Runs     []measured        `json:"runs"`
-	Rest     []cost            `json:"rest,omitempty"`
-	Notes    []string          `json:"notes,omitempty"`   // remarks added to the file after the run
-	Routes   *routeResults     `json:"routes,omitempty"`  // from a separate run with -routes
-	Witness  *witnessResults   `json:"witness,omitempty"` // from a separate run with -witness
+	Parts []*part `json:"parts"`
 }
 
-// entry describes a contender that took part in the run.
-type entry struct {
-	Name    string `json:"name"`
-	Product string `json:"product"`
-	Profile string `json:"profile"`
-	About   string `json:"about"`
-	Beyond  bool   `json:"beyond,omitempty"`
+// part holds the runs of one invocation that no later invocation has replaced.
+type part struct {
+	Section string        `json:"section"`
+	Began   time.Time     `json:"began"`
+	Took    time.Duration `json:"took"`
+	Command string        `json:"command"`
+	Commit  string        `json:"commit"`
+	Machine string        `json:"machine"`
+	// Others is the share of the host's CPU time that unrelated processes used. It is nil if the
+	// invocation was killed.
+	Others   *float64          `json:"others"`
+	Versions map[string]string `json:"versions"`
+	Runs     []measured        `json:"runs"`
 }
 
 // measured is the result of one run of a scenario.
 type measured struct {
 	System   string        `json:"system"`
 	Scenario string        `json:"scenario"`
-	At       time.Duration `json:"at"` // time since the start of the benchmark
+	At       time.Duration `json:"at"` // time since the start of the invocation
 
-	Outage time.Duration `json:"outage"`           // longest time without an acknowledgment; 0 if below 100 ms
-	Rejoin time.Duration `json:"rejoin,omitempty"` // time from the restart of the failed node until all replicas stream
-	// Milestones holds the time of each of the scenario's milestones, relative to the last
-	// acknowledgment before the outage.
-	Milestones   []time.Duration `json:"milestones,omitempty"`
-	Acknowledged int             `json:"acknowledged"`
-	Unknown      int             `json:"unknown"`
-	Failed       int             `json:"failed"`
-	Lost         int             `json:"lost"`               // acknowledged rows that are missing on a node
-	TwoWriters   int             `json:"two_writers"`        // acknowledgments that prove that two nodes accepted writes at once
-	Conflict     string          `json:"conflict,omitempty"` // description of the first such acknowledgment
-	Stuck        string          `json:"stuck,omitempty"`    // why the cluster did not recover in time; Outage is still valid
-	Error        string          `json:"error,omitempty"`    // why the run produced no result
+	Outage       time.Duration `json:"outage,omitempty"` // longest time without an acknowledgment; 0 if below 100 ms
+	Rejoin       time.Duration `json:"rejoin,omitempty"` // time from the restart of the failed node until all replicas stream
+	Acknowledged int           `json:"acknowledged,omitempty"`
+	Unknown      int           `json:"unknown,omitempty"`
+	Failed       int           `json:"failed,omitempty"`
+	Lost         int           `json:"lost,omitempty"`        // acknowledged rows that are missing on a node
+	TwoWriters   int           `json:"two_writers,omitempty"` // acknowledgments that prove that two nodes accepted writes at once
+	Conflict     string        `json:"conflict,omitempty"`    // description of the first such acknowledgment
+
+	Idle          *cost          `json:"idle,omitempty"`
+	Routes        []routes.Count `json:"routes,omitempty"`
+	Rates         []commitRates  `json:"rates,omitempty"`
+	WitnessMemory int64          `json:"witness_memory,omitempty"` // peak RSS of the witness's processes, in bytes
+
+	Stuck string `json:"stuck,omitempty"` // why the cluster did not recover in time; Outage is still valid
+	Error string `json:"error,omitempty"` // why the run produced no result
 }
 
 // cost is the resource usage of an idle cluster.
 type cost struct {
-	System string `json:"system"`
-
-	NodeMemory  int64   `json:"node_memory"`  // bytes per node, excluding PostgreSQL
-	NodeCPU     float64 `json:"node_cpu"`     // fraction of one core per node, excluding PostgreSQL
-	StoreMemory int64   `json:"store_memory"` // bytes used by etcd, or by the monitor and its PostgreSQL server
-	StoreCPU    float64 `json:"store_cpu"`
-	Requests    float64 `json:"requests"` // store requests per second from the whole cluster
+	Length      time.Duration `json:"length"`
+	NodeMemory  int64         `json:"node_memory"`  // bytes per node, excluding PostgreSQL
+	NodeCPU     float64       `json:"node_cpu"`     // fraction of one core per node, excluding PostgreSQL
+	StoreMemory int64         `json:"store_memory"` // bytes used by a separate store; 0 if there is none
+	StoreCPU    float64       `json:"store_cpu"`
 }
 
-func (r *results) write(path string) error {
-	text, err := json.MarshalIndent(r, "", " ")
-	if err != nil {
-		return err
+// commitRates holds the commits per second of two consecutive bursts.
+type commitRates struct {
+	Witness float64 `json:"witness"` // two database servers and a witness
+	Servers float64 `json:"servers"` // three database servers
+}
+
+// add adds a run to a part. Unless keep is true, it deletes the other parts' runs of the same
+// scenario on the same system.
+func (r *results) add(to *part, run measured, keep bool) {
+	if !slices.Contains(r.Parts, to) {
+		r.Parts = append(r.Parts, to)
 	}
-	return os.WriteFile(path, append(text, '\n'), 0o644) //nolint:gosec // the results are not secret
+	to.Runs = append(to.Runs, run)
+	for _, p := range r.Parts {
+		if !keep && p != to && p.Section == to.Section {
+			p.Runs = slices.DeleteFunc(p.Runs, func(old measured) bool { return old.System == run.System && old.Scenario == run.Scenario })
+		}
+	}
+	r.Parts = slices.DeleteFunc(r.Parts, func(p *part) bool { return len(p.Runs) == 0 })
 }
 
-// mergedWith completes r with the results in dir. Downtime, routes and witnesses are measured in
-// separate runs, and each keeps the results of the others.
-func (r *results) mergedWith(dir string) (*results, error) {
+// section returns all runs of a section, including the failed ones.
+func (r *results) section(name string) []measured {
+	var all []measured
+	for _, p := range r.Parts {
+		if p.Section == name {
+			all = append(all, p.Runs...)
+		}
+	}
+	return all
+}
+
+// runs returns the successful runs of a scenario on a system.
+func (r *results) runs(section, system, scenario string) []measured {
+	return slices.DeleteFunc(r.section(section), func(m measured) bool { return m.System != system || m.Scenario != scenario || m.Error != "" })
+}
+
+// earlierResults returns the results in dir, which may have none.
+func earlierResults(dir string) (*results, error) {
 	if dir == "" {
-		return r, nil
+		return new(results), nil
 	}
-	earlier, err := readResults(filepath.Join(dir, "benchmarks.json"))
-	switch {
-	case errors.Is(err, os.ErrNotExist):
-		return r, nil
-	case err != nil:
-		return nil, err
-	case r.Routes != nil:
-		earlier.Routes = r.Routes
-		return earlier, nil
-	case r.Witness != nil:
-		earlier.Witness = r.Witness
-		return earlier, nil
+	r, err := readResults(filepath.Join(dir, "benchmarks.json"))
+	if errors.Is(err, os.ErrNotExist) {
+		return new(results), nil
 	}
-	r.Routes, r.Witness = earlier.Routes, earlier.Witness
-	return r, nil
+	return r, err
 }
 
 func readResults(path string) (*results, error) {
@@ -105,54 +122,62 @@ func readResults(path string) (*results, error) {
 		return nil, err
 	}
 	r := new(results)
-	if err := json.Unmarshal(text, r); err != nil {
-		return nil, fmt.Errorf("parse results in %s: %w", path, err)
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.DisallowUnknownFields() // the report would describe the wrong method for results in another format
+	if err := decoder.Decode(r); err != nil {
+		return nil, fmt.Errorf("could not parse the results in %s: %w; delete the file to start over", path, err)
 	}
 	return r, nil
 }
 
 // series holds the sorted values of one figure from several runs.
-type series []time.Duration
+type series []float64
 
-// series collects one figure from all successful runs of a scenario on a system.
-func (r *results) series(system, scenario string, figure func(measured) time.Duration) series {
+// seriesOf collects one figure from each of the given results.
+func seriesOf[T any](all []T, figure func(T) float64) series {
 	var s series
-	for _, run := range r.Runs {
-		if run.System == system && run.Scenario == scenario && run.Error == "" {
-			s = append(s, figure(run))
-		}
+	for _, one := range all {
+		s = append(s, figure(one))
 	}
 	slices.Sort(s)
 	return s
 }
 
-// violations returns the lost rows and the writes by a second writer in all runs of a scenario on a
-// system.
-func (r *results) violations(system, scenario string) (lost, second int) {
-	for _, run := range r.Runs {
-		if run.System == system && run.Scenario == scenario {
-			lost += run.Lost
-			second += run.TwoWriters
-		}
-	}
-	return lost, second
-}
-
 // median returns the middle value, or the mean of the two middle values.
-func (s series) median() time.Duration { return (s[len(s)/2] + s[(len(s)-1)/2]) / 2 }
+func (s series) median() float64 { return (s[len(s)/2] + s[(len(s)-1)/2]) / 2 }
+
+func (s series) mean() float64 {
+	var sum float64
+	for _, value := range s {
+		sum += value
+	}
+	return sum / float64(len(s))
+}
 
 // String summarizes the result in one line.
 func (m measured) String() string {
-	text := fmt.Sprintf("%d ms", m.Outage.Milliseconds())
-	if m.Rejoin > 0 {
-		text += fmt.Sprintf(", rejoined after %d ms", m.Rejoin.Milliseconds())
+	var parts []string
+	say := func(format string, args ...any) { parts = append(parts, fmt.Sprintf(format, args...)) }
+	if m.Acknowledged > 0 {
+		say("%d ms; %d acknowledged, %d lost, %d by a second writer", m.Outage.Milliseconds(), m.Acknowledged, m.Lost, m.TwoWriters)
 	}
-	text += fmt.Sprintf("; %d acknowledged, %d lost, %d by a second writer", m.Acknowledged, m.Lost, m.TwoWriters)
+	if m.Rejoin > 0 {
+		say("rejoined after %d ms", m.Rejoin.Milliseconds())
+	}
+	if m.Idle != nil {
+		say("%d MiB and %.2f%% of a core per node", m.Idle.NodeMemory>>20, 100*m.Idle.NodeCPU)
+	}
+	for _, count := range m.Routes {
+		say("%s: %d ms, %d failed", count.Route, count.OutageMS, count.Failed)
+	}
+	for _, pair := range m.Rates {
+		say("%.0f commits per second, and %.0f with three servers", pair.Witness, pair.Servers)
+	}
 	if m.Stuck != "" {
-		text += "; STUCK: " + m.Stuck
+		say("STUCK: %s", m.Stuck)
 	}
 	if m.Error != "" {
-		text += "; ERROR: " + m.Error
+		say("ERROR: %s", m.Error)
 	}
-	return text
+	return strings.Join(parts, "; ")
 }

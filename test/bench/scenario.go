@@ -3,162 +3,134 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/pghad/pghad/internal/test/testbed"
+	"github.com/pghad/pghad/internal/test/workload"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
 const (
 	// steady is how long the clients write before and after a fault.
 	steady = time.Second
-	// outageLength is the length of a store outage or a long agent outage.
+	// outageLength is the length of a store outage, and the maximum length of an agent outage. It
+	// exceeds the TTL of every system.
 	outageLength = 40 * time.Second
-	// restartDelay is the delay before a service manager restarts the agent. It is systemd's default.
-	restartDelay = 100 * time.Millisecond
-	// rejoinWait is how long a resumed node may take to rejoin before other clusters may start their
-	// recovery.
+	// restartDelay is the delay before a service manager restarts the agent. It is RestartSec in
+	// pghad's systemd unit.
+	restartDelay = time.Second
+	// rejoinWait is how long the clients keep writing while a returning node rejoins.
 	rejoinWait = 15 * time.Second
-	// maxPartition is the maximum length of a network partition. A cluster that does not fail over stays
-	// down until the partition ends.
-	maxPartition = time.Minute
 	// scenarioTimeout is the timeout for starting a cluster and for running a scenario.
 	scenarioTimeout = 3 * time.Minute
 	// healTime is the timeout for a cluster to become healthy after a scenario.
 	healTime = 90 * time.Second
 )
 
-// scenario is a fault or an operation that is applied to a cluster while clients write.
-type scenario struct {
-	name, title string
-	// turns determines how the clusters of a group share the host.
-	turns turns
-	// agents is true if the scenario needs agents or a store.
-	agents bool
-	// cuts is true if the scenario needs network partitions.
-	cuts bool
-	// target is pghad's downtime target for each profile. Zero means no downtime.
-	target map[string]time.Duration
-
-	play func(p *play, ctx context.Context) error
-}
-
-// turns determines how clusters that share a host run a scenario.
-type turns int
-
+// The scenarios that the report refers to by name.
 const (
-	// sideBySide runs the scenario on all clusters concurrently. It is for long scenarios that
-	// consist mostly of waiting.
-	sideBySide turns = iota
-	// alone runs the scenario on one cluster at a time, because the measured times are short.
-	alone
-	// aloneLong also runs the scenario on one cluster at a time, but takes the number of runs from
-	// the -waits flag. It is for long scenarios that should cause no downtime, where the disk load
-	// from another cluster's recovery would distort the result.
-	aloneLong
+	idleScenario       = "idle"
+	hostScenario       = "lose-host"
+	killScenario       = "kill-node"
+	switchoverScenario = "switchover"
 )
 
-func scenarios() []scenario {
-	both := func(d time.Duration) map[string]time.Duration {
-		return map[string]time.Duration{profileDefault: d, profileFastest: d}
-	}
-	return []scenario{
-		{
-			name: "kill-postmaster", title: "Primary's postmaster killed", turns: alone, target: both(500 * time.Millisecond),
-			play: (*play).killPostmaster,
-		},
-		{name: "switchover", title: "Planned switchover", turns: alone, target: both(400 * time.Millisecond), play: (*play).switchover},
-		{name: "kill-node", title: "All processes on the primary's node killed", target: both(2 * time.Second), play: (*play).killNode},
-		{
-			name: "freeze-node", title: "Primary's node frozen, with its connections open", target: both(2200 * time.Millisecond),
-			play: (*play).freezeNode,
-		},
-		{
-			name: "cut-node", title: "Primary's node isolated from the network", agents: true, cuts: true, target: both(2200 * time.Millisecond),
-			play: (*play).cutNode,
-		},
-		{
-			name: "cut-members", title: "Primary's node partitioned from the replicas only", agents: true, cuts: true, target: both(2500 * time.Millisecond),
-			play: (*play).cutMembers,
-		},
-		{
-			name: "restart-agent", title: "Primary's agent killed and restarted after 0.1 s", turns: aloneLong, agents: true, target: both(0),
-			play: (*play).restartAgent,
-		},
-		{name: "kill-agent", title: "Primary's agent killed and down for 40 s", agents: true, play: (*play).killAgent},
-		{name: "dcs-outage", title: "Store unavailable for 40 s", turns: aloneLong, agents: true, target: both(0), play: (*play).loseStore},
-	}
+// scenario is one kind of measurement on a cluster. Exactly one of play and measure is set.
+type scenario struct {
+	name, title string
+	// long marks a scenario that consists mostly of waiting. The systems other than pghad run it
+	// concurrently.
+	long bool
+	// first marks a scenario whose runs all precede the first fault.
+	first bool
+
+	// play injects a fault while the standard clients write.
+	play func(p *play, ctx context.Context) error
+	// measure performs a run with its own clients, or none.
+	measure func(c *cluster, ctx context.Context, b *bench, result *measured) error
 }
 
-// rejoinTarget is the target time for a killed node to rejoin after its restart.
-const rejoinTarget = 3 * time.Second
-
-func (p *play) killPostmaster(ctx context.Context) error {
-	return errors.Join(p.system.killPostmaster(ctx, p.leader), p.AwaitResumed(ctx, p.fault))
+// scenarios returns the scenarios of a three-node cluster.
+func scenarios(c contender) []scenario {
+	all := []scenario{
+		{name: idleScenario, long: true, first: true, measure: (*cluster).measureIdle},
+		{name: hostScenario, title: "Primary's host dies", long: true, play: (*play).losePrimary},
+		{name: killScenario, title: "Primary's processes are killed", long: true, play: (*play).killNode},
+		{name: "freeze-node", title: "Primary's processes freeze", long: true, play: (*play).freezeNode},
+		{name: "cut-node", title: "Primary is cut off", long: true, play: (*play).cutNode},
+		{name: "kill-postmaster", title: "Primary's postmaster is killed", play: (*play).killPostmaster},
+		{name: switchoverScenario, title: "Switchover", play: (*play).switchover},
+		{name: "restart-agent", title: "Primary's agent restarts", play: (*play).restartAgent},
+		{name: "kill-agent", title: "Primary's agent stays down", long: true, play: (*play).killAgent},
+		{name: "dcs-outage", title: "Store is unavailable", long: true, play: (*play).loseStore},
+	}
+	if c.product == ours {
+		all = append(all, scenario{name: "lose-store-leader", title: "Store leader's host dies", play: (*play).loseStoreLeader})
+	}
+	return all
 }
 
-func (p *play) switchover(ctx context.Context) error {
-	if err := p.system.switchover(ctx, p.leader); err != nil {
+func (p *play) losePrimary(ctx context.Context) error { return p.loseHost(ctx, p.leader, 0) }
+
+// loseStoreLeader kills the host of the replica whose member leads the embedded store.
+func (p *play) loseStoreLeader(ctx context.Context) error {
+	node, err := p.deployment().storeLeader(ctx)
+	if err != nil {
 		return err
 	}
-	return p.AwaitResumed(ctx, p.fault)
+	p.fault = p.Ledger.Now()
+	return p.loseHost(ctx, node, faultLength)
+}
+
+// loseHost kills a node behind a partition, because a dead host does not reset its connections. The
+// final check restarts the node.
+func (p *play) loseHost(ctx context.Context, name string, minLength time.Duration) error {
+	return p.duringCut(ctx, testbed.Cut{From: []string{name}}, func() error {
+		if err := p.system.killNode(ctx, name); err != nil {
+			return err
+		}
+		return p.observe(ctx, minLength)
+	})
 }
 
 // killNode kills the primary's node and also measures how long the node takes to rejoin.
 func (p *play) killNode(ctx context.Context) error {
-	return p.failOver(ctx, p.system.killNode, func() error {
-		began := time.Now()
-		if err := p.system.startNode(ctx, p.leader); err != nil {
-			return err
-		}
-		if err := p.awaitStreaming(ctx); err != nil {
-			return err
-		}
-		if !p.agentless { // the baseline always re-clones, so its time is not a lower bound
-			p.result.Rejoin = time.Since(began)
-		}
-		return nil
-	})
-}
-
-// failOver injects a fault into the primary's node, records the outage, and then calls the comeBack
-// function.
-func (p *play) failOver(ctx context.Context, fault func(context.Context, string) error, comeBack func() error) error {
-	if err := fault(ctx, p.leader); err != nil {
+	if err := p.system.killNode(ctx, p.leader); err != nil {
 		return err
 	}
-	if err := p.AwaitResumed(ctx, p.fault); err != nil {
+	if err := p.observe(ctx, 0); err != nil {
 		return err
 	}
-	if err := timectx.Pause(ctx, steady); err != nil {
+	began := time.Now()
+	if err := p.system.startNode(ctx, p.leader); err != nil {
 		return err
 	}
-	p.recordOutage()
-	return p.undisturbed(ctx, comeBack)
-}
-
-// undisturbed calls the comeBack function while no other cluster is recovering a node, because a
-// recovery loads the shared disk and CPUs.
-func (p *play) undisturbed(ctx context.Context, comeBack func() error) error {
-	select {
-	case p.recovery <- struct{}{}:
-		defer func() { <-p.recovery }()
-		return comeBack()
-	case <-ctx.Done():
-		return fmt.Errorf("another cluster is recovering: %w", context.Cause(ctx))
-	}
+	err := p.awaitStreaming(ctx)
+	p.result.Rejoin = time.Since(began)
+	return err
 }
 
 func (p *play) freezeNode(ctx context.Context) error {
-	return p.failOver(ctx, p.system.freezeNode, func() error {
-		if err := p.system.thawNode(ctx, p.leader); err != nil {
-			return err
-		}
+	if err := p.system.freezeNode(ctx, p.leader); err != nil {
+		return err
+	}
+	if err := errors.Join(p.observe(ctx, 0), p.system.thawNode(ctx, p.leader)); err != nil {
+		return err
+	}
+	p.awaitRejoin(ctx)
+	return nil
+}
+
+// cutNode isolates the primary's host from the other nodes and the store. Clients can still reach
+// it, so they would notice if it kept acknowledging commits.
+func (p *play) cutNode(ctx context.Context) error {
+	others := slices.DeleteFunc(slices.Concat(names, p.system.components().storeHosts), func(name string) bool { return name == p.leader })
+	err := p.duringCut(ctx, testbed.Cut{From: []string{p.leader}, To: others}, func() error { return p.observe(ctx, 0) })
+	if err == nil {
 		p.awaitRejoin(ctx)
-		return nil
-	})
+	}
+	return err
 }
 
 // awaitRejoin waits briefly for a returning node to start streaming. The final check waits longer
@@ -169,63 +141,88 @@ func (p *play) awaitRejoin(ctx context.Context) {
 	_ = p.awaitStreaming(soon)
 }
 
-// cutNode isolates the primary's node from all hosts, including the clients.
-func (p *play) cutNode(ctx context.Context) error {
-	return p.cut(ctx, testbed.Cut{From: []string{p.leader}})
+func (p *play) killPostmaster(ctx context.Context) error {
+	if err := p.system.killPostmaster(ctx, p.leader); err != nil {
+		return err
+	}
+	return p.AwaitResumed(ctx, p.fault)
 }
 
-func (p *play) cutMembers(ctx context.Context) error {
-	others := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name == p.leader })
-	return p.cut(ctx, testbed.Cut{From: []string{p.leader}, To: others})
+func (p *play) switchover(ctx context.Context) error {
+	if err := p.system.switchover(ctx, p.leader); err != nil {
+		return err
+	}
+	return p.AwaitResumed(ctx, p.fault)
 }
 
-func (p *play) cut(ctx context.Context, what testbed.Cut) error {
-	heal, err := p.network.Cut(ctx, what)
+func (p *play) restartAgent(ctx context.Context) error {
+	return p.loseAgent(ctx, func() error { return timectx.Pause(ctx, restartDelay) })
+}
+
+// killAgent keeps the primary's agent down until another node has taken over, or for outageLength.
+func (p *play) killAgent(ctx context.Context) error {
+	looker, err := workload.NewLooker(p.target())
 	if err != nil {
 		return err
 	}
-	soon, cancel := context.WithTimeout(ctx, maxPartition)
-	defer cancel()
-	if p.AwaitResumed(soon, p.fault) != nil {
-		return errors.Join(heal(), p.AwaitResumed(ctx, p.fault))
-	}
-	if err := timectx.Pause(ctx, steady); err != nil {
-		return errors.Join(err, heal())
-	}
-	p.recordOutage()
-	return p.undisturbed(ctx, func() error {
-		defer p.awaitRejoin(ctx)
-		return heal()
+	defer looker.Close()
+	return p.loseAgent(ctx, func() error {
+		for p.Ledger.Now() < p.fault+outageLength {
+			if slices.ContainsFunc(looker.Look(ctx), func(l workload.Look) bool { return l.Primary && l.Node != p.leader }) {
+				// An orphaned primary may keep running, so the clients need time to leave it.
+				return timectx.Pause(ctx, settleTime)
+			}
+			if err := timectx.Pause(ctx, everyPinned); err != nil {
+				return err
+			}
+		}
+		return nil
 	})
 }
 
-func (p *play) restartAgent(ctx context.Context) error { return p.loseAgent(ctx, restartDelay) }
-func (p *play) killAgent(ctx context.Context) error    { return p.loseAgent(ctx, outageLength) }
+// settleTime is how long the clients keep writing after a change whose effects can appear late.
+const settleTime = 4 * time.Second
 
-func (p *play) loseAgent(ctx context.Context, away time.Duration) error {
+// loseAgent kills the primary's agent, and starts it again when the wait function has returned.
+func (p *play) loseAgent(ctx context.Context, wait func() error) error {
 	if err := p.system.killAgent(ctx, p.leader); err != nil {
 		return err
 	}
-	if err := timectx.Pause(ctx, away); err != nil {
+	if err := wait(); err != nil {
 		return err
 	}
 	if err := p.system.startNode(ctx, p.leader); err != nil {
 		return err
 	}
-	// Problems caused by the restart may take a few seconds to appear.
-	return timectx.Pause(ctx, 3*steady)
+	return p.observe(ctx, p.Ledger.Now()-p.fault+settleTime)
 }
 
 func (p *play) loseStore(ctx context.Context) error {
-	store := p.system.components().store
-	if err := store.lose(ctx); err != nil {
+	thaw, err := p.system.freezeStore()
+	if err != nil {
 		return err
 	}
-	if err := timectx.Pause(ctx, outageLength); err != nil {
+	if err := errors.Join(timectx.Pause(ctx, outageLength), thaw()); err != nil {
 		return err
 	}
-	if err := store.restore(ctx); err != nil {
+	return p.observe(ctx, outageLength+settleTime) // the store expires leases when it resumes
+}
+
+func (p *play) duringCut(ctx context.Context, what testbed.Cut, do func() error) error {
+	heal, err := p.network.Cut(ctx, what)
+	if err != nil {
 		return err
 	}
-	return p.AwaitWrite(ctx, p.Ledger.Now())
+	return errors.Join(do(), heal())
+}
+
+// observe records the outage once minLength has passed since the fault and clients can write.
+func (p *play) observe(ctx context.Context, minLength time.Duration) error {
+	// Responses that were in transit at the time of the fault must not count as resumed writes.
+	if err := p.AwaitWrite(ctx, max(p.fault+minLength, p.Ledger.Now()+workload.GapFloor)); err != nil {
+		return err
+	}
+	err := timectx.Pause(ctx, steady)
+	p.recordOutage()
+	return err
 }

@@ -26,6 +26,8 @@ type system interface {
 	freezeNode(ctx context.Context, name string) error
 	thawNode(ctx context.Context, name string) error
 	killAgent(ctx context.Context, name string) error
+	// freezeStore suspends all servers of the store.
+	freezeStore() (thaw func() error, err error)
 	// startNode starts a node's agent, as a service manager does after a boot or a crash.
 	startNode(ctx context.Context, name string) error
 	// revive restarts every agent that has exited, as a service manager does.
@@ -33,7 +35,6 @@ type system interface {
 	// switchover moves the primary to another node, using the product's documented procedure.
 	switchover(ctx context.Context, leader string) error
 
-	// components returns the processes whose idle resource usage is measured.
 	components() components
 	// stop kills all processes.
 	stop() error
@@ -42,16 +43,9 @@ type system interface {
 // components holds the parts of a cluster other than its PostgreSQL servers.
 type components struct {
 	nodes machines
-	store store
-}
-
-// store is the component that holds a cluster's state: etcd, or the monitor of pg_auto_failover.
-type store interface {
-	lose(ctx context.Context) error
-	restore(ctx context.Context) error
-	machine() testbed.Machine
-	// requests returns the number of requests served so far.
-	requests(ctx context.Context) (int64, error)
+	// store is etcd, or the monitor of pg_auto_failover. It is nil if the store runs on the nodes.
+	store      *testbed.Machine
+	storeHosts []string // the store's own hosts on the network
 }
 
 // names lists the node names. The first node bootstraps the cluster.
@@ -109,7 +103,7 @@ func tunedParameters() map[string]string {
 	return map[string]string{"wal_retrieve_retry_interval": "100ms", "recovery_init_sync_method": "syncfs", "wal_init_zero": "off"}
 }
 
-// hosts returns a host on the network for each name, or loopback hosts if network is nil.
+// hosts returns a host on the network for each name.
 func hosts(network *testbed.Net, names ...string) (map[string]*testbed.Host, error) {
 	found := make(map[string]*testbed.Host)
 	for _, name := range names {
