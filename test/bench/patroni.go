@@ -213,7 +213,12 @@ func (p *patroni) call(ctx context.Context, method, name, path string, body []by
 }
 
 func (p *patroni) switchover(ctx context.Context, leader string) error {
-	_, standby, err := p.roles(ctx)
+	// A node that has just rejoined can briefly be reported as stopped again.
+	var standby string
+	err := testbed.Until(ctx, 100*time.Millisecond, "a switchover candidate", func(ctx context.Context) (err error) {
+		_, standby, err = p.roles(ctx)
+		return err
+	})
 	if err != nil {
 		return err
 	}

@@ -81,32 +81,51 @@ func (c *cluster) routed() routed {
 	return r
 }
 
-// routeScenario returns a scenario that measures all routes of a cluster during an event.
+// routeScenario returns a scenario that measures all routes of a cluster. They share one event,
+// except in a switchover, which is so short that the other routes' logins would dominate it.
 func routeScenario(name, title string, event routeEvent) scenario {
 	return scenario{name: name, title: title, long: true, measure: func(c *cluster, ctx context.Context, _ *bench, result *measured) error {
-		leader, err := c.awaitReady(ctx)
-		if err != nil {
-			return err
-		}
 		if c.routes == nil {
 			c.routes = new(routes.Set)
 			if err := c.routed().addRoutes(ctx, c.routes, c.dir); err != nil || len(c.routes.Skipped) > 0 {
 				return errors.Join(append(c.routes.Skipped, err)...)
 			}
 		}
-		var repair func() error
-		result.Routes, err = c.routes.Measure(ctx, func() (err error) {
-			if err = c.awaitRandomPhase(ctx); err == nil {
-				repair, err = event(c, ctx, leader)
+		all := c.routes.Routes
+		defer func() { c.routes.Routes = all }()
+		together := len(all)
+		if name == switchoverScenario {
+			together = 1
+		}
+		for some := range slices.Chunk(all, together) {
+			c.routes.Routes = some
+			if err := c.measureEvent(ctx, event, result); err != nil {
+				return err // the cluster is recreated
 			}
-			return err
-		})
-		if err != nil {
-			return err // the cluster is recreated
 		}
-		for i := range result.Routes {
-			result.Routes[i].FirstError = "" // it contains temporary addresses
-		}
-		return repair()
+		return nil
 	}}
+}
+
+// measureEvent waits for a healthy cluster, and adds the routes' counts during one event to result.
+func (c *cluster) measureEvent(ctx context.Context, event routeEvent, result *measured) error {
+	leader, err := c.awaitReady(ctx)
+	if err != nil {
+		return err
+	}
+	var repair func() error
+	counts, err := c.routes.Measure(ctx, func() (err error) {
+		if err = c.awaitRandomPhase(ctx); err == nil {
+			repair, err = event(c, ctx, leader)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	for _, count := range counts {
+		count.FirstError = "" // it contains temporary addresses
+		result.Routes = append(result.Routes, count)
+	}
+	return repair()
 }
