@@ -1,0 +1,528 @@
+package lifecycle_test
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/test/prove"
+)
+
+// manualParts lists the parts of TestManual. Each part has its own cluster, and must run every
+// command in its sections.
+var manualParts = []struct {
+	name     string
+	run      func(*operator)
+	sections []string
+}{
+	{"install", (*operator).followInstallation, []string{
+		"install.md: Installing the package", "install.md: Creating a cluster", "install.md: Connecting",
+		"install.md: Two database servers and a witness", "install.md: Adding a node or renewing a certificate",
+	}},
+	{"package", (*operator).followPackageUpgrade, []string{
+		"install.md: Upgrading pghad", "install.md: Upgrading from a commit before 0.1.0",
+		"install.md: Customizing the systemd unit", "install.md: Uninstalling",
+	}},
+	{"routine", (*operator).followRoutine, []string{"operations.md: Routine operations", "operations.md: Troubleshooting"}},
+	{"nodes", (*operator).followNodeChanges, []string{"operations.md: Managing nodes"}},
+	{"majority", (*operator).followMajorityLoss, []string{
+		"operations.md: Recovering from the loss of a majority", "operations.md: If a lost host returns",
+	}},
+	{"pgbackrest", (*operator).followPgBackRest, []string{"backup.md: Backups with pgBackRest", "backup.md: Point-in-time recovery"}},
+	{"basebackup", (*operator).followBaseBackup, []string{
+		"backup.md: Backups with pg_basebackup", "backup.md: Disaster recovery", "backup.md: Deleting a cluster from the store",
+	}},
+	{"upgrade", (*operator).followUpgrades, []string{
+		"upgrade.md: Minor version upgrades", "upgrade.md: Special cases", "upgrade.md: Interrupted upgrades",
+		"upgrade.md: Operating system upgrades",
+	}},
+	{"rollback", (*operator).followRollback, []string{"upgrade.md: Major version upgrades", "upgrade.md: Rolling back a major upgrade"}},
+}
+
+// TestManual runs the commands of the installation, operations, backup and upgrade pages as they are
+// written, as a user with sudo at a terminal, while a client writes. The parts are not parallel,
+// because they all use the addresses in those pages.
+func TestManual(t *testing.T) {
+	prove.Only(t, "manual")
+	for _, part := range manualParts {
+		t.Run(part.name, func(t *testing.T) {
+			o := newOperator(t)
+			part.run(o)
+			count := 0
+			for _, title := range part.sections {
+				count += len(o.ran[title])
+				for _, line := range o.sections[title].commands {
+					if reason, listed := notRun[line]; listed {
+						t.Logf("did not run %q: %s", line, reason)
+					} else if !slices.Contains(o.ran[title], line) {
+						t.Errorf("%s: the test does not run %q; run it, or add it to notRun", title, line)
+					}
+				}
+			}
+			t.Logf("ran %d commands", count)
+		})
+	}
+}
+
+func (o *operator) followInstallation() {
+	db1, db2, db3 := o.createCluster()
+	o = o.in("install.md: Installing the package")
+	o.contains(o.run(db1, "sha256sum"), ".deb: OK")
+	for _, page := range []string{"man pghad", "man pghad-switchover", "man pghad.yaml"} {
+		o.contains(o.run(db1, page), strings.ToUpper(strings.TrimPrefix(page, "man "))+"(")
+	}
+
+	o = o.in("install.md: Connecting")
+	for fragment, want := range map[string]string{"--driver libpq": "f", "--role replica": "t"} {
+		o.equal(want, o.typeLine(db3, "psql '"+o.run(db2, fragment)+"' -Atc 'SELECT pg_is_in_recovery()'"))
+	}
+	o.contains(o.run(db2, "pghad psql"), "in recovery: false")
+	o.verifyWebLogin(db2, o.run(db2, "api-password"))
+	for _, n := range o.nodes {
+		o.editFile(n, "  hba:\n", "  hba:\n    - hostssl all all 10.1.0.0/16 scram-sha-256\n")
+	}
+	o.run(db2, "pghad reload")
+	for _, n := range o.nodes {
+		o.until(n.name+" to have the new rule", func() error {
+			return o.expect(n, "SELECT count(*) FROM pg_hba_file_rules WHERE address = '10.1.0.0'", "1")
+		})
+	}
+
+	db4, w := o.installHost("db4", 14), o.installHost("w", 15)
+	w.witness = true
+	o.in("install.md: Creating a cluster").run(db4, "systemctl disable")
+	o.equal("inactive", o.must(db4, "systemctl", "show", "--value", "--property=ActiveState", defaultUnit))
+	o = o.in("install.md: Adding a node or renewing a certificate")
+	for _, n := range []*node{db4, w} {
+		o.installBundles(db1, o.run(db1, n.name+"="))
+		o.nodes = append(o.nodes, n)
+		o.awaitHealthy()
+	}
+	before := o.must(db2, "cat", "/etc/pghad/node.crt")
+	o.installBundles(db1, o.run(db1, "bundle db2"))
+	if o.must(db2, "cat", "/etc/pghad/node.crt") == before {
+		o.check(errors.New("db2 has its old certificate"))
+	}
+	o.verifyCertificates()
+	o.verifyLedger()
+	o.installBundles(db1, o.run(db1, "--zone west"))
+	o.until("db2 to be in its zone", func() error {
+		view, err := o.list(db1)
+		if listed, _ := view.Node("db2"); listed.Zone != "west" {
+			return errors.Join(err, fmt.Errorf("its zone is %q", listed.Zone))
+		}
+		return nil
+	})
+
+	o.destroy(db4, w)
+	o.in("install.md: Creating a cluster").runOn(o.nodes, "pghad reset")
+	db3.name, db3.witness = "w", true
+	o.installBundles(db1, o.in("install.md: Two database servers and a witness").run(db1, "pghad init"))
+	o.awaitHealthy()
+}
+
+func (o *operator) followPackageUpgrade() {
+	db1, db2, db3 := o.createCluster()
+	mainPID := func(n *node) string { return o.must(n, "systemctl", "show", "--value", "--property=MainPID", "pghad") }
+	before := mainPID(db1)
+
+	// This editor adds a setting whose effect is easy to observe.
+	o.check(os.WriteFile(db1.path("/usr/local/bin/editor"), []byte("#!/bin/sh\nprintf '[Service]\\nOOMScoreAdjust=100\\n' >\"$1\"\n"), 0o755))
+	o.in("install.md: Customizing the systemd unit").run(db1, "systemctl edit")
+
+	o = o.in("install.md: Upgrading pghad")
+	for _, n := range o.nodes {
+		o.must(n, "sh", "-c", "dpkg --install /home/admin/pghad_*.deb")
+	}
+	o.equal(before, mainPID(db1))
+	o.restartAgents()
+	o.contains(o.run(db2, "pghad list"), "db3")
+	o.equal("100", o.must(db1, "cat", "/proc/"+mainPID(db1)+"/oom_score_adj"))
+
+	o = o.in("install.md: Upgrading from a commit before 0.1.0")
+	o.must(db2, "rm", "/etc/pghad/database-password")
+	o.installBundles(db1, o.run(db1, "rotate certificates"))
+	o.must(db2, "test", "-s", "/etc/pghad/database-password")
+	o.installBundles(db1, o.run(db1, "pghad bundle", "NODE", db3.name))
+	o.verifyLedger()
+
+	o = o.in("install.md: Uninstalling")
+	if o.primary() != db3 {
+		o.pghad(db1, "switchover --yes --to db3")
+		o.awaitHealthy()
+	}
+	o.run(db3, "apt remove")
+	o.must(db3, "sh", "-c", "test -e "+configFile+" -a -e "+dataDir+"/PG_VERSION -a ! -e /usr/bin/pghad")
+	o.run(db1, "pghad remove", "NODE", db3.name)
+	o.destroy(db3)
+	o.verifyLedger()
+}
+
+func (o *operator) followRoutine() {
+	db1, db2, db3 := o.createCluster()
+	o = o.in("operations.md: Routine operations")
+	for _, command := range []string{"pghad list", "pghad topology", "pghad why"} {
+		o.contains(o.run(db2, command), "db3")
+	}
+	o.contains(o.run(db1, "pghad psql"), "in recovery: false")
+	o.run(db3, "--to NODE", "NODE", db2.name)
+	o.equal(db2.name, o.primary().name)
+	o.contains(o.run(db3, "pghad history"), "db2")
+	o.awaitHealthy()
+	o.run(db3, "--at", "NODE", db3.name)
+	o.contains(o.pghad(db1, "list"), "03:00")
+	o.pghad(db1, "switchover --cancel --yes")
+
+	o.run(db1, "edit-config")
+	for _, n := range o.nodes {
+		o.check(o.expect(n, "SHOW work_mem", "64MB"))
+	}
+	o.run(db1, "edit-config", "work_mem", "shared_buffers")
+	o.run(db1, "--pending")
+	for _, n := range o.nodes {
+		o.check(o.expect(n, "SHOW shared_buffers", "64MB"))
+	}
+	o.verifyRestart(func() { o.run(db1, "pghad restart") }, o.nodes...)
+
+	o.run(db2, "pghad switchover")
+	o.check(o.expect(o.primary(), "SELECT inet_server_addr() <> '"+db2.address+"'", "t"))
+	o.awaitHealthy()
+	o.run(db2, "systemctl stop")
+	o.awaitWrite()
+	o.start(db2)
+	o.awaitHealthy()
+
+	o.run(db1, "maintenance enable")
+	o.contains(strings.ToLower(o.pghad(db3, "list")), "maintenance")
+	o.run(db1, "maintenance disable")
+	o.verifyHealth(0)
+	o.verifyRestart(func() { o.run(db1, "pghad reinit", "NODE", db2.name) }, db2)
+	o.verifyLedger()
+
+	o = o.in("operations.md: Troubleshooting")
+	o.contains(o.run(db1, "pghad why"), "db2")
+	o.contains(o.run(db1, "journalctl"), "pghad[")
+	o.runOn(o.nodes, "pghad check")
+}
+
+func (o *operator) followNodeChanges() {
+	db1, db2, db3 := o.createCluster()
+	o = o.in("operations.md: Managing nodes")
+	enroll := func(n *node, bundleCommand string) {
+		o.run(db1, bundleCommand)
+		o.typeLine(db1, fmt.Sprintf("scp %s.bundle %s: && rm %[1]s.bundle", n.name, n.address))
+		o.run(n, "join "+n.name)
+		o.typeLine(n, "rm "+n.name+".bundle")
+		o.started(n)
+		o.verifyLedger()
+	}
+	db4, w := o.installHost("db4", 14), o.installHost("w", 15)
+	w.witness = true
+	enroll(db4, "bundle db4")
+	enroll(w, "--witness")
+	o.run(db4, "remove db4")
+	o.equal("disabled\ninactive", o.must(db4, "sh", "-c", "systemctl is-enabled pghad; systemctl is-active pghad; true"))
+	o.destroy(db4)
+	o.verifyLedger()
+
+	o.destroy(db3)
+	db3 = o.installHost("db3", 13)
+	enroll(db3, "bundle db3")
+	o.destroy(db3)
+	db3 = o.installHost("db3", 23)
+	enroll(db3, "bundle db3=")
+
+	host, _ := db2.machine.(*container) // the manual needs systemd
+	host.address, db2.address = "10.0.0.22", "10.0.0.22"
+	o.check(host.assign(o.t.Context()))
+	enroll(db2, "bundle db2")
+
+	o.survive(db3)
+	o.until("db3 to be absent", func() error {
+		view, err := o.list(db1)
+		if listed, _ := view.Node("db3"); listed.State != "absent" {
+			return errors.Join(err, fmt.Errorf("its state is %q", listed.State))
+		}
+		return nil
+	})
+	o.run(db1, "remove db3")
+	o.verifyLedger()
+}
+
+// followMajorityLoss cuts off the primary and a replica, which continue as a second cluster.
+func (o *operator) followMajorityLoss() {
+	db1, db2, db3 := o.createCluster()
+	o.pghad(db1, "switchover --yes --to db2")
+	o.awaitHealthy()
+	replicated := o.client.snapshot()
+	o.verifyLedger()
+	lost := []*node{db2, db3}
+	connectLost := func(bridge string) {
+		for _, n := range lost {
+			host, _ := n.machine.(*container) // the manual needs systemd
+			o.check(shell(o.t.Context(), `ip link set "$1" master "$2"`, host.name, bridge))
+		}
+	}
+	o.check(shell(o.t.Context(), "ip link add lost type bridge; ip link set lost up"))
+	defer func() { o.check(shell(o.t.Context(), "ip link delete lost")) }()
+	connectLost("lost")
+	o.nodes = []*node{db1}
+	o.client.mayLoseSince(replicated)
+	o.until("the lost hosts to commit a row", func() error {
+		_, err := o.try(db2, append(asPostgres("pghad psql -- -d orders -c"), "INSERT INTO ledger VALUES (-7) ON CONFLICT DO NOTHING")...)
+		return err
+	})
+
+	o = o.in("operations.md: Recovering from the loss of a majority")
+	o.run(db1, "store repair")
+	o.until("an election", func() error {
+		view, err := o.list(db1)
+		if view.Verdict.Code != clusterstate.Electing {
+			return errors.Join(err, errors.New(view.Verdict.Text))
+		}
+		return nil
+	})
+	o.contains(o.run(db1, "pghad why"), "pghad failover")
+	o.run(db1, "pghad failover")
+	o.run(db1, "strict=false")
+	o.updateClient()
+	o.awaitWrite()
+	o.run(db1, "strict=true")
+	for _, n := range lost {
+		o.pghad(db1, "remove --yes "+n.name)
+	}
+
+	o = o.in("operations.md: If a lost host returns")
+	site, _ := o.site.(*containers) // the manual needs systemd
+	connectLost(site.bridge)
+	o.until("db2 to be a stray node", func() error {
+		view, err := o.list(db2)
+		if !slices.ContainsFunc(view.Health.Warnings, func(w clusterstate.HealthWarning) bool { return w.Code == "stray" }) {
+			return errors.Join(err, fmt.Errorf("the warnings are %v", view.Health.Warnings))
+		}
+		return nil
+	})
+	o.run(db2, "pghad list")
+	o.run(db2, "systemctl stop")
+	o.run(db2, "pg_ctl start")
+	o.run(db2, "pg_dump", "TABLE", "ledger")
+	o.run(db2, "pg_ctl stop")
+	o.contains(o.must(db2, "cat", "/home/admin/rows.sql"), "\n-7\n")
+	o.runOn(lost, "pghad reset")
+	for _, n := range lost {
+		o.enroll(n)
+	}
+	o.verifyLedger()
+}
+
+func (o *operator) followPgBackRest() {
+	repo := o.createClusterWithPgBackRest()
+	o.in("backup.md: Backups with pgBackRest").backUpOn(repo, "orders backup")
+	o.restoreToTime()
+}
+
+// createClusterWithPgBackRest creates a cluster that archives to a repository host, and returns that
+// host.
+func (o *operator) createClusterWithPgBackRest() *node {
+	o.prepareImage(`ln -s "$1/pgbackrest/usr/bin/pgbackrest" usr/bin; chroot . install -d -o postgres -g postgres /var/log/pgbackrest`)
+	o.createCluster()
+	repo := o.newHost("repository", "10.0.0.20")
+	o = o.in("backup.md: Backups with pgBackRest")
+	files := o.sections[o.title].files
+	keys := map[*node]string{}
+	for _, n := range o.hosts {
+		o.run(n, "ssh-keygen")
+		keys[n] = o.run(n, ".pub")
+	}
+	authorize := func(from, to *node) {
+		o.must(to, append(asPostgres("sh -c"), `echo "$0" >>~/.ssh/authorized_keys`, keys[from])...)
+		o.run(from, "ssh 10.0.0.20", repo.address, to.address)
+	}
+	for _, n := range o.nodes {
+		authorize(n, repo)
+		authorize(repo, n)
+		o.check(os.WriteFile(n.path("/etc/pgbackrest.conf"), []byte(files[1]), 0o644))
+	}
+	o.run(repo, "install -d")
+	o.check(os.WriteFile(repo.path("/etc/pgbackrest.conf"), []byte(files[0]), 0o644))
+	o.run(repo, "stanza-create")
+	o.enableArchiving(files[2])
+	return repo
+}
+
+// backUpOn runs a backup command on the repository host.
+func (o *operator) backUpOn(repo *node, fragment string) {
+	o.sql(o.primary(), "CHECKPOINT") // so that the backup's own checkpoint, which is throttled, has little to do
+	o.run(repo, fragment)
+}
+
+// enableArchiving adds the settings from docs/backup.md to every node, and restarts the agents.
+func (o *operator) enableArchiving(settings string) {
+	archive, backup, _ := strings.Cut(settings, "\nbackup:")
+	for _, n := range o.nodes {
+		o.editFile(n, "\npostgres:\n", "\nbackup:"+backup+archive+"\n")
+	}
+	o.restartAgents()
+	o.verifyArchiving()
+}
+
+// restoreToTime restores the cluster to a point in time, and then undoes that.
+func (o *operator) restoreToTime() {
+	o = o.in("backup.md: Point-in-time recovery")
+	// pgBackRest records the end of a backup in seconds, and the target must be later.
+	o.sql(o.primary(), "SELECT pg_sleep(2)")
+	var target string
+	var atTarget, latest rows
+	o.client.paused(func() {
+		target, atTarget = time.Now().UTC().Format("2006-01-02 15:04:05.000000+00"), maps.Clone(o.client.rows)
+	})
+	o.awaitWrite()
+	for _, command := range []string{"--time", "--undo"} {
+		nodes := o.primaryLast()
+		primary := nodes[len(nodes)-1]
+		o.runOn(nodes, "systemctl stop")
+		if latest == nil {
+			latest = o.client.snapshot()
+		}
+		o.run(primary, command, "2026-05-04 13:59:00+02", target)
+		o.client.rewind(map[string]rows{"--time": atTarget, "--undo": latest}[command])
+		o.runOn(append([]*node{primary}, o.others(primary)...), "systemctl start")
+		o.verifyLedger()
+	}
+	o.run(o.pick(), "--finish")
+	o.awaitNoOldData()
+}
+
+func (o *operator) followBaseBackup() {
+	db1, db2, db3 := o.createCluster()
+	o = o.in("backup.md: Backups with pg_basebackup")
+	o.run(db1, "install -d")
+	o.enableArchiving(o.sections[o.title].files[0])
+	if o.primary() == db2 {
+		o.pghad(db1, "switchover --yes --to db1")
+	}
+	o.awaitHealthy()
+	o.run(db1, "pg_basebackup")
+	o.destroy(db3)
+	o.enroll(o.installHost("db3", 23)) // The configuration files now list different members.
+	o.verifyLedger()
+
+	archived := o.client.snapshot()
+	o.verifyArchiving()
+	old, saved := o.nodes, o.t.TempDir()
+	for _, n := range old {
+		o.check(shell(o.t.Context(), `mkdir "$2"; cp -a "$1/pghad" "$1/pghad.yaml" "$2"`, n.path("/etc"), saved+"/"+n.name))
+	}
+	o.destroy(old...)
+	o.client.mayLoseSince(archived)
+	o = o.in("backup.md: Disaster recovery")
+	for i, lost := range old {
+		n := o.installHost(lost.name, []int{11, 12, 23}[i])
+		o.check(shell(o.t.Context(), `cp -a "$1"/* "$2"`, saved+"/"+n.name, n.path("/etc")))
+		o.in("install.md: Creating a cluster").run(n, "systemctl disable")
+		o.run(n, "systemctl enable")
+		o.nodes = append(o.nodes, n)
+	}
+	db1 = o.nodes[0]
+	o.runOn(o.nodes, "systemctl stop")
+	o.run(db1, "--latest")
+	o.runOn(o.nodes, "systemctl start")
+	o.run(db1, "store repair")
+	o.verifyLedger()
+	o.run(o.pick(), "--finish")
+	o.awaitNoOldData()
+
+	o.stop(o.primaryLast()...)
+	o.in("backup.md: Deleting a cluster from the store").runOn(o.nodes, "pghad forget")
+	o.must(db1, "sh", "-c", "test -e "+dataDir+"/PG_VERSION -a ! -e "+dataDir+".etcd/member")
+}
+
+// useCachedPostgres replaces Debian's PostgreSQL, whose minor release can be too new for the
+// pg_upgrade in the cache.
+func (o *operator) useCachedPostgres() {
+	o.prepareImage(`rm -r usr/lib/postgresql/15; ln -s "$1/postgres/15" usr/lib/postgresql`)
+}
+
+// upgradeData follows a major upgrade until pghad has to be started again, and returns the primary.
+func (o *operator) upgradeData(major int) *node {
+	o.installPostgres(major)
+	primary := o.primary()
+	for _, command := range []string{"--check", "maintenance enable", "systemctl stop", "upgrade --yes"} {
+		o.in("upgrade.md: Major version upgrades").run(primary, command)
+	}
+	return primary
+}
+
+// followUpgrades cancels an upgrade to PostgreSQL 17 before it takes effect, and then completes one.
+func (o *operator) followUpgrades() {
+	o.useCachedPostgres()
+	o.createCluster()
+	o.verifyRestart(func() { o.in("upgrade.md: Minor version upgrades").run(o.pick(), "pghad restart") }, o.nodes...)
+
+	primary := o.upgradeData(17)
+	o.in("upgrade.md: Special cases").run(primary, "--undo")
+	o.start(primary)
+	o.in("upgrade.md: Interrupted upgrades").run(primary, "pghad list")
+	o.in("upgrade.md: Interrupted upgrades").run(primary, "maintenance disable")
+	o.in("upgrade.md: Special cases").run(primary, "maintenance disable")
+	o.verifyLedger()
+
+	primary = o.upgradeData(17)
+	o.start(primary)
+	o.major = 17
+	o.verifyLedger()
+	o.in("upgrade.md: Major version upgrades").run(o.pick(), "--finish")
+	o.awaitNoOldData()
+
+	o.sql(primary, "CREATE COLLATION outdated (provider = icu, locale = 'de', version = '1'); CREATE TABLE names (name text COLLATE outdated UNIQUE)")
+	o.linkSocket(primary)
+	o.contains(o.in("upgrade.md: Operating system upgrades").run(primary, "collations.sql"), "REINDEX INDEX CONCURRENTLY names_name_key;")
+}
+
+// linkSocket lets the client programs in the cache find the server. Unlike Debian's, they look for
+// the socket in /tmp.
+func (o *operator) linkSocket(n *node) {
+	o.must(n, asPostgres("ln -s /run/postgresql/.s.PGSQL.5432 /tmp")...)
+}
+
+// followRollback upgrades a cluster with pgBackRest to PostgreSQL 18, and rolls the upgrade back.
+func (o *operator) followRollback() {
+	o.useCachedPostgres()
+	repo := o.createClusterWithPgBackRest()
+	o = o.in("upgrade.md: Major version upgrades")
+	primary := o.upgradeData(18)
+	beforeUpgrade := o.client.snapshot()
+	o.run(primary, "systemctl start")
+	o.major = 18
+	o.awaitWrite()
+	o.contains(o.run(primary, "pghad list"), "PostgreSQL 15 becomes 18")
+	o.verifyLedger()
+	o.linkSocket(primary)
+	for _, command := range []string{"postgres vacuumdb", "--missing-stats-only", "--analyze-only"} {
+		o.run(primary, command)
+	}
+	o.check(o.expect(primary, "SELECT analyze_count > 0 FROM pg_stat_user_tables WHERE relname = 'ledger'", "t"))
+	o.run(repo, "stanza-upgrade")
+	o.backUpOn(repo, "--type=full")
+
+	view, err := o.list(primary)
+	o.check(err)
+	keeper := o.nodes[slices.IndexFunc(o.nodes, func(n *node) bool { return n.name == view.Data.Keeper })]
+	back := o.in("upgrade.md: Rolling back a major upgrade")
+	back.runOn(o.primaryLast(), "systemctl stop")
+	back.run(keeper, "--undo")
+	o.client.rewind(beforeUpgrade)
+	back.runOn(append([]*node{keeper}, o.others(keeper)...), "systemctl start")
+	o.major = firstMajor
+	o.verifyLedger()
+	o.run(repo, "stanza-upgrade")
+	o.backUpOn(repo, "--type=full")
+	o.run(o.pick(), "--finish")
+	o.awaitNoOldData()
+}
