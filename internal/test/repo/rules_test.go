@@ -34,7 +34,7 @@ var (
 // Pure packages only make decisions; they neither block nor have side effects. Some of them combine
 // the decisions of the leaf packages.
 var (
-	pureLeaves = []string{"./ha/quorum", "./ha/election", "./ha/switchover", "./ha/rejoin", "./ha/role", "./ha/internal/retry", "./internal/zones"}
+	pureLeaves = []string{"./ha/quorum", "./ha/election", "./ha/switchover", "./ha/rejoin", "./ha/role", "./ha/cascade", "./ha/internal/retry", "./internal/zones"}
 	onRecords  = []string{"./ha/internal/publish", "./ha/internal/slots"}
 	pure       = slices.Concat(pureLeaves, onRecords, []string{"./ha/internal/lead", "./ha/internal/follow", "./ha/internal/requests", "./ha/internal/standby"})
 )
