@@ -74,12 +74,12 @@ func neededBy(now record.Cluster, m quorum.Member) (from pg.LSN, needed bool) {
 // leave a full witness unable to acknowledge the new primary's commits.
 func writtenBy(now record.Cluster, node string) (end pg.LSN) {
 	last, _ := LastTerm(now)
-	history := now.History.Value
-	lineage := history.Lineage(last.Timeline)
-	for i := 1; i < len(history); i++ {
-		if before, next := history[i-1], history[i]; before.Primary == node && next.Parent == before.Timeline && lineage.End(next.Parent) == next.SwitchAt {
-			end = max(end, next.SwitchAt)
+	lineage, lastWriter := now.History.Value.Lineage(last.Timeline), map[pg.Timeline]string{}
+	for _, term := range now.History.Value {
+		if lastWriter[term.Parent] == node && lineage.End(term.Parent) == term.SwitchAt {
+			end = max(end, term.SwitchAt)
 		}
+		lastWriter[term.Timeline] = term.Primary
 	}
 	return end
 }

@@ -62,8 +62,12 @@ func TestWitnessCopy(t *testing.T) {
 	}
 	failedOver := func(from string) change {
 		return func(r *clusterstate.Reading) {
-			r.History.Value = record.History{{ID: 6, Primary: from, Timeline: 1}, {ID: 7, Primary: "a", Timeline: 2, Parent: 1, SwitchAt: 800}}
-			edit("a", func(m *record.Member) { m.Timeline = 2 })(r)
+			r.History.Value = record.History{
+				{ID: 5, Primary: from, Timeline: 1},
+				{ID: 6, Primary: "a", Timeline: 2, Parent: 1}, // this promotion did not finish
+				{ID: 7, Primary: "a", Timeline: 3, Parent: 1, SwitchAt: 800},
+			}
+			edit("a", func(m *record.Member) { m.Timeline = 3 })(r)
 			down("b")(r)
 		}
 	}
