@@ -175,7 +175,7 @@ func NeedEtcd(tb TB) string {
 // NeedEtcd.
 func StartEtcd(tb TB, args ...string) *EtcdServer {
 	tb.Helper()
-	s, err := NewEtcdServer(EtcdConfig{Binary: NeedEtcd(tb), Dir: tb.TempDir(), Args: args})
+	s, err := NewEtcdServer(EtcdConfig{Binary: NeedEtcd(tb), Dir: Dir(tb), Args: args})
 	startFor(tb, "etcd", s, err)
 	return s
 }

@@ -82,7 +82,7 @@ func StartEtcdCluster(tb TB, cfg EtcdConfig, n int) *EtcdCluster {
 		cfg.Binary = NeedEtcd(tb)
 	}
 	if cfg.Dir == "" {
-		cfg.Dir = tb.TempDir()
+		cfg.Dir = Dir(tb)
 	}
 	c, err := NewEtcdCluster(cfg, n)
 	startFor(tb, "the etcd cluster", c, err)

@@ -117,7 +117,7 @@ func StartStore(tb TB, cfg StoreConfig) *Store {
 			Need(tb, kind.program, "make prove PART=object-stores")
 		}
 	}
-	cfg.Dir = tb.TempDir()
+	cfg.Dir = Dir(tb)
 	s, err := NewStore(cfg)
 	startFor(tb, "the store", s, err)
 	return s

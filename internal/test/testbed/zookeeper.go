@@ -224,7 +224,7 @@ func needZooKeeper(tb TB, cfg *ZooKeeperConfig) {
 		}
 		Skipf(tb, "%v", err)
 	}
-	cfg.Dir = tb.TempDir()
+	cfg.Dir = Dir(tb)
 }
 
 // StartZooKeeper starts a server for a test and stops it at cleanup. It skips or fails the test
