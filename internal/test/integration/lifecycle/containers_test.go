@@ -182,12 +182,13 @@ func (m *container) connect(ctx context.Context) error {
 	return errors.Join(err, m.assign(ctx))
 }
 
-// boot starts the container in a new control group.
+// boot starts the container in a new control group. If the test dies, SIGTERM makes systemd-nspawn
+// shut the container down. SIGKILL would leave it running.
 func (m *container) boot(ctx context.Context) error {
 	if err := shell(ctx, `test ! -e "$1" || find "$1" -depth -type d -delete; mkdir "$1"`, m.cgroup()); err != nil {
 		return err
 	}
-	m.nspawn = exec.Command("sh", "-ec", `echo $$ >"$0/cgroup.procs"; exec setpriv --pdeathsig KILL systemd-nspawn "$@" >"$CONSOLE" 2>&1`, m.cgroup(),
+	m.nspawn = exec.Command("sh", "-ec", `echo $$ >"$0/cgroup.procs"; exec setpriv --pdeathsig TERM systemd-nspawn "$@" >"$CONSOLE" 2>&1`, m.cgroup(),
 		"--quiet", "--boot", "--register=no", "--keep-unit", "--console=read-only", "--link-journal=no", "--machine="+m.name, "--directory="+m.path(""),
 		"--network-namespace-path=/run/netns/"+m.name, "--bind="+m.site.archive()+":/backup", "--bind-ro="+m.site.cache)
 	m.nspawn.Env = append(os.Environ(), "CONSOLE="+m.path("")+".console", "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1")
