@@ -36,7 +36,7 @@ var errNoResponse = errors.New("no response yet")
 
 // Config configures a Watcher. Only URLs is required.
 type Config struct {
-	// URLs lists one or more agents, such as https://db1:8008. The others are discovered.
+	// URLs lists one or more agents, such as https://10.0.0.11:8008. The others are discovered.
 	URLs []string
 	// TLS is used for https URLs. Its ServerName and NextProtos are ignored. If it is nil, the
 	// system's root certificates are trusted.
@@ -115,7 +115,7 @@ type agent struct {
 // Start validates cfg and starts polling in the background. The caller must call Close.
 func Start(cfg Config) (*Watcher, error) {
 	if len(cfg.URLs) == 0 {
-		return nil, errors.New("at least one agent URL is required, such as https://db1:8008")
+		return nil, errors.New("at least one agent URL is required, such as https://10.0.0.11:8008")
 	}
 	if cfg.Dial == nil {
 		cfg.Dial = new(net.Dialer).DialContext
@@ -127,7 +127,7 @@ func Start(cfg Config) (*Watcher, error) {
 	w := &Watcher{cfg: cfg, encrypted: true, agents: map[string]*agent{}, probes: map[string]*probe{}, reported: Server{State: Closed}, changed: make(chan struct{})}
 	for i, text := range cfg.URLs {
 		if !validURL(text) {
-			return nil, fmt.Errorf("invalid agent URL %q: use the form https://db1:8008 or http://db1:8008", text)
+			return nil, fmt.Errorf("invalid agent URL %q: use the form https://10.0.0.11:8008 or http://10.0.0.11:8008", text)
 		}
 		cfg.URLs[i] = strings.TrimSuffix(text, "/")
 		w.encrypted = w.encrypted && strings.HasPrefix(text, "https:")

@@ -21,7 +21,8 @@ switchover, maintenance mode, and the status of each node.
 
 The information is reported by the nodes and may be a few seconds old, so why also
 checks that the PostgreSQL servers respond. The exit code only indicates whether the
-store could be read. Scripts should check "verdict" in the output of -o json.`,
+store could be read and the named cluster exists. Scripts should check "verdict" in the
+output of -o json.`,
 		show: func(namespace, cluster string, reading clusterstate.Reading, warnings []string) (any, func(io.Writer) error) {
 			explanation := clusterview.Explain(namespace, cluster, reading)
 			explanation.Problems = append(explanation.Problems, warnings...)
