@@ -189,6 +189,7 @@ func TestLostHostsReturn(t *testing.T) {
 	h.must("n3", "rotate", "ca")
 	h.join("n3", "n3")
 	h.must("n2", "reset", "--yes")
+	require.NoError(t, os.RemoveAll(filepath.Join(h.dir, "n2.bundle"))) // from the rotation; bundle overwrites no file
 	h.must("n3", "bundle", "n2="+h.network+".2")
 	h.join("n2", "n2")
 	h.powerOn("n2")
