@@ -31,7 +31,7 @@ mode quorum
 at 6s isolate a for 14s
 `
 
-// failoverTranscript is what the nodes a, b and c do under failoverPlan. A "store" line is one
+// failoverTranscript lists the actions of a, b and c under failoverPlan. A "store" line is one
 // committed transaction, and a "server" line is an operation on the node's PostgreSQL server.
 // Status updates, lease renewals and the replicas' own locks are left out. The numbers in the
 // comments are the steps of "A failover through the code" in ARCHITECTURE.md, and docs/protocol.md

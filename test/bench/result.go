@@ -157,27 +157,27 @@ func (s series) mean() float64 {
 // String summarizes the result in one line.
 func (m measured) String() string {
 	var parts []string
-	say := func(format string, args ...any) { parts = append(parts, fmt.Sprintf(format, args...)) }
+	addf := func(format string, args ...any) { parts = append(parts, fmt.Sprintf(format, args...)) }
 	if m.Acknowledged > 0 {
-		say("%d ms; %d acknowledged, %d lost, %d by a second writer", m.Outage.Milliseconds(), m.Acknowledged, m.Lost, m.TwoWriters)
+		addf("%d ms; %d acknowledged, %d lost, %d by a second writer", m.Outage.Milliseconds(), m.Acknowledged, m.Lost, m.TwoWriters)
 	}
 	if m.Rejoin > 0 {
-		say("rejoined after %d ms", m.Rejoin.Milliseconds())
+		addf("rejoined after %d ms", m.Rejoin.Milliseconds())
 	}
 	if m.Idle != nil {
-		say("%d MiB and %.2f%% of a core per node", m.Idle.NodeMemory>>20, 100*m.Idle.NodeCPU)
+		addf("%d MiB and %.2f%% of a core per node", m.Idle.NodeMemory>>20, 100*m.Idle.NodeCPU)
 	}
 	for _, count := range m.Routes {
-		say("%s: %d ms, %d failed", count.Route, count.OutageMS, count.Failed)
+		addf("%s: %d ms, %d failed", count.Route, count.OutageMS, count.Failed)
 	}
 	for _, pair := range m.Rates {
-		say("%.0f commits per second, and %.0f with three servers", pair.Witness, pair.Servers)
+		addf("%.0f commits per second, and %.0f with three servers", pair.Witness, pair.Servers)
 	}
 	if m.Stuck != "" {
-		say("STUCK: %s", m.Stuck)
+		addf("STUCK: %s", m.Stuck)
 	}
 	if m.Error != "" {
-		say("ERROR: %s", m.Error)
+		addf("ERROR: %s", m.Error)
 	}
 	return strings.Join(parts, "; ")
 }
