@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -33,7 +34,8 @@ var starts atomic.Int64
 
 // start creates the cluster in a new directory and waits until it is healthy.
 func (c *cluster) start(ctx context.Context) error {
-	c.dir = filepath.Join(c.parent, fmt.Sprintf("%s-%d", c.name, starts.Add(1)))
+	// The name is short, because the path of a server's socket is limited to 107 bytes.
+	c.dir = filepath.Join(c.parent, strconv.FormatInt(starts.Add(1), 10))
 	if err := os.Mkdir(c.dir, 0o755); err != nil { //nolint:gosec // the PostgreSQL user needs access
 		return err
 	}
@@ -104,7 +106,7 @@ func (c *cluster) keepLogs() error {
 		if err != nil {
 			return err
 		}
-		kept := filepath.Join(c.logs, name)
+		kept := filepath.Join(c.logs, c.name, name)
 		return errors.Join(
 			os.MkdirAll(filepath.Dir(kept), 0o755), //nolint:gosec // the logs are not secret
 			os.WriteFile(kept, text, 0o644),        //nolint:gosec // the logs are not secret
