@@ -47,9 +47,10 @@
 //   - Writing a control loop of its own: ha/cascade, ha/election, ha/quorum, ha/rejoin, ha/role and
 //     ha/switchover contain the decision rules. ha/leadership, ha/localstate, ha/syncrep and
 //     ha/timing implement the types that package ha exports.
-//   - Adding operator commands, the REST API or Prometheus metrics to a Node: ha/admin, ha/api and
-//     ha/metrics.
-//   - Tracking the quorum of servers that another tool manages: ha/syncrep and pg/pgremote.
+//   - Sending operator commands, such as a switchover request: ha/admin.
+//   - Adding the REST API or Prometheus metrics to a Node: ha/api and ha/metrics.
+//   - Tracking the quorum of servers that another tool manages: ha/quorum, ha/syncrep and
+//     pg/pgremote.
 //   - Upgrading and replacing data directories: pg/pgctl/major and pg/pgctl/former.
 //   - Implementing a store: dcs/object builds one on a single versioned object, and dcs/dcstest is
 //     the conformance suite.

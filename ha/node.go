@@ -327,6 +327,8 @@ func (n *Node) housekeep(ctx context.Context, plan role.Plan, v observation) (ag
 	if plan.Action != role.FollowCluster && v.storeErr == nil && !v.records.Follows() {
 		n.standby.resign(ctx)
 	}
+	// A stray publishes only its notice, because the cluster that owns the store would mistake a
+	// member record for one of its own nodes.
 	if v.foreign {
 		n.standby.resign(ctx)
 		n.publisher.withdraw(ctx, v)

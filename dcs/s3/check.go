@@ -25,7 +25,7 @@ var (
 	// ErrTooFew indicates that the store limits the write rate per object.
 	ErrTooFew = errors.New("the store limits the write rate per object, but a cluster writes its object every second; use another store")
 	// ErrVersions indicates that the bucket has versioning enabled.
-	ErrVersions = errors.New("the bucket has versioning enabled, and three idle nodes write 115,000 versions per day: MinIO rejects writes after 10,000 versions, and AWS bills for each")
+	ErrVersions = errors.New("the bucket has versioning enabled, and three idle nodes write 86,400 versions per day: MinIO rejects writes after 10,000 versions, and AWS bills for each")
 )
 
 const (
