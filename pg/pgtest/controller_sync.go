@@ -66,12 +66,15 @@ func (k *Controller) TestTransfer(ctx context.Context, up pg.Upstream) error {
 // isBulk reports whether a remote operation needs large packets.
 func isBulk(name string) bool { return name == "look/transfer" || !strings.HasPrefix(name, "look/") }
 
+// awaitAnswer names the wait in remote.
+func awaitAnswer(up pg.Upstream) string { return "an answer of " + up.Address() }
+
 // remote connects to another server and calls the given function with the cluster's lock held.
 func (k *Controller) remote(ctx context.Context, name string, up pg.Upstream, use func(*process) error) error {
 	if err := k.run.Effect(ctx, name); err != nil {
 		return err
 	}
-	err := k.await(ctx, "an answer of "+up.Address(), func() bool {
+	err := k.await(ctx, awaitAnswer(up), func() bool {
 		s := k.c.at(up)
 		if s != nil && k.c.without(RuleCopyNeedsItsSource) && (s.proc == nil || !s.proc.admits()) {
 			return false

@@ -101,6 +101,12 @@ func (m *modelServers) Expire(a, b string) error {
 			m.cluster.Fire(e)
 		}
 	}
+	for _, t := range m.tasks {
+		// An operation may survive, because a failed TLS handshake is retried without TLS.
+		if (t.node == a && t.awaitsAnswer(b) || t.node == b && t.awaitsAnswer(a)) && m.coin() {
+			t.interrupt = errDisconnected
+		}
+	}
 	return nil
 }
 

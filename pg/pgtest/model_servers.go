@@ -240,13 +240,25 @@ func (m *modelServers) Await(done func() bool) bool {
 // is no such operation.
 func (m *modelServers) timeOutOldest() bool {
 	for _, t := range m.tasks {
-		if t.waits != nil && !t.impatient && !t.endless {
-			t.impatient = true
-			return true
+		endless := t.what == awaitTurn || t.what == awaitStopped
+		if t.waits == nil || t.interrupt != nil || endless {
+			continue
 		}
+		t.interrupt = ErrImpatient
+		// The timeout of a client program such as pg_basebackup appears as an ordinary error.
+		if slices.ContainsFunc(m.names, t.awaitsAnswer) && m.coin() {
+			t.interrupt = errDisconnected
+		}
+		return true
 	}
 	return false
 }
+
+// errDisconnected ends a wait for another server.
+var errDisconnected = errors.New("connection was lost")
+
+// coin makes a random choice. It returns false in the default schedule.
+func (m *modelServers) coin() bool { return m.rand != nil && m.rand.IntN(2) == 0 }
 
 // shortWait is the duration below which Pass may leave some pending work undone.
 const shortWait = 200 * time.Millisecond
@@ -281,8 +293,8 @@ type modelTask struct {
 	back      chan struct{} // returns control to the scheduler
 	waits     func() bool   // condition to wait for; nil if the task only yields
 	node      string        // node whose controller the task is currently using
-	endless   bool          // the current wait has no timeout
-	impatient bool
+	what      string        // name of the most recent wait
+	interrupt error         // ends the current wait unless its condition holds
 	done      bool
 	err       error
 }
@@ -314,7 +326,12 @@ func (m *modelServers) resume(t *modelTask) {
 }
 
 func (t *modelTask) ready() bool {
-	return t.waits == nil || t.impatient || t.ctx.Err() != nil || t.waits()
+	return t.waits == nil || t.interrupt != nil || t.ctx.Err() != nil || t.waits()
+}
+
+// awaitsAnswer reports whether the task is blocked on its connection to a server.
+func (t *modelTask) awaitsAnswer(server string) bool {
+	return t.what == awaitAnswer(t.m.Route(t.node, server)) && t.waits != nil && !t.waits()
 }
 
 // pause returns control to the scheduler until the given condition is true.
@@ -366,12 +383,12 @@ func (r modelRunner) Await(ctx context.Context, what string, done func() bool) e
 		if t == nil {
 			return ErrImpatient
 		}
-		t.node, t.endless = r.node, what == awaitTurn || what == awaitStopped
+		t.node, t.what = r.node, what
 		t.pause(done)
-		if t.impatient {
-			t.impatient = false
+		if err := t.interrupt; err != nil {
+			t.interrupt = nil
 			if !done() {
-				return ErrImpatient
+				return err
 			}
 		}
 	}
