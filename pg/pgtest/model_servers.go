@@ -227,7 +227,7 @@ func (m *modelServers) Await(done func() bool) bool {
 			round++
 		case m.slow != "":
 			m.slow, round = "", 0
-		case retry < retries && m.timeOutOldest():
+		case retry < retries && m.timeOutOne():
 			retry++
 			round = 0
 		default:
@@ -236,22 +236,29 @@ func (m *modelServers) Await(done func() bool) bool {
 	}
 }
 
-// timeOutOldest makes the wait of the oldest blocked operation time out. It returns false if there
-// is no such operation.
-func (m *modelServers) timeOutOldest() bool {
-	for _, t := range m.tasks {
-		endless := t.what == awaitTurn || t.what == awaitStopped
-		if t.waits == nil || t.interrupt != nil || endless {
-			continue
-		}
-		t.interrupt = ErrImpatient
+// timeOutOne makes the wait of a blocked operation time out. Real timeouts differ in length, so any
+// operation may be first; the default schedule takes the oldest. It returns false if there is no
+// such operation.
+func (m *modelServers) timeOutOne() bool {
+	blocked := slices.DeleteFunc(slices.Clone(m.tasks), func(t *modelTask) bool {
+		return t.waits == nil || t.interrupt != nil || t.what == awaitTurn || t.what == awaitStopped
+	})
+	if len(blocked) == 0 {
+		return false
+	}
+	t := blocked[0]
+	if m.rand != nil {
+		t = blocked[m.rand.IntN(len(blocked))]
+	}
+	t.interrupt = ErrImpatient
+	for _, server := range m.names {
 		// The timeout of a client program such as pg_basebackup appears as an ordinary error.
-		if slices.ContainsFunc(m.names, t.awaitsAnswer) && m.coin() {
+		silent := m.cut[t.node+">"+server] || m.cut[server+">"+t.node] || m.frozen[server+"/"+processPostmaster]
+		if silent && t.awaitsAnswer(server) && m.coin() {
 			t.interrupt = errDisconnected
 		}
-		return true
 	}
-	return false
+	return true
 }
 
 // errDisconnected ends a wait for another server.

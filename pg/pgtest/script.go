@@ -17,7 +17,9 @@ const scriptSteps = 12
 // the model's current state and does not block forever. The recipe has no expected results.
 //
 // A script never promotes two servers to the same timeline ID. The outcome would depend on the
-// exact lengths of WAL records, which the model does not reproduce.
+// exact lengths of WAL records, which the model does not reproduce. For the same reason, it never
+// requests a checkpoint on the source of a running clone. That checkpoint can remove the first
+// segment of the backup before pg_basebackup has created its slot, and the clone then fails.
 type script struct {
 	rand   *rand.Rand
 	names  []string
@@ -25,6 +27,7 @@ type script struct {
 	rows   int
 	frozen []string // entries have the form "PROCESS of NODE"
 	busy   string   // the server with a background operation, or empty
+	source string   // the server that the background operation clones, or empty
 }
 
 // drawScript generates the script for a seed. The result is deterministic.
@@ -115,7 +118,11 @@ func (s *script) take(action, line string) {
 	case "thaw":
 		s.frozen = slices.DeleteFunc(s.frozen, func(f string) bool { return f == object })
 	case "begin":
-		s.busy = strings.Fields(object)[1]
+		words := strings.Fields(object)
+		s.busy, s.source = words[1], ""
+		if words[0] == "clone" {
+			s.source = words[3]
+		}
 		s.lines = append(s.lines, "wait 1ms") // a real operation may advance before the next action
 	case "end":
 		s.busy = ""
@@ -178,11 +185,13 @@ func (s *script) choices(m *modelServers) []string {
 }
 
 // conflicts reports whether an action must wait for the end of the background operation. Only one
-// runs at a time, and pg.Controller allows no call except Stop while another one is running.
+// runs at a time, and pg.Controller allows no call except Stop while another one is running. A
+// fence resumes replay, so a concurrent pause could not be confirmed.
 func (s *script) conflicts(action string) bool {
 	words := strings.Fields(strings.Replace(action, "position of ", "position ", 1))
-	calls := []string{"start", "rewind", "clone", "open", "check", "checkpoint", "set", "sync", "fence", "position", "follow", "promote"}
-	return words[0] == "begin" || slices.Contains(calls, words[0]) && words[1] == s.busy
+	calls := []string{"start", "rewind", "clone", "open", "check", "checkpoint", "set", "sync", "fence", "position", "follow", "promote", "pause"}
+	checkpoints := words[0] == "checkpoint" || words[0] == "sync"
+	return words[0] == "begin" || slices.Contains(calls, words[0]) && words[1] == s.busy || checkpoints && words[1] == s.source
 }
 
 // others returns all server names except n.
