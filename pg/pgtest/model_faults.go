@@ -231,6 +231,9 @@ func (m *modelServers) Load(node string, size pg.LSN) error {
 // PauseReplay implements Operator.
 func (m *modelServers) PauseReplay(node string) error {
 	return m.asSuperuser(node, func() error {
+		if m.promotionTriggered(node) {
+			return fmt.Errorf("%s: %w: standby promotion is ongoing", node, ErrRefused)
+		}
 		err := m.cluster.PauseReplay(node)
 		frozen := func() bool { u := m.cluster.server(node).proc.startup; return u != nil && u.frozen }
 		if err == nil && locked(m.cluster, frozen) {
@@ -242,7 +245,21 @@ func (m *modelServers) PauseReplay(node string) error {
 
 // ResumeReplay implements Operator.
 func (m *modelServers) ResumeReplay(node string) error {
-	return m.asSuperuser(node, func() error { return m.cluster.ResumeReplay(node) })
+	return m.asSuperuser(node, func() error {
+		if m.promotionTriggered(node) {
+			return fmt.Errorf("%s: %w: standby promotion is ongoing", node, ErrRefused)
+		}
+		return m.cluster.ResumeReplay(node)
+	})
+}
+
+// promotionTriggered reports whether the startup process has noticed a promotion request. From then
+// on, PostgreSQL refuses to pause or resume replay.
+func (m *modelServers) promotionTriggered(node string) bool {
+	return locked(m.cluster, func() bool {
+		u := m.cluster.server(node).proc.startup
+		return u != nil && u.promote && !u.frozen
+	})
 }
 
 // HoldReplay implements Operator.
