@@ -285,8 +285,8 @@ func (c *cluster) loseAllData() {
 	c.finish()
 }
 
-// recreateStore creates an empty store, which is necessary if the configuration files list different
-// members.
+// recreateStore creates an empty store, which can be necessary if the configuration files list
+// different members.
 func (c *cluster) recreateStore() {
 	oldest := c.servers()[0]
 	lists := map[string]bool{}
@@ -305,6 +305,9 @@ func (c *cluster) recreateStore() {
 	}
 	c.until("the store to be repaired", func() error { // fails until the agent has started
 		_, err := c.try(oldest, "pghad", "store", "repair", "--yes")
+		if err != nil && strings.Contains(err.Error(), "there is nothing to repair") {
+			return nil // the nodes that share a list have created the store by themselves
+		}
 		return err
 	})
 	for _, n := range uninformed {
