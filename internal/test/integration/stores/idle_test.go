@@ -109,8 +109,8 @@ func TestIdleRequests(t *testing.T) {
 		settle   = 2 * time.Minute // time to become idle; small position changes are written every ten renewals
 		renewals = 10              // per node
 	)
-	// The values are reads per renewal. On Consul, each change completes every node's blocking
-	// query, which the node then repeats.
+	// The values are reads per write. On Consul, each change completes every node's blocking query,
+	// which the node then repeats.
 	for kind, reads := range map[string]int{testbed.StoreKubernetes: 0, testbed.StoreConsul: 3, testbed.StoreS3: 1, testbed.StoreDynamoDB: 1} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
@@ -129,7 +129,7 @@ func TestIdleRequests(t *testing.T) {
 			// A write that conflicts with another node's write is retried, and each node queries
 			// the object size once a minute.
 			require.LessOrEqual(t, sent.writes, all*5/4)
-			require.LessOrEqual(t, sent.reads+sent.watches, all*(2*reads+1)/2)
+			require.LessOrEqual(t, sent.reads+sent.watches, reads*sent.writes+all/2)
 		})
 	}
 }
