@@ -111,8 +111,13 @@ func TestExternalInterference(t *testing.T) {
 	_, err = orders.Get(t.Context(), "/k")
 	require.ErrorIs(t, err, dcs.ErrUnavailable)
 	require.ErrorContains(t, err, "could not decode ConfigMap default/service.orders: ")
+	// The write conflicts with the edit. Its outcome is unknown to the store, which would have to
+	// decode the object to rule out that a proxy sent the write twice.
 	_, err = dcs.Put(t.Context(), orders, "/k", []byte("never"))
-	require.ErrorIs(t, err, dcs.ErrUnavailable)
+	require.ErrorContains(t, err, "could not decode ConfigMap default/service.orders: ")
+	after, err := server.KubernetesRequest(t.Context(), http.MethodGet, path, nil)
+	require.NoError(t, err)
+	require.Contains(t, string(after), "edited by hand")
 	replace(object.Data["state"])
 	holds(orders, "of orders")
 
