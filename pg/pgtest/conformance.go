@@ -44,7 +44,7 @@ func Scripts(first uint64, count int) Option {
 	return func(s *suite) { s.first, s.scripts = first, count }
 }
 
-// FullSize makes Run use full-scale loads and waits, which take gigabytes and minutes.
+// FullSize makes Run use full-scale loads and waits, which take a gigabyte and a minute.
 func FullSize(full bool) Option { return func(s *suite) { s.full = full } }
 
 // Run plays each recipe as a concurrent subtest. A subtest passes if the servers behave as the

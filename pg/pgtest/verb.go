@@ -321,14 +321,13 @@ func (p *player) size(text string) (pg.LSN, error) {
 	switch {
 	case unit == "KB":
 		return n << 10, nil
-	case p.full && n == largeLoad:
-		n = fullLoad
+	case p.full && n >= largeLoad:
+		n = max(n, fullLoad)
 	}
 	return n << 20, nil
 }
 
-// largeLoad is a load size, in MB, that takes noticeable time to replay. FullSize replaces it with
-// fullLoad.
+// A load of largeLoad MB or more takes noticeable time to replay. FullSize raises it to fullLoad.
 const (
 	largeLoad pg.LSN = 64
 	fullLoad  pg.LSN = 1024
