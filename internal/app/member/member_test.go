@@ -7,10 +7,15 @@ import (
 	"log/slog"
 	"net"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
@@ -157,6 +162,36 @@ func TestMemberStopsWhileWatched(t *testing.T) {
 	case <-ended:
 	case <-time.After(member.PortTimeout):
 		require.Fail(t, "shutdown took longer than a new agent waits for the ports")
+	}
+}
+
+// TestRequestsDuringShutdown verifies that requests do not crash a member that is stopping.
+func TestRequestsDuringShutdown(t *testing.T) {
+	t.Parallel()
+	ports, err := testbed.FreePorts(2)
+	require.NoError(t, err)
+	cfg := nodeConfigs(t, "http", ports, []string{"a"})[0]
+	conn, err := grpc.NewClient(cfg.DCS.Addresses()[0], grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: 10 * time.Millisecond, MaxDelay: 10 * time.Millisecond}, MinConnectTimeout: eventTimeout}))
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, conn.Close()) })
+	status := func() bool {
+		_, err := pb.NewMaintenanceClient(conn).Status(t.Context(), &pb.StatusRequest{})
+		return err == nil
+	}
+	for range 3 {
+		stop := run(t, cfg)
+		require.Eventually(t, status, eventTimeout, 10*time.Millisecond)
+		var clients sync.WaitGroup
+		for range 16 {
+			clients.Go(func() {
+				for answered := true; answered; {
+					answered = status()
+				}
+			})
+		}
+		stop()
+		clients.Wait()
 	}
 }
 

@@ -84,7 +84,7 @@ func start(ctx context.Context, cfg *config.Config, settings *embed.Config, logg
 			return nil, err
 		}
 		settings.ForceNewCluster = wantsRepair(cfg) && (there || settings.InitialCluster == onlyMember(cfg))
-		server, err := embed.StartEtcd(settings)
+		server, err := startEtcd(settings)
 		if err == nil && settings.ForceNewCluster {
 			go finishRepair(ctx, cfg, server.Server, logger)
 		}
@@ -114,13 +114,16 @@ func serve(ctx context.Context, cfg *config.Config, server *embed.Etcd, logger *
 	go awaitRepair(background, cfg, server.Server, repair)
 	select {
 	case <-repair:
+		stop() // The tasks read the server's database, which shutdown closes.
 		shutdown(server)
 		return errors.New("embedded etcd member is restarting for a requested repair or restore")
 	case <-ctx.Done():
 	case err := <-server.Err():
+		stop()
 		server.Close()
 		return handleUnexpectedStop(ctx, cfg, uint64(server.Server.MemberID()), err)
-	case <-server.Server.StopNotify(): // This is how a member learns that it was removed.
+	case <-server.Server.StoppingNotify(): // This is how a member learns that it was removed.
+		stop()
 		server.Close()
 		return handleUnexpectedStop(ctx, cfg, uint64(server.Server.MemberID()), errors.New("the server stopped unexpectedly"))
 	}
