@@ -30,10 +30,7 @@ func (b *base) runFileCommand(ctx context.Context, command, name, path string) e
 	// The command does not inherit the controller's lock, because it may leave a prefetching process behind.
 	_, err := process.Programs{User: b.cfg.account}.Execute(ctx, process.Tool{Argv: []string{"/bin/sh", "-c", command}, Dir: b.cfg.DataDir})
 	const highestOrdinary = 125 // as in PostgreSQL, a higher status or a signal means that the command is broken
-	switch exit, failed := errors.AsType[*exec.ExitError](err); {
-	case errors.Is(err, exec.ErrWaitDelay):
-		return nil
-	case failed && exit.ExitCode() > 0 && exit.ExitCode() <= highestOrdinary:
+	if exit, failed := errors.AsType[*exec.ExitError](err); failed && exit.ExitCode() > 0 && exit.ExitCode() <= highestOrdinary {
 		return fmt.Errorf("%w: %w", errDeclined, err)
 	}
 	return err

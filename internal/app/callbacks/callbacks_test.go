@@ -105,6 +105,14 @@ func TestTimeout(t *testing.T) {
 	require.Contains(t, log.String(), "/nowhere: no such file")
 }
 
+// TestBackgroundProcess verifies that a command succeeds if it leaves a process with its output open.
+func TestBackgroundProcess(t *testing.T) {
+	t.Parallel()
+	r := New(Config{}, slog.New(slog.DiscardHandler))
+	command := []string{"sh", "-c", "while echo running; do sleep 0.1; done &"} // ends when the pipe closes
+	require.NoError(t, r.run(t.Context(), time.Minute, "on_start", command, func(State) bool { return false }))
+}
+
 // TestPooler verifies that the pooler is closed on any node that is not a primary, including at
 // startup, and that opening it is retried until it succeeds.
 func TestPooler(t *testing.T) {

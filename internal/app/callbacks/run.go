@@ -44,6 +44,9 @@ func (r *Runner) run(ctx context.Context, timeout time.Duration, action string, 
 	cmd.WaitDelay = time.Second // A process that left the group may keep the output pipe open.
 	begun := time.Now()
 	err := cmd.Run()
+	if errors.Is(err, exec.ErrWaitDelay) {
+		err = nil // The command itself succeeded.
+	}
 	if cause := context.Cause(ctx); err != nil && cause != nil {
 		err = fmt.Errorf("killed: %w", cause)
 	}

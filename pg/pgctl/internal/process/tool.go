@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -109,6 +110,9 @@ func (p Programs) Execute(ctx context.Context, t Tool) (string, error) {
 	err := cmd.Wait()
 	if !stop() || err != nil {
 		killGroup(cmd.Process.Pid) // no descendant may keep writing
+	}
+	if errors.Is(err, exec.ErrWaitDelay) {
+		err = nil // The tool succeeded, but a descendant or a busy host kept its output open.
 	}
 	if cause := context.Cause(ctx); cause != nil && err != nil {
 		return output.String(), fmt.Errorf("run %s: %w", name, cause)

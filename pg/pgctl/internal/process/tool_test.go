@@ -33,3 +33,12 @@ func TestInEnglish(t *testing.T) {
 	require.Equal(t, []string{"A=1", "LANG=de_DE.UTF-8", "LC_MESSAGES=C"},
 		withEnglishMessages([]string{"A=1", "LANG=fr_FR.UTF-8", "LC_TIME=C", "LC_ALL=de_DE.UTF-8"}))
 }
+
+// TestOutputLeftOpen verifies that the exit status decides the result if a descendant keeps the
+// output open.
+func TestOutputLeftOpen(t *testing.T) {
+	t.Parallel()
+	output, err := Programs{}.Execute(t.Context(), Tool{Argv: []string{"/bin/sh", "-c", "echo done; sleep 3600 &"}})
+	require.NoError(t, err)
+	require.Equal(t, "done\n", output)
+}
