@@ -72,7 +72,8 @@ func newTemplate(t *testing.T) template {
 }
 
 // conformanceConfig configures a server to match the suite's model: small WAL segments, checkpoints
-// only on request, WAL retained only by slots, and queries that can block replay indefinitely.
+// only on request, WAL retained only by slots, queries that can block replay indefinitely, and
+// connections that time out only when a recipe says so.
 func conformanceConfig(cfg *pgctl.Config) {
 	cfg.InitArgs = []string{"--encoding=UTF8", "--locale=C", "--data-checksums", "--wal-segsize=1", "--no-sync"}
 	maps.Copy(cfg.Parameters, map[string]string{
@@ -80,6 +81,7 @@ func conformanceConfig(cfg *pgctl.Config) {
 		"max_standby_streaming_delay": "-1", "max_standby_archive_delay": "-1",
 	})
 	cfg.SourceTimeout = 2 * time.Second
+	noStreamTimeout(cfg)
 }
 
 // servers implements pgtest.Factory for real servers.
