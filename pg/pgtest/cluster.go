@@ -103,6 +103,8 @@ func setDefault[T comparable](value *T, standard T) {
 type Cluster struct {
 	cfg Config
 	off map[Rule]bool // disabled rules; never iterated
+	// backupsSwitch makes a base backup of a primary switch segments; see the package documentation.
+	backupsSwitch bool
 
 	mu      sync.Mutex
 	servers []*server // sorted by name

@@ -249,6 +249,14 @@ func (b backup) end() {
 	}
 }
 
+// switchForBackup ends the current segment, as a primary does at the start and end of a base backup.
+func (p *process) switchForBackup() {
+	if c := p.s.c; c.backupsSwitch && p.phase == phasePrimary && p.s.disk.wal.end()%c.cfg.SegmentSize != 0 {
+		p.insert(KindSwitch, nil)
+		p.flush()
+	}
+}
+
 // beginBackup starts a base backup and waits for its initial checkpoint. The checkpoint is
 // instantaneous unless the checkpointer is frozen.
 func (k *Controller) beginBackup(ctx context.Context, source pg.Upstream) (from backup, start pg.LSN, err error) {
@@ -256,6 +264,7 @@ func (k *Controller) beginBackup(ctx context.Context, source pg.Upstream) (from 
 	err = k.remote(ctx, "clone/start", source, func(p *process) error {
 		from = backup{p, p.phase}
 		p.backups++
+		p.switchForBackup()
 		switch {
 		case p.checkpointer.frozen:
 			p.checkpointer.requested++
@@ -337,6 +346,7 @@ func (k *Controller) backUp(ctx context.Context, source pg.Upstream) (_ *server,
 		if (p != from.process || p.phase != from.phase) && !k.c.without(RuleCopyNeedsItsSource) {
 			return errors.New("source was restarted or promoted during the backup")
 		}
+		p.switchForBackup()
 		staged.takeCopy(p, start)
 		if k.s.Witness {
 			staged.disk.wal.from = p.s.disk.wal.from

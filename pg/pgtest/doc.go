@@ -126,6 +126,17 @@
 // model may also allow some behavior that real servers never show. It aims to keep that to a
 // minimum, and every rule has a recipe that fails without it.
 //
+// There are three known exceptions, all related to base backups:
+//
+//   - A base backup of a primary switches to a new WAL segment when it starts and ends, so that old
+//     WAL can be removed up to two segments earlier. Only the conformance suite models this, because
+//     its servers retain no WAL. Elsewhere, [Cluster.SwitchWAL] has the same effect.
+//   - A checkpoint on the source can remove the first segment of a backup before pg_basebackup has
+//     created its slot. The clone then fails.
+//   - A checkpoint lists a commit that waits for standbys as a running transaction. A standby that
+//     starts from this checkpoint hides the commit until it replays a list without it, or is
+//     promoted. The model shows the commit immediately.
+//
 // # The conformance suite
 //
 // [Run] checks these guarantees against real servers under any controller. A recipe is a text file
@@ -191,6 +202,7 @@
 //   - no automatic checkpoints (checkpoint_timeout=1h, max_wal_size=8GB)
 //   - max_standby_streaming_delay=-1, wal_receiver_status_interval=1s,
 //     wal_retrieve_retry_interval=100ms, and restart_after_crash=off
+//   - a wal_sender_timeout and wal_receiver_timeout that are longer than any recipe
 //   - an empty table rows(id text) that the client role can write to
 //
 // A method that your implementation cannot support should return an error. Recipes that need it

@@ -17,9 +17,9 @@ const scriptSteps = 12
 // the model's current state and does not block forever. The recipe has no expected results.
 //
 // A script never promotes two servers to the same timeline ID. The outcome would depend on the
-// exact lengths of WAL records, which the model does not reproduce. For the same reason, it never
-// requests a checkpoint on the source of a running clone. That checkpoint can remove the first
-// segment of the backup before pg_basebackup has created its slot, and the clone then fails.
+// exact lengths of WAL records, which the model does not reproduce. It also avoids the exceptions in
+// the package documentation: the source of a clone takes no other checkpoint and has no waiting
+// commit.
 type script struct {
 	rand   *rand.Rand
 	names  []string
@@ -173,6 +173,9 @@ func (s *script) choices(m *modelServers) []string {
 			all = append(all, stopActions(n)...)
 		}
 	}
+	if slices.ContainsFunc(m.cluster.Ledger(), func(c Commit) bool { return c.Outcome == Waiting }) {
+		all = slices.DeleteFunc(all, func(action string) bool { return strings.Contains(action, "clone ") })
+	}
 	all = append(all, s.network(m)...)
 	for _, process := range s.frozen {
 		all = append(all, "thaw "+process, "thaw "+process, "thaw "+process)
@@ -191,7 +194,8 @@ func (s *script) conflicts(action string) bool {
 	words := strings.Fields(strings.Replace(action, "position of ", "position ", 1))
 	calls := []string{"start", "rewind", "clone", "open", "check", "checkpoint", "set", "sync", "fence", "position", "follow", "promote", "pause"}
 	checkpoints := words[0] == "checkpoint" || words[0] == "sync"
-	return words[0] == "begin" || slices.Contains(calls, words[0]) && words[1] == s.busy || checkpoints && words[1] == s.source
+	return words[0] == "begin" || slices.Contains(calls, words[0]) && words[1] == s.busy ||
+		checkpoints && words[1] == s.source || words[0] == "commit" && s.source != ""
 }
 
 // others returns all server names except n.
