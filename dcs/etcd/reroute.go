@@ -12,7 +12,11 @@ import (
 const (
 	// probeTimeout limits the search for a responsive member, which delays one call.
 	probeTimeout = 250 * time.Millisecond
-	// returnInterval is how often a store with Config.PreferFirst tries the first member again.
+	// probeInterval is how often a store with Config.PreferFirst probes the first member while it uses
+	// another. It is short, because until then the failure of that other host costs a call's timeout.
+	probeInterval = 2 * time.Second
+	// returnInterval is the minimum time between two returns to the first member, because a member
+	// can answer probes and still be too slow for calls.
 	returnInterval = 30 * time.Second
 )
 
@@ -35,7 +39,7 @@ func (s *Store) reroute(ctx context.Context) {
 			status, err := pb.NewMaintenanceClient(s.client.ActiveConnection()).Status(pinned.with(ctx), &pb.StatusRequest{})
 			// If the probed member is not connected, the balancer sent the probe to another member.
 			if err == nil && status.Leader != 0 && !status.IsLearner && pinned.current() == address {
-				first.Do(func() { s.route.prefer(address) })
+				first.Do(func() { s.route.prefer(address, s.clock.Now()) })
 				cancel()
 			}
 		})
@@ -52,7 +56,8 @@ func (r *route) candidates(now time.Time) []string {
 	case left != "":
 		r.left, r.probed = "", now
 		return slices.DeleteFunc(slices.Clone(r.known), func(address string) bool { return address == left })
-	case r.preferFirst && len(r.known) > 1 && r.preferred != r.known[0] && now.Sub(r.probed) >= returnInterval:
+	case r.preferFirst && len(r.known) > 1 && r.preferred != r.known[0] &&
+		now.Sub(r.probed) >= probeInterval && now.Sub(r.returned) >= returnInterval:
 		r.probed = now
 		return r.known[:1]
 	}
@@ -66,10 +71,13 @@ func (r *route) current() string {
 }
 
 // prefer switches to the member at address.
-func (r *route) prefer(address string) {
+func (r *route) prefer(address string, now time.Time) {
 	r.mu.Lock()
 	changed := r.preferred != address
 	r.preferred = address
+	if changed && address == r.known[0] {
+		r.returned = now
+	}
 	r.mu.Unlock()
 	if changed {
 		r.onSwitch()

@@ -29,6 +29,7 @@ type route struct {
 	preferFirst bool      // see Config.PreferFirst
 	left        string    // the member that was just abandoned, until Store.reroute has found a responsive one
 	probed      time.Time // when Store.reroute last probed members
+	returned    time.Time // when Store.reroute last switched to the first member
 }
 
 type routeKey struct{}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/benbjohnson/clock"
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -58,7 +59,7 @@ func TestCallsStickToMember(t *testing.T) {
 				return now(ctx)
 			}}
 			second := &fakeServer{answer: returning(nil)}
-			s := openAtFirst(t, first, second)
+			s := openAtFirst(t, etcd.Config{}, first, second)
 
 			answer.Store(tc.answer)
 			if tc.stays {
@@ -87,12 +88,13 @@ func TestCallsStickToMember(t *testing.T) {
 }
 
 // openAtFirst opens a store that is connected to two members and has made one call, to the first.
-func openAtFirst(t *testing.T, first, second *fakeServer) *etcd.Store {
+func openAtFirst(t *testing.T, cfg etcd.Config, first, second *fakeServer) *etcd.Store {
 	t.Helper()
 	_, one := startFake(t, first)
 	two, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	s := open(t, etcd.Config{Endpoints: []string{one, two.Addr().String()}})
+	cfg.Endpoints = []string{one, two.Addr().String()}
+	s := open(t, cfg)
 	_, err = dcs.Put(within(t, testTimeout), s, "/k", nil)
 	require.NoError(t, err)
 	serveFake(t, second, two)
@@ -114,7 +116,7 @@ func TestCanceledCallKeepsMember(t *testing.T) {
 		return hang(ctx)
 	}}
 	second := &fakeServer{answer: returning(nil)}
-	s := openAtFirst(t, first, second)
+	s := openAtFirst(t, etcd.Config{}, first, second)
 	quiet.Store(true)
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
@@ -158,7 +160,7 @@ func TestWatchesSwitchMember(t *testing.T) {
 			return hang(stream.Context())
 		},
 	}
-	s := openAtFirst(t, first, second)
+	s := openAtFirst(t, etcd.Config{}, first, second)
 	updates := s.Watch(t.Context(), "/")
 	await(t, updates, func(u dcs.Update) bool { return u.Err == nil })
 	require.Eventually(t, func() bool { return first.watched.Load() > 0 }, testTimeout, time.Millisecond)
@@ -210,4 +212,44 @@ func TestSwitchSkipsUnresponsiveMember(t *testing.T) {
 		_, err := dcs.Put(ctx, s, "/k", nil)
 		return err == nil
 	}, testTimeout, time.Millisecond)
+}
+
+// TestPreferFirst verifies that calls return to the first member soon after it has recovered, but
+// not repeatedly to one that only answers probes.
+func TestPreferFirst(t *testing.T) {
+	t.Parallel()
+	var failing atomic.Bool
+	first := &fakeServer{status: &pb.StatusResponse{Leader: 1}, answer: func(context.Context) error {
+		if failing.Load() {
+			return rpctypes.ErrGRPCTimeout
+		}
+		return nil
+	}}
+	second := &fakeServer{answer: returning(nil)}
+	now := clock.NewMock()
+	s := openAtFirst(t, etcd.Config{PreferFirst: true, Clock: now}, first, second)
+	reaches := func(member *fakeServer) bool {
+		before := member.calls.Load()
+		_, _ = dcs.Put(within(t, testTimeout), s, "/k", nil)
+		return member.calls.Load() > before
+	}
+	failOnce := func() {
+		failing.Store(true)
+		require.Eventually(t, func() bool { return reaches(second) }, testTimeout, time.Millisecond)
+		failing.Store(false)
+	}
+	// returnsWithin allows for probes that time out on a busy host.
+	returnsWithin := func(limit time.Duration) bool {
+		for end := now.Now().Add(limit); now.Now().Before(end); {
+			if now.Add(time.Second); reaches(first) {
+				return true
+			}
+		}
+		return false
+	}
+	failOnce()
+	require.True(t, returnsWithin(20*time.Second))
+	failOnce()
+	require.False(t, returnsWithin(20*time.Second))
+	require.True(t, returnsWithin(time.Minute))
 }
