@@ -12,6 +12,19 @@ import (
 	"github.com/pghad/pghad/internal/test/routes"
 )
 
+// TestPageMatchesResults verifies that docs/benchmarks.md and the README's table are generated from
+// docs/benchmarks.json, so that no figure in them is edited manually.
+func TestPageMatchesResults(t *testing.T) {
+	t.Parallel()
+	const hint = "regenerate it: go run ./test/bench -from docs/benchmarks.json -out docs"
+	dir := filepath.Join("..", "..", pages)
+	r, err := readResults(filepath.Join(dir, "benchmarks.json"))
+	require.NoError(t, err)
+	require.Equal(t, page(r), contentOf(t, dir, "benchmarks.md"), hint)
+	readme := contentOf(t, dir, "..", "README.md")
+	require.Equal(t, withHeadlines(readme, r), readme, hint)
+}
+
 func contentOf(t *testing.T, path ...string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(path...))
