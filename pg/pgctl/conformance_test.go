@@ -73,7 +73,7 @@ func newTemplate(t *testing.T) template {
 
 // conformanceConfig configures a server to match the suite's model: small WAL segments, checkpoints
 // only on request, WAL retained only by slots, queries that can block replay indefinitely, and
-// connections that time out only when a recipe says so.
+// no timeout on replication connections.
 func conformanceConfig(cfg *pgctl.Config) {
 	cfg.InitArgs = []string{"--encoding=UTF8", "--locale=C", "--data-checksums", "--wal-segsize=1", "--no-sync"}
 	maps.Copy(cfg.Parameters, map[string]string{

@@ -419,7 +419,7 @@ func (m *modelServers) Prepare(ctx context.Context) error {
 		return ErrNoAnswer
 	}
 	m.runReady(func() bool { return true })
-	m.cluster.backupsSwitch = true // Until now, the clones stood for plain copies of a data directory.
+	m.cluster.backupsSwitch = true // The clones above represent plain copies of a data directory.
 	return op.Err()
 }
 
