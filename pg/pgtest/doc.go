@@ -51,9 +51,10 @@
 //	P12 Walsenders with the same application_name count separately (RuleNamesCountTwice).
 //	P13 Promotion first replays everything in pg_wal.
 //	P14 Promotion resumes paused replay.
-//	P20 A fast shutdown ships all WAL and waits for frozen walreceivers (sender.finished).
-//	    A full socket buffer or a frozen walsender blocks even the shutdown checkpoint
-//	    (senderBlocksShutdown). SIGTERM ends a walsender whose socket buffer is full.
+//	P20 A fast shutdown ships all WAL and waits for standbys that are frozen or ahead of the
+//	    server (sender.finished). A full socket buffer or a frozen walsender blocks even the
+//	    shutdown checkpoint (senderBlocksShutdown). SIGTERM ends a walsender whose socket buffer
+//	    is full.
 //	P26 Replication slots are not replicated or copied (takeCopy).
 //	X1  Only the startup process stops a walreceiver, and only when it next needs WAL
 //	    (RuleReceiverOutlivesReload).

@@ -133,6 +133,7 @@ func (w *sender) events(a *eventCollector) {
 
 // finished reports whether the walsender may exit during a fast shutdown, because the last record
 // has been written, sent, and flushed by the standby (rule P20 in the package documentation).
+// WalSndDone requires equal positions, so a standby that is ahead of this server blocks the exit.
 func (w *sender) finished() bool {
 	p := w.p
 	switch {
@@ -141,7 +142,7 @@ func (w *sender) finished() bool {
 	case w.state == senderEnded:
 		return true
 	}
-	return (p.phase != phasePrimary || p.shutDown()) && w.sent >= w.limit() && w.flushKnown && w.flush >= w.sent
+	return (p.phase != phasePrimary || p.shutDown()) && w.sent >= w.limit() && w.flushKnown && w.flush == w.sent
 }
 
 // senderBlocksShutdown reports whether a walsender prevents the shutdown checkpoint. The
