@@ -55,8 +55,8 @@ func TimelineOf(directory string, geometry wal.Geometry, end pg.LSN) (pg.Timelin
 }
 
 // fileWith finds the WAL files that contain a position, as described for TimelineOf. It returns two
-// candidates: the best file of a timeline that recovery knows, and the best file of a timeline
-// whose history file is missing.
+// candidates: the best file of a timeline that recovery knows and, in case there is none, the best
+// file of a timeline whose history file is missing.
 func fileWith(directory string, entries []os.DirEntry, geometry wal.Geometry, at pg.LSN) (known, unknown walFile, err error) {
 	suffix := geometry.FileName(0, at)[8:]
 	for _, entry := range slices.Backward(entries) { // entries are sorted by name, so the highest timeline comes first
@@ -80,6 +80,10 @@ func fileWith(directory string, entries []os.DirEntry, geometry wal.Geometry, at
 		}
 		if state > best.state {
 			*best = walFile{timeline, state}
+		}
+		// No older file can be better, and pageOf would read its unused tail page by page.
+		if known.state == pageWritten {
+			break
 		}
 	}
 	return known, unknown, nil

@@ -2,6 +2,7 @@ package datadir
 
 import (
 	"encoding/binary"
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -19,12 +20,41 @@ var testGeometry = wal.Geometry{Segment: 64 << 10, Page: 8 << 10}
 // are zero.
 func writeSegment(t *testing.T, directory string, timeline pg.Timeline, start, end pg.LSN) {
 	t.Helper()
-	data := make([]byte, testGeometry.Segment)
-	for page := uint64(0); start+pg.LSN(page) < end; page += testGeometry.Page {
+	require.NoError(t, os.WriteFile(filepath.Join(directory, testGeometry.FileName(timeline, start)), segmentData(testGeometry, start, end), 0o600))
+}
+
+func segmentData(geometry wal.Geometry, start, end pg.LSN) []byte {
+	data := make([]byte, geometry.Segment)
+	for page := uint64(0); start+pg.LSN(page) < end; page += geometry.Page {
 		binary.NativeEndian.PutUint16(data[page:], 0xD110)
 		binary.NativeEndian.PutUint64(data[page+8:], uint64(start)+page)
 	}
-	require.NoError(t, os.WriteFile(filepath.Join(directory, testGeometry.FileName(timeline, start)), data, 0o600))
+	return data
+}
+
+// BenchmarkTimelineOf measures the lookup near the end of a segment in which several timelines began.
+func BenchmarkTimelineOf(b *testing.B) {
+	geometry := wal.Geometry{Segment: 16 << 20, Page: 8 << 10}
+	const start, end = pg.LSN(16 << 20), pg.LSN(31 << 20)
+	for _, newest := range []pg.Timeline{1, 2, 10} {
+		b.Run(fmt.Sprintf("timelines=%d", newest), func(b *testing.B) {
+			directory := b.TempDir()
+			var history pg.History
+			for timeline := pg.Timeline(1); timeline <= newest; timeline++ {
+				last := start + (end-start)*pg.LSN(timeline)/pg.LSN(newest)
+				require.NoError(b, os.WriteFile(filepath.Join(directory, geometry.FileName(timeline, start)), segmentData(geometry, start, last), 0o600))
+				if timeline > 1 {
+					require.NoError(b, os.WriteFile(filepath.Join(directory, wal.HistoryName(timeline)), []byte(history.String()), 0o600))
+				}
+				history = append(history, pg.History{{Timeline: timeline, At: last, Reason: "test"}}...)
+			}
+			for b.Loop() {
+				timeline, err := TimelineOf(directory, geometry, end)
+				require.NoError(b, err)
+				require.Equal(b, newest, timeline)
+			}
+		})
+	}
 }
 
 func TestTimelineOf(t *testing.T) {
@@ -64,4 +94,9 @@ func TestTimelineOf(t *testing.T) {
 	writeSegment(t, directory, 3, 4*segment, 5*segment)
 	require.NoError(t, os.Rename(filepath.Join(directory, testGeometry.FileName(3, 4*segment)), filepath.Join(directory, testGeometry.FileName(3, 5*segment))))
 	require.Equal(t, pg.Timeline(2), timelineAt(5*segment+14000))
+
+	oldest := filepath.Join(directory, testGeometry.FileName(1, 5*segment))
+	require.NoError(t, os.Remove(oldest))
+	require.NoError(t, os.Mkdir(oldest, 0o700)) // every read fails
+	require.Equal(t, pg.Timeline(2), timelineAt(5*segment+14000), "the files of older timelines are not read")
 }
