@@ -164,7 +164,8 @@ func (r *results) writeRoutes(text *report) {
 		time in which no client of the route committed. Rows are not checked afterward. Each route gets its own switchover. In the
 		other scenarios, all routes of a cluster share the event, so their clients compete for the CPUs when they reconnect.`, routes.Clients, duration(routes.Work), duration(routes.Interval), duration(routes.Timeout))
 	text.paragraphf("pghad's routes use TLS, except between the clients and PgBouncer. The `pghad dsn` route uses the URL for " +
-		"`--driver libpq`, whose keepalives and TCP user timeout the benchmark applies to pgx's sockets. Such a client cannot detect " +
+		"`--driver libpq`, whose keepalives and TCP user timeout the benchmark applies to pgx's sockets. Its pool has room to " +
+		"replace failed connections that pgx is still closing, because libpq closes them at once. Such a client cannot detect " +
 		"frozen processes, so it depends on its request timeout. Both systems use the HAProxy configuration in " +
 		"[examples/haproxy](../examples/haproxy).")
 	text.heading("## Failed requests by route")

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/workload"
@@ -67,12 +68,16 @@ func accessTo(ctx context.Context, dir string, c *testbed.Cluster) (access, erro
 // tcpUserTimeout is the socket option TCP_USER_TIMEOUT of Linux.
 const tcpUserTimeout = 18
 
-// applySocketOptions applies the parameters with which libpq detects a dead host, if cfg has them.
-// pgx does not know these parameters and would send them to the server.
-func applySocketOptions(cfg *pgconn.Config) error {
+// imitateLibpq applies the parameters with which libpq detects a dead host, if the pool's
+// connection string has them. pgx does not know these parameters and would send them to the server.
+func imitateLibpq(pool *pgxpool.Config) error {
+	cfg := pool.ConnConfig
 	if _, has := cfg.RuntimeParams["tcp_user_timeout"]; !has {
 		return nil
 	}
+	// libpq drops a failed connection at once. pgx first sends a cancel request to the dead host, and
+	// the connection keeps its place in the pool until that fails too.
+	pool.MaxConns *= 2
 	var invalid error
 	take := func(name string) int {
 		n, err := strconv.Atoi(cfg.RuntimeParams[name])

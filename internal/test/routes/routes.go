@@ -206,7 +206,7 @@ func start(ctx context.Context, route Route) (*application, error) {
 		return nil, err
 	}
 	cfg.MaxConns = Clients
-	if err := applySocketOptions(&cfg.ConnConfig.Config); err != nil {
+	if err := imitateLibpq(cfg); err != nil {
 		return nil, err
 	}
 	app := &application{name: route.Name}
