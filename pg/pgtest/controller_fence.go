@@ -52,7 +52,7 @@ func (k *Controller) awaitFence(ctx context.Context, what string) (fenceState, e
 		err := k.await(ctx, what, func() bool {
 			last = k.s.sampleFence()
 			again := last.asleep && (!first.asleep || first.process != last.process || first.replayed != last.replayed)
-			return !k.s.running() || k.s.proc.phase >= phasePromoting || last.fenced(first) || again
+			return !k.s.running() || k.s.proc.phase == phasePrimary || last.fenced(first) || again
 		})
 		switch {
 		case err != nil:
