@@ -8,6 +8,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
+var errPrimary = errors.New("server is running as a primary; stop it first")
+
 // fenceState is the state of a fence as observed by a new session.
 type fenceState struct {
 	process            *process
@@ -59,8 +61,10 @@ func (k *Controller) awaitFence(ctx context.Context, what string) (fenceState, e
 			return last, err
 		case last.fenced(first):
 			return last, nil
+		case last.process == nil && !k.running():
+			return last, pg.ErrNotRunning
 		case last.process == nil:
-			return last, fmt.Errorf("server has exited or is running as a primary: %w", pg.ErrNotFenced)
+			return last, errPrimary
 		}
 		first = last
 		err = k.effect(ctx, "fence/wake", func() error {
@@ -88,6 +92,9 @@ func (k *Controller) Fence(ctx context.Context) error {
 	return nil
 }
 
+// awaitFenced names the waits in Fence that are followed by an escalation.
+const awaitFenced = "the fence"
+
 func (k *Controller) fence(ctx context.Context) error {
 	if !k.running() || locked(k.c, k.s.disk.hasPlaceholders) {
 		if err := k.startStandby(ctx, pg.Upstream{}); err != nil {
@@ -99,7 +106,7 @@ func (k *Controller) fence(ctx context.Context) error {
 	// Escalate step by step. A real controller allows each step a timeout, but resumes paused
 	// replay immediately.
 	for _, escalate := range []func(context.Context) error{k.endReceiver, k.restartFenced} {
-		_, err := k.awaitFence(ctx, "the fence")
+		_, err := k.awaitFence(ctx, awaitFenced)
 		if !errors.Is(err, ErrImpatient) {
 			return err
 		}
@@ -114,7 +121,7 @@ func (k *Controller) fence(ctx context.Context) error {
 // clearUpstream removes the upstream from a running standby's configuration and reloads it.
 func (k *Controller) clearUpstream(ctx context.Context) error {
 	if locked(k.c, func() bool { return k.s.running() && k.s.proc.phase >= phasePromoting }) {
-		return errors.New("server is running as a primary; stop it first")
+		return errPrimary
 	}
 	err := k.effect(ctx, "fence/settings", func() error {
 		d := &k.s.disk

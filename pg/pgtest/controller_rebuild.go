@@ -250,23 +250,26 @@ func (b backup) end() {
 }
 
 // switchForBackup ends the current segment, as a primary does at the start and end of a base backup.
-func (p *process) switchForBackup() {
-	if c := p.s.c; c.backupsSwitch && p.phase == phasePrimary && p.s.disk.wal.end()%c.cfg.SegmentSize != 0 {
-		p.insert(KindSwitch, nil)
-		p.flush()
+// It reports whether it wrote a record.
+func (p *process) switchForBackup() bool {
+	if c := p.s.c; !c.backupsSwitch || p.phase != phasePrimary || p.s.disk.wal.end()%c.cfg.SegmentSize == 0 {
+		return false
 	}
+	p.insert(KindSwitch, nil)
+	p.flush()
+	return true
 }
 
 // beginBackup starts a base backup and waits for its initial checkpoint. The checkpoint is
-// instantaneous unless the checkpointer is frozen.
+// instantaneous unless the checkpointer is frozen or the backup has ended a segment, which the
+// walsenders may then send before the checkpoint removes it.
 func (k *Controller) beginBackup(ctx context.Context, source pg.Upstream) (from backup, start pg.LSN, err error) {
 	var request uint64
 	err = k.remote(ctx, "clone/start", source, func(p *process) error {
 		from = backup{p, p.phase}
 		p.backups++
-		p.switchForBackup()
-		switch {
-		case p.checkpointer.frozen:
+		switch switched := p.switchForBackup(); {
+		case switched, p.checkpointer.frozen:
 			p.checkpointer.requested++
 			request = p.checkpointer.requested
 		case p.phase == phasePrimary:

@@ -47,8 +47,11 @@ type modelServers struct {
 
 	seed func(step int) uint64 // returns the seed for each recipe step
 	rand *rand.Rand            // nil means that events fire in listed order
-	slow string                // node that is temporarily stalled
+	slow string                // node that is temporarily stalled, or slowClients
 }
+
+// slowClients stalls the statements that clients have sent, instead of a node.
+const slowClients = "all clients"
 
 // The number of times that all timers fire in Pass and in Await, respectively.
 const (
@@ -104,6 +107,12 @@ func (m *modelServers) beginStep(n int, kind stepKind) {
 			m.slow = m.names[m.rand.IntN(len(m.names))]
 		case 1:
 			m.slow = ""
+		case 2:
+			m.resetConnections()
+		case 3:
+			m.slow = slowClients
+		case 4:
+			m.escalateFences()
 		}
 	}
 	if kind != stepAct && kind != stepBegin {
@@ -117,6 +126,29 @@ func (m *modelServers) beginStep(n int, kind stepKind) {
 	for range m.randomCount() {
 		if !m.tick() {
 			return
+		}
+	}
+}
+
+// escalateFences ends the patience of each fence that a frozen process blocks. On a busy host, this
+// can happen between any two steps of a recipe.
+func (m *modelServers) escalateFences() {
+	for _, t := range m.tasks {
+		if t.what == awaitFenced && !t.ready() && (m.frozen[t.node+"/"+processStartup] || m.frozen[t.node+"/"+processReceiver]) {
+			t.interrupt = ErrImpatient
+		}
+	}
+}
+
+// resetConnections discards the WAL that frozen walreceivers have yet to read from walsenders that
+// have exited. A walreceiver that finds its connection reset does not process the data before that.
+func (m *modelServers) resetConnections() {
+	for _, s := range m.cluster.servers {
+		if s.proc == nil || s.proc.receiver == nil {
+			continue
+		}
+		if r := s.proc.receiver; r.frozen && r.conn != nil && r.conn.sender == nil {
+			r.conn.data = nil
 		}
 	}
 }
@@ -135,7 +167,11 @@ func (m *modelServers) tick() bool {
 	if m.slow != "" {
 		ready, enabled = m.skipSlowNode(ready, enabled)
 	}
-	n := len(m.asked) + len(ready) + len(enabled)
+	asked := len(m.asked)
+	if m.slow == slowClients {
+		asked = 0
+	}
+	n := asked + len(ready) + len(enabled)
 	if n == 0 {
 		return false
 	}
@@ -143,7 +179,7 @@ func (m *modelServers) tick() bool {
 	if m.rand != nil {
 		i = m.rand.IntN(n)
 	}
-	switch j := i - len(m.asked); {
+	switch j := i - asked; {
 	case j < 0:
 		m.execute(i)
 	case j < len(ready):

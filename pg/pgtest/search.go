@@ -9,7 +9,7 @@ import (
 
 // searchBudget is the number of schedules to try before concluding that the model cannot reproduce
 // a trace.
-const searchBudget = 2000
+const searchBudget = 10000
 
 // verdict is the result of searching for a schedule that reproduces a trace.
 type verdict struct {

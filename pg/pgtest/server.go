@@ -345,6 +345,10 @@ func (p *process) postmasterEvents(a *eventCollector) {
 	a.may(m.stopping == pg.StopImmediate, processPostmaster, "quit", func() { p.end(pg.ProcessStopped) })
 	a.may(m.reload, processPostmaster, "reload", p.reload)
 	a.may(m.stopping == pg.StopFast && !m.shutting && !p.childBlocksShutdown(), processPostmaster, "end sessions", p.endSessions)
+	if r := p.receiver; m.stopping == pg.StopFast && r != nil && p.childBlocksShutdown() {
+		// The postmaster signals all children at once, so a frozen one does not keep the others alive.
+		a.may(!r.frozen && !r.terminated, processPostmaster, "end receiver", func() { r.terminated = true })
+	}
 	a.may(m.stopping == pg.StopFast && m.shutting && (len(p.senders) == 0 || p.s.c.without(RuleStopShips)) && p.shutDown(), processPostmaster, "exit",
 		func() { p.end(pg.ProcessStopped) })
 }
