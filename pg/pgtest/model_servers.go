@@ -92,6 +92,7 @@ func newModelServers(names []string, without []Rule) (*modelServers, error) {
 func (m *modelServers) close() {
 	for _, t := range slices.Clone(m.tasks) {
 		for t.cancel(nil); !t.done; {
+			t.interrupt = context.Canceled // the wait for a promotion ignores its context
 			m.resume(t)
 		}
 	}
