@@ -199,9 +199,9 @@ func (n *Node) view(v observation) role.View {
 		view.SystemID = v.server.SystemID
 	}
 	// If the server's role is unknown and this process did not start it as a standby, it may be a
-	// writable primary that a previous agent left running.
-	silent := v.server.Role == pg.RoleUnknown || v.server.Role == "" && v.server.Process == pg.ProcessRunning
-	if silent && n.server.writable && !v.server.Ended() {
+	// writable primary that a previous agent left running. Maintenance mode would then have to stop
+	// it, so a standby's files count as evidence there.
+	if v.silent() && n.server.writable && !v.inRecovery {
 		view.Role, view.Silent = pg.RolePrimary, true
 	}
 	if v.storeErr != nil {

@@ -41,6 +41,8 @@ type observation struct {
 	server    pg.Status
 	data      role.Data
 	disk      pg.OnDisk // valid only if data is present and no server is running
+	// inRecovery is true if the server is silent in maintenance mode, and its files show a standby.
+	inRecovery bool
 	// staleReason explains why the store is stale. It is "" if the store is current or unavailable.
 	// See safeguard.Judge and clusterstate.Stale.
 	staleReason string
@@ -51,6 +53,12 @@ type observation struct {
 }
 
 func (v observation) recorded() quorum.Config { return v.records.Quorum.Value.Config }
+
+// silent reports whether the server may be running, but has not reported its role.
+func (v observation) silent() bool {
+	unknown := v.server.Role == pg.RoleUnknown || v.server.Role == "" && v.server.Process == pg.ProcessRunning
+	return unknown && !v.server.Ended()
+}
 
 // ReadRecords reads and decodes all of a cluster's records.
 func ReadRecords(ctx context.Context, store dcs.Store, keys record.Keys) (record.Cluster, error) {
@@ -71,6 +79,8 @@ func (o *observer) observe(ctx context.Context, idle bool) observation {
 	v.server, v.data = status, role.DataPresent
 	if v.server.Ended() {
 		v.disk, v.data = o.onDisk(ctx)
+	} else if v.silent() && o.memory.State().Maintenance {
+		v.inRecovery = o.inRecovery(ctx)
 	}
 	// Only an idle node takes its records from the watch, because a watch can lag. A primary that
 	// had just written the quorum record could see the previous version and apply its setting, so
@@ -136,6 +146,16 @@ func (o *observer) onDisk(ctx context.Context) (pg.OnDisk, role.Data) {
 		o.cfg.Logger.WarnContext(ctx, "could not read the data directory", "error", err)
 	}
 	return disk, role.DataPresent
+}
+
+// inRecovery reports whether the files of a running server show that it is a standby. A promotion
+// removes standby.signal before the server accepts writes, and the control file of a primary never
+// shows archive recovery.
+func (o *observer) inRecovery(ctx context.Context) bool {
+	ctx, cancel := o.request(ctx, "reading the control file")
+	defer cancel()
+	disk, err := o.cfg.Postgres.OnDisk(ctx)
+	return err == nil && disk.Standby && disk.State == "in archive recovery"
 }
 
 // ownLock returns the current acquisition of the leader lock and reports whether it belongs to this

@@ -43,6 +43,9 @@ type Observer interface {
 
 	// OnDisk inspects the data directory of a stopped server. It returns ErrNoData if the directory
 	// is empty or missing, and ErrIncompleteCopy if a rewind or clone was interrupted.
+	//
+	// While the server is running, OnDisk must not change any file. It either returns an error or
+	// reports at least State and Standby.
 	OnDisk(ctx context.Context) (OnDisk, error)
 
 	// SelfCheck performs a write with synchronous_commit = local to verify that a primary can still

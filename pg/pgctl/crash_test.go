@@ -75,6 +75,21 @@ func TestOnDiskReportsUnreplayedWAL(t *testing.T) {
 	require.Zero(t, unreplayed())
 }
 
+// TestOnDiskOfRunningServer verifies that OnDisk tells a running standby from a promoted one.
+func TestOnDiskOfRunningServer(t *testing.T) {
+	t.Parallel()
+	b := newStandby(t, "b", newPrimary(t, "a"))
+	disk, err := b.OnDisk(b.ctx())
+	require.NoError(t, err)
+	require.True(t, disk.Standby)
+	require.Equal(t, "in archive recovery", disk.State)
+
+	b.sql("SELECT pg_promote()")
+	disk, err = b.OnDisk(b.ctx())
+	require.NoError(t, err)
+	require.False(t, disk.Standby)
+}
+
 // TestServerIsTakenOver verifies that a restarted agent finds, monitors and can stop a server that
 // kept running.
 func TestServerIsTakenOver(t *testing.T) {

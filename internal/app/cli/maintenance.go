@@ -34,7 +34,10 @@ func (a *app) maintenance() *cobra.Command {
 own, and it holds no elections, even if a server or the store fails. Replication
 continues, and the nodes keep their locks and records up to date. If the primary
 fails, the cluster stays without a primary, and its standbys are disconnected until
-it is running again with all of their WAL.`,
+it is running again with all of their WAL.
+
+The only server that pghad stops is a second primary, such as a replica that was
+promoted by hand.`,
 		Args: cobra.NoArgs,
 		RunE: a.command(func(*cobra.Command) error {
 			return &usageError{errors.New("maintenance requires a subcommand: enable, disable or show")}
