@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgtest"
 )
@@ -275,7 +277,11 @@ func (s *realServers) Load(node string, size pg.LSN) error {
 		return refusal(err)
 	}
 	defer c.close()
-	if _, err := c.conn.Exec(ctx, statement).ReadAll(); err != nil {
+	_, err = c.conn.Exec(ctx, statement).ReadAll()
+	if failed, ok := errors.AsType[*pgconn.PgError](err); ok && failed.Severity == "ERROR" {
+		return refusal(err) // the server is running, for example as a standby
+	}
+	if err != nil {
 		return fmt.Errorf("load: %w: %w", pg.ErrNotRunning, err)
 	}
 	return nil

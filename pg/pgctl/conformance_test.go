@@ -80,7 +80,7 @@ func conformanceConfig(cfg *pgctl.Config) {
 		"checkpoint_timeout": "1h", "max_wal_size": "8GB", "min_wal_size": "2MB", "wal_keep_size": "0",
 		"max_standby_streaming_delay": "-1", "max_standby_archive_delay": "-1",
 	})
-	cfg.SourceTimeout = 2 * time.Second
+	cfg.SourceTimeout = responseTimeout // it includes opening a session
 	noStreamTimeout(cfg)
 }
 

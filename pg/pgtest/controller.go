@@ -292,7 +292,7 @@ func (s *server) status(unanswered error) pg.Status {
 		return status
 	}
 	if !p.postmaster.alive {
-		status.Process, status.Health = pg.ProcessCrashed, pg.HealthUnknown
+		status.Process, status.Health = p.postmaster.outcome(), pg.HealthUnknown
 		status.Err = "postmaster has exited but its child processes are still running"
 		return status
 	}

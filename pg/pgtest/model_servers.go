@@ -141,14 +141,14 @@ func (m *modelServers) escalateFences() {
 	}
 }
 
-// resetConnections discards the WAL that frozen walreceivers have yet to read from walsenders that
-// have exited. A walreceiver that finds its connection reset does not process the data before that.
+// resetConnections discards the WAL that is still in transit from a walsender that has exited, if
+// the walreceiver is frozen or cut off. It finds the connection reset before it reads that WAL.
 func (m *modelServers) resetConnections() {
 	for _, s := range m.cluster.servers {
 		if s.proc == nil || s.proc.receiver == nil {
 			continue
 		}
-		if r := s.proc.receiver; r.frozen && r.conn != nil && r.conn.sender == nil {
+		if r := s.proc.receiver; r.conn != nil && r.conn.sender == nil && (r.frozen || m.cut[r.conn.to+">"+s.Name]) {
 			r.conn.data = nil
 		}
 	}
