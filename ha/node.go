@@ -199,8 +199,8 @@ func (n *Node) view(v observation) role.View {
 		view.SystemID = v.server.SystemID
 	}
 	// If the server's role is unknown and this process did not start it as a standby, it may be a
-	// writable primary that a previous agent left running. Maintenance mode would then have to stop
-	// it, so a standby's files count as evidence there.
+	// writable primary that a previous agent left running. In maintenance mode, a server whose files
+	// show a standby is exempt, because the node must not stop a standby in that mode.
 	if v.silent() && n.server.writable && !v.inRecovery {
 		view.Role, view.Silent = pg.RolePrimary, true
 	}

@@ -75,7 +75,8 @@ func TestOnDiskReportsUnreplayedWAL(t *testing.T) {
 	require.Zero(t, unreplayed())
 }
 
-// TestOnDiskOfRunningServer verifies that OnDisk tells a running standby from a promoted one.
+// TestOnDiskOfRunningServer verifies that OnDisk reports a running server as a standby until it is
+// promoted.
 func TestOnDiskOfRunningServer(t *testing.T) {
 	t.Parallel()
 	b := newStandby(t, "b", newPrimary(t, "a"))

@@ -131,7 +131,7 @@ func (m *modelServers) beginStep(n int, kind stepKind) {
 	}
 }
 
-// escalateFences ends the patience of each fence that a frozen process blocks. On a busy host, this
+// escalateFences times out the wait of each fence that a frozen process blocks. On a busy host, this
 // can happen between any two steps of a recipe.
 func (m *modelServers) escalateFences() {
 	for _, t := range m.tasks {

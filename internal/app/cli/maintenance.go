@@ -36,7 +36,7 @@ continues, and the nodes keep their locks and records up to date. If the primary
 fails, the cluster stays without a primary, and its standbys are disconnected until
 it is running again with all of their WAL.
 
-The only server that pghad stops is a second primary, such as a replica that was
+pghad stops a server only if it may be a second primary, such as a replica that was
 promoted by hand.`,
 		Args: cobra.NoArgs,
 		RunE: a.command(func(*cobra.Command) error {
