@@ -44,8 +44,8 @@ type Observer interface {
 	// OnDisk inspects the data directory of a stopped server. It returns ErrNoData if the directory
 	// is empty or missing, and ErrIncompleteCopy if a rewind or clone was interrupted.
 	//
-	// While the server is running, OnDisk must not change any file. It either returns an error or
-	// reports at least State and Standby.
+	// While the server is running, OnDisk must not change any file or wait for the server. It either
+	// returns an error or reports at least State and Standby.
 	OnDisk(ctx context.Context) (OnDisk, error)
 
 	// SelfCheck performs a write with synchronous_commit = local to verify that a primary can still

@@ -76,10 +76,13 @@ func TestOnDiskReportsUnreplayedWAL(t *testing.T) {
 }
 
 // TestOnDiskOfRunningServer verifies that OnDisk reports a running server as a standby until it is
-// promoted.
+// promoted, and does not wait for another operation.
 func TestOnDiskOfRunningServer(t *testing.T) {
 	t.Parallel()
 	b := newStandby(t, "b", newPrimary(t, "a"))
+	done, err := b.BeginOperation(b.ctx())
+	require.NoError(t, err)
+	defer done()
 	disk, err := b.OnDisk(b.ctx())
 	require.NoError(t, err)
 	require.True(t, disk.Standby)

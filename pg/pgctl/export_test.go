@@ -1,5 +1,22 @@
 package pgctl
 
+import (
+	"context"
+
+	"github.com/pghad/pghad/pg"
+)
+
+// BeginOperation starts an operation that lasts until done is called.
+func (c *Controller) BeginOperation(ctx context.Context) (done func(), err error) {
+	_, done, err = c.opLock.begin(ctx, "test")
+	return done, err
+}
+
+// ResumeStatus continues a Status call that has found no postmaster.
+func (c *Controller) ResumeStatus(ctx context.Context, found pg.Status) (pg.Status, error) {
+	return c.observer.absentStatus(ctx, found)
+}
+
 // SelfWriteFinished reports whether the test write of a self-check that timed out has finished.
 func (c *Controller) SelfWriteFinished() bool {
 	c.selfChecks.mu.Lock()

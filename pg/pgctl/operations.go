@@ -197,17 +197,21 @@ func (c *Controller) WaitChange(ctx context.Context, seen uint64) (uint64, error
 
 // OnDisk implements pg.Observer.
 func (c *Controller) OnDisk(ctx context.Context) (pg.OnDisk, error) {
-	_, done, err := c.opLock.begin(ctx, "inspect data directory")
-	if err != nil {
-		return pg.OnDisk{}, err
-	}
-	defer done()
-	server, err := c.server.adopt()
-	if err == nil && server == nil {
-		err = c.swap.Repair()
-	}
-	if err != nil {
-		return pg.OnDisk{}, err
+	// The files of a running server are only read. That must not wait for another operation, which
+	// may itself be waiting for a server that does not respond.
+	if c.server.running() == nil {
+		_, done, err := c.opLock.begin(ctx, "inspect data directory")
+		if err != nil {
+			return pg.OnDisk{}, err
+		}
+		defer done()
+		server, err := c.server.adopt()
+		if err == nil && server == nil {
+			err = c.swap.Repair()
+		}
+		if err != nil {
+			return pg.OnDisk{}, err
+		}
 	}
 	disk, err := c.data.onDisk()
 	if err == nil {

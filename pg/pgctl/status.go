@@ -170,6 +170,9 @@ func (o *observer) absentStatus(ctx context.Context, status pg.Status) (pg.Statu
 			o.clearUnresponsive()
 			return status, nil
 		}
+		if o.server.running() != nil {
+			return o.status(ctx) // the processes belong to a server that was started in the meantime
+		}
 		if o.pause(wait) != nil {
 			o.markUnresponsive(&status, nil)
 			status.Err = fmt.Sprintf("postmaster has exited, but %d of its child processes are still running", len(left))

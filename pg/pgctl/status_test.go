@@ -346,3 +346,17 @@ func TestStatusWithMonitoringRole(t *testing.T) {
 	a.open()
 	require.Equal(t, pg.HealthAlive, a.status().Health)
 }
+
+// TestStatusDuringStart verifies that Status does not mistake the processes of a server that was
+// started during the call for the remains of the previous one.
+func TestStatusDuringStart(t *testing.T) {
+	t.Parallel()
+	a := newNode(t, "a")
+	a.initialize()
+	stopped := a.status()
+	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
+
+	status, err := a.ResumeStatus(a.ctx(), stopped)
+	require.NoError(t, err)
+	require.Equal(t, pg.ProcessRunning, status.Process, status.Err)
+}
