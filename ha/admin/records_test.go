@@ -79,6 +79,20 @@ func TestRebuildRecords(t *testing.T) {
 			},
 			refuse: "/service/test/quorum has version 13, which is newer than any cached by a node (version 12)",
 		},
+		"the leader has written the cached quorum back": {
+			change: func(w *world) {
+				w.store["quorum"] = record.Quorum{Format: 1, Version: 23, Nonce: "n", Config: recordedABC()}
+			},
+			check: func(t *testing.T, now record.Cluster) { require.Greater(t, now.Quorum.Value.Version, uint64(23)) },
+		},
+		"the leader has written back a quorum that no node has seen": {
+			change: func(w *world) {
+				weaker := recordedABC()
+				weaker.K = 0
+				w.store["quorum"] = record.Quorum{Format: 1, Version: 23, Nonce: "n", Config: weaker}
+			},
+			refuse: "/service/test/quorum has version 23, which is newer than any cached by a node (version 12)",
+		},
 		"the store shows another quorum of the same version": {
 			change: func(w *world) {
 				w.store["quorum"] = record.Quorum{Format: 1, Version: 12, Nonce: "n", Config: recordedABC()}

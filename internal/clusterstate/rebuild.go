@@ -144,6 +144,10 @@ func checkConsistent(names []string, all []record.Remembered) error {
 func (p *Rebuild) checkStoredQuorum(newest record.Quorum) error {
 	stored, key := p.Now.Quorum.Value, p.Now.Keys.Quorum()
 	switch {
+	case stored.Version == newest.Version+repairVersionGap+1 && stored.Equal(newest.Config):
+		// The leader wrote the cached quorum back before it learned that the whole store is stale.
+		// No node caches records from a stale store, and the rebuild writes the same quorum.
+		return nil
 	case stored.Version > newest.Version:
 		return fmt.Errorf("%s has version %d, which is newer than any cached by a node (version %d); restore the lost records manually, "+
 			"or delete this one if the cluster never used it", key, stored.Version, newest.Version)
