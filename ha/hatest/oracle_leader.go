@@ -363,11 +363,12 @@ func (o *oracle) trackOutage() {
 	o.lastAck = now
 }
 
-// downWithLostWAL reports whether the host's server has crashed and a disk fault has erased some of
-// its WAL. This can happen while a transaction that makes it the leader is in flight, which no agent
-// can prevent. The server must then not be promoted, which the check for lost commits enforces.
+// downWithLostWAL reports whether the host's server is down and a disk fault has erased some of its
+// WAL. The server or the whole host can crash while a transaction that makes it the leader is in
+// flight, which no agent can prevent. The server must then not be promoted, which the check for lost
+// commits enforces.
 func (o *oracle) downWithLostWAL(host string) bool {
-	if o.sim.servers.cluster.Server(host).Process != pg.ProcessCrashed {
+	if p := o.sim.servers.cluster.Server(host).Process; p != pg.ProcessCrashed && p != pg.ProcessStopped {
 		return false
 	}
 	for _, members := range o.erased {
