@@ -3,7 +3,6 @@ package pgctl_test
 import (
 	"context"
 	"net"
-	"strconv"
 	"testing"
 	"time"
 
@@ -42,7 +41,8 @@ func TestPing(t *testing.T) {
 	defer cancel()
 	require.ErrorIs(t, pgctl.Ping(ctx, address), context.DeadlineExceeded)
 	require.NoError(t, listener.Close())
-	// Use another port, because a child forked by a parallel test can keep the listener open.
-	unused := net.JoinHostPort("127.0.0.1", strconv.Itoa(freePort(t)))
+	// A child forked by a parallel test can keep any listener open until it executes its program,
+	// even the one that freePort uses as a probe. Nothing can listen on port 0.
+	const unused = "127.0.0.1:0"
 	require.ErrorContains(t, pgctl.Ping(t.Context(), unused), "connection refused")
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/record"
@@ -74,9 +75,11 @@ func TestDelaySurvivesElection(t *testing.T) {
 	c.awaitUpstream("a", "b")
 	require.True(t, c.isDelayed())
 	require.Equal(t, before, c.lastReplayed())
-	why, err := c.Command(c.waitCtx(), "why")
-	require.NoError(t, err, why)
-	require.Contains(t, why, "recovery_min_apply_delay")
+	require.EventuallyWithT(t, func(t *assert.CollectT) { // c publishes its reason after its next step
+		why, err := c.Command(c.waitCtx(), "why")
+		require.NoError(t, err, why)
+		require.Contains(t, why, "recovery_min_apply_delay")
+	}, waitTimeout, ttl/50)
 
 	c.configure("recovery_min_apply_delay: 1h", "recovery_min_apply_delay: 0")
 	c.configure("nosync: true", "nosync: false")
