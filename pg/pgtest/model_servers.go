@@ -406,6 +406,13 @@ func (r modelRunner) Effect(ctx context.Context, name string) error {
 	if t := r.m.current; t != nil && !strings.HasPrefix(name, "look/") {
 		t.node = r.node
 		t.pause(nil)
+	} else if k := r.m.controls[r.node]; t != nil && k.running() && r.m.coin() {
+		// A query takes time too. If the server exits meanwhile, only the connection breaks.
+		t.node = r.node
+		t.pause(nil)
+		if !k.running() {
+			return errDisconnected
+		}
 	}
 	if name == "clone/copy" {
 		r.m.reachLimits(r.node)
