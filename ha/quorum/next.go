@@ -353,11 +353,11 @@ func (v View) leaves(m Member) string {
 
 // allMembersDown reports whether no member with data is streaming or holds its lock. In sync mode,
 // another standby is then added immediately, so that commits do not have to wait for the removal
-// delay.
+// delay. The lock of a lost member does not count, because its agent can outlive its replication.
 func (v View) allMembersDown() bool {
 	return !slices.ContainsFunc(v.Recorded.Members, func(m Member) bool {
 		holds := slices.ContainsFunc(v.Candidates, func(c Candidate) bool { return c.Member == m })
-		return hasData(m) && (holds || Streams(v.Sync, m))
+		return hasData(m) && (holds && !slices.Contains(v.Lost, m) || Streams(v.Sync, m))
 	})
 }
 
