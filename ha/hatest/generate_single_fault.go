@@ -28,5 +28,5 @@ func drawSingleFault(p *Plan, r *rand.Rand) {
 	if fault.Verb == "fill-disk" { // a server notices only when it needs a new WAL segment
 		p.Incidents = append(p.Incidents, Incident{At: at + 50*time.Millisecond, Verb: "load", Args: []string{"leader", strconv.Itoa(17 << 20)}})
 	}
-	p.Length = (at + p.promptBound() + 2*p.Timing.TTL).Round(time.Second)
+	p.Length = (at + p.promptBound(true) + 2*p.Timing.TTL).Round(time.Second)
 }

@@ -35,9 +35,13 @@ func (p Plan) progressBound() time.Duration {
 // promptBound returns how long one fault may interrupt the writes of a healthy cluster, as stated in
 // docs/failover.md. The rest allows for a standby's retry interval, for slow servers, and for the
 // model's rare delays.
-func (p Plan) promptBound() time.Duration {
+func (p Plan) promptBound(losesWAL bool) time.Duration {
 	t := p.slowest()
-	return time.Duration(float64(t.TTL+t.ElectionTimeout+p.Retry)*(1+p.SlowDown/10)) + 3*time.Second
+	wait := t.TTL + t.ElectionTimeout
+	if losesWAL {
+		wait = max(wait, t.TTL/2+6*t.Observe)
+	}
+	return time.Duration(float64(wait+p.Retry)*(1+p.SlowDown/10)) + 3*time.Second
 }
 
 // trackIncident records an incident as active. It returns a wrapper around the undo function that
@@ -76,7 +80,7 @@ func (s *simulation) checkProgress() {
 	p.checked = now
 	able, bound := s.ableNodes(), s.plan.progressBound()
 	if p.single {
-		bound = s.plan.promptBound()
+		bound = s.plan.promptBound(slices.ContainsFunc(p.active, func(i *Incident) bool { return i.Verb == "drop-large" }))
 		if slices.ContainsFunc(p.active, func(i *Incident) bool { return i.Verb == "drop-large" && i.Args[1] == "store" }) {
 			bound += s.plan.Timing.TTL
 		}
