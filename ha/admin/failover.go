@@ -289,8 +289,8 @@ func (o *Operator) AwaitVotes(ctx context.Context, id uint64, limit time.Duratio
 	})
 }
 
-// AwaitFailover watches a decided election until its winner or another node is the leader, or until
-// limit has elapsed. It returns the latest records.
+// AwaitFailover watches a decided election until its winner or another node is the leader and has
+// been promoted, or until limit has elapsed. It returns the latest records.
 //
 // If ctx is done, it returns the cause of ctx along with the last records that it read.
 func (o *Operator) AwaitFailover(ctx context.Context, limit time.Duration, progress func(FailoverProgress)) (record.Cluster, error) {
@@ -298,7 +298,7 @@ func (o *Operator) AwaitFailover(ctx context.Context, limit time.Duration, progr
 	defer cancel()
 	return o.followElection(bounded, ctx, progress, func(now record.Cluster) bool {
 		_, err := now.InOffice()
-		return err == nil
+		return err == nil && len(now.History.Value.Unpromoted()) == 0
 	})
 }
 

@@ -76,6 +76,15 @@ func TestFailover(t *testing.T) {
 		require.Equal(t, 0, got.code, got.err)
 		require.Equal(t, "done: b is the primary (timeline 5)\n", got.out)
 	})
+	t.Run("the promotion does not finish", func(t *testing.T) {
+		t.Parallel()
+		s := newFakeCluster(t, server, "unpromoted")
+		s.elect()
+		unpromoted := func() { s.leadIn(record.Term{ID: 9, Primary: "b", Timeline: 5, Parent: 4}) }
+		got := s.runAndReact(t.Context(), "election 9 is in progress", unpromoted, "failover", "--yes", "--timeout", "3s")
+		require.Equal(t, 4, got.code, got.err)
+		require.Contains(t, got.err, "b is the leader, but its promotion has not finished")
+	})
 	t.Run("no recorded data is left", func(t *testing.T) {
 		t.Parallel()
 		s := newFakeCluster(t, server, "noneleft")

@@ -125,7 +125,10 @@ func (s *fakeCluster) advance(phase record.SwitchoverPhase, reason string) {
 }
 
 // lead makes node b the primary of term 9.
-func (s *fakeCluster) lead() {
+func (s *fakeCluster) lead() { s.leadIn(record.Term{ID: 9, Primary: "b", Timeline: 5}) }
+
+// leadIn is like lead, but with the given history entry.
+func (s *fakeCluster) leadIn(term record.Term) {
 	s.put(map[string]any{s.keys.Leader(): nil})
 	b := quorum.Member{Node: "b", Incarnation: "1"}
 	recorded := s.records().Quorum.Value
@@ -134,7 +137,7 @@ func (s *fakeCluster) lead() {
 		s.keys.Leader():        "b",
 		s.keys.Quorum():        recorded,
 		s.keys.FailoverState(): record.FailoverState{Format: 1, ID: 9, Nonce: "nine", Phase: record.PhaseTaken, Winner: b},
-		s.keys.History():       record.History{{ID: 8, Primary: "a", Timeline: 4}, {ID: 9, Primary: "b", Timeline: 5}},
+		s.keys.History():       record.History{{ID: 8, Primary: "a", Timeline: 4}, term},
 	})
 }
 
