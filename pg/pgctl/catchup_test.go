@@ -65,8 +65,9 @@ func TestCatchUpIgnoresAbandonedWAL(t *testing.T) {
 	a.switchSegment()
 	a.sql("INSERT INTO t SELECT 3 FROM generate_series(1, 40000)")
 	b.awaitStreaming(a)
-	restored.awaitStreaming(a)
 	b.promoteTo(3)
+	a.switchSegment() // two promotions in one segment can archive different .partial files of the same name
+	restored.awaitStreaming(a)
 	restored.promoteTo(4)
 	for _, abandoned := range []*node{a, restored} {
 		abandoned.sql("INSERT INTO t VALUES (9)")
