@@ -297,8 +297,8 @@ func (o *Operator) AwaitFailover(ctx context.Context, limit time.Duration, progr
 	bounded, cancel := timectx.With(ctx, o.cfg.Clock, limit, "waiting for the new primary")
 	defer cancel()
 	return o.followElection(bounded, ctx, progress, func(now record.Cluster) bool {
-		_, err := now.InOffice()
-		return err == nil && len(now.History.Value.Unpromoted()) == 0
+		_, err := clusterstate.Promoted(now)
+		return err == nil
 	})
 }
 

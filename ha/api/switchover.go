@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -214,7 +215,7 @@ func (h *Handler) awaitElected(ctx context.Context, candidate string, limit time
 	now, err := h.cfg.Operator.AwaitFailover(ctx, limit, nil)
 	if err == nil {
 		var term record.Term
-		if term, err = now.InOffice(); err == nil {
+		if term, err = clusterstate.Promoted(now); err == nil {
 			return commandResult{http.StatusOK, newPrimary{
 				Message: successMessage("failed", candidate, term.Primary), Leader: term.Primary, Term: term.ID, Timeline: term.Timeline,
 			}}, nil

@@ -353,7 +353,8 @@ func (v View) leaves(m Member) string {
 
 // allMembersDown reports whether no member with data is streaming or holds its lock. In sync mode,
 // another standby is then added immediately, so that commits do not have to wait for the removal
-// delay. The lock of a lost member does not count, because its agent can outlive its replication.
+// delay. A lost member's lock does not count, because its agent can keep running after replication
+// has failed.
 func (v View) allMembersDown() bool {
 	return !slices.ContainsFunc(v.Recorded.Members, func(m Member) bool {
 		holds := slices.ContainsFunc(v.Candidates, func(c Candidate) bool { return c.Member == m })

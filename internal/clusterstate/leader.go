@@ -133,3 +133,13 @@ func LastTerm(now record.Cluster) (record.Term, error) {
 	}
 	return record.Term{}, errors.New("the history record has no term for the recorded primary")
 }
+
+// Promoted is like record.Cluster.InOffice, but also requires that the leader's promotion has
+// finished. Until then, the leader can still resign without having become the primary.
+func Promoted(now record.Cluster) (record.Term, error) {
+	term, err := now.InOffice()
+	if err == nil && len(now.History.Value.Unpromoted()) > 0 {
+		err = fmt.Errorf("%s is the leader, but its promotion has not finished", term.Primary)
+	}
+	return term, err
+}

@@ -325,11 +325,8 @@ func (f *failoverRun) await(ctx context.Context) error {
 	if err != nil {
 		return f.end(now, outcomeUnknown, ExitUnknown, fmt.Errorf("could not determine whether the candidate became the leader: %w; see pghad why", err))
 	}
-	if _, leaderErr := now.InOffice(); leaderErr != nil {
-		return f.end(now, outcomeUnknown, ExitUnknown, fmt.Errorf("there is still no leader after %s: %w; see pghad why", f.limit, leaderErr))
-	}
-	if len(now.History.Value.Unpromoted()) > 0 {
-		return f.end(now, outcomeUnknown, ExitUnknown, fmt.Errorf("%s is the leader, but its promotion has not finished after %s; see pghad why", now.Leader.Holder, f.limit))
+	if _, leaderErr := clusterstate.Promoted(now); leaderErr != nil {
+		return f.end(now, outcomeUnknown, ExitUnknown, fmt.Errorf("there is still no primary after %s: %w; see pghad why", f.limit, leaderErr))
 	}
 	if f.deposed != "" && now.Leader.Holder == f.deposed {
 		return f.end(now, "failed", ExitFailed, fmt.Errorf("%s is the leader again, because no other node was elected; see pghad why", f.deposed))

@@ -113,7 +113,7 @@ func (a *app) awaitPromotion(ctx context.Context, c *client, o *admin.Operator, 
 	if errors.Is(err, admin.ErrRefused) {
 		return c.words(ctx, err)
 	}
-	term, leaderErr := now.InOffice()
+	term, leaderErr := clusterstate.Promoted(now)
 	result := promotedCluster{Outcome: outcomeDone, Leader: term.Primary, Term: term.ID, Timeline: uint64(term.Timeline)}
 	if err = cmp.Or(err, leaderErr); err != nil {
 		result.Outcome = outcomeUnknown
