@@ -20,6 +20,7 @@ import (
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/hatest"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
@@ -30,6 +31,7 @@ type simulated struct {
 	t       *testing.T
 	keys    record.Keys
 	reloads atomic.Int32
+	stall   atomic.Bool // agents that start while it is set get a stallingServer
 
 	mu       sync.Mutex // guards the fields below
 	handlers map[string]*api.Handler
@@ -52,6 +54,9 @@ func simulate(t *testing.T, drive func(*simulated)) {
 }
 
 func (s *simulated) agent(ctx context.Context, env hatest.Env) error {
+	if s.stall.Load() {
+		env.Postgres = stallingServer{env.Postgres}
+	}
 	feed := api.NewFeed()
 	events := ha.Events{Status: feed.Note}
 	if env.Name != "c" { // c is a bare node, which does not apply the cluster-wide configuration
@@ -264,5 +269,30 @@ func TestFailover(t *testing.T) {
 		require.Equal(t, 200, answer.status, answer.body)
 		require.Contains(t, answer.body, `{"message":"Successfully failed over to \"b\"","leader":"b"`)
 		require.NotNil(t, s.records().History.Value[len(s.records().History.Value)-1].Loss, "the history must record the possible loss")
+	})
+}
+
+// stallingServer is a server whose promotions never finish.
+type stallingServer struct{ ha.PostgresController }
+
+func (stallingServer) Promote(ctx context.Context, _ pg.Warrant, _ pg.Timeline, _ pg.Position) (pg.Promotion, error) {
+	<-ctx.Done()
+	return pg.Promotion{}, ctx.Err()
+}
+
+func TestFailoverWithoutPromotion(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(s *simulated) {
+		s.stall.Store(true)
+		for _, node := range []string{"a", "b", "c"} {
+			s.KillAgent(node)
+		}
+		s.await("the leader lock to expire", func() bool { return !s.records().Leader.Held() })
+		s.Start("b")
+		s.await("an election", func() bool { return s.records().Failover.Value.Phase == record.PhaseFencing })
+		answer := s.ask("b", http.MethodPost, "/failover", `{"candidate":"b","allow_data_loss":true}`)
+		require.Equal(t, http.StatusServiceUnavailable, answer.status, answer.body)
+		require.Equal(t, "unknown", answer.outcome)
+		require.Contains(t, answer.error, "b is the leader, but its promotion has not finished")
 	})
 }
