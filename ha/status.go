@@ -308,6 +308,9 @@ func (n *Node) noteProblem(ctx context.Context, plan role.Plan, v observation, w
 		kind = noReplication
 	case failed != nil:
 		kind = stepsFail
+	case !leads && n.problem.logged == noReplication && !v.server.Streams(),
+		!leads && n.problem.logged == noLeader && !v.records.Leader.Held():
+		return // the node has stopped following or voting, but the problem is not resolved
 	}
 	n.logProblem(ctx, kind, leads, why, facts)
 }

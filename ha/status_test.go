@@ -171,3 +171,25 @@ func TestProblemIsNotResolvedPrematurely(t *testing.T) {
 	step(role.Follow, observation{server: pg.Status{Receiver: &pg.Receiver{State: "streaming"}}})
 	require.Empty(t, log.String())
 }
+
+// TestProblemDoesNotEndWithoutEvidence verifies that a node that can neither follow nor vote does
+// not report that replication or the leader is back.
+func TestProblemDoesNotEndWithoutEvidence(t *testing.T) {
+	t.Parallel()
+	well := observation{server: pg.Status{Receiver: &pg.Receiver{State: "streaming"}}}
+	well.records.Leader.Created = 1
+	for action, end := range map[role.Action]string{role.Follow: "replication is running again", role.Elect: "the cluster has a leader again"} {
+		var log bytes.Buffer
+		n := statusNode(slog.NewTextHandler(&log, nil))
+		clk := clock.NewMock()
+		n.cfg.Clock, n.cfg.Timing = clk, Timing{}.Defaults()
+		for range 10 {
+			clk.Add(time.Second)
+			n.noteProblem(t.Context(), role.Plan{Action: action}, observation{}, "", nil)
+		}
+		n.noteProblem(t.Context(), role.Plan{Action: role.Stand}, observation{}, "", nil)
+		require.NotContains(t, log.String(), end)
+		n.noteProblem(t.Context(), role.Plan{Action: role.Follow}, well, "", nil)
+		require.Contains(t, log.String(), end)
+	}
+}
