@@ -52,11 +52,14 @@ func (s *simulation) recovers(healthy func() bool) bool {
 			return true
 		}
 		left -= checkBlockedEvery
-		if left < s.recoveryTimeout()/2 && !s.plan.retriesRenewals() {
-			s.world.Calm() // such a timing is not expected to be stable on a lossy network; see docs/failover.md
-		}
 		reason, resolve := s.blocked()
-		if reason != "" && reason == previous && interventions < maxInterventions {
+		intervenes := reason != "" && reason == previous && interventions < maxInterventions
+		// Such a timing is not expected to be stable on a lossy network (see docs/failover.md), and
+		// each lost lease could undo an intervention.
+		if !s.plan.retriesRenewals() && (intervenes || left < s.recoveryTimeout()/2) {
+			s.world.Calm()
+		}
+		if intervenes {
 			s.intervene(reason)
 			s.world.Reach(markUnblocked)
 			resolve(s)
