@@ -54,9 +54,11 @@ type observation struct {
 
 func (v observation) recorded() quorum.Config { return v.records.Quorum.Value.Config }
 
-// silent reports whether the server may be running, but has not reported its role.
+// silent reports whether the server may be running, but has not reported its role. That includes a
+// server that is shutting down, because a shutdown can hang, and a smart one lets sessions commit.
 func (v observation) silent() bool {
-	unknown := v.server.Role == pg.RoleUnknown || v.server.Role == "" && v.server.Process == pg.ProcessRunning
+	started := v.server.Process == pg.ProcessRunning || v.server.Process == pg.ProcessStopping
+	unknown := v.server.Role == pg.RoleUnknown || v.server.Role == "" && started
 	return unknown && !v.server.Ended()
 }
 
