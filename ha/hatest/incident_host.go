@@ -171,6 +171,8 @@ func (s *simulation) loseTail(h *host, what string) (undo func()) {
 		if what == "state" || what == "all" {
 			h.disk = kept
 			delete(s.oracle.confirmed, h.name) // the node may have forgotten that maintenance mode is on
+		} else if h.disk.Pledge > kept.Pledge { // the data returns to an earlier term than the state
+			s.dataSwapped[h.name] = true
 		}
 		if what != "state" {
 			_ = restore() // fails only for an unknown node

@@ -36,6 +36,9 @@ func (s *simulation) promoteByHand(h *host) (undo func()) {
 		return nil
 	}
 	s.oracle.byHand[h.name] = true
+	if h.readOnlyState > 0 { // the agent cannot record the promotion
+		s.dataSwapped[h.name] = true
+	}
 	s.destroyed[s.member(h.name)] = true
 	return func() {}
 }

@@ -38,7 +38,7 @@ func (s *simulation) preservedNodes() []string {
 		// Nobody can tell where the WAL of a server ends if it does not start.
 		diverged := s.isCorrupt(s.member(name)) || cluster.Server(name).Process == pg.ProcessCrashed || len(own) > len(primary) || !slices.Equal(own, primary[:len(own)])
 		holdsLost := slices.ContainsFunc(s.oracle.missing, func(row pgtest.Commit) bool { return cluster.Contains(name, row) })
-		return !s.stateLost[name] && (!diverged || !inDoubt && !holdsLost && len(s.oracle.staleLeader) == 0 && !s.oracle.unchecked)
+		return !s.stateLost[name] && (!diverged || !inDoubt && !holdsLost && !s.dataSwapped[name] && len(s.oracle.staleLeader) == 0 && !s.oracle.unchecked)
 	})
 }
 

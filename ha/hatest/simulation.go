@@ -150,6 +150,7 @@ type simulation struct {
 	lostHistories map[pg.Timeline]pg.History
 	corrupted     map[string]dcs.KV // original values of corrupted records, by key
 	stateLost     map[string]bool   // nodes that have lost their local state but not their data
+	dataSwapped   map[string]bool   // nodes whose data has changed in a way that their state cannot show
 	faulty        []string          // the host (or the store) affected by each active incident
 	// lastResume is when an operator last requested the end of maintenance mode.
 	lastResume time.Duration
@@ -190,7 +191,8 @@ func newSimulation(w *world, plan Plan) (*simulation, error) {
 	if s.keys, err = record.NewKeys("service", cluster); err != nil {
 		return nil, fmt.Errorf("simulation: %w", err)
 	}
-	s.result.Matrix, s.stateLost, s.lostHistories = map[string]int{}, map[string]bool{}, map[pg.Timeline]pg.History{}
+	s.result.Matrix, s.lostHistories = map[string]int{}, map[pg.Timeline]pg.History{}
+	s.stateLost, s.dataSwapped = map[string]bool{}, map[string]bool{}
 	s.servers, s.reader = w.servers, record.NewReader(s.keys)
 	for n, rate := range plan.Rates {
 		if n < len(w.machines()) {
