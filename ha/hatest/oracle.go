@@ -194,7 +194,8 @@ func (o *oracle) acknowledged(row pgtest.Commit) {
 // bypassedQuorum reports whether a commit may have been acknowledged because of an impostor or a
 // manually cleared setting. Such a commit can be on too few nodes.
 func (o *oracle) bypassedQuorum(row pgtest.Commit) bool {
-	if o.impostors[row.Node] > 0 || !o.emptied[row.Node] || o.recorded.K == 0 { // with k = 0, the setting is empty anyway
+	emptyAnyway := o.recorded.K == 0 && o.recorded.Primary.Node == row.Node // a deposed primary keeps its own k
+	if o.impostors[row.Node] > 0 || !o.emptied[row.Node] || emptyAnyway {
 		return o.impostors[row.Node] > 0
 	}
 	now, err := o.sim.servers.cluster.Commit(row.ID) // reload the commit to see which standbys acknowledged it
