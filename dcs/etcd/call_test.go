@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/stats"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/etcd"
@@ -44,13 +45,17 @@ type fakeServer struct {
 	watched, connected atomic.Int64
 	// status is the response to Status. If it is nil, permission is denied.
 	status *pb.StatusResponse
+	// elections is added to the Raft term in status.
+	elections atomic.Uint64
 }
 
 func (f *fakeServer) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
 	if f.status == nil {
 		return nil, rpctypes.ErrGRPCPermissionDenied
 	}
-	return f.status, nil
+	status := proto.CloneOf(f.status)
+	status.RaftTerm += f.elections.Load()
+	return status, nil
 }
 
 func (f *fakeServer) HandleConn(_ context.Context, event stats.ConnStats) {

@@ -13,4 +13,4 @@ func Classified(answer string) bool {
 var ToEtcd = toEtcd
 
 // ReturnToFirst routes the next call to the first member.
-func ReturnToFirst(s *Store) { s.route.prefer(s.route.known[0], s.clock.Now()) }
+func ReturnToFirst(s *Store) { s.route.prefer(s.route.known[0], s.clock.Now(), 0) }

@@ -15,8 +15,9 @@ const (
 	// probeInterval is how often a store with Config.PreferFirst probes the first member while it uses
 	// another. It is short, because until then the failure of that other host costs a call's timeout.
 	probeInterval = 2 * time.Second
-	// returnInterval is the minimum time between two returns to the first member, because a member
-	// can answer probes and still be too slow for calls.
+	// returnInterval is the minimum time between two returns to the first member in one Raft term,
+	// because a member can answer probes and still be too slow for calls. A new term lifts the limit,
+	// because calls fail on healthy members during an etcd election.
 	returnInterval = 30 * time.Second
 )
 
@@ -25,7 +26,7 @@ const (
 // call can fail on a healthy member because the etcd leader has died, and the next endpoint may be
 // that dead leader, whose connection still appears to be open.
 func (s *Store) reroute(ctx context.Context) {
-	candidates := s.route.candidates(s.clock.Now())
+	candidates, returning := s.route.candidates(s.clock.Now())
 	if len(candidates) == 0 {
 		return
 	}
@@ -38,8 +39,9 @@ func (s *Store) reroute(ctx context.Context) {
 			pinned := &route{preferred: address, onSwitch: func() {}}
 			status, err := pb.NewMaintenanceClient(s.client.ActiveConnection()).Status(pinned.with(ctx), &pb.StatusRequest{})
 			// If the probed member is not connected, the balancer sent the probe to another member.
-			if err == nil && status.Leader != 0 && !status.IsLearner && pinned.current() == address {
-				first.Do(func() { s.route.prefer(address, s.clock.Now()) })
+			usable := err == nil && status.Leader != 0 && !status.IsLearner && pinned.current() == address
+			if usable && (!returning || s.route.mayReturn(s.clock.Now(), status.RaftTerm)) {
+				first.Do(func() { s.route.prefer(address, s.clock.Now(), status.RaftTerm) })
 				cancel()
 			}
 		})
@@ -47,21 +49,28 @@ func (s *Store) reroute(ctx context.Context) {
 	probes.Wait()
 }
 
-// candidates returns the members to probe before the next call, or nil if no probe is needed.
-func (r *route) candidates(now time.Time) []string {
+// candidates returns the members to probe before the next call, or nil if no probe is needed. The
+// result returning is true if the member in use works, and the probe only looks for the first one.
+func (r *route) candidates(now time.Time) (members []string, returning bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	left := r.left
 	switch {
 	case left != "":
 		r.left, r.probed = "", now
-		return slices.DeleteFunc(slices.Clone(r.known), func(address string) bool { return address == left })
-	case r.preferFirst && len(r.known) > 1 && r.preferred != r.known[0] &&
-		now.Sub(r.probed) >= probeInterval && now.Sub(r.returned) >= returnInterval:
+		return slices.DeleteFunc(slices.Clone(r.known), func(address string) bool { return address == left }), false
+	case r.preferFirst && len(r.known) > 1 && r.preferred != r.known[0] && now.Sub(r.probed) >= probeInterval:
 		r.probed = now
-		return r.known[:1]
+		return r.known[:1], true
 	}
-	return nil
+	return nil, false
+}
+
+// mayReturn applies returnInterval.
+func (r *route) mayReturn(now time.Time, term uint64) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return term != r.returnedIn || now.Sub(r.returned) >= returnInterval
 }
 
 func (r *route) current() string {
@@ -70,13 +79,13 @@ func (r *route) current() string {
 	return r.preferred
 }
 
-// prefer switches to the member at address.
-func (r *route) prefer(address string, now time.Time) {
+// prefer switches to the member at address, which has reported the given Raft term.
+func (r *route) prefer(address string, now time.Time, term uint64) {
 	r.mu.Lock()
 	changed := r.preferred != address
 	r.preferred = address
 	if changed && address == r.known[0] {
-		r.returned = now
+		r.returned, r.returnedIn = now, term
 	}
 	r.mu.Unlock()
 	if changed {

@@ -30,6 +30,7 @@ type route struct {
 	left        string    // the member that was just abandoned, until Store.reroute has found a responsive one
 	probed      time.Time // when Store.reroute last probed members
 	returned    time.Time // when Store.reroute last switched to the first member
+	returnedIn  uint64    // the Raft term at that time
 }
 
 type routeKey struct{}

@@ -215,7 +215,7 @@ func TestSwitchSkipsUnresponsiveMember(t *testing.T) {
 }
 
 // TestPreferFirst verifies that calls return to the first member soon after it has recovered, but
-// not repeatedly to one that only answers probes.
+// not repeatedly to one that only answers probes, unless an election explains its failure.
 func TestPreferFirst(t *testing.T) {
 	t.Parallel()
 	var failing atomic.Bool
@@ -252,4 +252,7 @@ func TestPreferFirst(t *testing.T) {
 	failOnce()
 	require.False(t, returnsWithin(20*time.Second))
 	require.True(t, returnsWithin(time.Minute))
+	failOnce()
+	first.elections.Add(1)
+	require.True(t, returnsWithin(20*time.Second))
 }
