@@ -55,7 +55,8 @@ type observation struct {
 func (v observation) recorded() quorum.Config { return v.records.Quorum.Value.Config }
 
 // silent reports whether the server may be running, but has not reported its role. That includes a
-// server that is shutting down, because a shutdown can hang, and a smart one lets sessions commit.
+// server that is shutting down, because any shutdown can hang, and sessions can still commit during
+// a smart shutdown.
 func (v observation) silent() bool {
 	started := v.server.Process == pg.ProcessRunning || v.server.Process == pg.ProcessStopping
 	unknown := v.server.Role == pg.RoleUnknown || v.server.Role == "" && started

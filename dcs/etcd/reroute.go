@@ -49,8 +49,8 @@ func (s *Store) reroute(ctx context.Context) {
 	probes.Wait()
 }
 
-// candidates returns the members to probe before the next call, or nil if no probe is needed. The
-// result returning is true if the member in use works, and the probe only looks for the first one.
+// candidates returns the members to probe before the next call, or nil if no probe is needed. It
+// also reports whether the probe is an attempt to return from a working member to the first one.
 func (r *route) candidates(now time.Time) (members []string, returning bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -54,8 +54,8 @@ func (s *simulation) recovers(healthy func() bool) bool {
 		left -= checkBlockedEvery
 		reason, resolve := s.blocked()
 		intervenes := reason != "" && reason == previous && interventions < maxInterventions
-		// Such a timing is not expected to be stable on a lossy network (see docs/failover.md), and
-		// each lost lease could undo an intervention.
+		// A lease that cannot outlast a lost renewal is not stable on a lossy network (see
+		// docs/failover.md), and its expiry could undo an intervention.
 		if !s.plan.retriesRenewals() && (intervenes || left < s.recoveryTimeout()/2) {
 			s.world.Calm()
 		}
