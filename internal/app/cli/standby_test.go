@@ -1,0 +1,38 @@
+package cli_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/test/testbed"
+)
+
+// TestPromoteClusterOutcome runs promote-cluster during the first election of a promoted cluster.
+// The command may report success only after the winner's promotion has finished.
+func TestPromoteClusterOutcome(t *testing.T) {
+	t.Parallel()
+	server := testbed.StartEtcd(t)
+	for _, tt := range []struct {
+		outcome string
+		term    record.Term
+		timeout string
+		code    int
+	}{
+		{outcome: "done", term: record.Term{ID: 9, Primary: "b", Timeline: 5}, timeout: "1m", code: 0},
+		// A term with a parent timeline but no switch point is an unfinished promotion.
+		{outcome: "unknown", term: record.Term{ID: 9, Primary: "b", Timeline: 5, Parent: 4}, timeout: "3s", code: 4},
+	} {
+		t.Run(tt.outcome, func(t *testing.T) {
+			t.Parallel()
+			s := newFakeCluster(t, server, tt.outcome)
+			s.put(map[string]any{s.keys.History(): record.History{{ID: 8, Primary: "a", Timeline: 4, Cause: record.CausePromoted}}})
+			s.elect()
+			got := s.runAndReact(t.Context(), "election 9", func() { s.leadIn(tt.term) },
+				"promote-cluster", "--yes", "--timeout", tt.timeout, "-o", "json")
+			require.Equal(t, tt.code, got.code, got.err)
+			require.Contains(t, got.out, `"outcome": "`+tt.outcome+`"`)
+		})
+	}
+}
