@@ -1,6 +1,7 @@
 package hatest_test
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"hash/crc32"
@@ -170,7 +171,8 @@ func saveFailureAs(t *testing.T, r hatest.Result, name string) {
 		if saved > 3 {
 			return
 		}
-		dir = filepath.Join(os.TempDir(), "hatest-failures")
+		// scripts/in-memory deletes TMPDIR when the tests finish, but not GOTMPDIR.
+		dir = filepath.Join(cmp.Or(os.Getenv("GOTMPDIR"), os.TempDir()), "hatest-failures")
 	}
 	require.NoError(t, os.MkdirAll(dir, 0o755))
 	name = filepath.Join(dir, name)
