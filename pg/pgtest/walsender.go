@@ -162,6 +162,11 @@ func (w *sender) limit() pg.LSN {
 		return w.until
 	case w.p.phase != phasePrimary && w.timeline != w.p.current():
 		return w.sent // the walsender has yet to notice that its timeline has ended
+	case w.timeline != w.p.current():
+		// XLogSendPhysical checks for a promotion before it sends, so the stream of the old timeline
+		// never carries WAL of the new one.
+		until, _ := switchOf(w.p.s.disk.lineageOf(w.p.current()), w.timeline)
+		return until
 	}
 	return w.p.available()
 }
