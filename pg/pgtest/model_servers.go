@@ -131,11 +131,17 @@ func (m *modelServers) beginStep(n int, kind stepKind) {
 	}
 }
 
-// escalateFences times out the wait of each fence that a frozen process blocks. On a busy host, this
-// can happen between any two steps of a recipe.
+// escalateFences times out the wait of each fence that a frozen process or paused replay blocks.
+// This can happen between any two steps of a recipe, because the host may be busy and a real
+// controller resumes replay immediately.
 func (m *modelServers) escalateFences() {
 	for _, t := range m.tasks {
-		if t.what == awaitFenced && !t.ready() && (m.frozen[t.node+"/"+processStartup] || m.frozen[t.node+"/"+processReceiver]) {
+		if t.what != awaitFenced || t.ready() {
+			continue
+		}
+		p := m.cluster.server(t.node).proc
+		paused := p != nil && p.startup != nil && p.startup.paused
+		if paused || m.frozen[t.node+"/"+processStartup] || m.frozen[t.node+"/"+processReceiver] {
 			t.interrupt = ErrImpatient
 		}
 	}
