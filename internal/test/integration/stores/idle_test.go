@@ -22,7 +22,30 @@ type requests struct {
 	mu                    sync.Mutex
 	reads, writes, others int
 	watches               int // watches opened
+	conflicts             int // writes that the store rejected
 	largest               int64
+}
+
+// statusWriter records the status of a response.
+type statusWriter struct {
+	http.ResponseWriter
+
+	status int
+}
+
+func (w *statusWriter) WriteHeader(status int) {
+	w.status = status
+	w.ResponseWriter.WriteHeader(status)
+}
+
+// countConflict counts a finished write if its condition failed. DynamoDB reports that with 400.
+func (r *requests) countConflict(response *statusWriter) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch response.status {
+	case http.StatusConflict, http.StatusPreconditionFailed, http.StatusBadRequest:
+		r.conflicts++
+	}
 }
 
 func (r *requests) count(server http.Handler) http.Handler {
@@ -37,6 +60,9 @@ func (r *requests) count(server http.Handler) http.Handler {
 		case request.Method == http.MethodPut, request.Method == http.MethodPatch, strings.HasSuffix(target, ".PutItem"):
 			r.writes++
 			r.largest = max(r.largest, request.ContentLength)
+			response := &statusWriter{ResponseWriter: w}
+			defer r.countConflict(response)
+			w = response
 		default:
 			r.others++
 		}
@@ -48,7 +74,7 @@ func (r *requests) count(server http.Handler) http.Handler {
 func (r *requests) begin() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.reads, r.writes, r.others, r.watches, r.largest = 0, 0, 0, 0, 0
+	r.reads, r.writes, r.others, r.watches, r.conflicts, r.largest = 0, 0, 0, 0, 0, 0
 }
 
 // idleTiming is three times the default timing, so that a busy host does not disturb the cluster.
@@ -125,10 +151,14 @@ func TestIdleRequests(t *testing.T) {
 			sent.mu.Lock()
 			defer sent.mu.Unlock()
 			all := renewals * len(c.Names())
-			t.Logf("%s: %d renewals, %d writes of up to %d bytes, %d reads, %d watches, %d others", kind, all, sent.writes, sent.largest, sent.reads, sent.watches, sent.others)
-			// A write that conflicts with another node's write is retried, and each node queries
-			// the object size once a minute.
-			require.LessOrEqual(t, sent.writes, all*5/4)
+			t.Logf("%s: %d renewals, %d writes of up to %d bytes, %d conflicts, %d reads, %d watches, %d others",
+				kind, all, sent.writes, sent.largest, sent.conflicts, sent.reads, sent.watches, sent.others)
+			stored := sent.writes - sent.conflicts
+			require.LessOrEqual(t, stored, all*5/4)
+			// The number of conflicts depends on the host's load. If all three nodes write at once,
+			// one retries once and another twice.
+			require.LessOrEqual(t, sent.conflicts, stored)
+			// Each node also queries the object size once a minute.
 			require.LessOrEqual(t, sent.reads+sent.watches, reads*sent.writes+all/2)
 		})
 	}
