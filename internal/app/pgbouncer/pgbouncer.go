@@ -52,7 +52,8 @@ type Driver struct {
 	// Only Run uses these fields.
 	console *console
 	foreign map[string]bool // the databases that the wildcard covers, but that pgbouncer.ini points elsewhere
-	checked bool            // PgBouncer's settings have been checked
+	checked bool            // PgBouncer's settings have been checked since startup and the last error
+	changed bool            // the file has changed since the last reload
 }
 
 // New returns a Driver. It fails if the file cannot be written.
@@ -158,6 +159,7 @@ func (d *Driver) serve(ctx context.Context, primary watch.Server) error {
 		return err
 	}
 	changed, err := updateFile(d.File, d.Databases, host, port) // first, so that a PgBouncer that is down starts with it
+	d.changed = d.changed || changed
 	if err != nil {
 		return err
 	}
@@ -165,6 +167,8 @@ func (d *Driver) serve(ctx context.Context, primary watch.Server) error {
 	if err != nil {
 		return err
 	}
+	// An unused wildcard is invisible, so PgBouncer may never have loaded it.
+	unverified := len(databases) == 0 && !d.checked
 	elsewhere := func(db row) bool { return db["host"] != host || db["port"] != port }
 	outdated := func(db row) bool { return elsewhere(db) && !d.foreign[db["name"]] }
 	unapplied := func(want Database) bool { // The wildcard has no row of its own.
@@ -172,7 +176,7 @@ func (d *Driver) serve(ctx context.Context, primary watch.Server) error {
 	}
 	// Reload only if necessary. With TLS, a reload marks all server connections before PgBouncer 1.24,
 	// so open transactions would count as stuck.
-	if changed || slices.ContainsFunc(databases, outdated) || slices.ContainsFunc(d.Databases, unapplied) {
+	if d.changed || unverified || slices.ContainsFunc(databases, outdated) || slices.ContainsFunc(d.Databases, unapplied) {
 		// After a quick failover, PgBouncer may not be paused yet. The paused state also indicates to
 		// the next pass, even after a restart of the driver, that stuck clients remain to be disconnected.
 		if err := d.pause(ctx, slices.DeleteFunc(databases, func(db row) bool { return !elsewhere(db) }), primary); err != nil {
@@ -181,6 +185,7 @@ func (d *Driver) serve(ctx context.Context, primary watch.Server) error {
 		if _, err := d.console.run(ctx, "RELOAD"); err != nil {
 			return err
 		}
+		d.changed = false
 		if databases, err = d.databases(ctx); err != nil {
 			return err
 		}

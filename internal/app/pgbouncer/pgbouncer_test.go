@@ -35,6 +35,8 @@ type fixture struct {
 	entry   string // the name in the driver's file
 	driver  *pgbouncer.Driver
 	stop    func() // stops the driver
+
+	failLogin atomic.Bool // the driver's next console login fails
 }
 
 func (f *fixture) View() watch.View { return watch.View{Primary: *f.primary.Load()} }
@@ -79,6 +81,12 @@ func (f *fixture) ctx() context.Context {
 func (f *fixture) startDriver() {
 	console, err := pgconn.ParseConfig(f.Console)
 	require.NoError(f.t, err)
+	console.AfterConnect = func(context.Context, *pgconn.PgConn) error {
+		if f.failLogin.Swap(false) {
+			return errors.New("injected failure")
+		}
+		return nil
+	}
 	f.driver, err = pgbouncer.New(pgbouncer.Config{
 		Console: console, File: f.File, Databases: []pgbouncer.Database{{Name: f.entry, Settings: "dbname=postgres pool_size=2"}},
 		Logger: slog.New(slog.NewTextHandler(f.t.Output(), nil)),
@@ -242,6 +250,36 @@ func testDriver(t *testing.T, f *fixture) {
 	f.report(f.b, watch.Open)
 	f.awaitMetric(`primary_info{address="` + f.b.Address())
 	require.NoError(t, <-f.send(f.connect(f.Conn), "SELECT 1"))
+}
+
+// TestInterruptedReload interrupts the driver after it has written the file and before it reloads
+// PgBouncer. Only the wildcard admits a client of the database postgres0.
+func TestInterruptedReload(t *testing.T) {
+	t.Parallel()
+	t.Run("the pass fails", func(t *testing.T) {
+		t.Parallel()
+		f := newFixture(t, "postgres")
+		f.stop()
+		f.entry = "*"
+		f.failLogin.Store(true)
+		f.startDriver()
+		f.awaitMetric("up_to_date 1")
+		require.False(t, f.failLogin.Load())
+		require.NoError(t, <-f.send(f.connect(f.Conn+"0"), "SELECT 1"))
+	})
+	t.Run("the driver restarts", func(t *testing.T) {
+		t.Parallel()
+		f := newFixture(t, "*")
+		f.stop()
+		require.NoError(t, f.Kill())
+		require.NoError(t, os.Rename(f.File, f.File+".new"))
+		require.NoError(t, os.WriteFile(f.File, nil, 0o644)) //nolint:gosec // PgBouncer runs as another user
+		require.NoError(t, f.Start(f.ctx()))
+		require.NoError(t, os.Rename(f.File+".new", f.File))
+		f.startDriver()
+		f.awaitMetric("up_to_date 1")
+		require.NoError(t, <-f.send(f.connect(f.Conn+"0"), "SELECT 1"))
+	})
 }
 
 // slowConn delays its writes until fast is true.
