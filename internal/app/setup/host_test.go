@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"syscall"
 	"testing"
@@ -15,6 +16,10 @@ import (
 // of the lock do not.
 func TestReload(t *testing.T) {
 	t.Parallel()
+	// A child inherits an ignored signal, as under nohup, but not a handled one.
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP)
+	t.Cleanup(func() { signal.Stop(hangups) })
 	for name, test := range map[string]struct {
 		argument        string
 		pidFile, reload bool
