@@ -20,6 +20,7 @@ func (f FinalError) Unwrap() error { return f.Err }
 func Until(ctx context.Context, every time.Duration, what string, try func(context.Context) error) error {
 	ticker := time.NewTicker(every)
 	defer ticker.Stop()
+	var previous error
 	for {
 		err := try(ctx)
 		if err == nil {
@@ -28,9 +29,15 @@ func Until(ctx context.Context, every time.Duration, what string, try func(conte
 		if f, ok := errors.AsType[FinalError](err); ok {
 			return f.Err
 		}
+		if previous != nil && ctx.Err() != nil { // an interrupted attempt may report only the timeout
+			err = fmt.Errorf("%w; previous attempt: %w", err, previous)
+		}
+		previous = err
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
+		}
+		if ctx.Err() != nil {
 			return fmt.Errorf("wait for %s: %w: %w", what, context.Cause(ctx), err)
 		}
 	}
