@@ -269,8 +269,9 @@ func (r *results) writeSetup(text *report) {
 	text.paragraphf(`A fault starts at a random point in the agents' main loop, once the cluster is healthy. For pghad, that means
 		that fast failover is available and that the store's leadership has [moved off the primary's host](store.md#embedded-etcd).
 		A failure in the few seconds before that move would also need an election in the store, and is not measured. The
-		scenarios run in the order of the table, round after round, on one cluster. The primary's host thus dies soon after two
-		failures of the store, when an agent may still be using that host's member, which delays the failover.`)
+		scenarios run in the order of the table, round after round, on one cluster. After a failure of the store, the
+		benchmark also waits until the [promises not to vote](failover.md#store-outages) have expired, because they would delay
+		the next failover.`)
 	text.paragraphf(`No other cluster runs while a fault of pghad is measured. The same holds for the other systems when the
 		postmaster is killed, in a switchover and when the agent restarts. For their remaining scenarios, which consist mostly of
 		waiting, and for the routes, their clusters run at the same time, and the four clients write every %s. That can add some

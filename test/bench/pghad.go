@@ -5,11 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"syscall"
 	"time"
 
 	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/workload"
@@ -69,6 +71,9 @@ func (p *pghad) ready(ctx context.Context) (string, error) {
 	if err == nil {
 		err = p.cluster.CheckProtected(ctx)
 	}
+	if err == nil {
+		err = p.checkPromises()
+	}
 	if err != nil {
 		return "", err
 	}
@@ -77,6 +82,25 @@ func (p *pghad) ready(ctx context.Context) (string, error) {
 		err = fmt.Errorf("the store's leader is still on the primary, %s", node)
 	}
 	return records.Leader.Holder, err
+}
+
+// checkPromises returns an error while a node may hold a long promise not to vote, as it does after
+// a store outage. That promise would delay the failover of a later scenario.
+func (p *pghad) checkPromises() error {
+	for _, name := range p.layout.nodes {
+		disk, err := localstate.FileDisk(filepath.Join(p.dir, name, "state"))
+		if err != nil {
+			return err
+		}
+		state, err := disk.Load()
+		if err != nil {
+			return err
+		}
+		if state.Promising > p.layout.timing.Defaults().Promise() {
+			return fmt.Errorf("%s may have promised not to vote for %s", name, state.Promising)
+		}
+	}
+	return nil
 }
 
 // storeLeader returns the node whose member leads the embedded store.
