@@ -273,7 +273,7 @@ func TestInterruptedReload(t *testing.T) {
 		f.stop()
 		require.NoError(t, f.Kill())
 		require.NoError(t, os.Rename(f.File, f.File+".new"))
-		require.NoError(t, os.WriteFile(f.File, nil, 0o644)) //nolint:gosec // PgBouncer runs as another user
+		require.NoError(t, os.WriteFile(f.File, nil, 0o644))
 		require.NoError(t, f.Start(f.ctx()))
 		require.NoError(t, os.Rename(f.File+".new", f.File))
 		f.startDriver()
