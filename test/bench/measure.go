@@ -160,7 +160,7 @@ func (b *bench) measureContender(ctx context.Context, one contender, every time.
 					failures[s.name]++
 				}
 				if result.Error != "" || result.Stuck != "" {
-					if err := c.stop(); err != nil {
+					if err := b.discard(c); err != nil {
 						return err
 					}
 				}
@@ -171,6 +171,13 @@ func (b *bench) measureContender(ctx context.Context, one contender, every time.
 		}
 	}
 	return nil
+}
+
+// discard stops a cluster after a failed run, and keeps its logs even without -logs.
+func (b *bench) discard(c *cluster) error {
+	c.logs = cmp.Or(c.logs, b.dir+"-logs")
+	b.logf("keeping the logs of %s in %s", c.name, c.logs)
+	return c.stop()
 }
 
 // runOnce runs a scenario, and first starts the cluster if necessary.
