@@ -56,7 +56,13 @@ func (l *leader) serve(ctx context.Context, v observation) (time.Duration, error
 	}
 	l.publisher.updatePatroniRecords(ctx, v.records, l.commitAsLeader)
 	l.idle = pause >= l.cfg.Timing.Observe && l.activeTerm.trackerIdle && v.server.DiskFull == ""
-	if l.idle && v.staleReason == "" && l.mayWaive(v.records, v.server) {
+	switch {
+	case v.staleReason != "":
+	case l.activeTerm.writeLease.Waived() && !v.records.Quorum.Value.Deposable:
+		// The write of the waiver has failed, or a repair has replaced the record. Fast failover stays
+		// off until the waiver has been revoked and written again.
+		l.activeTerm.writeLease.RequestReclaim()
+	case l.idle && l.mayWaive(v.records, v.server):
 		return pause, l.waive(ctx, v.records.Quorum)
 	}
 	return pause, nil
@@ -333,16 +339,12 @@ func (l *leader) waive(ctx context.Context, recorded record.Rec[record.Quorum]) 
 	}
 	next := recorded.Value.Next(nonce, recorded.Value.Config)
 	next.Deposable = true
-	err = l.commitAsLeader(ctx, "quorum/waive", dcs.Txn{
+	// The lease stays waived after an error, because the write may still be applied. Otherwise the
+	// members could depose a primary that keeps serving clients.
+	return l.commitAsLeader(ctx, "quorum/waive", dcs.Txn{
 		If:   []dcs.Guard{recorded.Guard(l.keys.Quorum())},
 		Then: []dcs.Op{{Key: l.keys.Quorum(), Value: record.Encode(next)}},
 	})
-	if err != nil {
-		// The write may still be applied, so the lease must not count again until the waiver has
-		// been revoked. Otherwise the members could depose a primary that keeps serving clients.
-		term.writeLease.RequestReclaim()
-	}
-	return err
 }
 
 // members returns the current state of the recorded members.

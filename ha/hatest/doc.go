@@ -80,6 +80,8 @@
 //     only the leader writes are also conditional on its fencing token.
 //   - After all faults are healed there is one primary, all replicas stream, the quorum is
 //     complete, no switchover is in progress and maintenance mode is off.
+//   - Fast failover then becomes available again, in a complete cluster of ha.Node agents with the
+//     same timing on a fast network.
 //
 // If the healed cluster has to wait for an operator by design, for example because too few copies
 // are left for an election, the simulator performs the documented manual procedure and the cluster

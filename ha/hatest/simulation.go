@@ -272,6 +272,7 @@ func (s *simulation) run() {
 			return
 		}
 	}
+	s.awaitFastFailover(stop)
 	if !stop() {
 		s.oracle.final()
 		s.expectInTheEnd()

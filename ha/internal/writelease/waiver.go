@@ -80,9 +80,12 @@ func (w *Lease) ReclaimDue() (left time.Duration, now bool) {
 	if !w.waiver.on || w.ended != nil {
 		return w.brief, false
 	}
+	if w.waiver.asked { // timely heartbeats must not postpone the revocation
+		return 0, true
+	}
 	promised, _ := w.byPromises()
 	left = promised - w.brief/2
-	return max(left, 0), left <= 0 || w.waiver.asked
+	return max(left, 0), left <= 0
 }
 
 // noteLatency postpones the next waiver if heartbeats are answered so late that it would soon have to

@@ -535,3 +535,34 @@ func TestReclaimRewritesTheRecord(t *testing.T) {
 		require.True(t, w.Waived())
 	})
 }
+
+// TestRequestedReclaimIsRetried verifies that a revocation is retried after a failure, although the
+// heartbeats are answered in time and therefore give no reason for one.
+func TestRequestedReclaimIsRetried(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w, shared := newTestLease(t, 1)
+		store, key := shared.Client("records"), "/quorum"
+		k := Heartbeat{
+			Lease: w, Peers: fakePeers{}, Store: store, Key: key, Timing: timing.Timing{}.Defaults(), Clock: clock.New(),
+			Hangs: func() error { return nil },
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		var running sync.WaitGroup
+		defer running.Wait()
+		defer cancel()
+		running.Go(func() { k.Ask(ctx, running.Go) })
+		running.Go(func() { k.Watch(ctx) })
+		synctest.Wait()
+		require.True(t, w.Waive("nonce"))
+
+		w.RequestReclaim()
+		time.Sleep(k.Timing.Silence)
+		require.True(t, w.Waived(), "the revocation fails while there is no record")
+		recorded := record.Quorum{Format: 1, Version: 3, Nonce: "x", Config: w.claims[0]}
+		_, err := store.Commit(ctx, dcs.Txn{Then: []dcs.Op{{Key: key, Value: record.Encode(recorded)}}})
+		require.NoError(t, err)
+		time.Sleep(k.Timing.Silence)
+		require.False(t, w.Waived())
+	})
+}
