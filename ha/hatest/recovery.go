@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/pg"
@@ -23,6 +24,7 @@ type blocker struct {
 
 var blockers = []blocker{
 	{(*simulation).blockedByRestoredStore, (*simulation).rebuildWithoutStaleNodes},
+	{(*simulation).blockedByFormerCluster, (*simulation).forgetFormerCluster},
 	{(*simulation).blockedByUnknownTimeline, (*simulation).rebuildWithoutPromotedNodes},
 	{(*simulation).blockedInMaintenance, (*simulation).forceMaintenanceOff},
 	{(*simulation).blockedByNoData, (*simulation).startLostHosts},
@@ -121,6 +123,38 @@ func (s *simulation) rebuildWithoutStaleNodes() {
 	s.operate(func(ctx context.Context, d *console) error {
 		return d.rebuild(ctx, func(node string) bool { return s.world.host(node).Down })
 	})
+}
+
+// blockedByFormerCluster detects that the store was wiped before the bootstrap node had learned that
+// its first records were stored, so that it created the cluster again. The nodes that had read those
+// records are strays; see docs/safeguards.md.
+func (s *simulation) blockedByFormerCluster() string {
+	if !slices.ContainsFunc(s.core(), s.awaitsFormerCluster) {
+		return ""
+	}
+	return "the store was wiped while the cluster was being created"
+}
+
+// awaitsFormerCluster reports whether a node has no data, and has seen only a first term that is not
+// the one in the store.
+func (s *simulation) awaitsFormerCluster(name string) bool {
+	known := s.world.host(name).disk
+	first, found := s.records.History.Value.Find(1)
+	return s.plan.hasIncident("dcs-wipe") && !s.servers.cluster.Server(name).Data &&
+		found && known.SeenTerm == first.ID && known.SeenTermNonce != first.Nonce
+}
+
+// forgetFormerCluster removes the state of those nodes and restarts them.
+func (s *simulation) forgetFormerCluster() {
+	for _, name := range s.core() {
+		if h := s.world.host(name); s.awaitsFormerCluster(name) {
+			boot := h.Crash()
+			h.disk = localstate.LocalState{}
+			if boot != nil {
+				boot()
+			}
+		}
+	}
 }
 
 // blockedByUnknownTimeline detects that the records cannot be rebuilt because a server was promoted by

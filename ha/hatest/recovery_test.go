@@ -27,6 +27,7 @@ network min=200µs max=2ms tail=20ms loss=0 stale=0
 		{"two doubtful votes decide after the timeout", "core a b\n" + powerFailure, 0},
 		{"one doubtful vote needs an operator", "core a\nrelaxed a\n" + powerFailure, 1},
 		{"the primary rebuilds a wiped store", "at 24s dcs-wipe\n", 0},
+		{"a cluster that was created twice leaves strays", "on \"before bootstrap/records\" any 1 pause-host self for 20s\nat 15s dcs-wipe\n", 1},
 		{"a switchover is due soon", "at 20s schedule b 15s 1m\n", 0},
 		{"a switchover is due in an hour", "at 20s schedule b 1h 1m\n", 1},
 	} {
