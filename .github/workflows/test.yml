@@ -45,7 +45,7 @@ jobs:
         with:
           go-version-file: go.mod
       # Network namespaces and systemd containers need root.
-      - run: sudo --preserve-env env "PATH=$PATH" sh -c 'scripts/install-deps test && make prove PART=${{ matrix.part }}'
+      - run: sudo --preserve-env env "PATH=$PATH" make prove PART=${{ matrix.part }}
         env:
           DEBIAN_MIRROR: ${{ vars.DEBIAN_MIRROR }} # see CONTRIBUTING.md
 
