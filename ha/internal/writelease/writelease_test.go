@@ -499,17 +499,23 @@ func TestGuardReceivesHeartbeatPromises(t *testing.T) {
 	})
 }
 
+// newTestHeartbeat returns a Heartbeat whose store has no quorum record yet.
+func newTestHeartbeat(t *testing.T) *Heartbeat {
+	t.Helper()
+	w, shared := newTestLease(t, 1)
+	return &Heartbeat{
+		Lease: w, Peers: fakePeers{}, Store: shared.Client("records"), Key: "/quorum", Timing: timing.Timing{}.Defaults(), Clock: clock.New(),
+		Hangs: func() error { return nil },
+	}
+}
+
 // TestReclaimRewritesTheRecord verifies that Reclaim writes the record even if it shows no waiver,
 // because the write of the waiver may still be in flight.
 func TestReclaimRewritesTheRecord(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w, shared := newTestLease(t, 1)
-		store, key := shared.Client("records"), "/quorum"
-		k := Heartbeat{
-			Lease: w, Peers: fakePeers{}, Store: store, Key: key, Timing: timing.Timing{}.Defaults(), Clock: clock.New(),
-			Hangs: func() error { return nil },
-		}
+		k := newTestHeartbeat(t)
+		w, store, key := k.Lease, k.Store, k.Key
 		before := record.Quorum{Format: 1, Version: 3, Nonce: "x", Config: w.claims[0]}
 		_, err := store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{{Key: key, Value: record.Encode(before)}}})
 		require.NoError(t, err)
@@ -541,12 +547,8 @@ func TestReclaimRewritesTheRecord(t *testing.T) {
 func TestRequestedReclaimIsRetried(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w, shared := newTestLease(t, 1)
-		store, key := shared.Client("records"), "/quorum"
-		k := Heartbeat{
-			Lease: w, Peers: fakePeers{}, Store: store, Key: key, Timing: timing.Timing{}.Defaults(), Clock: clock.New(),
-			Hangs: func() error { return nil },
-		}
+		k := newTestHeartbeat(t)
+		w, store, key := k.Lease, k.Store, k.Key
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		defer running.Wait()
