@@ -5,9 +5,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/test/testbed"
@@ -155,69 +157,75 @@ func TestCheckFindsASecondWriter(t *testing.T) {
 	}
 }
 
+// newBlockedFixture returns a fixture whose writers wait for a standby that does not exist, and a
+// session whose commits do not wait.
+//
+// The standby is required from startup, because a reload takes effect only when the checkpointer
+// has processed it, and commits are acknowledged until then.
+func newBlockedFixture(t *testing.T) (*fixture, *pgx.Conn) {
+	t.Helper()
+	b := newFixture(t, map[string]string{"synchronous_standby_names": "nobody", "synchronous_commit": "local"})
+	admin := sqlSession(t, b.server)
+	exec(t, admin, `ALTER ROLE ALL SET synchronous_commit = on`)
+	return b, admin
+}
+
 // TestAHungCommitIsUnknown covers a commit that waits for a missing standby until the client times
-// out. The client must not send a cancel request, which would make the commit succeed. A terminated
-// session must not count as an acknowledgment either.
+// out. The client must not send a cancel request, which would make the commit succeed.
 func TestAHungCommitIsUnknown(t *testing.T) {
 	t.Parallel()
-	b := newFixture(t, nil)
-	admin := sqlSession(t, b.server)
-	exec(t, admin, `ALTER SYSTEM SET synchronous_standby_names = 'nobody'`)
-	exec(t, admin, `SELECT pg_reload_conf()`)
-	require.Eventually(t, func() bool {
-		return exec(t, admin, `SHOW synchronous_standby_names`) == "nobody"
-	}, waitTimeout, time.Millisecond)
-
+	b, admin := newBlockedFixture(t)
 	b.target.StatementTimeout = 200 * time.Millisecond
 	writers := b.writers(t)
-	require.Eventually(t, func() bool { return b.ledger.Counts().Unknown >= 4 }, waitTimeout, 5*time.Millisecond)
+	// There are four writers, so at least four of these sessions have been abandoned.
 	require.Eventually(t, func() bool {
-		return exec(t, admin, `SELECT count(*) > 0 FROM (SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep') t`) == "t"
+		return exec(t, admin, `SELECT count(*) >= 8 FROM pg_stat_activity WHERE wait_event = 'SyncRep'`) == "t"
 	}, waitTimeout, 5*time.Millisecond)
 	require.NoError(t, writers.Stop())
+	require.GreaterOrEqual(t, b.ledger.Counts().Unknown, 8)
 	require.Zero(t, b.ledger.Counts().Acknowledged)
+
+	// Termination is asynchronous, so the log is complete only when the sessions have exited.
+	require.Eventually(t, func() bool {
+		return exec(t, admin, `SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE application_name LIKE 'writer-%'`) == "0"
+	}, waitTimeout, 5*time.Millisecond)
 	log, err := os.ReadFile(b.server.LogFile())
 	require.NoError(t, err)
 	require.Contains(t, string(log), "due to administrator command")
 	require.NotContains(t, string(log), "due to user request", "no cancel request should be sent")
-
-	exec(t, admin, `ALTER SYSTEM RESET synchronous_standby_names`)
-	exec(t, admin, `SELECT pg_reload_conf()`)
-	report := b.check(t)
-	require.Equal(t, workload.VerdictOK, report.Verdict(), "rows with an unknown outcome may or may not exist")
+	require.Equal(t, workload.VerdictOK, b.check(t).Verdict(), "rows with an unknown outcome may or may not exist")
 }
 
-// TestCanceledWaitIsUnknown verifies that a commit is not recorded as acknowledged if another
-// session cancels its wait, which PostgreSQL reports as success with a warning.
-func TestCanceledWaitIsUnknown(t *testing.T) {
+// TestInterruptedWaitIsUnknown verifies that a commit has an unknown outcome if another session
+// interrupts its wait for a standby. PostgreSQL reports a canceled wait as success with a warning.
+func TestInterruptedWaitIsUnknown(t *testing.T) {
 	t.Parallel()
-	b := newFixture(t, nil)
-	admin := sqlSession(t, b.server)
-	exec(t, admin, `ALTER SYSTEM SET synchronous_standby_names = 'nobody'`)
-	exec(t, admin, `SELECT pg_reload_conf()`)
-	require.Eventually(t, func() bool {
-		return exec(t, admin, `SHOW synchronous_standby_names`) == "nobody"
-	}, waitTimeout, time.Millisecond)
-	b.target.StatementTimeout = waitTimeout
-	writers := b.writers(t)
-	stopped := make(chan error, 1)
-	require.Eventually(t, func() bool {
-		exec(t, admin, `SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'`)
-		return b.ledger.Counts().Unknown >= 4
-	}, waitTimeout, 5*time.Millisecond)
-	go func() { stopped <- writers.Stop() }()
-	require.Eventually(t, func() bool {
-		exec(t, admin, `SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'`)
-		return len(stopped) > 0
-	}, waitTimeout, 5*time.Millisecond)
-	require.NoError(t, <-stopped)
-	require.Zero(t, b.ledger.Counts().Acknowledged)
-	_, entries, err := workload.ReadLedger(b.path)
-	require.NoError(t, err)
-	for _, entry := range entries {
-		if entry.Outcome == workload.Unknown { // on a busy host, an insert may fail before it is sent
-			require.Contains(t, entry.Reason, "warned")
-		}
+	for function, warned := range map[string]bool{"pg_cancel_backend": true, "pg_terminate_backend": false} {
+		t.Run(function, func(t *testing.T) {
+			t.Parallel()
+			b, admin := newBlockedFixture(t)
+			interrupt := `SELECT ` + function + `(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'`
+			b.target.StatementTimeout = 2 * waitTimeout // so that no outcome results from a timeout
+			writers := b.writers(t)
+			require.Eventually(t, func() bool {
+				exec(t, admin, interrupt)
+				return b.ledger.Counts().Unknown >= 4
+			}, waitTimeout, 5*time.Millisecond)
+			stopped := make(chan error, 1)
+			go func() { stopped <- writers.Stop() }()
+			require.Eventually(t, func() bool {
+				exec(t, admin, interrupt)
+				return len(stopped) > 0
+			}, waitTimeout, 5*time.Millisecond)
+			require.NoError(t, <-stopped)
+			_, entries, err := workload.ReadLedger(b.path)
+			require.NoError(t, err)
+			require.NotEmpty(t, entries)
+			for _, entry := range entries {
+				require.Equal(t, workload.Unknown, entry.Outcome, entry.Reason)
+				require.Equal(t, warned, strings.Contains(entry.Reason, "warned"), entry.Reason)
+			}
+		})
 	}
 }
 
