@@ -34,19 +34,11 @@ type flow struct {
 
 func newLink(t *testing.T, target int) *link {
 	t.Helper()
-	l := &link{target: target, open: map[net.Conn]bool{}}
+	l := &link{target: target, port: freePort(t), open: map[net.Conn]bool{}}
 	l.change = sync.NewCond(&l.mu)
-	// Retry, because a child process that is being started can briefly inherit the socket that was
-	// used to find the free port.
-	for try := 1; l.listener == nil; try++ {
-		l.port = freePort(t)
-		listener, err := net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(l.port))
-		if err == nil {
-			l.listener = listener
-		} else {
-			require.Less(t, try, 10, "%v", err)
-		}
-	}
+	var err error
+	l.listener, err = net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(l.port))
+	require.NoError(t, err)
 	l.tasks.Go(func() {
 		for {
 			conn, err := l.listener.Accept()

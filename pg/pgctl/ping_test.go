@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -41,8 +42,5 @@ func TestPing(t *testing.T) {
 	defer cancel()
 	require.ErrorIs(t, pgctl.Ping(ctx, address), context.DeadlineExceeded)
 	require.NoError(t, listener.Close())
-	// A child forked by a parallel test can keep any listener open until it executes its program,
-	// even the one that freePort uses as a probe. Nothing can listen on port 0.
-	const unused = "127.0.0.1:0"
-	require.ErrorContains(t, pgctl.Ping(t.Context(), unused), "connection refused")
+	require.ErrorContains(t, pgctl.Ping(t.Context(), testbed.FreeAddress(t)), "connection refused")
 }

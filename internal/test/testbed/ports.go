@@ -1,6 +1,7 @@
 package testbed
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -9,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 )
 
 // Ports are allocated below the kernel's ephemeral range. An outgoing connection could take an
@@ -56,13 +58,9 @@ func FreePorts(n int) ([]int, error) {
 			continue
 		}
 		handedOut.ports[port] = claimed // keep the claim even if the port is busy, to skip it next time
-		listener, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
-		if err != nil {
+		if err := probePort(port); err != nil {
 			last = err
 			continue
-		}
-		if err := listener.Close(); err != nil {
-			return nil, fmt.Errorf("find a free port: %w", err)
 		}
 		ports = append(ports, port)
 	}
@@ -70,6 +68,31 @@ func FreePorts(n int) ([]int, error) {
 		return nil, fmt.Errorf("find %d free ports between %d and %d: %w", n, lowestPort, end, last)
 	}
 	return ports, nil
+}
+
+// FreeAddress returns a loopback host:port with a port from FreePorts. Unlike a port that the
+// kernel has chosen, it is not given to another test after its server has stopped.
+func FreeAddress(tb TB) string {
+	tb.Helper()
+	ports, err := FreePorts(1)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return net.JoinHostPort("127.0.0.1", strconv.Itoa(ports[0]))
+}
+
+// probePort binds a loopback port and releases it. It keeps other goroutines from forking
+// meanwhile, because a child would hold the port until it executes its program. It cannot use
+// net.Listen, which takes the same lock on macOS.
+func probePort(port int) error {
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	socket, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
+	if err != nil {
+		return err
+	}
+	err = syscall.Bind(socket, &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}, Port: port})
+	return errors.Join(err, syscall.Close(socket))
 }
 
 // firstEphemeralPort returns the first port of the kernel's ephemeral range.

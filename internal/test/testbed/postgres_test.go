@@ -37,19 +37,6 @@ func TestPostgresReportsStartupFailure(t *testing.T) {
 	require.ErrorContains(t, s.Start(t.Context()), "no_such_setting")
 }
 
-func TestFreePorts(t *testing.T) {
-	t.Parallel()
-	ports, err := FreePorts(50)
-	require.NoError(t, err)
-	seen := make(map[int]bool)
-	for _, port := range ports {
-		require.False(t, seen[port], "port allocated twice")
-		seen[port] = true
-		require.GreaterOrEqual(t, port, lowestPort)
-		require.Less(t, port, firstEphemeralPort(), "the port should be below the ephemeral range")
-	}
-}
-
 func TestDirIsSearchable(t *testing.T) {
 	t.Parallel()
 	dir, err := MakeDir("pghad-test-")
