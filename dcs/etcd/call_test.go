@@ -25,6 +25,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/etcd"
+	"github.com/pghad/pghad/internal/test/testbed"
 )
 
 // fakeServer is an etcd gRPC server that returns the same response to every call and counts the
@@ -117,7 +118,7 @@ func (f *fakeServer) Watch(stream pb.Watch_WatchServer) error {
 // startFake serves f on a loopback port. It returns the server so that a test can stop it early.
 func startFake(t *testing.T, f *fakeServer) (*grpc.Server, string) {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := net.Listen("tcp", testbed.FreeAddress(t))
 	require.NoError(t, err)
 	return serveFake(t, f, l), l.Addr().String()
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"sync"
 	"testing"
@@ -21,14 +20,7 @@ import (
 func TestDeadEndpoints(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
-	var endpoints []string
-	for range 2 {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		require.NoError(t, err)
-		require.NoError(t, l.Close())
-		endpoints = append(endpoints, l.Addr().String())
-	}
-	s := open(t, etcd.Config{Endpoints: append(endpoints, server.Address())})
+	s := open(t, etcd.Config{Endpoints: []string{testbed.FreeAddress(t), testbed.FreeAddress(t), server.Address()}})
 	session, err := s.NewSession(within(t, testTimeout), time.Minute)
 	require.NoError(t, err)
 	for i := range 6 {

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/test/testbed"
 )
 
 // Opcodes of the ZooKeeper protocol.
@@ -62,7 +64,7 @@ type fakeServer struct {
 
 func startFake(t *testing.T, f *fakeServer) string {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := net.Listen("tcp", testbed.FreeAddress(t))
 	require.NoError(t, err)
 	f.listener = l
 	f.work.Go(func() {

@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/internal/test/testbed"
 )
 
 type member func(context.Context, ha.PromiseRequest) (ha.Promise, error)
@@ -35,7 +36,7 @@ func alwaysPromise(_ context.Context, ask ha.PromiseRequest) (ha.Promise, error)
 // listen returns a server that a test can modify before calling serve.
 func listen(t *testing.T, cfg ServerConfig) *Server {
 	t.Helper()
-	cfg.Address = "127.0.0.1:0"
+	cfg.Address = testbed.FreeAddress(t)
 	server, err := Listen(t.Context(), cfg)
 	require.NoError(t, err)
 	return server

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/test/testbed"
 )
 
 // fakeNode is an agent and the port of its PostgreSQL server.
@@ -35,7 +37,7 @@ func newFakeNode(t *testing.T, name string) *fakeNode {
 	t.Helper()
 	n := &fakeNode{name: name}
 	var err error
-	n.postgres, err = new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	n.postgres, err = new(net.ListenConfig).Listen(t.Context(), "tcp", testbed.FreeAddress(t))
 	require.NoError(t, err)
 	var tasks sync.WaitGroup
 	tasks.Go(func() {
@@ -47,7 +49,10 @@ func newFakeNode(t *testing.T, name string) *fakeNode {
 			}
 		}
 	})
-	n.agent = httptest.NewServer(n)
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", testbed.FreeAddress(t))
+	require.NoError(t, err)
+	n.agent = &httptest.Server{Listener: listener, Config: &http.Server{Handler: n, ReadHeaderTimeout: time.Minute}}
+	n.agent.Start()
 	t.Cleanup(func() {
 		n.killAgent()
 		_ = n.postgres.Close()

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"testing"
@@ -14,6 +13,8 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/internal/web"
 )
+
+const unreachable = "http://127.0.0.1:1"
 
 func client(t *testing.T, endpoints ...string) *web.Client {
 	t.Helper()
@@ -29,10 +30,7 @@ func TestOutcome(t *testing.T) {
 	t.Parallel()
 	put := web.Request{Method: http.MethodPut, Path: "/k", Body: []byte("v")}
 
-	off, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	require.NoError(t, off.Close())
-	_, err = client(t, "http://"+off.Addr().String()).Do(t.Context(), put)
+	_, err := client(t, unreachable).Do(t.Context(), put)
 	require.ErrorIs(t, err, dcs.ErrUnavailable, "connection refused")
 
 	arrived := make(chan struct{})
@@ -57,14 +55,11 @@ func TestOutcome(t *testing.T) {
 // TestNextEndpoint verifies that the next endpoint is used after one is unreachable.
 func TestNextEndpoint(t *testing.T) {
 	t.Parallel()
-	off, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	require.NoError(t, off.Close())
 	on := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer on.Close()
-	c := client(t, "http://"+off.Addr().String(), on.URL)
+	c := client(t, unreachable, on.URL)
 	get := web.Request{Method: http.MethodGet, Path: "/"}
-	_, err = c.Do(t.Context(), get)
+	_, err := c.Do(t.Context(), get)
 	require.ErrorIs(t, err, dcs.ErrUnavailable)
 	_, err = c.Do(t.Context(), get)
 	require.NoError(t, err)

@@ -47,8 +47,9 @@ func TestAddressOf(t *testing.T) {
 	require.ErrorContains(t, err, "could not resolve host name a..b")
 }
 
+// TestTryToListen is not parallel, because its cases share a port, and because a child that another
+// test forks could keep that port open.
 func TestTryToListen(t *testing.T) {
-	t.Parallel()
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, taken.Close()) })
@@ -68,7 +69,6 @@ func TestTryToListen(t *testing.T) {
 		{"wildcard port in use", "*", used, false, "", "is already in use"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			t.Parallel()
 			cfg := load(t, t.TempDir(), "PGHAD_POSTGRES_LISTEN="+tt.listen, "PGHAD_POSTGRES_PORT="+tt.port)
 			at, err := addressOf(t.Context(), cfg)
 			require.NoError(t, err)

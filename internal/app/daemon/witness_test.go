@@ -16,9 +16,9 @@ import (
 )
 
 // TestCheckWitness verifies that a witness does not conflict with its own running agent, and that
-// it is kept out of a data directory.
+// it is kept out of a data directory. It is not parallel, because a child that another test forks
+// could keep the released port open.
 func TestCheckWitness(t *testing.T) {
-	t.Parallel()
 	ports, err := testbed.FreePorts(1)
 	require.NoError(t, err)
 	cfg := load(t, "", "PGHAD_POSTGRES_DATA_DIR=", "PGHAD_WITNESS_ENABLED=true", "PGHAD_POSTGRES_STATE_DIR="+testbed.Dir(t),

@@ -2,6 +2,7 @@ package setup
 
 import (
 	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -11,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/test/testbed"
 )
 
 // fakeSystemctl stops the server only if the server's own unit is named. The real systemctl returns
@@ -102,7 +105,7 @@ esac
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
-			listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+			listener, err := net.Listen("tcp", testbed.FreeAddress(t))
 			require.NoError(t, err)
 			t.Cleanup(func() { _ = listener.Close() })
 			_, port, err := net.SplitHostPort(listener.Addr().String())
@@ -139,7 +142,7 @@ esac
 // dir. If sharePort is true, the port stays in use after the process has exited.
 func startFakeServer(t *testing.T, dir string, sharePort bool) (port, pid string) {
 	t.Helper()
-	tcp, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	tcp, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(netip.MustParseAddrPort(testbed.FreeAddress(t))))
 	require.NoError(t, err)
 	_, port, err = net.SplitHostPort(tcp.Addr().String())
 	require.NoError(t, err)
