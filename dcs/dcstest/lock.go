@@ -250,6 +250,8 @@ func holderIsCutOff(t *testing.T, e *env, cut func(t *testing.T, client string) 
 
 func contenderPartitioned(t *testing.T, e *env) {
 	c := e.compete(t, "a", "b")
+	// Let both contenders reach the store. The holder cannot depend on one that it has never seen.
+	e.sleep(t, 100*time.Millisecond)
 	holder := c.await(t, 0)
 	other := map[string]string{"a": "b", "b": "a"}[holder.Holder]
 	heal := e.partition(t, other)
