@@ -72,8 +72,8 @@ func (s store) has(value string) {
 }
 
 // awaitVoters waits until etcd reports exactly the given number of members. All of them must be
-// voting members, and none may have an ID that is listed in the gone argument. It returns the
-// member IDs by name.
+// voting members that have started, and none may have an ID that is listed in the gone argument. It
+// returns the member IDs by name.
 func awaitVoters(t *testing.T, cfg *config.Config, members int, gone ...uint64) map[string]uint64 {
 	t.Helper()
 	client, err := clientv3.New(clientv3.Config{Endpoints: cfg.DCS.Endpoints, Logger: zap.NewNop()})
@@ -90,7 +90,7 @@ func awaitVoters(t *testing.T, cfg *config.Config, members int, gone ...uint64) 
 		}
 		clear(ids)
 		for _, m := range list.Members {
-			if !m.IsLearner && m.Name != "" && !slices.Contains(gone, m.ID) {
+			if !m.IsLearner && len(m.ClientURLs) > 0 && !slices.Contains(gone, m.ID) {
 				ids[m.Name] = m.ID
 			}
 		}
@@ -179,7 +179,7 @@ func TestNoBootstrapWhileDataMayExist(t *testing.T) {
 	require.ErrorContains(t, <-ended, "requested repair or restore")
 	run(t, all[0])
 	require.NoError(t, <-done)
-	awaitVoters(t, all[0], 3)
+	awaitMembers(t, all[0], allServing)
 	openStore(t, all[1]).has("one")
 	require.ErrorIs(t, member.Repair(ctx, all[0]), member.ErrMajority)
 

@@ -38,6 +38,7 @@ func TestMembershipReplacesTheConfiguredList(t *testing.T) {
 	run(t, moved)
 	awaitKnown(t, old[0], moved.DCS.Embedded.Members)
 	require.Equal(t, ids, awaitVoters(t, moved, 3), "a moved member keeps its data")
+	awaitMembers(t, old[0], allServing)
 
 	stops[2]()
 	require.ErrorIs(t, member.Remove(t.Context(), old[0], "b"), member.ErrNeeded)
@@ -67,15 +68,14 @@ func TestRunningMemberIsNotReplaced(t *testing.T) {
 	require.NoError(t, err)
 	all := nodeConfigs(t, "http", ports, []string{"a", "b", "c"})
 	stops := []func(){run(t, all[0]), run(t, all[1]), run(t, all[2])}
+	awaitMembers(t, all[0], allServing)
 	ids := awaitVoters(t, all[0], 3)
 	stop, log := runLogged(t, nodeConfigs(t, "http", slices.Concat(ports[:4], ports[6:]), []string{"a", "b", "c"})[2])
 	defer stop()
 	require.Eventually(t, func() bool { return strings.Contains(log(), "is still running") }, eventTimeout, 10*time.Millisecond)
 	require.Equal(t, ids, awaitVoters(t, all[0], 3))
 
-	members, err := member.Members(t.Context(), all[0])
-	require.NoError(t, err)
-	require.NoError(t, member.CheckJoin(members, "d"))
+	awaitMembers(t, all[0], func(members []member.Info) bool { return member.CheckJoin(members, "d") == nil })
 	stops[2]()
 	awaitVoters(t, all[0], 3, ids["c"])
 }

@@ -27,6 +27,12 @@ func awaitMembers(t *testing.T, cfg *config.Config, ok func([]member.Info) bool)
 	}, eventTimeout, 100*time.Millisecond)
 }
 
+// allServing reports whether every member votes and responds. A member is listed as a voter before
+// it has published its client URL, without which it counts as down.
+func allServing(members []member.Info) bool {
+	return !slices.ContainsFunc(members, func(m member.Info) bool { return m.State != "leader" && m.State != "member" })
+}
+
 // write stores a key, retrying until the store is available.
 func write(t *testing.T, cfg *config.Config, key, value string) {
 	t.Helper()
@@ -81,9 +87,7 @@ func TestCrashingMemberRejoins(t *testing.T) {
 	write(t, all[1], "/k", "meanwhile")
 
 	run(t, all[0])
-	awaitMembers(t, all[1], func(members []member.Info) bool {
-		return !slices.ContainsFunc(members, func(m member.Info) bool { return m.State != "leader" && m.State != "member" })
-	})
+	awaitMembers(t, all[1], allServing)
 	require.DirExists(t, filepath.Join(dir, "member.damaged"))
 	stopOther()
 	write(t, all[0], "/k", "after")
