@@ -21,9 +21,10 @@ func (a *app) storeSnapshot() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "snapshot FILE",
 		Short: "Save a snapshot of embedded etcd to a file",
-		Long: `snapshot saves the contents of embedded etcd. It tries each member in turn and does not
-need a majority. The file is a standard etcd snapshot. It contains no passwords and no
-PostgreSQL data.`,
+		Long: `snapshot saves the contents of embedded etcd, including every change made before the
+command started. If no majority is available, it saves the data of any reachable member
+and warns that recent changes may be missing. The file is a standard etcd snapshot. It
+contains no passwords and no PostgreSQL data.`,
 		Example: "  pghad store snapshot /backup/store.db",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -37,6 +38,9 @@ PostgreSQL data.`,
 				found, err := member.Snapshot(ctx, cfg, args[0])
 				if err != nil {
 					return err
+				}
+				if found.MayBeStale {
+					a.sayf("warning: the snapshot may lack recent changes, because no majority of the members confirmed it; check pghad store members")
 				}
 				return a.print(fmt.Sprintf("saved snapshot %s: revision %d, %d keys, %.1f MiB\n", args[0], found.Revision, found.Keys, float64(found.Size)/(1<<20)))
 			})(cmd, nil)

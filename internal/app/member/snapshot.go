@@ -23,10 +23,13 @@ type Content struct {
 	Revision int64
 	Keys     int
 	Size     int64 // in bytes
+	// MayBeStale is set by Snapshot if no member could confirm that it had all committed writes.
+	MayBeStale bool
 }
 
-// Snapshot saves the embedded etcd to a file in etcd's snapshot format. It tries each member in
-// turn and does not need a majority.
+// Snapshot saves the embedded etcd to a file in etcd's snapshot format. The file contains every
+// write that was committed before the call. If no majority is available to confirm that, Snapshot
+// saves the data of any member and sets MayBeStale.
 func Snapshot(ctx context.Context, cfg *config.Config, path string) (Content, error) {
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
 		return Content{}, fmt.Errorf("snapshot file %s already exists; choose another name, or remove the file", path)
@@ -36,24 +39,36 @@ func Snapshot(ctx context.Context, cfg *config.Config, path string) (Content, er
 		return Content{}, err
 	}
 	var failed error
-	for _, endpoint := range Current(cfg).DCS.Endpoints {
-		if err := save(ctx, options, endpoint, path); err != nil {
-			failed = errors.Join(failed, fmt.Errorf("%s: %w", endpoint, err))
-			continue
+	for _, allowStale := range []bool{false, true} {
+		failed = nil
+		for _, endpoint := range Current(cfg).DCS.Endpoints {
+			if err := save(ctx, options, endpoint, path, allowStale); err != nil {
+				failed = errors.Join(failed, fmt.Errorf("%s: %w", endpoint, err))
+				continue
+			}
+			content, err := Read(path)
+			content.MayBeStale = allowStale
+			return content, err
 		}
-		return Read(path)
 	}
 	return Content{}, fmt.Errorf("could not get a snapshot from any member of the embedded etcd: %w", failed)
 }
 
-func save(ctx context.Context, options clientv3.Config, endpoint, path string) error {
+// save writes the data of one member to path.
+func save(ctx context.Context, options clientv3.Config, endpoint, path string, allowStale bool) error {
 	options.Endpoints = []string{endpoint}
 	client, err := clientv3.New(options)
 	if err != nil {
 		return err
 	}
 	requestCtx, cancel := context.WithTimeout(ctx, requestTimeout)
-	_, err = client.Status(requestCtx, endpoint)
+	if allowStale {
+		_, err = client.Status(requestCtx, endpoint)
+	} else {
+		// A member serves a snapshot from its own database, even if it lags or is cut off. A
+		// linearizable read returns only after the member has applied all committed writes.
+		_, err = client.Get(requestCtx, "/")
+	}
 	cancel()
 	_ = client.Close() // the client is no longer needed
 	if err != nil {

@@ -8,12 +8,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/test/testbed"
 )
 
 // TestRestoreASnapshot verifies that a restored store has the snapshot's records and higher
@@ -27,10 +29,8 @@ func TestRestoreASnapshot(t *testing.T) {
 	defer cancel()
 	put(ctx, t, a, "in the snapshot")
 	file := filepath.Join(t.TempDir(), "store.db")
-	content, err := member.Snapshot(ctx, b, file)
-	require.NoError(t, err)
-	require.Positive(t, content.Keys)
-	_, err = member.Snapshot(ctx, b, file)
+	require.Positive(t, awaitSnapshot(t, b, file).Keys)
+	_, err := member.Snapshot(ctx, b, file)
 	require.ErrorContains(t, err, "already exists")
 	put(ctx, t, a, "later")
 	require.ErrorIs(t, member.Restore(ctx, a, file), member.ErrMajority)
@@ -51,11 +51,52 @@ func TestRestoreASnapshot(t *testing.T) {
 	require.Equal(t, "in the snapshot", string(kv.Value))
 
 	run(t, b)
-	require.Eventually(t, func() bool {
-		found, err := member.Members(ctx, a)
-		return err == nil && len(found) == 2 && found[0].State != "learner" && found[1].State == "member"
-	}, eventTimeout, 50*time.Millisecond, "b joins")
+	awaitVoters(t, a, 2)
 	require.Greater(t, put(ctx, t, a, "after it"), dcs.Revision(1_000_000_000))
+}
+
+// TestSnapshotPrefersACurrentMember verifies that a member without a majority provides the snapshot
+// only as a last resort, although it is the first endpoint. Two stores stand in for the two sides of
+// a partition.
+func TestSnapshotPrefersACurrentMember(t *testing.T) {
+	t.Parallel()
+	ports, err := testbed.FreePorts(6)
+	require.NoError(t, err)
+	minority := nodeConfigs(t, "http", ports, []string{"a", "b"})
+	isolated, current := minority[0], nodeConfigs(t, "http", ports[4:], []string{"c"})[0]
+	run(t, isolated)
+	stopPeer, stopCurrent := run(t, minority[1]), run(t, current)
+	stale := put(t.Context(), t, isolated, "stale")
+	stopPeer()
+	var latest dcs.Revision
+	for latest <= stale {
+		latest = put(t.Context(), t, current, "current")
+	}
+
+	both := *isolated
+	both.DCS.Embedded = config.Embedded{DataDir: t.TempDir()}
+	both.DCS.Endpoints = []string{isolated.DCS.Embedded.Listen, current.DCS.Embedded.Listen}
+	require.EqualValues(t, latest, awaitSnapshot(t, &both, filepath.Join(t.TempDir(), "store.db")).Revision)
+
+	stopCurrent()
+	content, err := member.Snapshot(t.Context(), &both, filepath.Join(t.TempDir(), "store.db"))
+	require.NoError(t, err)
+	require.True(t, content.MayBeStale)
+	require.EqualValues(t, stale, content.Revision)
+}
+
+// awaitSnapshot saves a snapshot that a majority has confirmed. On a busy host, the confirmation
+// can time out.
+func awaitSnapshot(t *testing.T, cfg *config.Config, file string) (content member.Content) {
+	t.Helper()
+	require.EventuallyWithT(t, func(t *assert.CollectT) {
+		require.NoError(t, os.RemoveAll(file))
+		var err error
+		content, err = member.Snapshot(context.Background(), cfg, file)
+		require.NoError(t, err)
+		require.False(t, content.MayBeStale)
+	}, eventTimeout, 10*time.Millisecond)
+	return content
 }
 
 // localOnly returns a copy of cfg whose only endpoint is the node's own member.
