@@ -3,6 +3,7 @@ package guard_test
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -113,11 +114,15 @@ func runServer(what string) int {
 // runAgent extends the deadline until the process is killed.
 func runAgent(o roleOptions) error {
 	ctx := context.Background()
+	pause := time.NewTicker(o.Every)
 	client, err := guard.Dial(ctx, o.Guard.Socket)
+	for errors.Is(err, guard.ErrBusy) { // see host.dial
+		<-pause.C
+		client, err = guard.Dial(ctx, o.Guard.Socket)
+	}
 	if err != nil {
 		return err
 	}
-	pause := time.NewTicker(o.Every)
 	for {
 		at := guard.Now()
 		if _, err := client.SetDeadline(ctx, guard.Deadline{Left: guard.Duration(o.Left), At: &at}); err != nil {

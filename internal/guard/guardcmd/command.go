@@ -29,6 +29,9 @@ const (
 // requestTimeout bounds a request to a running guard.
 const requestTimeout = 5 * time.Second
 
+// busyTimeout bounds the retries while a guard reports that another agent is connected.
+const busyTimeout = 2 * time.Second
+
 const usage = `pghad-guard is the parent process of one PostgreSQL server. It reaps the server's orphaned
 processes, and stops the server if its deadline is not extended in time.
 
@@ -181,6 +184,11 @@ func connect(socket string) (context.Context, *guard.Client, func(), error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	client, err := guard.Dial(ctx, socket)
+	// The guard may not have noticed yet that the previous command disconnected.
+	for began := time.Now(); errors.Is(err, guard.ErrBusy) && time.Since(began) < busyTimeout; {
+		time.Sleep(20 * time.Millisecond)
+		client, err = guard.Dial(ctx, socket)
+	}
 	if err != nil {
 		cancel()
 		return nil, nil, nil, err
