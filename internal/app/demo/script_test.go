@@ -223,7 +223,7 @@ func TestLiveWithoutTerminal(t *testing.T) {
 		defer close(reading)
 		for scanner := bufio.NewScanner(lines); scanner.Scan(); {
 			_, _ = seen.WriteString(scanner.Text() + "\n") // Writing to a buffer cannot fail.
-			if strings.Contains(scanner.Text(), "leader a") && !strings.Contains(scanner.Text(), " 0 acknowledged") {
+			if strings.Contains(scanner.Text(), "s  leader ") && !strings.Contains(scanner.Text(), " 0 acknowledged") {
 				interrupt()
 			}
 		}

@@ -33,7 +33,7 @@ func newFixture(t *testing.T, parameters map[string]string) *fixture {
 	b := &fixture{server: server, path: filepath.Join(t.TempDir(), "ledger")}
 	b.target = workload.Target{
 		Nodes: []workload.Node{{Name: "a", Host: server.Host(), Port: server.Port()}},
-		User:  server.Superuser, Password: server.Password,
+		User:  server.Superuser, Password: server.Password, StatementTimeout: waitTimeout,
 	}
 	require.NoError(t, workload.CreateTable(b.context(t), b.target))
 	require.NoError(t, workload.CreateTable(b.context(t), b.target), "a second call should succeed")
@@ -87,6 +87,7 @@ func TestWritersThroughACrash(t *testing.T) {
 	require.NoError(t, writers.Stop())
 	require.NoError(t, pinned.Stop())
 	readers.Stop()
+	b.target.ConnectTimeout = waitTimeout // Look does not retry
 	looker, err := workload.NewLooker(b.target)
 	require.NoError(t, err)
 	defer looker.Close()

@@ -121,6 +121,7 @@ func (t Target) check() error {
 // is done.
 func CreateTable(ctx context.Context, target Target) error {
 	target = target.withDefaults()
+	target.StatementTimeout = max(target.StatementTimeout, time.Minute) // the statement is not retried
 	s, err := openPrimary(ctx, target, "setup")
 	if err != nil {
 		return fmt.Errorf("create table %s: %w", Table, err)

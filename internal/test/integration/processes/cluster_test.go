@@ -160,9 +160,7 @@ func startAs(t *testing.T, cfg testbed.ClusterConfig, kind string, nodes int) *c
 // write starts the writers and the ledger that records their acknowledged commits.
 func (c *cluster) write(ctx context.Context) {
 	c.t.Helper()
-	target := c.Target()
-	target.StatementTimeout = waitTimeout // unlike the writers, CreateTable does not retry
-	require.NoError(c.t, workload.CreateTable(ctx, target))
+	require.NoError(c.t, workload.CreateTable(ctx, c.Target()))
 	var err error
 	c.ledger, err = workload.OpenLedger(c.path)
 	require.NoError(c.t, err)
