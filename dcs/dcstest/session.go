@@ -305,9 +305,7 @@ func movedKeyExpiresWithNewSession(t *testing.T, e *env) {
 		second := e.session(t, b, e.ttl())
 		_, err := e.move(b, e.get(t, b, "moved"), second.ID())
 		if err != nil {
-			require.ErrorIs(t, err, dcs.ErrSessionLost)
-			require.GreaterOrEqual(t, e.clk.Since(sent), second.TTL(), "the session expired early")
-			require.NoError(t, dcs.Delete(e.ctx, a, e.key("moved"), e.get(t, a, "moved").Revision))
+			e.abandon(t, a, second, sent, err, "moved")
 			continue
 		}
 		e.await(t, a.Watch(e.ctx, e.base), func(kvs []dcs.KV) bool { return len(kvs) == 0 })

@@ -3,6 +3,7 @@ package dcstest
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -227,8 +228,8 @@ func (e *env) shortSession(t *testing.T, s dcs.Store, names ...string) (session 
 	return e.boundSession(t, s, e.ttl(), names...)
 }
 
-// boundSession is like shortSession with a custom TTL. It retries if the host stalls until the
-// session expires.
+// boundSession is like shortSession with a custom TTL. It retries if the host stalls for most of the
+// TTL.
 func (e *env) boundSession(t *testing.T, s dcs.Store, ttl time.Duration, names ...string) (session dcs.Session, sent time.Time) {
 	t.Helper()
 	for {
@@ -238,8 +239,33 @@ func (e *env) boundSession(t *testing.T, s dcs.Store, ttl time.Duration, names .
 		if err == nil {
 			return session, sent
 		}
-		require.ErrorIs(t, err, dcs.ErrSessionLost)
+		e.abandon(t, s, session, sent, err, names...)
+	}
+}
+
+// abandon verifies that a stall of the host explains why binding keys to a short session failed. It
+// then removes the session and the keys, so that the caller can try again.
+func (e *env) abandon(t *testing.T, s dcs.Store, session dcs.Session, sent time.Time, failure error, names ...string) {
+	t.Helper()
+	if errors.Is(failure, dcs.ErrUnavailable) || errors.Is(failure, dcs.ErrAmbiguous) {
+		// A ZooKeeper client drops a silent connection after two thirds of the TTL.
+		require.GreaterOrEqual(t, e.clk.Since(sent), session.TTL()/2, "the call failed early: %v", failure)
+	} else {
+		require.ErrorIs(t, failure, dcs.ErrSessionLost)
 		require.GreaterOrEqual(t, e.clk.Since(sent), session.TTL(), "the session expired early")
+	}
+	e.until(t, "close the session", session.Close)
+	for _, name := range names {
+		e.until(t, "delete "+name, func(ctx context.Context) error {
+			kv, err := s.Get(ctx, e.key(name))
+			if errors.Is(err, dcs.ErrNotFound) {
+				return nil
+			}
+			if err != nil {
+				return err
+			}
+			return dcs.Delete(ctx, s, kv.Key, kv.Revision)
+		})
 	}
 }
 
