@@ -54,6 +54,7 @@ func (a archive) awaitArchived(n *node, parts ...string) {
 		require.NoError(n.tb, n.SelfCheck(n.ctx()))
 		entries, err := os.ReadDir(string(a))
 		require.NoError(n.tb, err)
+		entries = slices.DeleteFunc(entries, func(entry os.DirEntry) bool { return strings.HasSuffix(entry.Name(), ".tmp") })
 		return !slices.ContainsFunc(parts, func(part string) bool {
 			return !slices.ContainsFunc(entries, func(entry os.DirEntry) bool { return strings.Contains(entry.Name(), part) })
 		})

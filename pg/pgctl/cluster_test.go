@@ -193,6 +193,19 @@ func (n *node) awaitStreaming(primary *node) {
 	})
 }
 
+// requireSync makes every later commit wait for the named standby. SetSync alone is not enough,
+// because commits wait only after the checkpointer has reloaded (rule X4 in package pgtest).
+func (n *node) requireSync(standby string) {
+	n.tb.Helper()
+	require.NoError(n.tb, n.SetSync(n.ctx(), anyOf(1, standby)))
+	for range 2 {
+		require.NoError(n.tb, n.Checkpoint(n.ctx()))
+	}
+}
+
+// longKillAfter lets Status wait for the children of a killed postmaster, even on a busy host.
+func longKillAfter(cfg *pgctl.Config) { cfg.KillAfter = testTimeout / 3 }
+
 // kill9 sends SIGKILL to the postmaster and returns its PID.
 func (n *node) kill9() int {
 	n.tb.Helper()

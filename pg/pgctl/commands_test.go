@@ -106,9 +106,11 @@ func TestCommandsThatFail(t *testing.T) {
 	}), "the unit is masked")
 	require.ErrorContains(t, start(func(c *pgctl.Commands) { c.Start = []string{"/nowhere/systemctl"} }), "/nowhere/systemctl")
 	require.ErrorContains(t, start(func(c *pgctl.Commands) { c.Start = []string{"true"} }), "no server running")
-	require.ErrorContains(t, start(func(c *pgctl.Commands) {
-		c.Start, c.Status, c.Timeout = []string{"true"}, nil, 100*time.Millisecond
-	}), "wait for the postmaster after the start command took longer than 100ms")
+	a.await("the start command finishes within its timeout", func() bool {
+		err := start(func(c *pgctl.Commands) { c.Start, c.Status, c.Timeout = []string{"true"}, nil, 100*time.Millisecond })
+		require.ErrorContains(t, err, "took longer than 100ms")
+		return strings.Contains(err.Error(), "wait for the postmaster after the start command")
+	})
 	require.ErrorContains(t, start(func(c *pgctl.Commands) {
 		c.Start, c.Timeout = []string{"sh", "-c", "sleep 1000 & wait"}, 100*time.Millisecond
 	}), "start command sh took longer than 100ms")

@@ -18,7 +18,7 @@ import (
 
 func TestCrashIsNoticedAndRestartedInPlace(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a")
+	a := newPrimary(t, "a", longKillAfter)
 	client, err := a.connect("client")
 	require.NoError(t, err)
 	defer client.Close(a.ctx()) //nolint:errcheck // the server has already closed the connection

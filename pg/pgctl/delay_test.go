@@ -25,7 +25,7 @@ func newDelayedStandby(t *testing.T, a *node) *node {
 func (n *node) fallBehind(a *node) {
 	t := n.tb
 	t.Helper()
-	require.NoError(t, a.SetSync(a.ctx(), anyOf(1, "b")))
+	a.requireSync("b")
 	a.sql("INSERT INTO t SELECT generate_series(1, 1000)") // acknowledged by the standby
 	a.sql("SELECT pg_switch_wal()")
 	a.sql("INSERT INTO t VALUES (1001)")

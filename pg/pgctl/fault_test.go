@@ -149,6 +149,10 @@ func TestConnectionFaults(t *testing.T) {
 	require.NoError(t, err)
 	requireFault(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}), pg.ErrPortInUse, address)
 	require.NoError(t, other.Close())
+	a.await("the port is free", func() bool { // a child of a parallel test holds the socket until its exec
+		conn, err := net.Dial("tcp", address)
+		return err != nil || conn.Close() != nil
+	})
 	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
 
 	b := newNode(t, "b")

@@ -166,7 +166,7 @@ func TestProgramIsItsOwnGuard(t *testing.T) {
 
 func TestGuardedPrimary(t *testing.T) {
 	t.Parallel()
-	a := newNode(t, "a", underGuard(t))
+	a := newNode(t, "a", underGuard(t), longKillAfter)
 	a.initialize()
 	for _, left := range []time.Duration{0, -time.Second, 1} {
 		require.ErrorIs(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}), pg.ErrNoWarrant)

@@ -177,7 +177,7 @@ func (a *agent) kill() {
 
 func TestOrphanIsTakenOver(t *testing.T) {
 	t.Parallel()
-	a := newNode(t, "a")
+	a := newNode(t, "a", longKillAfter)
 	a.initialize()
 	first := a.startAgent(agentJob{Work: "lead"})
 	first.await("done")

@@ -86,7 +86,7 @@ func TestWitnessFailover(t *testing.T) {
 	w := newWitness(t, a)
 	require.NoError(t, b.Fence(b.ctx()))
 	require.NoError(t, c.Fence(c.ctx()))
-	require.NoError(t, a.SetSync(a.ctx(), anyOf(1, "w")))
+	a.requireSync("w")
 	a.sql("SET synchronous_commit = on; CREATE TABLE kept AS SELECT generate_series(1, 1000) i; SELECT pg_switch_wal()")
 	a.sql("SET synchronous_commit = on; SELECT pg_logical_emit_message(true, 'test', repeat('x', 3000000)); INSERT INTO kept VALUES (0)")
 	require.Equal(t, "t", a.sql("SELECT replay_lsn IS NULL FROM pg_stat_replication WHERE application_name = 'w'"), "a witness must not satisfy remote_apply")
