@@ -53,7 +53,16 @@ func TestWatchReconnects(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
 			heard := make(chan struct{})
-			f := &fakeServer{answer: func(context.Context) error { return nil }}
+			f := &fakeServer{}
+			f.answer = func(ctx context.Context) error {
+				if f.calls.Load() > 1 { // keep the second list from replacing the error
+					select {
+					case <-heard:
+					case <-ctx.Done():
+					}
+				}
+				return ctx.Err()
+			}
 			f.follow = func(n int64, stream pb.Watch_WatchServer) error {
 				if err := stream.Send(&pb.WatchResponse{Created: true}); err != nil {
 					return err
@@ -61,7 +70,6 @@ func TestWatchReconnects(t *testing.T) {
 				if n == 1 {
 					return tc.end(stream)
 				}
-				<-heard // keep the next update from replacing the error
 				kv := &mvccpb.KeyValue{Key: []byte("/k"), ModRevision: 9, CreateRevision: 9}
 				err := stream.Send(&pb.WatchResponse{Events: []*mvccpb.Event{{Type: mvccpb.Event_PUT, Kv: kv}}})
 				<-stream.Context().Done()
@@ -125,7 +133,12 @@ func TestRenewalConfirmsWatch(t *testing.T) {
 	others := s.Watch(t.Context(), "/none/")
 	require.Zero(t, (<-updates).AsOf, "the initial list has no AsOf time")
 	require.Empty(t, (<-others).KVs)
-	last := time.Time{}
+	for _, watch := range []<-chan dcs.Update{updates, others} { // a watch is confirmed only once its stream is registered
+		require.Eventually(t, func() bool {
+			return prover.RenewIf(t.Context(), []dcs.Guard{dcs.At("/mine/lock", rev)}) == nil && len(watch) > 0
+		}, testTimeout, time.Millisecond)
+	}
+	last := time.Now()
 	for range 3 {
 		_, err = dcs.Put(t.Context(), s, "/others/k", []byte("2"))
 		require.NoError(t, err)

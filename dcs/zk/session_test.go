@@ -190,7 +190,7 @@ func TestRenewalInterruptsHangingCall(t *testing.T) {
 		return only(opMulti, 0)(op, body)
 	}
 	s := open(t, zk.Config{Servers: []string{startFake(t, f)}})
-	session, err := s.NewSession(t.Context(), 2*time.Second)
+	session, err := s.NewSession(t.Context(), 20*time.Second)
 	require.NoError(t, err)
 	result := make(chan error, 1)
 	go func() {

@@ -5,3 +5,6 @@ const PortTimeout = portTimeout
 
 // RequestRepair requests a repair without waiting for it.
 var RequestRepair = requestRepair
+
+// CheckPorts waits for up to PortTimeout until a member's ports are free.
+var CheckPorts = checkPorts

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
@@ -183,14 +184,16 @@ func TestNoBootstrapWhileDataMayExist(t *testing.T) {
 	openStore(t, all[1]).has("one")
 	require.ErrorIs(t, member.Repair(ctx, all[0]), member.ErrMajority)
 
-	infos, err := member.Members(ctx, all[0])
-	require.NoError(t, err)
-	require.Len(t, infos, 3)
-	for i, info := range infos {
-		require.Equal(t, all[i].Node, info.Node)
-		require.Positive(t, info.Size)
-		require.Empty(t, info.Problem)
-	}
+	require.EventuallyWithT(t, func(t *assert.CollectT) { // an election is reported as a problem
+		infos, err := member.Members(ctx, all[0])
+		require.NoError(t, err)
+		require.Len(t, infos, 3)
+		for i, info := range infos {
+			require.Equal(t, all[i].Node, info.Node)
+			require.Positive(t, info.Size)
+			require.Empty(t, info.Problem)
+		}
+	}, eventTimeout, 100*time.Millisecond)
 	require.ErrorContains(t, member.Remove(ctx, all[0], "d"), "no member of that name")
 }
 

@@ -60,12 +60,21 @@ func nodeConfigs(t *testing.T, scheme string, ports []int, names []string, more 
 	return all
 }
 
+// runMember waits for the ports, as an agent does, and then runs a member. The previous member may
+// still be closing them, because it leaves a slow shutdown to the exit of its process.
+func runMember(ctx context.Context, cfg *config.Config, parent io.Reader, logger *slog.Logger) error {
+	if err := member.CheckPorts(ctx, cfg); err != nil {
+		return err
+	}
+	return member.Run(ctx, cfg, parent, logger)
+}
+
 // run runs a member until stop is called.
 func run(t *testing.T, cfg *config.Config) (stop func()) {
 	t.Helper()
 	parent, child := io.Pipe()
 	done := make(chan error, 1)
-	go func() { done <- member.Run(context.Background(), cfg, parent, slog.New(slog.DiscardHandler)) }()
+	go func() { done <- runMember(context.Background(), cfg, parent, slog.New(slog.DiscardHandler)) }()
 	stopped := false
 	stop = func() {
 		if !stopped {
@@ -85,7 +94,7 @@ func runLogged(t *testing.T, cfg *config.Config) (stop func(), output func() str
 	parent, child := io.Pipe()
 	done := make(chan error, 1)
 	go func() {
-		done <- member.Run(context.Background(), cfg, parent, slog.New(slog.NewTextHandler(&log, nil)))
+		done <- runMember(context.Background(), cfg, parent, slog.New(slog.NewTextHandler(&log, nil)))
 	}()
 	return func() {
 		require.NoError(t, child.Close())
@@ -98,7 +107,7 @@ func runOnce(t *testing.T, cfg *config.Config) error {
 	t.Helper()
 	parent, child := io.Pipe()
 	defer child.Close() //nolint:errcheck // closing a pipe cannot fail
-	return member.Run(t.Context(), cfg, parent, slog.New(slog.DiscardHandler))
+	return runMember(t.Context(), cfg, parent, slog.New(slog.DiscardHandler))
 }
 
 // TestMembers verifies that three members form a cluster with mutual TLS and tolerate the loss of

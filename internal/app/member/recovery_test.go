@@ -79,6 +79,7 @@ func TestCrashingMemberRejoins(t *testing.T) {
 	run(t, all[1])
 	stopOther := run(t, all[2])
 	write(t, all[0], "/k", "before")
+	awaitMembers(t, all[0], allServing)
 	stop()
 	dir := all[0].DCS.Embedded.DataDir
 	require.NoFileExists(t, filepath.Join(dir, "crashes"), "an orderly stop is not a crash")
