@@ -81,7 +81,7 @@ const countKey = "/example/demo/count"
 // count increments the counter. The store applies the write only if the lease still holds the lock
 // and the counter has not changed since it was read.
 func count(ctx context.Context, store dcs.Store, lease *lock.Lease) (int, error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	kv, err := store.Get(ctx, countKey)
 	if err != nil && !errors.Is(err, dcs.ErrNotFound) {
