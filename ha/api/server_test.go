@@ -119,8 +119,10 @@ func TestServerClosesSlowConnections(t *testing.T) {
 		conn := dial(t, server)
 		_, err := io.WriteString(conn, begun)
 		require.NoError(t, err)
-		_, err = io.Copy(io.Discard, conn) // until the server closes it
-		require.NoError(t, err, name)
+		// If the timeout expires before the server has read the data, closing resets the connection.
+		if _, err = io.Copy(io.Discard, conn); err != nil {
+			require.ErrorIs(t, err, syscall.ECONNRESET, name)
+		}
 	}
 }
 

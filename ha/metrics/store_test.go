@@ -63,6 +63,7 @@ func TestStoreErrors(t *testing.T) {
 	clk := clock.NewMock()
 	slow := func(ctx context.Context) error {
 		clk.Add(2 * time.Second)
+		<-ctx.Done() // the mock runs timer functions asynchronously
 		return context.Cause(ctx)
 	}
 	given := func(err error) func(context.Context) error { return func(context.Context) error { return err } }

@@ -83,11 +83,12 @@ func TestSystemdNotifications(t *testing.T) {
 	}
 	cancel()
 	running.Wait()
-	for len(messages) > 0 {
-		<-messages
-	}
 	s.stopping()
-	require.Equal(t, "STOPPING=1", <-messages)
+	text := <-messages
+	for text == "WATCHDOG=1" { // sent before the cancellation
+		text = <-messages
+	}
+	require.Equal(t, "STOPPING=1", text)
 }
 
 func TestWatchdogRequiresProgress(t *testing.T) {

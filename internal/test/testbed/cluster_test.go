@@ -61,11 +61,16 @@ func fakeCluster(t *testing.T) (*Cluster, string) {
 	return c, dir
 }
 
-// server waits for node a's fake postmaster.
-func server(t *testing.T, c *Cluster) []proc {
+// server waits until node a's fake postmaster is running and its agent has recorded the PID.
+func server(t *testing.T, c *Cluster) (found []proc) {
 	t.Helper()
-	require.Eventually(t, func() bool { return len(serverProcesses(c.nodes[0].data())) > 0 }, waitTimeout, time.Millisecond)
-	return serverProcesses(c.nodes[0].data())
+	data := c.nodes[0].data()
+	require.Eventually(t, func() bool {
+		found = serverProcesses(data)
+		pid, err := os.ReadFile(filepath.Join(data, "pid"))
+		return err == nil && len(found) > 0 && string(pid) == fmt.Sprintln(found[0].pid)
+	}, waitTimeout, time.Millisecond)
+	return found
 }
 
 func TestClusterConfigurations(t *testing.T) {

@@ -28,7 +28,7 @@ func fakeMachine(t *testing.T) Machine {
 		require.NoError(t, err)
 	}
 	t.Cleanup(func() { require.NoError(t, m.Kill(context.Background())) })
-	require.Eventually(t, func() bool { return len(serverProcesses(m.Data)) == 2 && len(m.agents()) > 0 }, waitTimeout, time.Millisecond)
+	require.Eventually(t, func() bool { return len(serverProcesses(m.Data)) == 2 && len(m.agents()) == 2 }, waitTimeout, time.Millisecond)
 	return m
 }
 
