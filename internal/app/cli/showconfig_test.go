@@ -14,14 +14,14 @@ func configFile(t *testing.T) (file string, env []string) {
 	dir := t.TempDir()
 	file = filepath.Join(dir, "pghad.yaml")
 	require.NoError(t, os.WriteFile(file, []byte("cluster: orders\nnode: a\ndcs: {endpoints: [\"http://127.0.0.1:1\"]}\n"+
-		"postgres: {data_dir: "+filepath.Join(dir, "data")+", listen: 127.0.0.1}\nguard: {use: never}\ntiming: {request: 200ms}\n"), 0o600))
+		"postgres: {data_dir: "+filepath.Join(dir, "data")+", listen: 127.0.0.1}\nguard: {use: never}\n"), 0o600))
 	return file, []string{"PGHAD_POSTGRES_REPLICATION_PASSWORD=hidden thing", "PGHAD_LOG_LEVEL=warn"}
 }
 
 func TestCheck(t *testing.T) {
 	t.Parallel()
 	file, env := configFile(t)
-	done := pghadEnv(t.Context(), env, "check", "-c", file)
+	done := pghadEnv(t.Context(), append(env, "PGHAD_TIMING_REQUEST=200ms"), "check", "-c", file)
 	require.Equal(t, 3, done.code, done.err)
 	require.Contains(t, done.err, "the store is unavailable")
 	require.Contains(t, done.out, "warning: "+file+":5:14: guard.use: PostgreSQL runs without a guard")
