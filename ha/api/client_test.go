@@ -257,6 +257,7 @@ func TestClientTimeout(t *testing.T) {
 	_, err = client.AskPromise(t.Context(), peer, promiseRequest())
 	require.NoError(t, err)
 
+	client.Close() // a renewal on an open connection could finish before the cancellation closes it
 	ended, cancel := context.WithCancelCause(t.Context())
 	cancel(errors.New("the term has ended"))
 	_, err = client.AskPromise(ended, peer, promiseRequest())
