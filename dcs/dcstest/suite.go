@@ -228,8 +228,7 @@ func (e *env) shortSession(t *testing.T, s dcs.Store, names ...string) (session 
 	return e.boundSession(t, s, e.ttl(), names...)
 }
 
-// boundSession is like shortSession with a custom TTL. It retries if the host stalls for most of the
-// TTL.
+// boundSession is like shortSession with a custom TTL. It retries after a stall; see abandon.
 func (e *env) boundSession(t *testing.T, s dcs.Store, ttl time.Duration, names ...string) (session dcs.Session, sent time.Time) {
 	t.Helper()
 	for {
