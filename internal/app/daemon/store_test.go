@@ -61,8 +61,8 @@ func TestUnusableStore(t *testing.T) {
 	tests := []struct {
 		name     string
 		env      []string
-		want     string
-		timesOut bool // the client keeps reconnecting until the request times out
+		want     string // a regular expression
+		timesOut bool   // the client keeps reconnecting until the request times out
 	}{
 		{"etcd not running", nil, "connect: connection refused", true},
 		{"etcd with a wrong password", append(user("root", "wrong"), "PGHAD_DCS_ENDPOINTS="+etcd.Endpoints()[0]), "check the user name", false},
@@ -74,7 +74,11 @@ func TestUnusableStore(t *testing.T) {
 		},
 		{"ZooKeeper without a user", append(at(zookeeper), "PGHAD_DCS_CHROOT=/ours"), "check the user name", false},
 		{"etcd in place of ZooKeeper", []string{"PGHAD_DCS_TYPE=zookeeper", "PGHAD_DCS_ENDPOINTS=" + etcd.Address()}, "not connected to ZooKeeper", true},
-		{"ZooKeeper in place of etcd", []string{"PGHAD_DCS_ENDPOINTS=http://" + zookeeper.Address()}, "error reading server preface", true},
+		{ // ZooKeeper closes the connection, which the client notices in a read or a write
+			"ZooKeeper in place of etcd",
+			[]string{"PGHAD_DCS_ENDPOINTS=http://" + zookeeper.Address()},
+			"server preface|broken pipe|connection reset|closed network connection", true,
+		},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -85,7 +89,7 @@ func TestUnusableStore(t *testing.T) {
 			}
 			_, storeErr, err := probeStore(t, load(t, t.TempDir(), env...))
 			require.NoError(t, err, "the node retries, so this is not fatal")
-			require.Contains(t, storeErr, tt.want)
+			require.Regexp(t, tt.want, storeErr)
 			require.NotContains(t, storeErr, "\n")
 			require.NotContains(t, storeErr, "wrong", "the message must not contain the password")
 		})
