@@ -48,6 +48,7 @@ type modelServers struct {
 	seed func(step int) uint64 // returns the seed for each recipe step
 	rand *rand.Rand            // nil means that events fire in listed order
 	slow string                // node that is temporarily stalled, or slowClients
+	kind stepKind              // of the current recipe step
 }
 
 // slowClients stalls the statements that clients have sent, instead of a node.
@@ -100,7 +101,7 @@ func (m *modelServers) close() {
 
 // beginStep implements stepper.
 func (m *modelServers) beginStep(n int, kind stepKind) {
-	m.rand = nil
+	m.rand, m.kind = nil, kind
 	if seed := m.seed(n); seed != 0 {
 		m.rand = rand.New(rand.NewPCG(seed, uint64(n))) //nolint:gosec // deterministic by design
 		switch m.rand.IntN(8) {
@@ -167,7 +168,7 @@ func (m *modelServers) randomCount() int { return m.rand.IntN(1 << m.rand.IntN(7
 // tick executes one statement, task step, or event that takes no time. It returns false if there is
 // none.
 func (m *modelServers) tick() bool {
-	ready := slices.DeleteFunc(slices.Clone(m.tasks), func(t *modelTask) bool { return !t.ready() })
+	ready := slices.DeleteFunc(slices.Clone(m.tasks), func(t *modelTask) bool { return t.stalled() || !t.ready() })
 	enabled := slices.DeleteFunc(m.cluster.Enabled(), func(e Event) bool {
 		return !Quiet(e) && !m.firesEarly(e) || e.Action == actionFlush && m.unflushed[e.Node]
 	})
@@ -268,8 +269,8 @@ func (m *modelServers) Await(done func() bool) bool {
 		case round < awaitRounds:
 			m.pass()
 			round++
-		case m.slow != "":
-			m.slow, round = "", 0
+		case m.endStalls():
+			round = 0
 		case retry < retries && m.timeOutOne():
 			retry++
 			round = 0
@@ -277,6 +278,16 @@ func (m *modelServers) Await(done func() bool) bool {
 			return false
 		}
 	}
+}
+
+// endStalls lets all nodes, clients, and tasks continue. It reports whether any was stalled.
+func (m *modelServers) endStalls() bool {
+	ended := m.slow != "" || slices.ContainsFunc(m.tasks, (*modelTask).stalled)
+	m.slow = ""
+	for _, t := range m.tasks {
+		t.stallAt = 0
+	}
+	return ended
 }
 
 // timeOutOne makes the wait of a blocked operation time out. Real timeouts differ in length, so any
@@ -323,7 +334,9 @@ func (m *modelServers) Pass(d time.Duration, cond func() bool) {
 		}
 		return
 	}
-	m.slow = ""
+	if d >= shortWait {
+		m.endStalls()
+	}
 	m.runReady(cond)
 	for range keepRounds {
 		if !cond() {
@@ -345,6 +358,8 @@ type modelTask struct {
 	node      string        // node whose controller the task is currently using
 	what      string        // name of the most recent wait
 	interrupt error         // ends the current wait unless its condition holds
+	turns     int           // number of times that the task has run
+	stallAt   int           // if not zero, the turn before which the task stalls
 	done      bool
 	err       error
 }
@@ -353,6 +368,10 @@ type modelTask struct {
 func (m *modelServers) Begin(work func(ctx context.Context) error) Operation {
 	t := &modelTask{m: m, turn: make(chan struct{}), back: make(chan struct{})}
 	t.ctx, t.cancel = context.WithCancelCause(context.Background())
+	if m.kind == stepBegin && m.coin() {
+		// A real operation can outlast many steps of a recipe, which the stall of a node rarely does.
+		t.stallAt = 1 + m.randomCount()
+	}
 	m.tasks = append(m.tasks, t)
 	go func() { // resume schedules this goroutine until it finishes
 		<-t.turn
@@ -367,6 +386,7 @@ func (m *modelServers) Begin(work func(ctx context.Context) error) Operation {
 func (m *modelServers) resume(t *modelTask) {
 	before := m.current
 	m.current = t
+	t.turns++
 	t.turn <- struct{}{}
 	<-t.back
 	m.current = before
@@ -374,6 +394,8 @@ func (m *modelServers) resume(t *modelTask) {
 		m.tasks = slices.DeleteFunc(m.tasks, func(o *modelTask) bool { return o == t })
 	}
 }
+
+func (t *modelTask) stalled() bool { return t.turns+1 == t.stallAt }
 
 func (t *modelTask) ready() bool {
 	return t.waits == nil || t.interrupt != nil || t.ctx.Err() != nil || t.waits()
