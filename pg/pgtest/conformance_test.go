@@ -75,19 +75,23 @@ func TestModelAllowsWhatServersDid(t *testing.T) {
 	}
 }
 
-// TestSearchFindsALongStall verifies that the search reproduces a clone that is still running many
-// steps after it began, as happens on a busy host.
-func TestSearchFindsALongStall(t *testing.T) {
+// TestModelAllowsRareOutcomes verifies that the search reproduces results that real servers give
+// only with unusual timing, so that no recipe can record them.
+func TestModelAllowsRareOutcomes(t *testing.T) {
 	t.Parallel()
-	r, err := parseRecipe("long-stall", "servers n1 n2\nstop n2 fast\nbegin clone n2 from n1\n"+
-		strings.Repeat("wait 150ms\n", 25)+"stop n1 fast\nend -> refused\n")
-	require.NoError(t, err)
-	observed := &trace{recipe: r}
-	for _, s := range r.steps {
-		observed.seen = append(observed.seen, s.want)
+	for name, steps := range map[string]string{
+		"slow clone":        "begin clone n2 from n1\n" + strings.Repeat("wait 150ms\n", 25) + "stop n1 fast\nend -> refused\n",
+		"interrupted query": "begin start n2 from n1\nwait 1ms\nstop n2 immediate\nend -> no answer\n",
+	} {
+		r, err := parseRecipe(name, "servers n1 n2\nstop n2 fast\n"+steps)
+		require.NoError(t, err)
+		observed := &trace{recipe: r}
+		for _, s := range r.steps {
+			observed.seen = append(observed.seen, s.want)
+		}
+		verdict := explain(observed, nil, searchBudget)
+		require.True(t, verdict.allowed, verdict.String())
 	}
-	verdict := explain(observed, nil, searchBudget)
-	require.True(t, verdict.allowed, verdict.String())
 }
 
 // pinBudget is the number of schedules tried when a rule is disabled.

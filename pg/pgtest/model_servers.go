@@ -445,6 +445,15 @@ func (r modelRunner) Effect(ctx context.Context, name string) error {
 	if name == "clone/copy" {
 		r.m.reachLimits(r.node)
 	}
+	return r.canceled(ctx, strings.HasPrefix(name, "stop/"))
+}
+
+// canceled returns the cause of the context's cancellation, if any. If Stop interrupts a query of a
+// real controller, the operation's error also matches context.Canceled. Stop itself runs no query.
+func (r modelRunner) canceled(ctx context.Context, inStop bool) error {
+	if ctx.Err() != nil && !inStop && r.m.coin() {
+		return errors.Join(context.Cause(ctx), ctx.Err())
+	}
 	return context.Cause(ctx)
 }
 
@@ -452,7 +461,7 @@ func (r modelRunner) Effect(ctx context.Context, name string) error {
 // immediately if its condition does not hold.
 func (r modelRunner) Await(ctx context.Context, what string, done func() bool) error {
 	for {
-		if err := context.Cause(ctx); err != nil {
+		if err := r.canceled(ctx, what == awaitStopped); err != nil {
 			return err
 		}
 		if done() {
