@@ -76,7 +76,7 @@ func TestModelAllowsWhatServersDid(t *testing.T) {
 }
 
 // TestModelAllowsRareOutcomes verifies that the search reproduces results that real servers give
-// only with unusual timing, so that no recipe can record them.
+// only with unusual timing. A recipe cannot force that timing, so the traces are written here.
 func TestModelAllowsRareOutcomes(t *testing.T) {
 	t.Parallel()
 	for name, steps := range map[string]string{

@@ -369,7 +369,8 @@ func (m *modelServers) Begin(work func(ctx context.Context) error) Operation {
 	t := &modelTask{m: m, turn: make(chan struct{}), back: make(chan struct{})}
 	t.ctx, t.cancel = context.WithCancelCause(context.Background())
 	if m.kind == stepBegin && m.coin() {
-		// A real operation can outlast many steps of a recipe, which the stall of a node rarely does.
+		// A real operation can run for many steps of a recipe. Stalling its node would rarely
+		// reproduce that, because each step may end a node's stall.
 		t.stallAt = 1 + m.randomCount()
 	}
 	m.tasks = append(m.tasks, t)
