@@ -32,7 +32,7 @@ func (f Files) Path(at pg.LSN) string {
 // Reader returns a reader for the pages before Limit. It needs little memory for any segment size.
 func (f Files) Reader() *Reader {
 	size, limit := f.Geometry.Page, uint64(f.Limit)
-	return &Reader{Geometry: f.Geometry, LoadPage: func(address uint64) ([]byte, error) {
+	return &Reader{Geometry: f.Geometry, lineage: f.Lineage, LoadPage: func(address uint64) ([]byte, error) {
 		if address >= limit {
 			return nil, nil
 		}

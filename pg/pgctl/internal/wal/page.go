@@ -14,7 +14,7 @@ const (
 )
 
 const (
-	// PageHeaderSize is the number of bytes that IsPage needs.
+	// PageHeaderSize is the number of bytes that IsPage and PageTimeline need.
 	PageHeaderSize = 16
 	// SegmentHeaderSize is the size of the header of a segment's first page.
 	SegmentHeaderSize = 40
@@ -23,6 +23,7 @@ const (
 // The layout of a page header, from access/xlog_internal.h.
 const (
 	pageFlagsAt     = 2
+	pageTimelineAt  = 4
 	pageAddressAt   = 8
 	pageRemainderAt = 16
 	shortPageHeader = 24
@@ -82,12 +83,27 @@ func (g Geometry) headerSize(page uint64) uint64 {
 	return shortPageHeader
 }
 
+// advance returns the position after the given number of bytes of record data that start on a page.
+// If that data ends in a later segment, the result is only a lower bound.
+func (g Geometry) advance(page, size uint64) uint64 {
+	first := g.Page - g.headerSize(page)
+	if size <= first {
+		return page + g.headerSize(page) + size
+	}
+	perPage := g.Page - shortPageHeader
+	return page + g.Page + size - first + (size-first+perPage-1)/perPage*shortPageHeader
+}
+
 // IsPage reports whether data starts with the header of the WAL page at the given address. A
 // preallocated or recycled file has zeros or an older address there. The magic number must be in
 // the range that all supported versions use.
 func IsPage(data []byte, address pg.LSN) bool {
 	return len(data) >= PageHeaderSize && order.Uint16(data)>>8 == 0xD1 && order.Uint64(data[pageAddressAt:]) == uint64(address)
 }
+
+// PageTimeline returns the timeline on which a page was started. The page of a switch point keeps
+// the older timeline.
+func PageTimeline(page []byte) pg.Timeline { return pg.Timeline(order.Uint32(page[pageTimelineAt:])) }
 
 // isValidPage is like IsPage, but also checks the flags and sizes, which no checksum covers.
 func (g Geometry) isValidPage(page []byte, address uint64) bool {

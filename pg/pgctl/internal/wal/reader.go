@@ -18,6 +18,10 @@ const (
 	recordAlignment  = 8
 )
 
+// keptBody is the number of bytes after its header that a Record retains. A record can have a
+// gigabyte, but the decoders need only its first fields.
+const keptBody = 512
+
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // Reader reads the records of one WAL stream. As in PostgreSQL's recovery, the WAL ends at the
@@ -31,6 +35,14 @@ type Reader struct {
 	// LoadPage replaces Load if it is set. It returns one or more whole pages, starting with the page
 	// at the given address, or nil if that page does not exist.
 	LoadPage func(address uint64) ([]byte, error)
+	// SystemID is the system identifier that every segment must have. If it is zero, the Reader sets
+	// it from the first segment header that it reads.
+	SystemID uint64
+
+	lineage        pg.Lineage  // the timelines that own the pages, if they are known
+	magic          uint16      // the magic number of the first valid page
+	latestPage     uint64      // the address of the valid page that was read last
+	latestTimeline pg.Timeline // the timeline of that page
 
 	start  uint64 // the address of buffer
 	buffer []byte // the last result of Load or LoadPage
@@ -44,7 +56,13 @@ type Reader struct {
 // returns false or the valid WAL ends. It returns the end of the last visited record, or the given
 // position if there is none.
 func (r *Reader) Scan(from pg.LSN, visit func(Record) bool) (pg.LSN, error) {
-	for previous := pg.LSN(0); ; {
+	return r.ScanAfter(Record{End: from}, visit)
+}
+
+// ScanAfter is like Scan from the end of a record, but it also checks that the first record links
+// to that record.
+func (r *Reader) ScanAfter(last Record, visit func(Record) bool) (pg.LSN, error) {
+	for previous, from := last.Start, last.End; ; {
 		record, found, err := r.readAfter(previous, uint64(from))
 		if err != nil || !found {
 			return from, err
@@ -97,6 +115,45 @@ func (r *Reader) First(segment pg.LSN) (Record, bool, error) {
 	return r.read(uint64(start))
 }
 
+// SegmentOfRecord returns the start of the newest segment in which a record starts at or before the
+// given position. If that segment is no longer available, it returns the oldest one that is.
+//
+// It reads at most two pages of each segment and verifies no record. If a crash cut a long record
+// short, the result may therefore be an earlier segment, in which that record starts.
+func (r *Reader) SegmentOfRecord(at pg.LSN) (pg.LSN, error) {
+	size := r.Geometry.Segment
+	newest := uint64(at) - uint64(at)%size
+	oldest := newest
+	for segment := newest; segment >= size; segment -= size { // the WAL starts with segment 1
+		page, err := r.page(segment)
+		if err != nil {
+			return 0, err
+		}
+		if page == nil && segment == newest {
+			continue // the WAL may end at the start of this segment
+		}
+		if page == nil {
+			break
+		}
+		oldest = segment
+		start := align(r.Geometry.advance(segment, remainder(page)))
+		if start%r.Geometry.Page == 0 {
+			start += shortPageHeader
+		}
+		if start > uint64(at) || start >= segment+size {
+			continue
+		}
+		if page, err = r.page(start - start%r.Geometry.Page); err != nil {
+			return 0, err
+		}
+		// Only padding follows a switch record that started in the previous segment.
+		if page != nil && order.Uint32(page[start%r.Geometry.Page:]) != 0 {
+			break
+		}
+	}
+	return pg.LSN(oldest), nil
+}
+
 // firstStart returns the position at which the first record of a segment starts, or zero. The filled
 // result is true if the whole segment belongs to an earlier record.
 func (r *Reader) firstStart(segment pg.LSN) (start pg.LSN, filled bool, err error) {
@@ -145,10 +202,33 @@ func (r *Reader) page(address uint64) ([]byte, error) {
 			return nil, err
 		}
 	}
-	if page := r.buffer[address-r.start:][:r.Geometry.Page]; r.Geometry.isValidPage(page, address) {
-		return page, nil
+	page := r.buffer[address-r.start:][:r.Geometry.Page]
+	if !r.Geometry.isValidPage(page, address) || !r.belongsToStream(page, address) {
+		return nil, nil
 	}
-	return nil, nil
+	r.magic, r.latestPage, r.latestTimeline = order.Uint16(page), address, PageTimeline(page)
+	if hasFlag(page, pageIsFirst) {
+		r.SystemID = order.Uint64(page[systemAt:])
+	}
+	return page, nil
+}
+
+// belongsToStream reports whether a well-formed page is part of the same WAL as the other pages.
+//
+// The address alone does not prove that. PostgreSQL recycles the segments of an abandoned timeline
+// under the names of the new timeline, where their pages can have the expected addresses.
+func (r *Reader) belongsToStream(page []byte, address uint64) bool {
+	timeline, owner := PageTimeline(page), r.lineage.Owner(pg.LSN(address+1))
+	switch {
+	case r.magic != 0 && order.Uint16(page) != r.magic:
+		return false
+	case r.SystemID != 0 && hasFlag(page, pageIsFirst) && order.Uint64(page[systemAt:]) != r.SystemID:
+		return false
+	case address > r.latestPage && timeline < r.latestTimeline:
+		return false
+	}
+	// The oldest timeline of a history may have ancestors that the history does not list.
+	return timeline >= owner || r.lineage.Begin(owner) == 0
 }
 
 func (r *Reader) buffered(page uint64) bool {
@@ -196,43 +276,95 @@ func (r *Reader) readAfter(previous pg.LSN, at uint64) (Record, bool, error) {
 	if length < recordHeader {
 		return r.reject("invalid record length", nil)
 	}
-	// The length may be garbage, so data grows only by pages whose header confirms that length.
 	size := min(length, uint64(len(rest)))
-	data, end := rest[:size:size], start+size
-	for {
-		if len(data) >= recordHeader && !pointsBack(data, pg.LSN(start), previous) {
-			return r.reject("incorrect link to the previous record", nil)
-		}
-		missing := length - uint64(len(data))
-		if missing == 0 {
-			break
-		}
-		address += r.Geometry.Page
-		if page, err = r.page(address); page == nil {
-			r.missingPage = address
-			return r.reject("missing or invalid continuation page", err)
-		}
-		if hasFlag(page, overwriteFlag(page)) { // a crash left this record incomplete
-			return r.readAfter(previous, address)
-		}
-		if remainder(page) != missing {
-			return r.reject("invalid continuation length", nil)
-		}
-		header := r.Geometry.headerSize(address)
-		end = address + min(header+missing, r.Geometry.Page)
-		data = append(data, page[header:end-address]...)
+	data := recordData{reader: r, unread: rest[:size], end: start + size, missing: length - size}
+	header := data.take(recordHeader)
+	if !data.broken && !pointsBack(header, pg.LSN(start), previous) {
+		return r.reject("incorrect link to the previous record", nil)
 	}
-	if crc32.Update(crc32.Checksum(data[recordHeader:], castagnoli), castagnoli, data[:recordCRCAt]) != order.Uint32(data[recordCRCAt:]) {
+	data.crc = crc32.Checksum(data.unread, castagnoli)
+	record := Record{
+		Start: pg.LSN(start), xid: order.Uint32(header[recordXIDAt:]), info: header[recordInfoAt] & 0xF0,
+		manager: header[recordManagerAt], magic: r.magic, body: data.take(min(length-recordHeader, keptBody)),
+	}
+	record.readPreparedXID(&data)
+	data.skip(length)
+	switch {
+	case data.overwrittenAt != 0:
+		return r.readAfter(previous, data.overwrittenAt)
+	case data.broken:
+		return r.reject("missing or invalid continuation page", data.err)
+	case crc32.Update(data.crc, castagnoli, header[:recordCRCAt]) != order.Uint32(header[recordCRCAt:]):
 		return r.reject("checksum mismatch", nil)
 	}
-	record := Record{
-		Start: pg.LSN(start), DataEnd: pg.LSN(end), End: pg.LSN(align(end)), xid: order.Uint32(data[recordXIDAt:]),
-		info: data[recordInfoAt] & 0xF0, manager: data[recordManagerAt], magic: order.Uint16(page), body: data[recordHeader:],
-	}
+	end := data.end
+	record.DataEnd, record.End = pg.LSN(end), pg.LSN(align(end))
 	if record.manager == managerXLOG && record.info == xlogSwitch { // the rest of the segment is unused
 		record.End = pg.LSN((end + r.Geometry.Segment - 1) / r.Geometry.Segment * r.Geometry.Segment)
 	}
 	return record, true, nil
+}
+
+// recordData reads the bytes of one record from page to page, and computes their checksum.
+type recordData struct {
+	reader  *Reader
+	unread  []byte // bytes before end that have not been consumed
+	end     uint64 // the position after the record's part of the current page
+	missing uint64 // the number of bytes on later pages
+	crc     uint32 // covers the bytes before end
+
+	broken        bool   // the next page does not continue the record
+	overwrittenAt uint64 // the page on which the WAL continues, if a crash left the record incomplete
+	err           error
+}
+
+// nextPage continues on the next page, and reports whether the record has a part there.
+func (d *recordData) nextPage() bool {
+	if d.unread = nil; d.missing == 0 || d.broken {
+		return false
+	}
+	address, geometry := d.end, d.reader.Geometry
+	page, err := d.reader.page(address)
+	switch {
+	case page == nil:
+		d.reader.missingPage, d.err = address, err
+	case hasFlag(page, overwriteFlag(page)):
+		d.overwrittenAt = address
+	case remainder(page) == d.missing:
+		header := geometry.headerSize(address)
+		size := min(d.missing, geometry.Page-header)
+		d.unread, d.end, d.missing = page[header:header+size], address+header+size, d.missing-size
+		d.crc = crc32.Update(d.crc, castagnoli, d.unread)
+		return true
+	}
+	d.broken = true
+	return false
+}
+
+// take consumes and returns n bytes. It returns zeros for the bytes that do not exist.
+func (d *recordData) take(n uint64) []byte {
+	if n <= uint64(len(d.unread)) {
+		field := d.unread[:n:n]
+		d.unread = d.unread[n:]
+		return field
+	}
+	field := make([]byte, n)
+	for rest := field; ; {
+		copied := copy(rest, d.unread)
+		if rest, d.unread = rest[copied:], d.unread[copied:]; len(rest) == 0 || !d.nextPage() {
+			return field
+		}
+	}
+}
+
+// skip consumes up to n bytes.
+func (d *recordData) skip(n uint64) {
+	for n > uint64(len(d.unread)) {
+		if n -= uint64(len(d.unread)); !d.nextPage() {
+			return
+		}
+	}
+	d.unread = d.unread[n:]
 }
 
 func (r *Reader) reject(reason string, err error) (Record, bool, error) {

@@ -2,6 +2,7 @@ package wal
 
 import (
 	"bytes"
+	"slices"
 	"time"
 
 	"github.com/pghad/pghad/pg"
@@ -47,10 +48,10 @@ type Record struct {
 	DataEnd pg.LSN // the position after the last byte
 	End     pg.LSN // the position from which to read the next record, which follows any padding
 
-	xid           uint32
+	xid           uint32 // for the commit or abort of a prepared transaction, the ID of that transaction
 	manager, info byte
 	magic         uint16
-	body          []byte
+	body          []byte // at most keptBody bytes
 }
 
 // cursor decodes a record. It returns zeros after the end of the data.
@@ -106,50 +107,66 @@ type completion struct {
 	compound bool
 }
 
-// completion decodes xl_xact_commit and xl_xact_abort from access/xact.h.
+// The flags of a commit or abort record, from access/xact.h.
+const (
+	hasDatabase      = 1 << 0
+	hasSubxacts      = 1 << 1
+	hasRelations     = 1 << 2
+	hasInvalidations = 1 << 3
+	hasTwoPhase      = 1 << 4
+	hasDroppedStats  = 1 << 8
+)
+
 func (r Record) completion() (completion, bool) {
-	const (
-		hasInfo          = 0x80
-		hasDatabase      = 1 << 0
-		hasSubxacts      = 1 << 1
-		hasRelations     = 1 << 2
-		hasInvalidations = 1 << 3
-		hasTwoPhase      = 1 << 4
-		hasDroppedStats  = 1 << 8
-	)
+	done, _, _, ok := r.decodeCompletion()
+	return done, ok
+}
+
+// decodeCompletion decodes xl_xact_commit and xl_xact_abort from access/xact.h, up to their arrays.
+func (r Record) decodeCompletion() (done completion, flags uint32, arrays cursor, ok bool) {
+	const hasInfo = 0x80
 	operation := r.info & operationMask
 	committed := operation == xactCommit || operation == xactCommitPrepared
 	if r.manager != managerTransaction || !committed && operation != xactAbort && operation != xactAbortPrepared {
-		return completion{}, false
+		return completion{}, 0, nil, false
 	}
 	c := r.mainData()
-	done := completion{xid: r.xid, at: c.timestamp(), committed: committed}
-	if r.info&hasInfo == 0 {
-		return done, true
+	done = completion{xid: r.xid, at: c.timestamp(), committed: committed}
+	if r.info&hasInfo != 0 {
+		flags = c.uint32()
 	}
-	flags := c.uint32()
 	done.compound = flags&(hasSubxacts|hasTwoPhase) != 0
 	if flags&hasDatabase != 0 {
 		done.database = c.uint32()
 		c.skip(4)
 	}
-	if flags&hasTwoPhase == 0 {
-		return done, true
+	return done, flags, c, true
+}
+
+// readPreparedXID sets the xid of a record that completes a prepared transaction. That ID follows
+// arrays of any length, so it may be in the rest of the record, which is not retained.
+func (r *Record) readPreparedXID(rest *recordData) {
+	if operation := r.info & operationMask; operation != xactCommitPrepared && operation != xactAbortPrepared {
+		return
 	}
-	statsSize := 12
+	_, flags, arrays, _ := r.decodeCompletion()
+	if flags&hasTwoPhase == 0 {
+		return
+	}
+	rest.unread = slices.Concat(arrays, rest.unread)
+	statsSize := uint64(12)
 	if r.magic >= magic18 {
 		statsSize = 16
 	}
 	for _, array := range []struct {
 		flag uint32
-		size int
+		size uint64
 	}{{hasSubxacts, 4}, {hasRelations, 12}, {hasDroppedStats, statsSize}, {hasInvalidations, 16}} {
 		if flags&array.flag != 0 {
-			c.skip(int(c.uint32()) * array.size)
+			rest.skip(uint64(order.Uint32(rest.take(4))) * array.size)
 		}
 	}
-	done.xid = c.uint32()
-	return done, true
+	r.xid = order.Uint32(rest.take(4))
 }
 
 // restorePoint returns the name and time of a record written by pg_create_restore_point.

@@ -26,7 +26,9 @@ const selfCheckPrefix = "pghad"
 // in use, and after the server has stopped.
 func HasUnread(files Files, slot Slot) (bool, error) {
 	end := files.Limit
-	reader := &Reader{Geometry: files.Geometry, Load: func(start pg.LSN) ([]byte, error) { return readIfExists(files.Path(start)) }}
+	reader := &Reader{Geometry: files.Geometry, lineage: files.Lineage, Load: func(start pg.LSN) ([]byte, error) {
+		return readIfExists(files.Path(start))
+	}}
 	changed, unread := map[uint32]bool{}, false
 	reached, err := reader.Scan(slot.Restart, func(r Record) bool {
 		confirmed := r.Start < slot.Confirmed
