@@ -67,8 +67,8 @@ type Starter interface {
 	// StartStandby starts the server as a standby of the given upstream. With the zero Upstream,
 	// the standby is fenced, which means that it receives no WAL. StartStandby first removes the
 	// placeholder history files (see Promoter) of any interrupted promotion. It returns once the
-	// server accepts the controller's connection, which takes as long as recovery does. It returns
-	// an error if the server exits.
+	// server accepts the controller's connection or is found to accept none (see Status.NoSessions),
+	// which takes as long as recovery does. It returns an error if the server exits.
 	StartStandby(ctx context.Context, up Upstream) error
 
 	// StartPrimary starts the server as a primary on its current timeline. The given synchronous
@@ -105,12 +105,25 @@ type Fencer interface {
 	// new session shows no upstream and no restore command, there is no walreceiver process, and
 	// the startup process has replayed all local WAL and is waiting to retry (rules X1 and X2 in
 	// package pgtest). If necessary, Fence terminates the walreceiver or restarts the server. A
-	// stopped server is started as a fenced standby.
+	// stopped server is started as a fenced standby. A standby that accepts no session is fenced
+	// only if it has had no upstream since it started, and is restarted otherwise.
 	Fence(ctx context.Context) error
 
 	// Position returns the end of the last complete WAL record on a fenced standby. It verifies the
 	// fence again and returns ErrNotFenced if the server is not fenced.
+	//
+	// A segment switch record ends at the end of its segment, even if the padding is incomplete.
 	Position(ctx context.Context) (Position, error)
+}
+
+// FileReader is an optional interface of a Fencer. It lets a node vote although its server cannot
+// be started or queried.
+type FileReader interface {
+	// StoppedPosition returns the result that Fencer.Position would have after a start, together
+	// with the lineage of that position. It reads the files of a stopped server and makes that WAL
+	// durable. It fails if a server process is running, and returns ErrCorrupt if recovery could
+	// not reach a consistent state.
+	StoppedPosition(ctx context.Context) (Position, Lineage, error)
 }
 
 // Promoter promotes a fenced standby.
@@ -127,7 +140,7 @@ type Promoter interface {
 	// is stored on enough other servers to satisfy a synchronous commit, or zero if that position
 	// is unknown. If it covers all of the standby's WAL, clients cannot read anything that might
 	// later be lost. In that case client access stays open if it was open, and existing sessions
-	// continue.
+	// continue. A standby that accepts no session is always promoted with client access closed.
 	//
 	// If PostgreSQL would otherwise select a lower timeline ID, Promote writes placeholder history
 	// files, which only mark the IDs in between as used. It checks the write lease (warrant)
@@ -144,6 +157,11 @@ type Promoter interface {
 type Follower interface {
 	// Follow points a running standby at the given upstream by reloading its configuration. It
 	// returns once a new session shows the setting and does not wait for streaming to start.
+	//
+	// Follow restarts the standby instead in two cases, and may then return during recovery. One is a
+	// fenced standby with an incomplete record that crosses a segment boundary. That record is
+	// discarded, so that streaming continues from Fencer.Position. The other is a standby that
+	// accepts no session and has had a different upstream since it started.
 	Follow(ctx context.Context, up Upstream) error
 
 	// Identify queries the identity and WAL position of the given server over the replication

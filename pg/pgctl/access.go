@@ -32,7 +32,16 @@ func (r *replicationRole) keepAccess(ctx context.Context) error {
 
 // ensureRole repairs the replication role. It checks again after each repair, because a newly
 // created role may still have problems.
-func (r *replicationRole) ensureRole(ctx context.Context, s *client.Session) error {
+func (r *replicationRole) ensureRole(ctx context.Context, s *client.Session) (err error) {
+	if s.Substitute { // the role's privileges belong in the configured database
+		if err := r.restoreDatabase(ctx, s); err != nil {
+			return err
+		}
+		if s, err = r.sessions.connectTo(ctx, r.cfg.Superuser, r.cfg.Database); err != nil {
+			return err
+		}
+		defer s.Close()
+	}
 	ctx, cancel := r.withStatementTimeout(ctx, "replication role check")
 	defer cancel()
 	for {

@@ -68,7 +68,7 @@ func (w *remoteWAL) compare(ctx context.Context, f pg.Fingerprint) error {
 		return err
 	}
 	at := f.Position
-	if w.remote.Flushed < at.LSN {
+	if w.remote.Flushed < spans[0].End { // the padding after a segment switch may still be unflushed
 		return w.fault(pg.ErrDiverged, "the upstream's WAL ends at %s, before %s", w.remote.Flushed, at.LSN)
 	}
 	if owner := w.remote.Lineage.Owner(at.LSN); owner != at.Timeline {

@@ -63,6 +63,7 @@ func (c *configuration) prepare(edit func(*conf.State)) (conf.State, error) {
 	s := c.settings.current()
 	edit(&s)
 	s.Revision++
+	c.server.noteUpstream(s.Upstream)
 	if err := c.settings.remember(s); err != nil {
 		return s, err
 	}
@@ -90,13 +91,17 @@ func (c *configuration) finishChange(ctx context.Context) error {
 
 // awaitRevision waits until the postmaster has loaded the given configuration. It checks in a new
 // session, which inherits the postmaster's configuration.
+//
+// It cannot check a standby that accepts no session, and returns nil. The settings that protect
+// commits are verified in other ways there: the upstream by a restart, and client access and
+// synchronous_standby_names at the end of a promotion.
 func (c *configuration) awaitRevision(ctx context.Context, server *postmaster, want conf.State) error {
 	ctx, cancel := timectx.With(ctx, c.clock, c.cfg.ReloadTimeout, "configuration reload")
 	defer cancel()
 	var last error
 	for {
 		last = c.showsRevision(ctx, want)
-		if last == nil {
+		if last == nil || c.server.isSessionless(ctx, server) {
 			return nil
 		}
 		select {
@@ -175,7 +180,7 @@ func (c *configuration) reconfigure(ctx context.Context, s Settings) error {
 		return nil // every start writes the settings
 	}
 	err = c.change(ctx, func(*conf.State) {})
-	if err == nil {
+	if err == nil && !c.server.isSessionless(ctx, server) { // OpenGate checks the rules before a primary uses them
 		var broken string
 		if broken, err = c.invalidHBARules(ctx); broken != "" {
 			err = &pg.FaultError{Kind: pg.ErrParameter, Path: c.dataPath(conf.HBAFile), Err: errors.New(broken), Remedy: "correct HBA"}
@@ -325,6 +330,10 @@ func (c *configuration) setSync(ctx context.Context, value string) error {
 func (c *configuration) currentSyncView(ctx context.Context) (pg.SyncView, error) {
 	ctx, cancel := c.withStatementTimeout(ctx, "synchronous replication query")
 	defer cancel()
+	if c.server.isSessionless(ctx, c.server.running()) { // it has no walsenders either
+		setting, err := pg.ParseSyncSetting(c.settings.current().Sync)
+		return pg.SyncView{Setting: setting}, err
+	}
 	view, settled, err := c.syncView(ctx)
 	if err == nil && !settled {
 		if err = c.finishChange(ctx); err == nil {

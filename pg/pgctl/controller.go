@@ -22,6 +22,7 @@ var (
 	_ pg.ConsumerKeeper    = (*Controller)(nil)
 	_ pg.ArchiveReader     = (*Controller)(nil)
 	_ pg.Retainer          = (*Controller)(nil)
+	_ pg.FileReader        = (*Controller)(nil)
 	_ pg.Pinger            = (*Controller)(nil)
 	_ pg.DeadlineSetter    = (*Controller)(nil)
 	_ pg.DeadlineShortener = (*Controller)(nil)
@@ -54,8 +55,8 @@ type Controller struct {
 	slots        *slotKeeper
 	consumers    *consumerKeeper
 	conflicts    *conflicts
-	launcher     *launcher
 	gate         *gate
+	launcher     *launcher
 	fencer       *fencer
 	promoter     *promoter
 	yielder      *yielder
@@ -96,11 +97,11 @@ func assemble(cfg Config, lock *os.File) *Controller {
 	c.slots = newSlotKeeper(b, c.archiver, c.server, c.sessions)
 	c.consumers = &consumerKeeper{base: b, settings: c.settings, config: c.config, server: c.server, sessions: c.sessions, slots: &c.slots.keeper}
 	c.conflicts = &conflicts{base: b, sessions: c.sessions}
+	c.gate = &gate{base: b, settings: c.settings, config: c.config, server: c.server, sessions: c.sessions}
 	c.launcher = &launcher{
 		base: b, opLock: c.opLock, settings: c.settings, config: c.config, archiver: c.archiver, server: c.server, sessions: c.sessions,
-		data: c.data, swap: c.swap, conflicts: c.conflicts,
+		data: c.data, swap: c.swap, conflicts: c.conflicts, gate: c.gate,
 	}
-	c.gate = &gate{base: b, settings: c.settings, config: c.config, server: c.server, sessions: c.sessions}
 	c.fencer = &fencer{
 		base: b, settings: c.settings, config: c.config, server: c.server, sessions: c.sessions, data: c.data, launcher: c.launcher, gate: c.gate,
 		conflicts: c.conflicts,

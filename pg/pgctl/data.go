@@ -154,6 +154,15 @@ func (d *data) checkAdoptable() (pg.OnDisk, error) {
 	return disk, nil
 }
 
+// repairWAL repairs the WAL files that a crash has left in a state that PostgreSQL cannot recover
+// from.
+func (d *data) repairWAL() error {
+	if err := d.padTruncatedWAL(); err != nil {
+		return err
+	}
+	return d.completeFirstSegments()
+}
+
 // padTruncatedWAL restores the full size of WAL files that a power failure truncated, by appending
 // zeros. PostgreSQL treats the zeros as the end of the WAL and streams the missing part.
 func (d *data) padTruncatedWAL() error {

@@ -18,13 +18,17 @@ func (f *fencer) replayAll(ctx context.Context, warrant pg.Warrant) error {
 			return err
 		}
 		fenced, err := work.step(ctx)
-		if err != nil || fenced && !work.last.delayed() {
+		sessionless := fenced && f.server.isSessionless(ctx, f.server.running())
+		if delayed := work.last.delayed() || sessionless && f.config.files.DelaysReplay(); err != nil || fenced && !delayed {
 			return err
 		}
 		if fenced {
 			f.log.Info("replaying WAL that was delayed by recovery_min_apply_delay", "from", work.last.replayed.String())
 			if err := f.config.change(ctx, func(s *conf.State) { s.NoDelay = true }); err != nil {
 				return err
+			}
+			if sessionless { // only a start shows when such a server has finished replaying
+				return f.launcher.restart(ctx, pg.Upstream{})
 			}
 			work = &fenceRun{c: f, since: f.clock.Now()}
 			continue

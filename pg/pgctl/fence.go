@@ -48,8 +48,12 @@ func (f *fencer) fence(ctx context.Context) error {
 	work := &fenceRun{c: f, since: f.clock.Now()}
 	for {
 		fenced, err := work.step(ctx)
-		if err != nil || fenced {
+		if err != nil {
 			return err
+		}
+		if fenced {
+			f.gate.endSlotSync(ctx)
+			return nil
 		}
 		if err := timectx.Sleep(ctx, f.clock, f.cfg.Poll); err != nil {
 			return fmt.Errorf("%w; %s", err, work.blocker())
@@ -78,13 +82,43 @@ func (f *fencer) clearUpstream(ctx context.Context, server *postmaster) error {
 	return f.config.reload(server)
 }
 
-// position verifies the fence and returns the standby's position. It takes another sample if the
-// startup process may still be in its first sleep since streaming stopped, because unread WAL can
-// remain then. The caller must hold the operation lock.
-func (f *fencer) position(ctx context.Context) (pg.Position, error) {
-	if _, err := f.server.requireRunning(); err != nil {
-		return pg.Position{}, fmt.Errorf("%w: %w", pg.ErrNotFenced, err)
+// position verifies the fence and returns the standby's position. The caller must hold the operation
+// lock.
+func (f *fencer) position(ctx context.Context) (position pg.Position, err error) {
+	server, err := f.server.requireRunning()
+	switch {
+	case err != nil:
+		return position, fmt.Errorf("%w: %w", pg.ErrNotFenced, err)
+	case !f.server.isSessionless(ctx, server):
+		position, err = f.positionInSession(ctx)
+	case f.server.neverHadOtherUpstream(server, pg.Upstream{}):
+		position, err = f.server.positionInFiles(ctx, server)
+	default:
+		err = fmt.Errorf("%w: server accepts no sessions and may have an upstream", pg.ErrNotFenced)
 	}
+	if err == nil {
+		server.fencedAt = position.LSN
+	}
+	return position, err
+}
+
+// stoppedPosition implements Controller.StoppedPosition.
+func (f *fencer) stoppedPosition(ctx context.Context) (pg.Position, error) {
+	if err := f.server.requireUnused(ctx, "stop it first"); err != nil {
+		return pg.Position{}, err
+	}
+	if err := f.data.checkComplete(); err != nil {
+		return pg.Position{}, err
+	}
+	if err := f.data.repairWAL(); err != nil {
+		return pg.Position{}, err
+	}
+	return durablePosition(ctx, new(datadir.Scanner), f.cfg.DataDir)
+}
+
+// positionInSession takes another sample if the startup process may still be in its first sleep since
+// streaming stopped, because unread WAL can remain then.
+func (f *fencer) positionInSession(ctx context.Context) (pg.Position, error) {
 	ctx, cancel := f.withStatementTimeout(ctx, "fence verification")
 	defer cancel()
 	var before fenceSample
@@ -264,6 +298,12 @@ func (f *fenceRun) step(ctx context.Context) (bool, error) {
 	if server == nil {
 		return false, fmt.Errorf("%w: postmaster has exited", pg.ErrNotRunning)
 	}
+	if f.c.server.isSessionless(ctx, server) {
+		if f.c.server.neverHadOtherUpstream(server, pg.Upstream{}) {
+			return true, nil
+		}
+		return false, f.restart(ctx, "server accepts no sessions")
+	}
 	sample, err := f.c.sampleFence(ctx, f.last)
 	f.lastErr = err
 	if err != nil {
@@ -347,12 +387,13 @@ func (f *fenceRun) escalate(ctx context.Context, why string) error {
 	if f.restarted || still <= 10*f.c.cfg.FencePatience {
 		return nil
 	}
+	return f.restart(ctx, why)
+}
+
+func (f *fenceRun) restart(ctx context.Context, why string) error {
 	f.restarted = true
 	f.c.log.Warn("restarting PostgreSQL to fence the standby", "reason", why)
-	err := f.c.server.stopWithin(ctx, 10*f.c.cfg.FencePatience)
-	if err == nil {
-		err = f.c.launcher.startStandby(ctx, pg.Upstream{})
-	}
+	err := f.c.launcher.restart(ctx, pg.Upstream{})
 	f.since = f.c.clock.Now()
 	f.last = fenceSample{}
 	return err

@@ -72,9 +72,28 @@ func (g *gate) endSenders(ctx context.Context) error {
 	return g.endSessions(ctx, "terminate walsenders", senders, true)
 }
 
+// endSlotSync terminates the slot synchronization worker after the upstream has changed. The worker
+// notices a reload only between queries, and a query to a dead host takes minutes to fail. Until
+// then it synchronizes nothing, and some minor versions make a promotion wait for it. PostgreSQL
+// restarts the worker if it is still needed.
+func (g *gate) endSlotSync(ctx context.Context) {
+	const worker = "SELECT pid FROM pg_stat_get_activity(NULL) WHERE backend_type = 'slotsync worker'"
+	if g.cfg.version < conf.SyncedSlotsVersion {
+		return
+	}
+	ctx, cancel := g.withStatementTimeout(ctx, "termination of the slot synchronization worker")
+	defer cancel()
+	if err := g.endSessions(ctx, "could not terminate the slot synchronization worker", worker, false); err != nil {
+		g.log.Warn("slot synchronization may remain connected to the previous upstream", "error", err.Error())
+	}
+}
+
 // endSessions terminates the processes that a query returns. If wait is true, it waits for them to
 // exit.
 func (g *gate) endSessions(ctx context.Context, what, query string, wait bool) error {
+	if g.server.isSessionless(ctx, g.server.running()) {
+		return nil
+	}
 	return g.sessions.withProbe(ctx, what, func(p *probe) error { return g.endSessionsOn(ctx, p.Session, what, query, wait) })
 }
 

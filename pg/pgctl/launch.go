@@ -32,51 +32,116 @@ type launcher struct {
 	data      *data
 	swap      *swap.Replacement
 	conflicts *conflicts
+	gate      *gate
 	zeroFill  backgroundTask // see scheduleZeroFill
 }
 
 // startStandby starts a standby, or points a running standby at the given upstream. The caller must
 // hold the operation lock.
 func (l *launcher) startStandby(ctx context.Context, up pg.Upstream) error {
-	edit := func(s *conf.State) {
-		s.Upstream, s.GateOpen, s.SkipZeroFill = up, true, !up.IsZero()
-		s.NoDelay = up.NoDelay || up.IsZero() && s.NoDelay
-	}
 	defer l.scheduleZeroFill()
 	server, err := l.server.adopt()
 	if err != nil {
 		return err
 	}
-	if server != nil {
-		if err := l.awaitReady(ctx, server, nil); err != nil {
-			return err
-		}
+	if server == nil {
+		return l.launch(ctx, standbyOf(up), nil)
+	}
+	if err := l.awaitReady(ctx, server, nil); err != nil {
+		return err
+	}
+	sessionless := l.server.isSessionless(ctx, server)
+	if !sessionless {
 		if err := l.requireStandby(ctx); err != nil {
 			return err
 		}
-		found, err := l.data.removePlaceholders()
-		if err != nil {
+	}
+	// A server that has run with a placeholder history file may have cached that timeline.
+	if found, err := l.data.removePlaceholders(); err != nil {
+		return err
+	} else if found {
+		return l.restart(ctx, up)
+	}
+	if !up.IsZero() && l.settings.current().Upstream.IsZero() {
+		if discarded, err := l.discardCrossingRecord(ctx, server); err != nil {
 			return err
-		}
-		if !found {
-			return l.repoint(ctx, edit, up.NoDelay)
-		}
-		// Restart a server that has run with a placeholder history file, because it may have cached
-		// that timeline.
-		if err := l.server.stopWithin(ctx, 10*l.cfg.FencePatience); err != nil {
-			return err
+		} else if discarded {
+			return l.relaunch(ctx, up)
 		}
 	}
-	return l.launch(ctx, edit, nil)
+	if sessionless && !l.server.neverHadOtherUpstream(server, up) {
+		if err := l.stopForRestart(ctx); err != nil {
+			return err
+		}
+		return l.relaunch(ctx, up)
+	}
+	return l.repoint(ctx, up, sessionless)
 }
 
-// repoint changes the upstream of a running standby. If noDelay is true, it also cancels queries
+// standbyOf returns the change that makes the settings those of a standby of the given upstream.
+func standbyOf(up pg.Upstream) func(*conf.State) {
+	return func(s *conf.State) {
+		s.Upstream, s.GateOpen, s.SkipZeroFill = up, true, !up.IsZero()
+		s.NoDelay = up.NoDelay || up.IsZero() && s.NoDelay
+	}
+}
+
+// repoint changes the upstream of a running standby. If up.NoDelay is true, it also cancels queries
 // that block replay.
-func (l *launcher) repoint(ctx context.Context, edit func(*conf.State), noDelay bool) error {
-	if err := l.config.change(ctx, edit); err != nil || !noDelay {
+func (l *launcher) repoint(ctx context.Context, up pg.Upstream, sessionless bool) error {
+	before := l.settings.current().Upstream
+	if err := l.config.change(ctx, standbyOf(up)); err != nil || sessionless {
 		return err
 	}
+	if !before.IsZero() && before.Address() != up.Address() {
+		l.gate.endSlotSync(ctx)
+	}
+	if !up.NoDelay {
+		return nil
+	}
 	return l.conflicts.resolve(ctx)
+}
+
+// restart stops the server and starts it as a standby of the given upstream.
+func (l *launcher) restart(ctx context.Context, up pg.Upstream) error {
+	if err := l.stopForRestart(ctx); err != nil {
+		return err
+	}
+	return l.launch(ctx, standbyOf(up), nil)
+}
+
+func (l *launcher) stopForRestart(ctx context.Context) error {
+	return l.server.stopWithin(ctx, 10*l.cfg.FencePatience)
+}
+
+// relaunch starts a standby that was stopped only to change its upstream. The caller expects a
+// reload, so relaunch leaves a long recovery to continue in the background.
+func (l *launcher) relaunch(ctx context.Context, up pg.Upstream) error {
+	bounded, cancel := timectx.With(ctx, l.clock, l.cfg.ReloadTimeout, "restart with another upstream")
+	defer cancel()
+	err := l.launch(bounded, standbyOf(up), nil)
+	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil && l.server.running() != nil {
+		return nil
+	}
+	return err
+}
+
+// discardCrossingRecord stops an isolated standby whose WAL ends with an incomplete record that
+// crosses a segment boundary, and discards that record. It reports whether it did.
+//
+// Such a standby requests the segment in which the record continues, even if a new timeline begins
+// where the record starts. It would wait until the new primary has written that far, and then
+// acknowledge the WAL that it has skipped. The startup process cannot be made to abandon the record
+// while it runs.
+func (l *launcher) discardCrossingRecord(ctx context.Context, server *postmaster) (bool, error) {
+	if found, err := datadir.HasCrossingRecord(ctx, l.cfg.DataDir, server.fencedAt); err != nil || !found {
+		return false, err
+	}
+	l.log.Info("restarting PostgreSQL to discard an incomplete WAL record that crosses a segment boundary")
+	if err := l.stopForRestart(ctx); err != nil {
+		return false, err
+	}
+	return true, l.cfg.effects.Run("discard record", func() error { return datadir.DiscardCrossingRecord(ctx, l.cfg.DataDir, server.fencedAt) })
 }
 
 // startPrimary starts a stopped server as a primary. The caller must hold the operation lock.
@@ -138,10 +203,7 @@ func (l *launcher) launch(ctx context.Context, edit func(*conf.State), warrant p
 	if err := l.removeScratch(); err != nil {
 		l.log.Warn("could not remove WAL that was fetched from the archive", "error", err.Error())
 	}
-	if err := l.data.padTruncatedWAL(); err != nil {
-		return err
-	}
-	if err := l.data.completeFirstSegments(); err != nil {
+	if err := l.data.repairWAL(); err != nil {
 		return err
 	}
 	if err := l.archiver.forbidArchiving(); err != nil {
@@ -180,9 +242,9 @@ func checkWarrant(warrant pg.Warrant) error {
 	return nil
 }
 
-// awaitReady waits until the server accepts the controller's connection. There is no timeout for
-// recovery. However, if the server is up and keeps rejecting the connection, awaitReady fails after
-// ReloadTimeout.
+// awaitReady waits until the server accepts the controller's connection, or is a standby that will
+// accept none with the WAL that it has. There is no timeout for recovery. However, if the server is
+// up and keeps rejecting the connection, awaitReady fails after ReloadTimeout.
 func (l *launcher) awaitReady(ctx context.Context, server *postmaster, warrant pg.Warrant) error {
 	var last error
 	var refused time.Time
@@ -203,6 +265,9 @@ func (l *launcher) awaitReady(ctx context.Context, server *postmaster, warrant p
 			case now.Sub(refused) >= l.cfg.ReloadTimeout:
 				return l.handleRejection(ctx, last, warrant)
 			}
+		}
+		if warrant == nil && l.server.isSessionless(ctx, server) {
+			return nil
 		}
 		if warrant == nil && last == nil && !inspect.IsZero() && l.clock.Now().After(inspect) {
 			inspect = time.Time{}

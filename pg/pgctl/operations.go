@@ -350,6 +350,21 @@ func (c *Controller) Position(ctx context.Context) (pg.Position, error) {
 	return position, nil
 }
 
+// StoppedPosition implements pg.FileReader.
+func (c *Controller) StoppedPosition(ctx context.Context) (pg.Position, pg.Lineage, error) {
+	ctx, done, err := c.opLock.begin(ctx, "read WAL position from files")
+	if err != nil {
+		return pg.Position{}, pg.Lineage{}, err
+	}
+	defer done()
+	position, err := c.fencer.stoppedPosition(ctx)
+	if err != nil {
+		return pg.Position{}, pg.Lineage{}, fmt.Errorf("could not read the WAL position from the files: %w", err)
+	}
+	lineage, err := datadir.ReadLineage(c.dataPath("pg_wal"), position.Timeline)
+	return position, lineage, err
+}
+
 // Promote implements pg.Promoter.
 func (c *Controller) Promote(ctx context.Context, warrant pg.Warrant, next pg.Timeline, kept pg.Position) (pg.Promotion, error) {
 	ctx, done, err := c.opLock.begin(ctx, "promote PostgreSQL")

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"syscall"
 
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -77,7 +78,7 @@ func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Time
 	if err := p.archiver.forbidArchiving(); err != nil {
 		return pg.Promotion{}, err
 	}
-	if !kept.Covers(held) || !p.gate.gateIsOpen(ctx) {
+	if !kept.Covers(held) || !p.gate.gateIsOpen(ctx) { // a standby without sessions never shows open access
 		if err := p.gate.closeGate(ctx); err != nil {
 			return pg.Promotion{}, err
 		}
@@ -243,8 +244,13 @@ func (p *promoter) awaitPromotion(ctx context.Context) (pg.Timeline, error) {
 	if server == nil {
 		return 0, pg.ErrNotRunning
 	}
-	requested := false
-	for {
+	bySignal := p.server.isSessionless(ctx, server)
+	if bySignal {
+		if err := p.cfg.effects.Run("promote", func() error { return p.signalPromotion(server) }); err != nil {
+			return 0, err
+		}
+	}
+	for requested := bySignal; ; {
 		var sample roleSample
 		err := p.sessions.withSuperuser(ctx, func(s *client.Session) (err error) {
 			if !requested {
@@ -258,7 +264,8 @@ func (p *promoter) awaitPromotion(ctx context.Context) (pg.Timeline, error) {
 			return err
 		})
 		if err == nil && sample.primary {
-			return sample.timeline, nil
+			// The last settings may have been written while no session could show them.
+			return sample.timeline, p.config.awaitRevision(ctx, server, p.settings.current())
 		}
 		if err != nil && !requested {
 			return 0, err
@@ -277,12 +284,24 @@ func (p *promoter) awaitPromotion(ctx context.Context) (pg.Timeline, error) {
 	}
 }
 
+// signalPromotion requests a promotion as pg_ctl does. The postmaster handles the earlier reload
+// first, so client access is closed before the server accepts any session.
+func (p *promoter) signalPromotion(server *postmaster) error {
+	if err := p.cfg.account.WriteFile(p.dataPath("promote"), nil); err != nil {
+		return err
+	}
+	return server.Signal(syscall.SIGUSR1)
+}
+
 type roleSample struct {
 	primary  bool
 	timeline pg.Timeline
 }
 
 func (p *promoter) queryRole(ctx context.Context) (sample roleSample, err error) {
+	if p.server.isSessionless(ctx, p.server.running()) {
+		return sample, nil
+	}
 	ctx, cancel := p.withStatementTimeout(ctx, "role query on the local server")
 	defer cancel()
 	err = p.sessions.withSuperuser(ctx, func(s *client.Session) (err error) {

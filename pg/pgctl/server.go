@@ -83,6 +83,9 @@ func (p *server) spawnWith(ctx context.Context, r process.Runner, writable bool)
 	server.log, server.collected = size, collected
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if up := p.settings.wanted.Upstream; !up.IsZero() {
+		server.upstreams[up.Address()] = true
+	}
 	p.register(server)
 	p.settings.confirmLocked(p.settings.wanted.Shown()) // a new server loads the settings that were just written
 	return server, nil
@@ -114,6 +117,7 @@ func (p *server) adopt() (*postmaster, error) {
 	}
 	p.log.Info("found a running PostgreSQL server; taking control", "pid", file.PID)
 	server := newPostmaster(found)
+	server.adopted = true
 	p.register(server)
 	return server, nil
 }
@@ -527,8 +531,13 @@ type postmaster struct {
 	// collected holds the logging collector's files and their sizes from before the start.
 	collected     map[string]int64
 	stopRequested bool // Stop was called; protected by mu
+
+	adopted     bool            // another controller or program started the server
+	upstreams   map[string]bool // the addresses that this controller has pointed it at; protected by mu
+	fencedAt    pg.LSN          // its position when it was last fenced; protected by the operation lock
+	sessionless sessionlessState
 }
 
 func newPostmaster(p process.Process) *postmaster {
-	return &postmaster{Process: p, pid: p.PID(), gone: make(chan struct{})}
+	return &postmaster{Process: p, pid: p.PID(), gone: make(chan struct{}), upstreams: map[string]bool{}}
 }

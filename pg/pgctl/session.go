@@ -28,6 +28,7 @@ type sessions struct {
 	maintenance    persistentSession // for slot and role maintenance, which can be slow
 	probes         probeCache
 	rejectsMonitor *postmaster // a server that rejected MonitorUser; protected by mu
+	substitute     string      // the database that dialAnyDatabase last used instead; protected by mu
 }
 
 // connect opens a new superuser session on the local server over the Unix socket.
@@ -36,7 +37,7 @@ func (s *sessions) connect(ctx context.Context) (*client.Session, error) {
 }
 
 func (s *sessions) connectAs(ctx context.Context, user string) (*client.Session, error) {
-	return s.connectTo(ctx, user, s.cfg.Database)
+	return s.dialAnyDatabase(ctx, user, client.SettingsOf(s.cfg.version, user == s.cfg.Superuser))
 }
 
 func (s *sessions) connectTo(ctx context.Context, user, database string) (*client.Session, error) {
@@ -57,7 +58,11 @@ func (s *sessions) streamWith(ctx context.Context, extra map[string]string) (*pg
 	settings := client.SettingsOf(s.cfg.version, true)
 	settings["replication"] = "database"
 	maps.Copy(settings, extra)
-	return s.dial(ctx, s.cfg.Superuser, s.cfg.Database, settings)
+	session, err := s.dialAnyDatabase(ctx, s.cfg.Superuser, settings)
+	if err != nil {
+		return nil, err
+	}
+	return session.Conn, nil
 }
 
 func (s *sessions) dial(ctx context.Context, user, database string, settings map[string]string) (*pgconn.PgConn, error) {
@@ -123,7 +128,7 @@ func (s *sessions) withProbe(ctx context.Context, what string, work func(*probe)
 			return fmt.Errorf("%s: %w", what, err)
 		}
 	}
-	if err := work(p); err != nil {
+	if err := work(p); err != nil || p.Substitute {
 		p.Close()
 		return err
 	}
@@ -221,7 +226,7 @@ func (s *sessions) with(ctx context.Context, kept *persistentSession, work func(
 		kept.session, kept.server = session, server
 	}
 	err := work(kept.session)
-	if err != nil {
+	if err != nil || kept.session.Substitute {
 		kept.drop()
 	}
 	return err

@@ -59,6 +59,12 @@ func (o *observer) status(ctx context.Context) (found pg.Status, _ error) {
 		if o.server.running() != server {
 			return o.absentStatus(ctx, o.processStatus()) // the server exited in the meantime
 		}
+		if client.SQLState(err) == client.CannotConnectNow && status.Process == pg.ProcessStarting && o.server.isSessionless(ctx, server) {
+			if err = o.fillFromFiles(ctx, &status, server); err == nil {
+				o.clearUnresponsive()
+				return status, nil
+			}
+		}
 		o.markUnresponsive(&status, server)
 		status.Err = err.Error()
 		if client.SQLState(err) == client.CannotConnectNow && status.Process == pg.ProcessRunning {

@@ -21,7 +21,11 @@ import (
 // closes the connection and does nothing else. In particular, it does not send the cancel request
 // that pgx would send, because canceling makes PostgreSQL acknowledge a commit that is still
 // waiting for its standbys.
-type Session struct{ Conn *pgconn.PgConn }
+type Session struct {
+	Conn *pgconn.PgConn
+	// Substitute is true if the session is not connected to the database that was asked for.
+	Substitute bool
+}
 
 // sessionSettings override the user's server, database and role settings in the controller's
 // sessions. They ensure that a session does not wait for standbys, has no timeout other than the

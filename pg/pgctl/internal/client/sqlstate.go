@@ -11,6 +11,7 @@ const (
 	FeatureNotSupported    = "0A000"
 	InvalidPassword        = "28P01"
 	NotAdmitted            = "28000"
+	UndefinedDatabase      = "3D000"
 	NotGranted             = "42501"
 	UndefinedObject        = "42704"
 	TooManyConnections     = "53300"

@@ -167,3 +167,17 @@ func (c *Files) Altered() (names []string) {
 	}
 	return names
 }
+
+// DelaysReplay reports whether the files that were last written set recovery_min_apply_delay.
+func (c *Files) DelaysReplay() bool {
+	delay := ""
+	for _, file := range []string{MainFile, ManagedFile, AutoFile} { // in order of precedence, lowest first
+		text, _ := host.ReadIfExists(c.dataPath(file)) // Write reports the error
+		for line := range strings.Lines(text) {
+			if name, value := SplitSetting(line); name == "recovery_min_apply_delay" {
+				delay = value
+			}
+		}
+	}
+	return strings.ContainsAny(delay, "123456789")
+}

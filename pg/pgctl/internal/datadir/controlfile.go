@@ -19,6 +19,7 @@ import (
 const (
 	StateShutDown           = 1
 	StateShutDownInRecovery = 2
+	StateInArchiveRecovery  = 5
 )
 
 // stateNames are the names that pg_controldata prints for the values of DBState.
@@ -35,6 +36,7 @@ type Control struct {
 	minRecovery pg.LSN      // a standby is consistent once it has replayed up to here
 
 	minRecoveryTimeline pg.Timeline
+	backupStart         pg.LSN // not zero until recovery has reached the end of a base backup
 }
 
 // SystemID returns the system identifier in decimal, as PostgreSQL prints it.
@@ -97,6 +99,7 @@ func ReadControlFile(path string) (Control, error) {
 		minRecovery: pg.LSN(binary.NativeEndian.Uint64(content[minRecoveryAt+CheckpointGrowth(content):])),
 
 		minRecoveryTimeline: pg.Timeline(binary.NativeEndian.Uint32(content[minRecoveryAt+8+CheckpointGrowth(content):])),
+		backupStart:         pg.LSN(binary.NativeEndian.Uint64(content[minRecoveryAt+16+CheckpointGrowth(content):])),
 	}, nil
 }
 

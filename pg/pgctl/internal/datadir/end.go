@@ -26,7 +26,7 @@ func End(directory string, geometry wal.Geometry, from pg.LSN) (pg.LSN, error) {
 }
 
 func findEnd(directory string, geometry wal.Geometry, from pg.LSN) (pg.LSN, error) {
-	reader, err := directoryReader(directory, geometry, geometry.Page)
+	reader, err := directoryReader(directory, geometry, anyTimeline, geometry.Page)
 	if err != nil {
 		return 0, err
 	}
@@ -56,55 +56,33 @@ func findEnd(directory string, geometry wal.Geometry, from pg.LSN) (pg.LSN, erro
 	return reader.Scan(from, func(wal.Record) bool { return true })
 }
 
-// CrashRecoveryEnd returns the position at which crash recovery of a stopped primary would end. Like
-// recovery, it reads every record from the redo point of the last checkpoint, and stops at the first
-// one that is missing or invalid.
+// CrashRecoveryEnd returns the position at which crash recovery of a stopped primary would end.
 //
 // If the last record is incomplete because its next page was never written, the result is the start
 // of that page. PostgreSQL keeps the first part of such a record and continues there.
 func CrashRecoveryEnd(ctx context.Context, dataDir string) (pg.Position, error) {
-	const readAhead = 1 << 20
-	control, err := ReadControl(dataDir)
-	if err != nil {
-		return pg.Position{}, err
+	found, err := new(Scanner).Scan(ctx, dataDir)
+	if err != nil || found.missingPage == 0 {
+		return found.Position, err
 	}
-	geometry, redo, err := RecoveryStart(dataDir, control.checkpoint, control.Timeline)
-	if err != nil {
-		return pg.Position{}, err
-	}
-	directory := filepath.Join(dataDir, "pg_wal")
-	reader, err := directoryReader(directory, geometry, readAhead)
-	if err != nil {
-		return pg.Position{}, err
-	}
-	end, err := reader.Scan(redo, func(wal.Record) bool { return ctx.Err() == nil })
-	if err == nil {
-		err = context.Cause(ctx)
-	}
-	if err != nil {
-		return pg.Position{}, err
-	}
-	end = max(end, reader.MissingPage())
-	timeline, err := TimelineOf(directory, geometry, end)
-	return pg.Position{Timeline: timeline, LSN: end}, err
+	timeline, err := TimelineOf(filepath.Join(dataDir, "pg_wal"), found.geometry, found.missingPage)
+	return pg.Position{Timeline: timeline, LSN: found.missingPage}, err
 }
 
 // directoryReader returns a reader for the files of all timelines in directory. Each read selects a
-// file as TimelineOf does, and takes up to readAhead bytes from it.
-func directoryReader(directory string, geometry wal.Geometry, readAhead uint64) (*wal.Reader, error) {
+// file as TimelineOf does, and takes up to readAhead bytes from it. A timeline above newest is
+// ignored unless it has a history file.
+func directoryReader(directory string, geometry wal.Geometry, newest pg.Timeline, readAhead uint64) (*wal.Reader, error) {
 	entries, err := os.ReadDir(directory)
 	if err != nil {
 		return nil, err
 	}
 	return &wal.Reader{Geometry: geometry, LoadPage: func(address uint64) ([]byte, error) {
-		file, unknown, err := fileWith(directory, entries, geometry, pg.LSN(address))
-		if file.timeline == 0 {
-			file = unknown
-		}
-		if err != nil || file.state != pageWritten {
+		timeline, err := fileWith(directory, entries, geometry, pg.LSN(address), newest, hasPage)
+		if err != nil || timeline == 0 {
 			return nil, err
 		}
-		return readPages(directory, geometry, file.timeline, address, readAhead)
+		return readPages(directory, geometry, timeline, address, readAhead)
 	}}, nil
 }
 

@@ -168,7 +168,9 @@ func (r *lineageReader) page(address uint64) ([]byte, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
-	if err != nil || !wal.IsPage(page, pg.LSN(address)) {
+	// PostgreSQL recycles the segments of an abandoned timeline under the name of the new one, so a
+	// page can have the right address and still be stale.
+	if err != nil || !wal.IsPage(page, pg.LSN(address)) || len(r.lineage.History) > 0 && wal.PageTimeline(page) < r.lineage.Owner(pg.LSN(address)+1) {
 		page = nil
 	}
 	r.pages[address] = page

@@ -30,13 +30,12 @@ func Recovery(dataDir, reached string) (done, total uint64) {
 	}
 	newest := end
 	for _, entry := range entries {
-		_, at, ok := SegmentEnd(entry.Name(), geometry.Segment)
+		timeline, at, ok := SegmentEnd(entry.Name(), geometry.Segment)
 		if !ok || at <= newest {
 			continue
 		}
 		// Recycled segments still contain old WAL and must not be counted.
-		state, err := pageOf(filepath.Join(directory, entry.Name()), geometry, at-pg.LSN(geometry.Segment))
-		if err == nil && state == pageWritten {
+		if written, err := hasPage(directory, geometry, timeline, at-pg.LSN(geometry.Segment)); err == nil && written {
 			newest = at
 		}
 	}

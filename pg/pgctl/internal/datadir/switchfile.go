@@ -1,17 +1,18 @@
 package datadir
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
-	"os"
 	"path/filepath"
 
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
-// CompleteFirstSegments repairs the first WAL file of each timeline if it ends before the switch point,
+// CompleteFirstSegments repairs the first WAL file of each timeline if it is incomplete before the switch point,
 // and returns the paths of the repaired files. The server must be stopped.
 //
 // A standby that follows a timeline switch receives the segment with the switch point again, from its
@@ -39,7 +40,8 @@ func CompleteFirstSegments(dataDir string) (repaired []string, _ error) {
 			continue
 		}
 		path := filepath.Join(directory, file.name)
-		done, err := completeSegment(path, filepath.Join(directory, geometry.FileName(fork.Timeline, fork.At)), geometry, file.start, fork.At)
+		parent := wal.Files{Directory: directory, Geometry: geometry, Lineage: pg.Lineage{Timeline: fork.Timeline, History: history[:len(history)-1]}, Limit: fork.At}
+		done, err := completeSegment(path, parent, file.start)
 		if err != nil {
 			return repaired, fmt.Errorf("could not complete WAL file %s: %w", path, err)
 		}
@@ -50,36 +52,31 @@ func CompleteFirstSegments(dataDir string) (repaired []string, _ error) {
 	return repaired, nil
 }
 
-// completeSegment copies the missing WAL between start and fork from the file parent to the file path.
-// It does nothing unless a page is missing in path and the parent has all pages.
-func completeSegment(path, parent string, geometry wal.Geometry, start, fork pg.LSN) (bool, error) {
-	size := uint64(fork - start)
-	missing, _, err := firstMissingPage(path, geometry, start, size)
-	if err != nil || missing >= size {
+// completeSegment makes the file at path, whose segment begins at start, equal to the parent timeline's
+// file up to the switch point, which is parent.Limit. The bytes are compared, because the last page
+// that was written may be torn and still have a valid header. It does nothing unless the parent's
+// records are valid up to the switch point.
+func completeSegment(path string, parent wal.Files, start pg.LSN) (bool, error) {
+	own, inherited := make([]byte, parent.Limit-start), make([]byte, parent.Limit-start)
+	errOwn := wal.ReadAt(path, own, 0)
+	switch err := wal.ReadAt(parent.Path(start), inherited, 0); {
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, io.EOF):
+		return false, nil
+	case err != nil:
 		return false, err
-	}
-	complete, data, err := firstMissingPage(parent, geometry, start, size)
-	if errors.Is(err, fs.ErrNotExist) {
+	case errOwn != nil && !errors.Is(errOwn, io.EOF):
+		return false, errOwn
+	case bytes.Equal(own, inherited):
 		return false, nil
 	}
-	if err != nil || complete < size || uint64(len(data)) < size {
-		return false, err
-	}
-	from := missing - min(missing, geometry.Page) // the preceding page may be partly written
-	f, err := os.OpenFile(path, os.O_WRONLY, 0)   //nolint:gosec // the path is in a configured directory
+	reader := parent.Reader()
+	from, err := reader.SegmentOfRecord(start)
 	if err != nil {
 		return false, err
 	}
-	_, err = f.WriteAt(data[from:size], int64(from)) //nolint:gosec // less than the segment size
-	return true, errors.Join(err, f.Sync(), f.Close())
-}
-
-// firstMissingPage returns the offset of the first unwritten page in a WAL file, and the file's content.
-// It stops searching when the offset has reached size.
-func firstMissingPage(path string, geometry wal.Geometry, start pg.LSN, size uint64) (offset uint64, data []byte, err error) {
-	data, err = os.ReadFile(path) //nolint:gosec // the path is in a configured directory
-	for offset < min(size, uint64(len(data))) && wal.IsPage(data[offset:], start+pg.LSN(offset)) {
-		offset += geometry.Page
+	end, err := reader.ScanFrom(from, parent.Limit, func(record wal.Record) bool { return record.End < parent.Limit })
+	if err != nil || end != parent.Limit {
+		return false, err
 	}
-	return offset, data, err
+	return true, updateFile(path, inherited, 0)
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -21,9 +22,9 @@ import (
 // and no error if no file contains the byte.
 //
 // It selects the file with the highest timeline in which the page at that position has been
-// written. (A preallocated or recycled file has zeros or a different page address there.) If there
-// is none, it selects the highest timeline whose file has zeros there after a written page, which
-// indicates a segment switch (by pg_switch_wal, or at the end of a base backup).
+// written, or whose last record is a segment switch. (A preallocated or recycled file has zeros or a
+// different page address there.) The padding after a switch proves nothing, because a standby
+// replays the switch before the padding arrives.
 //
 // The beginning of a file may be a copy of the ancestor timeline's WAL, because a standby receives
 // the whole segment again when it switches timelines. A byte before the switch point belongs to the
@@ -41,96 +42,72 @@ func TimelineOf(directory string, geometry wal.Geometry, end pg.LSN) (pg.Timelin
 	if err != nil {
 		return 0, fmt.Errorf("find WAL before %s: %w", end, err)
 	}
-	known, unknown, err := fileWith(directory, entries, geometry, end-1)
-	if err != nil {
+	timeline, err := fileWith(directory, entries, geometry, end-1, anyTimeline, hasPageOrPadding)
+	if err != nil || timeline == 0 {
 		return 0, err
 	}
-	switch {
-	case known.timeline != 0:
-		return ownerOf(directory, known.timeline, end)
-	case unknown.timeline != 0:
-		return ownerOf(directory, unknown.timeline, end)
-	}
-	return 0, nil
+	return ownerOf(directory, timeline, end)
 }
 
-// fileWith finds the WAL files that contain a position, as described for TimelineOf. It returns two
-// candidates: the best file of a timeline that recovery knows and, in case there is none, the best
-// file of a timeline whose history file is missing.
-func fileWith(directory string, entries []os.DirEntry, geometry wal.Geometry, at pg.LSN) (known, unknown walFile, err error) {
+const anyTimeline pg.Timeline = math.MaxUint32
+
+// fileTest reports whether the WAL file of a timeline contains a position.
+type fileTest func(directory string, geometry wal.Geometry, timeline pg.Timeline, at pg.LSN) (bool, error)
+
+// fileWith returns the highest timeline whose WAL file contains a position, or zero. A timeline
+// without a history file is the last resort, and is ignored if it is above newest.
+func fileWith(directory string, entries []os.DirEntry, geometry wal.Geometry, at pg.LSN, newest pg.Timeline, contains fileTest) (pg.Timeline, error) {
 	suffix := geometry.FileName(0, at)[8:]
+	var withoutHistory pg.Timeline
 	for _, entry := range slices.Backward(entries) { // entries are sorted by name, so the highest timeline comes first
 		name := entry.Name()
-		if len(name) != 24 || name[8:] != suffix {
+		if len(name) != segmentNameLength || name[8:] != suffix {
 			continue
-		}
-		state, err := pageOf(filepath.Join(directory, name), geometry, at)
-		if err != nil {
-			return known, unknown, err
 		}
 		timeline, err := ParseHexTimeline(name[:8])
 		if err != nil {
-			return known, unknown, err
+			return 0, err
 		}
-		best := &unknown
-		if exists, err := host.Exists(filepath.Join(directory, wal.HistoryName(timeline))); err != nil {
-			return known, unknown, err
-		} else if exists || timeline == 1 {
-			best = &known
+		found, err := contains(directory, geometry, timeline, at)
+		if err != nil {
+			return 0, err
 		}
-		if state > best.state {
-			*best = walFile{timeline, state}
+		if !found {
+			continue
 		}
-		// No older file can be better, and pageOf would read its unused tail page by page.
-		if known.state == pageWritten {
-			break
+		if known, err := host.Exists(filepath.Join(directory, wal.HistoryName(timeline))); err != nil || known || timeline == 1 {
+			return timeline, err
+		}
+		if timeline <= newest {
+			withoutHistory = max(withoutHistory, timeline)
 		}
 	}
-	return known, unknown, nil
+	return withoutHistory, nil
 }
 
-// walFile is a candidate WAL file for a position.
-type walFile struct {
-	timeline pg.Timeline // zero if there is no candidate
-	state    pageState
+// hasPage is a fileTest for a written page.
+func hasPage(directory string, geometry wal.Geometry, timeline pg.Timeline, at pg.LSN) (bool, error) {
+	page := at - at%pg.LSN(geometry.Page)
+	header := make([]byte, wal.PageHeaderSize)
+	err := wal.ReadAt(filepath.Join(directory, geometry.FileName(timeline, at)), header, int64(uint64(page)%geometry.Segment)) //nolint:gosec // less than the segment size
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, io.EOF) {
+		return false, nil // the file was recycled in the meantime, or is truncated
+	}
+	return wal.IsPage(header, page), err
 }
 
-// pageState classifies the content of a WAL file at a position.
-type pageState int
-
-const (
-	pageForeign pageState = iota // recycled content, or never written
-	pageTail                     // zero padding after a written page
-	pageWritten
-)
-
-// pageOf classifies the page of a WAL file that contains a position.
-func pageOf(path string, geometry wal.Geometry, at pg.LSN) (pageState, error) {
-	f, err := os.Open(path) //nolint:gosec // the path is in a configured directory
-	if errors.Is(err, fs.ErrNotExist) {
-		return pageForeign, nil // the file was recycled in the meantime
+// hasPageOrPadding is a fileTest that also accepts a position after a segment switch record.
+func hasPageOrPadding(directory string, geometry wal.Geometry, timeline pg.Timeline, at pg.LSN) (bool, error) {
+	if written, err := hasPage(directory, geometry, timeline, at); written || err != nil {
+		return written, err
 	}
-	if err != nil {
-		return pageForeign, fmt.Errorf("read WAL: %w", err)
+	lineage, err := ReadLineage(directory, timeline)
+	end := at - at%pg.LSN(geometry.Segment) + pg.LSN(geometry.Segment)
+	if err != nil || lineage.Owner(end) != timeline {
+		return false, err
 	}
-	defer f.Close() //nolint:errcheck // opened read-only
-	start := uint64(at) / geometry.Segment * geometry.Segment
-	page := uint64(at) / geometry.Page * geometry.Page
-	for state := pageWritten; ; state = pageTail {
-		var header [wal.PageHeaderSize]byte
-		_, err := f.ReadAt(header[:], int64(page-start)) //nolint:gosec // less than the segment size
-		switch {
-		case errors.Is(err, io.EOF):
-			return pageForeign, nil // a truncated file does not contain the page
-		case err != nil:
-			return pageForeign, fmt.Errorf("read WAL: %w", err)
-		case wal.IsPage(header[:], pg.LSN(page)):
-			return state, nil
-		case header != [wal.PageHeaderSize]byte{} || page == start:
-			return pageForeign, nil
-		}
-		page -= geometry.Page
-	}
+	last, err := newLineageReader(directory, geometry, lineage, end).lastRecord(uint64(end))
+	return last.End == end, err
 }
 
 // ParseHexTimeline parses the timeline ID in the name of a WAL or history file.

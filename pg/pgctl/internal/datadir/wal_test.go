@@ -70,7 +70,7 @@ func TestTimelineOf(t *testing.T) {
 	require.Zero(t, timelineAt(5*segment+1), "no file")
 	writeSegment(t, directory, 1, 5*segment, 5*segment+20000)
 	require.Equal(t, pg.Timeline(1), timelineAt(5*segment+20000))
-	require.Equal(t, pg.Timeline(1), timelineAt(6*segment), "a segment switch leaves zeros up to the end of the segment")
+	require.Zero(t, timelineAt(6*segment), "the segment has no switch record")
 	require.Zero(t, timelineAt(6*segment+1))
 	require.Zero(t, timelineAt(0))
 
@@ -99,4 +99,30 @@ func TestTimelineOf(t *testing.T) {
 	require.NoError(t, os.Remove(oldest))
 	require.NoError(t, os.Mkdir(oldest, 0o700)) // every read fails
 	require.Equal(t, pg.Timeline(2), timelineAt(5*segment+14000), "the files of older timelines are not read")
+}
+
+func TestTimelineOfASegmentSwitch(t *testing.T) {
+	t.Parallel()
+	const start, size = pg.LSN(5 << 16), 1 << 16
+	old := &segmentWriter{geometry: testGeometry, start: start, timeline: 1}
+	fork := old.add(noop, 10000)
+	current := old.fork(2)
+	current.add(noop, 10000)
+	current.add(segmentSwitch, 0)
+	old.add(noop, 50000)
+	for name, padding := range map[string]byte{"zeros": 0, "recycled content": 0xA5} {
+		directory := t.TempDir()
+		for file, content := range map[string][]byte{
+			wal.HistoryName(2):              []byte(pg.History{{Timeline: 1, At: fork, Reason: "test"}}.String()),
+			testGeometry.FileName(1, start): old.file(size, 0), // abandoned, and written up to its last page
+			testGeometry.FileName(2, start): current.file(size, padding),
+		} {
+			require.NoError(t, os.WriteFile(filepath.Join(directory, file), content, 0o600))
+		}
+		for _, end := range []pg.LSN{start + size/2, start + size} {
+			timeline, err := TimelineOf(directory, testGeometry, end)
+			require.NoError(t, err, name)
+			require.Equal(t, pg.Timeline(2), timeline, name)
+		}
+	}
 }

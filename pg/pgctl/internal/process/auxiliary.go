@@ -1,0 +1,32 @@
+package process
+
+import (
+	"strings"
+
+	"github.com/pghad/pghad/internal/procfs"
+)
+
+// Auxiliary describes an auxiliary process of a server, such as the startup process.
+type Auxiliary struct {
+	PID      int    // zero if there is no such process
+	Activity string // the rest of the process title; "" if update_process_title is off
+	Asleep   bool   // it is neither running nor waiting for a disk
+}
+
+// Auxiliaries returns the children of a postmaster by the first word of their titles, such as
+// "startup" and "walreceiver". A client's title starts with its user name, so the result is
+// reliable only while the server accepts no sessions.
+func Auxiliaries(postmaster int) map[string]Auxiliary {
+	found := map[string]Auxiliary{}
+	for _, p := range procfs.All() {
+		if p.Parent != postmaster || !p.Alive() {
+			continue
+		}
+		title := strings.Join(procfs.Arguments(p.PID), " ") // "postgres: [cluster_name: ]kind [activity]"
+		if at := strings.LastIndex(title, ": "); at >= 0 {
+			kind, activity, _ := strings.Cut(title[at+2:], " ")
+			found[kind] = Auxiliary{PID: p.PID, Activity: strings.TrimSpace(activity), Asleep: p.State == 'S'}
+		}
+	}
+	return found
+}

@@ -1,0 +1,144 @@
+package pgctl
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
+	"github.com/pghad/pghad/pg/pgctl/internal/process"
+)
+
+// This file observes a standby that accepts no session (see pg.Status.NoSessions) through its files
+// and processes.
+//
+// Recognizing that state is a heuristic, and safety does not depend on it. A standby that is still
+// replaying has the same position, and only takes longer to promote. A fence is never inferred from
+// the processes; see server.neverHadOtherUpstream.
+
+// sessionlessState is what the controller remembers about one postmaster for this purpose.
+type sessionlessState struct {
+	mu      sync.Mutex // protects the fields below; held while the WAL is read
+	scanner datadir.Scanner
+	found   bool      // the server was found to accept no session
+	probed  time.Time // when its startup process was last inspected
+	asleep  bool      // the result of that inspection
+
+	receiver      int       // the PID of the last WAL receiver that was seen
+	receiverSince time.Time // when that process was first seen
+}
+
+// startupProbeInterval is the minimum time between two inspections of the startup process. It is
+// much longer than a standby takes to accept sessions after it has become consistent.
+const startupProbeInterval = 100 * time.Millisecond
+
+// isSessionless reports whether a server is a consistent standby that is waiting for more WAL and
+// refuses connections. For a server that accepts connections, it only reads postmaster.pid.
+func (p *server) isSessionless(ctx context.Context, server *postmaster) bool {
+	if file := p.pidFile(); server == nil || file.PID != server.pid || file.Status != "starting" {
+		return false
+	}
+	state := &server.sessionless
+	state.mu.Lock()
+	defer state.mu.Unlock()
+	if state.found || p.clock.Since(state.probed) < startupProbeInterval {
+		return state.found
+	}
+	control, err := datadir.ReadControl(p.cfg.DataDir)
+	wasAsleep := state.asleep
+	state.probed = p.clock.Now()
+	state.asleep = err == nil && control.State == datadir.StateInArchiveRecovery && process.Auxiliaries(server.pid)["startup"].Asleep
+	if wasAsleep && state.asleep {
+		end, err := state.scanner.Scan(ctx, p.cfg.DataDir)
+		state.found = err == nil && end.Consistent
+	}
+	return state.found
+}
+
+// positionInFiles returns the end of the last complete record of a running standby, after making
+// the WAL durable up to there.
+func (p *server) positionInFiles(ctx context.Context, server *postmaster) (pg.Position, error) {
+	server.sessionless.mu.Lock()
+	defer server.sessionless.mu.Unlock()
+	return durablePosition(ctx, &server.sessionless.scanner, p.cfg.DataDir)
+}
+
+func durablePosition(ctx context.Context, scanner *datadir.Scanner, dataDir string) (pg.Position, error) {
+	end, err := scanner.Scan(ctx, dataDir)
+	if err != nil {
+		return pg.Position{}, fmt.Errorf("could not find the end of the WAL in %s: %w", dataDir, err)
+	}
+	if !end.Consistent {
+		return pg.Position{}, &pg.FaultError{
+			Kind: pg.ErrCorrupt, Path: dataDir, Err: fmt.Errorf("WAL ends at %s, before the data is consistent", end.Position.LSN), Remedy: datadir.CloneRemedy,
+		}
+	}
+	// WAL that is only in the page cache could be lost after the node has voted with it.
+	return end.Position, end.Flush(dataDir)
+}
+
+// noteUpstream records an upstream before it is written to the configuration of a running server.
+func (p *server) noteUpstream(up pg.Upstream) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if server := p.postmaster; server != nil && !up.IsZero() {
+		server.upstreams[up.Address()] = true
+	}
+}
+
+// neverHadOtherUpstream reports whether a server has had no upstream but the given one, which may be
+// zero, since this controller started it. Without a session, nothing shows that a reload has taken
+// effect, so this is the only proof that the server cannot stream from elsewhere.
+func (p *server) neverHadOtherUpstream(server *postmaster, up pg.Upstream) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return !server.adopted && (len(server.upstreams) == 0 || len(server.upstreams) == 1 && server.upstreams[up.Address()])
+}
+
+// fillFromFiles completes the status of a standby that accepts no session.
+func (o *observer) fillFromFiles(ctx context.Context, status *pg.Status, server *postmaster) error {
+	control, err := datadir.ReadControl(o.cfg.DataDir)
+	if err != nil {
+		return err
+	}
+	position, err := o.server.positionInFiles(ctx, server)
+	if err != nil {
+		return err
+	}
+	settings := o.settings.current()
+	if status.Sync, err = pg.ParseSyncSetting(settings.Sync); err != nil {
+		return err
+	}
+	status.Process, status.Health, status.Role = pg.ProcessRunning, pg.HealthAlive, pg.RoleStandby
+	status.NoSessions, status.GateOpen, status.AnsweredAt = true, false, o.clock.Now()
+	status.Version, status.SystemID = o.cfg.version, control.SystemID()
+	status.Timeline, status.Lineage = position.Timeline, datadir.LineageOf(o.dataPath("pg_wal"), position.Timeline)
+	status.Replayed, status.Received, status.ReceivedValid = position.LSN, position.LSN, true
+	up := settings.Upstream
+	status.Upstream = o.config.files.Conninfo(up)
+	if pid := o.streamingReceiver(server); pid != 0 {
+		status.Receiver = &pg.Receiver{State: "streaming", Host: up.Host, Port: up.Port, Slot: up.Slot, Timeline: position.Timeline, PID: pid}
+	} else if o.config.files.DelaysReplay() {
+		status.Startup = pg.StartupDelays
+	}
+	return nil
+}
+
+// streamingReceiver returns the PID of the WAL receiver if it is streaming, and zero otherwise.
+func (o *observer) streamingReceiver(server *postmaster) int {
+	receiver, state := process.Auxiliaries(server.pid)["walreceiver"], &server.sessionless
+	state.mu.Lock()
+	defer state.mu.Unlock()
+	if receiver.PID != state.receiver {
+		state.receiver, state.receiverSince = receiver.PID, o.clock.Now()
+	}
+	// With update_process_title off, the title shows nothing. A receiver that cannot connect exits.
+	connected := receiver.Activity == "" && o.clock.Since(state.receiverSince) > 2*o.cfg.ConnectTimeout
+	if connected || strings.HasPrefix(receiver.Activity, "streaming") {
+		return receiver.PID
+	}
+	return 0
+}
