@@ -150,6 +150,16 @@ func (f *follower) prove(ctx context.Context, up pg.Upstream, local pg.Fingerpri
 	}
 }
 
+// hasRecord reports whether an upstream is proven to have the local record that ends at a position.
+func (f *follower) hasRecord(ctx context.Context, up pg.Upstream, end pg.Position) (bool, error) {
+	last, err := f.fingerprint(ctx, end)
+	if err != nil || last.Position != end {
+		return false, err
+	}
+	proof, err := f.prove(ctx, up, last)
+	return proof == safeguard.Same, err
+}
+
 // compareWAL looks for a difference in the WAL that both servers should have. A WAL receiver that
 // has connected to the wrong server overwrites the local files, so the files alone are not enough.
 // compareWAL also uses the newest fingerprint from before that connection, and checks that the files

@@ -16,6 +16,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/rejoin"
 	"github.com/pghad/pghad/ha/role"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -95,6 +96,7 @@ func (f *follower) elect(ctx context.Context, v observation, urgent bool) (won *
 		WasIsolated: f.cfg.Clock.Since(f.isolatedAt) < 2*(f.cfg.Timing.ElectionTimeout+f.cfg.Timing.TTL) && local.Pledge <= local.Office.Term,
 		Promised:    f.promiseLeft(), Data: v.data == role.DataPresent || local.BelowFloor(), Aside: f.oldData(v.server.Ended() && v.disk.Kept, 0),
 		Own: state.Winner == f.self(), CanWait: urgent && f.othersCanAck(v.records),
+		Chosen: clusterstate.ChosenByOperator(v.records) == f.self() && !local.Copying,
 	}
 	if view.Own || state.Phase == record.PhaseWon {
 		view.Winner = state.Winner.Node
@@ -134,8 +136,10 @@ func (f *follower) joinElection(ctx context.Context, plan follow.Plan, records r
 		}
 	case follow.StartAlone:
 		if err := f.startStandby(ctx, pg.Upstream{}); err != nil {
-			return nil, 0, errors.Join(err, f.leaveElection(ctx))
+			return nil, 0, errors.Join(err, f.voteWithoutServer(ctx, records), f.leaveElection(ctx))
 		}
+	case follow.MarkConsistent:
+		return nil, 0, f.markConsistent()
 	default: // the server is ready
 	}
 	won, pause, err = f.vote(ctx, records, shortPause)
@@ -160,6 +164,17 @@ func (f *follower) vote(ctx context.Context, records record.Cluster, pause time.
 		pause = 0
 	}
 	return out.Office, pause, err
+}
+
+// voteWithoutServer lets the Elector vote from the files once the server has failed to start several
+// times. The other nodes may need that vote although this node cannot be promoted.
+func (f *follower) voteWithoutServer(ctx context.Context, records record.Cluster) error {
+	_, can := f.cfg.Postgres.(pg.FileReader)
+	if !can || f.server.starts.failed < immediateStarts || !slices.Contains(clusterstate.MissingVotes(records), f.self()) {
+		return nil
+	}
+	_, _, err := f.vote(ctx, records, 0)
+	return err
 }
 
 // leaveElection gives up the coordinator role if this node holds it. The node has no server to vote
@@ -275,6 +290,9 @@ func (f *follower) plan(ctx context.Context, system string, view *follow.View, d
 		case follow.CompareWAL:
 			view.Compared = &follow.Comparison{}
 			view.Compared.Differs, view.Compared.Err = f.compareWAL(ctx, *view, plan.To.Upstream)
+			if view.Compared.Err == nil && !view.Remote.Standby && view.Holds().LSN > view.Remote.Flushed {
+				view.Compared.HasLast, view.Compared.Err = f.hasRecord(ctx, plan.To.Upstream, view.Holds())
+			}
 		case follow.FindPrimary:
 			found, err := f.source.search(ctx, system)
 			view.Primary = &follow.Primary{Upstream: found.Upstream, Remote: found.Remote, Err: err}
@@ -567,7 +585,7 @@ func (f *follower) targets(records record.Cluster, term followedTerm) []reach.Ta
 	var targets []reach.Target
 	for _, h := range records.Members {
 		primary := h.Name == term.Primary
-		if h.Name == f.cfg.Name || !slices.Contains(records.Alive, h.Name) || !primary && h.Value.State != stateStreaming {
+		if h.Name == f.cfg.Name || !slices.Contains(records.Alive, h.Name) || !primary && (h.Value.State != stateStreaming || h.Value.NoSessions) {
 			continue
 		}
 		if up, err := f.upstreamOf(records, h.Name); err == nil {
@@ -749,9 +767,9 @@ func (f *follower) commitsWait(records record.Cluster) bool {
 }
 
 // streamsInTerm reports whether a node's record shows that it is streaming in the given term, on
-// that term's timeline, and with consistent data.
+// that term's timeline and with consistent data, and that it accepts connections.
 func streamsInTerm(published record.Member, term followedTerm) bool {
-	return published.State == stateStreaming && published.Pledge == term.ID && published.Timeline == term.Timeline && published.Floor == nil
+	return published.State == stateStreaming && published.Pledge == term.ID && published.Timeline == term.Timeline && published.Floor == nil && !published.NoSessions
 }
 
 // cascades reports whether the node is configured to stream from another standby. Such a node

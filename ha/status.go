@@ -172,6 +172,10 @@ func (n *Node) warnings() []string {
 	if state := n.configState(); state != nil && state.Problem != "" {
 		own = append(own, "could not apply the cluster configuration on this node: "+state.Problem)
 	}
+	if n.status.Server.NoSessions {
+		own = append(own, "PostgreSQL replicates and can take part in a failover, but accepts no connections "+
+			"until a transaction with more than 64 subtransactions has ended on the primary")
+	}
 	if n.cfg.Warnings != nil {
 		own = append(own, n.cfg.Warnings()...)
 	}

@@ -28,6 +28,10 @@ type FailoverRequest struct {
 	// Depose permits a failover although the cluster has a leader. OpenElection then makes the leader
 	// stop its server and abstain from the election.
 	Depose bool
+	// WithoutVote permits a Candidate that has no vote with a WAL position, for example because its
+	// clone was interrupted. Its data then replaces all other copies; see FailoverPreview.Unrecorded.
+	// Set it only after waiting for the votes, because a vote may make that loss unnecessary.
+	WithoutVote bool
 }
 
 // FailoverPreview is the state of an election as shown to an operator. A decision based on it
@@ -43,8 +47,8 @@ type FailoverPreview struct {
 	Undecided error
 	Known     map[quorum.Member]pg.Position // last known positions, for the nodes that have not voted
 	// Unrecorded is true if the candidate's data is not in the quorum record, because the node lost
-	// its local state or was rolled back. Choosing such a candidate requires no votes, and its data
-	// replaces all other copies.
+	// its local state or was rolled back, or if FailoverRequest.WithoutVote applies. Choosing such a
+	// candidate requires no votes, and its data replaces all other copies.
 	Unrecorded bool
 	// Deposes is the leader that OpenElection would depose, or "".
 	Deposes string
@@ -114,7 +118,11 @@ func previewFailover(now record.Cluster, req FailoverRequest) (FailoverPreview, 
 	// record, and all of those may be gone. An operator may therefore override a winner that is not
 	// running.
 	winnerRuns := state.Phase == record.PhaseWon && slices.Contains(view.There, state.Winner)
-	if candidate, ok := unrecorded(now, req.Candidate); ok && !winnerRuns && view.LettingGo == "" {
+	candidate, ok := unrecorded(now, req.Candidate)
+	if !ok && req.WithoutVote && state.Open() {
+		candidate, ok = nonVoter(now, req.Candidate, p.Known)
+	}
+	if ok && !winnerRuns && view.LettingGo == "" {
 		p.Unrecorded = true
 		for _, other := range clusterstate.Unrecorded(now) {
 			p.Known[other.Member] = other.Position

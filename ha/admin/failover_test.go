@@ -1,6 +1,7 @@
 package admin_test
 
 import (
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/test/storefault"
+	"github.com/pghad/pghad/pg"
 )
 
 // TestOpenElectionWithoutReply verifies that the previewed election is started exactly once, unless
@@ -147,5 +149,43 @@ func TestDepose(t *testing.T) {
 		require.NoError(t, err)
 		require.False(t, d.records().Leader.Held())
 		require.Equal(t, "deposed", d.records().Failover.Value.Cause)
+	})
+}
+
+// TestFailoverWithoutVote verifies that an operator can choose a running member that has no vote, but
+// only on request and with consent to the loss.
+func TestFailoverWithoutVote(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := newFakeCluster(t)
+		d.put(map[string]any{
+			d.keys.Leader(): nil, d.keys.Member("a"): nil,
+			d.keys.Member("c"):     record.Member{Format: 1, Incarnation: members[2].Incarnation, Role: "replica", Why: "could not read the WAL position"},
+			d.keys.FailoverState(): record.FailoverState{Format: 1, ID: 9, Nonce: "n", Phase: record.PhaseFencing, Electorate: members},
+			d.keys.Vote(9, "b"): record.Vote{
+				Format: 1, ID: 9, Nonce: "n", Member: members[1], Position: pg.Position{Timeline: 3, LSN: 5}, HasPosition: true, MayWin: true,
+			},
+		})
+		verdict := clusterstate.Reading{Cluster: d.records()}.Judge()
+		require.Contains(t, strings.Join(verdict.Details, "\n"), "pghad failover --allow-data-loss --to c")
+
+		o, _ := d.operator("o")
+		decide := func(req admin.FailoverRequest) (admin.FailoverPreview, error) {
+			shown, err := o.PreviewFailover(t.Context(), req)
+			require.NoError(t, err)
+			return shown, o.DecideElection(t.Context(), shown, req)
+		}
+		for _, req := range []admin.FailoverRequest{
+			{Candidate: "c", AllowLoss: true},
+			{Candidate: "c", WithoutVote: true},
+			{Candidate: "a", AllowLoss: true, WithoutVote: true}, // it is not running
+		} {
+			_, err := decide(req)
+			require.ErrorIs(t, err, admin.ErrRefused)
+		}
+		shown, err := decide(admin.FailoverRequest{Candidate: "c", AllowLoss: true, WithoutVote: true})
+		require.NoError(t, err)
+		require.Equal(t, members[:1], shown.Override.Missing)
+		require.Equal(t, members[2], clusterstate.ChosenByOperator(d.records()))
 	})
 }

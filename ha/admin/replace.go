@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/injected"
+	"github.com/pghad/pghad/pg"
 )
 
 // unrecorded returns the candidate's WAL position if the candidate's data is not in the quorum
@@ -20,6 +22,18 @@ func unrecorded(now record.Cluster, candidate string) (clusterstate.NodePosition
 	}
 	for _, h := range clusterstate.Unrecorded(now) {
 		if candidate == "" || h.Member.Node == candidate {
+			return h, true
+		}
+	}
+	return clusterstate.NodePosition{}, false
+}
+
+// nonVoter returns the candidate if it is running and has data but no vote with a position. If its
+// server reports no position, the result has the last one that is known.
+func nonVoter(now record.Cluster, candidate string, known map[quorum.Member]pg.Position) (clusterstate.NodePosition, bool) {
+	for _, h := range clusterstate.NonVoters(now) {
+		if h.Member.Node == candidate {
+			h.Position = cmp.Or(h.Position, known[h.Member], pg.Position{Timeline: now.Timeline.Value})
 			return h, true
 		}
 	}

@@ -54,6 +54,7 @@ type Vote struct {
 	// Delayed is true if the node has WAL whose replay is delayed by recovery_min_apply_delay, and
 	// that it would have to replay before a promotion.
 	Delayed bool
+	Stopped bool // Delayed is set because the node's server is not usable
 	// Failed is the number of recent terms that this node won without being promoted, since the
 	// last successful promotion.
 	Failed int
@@ -408,6 +409,8 @@ func (v Vote) barred() string {
 		return "is a witness"
 	case v.Failed >= maxTries:
 		return fmt.Sprintf("could not be promoted in its last %d terms", v.Failed)
+	case v.Stopped:
+		return "could not start its server"
 	case v.Delayed:
 		return "is a delayed standby (recovery_min_apply_delay)"
 	}

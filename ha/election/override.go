@@ -78,8 +78,8 @@ func Overrule(v View, candidate string, known map[quorum.Member]pg.Position) (Ov
 	return o, nil
 }
 
-// Replace returns the result of an operator choosing a node that is not in the quorum record, so
-// that its data replaces the data of all recorded nodes. The known argument holds the last known
+// Replace returns the result of an operator choosing a node that has no valid vote, so that its
+// data replaces the data of all recorded nodes. The known argument holds the last known
 // positions of the other nodes. Recorded nodes that have not voted are not isolated, so the
 // operator must assert that they are down.
 func Replace(v View, candidate quorum.Member, position pg.Position, known map[quorum.Member]pg.Position) Override {
@@ -87,7 +87,7 @@ func Replace(v View, candidate quorum.Member, position pg.Position, known map[qu
 	o := Override{
 		Winner: candidate, Position: position, Votes: len(counted), Needed: v.Recorded.R(), Lossy: true,
 		Ballots: Ballots(v.Recorded, v.Votes, candidate),
-		Missing: slices.DeleteFunc(missing, func(m quorum.Member) bool { return slices.Contains(v.Gone, m) }),
+		Missing: slices.DeleteFunc(missing, func(m quorum.Member) bool { return m == candidate || slices.Contains(v.Gone, m) }),
 	}
 	o.name(v.Recorded, known)
 	return o

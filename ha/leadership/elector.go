@@ -18,7 +18,6 @@ import (
 	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/ha/rejoin"
 	"github.com/pghad/pghad/ha/timing"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/injected"
@@ -410,13 +409,19 @@ func (e *Elector) vote(ctx context.Context, now record.Cluster, plan election.Pl
 		return err
 	}
 	position, counts, err := e.fencedPosition(ctx, now)
+	stopped := errors.Is(err, errNoPosition) && e.serverIsUnusable(ctx)
+	if stopped {
+		position, err = e.stoppedPosition(ctx, now, err)
+		counts = true
+	}
 	if err != nil {
 		return err
 	}
 	vote := record.Vote{
 		Format: record.Format, ID: state.ID, Nonce: state.Nonce, Member: e.self(),
 		Position: position, HasPosition: counts, Priority: e.cfg.Priority, MayWin: counts && !e.cfg.NoFailover && !e.self().IsWitness(),
-		Delayed: counts && e.cfg.Delayed != nil && e.cfg.Delayed(),
+		Delayed: stopped || counts && e.cfg.Delayed != nil && e.cfg.Delayed(),
+		Stopped: stopped,
 		Doubt:   e.cfg.Memory.State().Doubt,
 	}
 	vote.Whole = vote.Doubt == ""
@@ -494,59 +499,6 @@ func (e *Elector) catchUp(ctx context.Context, now record.Cluster, plan election
 	e.cfg.Logger.InfoContext(ctx, "streaming missing WAL from a node that cannot be promoted", "election", plan.ID, "from", plan.Source.String())
 	e.report(ElectionInfo{ID: plan.ID, Step: "catching up", Code: plan.Code, Why: plan.Why})
 	return false, nil
-}
-
-// fencedPosition isolates the server and reads its WAL position. A copy that has not reached its
-// minimum recovery point has no valid position and may not accept connections, so its server is
-// isolated by stopping it.
-func (e *Elector) fencedPosition(ctx context.Context, now record.Cluster) (position pg.Position, counts bool, err error) {
-	ctx, cancel := timectx.With(ctx, e.cfg.Clock, e.cfg.Timing.ElectionTimeout, "fence")
-	defer cancel()
-	local := e.cfg.Memory.State()
-	// The old data may have a needed copy of a commit. A vote without its position would still
-	// count toward R, and the winner could lack that commit.
-	if local.Aside == rejoin.AsideVote {
-		return pg.Position{}, false, errors.New("cannot vote until the old data directory has been restored in place of the unfinished clone")
-	}
-	if local.BelowFloor() {
-		err := e.cfg.Effects.Run("election/fence", func() error { return e.cfg.Postgres.Stop(ctx, pg.StopImmediate) })
-		if err != nil {
-			return pg.Position{}, false, fmt.Errorf("stop the inconsistent standby: %w", err)
-		}
-		return pg.Position{}, false, nil
-	}
-	// The server is isolated before its position is read. Otherwise it could acknowledge more
-	// commits afterward, which would be in no vote and which the winner could lack.
-	if err := e.cfg.Effects.Run("election/fence", func() error { return e.cfg.Postgres.Fence(ctx) }); err != nil {
-		return pg.Position{}, false, fmt.Errorf("isolate the standby: %w", err)
-	}
-	position, err = e.cfg.Postgres.Position(ctx)
-	if err != nil {
-		return pg.Position{}, false, fmt.Errorf("read the WAL position: %w", err)
-	}
-	// Data that ends before a position that it is known to have reached has been rolled back. It
-	// may lack commits that it acknowledged, so it must not vote as the recorded incarnation.
-	if position.Compare(local.Published) < 0 {
-		return pg.Position{}, false, fmt.Errorf("%w: its WAL ends at %s, but the node has voted with %s", ErrRolledBack, position, local.Published)
-	}
-	if seen := now.Replics.Value.Seen[e.self().String()]; position.Compare(seen) < 0 {
-		return pg.Position{}, false, fmt.Errorf("%w: its WAL ends at %s, but the primary has seen it at %s", ErrRolledBack, position, seen)
-	}
-	if why := now.History.Value.Unrecorded(e.Lineage(ctx, position)); why != "" {
-		return pg.Position{}, false, fmt.Errorf("%w: %s", ErrUnrecordedTimeline, why)
-	}
-	return position, true, nil
-}
-
-// Lineage returns the timeline history for a position of the local server, as far as the server
-// reports it. Timeline 1 has no history.
-func (e *Elector) Lineage(ctx context.Context, position pg.Position) pg.Lineage {
-	if server, ok := e.cfg.Postgres.(Streamer); ok && position.Timeline > 1 {
-		if status, err := server.Status(ctx); err == nil && status.Timeline == position.Timeline {
-			return status.Lineage
-		}
-	}
-	return pg.Lineage{Timeline: position.Timeline}
 }
 
 // savePromisedTerm saves the election's ID as the promised term. An election with the same ID but a

@@ -143,6 +143,9 @@ type Vote struct {
 	// Delayed is true if the node has WAL whose replay is deliberately delayed
 	// (recovery_min_apply_delay).
 	Delayed bool `json:"delayed,omitempty"`
+	// Stopped is true if the node voted from its files because its server is not usable. Delayed is
+	// then set too, so that every version ranks the node last.
+	Stopped bool `json:"stopped,omitempty"`
 	// Whole is true if the node definitely still has all the WAL that it flushed. Otherwise the
 	// node may have lost WAL, and the Doubt field gives the reason. Older versions set neither
 	// field.
@@ -216,6 +219,9 @@ type Member struct {
 	// NoRoom is true if the server's disk is full or nearly full. A leader with a full disk does
 	// not hand over to such a node.
 	NoRoom bool `json:"no_room,omitempty"`
+	// NoSessions is true if the server is a standby that refuses every connection, including those
+	// of other servers. See pg.Status.NoSessions.
+	NoSessions bool `json:"no_sessions,omitempty"`
 	// ArchiveProblem describes why the primary cannot archive its WAL, or is "".
 	ArchiveProblem string `json:"archive_problem,omitempty"`
 	// ShortHistory is true if the node can read a history whose oldest entries were dropped.

@@ -72,6 +72,7 @@ type Candidate struct {
 	NoFailover bool   // it may not become the leader
 	BelowFloor bool   // it has not reached its minimum recovery point
 	Unknown    bool   // its record is unreadable or belongs to another incarnation
+	NoSessions bool   // its server refuses every connection
 	// MissingSlots is the comma-separated list of the primary's failover slots that it has not
 	// synchronized.
 	MissingSlots string
@@ -88,6 +89,8 @@ func (c Candidate) fault() string {
 		return fmt.Sprintf("the agent of %s has not published its status", c.Member.Node)
 	case c.BelowFloor:
 		return fmt.Sprintf("the clone on %s is not consistent yet", c.Member.Node)
+	case c.NoSessions: // the primary could not confirm that it has the shutdown checkpoint
+		return fmt.Sprintf("PostgreSQL on %s accepts no connections yet", c.Member.Node)
 	default:
 		return ""
 	}

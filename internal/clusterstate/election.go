@@ -84,7 +84,7 @@ func Votes(now record.Cluster) []election.Vote {
 			v.Doubt = "its pghad version does not report whether its disk may have lost WAL"
 		}
 		votes = append(votes, election.Vote{
-			Doubt: v.Doubt, Member: v.Member, Position: v.Position, HasPosition: v.HasPosition, Priority: v.Priority, MayWin: v.MayWin, Delayed: v.Delayed,
+			Doubt: v.Doubt, Member: v.Member, Position: v.Position, HasPosition: v.HasPosition, Priority: v.Priority, MayWin: v.MayWin, Delayed: v.Delayed, Stopped: v.Stopped,
 			Lineage: now.History.Value.Lineage(v.Position.Timeline), Failed: failed[v.Member.Node], OldestWAL: v.OldestWAL,
 		})
 	}

@@ -38,3 +38,32 @@ func NoRecordedDataLeft(now record.Cluster) bool {
 	left := func(m quorum.Member) bool { return !m.IsWitness() && !slices.Contains(view.Gone, m) }
 	return view.Recorded.Primary != (quorum.Member{}) && !slices.ContainsFunc(view.Recorded.D(), left)
 }
+
+// NonVoters returns the running nodes that have a data directory but no vote with a position in the
+// open election, with their published positions. The node with the highest position comes first.
+func NonVoters(now record.Cluster) []NodePosition {
+	var found []NodePosition
+	votes := now.ValidVotes()
+	for _, h := range now.Members {
+		info, m := h.Value, quorum.Member{Node: h.Name, Incarnation: h.Value.Incarnation}
+		voted := slices.ContainsFunc(votes, func(v record.Vote) bool { return v.Member == m && v.HasPosition })
+		if info.Incarnation != "" && info.Role != "uninitialized" && !info.Witness && !voted {
+			found = append(found, NodePosition{Member: m, Position: pg.Position{Timeline: info.Timeline, LSN: pg.LSN(info.XlogLSN)}})
+		}
+	}
+	slices.SortStableFunc(found, func(a, b NodePosition) int { return b.Position.Compare(a.Position) })
+	return found
+}
+
+// ChosenByOperator returns the node whose data an operator has chosen to replace all other copies,
+// until that node has become the leader. Otherwise it returns zero.
+func ChosenByOperator(now record.Cluster) quorum.Member {
+	history, recorded := now.History.Value, now.Quorum.Value
+	if len(history) == 0 || len(recorded.Members) > 0 {
+		return quorum.Member{}
+	}
+	if last := history[len(history)-1]; last.Cause != record.CauseOperator || last.Parent != 0 || last.Loss == nil || last.Primary != recorded.Primary.Node {
+		return quorum.Member{}
+	}
+	return recorded.Primary
+}

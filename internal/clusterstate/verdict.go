@@ -306,8 +306,41 @@ func (r Reading) awaitingVotes() Verdict {
 	if away && undecided {
 		v.Details = append(v.Details, "Start the missing nodes. If they are permanently lost, run pghad failover to see what a forced failover would lose.")
 	}
-	v.Details = append(v.Details, r.noVotersHint()...)
+	hints := r.noVotersHint()
+	if hints == nil && r.Quorum.Value.Version > 0 {
+		hints = r.forcedFailoverHints()
+	}
+	v.Details = append(v.Details, hints...)
 	return v
+}
+
+// forcedFailoverHints names the running nodes that block an election, and the command that ends the
+// wait. These are the nodes that have data but no valid vote, and the source of a catch-up that
+// refuses connections.
+func (r Reading) forcedFailoverHints() (hints []string) {
+	const command = "pghad failover --allow-data-loss --to "
+	plan := election.Choose(r.Election())
+	if source, _ := r.Member(plan.Source.Node); plan.Action == election.CatchUp && source.NoSessions {
+		return []string{fmt.Sprintf("%s cannot send its WAL because its server accepts no connections. To promote it instead, run %s%[1]s.", plan.Source.Node, command)}
+	}
+	if plan.Action != election.Wait {
+		return nil
+	}
+	for _, h := range NonVoters(r.Cluster) {
+		var reason string
+		switch info, _ := r.Member(h.Member.Node); {
+		case !r.Quorum.Value.InD(h.Member):
+			reason = "cannot vote because its data is not in the quorum record"
+		case info.Floor != nil:
+			reason = "has no valid vote because its clone or rewind has not caught up"
+		case info.Why != "": // nodeStatus shows the reason
+			reason = "has not voted"
+		default:
+			continue
+		}
+		hints = append(hints, fmt.Sprintf("%s %s. As a last resort, promote it with %s%[1]s.", h.Member.Node, reason, command))
+	}
+	return hints
 }
 
 // noVotersHint returns advice for a cluster in which no node can vote anymore.

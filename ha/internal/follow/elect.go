@@ -19,6 +19,7 @@ type Leaderless struct {
 	Winner          string           // the winner of the election, or ""
 	Own             bool             // this node is the winner
 	CanWait         bool             // as in View
+	Chosen          bool             // an operator has chosen this node's data to replace all other copies
 }
 
 var errNoVote = errors.New("this node is a quorum member but has no data to vote with")
@@ -30,7 +31,7 @@ func Elect(v Leaderless) Plan {
 	switch {
 	case v.LeaderSuspected:
 		return Plan{Action: Depose}
-	case v.WasIsolated:
+	case v.WasIsolated && !v.Chosen:
 		return Plan{Action: Abstain, Why: "abstaining from the election because this node could not commit as the primary"}
 	case v.Promised > 0 && (!handed || !v.Own): // unless the primary is handing over to this node
 		return Plan{Action: Promised, For: v.Promised}
@@ -39,6 +40,15 @@ func Elect(v Leaderless) Plan {
 		return Plan{Action: RestoreOldData, Why: aside.Why}
 	case !v.Data:
 		return Plan{Action: Abstain, Err: errNoVote}
+
+	// The copy may lack commits, but the operator has accepted that. It is usable if PostgreSQL can
+	// make it consistent.
+	case v.Chosen && v.Inconsistent && v.Server.IsStandby():
+		return Plan{Action: MarkConsistent}
+	case v.Chosen && v.Inconsistent && v.Server.Ended():
+		return Plan{Action: StartAlone}
+	case v.Chosen && v.Inconsistent:
+		return Plan{Action: Wait, Why: "waiting for PostgreSQL to make the chosen copy consistent"}
 
 	// The former primary has handed over to another node. A node that streamed from it can follow
 	// the new primary directly. Any other node isolates its server now to save time later.

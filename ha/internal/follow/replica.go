@@ -87,12 +87,14 @@ type Routine struct {
 // Maintain returns the routine work that is due.
 func Maintain(v Following) Routine {
 	r := Routine{Connected: v.Server.StreamsFrom(v.Current.Upstream), Eligible: v.Eligible()}
-	if held := v.Server.Held(); r.Eligible && held.Timeline > v.Saved {
-		// The received WAL may end in a partial record; see pg.Fencer.
-		r.Save = pg.Position{Timeline: held.Timeline, LSN: min(held.LSN, v.Server.Replayed)}
+	// The received WAL may end in a partial record; see pg.Fencer. If that is the first record of a
+	// timeline, the node's position is still on the previous one.
+	held := v.Server.Held()
+	if held.LSN = min(held.LSN, v.Server.Replayed); r.Eligible && held.Timeline > v.Saved && held.LSN > v.Server.Lineage.Begin(held.Timeline) {
+		r.Save = held
 	}
 	r.PresetSync = r.Eligible && !v.TakingOver && !v.Server.Sync.Equal(v.Sync)
-	if closed := v.TakingOver && v.K > 1; v.Server.Streams() && closed == v.Server.GateOpen {
+	if closed := v.TakingOver && v.K > 1; v.Server.Streams() && !v.Server.NoSessions && closed == v.Server.GateOpen {
 		r.OpenAccess, r.CloseAccess = !closed, closed
 	}
 	return r

@@ -13,6 +13,8 @@ type Comparison struct {
 	// Differs describes WAL that the timeline histories attribute to both servers, but whose content
 	// is not the same. It is "" if no difference was found.
 	Differs string
+	// HasLast is true if the upstream has the last local record although its position is lower.
+	HasLast bool
 	Err     error
 }
 
@@ -47,7 +49,7 @@ func (v View) verify() (Plan, bool) {
 		return Plan{Action: Wait, Err: v.RemoteErr}, true
 	case v.Remote == nil:
 		return Plan{Action: Identify}, true
-	case v.upstreamIsBehind() && !v.Remote.Standby:
+	case v.upstreamIsBehind() && !v.Remote.Standby && !v.mayEndInPadding():
 		return Plan{Action: Preserve, Why: fmt.Sprintf("this standby is ahead of the primary: it has WAL up to %s, but the primary only up to %s", v.Holds(), v.Remote.Flushed)}, true
 	case v.Compared == nil:
 		return Plan{Action: CompareWAL}, true
@@ -87,6 +89,16 @@ func (v View) stayPreserved() Plan {
 func (v View) upstreamIsBehind() bool {
 	own := v.Holds()
 	return own.Timeline == v.Remote.Lineage.Timeline && !v.idClashes() && own.LSN > v.Remote.Flushed
+}
+
+// minSegmentSize divides every WAL segment size.
+const minSegmentSize = 1 << 20
+
+// mayEndInPadding reports whether the local position may be ahead of the upstream's only because it
+// includes the padding after a segment switch. A standby replays the switch at once, while the
+// primary is still writing the padding. The comparison of the WAL settles the question.
+func (v View) mayEndInPadding() bool {
+	return v.Holds().LSN%minSegmentSize == 0 && (v.Compared == nil || v.Compared.Err != nil || v.Compared.HasLast)
 }
 
 // idClashes reports whether two different promotions used the ID of the local timeline.

@@ -158,6 +158,7 @@ func (f *failoverRun) run(ctx context.Context) error {
 	if now.Leader.Held() {
 		return f.await(ctx)
 	}
+	f.request.WithoutVote = true // the candidate has had its time to vote
 	if err := f.refresh(ctx); err != nil {
 		return err
 	}
@@ -276,7 +277,7 @@ func (f *failoverRun) announceUnrecorded() {
 			f.app.sayf("  %-9s  is running with data that is not in the quorum record, at %s", m.Node, positionText(f.shown.Known[m]))
 		}
 	}
-	f.app.sayf("  candidate  %s at %s; its data is not in the quorum record and will replace the recorded data", o.Winner.Node, positionText(o.Position))
+	f.app.sayf("  candidate  %s at %s; it has no valid vote, and its data will replace the recorded data", o.Winner.Node, positionText(o.Position))
 }
 
 func positionText(p pg.Position) string {

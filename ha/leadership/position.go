@@ -1,0 +1,109 @@
+package leadership
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/ha/rejoin"
+	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pg"
+)
+
+// errNoPosition marks a failure of the server to report its position.
+var errNoPosition = errors.New("could not read the WAL position")
+
+// fencedPosition isolates the server and reads its WAL position. A copy that has not reached its
+// minimum recovery point has no valid position and may not accept connections, so its server is
+// isolated by stopping it.
+func (e *Elector) fencedPosition(ctx context.Context, now record.Cluster) (position pg.Position, counts bool, err error) {
+	ctx, cancel := timectx.With(ctx, e.cfg.Clock, e.cfg.Timing.ElectionTimeout, "fence")
+	defer cancel()
+	local := e.cfg.Memory.State()
+	// The old data may have a needed copy of a commit. A vote without its position would still
+	// count toward R, and the winner could lack that commit.
+	if local.Aside == rejoin.AsideVote {
+		return pg.Position{}, false, errors.New("cannot vote until the old data directory has been restored in place of the unfinished clone")
+	}
+	if local.BelowFloor() {
+		err := e.cfg.Effects.Run("election/fence", func() error { return e.cfg.Postgres.Stop(ctx, pg.StopImmediate) })
+		if err != nil {
+			return pg.Position{}, false, fmt.Errorf("stop the inconsistent standby: %w", err)
+		}
+		return pg.Position{}, false, nil
+	}
+	// The server is isolated before its position is read. Otherwise it could acknowledge more
+	// commits afterward, which would be in no vote and which the winner could lack.
+	if err = e.cfg.Effects.Run("election/fence", func() error { return e.cfg.Postgres.Fence(ctx) }); err == nil {
+		position, err = e.cfg.Postgres.Position(ctx)
+	}
+	if err != nil {
+		return pg.Position{}, false, fmt.Errorf("%w: %w", errNoPosition, err)
+	}
+	if err := e.checkPosition(now, position, e.Lineage(ctx, position)); err != nil {
+		return pg.Position{}, false, err
+	}
+	return position, true, nil
+}
+
+// serverIsUnusable reports whether the node should vote from its files because its server has exited
+// or rejects the controller. A server that is in recovery or replaying WAL is left to finish.
+func (e *Elector) serverIsUnusable(ctx context.Context) bool {
+	server, observable := e.cfg.Postgres.(Streamer)
+	if _, readable := e.cfg.Postgres.(pg.FileReader); !readable || !observable {
+		return false
+	}
+	ctx, cancel := timectx.With(ctx, e.cfg.Clock, e.cfg.Timing.Request, "server status query")
+	defer cancel()
+	status, err := server.Status(ctx)
+	return err == nil && status.Health != pg.HealthAlive && status.Process != pg.ProcessStarting
+}
+
+// stoppedPosition stops an unusable server and reads its position from its files. The cause argument
+// is the error from fencedPosition.
+func (e *Elector) stoppedPosition(ctx context.Context, now record.Cluster, cause error) (pg.Position, error) {
+	// Damaged data may end before commits that it has acknowledged.
+	if errors.Is(cause, pg.ErrCorrupt) {
+		return pg.Position{}, cause
+	}
+	ctx, cancel := timectx.With(ctx, e.cfg.Clock, e.cfg.Timing.ElectionTimeout, "reading the WAL files")
+	defer cancel()
+	if err := e.cfg.Effects.Run("election/fence", func() error { return e.cfg.Postgres.Stop(ctx, pg.StopImmediate) }); err != nil {
+		return pg.Position{}, errors.Join(cause, err)
+	}
+	reader, _ := e.cfg.Postgres.(pg.FileReader) // see serverIsUnusable
+	position, lineage, err := reader.StoppedPosition(ctx)
+	if err != nil {
+		return pg.Position{}, errors.Join(cause, err)
+	}
+	e.cfg.Logger.WarnContext(ctx, "voting with the position in the WAL files because PostgreSQL is not usable", "error", cause)
+	return position, e.checkPosition(now, position, lineage)
+}
+
+// checkPosition returns an error if the data must not vote as the recorded incarnation.
+func (e *Elector) checkPosition(now record.Cluster, position pg.Position, lineage pg.Lineage) error {
+	// Data that ends before a position that it is known to have reached has been rolled back. It
+	// may lack commits that it acknowledged.
+	if published := e.cfg.Memory.State().Published; position.Compare(published) < 0 {
+		return fmt.Errorf("%w: its WAL ends at %s, but the node has voted with %s", ErrRolledBack, position, published)
+	}
+	if seen := now.Replics.Value.Seen[e.self().String()]; position.Compare(seen) < 0 {
+		return fmt.Errorf("%w: its WAL ends at %s, but the primary has seen it at %s", ErrRolledBack, position, seen)
+	}
+	if why := now.History.Value.Unrecorded(lineage); why != "" {
+		return fmt.Errorf("%w: %s", ErrUnrecordedTimeline, why)
+	}
+	return nil
+}
+
+// Lineage returns the timeline history for a position of the local server, as far as the server
+// reports it. Timeline 1 has no history.
+func (e *Elector) Lineage(ctx context.Context, position pg.Position) pg.Lineage {
+	if server, ok := e.cfg.Postgres.(Streamer); ok && position.Timeline > 1 {
+		if status, err := server.Status(ctx); err == nil && status.Timeline == position.Timeline {
+			return status.Lineage
+		}
+	}
+	return pg.Lineage{Timeline: position.Timeline}
+}
