@@ -6,8 +6,11 @@ import (
 	"fmt"
 	"net"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -162,4 +165,30 @@ func openPrimary(ctx context.Context, target Target, application string) (*sessi
 			return nil, err
 		}
 	}
+}
+
+// Config returns a configuration that connects to the named node. If name is empty, it connects to
+// the first node that accepts writes. It ignores Dial and Behind.
+func (t Target) Config(name string) (*pgconn.Config, error) {
+	t = t.withDefaults()
+	var hosts, ports []string
+	for _, node := range t.Nodes {
+		if name == "" || node.Name == name {
+			hosts, ports = append(hosts, node.Host), append(ports, strconv.Itoa(node.Port))
+		}
+	}
+	if len(hosts) == 0 {
+		return nil, fmt.Errorf("workload: the target has no node %q", name)
+	}
+	role := "any"
+	if name == "" {
+		role = "read-write"
+	}
+	config, err := pgconn.ParseConfig(fmt.Sprintf("host=%s port=%s sslmode=disable target_session_attrs=%s",
+		strings.Join(hosts, ","), strings.Join(ports, ","), role))
+	if err != nil {
+		return nil, err
+	}
+	config.User, config.Password, config.Database, config.ConnectTimeout = t.User, t.Password, t.Database, t.ConnectTimeout
+	return config, nil
 }
