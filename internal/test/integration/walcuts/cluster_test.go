@@ -94,19 +94,24 @@ func (c *cluster) recycleSegments(ctx context.Context) error {
 	if err := c.load.LargeRecord(ctx, c.logins[c.primary], 18*segmentSize); err != nil {
 		return err
 	}
-	return testbed.Until(ctx, time.Second, "recycled segments", func(ctx context.Context) error {
+	err := testbed.Until(ctx, time.Second, "recycled segments", func(ctx context.Context) error {
 		if err := c.checkpoint(ctx); err != nil {
 			return err
 		}
 		end, err := c.flushed(ctx)
 		for _, name := range c.replicas() {
 			timeline := c.proxy.Stream(c.primary, name).Timeline
-			if err == nil && !c.hasOldContent(name, timeline, (end + 10*segmentSize).roundUp(segmentSize)) {
+			if err == nil && !c.hasOldContent(name, timeline, (end+10*segmentSize).roundUp(segmentSize)) {
 				err = fmt.Errorf("%s has too few", name)
 			}
 		}
 		return err
 	})
+	if err != nil {
+		return err
+	}
+	// The current segment is new, and the next one may have been preallocated.
+	return c.load.LargeRecord(ctx, c.logins[c.primary], 2*segmentSize)
 }
 
 func (c *cluster) stop() error {

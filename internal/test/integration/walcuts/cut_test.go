@@ -27,6 +27,7 @@ type result struct {
 	equal    bool
 	recycled bool          // a replica's segment has old content after the cut
 	outage   time.Duration // from the failure to the next acknowledged commit
+	rejoin   time.Duration // from the return of the failed host until the rows are checked everywhere
 	elapsed  time.Duration
 	err      error
 }
@@ -246,19 +247,36 @@ func (c *cut) startTimeline(ctx context.Context) ([]walRecord, error) {
 	return records, err
 }
 
-// deliver chooses the cuts, and waits until each standby reports exactly that position.
-func (c *cut) deliver(ctx context.Context, records []walRecord) error {
-	positions := positionsIn(records, c.random)
-	first, found := pick(positions, c.random, func(p position) bool { return c.kind.matches(p.record, p.at) })
+// chooseCuts returns the standbys and the position of each. The first position is of the planned
+// kind.
+func (c *cut) chooseCuts(records []walRecord) (standbys []string, cuts []position, err error) {
+	positions, restricted := positionsIn(records, c.random), *senderCuts && c.layout == witness
+	if restricted {
+		positions = slices.DeleteFunc(positions, position.inAlignment)
+	}
+	first, found := pick(positions, c.random, func(p position) bool {
+		return c.kind.matches(p.record, p.at) && (c.plan.where == nil || c.plan.where(p))
+	})
 	if !found {
-		return fmt.Errorf("no position of kind %s in %v", c.kind.name, records)
+		return nil, nil, fmt.Errorf("no position of kind %s in %v", c.kind.name, records)
 	}
-	cuts := []position{first, c.plan.secondCut(positions, first, c.random)}
-	c.result.equal = cuts[0] == cuts[1]
-	standbys := c.standbys()
-	if c.plan.witnessFirst || c.layout == servers && c.random.IntN(2) == 0 {
+	standbys, cuts = c.standbys(), []position{first, c.plan.secondCut(positions, first, c.random)}
+	switch {
+	case c.plan.witnessFirst && (!restricted || first.endsMessage()), c.layout == servers && c.random.IntN(2) == 0:
 		slices.Reverse(standbys)
+	case restricted: // the last position always ends a message
+		cuts[1] = positions[slices.IndexFunc(positions, func(p position) bool { return p.at >= cuts[1].at && p.endsMessage() })]
 	}
+	return standbys, cuts, nil
+}
+
+// deliver sends the WAL up to the cuts, and waits until each standby reports exactly that position.
+func (c *cut) deliver(ctx context.Context, records []walRecord) error {
+	standbys, cuts, err := c.chooseCuts(records)
+	if err != nil {
+		return err
+	}
+	c.result.equal = cuts[0] == cuts[1]
 	for i, name := range standbys {
 		c.result.cuts = append(c.result.cuts, fmt.Sprintf("%s at %s on timeline %d (%s)", name, cuts[i].at, c.timeline, cuts[i].record))
 		c.proxy.Limit(c.primary, name, testbed.WALLimit{Timeline: c.timeline, LSN: uint64(cuts[i].at)})

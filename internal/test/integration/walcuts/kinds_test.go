@@ -72,6 +72,14 @@ type position struct {
 	record walRecord
 }
 
+// endsMessage reports whether an unmodified WAL sender can end a message at the position.
+func (p position) endsMessage() bool { return p.at%pageSize == 0 || p.at == p.record.next }
+
+// inAlignment reports whether the position completes a record except for its alignment padding.
+func (p position) inAlignment() bool {
+	return p.record.end-p.record.padding <= p.at && p.at < p.record.end
+}
+
 // positionsIn returns possible cuts in ascending order: the edges of each record, header, page and
 // segment, and some random bytes.
 func positionsIn(records []walRecord, random *rand.Rand) (positions []position) {

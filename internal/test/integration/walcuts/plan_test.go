@@ -16,7 +16,8 @@ type relation string
 
 const (
 	equal        relation = "equal"
-	justBehind   relation = "just-behind" // in the same record
+	justBehind   relation = "just-behind"   // in the same record
+	segmentStart relation = "segment-start" // in the same record, at the start of the same segment
 	behind       relation = "behind"
 	ahead        relation = "ahead"
 	withFullCopy relation = "complete" // the second standby receives everything
@@ -28,6 +29,7 @@ type plan struct {
 	seed   uint64
 	layout string
 	kind   string
+	where  func(position) bool // if set, narrows the kind
 	// second is the cut of the second standby. The first standby's cut is of the planned kind.
 	second       relation
 	witnessFirst bool
@@ -66,14 +68,16 @@ var scenarios = []plan{
 	{name: "overflow-restart", layout: servers, kind: "commit", second: equal, overflow: true, restart: true},
 	{name: "overflow-rejoin", layout: servers, kind: "commit", second: equal, overflow: true},
 	// The replay position was at the end of a segment whose last page had not arrived.
-	{name: "interrupted-switch", layout: servers, kind: "switch-padding", second: equal},
+	{name: "interrupted-switch", layout: servers, kind: "switch-padding", second: equal, where: lacksLastPage},
 	// The witness removed the start of a record that the replica had only partly received.
 	{name: "witness-retention", layout: witness, kind: "deep-in-large-record", second: withFullCopy, linger: true},
 	// The other replica requested WAL beyond the end of the new primary's.
 	{name: "segment-boundary", layout: servers, kind: "segment-boundary-in-record", second: equal},
 	// The witness reported damage if no record started in the requested segment.
-	{name: "witness-continuation", layout: witness, kind: "end-of-large-record", second: justBehind, witnessFirst: true},
+	{name: "witness-continuation", layout: witness, kind: "end-of-large-record", second: segmentStart, witnessFirst: true},
 }
+
+func lacksLastPage(p position) bool { return p.at+pageSize <= p.record.next }
 
 // randomPlan returns the plan of a numbered cut. Consecutive numbers cycle through all combinations
 // of layouts and kinds.
@@ -84,7 +88,7 @@ func randomPlan(seed uint64, number int, layouts, kindNames []string) plan {
 		seed:     random.Uint64(),
 		layout:   layouts[number%len(layouts)],
 		kind:     kindNames[(seed+uint64(number/len(layouts)))%uint64(len(kindNames))],
-		second:   []relation{equal, equal, equal, justBehind, justBehind, behind, ahead, withFullCopy}[random.IntN(8)],
+		second:   []relation{equal, equal, equal, justBehind, segmentStart, behind, ahead, withFullCopy}[random.IntN(8)],
 		overflow: random.IntN(2) == 0,
 		power:    random.IntN(6) == 0,
 	}
@@ -101,8 +105,10 @@ func (p plan) secondCut(positions []position, first position, random *rand.Rand)
 	last := positions[len(positions)-1]
 	second, found := pick(positions, random, func(other position) bool {
 		switch p.second {
-		case justBehind: // in the same segment too, from whose start a standby resumes streaming
-			return other.at < first.at && other.record == first.record && other.at > (first.at-1)/segmentSize*segmentSize
+		case justBehind:
+			return other.at < first.at && other.record == first.record
+		case segmentStart:
+			return other.record == first.record && other.at == (first.at-1)/segmentSize*segmentSize
 		case behind:
 			return other.at < first.at
 		case ahead:

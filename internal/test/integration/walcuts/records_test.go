@@ -62,6 +62,7 @@ func (l lsn) advance(n lsn) lsn {
 // that parser is under test.
 type walRecord struct {
 	start, end lsn    // end includes the alignment padding
+	padding    lsn    // the length of the alignment padding
 	next       lsn    // like end, but includes the padding after a switch
 	name       string // such as XLOG/SWITCH
 	first      bool   // the first record of its timeline
@@ -89,7 +90,8 @@ func dumpWAL(ctx context.Context, binDir, walDir string, timeline uint32, from, 
 		if err != nil {
 			return nil, err
 		}
-		r := walRecord{start: start, end: start.advance(lsn(length)).roundUp(8), name: match[1] + "/" + match[4]}
+		end := start.advance(lsn(length))
+		r := walRecord{start: start, end: end.roundUp(8), padding: end.roundUp(8) - end, name: match[1] + "/" + match[4]}
 		if r.next = r.end; r.name == "XLOG/SWITCH" {
 			r.next = r.end.roundUp(segmentSize)
 		}

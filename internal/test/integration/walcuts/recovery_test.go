@@ -44,12 +44,14 @@ func (c *cut) failAndRecover(ctx context.Context) error {
 	if err := c.load.Verify(rejoin, c.logins[c.primary]); err != nil {
 		return fmt.Errorf("new primary %s: %w", c.primary, err)
 	}
+	returned := time.Now()
 	if err := errors.Join(reconnect(), c.Start(), c.CloseClient()); err != nil {
 		return err
 	}
 	if err := c.checkRejoin(rejoin, former); err != nil {
 		return fmt.Errorf("after the failover: %w", err)
 	}
+	c.result.rejoin = time.Since(returned)
 	return nil
 }
 

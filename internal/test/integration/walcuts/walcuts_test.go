@@ -38,6 +38,7 @@ var (
 	clusters      = flag.Int("clusters", 2, "the number of clusters that run at the same time")
 	deadline      = flag.Duration("deadline", 2*time.Minute, "the timeout for a failover, and for a rejoin")
 	enforceBound  = flag.Bool("bound", false, "fail if the loss of one host interrupts writes for longer than the manual allows")
+	senderCuts    = flag.Bool("sender-cuts", false, "cut a witness's stream only where a WAL sender can end a message")
 	logsFlag      = flag.String("logs", "", "the directory for the logs of failed cuts; by default a new one in /tmp")
 )
 
@@ -61,7 +62,7 @@ func TestMain(m *testing.M) {
 
 // TestScenarios repeats the cuts that have caused an outage or a loss.
 func TestScenarios(t *testing.T) { //nolint:paralleltest // -clusters limits the load on the host
-	prove.OnlyExhaustive(t)
+	prove.Only(t, "wal-cuts")
 	plans := slices.Clone(scenarios)
 	if *scenariosFlag != "" {
 		plans = nil
@@ -188,6 +189,9 @@ func (r *runner) report(ctx context.Context, c *cluster, res result) {
 	text := fmt.Sprintf("%s; %.1f s in total", res.plan, res.elapsed.Seconds())
 	if res.outage > 0 {
 		text += fmt.Sprintf(", %.1f s without writes", res.outage.Seconds())
+	}
+	if res.rejoin > 0 {
+		text += fmt.Sprintf(", %.1f s to rejoin", res.rejoin.Seconds())
 	}
 	text = strings.Join(append([]string{text}, res.cuts...), "\n")
 	if res.err == nil {
