@@ -129,7 +129,7 @@ func (o *Override) name(recorded quorum.Config, holdings map[quorum.Member]pg.Po
 		}
 	}
 	switch {
-	case o.At == (pg.Position{}), o.At.Timeline > o.Position.Timeline:
+	case o.At == (pg.Position{}), o.Position.LSN == 0, o.At.Timeline > o.Position.Timeline:
 		o.Unknown = true
 	case o.At.Compare(o.Position) > 0:
 		o.Bytes = uint64(o.At.LSN - o.Position.LSN)

@@ -152,6 +152,12 @@ func (f *failoverRun) run(ctx context.Context) error {
 	}
 	f.app.sayf("%6.1fs  election %d is in progress; waiting up to %s for votes", f.since(), id, f.limit)
 	now, err := f.operator.AwaitVotes(ctx, id, f.limit, f.progress)
+	// The nodes replace an election whose catch-up does not finish. The running nodes vote again at
+	// once, and the decision must come before that election is replaced too.
+	if state := now.Failover.Value; err == nil && state.ID != id && state.Open() {
+		id = state.ID
+		now, err = f.operator.AwaitVotes(ctx, id, min(f.limit, f.client.cfg.Timing.ElectionTimeout/2), f.progress)
+	}
 	if err != nil {
 		return f.words(ctx, err)
 	}
@@ -161,6 +167,9 @@ func (f *failoverRun) run(ctx context.Context) error {
 	f.request.WithoutVote = true // the candidate has had its time to vote
 	if err := f.refresh(ctx); err != nil {
 		return err
+	}
+	if f.shown.Unrecorded && f.shown.Election != id {
+		return f.words(ctx, dcs.ErrConflict)
 	}
 	return f.decide(ctx)
 }
@@ -281,6 +290,9 @@ func (f *failoverRun) announceUnrecorded() {
 }
 
 func positionText(p pg.Position) string {
+	if p.LSN == 0 {
+		return "an unknown position"
+	}
 	return fmt.Sprintf("%s on timeline %s", p.LSN, p.Timeline)
 }
 
@@ -304,6 +316,8 @@ func (f *failoverRun) ballotText(b election.Ballot) string {
 		return fmt.Sprintf("no vote; last known position %s", positionText(f.shown.Known[b.Member]))
 	case b.Verdict == election.VerdictNoPosition:
 		return "voted without a WAL position; not eligible for promotion"
+	case b.Position == (pg.Position{}):
+		return fmt.Sprintf("voted without a WAL position: %s", b.Verdict)
 	}
 	return fmt.Sprintf("voted at %s: %s", positionText(b.Position), b.Verdict)
 }
