@@ -96,10 +96,14 @@ func (f *fencer) position(ctx context.Context) (position pg.Position, err error)
 	default:
 		err = fmt.Errorf("%w: server accepts no sessions and may have an upstream", pg.ErrNotFenced)
 	}
-	if err == nil {
-		server.fencedAt = position.LSN
+	if err != nil || server.fencedAt == position.LSN {
+		return position, err
 	}
-	return position, err
+	server.fencedAt = position.LSN
+	if err := datadir.CompletePadding(f.dataPath("pg_wal"), position); err != nil {
+		f.log.Warn("could not complete the padding of the last WAL segment; the archive may reject that segment", "error", err.Error())
+	}
+	return position, nil
 }
 
 // stoppedPosition implements Controller.StoppedPosition.

@@ -58,6 +58,14 @@ func TestPositionAfterAnInterruptedSegmentSwitch(t *testing.T) {
 	want := pg.Position{Timeline: 1, LSN: switched - switched%size + size}
 	require.Equal(t, want, b.fencedAt())
 	require.Equal(t, want, b.status().Held())
+
+	var copies [][]byte
+	for _, n := range []*node{a, b} {
+		data, err := os.ReadFile(filepath.Join(n.cfg.DataDir, "pg_wal", wal.Geometry{Segment: uint64(size)}.FileName(1, switched)))
+		require.NoError(t, err)
+		copies = append(copies, data)
+	}
+	require.True(t, bytes.Equal(copies[0], copies[1]), "both servers may archive the segment")
 }
 
 // TestFollowAfterARecordAcrossSegments ends the WAL of two standbys at a segment boundary inside a
