@@ -44,7 +44,7 @@ func NeededWAL(now record.Cluster) (from pg.LSN, node string) {
 	}
 	for _, h := range now.Members {
 		if info := h.Value; !info.Witness && info.State == stateStreaming && !info.NoSync && info.Tags.ReplicateFrom == "" {
-			note(h.Name, pg.LSN(info.XlogLSN))
+			note(h.Name, heldInLineage(now, info))
 		}
 	}
 	return from, node
@@ -54,6 +54,7 @@ func NeededWAL(now record.Cluster) (from pg.LSN, node string) {
 // the node cannot use a witness's WAL, because its data was replaced or has diverged.
 func neededBy(now record.Cluster, m quorum.Member) (from pg.LSN, needed bool) {
 	info, present := now.Member(m.Node)
+	info.XlogLSN = uint64(heldInLineage(now, info))
 	switch {
 	// A node that is merely down still counts. It may return with its data, and would then need the
 	// witness's WAL to catch up and win an election.
@@ -82,6 +83,16 @@ func writtenBy(now record.Cluster, node string) (end pg.LSN) {
 		lastWriter[term.Timeline] = term.Primary
 	}
 	return end
+}
+
+// heldInLineage returns a node's published position, but at most the switch point of its timeline.
+// The node may have received the beginning of a long record that the next timeline has abandoned.
+func heldInLineage(now record.Cluster, info record.Member) pg.LSN {
+	term, _ := LastTerm(now)
+	if end := now.History.Value.Lineage(term.Timeline).End(info.Timeline); end != 0 {
+		return min(pg.LSN(info.XlogLSN), end)
+	}
+	return pg.LSN(info.XlogLSN)
 }
 
 // checkWitness warns if the commits are on only one node that has data files, and if a witness has

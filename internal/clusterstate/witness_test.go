@@ -60,6 +60,12 @@ func TestWitnessCopy(t *testing.T) {
 		edit("a", func(m *record.Member) { m.Timeline = 2 })(r)
 		edit("b", func(m *record.Member) { m.State, m.XlogLSN, m.Replayed = "running", 700, 700 })(r)
 	}
+	beforeSwitchPoint := func(received uint64) change {
+		return func(r *clusterstate.Reading) {
+			diverged(r)
+			edit("b", func(m *record.Member) { m.XlogLSN, m.Replayed = received, 550 })(r)
+		}
+	}
 	failedOver := func(from string) change {
 		return func(r *clusterstate.Reading) {
 			r.History.Value = record.History{
@@ -87,6 +93,8 @@ func TestWitnessCopy(t *testing.T) {
 		"data replaced":    {[]change{edit("b", func(m *record.Member) { m.State, m.Incarnation, m.XlogLSN = "stopped", "2", 0 })}, 900, one},
 		"replica removed":  {[]change{down("b"), func(r *clusterstate.Reading) { r.Removals = []string{"b"} }}, 900, one},
 		"replica diverged": {[]change{diverged}, 900, one},
+		"older timeline":   {[]change{beforeSwitchPoint(580)}, 580, second},
+		"abandoned record": {[]change{beforeSwitchPoint(700)}, 600, second},
 		"position unknown": {[]change{down("b"), func(r *clusterstate.Reading) { r.Replics.Value.Seen = nil }}, 0, one},
 	} {
 		r := withWitness("b")
