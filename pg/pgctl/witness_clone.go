@@ -2,6 +2,7 @@ package pgctl
 
 import (
 	"context"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 	"github.com/pghad/pghad/pg/pgctl/internal/walstore"
 )
 
@@ -101,14 +103,36 @@ func (w *Witness) firstSegment(ctx context.Context, source *remoteWAL) (start pg
 	if client.SQLState(err) == client.NotGranted {
 		return start, nil
 	}
-	// One more segment is copied, as in walstore.Store.Trim.
-	for needed := min(pg.LSN(w.needed.Load()), end); start+size > needed && start >= size; start -= size {
+	if err != nil {
+		return 0, err
+	}
+	// The copy starts where walstore.Store.Trim would cut.
+	needed := min(pg.LSN(w.needed.Load()), end)
+	record, err := source.pageReader(ctx, lineage).SegmentOfRecord(needed)
+	for ; (start+size > needed || start > record) && start >= size; start -= size {
 		name := source.geometry.FileName(lineage.Owner(start), start-size)
 		if !slices.ContainsFunc(files, func(row []string) bool { return row[0] == name }) {
 			break
 		}
 	}
 	return start, err
+}
+
+// pageReader returns a reader that fetches single pages. A page that the replication role may not
+// read counts as missing.
+func (w *remoteWAL) pageReader(ctx context.Context, lineage pg.Lineage) *wal.Reader {
+	files := wal.Files{Directory: "pg_wal", Geometry: w.geometry, Lineage: lineage}
+	return &wal.Reader{Geometry: w.geometry, LoadPage: func(address uint64) ([]byte, error) {
+		row, err := w.session.Row(ctx, fmt.Sprintf("SELECT encode(pg_read_binary_file('%s', %d, %d, true), 'hex')",
+			files.Path(pg.LSN(address)), address%w.geometry.Segment, w.geometry.Page))
+		if client.SQLState(err) == client.NotGranted {
+			return nil, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		return hex.DecodeString(row[0])
+	}}
 }
 
 // remove deletes a store. The rename makes that atomic, because a partial store would look damaged.

@@ -80,6 +80,11 @@ func (r *walReceiver) nextTimeline(ctx context.Context) (_ pg.Timeline, err erro
 	if own.End != 0 && !remote.Lineage.Contains(own.Position()) {
 		return 0, fmt.Errorf("%s is not part of timeline %d of %s", own.Position(), remote.Lineage.Timeline, r.up.Address())
 	}
+	// A standby sends the beginning of a record, and abandons it when it is promoted. Only a new
+	// connection discards those bytes, and makes the upstream forget that they were acknowledged.
+	if end := remote.Lineage.End(own.Timeline); end != 0 && end < r.store.Flushed() {
+		return 0, fmt.Errorf("timeline %d of %s starts at %s, before the end of an incomplete record", remote.Lineage.Timeline, r.up.Address(), end)
+	}
 	// A standby that catches up from the witness requests the same history files.
 	err = r.peers.copyHistories(ctx, r.session, remote.Lineage.Timeline, own.Files.Directory)
 	r.lineage = remote.Lineage

@@ -192,7 +192,7 @@ func (s *witnessServer) trim(ctx context.Context) {
 func (s *witnessServer) describe(status *pg.Status) {
 	now := s.store.Snapshot()
 	status.Process, status.Health, status.Role, status.StartedAt = pg.ProcessRunning, pg.HealthAlive, pg.RoleStandby, s.started
-	status.SystemID, status.Replayed, status.OldestWAL = now.SystemID, now.End, now.Oldest
+	status.SystemID, status.Replayed, status.OldestWAL = now.SystemID, now.End, s.store.UsableFrom()
 	status.Received, status.ReceivedValid = s.store.Flushed(), true
 	status.Timeline = now.Files.Lineage.Owner(status.Held().LSN)
 	status.Lineage = datadir.LineageOf(now.Files.Directory, status.Timeline)

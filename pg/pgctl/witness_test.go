@@ -196,6 +196,52 @@ func TestWitnessRetention(t *testing.T) {
 	require.NoError(t, w.CompareWAL(a.ctx(), a.up(""), last))
 }
 
+// TestWitnessCloneStartsWithRecord verifies that a clone has the whole record in which the needed
+// position lies.
+func TestWitnessCloneStartsWithRecord(t *testing.T) {
+	prove.OnlyExhaustive(t)
+	t.Parallel()
+	a := newPrimary(t, "a")
+	a.sql("SELECT pg_create_physical_replication_slot('all', true)")
+	w, size := newWitness(t, a), a.segmentSize()
+	require.NoError(t, w.Stop(a.ctx(), pg.StopFast))
+	a.sql("SELECT pg_switch_wal(); INSERT INTO t VALUES (1)")
+	start := a.status().Flushed
+	a.sql(fmt.Sprintf("SELECT pg_logical_emit_message(true, 'test', repeat('x', %d))", 4*size))
+	w.KeepWAL(a.ctx(), start+3*size)
+	_, err := w.Clone(a.ctx(), a.up(""))
+	require.NoError(t, err)
+	require.NoError(t, w.Fence(a.ctx()))
+	require.Equal(t, start-start%size, w.status(t).OldestWAL)
+}
+
+// TestWitnessFollowsPromotionInsideRecord streams from a standby that has forwarded several segments
+// of a record when it is promoted.
+func TestWitnessFollowsPromotionInsideRecord(t *testing.T) {
+	prove.OnlyExhaustive(t)
+	t.Parallel()
+	a := newPrimary(t, "a")
+	b := newStandby(t, "b", a)
+	w, size := newWitness(t, a), a.segmentSize()
+	require.NoError(t, w.Follow(b.ctx(), b.up("w")))
+	start := a.status().Flushed
+	// A directory in place of a segment stops the walreceiver there.
+	obstacle := b.walFile(a.sql(fmt.Sprintf("SELECT pg_walfile_name('%s')", start+3*size+1)))
+	require.NoError(t, os.Mkdir(obstacle, 0o755))
+	a.sql(fmt.Sprintf("SELECT pg_logical_emit_message(true, 'test', repeat('x', %d))", 5*size))
+	b.await("the witness has a part of the record", func() bool { return w.status(t).Received > start+2*size })
+	a.crash()
+	require.NoError(t, os.Remove(obstacle))
+	b.promoteTo(2)
+
+	w.primary = b
+	b.sql("INSERT INTO t VALUES (1)")
+	w.awaitCaughtUp(t)
+	last, err := w.Fingerprint(b.ctx(), w.vote(t))
+	require.NoError(t, err)
+	require.NoError(t, w.CompareWAL(b.ctx(), b.up(""), last))
+}
+
 // TestWitnessDamage verifies that damaged or missing WAL never results in a lower vote, and is not
 // sent.
 func TestWitnessDamage(t *testing.T) {

@@ -30,7 +30,12 @@ func (f Files) Path(at pg.LSN) string {
 }
 
 // Reader returns a reader for the pages before Limit. It needs little memory for any segment size.
-func (f Files) Reader() *Reader {
+func (f Files) Reader() *Reader { return f.reader(readAhead) }
+
+// SegmentOfRecord is like [Reader.SegmentOfRecord], without reading ahead.
+func (f Files) SegmentOfRecord(at pg.LSN) (pg.LSN, error) { return f.reader(0).SegmentOfRecord(at) }
+
+func (f Files) reader(readAhead uint64) *Reader {
 	size, limit := f.Geometry.Page, uint64(f.Limit)
 	return &Reader{Geometry: f.Geometry, lineage: f.Lineage, LoadPage: func(address uint64) ([]byte, error) {
 		if address >= limit {
@@ -53,14 +58,52 @@ func (f Files) Last(from pg.LSN) (last Record, intact bool, err error) {
 	r, beyond := f.Reader(), false
 	_, err = r.ScanFrom(from, f.Limit, func(record Record) bool {
 		if beyond = record.End > f.Limit; !beyond {
-			last = Record{Start: record.Start, End: record.End}
+			last = Record{Start: record.Start, DataEnd: record.DataEnd, End: record.End}
 		}
 		return !beyond
 	})
-	if intact = last.End == f.Limit || beyond; err == nil && !intact && last.End != 0 {
-		intact, err = r.writtenUpTo(last.End, f.Limit)
+	if intact = beyond; err == nil && !intact && last.End != 0 {
+		intact, err = f.EndsInRecord(last)
 	}
 	return last, intact, err
+}
+
+// EndsInRecord reports whether the WAL between a record and Limit is at most the beginning of
+// one more record. Limit may be any byte. EndsInRecord reads only the first and the last page, so
+// its cost does not depend on the length of that record.
+func (f Files) EndsInRecord(after Record) (bool, error) {
+	r, g, start, limit := f.reader(0), f.Geometry, uint64(after.End), uint64(f.Limit)
+	const lengthSize = 4
+	if g.dataBefore(limit) < g.dataBefore(start)+lengthSize {
+		return true, nil
+	}
+	first, last := start-start%g.Page, limit-limit%g.Page
+	if limit < last+g.headerSize(last) {
+		last -= g.Page
+	}
+	firstPage, err := r.page(first)
+	if firstPage == nil {
+		return false, err
+	}
+	header := firstPage[max(start-first, g.headerSize(first)):min(g.Page, limit-first)]
+	if len(header) >= recordInfoAt && !pointsBack(header, after.End, after.Start) {
+		return false, nil
+	}
+	end := g.dataBefore(start) + uint64(order.Uint32(header))
+	if last > first {
+		lastPage, err := r.page(last)
+		if lastPage == nil {
+			return false, err
+		}
+		// After a crash, the primary abandons an incomplete record and continues on a new page.
+		if hasFlag(lastPage, overwriteFlag(lastPage)) && end > g.dataBefore(last) {
+			return f.EndsInRecord(Record{Start: after.Start, End: pg.LSN(last)})
+		}
+		if g.dataBefore(last)+remainder(lastPage) != end {
+			return false, nil
+		}
+	}
+	return end > g.dataBefore(limit), nil
 }
 
 // ReadAt fills data from the given offset of a WAL file.

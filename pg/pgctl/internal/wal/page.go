@@ -94,6 +94,14 @@ func (g Geometry) advance(page, size uint64) uint64 {
 	return page + g.Page + size - first + (size-first+perPage-1)/perPage*shortPageHeader
 }
 
+// dataBefore returns the number of bytes before a position that are not in page headers.
+func (g Geometry) dataBefore(at uint64) uint64 {
+	page := at - at%g.Page
+	longHeaders := (page + g.Segment - 1) / g.Segment
+	headers := page/g.Page*shortPageHeader + longHeaders*(SegmentHeaderSize-shortPageHeader)
+	return at - headers - min(at-page, g.headerSize(page))
+}
+
 // IsPage reports whether data starts with the header of the WAL page at the given address. A
 // preallocated or recycled file has zeros or an older address there. The magic number must be in
 // the range that all supported versions use.

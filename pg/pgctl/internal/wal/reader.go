@@ -83,8 +83,8 @@ func (r *Reader) ScanSegment(from pg.LSN, visit func(Record) bool) (pg.LSN, erro
 	return r.ScanFrom(from, from, visit)
 }
 
-// ScanFrom is like ScanSegment, but if it starts at a segment that a long record fills, it
-// continues with the following segments up to a limit.
+// ScanFrom is like ScanSegment, but if no record starts in the first segment, it continues with the
+// following segments up to a limit.
 func (r *Reader) ScanFrom(from, limit pg.LSN, visit func(Record) bool) (pg.LSN, error) {
 	for size := pg.LSN(r.Geometry.Segment); from%size == 0; from += size {
 		start, filled, err := r.firstStart(from)
@@ -160,6 +160,13 @@ func (r *Reader) firstStart(segment pg.LSN) (start pg.LSN, filled bool, err erro
 	for address := uint64(segment); address < uint64(segment)+r.Geometry.Segment; address += r.Geometry.Page {
 		if start, filled, err = r.StartOnPage(address); !filled {
 			break
+		}
+	}
+	// A switch record consists of only a header. If the segment starts with the rest of one, then
+	// padding follows instead of another record.
+	if offset := uint64(start - segment); start != 0 && offset > SegmentHeaderSize && offset < SegmentHeaderSize+recordHeader {
+		if page, err := r.page(uint64(segment)); page == nil || order.Uint32(page[offset:]) == 0 {
+			return 0, page != nil, err
 		}
 	}
 	return start, filled, err

@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
 	"github.com/pghad/pghad/pg/pgctl/internal/wal"
+	"github.com/pghad/pghad/pg/pgctl/internal/walstore"
 )
 
 const (
@@ -80,7 +81,7 @@ func (s *stream) run(ended <-chan error) error {
 		pause := time.Duration(0)
 		switch {
 		case s.sent < limit:
-			err = s.sendChunk(now.Files, limit)
+			err = s.sendChunk(now, limit)
 		case next != 0:
 			return s.endTimeline(ended, next, limit)
 		default:
@@ -108,10 +109,10 @@ func (s *stream) idle(end pg.LSN) error {
 	return s.send(client.Keepalive(end, s.sentAt))
 }
 
-func (s *stream) sendChunk(files wal.Files, limit pg.LSN) error {
-	end := min(limit, s.sent-s.sent%chunkSize+chunkSize)
+func (s *stream) sendChunk(now walstore.Snapshot, limit pg.LSN) error {
+	files, end := now.Files, min(limit, s.sent-s.sent%chunkSize+chunkSize)
 	data := make([]byte, end-s.sent)
-	err := s.verify(files, end)
+	err := s.verify(now, end)
 	if err == nil {
 		err = wal.ReadAt(files.Path(s.sent), data, int64(uint64(s.sent)%files.Geometry.Segment)) //nolint:gosec // less than the segment size
 	}
@@ -126,19 +127,23 @@ func (s *stream) sendChunk(files wal.Files, limit pg.LSN) error {
 
 // verify checks the records up to a position before they are sent. A standby requests its last
 // segment from the start, so damaged WAL would overwrite valid WAL there.
-func (s *stream) verify(files wal.Files, end pg.LSN) error {
+func (s *stream) verify(now walstore.Snapshot, end pg.LSN) (err error) {
 	if s.verified.End >= end {
 		return nil
 	}
-	from := s.verified.Start
-	if from == 0 {
-		from = s.sent - s.sent%pg.LSN(files.Geometry.Segment)
-	}
 	const batch = 8 * chunkSize
-	_, err := files.Reader().ScanFrom(from, files.Limit, func(r wal.Record) bool {
+	files, from := now.Files, s.verified.End
+	visit := func(r wal.Record) bool {
 		s.verified = wal.Record{Start: r.Start, End: r.End}
 		return r.End < min(end+batch, files.Limit)
-	})
+	}
+	if from != 0 {
+		_, err = files.Reader().ScanAfter(s.verified, visit)
+	} else if from, err = files.SegmentOfRecord(s.sent + wal.SegmentHeaderSize); err == nil {
+		// The first bytes may belong to a record that starts several segments earlier.
+		from = max(now.Oldest, min(from, s.sent-s.sent%pg.LSN(files.Geometry.Segment)))
+		_, err = files.Reader().ScanFrom(from, files.Limit, visit)
+	}
 	if err == nil && s.verified.End < end {
 		at := max(from, s.verified.End)
 		err = fmt.Errorf("invalid record at %s in %s", at, files.Path(at))

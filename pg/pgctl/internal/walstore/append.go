@@ -85,7 +85,7 @@ func (s *Store) Sync() (pg.LSN, error) {
 	defer s.syncMu.Unlock()
 	// After a failed fsync, a later one can succeed although the WAL was never written.
 	if written := s.written.Load(); written > s.flushed.Load() && s.Err() == nil {
-		if err := host.SyncData(s.file); err != nil {
+		if err := s.syncData(s.file); err != nil {
 			return 0, s.fail(host.FileFault(s.file.Name(), fmt.Errorf("could not flush WAL: %w", err)))
 		}
 		s.flushed.Store(written)
@@ -181,8 +181,8 @@ func (s *Store) createSegment(path, parent string, inherited int64) error {
 
 func (s *Store) fill(file *os.File, parent string, inherited int64) error {
 	size, err := file.Seek(0, io.SeekEnd)
-	for zeros := make([]byte, 256<<10); err == nil && size < int64(s.geometry.Segment); size += int64(len(zeros)) { //nolint:gosec // at most 1 GB
-		_, err = file.WriteAt(zeros[:min(int64(len(zeros)), int64(s.geometry.Segment)-size)], size) //nolint:gosec // at most 1 GB
+	if err == nil {
+		err = writeZeros(file, size, int64(s.geometry.Segment)) //nolint:gosec // at most 1 GB
 	}
 	if err == nil && inherited > 0 {
 		err = s.damagedIfMissing(copyPrefix(file, parent, inherited))
@@ -208,6 +208,28 @@ func copyPrefix(to *os.File, from string, length int64) error {
 	}
 	defer source.Close() //nolint:errcheck // opened read-only
 	_, err = io.CopyN(io.NewOffsetWriter(to, 0), source, length)
+	return err
+}
+
+// pad durably writes the zeros between a record and the next one, which may not have been received.
+// A reused file has old WAL there, which would differ from the upstream's bytes.
+func (s *Store) pad(record wal.Record) error {
+	if record.DataEnd == record.End {
+		return nil
+	}
+	path := s.Snapshot().Files.Path(record.DataEnd)
+	file, err := os.OpenFile(path, os.O_WRONLY, 0) //nolint:gosec // the path is in a configured directory
+	if err != nil {
+		return host.FileFault(path, err)
+	}
+	err = writeZeros(file, s.offsetOf(record.DataEnd), s.offsetOf(record.End-1)+1)
+	return host.FileFault(path, errors.Join(err, s.syncData(file), file.Close()))
+}
+
+func writeZeros(file *os.File, from, to int64) (err error) {
+	for zeros := make([]byte, 256<<10); err == nil && from < to; from += int64(len(zeros)) {
+		_, err = file.WriteAt(zeros[:min(int64(len(zeros)), to-from)], from)
+	}
 	return err
 }
 

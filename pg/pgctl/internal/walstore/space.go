@@ -53,18 +53,24 @@ func (s *Store) RoomUpTo(end pg.LSN) error {
 	return nil
 }
 
-// Trim removes the WAL that is not needed to stream from the given position, and saves the
-// progress. It keeps one more segment, because a standby requests the whole record that its
-// position is in.
+// Trim removes the WAL that is not needed by a standby that has received the WAL up to the given
+// position, and saves the progress. That position may be inside a record, which the standby then
+// requests from its start. At least one segment before the position is kept.
 func (s *Store) Trim(needed pg.LSN) error {
 	s.scanMu.Lock()
-	if err := s.scan(); err != nil {
+	err := s.scan()
+	now := s.Snapshot()
+	oldest := s.segmentOf(min(needed-min(needed, s.segmentSize()), now.Last))
+	if err == nil && oldest > now.Oldest {
+		var record pg.LSN
+		record, err = now.Files.SegmentOfRecord(min(needed, now.Last))
+		oldest = min(oldest, record)
+	}
+	if err != nil {
 		s.scanMu.Unlock()
 		return err
 	}
-	now := s.Snapshot()
-	oldest := max(now.Oldest, s.segmentOf(min(needed-min(needed, s.segmentSize()), now.Last)))
-	var err error
+	oldest = max(oldest, now.Oldest)
 	if oldest > now.Oldest || s.segmentOf(now.Last) > s.segmentOf(s.saved.Last) {
 		err = s.save(func(state *State) { state.Oldest = oldest })
 	}

@@ -53,6 +53,9 @@ type Store struct {
 	user     host.User
 	geometry wal.Geometry
 	limit    func() uint64 // the maximum size of the WAL, or zero
+	syncData func(*os.File) error
+	// usableFrom is the end of the record whose beginning the store lacked when it was opened.
+	usableFrom pg.LSN
 
 	written, flushed atomic.Uint64
 
@@ -89,7 +92,7 @@ func newStore(user host.User, dir string, state State, limit func() uint64) (*St
 		return nil, err
 	}
 	s := &Store{
-		dir: dir, user: user, limit: limit, state: state, saved: state,
+		dir: dir, user: user, limit: limit, syncData: host.SyncData, state: state, saved: state,
 		geometry: wal.Geometry{Segment: state.SegmentSize, Page: state.PageSize}, lineage: lineage,
 	}
 	s.setPosition(max(state.End, state.Oldest))
@@ -116,13 +119,24 @@ func Open(user host.User, dir string, limit func() uint64) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := s.CheckTail(); err != nil || state.Clean {
+	if err := s.CheckTail(); err != nil {
 		return s, err
 	}
 	files := s.Snapshot().Files
+	// Damage to old WAL does not affect the position. It is reported when that WAL is requested.
+	_, _ = files.Reader().ScanFrom(state.Oldest, state.End, func(first wal.Record) bool {
+		s.usableFrom = first.Start - wal.SegmentHeaderSize // a page header may precede the record
+		return false
+	})
+	if state.Clean {
+		return s, nil
+	}
 	files.Limit = 1 << 63
 	last, _, err := files.Last(state.Last)
 	if err != nil {
+		return nil, err
+	}
+	if err := s.pad(last); err != nil {
 		return nil, err
 	}
 	// The WAL after the saved position may be only in the page cache. After a failed fsync, the
@@ -182,12 +196,19 @@ func (s Snapshot) Position() pg.Position {
 	return pg.Position{Timeline: s.Files.Lineage.Owner(s.End), LSN: s.End}
 }
 
+func (s Snapshot) lastRecord() wal.Record { return wal.Record{Start: s.Last, End: s.End} }
+
 // Snapshot returns the state as of the last Scan.
 func (s *Store) Snapshot() Snapshot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return Snapshot{s.state, wal.Files{Directory: WALDir(s.dir), Geometry: s.geometry, Lineage: s.lineage, Limit: s.state.End}}
 }
+
+// UsableFrom returns the lowest position from which a standby can catch up. If the first segment
+// starts inside a record, the rest of that record is of no use, because a standby whose WAL ends
+// there requests the whole record.
+func (s *Store) UsableFrom() pg.LSN { return max(s.usableFrom, s.Snapshot().Oldest) }
 
 // Flushed returns the end of the durable WAL, which may be inside a record.
 func (s *Store) Flushed() pg.LSN { return pg.LSN(s.flushed.Load()) }
@@ -205,6 +226,12 @@ func (s *Store) scan() error {
 	now.Files.Limit = s.Flushed()
 	if err := s.Err(); err != nil || now.Files.Limit <= max(now.End, now.Oldest) {
 		return err
+	}
+	// A long record is read only once, when it is complete.
+	if now.End != 0 {
+		if pending, err := now.Files.EndsInRecord(now.lastRecord()); pending || err != nil {
+			return s.damaged(err)
+		}
 	}
 	last, intact, err := now.Files.Last(max(now.Last, now.Oldest))
 	if err == nil && !intact && max(last.End, now.End) != 0 { // a new store may start with the rest of a record
@@ -242,10 +269,37 @@ func (s *Store) EndStream() error {
 	s.scanMu.Lock()
 	defer s.scanMu.Unlock()
 	if err = errors.Join(err, s.scan()); err == nil {
+		err = s.completePadding()
+	}
+	if err == nil {
 		now := s.Snapshot()
 		s.setPosition(max(now.End, now.Oldest))
 	}
 	return err
+}
+
+// completePadding adds the last record if only its padding is missing. PostgreSQL replays such a
+// record, and Open would find it after a crash. The caller holds scanMu.
+func (s *Store) completePadding() error {
+	now := s.Snapshot()
+	if now.Files.Limit = s.Flushed(); now.End == 0 || now.End >= now.Files.Limit {
+		return nil
+	}
+	if pending, err := now.Files.EndsInRecord(now.lastRecord()); pending || err != nil {
+		return s.damaged(err)
+	}
+	var next wal.Record
+	_, err := now.Files.Reader().ScanAfter(now.lastRecord(), func(r wal.Record) bool { next = r; return false })
+	if err != nil || next.End == 0 || next.DataEnd > now.Files.Limit {
+		return s.damaged(err)
+	}
+	if err := s.pad(next); err != nil {
+		return s.fail(err)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.state.Last, s.state.End = next.Start, next.End
+	return nil
 }
 
 // Close is like EndStream, and also saves the position as final. The store can still be used.
