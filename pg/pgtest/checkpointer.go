@@ -76,6 +76,7 @@ func (p *process) endCheckpoint() {
 // checkpoint writes a checkpoint record, updates the control file, and removes unneeded WAL.
 func (p *process) checkpoint(kind Kind) {
 	r := p.insert(kind, nil)
+	r.snapshot = p.snapshot()
 	p.flush()
 	if p.ended() {
 		return

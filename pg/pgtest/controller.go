@@ -41,6 +41,8 @@ type Controller struct {
 	kept      *process // server process that the persistent status session is connected to
 	confirmed uint64   // latest settings revision observed to be in effect
 	written   *selfWrite
+	launched  *process // the server process that this controller started last
+	upstreams []string // the addresses that this process was pointed at
 }
 
 // Controller returns a new controller for a node, to be used by one agent process. If the agent
@@ -135,6 +137,16 @@ func (k *Controller) await(ctx context.Context, what string, done func() bool) e
 // session waits until the server accepts or rejects a new connection. If the connection is
 // accepted, it calls the given function with the cluster's lock held.
 func (k *Controller) session(ctx context.Context, name string, use func(*process) error) error {
+	return k.sessionOrFiles(ctx, name, func(p *process) error {
+		if p.sessionless() {
+			return errNoSessions
+		}
+		return use(p)
+	})
+}
+
+// sessionOrFiles is like session, for an operation that also works on a standby without sessions.
+func (k *Controller) sessionOrFiles(ctx context.Context, name string, use func(*process) error) error {
 	if err := k.run.Effect(ctx, name); err != nil {
 		return err
 	}
@@ -153,7 +165,7 @@ func (k *Controller) session(ctx context.Context, name string, use func(*process
 		switch {
 		case p == nil || !p.postmaster.alive:
 			return pg.ErrNotRunning
-		case !p.admits():
+		case !p.ready():
 			return errors.New("server is starting up or shutting down")
 		}
 		return use(p)
@@ -182,6 +194,7 @@ func (k *Controller) configure(ctx context.Context, name string, edit func(*sett
 	err := k.effect(ctx, name, func() error {
 		d := &k.s.disk
 		edit(&d.wanted)
+		k.noteUpstream()
 		d.wanted.Revision++
 		revision = d.wanted.Revision
 		if k.s.running() {
@@ -255,7 +268,7 @@ func (k *Controller) Status(ctx context.Context) (pg.Status, error) {
 		status := k.s.status(err)
 		status.SampledAt = sampled
 		if k.s.running() {
-			status.GateOpen = k.gateOpen(k.s.proc)
+			status.GateOpen = k.gateOpen(k.s.proc) && !k.s.sessionless()
 		}
 		return status
 	}), nil
@@ -346,6 +359,12 @@ func (p *process) fill(status *pg.Status) {
 		case receiverConnecting, receiverStreaming:
 		}
 		status.Receiver = &pg.Receiver{State: state, Host: r.up.Host, Port: r.up.Port, Slot: r.up.Slot, Timeline: r.timeline, PID: r.pid}
+	}
+	if status.NoSessions = p.sessionless(); status.NoSessions {
+		end := p.endInFiles()
+		status.Received, status.ReceivedValid, status.Replayed = end, true, end
+		status.Slots, status.SlotsFrom, status.Logical = nil, nil, pg.Status{}.Logical
+		status.ReplayPaused, status.Startup = false, ""
 	}
 	status.Timeline = s.disk.wal.timelineAt(status.Held().LSN)
 	status.Lineage = s.disk.lineageOf(status.Timeline)

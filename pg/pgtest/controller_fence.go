@@ -22,8 +22,11 @@ type fenceState struct {
 // caller must hold the cluster's lock.
 func (s *server) sampleFence() fenceState {
 	p := s.proc
-	if p == nil || !p.admits() || p.startup == nil {
+	if p == nil || !p.ready() || p.startup == nil {
 		return fenceState{}
+	}
+	if p.sessionless() { // the callers check that it never had an upstream
+		return fenceState{process: p, noUpstream: true, asleep: true, replayed: p.endInFiles()}
 	}
 	read := p.postmaster.read
 	l := fenceState{process: p, noUpstream: read.Upstream.IsZero() && read.Revision == s.disk.wanted.Revision, sleeps: p.startup.sleeps, replayed: p.replayed}
@@ -51,14 +54,17 @@ func (k *Controller) awaitFence(ctx context.Context, what string) (fenceState, e
 	var first fenceState
 	for {
 		var last fenceState
+		var unprovable bool
 		err := k.await(ctx, what, func() bool {
-			last = k.s.sampleFence()
+			last, unprovable = k.s.sampleFence(), k.needsRestartFor(pg.Upstream{})
 			again := last.asleep && (!first.asleep || first.process != last.process || first.replayed != last.replayed)
-			return !k.s.running() || k.s.proc.phase == phasePrimary || last.fenced(first) || again
+			return !k.s.running() || k.s.proc.phase == phasePrimary || last.fenced(first) || again || unprovable
 		})
 		switch {
 		case err != nil:
 			return last, err
+		case unprovable:
+			return last, errNoSessions
 		case last.fenced(first):
 			return last, nil
 		case last.process == nil && !k.running():
@@ -107,7 +113,9 @@ func (k *Controller) fence(ctx context.Context) error {
 	// replay immediately.
 	for _, escalate := range []func(context.Context) error{k.endReceiver, k.restartFenced} {
 		_, err := k.awaitFence(ctx, awaitFenced)
-		if !errors.Is(err, ErrImpatient) {
+		if errors.Is(err, errNoSessions) {
+			escalate = k.restartFenced
+		} else if !errors.Is(err, ErrImpatient) {
 			return err
 		}
 		if err := escalate(ctx); err != nil {
@@ -161,7 +169,9 @@ func (k *Controller) endReceiver(ctx context.Context) error {
 }
 
 // restartFenced restarts the server without an upstream, as a last resort.
-func (k *Controller) restartFenced(ctx context.Context) error {
+func (k *Controller) restartFenced(ctx context.Context) error { return k.restart(ctx, pg.Upstream{}) }
+
+func (k *Controller) restart(ctx context.Context, up pg.Upstream) error {
 	err := k.stop(ctx, pg.StopFast)
 	if errors.Is(err, ErrImpatient) {
 		err = k.stop(ctx, pg.StopImmediate)
@@ -169,7 +179,7 @@ func (k *Controller) restartFenced(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return k.startStandby(ctx, pg.Upstream{})
+	return k.startStandby(ctx, up)
 }
 
 // Position implements pg.Fencer.
@@ -187,7 +197,7 @@ func (k *Controller) Position(ctx context.Context) (pg.Position, error) {
 }
 
 func (k *Controller) position(ctx context.Context) (pg.Position, error) {
-	err := k.session(ctx, "look/position", func(p *process) error {
+	err := k.sessionOrFiles(ctx, "look/position", func(p *process) error {
 		if l := k.s.sampleFence(); !l.noUpstream || p.receiver != nil || p.startup.paused {
 			return pg.ErrNotFenced
 		}

@@ -31,7 +31,7 @@ func (k *Controller) promote(ctx context.Context, warrant pg.Warrant, next pg.Ti
 		return pg.Promotion{}, pg.ErrNoWarrant
 	}
 	var already pg.Timeline
-	err := k.session(ctx, "look/role", func(p *process) error {
+	err := k.sessionOrFiles(ctx, "look/role", func(p *process) error {
 		if p.phase == phasePrimary {
 			already = p.timeline
 		}
@@ -55,7 +55,7 @@ func (k *Controller) promote(ctx context.Context, warrant pg.Warrant, next pg.Ti
 	if err := k.dropFutureHistories(ctx, held, next); err != nil {
 		return pg.Promotion{}, err
 	}
-	open := locked(k.c, func() bool { return k.settingsApplied() && k.s.disk.wanted.GateOpen })
+	open := locked(k.c, func() bool { return k.settingsApplied() && k.s.disk.wanted.GateOpen && !k.s.sessionless() })
 	if !kept.Covers(held) || !open {
 		if err := k.closeGate(ctx, "promote"); err != nil {
 			return pg.Promotion{}, err

@@ -76,6 +76,9 @@ func (k *Controller) startStandby(ctx context.Context, up pg.Upstream) error {
 	if locked(k.c, func() bool { return k.s.running() && k.s.proc.phase >= phasePromoting }) {
 		return errors.New("server is running as a primary; stop it first")
 	}
+	if locked(k.c, func() bool { return k.needsRestartFor(up) }) {
+		return k.restart(ctx, up)
+	}
 	restart := locked(k.c, k.s.disk.hasPlaceholders)
 	if !restart {
 		return k.configure(ctx, "standby/settings", edit)
@@ -141,6 +144,8 @@ func (k *Controller) start(ctx context.Context, edit func(*settings), warrant pg
 		}
 		refusal := k.s.startError()
 		k.s.launch()
+		k.launched, k.upstreams = k.s.proc, nil
+		k.noteUpstream()
 		if refusal != nil {
 			return fmt.Errorf("server exited during startup: %w", refusal)
 		}
@@ -189,7 +194,7 @@ func (k *Controller) awaitReady(ctx context.Context, warrant pg.Warrant) error {
 			k.s.disk.wanted.Upstream.IsZero() && k.s.disk.wal.end() < k.s.disk.control.Minimum
 	}
 	err := k.await(ctx, "the end of recovery", func() bool {
-		return !k.s.running() || k.s.proc.admits() || check(warrant) != nil || lacksWAL()
+		return !k.s.running() || k.s.proc.ready() || check(warrant) != nil || lacksWAL()
 	})
 	if err != nil {
 		return err

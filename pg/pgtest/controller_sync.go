@@ -125,7 +125,7 @@ func (k *Controller) SyncView(ctx context.Context) (pg.SyncView, error) {
 }
 
 func (k *Controller) syncView(ctx context.Context) (view pg.SyncView, settingsApplied bool, err error) {
-	err = k.session(ctx, "look/sync", func(p *process) error {
+	err = k.sessionOrFiles(ctx, "look/sync", func(p *process) error {
 		view.Setting = p.postmaster.read.Sync
 		view.Senders = p.sync.show(p, view.Setting)
 		if p.phase == phasePrimary {
@@ -141,7 +141,7 @@ func (k *Controller) syncView(ctx context.Context) (view pg.SyncView, settingsAp
 func (k *Controller) DropSenders(ctx context.Context) error {
 	var ended []*sender
 	var by *process
-	err := k.session(ctx, "sync/drop-senders", func(p *process) error {
+	err := k.sessionOrFiles(ctx, "sync/drop-senders", func(p *process) error {
 		ended, by = p.senders, p
 		for _, w := range ended {
 			w.terminated = true
@@ -234,6 +234,9 @@ func (k *Controller) CloseGate(ctx context.Context) error {
 // OpenGate implements pg.Gatekeeper.
 func (k *Controller) OpenGate(ctx context.Context) error {
 	return k.setAccess(ctx, "open", func(ctx context.Context) error {
+		if locked(k.c, k.s.sessionless) {
+			return errNoSessions
+		}
 		return k.configure(ctx, "gate/open", func(s *settings) { s.GateOpen = true })
 	})
 }

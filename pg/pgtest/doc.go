@@ -114,6 +114,9 @@
 // then reports client access as disabled, and completes the change before SyncView reports the
 // setting in effect.
 //
+// A standby that starts from a checkpoint taken during a transaction with many subtransactions
+// accepts no session; see [Cluster.Overflow] and pg.Status.NoSessions. No recipe covers this state.
+//
 // The model does not cover SQL, vacuum, logical slots, tablespaces, WAL archives, restore
 // commands, recovery targets, or a full disk outside pg_wal. Record lengths are arbitrary, so the
 // model may disagree with real servers about which of two diverged timelines has the higher LSN.

@@ -75,6 +75,9 @@ type process struct {
 	received       received // kept in shared memory and lost on restart (rule X6)
 	replayed       pg.LSN
 	checkpointSeen pg.LSN // last replayed checkpoint record
+	// snapshotPending is true until a standby knows all running transactions; see Cluster.Overflow.
+	snapshotPending bool
+	overflows       int // the number of open transactions with too many subtransactions
 
 	// A primary's current timeline and its unflushed WAL.
 	timeline pg.Timeline
@@ -135,6 +138,7 @@ func (s *server) launch() {
 	p.sync.defined = !d.files.Sync.Empty() && !s.c.without(RuleSettingFromTheStart)
 	p.startup = &startup{along: s.recoveryLineage()}
 	p.startup.read(d.files.Upstream)
+	p.snapshotPending = s.startsOverflowed()
 	s.proc = p
 	d.wal.durable = d.wal.tail() // startup syncs the data directory
 	if s.c.without(RuleFlushedIsCommitted) {
@@ -214,7 +218,10 @@ func (p *process) writable() bool { return p.phase == phasePrimary && !p.postmas
 
 // admits reports whether the postmaster accepts a new connection. A frozen postmaster neither
 // accepts nor rejects it.
-func (p *process) admits() bool {
+func (p *process) admits() bool { return p.ready() && !p.sessionless() }
+
+// ready is like admits, but is also true for a standby that accepts no session.
+func (p *process) ready() bool {
 	return p.postmaster.alive && !p.unresponsive() && p.postmaster.stopping == "" && !p.starting()
 }
 

@@ -96,7 +96,8 @@ func (u *startup) events(a *eventCollector, p *process) {
 // consistent reports whether recovery has reached the point at which hot standby can start.
 func (u *startup) consistent(p *process) bool {
 	d := &p.s.disk
-	return d.signal && p.replayed >= d.control.Minimum
+	// A controller recognizes a standby without sessions only when it waits for more WAL.
+	return d.signal && p.replayed >= d.control.Minimum && (!p.snapshotPending || u.state != startupReading)
 }
 
 // signalled wakes the startup process. It handles a pending SIGHUP before doing anything else.
@@ -173,8 +174,13 @@ func (u *startup) replay(p *process, upto pg.LSN) {
 	w := &p.s.disk.wal
 	end := u.readable(p, upto)
 	for i := w.after(p.replayed); i < len(w.records) && w.records[i].End <= end; i++ {
-		if r := w.records[i]; r.Kind == KindCheckpoint || r.Kind == KindShutdown {
+		r := w.records[i]
+		if r.Kind == KindCheckpoint || r.Kind == KindShutdown {
 			p.checkpointSeen = r.Start
+		}
+		p.snapshotPending = p.snapshotPending && r.snapshot != snapshotComplete
+		if r.snapshot == snapshotOverflowed && r.Start > p.s.disk.control.Checkpoint {
+			p.checkpointer.requested++ // an early restartpoint is the worst case
 		}
 	}
 	p.replayed = end

@@ -16,6 +16,7 @@ type Server struct {
 	Writable   bool // sessions can commit, regardless of client access
 	GateOpen   bool // the postmaster's loaded configuration allows client connections
 	Suspended  bool // its processes are paused; see Controller.Suspend
+	NoSessions bool // see pg.Status.NoSessions
 	Generation uint64
 	Signal     bool // standby.signal exists, so the server would restart as a standby
 
@@ -64,7 +65,7 @@ func (s *server) truth() Server {
 	}
 	t.Process = s.status(nil).Process
 	t.Writable, t.GateOpen = p.writable(), p.postmaster.read.GateOpen
-	t.Suspended = p.suspended()
+	t.Suspended, t.NoSessions = p.suspended(), p.sessionless()
 	t.Setting, t.Commits, t.Replayed = p.postmaster.read.Sync, p.sync.defined, p.replayed
 	t.Promoting = p.phase == phasePromoting || p.startup != nil && p.startup.promote
 	switch p.phase {
@@ -138,7 +139,7 @@ func (c *Cluster) Visible(node string, commit Commit) bool {
 		if s.proc.phase == phasePrimary {
 			return c.without(RuleWaitingIsHidden) || !slices.ContainsFunc(s.proc.hidden, func(r *Record) bool { return r.ID == commit.Record })
 		}
-		return s.proc.phase != phaseStarting && s.proc.replayed >= commit.End
+		return s.proc.phase != phaseStarting && !s.proc.sessionless() && s.proc.replayed >= commit.End
 	})
 }
 

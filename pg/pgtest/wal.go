@@ -34,6 +34,8 @@ type Record struct {
 	End      pg.LSN
 	Prev     pg.LSN   // start of the previous record, like xl_prev
 	Commits  []string // client-assigned IDs of the committed rows
+
+	snapshot snapshot
 }
 
 // Position returns the end of the record.
