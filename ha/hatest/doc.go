@@ -175,7 +175,8 @@
 //	F43 configuration mismatch       Plan.Own, Next, First, NoFailover, Relaxed
 //	                                 (mixed pghad versions are not modeled)
 //	F44 client behavior              cancel, disconnect, freeze-commit, long-lived sessions,
-//	                                 Plan.Careless (lowers synchronous_commit), Plan.Consumer
+//	                                 Plan.Careless (lowers synchronous_commit), Plan.Consumer,
+//	                                 savepoints (a restarted standby accepts no sessions)
 //	F45 uncoordinated operators      storm, switchover, schedule, maintenance-on, mode, strict,
 //	                                 failover, depose
 //	F46 rare code paths              extreme timing, long latency tails, slow processes

@@ -20,6 +20,7 @@ func NewPlan(seed uint64) Plan {
 	drawRepeatedFaults(&p, newRand(seed, streamRepeats))
 	drawWitness(&p, newRand(seed, streamWitness))
 	drawZones(&p, newRand(seed, streamZones))
+	drawSavepoints(&p, newRand(seed, streamSavepoints))
 	return p
 }
 

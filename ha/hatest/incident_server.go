@@ -52,6 +52,16 @@ func (s *simulation) load(i Incident, h *host) (undo func()) {
 	return func() {}
 }
 
+// savepoints opens a transaction with more than 64 subtransactions. A server that restarts as a
+// standby while it is open accepts no sessions.
+func (s *simulation) savepoints(h *host) (undo func()) {
+	end, err := s.servers.cluster.Overflow(h.name)
+	if err != nil {
+		return nil
+	}
+	return func() { s.servers.touch(); end() }
+}
+
 // receiver connects a third-party WAL receiver that reports a position the given number of bytes
 // ahead of the real one.
 func (s *simulation) receiver(i Incident, h *host) (undo func()) {

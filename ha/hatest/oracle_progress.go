@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/pg"
 )
 
 // ruleProgress is violated if writes do not resume while faults persist, although a healthy and
@@ -48,7 +49,7 @@ func (p Plan) promptBound(losesWAL bool) time.Duration {
 // also records the end of the incident.
 func (s *simulation) trackIncident(i Incident, undo func()) func() {
 	p := &s.progress
-	if i.Verb == "load" { // not a fault
+	if i.Verb == "load" || i.Verb == "savepoints" { // not a fault
 		s.restartTenure()
 		return undo
 	}
@@ -158,15 +159,25 @@ func (s *simulation) linked(a, b string) bool {
 	return s.world.Reachable(a, b) && s.world.Reachable(b, a)
 }
 
-// blocksCandidate reports whether a voter that is tagged nofailover is ahead of a candidate that has
-// diverged from it. The candidate cannot catch up, so the election waits.
+// blocksCandidate reports whether a voter that is tagged nofailover is ahead of a candidate that
+// cannot catch up from it, for example because it has diverged. The election then waits.
 func (s *simulation) blocksCandidate(voter, candidate string) bool {
 	cluster := s.servers.cluster
 	if !slices.Contains(s.plan.NoFailover, voter) || cluster.Server(voter).Held.Compare(cluster.Server(candidate).Held) <= 0 {
 		return false
 	}
 	log, own := cluster.Log(voter), cluster.Log(candidate)
-	return s.lacksWALFor(voter, candidate) || len(own) > len(log) || !slices.Equal(own, log[:len(own)])
+	return s.lacksWALFor(voter, candidate) || s.withholdsWAL(voter) || len(own) > len(log) || !slices.Equal(own, log[:len(own)])
+}
+
+// withholdsWAL reports whether a node accepts no connections, and no other running node could supply
+// its newest WAL. A candidate cannot catch up then, which is a documented limit.
+func (s *simulation) withholdsWAL(voter string) bool {
+	own := s.servers.cluster.Server(voter)
+	return own.NoSessions && !slices.ContainsFunc(s.plan.nodeNames(), func(name string) bool {
+		other := s.servers.cluster.Server(name)
+		return other.Role == pg.RoleStandby && !other.NoSessions && other.Held == own.Held && s.records.Quorum.Value.InD(s.member(name))
+	})
 }
 
 // canServe reports whether the nodes are connected, hold enough recorded copies for an election, and

@@ -41,6 +41,7 @@ const (
 	streamRestores    randStream = "restores"
 	streamNoFailover  randStream = "nofailover"
 	streamWitness     randStream = "witness"
+	streamSavepoints  randStream = "savepoints"
 	streamZones       randStream = "zones"
 	streamMeddling    randStream = "meddling"
 	streamRelapses    randStream = "relapses"

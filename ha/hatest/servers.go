@@ -116,7 +116,7 @@ func (s *servers) controller(a *agent, name string) *controller {
 	if err != nil {
 		panic(err) // every host has a server
 	}
-	return &controller{Controller: c, agent: a}
+	return &controller{Controller: c, agent: a, cluster: s.cluster}
 }
 
 // controller wraps the model's controller and differs from it in five ways:
@@ -132,7 +132,8 @@ func (s *servers) controller(a *agent, name string) *controller {
 //     their latencies.
 type controller struct {
 	*pgtest.Controller
-	agent *agent
+	agent   *agent
+	cluster *pgtest.Cluster
 }
 
 // Status implements ha.Observer. During a "hang-agent" incident it blocks and ignores ctx.

@@ -473,7 +473,7 @@ func (s *simulation) blockedByNoFailover() string {
 	for _, m := range voters {
 		own, node := s.servers.cluster.Log(m.Node), s.servers.cluster.Server(m.Node)
 		mayWin := !slices.Contains(s.plan.NoFailover, m.Node) && !s.world.host(m.Node).disk.BelowFloor()
-		if mayWin && !s.lacksWALFor(best, m.Node) && lineage.Contains(node.Held) && len(own) <= len(log) && slices.Equal(own, log[:len(own)]) {
+		if mayWin && !s.lacksWALFor(best, m.Node) && !s.withholdsWAL(best) && lineage.Contains(node.Held) && len(own) <= len(log) && slices.Equal(own, log[:len(own)]) {
 			return "" // this node can stream the missing WAL
 		}
 	}

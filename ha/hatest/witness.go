@@ -22,8 +22,16 @@ var needsData = []string{"promote-by-hand", "pause-replay", "hold-replay"}
 type witnessController struct{ *controller }
 
 func (c witnessController) KeepWAL(ctx context.Context, from pg.LSN) {
+	trimmed := &c.agent.host.trimmed
+	if before := c.cluster.Server(c.agent.host.name).OldestWAL; before != trimmed.to {
+		trimmed.from = before // the WAL was replaced
+	}
 	pgtest.WitnessController{Controller: c.Controller}.KeepWAL(ctx, from)
+	trimmed.to = c.cluster.Server(c.agent.host.name).OldestWAL
 }
+
+// walRange is the WAL that a witness has removed since its last clone.
+type walRange struct{ from, to pg.LSN }
 
 // stopOrphanedWitness stops the witness when its agent has exited, because they are one process.
 func (s *simulation) stopOrphanedWitness() {
@@ -100,11 +108,23 @@ func (s *simulation) zoneProblem() string {
 	return ""
 }
 
-// lacksWALFor reports whether the witness has removed WAL that a node needs, although it may have.
-// That is so only if a fault has taken WAL from a disk, or if a primary had removed the WAL before
-// the witness was cloned. Any other gap counts as a violation when it blocks an election.
+// lacksWALFor reports whether the witness lacks WAL that a node needs, for a reason that
+// docs/guarantees.md excuses. Any other gap counts as a violation when it blocks an election.
 func (s *simulation) lacksWALFor(voter, candidate string) bool {
-	cluster := s.servers.cluster
-	excused := len(s.oracle.erased) > 0 || s.plan.hasIncident("recycle") || s.plan.hasIncident("load") || s.oracle.recorded.Mode == quorum.ModeAsync
-	return voter == s.plan.Witness && excused && cluster.Server(voter).OldestWAL > cluster.Server(candidate).Held.LSN
+	oldest, held := s.servers.cluster.Server(voter).OldestWAL, s.servers.cluster.Server(candidate).Held.LSN
+	if voter != s.plan.Witness || oldest <= held {
+		return false
+	}
+	// The witness never had the WAL, because its source had removed it before the clone.
+	trimmed := s.world.host(voter).trimmed
+	if neverHad := oldest != trimmed.to || held < trimmed.from; neverHad && (s.plan.hasIncident("recycle") || s.plan.hasIncident("load")) {
+		return true
+	}
+	// The node's data is not intact, because a disk fault has taken WAL that it had received.
+	for _, members := range s.oracle.erased {
+		if slices.ContainsFunc(members, func(m quorum.Member) bool { return m.Node == candidate }) {
+			return true
+		}
+	}
+	return s.oracle.recorded.Mode == quorum.ModeAsync // the guarantee does not apply
 }

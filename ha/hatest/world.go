@@ -253,6 +253,8 @@ type host struct {
 	orderedToDiscard []pgtest.RecordID
 	guard            *guard // nil without Config.Guard
 	starting         int    // the number of calls of StartPrimary in progress
+
+	trimmed walRange // only on a witness
 }
 
 // Ends implements simworld.Attached.
