@@ -138,14 +138,15 @@ func (c *cluster) saveLogs(ctx context.Context, dir, failure string) error {
 		return err
 	}
 	var errs []error
+	report := []byte(failure + "\n")
 	if c.Cluster != nil {
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
 		for _, command := range []string{"list", "why", "history"} {
 			out, err := c.Command(ctx, command)
-			failure += fmt.Sprintf("\n\n$ pghad %s\n%s", command, out)
+			report = fmt.Appendf(report, "\n$ pghad %s\n%s", command, out)
 			if err != nil {
-				failure += err.Error()
+				report = fmt.Appendln(report, err)
 			}
 		}
 		for _, name := range c.Names() {
@@ -157,7 +158,7 @@ func (c *cluster) saveLogs(ctx context.Context, dir, failure string) error {
 			}
 		}
 	}
-	return errors.Join(append(errs, os.WriteFile(filepath.Join(dir, "failure.txt"), []byte(failure+"\n"), 0o644))...)
+	return errors.Join(append(errs, os.WriteFile(filepath.Join(dir, "failure.txt"), report, 0o644))...)
 }
 
 func (c *cluster) isWitness(name string) bool { return c.layout == witness && name == witnessNode }

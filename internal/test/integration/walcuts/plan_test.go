@@ -3,6 +3,7 @@ package walcuts_test
 import (
 	"fmt"
 	"math/rand/v2"
+	"strings"
 )
 
 // The layouts of a cluster.
@@ -43,7 +44,7 @@ type plan struct {
 }
 
 func (p plan) String() string {
-	text := fmt.Sprintf("%s: %s, %s, second standby %s", p.name, p.layout, p.kind, p.second)
+	parts := []string{p.layout, p.kind, "second standby " + string(p.second)}
 	for _, option := range []struct {
 		set  bool
 		name string
@@ -55,10 +56,10 @@ func (p plan) String() string {
 		{p.power, "power failure"},
 	} {
 		if option.set {
-			text += ", " + option.name
+			parts = append(parts, option.name)
 		}
 	}
-	return text
+	return p.name + ": " + strings.Join(parts, ", ")
 }
 
 // scenarios lists the cuts that have caused an outage or a loss in the past.

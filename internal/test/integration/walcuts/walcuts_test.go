@@ -208,11 +208,10 @@ func (r *runner) report(ctx context.Context, c *cluster, res result) {
 
 // summarize returns a table with a row for each kind and layout.
 func summarize(results []result) string {
-	var text strings.Builder
-	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(table, "kind\tlayout\tcuts\tequal\trecycled\toverflow\tpower\tfailed\tover %s\tmedian outage\tlongest\n", bound)
+	var cells, text strings.Builder
+	fmt.Fprintf(&cells, "kind\tlayout\tcuts\tequal\trecycled\toverflow\tpower\tfailed\tover %s\tmedian outage\tlongest\n", bound)
 	row := func(kind, layout string, results []result) {
-		fmt.Fprintf(table, "%s\t%s\t%d", kind, layout, len(results))
+		fmt.Fprintf(&cells, "%s\t%s\t%d", kind, layout, len(results))
 		for _, condition := range []func(result) bool{
 			func(r result) bool { return r.equal },
 			func(r result) bool { return r.recycled },
@@ -221,14 +220,14 @@ func summarize(results []result) string {
 			func(r result) bool { return r.err != nil },
 			result.exceedsBound,
 		} {
-			fmt.Fprintf(table, "\t%d", len(filter(results, condition)))
+			fmt.Fprintf(&cells, "\t%d", len(filter(results, condition)))
 		}
 		timed := filter(results, func(r result) bool { return !r.power && r.outage > 0 })
 		slices.SortFunc(timed, func(a, b result) int { return cmp.Compare(a.outage, b.outage) })
 		if n := len(timed); n > 0 {
-			fmt.Fprintf(table, "\t%.1f s\t%.1f s\n", timed[n/2].outage.Seconds(), timed[n-1].outage.Seconds())
+			fmt.Fprintf(&cells, "\t%.1f s\t%.1f s\n", timed[n/2].outage.Seconds(), timed[n-1].outage.Seconds())
 		} else {
-			fmt.Fprint(table, "\t-\t-\n")
+			fmt.Fprint(&cells, "\t-\t-\n")
 		}
 	}
 	for _, k := range kinds {
@@ -239,7 +238,9 @@ func summarize(results []result) string {
 		}
 	}
 	row("all", "", results)
-	_ = table.Flush() // a strings.Builder does not fail
+	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
+	_, _ = table.Write([]byte(cells.String())) // a strings.Builder does not fail
+	_ = table.Flush()
 	for _, r := range filter(results, func(r result) bool { return r.err != nil }) {
 		reason, _, _ := strings.Cut(r.err.Error(), "\n")
 		fmt.Fprintf(&text, "failed: %s: %.200s\n", r.plan, reason)
