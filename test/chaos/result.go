@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -136,6 +137,12 @@ func (r *runner) judge(ctx context.Context) (result, error) {
 	report, checkErr := workload.Check(checking, workload.CheckConfig{
 		Ledger: r.clients.LedgerPath, Target: r.target(), Primary: records.Leader.Holder, CatchUp: recoveryLimit,
 	})
+	if checkErr == nil {
+		if checkErr = r.verifyWAL(checking); errors.Is(checkErr, workload.ErrLost) {
+			r.walLoss, checkErr = checkErr, nil
+		}
+		r.logf("%d transactions of the WAL load were acknowledged", r.walLoad.Acknowledged())
+	}
 	if checkErr != nil {
 		r.logf("could not compare the rows with the ledger: %v", checkErr)
 	}
@@ -281,6 +288,9 @@ func (r *result) evaluate(run *runner, report workload.Report, seen []outage, pa
 	}
 	if r.Lost > 0 && run.o.mode != quorum.ModeAsync {
 		add(string(workload.VerdictLost), "%d acknowledged rows are missing; the first is id %d on %s", r.Lost, report.Lost[0].ID, report.Lost[0].Node)
+	}
+	if run.walLoss != nil && run.o.mode != quorum.ModeAsync {
+		add(string(workload.VerdictLost), "WAL load: %v", run.walLoss)
 	}
 	if len(report.Resurrected) > 0 {
 		add(string(workload.VerdictError), "rows exist although their writes were classified as failed: %v", report.Resurrected)

@@ -44,6 +44,7 @@ type runner struct {
 	network  *network // nil on loopback
 	env      *environment
 	clients  *clients
+	walLoad  workload.WALLoad
 	observer *observer
 	twin     *testbed.PostgresServer
 
@@ -51,6 +52,7 @@ type runner struct {
 	injections []*injection
 	repaired   time.Duration // ledger time of the last repair
 	recovered  time.Duration // time from the last repair to recovery; negative if it did not recover
+	walLoss    error         // names the acknowledged transactions of the WAL load that are missing
 
 	mu         sync.Mutex // guards transcript
 	transcript io.Writer
@@ -145,6 +147,9 @@ func (r *runner) setUp(ctx context.Context) error {
 	if _, err := r.env.cluster.Launch(ctx, r.o.mode); err != nil {
 		return err
 	}
+	if err := r.createWALTables(ctx); err != nil {
+		return err
+	}
 	opened := &clients{}
 	if err := opened.OpenLedger(filepath.Join(r.dir, "ledger.jsonl")); err != nil {
 		return err
@@ -191,8 +196,10 @@ func (r *runner) makeEnvironment(ctx context.Context, program string) error {
 	}
 	f.cluster, err = testbed.NewCluster(testbed.ClusterConfig{
 		Binary: program, Dir: r.dir, Names: names(r.o.nodes), Store: f.store, Net: net, Mode: string(r.o.mode),
-		Timing:     r.timing(),
-		Parameters: map[string]string{"shared_buffers": "32MB", "max_wal_size": "96MB", "min_wal_size": "32MB", "wal_keep_size": "32MB"},
+		Timing: r.timing(), Env: []string{"PGHAD_INITDB_ARGUMENTS=" + segmentArgument},
+		Parameters: map[string]string{
+			"shared_buffers": "32MB", "max_wal_size": "96MB", "min_wal_size": "32MB", "wal_keep_size": "32MB", "max_prepared_transactions": "10",
+		},
 	})
 	if err != nil {
 		return err
@@ -286,6 +293,7 @@ func (r *runner) play(ctx context.Context) error {
 	managed, leave := context.WithCancel(ctx)
 	var manager sync.WaitGroup
 	manager.Go(func() { r.env.supervise(managed) })
+	manager.Go(func() { r.writeWAL(managed) })
 	r.injectAll(ctx)
 	r.injectMissed(ctx)
 	leave()

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -94,6 +95,12 @@ func (*WALLoad) CreateTables(ctx context.Context, server *pgconn.Config) error {
 	return err
 }
 
+// DropTables drops the load's tables.
+func (*WALLoad) DropTables(ctx context.Context, server *pgconn.Config) error {
+	_, err := execOnce(ctx, server, `DROP TABLE `+walTable+`, `+walDDLTable)
+	return err
+}
+
 // newRow returns a new ID and the statement that inserts it.
 func (l *WALLoad) newRow() (id int, insert string) {
 	l.mu.Lock()
@@ -177,10 +184,7 @@ func (l *WALLoad) Overflow(ctx context.Context, server *pgconn.Config) (*OpenTra
 		return nil, err
 	}
 	id, insert := l.newRow()
-	sql := "BEGIN;"
-	for range subtransactions {
-		sql += "SAVEPOINT s;" + insert + "RELEASE s;"
-	}
+	sql := "BEGIN;" + strings.Repeat("SAVEPOINT s;"+insert+"RELEASE s;", subtransactions)
 	if _, err := s.exec(ctx, sql); err != nil {
 		s.close()
 		return nil, err
@@ -202,13 +206,6 @@ func (l *WALLoad) Acknowledged() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return len(l.acknowledged)
-}
-
-// Forget excuses the loss of all transactions so far, for example after a point-in-time restore.
-func (l *WALLoad) Forget() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	clear(l.acknowledged)
 }
 
 // Verify returns ErrLost unless the server has the row of every acknowledged transaction. Call

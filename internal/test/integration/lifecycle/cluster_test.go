@@ -98,7 +98,9 @@ func newCluster(t *testing.T, s site, seed uint64) *cluster {
 	})
 	return &cluster{
 		t: t, site: s, seed: seed, layout: layoutServers, random: rand.New(rand.NewPCG(seed, 0)), logs: logs, done: map[string]int{}, client: client{rows: rows{}}, major: firstMajor, oldest: firstMajor, newest: firstMajor,
-		parameters: map[string]string{"wal_level": "logical", "shared_preload_libraries": "pg_stat_statements", "pg_stat_statements.max": "1234"},
+		parameters: map[string]string{
+			"wal_level": "logical", "shared_preload_libraries": "pg_stat_statements", "pg_stat_statements.max": "1234", "max_prepared_transactions": "10",
+		},
 	}
 }
 

@@ -65,7 +65,7 @@ func TestWitnessSequence(t *testing.T) {
 	c := newCluster(t, d, 0)
 	c.layout = layoutZones
 	c.create()
-	for _, kind := range []string{"configure", "switch-over", "reinit", "reinit-witness", "rotate-passwords", "rotate-certificates", "replace-witness", "add-node", "remove-witness", "add-witness", "remove-node"} {
+	for _, kind := range []string{"configure", "switch-over", "interrupt-batch", "reinit", "reinit-witness", "rotate-passwords", "rotate-certificates", "replace-witness", "add-node", "remove-witness", "add-witness", "remove-node"} {
 		c.perform(kind)
 	}
 	c.survive(c.primary())

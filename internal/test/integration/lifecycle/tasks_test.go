@@ -53,6 +53,7 @@ var tasks = map[string]task{
 	"lose-all-data":       {run: (*cluster).loseAllData, possible: (*cluster).retainsNothing, weight: 3},
 	"reboot":              {run: (*cluster).rebootAll},
 	"interrupt":           {run: (*cluster).interruptCommand},
+	"interrupt-batch":     {run: (*cluster).interruptBatch, weight: 2},
 	"interrupt-restore":   {run: func(c *cluster) { c.restore(true) }, possible: (*cluster).retainsNothing, weight: 2},
 	"interrupt-upgrade":   {run: func(c *cluster) { c.upgrade(true) }, possible: (*cluster).canUpgrade, weight: 2},
 }
