@@ -61,7 +61,7 @@ func TestMain(m *testing.M) {
 }
 
 // TestScenarios repeats the cuts that have caused an outage or a loss.
-func TestScenarios(t *testing.T) { //nolint:paralleltest // -clusters limits the load on the host
+func TestScenarios(t *testing.T) {
 	prove.Only(t, "wal-cuts")
 	plans := slices.Clone(scenarios)
 	if *scenariosFlag != "" {
@@ -79,7 +79,7 @@ func TestScenarios(t *testing.T) { //nolint:paralleltest // -clusters limits the
 }
 
 // TestRandomCuts cycles through the layouts and the kinds of cuts, and chooses all else at random.
-func TestRandomCuts(t *testing.T) { //nolint:paralleltest // -clusters limits the load on the host
+func TestRandomCuts(t *testing.T) {
 	prove.OnlyExhaustive(t)
 	layouts := strings.Split(*layoutsFlag, ",")
 	require.Subset(t, []string{servers, witness}, layouts)
