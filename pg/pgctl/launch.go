@@ -50,11 +50,8 @@ func (l *launcher) startStandby(ctx context.Context, up pg.Upstream) error {
 	if err := l.awaitReady(ctx, server, nil); err != nil {
 		return err
 	}
-	sessionless := l.server.isSessionless(ctx, server)
-	if !sessionless {
-		if err := l.requireStandby(ctx); err != nil {
-			return err
-		}
+	if err := l.requireStandby(ctx); err != nil {
+		return err
 	}
 	// A server that has run with a placeholder history file may have cached that timeline.
 	if found, err := l.data.removePlaceholders(); err != nil {
@@ -69,6 +66,7 @@ func (l *launcher) startStandby(ctx context.Context, up pg.Upstream) error {
 			return l.relaunch(ctx, up)
 		}
 	}
+	sessionless := l.server.isSessionless(ctx, server)
 	if sessionless && !l.server.neverHadOtherUpstream(server, up) {
 		if err := l.stopForRestart(ctx); err != nil {
 			return err
@@ -166,6 +164,9 @@ func (l *launcher) startPrimary(ctx context.Context, warrant pg.Warrant, setting
 
 // requireStandby returns an error if the server is running as a primary.
 func (l *launcher) requireStandby(ctx context.Context) error {
+	if l.server.isSessionless(ctx, l.server.running()) {
+		return nil
+	}
 	return l.sessions.withProbe(ctx, "query server role", func(p *probe) error {
 		row, err := p.Row(ctx, "SELECT pg_is_in_recovery()")
 		if err == nil && row[0] != "t" {

@@ -84,6 +84,19 @@ func TestFailoverWithoutSessions(t *testing.T) {
 	b.await("sessions", func() bool { return b.status().GateOpen })
 }
 
+func TestCloneBesideWithoutSessions(t *testing.T) {
+	t.Parallel()
+	a := newPrimary(t, "a")
+	a.sql("ALTER ROLE client SUPERUSER")
+	b := newStandby(t, "b", a)
+	overflowSubtransactions(a, b)
+	floor, err := b.CloneBeside(b.ctx(), a.up("b"))
+	require.NoError(t, err)
+	a.sql("INSERT INTO t VALUES (1)")
+	require.NoError(t, b.StartStandby(b.ctx(), a.up("b")))
+	b.await("the minimum recovery point", func() bool { return b.status().Held().Covers(floor) })
+}
+
 func TestSessionsReturnWhenTheTransactionEnds(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
