@@ -55,7 +55,7 @@ func receive(t *testing.T, store *walstore.Store, from pg.LSN) (received []byte,
 		}
 	}
 	require.NoError(t, near.Close())
-	<-ended
+	require.Error(t, <-ended, "the connection was closed")
 	return received, nil
 }
 
