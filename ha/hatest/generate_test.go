@@ -21,7 +21,7 @@ func TestNewPlan(t *testing.T) {
 		require.NoError(t, err, "seed %d", seed)
 		require.Equal(t, p.String(), read.String(), "seed %d", seed)
 		sizes[p.Nodes]++
-		faults := slices.DeleteFunc(slices.Clone(p.Incidents), func(i hatest.Incident) bool { return i.Verb == "namesake" }) // duplicates do not affect clients
+		faults := slices.DeleteFunc(slices.Clone(p.Incidents), func(i hatest.Incident) bool { return i.Verb == "namesake" || i.Verb == "savepoints" }) // these do not affect clients
 		switch {
 		case len(p.Expect) == 0:
 			groups["open"]++
@@ -48,7 +48,7 @@ func TestNewPlan(t *testing.T) {
 	for _, verb := range []string{
 		"clients-cut", "postgres-cut", "slow", "dcs-slow", "dcs-reset", "dcs-untrue", "watch-lag", "freeze-commit", "disconnect", "slow-disk", "fill-disk", "lose-history",
 		"recycle", "hold-replay", "starve", "fail", "hang", "suspend", "lose-disk", "mode", "switchover", "schedule", "kill-guard", "lose-tail",
-		"readonly-disk", "drop-large", "depose",
+		"readonly-disk", "drop-large", "depose", "savepoints",
 	} {
 		require.Positive(t, verbs[verb], verb)
 	}
