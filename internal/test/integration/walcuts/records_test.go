@@ -78,8 +78,11 @@ var dumpLine = regexp.MustCompile(`(?m)^rmgr: (\S+) +len \(rec/tot\): *\d+/ *(\d
 
 // dumpWAL returns the complete records of a timeline between two positions.
 func dumpWAL(ctx context.Context, binDir, walDir string, timeline uint32, from, to lsn) ([]walRecord, error) {
-	cmd := exec.CommandContext(ctx, filepath.Join(binDir, "pg_waldump"),
-		"-p", walDir, "-t", fmt.Sprint(timeline), "-s", from.String(), "-e", to.String())
+	// Without file names, pg_waldump reads the segment size from any file, which may be a preallocated one.
+	file := func(at lsn) string {
+		return fmt.Sprintf("%08X%08X%08X", timeline, uint64(at>>32), uint32(at)/uint32(segmentSize))
+	}
+	cmd := exec.CommandContext(ctx, filepath.Join(binDir, "pg_waldump"), "-p", walDir, "-s", from.String(), "-e", to.String(), file(from), file(to-1))
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	out, err := cmd.Output() // also fails if the range ends inside a record

@@ -10,6 +10,7 @@ import (
 
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/wal"
+	"github.com/pghad/pghad/pg/pgctl/internal/waltest"
 )
 
 func TestCompleteFirstSegments(t *testing.T) {
@@ -19,12 +20,12 @@ func TestCompleteFirstSegments(t *testing.T) {
 		start      = pg.LSN(5 * size)
 	)
 	geometry := wal.Geometry{Segment: size, Page: page}
-	parent := &segmentWriter{geometry: geometry, start: start, timeline: 2}
-	parent.add(noop, 5*page)
-	fork := int(parent.add(noop, 5*page) - start)
-	child := parent.fork(7)
-	parent.add(noop, 10*page)
-	child.add(noop, 10*page)
+	parent := &waltest.Log{Geometry: geometry, Start: start, Timeline: 2}
+	parent.Add(5 * page)
+	fork := int(parent.Add(5*page).End - start)
+	child := parent.Fork(2, 7)
+	parent.Add(10 * page)
+	child.Add(10 * page)
 	for name, c := range map[string]struct{ parent, before, after int }{
 		"interrupted":                {20 * page, 3*page + 4096, fork},
 		"empty":                      {fork, 0, fork},
@@ -38,8 +39,8 @@ func TestCompleteFirstSegments(t *testing.T) {
 		require.NoError(t, os.Mkdir(directory, 0o700))
 		for file, content := range map[string][]byte{
 			wal.HistoryName(7):          []byte(pg.History{{Timeline: 2, At: start + pg.LSN(fork), Reason: "test"}}.String()),
-			geometry.FileName(2, start): parent.file(c.parent, 0),
-			geometry.FileName(7, start): child.file(c.before, 0),
+			geometry.FileName(2, start): fileOf(parent, c.parent, 0),
+			geometry.FileName(7, start): fileOf(child, c.before, 0),
 		} {
 			require.NoError(t, os.WriteFile(filepath.Join(directory, file), content, 0o600))
 		}
@@ -48,6 +49,6 @@ func TestCompleteFirstSegments(t *testing.T) {
 		require.Equal(t, c.before != c.after, len(repaired) == 1, name)
 		got, err := os.ReadFile(filepath.Join(directory, geometry.FileName(7, start)))
 		require.NoError(t, err)
-		require.True(t, bytes.Equal(child.file(c.after, 0), got), name)
+		require.True(t, bytes.Equal(fileOf(child, c.after, 0), got), name)
 	}
 }

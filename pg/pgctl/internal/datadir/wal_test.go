@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"os"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/wal"
+	"github.com/pghad/pghad/pg/pgctl/internal/waltest"
 )
 
 // testGeometry uses 64 KiB segments and 8 KiB pages.
@@ -29,6 +31,13 @@ func segmentData(geometry wal.Geometry, start, end pg.LSN) []byte {
 		binary.NativeEndian.PutUint16(data[page:], 0xD110)
 		binary.NativeEndian.PutUint64(data[page+8:], uint64(start)+page)
 	}
+	return data
+}
+
+// fileOf returns the first segment of a log up to an offset, followed by the given byte.
+func fileOf(log *waltest.Log, end int, rest byte) []byte {
+	data := bytes.Repeat([]byte{rest}, int(log.Geometry.Segment))
+	copy(data, log.Bytes(log.Start, min(log.End(), log.Start+pg.LSN(end))))
 	return data
 }
 
@@ -104,18 +113,18 @@ func TestTimelineOf(t *testing.T) {
 func TestTimelineOfASegmentSwitch(t *testing.T) {
 	t.Parallel()
 	const start, size = pg.LSN(5 << 16), 1 << 16
-	old := &segmentWriter{geometry: testGeometry, start: start, timeline: 1}
-	fork := old.add(noop, 10000)
-	current := old.fork(2)
-	current.add(noop, 10000)
-	current.add(segmentSwitch, 0)
-	old.add(noop, 50000)
+	old := &waltest.Log{Geometry: testGeometry, Start: start, Timeline: 1}
+	fork := old.Add(10000).End
+	current := old.Fork(1, 2)
+	current.Add(10000)
+	switched := current.Switch().DataEnd
+	old.Add(50000)
 	for name, padding := range map[string]byte{"zeros": 0, "recycled content": 0xA5} {
 		directory := t.TempDir()
 		for file, content := range map[string][]byte{
 			wal.HistoryName(2):              []byte(pg.History{{Timeline: 1, At: fork, Reason: "test"}}.String()),
-			testGeometry.FileName(1, start): old.file(size, 0), // abandoned, and written up to its last page
-			testGeometry.FileName(2, start): current.file(size, padding),
+			testGeometry.FileName(1, start): fileOf(old, size, 0), // abandoned, and written up to its last page
+			testGeometry.FileName(2, start): fileOf(current, int(switched-start), padding),
 		} {
 			require.NoError(t, os.WriteFile(filepath.Join(directory, file), content, 0o600))
 		}
