@@ -101,7 +101,7 @@ func (f *fencer) position(ctx context.Context) (position pg.Position, err error)
 	}
 	server.fencedAt = position.LSN
 	if err := datadir.CompletePadding(f.dataPath("pg_wal"), position); err != nil {
-		f.log.Warn("could not complete the padding of the last WAL segment; the archive may reject that segment", "error", err.Error())
+		f.log.Warn("could not complete the padding after the last WAL record; a witness or the archive may reject that WAL", "error", err.Error())
 	}
 	return position, nil
 }
