@@ -159,9 +159,10 @@ type Follower interface {
 	// returns once a new session shows the setting and does not wait for streaming to start.
 	//
 	// Follow restarts the standby instead in two cases, and may then return during recovery. One is a
-	// fenced standby with an incomplete record that crosses a segment boundary. That record is
-	// discarded, so that streaming continues from Fencer.Position. The other is a standby that
-	// accepts no session and has had a different upstream since it started.
+	// fenced standby with an incomplete record that crosses a segment boundary, or with the history
+	// of a timeline that it has not reached. Those are discarded, so that streaming continues from
+	// Fencer.Position. The other is a standby that accepts no session and has had a different
+	// upstream since it started.
 	Follow(ctx context.Context, up Upstream) error
 
 	// Identify queries the identity and WAL position of the given server over the replication

@@ -60,9 +60,9 @@ func (l *launcher) startStandby(ctx context.Context, up pg.Upstream) error {
 		return l.restart(ctx, up)
 	}
 	if !up.IsZero() && l.settings.current().Upstream.IsZero() {
-		if discarded, err := l.discardCrossingRecord(ctx, server); err != nil {
+		if stopped, err := l.resetToPosition(ctx, server); err != nil {
 			return err
-		} else if discarded {
+		} else if stopped {
 			return l.relaunch(ctx, up)
 		}
 	}
@@ -122,24 +122,6 @@ func (l *launcher) relaunch(ctx context.Context, up pg.Upstream) error {
 		return nil
 	}
 	return err
-}
-
-// discardCrossingRecord stops an isolated standby whose WAL ends with an incomplete record that
-// crosses a segment boundary, and discards that record. It reports whether it did.
-//
-// Such a standby requests the segment in which the record continues, even if a new timeline begins
-// where the record starts. It would wait until the new primary has written that far, and then
-// acknowledge the WAL that it has skipped. The startup process cannot be made to abandon the record
-// while it runs.
-func (l *launcher) discardCrossingRecord(ctx context.Context, server *postmaster) (bool, error) {
-	if found, err := datadir.HasCrossingRecord(ctx, l.cfg.DataDir, server.fencedAt); err != nil || !found {
-		return false, err
-	}
-	l.log.Info("restarting PostgreSQL to discard an incomplete WAL record that crosses a segment boundary")
-	if err := l.stopForRestart(ctx); err != nil {
-		return false, err
-	}
-	return true, l.cfg.effects.Run("discard record", func() error { return datadir.DiscardCrossingRecord(ctx, l.cfg.DataDir, server.fencedAt) })
 }
 
 // startPrimary starts a stopped server as a primary. The caller must hold the operation lock.

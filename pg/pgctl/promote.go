@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"slices"
 	"syscall"
 
 	"github.com/pghad/pghad/internal/timectx"
@@ -117,30 +118,17 @@ func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Time
 // Such history files are therefore removed, and the server is restarted as a fenced standby before
 // it is promoted.
 func (p *promoter) removeUnreachedHistories(ctx context.Context, held pg.Position, next pg.Timeline) error {
-	var future []string
-	for timeline := held.Timeline + 1; timeline < next; timeline++ {
-		path := p.dataPath("pg_wal", wal.HistoryName(timeline))
-		text, err := host.ReadIfExists(path)
-		if err != nil {
-			return err
-		}
-		if text != "" && !wal.IsPlaceholder(text) {
-			future = append(future, path)
-		}
-	}
-	if len(future) == 0 {
-		return nil
+	future, err := datadir.HistoriesAbove(p.dataPath("pg_wal"), held.Timeline)
+	// A history file from next onward means that the timeline ID is already in use; see reserve.
+	future = slices.DeleteFunc(future, func(path string) bool { return filepath.Base(path) >= wal.HistoryName(next) })
+	if err != nil || len(future) == 0 {
+		return err
 	}
 	p.log.Info("restarting without the history files of timelines that this server has not reached", "holds", held.String(), "files", len(future))
 	if err := p.server.stopWithin(ctx, p.cfg.PromoteTimeout); err != nil {
 		return err
 	}
-	for _, path := range future {
-		if err := p.cfg.effects.Run("remove history", func() error { return host.RemoveIfExists(path) }); err != nil {
-			return fmt.Errorf("remove history file: %w", err)
-		}
-	}
-	if err := host.SyncDir(p.dataPath("pg_wal")); err != nil {
+	if err := p.data.removeHistories(future); err != nil {
 		return err
 	}
 	if err := p.launcher.startStandby(ctx, pg.Upstream{}); err != nil {

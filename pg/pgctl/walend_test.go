@@ -97,3 +97,27 @@ func TestFollowAfterARecordAcrossSegments(t *testing.T) {
 	c.awaitStreaming(b)
 	require.Less(t, b.status().Flushed, end-size)
 }
+
+// TestFollowASiblingOfAnUnreachedTimeline covers two standbys that fetched the history of timeline 2
+// but none of its records before its primary failed.
+func TestFollowASiblingOfAnUnreachedTimeline(t *testing.T) {
+	t.Parallel()
+	a := newPrimary(t, "a")
+	b, c := newStandby(t, "b", a), newStandby(t, "c", a)
+	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
+	var position pg.Position
+	for _, standby := range []*node{b, c} {
+		require.NoError(t, standby.Stop(standby.ctx(), pg.StopFast))
+		var err error
+		position, _, err = standby.StoppedPosition(standby.ctx())
+		require.NoError(t, err)
+		history := pg.History{{Timeline: 1, At: position.LSN, Reason: "test"}}.String()
+		require.NoError(t, os.WriteFile(filepath.Join(standby.cfg.DataDir, "pg_wal", wal.HistoryName(2)), []byte(history), 0o644))
+		require.Equal(t, position, standby.fencedAt())
+	}
+	_, err := b.Promote(b.ctx(), warrant{}, 3, pg.Position{})
+	require.NoError(t, err)
+	require.NoError(t, c.Follow(c.ctx(), b.up("c")))
+	c.awaitStreaming(b)
+	require.Equal(t, pg.Timeline(3), c.status().Timeline)
+}

@@ -94,31 +94,23 @@ func (e WALEnd) Flush(dataDir string) error {
 	return err
 }
 
-// crossesSegment reports whether an incomplete record follows the position and continues in a later
+// ScannerAt returns a Scanner that continues at the end of a complete record, unless that is zero.
+func ScannerAt(end pg.LSN) *Scanner { return &Scanner{last: wal.Record{End: end}} }
+
+// CrossesSegment reports whether an incomplete record follows the position and continues in a later
 // segment.
-func (e WALEnd) crossesSegment() bool {
+func (e WALEnd) CrossesSegment() bool {
 	size := pg.LSN(e.geometry.Segment)
 	return e.missingPage/size > e.Position.LSN/size
 }
 
-// HasCrossingRecord reports whether the WAL ends with an incomplete record that crosses a segment
-// boundary. The from argument is the end of a complete record, or zero if none is known.
-func HasCrossingRecord(ctx context.Context, dataDir string, from pg.LSN) (bool, error) {
-	found, err := (&Scanner{last: wal.Record{End: from}}).Scan(ctx, dataDir)
-	return err == nil && found.crossesSegment(), err
-}
-
-// DiscardCrossingRecord erases the length of the record that HasCrossingRecord finds, so that
-// recovery ends at its start. The server must be stopped. Such a record holds no acknowledged commit,
-// because a commit is acknowledged only after all WAL before its end has been flushed.
-func DiscardCrossingRecord(ctx context.Context, dataDir string, from pg.LSN) error {
-	found, err := (&Scanner{last: wal.Record{End: from}}).Scan(ctx, dataDir)
-	if err != nil || !found.crossesSegment() {
-		return err
-	}
-	directory, start := filepath.Join(dataDir, "pg_wal"), found.Position.LSN
-	if uint64(start)%found.geometry.Page == 0 { // the record follows the page header
-		if start, _, err = found.reader.StartOnPage(uint64(start)); err != nil || start == 0 {
+// DiscardIncompleteRecord erases the length of the record that follows the position, so that recovery
+// ends at its start. The server must be stopped. Such a record holds no acknowledged commit, because a
+// commit is acknowledged only after all WAL before its end has been flushed.
+func (e WALEnd) DiscardIncompleteRecord(dataDir string) (err error) {
+	directory, start := filepath.Join(dataDir, "pg_wal"), e.Position.LSN
+	if uint64(start)%e.geometry.Page == 0 { // the record follows the page header
+		if start, _, err = e.reader.StartOnPage(uint64(start)); err != nil || start == 0 {
 			return err
 		}
 	}
@@ -126,12 +118,12 @@ func DiscardCrossingRecord(ctx context.Context, dataDir string, from pg.LSN) err
 	if err != nil {
 		return err
 	}
-	timeline, err := fileWith(directory, entries, found.geometry, start, anyTimeline, hasPage)
+	timeline, err := fileWith(directory, entries, e.geometry, start, anyTimeline, hasPage)
 	if err != nil {
 		return err
 	}
 	const lengthSize = 4 // xl_tot_len is the first field, and is never split across pages
-	return updateFile(filepath.Join(directory, found.geometry.FileName(timeline, start)), make([]byte, lengthSize), uint64(start)%found.geometry.Segment)
+	return updateFile(filepath.Join(directory, e.geometry.FileName(timeline, start)), make([]byte, lengthSize), uint64(start)%e.geometry.Segment)
 }
 
 // updateFile overwrites a part of a file, which may be empty, and flushes the file.

@@ -75,10 +75,13 @@ func fileWith(directory string, entries []os.DirEntry, geometry wal.Geometry, at
 		if !found {
 			continue
 		}
-		if known, err := host.Exists(filepath.Join(directory, wal.HistoryName(timeline))); err != nil || known || timeline == 1 {
-			return timeline, err
-		}
-		if timeline <= newest {
+		switch history, err := host.ReadIfExists(filepath.Join(directory, wal.HistoryName(timeline))); {
+		case err != nil:
+			return 0, err
+		case wal.IsPlaceholder(history): // the file is left from a timeline that this server never reached
+		case history != "" || timeline == 1:
+			return timeline, nil
+		case timeline <= newest:
 			withoutHistory = max(withoutHistory, timeline)
 		}
 	}
@@ -197,6 +200,22 @@ func FindPlaceholders(walDir string) ([]string, error) {
 		found = append(found, path)
 	}
 	return found, nil
+}
+
+// HistoriesAbove returns the paths of the history files of real timelines above the given one.
+func HistoriesAbove(walDir string, reached pg.Timeline) ([]string, error) {
+	paths, err := filepath.Glob(filepath.Join(EscapeGlob(walDir), "????????.history"))
+	var found []string
+	for _, path := range slices.Backward(paths) { // highest timeline first
+		if filepath.Base(path) <= wal.HistoryName(reached) {
+			break
+		}
+		text, errRead := host.ReadIfExists(path)
+		if err = errors.Join(err, errRead); text != "" && !wal.IsPlaceholder(text) {
+			found = append(found, path)
+		}
+	}
+	return found, err
 }
 
 // EscapeGlob escapes a path so that filepath.Glob matches it literally.
