@@ -24,6 +24,9 @@ func TestEndOfUnreadableWAL(t *testing.T) {
 	require.NoError(t, os.Mkdir(filepath.Join(directory, wal.HistoryName(position.Timeline)), 0o700))
 	_, err = Fingerprint(directory, position)
 	require.True(t, isIOError(err), err)
+	_, err = End(directory, geometry, start)
+	require.True(t, isIOError(err), err)
+	require.NoError(t, os.Remove(filepath.Join(directory, wal.HistoryName(position.Timeline))))
 
 	require.NoError(t, os.Truncate(path, 512))
 	found, err := End(directory, geometry, start)
