@@ -19,7 +19,7 @@ import (
 // replaying has the same position, and only takes longer to promote. A fence is never inferred from
 // the processes; see server.neverHadOtherUpstream.
 
-// sessionlessState is what the controller remembers about one postmaster for this purpose.
+// sessionlessState caches the observations of one postmaster's processes and WAL files.
 type sessionlessState struct {
 	mu      sync.Mutex // protects the fields below; held while the WAL is read
 	scanner datadir.Scanner

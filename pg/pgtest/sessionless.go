@@ -41,7 +41,7 @@ func (c *Cluster) Overflow(node string) (end func(), err error) {
 	}, nil
 }
 
-// snapshot is what a record tells a standby about the running transactions.
+// snapshot describes the running transactions that a WAL record reports to a standby.
 type snapshot int
 
 const (
