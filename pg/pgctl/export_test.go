@@ -12,6 +12,9 @@ func (c *Controller) BeginOperation(ctx context.Context) (done func(), err error
 	return done, err
 }
 
+// LastSettings returns a pointer that changes whenever Status reads pg_settings.
+func (c *Controller) LastSettings() any { return c.observer.lastSettings.Load() }
+
 // ResumeStatus continues a Status call that has found no postmaster.
 func (c *Controller) ResumeStatus(ctx context.Context, found pg.Status) (pg.Status, error) {
 	return c.observer.absentStatus(ctx, found)

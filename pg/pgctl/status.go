@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/pghad/pghad/internal/timectx"
@@ -32,6 +33,7 @@ type observer struct {
 	server       *server
 	sessions     *sessions
 	unresponsive unresponsive // protected by mu
+	lastSettings atomic.Pointer[settingsRow]
 	// recovering records when the postmaster of a given generation was first seen replaying WAL
 	// during startup. It is protected by mu.
 	recovering struct {
@@ -104,7 +106,8 @@ func (o *observer) queryStatus(ctx context.Context) (row statusRow, err error) {
 	ctx, cancel := o.withStatementTimeout(ctx, "status query on the local server")
 	defer cancel()
 	err = o.sessions.withMonitor(ctx, func(s *client.Session) error {
-		result := s.Conn.ExecPrepared(ctx, statusStatement, nil, nil, nil).Read()
+		known := cmp.Or(o.lastSettings.Load(), &settingsRow{})
+		result := s.Conn.ExecPrepared(ctx, statusStatement, [][]byte{[]byte(known.Loaded)}, nil, nil).Read()
 		if result.Err != nil {
 			return client.WithCause(ctx, result.Err)
 		}
@@ -114,6 +117,8 @@ func (o *observer) queryStatus(ctx context.Context) (row statusRow, err error) {
 		if err := json.Unmarshal(result.Rows[0][0], &row); err != nil {
 			return fmt.Errorf("parse status: %w", err)
 		}
+		row.Settings = cmp.Or(row.Settings, known)
+		o.lastSettings.Store(row.Settings)
 		return nil
 	})
 	return row, err
@@ -205,7 +210,7 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 	status.Senders = row.Senders.sorted()
 	status.Slots, status.SlotsFrom = slices.Sorted(maps.Keys(row.Slots)), row.Slots
 	status.Logical = row.Logical.status()
-	status.Pending = row.Settings.Pending
+	status.Pending = slices.Clone(row.Settings.Pending)
 	status.Overridden = slices.Concat(row.Settings.Overridden, o.config.files.Altered())
 	slices.Sort(status.Overridden)
 	status.Overridden = slices.Compact(status.Overridden)
@@ -280,6 +285,10 @@ const statusStatement = "status"
 // statusQuery reads everything that Status reports, as one JSON row. It works on primaries and
 // standbys of versions 13 to 19. Its format verb is replaced with overriddenQuery. A WAL
 // receiver that is still connecting is omitted, because only PostgreSQL 19 shows it.
+//
+// Reading pg_settings costs more than the rest of the query, and the columns in use change only when
+// the session reloads the configuration. The settings are therefore null if $1 is still the current
+// value of settingsRow.Loaded.
 const statusQuery = `
 SELECT json_build_object(
  'version', current_setting('server_version_num')::int,
@@ -302,9 +311,10 @@ SELECT json_build_object(
  'senders', ` + sendersQuery + `,
  'slots', (SELECT json_object_agg(slot_name, coalesce(restart_lsn, '0/0')) FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary),
  'logical', ` + logicalQuery + `,
- 'settings', (SELECT json_build_object('pending', json_agg(name ORDER BY name) FILTER (WHERE pending_restart),
-   'overridden', %s) FROM pg_settings)
-)::text FROM (SELECT pg_is_in_recovery() AS recovery) r`
+ 'settings', CASE WHEN r.loaded IS DISTINCT FROM $1 THEN (SELECT json_build_object('loaded', r.loaded,
+   'pending', json_agg(name ORDER BY name) FILTER (WHERE pending_restart),
+   'overridden', %s) FROM pg_settings) END
+)::text FROM (SELECT pg_is_in_recovery() AS recovery, pg_backend_pid() || ' ' || extract(epoch FROM pg_conf_load_time()) AS loaded) r`
 
 // overriddenQuery returns the SQL expression that lists the managed settings whose effective value
 // comes from another file, through ALTER SYSTEM or an edit and a reload. It excludes settings that
@@ -339,11 +349,12 @@ type statusRow struct {
 	Senders  senderRows        `json:"senders"`
 	Slots    map[string]pg.LSN `json:"slots"`
 	Logical  logicalRow        `json:"logical"`
-	Settings settingsRow       `json:"settings"`
+	Settings *settingsRow      `json:"settings"`
 }
 
 // settingsRow is the settings part of statusRow.
 type settingsRow struct {
+	Loaded     string   `json:"loaded"` // identifies the session and its last reload
 	Pending    []string `json:"pending"`
 	Overridden []string `json:"overridden"`
 }

@@ -222,6 +222,23 @@ func TestStatusPendingRestart(t *testing.T) {
 	require.Empty(t, a.status().Pending)
 }
 
+// TestStatusReadsSettingsAfterReload verifies that Status reads pg_settings, which is expensive, only
+// when its content can have changed.
+func TestStatusReadsSettingsAfterReload(t *testing.T) {
+	t.Parallel()
+	a := newPrimary(t, "a", longTimeouts)
+	skipsSettings := func() bool {
+		before := a.LastSettings()
+		return a.status().Health == pg.HealthAlive && a.LastSettings() == before
+	}
+	a.await("a status omits the settings", skipsSettings)
+	a.sql("ALTER SYSTEM SET max_files_per_process = 777")
+	a.sql("SELECT pg_reload_conf()")
+	a.await("a restart is pending", func() bool { return len(a.status().Pending) > 0 })
+	a.await("a status omits the settings again", skipsSettings)
+	require.Equal(t, []string{"max_files_per_process"}, a.status().Pending)
+}
+
 // TestRecoveryProgress verifies the progress that is computed from the WAL file that recovery has
 // reached. Recycled segments must not count toward the total.
 func TestRecoveryProgress(t *testing.T) {

@@ -373,11 +373,17 @@ func (c *Files) Lowered() (names []string) {
 	}
 	_, managed, _ := strings.Cut(written, managedMark)
 	for _, r := range datadir.Required {
-		configured, known := c.configured(r.Name, r.Default(c.Version), file)
 		for line := range strings.Lines(managed) {
+			// Every status check of a standby calls Lowered, so the cheap conditions come first.
+			if !strings.Contains(line, r.Name) {
+				continue
+			}
 			name, text := SplitSetting(line)
 			value, err := strconv.Atoi(text)
-			if known && err == nil && name == r.Name && value > max(configured, least[name]) {
+			if err != nil || name != r.Name || value <= least[name] {
+				continue
+			}
+			if configured, known := c.configured(r.Name, r.Default(c.Version), file); known && value > configured {
 				names = append(names, name)
 			}
 		}
