@@ -120,6 +120,8 @@ func (w *lostWatch) run(ctx context.Context) {
 		report member.Report
 		err    error
 	}
+	var monitor member.Monitor
+	defer monitor.Close()
 	due := map[string]time.Time{}
 	for {
 		nodes, known := member.Recorded(w.cfg)
@@ -132,7 +134,7 @@ func (w *lostWatch) run(ctx context.Context) {
 		answers := make(chan answer, len(nodes))
 		for _, node := range nodes {
 			go func() {
-				report, err := member.Inquire(ctx, w.cfg, node)
+				report, err := monitor.Inquire(ctx, w.cfg, node)
 				answers <- answer{node, report, err}
 			}()
 		}

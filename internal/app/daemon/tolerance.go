@@ -108,13 +108,15 @@ func (w *clusterWatch) reading(status ha.NodeStatus) clusterstate.Reading {
 
 // run checks the members of the embedded etcd until ctx is canceled.
 func (w *clusterWatch) run(ctx context.Context) {
+	var monitor member.Monitor
+	defer monitor.Close()
 	var endpoints []string
 	for {
 		interval := storePollInterval
 		if records := w.node.Status().Records; records != nil {
 			interval = memberCheckInterval
 			if w.embedded.Load() != nil || UsesEmbeddedStore(w.cfg, *records) {
-				w.checkMembers(ctx)
+				w.checkMembers(ctx, &monitor)
 			}
 		}
 		if client, ok := w.store.(*etcd.Store); ok && w.embedded.Load() != nil {
@@ -150,8 +152,8 @@ func (w *clusterWatch) endpoints() []string {
 	return endpoints
 }
 
-func (w *clusterWatch) checkMembers(ctx context.Context) {
-	members, err := member.Members(ctx, w.cfg)
+func (w *clusterWatch) checkMembers(ctx context.Context, monitor *member.Monitor) {
+	members, err := monitor.Members(ctx, w.cfg)
 	w.embedded.Store(embeddedStore(members, err))
 	if err != nil {
 		return

@@ -127,16 +127,26 @@ func listMembers(ctx context.Context, cfg *config.Config, client *clientv3.Clien
 	if err != nil {
 		return nil, fmt.Errorf("could not list the members of the embedded etcd: no majority is available: %s", rpctypes.ErrorDesc(err))
 	}
-	all := make([]Info, len(list.Members))
+	return inspectAll(cfg, list.Members, func(endpoint string) (*pb.StatusResponse, error) {
+		return statusOf(ctx, client, endpoint, cfg.Timing.Request)
+	}), nil
+}
+
+// statusFunc queries the status of the member at a client URL.
+type statusFunc func(endpoint string) (*pb.StatusResponse, error)
+
+// inspectAll queries the members concurrently, and returns them sorted by name.
+func inspectAll(cfg *config.Config, members []*pb.Member, query statusFunc) []Info {
+	all := make([]Info, len(members))
 	var wait sync.WaitGroup
-	for i, m := range list.Members {
-		wait.Go(func() { all[i] = inspect(ctx, cfg, client, m) })
+	for i, m := range members {
+		wait.Go(func() { all[i] = inspect(m, query) })
 	}
 	wait.Wait()
 	nameUnstarted(all, Current(cfg).DCS.Embedded.Members)
 	nameUnstarted(all, cfg.DCS.Embedded.Members)
 	slices.SortFunc(all, func(a, b Info) int { return cmp.Compare(a.Name(), b.Name()) })
-	return all, nil
+	return all
 }
 
 // nameUnstarted looks up the members that have never started, whose names etcd does not know, in a
@@ -151,14 +161,14 @@ func nameUnstarted(members []Info, peers map[string]string) {
 }
 
 // inspect queries the status of one member.
-func inspect(ctx context.Context, cfg *config.Config, client *clientv3.Client, m *pb.Member) Info {
+func inspect(m *pb.Member, query statusFunc) Info {
 	info := newInfo(m.Name, m.PeerURLs, m.ClientURLs)
 	info.id, info.learner = m.ID, m.IsLearner
 	if info.clientURL == "" {
 		info.State, info.Problem = stateNotStarted, "added, but has not joined yet"
 		return info
 	}
-	status, err := statusOf(ctx, client, info.clientURL, cfg.Timing.Request)
+	status, err := query(info.clientURL)
 	if err == nil && status.GetHeader().GetMemberId() != m.ID {
 		err = errors.New("another member is running at its address")
 	}

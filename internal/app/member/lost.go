@@ -34,7 +34,7 @@ import (
 
 // A repair declares the members that are not running lost, and records that in the repaired store.
 // Those members may still have a majority of the old store, so they would not notice the repair by
-// themselves. Every agent therefore queries the members that it has recorded; see Inquire.
+// themselves. Every agent therefore queries the members that it has recorded; see Monitor.Inquire.
 
 // NotRunning returns the other members that a repair on this node would declare lost.
 func NotRunning(ctx context.Context, cfg *config.Config) []string {
@@ -113,10 +113,8 @@ type Report struct {
 // inquiryTimeout allows for a slow network, because an inquiry takes about ten round trips.
 const inquiryTimeout = 4 * requestTimeout
 
-// Inquire queries a member from Recorded, at its recorded address. An error means that nothing is
-// known. In particular, a server with the certificate of an unrelated CA is ignored.
-func Inquire(ctx context.Context, cfg *config.Config, node string) (Report, error) {
-	list, _ := readMembership(cfg)
+// inquire performs Monitor.Inquire over new connections.
+func inquire(ctx context.Context, cfg *config.Config, list membershipList, node string) (Report, error) {
 	ctx, cancel := context.WithTimeout(ctx, inquiryTimeout)
 	defer cancel()
 	options, err := clientOptions(cfg, []string{list.Clients[node]})
@@ -152,7 +150,7 @@ func Inquire(ctx context.Context, cfg *config.Config, node string) (Report, erro
 // lags cannot miss that this node has joined again.
 func readExclusion(ctx context.Context, cfg *config.Config, client *clientv3.Client, list membershipList) ([]record.Repair, error) {
 	members, err := client.MemberList(ctx)
-	if err != nil || slices.ContainsFunc(members.Members, func(m *pb.Member) bool { return slices.Contains(m.PeerURLs, cfg.DCS.Embedded.Members[cfg.Node]) }) {
+	if err != nil || includesNode(cfg, members.Members) {
 		return nil, err
 	}
 	now, err := readRecords(ctx, cfg, client)
@@ -170,6 +168,11 @@ func readExclusion(ctx context.Context, cfg *config.Config, client *clientv3.Cli
 		return nil, nil
 	}
 	return now.Repairs, nil
+}
+
+// includesNode reports whether one of the members has this node's peer URL.
+func includesNode(cfg *config.Config, members []*pb.Member) bool {
+	return slices.ContainsFunc(members, func(m *pb.Member) bool { return slices.Contains(m.PeerURLs, cfg.DCS.Embedded.Members[cfg.Node]) })
 }
 
 func readRecords(ctx context.Context, cfg *config.Config, client *clientv3.Client) (record.Cluster, error) {

@@ -28,9 +28,11 @@ func TestInquire(t *testing.T) {
 	a := all[0]
 	ctx, cancel := context.WithTimeout(t.Context(), 3*eventTimeout)
 	defer cancel()
+	var monitor member.Monitor
+	defer monitor.Close()
 	inquire := func(node string) (report member.Report) {
 		require.Eventually(t, func() bool {
-			report, err = member.Inquire(ctx, a, node)
+			report, err = monitor.Inquire(ctx, a, node)
 			return err == nil
 		}, eventTimeout, 10*time.Millisecond)
 		return report

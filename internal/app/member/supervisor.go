@@ -1,6 +1,7 @@
 package member
 
 import (
+	"bytes"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -149,9 +150,16 @@ func (m *Member) supervise(ctx context.Context) {
 // certificate for each connection, but reads the CAs only when it starts. A file without
 // certificates is ignored, because the member could not start with it.
 func (m *Member) runUntilCAChanges(ctx context.Context) (changed bool, err error) {
+	var (
+		parsed []byte
+		pool   *x509.CertPool
+	)
 	read := func() *x509.CertPool {
-		data, _ := os.ReadFile(m.caFile) // An unreadable file has no certificates.
-		pool, _ := certs.ParsePool(m.caFile, data)
+		// An unreadable file has no certificates.
+		if data, _ := os.ReadFile(m.caFile); !bytes.Equal(data, parsed) {
+			parsed = data
+			pool, _ = certs.ParsePool(m.caFile, data)
+		}
 		return pool
 	}
 	loaded := read()
