@@ -88,6 +88,14 @@ func (a *agents) target() workload.Target {
 	return target
 }
 
+func (a *agents) query(ctx context.Context, name, sql string) ([]string, error) {
+	column, err := testbed.QuerySocket(ctx, a.socket(name), a.ports[name], sql)
+	if err != nil {
+		return nil, fmt.Errorf("could not query %s: %w", name, err)
+	}
+	return column, nil
+}
+
 // createClientRole waits until the first node accepts writes and creates the client role there.
 func (a *agents) createClientRole(ctx context.Context) error {
 	return testbed.Until(ctx, 200*time.Millisecond, "the first node to accept writes", func(ctx context.Context) error {

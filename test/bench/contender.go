@@ -15,6 +15,7 @@ const (
 	sectionDowntime = "downtime"
 	sectionRoutes   = "routes"
 	sectionWitness  = "witness"
+	sectionLarge    = "large"
 )
 
 // A profile groups comparable configurations.
@@ -41,17 +42,21 @@ type contender struct {
 	make func(at place) (system, error)
 }
 
-// place holds the directory, network and binaries for a cluster.
+// place holds the directory, network, binaries and table size for a cluster.
 type place struct {
 	dir            string
 	network        *testbed.Net
 	pghad, patroni string
+	size           mebibytes
 }
 
 // contenders returns the contenders of a section in the order in which the report lists them.
 func contenders(section string) []contender {
-	if section == sectionWitness {
+	switch section {
+	case sectionWitness:
 		return layouts()
+	case sectionLarge:
+		return largeContenders()
 	}
 	var all []contender
 	for _, c := range products() {

@@ -6,6 +6,7 @@
 //	go run ./test/bench          # measures downtime and idle resource usage
 //	go run ./test/bench -routes  # measures the client routes
 //	go run ./test/bench -witness # measures clusters with a witness and zones
+//	go run ./test/bench -large   # measures a large database under load
 //	go run ./test/bench -resume  # continues after an interruption
 //	go run ./test/bench -systems pghad,patroni -scenarios lose-host -out docs
 //	go run ./test/bench -systems patroni-async -scenarios kill-agent -repeats 1 # shows two writers
@@ -16,6 +17,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -23,6 +25,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -46,6 +49,7 @@ type options struct {
 	systems   []string
 	scenarios []string
 	section   string
+	size      mebibytes
 	resume    bool
 	repeats   int
 	waits     int
@@ -66,7 +70,8 @@ const pages = "docs"
 func parse(args []string, stderr io.Writer) (options, error) {
 	o := options{section: sectionDowntime}
 	var systems, plays string
-	var routes, witness bool
+	var routes, witness, large bool
+	var size int
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	flags.StringVar(&systems, "systems", "", "comma-separated systems to run: "+strings.Join(systemNames(contenders(sectionDowntime)), ", "))
@@ -74,8 +79,11 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	flags.BoolVar(&routes, "routes", false, "measure the client routes; the scenarios are then "+strings.Join(scenarioNames(sectionRoutes), ", "))
 	flags.BoolVar(&witness, "witness", false, "measure clusters with a witness and zones; the systems are then "+strings.Join(systemNames(contenders(sectionWitness)), ", ")+
 		", and the scenarios "+strings.Join(scenarioNames(sectionWitness), ", "))
+	flags.BoolVar(&large, "large", false, "measure a large database under load; the systems are then "+strings.Join(systemNames(contenders(sectionLarge)), ", ")+
+		", and the scenarios "+strings.Join(scenarioNames(sectionLarge), ", "))
+	flags.IntVar(&size, "size", 0, fmt.Sprintf("size of the table for -large, in MiB, a third of which is dirty; the default is %d, and a smaller size is a trial", fullSize))
 	flags.BoolVar(&o.resume, "resume", false, "keep the runs that the output directory already has, and add only the missing ones")
-	flags.IntVar(&o.repeats, "repeats", 0, fmt.Sprintf("number of runs of each scenario; the default is %d for pghad and %d for the other systems", ownRuns, peerRuns))
+	flags.IntVar(&o.repeats, "repeats", 0, fmt.Sprintf("number of runs of each scenario; the default is %d for pghad and %d for the other systems and with -large", ownRuns, peerRuns))
 	flags.IntVar(&o.waits, "waits", 0, "number of runs of each long scenario, if it differs from -repeats")
 	flags.DurationVar(&o.rest, "rest", 20*time.Second, "duration of one run of the scenario idle; 0 skips it")
 	flags.DurationVar(&o.limit, "limit", 0, "time after which no new run starts; the command then fails and lists the missing runs")
@@ -100,8 +108,14 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	switch {
 	case o.repeats < 0 || o.waits < 0:
 		return o, errors.New("-repeats and -waits must not be negative")
-	case routes && witness:
-		return o, errors.New("-routes cannot be used with -witness")
+	case routes && witness, routes && large, witness && large:
+		return o, errors.New("only one of -routes, -witness and -large can be used")
+	case size != 0 && !large:
+		return o, errors.New("-size requires -large")
+	case size != 0 && mebibytes(size) < minSize:
+		return o, fmt.Errorf("-size must be at least %d", minSize)
+	case large:
+		o.section, o.size = sectionLarge, cmp.Or(mebibytes(size), fullSize)
 	case routes:
 		o.section = sectionRoutes
 	case witness:
@@ -119,11 +133,15 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	if o.scenarios, err = choose(plays, scenarioNames(o.section)); err != nil {
 		return o, err
 	}
-	if o.out == "" && systems == "" && plays == "" {
+	trial := large && o.size < fullSize
+	if trial && filepath.Base(o.out) == pages {
+		return o, fmt.Errorf("results with a -size below %d must not be published in %s; choose another -out", fullSize, pages)
+	}
+	if o.out == "" && systems == "" && plays == "" && !trial {
 		o.out = pages
 	}
 	if o.resume && o.out == "" {
-		return o, errors.New("-resume with -systems or -scenarios requires -out")
+		return o, errors.New("-resume requires -out in a partial run or a trial")
 	}
 	return o, nil
 }

@@ -53,6 +53,49 @@ func TestFlags(t *testing.T) {
 	}
 }
 
+func TestLargeFlags(t *testing.T) {
+	t.Parallel()
+	o, err := parse([]string{"-large"}, nil)
+	require.NoError(t, err)
+	require.Equal(t, pages, o.out)
+	require.Equal(t, []string{"pghad", byHand, "patroni"}, o.systems)
+	require.GreaterOrEqual(t, o.size.bytes(), int64(3<<30))
+	require.GreaterOrEqual(t, o.size.dirty().bytes(), int64(1<<30))
+
+	o, err = parse([]string{"-large", "-size", "100"}, nil)
+	require.NoError(t, err)
+	require.Empty(t, o.out, "a trial must not overwrite the report")
+
+	for _, args := range []string{"-size 100", "-large -size -1", "-large -size 1", "-large -routes", "-large -size 100 -out ./docs/"} {
+		_, err := parse(strings.Fields(args), new(bytes.Buffer))
+		require.Error(t, err, args)
+	}
+
+	out := t.TempDir()
+	require.NoError(t, publish(recordedLarge(), out, nil))
+	o, err = parse([]string{"-large", "-size", "100", "-out", out}, nil)
+	require.NoError(t, err)
+	require.ErrorContains(t, measure(t.Context(), o, nil, nil), "-size 3072", "results of different sizes must not be combined")
+}
+
+// TestLargeRun runs the large profile at a small size.
+func TestLargeRun(t *testing.T) {
+	prove.Only(t, "programs")
+	needHosts(t)
+	for _, c := range [][2]string{{ours, hostScenario}, {byHand, hostScenario}, {byHand, switchoverScenario}} {
+		t.Run(c[0]+"/"+c[1], func(t *testing.T) {
+			run := runOnce(t, "-large", "-size", "60", "-systems", c[0], "-scenarios", c[1])
+			require.Empty(t, run.Stuck)
+			require.Zero(t, run.Lost+run.TwoWriters)
+			require.GreaterOrEqual(t, run.Large.Table, int64(60<<20))
+			require.GreaterOrEqual(t, run.Large.Dirty, int64(20<<20))
+			require.GreaterOrEqual(t, run.Large.Stalled, run.Outage)
+			require.Greater(t, run.Rejoin, run.Large.Recovery+run.Large.Rewind)
+			require.Equal(t, c == [2]string{byHand, hostScenario}, run.Large.Rewind > 0)
+		})
+	}
+}
+
 // TestShortRun runs one scenario against pghad.
 func TestShortRun(t *testing.T) {
 	prove.Only(t, "programs")

@@ -53,6 +53,9 @@ func measure(ctx context.Context, o options, stdout, stderr io.Writer) (err erro
 	if b.results, err = earlierResults(o.out); err != nil {
 		return err
 	}
+	if earlier := b.results.largeSize(); o.size != 0 && earlier != 0 && earlier != o.size {
+		return fmt.Errorf("%s has results for -size %d, which cannot be combined with -size %d; choose another -out", o.out, earlier, o.size)
+	}
 	// Reap orphaned processes immediately, because PostgreSQL treats the lock file of a zombie
 	// postmaster as still in use.
 	reaping, err := reaper.Start(reaper.Config{})
@@ -77,7 +80,7 @@ func measure(ctx context.Context, o options, stdout, stderr io.Writer) (err erro
 	}
 	b.began = time.Now()
 	b.part = &part{
-		Section: o.section, Began: b.began.UTC(), Command: o.command, Commit: source, Machine: describeMachine(), Versions: versions(ctx, o.patroni),
+		Section: o.section, Size: o.size, Began: b.began.UTC(), Command: o.command, Commit: source, Machine: describeMachine(), Versions: versions(ctx, o.patroni),
 	}
 	allBefore, ownBefore, err := busy()
 	if err != nil {
@@ -136,7 +139,7 @@ func (b *bench) measureAll(ctx context.Context) error {
 }
 
 func (b *bench) newCluster(c contender) *cluster {
-	return &cluster{contender: c, place: place{pghad: b.program, patroni: b.patroni}, parent: b.dir, logs: b.logs}
+	return &cluster{contender: c, place: place{pghad: b.program, patroni: b.patroni, size: b.size}, parent: b.dir, logs: b.logs}
 }
 
 // measureContender runs a contender's scenarios in turn until each has enough runs. A cluster is
@@ -188,8 +191,13 @@ func (b *bench) runOnce(ctx context.Context, c *cluster, s scenario, every time.
 		if err = c.start(ctx); err == nil {
 			b.logf("%s is healthy", c.name)
 		}
+		if err == nil && c.size > 0 {
+			if err = c.fill(ctx); err == nil {
+				b.logf("%s has a table of %d MiB", c.name, c.size)
+			}
+		}
 	}
-	timeout := scenarioTimeout + b.rest
+	timeout := c.size.timeout() + b.rest
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("scenario timed out after %s", timeout))
 	defer cancel()
 	result.At = time.Since(b.began)
@@ -219,7 +227,7 @@ func (b *bench) record(run measured) error {
 // missingRuns returns the number of successful runs that a scenario still needs.
 func (b *bench) missingRuns(c contender, s scenario) int {
 	wanted := peerRuns
-	if c.product == ours {
+	if c.product == ours && b.section != sectionLarge {
 		wanted = ownRuns
 	}
 	if wanted = cmp.Or(b.repeats, wanted); s.long {

@@ -25,6 +25,7 @@ func page(r *results) string {
 	r.writeDowntime(&text)
 	r.writeRoutes(&text)
 	r.writeWitness(&text)
+	r.writeLarge(&text)
 	r.writeIdle(&text)
 	r.writeSetup(&text)
 	r.writeParts(&text)
@@ -245,14 +246,14 @@ func (r *results) writeIdle(text *report) {
 
 func (r *results) writeSetup(text *report) {
 	text.heading("## Method")
-	text.paragraphf("Each node has its own network namespace on one host, with a shared disk and no added network delay. The " +
-		"databases are small, so the figures do not cover a long recovery or re-clone. All systems use the same PostgreSQL " +
-		"binaries with `shared_buffers` 64MB, `wal_keep_size` 256MB and `max_connections` 200. In a three-node cluster, every commit waits for one standby.")
+	text.paragraphf("Each node has its own network namespace on one host, with a shared disk and no added network delay. All systems use " +
+		"the same PostgreSQL binaries with `wal_keep_size` 256MB and `max_connections` 200. Except in the [large profile](#large-database), " +
+		"`shared_buffers` is 64MB and the databases are small, so the figures do not cover a long recovery or re-clone. In a three-node cluster, every commit waits for one standby.")
 	text.paragraphf("pghad's clusters come from `pghad init`, so they use TLS between the nodes and run a member of the embedded etcd " +
 		"on each node. Patroni uses one etcd server with the default timing, and pg_auto_failover uses its monitor. Each of these has " +
 		"its own host, which no node failure affects, and neither system uses TLS.")
 	var rows [][]string
-	used := systemNames(slices.Concat(r.measuredIn(sectionDowntime), r.measuredIn(sectionRoutes)))
+	used := systemNames(slices.Concat(r.measuredIn(sectionDowntime), r.measuredIn(sectionRoutes), r.measuredIn(sectionLarge)))
 	for _, c := range products() {
 		if slices.Contains(used, c.name) {
 			rows = append(rows, []string{c.product + ", " + c.profile, c.about})
@@ -304,8 +305,8 @@ func (r *results) writeParts(text *report) {
 	for i, host := range hosts {
 		text.paragraphf("Host %d: %s.", i+1, host)
 	}
-	text.paragraphf("To measure again, run `make bench`, `make bench ARGS=-routes` and `make bench ARGS=-witness` as root on an idle " +
-		"host. See [Contributing](../CONTRIBUTING.md#benchmarks).")
+	text.paragraphf("To measure again, run `make bench`, `make bench ARGS=-routes`, `make bench ARGS=-witness` and " +
+		"`make bench ARGS=-large` as root on an idle host. See [Contributing](../CONTRIBUTING.md#benchmarks).")
 }
 
 // coverage describes the systems and scenarios that a part has runs of.

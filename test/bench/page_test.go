@@ -21,6 +21,7 @@ func TestPageMatchesResults(t *testing.T) {
 	r, err := readResults(filepath.Join(dir, "benchmarks.json"))
 	require.NoError(t, err)
 	require.Equal(t, page(r), contentOf(t, dir, "benchmarks.md"), hint)
+	require.False(t, r.largeSize() > 0 && r.largeSize() < fullSize, "a trial of the large profile must not be published")
 	readme := contentOf(t, dir, "..", "README.md")
 	require.Equal(t, withHeadlines(readme, r), readme, hint)
 }
@@ -90,6 +91,39 @@ func TestPage(t *testing.T) {
 	require.NotContains(t, text, "host was busy")
 	r.Parts[0].Others = new(0.3)
 	require.Contains(t, page(r), "host was busy")
+}
+
+// recordedLarge returns results of the large profile.
+func recordedLarge() *results {
+	r, to := new(results), &part{Section: sectionLarge, Size: fullSize}
+	for _, n := range []int64{1, 5, 2} {
+		unit := time.Duration(n) * time.Second
+		state := largeRun{Table: 3 << 30, Dirty: 1<<30 + n<<20, WAL: 1 << 30, WALDirectory: 2 << 30, Stalled: 4 * unit}
+		repaired := state
+		repaired.Recovery, repaired.Rewind = 2*unit, 3*unit
+		r.add(to, measured{System: ours, Scenario: hostScenario, Outage: unit, Rejoin: 6 * unit, Large: &state}, false)
+		r.add(to, measured{System: ours, Scenario: switchoverScenario, Outage: 3 * unit, Large: &state}, false)
+		r.add(to, measured{System: byHand, Scenario: hostScenario, Rejoin: 8 * unit, Large: &repaired}, false)
+		r.add(to, measured{System: byHand, Scenario: switchoverScenario, Outage: 2 * unit, Large: &state}, false)
+	}
+	r.add(to, measured{System: "patroni", Scenario: hostScenario, Error: "timed out"}, false)
+	return r
+}
+
+func TestLargePage(t *testing.T) {
+	t.Parallel()
+	r := recordedLarge()
+	text := strings.Join(strings.Fields(page(r)), " ")
+	for _, want := range []string{
+		"| Redundant again | **12.00** (6.00–30.00, 3) | **16.00** (8.00–40.00, 3) | – |",
+		"| 2.00 s | 2.5 s |", "| 6.00 s / 4.00 s = **1.50** | 1.5 |", "| 12.00 s / 10.00 s = **1.20** | 1.3 |", "| 12.00 s / 16.00 s = **0.75** |",
+		"| pghad | 3072–3072 | 1025–1029 | 1024–1024 | 2048–2048 |", "`lose-host` on `patroni` failed",
+	} {
+		require.Contains(t, text, want)
+	}
+	require.NotContains(t, text, "trial")
+	r.Parts[0].Size = 100
+	require.Contains(t, page(r), "trial with 100 MiB")
 }
 
 // TestMerge verifies that a run replaces only the earlier runs of its own section, system and

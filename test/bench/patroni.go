@@ -40,6 +40,7 @@ type patroni struct {
 
 	network *testbed.Net
 	timing  patroniTiming
+	size    mebibytes
 	store   *etcd
 	api     map[string]int // REST API port of each node
 	stale   bool           // the agents need a restart after a store outage
@@ -54,7 +55,7 @@ func newPatroni(at place, timing patroniTiming) (*patroni, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &patroni{agents: nodes, network: at.network, timing: timing, api: make(map[string]int)}
+	p := &patroni{agents: nodes, network: at.network, timing: timing, size: at.size, api: make(map[string]int)}
 	for i, name := range names {
 		p.api[name] = ports[i]
 	}
@@ -111,7 +112,7 @@ func (p *patroni) start(ctx context.Context) error {
 
 // settings returns the content of a node's configuration file.
 func (p *patroni) settings(name string) map[string]any {
-	server := parameters()
+	server := p.size.parameters()
 	if p.timing.tuned {
 		maps.Copy(server, tunedParameters())
 	}

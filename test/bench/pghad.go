@@ -34,7 +34,7 @@ type layout struct {
 func (l layout) make(at place) (system, error) {
 	nodes, err := testbed.NewCluster(testbed.ClusterConfig{
 		Binary: at.pghad, Dir: at.dir, Net: at.network, Init: true, Store: &testbed.Store{Kind: testbed.StoreEmbedded},
-		Names: l.nodes, Witnesses: []string{witnessName}, Zones: l.zones, Timing: l.timing, Parameters: parameters(),
+		Names: l.nodes, Witnesses: []string{witnessName}, Zones: l.zones, Timing: l.timing, Parameters: at.size.parameters(),
 	})
 	return &pghad{machines: newMachines(at.dir, l.nodes), place: at, layout: l, cluster: nodes}, err
 }
@@ -60,6 +60,10 @@ func (p *pghad) start(ctx context.Context) error {
 }
 
 func (p *pghad) target() workload.Target { return p.cluster.Target() }
+
+func (p *pghad) query(ctx context.Context, name, sql string) ([]string, error) {
+	return p.cluster.Query(ctx, name, sql)
+}
 
 // ready implements system. It also waits until pghad has moved the store's leadership off the
 // primary's host, because faults in quick succession would otherwise hit a transient state.

@@ -22,6 +22,7 @@ type results struct {
 // part holds the runs of one invocation that no later invocation has replaced.
 type part struct {
 	Section string        `json:"section"`
+	Size    mebibytes     `json:"size,omitempty"` // the large profile's -size
 	Began   time.Time     `json:"began"`
 	Took    time.Duration `json:"took"`
 	Command string        `json:"command"`
@@ -41,7 +42,7 @@ type measured struct {
 	At       time.Duration `json:"at"` // time since the start of the invocation
 
 	Outage       time.Duration `json:"outage,omitempty"` // longest time without an acknowledgment; 0 if below 100 ms
-	Rejoin       time.Duration `json:"rejoin,omitempty"` // time from the restart of the failed node until all replicas stream
+	Rejoin       time.Duration `json:"rejoin,omitempty"` // time from the restart of the failed node until all replicas stream; see also largeRun
 	Acknowledged int           `json:"acknowledged,omitempty"`
 	Unknown      int           `json:"unknown,omitempty"`
 	Failed       int           `json:"failed,omitempty"`
@@ -50,6 +51,7 @@ type measured struct {
 	Conflict     string        `json:"conflict,omitempty"`    // description of the first such acknowledgment
 
 	Idle          *cost          `json:"idle,omitempty"`
+	Large         *largeRun      `json:"large,omitempty"`
 	Routes        []routes.Count `json:"routes,omitempty"`
 	Rates         []commitRates  `json:"rates,omitempty"`
 	WitnessMemory int64          `json:"witness_memory,omitempty"` // peak RSS of the witness's processes, in bytes
@@ -65,6 +67,20 @@ type cost struct {
 	NodeCPU     float64       `json:"node_cpu"`     // fraction of one core per node, excluding PostgreSQL
 	StoreMemory int64         `json:"store_memory"` // bytes used by a separate store; 0 if there is none
 	StoreCPU    float64       `json:"store_cpu"`
+}
+
+// largeRun holds the additional figures of a run of the large profile. In such a run, Rejoin lasts
+// until the cluster is redundant again, and in a switchover it starts with the request.
+type largeRun struct {
+	// These sizes are in bytes, and are measured immediately before the fault.
+	Table        int64 `json:"table"`
+	Dirty        int64 `json:"dirty"` // dirty buffers of the server that has the fewest
+	WAL          int64 `json:"wal"`   // WAL since the start of the primary's last checkpoint
+	WALDirectory int64 `json:"wal_directory"`
+
+	Stalled  time.Duration `json:"stalled"`            // sum of all interruptions, including Outage
+	Recovery time.Duration `json:"recovery,omitempty"` // crash recovery in a rejoin by hand
+	Rewind   time.Duration `json:"rewind,omitempty"`   // pg_rewind in a rejoin by hand
 }
 
 // commitRates holds the commits per second of two consecutive bursts.
@@ -163,6 +179,12 @@ func (m measured) String() string {
 	}
 	if m.Rejoin > 0 {
 		addf("rejoined after %d ms", m.Rejoin.Milliseconds())
+	}
+	if m.Large != nil {
+		addf("%d ms in all interruptions; %d MiB dirty", m.Large.Stalled.Milliseconds(), m.Large.Dirty>>20)
+		if m.Large.Rewind > 0 {
+			addf("crash recovery %d ms, pg_rewind %d ms", m.Large.Recovery.Milliseconds(), m.Large.Rewind.Milliseconds())
+		}
 	}
 	if m.Idle != nil {
 		addf("%d MiB and %.2f%% of a core per node", m.Idle.NodeMemory>>20, 100*m.Idle.NodeCPU)

@@ -20,6 +20,9 @@ type system interface {
 	// ready returns the leader. It returns an error if the system's own records show that the
 	// cluster is not ready for the next fault.
 	ready(ctx context.Context) (leader string, err error)
+	// query runs SQL as the superuser over a node's Unix socket, and returns the first column of the
+	// result. It is safe for concurrent use.
+	query(ctx context.Context, name, sql string) ([]string, error)
 
 	killPostmaster(ctx context.Context, name string) error
 	killNode(ctx context.Context, name string) error
