@@ -75,6 +75,12 @@ func New(cfg Config, logger *slog.Logger) *Runner {
 // Configure replaces the commands.
 func (r *Runner) Configure(cfg Config) { r.change(func() { r.cfg = cfg }) }
 
+// Unused reports whether nothing is configured that depends on the state.
+func (r *Runner) Unused() bool {
+	c, _, _, _ := r.snapshot()
+	return c.Announce == nil && len(slices.Concat(c.OnStart, c.OnStop, c.OnRestart, c.OnReload, c.OnRoleChange, c.PoolerOpen, c.PoolerClose)) == 0
+}
+
 // SetState records the current state of the server. Unknown is ignored.
 func (r *Runner) SetState(state State) {
 	if _, before, _, _ := r.snapshot(); state != before && state != Unknown {

@@ -17,18 +17,22 @@ import (
 const (
 	// hookPollInterval is the interval at which the node's status is polled for state changes.
 	hookPollInterval = 100 * time.Millisecond
+	// unusedHookPollInterval applies while nothing is configured. The state is still tracked, so that
+	// a callback that is added later does not run for an old change.
+	unusedHookPollInterval = time.Second
 	// hookShutdownTimeout is how long pghad waits for the final callbacks when it exits.
 	hookShutdownTimeout = 10 * time.Second
 )
 
 // hooks runs the user's callbacks when the state of PostgreSQL changes.
 type hooks struct {
-	runner   *callbacks.Runner
-	announce func(context.Context, callbacks.State) error // may be nil
+	runner     *callbacks.Runner
+	announce   func(context.Context, callbacks.State) error // may be nil
+	configured chan struct{}                                // wakes run after a change of the commands
 }
 
 func newHooks(cfg *config.Config, announce func(context.Context, callbacks.State) error, logger *slog.Logger) *hooks {
-	h := &hooks{announce: announce}
+	h := &hooks{announce: announce, configured: make(chan struct{}, 1)}
 	h.runner = callbacks.New(h.commandsOf(cfg), logger)
 	return h
 }
@@ -48,6 +52,10 @@ func (h *hooks) configure(cfg *config.Config, changed []string) {
 		return
 	}
 	h.runner.Configure(h.commandsOf(cfg))
+	select {
+	case h.configured <- struct{}{}:
+	default:
+	}
 	if slices.ContainsFunc(changed, func(key string) bool { return strings.HasPrefix(key, "postgres.") }) {
 		h.runner.Reloaded()
 	}
@@ -85,12 +93,15 @@ func (h *hooks) run(ctx context.Context, node interface{ Status() ha.NodeStatus 
 		defer close(done)
 		h.runner.Run(running)
 	}()
-	ticker := time.NewTicker(hookPollInterval)
-	defer ticker.Stop()
 	for ctx.Err() == nil {
+		h.runner.SetState(callbackState(node.Status(), time.Now()))
+		interval := hookPollInterval
+		if h.runner.Unused() {
+			interval = unusedHookPollInterval
+		}
 		select {
-		case now := <-ticker.C:
-			h.runner.SetState(callbackState(node.Status(), now))
+		case <-time.After(interval):
+		case <-h.configured:
 		case <-ctx.Done():
 		}
 	}

@@ -1,15 +1,56 @@
 package daemon
 
 import (
+	"context"
+	"log/slog"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/internal/app/callbacks"
+	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/pg"
 )
+
+// polledNode counts the calls of Status.
+type polledNode struct{ polls atomic.Int64 }
+
+func (n *polledNode) Status() ha.NodeStatus {
+	n.polls.Add(1)
+	return ha.NodeStatus{}
+}
+
+type unknownServer struct{}
+
+func (unknownServer) Status(context.Context) (pg.Status, error) {
+	return pg.Status{Health: pg.HealthUnknown}, nil
+}
+
+// TestHooksPollOftenOnlyIfUsed guards the CPU usage of an idle agent, which depends on its wakeups.
+func TestHooksPollOftenOnlyIfUsed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var node polledNode
+		pollsIn := func(d time.Duration) int {
+			time.Sleep(d)
+			synctest.Wait()
+			return int(node.polls.Swap(0))
+		}
+		cfg := &config.Config{}
+		h := newHooks(cfg, nil, slog.New(slog.DiscardHandler))
+		go h.run(t.Context(), &node, unknownServer{})
+		require.Equal(t, 11, pollsIn(10*time.Second))
+
+		cfg.Pooler.Open = []string{"true"}
+		h.configure(cfg, nil)
+		require.Equal(t, 1, pollsIn(0), "a new command must get the current state")
+		require.Equal(t, 10, pollsIn(time.Second))
+	})
+}
 
 func TestCallbackState(t *testing.T) {
 	t.Parallel()
