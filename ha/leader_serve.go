@@ -1,6 +1,7 @@
 package ha
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,6 +77,7 @@ func (l *leader) status(records record.Cluster, server pg.Status) (status record
 		gate = "closed: " + l.why
 	}
 	status = record.Status{Term: term.Term, Gate: gate, Tracker: term.tracking, Stalled: l.stalled(), CannotCommit: term.cannotCommit}
+	status.WritesRefused, status.CannotCommit = server.WritesRefused, cmp.Or(status.CannotCommit, server.WritesRefused)
 	status.Committed = l.observer.committed(records)
 	if len(server.Logical.Slots)+len(server.Logical.Subscriptions) > 0 {
 		status.Logical = server.Logical

@@ -55,6 +55,9 @@ type Observer interface {
 	// Once that write has succeeded, the next call succeeds too, provided that the server accepts
 	// connections. A disk that stalls repeatedly but completes writes in between is therefore not
 	// mistaken for a disk that has been stuck the whole time.
+	//
+	// An error can cause a failover. A server that refuses writes because of replicated state passes
+	// the check as long as it can flush WAL, and reports the refusal in Status.WritesRefused.
 	SelfCheck(ctx context.Context) error
 }
 

@@ -69,6 +69,13 @@ type Status struct {
 	// ArchiveProblem describes why a primary has not been able to archive its WAL for some time, or
 	// is "". The text stays the same while the problem lasts.
 	ArchiveProblem string
+	// WritesRefused describes why a primary refuses writes that any promoted standby would refuse too,
+	// or is "". The cause is a wraparound limit of transaction IDs or multixact IDs.
+	WritesRefused string
+	// XIDAge and MultiXactAge are the ages of a primary's oldest unfrozen transaction ID and multixact
+	// ID. PostgreSQL stops assigning IDs shortly before an age reaches 2^31. A controller may leave
+	// them zero.
+	XIDAge, MultiXactAge int
 	// Recovering is the WAL file that recovery has reached according to the title of the startup
 	// process, or "" if that is unavailable. It shows progress during a long startup.
 	Recovering string
@@ -165,6 +172,7 @@ func (s Status) Held() Position {
 func (s Status) Standing() Status {
 	s.SampledAt, s.AnsweredAt = time.Time{}, time.Time{}
 	s.Flushed, s.Writes, s.Received, s.Replayed, s.OldestWAL, s.Startup, s.SlotsFrom = 0, 0, 0, 0, 0, "", nil
+	s.XIDAge, s.MultiXactAge = 0, 0
 	s.Senders = slices.Clone(s.Senders)
 	for i := range s.Senders {
 		s.Senders[i].Flush, s.Senders[i].Replay = 0, 0

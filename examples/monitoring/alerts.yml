@@ -35,6 +35,21 @@ groups:
         annotations:
           summary: "{{ $labels.scope }}: PostgreSQL on {{ $labels.name }} is out of disk space"
 
+      - alert: PghadWritesRefused
+        expr: pghad_writes_refused == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.scope }}: {{ $labels.name }} refuses writes at a wraparound limit"
+          description: A failover would not help. Run `pghad why` to see the error and the remedy.
+
+      - alert: PghadWraparound
+        expr: max by (scope) (pghad_xid_age) >= 1.5e9 or max by (scope) (pghad_multixact_age) >= 1.5e9
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.scope }} is approaching wraparound (age {{ $value | humanize }})"
+          description: Writes fail at an age of about 2.1 billion. Find out what keeps VACUUM from freezing old rows.
+
       - alert: PghadDataPreserved
         expr: max by (scope) (pghad_health_warnings{code="preserved"}) > 0
         for: 1m
@@ -86,6 +101,14 @@ groups:
         annotations:
           summary: "{{ $labels.scope }}: {{ $labels.member }} is {{ $value | humanize1024 }}B behind the primary"
 
+      - alert: PghadReplayBehind
+        # The health warning omits replicas that no election waits for.
+        expr: pghad_replay_behind == 1 and on (scope, name) pghad_health_warnings{code="replay_lag"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: unreplayed WAL on {{ $labels.name }} would delay a failover"
+
       - alert: PghadSlotKeepsWAL
         expr: pghad_slot_retained_wal_bytes > 10 * 1024 * 1024 * 1024
         for: 5m
@@ -110,7 +133,7 @@ groups:
 
       - alert: PghadHealth
         # Other alerts cover the excluded codes.
-        expr: max by (scope, code) (pghad_health_warnings{code!~"no_writes|maintenance|node_down|preserved"}) > 0
+        expr: max by (scope, code) (pghad_health_warnings{code!~"no_writes|maintenance|node_down|preserved|wraparound|replay_lag"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations:

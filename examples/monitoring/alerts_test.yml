@@ -111,6 +111,40 @@ tests:
               summary: "orders: a cannot reach the store"
               description: Failover is not possible, and the primary accepts writes only while it can reach the other nodes.
 
+  - name: wraparound and replay lag
+    interval: 15s
+    input_series:
+      - {series: 'pghad_xid_age{scope="orders",name="a"}', values: 200000000x60}
+      - {series: 'pghad_multixact_age{scope="orders",name="a"}', values: 1000000000x10 1600000000x50}
+      - {series: 'pghad_writes_refused{scope="orders",name="a"}', values: 0x50 1x10}
+      - {series: 'pghad_replay_behind{scope="orders",name="b"}', values: 1x60}
+      - {series: 'pghad_replay_behind{scope="orders",name="c"}', values: 0x60}
+      - {series: 'pghad_health_warnings{scope="orders",name="b",code="replay_lag"}', values: 1x60}
+      - {series: 'pghad_health_warnings{scope="orders",name="c",code="replay_lag"}', values: 1x60}
+    alert_rule_test:
+      - {alertname: PghadWraparound, eval_time: 6m, exp_alerts: []}
+      - {alertname: PghadWritesRefused, eval_time: 10m, exp_alerts: []}
+      - {alertname: PghadHealth, eval_time: 14m, exp_alerts: []}
+      - alertname: PghadWraparound
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {scope: orders, severity: critical}
+            exp_annotations:
+              summary: orders is approaching wraparound (age 1.6G)
+              description: Writes fail at an age of about 2.1 billion. Find out what keeps VACUUM from freezing old rows.
+      - alertname: PghadWritesRefused
+        eval_time: 14m
+        exp_alerts:
+          - exp_labels: {scope: orders, name: a, severity: critical}
+            exp_annotations:
+              summary: "orders: a refuses writes at a wraparound limit"
+              description: A failover would not help. Run `pghad why` to see the error and the remedy.
+      - alertname: PghadReplayBehind
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {scope: orders, name: b, severity: warning}
+            exp_annotations: {summary: "orders: unreplayed WAL on b would delay a failover"}
+
   - name: alerts about individual nodes
     interval: 15s
     input_series:

@@ -27,7 +27,7 @@ func (h *Handler) verdict(ctx context.Context, records *record.Cluster, read tim
 		reading.Stale = read
 	}
 	if health.evaluate(now, limits{}).primary {
-		reading.ServingPrimary = health.Name
+		reading.ServingPrimary, reading.WritesRefused = health.Name, health.Server.WritesRefused
 	}
 	ctx, cancel := timectx.With(ctx, h.cfg.Clock, pingTimeout, "probing the PostgreSQL servers")
 	defer cancel()

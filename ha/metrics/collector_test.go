@@ -58,12 +58,14 @@ pghad_last_change_timestamp_seconds gauge cause
 pghad_logical_slot_survives_failover gauge database risk slot
 pghad_member_flush_lag_bytes gauge member
 pghad_member_replay_lag_bytes gauge member
+pghad_multixact_age gauge
 pghad_outage_duration_seconds histogram cause
 pghad_postgres_starts_total counter
 pghad_quorum_acks_available gauge
 pghad_quorum_acks_missing gauge
 pghad_quorum_acks_required gauge
 pghad_quorum_nodes gauge
+pghad_replay_behind gauge
 pghad_slot_retained_wal_bytes gauge slot
 pghad_store_errors_total counter operation
 pghad_store_request_duration_seconds histogram operation
@@ -72,6 +74,8 @@ pghad_warnings gauge
 pghad_witness gauge
 pghad_witness_wal_bytes gauge
 pghad_write_lease_remaining_seconds gauge
+pghad_writes_refused gauge
+pghad_xid_age gauge
 pghad_zone_info gauge zone
 `
 
@@ -194,6 +198,21 @@ func TestExpiredWriteLease(t *testing.T) {
 	require.InDelta(t, 1, got["patroni_failsafe_mode_is_active"], 0)
 	status.WritableUntil = now.Add(365 * 24 * time.Hour)
 	require.True(t, math.IsInf(values(gather(t, now, status))["pghad_write_lease_remaining_seconds"], 1))
+}
+
+func TestWraparoundAndReplay(t *testing.T) {
+	t.Parallel()
+	status := primary()
+	status.Server.WritesRefused, status.Server.XIDAge, status.Server.MultiXactAge = "limit", 7, 5
+	got := values(gather(t, now, status))
+	for name, want := range map[string]float64{
+		"pghad_writes_refused": 1, "pghad_xid_age": 7, "pghad_multixact_age": 5, "pghad_replay_behind": 0, "patroni_primary": 1, "pghad_cannot_commit": 0,
+	} {
+		require.InDelta(t, want, got[name], 0, name)
+	}
+	behind := &status.Records.Members[len(status.Records.Members)-1]
+	behind.Value.ReplayBehind, status.Name = true, behind.Name
+	require.InDelta(t, 1, values(gather(t, now, status))["pghad_replay_behind"], 0)
 }
 
 func TestWitness(t *testing.T) {

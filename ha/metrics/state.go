@@ -58,6 +58,20 @@ func stateGauges() []gauge {
 			read: func(v view, tell func(float64, ...string)) { tell(number(v.CannotCommit != "")) },
 		},
 		{
+			name: "pghad_writes_refused", help: "1 if this node is the primary and refuses writes because it has reached a wraparound limit.",
+			read: func(v view, emit func(float64, ...string)) { emit(number(v.Server.WritesRefused != "")) },
+		},
+		primaryOnly("pghad_xid_age", "Age of the oldest unfrozen transaction ID; writes fail at about 2.1 billion.", func(v view, _ quorum.Config) int {
+			return v.Server.XIDAge
+		}),
+		primaryOnly("pghad_multixact_age", "Age of the oldest multixact ID; shared row locks fail at about 2.1 billion.", func(v view, _ quorum.Config) int {
+			return v.Server.MultiXactAge
+		}),
+		{
+			name: "pghad_replay_behind", help: "1 if this replica's replay is stuck or far behind the WAL that it has received, and is not deliberately delayed.",
+			read: readReplayBehind,
+		},
+		{
 			name: "pghad_write_lease_remaining_seconds", help: "Time until this node's write lease expires unless it is renewed; 0 on a replica, +Inf if unlimited (as in maintenance mode).",
 			read: readLease,
 		},
@@ -104,6 +118,14 @@ func readLease(v view, emit func(float64, ...string)) {
 	default:
 		emit(max(0, left.Seconds()))
 	}
+}
+
+func readReplayBehind(v view, emit func(float64, ...string)) {
+	var own record.Member
+	if v.Records != nil {
+		own, _ = v.Records.Member(v.Name)
+	}
+	emit(number(own.ReplayBehind))
 }
 
 func readWitnessWAL(v view, emit func(float64, ...string)) {

@@ -224,6 +224,11 @@ type Member struct {
 	NoSessions bool `json:"no_sessions,omitempty"`
 	// ArchiveProblem describes why the primary cannot archive its WAL, or is "".
 	ArchiveProblem string `json:"archive_problem,omitempty"`
+	// Wraparound describes the primary's oldest ID if that is approaching its limit, or is "".
+	Wraparound string `json:"wraparound,omitempty"`
+	// ReplayBehind is true if a standby's replay is stuck or far behind the WAL that it has received,
+	// unless recovery_min_apply_delay is the cause.
+	ReplayBehind bool `json:"replay_behind,omitempty"`
 	// ShortHistory is true if the node can read a history whose oldest entries were dropped.
 	ShortHistory bool `json:"short_history,omitempty"`
 	// StandbyClusters is true if the node supports standby clusters.
@@ -391,6 +396,9 @@ type Status struct {
 	Stalled bool `json:"stalled,omitempty"`
 	// CannotCommit is the reason why the primary has been unable to commit for half a TTL, or "".
 	CannotCommit string `json:"cannot_commit,omitempty"`
+	// WritesRefused is the primary's pg.Status.WritesRefused. Unless there is another reason,
+	// CannotCommit repeats it, so that older versions do not report that writes are accepted.
+	WritesRefused string `json:"writes_refused,omitempty"`
 	// Spared lists the members that may discard their data, each with the nonce of its request
 	// (Member.Rejoin). After seeing a request, the leader reads its current WAL position. It grants
 	// the request once k other members have flushed that position, where k is the number of

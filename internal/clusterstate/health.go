@@ -51,6 +51,8 @@ const (
 	warnAtRisk           = "at_risk"
 	warnWitnessFull      = "witness_full"
 	warnZones            = "zones"
+	warnWraparound       = "wraparound"
+	warnReplayLag        = "replay_lag"
 )
 
 // HealthCodes returns all values of HealthWarning.Code.
@@ -58,7 +60,7 @@ func HealthCodes() []string {
 	return []string{
 		warnNoWrites, warnMaintenance, warnNodeDown, warnStandbys, warnCandidates, warnStoreMemberDown, warnStoreMembers, warnStrictOff, warnConfigDiffers,
 		warnPreserved, warnStray, warnLogicalSlot, warnSlotsLost, warnConsumersStalled, warnSubscription, warnArchive,
-		warnAtRisk, warnWitnessFull, warnZones,
+		warnAtRisk, warnWitnessFull, warnZones, warnWraparound, warnReplayLag,
 	}
 }
 
@@ -114,6 +116,8 @@ func (r Reading) Health() Health {
 		h.Tolerated = min(h.Tolerated, r.storeTolerance(&h))
 	}
 	r.checkZones(&h, available, leader != "")
+	r.checkWraparound(&h)
+	r.checkReplay(&h, available)
 	r.compareSettings(&h)
 	r.checkLogical(&h)
 	if leader, _ := r.Member(r.Leader.Holder); leader.ArchiveProblem != "" {

@@ -2,8 +2,10 @@ package clusterstate_test
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -34,6 +36,26 @@ func setting(key string, values ...string) change {
 	}
 }
 
+func refusing(r *clusterstate.Reading) {
+	r.Status.Value.WritesRefused, r.Status.Value.CannotCommit = "limit", "limit"
+}
+
+func replayBehind(r *clusterstate.Reading) { r.Members[2].Value.ReplayBehind = true }
+
+func TestRefusingVerdict(t *testing.T) {
+	t.Parallel()
+	r := clusterstate.Reading{Cluster: clusterWithLeader(0)}
+	refusing(&r)
+	require.Equal(t, clusterstate.Refusing, r.Judge().Code)
+	r.Members[0].Value.NoRoom = true
+	require.Equal(t, clusterstate.Full, r.Judge().Code)
+	r.Members[0].Value.NoRoom, r.Status.Value.CannotCommit = false, "I/O error"
+	require.Equal(t, clusterstate.Stalled, r.Judge().Code)
+
+	r = clusterstate.Reading{Cluster: clusterWithLeader(0), Stale: time.Unix(1, 0), ServingPrimary: "a", WritesRefused: "limit"}
+	require.Equal(t, clusterstate.Refusing, r.Judge().Code, "the primary knows without the store")
+}
+
 func TestHealth(t *testing.T) {
 	t.Parallel()
 	lastDown := func(r *clusterstate.Reading) { r.Members = r.Members[:len(r.Members)-1] }
@@ -46,21 +68,29 @@ func TestHealth(t *testing.T) {
 		tolerated int
 		codes     string
 	}{
-		"three nodes":                {"bc", []change{members("abc")}, 1, ""},
-		"four nodes":                 {"bcd", []change{members("abcd")}, 1, ""},
-		"five nodes":                 {"bcde", []change{members("abcde")}, 2, ""},
-		"five nodes, three members":  {"bcde", []change{members("abc")}, 1, "store_members"},
-		"three nodes, two members":   {"bc", []change{members("ab")}, 0, "store_members"},
-		"one of five down":           {"bcde", []change{lastDown, members("abcdE")}, 1, "node_down store_member_down"},
-		"one of four down":           {"bcd", []change{lastDown, members("abcD")}, 0, "node_down store_member_down"},
-		"one of three down":          {"bc", []change{lastDown}, 0, "node_down standbys"},
-		"only the member is down":    {"bc", []change{members("abC")}, 0, "store_member_down"},
-		"two nodes":                  {"b", nil, 0, "standbys"},
-		"two nodes without strict":   {"b", []change{setting("strict", "false", "false")}, 1, "strict_off"},
-		"strict off on one node":     {"b", []change{setting("strict", "false", "true")}, 0, "standbys strict_off config_differs"},
-		"preserved replica":          {"bc", []change{func(r *clusterstate.Reading) { r.Members[2].Value.Preserved = "why" }}, 0, "preserved standbys"},
-		"stray node":                 {"bc", []change{func(r *clusterstate.Reading) { r.Strays = []record.Stray{{Node: "c"}} }}, 1, "stray"},
-		"failing archive":            {"bc", []change{func(r *clusterstate.Reading) { r.Members[0].Value.ArchiveProblem = "why" }}, 1, "archive"},
+		"three nodes":               {"bc", []change{members("abc")}, 1, ""},
+		"four nodes":                {"bcd", []change{members("abcd")}, 1, ""},
+		"five nodes":                {"bcde", []change{members("abcde")}, 2, ""},
+		"five nodes, three members": {"bcde", []change{members("abc")}, 1, "store_members"},
+		"three nodes, two members":  {"bc", []change{members("ab")}, 0, "store_members"},
+		"one of five down":          {"bcde", []change{lastDown, members("abcdE")}, 1, "node_down store_member_down"},
+		"one of four down":          {"bcd", []change{lastDown, members("abcD")}, 0, "node_down store_member_down"},
+		"one of three down":         {"bc", []change{lastDown}, 0, "node_down standbys"},
+		"only the member is down":   {"bc", []change{members("abC")}, 0, "store_member_down"},
+		"two nodes":                 {"b", nil, 0, "standbys"},
+		"two nodes without strict":  {"b", []change{setting("strict", "false", "false")}, 1, "strict_off"},
+		"strict off on one node":    {"b", []change{setting("strict", "false", "true")}, 0, "standbys strict_off config_differs"},
+		"preserved replica":         {"bc", []change{func(r *clusterstate.Reading) { r.Members[2].Value.Preserved = "why" }}, 0, "preserved standbys"},
+		"stray node":                {"bc", []change{func(r *clusterstate.Reading) { r.Strays = []record.Stray{{Node: "c"}} }}, 1, "stray"},
+		"failing archive":           {"bc", []change{func(r *clusterstate.Reading) { r.Members[0].Value.ArchiveProblem = "why" }}, 1, "archive"},
+		"approaching wraparound":    {"bc", []change{func(r *clusterstate.Reading) { r.Members[0].Value.Wraparound = "age" }}, 1, "wraparound"},
+		"at the wraparound limit":   {"bc", []change{refusing}, 0, "no_writes wraparound"},
+		"replay is behind":          {"bc", []change{replayBehind}, 1, "replay_lag"},
+		"behind, but only a voter":  {"bc", []change{replayBehind, func(r *clusterstate.Reading) { r.Members[2].Value.NoFailover = true }}, 1, "replay_lag"},
+		"behind, but neither a voter nor a candidate": {"bcd", []change{replayBehind, func(r *clusterstate.Reading) {
+			r.Members[2].Value.NoFailover, r.Quorum.Value.K = true, 1
+			r.Quorum.Value.Members = slices.Delete(r.Quorum.Value.Members, 1, 2)
+		}}, 1, ""},
 		"no candidate":               {"bc", []change{noFailover}, 0, "candidates"},
 		"archive command is missing": {"bc", []change{setting("postgres.archive.command", "1a", "1a", "")}, 1, "config_differs"},
 		"node of an old version":     {"bc", []change{setting("postgres.archive.command", "1a", "1a")}, 1, ""},

@@ -19,6 +19,8 @@ type Reading struct {
 	// ServingPrimary is the name of the local node if it is the primary and may accept writes without the
 	// store. It is used only if Stale is set.
 	ServingPrimary string
+	// WritesRefused is the pg.Status.WritesRefused of that primary.
+	WritesRefused string
 	// Probes holds the results of Probe.
 	Probes Probes
 	// Store is the state of the embedded etcd. It is nil for other stores.

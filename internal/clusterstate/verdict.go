@@ -28,6 +28,7 @@ const (
 	Accepting   = "accepting"   // the leader accepts connections
 	Stalled     = "stalled"     // commits block because too few quorum members are streaming
 	Full        = "full"        // the leader's disk is full, so writes that need space fail
+	Refusing    = "refusing"    // the leader refuses writes because of a limit that every node has
 	Unreachable = "unreachable" // the leader's server is unreachable from its replicas or its agent
 	Closed      = "closed"      // the leader does not accept connections yet
 	Unreported  = "unreported"  // it is not known whether the leader accepts connections
@@ -80,7 +81,10 @@ func (r Reading) withoutStore() Verdict {
 		Code: Unreported, Since: Time(r.Stale), Text: "Write status unknown: this node cannot reach the store.",
 		Details: []string{fmt.Sprintf("This node last read the store at %s.", Time(r.Stale))},
 	}
-	if r.ServingPrimary != "" {
+	if r.ServingPrimary != "" && r.WritesRefused != "" {
+		refusing := refusingVerdict(r.ServingPrimary, r.WritesRefused)
+		v.Code, v.Since, v.Text, v.Details = refusing.Code, "", refusing.Text, append(refusing.Details, v.Details...)
+	} else if r.ServingPrimary != "" {
 		v.Code, v.Text = Accepting, fmt.Sprintf("Accepting writes. Primary: %s, which is running without the store.", r.ServingPrimary)
 	}
 	return v
@@ -149,6 +153,10 @@ func (r Reading) withLeader(term record.Term) Verdict {
 			Code: Stalled, Text: "Commits are probably blocked: " + primaryText + " cannot reach enough synchronous standbys.",
 			Details: []string{fmt.Sprintf("Commits wait for %s; currently reachable: %s.", anyOf(recorded.K, recorded.Members), or(Names(reachable), "none"))},
 		}
+	}
+	// A fault of the primary's own comes first, because it may still cause a failover.
+	if report.WritesRefused != "" && report.CannotCommit == report.WritesRefused && !leader.NoRoom {
+		return refusingVerdict(term.Primary, report.WritesRefused)
 	}
 	if report.CannotCommit != "" && !leader.NoRoom {
 		return Verdict{

@@ -187,8 +187,8 @@ func (q *archiveQueue) archiveNewSegment(ctx context.Context, session *client.Se
 				return q.archive(ctx, name)
 			}
 		}
-		// An empty segment cannot be completed, so write a commit record first.
-		for _, statement := range []string{"SELECT txid_current()", "SELECT pg_switch_wal()"} {
+		// An empty segment cannot be completed, so write a record first. It needs no transaction ID.
+		for _, statement := range []string{"SELECT pg_logical_emit_message(false, 'pghad', 'archive')", "SELECT pg_switch_wal()"} {
 			if err := session.Exec(ctx, statement); err != nil {
 				return fmt.Errorf("could not complete a WAL segment: %w", err)
 			}

@@ -126,8 +126,10 @@ func assemble(cfg Config, lock *os.File) *Controller {
 		base: b, settings: c.settings, files: c.files, config: c.config, server: c.server, sessions: c.sessions, launcher: c.launcher, peers: c.peers, role: c.role,
 		data: c.data, swap: c.swap,
 	}
-	c.observer = &observer{base: b, settings: c.settings, config: c.config, archiver: c.archiver, archiveQueue: c.archiveQueue, server: c.server, sessions: c.sessions}
-	c.selfChecks = &selfChecks{base: b, sessions: c.sessions}
+	c.selfChecks = &selfChecks{base: b, server: c.server, sessions: c.sessions}
+	c.observer = &observer{
+		base: b, settings: c.settings, config: c.config, archiver: c.archiver, archiveQueue: c.archiveQueue, server: c.server, sessions: c.sessions, selfChecks: c.selfChecks,
+	}
 	c.server.background = []*backgroundTask{&c.promoter.checkpoints, &c.slots.logical.work, &c.consumers.work, &c.archiveQueue.work}
 	return c
 }

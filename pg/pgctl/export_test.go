@@ -26,3 +26,14 @@ func (c *Controller) SelfWriteFinished() bool {
 	defer c.selfChecks.mu.Unlock()
 	return c.selfChecks.writing.over()
 }
+
+// RunProgram runs a PostgreSQL program as the server's user.
+func (c *Controller) RunProgram(ctx context.Context, input, program string, args ...string) error {
+	_, err := c.programs.Run(ctx, input, program, args...)
+	return err
+}
+
+// WriteDataFile writes a file in the data directory as the server's user.
+func (c *Controller) WriteDataFile(name string, content []byte) error {
+	return c.cfg.account.WriteFile(c.dataPath(name), content)
+}

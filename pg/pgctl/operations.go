@@ -221,9 +221,10 @@ func (c *Controller) OnDisk(ctx context.Context) (pg.OnDisk, error) {
 }
 
 // SelfCheck implements pg.Observer. It emits a transactional logical message, which is a commit
-// that waits for the local flush but not for any standby. It then checks that the postmaster can
-// fork, which a suspended postmaster cannot. Every ten seconds it also opens a new session. The
-// timeout is Config.SelfCheckTimeout.
+// that waits for the local flush but not for any standby. At the wraparound limit, it emits a
+// message that needs no transaction ID, and verifies that the WAL writer flushes it. It then checks
+// that the postmaster can fork, unless the postmaster is idle and has no new children. Every ten
+// seconds it also opens a new session. The timeout is Config.SelfCheckTimeout.
 //
 // A write that hangs, for example on a frozen disk, continues in the background. Until it finishes,
 // further checks fail immediately without starting another write. If it then succeeds, it counts as

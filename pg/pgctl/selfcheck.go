@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
@@ -18,9 +20,27 @@ import (
 // selfChecks verifies that the server can write.
 type selfChecks struct {
 	*base
+	server   *server
 	sessions *sessions
-	writing  *selfWrite    // the write of the current or a timed-out check; protected by mu
-	lastXID  atomic.Uint64 // the transaction ID of the last write
+
+	// Only the write in progress uses these fields.
+	lastXID uint64 // the transaction ID of the last write
+	pending pendingMarker
+
+	backend atomic.Int64 // the PID of the session that performed the last write
+
+	// The following fields are protected by mu.
+	writing  *selfWrite  // the write of the current or a timed-out check
+	children []int       // the postmaster's children before it last forked for a check; nil if it failed to
+	refusal  string      // PostgreSQL's message if the last write could not get a transaction ID
+	refuser  *postmaster // the server that sent that message
+}
+
+// pendingMarker is the oldest record of a self-check that is not known to be flushed.
+type pendingMarker struct {
+	server *postmaster
+	end    pg.LSN
+	since  time.Time
 }
 
 // selfWrite tracks the test write that a self-check performs.
@@ -63,7 +83,37 @@ func (s *selfChecks) selfCheck(ctx context.Context) error {
 	if w.err != nil && client.SQLState(w.err) != client.TooManyConnections { // a server that reports too many connections is alive
 		return w.err
 	}
-	return client.Probe(ctx, s.cfg.socketPath())
+	return s.checkPostmaster(ctx)
+}
+
+// checkPostmaster verifies that the postmaster can start a backend, which a write in an existing
+// session does not show. A fork is expensive, so it is skipped while nothing can have changed.
+func (s *selfChecks) checkPostmaster(ctx context.Context) error {
+	server, err := s.server.requireRunning()
+	if err != nil {
+		return err
+	}
+	s.mu.Lock()
+	known := s.children
+	s.mu.Unlock()
+	children, own := process.Children(server.pid), int(s.backend.Load())
+	isNew := func(pid int) bool { _, found := slices.BinarySearch(known, pid); return !found && pid != own }
+	_, err = os.Stat(s.cfg.socketPath())
+	if err == nil &&
+		// A postmaster that is suspended, blocked or failing to accept connections is not in its event loop.
+		process.AwaitsEvents(server.pid) &&
+		// A backend that hangs while it starts, for example on a blocked log, remains as a new child.
+		children != nil && !slices.ContainsFunc(children, isNew) {
+		known = children
+	} else if err = client.Probe(ctx, s.cfg.socketPath()); err == nil {
+		known = children
+	} else {
+		known = nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.children = known
+	return err
 }
 
 // selfWrite returns the test write that a self-check should wait for. That is the write in
@@ -84,22 +134,74 @@ func (s *selfChecks) selfWrite() (*selfWrite, error) {
 	s.writing = w
 	s.tasks.Go(func() {
 		defer close(w.done)
-		w.err = s.sessions.withProbe(s.lifetime, "session", func(p *probe) error {
-			row, err := p.Row(s.lifetime, "SELECT txid_current(), pg_logical_emit_message(true, 'pghad', 'self-check')")
-			if err != nil {
-				return err
-			}
-			xid, err := strconv.ParseUint(row[0], 10, 64)
-			if s.lastXID.Swap(xid)+1 != xid { // another transaction has written since the last check
-				s.clientWrites.Add(1)
-			}
-			return err
-		})
+		w.err = s.sessions.withProbe(s.lifetime, "session", s.write)
 		if err := s.probeDataDir(); err != nil {
 			w.err = err
 		}
 	})
 	return w, nil
+}
+
+// write commits a transaction. That uses one transaction ID, but a commit is what clients need, and
+// before PostgreSQL 17 it is the only cheap way to wait for a WAL flush.
+func (s *selfChecks) write(p *probe) error {
+	s.backend.Store(int64(p.Conn.PID()))
+	row, err := p.Row(s.lifetime, "SELECT txid_current(), pg_logical_emit_message(true, 'pghad', 'self-check')")
+	if err != nil {
+		refusal, err := xidRefusal(s.lifetime, p.Session, err)
+		if err != nil {
+			return err
+		}
+		s.noteRefusal(p.server, refusal)
+		return s.writeWithoutXID(p)
+	}
+	s.noteRefusal(nil, "")
+	xid, err := strconv.ParseUint(row[0], 10, 64)
+	if s.lastXID+1 != xid { // another transaction has written since the last check
+		s.clientWrites.Add(1)
+	}
+	s.lastXID = xid
+	return err
+}
+
+// writeWithoutXID verifies that a server at the wraparound limit still flushes WAL, because a disk
+// failure must cause a failover in that state too. The WAL writer's delay can exceed the timeout of a
+// check, so each check verifies the record of an earlier one instead of waiting for its own.
+func (s *selfChecks) writeWithoutXID(p *probe) error {
+	marker, err := writeAsyncMarker(s.lifetime, p.Session, "self-check")
+	switch {
+	case err != nil:
+		return err
+	case s.pending.server != p.server || marker.flushed >= s.pending.end:
+		s.pending = pendingMarker{p.server, marker.end, s.clock.Now()}
+	case s.clock.Since(s.pending.since) > marker.within:
+		return fmt.Errorf("the WAL that was written at %s has not been flushed", s.pending.since.Format(time.RFC3339))
+	}
+	return nil
+}
+
+func (s *selfChecks) noteRefusal(server *postmaster, message string) {
+	s.mu.Lock()
+	before := s.refusal
+	s.refuser, s.refusal = server, message
+	s.mu.Unlock()
+	switch {
+	case message != "" && before == "":
+		s.log.Error("PostgreSQL refuses writes; not failing over, because every node has the same limit", "error", message)
+	case message == "" && before != "":
+		s.log.Info("PostgreSQL is assigning transaction IDs again")
+	}
+}
+
+// lastRefusal returns PostgreSQL's message if the last write on a server could not get a transaction
+// ID, and "" otherwise.
+func (s *selfChecks) lastRefusal(server *postmaster) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.refuser != server {
+		return ""
+	}
+	return s.refusal
 }
 
 // probeFile is written by each self-check, because WAL may be on a different disk than the data.

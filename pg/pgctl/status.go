@@ -32,6 +32,7 @@ type observer struct {
 	archiveQueue *archiveQueue
 	server       *server
 	sessions     *sessions
+	selfChecks   *selfChecks
 	unresponsive unresponsive // protected by mu
 	lastSettings atomic.Pointer[settingsRow]
 	// recovering records when the postmaster of a given generation was first seen replaying WAL
@@ -224,6 +225,9 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 	if !row.Recovery {
 		status.Role = pg.RolePrimary
 		status.Flushed, status.Writes = row.Flushed, o.clientWrites.Load()
+		status.XIDAge, status.MultiXactAge = row.Ages.XID, row.Ages.MultiXact
+		// The ages cover the time before the first self-check, and multixacts, which it does not use.
+		status.WritesRefused = cmp.Or(o.selfChecks.lastRefusal(o.server.running()), row.Ages.refusal(row.Version))
 		status.Timeline, err = datadir.ParseHexTimeline(row.File[:min(8, len(row.File))])
 		status.Lineage = datadir.LineageOf(o.dataPath("pg_wal"), status.Timeline)
 		status.ArchiveProblem = o.archiveQueue.observe(status.Timeline)
@@ -299,6 +303,7 @@ SELECT json_build_object(
  'received', CASE WHEN r.recovery THEN pg_last_wal_receive_lsn() END,
  'replayed', CASE WHEN r.recovery THEN pg_last_wal_replay_lsn() END,
  'paused', CASE WHEN r.recovery THEN pg_is_wal_replay_paused() ELSE false END,
+ 'ages', CASE WHEN NOT r.recovery THEN ` + agesQuery + ` END,
  'segment', pg_size_bytes(current_setting('wal_segment_size')),
  'page', current_setting('wal_block_size')::int,
  'conninfo', current_setting('primary_conninfo'),
@@ -338,6 +343,7 @@ type statusRow struct {
 	Received *pg.LSN           `json:"received"`
 	Replayed pg.LSN            `json:"replayed"`
 	Paused   bool              `json:"paused"`
+	Ages     idAges            `json:"ages"`
 	Segment  uint64            `json:"segment"`
 	Page     uint64            `json:"page"`
 	Conninfo string            `json:"conninfo"`

@@ -10,12 +10,15 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"strconv"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
@@ -303,6 +306,42 @@ func TestSelfCheckOfAStoppedPostmaster(t *testing.T) {
 	require.Equal(t, pg.HealthAlive, a.status().Health, "the persistent session still responds")
 	thaw()
 	a.await("the self-check succeeds again", func() bool { return a.SelfCheck(a.ctx()) == nil })
+}
+
+// TestSelfCheckOfAnIdlePostmaster verifies that checks leave an idle postmaster asleep, and still
+// notice at once when clients cannot reach it.
+func TestSelfCheckOfAnIdlePostmaster(t *testing.T) {
+	t.Parallel()
+	a := newPrimary(t, "a", longTimeouts)
+	postmaster := a.status().Postgres
+	read := func(name string) string {
+		text, _ := os.ReadFile(procfs.Path(postmaster, name)) // the kernel may not provide the file
+		return string(text)
+	}
+	if read("wchan") == "" || read("task/"+strconv.Itoa(postmaster)+"/children") == "" {
+		t.Skip("the kernel does not show what the postmaster is doing")
+	}
+	wakes := func() bool {
+		switches := regexp.MustCompile(`\nvoluntary_ctxt_switches:\s*\d+`)
+		time.Sleep(50 * time.Millisecond) // the backend of the previous check counts as new until it has exited
+		before := switches.FindString(read("status"))
+		require.NoError(t, a.SelfCheck(a.ctx()))
+		return switches.FindString(read("status")) != before
+	}
+	settle := func() {
+		a.await("checks that start no backend", func() bool { return !wakes() && !wakes() && !wakes() })
+	}
+
+	settle()
+	thaw := a.freeze(postmaster)
+	a.await("the postmaster is suspended", func() bool { stat, _ := procfs.Read(postmaster); return stat.State == 'T' })
+	require.ErrorIs(t, a.SelfCheck(a.shortCtx()), context.DeadlineExceeded)
+	thaw()
+	a.await("the self-check succeeds again", func() bool { return a.SelfCheck(a.ctx()) == nil })
+
+	settle()
+	require.NoError(t, os.Remove(filepath.Join(a.cfg.StateDir, ".s.PGSQL."+strconv.Itoa(a.cfg.Port))))
+	require.ErrorIs(t, a.SelfCheck(a.ctx()), os.ErrNotExist)
 }
 
 func TestWritesOmitSelfChecks(t *testing.T) {

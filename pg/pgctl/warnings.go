@@ -35,6 +35,8 @@ type maintenanceState struct {
 	Unused   []inactiveSlot        `json:"unused"`
 	Prepared []preparedTransaction `json:"prepared"`
 	Segment  uint64                `json:"segment"`
+	// MemberBytes is the approximate size of pg_multixact/members.
+	MemberBytes uint64 `json:"members"`
 	// CollationMismatches lists the databases whose recorded collation version differs from the
 	// operating system's.
 	CollationMismatches []collationMismatch `json:"resorted"`
@@ -100,6 +102,7 @@ const nodeSlotPrefix = "pghad_"
 
 const maintenanceQuery = `SELECT json_build_object('standby', r.recovery, 'version', current_setting('server_version_num')::int,
  'segment', pg_size_bytes(current_setting('wal_segment_size')),
+ 'members', (SELECT count(*) * 32 * current_setting('block_size')::int FROM pg_ls_dir('pg_multixact/members')),
  'slots', json_build_object('used', (SELECT count(*) FROM pg_replication_slots), 'most', current_setting('max_replication_slots')::int),
  'senders', json_build_object('used', (SELECT count(*) FROM pg_stat_replication), 'most', current_setting('max_wal_senders')::int),
  'unused', (SELECT json_agg(json_build_object('name', slot_name, 'logical', slot_type = 'logical', 'synced', coalesce(to_jsonb(s) ->> 'synced', 'false') = 'true',
@@ -117,6 +120,10 @@ func (s maintenanceState) Warnings(now time.Time) (warnings []string) {
 	}
 	if !s.Standby && s.Senders.Used >= s.Senders.Max {
 		warnings = append(warnings, fmt.Sprintf("all %d walsenders for replicas, backups and subscriptions are in use; raise max_wal_senders", s.Senders.Max))
+	}
+	if !s.Standby && s.Version < minVersionWideMembers && s.MemberBytes >= memberBytesThreshold {
+		warnings = append(warnings, fmt.Sprintf("%d%% of the multixact member space is in use; at its wraparound limit, concurrent row locks and foreign key checks fail. "+
+			"End old transactions, and then run vacuumdb --all --freeze", s.MemberBytes*100/memberSpaceBytes))
 	}
 	for _, slot := range s.Unused {
 		drop := "SELECT pg_drop_replication_slot('" + slot.Name + "')"

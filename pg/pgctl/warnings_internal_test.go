@@ -21,9 +21,12 @@ func TestMaintenanceWarnings(t *testing.T) {
 		server maintenanceState
 		want   string // substring of the only warning; "" if none is expected
 	}{
-		"no problems":          {healthy, ""},
-		"slots exhausted":      {with(func(s *maintenanceState) { s.Slots.Used = 16 }), "raise max_replication_slots"},
-		"walsenders exhausted": {with(func(s *maintenanceState) { s.Senders.Used = 16 }), "raise max_wal_senders"},
+		"no problems":                   {healthy, ""},
+		"slots exhausted":               {with(func(s *maintenanceState) { s.Slots.Used = 16 }), "raise max_replication_slots"},
+		"walsenders exhausted":          {with(func(s *maintenanceState) { s.Senders.Used = 16 }), "raise max_wal_senders"},
+		"half of the multixact members": {with(func(s *maintenanceState) { s.MemberBytes = 10 << 30 }), ""},
+		"most of the multixact members": {with(func(s *maintenanceState) { s.MemberBytes = 16 << 30 }), "80%"},
+		"unlimited multixact members":   {with(func(s *maintenanceState) { s.Version, s.MemberBytes = 190000, 16<<30 }), ""},
 		"abandoned slot": {
 			with(func(s *maintenanceState) { s.Unused = []inactiveSlot{{Name: "old", Kept: 551 << 20}} }),
 			"replication slot old is inactive and retains more than 512 MB of WAL",

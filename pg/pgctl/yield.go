@@ -89,15 +89,12 @@ func (y *yieldRun) prepareOn(ctx context.Context, session *client.Session) error
 func (y *yieldRun) write(ctx context.Context, session *client.Session) error {
 	ctx, cancel := y.c.withStatementTimeout(ctx, "write of the switchover marker")
 	defer cancel()
-	row, err := session.Row(ctx, "SELECT CASE WHEN NOT pg_is_in_recovery() THEN pg_logical_emit_message(true, 'pghad', 'yield') END")
+	mark, err := y.c.flushMarker(ctx, session, "yield")
 	if err != nil {
 		return fmt.Errorf("write switchover marker: %w", err)
 	}
-	if row[0] == "" {
-		return errors.New("server is not a primary")
-	}
-	y.mark, err = pg.ParseLSN(row[0])
-	return err
+	y.mark = mark
+	return nil
 }
 
 // sample reads the walsenders and opens a process handle for each new one. If a walsender has the

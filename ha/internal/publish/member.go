@@ -20,6 +20,7 @@ const Streaming = "streaming"
 func (s *State) Step(v View) Plan {
 	s.sightings.note(v.Records, v.Server, v.Name, v.Wall)
 	s.flushed.note(v.Server.Flushed, v.Now)
+	s.received.note(v.Server.Received, v.Now)
 	s.newer = false
 	every := v.Timing.Observe
 	if v.Leads && v.Server.IsPrimary() && v.Server.GateOpen {
@@ -32,6 +33,7 @@ func (s *State) Step(v View) Plan {
 // writes of non-urgent changes.
 func (s *State) own(v View, every time.Duration) Plan {
 	member := v.member()
+	member.Wraparound, member.ReplayBehind = wraparoundWarning(v.Server), s.replayBehind(v)
 	before, _ := v.Records.Member(v.Name)
 	member.Since = s.waits.since(before, member, v.Wall)
 	next := written{content: memberContent(member), lsn: max(v.Server.Held().LSN, v.Server.Received, v.Server.Replayed), at: v.Now}

@@ -40,6 +40,7 @@ type View struct {
 	Own     record.Member // the member record, except for the fields derived from Server and Data
 	Slots   []pg.Slot     // the configured permanent slots
 	Leads   bool          // the node is the leader
+	Delayed bool          // the standby delays replay because of recovery_min_apply_delay
 	Busy    bool          // the node is starting a copy, which blocks further updates
 }
 
@@ -51,6 +52,7 @@ type State struct {
 	waits           waits
 	sightings       sightings
 	flushed         walSamples // this server's WAL positions while it is the primary
+	received        walSamples // the same while it is a standby
 	writes          uint64     // the last value of pg.Status.Writes
 	clientWAL       pg.LSN     // the flush position when that value appeared
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// walSamples records when the primary reached each WAL position, oldest first. It is used to
+// walSamples records when a server reached each WAL position, oldest first. It is used to
 // convert a replica's replay lag into time.
 type walSamples []walSample
 

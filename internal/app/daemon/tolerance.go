@@ -101,7 +101,7 @@ func (w *clusterWatch) reading(status ha.NodeStatus) clusterstate.Reading {
 		reading.Stale = status.ReadAt
 	}
 	if status.Admitted && status.WritableUntil.After(now) {
-		reading.ServingPrimary = status.Name
+		reading.ServingPrimary, reading.WritesRefused = status.Name, status.Server.WritesRefused
 	}
 	return reading
 }

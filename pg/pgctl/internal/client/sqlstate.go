@@ -15,6 +15,7 @@ const (
 	NotGranted             = "42501"
 	UndefinedObject        = "42704"
 	TooManyConnections     = "53300"
+	ProgramLimitExceeded   = "54000"
 	NotInPrerequisiteState = "55000"
 	ObjectInUse            = "55006"
 	CannotConnectNow       = "57P03" // the server is starting up or shutting down

@@ -73,3 +73,9 @@ func isChildOf(pid, _ int) bool { return syscall.Kill(pid, 0) == nil }
 
 // EndArchiving is not supported on this platform.
 func EndArchiving(int) bool { return false }
+
+// AwaitsEvents returns false, because this platform does not show what a process is waiting for.
+func AwaitsEvents(int) bool { return false }
+
+// Children returns nil, because a process's children are unknown on this platform.
+func Children(int) []int { return nil }
