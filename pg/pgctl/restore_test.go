@@ -251,3 +251,20 @@ func TestBackupNormalize(t *testing.T) {
 		require.Error(t, err, "%+v", invalid)
 	}
 }
+
+// TestRestoreWithoutTheTwoPhaseSetting restores WAL with a prepared transaction on a node whose
+// configuration does not allow any, as after the loss of the cluster-wide configuration.
+func TestRestoreWithoutTheTwoPhaseSetting(t *testing.T) {
+	t.Parallel()
+	prove.Only(t, "servers")
+	f := newRestoreFixture(t)
+	f.primary.sql("BEGIN; INSERT INTO t VALUES (4); PREPARE TRANSACTION 'p'")
+	f.retire()
+	n := newNode(t, "b")
+	require.NoError(t, n.Restore(n.ctx(), f.backup))
+	disk, err := n.OnDisk(n.ctx())
+	require.NoError(t, err)
+	f.promote(n, disk.Timeline+1)
+	n.sql("COMMIT PREPARED 'p'")
+	require.Equal(t, "1", n.sql("SELECT count(*) FROM t WHERE i = 4"))
+}

@@ -426,6 +426,14 @@ func (c *Files) RecoveryConf(s State, user string, flags []Setting) string {
 		}
 	}
 	b.WriteString("\n# Settings for recovery from a backup.\n")
+	// Recovery needs a slot for each prepared transaction in the WAL. The setting may be missing here,
+	// for example if it was in the cluster-wide configuration of a lost store.
+	const prepared = "max_prepared_transactions"
+	if configured, known := c.configured(prepared, 0, user); known {
+		if least := datadir.LeastRequired(c.DataDir)[prepared]; least > configured {
+			b.WriteString(Setting{prepared, strconv.Itoa(least)}.String())
+		}
+	}
 	for _, flag := range flags {
 		b.WriteString(flag.String())
 	}

@@ -24,6 +24,7 @@ var environmentPatterns = []Pattern{
 	{"could not fork", pg.ErrResources, "raise the process limit (ulimit -u, or TasksMax in the systemd unit)"},
 	{"database files are incompatible with server", pg.ErrUnsupported, "set BinDir to the binaries of the version and build that created the data"},
 	{"insufficient parameter settings", pg.ErrParameter, "raise the setting to the primary's value"},
+	{"maximum number of prepared transactions reached", pg.ErrParameter, "raise max_prepared_transactions to the value of the server that wrote the WAL"},
 	{"must be less than max_connections", pg.ErrParameter, "correct Parameters"},
 	{`must be at least twice "wal_segment_size"`, pg.ErrParameter, "correct Parameters"},
 	{"could not load library", pg.ErrParameter, libraryRemedy},
