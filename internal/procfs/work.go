@@ -1,7 +1,6 @@
 package procfs
 
 import (
-	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -32,7 +31,7 @@ func Transferred(pid int) uint64 { return sum(pid, "io", "rchar", "wchar") }
 
 // sum adds the given counters from a file whose lines have the form "name: value".
 func sum(pid int, file string, names ...string) (total uint64) {
-	text, _ := os.ReadFile(Path(pid, file)) // an unreadable counter shows no progress
+	text, _ := readPrivate(pid, file) // an unreadable counter shows no progress
 	for line := range strings.Lines(string(text)) {
 		for _, name := range names {
 			if value, found := strings.CutPrefix(line, name+":"); found {

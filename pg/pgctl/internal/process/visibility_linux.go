@@ -6,13 +6,8 @@ import (
 	"math"
 	"os"
 	"os/exec"
-	"runtime"
-	"sync"
 	"syscall"
 	"time"
-	"unsafe"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/pg"
@@ -88,7 +83,7 @@ func readAsUser[T any](pid int, uid uint32, name string, read func(path string) 
 	case user != uid:
 		return seen, errOtherUser
 	case os.Geteuid() == 0:
-		asUser(int(user), int(group), func() { seen, err = read(path) })
+		procfs.AsUser(int(user), int(group), func() { seen, err = read(path) })
 	}
 	// The kernel also reports a permission error if the process exits during the read.
 	if errors.Is(err, os.ErrPermission) {
@@ -131,34 +126,3 @@ func fileUser(info os.FileInfo) (uid, gid uint32) {
 	}
 	return stat.Uid, stat.Gid
 }
-
-// asUser calls read with the calling thread's file system user and group IDs set to uid and gid.
-// The process must be running as root.
-func asUser(uid, gid int, read func()) {
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	dumpable := wasDumpable()
-	var parentDeath uint32
-	known := unix.Prctl(unix.PR_GET_PDEATHSIG, uintptr(unsafe.Pointer(&parentDeath)), 0, 0, 0) == nil //nolint:gosec // the kernel writes an int to this address
-	defer func() {
-		_ = unix.Setfsuid(os.Geteuid())
-		_ = unix.Setfsgid(os.Getegid())
-		// Changing the user resets the parent-death signal and the dumpable flag.
-		if known && parentDeath != 0 {
-			_ = unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(parentDeath), 0, 0, 0)
-		}
-		if dumpable {
-			_ = unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0)
-		}
-	}()
-	_ = unix.Setfsgid(gid) // if this fails, the read fails with a permission error
-	_ = unix.Setfsuid(uid)
-	read()
-}
-
-// wasDumpable reports whether this process is dumpable, which lets other processes of its user
-// inspect it. The value is read only once, because asUser temporarily changes it.
-var wasDumpable = sync.OnceValue(func() bool {
-	is, err := unix.PrctlRetInt(unix.PR_GET_DUMPABLE, 0, 0, 0, 0)
-	return err == nil && is == 1
-})
