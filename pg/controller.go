@@ -93,7 +93,8 @@ type Yielder interface {
 	// application_name. Yield terminates the walsenders of other standbys that would delay the
 	// shutdown. A nil error means that the server shut down cleanly and that all of its processes
 	// have exited. The returned position is the end of the shutdown checkpoint. The caller must
-	// confirm with Identify that the target has flushed up to that position.
+	// confirm with Identify that the target has flushed up to that position. If "to" is empty, there
+	// is no target, and no standby may delay the shutdown.
 	//
 	// ErrNotStopped means that the target was found to be unsuitable before the shutdown began, and
 	// that the primary is still serving. If ctx expires after the shutdown has begun, the shutdown
@@ -151,7 +152,7 @@ type Promoter interface {
 	// the requested timeline, Promote stops the server and returns ErrWrongTimeline.
 	//
 	// Once the promotion has begun, canceling ctx no longer interrupts it. Only the controller's
-	// own timeout does, by stopping the server. Promote also succeeds if the server is already the
+	// own timeout for a promotion without progress does, by stopping the server. Promote also succeeds if the server is already the
 	// primary on the requested timeline.
 	Promote(ctx context.Context, warrant Warrant, next Timeline, kept Position) (Promotion, error)
 }

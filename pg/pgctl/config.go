@@ -140,15 +140,14 @@ type Config struct {
 	// Fence restarts the server after ten times this duration without progress. Default: 200 ms.
 	FencePatience time.Duration
 	// YieldPatience is how long Yield waits for standbys other than the switchover target. Yield
-	// waits once before the shutdown, to find out which standbys are keeping up, and once more
-	// during the shutdown before it terminates their walsenders. The target has five times as long
-	// to catch up. Default: 300 ms.
+	// waits once before the shutdown, to find out which standbys are keeping up, and once more when
+	// the shutdown depends on their walsenders, before it terminates them. The target has five times
+	// as long to catch up, and ten times as long during the shutdown. Default: 300 ms.
 	//
 	// Deprecated: The default is suitable for all servers. The field is still honored.
 	YieldPatience time.Duration
-	// PromoteTimeout is the timeout for a promotion once it has begun. It doubles after each
-	// promotion that times out. It also limits the wait for client sessions to exit before a
-	// promotion. Default: 1 min.
+	// PromoteTimeout is how long a promotion may make no progress once it has begun. It also limits
+	// the wait for client sessions to exit before a promotion. Default: 1 min.
 	//
 	// Deprecated: The default is suitable for all servers. The field is still honored.
 	PromoteTimeout time.Duration

@@ -23,6 +23,7 @@ var (
 	_ pg.ArchiveReader     = (*Controller)(nil)
 	_ pg.Retainer          = (*Controller)(nil)
 	_ pg.FileReader        = (*Controller)(nil)
+	_ pg.WorkReporter      = (*Controller)(nil)
 	_ pg.Pinger            = (*Controller)(nil)
 	_ pg.DeadlineSetter    = (*Controller)(nil)
 	_ pg.DeadlineShortener = (*Controller)(nil)

@@ -292,6 +292,8 @@ type fenceRun struct {
 	last      fenceSample
 	lastErr   error
 	moved     time.Time // when replay was last seen to advance
+	work      uint64    // the last sample of the startup process's work
+	sampled   time.Time // when work was sampled
 	ended     bool      // client sessions have been terminated
 	restarted bool
 }
@@ -383,6 +385,15 @@ func (f *fenceRun) endReceivers(pids []int) {
 func (f *fenceRun) escalate(ctx context.Context, why string) error {
 	now := f.c.clock.Now()
 	still := min(now.Sub(f.since), now.Sub(f.moved))
+	// One record can take minutes to replay, such as the copy of a database. A restart would only
+	// replay it again.
+	if still > f.c.cfg.FencePatience && now.Sub(f.sampled) > f.c.cfg.FencePatience {
+		work := f.c.server.work().Recovery
+		if work != f.work {
+			f.moved, still = now, 0
+		}
+		f.work, f.sampled = work, now
+	}
 	if !f.ended && still > 5*f.c.cfg.FencePatience && f.lastErr == nil {
 		f.ended = true
 		f.c.log.Warn("terminating client sessions to fence the standby", "reason", why)

@@ -108,8 +108,15 @@ func (l *launcher) restart(ctx context.Context, up pg.Upstream) error {
 	return l.launch(ctx, standbyOf(up), nil)
 }
 
+// stopForRestart does not wait for a slow shutdown, even one that advances. An election or a commit
+// may be waiting for this standby, and a standby loses nothing in an immediate shutdown.
 func (l *launcher) stopForRestart(ctx context.Context) error {
-	return l.server.stopWithin(ctx, 10*l.cfg.FencePatience)
+	quick, cancel := timectx.With(ctx, l.clock, 10*l.cfg.FencePatience, "fast shutdown")
+	defer cancel()
+	if err := l.server.stop(quick, pg.StopFast); err == nil || ctx.Err() != nil {
+		return err
+	}
+	return l.server.stopNow(ctx)
 }
 
 // relaunch starts a standby that was stopped only to change its upstream. The caller expects a

@@ -190,6 +190,9 @@ func (c *Controller) moveDeadline(ctx context.Context, left func() time.Duration
 // Status implements pg.Observer.
 func (c *Controller) Status(ctx context.Context) (pg.Status, error) { return c.observer.status(ctx) }
 
+// Work implements pg.WorkReporter.
+func (c *Controller) Work() pg.Work { return c.server.work() }
+
 // WaitChange implements pg.Observer.
 func (c *Controller) WaitChange(ctx context.Context, seen uint64) (uint64, error) {
 	return c.server.waitChange(ctx, seen)

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"syscall"
+	"time"
 
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -31,8 +32,6 @@ type promoter struct {
 	gate        *gate
 	fencer      *fencer
 	checkpoints backgroundTask // runs the checkpoint after a promotion
-
-	slowPromotions int // consecutive promotions that timed out; protected by the operation lock
 }
 
 func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Timeline, kept pg.Position) (pg.Promotion, error) {
@@ -205,20 +204,15 @@ func (p *promoter) unreserve(ctx context.Context, reserved bool) error {
 func (p *promoter) runPromotion(ctx context.Context, next pg.Timeline) (pg.Promotion, error) {
 	ctx, release := p.opLock.untilStop(ctx)
 	defer release()
-	deadline := p.cfg.PromoteTimeout << min(p.slowPromotions, 16)
-	p.log.Info("promoting PostgreSQL", "timeline", uint32(next), "deadline", deadline)
-	wait, cancel := timectx.With(ctx, p.clock, deadline, "promotion")
+	p.log.Info("promoting PostgreSQL", "timeline", uint32(next))
+	wait, cancel := timectx.WhileAdvancing(ctx, p.clock, p.cfg.PromoteTimeout, "promotion", func() uint64 { return p.server.work().Recovery })
 	defer cancel()
 	reached, err := p.awaitPromotion(wait)
 	if err != nil {
-		if ctx.Err() == nil && wait.Err() != nil {
-			p.slowPromotions++
-		}
 		// The progress of the promotion is unknown, so stop the server to keep it from becoming
 		// writable later.
 		return pg.Promotion{}, errors.Join(err, p.server.stopNow(context.WithoutCancel(ctx)))
 	}
-	p.slowPromotions = 0
 	if reached != next {
 		return pg.Promotion{}, errors.Join(fmt.Errorf("%w: got timeline %d", pg.ErrWrongTimeline, reached),
 			p.server.stopNow(context.WithoutCancel(ctx)))
@@ -314,6 +308,11 @@ func roleOf(ctx context.Context, s *client.Session) (sample roleSample, err erro
 	return sample, err
 }
 
+// checkpointDelay is the time from a promotion to its checkpoint. The checkpoint writes at full
+// speed and would slow down the standbys' first flushes, which clients are waiting for. The delay is
+// short, because client access may also have to wait for a rewind.
+const checkpointDelay = 2 * time.Second
+
 // finishPromotion completes a successful promotion. It reads the switch point and removes the state
 // file that lists the placeholder history files; the placeholders themselves stay (see
 // datadir.FindPlaceholders). It also starts a checkpoint, because no other server can rewind from
@@ -340,6 +339,9 @@ func (p *promoter) finishPromotion(next pg.Timeline) (pg.Promotion, error) {
 		}
 	}
 	p.checkpoints.Start(p.lifetime, func(ctx context.Context) {
+		if timectx.Sleep(ctx, p.clock, checkpointDelay) != nil {
+			return
+		}
 		if err := p.sessions.checkpoint(ctx); err != nil && ctx.Err() == nil {
 			p.log.Warn("could not complete the checkpoint after promotion; pg_rewind from this server must wait for the next one", "error", err.Error())
 		}

@@ -44,6 +44,20 @@ func (p *server) running() *postmaster {
 	return p.postmaster
 }
 
+// work samples the counters of the running server.
+func (p *server) work() pg.Work {
+	if server := p.running(); server != nil {
+		return process.Work(server.pid)
+	}
+	return pg.Work{}
+}
+
+// whileWorking returns a context that is canceled when the server has made no progress for the given
+// time.
+func (p *server) whileWorking(ctx context.Context, timeout time.Duration, what string) (context.Context, context.CancelFunc) {
+	return timectx.WhileAdvancing(ctx, p.clock, timeout, what, func() uint64 { return p.work().Counter() })
+}
+
 // serving reports whether a server is running and has not been asked to stop.
 func (p *server) serving() bool {
 	p.mu.Lock()
@@ -416,11 +430,11 @@ func (p *server) stopBackgroundTasks() {
 	}
 }
 
-// stopWithin performs a fast shutdown and falls back to an immediate shutdown after the given
-// timeout, because a session may be stuck in an uninterruptible system call. The caller must hold
-// the operation lock.
+// stopWithin performs a fast shutdown and falls back to an immediate shutdown when that has made no
+// progress for the given time, because a session may be stuck in an uninterruptible system call.
+// The caller must hold the operation lock.
 func (p *server) stopWithin(ctx context.Context, limit time.Duration) error {
-	quick, cancel := timectx.With(ctx, p.clock, limit, "fast shutdown")
+	quick, cancel := p.whileWorking(ctx, limit, "fast shutdown")
 	err := p.stop(quick, pg.StopFast)
 	cancel()
 	if err != nil && ctx.Err() == nil {

@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
@@ -41,7 +42,7 @@ func (y *yielder) yield(ctx context.Context, to string) (pg.Position, error) {
 	if err != nil {
 		return pg.Position{}, err
 	}
-	y.log.Info("PostgreSQL stopped for a switchover", "to", to, "end", end.String())
+	y.log.Info("PostgreSQL shut down cleanly", "to", to, "end", end.String())
 	return end, nil
 }
 
@@ -70,11 +71,11 @@ func (y *yieldRun) prepareOn(ctx context.Context, session *client.Session) error
 			return fmt.Errorf("check standbys: %w", err)
 		}
 		waited := y.c.clock.Now().Sub(begin)
-		targetCaughtUp, missing := y.targetCaughtUp(), y.missing()
+		targetCaughtUp, missing := y.to == "" || y.target() != nil, y.missing()
 		switch {
 		case targetCaughtUp && (missing == 0 || waited >= y.c.cfg.YieldPatience):
 			return nil
-		case !y.follows() && waited >= y.c.cfg.YieldPatience:
+		case !targetCaughtUp && !y.follows() && waited >= y.c.cfg.YieldPatience:
 			return errors.New("target standby is not streaming from this server")
 		case !targetCaughtUp && waited >= 5*y.c.cfg.YieldPatience:
 			return fmt.Errorf("target standby did not flush %s within %s", y.mark, waited.Round(time.Millisecond))
@@ -145,14 +146,11 @@ func (y *yieldRun) follows() bool {
 	return false
 }
 
-// targetCaughtUp reports whether the target standby has flushed the WAL up to y.mark.
-func (y *yieldRun) targetCaughtUp() bool { return y.target() != nil }
-
 // target returns a caught-up walsender of the target standby, or nil if there is none. Several
 // walsenders can have the target's name if some are left over from broken connections.
 func (y *yieldRun) target() *sender {
 	for _, s := range y.senders {
-		if s.name == y.to && s.streams && s.flush >= y.mark && s.proven {
+		if y.to != "" && s.name == y.to && s.streams && s.flush >= y.mark && s.proven {
 			return s
 		}
 	}
@@ -182,12 +180,11 @@ func (y *yieldRun) stop(ctx context.Context) error {
 	if err := c.server.signalStop(pg.StopFast); err != nil {
 		return err
 	}
-	served, release := y.watch(ctx, target)
-	defer release()
-	lagging := func(s *sender) bool { return s.resumes || s.streams && s.flush < y.mark }
-	ending := y.end(lagging, "standby was not caught up before the shutdown")
-	for until := c.clock.Now().Add(c.cfg.YieldPatience); ; {
-		timer := c.clock.Timer(y.pause(until, ending))
+	lagging := func(s *sender) bool { return s != target && (s.resumes || s.streams && s.flush < y.mark) }
+	y.end(lagging, "standby was not caught up before the shutdown")
+	watch := senderWatch{postmaster: y.server.pid, dataDir: c.cfg.DataDir}
+	for {
+		timer := c.clock.Timer(c.cfg.YieldPatience / 12)
 		select {
 		case <-y.server.gone:
 			timer.Stop()
@@ -195,54 +192,73 @@ func (y *yieldRun) stop(ctx context.Context) error {
 		case <-ctx.Done():
 			timer.Stop()
 			return fmt.Errorf("shutdown is still in progress: %w", context.Cause(ctx))
-		case <-served:
-			served = nil // the target has all WAL; give the others a moment to finish
-			until = c.clock.Now().Add(c.cfg.YieldPatience / 6)
 		case <-timer.C:
-			if !c.clock.Now().Before(until) {
-				lagging = func(*sender) bool { return true }
+		}
+		now := c.clock.Now()
+		blocked := watch.blockedFor(now)
+		served := target != nil && !process.IsWalsenderOf(target.pid, y.server.pid)
+		y.end(func(s *sender) bool {
+			switch {
+			// A terminated walsender whose send buffer is full blocks while sending its final error
+			// message, and needs a second signal.
+			case s.ending:
+				return true
+			// The server then exits cleanly, and the caller finds out whether the target has all WAL.
+			case s == target:
+				return min(blocked, s.idleFor(now)) >= 10*c.cfg.YieldPatience
+			case served: // clients are waiting, so give the others only a moment to finish
+				return blocked >= c.cfg.YieldPatience/6
 			}
-			ending = y.end(lagging, "standby is delaying the shutdown")
-		}
-		timer.Stop()
+			return blocked >= c.cfg.YieldPatience
+		}, "standby is delaying the shutdown")
 	}
 }
 
-// pause returns how long to wait before checking the walsenders again. A terminated walsender whose
-// send buffer is full blocks while sending its final error message, and needs a second signal.
-func (y *yieldRun) pause(until time.Time, ending int) time.Duration {
-	left := until.Sub(y.c.clock.Now())
-	if ending > 0 || left <= 0 {
-		return 2 * y.c.cfg.Poll
-	}
-	return left
+// senderWatch determines whether a primary's shutdown is waiting for its walsenders, as opposed to
+// its sessions or its checkpoint.
+type senderWatch struct {
+	postmaster int
+	dataDir    string
+
+	checkpointer int
+	sleeps, work uint64    // the last sample of the checkpointer
+	since        time.Time // zero if the shutdown is not waiting for the walsenders
 }
 
-// watch returns a channel that is closed when a walsender exits.
-func (y *yieldRun) watch(ctx context.Context, s *sender) (served <-chan struct{}, end func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	closed, done := make(chan struct{}), make(chan struct{})
-	go func() {
-		defer close(done)
-		if s.process.Wait(ctx, y.c.clock, y.c.cfg.Poll, y.c.cfg.DataDir) == nil {
-			close(closed)
-		}
-	}()
-	return closed, func() {
-		cancel()
-		<-done
+// blockedFor returns how long the shutdown has been waiting for the walsenders.
+func (w *senderWatch) blockedFor(now time.Time) time.Duration {
+	control, err := datadir.ReadControl(w.dataDir)
+	blocked := err == nil && (control.Clean() || control.State == datadir.StateInProduction && w.checkpointerPolls())
+	switch {
+	case !blocked:
+		w.since = time.Time{}
+		return 0
+	case w.since.IsZero():
+		w.since = now
 	}
+	return now.Sub(w.since)
 }
 
-// end terminates the selected walsenders, except the target's, and returns the number that it
-// signaled.
-func (y *yieldRun) end(which func(*sender) bool, why string) int {
-	target, found := y.target(), 0
+// checkpointerPolls reports whether the checkpointer has woken up since the last call without doing
+// any work. It polls every 10 ms while it waits for the walsenders before the shutdown checkpoint.
+func (w *senderWatch) checkpointerPolls() bool {
+	if w.checkpointer == 0 {
+		w.checkpointer = process.Auxiliaries(w.postmaster)["checkpointer"].PID
+	}
+	sleeps, _, err := process.SleepCount(w.checkpointer)
+	work := procfs.Work(w.checkpointer)
+	// On a busy host, the checkpointer may not have run at all since the last call.
+	polls := err == nil && w.sleeps != 0 && work == w.work && (sleeps != w.sleeps || !w.since.IsZero())
+	w.sleeps, w.work = sleeps, work
+	return polls
+}
+
+// end terminates the selected walsenders.
+func (y *yieldRun) end(which func(*sender) bool, why string) {
 	for _, s := range y.senders {
-		if s == target || !s.proven || !which(s) || !process.IsWalsenderOf(s.pid, y.server.pid) {
+		if !s.proven || !which(s) || !process.IsWalsenderOf(s.pid, y.server.pid) {
 			continue
 		}
-		found++
 		if !s.ending && !s.resumes {
 			y.c.log.Warn("terminating walsender", "pid", s.pid, "standby", s.name, "reason", why)
 		}
@@ -251,7 +267,6 @@ func (y *yieldRun) end(which func(*sender) bool, why string) int {
 			y.c.log.Warn("could not terminate walsender", "pid", s.pid, "standby", s.name, "error", err.Error())
 		}
 	}
-	return found
 }
 
 func (y *yieldRun) close() { closeSenders(y.senders) }
@@ -267,6 +282,17 @@ type sender struct {
 	process *process.Handle // nil if the process exited before it could be opened
 	proven  bool            // it was seen again after the handle was opened
 	ending  bool            // it has been sent SIGTERM
+
+	read   uint64    // the last sample of the bytes that it has read
+	readAt time.Time // when that number changed
+}
+
+// idleFor returns how long the walsender has read no WAL.
+func (s *sender) idleFor(now time.Time) time.Duration {
+	if read := procfs.Transferred(s.pid); read != s.read || s.readAt.IsZero() {
+		s.read, s.readAt = read, now
+	}
+	return now.Sub(s.readAt)
 }
 
 const yieldQuery = `SELECT pid, application_name, coalesce(flush_lsn, '0/0'), extract(epoch FROM backend_start), state IN ('catchup', 'streaming'),

@@ -150,11 +150,65 @@ func TestYieldWithAStandbyThatFreezesLate(t *testing.T) {
 	a.requireFlushed(end, b)
 }
 
+// TestYieldWithASlowCheckpoint verifies that healthy standbys are not blamed for the time that the
+// primary's own checkpoint takes. They all receive the shutdown checkpoint.
+func TestYieldWithASlowCheckpoint(t *testing.T) {
+	t.Parallel()
+	const patience = time.Second
+	a := newPrimary(t, "a", noStreamTimeout, func(cfg *pgctl.Config) { cfg.YieldPatience = patience })
+	b, c := newStandby(t, "b", a), newStandby(t, "c", a)
+	thaw := a.freeze(atoi(t, a.sql("SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")))
+	var end pg.Position
+	yielded := make(chan error, 1)
+	go func() {
+		var err error
+		end, err = a.Yield(a.ctx(), "b")
+		yielded <- err
+	}()
+	a.await("the server is stopping", func() bool { return a.status().Process == pg.ProcessStopping })
+	work := a.Work()
+	time.Sleep(2 * patience)
+	require.Equal(t, work.Bytes, a.Work().Bytes, "a stuck checkpoint makes no progress")
+	require.True(t, c.status().Streams(), "the walsender was terminated")
+	thaw()
+	require.NoError(t, <-yielded)
+	a.requireFlushed(end, b)
+}
+
+// TestYieldWithoutATarget verifies that no standby can delay the shutdown for a restart.
+func TestYieldWithoutATarget(t *testing.T) {
+	t.Parallel()
+	a := newPrimary(t, "a", noStreamTimeout)
+	b := newStandby(t, "b", a)
+	b.freeze(b.receiver())
+	_, err := a.Yield(a.ctx(), "")
+	require.NoError(t, err)
+	disk, err := a.OnDisk(a.ctx())
+	require.NoError(t, err)
+	require.True(t, disk.Clean)
+}
+
+// TestWorkFollowsTheCheckpointer verifies that a checkpoint counts as work, and a query does not.
+func TestWorkFollowsTheCheckpointer(t *testing.T) {
+	t.Parallel()
+	a := newPrimary(t, "a")
+	a.sql("INSERT INTO t SELECT generate_series(1, 20000)")
+	before := a.Work()
+	require.NoError(t, a.Checkpoint(a.ctx()))
+	after := a.Work()
+	require.NotEqual(t, before.Checkpoint, after.Checkpoint)
+	require.Greater(t, after.Bytes, before.Bytes+100<<10)
+	a.sql("INSERT INTO t SELECT generate_series(1, 20000)")
+	a.await("the session has exited", func() bool { return a.Work().Bytes < after.Bytes+100<<10 })
+	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
+	require.Zero(t, a.Work())
+}
+
 // TestYieldToATargetThatHangs verifies that Yield returns when its context is done if the target
 // hangs. The shutdown stays in progress until an immediate shutdown ends it.
 func TestYieldToATargetThatHangs(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", noStreamTimeout)
+	a := newPrimary(t, "a", noStreamTimeout, func(cfg *pgctl.Config) { cfg.YieldPatience = 3 * time.Second })
 	b, c := newStandby(t, "b", a), newStandby(t, "c", a)
 	// Use a frozen session to hold up the shutdown until the target has been frozen too.
 	client, err := a.connect("client")

@@ -240,14 +240,21 @@ func (k *Controller) Stop(ctx context.Context, mode pg.StopMode) error {
 		}
 		cancelEarlier(errStopRequested)
 	}
-	if err := k.stopAwaiting(ctx, mode, awaitStopped); err != nil {
+	what := awaitStopped
+	if mode == pg.StopFast {
+		what = awaitFastShutdown
+	}
+	if err := k.stopAwaiting(ctx, mode, what); err != nil {
 		return fmt.Errorf("stop %s: %w", k.s.Name, err)
 	}
 	return nil
 }
 
-// awaitStopped names the wait in Stop, which has no timeout other than the caller's context.
-const awaitStopped = "the end of the server that is stopped"
+// These name the waits in Stop. A fast shutdown has no timeout other than the caller's context.
+const (
+	awaitStopped      = "the end of the server that is stopped"
+	awaitFastShutdown = "the fast shutdown"
+)
 
 // stop shuts the server down. The caller must hold the operation lock or have canceled its holder.
 func (k *Controller) stop(ctx context.Context, mode pg.StopMode) error {

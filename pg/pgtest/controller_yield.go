@@ -63,9 +63,11 @@ func (y *handover) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	leaves := func() bool { return !slices.ContainsFunc(y.by.senders, func(w *sender) bool { return w.name == y.to }) }
+	leaves := func() bool {
+		return y.to != "" && !slices.ContainsFunc(y.by.senders, func(w *sender) bool { return w.name == y.to })
+	}
 	err = k.await(ctx, "the flush of the target", func() bool {
-		return k.s.proc != y.by || leaves() || slices.ContainsFunc(y.by.senders, y.serves)
+		return k.s.proc != y.by || y.to == "" || leaves() || slices.ContainsFunc(y.by.senders, y.serves)
 	})
 	if err != nil {
 		return err
@@ -77,11 +79,11 @@ func (y *handover) prepare(ctx context.Context) error {
 		return err
 	}
 	return k.effect(ctx, "look/yield", func() error {
-		i := slices.IndexFunc(y.by.senders, y.serves)
-		if i < 0 {
+		if i := slices.IndexFunc(y.by.senders, y.serves); i >= 0 {
+			y.target = y.by.senders[i]
+		} else if y.to != "" {
 			return fmt.Errorf("target standby %s is not streaming from this server", y.to)
 		}
-		y.target = y.by.senders[i]
 		for _, w := range y.by.senders {
 			if w != y.target && y.lags(w) {
 				y.lagging = append(y.lagging, w)
@@ -97,7 +99,7 @@ func (y *handover) serves(w *sender) bool { return w.name == y.to && !y.lags(w) 
 func (y *handover) lags(w *sender) bool { return !w.flushKnown || w.flush < y.mark.End }
 
 // stop shuts the server down and terminates walsenders that delay the shutdown. It terminates
-// walsenders that are known to lag immediately, and all others except the target's after a timeout.
+// walsenders that are known to lag immediately, the others after a timeout, and the target's last.
 func (y *handover) stop(ctx context.Context) error {
 	k := y.k
 	err := k.effect(ctx, "yield/signal", func() error {
@@ -118,10 +120,16 @@ func (y *handover) stop(ctx context.Context) error {
 	gone := func() bool { return k.s.proc != y.by }
 	err = k.await(ctx, "the end of the server that yields", gone)
 	if errors.Is(err, ErrImpatient) {
-		if err := y.end(ctx, func(*sender) bool { return true }); err != nil {
+		if err := y.end(ctx, func(w *sender) bool { return w != y.target }); err != nil {
 			return err
 		}
-		err = k.await(ctx, "the end of the server", gone)
+		err = k.await(ctx, "the target's last flush", gone)
+	}
+	if errors.Is(err, ErrImpatient) {
+		if err := y.end(ctx, func(*sender) bool { return y.by.shutDown() || y.by.senderBlocksShutdown() }); err != nil {
+			return err
+		}
+		err = k.await(ctx, "the rest of the shutdown", gone)
 	}
 	if err != nil {
 		return fmt.Errorf("shutdown is still in progress: %w", err)
@@ -129,14 +137,14 @@ func (y *handover) stop(ctx context.Context) error {
 	return nil
 }
 
-// end terminates the selected walsenders by PID. It never terminates the target's.
+// end terminates the selected walsenders by PID.
 func (y *handover) end(ctx context.Context, which func(*sender) bool) error {
 	return y.k.effect(ctx, "yield/end-senders", func() error {
 		if y.k.s.proc != y.by {
 			return nil
 		}
 		for _, w := range y.by.senders {
-			if w != y.target && which(w) {
+			if which(w) {
 				w.terminated = true
 			}
 		}

@@ -295,7 +295,7 @@ func (m *modelServers) endStalls() bool {
 // such operation.
 func (m *modelServers) timeOutOne() bool {
 	blocked := slices.DeleteFunc(slices.Clone(m.tasks), func(t *modelTask) bool {
-		return t.waits == nil || t.interrupt != nil || t.what == awaitTurn || t.what == awaitStopped
+		return t.waits == nil || t.interrupt != nil || t.what == awaitTurn || t.what == awaitStopped || t.what == awaitFastShutdown
 	})
 	if len(blocked) == 0 {
 		return false
@@ -462,7 +462,7 @@ func (r modelRunner) canceled(ctx context.Context, inStop bool) error {
 // immediately if its condition does not hold.
 func (r modelRunner) Await(ctx context.Context, what string, done func() bool) error {
 	for {
-		if err := r.canceled(ctx, what == awaitStopped); err != nil {
+		if err := r.canceled(ctx, what == awaitStopped || what == awaitFastShutdown); err != nil {
 			return err
 		}
 		if done() {

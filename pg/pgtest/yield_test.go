@@ -128,7 +128,7 @@ func (w *world) stillStopping(node string) {
 }
 
 // TestYieldToATargetThatHangs verifies that Yield leaves the primary running if the target is
-// already hung, and times out if the target hangs during the shutdown.
+// already hung, and still shuts down cleanly if the target hangs during the shutdown.
 func TestYieldToATargetThatHangs(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -146,9 +146,9 @@ func TestYieldToATargetThatHangs(t *testing.T) {
 			w.freeze("b", "receiver")
 		}
 	}
-	_, err = w.ctl["a"].Yield(t.Context(), "b")
-	require.ErrorIs(t, err, pgtest.ErrImpatient)
-	w.stillStopping("a")
+	end, err := w.ctl["a"].Yield(t.Context(), "b")
+	w.ok(err) // the target's walsender is terminated, so that the server exits cleanly
+	require.Less(t, w.Server("b").Held.LSN, end.LSN)
 }
 
 // TestYieldToATargetThatDies verifies that a crash of the target does not block the shutdown. The

@@ -20,6 +20,7 @@ const (
 	StateShutDown           = 1
 	StateShutDownInRecovery = 2
 	StateInArchiveRecovery  = 5
+	StateInProduction       = 6
 )
 
 // stateNames are the names that pg_controldata prints for the values of DBState.

@@ -1,11 +1,5 @@
 package process
 
-import (
-	"strings"
-
-	"github.com/pghad/pghad/internal/procfs"
-)
-
 // Auxiliary describes an auxiliary process of a server, such as the startup process.
 type Auxiliary struct {
 	PID      int    // zero if there is no such process
@@ -18,15 +12,8 @@ type Auxiliary struct {
 // reliable only while the server accepts no sessions.
 func Auxiliaries(postmaster int) map[string]Auxiliary {
 	found := map[string]Auxiliary{}
-	for _, p := range procfs.All() {
-		if p.Parent != postmaster || !p.Alive() {
-			continue
-		}
-		title := strings.Join(procfs.Arguments(p.PID), " ") // "postgres: [cluster_name: ]kind [activity]"
-		if at := strings.LastIndex(title, ": "); at >= 0 {
-			kind, activity, _ := strings.Cut(title[at+2:], " ")
-			found[kind] = Auxiliary{PID: p.PID, Activity: strings.TrimSpace(activity), Asleep: p.State == 'S'}
-		}
+	for _, child := range childrenOf(postmaster) {
+		found[child.kind] = child.Auxiliary
 	}
 	return found
 }

@@ -1,0 +1,54 @@
+package process
+
+import (
+	"strings"
+
+	"github.com/pghad/pghad/internal/procfs"
+	"github.com/pghad/pghad/pg"
+)
+
+// Work samples the processes that start, recover, checkpoint and stop a postmaster's server. It
+// ignores sessions and walsenders, because a busy one may be what keeps the server from stopping.
+func Work(postmaster int) (work pg.Work) {
+	children := childrenOf(postmaster)
+	if len(children) == 0 { // releasing a large shared memory segment takes seconds
+		work.Checkpoint = procfs.Work(postmaster)
+	}
+	for _, child := range children {
+		switch child.kind {
+		case "startup":
+			// A startup process that is waiting for WAL reads the last page again and again.
+			if !child.Asleep {
+				work.Recovery += procfs.Work(child.PID)
+			}
+		case "checkpointer", "": // an exiting process has no title
+			work.Checkpoint += procfs.Work(child.PID)
+		default:
+			continue
+		}
+		work.Bytes += procfs.Transferred(child.PID)
+	}
+	return work
+}
+
+// titled is a child process of a postmaster.
+type titled struct {
+	Auxiliary
+	kind string // the first word of its title, or ""
+}
+
+func childrenOf(postmaster int) (children []titled) {
+	for _, p := range procfs.All() {
+		if p.Parent != postmaster || !p.Alive() {
+			continue
+		}
+		found := titled{Auxiliary: Auxiliary{PID: p.PID, Asleep: p.State == 'S'}}
+		title := strings.Join(procfs.Arguments(p.PID), " ") // "postgres: [cluster_name: ]kind [activity]"
+		if at := strings.LastIndex(title, ": "); at >= 0 {
+			kind, activity, _ := strings.Cut(title[at+2:], " ")
+			found.kind, found.Activity = kind, strings.TrimSpace(activity)
+		}
+		children = append(children, found)
+	}
+	return children
+}
