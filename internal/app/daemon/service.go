@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -23,6 +24,7 @@ type service struct {
 	mu            sync.Mutex
 	currentEffect string // the effect in progress, or empty
 	ready         bool   // READY=1 has been sent
+	exiting       bool   // STOPPING=1 has been sent
 }
 
 func newService(logger *slog.Logger, timing ha.Timing) *service {
@@ -77,6 +79,9 @@ func (s *service) run(ctx context.Context, node interface{ Status() ha.NodeStatu
 			if limit > 0 && s.makesProgress(now, status) {
 				messages = append(messages, sd.SdNotifyWatchdog)
 			}
+			if s.stopsPostgres(now, status) {
+				messages = append(messages, "EXTEND_TIMEOUT_USEC="+strconv.FormatInt(s.loopTimeout.Microseconds(), 10))
+			}
 			s.notify(ctx, messages...)
 		case <-ctx.Done():
 			return
@@ -112,7 +117,21 @@ func (s *service) reloading(ctx context.Context) (reloaded func()) {
 }
 
 // stopping notifies systemd that the process is shutting down, which can take a while.
-func (s *service) stopping() { s.notify(context.Background(), sd.SdNotifyStopping) }
+func (s *service) stopping() {
+	s.mu.Lock()
+	s.exiting = true
+	s.mu.Unlock()
+	s.notify(context.Background(), sd.SdNotifyStopping)
+}
+
+// stopsPostgres reports whether the process is exiting and its node is still active. The node gives
+// up by itself on a checkpoint or a shutdown that makes no progress, so TimeoutStopSec must not end
+// one that takes longer.
+func (s *service) stopsPostgres(now time.Time, status ha.NodeStatus) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.exiting && now.Sub(status.At) < s.loopTimeout/10
+}
 
 func (s *service) notify(ctx context.Context, messages ...string) {
 	if len(messages) == 0 {

@@ -91,6 +91,16 @@ func TestSystemdNotifications(t *testing.T) {
 	require.Equal(t, "STOPPING=1", text)
 }
 
+func TestStopTimeoutIsExtendedWhileTheNodeIsActive(t *testing.T) {
+	t.Parallel()
+	s, now := newService(quiet, ha.Timing{}.Defaults()), time.Now()
+	active := ha.NodeStatus{At: now.Add(-time.Second)}
+	require.False(t, s.stopsPostgres(now, active), "the service is not stopping")
+	s.exiting = true
+	require.True(t, s.stopsPostgres(now, active))
+	require.False(t, s.stopsPostgres(now.Add(time.Minute), active), "the node hangs")
+}
+
 func TestWatchdogRequiresProgress(t *testing.T) {
 	t.Parallel()
 	timing := ha.Timing{}.Defaults()

@@ -9,14 +9,18 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"time"
+
+	"github.com/benbjohnson/clock"
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -147,8 +151,8 @@ func (n *Node) saveState(state localstate.LocalState) error {
 	return disk.Save(state)
 }
 
-// stopTimeout limits a fast shutdown. A primary writes a checkpoint and sends its remaining WAL to
-// the standbys, which can take minutes.
+// stopTimeout is how long a fast shutdown may last while its checkpoint makes no progress. A primary
+// also sends its remaining WAL to the standbys, which can take minutes.
 const stopTimeout = 10 * time.Minute
 
 // Stop performs a fast shutdown of PostgreSQL, if it is running, and waits until it has exited.
@@ -160,7 +164,15 @@ func (n *Node) Stop(ctx context.Context) error {
 }
 
 func (n *Node) stop(ctx context.Context, dir string) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, stopTimeout, fmt.Errorf("PostgreSQL did not exit within %s", stopTimeout))
+	ctx, cancel := timectx.WhileAdvancing(ctx, clock.New(), stopTimeout, "the shutdown", func() (work uint64) {
+		postmaster, _ := pgctl.Running(dir) // the loop below reports an error
+		for _, p := range procfs.All() {
+			if p.Parent == postmaster && strings.Contains(strings.Join(procfs.Arguments(p.PID), " "), ": checkpointer") {
+				work += procfs.Work(p.PID)
+			}
+		}
+		return work
+	})
 	defer cancel()
 	for signaled := false; ; signaled = true {
 		pid, err := pgctl.Running(dir)
