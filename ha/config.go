@@ -162,7 +162,7 @@ func NewNode(cfg NodeConfig) (*Node, error) {
 // assemble creates the parts of the node.
 func (n *Node) assemble() error {
 	e, cfg := n.env, n.cfg
-	n.server = &server{env: e, writable: true}
+	n.server = &server{env: e, writable: true, supervise: n.superviseStep}
 	promiser := writelease.NewPromiser(cfg.Clock, cfg.Timing.TTL, cfg.Timing.Promise(), e.notify)
 	// A primary may still rely on a promise not to vote that this node gave before it restarted.
 	// Voting before that promise expires could elect another node while that primary accepts
@@ -200,6 +200,7 @@ func (n *Node) assemble() error {
 		Store: cfg.Store, Keys: e.keys, Postgres: cfg.Postgres, Memory: e.memory, Name: cfg.Name, Timing: cfg.Timing,
 		Clock: cfg.Clock, Wall: cfg.Wall, Rand: cfg.Rand, Logger: cfg.Logger, OnPhase: cfg.Events.Switchover, Effects: cfg.Effects,
 		DrainingClients: cfg.DrainingClients,
+		OnShutdown:      func(ctx context.Context) (context.Context, func()) { return n.superviseStep(ctx, stepShutdown) },
 	})
 	if err != nil {
 		return err

@@ -217,9 +217,10 @@ type watchdog struct {
 	// lost its locks.
 	timeout time.Duration
 
-	mu    sync.Mutex // never held while blocking
-	at    time.Time  // when the loop last made progress
-	doing string     // the effect in progress, or ""
+	mu    sync.Mutex      // never held while blocking
+	step  context.Context // of the last step that has its own deadline, or nil
+	at    time.Time       // when the loop last made progress
+	doing string          // the effect in progress, or ""
 }
 
 // unboundedEffects lists the effects that are exempt from the watchdog, because their duration
@@ -237,11 +238,18 @@ func (w *watchdog) note() {
 	w.at = w.clock.Now()
 }
 
+// excuse exempts the loop from the timeout until ctx is done.
+func (w *watchdog) excuse(ctx context.Context) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.step = ctx
+}
+
 // check returns an error if the loop is hung.
 func (w *watchdog) check() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if slices.ContainsFunc(unboundedEffects, func(prefix string) bool { return strings.HasPrefix(w.doing, prefix) }) {
+	if w.step != nil && w.step.Err() == nil || slices.ContainsFunc(unboundedEffects, func(prefix string) bool { return strings.HasPrefix(w.doing, prefix) }) {
 		return nil
 	}
 	if silence := w.clock.Now().Sub(w.at); silence > w.timeout {

@@ -231,6 +231,9 @@ func (f *follower) view(v observation, term followedTerm, to follow.Target) foll
 	if question := f.replica.Question; f.hasAsked(term) && published.Term == term.ID {
 		view.MayDiscard, view.Beside = published.Spared[f.cfg.Name] == question, published.Beside[f.cfg.Name] == question
 	}
+	if !v.server.Ended() && !v.server.Streams() {
+		view.Work = f.work().Recovery
+	}
 	_, view.Checkable = f.cfg.Postgres.(StreamChecker)
 	view.HasArchive, view.Witness = f.archiveReader() != nil, f.isWitness()
 	return view
@@ -698,9 +701,7 @@ func (f *follower) restartForStream(ctx context.Context, up pg.Upstream, needed 
 // reached its minimum recovery point stays stopped. A failed start is retried and counted by a
 // later call of isolate.
 func (f *follower) restartIsolated(ctx context.Context) error {
-	bounded, cancel := timectx.With(ctx, f.cfg.Clock, f.cfg.Timing.ElectionTimeout, "fast shutdown")
-	defer cancel()
-	if err := f.server.stop(bounded, pg.StopFast); err != nil || f.memory.State().BelowFloor() {
+	if err := f.server.stopWithin(ctx, f.cfg.Timing.ElectionTimeout); err != nil || f.memory.State().BelowFloor() {
 		return err
 	}
 	if err := f.startStandby(ctx, pg.Upstream{}); err != nil {

@@ -22,7 +22,7 @@ import (
 // by a clone. Existing data is kept: it either belongs to a different cluster or rejoins its own.
 func (l *leader) bootstrap(ctx context.Context, hasData, running bool, disk pg.OnDisk) (time.Duration, error) {
 	if hasData && running {
-		return 0, l.server.stop(ctx, pg.StopFast)
+		return 0, l.server.stopWithin(ctx, l.cfg.Timing.TTL+l.cfg.Timing.ElectionTimeout)
 	}
 	switch {
 	case l.cfg.Existing:

@@ -244,12 +244,12 @@ func (l *leader) switchOver(ctx context.Context, seen SwitchoverSeen) (done bool
 	if seen.Records.Switchover.Value.ID != l.exitSwitchover || !seen.Records.SwitchoverState.Value.Open() {
 		l.exitSwitchover = ""
 	}
-	l.activeTerm.leaving = false
 	if l.coordinator.Idle(seen.Records) {
+		l.activeTerm.leaving, l.activeTerm.checkpointing = false, false
 		return false, l.cfg.Timing.Observe, nil
 	}
 	out, err := l.coordinator.Step(ctx, seen)
-	l.activeTerm.leaving = out.Leaving
+	l.activeTerm.leaving, l.activeTerm.checkpointing = out.Leaving, out.Plan.Action == switchover.Checkpoint
 	if err != nil {
 		return true, shortPause, err
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/pghad/pghad/dcs"
@@ -30,8 +31,8 @@ import (
 //
 // If the loop hangs, for example in a system call on a failed disk, the node stops renewing its
 // locks after TTL + ElectionTimeout + Observe + Request. A primary is then stopped when its write
-// lease expires. Promotions, which have their own deadline, and rewinds and clones are exempt from
-// this limit.
+// lease expires. Shutdowns, promotions, rewinds and clones are exempt from this limit, because they
+// end by themselves when they make no progress.
 //
 // [Node.Reconfigure] changes some settings of a running node.
 type Node struct {
@@ -57,8 +58,10 @@ type Node struct {
 	plan        role.Plan        // the plan of the last reconcile step
 	requestWhy  string           // what an operator request is waiting for in this step
 	problem     problem          // see noteProblem
-	copying     *record.Progress // progress of the current rewind or clone, or nil
-	recovery    *record.Progress // progress of the server's recovery, or nil
+	observed    observation      // the last observation
+	copying     *record.Progress // progress of the operation that blocks the loop, or nil
+	recovery    *record.Progress // progress of the server's recovery or of another backgroundStep, or nil
+	meter       stepMeter        // for backgroundStep
 	// recoveryLogged is when the progress of recovery was last logged. See reportRecovery.
 	recoveryLogged time.Time
 
@@ -66,6 +69,8 @@ type Node struct {
 	configRevision dcs.Revision
 	// ignoredConfig is the state that is published if the program reports none; see AppliesConfig.
 	ignoredConfig *record.ConfigState
+
+	checkpoints atomic.Int32 // the number of Restart calls that are waiting for a checkpoint
 
 	mu         sync.Mutex // protects the fields below; never held while blocking
 	status     NodeStatus
@@ -170,6 +175,7 @@ func (n *Node) learn(ctx context.Context, v observation) observation {
 	n.server.seen(v.server, v.recorded())
 	n.follower.noteStream(ctx, v.server)
 	n.reportRecovery(ctx, v.server.Recovery)
+	n.observed, n.recovery = v, cmp.Or(n.recovery, n.meter.measure(n.env, n.backgroundStep(v)))
 	current := v.storeErr == nil && v.staleReason == ""
 	if current {
 		n.saveMaintenance(v.records, v.data)
@@ -543,7 +549,7 @@ func (n *Node) handOverAtExit(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := timectx.With(ctx, n.cfg.Clock, operator.SwitchoverBound(), "switchover before exit")
+	ctx, cancel := n.whileWorking(ctx, operator.SwitchoverBound(), "switchover before exit")
 	defer cancel()
 	defer context.AfterFunc(ctx, n.notify)()
 	n.leader.exitSwitchover, err = operator.ScheduleSwitchover(ctx, admin.SwitchoverRequest{From: n.cfg.Name, By: "shutdown of " + n.cfg.Name, AbandonSlots: true})
@@ -583,18 +589,12 @@ func (n *Node) shutdown(ctx context.Context) error {
 		n.leader.leaveServer(ctx, lock.ErrReleased, false)
 		return n.closeLocker(ctx)
 	}
-	mode := pg.StopFast
+	var err error
 	if n.leader.active() && n.leader.activeTerm.writeLease.Suspended() {
-		mode = pg.StopImmediate // a suspended server cannot shut down cleanly, and must not be resumed
+		err = n.server.stop(ctx, pg.StopImmediate) // a suspended server cannot shut down cleanly, and must not be resumed
 	} else {
 		n.drainServer(ctx)
-	}
-	bounded, cancel := timectx.With(ctx, n.cfg.Clock, n.cfg.Timing.TTL, "fast shutdown")
-	err := n.server.stop(bounded, mode)
-	cancel()
-	if err != nil {
-		n.cfg.Logger.WarnContext(ctx, "fast shutdown timed out; starting an immediate shutdown", "error", err)
-		err = n.server.stop(ctx, pg.StopImmediate)
+		err = n.server.stopWithin(ctx, n.cfg.Timing.TTL)
 	}
 	if err != nil {
 		n.cfg.Logger.ErrorContext(ctx, "could not stop PostgreSQL; the locks remain until they expire", "error", err)

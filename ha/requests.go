@@ -54,7 +54,7 @@ var ErrUnfinished = errors.New("operation started but its completion was not con
 //
 // Restart returns admin.ErrRefused, without having done anything, if the conditions are not met or
 // the node cannot restart now. Once the restart has begun, it returns [ErrUnfinished] if ctx is
-// done, the node exits, or the server is not running again within four election timeouts.
+// done, the node exits, or the server has made no progress for four election timeouts.
 //
 // If req.At is set, Restart returns once the restart is scheduled, or returns [ErrRestartScheduled]
 // if one is already scheduled.
@@ -63,7 +63,9 @@ func (n *Node) Restart(ctx context.Context, req RestartRequest) error {
 		return n.schedules.submit(ctx, &operatorRequest{schedule: &req}, n.notify)
 	}
 	if n.Status().Server.Role == pg.RolePrimary { // a checkpoint shortens the shutdown
-		if err := n.cfg.Postgres.Checkpoint(ctx); err != nil && ctx.Err() == nil {
+		n.checkpoints.Add(1)
+		err := n.cfg.Postgres.Checkpoint(ctx)
+		if n.checkpoints.Add(-1); err != nil && ctx.Err() == nil {
 			n.cfg.Logger.WarnContext(ctx, "checkpoint before restart failed; the shutdown may take longer", "error", err)
 		}
 	}
@@ -159,6 +161,9 @@ func (n *Node) requestView(v observation, plan role.Plan) requests.View {
 		Now: n.cfg.Clock.Now(), Timing: n.cfg.Timing, Plan: plan, Why: n.status.Why, StoreErr: v.storeErr, Server: v.server,
 		Incomplete: n.memory.State().BelowFloor(), Needed: n.follower.needed(v.records) && n.follower.preservedReason() == "",
 	}
+	if v.server.Process == pg.ProcessStarting {
+		view.Work = n.work().Recovery
+	}
 	if v.records.Maintenance.On() {
 		view.Maintenance = string(v.records.Maintenance.Mode.Value)
 	}
@@ -188,7 +193,14 @@ func (n *Node) endRequest(ctx context.Context, req *operatorRequest, outcome err
 func (n *Node) stopForRestart(ctx context.Context, is pg.Role) error {
 	n.cfg.Logger.InfoContext(ctx, "restarting PostgreSQL", "role", string(is))
 	before := n.server.following
-	if err := n.server.stopWithin(ctx, n.cfg.Timing.ElectionTimeout); err != nil {
+	err := pg.ErrNotStopped
+	if is == pg.RolePrimary { // a standby or a backup tool must not prolong the outage
+		_, err = n.server.yield(ctx, n.cfg.Timing.ElectionTimeout, "")
+	}
+	if errors.Is(err, pg.ErrNotStopped) {
+		err = n.server.stopWithin(ctx, n.cfg.Timing.ElectionTimeout)
+	}
+	if err != nil {
 		return err
 	}
 	n.server.following = before // restart with the same upstream

@@ -32,6 +32,8 @@ type server struct {
 	starts      starts
 	standbySync pg.SyncSetting // the setting to use as a standby; see standbySync
 	delayed     bool           // the server applies WAL with a configured delay
+	// supervise covers for the loop during a shutdown or a promotion; see Node.superviseStep.
+	supervise func(ctx context.Context, how string) (_ context.Context, end func())
 }
 
 // seen updates the server's state from its status. A stopped server is assumed to keep its replay
@@ -77,32 +79,51 @@ func (s *server) stop(ctx context.Context, mode pg.StopMode) error {
 	if err != nil {
 		return fmt.Errorf("could not stop PostgreSQL (%s): %w", mode, err)
 	}
-	s.writable = false
-	s.stuck.Store(false)
+	s.stopped()
 	return nil
 }
 
-// stopWithin performs a fast shutdown, followed by an immediate shutdown if the server has not
-// exited within limit. A backend can hang in a call that the fast shutdown does not interrupt.
+// stopped records that no server process is left.
+func (s *server) stopped() {
+	s.writable = false
+	s.stuck.Store(false)
+}
+
+// stopWithin performs a fast shutdown, followed by an immediate shutdown if that makes no progress
+// for the given time. A backend can hang in a call that the fast shutdown does not interrupt.
 func (s *server) stopWithin(ctx context.Context, limit time.Duration) error {
-	bounded, cancel := timectx.With(ctx, s.cfg.Clock, limit, "fast shutdown")
-	defer cancel()
-	err := s.stop(bounded, pg.StopFast)
-	if err != nil && ctx.Err() == nil {
-		err = s.stop(ctx, pg.StopImmediate)
+	s.clearUpstream()
+	err := s.shutDown(ctx, limit, "server/stop", func(ctx context.Context) error { return s.cfg.Postgres.Stop(ctx, pg.StopFast) })
+	switch {
+	case err == nil:
+		s.stopped()
+		return nil
+	case ctx.Err() != nil:
+		return fmt.Errorf("could not stop PostgreSQL (%s): %w", pg.StopFast, err)
 	}
-	return err
+	s.cfg.Logger.WarnContext(ctx, "fast shutdown did not finish; starting an immediate shutdown", "error", err)
+	return s.stop(ctx, pg.StopImmediate)
+}
+
+// shutDown runs a call that performs a fast shutdown, until that makes no progress for the given
+// time. The call must not use the loop's state.
+func (s *server) shutDown(ctx context.Context, limit time.Duration, effect string, call func(context.Context) error) error {
+	ctx, cancel := s.whileWorking(ctx, limit, "fast shutdown")
+	defer cancel()
+	return s.cfg.Effects.Run(effect, func() error {
+		ctx, end := s.supervise(ctx, stepShutdown)
+		defer end()
+		return call(ctx)
+	})
 }
 
 // yield stops the primary once a standby has received all WAL, and returns the end of the WAL. The
-// to argument is that standby's application name. If this fails or times out, yield performs an
-// immediate shutdown. The exception is pg.ErrNotStopped, which means that the server is still
-// serving clients.
+// to argument is that standby's application name, or "" for none. If this fails or makes no progress
+// for the given time, yield performs an immediate shutdown. The exception is pg.ErrNotStopped, which
+// means that the server is still serving clients.
 func (s *server) yield(ctx context.Context, limit time.Duration, to string) (end pg.Position, err error) {
-	bounded, cancel := timectx.With(ctx, s.cfg.Clock, limit, "stopping the primary")
-	defer cancel()
-	err = s.cfg.Effects.Run("server/yield", func() error {
-		end, err = s.cfg.Postgres.Yield(bounded, to)
+	err = s.shutDown(ctx, limit, "server/yield", func(ctx context.Context) error {
+		end, err = s.cfg.Postgres.Yield(ctx, to)
 		return err
 	})
 	if errors.Is(err, pg.ErrNotStopped) {

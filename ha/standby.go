@@ -320,7 +320,7 @@ func (l *leader) demote(ctx context.Context, view standby.Demoting, records reco
 func (l *leader) ship(ctx context.Context, system, to string) (pg.Status, pg.Position, error) {
 	l.cfg.Logger.WarnContext(ctx, "stopping PostgreSQL", "because", errDemoted, "receiver", to)
 	limit := l.cfg.Timing.ElectionTimeout / 2
-	end, err := l.server.yield(ctx, limit, to)
+	end, err := l.server.yield(ctx, l.cfg.Timing.ElectionTimeout, to)
 	if err != nil {
 		return pg.Status{}, end, fmt.Errorf("could not send all WAL to the other cluster: %w", err)
 	}

@@ -37,8 +37,13 @@ type SwitchoverRequest struct {
 	Tolerance time.Duration
 
 	// Prepare is the timeout for the target to catch up while the primary still accepts writes.
-	// Zero means the election timeout. A large checkpoint or a lagging replica needs more time.
+	// Zero means the election timeout. A lagging replica needs more time. Unless Timeout is set, it
+	// starts again whenever the primary's checkpoint makes progress.
 	Prepare time.Duration
+	// Timeout is how long the requester is prepared to wait for the whole switchover. The primary
+	// tolerates a shutdown that shows no progress for what is left of that time, and for at least the
+	// election timeout. A shutdown that makes progress is never interrupted.
+	Timeout time.Duration
 
 	// AbandonSlots allows a target that has not synchronized all failover slots after a brief wait. The
 	// consumers of those slots must then copy the data again.
@@ -81,9 +86,10 @@ func (p SwitchoverPreview) Candidate(node string) (switchover.Candidate, bool) {
 	return p.Candidates[i], true
 }
 
-// SwitchoverBound returns the maximum duration of a switchover: a TTL for the primary to start it,
-// ElectionTimeout to prepare, half of that to stop, and another ElectionTimeout for the target to
-// take over.
+// SwitchoverBound returns the maximum duration of a switchover on a small server: a TTL for the
+// primary to start it, ElectionTimeout to prepare, half of that to stop, and another ElectionTimeout
+// for the target to take over. A checkpoint, a shutdown or a promotion that makes progress may take
+// longer; see SwitchoverProgress.Step.
 func (o *Operator) SwitchoverBound() time.Duration {
 	t := o.cfg.Timing
 	return t.TTL + t.ElectionTimeout + t.ElectionTimeout/2 + t.ElectionTimeout
@@ -289,7 +295,8 @@ func (o *Operator) scheduling(now record.Cluster, req SwitchoverRequest, id stri
 	keys := o.cfg.Keys
 	request := record.Switchover{
 		Format: record.Format, Hostname: preview.From, Timeline: preview.Timeline, Destination: req.To,
-		ID: id, By: req.By, At: o.now(), Prepare: record.Duration(req.Prepare), AbandonSlots: req.AbandonSlots,
+		ID: id, By: req.By, At: o.now(), Prepare: record.Duration(req.Prepare), Timeout: record.Duration(req.Timeout),
+		AbandonSlots: req.AbandonSlots,
 	}
 	if target, _ := preview.Candidate(preview.Target); preview.Standby {
 		request.Target = target.Member
@@ -372,6 +379,9 @@ type SwitchoverProgress struct {
 	Reason   string // what the switchover is waiting for
 	StoreErr string // the store's error, if any; the other fields are then from the last read
 	Standby  bool   // the cluster is a standby cluster
+	// Step is the long operation that the leader's server is performing, or zero. The leader abandons
+	// one that makes no progress, so it is reasonable to keep waiting while Step changes.
+	Step record.Progress
 }
 
 // SwitchoverResult is the outcome of a switchover, or its last observed state.
@@ -425,9 +435,13 @@ func (o *Operator) AwaitSwitchover(ctx context.Context, id string, progress func
 			return o.unchanged(ctx, now)
 		}
 		result = switchoverResult(now)
-		notify(SwitchoverProgress{
+		p := SwitchoverProgress{
 			Phase: result.Phase, From: result.From, Target: result.Target, Leader: result.Leader, Reason: result.Reason, Standby: result.Standby,
-		})
+		}
+		if leader, _ := now.Member(result.Leader); leader.Progress != nil {
+			p.Step = *leader.Progress
+		}
+		notify(p)
 		return !result.Phase.Open() && o.unchanged(ctx, now)
 	})
 	switch {

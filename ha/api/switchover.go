@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"github.com/pghad/pghad/dcs"
@@ -81,9 +82,14 @@ func (h *Handler) handOver(ctx context.Context, o command, body switchoverBody) 
 	if !ask.At.IsZero() {
 		return commandResult{http.StatusAccepted, message{"Switchover scheduled"}}, nil
 	}
-	waitCtx, cancel := timectx.With(ctx, h.cfg.Clock, limit, "waiting for the switchover")
+	var steps atomic.Uint64
+	waitCtx, cancel := timectx.WhileAdvancing(ctx, h.cfg.Clock, limit, "the switchover", steps.Load)
 	defer cancel()
-	result, err := operator.AwaitSwitchover(waitCtx, id, nil)
+	result, err := operator.AwaitSwitchover(waitCtx, id, func(p admin.SwitchoverProgress) {
+		if p.Step.How != "" && p.StoreErr == "" {
+			steps.Add(1)
+		}
+	})
 	if err != nil {
 		return commandResult{}, h.abandonSwitchover(ctx, id, o.by, err)
 	}

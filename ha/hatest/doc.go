@@ -161,6 +161,7 @@
 //	F33 disk full                    fill-disk (only the creation of WAL files fails)
 //	    disk read-only               readonly-disk NODE all|data|state
 //	F34 slow disk                    slow-disk; for an fsync error, use kill-backend
+//	    large server                 large NODE startup|replay|checkpoint|shutdown|promotion|copy 3m
 //	F35 corrupt files                lose-history, damage
 //	    corrupt WAL tail, no reboot  damage-wal NODE BYTES server|agent
 //	    records of another cluster   wrong-store NODE young|clone|restored|other

@@ -53,6 +53,7 @@ import (
 //	rewinds a 1         rewinds of a node by its agent
 //	clones a 0          re-clones of a node, excluding its initial clone
 //	starts a 0          starts of a node's server
+//	interruptions a 0   operations that a "large" incident prolonged and that did not finish
 //	acks a 0            commits that a node acknowledged to clients
 //
 // A word with the prefix "!" matches any other value. A number must match exactly, unless it is a
@@ -141,6 +142,9 @@ var probes = map[string]probe{
 	"clones":    {comparison: amount, counter: true, of: true, got: counted("clone")},
 	"starts":    {comparison: amount, counter: true, of: true, got: counted("start")},
 	"acks":      {comparison: amount, counter: true, of: true, got: counted("ack")},
+	"interruptions": {comparison: amount, counter: true, of: true, got: func(s *simulation, of string) string {
+		return strconv.Itoa(s.world.host(of).large.interrupted)
+	}},
 
 	"writes": {comparison: duration, counter: true, got: func(s *simulation, _ string) string { return s.oracle.longestOutage.String() }},
 }

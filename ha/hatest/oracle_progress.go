@@ -86,7 +86,7 @@ func (s *simulation) checkProgress() {
 			bound += s.plan.Timing.TTL
 		}
 	}
-	if able == nil {
+	if able == nil || s.servers.working() { // the bounds exclude the time that PostgreSQL itself needs
 		p.since = now
 	} else if idle := now - max(p.since, s.oracle.lastAck); idle > bound {
 		s.violatef(ruleProgress, "%v could have served for %s: %s", able, idle.Round(time.Second), s.healthProblem())

@@ -41,6 +41,7 @@ const (
 	streamRestores    randStream = "restores"
 	streamNoFailover  randStream = "nofailover"
 	streamWitness     randStream = "witness"
+	streamLarge       randStream = "large"
 	streamSavepoints  randStream = "savepoints"
 	streamZones       randStream = "zones"
 	streamMeddling    randStream = "meddling"

@@ -3,6 +3,7 @@ package hatest
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -45,6 +46,7 @@ type pending struct {
 	event pgtest.Event
 	round uint64 // the last refresh that found it enabled
 	at    int    // its index at that refresh, or -1
+	long  bool   // a "large" incident has prolonged it
 	gone  bool   // fired or no longer enabled
 	item  simworld.Item
 	of    *servers
@@ -116,7 +118,7 @@ func (s *servers) controller(a *agent, name string) *controller {
 	if err != nil {
 		panic(err) // every host has a server
 	}
-	return &controller{Controller: c, agent: a, cluster: s.cluster}
+	return &controller{Controller: c, agent: a, cluster: s.cluster, servers: s, host: s.world.host(name)}
 }
 
 // controller wraps the model's controller and differs from it in five ways:
@@ -134,6 +136,8 @@ type controller struct {
 	*pgtest.Controller
 	agent   *agent
 	cluster *pgtest.Cluster
+	servers *servers
+	host    *host // the server's host
 }
 
 // Status implements ha.Observer. During a "hang-agent" incident it blocks and ignores ctx.
@@ -235,6 +239,9 @@ func (s *servers) replan(before []*pending, enabled []pgtest.Event) []*pending {
 	}
 	for _, p := range before {
 		if p.round != s.round {
+			if p.long && !p.gone {
+				p.host.large.interrupted++
+			}
 			p.gone = true
 		}
 	}
@@ -269,7 +276,7 @@ func (s *servers) plan(e pgtest.Event) *pending {
 	*p = pending{event: e, at: -1, of: s, host: w.host(e.Node)}
 	id := w.Count(newDigest().Str(e.Node).Str(e.Process).Str(e.Action))
 	if wait := s.delay(e, id); wait < simworld.Never {
-		p.item = simworld.Item{Due: w.Now() + wait + p.host.OnDisk(e.Action, id), ID: id, Process: p}
+		p.item = simworld.Item{Due: w.Now() + wait + s.prolong(p) + p.host.OnDisk(e.Action, id), ID: id, Process: p}
 		w.Schedule(&p.item)
 	}
 	return p
@@ -357,7 +364,7 @@ func (r *runner) Effect(ctx context.Context, name string) error {
 
 // effect schedules an agent's operation on a host's server.
 func (a *agent) effect(ctx context.Context, name string, on *host, due func() error) error {
-	return a.Effect(ctx, name, func() time.Duration { return on.hangs(name) }, due)
+	return a.Effect(ctx, name, func() time.Duration { return on.hangs(name) + on.prolongCopy(name) }, due)
 }
 
 // gracePeriod is the base timeout after which a controller escalates to a more forceful method.
@@ -374,8 +381,18 @@ func (r *runner) Await(ctx context.Context, what string, done func() bool) error
 		limit = gracePeriod * 3 / 4
 	case strings.HasPrefix(what, "the fence"), strings.HasPrefix(what, "the flush of the other"), strings.HasPrefix(what, "the end of the server"):
 		limit = gracePeriod / 4
+	case what == "the target's last flush":
+		limit = gracePeriod * 3 / 2
 	case what == "the promotion":
 		limit = 10 * gracePeriod
 	}
-	return r.agent.Await(ctx, what, done, limit, pgtest.ErrImpatient)
+	// A real controller waits for the replay, the shutdown and the promotion while they advance.
+	patient := strings.HasPrefix(what, "the fence") || what == "the end of the server that yields" || what == "the promotion"
+	for {
+		before := r.servers.work(r.host)
+		err := r.agent.Await(ctx, what, done, limit, pgtest.ErrImpatient)
+		if !patient || !errors.Is(err, pgtest.ErrImpatient) || r.servers.work(r.host) == before {
+			return err
+		}
+	}
 }

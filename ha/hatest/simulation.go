@@ -162,9 +162,10 @@ type simulation struct {
 	backup  memory.Snapshot // like copied, but including sessions, for dcs-relapse
 	// staleStore is true from the time the store was wiped or restored until its records are
 	// rebuilt.
-	staleStore bool
-	progress   progress
-	tenure     tenure
+	staleStore       bool
+	progress         progress
+	longestOperation time.Duration // of all "large" incidents so far
+	tenure           tenure
 	// appliesTags is true if the agents are known to apply the node tags of the plan.
 	appliesTags bool
 	// forked is true if the history has forked under a documented exception, such as a restored
@@ -311,7 +312,7 @@ func (s *simulation) crashNonCore() {
 func (s *simulation) recoveryTimeout() time.Duration {
 	t := s.timing
 	wait := 6*t.TTL + 6*t.ElectionTimeout + 4*t.RemovalDelay + 6*s.plan.Retry + 60*time.Second
-	return time.Duration(float64(wait) * (1 + s.plan.SlowDown/10))
+	return time.Duration(float64(wait)*(1+s.plan.SlowDown/10)) + s.longestOperation // which may have just begun
 }
 
 // healthCheckInterval is the interval between checks of the cluster's health.

@@ -246,6 +246,7 @@ type host struct {
 	// The numbers of "readonly-disk" incidents that affect the data and the agent's state.
 	readOnlyData, readOnlyState int
 	hanging                     []hang // server operations that hang
+	large                       largeServer
 	// maintenanceLost is true if the host was in maintenance mode when the store was replaced, and
 	// its guard has had no ordinary deadline since.
 	maintenanceLost bool

@@ -51,6 +51,10 @@ type SwitchoverConfig struct {
 	OnPhase func(SwitchoverInfo) // optional; called when this node advances a switchover
 	// DrainingClients is optional; see the field of ha.NodeConfig with that name.
 	DrainingClients func() (busy, unconfirmed bool)
+	// OnShutdown is optional. It is called before the server is stopped, which can block Step for
+	// minutes, and the returned function is called afterward. The shutdown is abandoned if the returned
+	// context, which must be derived from ctx, is canceled.
+	OnShutdown func(ctx context.Context) (_ context.Context, end func())
 }
 
 const (
@@ -74,8 +78,10 @@ const (
 // that is the leader at that time performs it.
 //
 // Preparation times out after Timing.ElectionTimeout, or after the time given in the request. The
-// drain follows it; see SwitchoverSeen.DrainTimeout. Stopping and confirming time out after half of
-// Timing.ElectionTimeout.
+// drain follows it; see SwitchoverSeen.DrainTimeout. The shutdown times out after
+// Timing.ElectionTimeout, or after what is left of the request's timeout, and the confirmation after
+// half of Timing.ElectionTimeout. If SwitchoverConfig.Postgres implements pg.WorkReporter, the
+// checkpoint and the shutdown time out only when they make no progress.
 //
 // A SwitchoverCoordinator is not safe for concurrent use. Call Close when the term ends.
 type SwitchoverCoordinator struct {
@@ -83,6 +89,8 @@ type SwitchoverCoordinator struct {
 
 	seen    switchoverMark
 	since   time.Time // when the phase was first seen
+	began   time.Time // when the switchover was first seen
+	work    uint64    // the last sample of the checkpoint's work
 	trouble string    // why the handover failed
 	job     *checkpointJob
 	jobs    int // checkpoints started in this phase
@@ -232,6 +240,7 @@ func (c *SwitchoverCoordinator) Step(ctx context.Context, seen SwitchoverSeen) (
 	case switchover.Stop:
 		out.Again, err = true, c.write(ctx, seen, "switchover/stopping", record.SwitchoverStopping, asked)
 	case switchover.Finish:
+		asked.Reason = plan.Why
 		out.Again, err = true, c.write(ctx, seen, "switchover/finish", record.SwitchoverDone, asked)
 	case switchover.Checkpoint:
 		c.checkpoint(ctx)
@@ -270,7 +279,15 @@ func (c *SwitchoverCoordinator) view(seen SwitchoverSeen) switchover.View {
 		if mark.phase != record.SwitchoverStopping {
 			c.trouble = ""
 		}
+		if mark.id != c.seen.id || c.seen.phase == record.SwitchoverScheduled {
+			c.began = c.cfg.Clock.Now()
+		}
 		c.seen, c.since = mark, c.cfg.Clock.Now()
+	}
+	if c.job.running() && asked.Timeout == 0 && mark.phase == record.SwitchoverPreparing && c.cfg.Clock.Since(c.since) >= c.cfg.Timing.Observe {
+		if work := c.sample().Checkpoint; work != c.work {
+			c.work, c.since = work, c.cfg.Clock.Now()
+		}
 	}
 	if seen.Server.Flushed > 0 {
 		c.walRate.note(seen.Server.Flushed, c.cfg.Clock.Now())
@@ -288,10 +305,21 @@ func (c *SwitchoverCoordinator) view(seen SwitchoverSeen) switchover.View {
 		Prepared: c.prepared(elapsed < prepare/2), Trouble: c.trouble, Speed: c.walRate.speed,
 		Elapsed: elapsed, Prepare: prepare,
 	}
+	if term, found := now.History.Value.Find(seen.Office.Term); found && term.Cause == record.CauseFailover {
+		view.Lossless = term.Loss == nil
+	}
 	if now.SwitchoverErr != nil {
 		view.Garbled = now.SwitchoverErr.Error()
 	}
 	return view
+}
+
+// sample returns the server's counters, which never change if it does not report them.
+func (c *SwitchoverCoordinator) sample() pg.Work {
+	if reporter, ok := c.cfg.Postgres.(pg.WorkReporter); ok {
+		return reporter.Work()
+	}
+	return pg.Work{}
 }
 
 // maxHistorySize is the largest `history` record with which a switchover may start. The record is
@@ -363,6 +391,18 @@ type checkpointJob struct {
 	took   time.Duration
 }
 
+func (j *checkpointJob) running() bool {
+	if j == nil {
+		return false
+	}
+	select {
+	case <-j.done:
+		return false
+	default:
+		return true
+	}
+}
+
 // checkpoint starts a CHECKPOINT so that the shutdown checkpoint has little to write. It runs in
 // the background because it can take a long time.
 func (c *SwitchoverCoordinator) checkpoint(ctx context.Context) {
@@ -392,12 +432,7 @@ const maxCheckpoints = 3
 // prepared reports whether the checkpoint has finished, successfully or not. If there is time left,
 // a slow checkpoint is followed by another one.
 func (c *SwitchoverCoordinator) prepared(timeLeft bool) bool {
-	if c.job == nil {
-		return false
-	}
-	select {
-	case <-c.job.done:
-	default:
+	if c.job == nil || c.job.running() {
 		return false
 	}
 	if timeLeft && c.job.err == nil && c.job.took > time.Second && c.jobs < maxCheckpoints {
@@ -412,10 +447,18 @@ func (c *SwitchoverCoordinator) prepared(timeLeft bool) bool {
 // this node's promised term is saved in c.trouble, and is written to the store once the server is
 // running again.
 func (c *SwitchoverCoordinator) handOver(ctx context.Context, seen SwitchoverSeen, asked record.Switchover) (bool, error) {
-	limit := c.cfg.Timing.ElectionTimeout / 2
-	bounded, cancel := timectx.With(ctx, c.cfg.Clock, limit, "stopping the primary for a switchover")
+	began := c.cfg.Clock.Now()
+	end, err := c.yield(ctx, seen, asked)
+	bounded, cancel := timectx.With(ctx, c.cfg.Clock, c.cfg.Timing.ElectionTimeout/2, "confirming the switchover")
 	defer cancel()
-	end, err := c.yield(bounded, seen, asked.Target)
+	if err == nil {
+		// A clean shutdown does not prove that the target has received the last WAL. If the target took
+		// over without that WAL, this node would need a rewind.
+		err = c.confirm(bounded, seen, asked.Target, end)
+	}
+	if err == nil && c.cfg.Clock.Since(began) > c.cfg.Timing.Observe {
+		seen.Records.Quorum, err = c.rereadQuorum(bounded, seen.Records.Quorum)
+	}
 	if err == nil {
 		// Check that the store is still available. Once the next term is this node's promised term,
 		// the server cannot be restarted until the store responds.
@@ -466,27 +509,43 @@ func (c *SwitchoverCoordinator) handOver(ctx context.Context, seen SwitchoverSee
 	return true, nil
 }
 
-// yield stops the server and confirms that the target has all of its WAL. If the error wraps
-// pg.ErrNotStopped, the server is still running.
-func (c *SwitchoverCoordinator) yield(ctx context.Context, seen SwitchoverSeen, target quorum.Member) (end pg.Position, err error) {
-	up, err := seen.Upstream(target.Node)
+// rereadQuorum returns the current revision of the quorum record after a long shutdown. The leader's
+// heartbeat may have rewritten the record in the meantime, without changing the members.
+func (c *SwitchoverCoordinator) rereadQuorum(ctx context.Context, before record.Rec[record.Quorum]) (record.Rec[record.Quorum], error) {
+	now, err := clusterstate.Read(ctx, c.cfg.Store, c.cfg.Keys)
+	if err == nil && !now.Quorum.Value.Equal(before.Value.Config) {
+		err = errors.New("the quorum changed during the shutdown")
+	}
+	return now.Quorum, err
+}
+
+// yield stops the server and returns the end of its WAL. If the error wraps pg.ErrNotStopped, the
+// server is still running.
+func (c *SwitchoverCoordinator) yield(ctx context.Context, seen SwitchoverSeen, asked record.Switchover) (end pg.Position, err error) {
+	t := c.cfg.Timing
+	up, err := seen.Upstream(asked.Target.Node)
 	if err != nil {
 		return end, fmt.Errorf("%w: %w", pg.ErrNotStopped, err)
 	}
 	// Check that the target can be queried before stopping the server.
-	if _, err := c.cfg.Postgres.Identify(ctx, up); err != nil {
+	bounded, cancel := timectx.With(ctx, c.cfg.Clock, t.ElectionTimeout/2, "query of the switchover's target")
+	defer cancel()
+	if _, err := c.cfg.Postgres.Identify(bounded, up); err != nil {
 		return end, fmt.Errorf("%w: %w", pg.ErrNotStopped, err)
 	}
+	left := time.Duration(asked.Timeout) - c.cfg.Clock.Since(c.began) - t.ElectionTimeout // reserved for the takeover
+	ctx, cancel = timectx.WhileAdvancing(ctx, c.cfg.Clock, max(t.ElectionTimeout, left), "the primary's shutdown", func() uint64 { return c.sample().Counter() })
+	defer cancel()
 	err = c.cfg.Effects.Run("switchover/yield", func() error {
-		end, err = c.cfg.Postgres.Yield(ctx, target.String())
+		if c.cfg.OnShutdown != nil {
+			var done func()
+			ctx, done = c.cfg.OnShutdown(ctx)
+			defer done()
+		}
+		end, err = c.cfg.Postgres.Yield(ctx, asked.Target.String())
 		return err
 	})
-	if err != nil {
-		return end, err
-	}
-	// A clean shutdown does not prove that the target has received the last WAL. If the target took
-	// over without that WAL, this node would need a rewind.
-	return end, c.confirm(ctx, seen, target, end)
+	return end, err
 }
 
 // confirm polls the target's server until it has flushed WAL up to end.

@@ -57,6 +57,10 @@ type Switchover struct {
 	// default is the election timeout.
 	Prepare Duration `json:"prepare,omitempty"`
 
+	// Timeout is how long the requester is prepared to wait for the whole switchover; see
+	// admin.SwitchoverRequest.
+	Timeout Duration `json:"timeout,omitempty"`
+
 	// AbandonSlots allows a target that lacks failover slots of the primary.
 	AbandonSlots bool `json:"abandon_slots,omitempty"`
 

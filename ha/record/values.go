@@ -242,7 +242,7 @@ type Member struct {
 	Zone string `json:"zone,omitempty"`
 	// ScheduledRestart is the server restart that an operator has scheduled, if any.
 	ScheduledRestart *ScheduledRestart `json:"scheduled_restart,omitempty"`
-	// Progress is the progress of a running clone, rewind or recovery, or nil.
+	// Progress is the progress of a long operation, or nil.
 	Progress *Progress `json:"progress,omitempty"`
 	// CopyFailed is the error from a re-clone that an operator requested. The node keeps its
 	// previous data and retries.
@@ -300,13 +300,19 @@ type ScheduledRestart struct {
 	Pending   bool      `json:"restart_pending,omitempty"`  // only if changed settings require a restart
 }
 
-// Progress is the progress of a rewind, a clone, or a server's crash recovery.
+// Progress is the progress of an operation whose duration depends on the size of the server.
 type Progress struct {
-	How   string   `json:"how"`  // rewind, clone, archive or recovery
-	From  string   `json:"from"` // host:port of the source; "" for a recovery
+	// How is rewind, clone, archive or recovery. It is startup, checkpoint, shutdown or promotion for
+	// an operation whose size is unknown, which has no Total.
+	How   string   `json:"how"`
+	From  string   `json:"from"` // host:port of the source, if there is one
 	Done  uint64   `json:"done_bytes"`
 	Total uint64   `json:"total_bytes"` // may be an estimate
 	Left  Duration `json:"left,omitzero"`
+	// Elapsed and Stalled are set for an operation of unknown size. They are the time since it began
+	// and the time since it last advanced.
+	Elapsed Duration `json:"elapsed,omitzero"`
+	Stalled Duration `json:"stalled,omitzero"`
 }
 
 // Percent returns the completed percentage.

@@ -163,6 +163,7 @@ type View struct {
 	Maintenance bool
 	Busy        string // what must finish first, such as a quorum change, or ""
 	Prepared    bool   // a checkpoint has finished since the request was accepted
+	Lossless    bool   // this term began with an election that is known to have lost no commit
 	Trouble     string // why the handover failed; "" if it has not been tried
 
 	Now     time.Time     // the leader's wall clock
@@ -216,6 +217,9 @@ func Decide(v View) Plan {
 		return Plan{Action: Finish, Target: v.Self}
 	case !v.Phase.Open():
 		return Plan{Action: Idle}
+	// The handover failed, but the requester has got what it asked for.
+	case v.Accepted != v.Term && v.Self == v.Target && v.Lossless:
+		return Plan{Action: Finish, Target: v.Self, Why: fmt.Sprintf("the handover did not complete, but %s won the election that followed", v.Self.Node)}
 	case v.Phase == Committed:
 		return Plan{Action: Fail, Why: fmt.Sprintf("%s did not take over in term %d; %s is the leader in term %d", v.Target.Node, v.Next, v.Self.Node, v.Term)}
 	case v.Accepted != v.Term:

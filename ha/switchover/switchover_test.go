@@ -137,6 +137,14 @@ func TestDecide(t *testing.T) {
 		"stopping, maintenance":         {[]change{stopping, func(v *switchover.View) { v.Maintenance = true }}, "fail: maintenance mode was enabled"},
 
 		"committed, taken over": {[]change{committed, func(v *switchover.View) { v.Next, v.Term, v.Self = 8, 8, member("b") }}, "finish b.1"},
+		"stopping, the target has won an election": {
+			[]change{stopping, func(v *switchover.View) { v.Term, v.Self, v.Lossless = 8, member("b"), true }},
+			"finish b.1: the handover did not complete, but b won the election that followed",
+		},
+		"stopping, the target has won with a possible loss": {
+			[]change{stopping, func(v *switchover.View) { v.Term, v.Self = 8, member("b") }},
+			"fail: the primary of term 7 did not complete the switchover; b is the leader in term 8",
+		},
 		"committed, another has won": {
 			[]change{committed, func(v *switchover.View) { v.Next, v.Term, v.Self = 8, 9, member("c") }},
 			"fail: b did not take over in term 8; c is the leader in term 9",

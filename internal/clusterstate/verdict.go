@@ -463,7 +463,7 @@ func (r Reading) nodeStatus(node string) string {
 // extraDetails returns details that apply whether or not there is a leader.
 func (r Reading) extraDetails(v Verdict, hasLeader bool) (texts []string) {
 	add := func(format string, args ...any) { texts = append(texts, fmt.Sprintf(format, args...)) }
-	texts = replacementDetails(r.Generation.Value)
+	texts = append(replacementDetails(r.Generation.Value), progressDetails(r.Cluster)...)
 	if m := r.Maintenance; m.On() {
 		leaving := m.Mode.Value == record.MaintenanceLeaving
 		text := "Maintenance mode is on"

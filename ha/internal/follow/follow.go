@@ -102,11 +102,12 @@ type View struct {
 	CommitsWait  bool // too few other members are streaming
 	CanWait      bool // clients are waiting for other nodes, which can commit without this one
 	ElectionOpen bool
-	MayDiscard   bool // the leader has answered that the node may discard its data
-	Beside       bool // the leader has answered that it needs both the data and this node's acknowledgments
-	Checkable    bool // the controller can diagnose a missing stream
-	HasArchive   bool // the controller can fetch WAL from an archive
-	Witness      bool // the node stores only WAL
+	MayDiscard   bool   // the leader has answered that the node may discard its data
+	Beside       bool   // the leader has answered that it needs both the data and this node's acknowledgments
+	Checkable    bool   // the controller can diagnose a missing stream
+	Work         uint64 // changes while a server that does not stream is replaying WAL; 0 if unknown
+	HasArchive   bool   // the controller can fetch WAL from an archive
+	Witness      bool   // the node stores only WAL
 
 	// Possible sources for a clone.
 	Offers    []rejoin.Source // nodes with the clonefrom tag

@@ -27,6 +27,7 @@ type Stream struct {
 	repointed   bool      // the upstream has changed within the term, and there has been no stable stream since
 	mustCompare bool      // streaming was found to be impossible, so the histories must be compared
 	archive     archiveAttempts
+	work        uint64 // the last View.Work
 }
 
 // keep monitors a server that already points at its upstream. The node keeps following while the
@@ -34,6 +35,11 @@ type Stream struct {
 func (s *State) keep(v View) Plan {
 	stream := &s.Stream
 	stream.await(v.Current)
+	// A standby connects only after it has replayed its local WAL, which a restart would repeat.
+	if v.Work != 0 && v.Work != stream.work {
+		stream.work = v.Work
+		stream.resetTimer()
+	}
 	plan := Plan{Action: Keep, Why: v.Why}
 	waits := func(why string) Plan {
 		if plan.Why == "" {

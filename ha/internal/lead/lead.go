@@ -348,7 +348,7 @@ func (s *State) IsFailing(now time.Time, t timing.Timing) bool {
 }
 
 // Timeouts for a recovery that shows no progress. The end-of-recovery checkpoint gets more time,
-// because it writes all dirty buffers and does not report progress.
+// because it writes all dirty buffers, and only a pg.WorkReporter shows its progress.
 const (
 	RecoveryTimeout   = time.Minute
 	CheckpointTimeout = 10 * time.Minute

@@ -26,6 +26,8 @@ type Request struct {
 
 	deadline   time.Time // the deadline for completion; zero until started
 	generation uint64    // the generation of the server that was stopped
+	stopped    bool      // that server has exited
+	work       uint64    // the last View.Work
 }
 
 // View is the input of the decision.
@@ -39,8 +41,9 @@ type View struct {
 	Maintenance string // the state of maintenance mode; "" if it is off
 	Switchover  string // the phase of the switchover in progress, or ""
 	Server      pg.Status
-	Incomplete  bool // the data has not reached its minimum recovery point
-	Needed      bool // commits are waiting for this node
+	Work        uint64 // changes while the server is getting ahead with its startup
+	Incomplete  bool   // the data has not reached its minimum recovery point
+	Needed      bool   // commits are waiting for this node
 
 	// The result of TakeLock, if the plan has requested it in this step.
 	Asked bool  // TakeLock has run
@@ -105,6 +108,10 @@ func (r *Request) restart(v View) Plan {
 	begun, s := !r.deadline.IsZero(), v.Server
 	runs := s.Generation != r.generation && (s.IsStandby() || s.IsPrimary() && s.GateOpen)
 	why := r.refusal(v)
+	// The end of the shutdown and the work of the startup are progress. Further exits are not.
+	if begun && s.Generation != r.generation && (!r.stopped || v.Work != 0 && v.Work != r.work) {
+		r.stopped, r.work, r.deadline = true, v.Work, v.Now.Add(4*v.Timing.ElectionTimeout)
+	}
 	switch {
 	case begun && runs:
 		return Plan{Done, ""}

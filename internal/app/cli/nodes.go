@@ -15,7 +15,6 @@ import (
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
@@ -321,7 +320,7 @@ func (r *nodeRun) await(ctx context.Context, name string, clone *reclone) error 
 			}
 			now := member.Why
 			if member.Progress != nil {
-				now = clusterview.ProgressText(*member.Progress)
+				now = clusterstate.ProgressText(*member.Progress)
 			}
 			if now != "" && now != said {
 				said = now

@@ -250,10 +250,10 @@ func TestSwitchover(t *testing.T) {
   to        b: flush lag 0 B, replay lag 256 B
   replica   c: flush lag 16 MiB, replay lag 32 MiB
   impact    writes continue while b catches up (at most 1m0s); then all sessions on a are terminated, and
-            writes are unavailable until b is promoted (usually a second or two, at most 15s)
+            writes are unavailable until b is promoted (usually a second or two)
   not kept  unlogged tables will be empty on b, and settings made with ALTER SYSTEM on a do not apply there
   on error  a remains the primary; if b fails after the handover, an election follows
-  timeout   1m25s
+  timeout   1m25s without progress
 `)
 		request := s.records().Switchover.Value
 		require.Equal(t, "b", request.Destination)

@@ -6,14 +6,17 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"time"
 
+	"github.com/benbjohnson/clock"
 	"github.com/spf13/cobra"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/switchover"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -25,7 +28,7 @@ type switchoverFlags struct {
 	yes     bool
 	cancel  bool
 	abandon bool
-	timeout time.Duration // 0 means the sum of the phase timeouts
+	timeout time.Duration // 0 means for as long as the switchover makes progress
 
 	at        string // "" means immediately
 	tolerance time.Duration
@@ -39,11 +42,15 @@ func (a *app) switchover() *cobra.Command {
 		Long: `switchover makes the primary hand over to another quorum member without losing any
 commits. It shows the plan, asks for confirmation, and then reports its progress.
 
-The primary keeps accepting writes until the target has nearly caught up. This takes
-longer under load, and is limited to one minute or the time that --timeout leaves for
-it. The primary then shuts down, within half the election timeout, and the target is
-promoted. Any failure before the handover leaves the cluster unchanged. The default
---timeout is the sum of these limits, which is 1m25s with the default timing.
+The primary keeps accepting writes until it has written a checkpoint and the target has
+nearly caught up. It then shuts down, and the target is promoted. Any failure before the
+handover leaves the cluster unchanged.
+
+Without --timeout, the command waits for as long as these steps make progress. The target
+has one minute to catch up, and a shutdown without progress is abandoned after the
+election timeout. With --timeout, the preparation must finish 15 seconds before the
+timeout (with the default timing), and a shutdown without progress is tolerated until
+10 seconds before it.
 
 The primary waits up to 14 seconds for the target to synchronize the logical replication
 slots that have the failover option, and then refuses unless --abandon-slots is given.
@@ -77,7 +84,7 @@ canceled or rolled back (the primary is unchanged); 2 usage or configuration err
 	f.BoolVarP(&flags.yes, "yes", "y", false, "do not ask for confirmation")
 	f.BoolVar(&flags.cancel, "cancel", false, "cancel a switchover that has not started yet")
 	f.BoolVar(&flags.abandon, "abandon-slots", false, "switch over even if the target lacks failover slots, whose consumers must then copy the data again")
-	addDuration(f, &flags.timeout, "timeout", 0, "maximum `DURATION` to wait, such as 1m; defaults to the sum of the phase timeouts")
+	addDuration(f, &flags.timeout, "timeout", 0, "maximum `DURATION` to wait, such as 1m; by default, the command waits while there is progress")
 	f.StringVar(&flags.at, "at", "", "schedule the switchover for `TIME`, such as 2026-05-01T03:00:00Z (RFC 3339) or 03:00 (next occurrence in local time)")
 	addDuration(f, &flags.tolerance, "tolerance", 0, "with --at, the maximum `DURATION` by which the start may be late; defaults to 5m")
 	return cmd
@@ -159,7 +166,7 @@ func (a *app) runSwitchover(ctx context.Context, flags switchoverFlags) error {
 		req.Prepare = defaultCatchUpTimeout
 		w.limit = c.cfg.Timing.TTL + defaultCatchUpTimeout + handOver
 	} else {
-		req.Prepare = max(w.limit-handOver, w.limit/2)
+		req.Prepare, req.Timeout = max(w.limit-handOver, w.limit/2), w.limit
 	}
 	a.announce(c, preview, req, w.limit)
 	if !flags.yes {
@@ -199,13 +206,16 @@ func (a *app) cancelSwitchover(ctx context.Context, c *client, o *admin.Operator
 
 // announce shows the plan and its impact on clients.
 func (a *app) announce(c *client, p admin.SwitchoverPreview, req admin.SwitchoverRequest, limit time.Duration) {
-	t, to := c.cfg.Timing, req.To
+	t, to, timeout := c.cfg.Timing, req.To, limit.String()
+	if req.Timeout == 0 && !p.Standby {
+		timeout += " without progress"
+	}
 	target, _ := p.Candidate(p.Target)
 	if p.Standby {
 		a.sayf("standby cluster %s: %s will replace %s as the standby leader, and the other nodes will stream from %s", c.cfg.Cluster, p.Target, p.From, p.Target)
 		a.sayf("  to        %s: %s", p.Target, lagText(target))
 		a.sayf("  impact    replication pauses briefly; sessions are not affected, and no server is promoted")
-		a.sayf("  timeout   %s", limit)
+		a.sayf("  timeout   %s", timeout)
 		return
 	}
 	if req.At.IsZero() {
@@ -241,11 +251,11 @@ func (a *app) announce(c *client, p admin.SwitchoverPreview, req admin.Switchove
 		a.sayf("  waits     for %s to synchronize these logical slots: %s", p.Target, target.MissingSlots)
 	}
 	a.sayf("  impact    writes continue while %s catches up (at most %s); then all sessions on %s are terminated, and", p.Target, cmp.Or(req.Prepare, t.ElectionTimeout), p.From)
-	a.sayf("            writes are unavailable until %s is promoted (usually a second or two, at most %s)", p.Target, t.ElectionTimeout/2+t.ElectionTimeout)
+	a.sayf("            writes are unavailable until %s is promoted (usually a second or two)", p.Target)
 	a.sayf("  not kept  unlogged tables will be empty on %s, and settings made with ALTER SYSTEM on %s do not apply there", p.Target, p.From)
 	a.sayf("  on error  %s remains the primary; if %s fails after the handover, an election follows", p.From, p.Target)
 	if req.At.IsZero() {
-		a.sayf("  timeout   %s", limit)
+		a.sayf("  timeout   %s", timeout)
 		return
 	}
 	a.sayf("  starts    in %s by the primary's clock, or at most %s later", time.Until(req.At).Round(time.Second),
@@ -329,6 +339,10 @@ type switchoverWait struct {
 	begun    time.Time
 	id       string
 	due      string // the scheduled time; "" means immediately
+
+	steps    atomic.Uint64 // counts the reports of a long operation
+	said     string        // the last line, without the progress of such an operation
+	reported time.Time     // when that line was printed
 }
 
 func (w *switchoverWait) run(ctx context.Context, req admin.SwitchoverRequest) error {
@@ -338,6 +352,10 @@ func (w *switchoverWait) run(ctx context.Context, req admin.SwitchoverRequest) e
 	}
 	waiting, cancel := context.WithTimeoutCause(ctx, w.limit, fmt.Errorf("timed out after %s", w.limit))
 	defer cancel()
+	if req.Timeout == 0 {
+		waiting, cancel = timectx.WhileAdvancing(ctx, clock.New(), w.limit, "the switchover", w.steps.Load)
+		defer cancel()
+	}
 	var err error
 	w.id, err = w.operator.ScheduleSwitchover(waiting, req)
 	if errors.Is(err, dcs.ErrAmbiguous) {
@@ -388,6 +406,17 @@ func (w *switchoverWait) progress(p admin.SwitchoverProgress) {
 	case p.Reason != "":
 		text += ": " + p.Reason
 	}
+	const stepInterval = 5 * time.Second
+	long := p.Step.How != "" && p.StoreErr == ""
+	if long {
+		w.steps.Add(1)
+	}
+	if text == w.said && (!long || time.Since(w.reported) < stepInterval) {
+		return
+	}
+	if w.said, w.reported = text, time.Now(); long {
+		text += " (" + clusterstate.ProgressText(p.Step) + ")"
+	}
 	w.app.sayf("%6.1fs  %s", time.Since(w.begun).Seconds(), strings.Join(strings.Fields(text), " "))
 }
 
@@ -395,6 +424,9 @@ func (w *switchoverWait) progress(p admin.SwitchoverProgress) {
 func (w *switchoverWait) ended(r admin.SwitchoverResult) error {
 	switch {
 	case r.Done():
+		if r.Reason != "" {
+			w.app.sayf("warning: %s", r.Reason)
+		}
 		return w.end(r, outcomeDone, ExitDone, nil)
 	case r.RolledBack():
 		return w.end(r, outcomeRolledBack, ExitRefused, fmt.Errorf("the switchover did not happen, and %s is still the %s: %s", r.Leader, leaderText(r.Standby), reasonOrDefault(r.Reason)))

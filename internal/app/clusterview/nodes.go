@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
@@ -161,21 +160,11 @@ func lagText(n *Node) string {
 	if n.Lag == nil {
 		return ""
 	}
-	text := sizeText(*n.Lag)
+	text := clusterstate.SizeText(*n.Lag)
 	if n.LagSeconds > 0 {
 		text += ", " + (time.Duration(n.LagSeconds) * time.Second).String()
 	}
 	return text
-}
-
-// sizeText formats a number of bytes in PostgreSQL's units.
-func sizeText(bytes uint64) string {
-	units := []string{"B", "kB", "MB", "GB", "TB"}
-	i := 0
-	for ; bytes >= 10<<10 && i < len(units)-1; i++ {
-		bytes = (bytes + 1<<9) >> 10
-	}
-	return fmt.Sprintf("%d %s", bytes, units[i])
 }
 
 // serverVersion formats a PostgreSQL version number, for example as 15.18.
@@ -217,7 +206,7 @@ func (v View) notes(n *Node) []string {
 		texts = append(texts, why)
 	}
 	if n.Progress != nil {
-		texts = append(texts, ProgressText(*n.Progress))
+		texts = append(texts, clusterstate.ProgressText(*n.Progress))
 	}
 	if n.Quorum == OldIncarnation {
 		texts = append(texts, "not in the quorum yet: its data was replaced since it was last a member")
@@ -246,15 +235,6 @@ func whyText(why, since, away string) string {
 	text := oneLine(or(why, away))
 	if why != "" && since != "" {
 		text = strings.TrimRight(text, ".") + ", since " + since
-	}
-	return text
-}
-
-// ProgressText formats the progress of a clone, rewind or recovery.
-func ProgressText(p record.Progress) string {
-	text := fmt.Sprintf("%s: %s of %s (%d%%)", p.How, sizeText(p.Done), sizeText(p.Total), p.Percent())
-	if p.Left > 0 {
-		text += fmt.Sprintf(", about %s left", time.Duration(p.Left))
 	}
 	return text
 }

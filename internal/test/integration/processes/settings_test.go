@@ -197,13 +197,9 @@ func (c *trial) runScenario(ctx context.Context, from source) error {
 			if err != nil {
 				return err
 			}
-			// A switchover can time out on a busy host. The election that follows may then choose
-			// the target, which makes another attempt invalid.
+			// A switchover can time out on a busy host.
 			if err := testbed.Until(ctx, time.Second, "a switchover", func(ctx context.Context) error {
 				_, err := c.Command(ctx, "switchover", "--to", "a", "--yes")
-				if err != nil && strings.Contains(err.Error(), "a is already the primary") {
-					return nil
-				}
 				return err
 			}); err != nil {
 				return err
