@@ -326,11 +326,17 @@ func TestSelfCheckOfAnIdlePostmaster(t *testing.T) {
 		time.Sleep(50 * time.Millisecond) // the backend of the previous check counts as new until it has exited
 		before := switches.FindString(read("status"))
 		require.NoError(t, a.SelfCheck(a.ctx()))
+		// A postmaster that has forked counts the switch only when it goes back to sleep.
+		a.await("the postmaster sleeps", func() bool { stat, _ := procfs.Read(postmaster); return stat.State == 'S' })
 		return switches.FindString(read("status")) != before
 	}
-	settle := func() {
-		a.await("checks that start no backend", func() bool { return !wakes() && !wakes() && !wakes() })
-	}
+	settle := func() { a.await("a check that starts no backend", func() bool { return !wakes() }) }
+
+	settle()
+	session, err := a.connect("client")
+	require.NoError(t, err)
+	require.True(t, wakes(), "a new child may be a backend that hangs while it starts")
+	require.NoError(t, session.Close(a.ctx()))
 
 	settle()
 	thaw := a.freeze(postmaster)

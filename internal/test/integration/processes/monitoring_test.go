@@ -139,6 +139,9 @@ var inactiveAlerts = map[string]string{
 	"PghadHung":          "no agent hangs",
 	"PghadReplicaLag":    "too little WAL is written",
 	"PghadSlotKeepsWAL":  "too little WAL is written",
+	"PghadReplayBehind":  "replay keeps up",
+	"PghadWraparound":    "the cluster is new",
+	"PghadWritesRefused": "the cluster is new",
 	"PghadRestarts":      "PostgreSQL starts at the first attempt",
 	"PghadWarnings":      "there are no warnings",
 }
