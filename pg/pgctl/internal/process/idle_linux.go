@@ -20,7 +20,7 @@ func AwaitsEvents(pid int) bool {
 	uid, gid, err := userOf(pid)
 	read := func() { channel, err = os.ReadFile(procfs.Path(pid, "wchan")) }
 	if err == nil && os.Geteuid() == 0 {
-		asUser(int(uid), int(gid), read) // root without CAP_SYS_PTRACE would read "0"
+		procfs.AsUser(int(uid), int(gid), read) // root without CAP_SYS_PTRACE would read "0"
 	} else {
 		read()
 	}
