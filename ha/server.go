@@ -32,6 +32,7 @@ type server struct {
 	starts      starts
 	standbySync pg.SyncSetting // the setting to use as a standby; see standbySync
 	delayed     bool           // the server applies WAL with a configured delay
+	unclean     int            // the number of consecutive fast shutdowns that were abandoned
 	// supervise covers for the loop during a shutdown or a promotion; see Node.superviseStep.
 	supervise func(ctx context.Context, how string) (_ context.Context, end func())
 }
@@ -97,12 +98,21 @@ func (s *server) stopWithin(ctx context.Context, limit time.Duration) error {
 	switch {
 	case err == nil:
 		s.stopped()
+		s.unclean = 0
 		return nil
 	case ctx.Err() != nil:
 		return fmt.Errorf("could not stop PostgreSQL (%s): %w", pg.StopFast, err)
 	}
+	s.unclean++
 	s.cfg.Logger.WarnContext(ctx, "fast shutdown did not finish; starting an immediate shutdown", "error", err)
 	return s.stop(ctx, pg.StopImmediate)
+}
+
+// stopForCopy stops the server before its data is replaced. A rewind requires a clean shutdown, and
+// recovery leads to the same shutdown again. Each attempt therefore tolerates a longer pause.
+func (s *server) stopForCopy(ctx context.Context) error {
+	const most = 6 // doublings
+	return s.stopWithin(ctx, (s.cfg.Timing.TTL+s.cfg.Timing.ElectionTimeout)<<min(s.unclean, most))
 }
 
 // shutDown runs a call that performs a fast shutdown, until that makes no progress for the given

@@ -43,15 +43,10 @@ func prctl(option, argument uintptr) uintptr {
 	return result
 }
 
-// readPrivate reads a file that only the owner of the process may read.
-func readPrivate(pid int, name string) (text []byte, err error) {
-	if text, err = os.ReadFile(Path(pid, name)); !os.IsPermission(err) || os.Geteuid() != 0 {
-		return text, err
-	}
+// asOwner calls read, and calls it again as the owner of a process if access was denied.
+func asOwner(pid int, read func() error) {
 	var dir syscall.Stat_t
-	if err := syscall.Stat(Path(pid, ""), &dir); err != nil {
-		return nil, err
+	if os.IsPermission(read()) && os.Geteuid() == 0 && syscall.Stat(Path(pid, ""), &dir) == nil {
+		AsUser(int(dir.Uid), int(dir.Gid), func() { _ = read() }) // the callers treat an error as no progress
 	}
-	AsUser(int(dir.Uid), int(dir.Gid), func() { text, err = os.ReadFile(Path(pid, name)) })
-	return text, err
 }

@@ -2,6 +2,4 @@
 
 package procfs
 
-import "os"
-
-func readPrivate(pid int, name string) ([]byte, error) { return os.ReadFile(Path(pid, name)) }
+func asOwner(_ int, read func() error) { _ = read() }
