@@ -122,7 +122,7 @@ func (g *walGap) open(ctx context.Context) (err error) {
 	if err := g.findMissing(ctx, g.from.LSN); err != nil {
 		return err
 	}
-	ctx, cancel := g.withStatementTimeout(ctx, "timeline history query on "+g.up.Address())
+	ctx, cancel := timectx.With(ctx, g.clock, g.cfg.SourceTimeout, "timeline history query on "+g.up.Address())
 	defer cancel()
 	g.lineage.Timeline = g.upstream.remote.Lineage.Timeline
 	if g.lineage.History, err = fetchHistory(ctx, g.upstream.session, g.up.Address(), g.lineage.Timeline); err != nil {
@@ -153,6 +153,10 @@ func (g *walGap) close() {
 // findMissing lists the segments from a position onward that the upstream lacks. It opens a new
 // connection, because hours may have passed since the last call.
 func (g *walGap) findMissing(ctx context.Context, from pg.LSN) error {
+	return g.peers.retryTimeouts(ctx, func() error { return g.listMissing(ctx, from) })
+}
+
+func (g *walGap) listMissing(ctx context.Context, from pg.LSN) error {
 	w, err := g.peers.openWAL(ctx, g.up)
 	if err != nil {
 		return err
@@ -164,7 +168,7 @@ func (g *walGap) findMissing(ctx context.Context, from pg.LSN) error {
 			return fmt.Errorf("the server at %s was promoted or replaced while WAL was being fetched", g.up.Address())
 		}
 	}
-	ctx, cancel := g.withStatementTimeout(ctx, "check for required WAL")
+	ctx, cancel := timectx.With(ctx, g.clock, g.cfg.SourceTimeout, "check for required WAL")
 	defer cancel()
 	g.missing, err = diagnose.MissingSegments(ctx, w.session, w.geometry, map[string]bool{}, from, w.remote.Flushed)
 	return err
@@ -318,8 +322,6 @@ func (g *walGap) install(ctx context.Context) error {
 	if len(g.fetched) == 0 {
 		return nil
 	}
-	ctx, cancel := timectx.With(ctx, g.clock, g.cfg.SourceTimeout, "timeline history query on "+g.up.Address())
-	defer cancel()
 	if err := g.peers.copyHistories(ctx, g.upstream.session, g.lineage.Timeline, g.dataPath("pg_wal")); err != nil {
 		return err
 	}

@@ -179,7 +179,7 @@ func (c *copier) foreign(here, there string, source pg.Upstream) error {
 }
 
 // checkSpace returns an error if there is not enough disk space for a copy. It skips the check for
-// a CloneCommand, whose target locations are unknown.
+// a CloneCommand, whose target locations are unknown, and if the source is too slow to list its files.
 func (c *copier) checkSpace(ctx context.Context, plan copyPlan) error {
 	if len(c.cfg.CloneCommand) > 0 {
 		return nil
@@ -266,12 +266,14 @@ func (c *copier) checkCopy(plan copyPlan) error {
 // on an older timeline that later follows this server requests every history file between its own
 // timeline and the newest.
 func (c *copier) copyHistories(ctx context.Context, plan copyPlan) error {
-	s, newest, err := c.peers.openReplication(ctx, plan.source)
-	if err != nil {
-		return fmt.Errorf("fetch timeline history files: %w", err)
-	}
-	defer s.Close()
-	return c.peers.copyHistories(ctx, s, newest.Lineage.Timeline, filepath.Join(plan.dir(), "pg_wal"))
+	return c.peers.retryTimeouts(ctx, func() error {
+		s, newest, err := c.peers.openReplication(ctx, plan.source)
+		if err != nil {
+			return fmt.Errorf("fetch timeline history files: %w", err)
+		}
+		defer s.Close()
+		return c.peers.copyHistories(ctx, s, newest.Lineage.Timeline, filepath.Join(plan.dir(), "pg_wal"))
+	})
 }
 
 // putInPlace swaps the finished copy with the old data and advances the journal to the given phase,
@@ -324,7 +326,11 @@ func (c *copier) configureCopy() error {
 
 // floor returns the minimum recovery point, which is the source's WAL position after the copy.
 func (c *copier) floor(ctx context.Context, source pg.Upstream) (pg.Position, error) {
-	remote, err := c.peers.identify(ctx, source)
+	var remote pg.Remote
+	err := c.peers.retryTimeouts(ctx, func() (err error) {
+		remote, err = c.peers.identify(ctx, source)
+		return err
+	})
 	if err != nil {
 		return pg.Position{}, fmt.Errorf("read minimum recovery point: %w", err)
 	}

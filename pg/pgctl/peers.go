@@ -148,6 +148,17 @@ func (p *peers) identify(ctx context.Context, up pg.Upstream) (remote pg.Remote,
 	return remote, err
 }
 
+// retryTimeouts repeats a query that has timed out, for up to Config.SourceTimeout. The timeouts of
+// connections and queries suit health checks. One slow response must not discard hours of copying.
+func (p *peers) retryTimeouts(ctx context.Context, query func() error) error {
+	for began := p.clock.Now(); ; {
+		err := query()
+		if !errors.Is(err, context.DeadlineExceeded) || p.clock.Since(began) >= p.cfg.SourceTimeout || timectx.Sleep(ctx, p.clock, p.cfg.Poll) != nil {
+			return err
+		}
+	}
+}
+
 // fetchHistory returns the history of a timeline of the server at address.
 func fetchHistory(ctx context.Context, s *client.Session, address string, timeline pg.Timeline) (history pg.History, err error) {
 	if timeline == 1 {
@@ -207,7 +218,9 @@ func (p *peers) copyHistories(ctx context.Context, s *client.Session, newest pg.
 			}
 			continue
 		}
-		text, err := historyText(ctx, s, timeline)
+		asked, cancel := timectx.With(ctx, p.clock, p.cfg.SourceTimeout, "timeline history query")
+		text, err := historyText(asked, s, timeline)
+		cancel()
 		if client.SQLState(err) == client.UndefinedFile {
 			continue // the source may itself be a clone that lacks the file
 		}
@@ -249,11 +262,16 @@ func (p *peers) otherVersion(source pg.Upstream, there string) error {
 	}
 }
 
+// sourceKeepalives make a tool fail about 20 s after its source's host has stopped responding. A
+// tool that only receives would otherwise wait for hours. A shorter time would let a brief network
+// outage destroy a long copy.
+const sourceKeepalives = "keepalives_idle=5 keepalives_interval=3 keepalives_count=5 tcp_user_timeout=20000"
+
 // sourceConninfo returns the libpq connection string that a tool uses to connect to source.
 func (p *peers) sourceConninfo(source pg.Upstream, database string) string {
-	text := fmt.Sprintf("host=%s port=%d user=%s passfile=%s %s connect_timeout=%d application_name='pghad copy'",
+	text := fmt.Sprintf("host=%s port=%d user=%s passfile=%s %s connect_timeout=%d %s application_name='pghad copy'",
 		client.QuoteConninfo(source.Host), source.Port, client.QuoteConninfo(p.cfg.ReplicationUser), client.QuoteConninfo(p.cfg.passfile()),
-		p.cfg.tls(), max(2, int(p.cfg.ConnectTimeout.Seconds())))
+		p.cfg.tls(), max(2, int(p.cfg.ConnectTimeout.Seconds())), sourceKeepalives)
 	if database != "" {
 		text += " dbname=" + client.QuoteConninfo(database)
 	}

@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
+	"unicode/utf8"
 
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -106,8 +109,8 @@ func (r *rewinder) rewindCopy(ctx context.Context, plan copyPlan) error {
 		return err
 	}
 	defer r.copier.copies.begin(pg.Copying{How: copyRewind, From: plan.source.Address(), Since: r.clock.Now()})()
-	var seen diagnose.DryRun
-	if err := there.runRewind(ctx, plan.source, seen.Line, "--dry-run", "--debug"); err != nil {
+	seen, err := there.readPlan(ctx, plan.source)
+	if err != nil {
 		return err
 	}
 	if seen.NotRequired {
@@ -123,8 +126,7 @@ func (r *rewinder) rewindCopy(ctx context.Context, plan copyPlan) error {
 // delayed standby may have unreplayed WAL past the divergence point and would replay it later. If
 // no rewind appears to be required, dryRun therefore replays all local WAL and checks again.
 func (r *rewinder) dryRun(ctx context.Context, source pg.Upstream) (diagnose.DryRun, error) {
-	var seen diagnose.DryRun
-	err := r.runRewind(ctx, source, seen.Line, "--dry-run", "--debug")
+	seen, err := r.readPlan(ctx, source)
 	if err != nil || !seen.NotRequired {
 		return seen, err
 	}
@@ -137,8 +139,28 @@ func (r *rewinder) dryRun(ctx context.Context, source pg.Upstream) (diagnose.Dry
 	if err := errors.Join(r.fencer.replayAll(ctx, nil), r.server.stopWithin(ctx, r.cfg.PromoteTimeout)); err != nil {
 		return seen, err
 	}
-	seen = diagnose.DryRun{}
-	return seen, r.runRewind(ctx, source, seen.Line, "--dry-run", "--debug")
+	return r.readPlan(ctx, source)
+}
+
+// errPlanComplete is the cause with which readPlan stops pg_rewind.
+var errPlanComplete = errors.New("the dry run has reported its plan")
+
+// readPlan runs pg_rewind --dry-run until the first data arrives. By then, pg_rewind has printed
+// its plan and shown that it may fetch files. The rest of a dry run only downloads and discards the
+// data, and checkReadable finds the files on which that would fail.
+func (r *rewinder) readPlan(ctx context.Context, source pg.Upstream) (seen diagnose.DryRun, err error) {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	err = r.runRewind(ctx, source, func(line string) {
+		if copyProgress.MatchString(line) {
+			stop(errPlanComplete)
+		}
+		seen.Line(line)
+	}, "--dry-run", "--debug")
+	if errors.Is(err, errPlanComplete) {
+		err = nil
+	}
+	return seen, err
 }
 
 // finishRewind reads the minimum recovery point and removes the marker file that prevents the
@@ -219,7 +241,10 @@ func (r *rewinder) checkRewindable(ctx context.Context, source pg.Upstream, seen
 		return err
 	}
 	defer s.Close()
-	ctx, cancel := r.withStatementTimeout(ctx, "WAL check on "+source.Address())
+	if err := r.checkReadable(ctx, s, source, seen.Fetched); err != nil {
+		return err
+	}
+	ctx, cancel := timectx.With(ctx, r.clock, r.cfg.SourceTimeout, "WAL check on "+source.Address())
 	defer cancel()
 	geometry, redo, err := datadir.RecoveryStart(r.cfg.DataDir, checkpoint, timeline)
 	if err != nil {
@@ -243,6 +268,30 @@ func (r *rewinder) checkRewindable(ctx context.Context, source pg.Upstream, seen
 	for _, space := range spaces {
 		if there, err := host.Exists(r.dataPath("pg_tblspc", space.OID)); err != nil || !there {
 			return errors.Join(err, r.notRewindable(source, fmt.Errorf("tablespace %s at %s does not exist on this node", space.Name, space.Location)))
+		}
+	}
+	return nil
+}
+
+// checkReadable returns an error if the source cannot read one of the files, for example because
+// root owns it. pg_rewind would fail only after it has changed the data.
+func (r *rewinder) checkReadable(ctx context.Context, s *client.Session, source pg.Upstream, files []string) error {
+	var names []string
+	for _, name := range files {
+		if utf8.ValidString(name) { // the session accepts no other names
+			names = append(names, client.QuoteLiteral(name))
+		}
+	}
+	const filesPerQuery = 200
+	for batch := range slices.Chunk(names, filesPerQuery) {
+		asked, cancel := timectx.With(ctx, r.clock, r.cfg.SourceTimeout, "file check on "+source.Address())
+		err := s.Exec(asked, "SELECT count(pg_read_binary_file(name, 0, 0, true)) FROM unnest(ARRAY["+strings.Join(batch, ",")+"]) AS name")
+		cancel()
+		if client.SQLState(err) == client.NotGranted {
+			return &pg.FaultError{Kind: pg.ErrPermission, Address: source.Address(), Err: err, Remedy: "on that server, make the server's user the owner of the file, or move it out of the data directory"}
+		}
+		if err != nil {
+			return fmt.Errorf("could not read the files of %s: %w", source.Address(), err)
 		}
 	}
 	return nil

@@ -136,3 +136,21 @@ func TestRewindWithANewTablespace(t *testing.T) {
 		require.Equal(t, before[path], text, path)
 	}
 }
+
+// TestRewindWithAnUnreadableFile verifies that a rewind is refused before it starts if the source
+// cannot read a file that the dry run does not reach.
+func TestRewindWithAnUnreadableFile(t *testing.T) {
+	t.Parallel()
+	a, b := diverge(t, keepWAL)
+	unreadable := filepath.Join(b.cfg.DataDir, "zz it's private")
+	require.NoError(t, os.WriteFile(unreadable, []byte("x"), 0))
+	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
+	before := a.dataChecksums()
+	_, err := a.Rewind(a.ctx(), b.up("a"))
+	require.ErrorIs(t, err, pg.ErrPermission)
+	require.NotErrorIs(t, err, pg.ErrIncompleteCopy)
+	require.Equal(t, before, a.dataChecksums())
+
+	require.NoError(t, os.Remove(unreadable))
+	a.rejoin(b)
+}
