@@ -396,7 +396,7 @@ type Policy struct {
 	// an election in progress, or the recorded primary in a cluster without a leader.
 	Failover func(now record.Cluster) (refusal string)
 	// Rebuild is called before the node's data is rewound or re-cloned. It is not called for a
-	// clone alongside the old data (rejoin.Beside).
+	// rewind or clone alongside the old data (rejoin.Beside).
 	Rebuild func(plan rejoin.Plan) (refusal string)
 }
 

@@ -235,6 +235,7 @@ func (f *follower) view(v observation, term followedTerm, to follow.Target) foll
 		view.Work = f.work().Recovery
 	}
 	_, view.Checkable = f.cfg.Postgres.(StreamChecker)
+	_, view.RewindsAlongside = f.cfg.Postgres.(pg.BesideRewinder)
 	view.HasArchive, view.Witness = f.archiveReader() != nil, f.isWitness()
 	return view
 }
@@ -250,7 +251,7 @@ func (f *follower) step(ctx context.Context, v observation, term followedTerm, v
 		return f.keepFollowing(ctx, v, term)
 	case follow.CatchUp:
 		return 0, f.catchUp(ctx, v, term, plan, view.Holds())
-	case follow.Rewind, follow.Clone, follow.CloneAlongside, follow.AskToDiscard:
+	case follow.Rewind, follow.Clone, follow.CloneAlongside, follow.RewindAlongside, follow.AskToDiscard:
 	default:
 		return f.execute(ctx, term, plan)
 	}
@@ -264,6 +265,9 @@ func (f *follower) step(ctx context.Context, v observation, term followedTerm, v
 	f.keepWAL(ctx, v.records)
 	if plan.Action == follow.CloneAlongside {
 		return 0, f.cloneAlongside(ctx, c)
+	}
+	if plan.Action == follow.RewindAlongside {
+		return 0, f.rewindAlongside(ctx, c)
 	}
 	return 0, f.rebuild(ctx, c)
 }
@@ -662,6 +666,9 @@ func (f *follower) maintenanceStep(ctx context.Context, v observation, why strin
 
 // startStandby starts the server as a standby of up, or as an isolated standby if up is zero.
 func (f *follower) startStandby(ctx context.Context, up pg.Upstream) error {
+	if err := f.server.deleteLeftoverData(ctx); err != nil { // this completes a rewind alongside that data
+		return err
+	}
 	err := f.server.startStandby(ctx, up)
 	if cutOff := errors.Is(err, errStart) && errors.Is(err, context.DeadlineExceeded); err == nil || cutOff {
 		f.replica.Copies.Ran(!cutOff)

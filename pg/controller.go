@@ -211,6 +211,19 @@ type Rebuilder interface {
 	GiveUp(ctx context.Context) error
 }
 
+// BesideRewinder is an optional interface of a Controller that can rewind without risking the data.
+// If the controller implements it, ha.Node prefers it to Rebuilder.CloneBeside for diverged data.
+type BesideRewinder interface {
+	// RewindBeside is like CloneBeside, but copies only what Rewind would, and has the same
+	// preconditions and errors as Rewind. The old data is intact until GiveUp, and TakeBack restores it.
+	//
+	// The rewound data shares its unchanged files with the old data, so it cannot be started before
+	// GiveUp. It has all the WAL that it needs to become consistent without the source. That WAL
+	// covers everything that the source had flushed when the call began, and ends at the returned
+	// position. Once GiveUp has begun, it can only be completed.
+	RewindBeside(ctx context.Context, source Upstream) (end Position, err error)
+}
+
 // CopyReporter is an optional interface of a Controller that reports the progress of a rewind or
 // clone. If the controller implements it, ha.Node publishes the progress.
 type CopyReporter interface {

@@ -1,12 +1,9 @@
 package pgctl
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 
-	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/swap"
 )
@@ -20,9 +17,6 @@ type besideCloner struct {
 	data     *data
 	swap     *swap.Replacement
 	copier   *copier
-	rewinder *rewinder
-
-	reflinkErr error // why reflink copies are no longer tried; protected by the operation lock
 }
 
 func (c *besideCloner) cloneBeside(ctx context.Context, source pg.Upstream) (floor pg.Position, err error) {
@@ -53,15 +47,10 @@ func (c *besideCloner) cloneBeside(ctx context.Context, source pg.Upstream) (flo
 	if err != nil {
 		return floor, err
 	}
-	fill := c.rewindShared
-	if err := c.canShare(plan); err != nil {
-		c.log.Info("copying all data from the source", "reason", err.Error())
-		if err := c.copier.checkSpace(ctx, plan); err != nil {
-			return floor, err
-		}
-		fill = c.copier.copyBase
+	if err := c.copier.checkSpace(ctx, plan); err != nil {
+		return floor, err
 	}
-	return c.copier.replace(ctx, plan, fill, func(journal swap.Journal) error {
+	return c.copier.replace(ctx, plan, func(journal swap.Journal) error {
 		if !journal.HadData {
 			return errors.New("there is no existing data to retain; use a regular clone")
 		}
@@ -72,35 +61,7 @@ func (c *besideCloner) cloneBeside(ctx context.Context, source pg.Upstream) (flo
 	})
 }
 
-// canShare returns nil if the copy can be made from reflinks to the local data. Otherwise it
-// returns the reason why a full base backup is needed.
-func (c *besideCloner) canShare(plan copyPlan) error {
-	if len(c.cfg.CloneCommand) > 0 {
-		return errors.New("CloneCommand is set")
-	}
-	return cmp.Or(c.reflinkErr, c.swap.CanShare(plan.sites))
-}
-
-// rewindShared creates the copy from this node's own data: it reflinks the files and then runs
-// pg_rewind on the reflinks. The time this takes depends on how much has diverged rather than on
-// the size of the data. The server is stopped first. After a failure, the next copy is a full base
-// backup.
-func (c *besideCloner) rewindShared(ctx context.Context, plan copyPlan) error {
-	if err := c.stopForCopy(ctx); err != nil {
-		return err
-	}
-	err := c.swap.Share(plan.sites)
-	if err == nil {
-		err = c.rewinder.rewindCopy(ctx, plan)
-	}
-	if err != nil && context.Cause(ctx) == nil {
-		c.reflinkErr = fmt.Errorf("could not rewind a reflink copy of the local data: %w", err)
-	}
-	return err
-}
-
-// stopForCopy stops the standby whose data is about to be replaced. If a fast shutdown does not
-// finish within ReloadTimeout, it falls back to an immediate shutdown.
+// stopForCopy stops the standby whose data is about to be replaced.
 func (c *besideCloner) stopForCopy(ctx context.Context) error {
 	server, err := c.server.adopt()
 	if err != nil {
@@ -109,14 +70,7 @@ func (c *besideCloner) stopForCopy(ctx context.Context) error {
 	if server == nil {
 		return c.server.drain(ctx)
 	}
-	bounded, cancel := timectx.With(ctx, c.clock, c.cfg.ReloadTimeout, "fast shutdown")
-	defer cancel()
-	err = c.server.stop(bounded, pg.StopFast)
-	if err == nil || context.Cause(ctx) != nil {
-		return err
-	}
-	c.log.Warn("fast shutdown failed; stopping immediately before the clone replaces the data", "error", err.Error())
-	return c.server.stop(ctx, pg.StopImmediate)
+	return c.server.stopWithin(ctx, c.cfg.ReloadTimeout)
 }
 
 func (c *besideCloner) takeBack(ctx context.Context) error {

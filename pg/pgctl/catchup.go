@@ -203,7 +203,9 @@ func (g *walGap) fetch(ctx context.Context, start pg.LSN, required func(wal.Reco
 	if err := g.cfg.account.MakeDir(g.dataPath(scratchDir), 0o700); err != nil {
 		return err
 	}
-	defer g.copies.begin(pg.Copying{How: copyArchive, From: g.up.Address(), Since: g.clock.Now()})()
+	if _, rewinding := g.copies.current(); !rewinding {
+		defer g.copies.begin(pg.Copying{How: copyArchive, From: g.up.Address(), Since: g.clock.Now()})()
+	}
 	reader := &wal.Reader{Geometry: g.upstream.geometry, Load: func(segment pg.LSN) ([]byte, error) { return g.load(ctx, segment) }}
 	var passed, joined bool
 	end, err := reader.ScanSegment(start, func(r wal.Record) bool {
@@ -269,7 +271,7 @@ func (g *walGap) load(ctx context.Context, start pg.LSN) (data []byte, err error
 
 // stream reads the flushed part of a segment from the upstream, and pads it as a WAL receiver would.
 func (g *walGap) stream(ctx context.Context, timeline pg.Timeline, start, end pg.LSN) ([]byte, error) {
-	ctx, cancel := timectx.With(ctx, g.clock, g.cfg.SourceTimeout, "WAL transfer from "+g.up.Address())
+	ctx, cancel := timectx.WhileAdvancing(ctx, g.clock, g.cfg.SourceTimeout, "WAL transfer from "+g.up.Address(), g.upstream.session.Streamed.Load)
 	defer cancel()
 	flushed, err := g.upstream.session.StreamWAL(ctx, timeline, start, end)
 	if err != nil {

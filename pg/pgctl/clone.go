@@ -51,7 +51,7 @@ func (c *copier) clone(ctx context.Context, source pg.Upstream) (floor pg.Positi
 	if err := c.checkSpace(ctx, plan); err != nil {
 		return floor, err
 	}
-	floor, err = c.replace(ctx, plan, c.copyBase, func(journal swap.Journal) error {
+	floor, err = c.replace(ctx, plan, func(journal swap.Journal) error {
 		return c.putInPlace(ctx, plan, journal, swap.Removing)
 	})
 	if err != nil {
@@ -70,6 +70,8 @@ type copyPlan struct {
 	systemID string
 	lineage  pg.Lineage  // of the source
 	sites    []swap.Site // starting with the data directory
+	// completeWAL, if set, adds missing WAL once the copy is in place and can still be rolled back.
+	completeWAL func(context.Context) error
 }
 
 // dir returns the directory that receives the copy before it replaces the data directory.
@@ -88,34 +90,50 @@ func (c *copier) plan(ctx context.Context, source pg.Upstream) (copyPlan, error)
 	}
 	plan := copyPlan{source: source, systemID: remote.SystemID, lineage: remote.Lineage}
 	if len(c.cfg.CloneCommand) > 0 {
+		// Unlike pg_basebackup, the command may restore an old backup.
+		plan.completeWAL = func(ctx context.Context) error {
+			if err := c.walFetcher.completeBackup(ctx, source); err != nil {
+				return fmt.Errorf("the restored backup cannot catch up: %w", err)
+			}
+			return nil
+		}
 		data, err := c.swap.DataSite()
 		plan.sites = []swap.Site{data}
 		return plan, err
 	}
+	plan.sites, err = c.sitesFor(ctx, source)
+	return plan, err
+}
+
+// sitesFor returns the directories that a copy of source replaces, including the tablespaces.
+func (c *copier) sitesFor(ctx context.Context, source pg.Upstream) ([]swap.Site, error) {
 	s, _, err := c.peers.openReplication(ctx, source)
 	if err != nil {
-		return copyPlan{}, err
+		return nil, err
 	}
 	defer s.Close()
 	asked, cancel := c.withStatementTimeout(ctx, "tablespace query on "+source.Address())
 	defer cancel()
 	spaces, err := swap.Tablespaces(asked, s)
 	if err != nil {
-		return copyPlan{}, fmt.Errorf("list tablespaces of %s: %w", source.Address(), err)
+		return nil, fmt.Errorf("list tablespaces of %s: %w", source.Address(), err)
 	}
-	plan.sites, err = c.swap.SitesFor(spaces, source)
-	return plan, err
+	return c.swap.SitesFor(spaces, source)
 }
 
-// replace calls the fill function to create a complete copy of the source alongside the data, and
-// then calls the swapIn function to put the copy in place. After an error, the original data is
-// unchanged.
-func (c *copier) replace(ctx context.Context, plan copyPlan, fill func(context.Context, copyPlan) error, swapIn func(swap.Journal) error) (floor pg.Position, err error) {
+// replace builds a base backup, within the limit on failed clones.
+func (c *copier) replace(ctx context.Context, plan copyPlan, swapIn func(swap.Journal) error) (pg.Position, error) {
 	finish, err := c.attempts.attempt(copyClone)
 	if err != nil {
-		return floor, err
+		return pg.Position{}, err
 	}
-	defer func() { err = errors.Join(err, finish(ctx, err)) }()
+	floor, err := c.build(ctx, plan, c.copyBase, swapIn)
+	return floor, errors.Join(err, finish(ctx, err))
+}
+
+// build calls the fill function to create a copy of the source alongside the data, and then calls
+// the swapIn function to put the copy in place. After an error, the original data is unchanged.
+func (c *copier) build(ctx context.Context, plan copyPlan, fill func(context.Context, copyPlan) error, swapIn func(swap.Journal) error) (floor pg.Position, err error) {
 	journal, err := c.swap.Begin(plan.source, plan.sites)
 	if err != nil {
 		return floor, err
@@ -224,7 +242,7 @@ func (c *copier) copyBase(ctx context.Context, plan copyPlan) error {
 			}
 		}
 	}
-	if _, err := c.programs.Execute(ctx, process.Tool{Argv: argv, Line: c.copies.line}); err != nil {
+	if err := c.runCopyTool(ctx, process.Tool{Argv: argv, Line: c.copies.line}); err != nil {
 		return err
 	}
 	// pg_basebackup applies the source's group access to everything except the existing directory,
@@ -290,9 +308,9 @@ func (c *copier) putInPlace(ctx context.Context, plan copyPlan, journal swap.Jou
 	if err := c.configureCopy(); err != nil {
 		return err
 	}
-	if len(c.cfg.CloneCommand) > 0 { // unlike pg_basebackup, the command may have restored an old backup
-		if err := c.walFetcher.completeBackup(ctx, plan.source); err != nil {
-			return fmt.Errorf("the restored backup cannot catch up: %w", err)
+	if plan.completeWAL != nil {
+		if err := plan.completeWAL(ctx); err != nil {
+			return err
 		}
 	}
 	control, err := datadir.ReadControl(c.cfg.DataDir)
@@ -326,11 +344,7 @@ func (c *copier) configureCopy() error {
 
 // floor returns the minimum recovery point, which is the source's WAL position after the copy.
 func (c *copier) floor(ctx context.Context, source pg.Upstream) (pg.Position, error) {
-	var remote pg.Remote
-	err := c.peers.retryTimeouts(ctx, func() (err error) {
-		remote, err = c.peers.identify(ctx, source)
-		return err
-	})
+	remote, err := c.peers.identifyPatiently(ctx, source)
 	if err != nil {
 		return pg.Position{}, fmt.Errorf("read minimum recovery point: %w", err)
 	}

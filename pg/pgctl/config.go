@@ -151,8 +151,9 @@ type Config struct {
 	//
 	// Deprecated: The default is suitable for all servers. The field is still honored.
 	PromoteTimeout time.Duration
-	// SourceTimeout is how long Rewind waits for its source to complete the first checkpoint on its
-	// current timeline. Default: 1 min.
+	// SourceTimeout is how long a rewind, clone or CatchUp waits for a response or for more data from
+	// its source, and how long Rewind waits for the source's first checkpoint on its current timeline.
+	// A copy may wait 30 times as long for work that it cannot observe. Default: 1 min.
 	//
 	// Deprecated: The default is suitable for all servers. The field is still honored.
 	SourceTimeout time.Duration

@@ -122,7 +122,7 @@ func assemble(cfg Config, lock *os.File) *Controller {
 		base: b, server: c.server, peers: c.peers, data: c.data, swap: c.swap, attempts: c.attempts, copier: c.copier,
 		launcher: c.launcher, fencer: c.fencer,
 	}
-	c.besideCloner = &besideCloner{base: b, server: c.server, launcher: c.launcher, data: c.data, swap: c.swap, copier: c.copier, rewinder: c.rewinder}
+	c.besideCloner = &besideCloner{base: b, server: c.server, launcher: c.launcher, data: c.data, swap: c.swap, copier: c.copier}
 	c.bootstrapper = &bootstrapper{
 		base: b, settings: c.settings, files: c.files, config: c.config, server: c.server, sessions: c.sessions, launcher: c.launcher, peers: c.peers, role: c.role,
 		data: c.data, swap: c.swap,

@@ -171,7 +171,7 @@ func (l *launcher) launch(ctx context.Context, edit func(*conf.State), warrant p
 	if err := l.swap.Repair(); err != nil {
 		return err
 	}
-	if err := l.data.checkComplete(); err != nil {
+	if err := cmp.Or(l.swap.MustBeWhole(), l.data.checkComplete()); err != nil {
 		return err
 	}
 	disk, err := l.data.onDisk()

@@ -75,6 +75,10 @@ var agentTasks = map[string]func(context.Context, *pgctl.Controller, agentJob) e
 		_, err := c.CloneBeside(ctx, o.Up)
 		return err
 	},
+	"rewind-beside": func(ctx context.Context, c *pgctl.Controller, o agentJob) error {
+		_, err := c.RewindBeside(ctx, o.Up)
+		return err
+	},
 	"take-back": func(ctx context.Context, c *pgctl.Controller, _ agentJob) error { return c.TakeBack(ctx) },
 	"give-up":   func(ctx context.Context, c *pgctl.Controller, _ agentJob) error { return c.GiveUp(ctx) },
 	"restore":   func(ctx context.Context, c *pgctl.Controller, o agentJob) error { return c.Restore(ctx, o.Backup) },

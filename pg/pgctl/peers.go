@@ -159,6 +159,15 @@ func (p *peers) retryTimeouts(ctx context.Context, query func() error) error {
 	}
 }
 
+// identifyPatiently is identify with retryTimeouts.
+func (p *peers) identifyPatiently(ctx context.Context, up pg.Upstream) (remote pg.Remote, err error) {
+	err = p.retryTimeouts(ctx, func() (err error) {
+		remote, err = p.identify(ctx, up)
+		return err
+	})
+	return remote, err
+}
+
 // fetchHistory returns the history of a timeline of the server at address.
 func fetchHistory(ctx context.Context, s *client.Session, address string, timeline pg.Timeline) (history pg.History, err error) {
 	if timeline == 1 {

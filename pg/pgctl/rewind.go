@@ -34,92 +34,84 @@ type rewinder struct {
 	fencer   *fencer
 }
 
-func (r *rewinder) rewind(ctx context.Context, source pg.Upstream) (_ pg.Position, err error) {
-	if err := r.swap.MustKeepNothing(); err != nil {
-		return pg.Position{}, err
-	}
+func (r *rewinder) rewind(ctx context.Context, source pg.Upstream) (floor pg.Position, err error) {
 	if left, found, err := r.data.unfinished(); err != nil {
-		return pg.Position{}, err
+		return floor, err
 	} else if found && left.Copied && left.From == source.Address() {
 		return r.finishRewind(ctx, source) // only the minimum recovery point is still missing
 	}
+	if inside, err := r.swap.KeptInside(); err != nil {
+		return floor, err
+	} else if len(inside) > 0 {
+		return floor, r.notRewindable(source, fmt.Errorf("pg_rewind would delete the retained data in %s", inside[0]))
+	}
+	err = r.afterChecks(ctx, source, func(_ pg.Remote, seen diagnose.DryRun) (err error) {
+		if err = r.rewindInPlace(ctx, source, seen); err == nil {
+			floor, err = r.finishRewind(ctx, source)
+		}
+		return err
+	})
+	return floor, err
+}
+
+// afterChecks checks that the data can be rewound, and then calls the given function with the
+// source's state and the result of the dry run. It counts all of this as one attempt.
+func (r *rewinder) afterChecks(ctx context.Context, source pg.Upstream, rewind func(pg.Remote, diagnose.DryRun) error) (err error) {
+	if err := r.swap.MustKeepNothing(); err != nil {
+		return err
+	}
 	disk, err := r.beginRebuild(ctx)
 	if err != nil {
-		return pg.Position{}, err
-	}
-	if inside, err := r.swap.KeptInside(); err != nil {
-		return pg.Position{}, err
-	} else if len(inside) > 0 {
-		return pg.Position{}, r.notRewindable(source, fmt.Errorf("pg_rewind would delete the retained data in %s", inside[0]))
+		return err
 	}
 	if !disk.Clean {
-		return pg.Position{}, fmt.Errorf("server did not shut down cleanly (%s); start it as a standby and stop it with a fast shutdown first", disk.State)
+		return fmt.Errorf("server did not shut down cleanly (%s); start it as a standby and stop it with a fast shutdown first", disk.State)
 	}
 	remote, err := r.awaitSource(ctx, source)
 	if err != nil {
-		return pg.Position{}, err
+		return err
 	}
 	if remote.SystemID != disk.SystemID {
-		return pg.Position{}, fmt.Errorf("%w: %w", pg.ErrRewindImpossible, r.copier.foreign(disk.SystemID, remote.SystemID, source))
+		return fmt.Errorf("%w: %w", pg.ErrRewindImpossible, r.copier.foreign(disk.SystemID, remote.SystemID, source))
 	}
 	finish, err := r.attempts.attempt(copyRewind)
 	if err != nil {
-		return pg.Position{}, err
+		return err
 	}
 	defer func() { err = errors.Join(err, finish(ctx, err)) }()
 	defer r.copier.copies.begin(pg.Copying{How: copyRewind, From: source.Address(), Since: r.clock.Now()})()
 	seen, err := r.dryRun(ctx, source)
 	if err != nil {
-		return pg.Position{}, err
+		return err
 	}
 	if err := r.checkRewindable(ctx, source, seen); err != nil {
-		return pg.Position{}, err
+		return err
 	}
+	return rewind(remote, seen)
+}
+
+// rewindInPlace runs pg_rewind on the data, which cannot be started until finishRewind.
+func (r *rewinder) rewindInPlace(ctx context.Context, source pg.Upstream, seen diagnose.DryRun) error {
 	if fork, err := pg.ParseLSN(seen.Fork); err == nil && !seen.NotRequired {
 		if err := r.copier.walSaver.save(ctx, source, func(pg.Lineage) pg.LSN { return fork }); err != nil {
-			return pg.Position{}, err
+			return err
 		}
 	}
 	if err := r.swap.SaveOwnFiles(); err != nil {
-		return pg.Position{}, err
+		return err
 	}
 	progress := swap.Unfinished{Kind: swap.UnfinishedRewind, From: source.Address()}
 	if err := r.data.unfinishedFile().Write(progress); err != nil {
-		return pg.Position{}, err
+		return err
 	}
-	if err := r.runRewind(ctx, source, r.copier.copies.line); err != nil {
-		return pg.Position{}, fmt.Errorf("%w: %w", pg.ErrIncompleteCopy, err)
+	if err := r.runRewind(ctx, r.cfg.DataDir, source, r.copier.copies.line); err != nil {
+		return fmt.Errorf("%w: %w", pg.ErrIncompleteCopy, err)
 	}
 	if err := r.copier.configureCopy(); err != nil {
-		return pg.Position{}, err
+		return err
 	}
 	progress.Copied = true
-	if err := r.data.unfinishedFile().Write(progress); err != nil {
-		return pg.Position{}, err
-	}
-	return r.finishRewind(ctx, source)
-}
-
-// rewindCopy rewinds a copy of cleanly shut down data. No server may be running on the copy.
-func (r *rewinder) rewindCopy(ctx context.Context, plan copyPlan) error {
-	cfg := r.cfg
-	cfg.DataDir = plan.dir()
-	there := &rewinder{base: &base{cfg: cfg, clock: r.clock, log: r.log, programs: r.programs}, peers: r.peers}
-	if _, err := r.awaitSource(ctx, plan.source); err != nil {
-		return err
-	}
-	defer r.copier.copies.begin(pg.Copying{How: copyRewind, From: plan.source.Address(), Since: r.clock.Now()})()
-	seen, err := there.readPlan(ctx, plan.source)
-	if err != nil {
-		return err
-	}
-	if seen.NotRequired {
-		return errors.New("replayed WAL has not diverged, and pg_rewind cannot inspect unreplayed WAL") // see dryRun
-	}
-	if err := there.checkRewindable(ctx, plan.source, seen); err != nil {
-		return err
-	}
-	return there.runRewind(ctx, plan.source, r.copier.copies.line)
+	return r.data.unfinishedFile().Write(progress)
 }
 
 // dryRun runs pg_rewind --dry-run. pg_rewind considers only WAL that has been replayed, but a
@@ -151,7 +143,7 @@ var errPlanComplete = errors.New("the dry run has reported its plan")
 func (r *rewinder) readPlan(ctx context.Context, source pg.Upstream) (seen diagnose.DryRun, err error) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	err = r.runRewind(ctx, source, func(line string) {
+	err = r.runRewind(ctx, r.cfg.DataDir, source, func(line string) {
 		if copyProgress.MatchString(line) {
 			stop(errPlanComplete)
 		}
@@ -210,17 +202,36 @@ func (r *rewinder) awaitSource(ctx context.Context, source pg.Upstream) (pg.Remo
 // runRewind runs pg_rewind and passes each line of output to the callback. The session settings
 // disable JIT, because the planner overestimates the cost of pg_rewind's file list query, and
 // compiling that query takes about twenty times as long as running it.
-func (r *rewinder) runRewind(ctx context.Context, source pg.Upstream, line func(string), more ...string) error {
+func (r *rewinder) runRewind(ctx context.Context, dir string, source pg.Upstream, line func(string), more ...string) error {
 	conninfo := r.peers.sourceConninfo(source, r.cfg.Database) + " options=" + client.QuoteConninfo(client.Options(client.SettingsOf(r.cfg.version, false)))
 	args := append([]string{
-		filepath.Join(r.cfg.BinDir, "pg_rewind"), "-D", r.cfg.DataDir, "--source-server=" + conninfo,
+		filepath.Join(r.cfg.BinDir, "pg_rewind"), "-D", dir, "--source-server=" + conninfo,
 		"--no-ensure-shutdown", "--progress",
 	}, more...)
-	_, err := r.programs.Execute(ctx, process.Tool{Argv: args, Line: line})
-	if failed := (*process.ToolError)(nil); errors.As(err, &failed) && diagnose.RewindImpossible(failed.Output) {
-		return fmt.Errorf("%w: %w", pg.ErrRewindImpossible, diagnose.ToolFault(r.cfg.DataDir, source.Address(), err))
+	err := r.runCopyTool(ctx, process.Tool{Argv: args, Line: line})
+	failed, exited := errors.AsType[*process.ToolError](err)
+	if !exited {
+		return err
 	}
-	return diagnose.ToolFault(r.cfg.DataDir, source.Address(), err)
+	// The debug messages before the error name files, such as pg_hba.conf, that look like a cause.
+	failed.Output = failed.Output[max(0, strings.LastIndex(failed.Output, process.LastLine(failed.Output))):]
+	if err = diagnose.ToolFault(dir, source.Address(), err); diagnose.RewindImpossible(failed.Output) {
+		return fmt.Errorf("%w: %w", pg.ErrRewindImpossible, err)
+	}
+	return err
+}
+
+// recoveryStart returns the position at which recovery starts after the rewind.
+func (r *rewinder) recoveryStart(seen diagnose.DryRun) (geometry wal.Geometry, redo pg.LSN, err error) {
+	checkpoint, errCheckpoint := pg.ParseLSN(seen.Checkpoint)
+	timeline, errTimeline := pg.ParseTimeline(seen.Timeline)
+	if err := errors.Join(errCheckpoint, errTimeline); err != nil {
+		return geometry, 0, fmt.Errorf("parse pg_rewind output: %w", err)
+	}
+	if geometry, redo, err = datadir.RecoveryStart(r.cfg.DataDir, checkpoint, timeline); err != nil {
+		err = fmt.Errorf("read last common checkpoint at %s on timeline %s: %w", checkpoint, timeline, err)
+	}
+	return geometry, redo, err
 }
 
 // checkRewindable rejects a rewind that would succeed but leave data that cannot be started. That
@@ -230,11 +241,13 @@ func (r *rewinder) checkRewindable(ctx context.Context, source pg.Upstream, seen
 	if seen.Checkpoint == "" || seen.Fork == "" {
 		return nil // there is nothing to rewind
 	}
-	checkpoint, errCheckpoint := pg.ParseLSN(seen.Checkpoint)
-	fork, errFork := pg.ParseLSN(seen.Fork)
-	timeline, errTimeline := pg.ParseTimeline(seen.Timeline)
-	if err := errors.Join(errCheckpoint, errFork, errTimeline); err != nil {
+	fork, err := pg.ParseLSN(seen.Fork)
+	if err != nil {
 		return fmt.Errorf("parse pg_rewind output: %w", err)
+	}
+	geometry, redo, err := r.recoveryStart(seen)
+	if err != nil {
+		return err
 	}
 	s, remote, err := r.peers.openReplication(ctx, source)
 	if err != nil {
@@ -246,10 +259,6 @@ func (r *rewinder) checkRewindable(ctx context.Context, source pg.Upstream, seen
 	}
 	ctx, cancel := timectx.With(ctx, r.clock, r.cfg.SourceTimeout, "WAL check on "+source.Address())
 	defer cancel()
-	geometry, redo, err := datadir.RecoveryStart(r.cfg.DataDir, checkpoint, timeline)
-	if err != nil {
-		return fmt.Errorf("read last common checkpoint at %s on timeline %s: %w", checkpoint, timeline, err)
-	}
 	stays, err := r.survivingWAL(geometry, fork, seen)
 	if err != nil {
 		return fmt.Errorf("list local WAL: %w", err)

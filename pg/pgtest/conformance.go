@@ -120,6 +120,9 @@ func (s suite) play(t *testing.T, r *recipe) {
 	p := &player{recipe: r, servers: servers, full: s.full}
 	err := p.run(t.Context(), nil)
 	t.Logf("%s\n%s", r.title, p.transcript())
+	if p.unsupported {
+		t.Skip("the controller does not implement an optional interface that the recipe needs")
+	}
 	require.NoError(t, err)
 	if s.record != "" {
 		path := filepath.Join(s.record, r.name+".trace")

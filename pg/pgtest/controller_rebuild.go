@@ -1,6 +1,7 @@
 package pgtest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -428,7 +429,13 @@ func (k *Controller) cloneBeside(ctx context.Context, source pg.Upstream) (pg.Po
 	if err := k.drain(ctx); err != nil {
 		return pg.Position{}, err
 	}
-	return minRecovery, k.effect(ctx, "beside/swap", func() error {
+	return minRecovery, k.swapKeeping(ctx, staged)
+}
+
+// swapKeeping replaces the data with the staged data, and retains the old data.
+func (k *Controller) swapKeeping(ctx context.Context, staged *server) error {
+	d := &k.s.disk
+	return k.effect(ctx, "beside/swap", func() error {
 		if k.s.proc != nil {
 			return errors.New("server was started during the clone")
 		}
@@ -440,6 +447,62 @@ func (k *Controller) cloneBeside(ctx context.Context, source pg.Upstream) (pg.Po
 		d.kept, k.s.keptOrigin = &kept, origin
 		return nil
 	})
+}
+
+var _ pg.BesideRewinder = (*Controller)(nil)
+
+// RewindBeside implements pg.BesideRewinder. A failure of the effect "rewind/possible" stands for
+// any reason that makes a rewind impossible.
+func (k *Controller) RewindBeside(ctx context.Context, source pg.Upstream) (pg.Position, error) {
+	ctx, done, err := k.begin(ctx, "rewind and retain data")
+	if err != nil {
+		return pg.Position{}, err
+	}
+	defer done()
+	end, err := k.rewindBeside(ctx, source)
+	if err != nil {
+		return pg.Position{}, fmt.Errorf("rewind %s to %s, retaining its data: %w", k.s.Name, source.Address(), err)
+	}
+	return end, nil
+}
+
+func (k *Controller) rewindBeside(ctx context.Context, source pg.Upstream) (end pg.Position, err error) {
+	if err := errors.Join(k.s.needsData(), k.drain(ctx)); err != nil {
+		return end, err
+	}
+	if locked(k.c, func() bool { return k.s.disk.kept != nil }) {
+		return end, errKept
+	}
+	if err := k.run.Effect(ctx, "rewind/possible"); err != nil {
+		return end, cmp.Or(context.Cause(ctx), fmt.Errorf("%w: %w", pg.ErrRewindImpossible, err))
+	}
+	if _, _, err := k.awaitPlan(ctx, source); err != nil {
+		return end, err
+	}
+	staged := &server{Node: k.s.Node, c: k.c}
+	err = k.remote(ctx, "rewind/outline", source, func(p *process) error {
+		common, nothing, err := k.planRewind(p)
+		switch {
+		case err != nil:
+			return err
+		case nothing:
+			return fmt.Errorf("%w: the servers have not diverged", pg.ErrRewindImpossible)
+		case p.s.disk.wal.from > common:
+			return fmt.Errorf("%w: the source has removed WAL that recovery needs", pg.ErrRewindImpossible)
+		case k.s.room() > 0:
+			return fmt.Errorf("could not create WAL file: %w", pg.ErrDiskFull)
+		}
+		staged.origin = k.s.origin
+		staged.takeCopy(p, common)
+		d := &staged.disk
+		end = pg.Position{Timeline: d.wal.timelineAt(d.wal.end()), LSN: d.wal.end()}
+		d.control.State, d.control.Minimum, d.control.MinimumTimeline, d.outline = stateRecovery, end.LSN, end.Timeline, true
+		return nil
+	})
+	if err != nil {
+		return end, err
+	}
+	return end, k.swapKeeping(ctx, staged)
 }
 
 // TakeBack implements pg.Rebuilder.
@@ -485,5 +548,5 @@ func (k *Controller) GiveUp(ctx context.Context) error {
 		return err
 	}
 	defer done()
-	return k.effect(ctx, "beside/give-up", func() error { k.s.disk.kept = nil; return nil })
+	return k.effect(ctx, "beside/give-up", func() error { k.s.disk.kept, k.s.disk.outline = nil, false; return nil })
 }

@@ -125,6 +125,9 @@ func (k *Controller) start(ctx context.Context, edit func(*settings), warrant pg
 		if err := d.complete(); err != nil {
 			return err
 		}
+		if d.outline {
+			return fmt.Errorf("the rewound data has not been merged with the retained data: %w", pg.ErrIncompleteCopy)
+		}
 		d.removePlaceholders()
 		d.signal = warrant == nil
 		edit(&d.wanted)

@@ -67,6 +67,7 @@ type disk struct {
 	copied         bool     // the rewind is complete except for fetching the minimum recovery point
 	rewindFrom     string
 	cloning        bool  // an incomplete clone exists in the staging directory
+	outline        bool  // the result of RewindBeside, which cannot be started before GiveUp
 	kept           *disk // data retained by CloneBeside, or nil
 }
 

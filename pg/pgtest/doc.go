@@ -96,7 +96,7 @@
 //	C22 A base backup fails if its source stops, and a partial copy never starts (clone).
 //	C23 A conflicting query can block replay, and therefore promotion (startup.held).
 //	C24 A standby forwards received WAL before replaying it (process.available).
-//	C26 The data directory replaced by CloneBeside is retained intact (CloneBeside).
+//	C26 The data directory replaced by CloneBeside or RewindBeside is retained intact (CloneBeside).
 //	C27 A standby's sessions survive its promotion, and their commits wait like any others
 //	    (promotionStep).
 //

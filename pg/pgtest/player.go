@@ -15,6 +15,8 @@ const keepFor = 400 * time.Millisecond
 
 // player executes a recipe on a set of servers.
 type player struct {
+	unsupported bool // the controller lacks an optional interface
+
 	recipe  *recipe
 	servers Servers
 	full    bool

@@ -74,6 +74,14 @@ func controlVerbs() []verb {
 			_, err := p.control(a[0]).Rewind(ctx, p.servers.Route(a[0], a[1]))
 			return err
 		}},
+		{form: "rewind NODE from NODE beside", do: func(ctx context.Context, p *player, a []string) error {
+			rewinder, can := p.control(a[0]).(pg.BesideRewinder)
+			if p.unsupported = !can; !can {
+				return errors.ErrUnsupported
+			}
+			_, err := rewinder.RewindBeside(ctx, p.servers.Route(a[0], a[1]))
+			return err
+		}},
 		{form: "clone NODE from NODE", do: func(ctx context.Context, p *player, a []string) error {
 			_, err := p.control(a[0]).Clone(ctx, p.servers.Route(a[0], a[1]))
 			return err

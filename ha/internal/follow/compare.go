@@ -130,5 +130,18 @@ func (s *State) decide(v View, remote pg.Lineage) (rejoin.Plan, error) {
 	if t := v.DivergedTimeline; t != 0 && (remote.Timeline == t || remote.History.Has(t)) {
 		view.NoStream = fmt.Sprintf("the local timeline %d was not started by the cluster and differs from the primary's timeline %d", t, t)
 	}
-	return s.decideWithStream(v, &view), nil
+	plan := s.decideWithStream(v, &view)
+	if plan.Action != rejoin.Beside || !v.RewindsAlongside {
+		return plan, nil
+	}
+	// The old data must be kept. Apart from that, the usual rules choose between a rewind and a clone.
+	view.Spared = true
+	switch usual := rejoin.Decide(view); usual.Action {
+	case rejoin.Rewind:
+		plan.Action = rejoin.Action(RewindAlongside)
+	case rejoin.Wait:
+		plan = usual
+	default:
+	}
+	return plan, nil
 }

@@ -75,6 +75,7 @@ type View struct {
 
 	Data             role.Data
 	Untouched        bool             // a copy was started but left the data unchanged
+	RewindsAlongside bool             // the controller can rewind without changing the old data
 	Aside            rejoin.AsideView // the old data directory, if one is being kept
 	MinRecoveryPoint pg.Position      // the minimum recovery point of a copy; zero while copying
 	CloneRequested   bool             // an operator requested a re-clone
@@ -175,10 +176,11 @@ const (
 	CatchUp Action = "catch up" // fetch removed WAL from the archive, and then follow
 
 	// Actions for data that cannot follow in its current state. See package rejoin.
-	Rewind         = Action(rejoin.Rewind)
-	Clone          = Action(rejoin.Clone)
-	CloneAlongside = Action(rejoin.Beside)
-	AskToDiscard   = Action(rejoin.Ask) // ask the leader whether this copy is needed
+	Rewind                 = Action(rejoin.Rewind)
+	Clone                  = Action(rejoin.Clone)
+	CloneAlongside         = Action(rejoin.Beside)
+	RewindAlongside Action = "rewind-beside"    // rewind, and keep the old data until that has succeeded
+	AskToDiscard           = Action(rejoin.Ask) // ask the leader whether this copy is needed
 
 	Backoff Action = "copy later" // backoff after failed copies
 

@@ -1,6 +1,7 @@
 package integration_test
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -18,6 +19,8 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/rejoin"
 	"github.com/pghad/pghad/internal/test/prove"
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // exitingVoter is a trigger that, once armed, makes a node exit right after it votes. The node's
@@ -86,21 +89,44 @@ func (c *cluster) hasRetainedData(name string) bool {
 }
 
 // TestCloneAlongsideOldData covers a diverged node that is the only quorum member able to
-// acknowledge commits, and that therefore clones alongside its old data. This happens twice. The
-// first time, the primary fails before the clone reaches its minimum recovery point. The node votes
-// with its old data and is elected, because it has a row that no other surviving node has. The
-// second time, the clone reaches its minimum recovery point and the old data is discarded.
+// acknowledge commits, and that therefore clones or rewinds alongside its old data. This happens
+// twice. The first time, the primary fails before the node has switched to the new data. The node
+// votes with its old data and is elected, because it has a row that no other surviving node has. The
+// second time, the new data reaches its minimum recovery point and the old data is discarded.
 func TestCloneAlongsideOldData(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
+	for _, how := range []rejoin.Action{rejoin.Beside, rejoin.Rewind} {
+		t.Run(string(how), func(t *testing.T) {
+			t.Parallel()
+			copyAlongsideOldData(t, how)
+		})
+	}
+}
+
+// unrewindable is a controller whose data must always be cloned.
+type unrewindable struct{ *pgctl.Controller }
+
+func (unrewindable) RewindBeside(context.Context, pg.Upstream) (pg.Position, error) {
+	return pg.Position{}, pg.ErrRewindImpossible
+}
+
+func copyAlongsideOldData(t *testing.T, how rejoin.Action) {
+	t.Helper()
 	c := newCluster(t, "a", "b", "c")
 	third := newExitingVoter(c, "c")
 	var rebuilt atomic.Pointer[ha.RejoinInfo] // b's last rejoin action other than Follow
 	copied, resume := make(chan struct{}), make(chan struct{})
 	hold := sync.OnceFunc(func() { close(copied); <-resume })
+	c.configure["b"] = func(cfg *ha.NodeConfig) {
+		if controller, ok := cfg.Postgres.(*pgctl.Controller); ok && how == rejoin.Beside {
+			cfg.Postgres = unrewindable{controller}
+		}
+	}
 	c.configure["a"] = func(cfg *ha.NodeConfig) {
+		c.configure["b"](cfg)
 		cfg.Effects.After = func(name string) {
-			if name == "rejoin/beside" {
+			if name == "rejoin/beside" && c.hasRetainedData("a") {
 				hold()
 			}
 		}
@@ -147,7 +173,7 @@ func TestCloneAlongsideOldData(t *testing.T) {
 		return r.Leader.Holder == "a" && r.Status.Value.Leader == "a" && r.Status.Value.Gate == "open"
 	})
 	require.NoError(t, c.sql("a", "INSERT INTO t VALUES (4)"))
-	require.Equal(t, string(rejoin.Beside), rebuilt.Load().Action)
+	require.Equal(t, string(how), rebuilt.Load().Action)
 	require.Eventually(t, func() bool { return !c.hasRetainedData("b") }, time.Minute, timing.Request/50, "the old data should be discarded")
 	c.start("c", false)
 	r = c.await("a healthy cluster", healthy("a", 3, quorum.ModeQuorum))

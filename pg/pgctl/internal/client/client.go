@@ -25,6 +25,8 @@ type Session struct {
 	Conn *pgconn.PgConn
 	// Substitute is true if the session is not connected to the database that was asked for.
 	Substitute bool
+	// Streamed counts the bytes that StreamWAL has received.
+	Streamed atomic.Uint64
 }
 
 // sessionSettings override the user's server, database and role settings in the controller's

@@ -29,6 +29,7 @@ func (s *Session) StreamWAL(ctx context.Context, timeline pg.Timeline, start, en
 		case *pgproto3.CopyData:
 			if _, wal, ok := ParseWALData(message); ok && !stopped {
 				data = append(data, wal...)
+				s.Streamed.Add(uint64(len(wal)))
 				stop = pg.LSN(len(data)) >= end-start
 			}
 		case *pgproto3.CopyDone: // the timeline has ended

@@ -56,6 +56,16 @@ func findEnd(directory string, geometry wal.Geometry, from pg.LSN) (pg.LSN, erro
 	return reader.Scan(from, func(wal.Record) bool { return true })
 }
 
+// ScanAll is like End, but it reads and checks every record.
+func ScanAll(ctx context.Context, directory string, geometry wal.Geometry, from pg.LSN) (pg.LSN, error) {
+	reader, err := directoryReader(directory, geometry, anyTimeline, geometry.Segment)
+	if err != nil {
+		return 0, err
+	}
+	end, err := reader.Scan(from, func(wal.Record) bool { return ctx.Err() == nil })
+	return end, errors.Join(err, context.Cause(ctx))
+}
+
 // CrashRecoveryEnd returns the position at which crash recovery of a stopped primary would end.
 //
 // If the last record is incomplete because its next page was never written, the result is the start

@@ -1,7 +1,9 @@
 package diagnose
 
 import (
+	"errors"
 	"regexp"
+	"strconv"
 	"strings"
 )
 
@@ -12,6 +14,7 @@ type DryRun struct {
 	Timeline    string          // the timeline of that checkpoint
 	Removed     map[string]bool // local WAL files that the rewind will remove
 	Fetched     []string        // the files that the rewind will read on the source, whole or in part
+	Size        uint64          // the number of bytes that the rewind will fetch
 	NotRequired bool            // pg_rewind reported that no rewind is required
 }
 
@@ -19,6 +22,8 @@ var (
 	forkPattern       = regexp.MustCompile(`diverged at WAL location ([0-9A-F]+/[0-9A-F]+) `)
 	checkpointPattern = regexp.MustCompile(`last common checkpoint at ([0-9A-F]+/[0-9A-F]+) on timeline ([0-9]+)`)
 	removedPattern    = regexp.MustCompile(`pg_wal/([0-9A-F]{24}) \(REMOVE\)`)
+	sizePattern       = regexp.MustCompile(`need to copy (\d+) MB`)
+	chunkPattern      = regexp.MustCompile(`received chunk for file "(.*)", offset (\d+), size (\d+)$`)
 	// A file with the action NONE is listed only if some of its blocks are fetched.
 	fetchedPattern = regexp.MustCompile(`^pg_rewind: (?:debug: )?(.+) \((?:COPY|COPY_TAIL|TRUNCATE|NONE)\)$`)
 )
@@ -37,6 +42,10 @@ func (f *DryRun) Line(text string) {
 	if !strings.HasSuffix(text, ")") { // most lines name a block
 		return
 	}
+	if found := sizePattern.FindStringSubmatch(text); found != nil {
+		megabytes, _ := strconv.ParseUint(found[1], 10, 40) // the pattern admits only digits
+		f.Size = megabytes << 20
+	}
 	if found := fetchedPattern.FindStringSubmatch(text); found != nil {
 		f.Fetched = append(f.Fetched, found[1])
 	}
@@ -46,4 +55,15 @@ func (f *DryRun) Line(text string) {
 		}
 		f.Removed[found[1]] = true
 	}
+}
+
+// ReceivedChunk parses the debug message in which pg_rewind reports a write to its target.
+func ReceivedChunk(text string) (path string, offset, size int64, ok bool) {
+	found := chunkPattern.FindStringSubmatch(text)
+	if found == nil {
+		return "", 0, 0, false
+	}
+	offset, errOffset := strconv.ParseInt(found[2], 10, 64)
+	size, errSize := strconv.ParseInt(found[3], 10, 64)
+	return found[1], offset, size, errors.Join(errOffset, errSize) == nil
 }

@@ -26,6 +26,8 @@ type Tool struct {
 	Dir string
 	// Line, if set, is called with each line of output as it arrives.
 	Line func(string)
+	// Started, if set, is called with the PID.
+	Started func(pid int)
 }
 
 // ToolError is the error for a program that exited unsuccessfully.
@@ -105,6 +107,9 @@ func (p Programs) Execute(ctx context.Context, t Tool) (string, error) {
 	defer runtime.UnlockOSThread()
 	if err := cmd.Start(); err != nil {
 		return "", fmt.Errorf("run %s: %w", name, err)
+	}
+	if t.Started != nil {
+		t.Started(cmd.Process.Pid)
 	}
 	stop := context.AfterFunc(ctx, func() { killGroup(cmd.Process.Pid) })
 	err := cmd.Wait()

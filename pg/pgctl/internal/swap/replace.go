@@ -53,6 +53,8 @@ type Journal struct {
 	// Sites lists the directories whose content the copy replaces, starting with the data
 	// directory. It is empty in journals written by earlier versions; see sitesOf.
 	Sites []Site `json:"sites,omitempty"`
+	// Outline is true if the copy is an outline that has not been merged with the old data.
+	Outline bool `json:"outline,omitempty"`
 }
 
 // These are the phases of a clone. The swapping phase moves the old content aside, and the placing
@@ -282,9 +284,12 @@ func (r *Replacement) undoSwap(journal Journal) error {
 	return nil
 }
 
-// Finish completes a clone whose data is authoritative. It clears the marker of any interrupted
-// rewind and removes the old data.
+// Finish completes a clone whose data is authoritative. It merges an outline, clears the marker of
+// any interrupted rewind and removes the old data.
 func (r *Replacement) Finish() error {
+	if err := r.mergeOutline(); err != nil {
+		return err
+	}
 	if err := UnfinishedFile(r.User, r.StateDir).Remove(); err != nil {
 		return err
 	}
@@ -300,6 +305,7 @@ func (r *Replacement) removeClone() error {
 	if err != nil || !found {
 		return err
 	}
+	err = host.RemoveIfExists(r.writtenFile().Path)
 	for _, s := range r.sitesOf(journal) {
 		err = errors.Join(err, r.User.RemoveAll(s.NewDir()), r.User.RemoveAll(s.OldDir()))
 	}

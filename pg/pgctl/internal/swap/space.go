@@ -55,6 +55,22 @@ func (r *Replacement) CheckSpace(sites []Site, sizes map[string]uint64) error {
 	return r.checkNeeds(needs, "the clone")
 }
 
+// CheckOutlineSpace returns an error if there is no room for the WAL and the other files that
+// pg_rewind will write to an outline.
+func (r *Replacement) CheckOutlineSpace(sites []Site, walBytes, otherBytes uint64) error {
+	const relationSegment = 1 << 30 // the merge needs the extension of one file twice
+	wal := spaceNeed{sites[0].NewDir(), walBytes + cloneWALReserve}
+	other := spaceNeed{sites[0].NewDir(), otherBytes + min(otherBytes, relationSegment)}
+	for _, s := range sites[1:] {
+		if s.Link == "pg_wal" {
+			wal.path = s.NewDir()
+		} else {
+			other.bytes = 0 // pg_rewind does not report how much belongs to each tablespace
+		}
+	}
+	return r.checkNeeds([]spaceNeed{wal, other}, "the rewind")
+}
+
 // spaceNeed is the amount of space that will be used at a path, which need not exist yet.
 type spaceNeed struct {
 	path  string
