@@ -20,7 +20,10 @@ func progressDetails(now record.Cluster) (texts []string) {
 // ProgressText formats the progress of a long operation.
 func ProgressText(p record.Progress) string {
 	if p.Elapsed > 0 {
-		text := fmt.Sprintf("%s: %s elapsed, %s read and written", p.How, time.Duration(p.Elapsed), SizeText(p.Done))
+		text := fmt.Sprintf("%s: %s elapsed", p.How, time.Duration(p.Elapsed))
+		if p.Done >= 1<<20 { // a sync of files transfers nothing
+			text += ", " + SizeText(p.Done) + " read and written"
+		}
 		if p.Stalled > 0 {
 			text += fmt.Sprintf(", no progress for %s", time.Duration(p.Stalled))
 		}

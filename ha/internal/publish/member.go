@@ -16,6 +16,10 @@ import (
 // Streaming is the published state of a streaming standby.
 const Streaming = "streaming"
 
+// progressInterval is the interval between reports of a long operation, as a multiple of
+// Timing.Observe.
+const progressInterval = 3
+
 // Step decides whether the node writes members/<host>. It is called after each observation.
 func (s *State) Step(v View) Plan {
 	s.sightings.note(v.Records, v.Server, v.Name, v.Wall)
@@ -94,6 +98,8 @@ func (v View) awaited(next record.Member) string {
 		{"an operator had removed the node", slices.Contains(v.Records.Removals, v.Name)},
 		{"there is no record", !there}, // it expired with an earlier session
 		{"copy started", v.Busy},
+		{"long operation", (before.Progress == nil) != (next.Progress == nil) ||
+			next.Progress != nil && v.Wall.Sub(before.Sampled).Abs() >= progressInterval*v.Timing.Observe},
 		{"role", before.Role != next.Role},
 		{"state", before.State != next.State},
 		{"question to the leader", before.Rejoin != next.Rejoin},
