@@ -37,7 +37,7 @@ func divergeWidely(t *testing.T, edit ...func(*pgctl.Config)) (old, promoted *no
 	_, err := b.Promote(b.ctx(), warrant{}, 2, pg.Position{})
 	require.NoError(t, err)
 	require.NoError(t, b.SetSync(b.ctx(), pg.SyncSetting{}))
-	b.sql("UPDATE same SET v = 'b' WHERE i % 1100 = 0; INSERT INTO grows SELECT * FROM grows; DELETE FROM shrinks WHERE i > 3000; DROP TABLE dropped")
+	b.sql("UPDATE same SET v = 'b' WHERE i % 1100 = 0; INSERT INTO grows SELECT i, v FROM grows; DELETE FROM shrinks WHERE i > 3000; DROP TABLE dropped")
 	b.sql("VACUUM shrinks")
 	b.sql("CHECKPOINT")
 	return a, b, digest

@@ -165,7 +165,7 @@ func (r *Replacement) mergeSite(s Site, written Written) error {
 				return err
 			}
 		}
-		return os.Rename(old, patch)
+		return os.Rename(old, patch) //nolint:gosec // no other process uses either directory
 	})
 	if err != nil {
 		return err
