@@ -225,14 +225,10 @@ func CheckTLS(config Config, address string) error {
 // CertificateFile returns the path of the certificate that the server presents to clients. It
 // returns "" if ssl is off or the path is not known yet.
 func CertificateFile(config Config) (string, error) {
-	config.Effects = Effects{}
-	cfg, err := config.complete()
-	if err != nil {
-		return "", err
-	}
-	c := assemble(cfg, nil)
-	defer c.end()
-	path, _, err := c.files.Certificate()
+	// An agent calls this periodically, so it skips the validation, which runs PostgreSQL's binaries.
+	config.defaults()
+	files := conf.Files{Config: config.files(""), Parameters: config.Parameters}
+	path, _, err := files.Certificate()
 	return path, err
 }
 
