@@ -40,6 +40,7 @@ func runHelper(ctx context.Context, name string, args []string) error {
 			return err
 		}
 		signal.Ignore(syscall.SIGHUP, syscall.SIGPIPE) // The parent may outlive its terminal.
+		member.TuneProcess()
 		return RunMember(ctx, config.Options{File: *file, Env: config.TakeEnvironment()}, os.Stdin, os.Stderr)
 	case "grow":
 		var grow Grow

@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/internal/app/callbacks"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -97,7 +98,7 @@ func (h *hooks) run(ctx context.Context, node interface{ Status() ha.NodeStatus 
 		h.runner.SetState(callbackState(node.Status(), time.Now()))
 		interval := hookPollInterval
 		if h.runner.Unused() {
-			interval = unusedHookPollInterval
+			interval = timectx.UntilTick(unusedHookPollInterval)
 		}
 		select {
 		case <-time.After(interval):

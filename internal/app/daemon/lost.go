@@ -150,7 +150,7 @@ func (w *lostWatch) run(ctx context.Context) {
 				}
 			}
 		}
-		if timectx.Pause(ctx, inquiryRetryInterval) != nil {
+		if timectx.AwaitTick(ctx, inquiryRetryInterval) != nil {
 			return
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/localstate"
+	"github.com/pghad/pghad/internal/timectx"
 )
 
 const (
@@ -66,23 +67,16 @@ func (w *storeWatch) check(ctx context.Context, now time.Time, problem string) {
 // run polls the node's status until ctx is canceled. It ignores the status until the node has tried
 // to read the store. It also saves the nodes' addresses, in preparation for an outage.
 func (w *storeWatch) run(ctx context.Context, node interface{ Status() ha.NodeStatus }, addresses *addressBook) {
-	ticker := time.NewTicker(storePollInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case now := <-ticker.C:
-			status := node.Status()
-			if !status.At.IsZero() {
-				w.check(ctx, now, cmp.Or(status.StoreErr, status.StoreDenied))
-			}
-			if status.Records == nil {
-				continue
-			}
-			if err := addresses.update(*status.Records); err != nil {
-				w.logger.DebugContext(ctx, "could not save the addresses of the nodes", "error", err)
-			}
-		case <-ctx.Done():
-			return
+	for timectx.AwaitTick(ctx, storePollInterval) == nil {
+		status := node.Status()
+		if !status.At.IsZero() {
+			w.check(ctx, time.Now(), cmp.Or(status.StoreErr, status.StoreDenied))
+		}
+		if status.Records == nil {
+			continue
+		}
+		if err := addresses.update(*status.Records); err != nil {
+			w.logger.DebugContext(ctx, "could not save the addresses of the nodes", "error", err)
 		}
 	}
 }

@@ -346,7 +346,7 @@ func wantsRepair(cfg *config.Config) bool {
 // member was started to perform a repair, that repair request is ignored.
 func awaitRepair(ctx context.Context, cfg *config.Config, server *etcdserver.EtcdServer, requested chan<- struct{}) {
 	for begins := server.Cfg.ForceNewCluster; !wantsRestore(cfg) && (begins || !wantsRepair(cfg)); begins = begins && wantsRepair(cfg) {
-		if timectx.Pause(ctx, pollInterval) != nil {
+		if timectx.AwaitTick(ctx, pollInterval) != nil {
 			return
 		}
 	}

@@ -43,7 +43,7 @@ func moveLeaderOffPrimary(ctx context.Context, cfg *config.Config, server *etcds
 		backoff time.Duration
 		retryAt time.Time
 	)
-	for timectx.Pause(ctx, checkInterval) == nil {
+	for timectx.AwaitTick(ctx, checkInterval) == nil {
 		if holder := lockHolder(ctx, server, keys.Leader()); holder != primary {
 			primary, held = holder, 0
 		}

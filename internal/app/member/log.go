@@ -18,6 +18,7 @@ const repeatInterval = 10 * time.Minute
 var irrelevant = []string{
 	"Running http and grpc server on single port. This is not recommended for production.",
 	"simple token is not cryptographically signed",
+	"prober detected unhealthy status", // logged until the first probe; see probeInterval
 	"server error",
 	"setting up serving from embedded etcd failed.",
 }

@@ -17,7 +17,7 @@ func TestEtcdLoggerSuppressesRepetitions(t *testing.T) {
 	for i := range 100 {
 		logger.Info("started")
 		logger.With(zap.Int("attempt", i)).Warn(irrelevant[0])
-		logger.With(zap.Int("attempt", i)).Warn("prober detected unhealthy status")
+		logger.With(zap.Int("attempt", i)).Warn("failed to reach the peer URL")
 		logger.Error("disk is full")
 	}
 	require.Equal(t, 2, strings.Count(out.String(), "\n"), out.String())

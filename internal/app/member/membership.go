@@ -109,7 +109,7 @@ func followMembership(ctx context.Context, cfg *config.Config, server *etcdserve
 			logged = err.Error()
 			logger.WarnContext(ctx, "could not update the membership of the embedded etcd; retrying", "error", err)
 		}
-		if timectx.Pause(ctx, 2*pollInterval) != nil {
+		if timectx.AwaitTick(ctx, 2*pollInterval) != nil {
 			return
 		}
 	}

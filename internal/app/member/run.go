@@ -19,6 +19,10 @@ import (
 // retention is how long etcd keeps old revisions. pghad never reads them.
 const retention = "1h"
 
+// batchInterval is how often etcd saves applied writes to its database file. The default of 100 ms
+// wakes an idle member needlessly. A write is durable before that, because it is in etcd's log.
+const batchInterval = 500 * time.Millisecond
+
 // errParent is the cancellation cause when the agent has exited.
 var errParent = errors.New("the agent has exited")
 
@@ -178,6 +182,7 @@ func etcdConfig(cfg *config.Config) (*embed.Config, error) {
 	settings.InitialCluster = onlyMember(cfg)
 	settings.InitialClusterToken = cfg.Namespace + "/" + cfg.Cluster
 	settings.AutoCompactionRetention = retention
+	settings.BackendBatchInterval = batchInterval
 	settings.ZapLoggerBuilder = embed.NewZapLoggerBuilder(etcdLogger(cfg.Log.Format, os.Stderr))
 	if files := cfg.DCS.TLS; !files.IsZero() {
 		for _, info := range []*struct{ cert, key, ca *string }{

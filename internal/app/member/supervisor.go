@@ -166,7 +166,7 @@ func (m *Member) runUntilCAChanges(ctx context.Context) (changed bool, err error
 	ctx, stop := context.WithCancel(ctx)
 	var watcher sync.WaitGroup
 	watcher.Go(func() {
-		for m.caFile != "" && timectx.Pause(ctx, caCheckInterval) == nil {
+		for m.caFile != "" && timectx.AwaitTick(ctx, caCheckInterval) == nil {
 			if current := read(); current != nil && !current.Equal(loaded) {
 				changed = true
 				stop()

@@ -1,0 +1,7 @@
+//go:build !linux
+
+package member
+
+import "time"
+
+func setTimerSlack(time.Duration) {}
