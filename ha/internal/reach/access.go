@@ -16,8 +16,12 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// AccessEvery is the interval between checks of the connections between servers, in TTLs.
+// AccessEvery is the interval between a primary's checks of the replication role, in TTLs.
 const AccessEvery = 3
+
+// trialInterval is the interval between a standby's connection tests while they succeed, in TTLs.
+// Each test needs a new backend, a TLS handshake and a password check, so it is expensive.
+const trialInterval = 12
 
 // Access checks the connections between servers that a failover would need.
 type Access struct {
@@ -114,7 +118,7 @@ func (a *Access) Watch(ctx context.Context) {
 	}
 	pause := a.Timing.TTL
 	for timectx.Sleep(ctx, a.Clock, pause) == nil {
-		pause = AccessEvery * a.Timing.TTL
+		pause = trialInterval * a.Timing.TTL
 		if a.try(ctx) {
 			pause = a.Timing.TTL / 2
 		}

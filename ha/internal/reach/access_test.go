@@ -95,8 +95,8 @@ func TestStandbyWarnsAboutFailedConnections(t *testing.T) {
 		require.Empty(t, a.Warnings())
 		before := postgres.count()
 		follow(time.Hour)
-		require.LessOrEqual(t, postgres.count()-before, 2*2*60+2, "too many connection attempts")
-		time.Sleep(time.Minute) // the node has stopped following
+		require.LessOrEqual(t, postgres.count()-before, 2*30+2, "too many connection attempts")
+		time.Sleep(5 * time.Minute) // the node has stopped following
 		before = postgres.count()
 		time.Sleep(time.Hour)
 		require.Equal(t, before, postgres.count())
