@@ -77,7 +77,9 @@ func (r *Runner) Configure(cfg Config) { r.change(func() { r.cfg = cfg }) }
 
 // Unused reports whether nothing is configured that depends on the state.
 func (r *Runner) Unused() bool {
-	c, _, _, _ := r.snapshot()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	c := r.cfg
 	return c.Announce == nil && len(slices.Concat(c.OnStart, c.OnStop, c.OnRestart, c.OnReload, c.OnRoleChange, c.PoolerOpen, c.PoolerClose)) == 0
 }
 
