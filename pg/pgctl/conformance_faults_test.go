@@ -146,8 +146,9 @@ func (s *realServers) LoseDisk(node string) error {
 
 // WriteHistory implements pgtest.Faults.
 func (s *realServers) WriteHistory(node string, t pg.Timeline, h pg.History) error {
-	s.nodes[node].place(s.historyPath(node, t), h.String())
-	return nil
+	path := s.historyPath(node, t)
+	s.nodes[node].place(path+".new", h.String()) // a running standby must not see the file before its owner is set
+	return os.Rename(path+".new", path)
 }
 
 // RemoveHistory implements pgtest.Faults.
