@@ -166,7 +166,8 @@ type Follower interface {
 	// fenced standby with an incomplete record that crosses a segment boundary, or with the history
 	// of a timeline that it has not reached. Those are discarded, so that streaming continues from
 	// Fencer.Position. The other is a standby that accepts no session and has had a different
-	// upstream since it started.
+	// upstream since it started. Neither case applies to the zero Upstream, which only disconnects the
+	// standby and does not fence it.
 	Follow(ctx context.Context, up Upstream) error
 
 	// Identify queries the identity and WAL position of the given server over the replication

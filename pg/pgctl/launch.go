@@ -67,7 +67,9 @@ func (l *launcher) startStandby(ctx context.Context, up pg.Upstream) error {
 		}
 	}
 	sessionless := l.server.isSessionless(ctx, server)
-	if sessionless && !l.server.neverHadOtherUpstream(server, up) {
+	// Clearing the upstream proves nothing, so it needs no restart; see Fence. The caller may also
+	// know that the WAL files were overwritten, and a restart would replay them.
+	if sessionless && !up.IsZero() && !l.server.neverHadOtherUpstream(server, up) {
 		if err := l.stopForRestart(ctx); err != nil {
 			return err
 		}

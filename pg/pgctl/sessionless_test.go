@@ -84,6 +84,22 @@ func TestFailoverWithoutSessions(t *testing.T) {
 	b.await("sessions", func() bool { return b.status().GateOpen })
 }
 
+func TestDisconnectWithoutSessions(t *testing.T) {
+	t.Parallel()
+	a := newPrimary(t, "a")
+	a.sql("ALTER ROLE client SUPERUSER")
+	b := newStandby(t, "b", a)
+	overflowSubtransactions(a, b)
+	generation := b.status().Generation
+	require.NoError(t, b.Follow(b.ctx(), pg.Upstream{}))
+	a.await("the standby has disconnected", func() bool { return len(a.status().Senders) == 0 })
+	_, err := b.Position(b.ctx())
+	require.ErrorIs(t, err, pg.ErrNotFenced, "nothing proves that the reload has taken effect")
+	require.NoError(t, b.Follow(b.ctx(), a.up("b")))
+	a.await("the standby has connected", func() bool { return len(a.status().Senders) == 1 })
+	require.Equal(t, generation, b.status().Generation, "the server was restarted")
+}
+
 func TestCloneBesideWithoutSessions(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")

@@ -76,7 +76,7 @@ func (k *Controller) startStandby(ctx context.Context, up pg.Upstream) error {
 	if locked(k.c, func() bool { return k.s.running() && k.s.proc.phase >= phasePromoting }) {
 		return errors.New("server is running as a primary; stop it first")
 	}
-	if locked(k.c, func() bool { return k.needsRestartFor(up) }) {
+	if locked(k.c, func() bool { return !up.IsZero() && k.needsRestartFor(up) }) {
 		return k.restart(ctx, up)
 	}
 	restart := locked(k.c, k.s.disk.hasPlaceholders)
