@@ -178,6 +178,9 @@ func NewSwitchoverCoordinator(cfg SwitchoverConfig) (*SwitchoverCoordinator, err
 		return nil, fmt.Errorf("switchover: %w", err)
 	}
 	cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger = injected.Defaults(cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger)
+	if cfg.OnShutdown == nil {
+		cfg.OnShutdown = func(ctx context.Context) (context.Context, func()) { return ctx, func() {} }
+	}
 	return &SwitchoverCoordinator{cfg: cfg}, nil
 }
 
@@ -537,11 +540,8 @@ func (c *SwitchoverCoordinator) yield(ctx context.Context, seen SwitchoverSeen, 
 	ctx, cancel = timectx.WhileAdvancing(ctx, c.cfg.Clock, max(t.ElectionTimeout, left), "the primary's shutdown", func() uint64 { return c.sample().Counter() })
 	defer cancel()
 	err = c.cfg.Effects.Run("switchover/yield", func() error {
-		if c.cfg.OnShutdown != nil {
-			var done func()
-			ctx, done = c.cfg.OnShutdown(ctx)
-			defer done()
-		}
+		ctx, done := c.cfg.OnShutdown(ctx)
+		defer done()
 		end, err = c.cfg.Postgres.Yield(ctx, asked.Target.String())
 		return err
 	})
