@@ -253,7 +253,7 @@ type StreamChecker interface {
 
 // AccessKeeper is an optional interface of a Controller. It ensures that the servers of a cluster
 // can connect to each other, so that connection problems are found before a failover. ha.Node uses
-// it when its server becomes the primary, and about twice a minute.
+// it when its server becomes the primary, and periodically afterward and on standbys.
 type AccessKeeper interface {
 	// KeepAccess checks the replication role on a primary and repairs anything that would prevent
 	// other servers from connecting with it. The error describes any problem that remains.

@@ -142,8 +142,8 @@ func (s *selfChecks) selfWrite() (*selfWrite, error) {
 	return w, nil
 }
 
-// write commits a transaction. That uses one transaction ID, but a commit is what clients need, and
-// before PostgreSQL 17 it is the only cheap way to wait for a WAL flush.
+// write commits a transaction, as a client would. That costs one transaction ID, but PostgreSQL 16 and
+// earlier have no other cheap way to wait for a WAL flush.
 func (s *selfChecks) write(p *probe) error {
 	s.backend.Store(int64(p.Conn.PID()))
 	row, err := p.Row(s.lifetime, "SELECT txid_current(), pg_logical_emit_message(true, 'pghad', 'self-check')")

@@ -19,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/procfs"
+	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
@@ -319,7 +320,7 @@ func TestSelfCheckOfAnIdlePostmaster(t *testing.T) {
 		return string(text)
 	}
 	if read("wchan") == "" || read("task/"+strconv.Itoa(postmaster)+"/children") == "" {
-		t.Skip("the kernel does not show what the postmaster is doing")
+		testbed.Skipf(t, "the kernel does not show what the postmaster is doing")
 	}
 	wakes := func() bool {
 		switches := regexp.MustCompile(`\nvoluntary_ctxt_switches:\s*\d+`)

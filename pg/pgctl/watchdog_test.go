@@ -9,6 +9,7 @@ import (
 	"github.com/benbjohnson/clock"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
@@ -17,7 +18,7 @@ import (
 func TestCopyToolTimeouts(t *testing.T) {
 	t.Parallel()
 	if _, err := os.Stat("/proc/self/io"); err != nil {
-		t.Skip("this system does not count the I/O of processes")
+		testbed.Skipf(t, "this system does not count the I/O of processes")
 	}
 	const limit = time.Minute
 	for name, tc := range map[string]struct {

@@ -104,7 +104,7 @@ type View struct {
 	CanWait      bool // clients are waiting for other nodes, which can commit without this one
 	ElectionOpen bool
 	MayDiscard   bool   // the leader has answered that the node may discard its data
-	Beside       bool   // the leader has answered that it needs both the data and this node's acknowledgments
+	Beside       bool   // the leader needs this node's data and its acknowledgments, so the old data must be kept
 	Checkable    bool   // the controller can diagnose a missing stream
 	Work         uint64 // changes while a server that does not stream is replaying WAL; 0 if unknown
 	HasArchive   bool   // the controller can fetch WAL from an archive

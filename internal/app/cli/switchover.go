@@ -341,7 +341,7 @@ type switchoverWait struct {
 	due      string // the scheduled time; "" means immediately
 
 	steps    atomic.Uint64 // counts the reports of a long operation
-	said     string        // the last line, without the progress of such an operation
+	lastLine string        // the last line, without the progress of such an operation
 	reported time.Time     // when that line was printed
 }
 
@@ -411,10 +411,10 @@ func (w *switchoverWait) progress(p admin.SwitchoverProgress) {
 	if long {
 		w.steps.Add(1)
 	}
-	if text == w.said && (!long || time.Since(w.reported) < stepInterval) {
+	if text == w.lastLine && (!long || time.Since(w.reported) < stepInterval) {
 		return
 	}
-	if w.said, w.reported = text, time.Now(); long {
+	if w.lastLine, w.reported = text, time.Now(); long {
 		text += " (" + clusterstate.ProgressText(p.Step) + ")"
 	}
 	w.app.sayf("%6.1fs  %s", time.Since(w.begun).Seconds(), strings.Join(strings.Fields(text), " "))
