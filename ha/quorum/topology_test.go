@@ -138,3 +138,25 @@ func TestZones(t *testing.T) {
 		require.True(t, record.SpansZones(s.view.Zones), "%s", record)
 	}
 }
+
+// TestLostZoneKeepsItsPlaces tries every sequence of two sets of streaming nodes. Some of them add a
+// replacement before the member that it replaces can be removed.
+func TestLostZoneKeepsItsPlaces(t *testing.T) {
+	t.Parallel()
+	subsets := []string{""}
+	for node := range strings.FieldsSeq("a2 a3 b1 b2 w") {
+		for _, subset := range subsets {
+			subsets = append(subsets, subset+" "+node)
+		}
+	}
+	for _, first := range subsets {
+		for _, second := range subsets {
+			s := newSite(t, quorum.ModeQuorum, true)
+			s.expect("a2 a3 b1 b2 w", "2 of a2 b1 b2 w")
+			for _, record := range slices.Concat(s.settle(first), s.settle(second)) {
+				require.Subset(t, record.Members, []quorum.Member{siteMember("b1"), siteMember("b2"), siteMember("w")}, "%q, then %q", first, second)
+				require.Equal(t, 2, record.K, "%q, then %q", first, second)
+			}
+		}
+	}
+}

@@ -22,11 +22,20 @@ func (v View) usesZones() bool {
 	return v.Recorded.Mode == ModeQuorum && !slices.ContainsFunc(v.Recorded.D(), func(m Member) bool { return v.Zones[m.Node] == "" })
 }
 
+// keepsZones reports whether the quorum spans zones and must continue to do so. The primary's zone
+// has a surplus member while one of its members is being replaced. The other zones must not lose
+// their places meanwhile, so the surplus does not count. It does count without Strict, where a quorum
+// that cannot commit moves into the primary's zone on purpose.
+func (v View) keepsZones() bool {
+	home := v.Zones[v.Recorded.Primary.Node]
+	return v.usesZones() && (v.Recorded.SpansZones(v.Zones) || v.Strict && v.layout(v.Recorded.Members).Limit(home) <= v.Recorded.K)
+}
+
 // holdsPlace reports whether a member that is down stays recorded. The member leaves only if an
 // operator removes it, if a node of its zone can take its place, or if commits are blocked and
 // Strict is off.
 func (v View) holdsPlace(m Member) bool {
-	if !v.usesZones() || !v.Recorded.SpansZones(v.Zones) || slices.Contains(v.Removed, m.Node) {
+	if !v.keepsZones() || slices.Contains(v.Removed, m.Node) {
 		return false
 	}
 	// Members are replaced one at a time, because one node cannot take two places.
@@ -35,10 +44,9 @@ func (v View) holdsPlace(m Member) bool {
 	return !replaced && (v.Strict || streaming(v.Sync, v.Recorded.Members) >= v.Recorded.K)
 }
 
-// layout returns the nodes from which the quorum is chosen: the primary, the given members, and the
-// candidates that could be added.
+// layout returns the nodes of the primary and the given members.
 func (v View) layout(members []Member) (layout zones.Layout) {
-	for _, m := range slices.Concat([]Member{v.Recorded.Primary}, members, v.ready()) {
+	for _, m := range slices.Concat([]Member{v.Recorded.Primary}, members) {
 		if !slices.ContainsFunc(layout, func(n zones.Node) bool { return n.Name == m.Node }) {
 			layout = append(layout, zones.Node{Name: m.Node, Zone: v.Zones[m.Node], Witness: m.IsWitness()})
 		}
@@ -53,7 +61,8 @@ func (v View) room(members []Member, node string) int {
 		return math.MaxInt
 	}
 	zone := v.Zones[node]
-	return v.layout(members).Limit(zone) - len(v.inZone(append(slices.Clone(members), v.Recorded.Primary), zone))
+	limit := v.layout(slices.Concat(members, v.ready())).Limit(zone)
+	return limit - len(v.inZone(append(slices.Clone(members), v.Recorded.Primary), zone))
 }
 
 // isNear reports whether zones are in use and a node is in the primary's zone.
