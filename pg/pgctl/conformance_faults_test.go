@@ -288,6 +288,22 @@ func (s *realServers) Load(node string, size pg.LSN) error {
 	return nil
 }
 
+// Overflow implements pgtest.Overflower.
+func (s *realServers) Overflow(node string) error {
+	ctx, cancel := context.WithTimeout(s.t.Context(), recipeTimeout)
+	defer cancel()
+	c, err := dial(ctx, s.nodes[node], "postgres", nil)
+	if err != nil {
+		return refusal(err)
+	}
+	s.t.Cleanup(c.close)
+	if _, err := c.conn.Exec(ctx, "BEGIN;"+strings.Repeat("SAVEPOINT s; INSERT INTO held VALUES (1);", 100)).ReadAll(); err != nil {
+		return err
+	}
+	_, err = s.query(node, "CHECKPOINT")
+	return err
+}
+
 // PauseReplay implements pgtest.Operator.
 func (s *realServers) PauseReplay(node string) error {
 	if _, err := s.query(node, "SELECT pg_wal_replay_pause()"); err != nil {

@@ -121,7 +121,7 @@ func (s suite) play(t *testing.T, r *recipe) {
 	err := p.run(t.Context(), nil)
 	t.Logf("%s\n%s", r.title, p.transcript())
 	if p.unsupported {
-		t.Skip("the controller does not implement an optional interface that the recipe needs")
+		t.Skip("the controller or the servers lack an optional interface that the recipe needs")
 	}
 	require.NoError(t, err)
 	if s.record != "" {
@@ -263,6 +263,13 @@ type Operator interface {
 	// Receive connects a WAL client that acknowledges everything, using name as its
 	// application_name.
 	Receive(node, name string) error
+}
+
+// Overflower is an optional interface of [Servers]. The recipes that need it are skipped without it.
+type Overflower interface {
+	// Overflow opens a transaction with more than 64 subtransactions on a primary, leaves it open,
+	// and runs a checkpoint.
+	Overflow(node string) error
 }
 
 // Clients manages named client sessions.

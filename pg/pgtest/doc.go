@@ -99,6 +99,9 @@
 //	C26 The data directory replaced by CloneBeside or RewindBeside is retained intact (CloneBeside).
 //	C27 A standby's sessions survive its promotion, and their commits wait like any others
 //	    (promotionStep).
+//	C28 A standby that starts from a checkpoint taken during a transaction with more than 64
+//	    subtransactions accepts no session, but acknowledges commits and can be promoted
+//	    (Cluster.Overflow).
 //
 // A walreceiver that reaches the end of a timeline waits for the startup process and then resumes
 // on its existing connection, regardless of the current primary_conninfo (see walreceiverfuncs.c).
@@ -113,9 +116,6 @@
 // files, and the server's reload. If the agent dies partway, the stages disagree. The next agent
 // then reports client access as disabled, and completes the change before SyncView reports the
 // setting in effect.
-//
-// A standby that starts from a checkpoint taken during a transaction with many subtransactions
-// accepts no session; see [Cluster.Overflow] and pg.Status.NoSessions. No recipe covers this state.
 //
 // The model does not cover SQL, vacuum, logical slots, tablespaces, WAL archives, restore
 // commands, recovery targets, or a full disk outside pg_wal. Record lengths are arbitrary, so the

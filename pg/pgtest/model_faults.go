@@ -228,6 +228,14 @@ func (m *modelServers) Load(node string, size pg.LSN) error {
 	return m.asSuperuser(node, func() error { return m.cluster.Load(node, size) })
 }
 
+// Overflow implements Overflower.
+func (m *modelServers) Overflow(node string) error {
+	return m.asSuperuser(node, func() error {
+		_, err := m.cluster.Overflow(node)
+		return err
+	})
+}
+
 // PauseReplay implements Operator.
 func (m *modelServers) PauseReplay(node string) error {
 	return m.asSuperuser(node, func() error {

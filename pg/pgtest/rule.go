@@ -57,5 +57,6 @@ const (
 	RuleCopyKeepsData           Rule = "C26"        // the data replaced by CloneBeside is retained intact
 	RuleConflictHoldsReplay     Rule = "C23"        // a conflicting query can block replay and promotion
 	RuleSessionsGoOn            Rule = "C27"        // a standby's sessions survive its promotion
+	RuleOverflowRefusesSessions Rule = "C28"        // a standby that starts during a subtransaction overflow accepts no session
 	RuleCascadePassesOn         Rule = "C24"        // a standby forwards received WAL before replaying it
 )

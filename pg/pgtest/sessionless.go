@@ -52,7 +52,7 @@ const (
 
 // snapshot returns what a primary would log now.
 func (p *process) snapshot() snapshot {
-	if p.overflows > 0 && !p.postmaster.shutting {
+	if p.overflows > 0 && !p.postmaster.shutting && !p.s.c.without(RuleOverflowRefusesSessions) {
 		return snapshotOverflowed
 	}
 	return snapshotComplete

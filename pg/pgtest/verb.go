@@ -302,6 +302,13 @@ func operatorVerbs() []verb {
 			}
 			return p.servers.Load(a[0], n)
 		}},
+		{form: "overflow NODE", do: func(_ context.Context, p *player, a []string) error {
+			servers, can := p.servers.(Overflower)
+			if p.unsupported = !can; !can {
+				return errors.ErrUnsupported
+			}
+			return servers.Overflow(a[0])
+		}},
 		{form: "limit slots of NODE to SIZE", do: func(_ context.Context, p *player, a []string) error {
 			n, err := p.size(a[1])
 			if err != nil {
