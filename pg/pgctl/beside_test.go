@@ -168,7 +168,7 @@ func TestCloneBesideOnASmallDisk(t *testing.T) {
 	if !mayMount(t) {
 		return
 	}
-	a := newPrimary(t, "a", fullSegments)
+	a := newPrimary(t, "a", fullSegments, withTemplates) // the sizes below include the templates
 	b := newNode(t, "b", func(cfg *pgctl.Config) {
 		root := filepath.Join(filepath.Dir(cfg.DataDir), "disk")
 		mountTmpfs(t, root, 100)
