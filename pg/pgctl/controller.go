@@ -173,6 +173,9 @@ func New(config Config) (*Controller, error) {
 		return nil, errors.Join(err, c.Close())
 	}
 	c.launcher.scheduleZeroFill()
+	if c.settings.current().NoRecycle && c.server.running() != nil {
+		c.promoter.scheduleCheckpoint(true)
+	}
 	return c, nil
 }
 

@@ -81,7 +81,7 @@ func (l *launcher) startStandby(ctx context.Context, up pg.Upstream) error {
 // standbyOf returns the change that makes the settings those of a standby of the given upstream.
 func standbyOf(up pg.Upstream) func(*conf.State) {
 	return func(s *conf.State) {
-		s.Upstream, s.GateOpen, s.SkipZeroFill = up, true, !up.IsZero()
+		s.Upstream, s.GateOpen, s.SkipZeroFill, s.NoRecycle = up, true, !up.IsZero(), false
 		s.NoDelay = up.NoDelay || up.IsZero() && s.NoDelay
 	}
 }
@@ -150,6 +150,7 @@ func (l *launcher) startPrimary(ctx context.Context, warrant pg.Warrant, setting
 	}
 	return l.launch(ctx, func(s *conf.State) {
 		s.Upstream, s.GateOpen, s.SkipZeroFill, s.Sync = pg.Upstream{}, false, false, setting.String()
+		s.NoRecycle = false
 	}, warrant)
 }
 

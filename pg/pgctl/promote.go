@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 	"syscall"
-	"time"
 
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -52,7 +51,7 @@ func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Time
 		if err := p.server.declare(ctx); err != nil {
 			return pg.Promotion{}, err
 		}
-		return p.finishPromotion(next)
+		return p.finishPromotion(next, kept)
 	}
 	if err := p.server.requireDeadline(); err != nil {
 		return pg.Promotion{}, err
@@ -83,6 +82,7 @@ func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Time
 			return pg.Promotion{}, err
 		}
 	}
+	defer p.holdRecycledWAL(held.LSN)()
 	if err := checkWarrant(warrant); err != nil {
 		return pg.Promotion{}, err
 	}
@@ -102,7 +102,7 @@ func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Time
 	if err != nil {
 		return pg.Promotion{}, errors.Join(err, p.unreserve(ctx, reserved))
 	}
-	return p.runPromotion(ctx, next)
+	return p.runPromotion(ctx, next, kept)
 }
 
 // removeUnreachedHistories prevents a promotion from branching off a timeline that this server
@@ -201,7 +201,7 @@ func (p *promoter) unreserve(ctx context.Context, reserved bool) error {
 
 // runPromotion performs the promotion. From here on, the caller's context cannot interrupt it. Only
 // Stop, an exit of the server or the promotion timeout can, and the timeout stops the server.
-func (p *promoter) runPromotion(ctx context.Context, next pg.Timeline) (pg.Promotion, error) {
+func (p *promoter) runPromotion(ctx context.Context, next pg.Timeline, kept pg.Position) (pg.Promotion, error) {
 	ctx, release := p.opLock.untilStop(ctx)
 	defer release()
 	p.log.Info("promoting PostgreSQL", "timeline", uint32(next))
@@ -217,7 +217,7 @@ func (p *promoter) runPromotion(ctx context.Context, next pg.Timeline) (pg.Promo
 		return pg.Promotion{}, errors.Join(fmt.Errorf("%w: got timeline %d", pg.ErrWrongTimeline, reached),
 			p.server.stopNow(context.WithoutCancel(ctx)))
 	}
-	return p.finishPromotion(next)
+	return p.finishPromotion(next, kept)
 }
 
 // awaitPromotion requests the promotion and polls until the server is a primary.
@@ -308,16 +308,10 @@ func roleOf(ctx context.Context, s *client.Session) (sample roleSample, err erro
 	return sample, err
 }
 
-// checkpointDelay is the time from a promotion to its checkpoint. The checkpoint writes at full
-// speed and would slow down the standbys' first flushes, which clients are waiting for. The delay is
-// short, because client access may also have to wait for a rewind.
-const checkpointDelay = 2 * time.Second
-
 // finishPromotion completes a successful promotion. It reads the switch point and removes the state
 // file that lists the placeholder history files; the placeholders themselves stay (see
-// datadir.FindPlaceholders). It also starts a checkpoint, because no other server can rewind from
-// this one until that checkpoint completes.
-func (p *promoter) finishPromotion(next pg.Timeline) (pg.Promotion, error) {
+// datadir.FindPlaceholders). It also schedules the first checkpoint.
+func (p *promoter) finishPromotion(next pg.Timeline, kept pg.Position) (pg.Promotion, error) {
 	history, err := datadir.ReadHistory(p.dataPath("pg_wal"), next)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return pg.Promotion{}, err
@@ -338,13 +332,7 @@ func (p *promoter) finishPromotion(next pg.Timeline) (pg.Promotion, error) {
 			return pg.Promotion{}, err
 		}
 	}
-	p.checkpoints.Start(p.lifetime, func(ctx context.Context) {
-		if timectx.Sleep(ctx, p.clock, checkpointDelay) != nil {
-			return
-		}
-		if err := p.sessions.checkpoint(ctx); err != nil && ctx.Err() == nil {
-			p.log.Warn("could not complete the checkpoint after promotion; pg_rewind from this server must wait for the next one", "error", err.Error())
-		}
-	})
+	mayRewind := kept == pg.Position{} // after a switchover, no node has diverged
+	p.scheduleCheckpoint(mayRewind && p.recyclesMuchWAL(promotion.SwitchAt))
 	return promotion, nil
 }

@@ -139,7 +139,7 @@ func (c *cluster) verifyRows() {
 const effectiveConfiguration = `SELECT name || '=' || setting || CASE WHEN pending_restart THEN ' (pending restart)' ELSE '' END FROM pg_settings
 	WHERE name !~ '^(pghad\.|primary_|max_standby_|recovery_target|transaction_|ssl_.*_file$|unix_socket_directories$)|(_file|_directory)$'
 	AND name NOT IN ('archive_command', 'restore_command', 'cluster_name', 'listen_addresses', 'in_hot_standby', 
-		'wal_init_zero', 'wal_retrieve_retry_interval', 'synchronous_standby_names', 'hot_standby_feedback', 'sync_replication_slots')
+		'wal_init_zero', 'wal_recycle', 'wal_retrieve_retry_interval', 'synchronous_standby_names', 'hot_standby_feedback', 'sync_replication_slots')
 	UNION ALL SELECT concat_ws(' ', type, database, user_name, address, netmask, auth_method, error) FROM pg_hba_file_rules`
 
 // verifyConfiguration verifies that all nodes have the same effective configuration, with the

@@ -162,6 +162,9 @@ func (c *Files) managed(s State, chosen map[string]bool) []Setting {
 	if s.SkipZeroFill && !c.userSets(initZero) && !chosen[initZero] {
 		lines = append(lines, Setting{initZero, "off"})
 	}
+	if s.NoRecycle && !c.userSets(recycle) && !chosen[recycle] {
+		lines = append(lines, Setting{recycle, "off"})
+	}
 	for _, name := range slices.Sorted(maps.Keys(boundedParameters)) {
 		if !c.userSets(name) && !chosen[name] {
 			lines = append(lines, Setting{name, boundedParameters[name].defaultValue})
@@ -504,6 +507,8 @@ type State struct {
 	// SkipZeroFill is true for a short time after the server is pointed at a new upstream. It disables
 	// wal_init_zero.
 	SkipZeroFill bool `json:"turning,omitempty"`
+	// NoRecycle disables wal_recycle for the first checkpoint after a failover.
+	NoRecycle bool `json:"no_recycle,omitempty"`
 	// NoDelay makes the server replay WAL immediately, regardless of recovery_min_apply_delay and
 	// max_standby_streaming_delay, until it is next pointed at an upstream.
 	NoDelay bool `json:"no_delay,omitempty"`

@@ -158,6 +158,9 @@ func QuoteSetting(value string) string {
 // initZero is the parameter that is disabled while State.SkipZeroFill is set.
 const initZero = "wal_init_zero"
 
+// recycle is the parameter that is disabled while State.NoRecycle is set.
+const recycle = "wal_recycle"
+
 // Lines formats parameters as a configuration file.
 func Lines(parameters map[string]string) string {
 	var b strings.Builder
