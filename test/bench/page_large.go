@@ -89,6 +89,8 @@ func (r *results) writeLargeGoals(text *report) {
 	addRatio("Rejoin, relative to crash recovery and `pg_rewind` by hand", hostScenario, rejoin, repairByHand, "1.3")
 	addRatio("Rejoin, relative to the whole rejoin by hand, which includes the standby's replay", hostScenario, rejoin, rejoin, "None")
 	text.table([]string{"pghad", "Medians", "Goal (at most)"}, rows)
+	text.paragraphf("pghad's rejoin has two more steps than crash recovery and `pg_rewind`, and each reads the WAL since the last checkpoint " +
+		"again: a dry run, which checks that the rewound data will be able to start, and the standby's replay.")
 }
 
 // writeLargeState reports what the benchmark measured on the servers before the faults.
