@@ -26,7 +26,7 @@ func (c *Controller) RewindBeside(ctx context.Context, source pg.Upstream) (pg.P
 	}
 	defer done()
 	var floor pg.Position
-	err = c.rewinder.afterChecks(ctx, source, func(remote pg.Remote, seen diagnose.DryRun) (err error) {
+	err = c.rewinder.afterChecks(ctx, source, func(remote pg.Remote, seen rewindPlan) (err error) {
 		floor, err = c.rewinder.rewindOutline(ctx, source, remote, seen)
 		return err
 	})
@@ -38,8 +38,8 @@ func (c *Controller) RewindBeside(ctx context.Context, source pg.Upstream) (pg.P
 
 // rewindOutline replaces the data with a rewound outline, and retains the data. It returns the end
 // of the outline's WAL.
-func (r *rewinder) rewindOutline(ctx context.Context, source pg.Upstream, remote pg.Remote, seen diagnose.DryRun) (end pg.Position, err error) {
-	if seen.NotRequired {
+func (r *rewinder) rewindOutline(ctx context.Context, source pg.Upstream, remote pg.Remote, seen rewindPlan) (end pg.Position, err error) {
+	if seen.common == (commonWAL{}) {
 		return end, r.notRewindable(source, errors.New("pg_rewind finds no divergence"))
 	}
 	plan := copyPlan{source: source, systemID: remote.SystemID, lineage: remote.Lineage}
@@ -59,7 +59,7 @@ func (r *rewinder) rewindOutline(ctx context.Context, source pg.Upstream, remote
 		if err := r.swap.Outline(ctx, plan.sites, walSizes); err != nil {
 			return err
 		}
-		return r.runOnOutline(ctx, plan, written)
+		return seen.common.keep(r.cfg.account, plan.dir(), func() error { return r.runOnOutline(ctx, plan, written) })
 	}, func(journal swap.Journal) error {
 		if err := r.swap.SealOutline(&journal, written); err != nil {
 			return err
@@ -71,11 +71,8 @@ func (r *rewinder) rewindOutline(ctx context.Context, source pg.Upstream, remote
 
 // planOutline checks the free space, and returns the used sizes of the local WAL files that
 // pg_rewind reads or keeps.
-func (r *rewinder) planOutline(plan copyPlan, seen diagnose.DryRun) (map[string]int64, error) {
-	geometry, redo, err := r.recoveryStart(seen)
-	if err != nil {
-		return nil, err
-	}
+func (r *rewinder) planOutline(plan copyPlan, seen rewindPlan) (map[string]int64, error) {
+	geometry, redo := seen.common.geometry, seen.common.redo
 	tail, err := datadir.ReadTail(r.dataPath("pg_wal"), func(pg.Lineage) pg.LSN { return redo })
 	if err != nil {
 		return nil, fmt.Errorf("could not read the local WAL after %s: %w", redo, err)

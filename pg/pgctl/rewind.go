@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -13,12 +12,10 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 	"github.com/pghad/pghad/pg/pgctl/internal/swap"
-	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // rewinder rewinds the data to another server's timeline history.
@@ -34,6 +31,12 @@ type rewinder struct {
 	fencer   *fencer
 }
 
+// rewindPlan is the result of a dry run.
+type rewindPlan struct {
+	diagnose.DryRun
+	common commonWAL
+}
+
 func (r *rewinder) rewind(ctx context.Context, source pg.Upstream) (floor pg.Position, err error) {
 	if left, found, err := r.data.unfinished(); err != nil {
 		return floor, err
@@ -45,7 +48,7 @@ func (r *rewinder) rewind(ctx context.Context, source pg.Upstream) (floor pg.Pos
 	} else if len(inside) > 0 {
 		return floor, r.notRewindable(source, fmt.Errorf("pg_rewind would delete the retained data in %s", inside[0]))
 	}
-	err = r.afterChecks(ctx, source, func(_ pg.Remote, seen diagnose.DryRun) (err error) {
+	err = r.afterChecks(ctx, source, func(_ pg.Remote, seen rewindPlan) (err error) {
 		if err = r.rewindInPlace(ctx, source, seen); err == nil {
 			floor, err = r.finishRewind(ctx, source)
 		}
@@ -56,7 +59,7 @@ func (r *rewinder) rewind(ctx context.Context, source pg.Upstream) (floor pg.Pos
 
 // afterChecks checks that the data can be rewound, and then calls the given function with the
 // source's state and the result of the dry run. It counts all of this as one attempt.
-func (r *rewinder) afterChecks(ctx context.Context, source pg.Upstream, rewind func(pg.Remote, diagnose.DryRun) error) (err error) {
+func (r *rewinder) afterChecks(ctx context.Context, source pg.Upstream, rewind func(pg.Remote, rewindPlan) error) (err error) {
 	if err := r.swap.MustKeepNothing(); err != nil {
 		return err
 	}
@@ -80,8 +83,11 @@ func (r *rewinder) afterChecks(ctx context.Context, source pg.Upstream, rewind f
 	}
 	defer func() { err = errors.Join(err, finish(ctx, err)) }()
 	defer r.copier.copies.begin(pg.Copying{How: copyRewind, From: source.Address(), Since: r.clock.Now()})()
-	seen, err := r.dryRun(ctx, source)
-	if err != nil {
+	var seen rewindPlan
+	if seen.DryRun, err = r.dryRun(ctx, source); err != nil {
+		return err
+	}
+	if seen.common, err = r.findCommonWAL(seen.DryRun); err != nil {
 		return err
 	}
 	if err := r.checkRewindable(ctx, source, seen); err != nil {
@@ -91,7 +97,7 @@ func (r *rewinder) afterChecks(ctx context.Context, source pg.Upstream, rewind f
 }
 
 // rewindInPlace runs pg_rewind on the data, which cannot be started until finishRewind.
-func (r *rewinder) rewindInPlace(ctx context.Context, source pg.Upstream, seen diagnose.DryRun) error {
+func (r *rewinder) rewindInPlace(ctx context.Context, source pg.Upstream, seen rewindPlan) error {
 	if fork, err := pg.ParseLSN(seen.Fork); err == nil && !seen.NotRequired {
 		if err := r.copier.walSaver.save(ctx, source, func(pg.Lineage) pg.LSN { return fork }); err != nil {
 			return err
@@ -101,11 +107,17 @@ func (r *rewinder) rewindInPlace(ctx context.Context, source pg.Upstream, seen d
 		return err
 	}
 	progress := swap.Unfinished{Kind: swap.UnfinishedRewind, From: source.Address()}
-	if err := r.data.unfinishedFile().Write(progress); err != nil {
+	err := seen.common.keep(r.cfg.account, r.cfg.DataDir, func() error {
+		if err := r.data.unfinishedFile().Write(progress); err != nil {
+			return err
+		}
+		if err := r.runRewind(ctx, r.cfg.DataDir, source, r.copier.copies.line); err != nil {
+			return fmt.Errorf("%w: %w", pg.ErrIncompleteCopy, err)
+		}
+		return nil
+	})
+	if err != nil {
 		return err
-	}
-	if err := r.runRewind(ctx, r.cfg.DataDir, source, r.copier.copies.line); err != nil {
-		return fmt.Errorf("%w: %w", pg.ErrIncompleteCopy, err)
 	}
 	if err := r.copier.configureCopy(); err != nil {
 		return err
@@ -221,33 +233,12 @@ func (r *rewinder) runRewind(ctx context.Context, dir string, source pg.Upstream
 	return err
 }
 
-// recoveryStart returns the position at which recovery starts after the rewind.
-func (r *rewinder) recoveryStart(seen diagnose.DryRun) (geometry wal.Geometry, redo pg.LSN, err error) {
-	checkpoint, errCheckpoint := pg.ParseLSN(seen.Checkpoint)
-	timeline, errTimeline := pg.ParseTimeline(seen.Timeline)
-	if err := errors.Join(errCheckpoint, errTimeline); err != nil {
-		return geometry, 0, fmt.Errorf("parse pg_rewind output: %w", err)
-	}
-	if geometry, redo, err = datadir.RecoveryStart(r.cfg.DataDir, checkpoint, timeline); err != nil {
-		err = fmt.Errorf("read last common checkpoint at %s on timeline %s: %w", checkpoint, timeline, err)
-	}
-	return geometry, redo, err
-}
-
 // checkRewindable rejects a rewind that would succeed but leave data that cannot be started. That
 // happens if recovery would need WAL that exists neither locally nor on the source, or if a
 // tablespace is missing locally. pg_rewind checks neither.
-func (r *rewinder) checkRewindable(ctx context.Context, source pg.Upstream, seen diagnose.DryRun) error {
-	if seen.Checkpoint == "" || seen.Fork == "" {
+func (r *rewinder) checkRewindable(ctx context.Context, source pg.Upstream, seen rewindPlan) error {
+	if seen.common == (commonWAL{}) {
 		return nil // there is nothing to rewind
-	}
-	fork, err := pg.ParseLSN(seen.Fork)
-	if err != nil {
-		return fmt.Errorf("parse pg_rewind output: %w", err)
-	}
-	geometry, redo, err := r.recoveryStart(seen)
-	if err != nil {
-		return err
 	}
 	s, remote, err := r.peers.openReplication(ctx, source)
 	if err != nil {
@@ -259,11 +250,16 @@ func (r *rewinder) checkRewindable(ctx context.Context, source pg.Upstream, seen
 	}
 	ctx, cancel := timectx.With(ctx, r.clock, r.cfg.SourceTimeout, "WAL check on "+source.Address())
 	defer cancel()
-	stays, err := r.survivingWAL(geometry, fork, seen)
+	kept, err := seen.common.files(r.cfg.DataDir)
 	if err != nil {
-		return fmt.Errorf("list local WAL: %w", err)
+		return err
 	}
-	missing, err := diagnose.FirstMissingWAL(ctx, s, geometry, stays, redo, remote.Flushed)
+	local := map[string]bool{} // by file name without the timeline
+	for _, path := range kept {
+		local[filepath.Base(path)[8:]] = true
+	}
+	redo := seen.common.redo
+	missing, err := diagnose.FirstMissingWAL(ctx, s, seen.common.geometry, local, redo, remote.Flushed)
 	if err != nil {
 		return fmt.Errorf("list WAL of %s: %w", source.Address(), err)
 	}
@@ -309,22 +305,4 @@ func (r *rewinder) checkReadable(ctx context.Context, s *client.Session, source 
 // notRewindable returns the error for a node that must be re-cloned instead of rewound.
 func (r *rewinder) notRewindable(source pg.Upstream, seen error) error {
 	return &pg.FaultError{Kind: pg.ErrRewindImpossible, Path: r.cfg.DataDir, Address: source.Address(), Err: seen, Remedy: "re-clone the node"}
-}
-
-// survivingWAL returns the local WAL segments from before the divergence point that the rewind will
-// keep, identified by file name without the timeline. Newer versions of pg_rewind keep the segments
-// that they have read.
-func (r *rewinder) survivingWAL(geometry wal.Geometry, fork pg.LSN, seen diagnose.DryRun) (map[string]bool, error) {
-	entries, err := os.ReadDir(r.dataPath("pg_wal"))
-	if err != nil {
-		return nil, err
-	}
-	forked := geometry.FileName(0, fork)[8:]
-	stays := make(map[string]bool)
-	for _, entry := range entries {
-		if name := entry.Name(); len(name) == 24 && name[8:] < forked && !seen.Removed[name] {
-			stays[name[8:]] = true
-		}
-	}
-	return stays, nil
 }
