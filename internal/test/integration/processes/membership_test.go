@@ -45,8 +45,10 @@ func TestMembership(t *testing.T) {
 		agents[node] = s.start(node)
 	}
 	lose := func(nodes ...string) {
-		for _, node := range nodes {
+		for _, node := range nodes { // first, so that none of them takes part in an election
 			require.NoError(t, agents[node].Process.Kill())
+		}
+		for _, node := range nodes {
 			_ = agents[node].Wait() // It reports the signal.
 			require.NoError(t, testbed.Machine{Dir: filepath.Join(s.dir, node)}.Kill(t.Context()))
 			require.NoError(t, os.RemoveAll(filepath.Join(s.dir, node)))
