@@ -162,7 +162,7 @@ func NewNode(cfg NodeConfig) (*Node, error) {
 // assemble creates the parts of the node.
 func (n *Node) assemble() error {
 	e, cfg := n.env, n.cfg
-	n.server = &server{env: e, writable: true, supervise: n.superviseStep}
+	n.server = &server{env: e, writable: true, promoting: true, supervise: n.superviseStep}
 	promiser := writelease.NewPromiser(cfg.Clock, cfg.Timing.TTL, cfg.Timing.Promise(), e.notify)
 	// A primary may still rely on a promise not to vote that this node gave before it restarted.
 	// Voting before that promise expires could elect another node while that primary accepts
@@ -191,7 +191,7 @@ func (n *Node) assemble() error {
 		Store: cfg.Store, Locker: e.locker, Keys: e.keys, Postgres: cfg.Postgres, Memory: e.memory, Name: cfg.Name,
 		Priority: cfg.Priority, NoFailover: cfg.NoFailover, MaxLag: cfg.MaxLag, Timing: cfg.Timing, Clock: cfg.Clock, Wall: cfg.Wall,
 		Promised: promiser.Bound, MinInterval: cfg.MinFailoverInterval, Delayed: func() bool { return n.server.delayed }, Refuse: cfg.Policy.Failover,
-		Upstream: e.upstreamOf, Rand: cfg.Rand, Logger: cfg.Logger, OnStep: cfg.Events.Election, Effects: cfg.Effects,
+		Upstream: e.catchUpSource, Rand: cfg.Rand, Logger: cfg.Logger, OnStep: cfg.Events.Election, Effects: cfg.Effects,
 	})
 	if err != nil {
 		return err

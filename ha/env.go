@@ -115,6 +115,15 @@ func (e *env) upstreamOf(records record.Cluster, host string) (pg.Upstream, erro
 	}, nil
 }
 
+// catchUpSource is like upstreamOf for a catch-up during an election. It uses a name that never
+// appears in synchronous_standby_names. If someone promoted the source by hand, this node would
+// otherwise acknowledge commits that the cluster later discards.
+func (e *env) catchUpSource(records record.Cluster, host string) (pg.Upstream, error) {
+	up, err := e.upstreamOf(records, host)
+	up.Name = e.self().String() + follow.Uncounted
+	return up, err
+}
+
 // streamName returns the application_name for replication.
 func (e *env) streamName() string {
 	local := e.memory.State()

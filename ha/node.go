@@ -173,6 +173,7 @@ func (n *Node) learn(ctx context.Context, v observation) observation {
 	}
 	n.duplicate.detect(ctx, v, n.leader.active())
 	n.server.seen(v.server, v.recorded())
+	n.server.promoting = n.server.promoting && !v.server.Ended() && !v.server.IsPrimary() && n.observer.hasUnfinishedPromotion()
 	n.follower.noteStream(ctx, v.server)
 	n.reportRecovery(ctx, v.server.Recovery)
 	n.observed, n.recovery = v, cmp.Or(n.recovery, n.meter.measure(n.env, n.backgroundStep(v)))
@@ -209,6 +210,12 @@ func (n *Node) view(v observation) role.View {
 	// show a standby is exempt, because the node must not stop a standby in that mode.
 	if v.silent() && n.server.writable && !v.inRecovery {
 		view.Role, view.Silent = pg.RolePrimary, true
+	}
+	// A promotion cannot be canceled, so such a standby must be stopped before the node promises a
+	// later term. After that promise, its files would look like those of a manual promotion, and the
+	// quorum would lose this copy; see promotedByHand.
+	if n.server.promoting && v.server.IsStandby() && !local.Maintenance {
+		view.Role = pg.RolePrimary
 	}
 	if v.storeErr != nil {
 		view.StoreErr, view.Unsaved = v.storeErr.Error(), errors.Is(v.storeErr, localstate.ErrNotSaved)

@@ -494,6 +494,14 @@ func (o *observer) diverged(v observation) (pg.Timeline, error) {
 	return timeline, fmt.Errorf("local data has diverged from the cluster's history: %s", why)
 }
 
+// hasUnfinishedPromotion reports whether this node was about to promote its server in the last term
+// that it has promised, and has not seen the result recorded.
+func (o *observer) hasUnfinishedPromotion() bool {
+	local := o.memory.State()
+	term, led := o.saved().History.Find(local.Office.Term)
+	return led && local.Pledge <= local.Office.Term && term.Parent != 0 && term.SwitchAt == 0
+}
+
 // promotedByHand checks whether the server is running as a primary, or was stopped as one, on a
 // timeline on which this node was never the leader. It returns the timeline and an explanation,
 // which is "" if that is not the case. The node's saved history is sufficient for this check,

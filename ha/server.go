@@ -27,6 +27,7 @@ type server struct {
 	*env
 
 	writable    bool          // the server may have been started as a primary, by any program
+	promoting   bool          // a previous agent may have requested a promotion that is still running
 	stuck       atomic.Bool   // a required stop has not succeeded, so locks are not renewed
 	following   follow.Target // zero if this node has not chosen an upstream
 	starts      starts
@@ -86,7 +87,7 @@ func (s *server) stop(ctx context.Context, mode pg.StopMode) error {
 
 // stopped records that no server process is left.
 func (s *server) stopped() {
-	s.writable = false
+	s.writable, s.promoting = false, false
 	s.stuck.Store(false)
 }
 

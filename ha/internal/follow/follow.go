@@ -33,8 +33,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Uncounted is appended to the application name of a clone that is not consistent yet, so that the
-// name never matches synchronous_standby_names.
+// Uncounted is appended to the application name of a clone that is not consistent yet, and of a voter
+// that is catching up, so that the name never matches synchronous_standby_names.
 const Uncounted = "~"
 
 // Replica describes the local server and the node's knowledge of it.
