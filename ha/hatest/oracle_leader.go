@@ -348,7 +348,9 @@ func (o *oracle) rebuilt(name, how string) {
 	o.sim.world.Reach(map[string]string{"rewind": markRewind, "clone": markClone}[how])
 	o.rebuilds++
 	o.counts[tally{how, name}]++
-	if o.clean == name {
+	// Injected damage shows only at the server's next start, which can be long after the fault.
+	damaged := o.sim.plan.hasIncident("damage") && o.sim.servers.cluster.Server(name).Corrupt
+	if o.clean == name && !damaged {
 		o.sim.violatef(ruleHandover, "%s needed a %s after a clean handover", name, how)
 	}
 }
