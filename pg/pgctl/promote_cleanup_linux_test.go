@@ -23,7 +23,7 @@ func recyclingWAL(cfg *pgctl.Config) {
 // WAL if requested. Its primary has crashed.
 func newFencedAfterLoad(t *testing.T, recycled bool) *node {
 	t.Helper()
-	a := newPrimary(t, "a", recyclingWAL)
+	a := newPrimary(t, "a", recyclingWAL, keepWAL)
 	b := newStandby(t, "b", a, recyclingWAL)
 	a.sql("SELECT count(pg_logical_emit_message(true, 'load', repeat('x', 1 << 20))) FROM generate_series(1, 80)")
 	if recycled {
