@@ -211,9 +211,9 @@ func (n *Node) view(v observation) role.View {
 	if v.silent() && n.server.writable && !v.inRecovery {
 		view.Role, view.Silent = pg.RolePrimary, true
 	}
-	// A promotion cannot be canceled, so such a standby must be stopped before the node promises a
-	// later term. After that promise, its files would look like those of a manual promotion, and the
-	// quorum would lose this copy; see promotedByHand.
+	// A standby that a previous agent began to promote counts as a primary, so that it is stopped
+	// before the node promises a later term. After that promise, its files would look like those of a
+	// manual promotion, and the quorum would lose this copy; see promotedByHand.
 	if n.server.promoting && v.server.IsStandby() && !local.Maintenance {
 		view.Role = pg.RolePrimary
 	}

@@ -461,7 +461,7 @@ func (e *Elector) vote(ctx context.Context, now record.Cluster, plan election.Pl
 // catchUp streams the missing WAL from another voter of the same election and then votes again. It
 // does not wait for the WAL; the next Step checks again. The WAL comes from the failed primary, or
 // from a newer leader if the source has since followed one. This node's acknowledgments of it do
-// not count toward any commit, unless Upstream gives it its member name and the source itself wins,
+// not count toward any commit, unless it streams under its member name and the source itself wins,
 // for example by an operator's decision. This node is then an ordinary standby of its promised term.
 func (e *Elector) catchUp(ctx context.Context, now record.Cluster, plan election.Plan) (again bool, err error) {
 	server, ok := e.cfg.Postgres.(Streamer)

@@ -84,8 +84,8 @@ func (p *promoter) scheduleCheckpoint(deleteWAL bool) {
 		if timectx.Sleep(ctx, p.clock, cleanupDelay/2) != nil {
 			return
 		}
-		// The promotion has started a spread checkpoint. The checkpointer reloads its settings only
-		// until it is told to hurry, so the change must precede the request by some time.
+		// The promotion has started a spread checkpoint. The checkpointer postpones reloads while an
+		// immediate checkpoint is pending, so it needs time to load this change before CHECKPOINT runs.
 		p.setNoRecycle(ctx, deleteWAL)
 		if timectx.Sleep(ctx, p.clock, cleanupDelay/2) != nil {
 			return
