@@ -13,6 +13,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/osuser"
 )
 
 // bundleFlags holds the flags of the commands that write bundles on an existing node.
@@ -128,7 +129,7 @@ func bundlePath(dir, node string) string { return filepath.Join(dir, node+".bund
 func checkBundlePaths(dir string, nodes []setup.Node) error {
 	var found []string
 	for _, node := range nodes {
-		if _, err := os.Lstat(bundlePath(dir, node.Name)); err == nil {
+		if _, err := osuser.Access(bundlePath(dir, node.Name), os.Lstat); err == nil {
 			found = append(found, shellQuote(bundlePath(dir, node.Name)))
 		}
 	}
@@ -145,7 +146,7 @@ func (a *app) writeBundles(dir string, bundles []setup.Bundle) (paths []string, 
 	var written []string
 	undo = func() {
 		for _, path := range written {
-			_ = os.Remove(path) // The caller reports the original error.
+			_ = osuser.AsRoot(func() error { return os.Remove(path) }) // The caller reports the original error.
 		}
 	}
 	for _, bundle := range bundles {

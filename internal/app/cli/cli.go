@@ -91,7 +91,12 @@ error, 3 failed or unreachable, 4 outcome unknown.`,
 		SilenceUsage:      true,
 		Version:           daemon.Version(),
 		CompletionOptions: cobra.CompletionOptions{HiddenDefaultCmd: true},
-		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error { return refuseEmpty(cmd.Flags()) },
+		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
+			if err := refuseEmpty(cmd.Flags()); err != nil {
+				return err
+			}
+			return a.leaveRoot(cmd)
+		},
 	}
 	root.SetVersionTemplate(versionText())
 	root.AddCommand(a.demo(), a.demoEtcd(), a.run(), a.member(), a.check(), a.showConfig(), a.editConfig(), a.list(), a.topology(), a.why(), a.history(), a.switchover(), a.restart(), a.reload(), a.reinit(), a.failover(), a.promoteCluster(), a.demoteCluster(), a.rebuildRecords(), a.remove(), a.upgrade(), grow(a), a.restore(), a.forget(), a.store(), a.maintenance(), a.dsn(), a.psql(), a.pgbouncer(), a.migrate(), a.initCluster(), a.join(), a.bundle(), a.rotate(), a.reset(),

@@ -22,6 +22,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/input"
+	"github.com/pghad/pghad/internal/osuser"
 )
 
 // editConfigFlags holds the flags of edit-config.
@@ -191,7 +192,7 @@ func (e *configEdit) fromFile(name string) (*config.Record, error) {
 		name = "standard input"
 		data, err = input.Read(e.app.In)
 	} else {
-		data, err = input.ReadFile(name)
+		data, err = osuser.Access(name, input.ReadFile)
 	}
 	if err != nil {
 		return nil, &usageError{fmt.Errorf("--replace: %w", err)}
@@ -222,18 +223,25 @@ func (e *configEdit) validate(after *config.Record) error {
 // inEditor opens the record in the user's editor. If the result is rejected, the edited file is
 // kept.
 func (e *configEdit) inEditor(ctx context.Context) error {
-	file, err := os.CreateTemp(e.app.env("TMPDIR"), "pghad-"+e.client.cfg.Cluster+"-*.yaml")
+	var name string
+	// The editor and its file belong to the user who started the command.
+	err := osuser.AsRoot(func() error {
+		file, err := os.CreateTemp(e.app.env("TMPDIR"), "pghad-"+e.client.cfg.Cluster+"-*.yaml")
+		if err != nil {
+			return fmt.Errorf("could not create a temporary file for the editor: %w", err)
+		}
+		name = file.Name()
+		_, err = file.WriteString(e.text())
+		if err = errors.Join(err, file.Close()); err != nil {
+			return errors.Join(fmt.Errorf("could not write the temporary file for the editor: %w", err), os.Remove(name))
+		}
+		return nil
+	})
 	if err != nil {
-		return fmt.Errorf("could not create a temporary file for the editor: %w", err)
+		return err
 	}
-	name := file.Name()
-	_, err = file.WriteString(e.text())
-	if err = errors.Join(err, file.Close()); err != nil {
-		return errors.Join(fmt.Errorf("could not write the temporary file for the editor: %w", err), os.Remove(name))
-	}
-	err = e.edit(ctx, name)
-	if err == nil {
-		return os.Remove(name)
+	if err = e.edit(ctx, name); err == nil {
+		return osuser.AsRoot(func() error { return os.Remove(name) })
 	}
 	e.app.sayf("Your changes were saved in %s; apply them with --replace.", name)
 	return err
@@ -246,7 +254,7 @@ func (e *configEdit) edit(ctx context.Context, name string) error {
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), "sh", "-c", editor+` "$1"`, "sh", name) //nolint:gosec // runs the user's own editor command
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = e.app.In, e.app.Err, e.app.Err
 	cmd.Env = config.WithoutSecrets(e.app.Env)
-	if err := cmd.Run(); err != nil {
+	if err := osuser.AsRoot(cmd.Run); err != nil {
 		return &outcomeError{code: ExitFailed, err: fmt.Errorf("editor %s failed: %w; nothing was changed", editor, err)}
 	}
 	ctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), os.Interrupt, syscall.SIGTERM) // ignore signals that were sent while editing

@@ -19,6 +19,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/osuser"
 )
 
 // placeFlags specify the locations of a new node's files.
@@ -30,7 +31,13 @@ func (f *placeFlags) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.binDir, "bin-dir", "", "`DIRECTORY` of the PostgreSQL binaries, if pghad should not search for them")
 }
 
-func (f *placeFlags) place() (setup.Place, error) {
+// place returns the location of the node that init or join sets up.
+func (a *app) place(f placeFlags) (setup.Place, error) {
+	if _, err := os.Lstat(f.file); err != nil {
+		if err := a.leaveRootForNewNode(); err != nil {
+			return setup.Place{}, err
+		}
+	}
 	place, err := setup.NewPlace(f.file, f.dataDir)
 	if err == nil && f.binDir != "" {
 		place.BinDir, err = filepath.Abs(f.binDir)
@@ -180,10 +187,10 @@ func (a *app) runInit(ctx context.Context, flags initFlags) error {
 			return setupError(err)
 		}
 	}
-	if _, err := cluster.Self(); err != nil { // On the witness's host, flags.place would ask for PostgreSQL.
+	if _, err := cluster.Self(); err != nil { // On the witness's host, a.place would ask for PostgreSQL.
 		return setupError(err)
 	}
-	place, err := flags.place()
+	place, err := a.place(flags.placeFlags)
 	if err != nil {
 		return err
 	}
@@ -257,7 +264,7 @@ func setupError(err error) error {
 		code = ExitRefused
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT), errors.Is(err, syscall.EIO), errors.Is(err, syscall.EBUSY):
 		code = ExitFailed
-	case errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0:
+	case errors.Is(err, fs.ErrPermission) && !osuser.Privileged():
 		err = fmt.Errorf("%w; run the command as root, for example with sudo", err)
 	}
 	return &outcomeError{code: code, err: err}
@@ -303,7 +310,7 @@ func (a *app) prepareNode(ctx context.Context, place setup.Place, member bool) e
 func (a *app) startNode(ctx context.Context, place setup.Place) error {
 	if !place.Managed(ctx) {
 		as := ""
-		if os.Geteuid() == 0 {
+		if osuser.Privileged() {
 			as = "sudo -u " + place.Owner.Name + " "
 		}
 		a.sayf("this node is not managed by systemd; start it with: %spghad run -c %s", as, place.File)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/osuser"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -60,7 +61,7 @@ func (a *app) runJoin(ctx context.Context, flags placeFlags, path string, timeou
 	} else if created {
 		a.sayf("created the system user postgres, which runs the witness")
 	}
-	place, err := flags.place()
+	place, err := a.place(flags)
 	if err != nil {
 		return err
 	}
@@ -93,7 +94,7 @@ func (a *app) readBundle(path string) (setup.Bundle, error) {
 	if path == "-" {
 		path = "standard input"
 	} else {
-		file, err := os.Open(path) //nolint:gosec // the path comes from the user
+		file, err := osuser.Access(path, os.Open)
 		if err != nil {
 			return setup.Bundle{}, err
 		}

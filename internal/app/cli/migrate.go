@@ -61,6 +61,9 @@ pghad, run pghad migrate --undo, and start Patroni. Finally, run patronictl resu
 
 // translate converts a Patroni configuration and prints the result.
 func (a *app) translate(from string) error {
+	if err := a.leaveRootForNewNode(); err != nil {
+		return err
+	}
 	site := migrate.Site{Env: a.Env}
 	files := [][]byte{nil}
 	var err error

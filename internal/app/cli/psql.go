@@ -6,7 +6,6 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"os/user"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -17,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/osuser"
 )
 
 func (a *app) psql() *cobra.Command {
@@ -30,7 +30,7 @@ func (a *app) psql() *cobra.Command {
 		Long: `psql opens a psql session on the primary, or on the node selected by --node or
 --role. Arguments after -- are passed to psql. The user, database and password follow
 psql's usual rules. On a node, the postgres user needs no password. Under plain sudo,
-psql connects as the superuser with the node's certificate, if the node has one.
+psql runs as that user, so pass a file that only root can read on standard input.
 
 A value of -c that contains a space and is not the name of a file is passed to psql
 as a command.`,
@@ -53,7 +53,7 @@ as a command.`,
 			servers = servers.bySocket(c.cfg)
 		}
 		env := nodeCertificate(c.cfg)
-		if env != nil && os.Geteuid() == 0 { // There is no role named root.
+		if env != nil && osuser.Privileged() { // There is no role named root.
 			env = append(env, "PGUSER="+c.cfg.Postgres.Superuser)
 		}
 		return a.runPsql(c.cfg.Postgres.BinDir, servers, args, env...)
@@ -99,6 +99,9 @@ func (a *app) runPsql(binDir string, s servers, args []string, more ...string) e
 			cmd.Env = append(cmd.Env, variable)
 		}
 	}
+	if osuser.Privileged() && os.Geteuid() != 0 {
+		cmd.Env = append(cmd.Env, "HOME="+os.Getenv("HOME"))
+	}
 	err := cmd.Run()
 	if ended, is := errors.AsType[*exec.ExitError](err); is {
 		return &outcomeError{code: ended.ExitCode(), err: fmt.Errorf("psql exited with status %d", ended.ExitCode())}
@@ -121,8 +124,8 @@ const (
 // superuser can use the server's Unix socket without a password; all other users connect over TCP.
 func (a *app) isSuperuser(cfg *config.Config, args []string) bool {
 	role := ""
-	if self, err := user.Current(); err == nil {
-		role = self.Username
+	if self, err := osuser.Current(); err == nil {
+		role = self.Name
 	}
 	for _, variable := range a.Env {
 		if value, is := strings.CutPrefix(variable, "PGUSER="); is && value != "" {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"time"
 
@@ -18,6 +17,7 @@ import (
 	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/osuser"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -137,7 +137,7 @@ func (a *app) runRemove(ctx context.Context, flags removeFlags, node string) err
 
 // ownService reports whether the node is this host's pghad.service, and the user may stop it.
 func ownService(ctx context.Context, cfg *config.Config, node string) (setup.Place, bool) {
-	if cfg.Node != node || cfg.File() == "" || os.Geteuid() != 0 {
+	if cfg.Node != node || cfg.File() == "" || !osuser.Privileged() {
 		return setup.Place{}, false
 	}
 	place, err := setup.NewPlace(cfg.File(), "")

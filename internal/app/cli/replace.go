@@ -30,7 +30,7 @@ func (f *replaceFlags) add(cmd *cobra.Command, what string) {
 // replaceData runs an upgrade, restore or undo on the node of this host, on a console. Unless logName
 // is empty, the output is also appended to that file in the state directory.
 func (a *app) replaceData(ctx context.Context, flags replaceFlags, logName string, run func(*config.Config, daemon.Replacing) error) error {
-	cfg, err := loadNode(ctx, a, flags.clientFlags)
+	cfg, err := config.LoadContext(ctx, config.Options{File: a.configFile(flags.file), Env: a.Env, Flags: flags.overrides()})
 	if err != nil {
 		return err
 	}
@@ -61,15 +61,6 @@ func (a *app) replaceData(ctx context.Context, flags replaceFlags, logName strin
 
 // The log files in the state directory.
 const upgradeLog, restoreLog = "upgrade.log", "restore.log"
-
-// loadNode reads the configuration of the node on this host, and switches to the agent's user.
-func loadNode(ctx context.Context, a *app, flags clientFlags) (*config.Config, error) {
-	cfg, err := config.LoadContext(ctx, config.Options{File: a.configFile(flags.file), Env: a.Env, Flags: flags.overrides()})
-	if err != nil {
-		return nil, err
-	}
-	return cfg, a.becomeAgentUser(cfg)
-}
 
 // endReplacement implements --undo and --finish.
 func endReplacement(ctx context.Context, a *app, flags replaceFlags, upgrade bool) error {

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,7 +75,7 @@ affected, and the nodes use their cached records to detect that the snapshot is 
 				if err != nil {
 					return err
 				}
-				if err := cmp.Or(a.checkCanConfirm(yes), a.becomeAgentUser(cfg)); err != nil {
+				if err := a.checkCanConfirm(yes); err != nil {
 					return err
 				}
 				found, err := member.Read(args[0])

@@ -2,65 +2,105 @@ package cli
 
 import (
 	"cmp"
-	"errors"
+	"context"
 	"fmt"
 	"os"
-	"os/user"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"syscall"
 
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/osuser"
 )
 
-// becomeAgentUser re-executes the command as the agent's operating system user if root started the
-// command. Otherwise root would create files that the agent cannot read. The function returns only
-// if the user does not have to change or the change failed.
-func (a *app) becomeAgentUser(cfg *config.Config) error {
-	if os.Geteuid() != 0 || a.Out != os.Stdout { // A caller that embeds Run keeps its process.
+// leaveRoot runs before every command. If root has started the command on a node, it switches to
+// the user that PostgreSQL runs as. That user can put links and programs into the node's
+// directories, and root would follow and run them. A step that needs root must ask for it with
+// osuser.AsRoot or osuser.Access.
+func (a *app) leaveRoot(cmd *cobra.Command) error {
+	flag := cmd.Flags().Lookup("config")
+	// The service manager chooses the user of the agent.
+	if !a.mayLeaveRoot() || flag == nil || cmd.Name() == "run" || cmd.Name() == "member" {
 		return nil
 	}
-	account, err := user.Lookup(cmp.Or(cfg.Postgres.OSUser, "postgres"))
-	if err != nil {
-		return nil //nolint:nilerr // the command reports the missing user
+	file := a.configFile(flag.Value.String())
+	if postgres, err := osuser.Lookup(osuser.Postgres); err == nil && file != "" && postgres.Controls(file) {
+		return osuser.Become(postgres) // The file must not choose the user.
 	}
-	uid, errUID := strconv.Atoi(account.Uid)
-	gid, errGID := strconv.Atoi(account.Gid)
-	names, errGroups := account.GroupIds()
-	groups := []int{gid}
-	for _, name := range names {
-		if group, err := strconv.Atoi(name); err == nil {
-			groups = append(groups, group)
-		}
+	cfg := config.Peek(cmd.Context(), config.Options{File: file, Env: a.Env})
+	if cfg == nil {
+		return &outcomeError{code: ExitFailed, err: fmt.Errorf("could not finish reading %s: %w", file, stopReason(cmd.Context()))}
 	}
-	program, errProgram := os.Executable()
-	if err := errors.Join(errUID, errGID, errGroups, errProgram); err != nil {
-		return fmt.Errorf("could not switch to user %s: %w", account.Username, err)
+	if user, found := nodeUser(cmd.Context(), cfg); found {
+		return osuser.Become(user)
 	}
-	if uid == 0 || !agentRunsAs(cfg, uid, groups) {
-		return nil
-	}
-	env := slices.DeleteFunc(slices.Clone(a.Env), func(entry string) bool {
-		name, _, _ := strings.Cut(entry, "=")
-		return name == "HOME" || name == "USER" || name == "LOGNAME"
-	})
-	env = append(env, "HOME="+account.HomeDir, "USER="+account.Username, "LOGNAME="+account.Username)
-	if err = errors.Join(syscall.Setgroups(groups), syscall.Setgid(gid), syscall.Setuid(uid)); err == nil {
-		err = syscall.Exec(program, os.Args, env) //nolint:gosec // this program, with its own arguments
-	}
-	return fmt.Errorf("could not run %s as user %s: %w", program, account.Username, err)
+	return nil
 }
 
-// agentRunsAs reports whether the agent runs as the user with the given IDs, judging by the owner
-// of its state file. If the agent has never run on this host, the result is true if that user can
-// read the configuration file.
-func agentRunsAs(cfg *config.Config, uid int, groups []int) bool {
-	var stat syscall.Stat_t
-	if syscall.Stat(filepath.Join(cfg.Postgres.StateDir, "state.json"), &stat) == nil {
-		return int(stat.Uid) == uid
+// leaveRootForNewNode is leaveRoot for a host without a configuration file.
+func (a *app) leaveRootForNewNode() error {
+	if postgres, err := osuser.Lookup(osuser.Postgres); err == nil && a.mayLeaveRoot() {
+		return osuser.Become(postgres)
 	}
-	return syscall.Stat(cfg.File(), &stat) == nil &&
-		(int(stat.Uid) == uid || stat.Mode&0o040 != 0 && slices.Contains(groups, int(stat.Gid)) || stat.Mode&0o004 != 0)
+	return nil
+}
+
+// mayLeaveRoot is false for a caller that embeds Run, because the change affects its whole process.
+func (a *app) mayLeaveRoot() bool { return os.Geteuid() == 0 && a.Out == os.Stdout }
+
+// nodeUser returns the user that commands run as. It returns false if the configuration refers to
+// no directory of that user, or if the node's agent runs as root, whose files only root can use.
+func nodeUser(ctx context.Context, cfg *config.Config) (osuser.User, bool) {
+	p := cfg.Postgres
+	user, err := osuser.Lookup(cmp.Or(p.OSUser, osuser.Postgres))
+	controls := func(dir string) bool { return dir != "" && user.Controls(dir) }
+	if err == nil && slices.ContainsFunc([]string{p.StateDir, p.DataDir, p.BinDir}, controls) && !agentIsRoot(cfg, user) {
+		return user, user.UID != 0
+	}
+	// The unit has the last word, because a mistake can also leave a file to root.
+	if name := (setup.Place{File: cfg.File()}).ServiceUser(ctx); name != "" && p.StateDir != "" {
+		user, err = osuser.Lookup(name)
+		return user, err == nil && user.UID != 0
+	}
+	return user, false
+}
+
+// agentIsRoot reports whether the agent needs a secret that only root can read, or has written its
+// state as root. It ignores evidence that the given user could forge with a link.
+func agentIsRoot(cfg *config.Config, user osuser.User) bool {
+	for _, path := range []string{cfg.DCS.PasswordFile, cfg.DCS.TLS.KeyFile, cfg.API.PasswordFile, cfg.API.TLS.KeyFile, cfg.Postgres.Replication.PasswordFile} {
+		if filepath.IsAbs(path) && !user.Controls(path) && isHidden(path, user) {
+			return true
+		}
+	}
+	dir, err := unix.Open(cfg.Postgres.StateDir, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return false
+	}
+	defer unix.Close(dir) //nolint:errcheck // the directory is only read
+	var state unix.Stat_t
+	return unix.Fstatat(dir, "state.json", &state, unix.AT_SYMLINK_NOFOLLOW) == nil && state.Mode&unix.S_IFMT == unix.S_IFREG && state.Uid == 0 && state.Nlink == 1
+}
+
+// isHidden reports whether the mode of another user's file, or of a directory above it, denies the
+// user access to it.
+func isHidden(path string, user osuser.User) bool {
+	const read, search = 0o4, 0o1
+	for needed := os.FileMode(read); path != "/"; path, needed = filepath.Dir(path), search {
+		info, err := os.Stat(path)
+		if err != nil {
+			return false
+		}
+		if stat, ok := info.Sys().(*syscall.Stat_t); ok && slices.Contains(user.Groups, int(stat.Gid)) {
+			needed <<= 3
+		}
+		if info.Mode()&needed == 0 {
+			return true
+		}
+	}
+	return false
 }

@@ -6,6 +6,10 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
+
+	"github.com/pghad/pghad/internal/input"
+	"github.com/pghad/pghad/internal/osuser"
 )
 
 // DefaultFile is the configuration file on a host that runs a node.
@@ -68,4 +72,37 @@ func TakeEnvironment() []string {
 		_ = os.Unsetenv(name) // fails only for invalid names
 	}
 	return env
+}
+
+// piped holds the content of the pipes that Peek has consumed, by path.
+var piped sync.Map
+
+func readFile(path string) ([]byte, error) {
+	cached, _ := piped.Load(path)
+	if text, ok := cached.([]byte); ok {
+		return text, nil
+	}
+	return osuser.Access(path, input.ReadFile)
+}
+
+// Peek returns the settings without validating them, or nil if ctx is done first. Unlike Load, it
+// opens no file that they refer to.
+func Peek(ctx context.Context, opts Options) *Config {
+	read := make(chan *Config, 1)
+	go func() {
+		if info, err := os.Stat(opts.File); err == nil && !info.Mode().IsRegular() {
+			if text, err := readFile(opts.File); err == nil {
+				piped.Store(opts.File, text)
+			}
+		}
+		l := newLoader(opts)
+		l.derive()
+		read <- l.config
+	}()
+	select {
+	case cfg := <-read:
+		return cfg
+	case <-ctx.Done():
+		return nil
+	}
 }

@@ -11,8 +11,6 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
-
-	"github.com/pghad/pghad/internal/input"
 )
 
 // Options specifies the sources of a configuration.
@@ -38,6 +36,14 @@ type Flag struct {
 // Load reads and validates a configuration without side effects. The error is an [*Error] that
 // lists all problems.
 func Load(opts Options) (*Config, error) {
+	l := newLoader(opts)
+	l.secrets()
+	l.required()
+	return l.finish(opts.Record)
+}
+
+// newLoader reads the file, the environment and the flags.
+func newLoader(opts Options) *loader {
 	l := &loader{opts: opts, keys: Keys(), config: &Config{file: opts.File, env: func() []string { return opts.Env }, origins: map[string]origin{}}}
 	l.defaults()
 	if opts.File != "" {
@@ -47,9 +53,7 @@ func Load(opts Options) (*Config, error) {
 	for _, flag := range opts.Flags {
 		l.fromText(flag.Key, origin{variable: flag.Name}, flag.Text)
 	}
-	l.secrets()
-	l.required()
-	return l.finish(opts.Record)
+	return l
 }
 
 // finish applies the cluster-wide configuration and validates the result.
@@ -136,7 +140,7 @@ func (l *loader) fromFile(name string) {
 	data := l.opts.Text
 	if data == nil {
 		var err error
-		if data, err = input.ReadFile(name); err != nil {
+		if data, err = readFile(name); err != nil {
 			l.unread = true
 			l.problem(origin{file: name}, "", fileProblem(err))
 			return

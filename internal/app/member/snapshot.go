@@ -15,6 +15,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/osuser"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -31,17 +32,23 @@ type Content struct {
 // write that was committed before the call. If no majority is available to confirm that, Snapshot
 // saves the data of any member and sets MayBeStale.
 func Snapshot(ctx context.Context, cfg *config.Config, path string) (Content, error) {
-	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
-		return Content{}, fmt.Errorf("snapshot file %s already exists; choose another name, or remove the file", path)
-	}
 	options, err := clientOptions(cfg, nil)
 	if err != nil {
 		return Content{}, err
 	}
+	options.Endpoints = Current(cfg).DCS.Endpoints
+	return osuser.Access(path, func(path string) (Content, error) { return saveAny(ctx, options, path) })
+}
+
+// saveAny writes the data of the first suitable member to path.
+func saveAny(ctx context.Context, options clientv3.Config, path string) (Content, error) {
+	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
+		return Content{}, fmt.Errorf("snapshot file %s already exists; choose another name, or remove the file", path)
+	}
 	var failed error
 	for _, allowStale := range []bool{false, true} {
 		failed = nil
-		for _, endpoint := range Current(cfg).DCS.Endpoints {
+		for _, endpoint := range options.Endpoints {
 			if err := save(ctx, options, endpoint, path, allowStale); err != nil {
 				failed = errors.Join(failed, fmt.Errorf("%s: %w", endpoint, err))
 				continue

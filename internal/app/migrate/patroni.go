@@ -17,6 +17,7 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/osuser"
 )
 
 // Result is a converted configuration.
@@ -353,7 +354,7 @@ func splitCommand(command string) []string {
 func (c *converter) watchdog() {
 	mode, device := c.get("watchdog.mode"), c.get("watchdog.device")
 	path := cmp.Or(device.text(), "/dev/watchdog")
-	_, missing := os.Stat(c.path(path))
+	_, missing := osuser.Access(c.path(path), os.Stat)
 	switch text := strings.ToLower(mode.text()); {
 	case text == "required" || text == "require" || strings.HasPrefix(text, "auto") && missing == nil:
 		c.set("guard.watchdog", path, device)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pghad/pghad/internal/osuser"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -260,12 +261,12 @@ func (c *converter) preview() (pgctl.TakeOverPreview, error) {
 		existing.ConfigFile = c.path(file)
 	}
 	const streamTimeout = 8 * time.Second // with the default timing
-	preview, err := pgctl.PreviewTakeOver(pgctl.Config{
+	server := pgctl.Config{
 		DataDir: c.path(c.key("postgres.data_dir")), SocketDir: c.key("postgres.socket_dir"), Name: c.key("node"), Database: "postgres",
 		Superuser: cmp.Or(c.key("postgres.superuser"), "postgres"), ReplicationUser: c.replicationUser(),
 		RequireSSL: c.encrypted(), SSLCert: c.key(replicationKey + "sslcert"), SSLRootCert: c.key(replicationKey + "sslrootcert"),
 		Parameters: parameters, Archive: pgctl.Archive{Command: c.key("postgres.archive.command")}, StreamTimeout: streamTimeout,
 		SyncSlots: slices.ContainsFunc(slices.Collect(maps.Values(slots)), func(slot string) bool { return slot != "physical" }),
-	}, existing)
-	return preview, err
+	}
+	return osuser.Access(server.DataDir, func(string) (pgctl.TakeOverPreview, error) { return pgctl.PreviewTakeOver(server, existing) })
 }

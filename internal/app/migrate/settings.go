@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/internal/input"
+	"github.com/pghad/pghad/internal/osuser"
 )
 
 // setting is one value in Patroni's configuration. A nil *setting is a key that is not set.
@@ -330,7 +331,9 @@ func (c *converter) path(name string) string {
 	return filepath.Join(c.site.Root, filepath.Clean("/"+name))
 }
 
-func (c *converter) read(name string) ([]byte, error) { return input.ReadFile(c.path(name)) }
+func (c *converter) read(name string) ([]byte, error) {
+	return osuser.Access(c.path(name), input.ReadFile)
+}
 
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
 

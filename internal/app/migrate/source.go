@@ -17,6 +17,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/pghad/pghad/internal/input"
+	"github.com/pghad/pghad/internal/osuser"
 )
 
 // document is a parsed Patroni configuration. Its values are documents, []any, string, bool, int64,
@@ -223,7 +224,7 @@ func parseInt(text string, units map[string]float64) (int, bool) {
 // files are merged in the order of their names.
 func Read(path string) ([][]byte, error) {
 	paths := []string{path}
-	if entries, err := os.ReadDir(path); err == nil {
+	if entries, err := osuser.Access(path, os.ReadDir); err == nil {
 		paths = nil
 		for _, entry := range entries {
 			if extension := filepath.Ext(entry.Name()); !entry.IsDir() && (extension == ".yml" || extension == ".yaml") {
@@ -234,7 +235,7 @@ func Read(path string) ([][]byte, error) {
 	var files [][]byte
 	size := 0
 	for _, file := range paths {
-		data, err := input.ReadFile(file)
+		data, err := osuser.Access(file, input.ReadFile)
 		if err != nil {
 			return nil, err
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/osuser"
 )
 
 // These are the size limits of input files, in bytes.
@@ -68,7 +69,7 @@ func (b Bundle) Encode() ([]byte, error) {
 
 // readFile reads a file of at most maxFile bytes.
 func readFile(path string) (string, error) {
-	file, err := os.Open(path) //nolint:gosec // the path comes from the user
+	file, err := osuser.Access(path, os.Open)
 	if err != nil {
 		return "", err
 	}
@@ -84,7 +85,7 @@ func readFile(path string) (string, error) {
 // name. The name is one of the keys of Options.StoreFiles.
 func ReadStoreFile(name, path string) (string, error) {
 	if name == "store-password" {
-		secret, err := config.ReadSecretFile(path)
+		secret, err := osuser.Access(path, config.ReadSecretFile)
 		return secret.Reveal(), err
 	}
 	content, err := readFile(path)

@@ -9,13 +9,13 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
-	"os/user"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/osuser"
 	"github.com/pghad/pghad/internal/procfs"
 )
 
@@ -27,10 +27,13 @@ func (p Place) Run(ctx context.Context, asOwner bool, out io.Writer, name string
 	cmd := exec.CommandContext(ctx, name, args...) //nolint:gosec // a system program or pghad itself
 	cmd.Env, cmd.Dir = []string{"PATH=" + os.Getenv("PATH"), "LC_ALL=C"}, "/"
 	cmd.Stdout, cmd.Stderr = out, &errs
+	var err error
 	if asOwner {
 		cmd.SysProcAttr = p.Owner.Attributes()
+		err = cmd.Run()
+	} else {
+		err = osuser.AsRoot(cmd.Run)
 	}
-	err := cmd.Run()
 	if stderr := strings.TrimSpace(errs.String()); err != nil && stderr != "" {
 		return &programError{error: err, stderr: stderr}
 	}
@@ -53,7 +56,7 @@ func (b Bundle) CreateOwner(ctx context.Context) (created bool, err error) {
 	if err != nil || !b.Cluster.IsWitness(b.Node) || os.Geteuid() != 0 {
 		return false, err
 	}
-	if _, err := user.Lookup("postgres"); err == nil {
+	if _, err := osuser.Lookup(osuser.Postgres); err == nil {
 		return false, nil
 	}
 	if err := node.checkLocal(); err != nil {
@@ -74,6 +77,16 @@ const systemdDir = "/run/systemd/system"
 func (p Place) Managed(ctx context.Context) bool {
 	_, err := os.Stat(systemdDir)
 	return err == nil && p.File == DefaultFile && p.Run(ctx, false, io.Discard, "systemctl", "cat", "pghad.service") == nil
+}
+
+// ServiceUser returns the user as whom the packaged systemd unit runs the node. It returns "" if the
+// unit names no user or does not apply.
+func (p Place) ServiceUser(ctx context.Context) string {
+	var name strings.Builder
+	if !p.Managed(ctx) || p.Run(ctx, false, &name, "systemctl", "show", "--property=User", "--value", "pghad.service") != nil {
+		return ""
+	}
+	return strings.TrimSpace(name.String())
 }
 
 // Start enables and starts the systemd unit. It does not wait, because the unit becomes ready only

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/osuser"
 )
 
 // Issuer creates join bundles from the files and settings of the local node.
@@ -73,15 +74,18 @@ func OpenIssuer(place Place) (*Issuer, error) {
 // read returns the content and modification time of a file in the node's directory. The content is
 // empty if the file does not exist.
 func (p Place) read(name string) (content string, modified time.Time, err error) {
-	info, err := os.Stat(p.path(name))
-	if errors.Is(err, fs.ErrNotExist) {
-		return "", modified, nil
-	}
-	if err != nil {
-		return "", modified, err
-	}
-	content, err = readFile(p.path(name))
-	return content, info.ModTime(), err
+	err = osuser.AsRoot(func() error {
+		info, err := os.Stat(p.path(name))
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		if err == nil {
+			modified = info.ModTime()
+			content, err = readFile(p.path(name))
+		}
+		return err
+	})
+	return content, modified, err
 }
 
 // describe derives a cluster description from a node's configuration.

@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/osuser"
 )
 
 // Joined is the outcome of Join.
@@ -203,7 +204,8 @@ func (p Place) editConfig(private bool, edit func(string) string) error {
 	if private && file.root {
 		file.mode = 0o640
 	}
-	defer os.Remove(file.path) //nolint:errcheck // a leftover file is harmless
+	draft := file.path
+	defer osuser.AsRoot(func() error { return os.Remove(draft) }) //nolint:errcheck // a leftover file is harmless
 	if err := p.replace(file); err != nil {
 		return err
 	}

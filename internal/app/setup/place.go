@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/user"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -15,6 +14,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/osuser"
 )
 
 // DefaultFile is the configuration file that the packaged systemd unit reads.
@@ -34,26 +34,20 @@ type Owner struct {
 	Name     string
 	Home     string
 	uid, gid int
-	other    bool // this process runs as root and must switch to this user
+	other    bool // root has started this process
 }
 
 // NewPlace returns a Place whose owner is postgres if the process runs as root, and otherwise the
 // current user.
 func NewPlace(file, dataDir string) (Place, error) {
-	account, err := user.Current()
-	root := os.Geteuid() == 0
-	if root {
-		if account, err = user.Lookup("postgres"); err != nil {
+	account, err := osuser.Current()
+	if os.Geteuid() == 0 {
+		if account, err = osuser.Lookup(osuser.Postgres); err != nil {
 			return Place{}, errors.New("user postgres does not exist on this host; install PostgreSQL first (on Debian: apt install postgresql)")
 		}
 	}
 	if err != nil {
 		return Place{}, fmt.Errorf("could not determine the current user: %w", err)
-	}
-	uid, errUID := strconv.Atoi(account.Uid)
-	gid, errGID := strconv.Atoi(account.Gid)
-	if err := errors.Join(errUID, errGID); err != nil {
-		return Place{}, fmt.Errorf("invalid ID of user %s: %w", account.Username, err)
 	}
 	if file, err = filepath.Abs(file); err != nil {
 		return Place{}, fmt.Errorf("invalid configuration file path: %w", err)
@@ -61,12 +55,12 @@ func NewPlace(file, dataDir string) (Place, error) {
 	if dataDir != "" && !filepath.IsAbs(dataDir) {
 		return Place{}, fmt.Errorf("data directory %s must be an absolute path", dataDir)
 	}
-	return Place{File: file, DataDir: dataDir, Owner: Owner{account.Username, account.HomeDir, uid, gid, root}}, nil
+	return Place{File: file, DataDir: dataDir, Owner: Owner{account.Name, account.Home, account.UID, account.GID, osuser.Privileged()}}, nil
 }
 
 // Attributes returns the attributes that make a child process run as this user.
 func (o Owner) Attributes() *syscall.SysProcAttr {
-	if !o.other {
+	if !o.other || os.Geteuid() != 0 {
 		return nil
 	}
 	return &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(o.uid), Gid: uint32(o.gid)}} //nolint:gosec // user and group IDs fit in 32 bits
@@ -125,18 +119,18 @@ var ErrExists = errors.New("already exists")
 // behind. The returned function removes them.
 func (p Place) create(files []fileSpec) (undo func(), err error) {
 	for _, file := range slices.Backward(files) { // Check the configuration file first; its name is the most helpful.
-		if _, err := os.Lstat(file.path); err == nil {
+		if _, err := osuser.Access(file.path, os.Lstat); err == nil {
 			return nil, fmt.Errorf("%s %w; nothing was changed", file.path, ErrExists)
 		}
 	}
 	var made []string
 	undo = func() {
 		for _, path := range slices.Backward(made) {
-			_ = os.Remove(path) // A directory that contains other files is kept.
+			_ = osuser.AsRoot(func() error { return os.Remove(path) }) // A directory that contains other files is kept.
 		}
 	}
 	for _, file := range files {
-		if _, err := os.Stat(filepath.Dir(file.path)); errors.Is(err, fs.ErrNotExist) {
+		if _, err := osuser.Access(filepath.Dir(file.path), os.Stat); errors.Is(err, fs.ErrNotExist) {
 			made = append(made, filepath.Dir(file.path))
 		}
 		made = append(made, file.path)
@@ -150,6 +144,10 @@ func (p Place) create(files []fileSpec) (undo func(), err error) {
 
 // replace creates or replaces a file atomically, and creates its directory.
 func (p Place) replace(file fileSpec) error {
+	return osuser.AsRoot(func() error { return p.write(file) })
+}
+
+func (p Place) write(file fileSpec) error {
 	dir := filepath.Dir(file.path)
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		mode := fs.FileMode(0o755)
@@ -179,7 +177,7 @@ func (p Place) replace(file fileSpec) error {
 // WritePrivate writes a new file that only the invoking user can read. Under sudo, that is the user
 // who ran sudo.
 func WritePrivate(path string, content []byte, env []string) error {
-	if _, err := os.Lstat(path); err == nil {
+	if _, err := osuser.Access(path, os.Lstat); err == nil {
 		return fmt.Errorf("%s %w; delete it if it is no longer needed (nothing was changed)", path, ErrExists)
 	}
 	owner := map[string]int{}
@@ -190,6 +188,6 @@ func WritePrivate(path string, content []byte, env []string) error {
 		}
 	}
 	uid, sudo := owner["SUDO_UID"]
-	p := Place{Owner: Owner{uid: uid, gid: owner["SUDO_GID"], other: sudo && os.Geteuid() == 0}}
+	p := Place{Owner: Owner{uid: uid, gid: owner["SUDO_GID"], other: sudo && osuser.Privileged()}}
 	return p.replace(fileSpec{path: path, content: string(content), mode: 0o600})
 }

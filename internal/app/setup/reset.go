@@ -12,6 +12,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/osuser"
 )
 
 // ErrRunning is wrapped by the error of Reset for a node that has not been stopped.
@@ -43,10 +44,20 @@ func (p Place) Reset(cfg *config.Config, now time.Time) (suffix string, err erro
 	}
 	suffix = ".reset-" + now.UTC().Format("20060102T150405.000")
 	for _, path := range p.Paths(cfg) {
-		if err := os.Rename(path, path+suffix); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return suffix, fmt.Errorf("%w; if it is a mount point, unmount it and run the command again", err)
+		rename := func() error {
+			if err := os.Rename(path, path+suffix); err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return fmt.Errorf("%w; if it is a mount point, unmount it and run the command again", err)
+			}
+			return durable.SyncDir(filepath.Dir(path))
 		}
-		if err := durable.SyncDir(filepath.Dir(path)); err != nil {
+		// A rename follows no link at the end of a path. Root must not rename a path that the node's
+		// user can redirect above that, or can have written into the configuration.
+		if osuser.Exposed(filepath.Dir(path)) || osuser.Exposed(p.File) && path != p.File && path != p.Dir() {
+			err = rename()
+		} else {
+			err = osuser.AsRoot(rename)
+		}
+		if err != nil {
 			return suffix, err
 		}
 	}

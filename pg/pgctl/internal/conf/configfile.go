@@ -5,13 +5,13 @@ import (
 	"log/slog"
 	"maps"
 	"os"
-	"os/user"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/pghad/pghad/internal/osuser"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
@@ -251,11 +251,11 @@ func (c *Files) hba(gateOpen bool) string {
 // ident returns the content of pg_ident.conf. It allows this process's user and the server's user
 // to connect as the superuser and as the monitoring role.
 func (c *Files) ident() (string, error) {
-	self, err := user.Current()
+	self, err := osuser.Current()
 	if err != nil {
 		return "", fmt.Errorf("look up current user: %w", err)
 	}
-	users := []string{self.Username, c.User.Name}
+	users := []string{self.Name, c.User.Name}
 	slices.Sort(users)
 	var b strings.Builder
 	b.WriteString(GeneratedBy + " and rewritten on every change.\n\n")

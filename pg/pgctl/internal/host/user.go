@@ -4,10 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/user"
-	"slices"
-	"strconv"
 	"syscall"
+
+	"github.com/pghad/pghad/internal/osuser"
 )
 
 // User is the operating system user that the server runs as.
@@ -17,46 +16,38 @@ type User struct {
 	GID    uint32
 	Home   string
 	Change bool // the controller runs as root and must switch to this user
+	groups []int
 
 	Effects Effects // hooks for the file operations of this user
 }
 
-// defaultServerUser is the server's user when the controller runs as root. PostgreSQL packages
-// create this user.
-const defaultServerUser = "postgres"
-
 // LookupUser looks up the server's user. PostgreSQL refuses to run as root, and only root can
 // switch to another user.
 func LookupUser(name string) (User, error) {
-	self, err := user.Current()
+	self, err := osuser.Current()
 	if err != nil {
 		return User{}, fmt.Errorf("look up current user: %w", err)
 	}
 	root := os.Geteuid() == 0
 	if name == "" {
-		name = self.Username
+		name = self.Name
 		if root {
-			name = defaultServerUser
+			name = osuser.Postgres
 		}
 	}
 	found := self
-	if name != self.Username {
+	if name != self.Name {
 		if !root {
 			return User{}, fmt.Errorf("cannot run the server as user %q: only root can switch users; leave User empty or run as %s", name, name)
 		}
-		if found, err = user.Lookup(name); err != nil {
+		if found, err = osuser.Lookup(name); err != nil {
 			return User{}, fmt.Errorf("could not find server user %q: %w; create the user or set User", name, err)
 		}
 	}
-	uid, errUID := strconv.ParseUint(found.Uid, 10, 32)
-	gid, errGID := strconv.ParseUint(found.Gid, 10, 32)
-	if err := errors.Join(errUID, errGID); err != nil {
-		return User{}, fmt.Errorf("invalid ID of server user %q: %w", name, err)
-	}
-	if uid == 0 {
+	if found.UID == 0 {
 		return User{}, errors.New("PostgreSQL cannot run as root; set User to an unprivileged user such as postgres")
 	}
-	return User{Name: found.Username, UID: uint32(uid), GID: uint32(gid), Home: found.HomeDir, Change: root}, nil
+	return User{Name: found.Name, UID: uint32(found.UID), GID: uint32(found.GID), Home: found.Home, Change: root, groups: found.Groups}, nil //nolint:gosec // IDs fit in 32 bits
 }
 
 // Attributes returns process attributes that run a child as this user and in a new session, so that
@@ -69,24 +60,11 @@ func (u User) Attributes() *syscall.SysProcAttr {
 	return attributes
 }
 
-// Groups returns the user's supplementary groups, or nil if they cannot be looked up. On Debian,
-// one of these groups grants access to the TLS key.
-func (u User) Groups() []uint32 {
-	found, err := user.LookupId(strconv.FormatUint(uint64(u.UID), 10))
-	if err != nil {
-		return nil
+// Groups returns the user's groups. On Debian, one of them grants access to the TLS key.
+func (u User) Groups() (groups []uint32) {
+	for _, id := range u.groups {
+		groups = append(groups, uint32(id)) //nolint:gosec // IDs fit in 32 bits
 	}
-	ids, err := found.GroupIds()
-	if err != nil {
-		return nil
-	}
-	var groups []uint32
-	for _, id := range ids {
-		if gid, err := strconv.ParseUint(id, 10, 32); err == nil {
-			groups = append(groups, uint32(gid))
-		}
-	}
-	slices.Sort(groups)
 	return groups
 }
 
