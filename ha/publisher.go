@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/role"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/leasing"
 	"github.com/pghad/pghad/pg"
 )
@@ -185,7 +186,7 @@ func (n *Node) publishView(v observation) publish.View {
 	own := record.Member{
 		APIURL: n.cfg.APIURL, Format: record.Format, Version: n.cfg.Version, Place: n.cfg.Place,
 		TTL: record.Duration(n.cfg.Timing.TTL), Silence: record.Duration(max(n.cfg.Timing.Silence, 0)),
-		ShortHistory: true, StandbyClusters: true, Witnesses: true, Witness: n.isWitness(), Zone: n.settings.Zone,
+		ShortHistory: true, StandbyClusters: true, Witnesses: true, Level: clusterstate.Level, Witness: n.isWitness(), Zone: n.settings.Zone,
 
 		Pledge: local.Pledge, Incarnation: local.Incarnation, Origin: local.Origin,
 		SeenQuorum: local.SeenQuorum, SeenQuorumNonce: local.SeenQuorumNonce, Remembers: n.observer.recordsToPublish(v.staleReason, v.records.Initialize.Value),

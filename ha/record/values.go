@@ -235,6 +235,9 @@ type Member struct {
 	StandbyClusters bool `json:"standby_clusters,omitempty"`
 	// Witnesses is true if the node supports clusters with a witness.
 	Witnesses bool `json:"witnesses,omitempty"`
+	// Level identifies the node's later capabilities. From level 1, it survives an interrupted
+	// segment switch, supports a separate role for witnesses, and respects ManualFailover.
+	Level int `json:"level,omitempty"`
 	// Witness is true if the node stores only WAL, and OldestWAL is the start of that WAL.
 	Witness   bool   `json:"witness,omitempty"`
 	OldestWAL pg.LSN `json:"oldest_wal,omitempty"`

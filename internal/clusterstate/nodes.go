@@ -146,3 +146,16 @@ func sentence(text string) string { return strings.TrimRight(OneLine(text), ".")
 
 // or returns text, or otherwise if text is empty.
 func or(text, otherwise string) string { return cmp.Or(text, otherwise) }
+
+// Level is the value of record.Member.Level in this version.
+const Level = 1
+
+// BelowLevel returns the running nodes that are below Level.
+func BelowLevel(now record.Cluster) (nodes []string) {
+	for _, h := range now.Members {
+		if h.Value.Level < Level {
+			nodes = append(nodes, h.Name)
+		}
+	}
+	return nodes
+}

@@ -2,6 +2,7 @@ package pgctl
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -30,8 +31,7 @@ func (r *replicationRole) keepAccess(ctx context.Context) error {
 	return r.sessions.with(ctx, &r.sessions.maintenance, func(s *client.Session) error { return r.ensureRole(ctx, s) })
 }
 
-// ensureRole repairs the replication role. It checks again after each repair, because a newly
-// created role may still have problems.
+// ensureRole repairs the roles with which the other nodes connect.
 func (r *replicationRole) ensureRole(ctx context.Context, s *client.Session) (err error) {
 	if s.Substitute { // the role's privileges belong in the configured database
 		if err := r.restoreDatabase(ctx, s); err != nil {
@@ -44,6 +44,29 @@ func (r *replicationRole) ensureRole(ctx context.Context, s *client.Session) (er
 	}
 	ctx, cancel := r.withStatementTimeout(ctx, "replication role check")
 	defer cancel()
+	return errors.Join(r.ensureReplicationRole(ctx, s), r.ensureWitnessRole(ctx, s))
+}
+
+// ensureWitnessRole creates or repairs Config.WitnessUser.
+func (r *replicationRole) ensureWitnessRole(ctx context.Context, s *client.Session) error {
+	if r.cfg.WitnessUser == "" {
+		return nil
+	}
+	rows, err := s.Rows(ctx, "SELECT 1 FROM pg_authid WHERE rolcanlogin AND rolreplication AND rolname ="+client.QuoteLiteral(r.cfg.WitnessUser))
+	if err != nil || len(rows) > 0 {
+		return err
+	}
+	r.log.Info("setting up the role for witnesses", "role", r.cfg.WitnessUser)
+	return s.Exec(ctx, "SET LOCAL lock_timeout = '500ms';\n"+strings.Join(r.witnessStatements(), ";\n"))
+}
+
+func (r *replicationRole) witnessStatements() []string {
+	return []string{createMissing(r.cfg.WitnessUser), "ALTER ROLE " + client.QuoteIdentifier(r.cfg.WitnessUser) + " LOGIN REPLICATION"}
+}
+
+// ensureReplicationRole checks the role again after each repair, because a newly created role may
+// still have problems.
+func (r *replicationRole) ensureReplicationRole(ctx context.Context, s *client.Session) error {
 	for {
 		problems, err := r.roleProblems(ctx, s)
 		if err != nil || len(problems) == 0 {
@@ -216,6 +239,9 @@ func (r *replicationRole) changePassword(ctx context.Context, password string) e
 // template1, so that the new database inherits them.
 func (r *replicationRole) createRole(ctx context.Context, fresh bool) error {
 	statements, database := r.roleStatements(), r.cfg.Database
+	if r.cfg.WitnessUser != "" {
+		statements = append(statements, r.witnessStatements()...)
+	}
 	if fresh && database != "postgres" {
 		statements = append(statements, "CREATE DATABASE "+client.QuoteIdentifier(r.cfg.Database))
 		database = "template1"

@@ -20,6 +20,7 @@ type remoteWAL struct {
 	address  string
 	remote   pg.Remote
 	geometry wal.Geometry
+	noSQL    bool
 }
 
 // openWAL connects to another server to inspect its WAL. The caller must close the session.
@@ -30,19 +31,26 @@ func (p *peers) openWAL(ctx context.Context, up pg.Upstream) (*remoteWAL, error)
 	}
 	ctx, cancel := p.withStatementTimeout(ctx, "WAL segment size query on "+up.Address())
 	defer cancel()
-	w := &remoteWAL{session: s, address: up.Address(), remote: remote}
-	row, err := s.Row(ctx, "SELECT pg_size_bytes(current_setting('wal_segment_size')), current_setting('wal_block_size')")
-	if err == nil {
-		w.geometry.Segment, err = strconv.ParseUint(row[0], 10, 64)
-	}
-	if err == nil {
-		w.geometry.Page, err = strconv.ParseUint(row[1], 10, 64)
+	w := &remoteWAL{session: s, address: up.Address(), remote: remote, noSQL: p.witness}
+	if w.geometry.Segment, err = showSize(ctx, s, "wal_segment_size"); err == nil {
+		w.geometry.Page, err = showSize(ctx, s, "wal_block_size")
 	}
 	if err != nil {
 		s.Close()
 		return nil, fmt.Errorf("could not read WAL segment size: %w", err)
 	}
 	return w, nil
+}
+
+// showSize returns the value of a parameter in bytes.
+func showSize(ctx context.Context, s *client.Session, name string) (uint64, error) {
+	row, err := s.Row(ctx, "SHOW "+name)
+	if err != nil {
+		return 0, err
+	}
+	number := strings.TrimRight(row[0], "MGB")
+	size, err := strconv.ParseUint(number, 10, 64)
+	return size << map[string]int{"MB": 20, "GB": 30}[row[0][len(number):]], err
 }
 
 func (p *peers) compareWAL(ctx context.Context, up pg.Upstream, f pg.Fingerprint) error {
@@ -82,9 +90,12 @@ func (w *remoteWAL) compare(ctx context.Context, f pg.Fingerprint) error {
 	return nil
 }
 
-func (w *remoteWAL) compareSpan(ctx context.Context, span datadir.Span) error {
-	sums, err := w.sumFiles(ctx, span)
-	if client.SQLState(err) == client.NotGranted {
+func (w *remoteWAL) compareSpan(ctx context.Context, span datadir.Span) (err error) {
+	var sums map[string]bool
+	if !w.noSQL {
+		sums, err = w.sumFiles(ctx, span)
+	}
+	if w.noSQL || client.SQLState(err) == client.NotGranted {
 		sums, err = w.sumStream(ctx, span)
 	}
 	if err != nil {
@@ -126,9 +137,9 @@ func (w *remoteWAL) sumFiles(ctx context.Context, span datadir.Span) (map[string
 // sumStream is like sumFiles, but needs only the REPLICATION attribute. It is not the first choice,
 // because the server briefly lists the connection as a standby and logs an error for removed WAL.
 func (w *remoteWAL) sumStream(ctx context.Context, span datadir.Span) (map[string]bool, error) {
-	data, err := w.session.StreamWAL(ctx, w.remote.Lineage.Owner(span.End), span.Start, span.End)
+	data, err := w.stream(ctx, span.Start, span.End)
 	switch state := client.SQLState(err); {
-	case state == client.UndefinedFile:
+	case err == nil && data == nil:
 		return map[string]bool{}, nil
 	case state == client.NotGranted, state == client.FeatureNotSupported:
 		return nil, fmt.Errorf("%w: the replication role can neither read nor stream WAL: %w", errors.ErrUnsupported, err)
@@ -140,4 +151,21 @@ func (w *remoteWAL) sumStream(ctx context.Context, span datadir.Span) (map[strin
 
 func (w *remoteWAL) fault(kind error, format string, args ...any) error {
 	return &pg.FaultError{Kind: kind, Address: w.address, Err: fmt.Errorf(format, args...)}
+}
+
+// pageReader returns a reader that fetches single pages. A page that the replication role may not
+// read counts as missing.
+func (w *remoteWAL) pageReader(ctx context.Context, lineage pg.Lineage) *wal.Reader {
+	files := wal.Files{Directory: "pg_wal", Geometry: w.geometry, Lineage: lineage}
+	return &wal.Reader{Geometry: w.geometry, LoadPage: func(address uint64) ([]byte, error) {
+		row, err := w.session.Row(ctx, fmt.Sprintf("SELECT encode(pg_read_binary_file('%s', %d, %d, true), 'hex')",
+			files.Path(pg.LSN(address)), address%w.geometry.Segment, w.geometry.Page))
+		if client.SQLState(err) == client.NotGranted {
+			return nil, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		return hex.DecodeString(row[0])
+	}}
 }

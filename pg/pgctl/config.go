@@ -58,6 +58,10 @@ type Config struct {
 	// The default user is replicator. The password is required.
 	ReplicationUser     string
 	ReplicationPassword string
+	// WitnessUser is a role that may only use physical replication. It has no password, and logs in
+	// with a certificate that has the role's name as its common name. Init and KeepAccess create it.
+	// It requires RequireSSL and SSLCert. Default: witnesses use ReplicationUser.
+	WitnessUser string
 	// UnmanagedRole indicates that the replication role is managed externally. KeepAccess then
 	// reports problems with the role but does not repair them.
 	UnmanagedRole bool
@@ -72,6 +76,8 @@ type Config struct {
 	SSLRootCert, SSLCert, SSLKey string
 	// RequireSSL requires TLS for connections from the other servers in the cluster. If SSLCert is
 	// set, they must also present a certificate signed by SSLRootCert. Parameters must enable ssl.
+	// A rule in HBA then applies to ReplicationUser only if it names that role and precedes all rules
+	// for groups of users.
 	RequireSSL bool
 
 	// Parameters holds postgresql.conf settings by name. Managed parameters are rejected; see
@@ -315,7 +321,7 @@ func (cfg *Config) checkPaths() error {
 
 func (cfg *Config) checkNames() error {
 	for name, value := range map[string]string{
-		"Superuser": cfg.Superuser, "Database": cfg.Database, "ReplicationUser": cfg.ReplicationUser, "MonitorUser": cfg.MonitorUser,
+		"Superuser": cfg.Superuser, "Database": cfg.Database, "ReplicationUser": cfg.ReplicationUser, "MonitorUser": cfg.MonitorUser, "WitnessUser": cfg.WitnessUser,
 	} {
 		if len(value) > 63 || strings.ContainsAny(value, "\n\r\x00\"") {
 			return fmt.Errorf("invalid %s %q: must be at most 63 bytes, without quotes or line breaks", name, value)
@@ -330,7 +336,10 @@ func (cfg *Config) checkNames() error {
 	if cfg.ReplicationUser == cfg.Superuser {
 		return fmt.Errorf("ReplicationUser %q is the superuser; replication requires a separate role", cfg.ReplicationUser)
 	}
-	if cfg.ReplicationPassword == "" {
+	if cfg.WitnessUser != "" && (!cfg.RequireSSL || cfg.SSLCert == "" || cfg.WitnessUser == cfg.ReplicationUser || cfg.WitnessUser == cfg.Superuser) {
+		return fmt.Errorf("invalid WitnessUser %q: it must be a separate role, and requires RequireSSL and SSLCert", cfg.WitnessUser)
+	}
+	if cfg.ReplicationPassword == "" && !cfg.hasWitnessCertificate() {
 		return errPassword
 	}
 	if err := checkPassword(cfg.ReplicationPassword); err != nil {
@@ -377,7 +386,7 @@ func (cfg *Config) runner() process.Config {
 func (cfg *Config) files(archiveCommand string) conf.Config {
 	return conf.Config{
 		DataDir: cfg.DataDir, SocketDir: cfg.SocketDir, ListenHost: cfg.ListenHost, Port: cfg.Port, Name: cfg.Name, Version: cfg.version,
-		User: cfg.account, Superuser: cfg.Superuser, MonitorUser: cfg.MonitorUser, ReplicationUser: cfg.ReplicationUser,
+		User: cfg.account, Superuser: cfg.Superuser, MonitorUser: cfg.MonitorUser, ReplicationUser: cfg.ReplicationUser, WitnessUser: cfg.WitnessUser,
 		Database: cfg.Database, Passfile: cfg.passfile(), TLS: cfg.tls(), RequireTLS: cfg.RequireSSL, Ident: cfg.Ident, ArchiveCommand: archiveCommand,
 		ConnectTimeout: cfg.ConnectTimeout, StreamTimeout: cfg.StreamTimeout, Logger: cfg.Logger,
 	}

@@ -60,6 +60,9 @@ func (c *credentials) accepted() []string {
 	p := &c.passwords
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.wanted == "" {
+		return nil
+	}
 	if p.before == "" || p.worked == p.wanted {
 		return []string{p.wanted}
 	}
@@ -92,6 +95,9 @@ func (c *credentials) setPassword(password string) error {
 	}
 	if p.wanted != password {
 		p.before, p.wanted = p.wanted, password
+	}
+	if password == "" { // a witness that no longer needs one
+		p.before = ""
 	}
 	return c.usePassword(password)
 }

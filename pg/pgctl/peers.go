@@ -25,6 +25,7 @@ type peers struct {
 	*base
 	credentials *credentials
 	remote      client.Cache // cached connection for Identify
+	witness     bool         // this node opens only physical replication connections
 }
 
 // dialServer connects to another server as the replication role. The kind argument is the value of
@@ -49,12 +50,17 @@ func (p *peers) dialAs(ctx context.Context, up pg.Upstream, kind, name string) (
 	if name != "" {
 		settings["application_name"] = name
 	}
+	to := client.Address{Host: up.Host, Port: up.Port, User: p.cfg.ReplicationUser, Database: p.cfg.Database, TLS: p.cfg.tls()}
+	if p.witness {
+		settings["replication"] = "true"
+		if p.cfg.hasWitnessCertificate() {
+			to.User = p.cfg.WitnessUser
+		}
+	}
 	var refused error
 	for i, password := range p.credentials.candidates() {
-		conn, err := client.Dial(ctx, client.Address{
-			Host: up.Host, Port: up.Port, User: p.cfg.ReplicationUser, Password: password,
-			Database: p.cfg.Database, TLS: p.cfg.tls(),
-		}, settings)
+		to.Password = password
+		conn, err := client.Dial(ctx, to, settings)
 		switch {
 		case err == nil && i > 0:
 			p.credentials.passwords.mu.Lock()
@@ -129,14 +135,10 @@ func (p *peers) identify(ctx context.Context, up pg.Upstream) (remote pg.Remote,
 	}()
 	ctx, cancel := p.withStatementTimeout(ctx, "identification of "+up.Address())
 	defer cancel()
-	row, err := s.Row(ctx, identifyQuery)
-	if err != nil {
+	if err := p.identifyRole(ctx, s, &remote); err != nil {
 		return remote, err
 	}
-	if remote.CheckpointTimeline, err = pg.ParseTimeline(row[1]); err != nil {
-		return remote, err
-	}
-	if remote.Standby = row[0] == "t"; !remote.Standby {
+	if !remote.Standby {
 		// The server may have been promoted since it reported its timeline, so query the timeline
 		// again. The result is consistent with the role, because a primary stays a primary, and a
 		// server that is a standby now was also a standby during the first query.
@@ -186,8 +188,21 @@ func fetchHistory(ctx context.Context, s *client.Session, address string, timeli
 	return history, nil
 }
 
-// identifyQuery reads the values that the replication protocol does not provide.
-const identifyQuery = `SELECT pg_is_in_recovery(), (SELECT timeline_id FROM pg_control_checkpoint())`
+// identifyRole reads the values that IDENTIFY_SYSTEM does not provide.
+func (p *peers) identifyRole(ctx context.Context, s *client.Session, remote *pg.Remote) (err error) {
+	if p.witness {
+		remote.CheckpointTimeline = remote.Lineage.Timeline // Only a rewind has to wait for a checkpoint.
+		remote.Standby, err = isStandby(ctx, s)
+		return err
+	}
+	row, err := s.Row(ctx, "SELECT pg_is_in_recovery(), (SELECT timeline_id FROM pg_control_checkpoint())")
+	if err != nil {
+		return err
+	}
+	remote.Standby = row[0] == "t"
+	remote.CheckpointTimeline, err = pg.ParseTimeline(row[1])
+	return err
+}
 
 func identifySystem(ctx context.Context, s *client.Session, remote *pg.Remote) error {
 	row, err := s.Row(ctx, "IDENTIFY_SYSTEM")
@@ -334,7 +349,12 @@ func (p *peers) checkStream(ctx context.Context, up pg.Upstream, own pg.Position
 	if err := p.checkHistories(ctx, s, up, max(2, own.Timeline), remote.Lineage.Timeline); err != nil {
 		return err
 	}
-	missing, err := diagnose.FirstMissingWAL(ctx, s, w.geometry, map[string]bool{}, own.LSN, remote.Flushed)
+	var missing string
+	if p.witness {
+		missing, err = w.firstMissingSegment(ctx, own.LSN)
+	} else {
+		missing, err = diagnose.FirstMissingWAL(ctx, s, w.geometry, map[string]bool{}, own.LSN, remote.Flushed)
+	}
 	if err != nil {
 		return err
 	}
@@ -348,6 +368,9 @@ func (p *peers) checkStream(ctx context.Context, up pg.Upstream, own pg.Position
 		if err := p.checkSameWAL(ctx, w, own); err != nil {
 			return err
 		}
+	}
+	if p.witness {
+		return nil // Its own stream reports a problem with the slot.
 	}
 	return diagnose.SlotIsFree(ctx, s, up.Slot)
 }

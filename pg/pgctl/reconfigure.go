@@ -26,3 +26,10 @@ func CheckSettings(s Settings) error {
 	cfg := Config{Parameters: s.Parameters, HBA: s.HBA}
 	return errors.Join(conf.CheckParameters(s.Parameters), cfg.checkLines(), checkPassword(s.ReplicationPassword))
 }
+
+// CheckReplicationRules returns the rules in Config.HBA that name the replication role and admit it
+// without a certificate, and those that have no effect for it; see Config.RequireSSL.
+func CheckReplicationRules(config Config) (open, ignored []string) {
+	config.defaults()
+	return (&conf.Files{Config: config.files(""), HBA: config.HBA}).ReplicationRules()
+}

@@ -84,11 +84,6 @@ func NewWitness(config WitnessConfig) (*Witness, error) {
 	return w, nil
 }
 
-func newWitnessPeers(cfg Config) *peers {
-	b := &base{cfg: cfg, clock: cfg.Clock, log: cfg.Logger}
-	return &peers{base: b, credentials: &credentials{base: b}}
-}
-
 // Close stops the witness and releases its resources.
 func (w *Witness) Close() error {
 	err := w.Stop(context.Background(), pg.StopFast)
@@ -104,7 +99,7 @@ func (w *Witness) Close() error {
 // SetReplicationPassword changes the password of the replication role. The previous password
 // remains valid until another server has accepted the new one.
 func (w *Witness) SetReplicationPassword(password string) error {
-	if password == "" || checkPassword(password) != nil {
+	if password == "" && !w.cfg.hasWitnessCertificate() || checkPassword(password) != nil {
 		return errPassword
 	}
 	return w.peers.credentials.setPassword(password)

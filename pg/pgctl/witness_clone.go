@@ -2,13 +2,11 @@ package pgctl
 
 import (
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
-	"slices"
 
+	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 	"github.com/pghad/pghad/pg/pgctl/internal/walstore"
@@ -92,47 +90,37 @@ func (w *Witness) copyWAL(ctx context.Context, source pg.Upstream) (floor pg.Pos
 // firstSegment returns the start of the oldest WAL that the other nodes need and the source still
 // has.
 func (w *Witness) firstSegment(ctx context.Context, source *remoteWAL) (start pg.LSN, err error) {
-	ctx, cancel := w.peers.withStatementTimeout(ctx, "check for available WAL")
-	defer cancel()
-	lineage, size, end := source.remote.Lineage, pg.LSN(source.geometry.Segment), source.remote.Flushed
-	if lineage.History, err = fetchHistory(ctx, source.session, source.address, lineage.Timeline); err != nil {
+	// The search can take many requests, so each has its own timeout.
+	request := func() (context.Context, context.CancelFunc) {
+		return timectx.With(ctx, w.cfg.Clock, w.cfg.StreamTimeout, "check for available WAL")
+	}
+	lineage, size, end := &source.remote.Lineage, pg.LSN(source.geometry.Segment), source.remote.Flushed
+	bounded, cancel := request()
+	lineage.History, err = fetchHistory(bounded, source.session, source.address, lineage.Timeline)
+	if cancel(); err != nil {
 		return 0, err
 	}
-	start = end - end%size
-	files, err := source.session.Rows(ctx, "SELECT pg_ls_dir('pg_wal', true, false)")
-	if client.SQLState(err) == client.NotGranted {
-		return start, nil
-	}
-	if err != nil {
-		return 0, err
+	loadPage := func(address uint64) ([]byte, error) {
+		bounded, cancel := request()
+		defer cancel()
+		page, err := source.stream(bounded, pg.LSN(address), max(min(pg.LSN(address+source.geometry.Page), end), pg.LSN(address)+wal.PageHeaderSize))
+		if page == nil {
+			return nil, err
+		}
+		return append(page, make([]byte, source.geometry.Page-uint64(len(page)))...), nil
 	}
 	// The copy starts where walstore.Store.Trim would cut.
 	needed := min(pg.LSN(w.needed.Load()), end)
-	record, err := source.pageReader(ctx, lineage).SegmentOfRecord(needed)
-	for ; (start+size > needed || start > record) && start >= size; start -= size {
-		name := source.geometry.FileName(lineage.Owner(start), start-size)
-		if !slices.ContainsFunc(files, func(row []string) bool { return row[0] == name }) {
-			break
+	record, err := (&wal.Reader{Geometry: source.geometry, LoadPage: loadPage}).SegmentOfRecord(needed)
+	if err != nil {
+		return 0, err
+	}
+	for start = end - end%size; (start+size > needed || start > record) && start > size; start -= size {
+		if page, err := loadPage(uint64(start - size)); page == nil {
+			return start, err
 		}
 	}
-	return start, err
-}
-
-// pageReader returns a reader that fetches single pages. A page that the replication role may not
-// read counts as missing.
-func (w *remoteWAL) pageReader(ctx context.Context, lineage pg.Lineage) *wal.Reader {
-	files := wal.Files{Directory: "pg_wal", Geometry: w.geometry, Lineage: lineage}
-	return &wal.Reader{Geometry: w.geometry, LoadPage: func(address uint64) ([]byte, error) {
-		row, err := w.session.Row(ctx, fmt.Sprintf("SELECT encode(pg_read_binary_file('%s', %d, %d, true), 'hex')",
-			files.Path(pg.LSN(address)), address%w.geometry.Segment, w.geometry.Page))
-		if client.SQLState(err) == client.NotGranted {
-			return nil, nil
-		}
-		if err != nil {
-			return nil, err
-		}
-		return hex.DecodeString(row[0])
-	}}
+	return start, nil
 }
 
 // remove deletes a store. The rename makes that atomic, because a partial store would look damaged.

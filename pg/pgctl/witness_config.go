@@ -1,6 +1,7 @@
 package pgctl
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -37,6 +38,12 @@ type WitnessConfig struct {
 	// ServerCert and ServerKey are the files of the certificate for that address. If they are set,
 	// standbys must use TLS. The files are read again for every connection.
 	ServerCert, ServerKey string
+	// ClientCA, if set, is a file with CAs. Standbys must present a certificate from one of them.
+	ClientCA string
+	// WitnessUser is as in [Config], and requires ClientCA. If it is the common name in SSLCert, the
+	// witness logs in as that role and needs no ReplicationPassword. Without that password, it admits
+	// the standbys whose certificates have the common name postgres.
+	WitnessUser string
 
 	User                         string // the owner of the files
 	Database                     string
@@ -74,13 +81,14 @@ func (w WitnessConfig) complete() (cfg Config, err error) {
 		DataDir: filepath.Join(w.Dir, witnessActive), StateDir: filepath.Clean(w.StateDir), ListenHost: w.ListenHost, Port: w.Port, Database: w.Database,
 		ReplicationUser: w.ReplicationUser, ReplicationPassword: w.ReplicationPassword, SSLMode: w.SSLMode, SSLRootCert: w.SSLRootCert,
 		SSLCert: w.SSLCert, SSLKey: w.SSLKey, StreamTimeout: w.StreamTimeout, Clock: w.Clock, Logger: w.Logger,
+		WitnessUser: w.WitnessUser, RequireSSL: w.ClientCA != "",
 	}
 	cfg.defaults()
 	cfg.Superuser = "" // a witness uses none
 	if cfg.account, err = host.LookupUser(w.User); err != nil {
 		return cfg, err
 	}
-	if w.ServerCert != "" || w.ServerKey != "" {
+	if w.ServerCert != "" || w.ServerKey != "" || w.ClientCA != "" {
 		_, err = w.loadTLS(nil)
 	}
 	return cfg, errors.Join(err, cfg.checkNames(), w.checkDir())
@@ -108,15 +116,15 @@ func (w WitnessConfig) checkDir() error {
 }
 
 // loadTLS reads the certificate files. Like PostgreSQL, the witness names the CAs that it trusts in
-// the handshake, which shows an operator that it has loaded a new one. It requires no client
-// certificate.
+// the handshake, which shows an operator that it has loaded a new one. Witness.certify checks the
+// client's certificate.
 func (w WitnessConfig) loadTLS(*tls.ClientHelloInfo) (*tls.Config, error) {
 	certificate, err := tls.LoadX509KeyPair(w.ServerCert, w.ServerKey)
 	if err != nil {
 		return nil, fmt.Errorf("could not load the server certificate of the witness: %w", err)
 	}
 	config := &tls.Config{Certificates: []tls.Certificate{certificate}, MinVersion: tls.VersionTLS12}
-	if roots, err := os.ReadFile(w.SSLRootCert); err == nil {
+	if roots, err := os.ReadFile(cmp.Or(w.ClientCA, w.SSLRootCert)); err == nil {
 		config.ClientAuth, config.ClientCAs = tls.RequestClientCert, x509.NewCertPool()
 		config.ClientCAs.AppendCertsFromPEM(roots)
 	}

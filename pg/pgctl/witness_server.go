@@ -2,9 +2,11 @@ package pgctl
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"strconv"
 	"strings"
 	"sync"
@@ -12,8 +14,10 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/client"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/walserver"
 	"github.com/pghad/pghad/pg/pgctl/internal/walstore"
@@ -70,6 +74,7 @@ func startWitnessServer(ctx context.Context, w *Witness) (*witnessServer, error)
 	s := &witnessServer{w: w, store: store, started: w.cfg.Clock.Now()}
 	server := &walserver.Server{
 		Store: store, User: w.cfg.ReplicationUser, Passwords: w.peers.credentials.accepted, TLS: w.config.serverTLS(), Receives: s.receives, Logger: w.cfg.Logger,
+		Certify: w.certify,
 	}
 	for name := range strings.SplitSeq(w.cfg.ListenHost, ",") {
 		address := net.JoinHostPort(strings.Trim(name, " *"), strconv.Itoa(w.cfg.Port))
@@ -174,6 +179,9 @@ func (s *witnessServer) obstacle() error {
 	if errors.Is(s.failure, pg.ErrDiskFull) || errors.Is(s.failure, pg.ErrDiverged) || errors.Is(s.failure, pg.ErrPermission) {
 		return s.failure
 	}
+	if state := client.SQLState(s.failure); s.receiver == nil && (state == client.UndefinedObject || state == client.ObjectInUse || state == client.NotInPrerequisiteState) {
+		return s.failure // the replication slot is missing, in use or invalidated
+	}
 	return nil
 }
 
@@ -204,4 +212,30 @@ func (s *witnessServer) describe(status *pg.Status) {
 	if errors.Is(s.failure, pg.ErrDiskFull) {
 		status.DiskFull = s.failure.Error()
 	}
+}
+
+// certify implements walserver.Server.Certify.
+func (w *Witness) certify(user string, chain []*x509.Certificate) (suffices bool, _ error) {
+	if w.config.ClientCA == "" {
+		return false, nil
+	}
+	if len(chain) == 0 {
+		return false, errors.New("the client sent none")
+	}
+	roots, err := os.ReadFile(w.config.ClientCA)
+	if err != nil {
+		return false, err
+	}
+	options := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
+	options.Roots.AppendCertsFromPEM(roots)
+	for _, cert := range chain[1:] {
+		options.Intermediates.AddCert(cert)
+	}
+	if _, err := chain[0].Verify(options); err != nil || w.cfg.WitnessUser == "" {
+		return false, err
+	}
+	// Both names can read all WAL on a database server too. A witness without the replication
+	// password could not check it.
+	name := chain[0].Subject.CommonName
+	return name == w.cfg.WitnessUser && user == name || name == certs.ServerName && w.peers.credentials.replicationPassword() == "", nil
 }

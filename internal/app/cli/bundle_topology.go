@@ -48,6 +48,9 @@ func (f topologyFlags) apply(cluster *setup.Cluster, node string, now record.Clu
 	case witness && f.witness != nil && !exists && readErr == nil:
 		refusal = checkNewWitness(now)
 	}
+	if refusal == nil && witness {
+		refusal = checkWitnessRole(now)
+	}
 	if refusal != nil {
 		return nil, &outcomeError{code: ExitRefused, err: fmt.Errorf("cannot create a bundle for %s: %w", node, refusal)}
 	}
@@ -87,6 +90,15 @@ func checkNewWitness(now record.Cluster) error {
 		return fmt.Errorf("could not verify that pghad on %s supports witnesses, because it is not running; start it first, or see pghad list", listText(down))
 	case len(servers) < 2:
 		return errors.New("a witness requires two database servers, because it can never become the primary; add a database server first")
+	}
+	return nil
+}
+
+// checkWitnessRole returns an error if a running node could not work with the certificate that a
+// witness would get.
+func checkWitnessRole(now record.Cluster) error {
+	if outdated := clusterstate.BelowLevel(now); len(outdated) > 0 {
+		return fmt.Errorf("the version of pghad on %s does not support the new certificate of a witness; upgrade and restart pghad there first", listText(outdated))
 	}
 	return nil
 }

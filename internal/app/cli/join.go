@@ -115,6 +115,7 @@ func (a *app) reportUpdate(place setup.Place, bundle setup.Bundle, done setup.Jo
 		format, where string
 	}{
 		{done.Installed, "installed %s in %s", place.Dir()},
+		{done.Removed, "removed %s from %s, because a witness needs only its certificate", place.Dir()},
 		{done.Added, "added %s to %s; restart pghad to apply new postgres.archive settings", place.File},
 		{done.Kept, "warning: did not install %s, because the copy in %s is newer; to install it anyway, delete that copy", place.Dir()},
 		{done.Different, "warning: the host that created the bundle has other values for %s; edit %s unless that is intended", place.File},
@@ -125,7 +126,7 @@ func (a *app) reportUpdate(place setup.Place, bundle setup.Bundle, done setup.Jo
 	}
 	if done.Zone != "" {
 		a.sayf("set zone to %s in %s", done.Zone, place.File)
-	} else if len(done.Installed)+len(done.Added) == 0 {
+	} else if len(done.Installed)+len(done.Added)+len(done.Removed) == 0 {
 		a.sayf("node %s of cluster %s is already set up, and the bundle contains nothing newer; nothing was changed", bundle.Node, bundle.Cluster.Name)
 	}
 }

@@ -3,10 +3,13 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/clusterstate"
 )
@@ -48,12 +51,16 @@ func (a *app) rotatePasswords() *cobra.Command {
 	return a.rotation(&cobra.Command{
 		Use:   "passwords",
 		Short: "Generate new replication and API passwords",
-		Long: `passwords writes a bundle with new replication and API passwords for every node. You can
-run it on any node. Install all bundles within ten minutes, because a node accepts the
+		Long: `passwords writes a bundle with new replication and API passwords for every node. Run it on
+any database server. Install all bundles within ten minutes, because a node accepts the
 old API password only for that long. The application's password does not change.`,
 		Example: "  sudo pghad rotate passwords",
-	}, func(_ context.Context, issuer *setup.Issuer) ([]setup.Bundle, string, error) {
-		return issuer.NewPasswords(time.Now()), "Install all bundles within ten minutes, because a node accepts the old API password only for that long.", nil
+	}, func(ctx context.Context, issuer *setup.Issuer) ([]setup.Bundle, string, error) {
+		bundles, unknown, err := issuer.NewPasswords(ctx, time.Now())
+		for _, witness := range unknown {
+			a.sayf("warning: witness %s is not responding; if it has the file replication-password, run pghad bundle %[1]s afterward and install that bundle too", witness)
+		}
+		return bundles, "Install all bundles within ten minutes, because a node accepts the old API password only for that long.", err
 	})
 }
 
@@ -96,7 +103,16 @@ func (a *app) rotation(cmd *cobra.Command, create func(context.Context, *setup.I
 			return err
 		}
 		refreshMembers(cmd.Context(), place, &issuer.Cluster)
-		a.addRecordedNodes(cmd.Context(), place, &issuer.Cluster)
+		records := a.addRecordedNodes(cmd.Context(), place, &issuer.Cluster)
+		if cmd.Name() != "passwords" && slices.ContainsFunc(issuer.Cluster.Nodes, func(n setup.Node) bool { return issuer.Cluster.IsWitness(n.Name) }) {
+			if err := checkWitnessRole(records); err != nil {
+				return &outcomeError{code: ExitRefused, err: fmt.Errorf("%w; nothing was changed", err)}
+			}
+		}
+		nodes := issuer.Cluster.Nodes
+		if at := slices.IndexFunc(nodes, func(n setup.Node) bool { return n.Name == records.Leader.Holder }); at >= 0 {
+			issuer.Cluster.Nodes = slices.Concat(nodes[:at], nodes[at+1:], nodes[at:at+1]) // the order of installation
+		}
 		if err := checkBundlePaths(flags.dir, issuer.Cluster.Nodes); err != nil {
 			return err
 		}
@@ -117,12 +133,13 @@ func (a *app) rotation(cmd *cobra.Command, create func(context.Context, *setup.I
 	return cmd
 }
 
-// addRecordedNodes adds the nodes in the store to a cluster description that lacks them.
-func (a *app) addRecordedNodes(ctx context.Context, place setup.Place, cluster *setup.Cluster) {
+// addRecordedNodes adds the nodes in the store to a cluster description that lacks them. It returns
+// the records, which are empty if they cannot be read.
+func (a *app) addRecordedNodes(ctx context.Context, place setup.Place, cluster *setup.Cluster) record.Cluster {
 	records, err := a.nodeRecords(ctx, place)
 	if err != nil {
 		a.sayf("warning: could not read the list of nodes from the store, so a node may get no bundle: %v", err)
-		return
+		return record.Cluster{}
 	}
 	cluster.Learn(records)
 	for _, name := range clusterstate.Nodes(records) {
@@ -136,4 +153,5 @@ func (a *app) addRecordedNodes(ctx context.Context, place setup.Place, cluster *
 			cluster.Nodes = append(cluster.Nodes, node)
 		}
 	}
+	return records
 }

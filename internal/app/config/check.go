@@ -164,7 +164,7 @@ func (l *loader) checkPostgres() {
 		l.at("postgres.port", fmt.Sprintf("%d is not a valid port; use a number between 1 and 65535", pg.Port))
 	}
 	l.checkAddresses()
-	if pg.Replication.Password.IsZero() {
+	if pg.Replication.Password.IsZero() && (!l.config.Witness.Enabled || pg.Replication.SSLCert == "") { // A witness may need only its certificate.
 		l.at("postgres.replication.password_file",
 			"is required (the replication password, which must be the same on all nodes); set it in the file, or set PGHAD_POSTGRES_REPLICATION_PASSWORD")
 	}

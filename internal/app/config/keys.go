@@ -139,7 +139,7 @@ func bootstrapKeys() []Key {
 			Doc: "role to create as the owner of initdb.database",
 		},
 		{
-			Name: "initdb.password_file", Note: "no password", field: func(c *Config) any { return &c.Initdb.PasswordFile },
+			Name: "initdb.password_file", Live: true, Note: "no password", field: func(c *Config) any { return &c.Initdb.PasswordFile },
 			Doc: "file that contains the password of initdb.owner; it is read when the cluster is created and by pghad dsn --url",
 		},
 		{

@@ -49,7 +49,7 @@ func Check(ctx context.Context, cfg *config.Config, logger *slog.Logger) ([]conf
 		return nil, err
 	}
 	warnings = slices.Concat(warnings, seen.warnings, bootstrapWarnings(cfg, seen, debianConfigurations), guardWarnings(cfg), watchdogWarnings(cfg, watchdogClass), passwordFileWarnings(cfg), apiWarnings(ctx, cfg, at.host),
-		certificateWarnings(cfg, serverCertificate(cfg, at, seen.binDir, logger)))
+		certificateWarnings(cfg, serverCertificate(cfg, at, seen.binDir, logger)), privilegeWarnings(cfg, controllerConfig(cfg, at, seen.binDir, logger), seen.witness))
 	more, err := checkViability(ctx, cfg, at, seen, logger)
 	warnings = append(warnings, more...)
 	if err != nil {

@@ -373,6 +373,7 @@ func controllerConfig(cfg *config.Config, at address, binDir string, logger *slo
 		Database:            p.Database,
 		ReplicationUser:     p.Replication.User,
 		ReplicationPassword: p.Replication.Password.Reveal(),
+		WitnessUser:         witnessUser(cfg),
 		UnmanagedRole:       !p.Replication.ManageRole,
 		SSLMode:             p.Replication.SSLMode,
 		SSLRootCert:         p.Replication.SSLRootCert,

@@ -22,6 +22,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -48,6 +49,7 @@ type storeView struct {
 	created  bool             // the cluster exists
 	primary  pg.Upstream      // the zero value if unknown or if it is this node
 	agent    bool             // an agent for this node is running on this host
+	witness  bool             // the cluster has a witness
 }
 
 // checkStore runs the startup checks that involve the store. If the try argument is true, it also
@@ -64,6 +66,7 @@ func checkStore(ctx context.Context, cfg *config.Config, at address, store dcs.S
 		return seen, nil //nolint:nilerr // the node retries
 	}
 	seen.created, seen.primary = now.Initialize.Value != "", primaryOf(cfg, now)
+	seen.witness = slices.ContainsFunc(clusterstate.Nodes(now), func(node string) bool { return clusterstate.IsWitness(now, node) })
 	var bucket []config.Problem
 	if try {
 		if bucket, err = checkBucket(ctx, cfg, store, seen.created); err != nil {

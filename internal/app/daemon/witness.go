@@ -42,7 +42,16 @@ func (s *startConfig) openController(ctx context.Context, at address, logger *sl
 func witnessConfig(cfg *config.Config, at address, logger *slog.Logger) pgctl.WitnessConfig {
 	server := controllerConfig(cfg, at, "", logger)
 	cert, key := witnessCertificate(server.Parameters)
+	clientCA, witness := "", ""
+	if server.RequireSSL && server.SSLCert != "" && cert != "" { // as on a database server
+		clientCA, witness = server.SSLRootCert, server.WitnessUser
+		if own := server.Parameters["ssl_ca_file"]; len(certificatesIn(own)) > 0 { // It may exist only on the servers.
+			clientCA = own
+		}
+	}
 	return pgctl.WitnessConfig{
+		ClientCA:            clientCA,
+		WitnessUser:         witness,
 		Dir:                 succession.WitnessDir(cfg),
 		StateDir:            server.StateDir,
 		ListenHost:          server.ListenHost,

@@ -8,7 +8,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"net"
-	"slices"
 	"time"
 
 	"github.com/pghad/pghad/internal/certs"
@@ -24,13 +23,6 @@ const (
 // clockSkew is how long before its creation a certificate becomes valid.
 const clockSkew = time.Hour
 
-// superuser is the common name in node certificates. PostgreSQL's cert authentication uses it as
-// the role name, so an administrator on one node can connect to the primary on another.
-const superuser = "postgres"
-
-// organization identifies the CAs that pghad has created.
-const organization = "pghad"
-
 // authority is the CA that signs the certificates of a cluster's nodes.
 type authority struct{ certs.Pair }
 
@@ -38,7 +30,7 @@ type authority struct{ certs.Pair }
 func newAuthority(cluster string, now time.Time, predecessors ...string) (authority, error) {
 	pair, err := certs.Pair{}.Issue(&x509.Certificate{
 		// The subject is unique, because a TLS server identifies the CAs that it trusts by subject.
-		Subject:   pkix.Name{Organization: []string{organization}, OrganizationalUnit: predecessors, CommonName: "cluster " + cluster, SerialNumber: rand.Text()},
+		Subject:   pkix.Name{Organization: []string{certs.Organization}, OrganizationalUnit: predecessors, CommonName: "cluster " + cluster, SerialNumber: certs.SerialPrefix + rand.Text()},
 		NotBefore: now.Add(-clockSkew), NotAfter: now.AddDate(authorityYears, 0, 0),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	})
@@ -67,16 +59,19 @@ func readAuthority(trusted, keys string) (authority, error) {
 
 // issue creates a new key and a certificate for a node, valid for both server and client
 // authentication.
-func (a authority) issue(cluster string, node Node, now time.Time) (certificate, key string, err error) {
+func (a authority) issue(cluster *Cluster, node Node, now time.Time) (certificate, key string, err error) {
 	if now.After(a.Cert.NotAfter) {
 		return "", "", errors.New("the CA has expired; replace it with pghad rotate ca")
 	}
 	template := &x509.Certificate{
-		Subject: pkix.Name{Organization: []string{cluster}, OrganizationalUnit: []string{node.Name}, CommonName: superuser},
+		Subject: pkix.Name{Organization: []string{cluster.Name}, OrganizationalUnit: []string{node.Name}, CommonName: certs.ServerName},
 		// libpq 13 and 14 match IP addresses against the DNS names.
 		DNSNames: []string{node.Address, "localhost"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback},
 		NotBefore: now.Add(-clockSkew), NotAfter: now.AddDate(nodeYears, 0, 0), KeyUsage: x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+	}
+	if cluster.IsWitness(node.Name) {
+		template.Subject.CommonName = certs.WitnessName
 	}
 	if ip := net.ParseIP(node.Address); ip != nil {
 		template.IPAddresses = append(template.IPAddresses, ip)
@@ -97,15 +92,7 @@ func encode(pair certs.Pair) (certificate, key string, err error) {
 }
 
 // readCertificates returns the valid certificates in a PEM file.
-func readCertificates(text string) []*x509.Certificate {
-	var found []*x509.Certificate
-	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
-		if cert, err := x509.ParseCertificate(block.Bytes); err == nil {
-			found = append(found, cert)
-		}
-	}
-	return found
-}
+func readCertificates(text string) []*x509.Certificate { return certs.Parse([]byte(text)) }
 
 // readCertificate returns the first certificate in a PEM file.
 func readCertificate(text string) (*x509.Certificate, error) {
@@ -121,7 +108,7 @@ func readCertificate(text string) (*x509.Certificate, error) {
 func splitAuthorities(trusted string) (remaining, replaced string) {
 	var kept, dropped []byte
 	for i, cert := range readCertificates(trusted) {
-		if i > 0 && slices.Contains(cert.Subject.Organization, organization) {
+		if i > 0 && certs.FromInit(cert) {
 			dropped = append(dropped, certs.Encode(cert)...)
 		} else {
 			kept = append(kept, certs.Encode(cert)...)

@@ -33,6 +33,9 @@ const (
 	// Earlier versions must reject it, because they would ignore the zone and set up a witness as a
 	// replica.
 	formatTopology = 3
+	// formatWitness is formatTopology without the passwords of PostgreSQL's roles. Earlier versions
+	// must reject it, because their witness cannot work without SQL sessions.
+	formatWitness = 4
 )
 
 // Bundle is a join bundle. It contains secrets. Fields may be added but never renamed or removed.
@@ -115,7 +118,7 @@ func ReadBundle(in io.Reader) (Bundle, error) {
 	if err := json.Unmarshal(bytes.TrimPrefix(data, []byte("\ufeff")), &b); err != nil || b.Format == 0 {
 		return b, errors.New("is not a join bundle, or is incomplete; copy it again, or create one with pghad bundle")
 	}
-	if b.Format < formatComplete || b.Format > formatTopology {
+	if b.Format < formatComplete || b.Format > formatWitness {
 		return b, fmt.Errorf("has unsupported format %d; install the version of pghad that created it", b.Format)
 	}
 	if err := b.check(); err != nil {
@@ -164,7 +167,7 @@ func (b Bundle) checkFiles() error {
 		}
 	}
 	for _, name := range []string{caFile, certFile, keyFile, replicationPassword, apiPassword} {
-		if b.Format != formatUpdate && b.Files[name] == "" {
+		if b.Format != formatUpdate && b.Files[name] == "" && (b.Format != formatWitness || name != replicationPassword) {
 			return fmt.Errorf("%s is missing", name)
 		}
 	}

@@ -89,7 +89,9 @@ postgres:
     ssl_cert_file: {{q (.File "node.crt")}}
     ssl_key_file: {{q (.File "node.key")}}
   replication:
+{{- if .Has "replication-password"}}
     password_file: {{q (.File "replication-password")}}
+{{- end}}
     sslmode: verify-full
     sslrootcert: {{q (.File "ca.crt")}}
     sslcert: {{q (.File "node.crt")}}

@@ -170,11 +170,12 @@ func (i *Issuer) issue(signer authority, nodes []Node, now time.Time) ([]Bundle,
 			b.Format = formatTopology
 		}
 		if i.Cluster.IsWitness(node.Name) {
-			b.Settings = slices.DeleteFunc(slices.Clone(b.Settings), func(s config.Setting) bool { return !s.AppliesToWitness() })
+			b = b.forWitness()
+			b.Format = formatWitness
 		}
 		b.Modified[certFile], b.Modified[keyFile] = now, now
 		var err error
-		if b.Files[certFile], b.Files[keyFile], err = signer.issue(i.Cluster.Name, node, now); err != nil {
+		if b.Files[certFile], b.Files[keyFile], err = signer.issue(&i.Cluster, node, now); err != nil {
 			return nil, err
 		}
 		if err := b.check(); err != nil {

@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/osuser"
 )
 
@@ -21,6 +22,7 @@ type Joined struct {
 
 	// The following fields describe the update of an existing node.
 	Installed []string // files that were written
+	Removed   []string // passwords that a witness no longer needs
 	Kept      []string // files that were not written because the node's copy is newer
 	Added     []string // settings that were added to the configuration file
 	Zone      string   // the node's new zone, if it was changed
@@ -98,7 +100,10 @@ func (b Bundle) update(place Place) (done Joined, err error) {
 	if err := b.updateZone(place, cfg, &done); err != nil {
 		return done, err
 	}
-	return done, b.updateSettings(place, cfg, &done)
+	if err := b.updateSettings(place, cfg, &done); err != nil {
+		return done, err
+	}
+	return done, place.removeServerSecrets(&done)
 }
 
 // updateZone applies the zone from pghad bundle --zone, unless the node has a newer bundle.
@@ -142,7 +147,7 @@ func (b Bundle) checkSameNode(place Place, cfg *config.Config) error {
 	}
 	known := readCertificates(b.Files[caFile] + "\n" + b.Authorities)
 	for _, ca := range readCertificates(trusted) {
-		if slices.Contains(ca.Subject.Organization, organization) && slices.ContainsFunc(known, ca.Equal) {
+		if certs.FromInit(ca) && slices.ContainsFunc(known, ca.Equal) {
 			return nil
 		}
 	}

@@ -22,9 +22,27 @@ import (
 // ErrNotReady is wrapped by errors about a step of a CA replacement that cannot be taken yet.
 var ErrNotReady = errors.New("nothing was changed")
 
-// NewPasswords returns a bundle for every node with new replication and API passwords.
-func (i *Issuer) NewPasswords(now time.Time) []Bundle {
-	return i.updates(map[string]string{replicationPassword: password(), apiPassword: password()}, now)
+// NewPasswords returns a bundle for every node with new replication and API passwords. A witness
+// gets the replication password only if it is known to need it. NewPasswords also returns the
+// witnesses for which it could not find that out.
+func (i *Issuer) NewPasswords(ctx context.Context, now time.Time) (bundles []Bundle, unknown []string, _ error) {
+	if i.cfg.Witness.Enabled && i.shared.Files[replicationPassword] == "" {
+		return nil, nil, fmt.Errorf("a witness must not learn the replication password; run this command on a database server; %w", ErrNotReady)
+	}
+	bundles = i.updates(map[string]string{replicationPassword: password(), apiPassword: password()}, now)
+	for at, node := range i.Cluster.Nodes {
+		if !i.Cluster.IsWitness(node.Name) {
+			continue
+		}
+		needed, err := i.needsPassword(ctx, node)
+		if err != nil {
+			unknown = append(unknown, node.Name)
+		}
+		if !needed {
+			bundles[at] = bundles[at].forWitness()
+		}
+	}
+	return bundles, unknown, nil
 }
 
 func (i *Issuer) updates(files map[string]string, now time.Time) []Bundle {

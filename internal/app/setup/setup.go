@@ -73,7 +73,7 @@ func New(cluster Cluster, opts Options) (self Node, undo func(), err error) {
 	}
 	files := map[string]string{caFile: trusted, replicationPassword: password(), apiPassword: password(), databasePassword: password()}
 	maps.Copy(files, opts.StoreFiles)
-	if files[certFile], files[keyFile], err = signer.issue(cluster.Name, self, opts.Now); err != nil {
+	if files[certFile], files[keyFile], err = signer.issue(&cluster, self, opts.Now); err != nil {
 		return self, nil, err
 	}
 	plan, err := opts.Place.planFile(cluster)

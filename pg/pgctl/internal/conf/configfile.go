@@ -41,6 +41,7 @@ type Config struct {
 	Superuser       string
 	MonitorUser     string // "" if there is no monitoring role
 	ReplicationUser string
+	WitnessUser     string // "" if witnesses use ReplicationUser
 	Database        string
 	Passfile        string     // file that holds the password of ReplicationUser
 	TLS             client.TLS // for outgoing connections to other servers
@@ -237,12 +238,22 @@ func (c *Files) hba(gateOpen bool) string {
 	kind, method := c.peerRule()
 	fmt.Fprintf(&b, "%s replication %s all %s\n", kind, replication, method)
 	fmt.Fprintf(&b, "%s %s %s all %s\n", kind, client.QuoteIdentifier(c.Database), replication, method)
+	if c.WitnessUser != "" {
+		witness := client.QuoteIdentifier(c.WitnessUser)
+		fmt.Fprintf(&b, "\n# Witnesses: only physical replication.\nhostssl replication %s all cert\nhost all,replication %[1]s all reject\n", witness)
+	}
 	if !gateOpen {
 		b.WriteString("\n# Client access is closed: all other connections are rejected.\n")
 		return b.String()
 	}
 	b.WriteString("\n# Clients.\n")
+	guarded := !c.clientCertificates()
 	for _, line := range c.HBA {
+		// A rule for all users would admit the replication role with its password alone.
+		if !guarded && c.endsExceptions(line) {
+			fmt.Fprintf(&b, "host all,replication %s all reject\n", replication)
+			guarded = true
+		}
 		b.WriteString(line + "\n")
 	}
 	return b.String()

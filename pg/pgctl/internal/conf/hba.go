@@ -144,3 +144,39 @@ func checkMethod(kind string, fields []ruleField) error {
 	}
 	return nil
 }
+
+// namesReplicationRole reports whether a line is a rule for TCP connections that names the
+// replication role.
+func (cfg *Config) namesReplicationRole(line string) bool {
+	fields := splitRule(line)
+	return len(fields) > 2 && strings.HasPrefix(fields[0].text(), "host") && slices.Contains(fields[2], cfg.ReplicationUser)
+}
+
+// endsExceptions reports whether a line could admit the replication role over TCP without naming it.
+// Only the user's rules before the first such line apply to that role.
+func (cfg *Config) endsExceptions(line string) bool {
+	fields := splitRule(line)
+	if len(fields) == 0 || fields[0].text() == "local" || cfg.namesReplicationRole(line) {
+		return false
+	}
+	return len(fields) < 3 || slices.ContainsFunc(fields[2], func(user string) bool { return user == "all" || strings.ContainsAny(user, "+@/") })
+}
+
+// ReplicationRules implements pgctl.CheckReplicationRules.
+func (c *Files) ReplicationRules() (open, ignored []string) {
+	ended := false
+	for _, line := range c.HBA {
+		ended = ended || c.endsExceptions(line)
+		guarded := slices.ContainsFunc(splitRule(line), func(f ruleField) bool {
+			return f.text() == "cert" || f.text() == "reject" || strings.HasPrefix(f.text(), "clientcert=verify-")
+		})
+		switch {
+		case !c.clientCertificates() || !c.namesReplicationRole(line):
+		case ended:
+			ignored = append(ignored, line)
+		case !guarded:
+			open = append(open, line)
+		}
+	}
+	return open, ignored
+}

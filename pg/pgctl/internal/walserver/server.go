@@ -2,13 +2,14 @@
 // standby can therefore catch up from a witness as it does from any other standby, without a
 // restart.
 //
-// The server accepts only the replication role, authenticates it with SCRAM-SHA-256, and executes
-// no SQL. See the chapter "Streaming Replication Protocol" of the PostgreSQL manual.
+// The server authenticates its clients with certificates and SCRAM-SHA-256, and executes no
+// SQL. See the chapter "Streaming Replication Protocol" of the PostgreSQL manual.
 package walserver
 
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"log/slog"
 	"net"
@@ -39,8 +40,11 @@ type Server struct {
 	User      string
 	Passwords func() []string // the passwords that are valid now
 	TLS       *tls.Config     // if not nil, connections must use TLS
-	Receives  func() bool
-	Logger    *slog.Logger
+	// Certify, if not nil, checks the client's certificates, and reports whether they make a password
+	// unnecessary.
+	Certify  func(user string, chain []*x509.Certificate) (suffices bool, err error)
+	Receives func() bool
+	Logger   *slog.Logger
 
 	verifiers verifiers
 }

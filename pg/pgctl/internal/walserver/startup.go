@@ -63,7 +63,33 @@ func (c *session) admit(message *pgproto3.StartupMessage, encrypted bool) error 
 	case message.ProtocolVersion != pgproto3.ProtocolVersion30:
 		c.backend.Send(&pgproto3.NegotiateProtocolVersion{NewestMinorProtocol: pgproto3.ProtocolVersion30})
 	}
-	user := message.Parameters["user"]
+	if err := c.login(message.Parameters["user"]); err != nil {
+		return err
+	}
+	return c.send(
+		&pgproto3.AuthenticationOk{},
+		&pgproto3.ParameterStatus{Name: "server_version", Value: c.Store.Snapshot().Version},
+		&pgproto3.ParameterStatus{Name: "client_encoding", Value: "UTF8"},
+		&pgproto3.ParameterStatus{Name: "integer_datetimes", Value: "on"},
+		&pgproto3.ParameterStatus{Name: "standard_conforming_strings", Value: "on"},
+		&pgproto3.ParameterStatus{Name: Parameter, Value: "on"},
+		&pgproto3.ReadyForQuery{TxStatus: 'I'},
+	)
+}
+
+// login checks the client's certificate and password.
+func (c *session) login(user string) error {
+	if conn, encrypted := c.conn.(*tls.Conn); encrypted && c.Certify != nil {
+		switch suffices, err := c.Certify(user, conn.ConnectionState().PeerCertificates); {
+		case err != nil:
+			return &protocolError{client.NotAdmitted, "the witness requires a valid client certificate: " + err.Error()}
+		case suffices:
+			return nil
+		}
+	}
+	if len(c.Passwords()) == 0 {
+		return &protocolError{client.NotAdmitted, "the witness requires the certificate of a node"}
+	}
 	final, err := c.authenticate()
 	if err != nil {
 		return err
@@ -72,15 +98,8 @@ func (c *session) admit(message *pgproto3.StartupMessage, encrypted bool) error 
 		c.Logger.Warn("password authentication failed", "user", user, "client", c.conn.RemoteAddr().String())
 		return &protocolError{client.InvalidPassword, fmt.Sprintf("password authentication failed for user %q", user)}
 	}
-	return c.send(
-		&pgproto3.AuthenticationSASLFinal{Data: []byte(final)}, &pgproto3.AuthenticationOk{},
-		&pgproto3.ParameterStatus{Name: "server_version", Value: c.Store.Snapshot().Version},
-		&pgproto3.ParameterStatus{Name: "client_encoding", Value: "UTF8"},
-		&pgproto3.ParameterStatus{Name: "integer_datetimes", Value: "on"},
-		&pgproto3.ParameterStatus{Name: "standard_conforming_strings", Value: "on"},
-		&pgproto3.ParameterStatus{Name: Parameter, Value: "on"},
-		&pgproto3.ReadyForQuery{TxStatus: 'I'},
-	)
+	c.backend.Send(&pgproto3.AuthenticationSASLFinal{Data: []byte(final)})
+	return nil
 }
 
 // authenticate performs the SCRAM exchange up to the server's final message, which it returns. The
