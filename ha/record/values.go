@@ -451,7 +451,8 @@ type NodeStatus struct {
 	// that connection strings can include a node that is down. It is empty in records from older
 	// versions.
 	ConnURL string `json:"conn_url,omitempty"`
-	// Witness and Zone are copied from the member record, and outlive it too.
+	// Level, Witness and Zone are copied from the member record, and outlive it too.
+	Level   int    `json:"level,omitempty"`
 	Witness bool   `json:"witness,omitempty"`
 	Zone    string `json:"zone,omitempty"`
 }

@@ -159,3 +159,13 @@ func BelowLevel(now record.Cluster) (nodes []string) {
 	}
 	return nodes
 }
+
+// AllAtLevel reports whether every node is known to have reached Level, including those that are down.
+func AllAtLevel(now record.Cluster) bool {
+	return now.Quorum.Exists() && !slices.ContainsFunc(Nodes(now), func(node string) bool {
+		if member, running := now.Member(node); running {
+			return member.Level < Level
+		}
+		return now.Status.Value.Nodes[node].Level < Level
+	})
+}

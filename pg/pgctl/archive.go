@@ -32,6 +32,8 @@ type Archive struct {
 	RestoreCommand string
 	// Resend is the number of bytes of WAL to archive again after a promotion. Default: 1 GiB.
 	Resend uint64
+	// Timeout is the archive_timeout, unless the user sets that parameter in any way. Default: none.
+	Timeout time.Duration
 }
 
 // defaultResend covers the WAL that wal_keep_size and a few checkpoints retain.
@@ -69,19 +71,19 @@ func (a *archiver) archivePermit() string { return a.statePath("archive.permit")
 // command. Literal percent signs are doubled, as archive_command requires. It returns "" if
 // archiving is disabled.
 func (a *archiver) archiveCommand() string {
-	if a.cfg.Archive.Command == "" {
+	if a.archiving.Load().Command == "" {
 		return ""
 	}
 	permit := strings.ReplaceAll("'"+a.archivePermit()+"'", "%", "%%")
 	return fmt.Sprintf(`p=$(cat %s 2>/dev/null) && { [ "$p" = %s ] || [ "$p" -gt "$(date +%%%%s)" ]; } || exit %d`+"\n%s",
-		permit, archiveOpen, notPermitted, a.cfg.Archive.Command)
+		permit, archiveOpen, notPermitted, a.archiving.Load().Command)
 }
 
 // permitPrimary writes the permit file that enables archiving, unless the server is a standby or is
 // being stopped. It is called when client access is open. The caller then reloads the
 // configuration, which wakes the archiver.
 func (a *archiver) permitPrimary(serving func() bool) error {
-	if a.cfg.Archive.Command == "" {
+	if a.archiving.Load().Command == "" {
 		return nil
 	}
 	standby, err := host.Exists(a.cfg.signalFile())
@@ -100,7 +102,7 @@ func (a *archiver) permitPrimary(serving func() bool) error {
 // forbidArchiving revokes the permission to archive. It does not wait for a running archive
 // command.
 func (a *archiver) forbidArchiving() error {
-	if a.cfg.Archive.Command == "" {
+	if a.archiving.Load().Command == "" {
 		return nil
 	}
 	if err := a.cfg.account.RemoveDurably(a.archivePermit()); err != nil {
@@ -112,7 +114,7 @@ func (a *archiver) forbidArchiving() error {
 // forbidArchivingQuickly calls forbidArchiving with a short timeout, because a hung file system
 // must not delay a shutdown.
 func (a *archiver) forbidArchivingQuickly() {
-	if a.cfg.Archive.Command == "" {
+	if a.archiving.Load().Command == "" {
 		return
 	}
 	done := make(chan struct{})
@@ -133,13 +135,13 @@ func (a *archiver) forbidArchivingQuickly() {
 
 // archiveDeadline updates the expiration time in the permit file to match the guard's deadline.
 func (a *archiver) archiveDeadline(left time.Duration) error {
-	if a.cfg.Archive.Command == "" {
-		return nil
-	}
 	until := a.clock.Now().Add(left)
 	a.mu.Lock()
-	a.archived = until
+	a.archived = until // A reload may enable archiving before the next deadline.
 	a.mu.Unlock()
+	if a.archiving.Load().Command == "" {
+		return nil
+	}
 	// Write in place and without fsync, because the permit is irrelevant after a reboot.
 	f, err := os.OpenFile(a.archivePermit(), os.O_WRONLY|os.O_TRUNC, 0)
 	if errors.Is(err, os.ErrNotExist) {
@@ -159,10 +161,10 @@ func (a *archiver) archiveDeadline(left time.Duration) error {
 // ancestor timelines that are still on disk, and the history files of those timelines. PostgreSQL
 // itself archives the partial last segment and the new history file.
 func (a *archiver) resendArchive(timeline pg.Timeline, history pg.History) error {
-	if a.cfg.Archive.Command == "" {
+	if a.archiving.Load().Command == "" {
 		return nil
 	}
-	unsent, err := datadir.FindArchiveBacklog(a.dataPath("pg_wal"), pg.Lineage{Timeline: timeline, History: history}, a.upstreamUnarchived, a.cfg.Archive.Resend)
+	unsent, err := datadir.FindArchiveBacklog(a.dataPath("pg_wal"), pg.Lineage{Timeline: timeline, History: history}, a.upstreamUnarchived, a.archiving.Load().Resend)
 	if err != nil {
 		return fmt.Errorf("queue pre-promotion WAL for archiving: %w", err)
 	}
@@ -196,7 +198,7 @@ func (a *archiver) withSlot(asked []pg.Slot) ([]pg.Slot, error) {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		a.upstreamUnarchived = a.unarchived // this server may step down and be promoted again
-		return append(slices.Clone(asked), pg.Slot{Name: pg.ArchiveSlot, Advance: a.unarchived, Absent: a.cfg.Archive.Command == ""}), nil
+		return append(slices.Clone(asked), pg.Slot{Name: pg.ArchiveSlot, Advance: a.unarchived, Absent: a.archiving.Load().Command == ""}), nil
 	}
 	for _, slot := range asked {
 		if slot.Name == pg.ArchiveSlot {

@@ -43,7 +43,7 @@ const (
 // observe returns the value of pg.Status.ArchiveProblem for a primary. If a file is waiting, it also
 // starts a check in the background, because pg_stat_archiver can block before PostgreSQL 15.
 func (q *archiveQueue) observe(timeline pg.Timeline) string {
-	if q.cfg.Archive.Command == "" {
+	if q.archiving.Load().Command == "" {
 		return ""
 	}
 	now, since := q.clock.Now(), datadir.WaitingSince(q.cfg.DataDir)
@@ -99,7 +99,7 @@ func (q *archiveQueue) check(ctx context.Context, timeline pg.Timeline) (failure
 	switch {
 	case !inherited(failed): // a readable copy does not show that the command has done all of its work
 		err = errDeclined
-	case q.cfg.Archive.RestoreCommand != "":
+	case q.archiving.Load().RestoreCommand != "":
 		err = q.skipIdentical(ctx, failed, others)
 	default:
 		err = q.skipRefused(ctx, session, timeline, failed, others)
@@ -187,14 +187,21 @@ func (q *archiveQueue) archiveNewSegment(ctx context.Context, session *client.Se
 				return q.archive(ctx, name)
 			}
 		}
-		// An empty segment cannot be completed, so write a record first. It needs no transaction ID.
-		for _, statement := range []string{"SELECT pg_logical_emit_message(false, 'pghad', 'archive')", "SELECT pg_switch_wal()"} {
-			if err := session.Exec(ctx, statement); err != nil {
-				return fmt.Errorf("could not complete a WAL segment: %w", err)
-			}
+		if _, err := switchWAL(ctx, session); err != nil {
+			return err
 		}
 	}
 	return errors.New("no WAL segment is waiting after a segment switch")
+}
+
+// switchWAL completes the current WAL segment and returns its name.
+func switchWAL(ctx context.Context, session *client.Session) (string, error) {
+	// An empty segment cannot be completed, so write a record first. It needs no transaction ID.
+	rows, err := session.Rows(ctx, "SELECT pg_walfile_name(pg_logical_emit_message(false, 'pghad', 'archive')); SELECT pg_switch_wal()")
+	if err != nil {
+		return "", fmt.Errorf("could not complete a WAL segment: %w", err)
+	}
+	return rows[0][0], nil
 }
 
 // archive runs the archive command for a waiting file, subject to the same permit as in PostgreSQL.

@@ -284,7 +284,7 @@ func (g *walGap) stream(ctx context.Context, timeline pg.Timeline, start, end pg
 
 // restore reads a segment from the archive.
 func (g *walGap) restore(ctx context.Context, name string) ([]byte, error) {
-	if g.cfg.Archive.RestoreCommand == "" {
+	if g.archiving.Load().RestoreCommand == "" {
 		return nil, &pg.FaultError{
 			Kind: pg.ErrWALRemoved, Address: g.up.Address(), Err: errors.New("the upstream no longer has WAL file " + name),
 			Remedy: "set Archive.RestoreCommand so that the WAL can be read from the archive",

@@ -348,9 +348,6 @@ func (cfg *Config) checkNames() error {
 	if cfg.Database == "template0" || cfg.Database == "template1" {
 		return fmt.Errorf("cannot use database %q, because the controller's sessions would block CREATE DATABASE; choose another database", cfg.Database)
 	}
-	if strings.ContainsAny(cfg.Archive.Command, "\r\x00") {
-		return errors.New("invalid Archive.Command: must not contain carriage returns or zero bytes")
-	}
 	switch cfg.SSLMode {
 	case "disable", "allow", "prefer", "require", "verify-ca", "verify-full":
 	default:
@@ -363,6 +360,9 @@ func (cfg *Config) checkNames() error {
 }
 
 func (cfg *Config) checkLines() error {
+	if strings.ContainsAny(cfg.Archive.Command, "\r\x00") {
+		return errors.New("invalid Archive.Command: must not contain carriage returns or zero bytes")
+	}
 	for name, lines := range map[string][]string{"HBA": cfg.HBA, "Ident": cfg.Ident} {
 		for _, line := range lines {
 			if strings.ContainsAny(line, "\n\r\x00") {
@@ -387,7 +387,7 @@ func (cfg *Config) files(archiveCommand string) conf.Config {
 	return conf.Config{
 		DataDir: cfg.DataDir, SocketDir: cfg.SocketDir, ListenHost: cfg.ListenHost, Port: cfg.Port, Name: cfg.Name, Version: cfg.version,
 		User: cfg.account, Superuser: cfg.Superuser, MonitorUser: cfg.MonitorUser, ReplicationUser: cfg.ReplicationUser, WitnessUser: cfg.WitnessUser,
-		Database: cfg.Database, Passfile: cfg.passfile(), TLS: cfg.tls(), RequireTLS: cfg.RequireSSL, Ident: cfg.Ident, ArchiveCommand: archiveCommand,
+		Database: cfg.Database, Passfile: cfg.passfile(), TLS: cfg.tls(), RequireTLS: cfg.RequireSSL, Ident: cfg.Ident, ArchiveCommand: archiveCommand, ArchiveTimeout: cfg.Archive.Timeout,
 		ConnectTimeout: cfg.ConnectTimeout, StreamTimeout: cfg.StreamTimeout, Logger: cfg.Logger,
 	}
 }

@@ -1,6 +1,7 @@
 package pgctl
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -158,24 +159,30 @@ func (c *configuration) showsRevision(ctx context.Context, want conf.State) erro
 }
 
 func (c *configuration) reconfigure(ctx context.Context, s Settings) error {
-	before := Settings{Parameters: c.files.Parameters, HBA: c.files.HBA, SyncSlots: c.files.SyncSlots}
-	if maps.Equal(before.Parameters, s.Parameters) && slices.Equal(before.HBA, s.HBA) && before.SyncSlots == s.SyncSlots {
-		if server := c.server.running(); server != nil && s.Reload {
-			return c.reload(server)
+	before := Settings{Parameters: c.files.Parameters, HBA: c.files.HBA, SyncSlots: c.files.SyncSlots, Archive: c.archiving.Load()}
+	archive := *cmp.Or(s.Archive, before.Archive)
+	archive.Resend, s.Archive = cmp.Or(archive.Resend, defaultResend), &archive
+	if archive == *before.Archive && maps.Equal(before.Parameters, s.Parameters) && slices.Equal(before.HBA, s.HBA) && before.SyncSlots == s.SyncSlots {
+		if c.server.running() == nil || !s.Reload {
+			return nil
 		}
-		return nil
+		return c.change(ctx, func(*conf.State) {}) // The user may have set a parameter that has a default.
 	}
-	if err := c.tryParameters(s.Parameters); err != nil {
-		return err
-	}
-	if err := c.tryNextStart(s.Parameters); err != nil {
-		return err
+	if !maps.Equal(before.Parameters, s.Parameters) {
+		if err := c.tryParameters(s.Parameters); err != nil {
+			return err
+		}
+		if err := c.tryNextStart(s.Parameters); err != nil {
+			return err
+		}
 	}
 	server, err := c.server.adopt()
 	if err != nil {
 		return err
 	}
-	c.files.Parameters, c.files.HBA, c.files.SyncSlots = maps.Clone(s.Parameters), slices.Clone(s.HBA), s.SyncSlots
+	if err := c.use(s); err != nil {
+		return err
+	}
 	if server == nil {
 		return nil // every start writes the settings
 	}
@@ -189,7 +196,7 @@ func (c *configuration) reconfigure(ctx context.Context, s Settings) error {
 	if err == nil {
 		return nil
 	}
-	c.files.Parameters, c.files.HBA, c.files.SyncSlots = before.Parameters, before.HBA, before.SyncSlots
+	err = errors.Join(err, c.use(before))
 	// If this rollback is interrupted, the next change completes it, using the values restored
 	// above.
 	back, cancel := timectx.With(context.WithoutCancel(ctx), c.clock, c.cfg.ReloadTimeout, "rollback to the previous configuration")
@@ -198,6 +205,20 @@ func (c *configuration) reconfigure(ctx context.Context, s Settings) error {
 		err = fmt.Errorf("%w; the previous configuration will be restored by the next change (%w)", err, backErr)
 	}
 	return err
+}
+
+// use makes s the settings that the next change writes.
+func (c *configuration) use(s Settings) error {
+	// Without a command, nothing would revoke the permit, and a later command would find it.
+	if s.Archive.Command == "" {
+		if err := c.archiver.forbidArchiving(); err != nil {
+			return err
+		}
+	}
+	c.archiving.Store(s.Archive)
+	c.files.Parameters, c.files.HBA, c.files.SyncSlots = maps.Clone(s.Parameters), slices.Clone(s.HBA), s.SyncSlots
+	c.files.ArchiveCommand, c.files.ArchiveTimeout = c.archiver.archiveCommand(), s.Archive.Timeout
+	return nil
 }
 
 // invalidHBARules describes the pg_hba.conf rules that the server cannot parse, or returns "" if

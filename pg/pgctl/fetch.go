@@ -68,7 +68,7 @@ const fileCommandTimeout = 5 * time.Minute
 func (b *base) readArchive(ctx context.Context, name string) ([]byte, error) {
 	ctx, cancel := timectx.With(ctx, b.clock, fileCommandTimeout, "restore command for "+name)
 	defer cancel()
-	return b.restoreFile(ctx, b.cfg.Archive.RestoreCommand, name, "pg_wal")
+	return b.restoreFile(ctx, b.archiving.Load().RestoreCommand, name, "pg_wal")
 }
 
 func (b *base) archiveFault(err error, remedy string) error {

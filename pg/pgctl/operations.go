@@ -569,7 +569,7 @@ func (c *Controller) CloneBeside(ctx context.Context, source pg.Upstream) (pg.Po
 }
 
 // ReadsArchive implements pg.ArchiveReader.
-func (c *Controller) ReadsArchive() bool { return c.cfg.Archive.RestoreCommand != "" }
+func (c *Controller) ReadsArchive() bool { return c.archiving.Load().RestoreCommand != "" }
 
 // CatchUp implements pg.ArchiveReader. The file system of pg_wal needs room for all of the missing
 // WAL, because none of it is replayed before all of it has been checked.

@@ -327,7 +327,7 @@ func (p *promoter) finishPromotion(next pg.Timeline, kept pg.Position) (pg.Promo
 		return pg.Promotion{}, err
 	}
 	promotion.GateOpen = p.settings.current().GateOpen
-	if server := p.server.running(); server != nil && promotion.GateOpen && p.cfg.Archive.Command != "" {
+	if server := p.server.running(); server != nil && promotion.GateOpen && p.archiving.Load().Command != "" {
 		if err := errors.Join(p.archiver.permitPrimary(p.server.serving), p.config.reload(server)); err != nil { // the reload wakes the archiver
 			return pg.Promotion{}, err
 		}

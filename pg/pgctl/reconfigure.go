@@ -14,6 +14,9 @@ type Settings struct {
 	// ReplicationPassword replaces Config.ReplicationPassword, unless it is "". This server keeps
 	// using the previous password until the primary has set the new one in KeepAccess.
 	ReplicationPassword string
+	// Archive replaces Config.Archive, unless it is nil. PostgreSQL turns archiving on or off only
+	// when it restarts.
+	Archive *Archive
 	// Reload makes a running server reload its files even if no setting has changed, for example to
 	// pick up renewed certificates.
 	Reload bool
@@ -24,6 +27,9 @@ type Settings struct {
 // parameter values; see Controller.Reconfigure.
 func CheckSettings(s Settings) error {
 	cfg := Config{Parameters: s.Parameters, HBA: s.HBA}
+	if s.Archive != nil {
+		cfg.Archive = *s.Archive
+	}
 	return errors.Join(conf.CheckParameters(s.Parameters), cfg.checkLines(), checkPassword(s.ReplicationPassword))
 }
 

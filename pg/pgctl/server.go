@@ -373,7 +373,7 @@ const archiveStopTimeout = 500 * time.Millisecond
 // endArchiving terminates any archive command that delays a shutdown, such as one that hangs. The
 // WAL file remains unarchived, and the next primary archives it.
 func (p *server) endArchiving(server *postmaster) {
-	if p.cfg.Archive.Command == "" {
+	if p.archiving.Load().Command == "" {
 		return
 	}
 	p.tasks.Go(func() {
@@ -384,7 +384,7 @@ func (p *server) endArchiving(server *postmaster) {
 			case <-p.lifetime.Done():
 			case <-timer.C:
 				if process.EndArchiving(server.pid) {
-					p.log.Warn("terminating archive command that is delaying the shutdown", "after", archiveStopTimeout, "command", p.cfg.Archive.Command)
+					p.log.Warn("terminating archive command that is delaying the shutdown", "after", archiveStopTimeout, "command", p.archiving.Load().Command)
 				}
 				continue
 			}

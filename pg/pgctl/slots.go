@@ -53,7 +53,7 @@ func (k *slotKeeper) warnings(ctx context.Context) (texts []string, _ error) {
 			return err
 		}
 		texts = append(k.logical.losses.Warnings(k.clock.Now()), found.Warnings(k.clock.Now())...)
-		if found.Standby || k.cfg.Archive.Command == "" {
+		if found.Standby || k.archiving.Load().Command == "" {
 			return nil
 		}
 		archive, err := archiveWarnings(k.cfg.DataDir, k.clock.Now(), found.Segment, k.archiver.gapFile())

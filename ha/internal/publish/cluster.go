@@ -162,9 +162,9 @@ func (s *State) nodeStatuses(v View) (nodes map[string]record.NodeStatus, lost [
 	}
 	for node, status := range nodes {
 		member, present := v.Records.Member(node)
-		if status.Witness, status.Zone = member.Witness, member.Zone; !present {
+		if status.Level, status.Witness, status.Zone = member.Level, member.Witness, member.Zone; !present {
 			before := v.Records.Status.Value.Nodes[node]
-			status.Witness, status.Zone = before.Witness, before.Zone
+			status.Level, status.Witness, status.Zone = before.Level, before.Witness, before.Zone
 		}
 		status.ConnURL = cmp.Or(member.ConnURL, v.Records.Status.Value.Nodes[node].ConnURL)
 		nodes[node] = status

@@ -106,7 +106,13 @@ Otherwise the client supplies its own user, database and password.`,
 				if text, err = servers.url(c.cfg.Initdb); err != nil {
 					return err
 				}
-				if c.cfg.Initdb.Role() == "" {
+				wrong, _ := daemon.PasswordWarnings(cmd.Context(), c.cfg) // PostgreSQL need not be running here.
+				for _, warning := range wrong {
+					a.sayf("warning: %s", warning)
+				}
+				if c.cfg.Witness.Enabled && c.cfg.Initdb.PasswordFile == "" {
+					a.sayf("warning: the URL has no password, because a witness does not store it; run the command on a database server")
+				} else if c.cfg.Initdb.Role() == "" {
 					a.sayf("warning: the URL has no user, password or database, because initdb.database is not set on this node; "+
 						"add them, or, if pghad init created the cluster, run pghad bundle %s and join that bundle here", cmp.Or(c.cfg.Node, "NODE"))
 				}

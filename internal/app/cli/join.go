@@ -116,7 +116,7 @@ func (a *app) reportUpdate(place setup.Place, bundle setup.Bundle, done setup.Jo
 	}{
 		{done.Installed, "installed %s in %s", place.Dir()},
 		{done.Removed, "removed %s from %s, because a witness needs only its certificate", place.Dir()},
-		{done.Added, "added %s to %s; restart pghad to apply new postgres.archive settings", place.File},
+		{done.Added, "added %s to %s; if that turns on archiving, run pghad restart --pending", place.File},
 		{done.Kept, "warning: did not install %s, because the copy in %s is newer; to install it anyway, delete that copy", place.Dir()},
 		{done.Different, "warning: the host that created the bundle has other values for %s; edit %s unless that is intended", place.File},
 	} {

@@ -17,46 +17,6 @@ import (
 	"github.com/pghad/pghad/internal/app/daemon"
 )
 
-func (a *app) check() *cobra.Command {
-	var file string
-	cmd := &cobra.Command{
-		Use:   "check",
-		Short: "Check that a node can run with its configuration",
-		Long: `check performs the startup checks of pghad run without starting anything. It reads the
-configuration, checks this host's directories, disks, ports and certificates, and
-connects to the store. It also tests whether the node can stream, clone and rewind from
-the primary, and reach the other nodes' REST API. It writes nothing except a store
-session, which it closes immediately.
-
-Warnings go to standard output, one per line, and the exit code is 0. Errors that would
-prevent the node from running go to standard error, and the exit code is 2. If the only
-error is an unreachable store, the exit code is 3.`,
-		Example: "  pghad check",
-		Args:    cobra.NoArgs,
-		RunE: a.command(func(cmd *cobra.Command) error {
-			cfg, err := config.LoadContext(cmd.Context(), config.Options{File: a.configFile(file), Env: a.Env})
-			if err != nil {
-				return err
-			}
-			logger, _ := daemon.NewLogger(a.Err, config.Log{Level: "error"})
-			warnings, err := daemon.Check(cmd.Context(), cfg, logger)
-			for _, warning := range warnings {
-				fmt.Fprintln(a.Out, "warning: "+warning.String())
-			}
-			if errors.Is(err, daemon.ErrStoreUnavailable) {
-				return &outcomeError{code: ExitFailed, err: err}
-			}
-			if err != nil {
-				return err
-			}
-			fmt.Fprintf(a.Out, "node %s of cluster %s can run\n", cfg.Node, cfg.Cluster)
-			return nil
-		}),
-	}
-	cmd.Flags().StringVarP(&file, "config", "c", "", fileHelp)
-	return cmd
-}
-
 // showConfigFlags holds the flags of show-config.
 type showConfigFlags struct {
 	clientFlags

@@ -143,11 +143,11 @@ func bootstrapKeys() []Key {
 			Doc: "file that contains the password of initdb.owner; it is read when the cluster is created and by pghad dsn --url",
 		},
 		{
-			Name: "backup.command", field: func(c *Config) any { return &c.Backup.Command },
+			Name: "backup.command", Live: true, field: func(c *Config) any { return &c.Backup.Command },
 			Doc: "command that restores a base backup, or a copy of a stopped server, into the empty directory {dir}; {target} and {value} are replaced with the recovery target; used by bootstrap_from: backup and by pghad restore",
 		},
 		{
-			Name: "backup.restore_command", Note: "the WAL archive is not read", field: func(c *Config) any { return &c.Backup.RestoreCommand },
+			Name: "backup.restore_command", Live: true, Note: "the WAL archive is not read", field: func(c *Config) any { return &c.Backup.RestoreCommand },
 			Doc: "restore_command, with %f and %p, for recovery from the backup and for replicas that need WAL that their upstream has removed",
 		},
 		{
@@ -368,11 +368,11 @@ func managementKeys() []Key {
 			Doc: "permanent replication slots: {name: physical} is maintained on all nodes, and {name: logical DATABASE PLUGIN} on the primary and, from PostgreSQL 17, on the replicas; a slot that you remove from this key is kept until you drop it or, for a physical slot, until postgres.member_slots_ttl has passed",
 		},
 		{
-			Name: "postgres.archive.command", Note: "WAL is not archived", field: func(c *Config) any { return &c.Postgres.Archive.Command },
-			Doc: "archive_command, with %p and %f, which runs only on a primary with a valid write lease; it must not overwrite a file with different content",
+			Name: "postgres.archive.command", Live: true, Note: "WAL is not archived", field: func(c *Config) any { return &c.Postgres.Archive.Command },
+			Doc: "archive_command, with %p and %f, which runs only on a primary with a valid write lease; it must not overwrite a file with different content; turning archiving on or off requires a restart of PostgreSQL",
 		},
 		{
-			Name: "postgres.archive.resend", Default: "1073741824", field: func(c *Config) any { return &c.Postgres.Archive.Resend },
+			Name: "postgres.archive.resend", Live: true, Default: "1073741824", field: func(c *Config) any { return &c.Postgres.Archive.Resend },
 			Doc: "minimum amount of WAL from before a promotion that the new primary archives again; WAL that the former primary had not archived is always archived",
 		},
 		{

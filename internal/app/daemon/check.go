@@ -69,6 +69,10 @@ func Check(ctx context.Context, cfg *config.Config, logger *slog.Logger) ([]conf
 		}
 	}
 	warnings = append(warnings, healthWarnings(ctx, cfg, store)...)
+	wrong, _ := PasswordWarnings(ctx, cfg) // PostgreSQL need not be running.
+	for _, warning := range wrong {
+		warnings = append(warnings, cfg.Remark("initdb.password_file", warning))
+	}
 	var storeErr error
 	if seen.err != "" {
 		how := "could not reach the store: "

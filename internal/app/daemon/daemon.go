@@ -202,6 +202,7 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 	}, logger)
 	upkeep := &upkeepWatch{fetch: controller.Warnings, logger: logger}
 	disks := &upkeepWatch{logger: logger, fetch: func(context.Context) ([]string, error) { return lowSpaceWarnings(cfg, durable.Space), nil }}
+	password := &upkeepWatch{logger: logger, fetch: watchPassword(changes.current.Load)}
 	replacements := replacementWatch{cfg: cfg, store: store, logger: logger, binDir: start.binDir}
 	node, collector, err := metrics.NewNode(ha.NodeConfig{
 		MinFailoverInterval: cfg.MinimumFailoverInterval,
@@ -230,7 +231,9 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 		NoFailover: !cfg.Tags.MayWin(), NoSync: cfg.Tags.NoSync,
 		Tags:    cfg.Tags.Published(),
 		Zone:    cfg.Zone,
-		Version: opts.Version, Warnings: func() []string { return slices.Concat(certificates.current(), upkeep.current(), disks.current()) },
+		Version: opts.Version, Warnings: func() []string {
+			return slices.Concat(certificates.current(), upkeep.current(), disks.current(), password.current())
+		},
 		Logger:  logger,
 		Events:  opts.Extensions.events(changes.notifyRecord, peerAPI.publishStatus),
 		Effects: start.grace.delayElections(systemd.effects()),
@@ -239,7 +242,7 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 	if err != nil {
 		return fmt.Errorf("node %s: %w", cfg.Node, err)
 	}
-	changes.node, replacements.status = node, node.Status
+	changes.node, changes.status, replacements.status = node, node.Status, node.Status
 	if err := changes.initOperator(store); err != nil {
 		return err
 	}
@@ -273,6 +276,7 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 		certificates.run,
 		upkeep.run,
 		disks.run,
+		password.run,
 		cluster.run,
 		func(ctx context.Context) { systemd.run(ctx, node) },
 		func(ctx context.Context) { changes.run(ctx, opts.Hangups) },
@@ -387,7 +391,7 @@ func controllerConfig(cfg *config.Config, at address, binDir string, logger *slo
 		SelfCheckTimeout:    p.SelfCheckTimeout,
 		StreamTimeout:       cfg.Timing.ElectionTimeout * 4 / 5,
 		MemberSlotsTTL:      p.MemberSlotsTTL,
-		Archive:             pgctl.Archive{Command: p.Archive.Command, RestoreCommand: cfg.Backup.RestoreCommand, Resend: uint64(p.Archive.Resend)}, //nolint:gosec // validated to be positive
+		Archive:             archiveOf(cfg),
 		CloneCommand:        p.CloneCommand,
 		Rejoin:              pgctl.RejoinPolicy{Attempts: p.Rejoin.Attempts, Within: p.Rejoin.Within, Then: pgctl.RejoinThen(p.Rejoin.Then)},
 		InitArgs:            initArgs(cfg.Initdb),

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"strconv"
 	"strings"
 
@@ -35,9 +34,7 @@ func CheckParameters(cfg *config.Config) error {
 	if cfg.Node == "" || cfg.Postgres.DataDir == "" || len(cfg.Postgres.Parameters) == 0 {
 		return nil
 	}
-	server := controllerConfig(cfg, address{listen: []string{"localhost"}, host: "localhost"}, "", slog.New(slog.DiscardHandler))
-	server.ReplicationPassword = "none" // The check opens no connection.
-	if err := pgctl.Check(server); errors.Is(err, pg.ErrParameter) {
+	if err := pgctl.Check(localServer(cfg)); errors.Is(err, pg.ErrParameter) {
 		return cfg.Problem("postgres.parameters", config.InKeys(err.Error()))
 	}
 	return nil

@@ -26,7 +26,8 @@ const (
 	// settingsTimeout limits one attempt to reconfigure PostgreSQL, including the wait for an
 	// operation in progress.
 	settingsTimeout = 15 * time.Second
-	// settingsRetryInterval is the delay before a failed attempt is retried.
+	// settingsRetryInterval is the delay before a failed attempt is retried. The versions of the
+	// nodes are checked at the same interval.
 	settingsRetryInterval = 5 * time.Second
 )
 
@@ -43,7 +44,8 @@ type settings struct {
 	node interface {
 		Reconfigure(s ha.Settings) error
 	}
-	operator      *admin.Operator // writes the cluster-wide record
+	status        func() ha.NodeStatus // may be nil
+	operator      *admin.Operator      // writes the cluster-wide record
 	peerAPI       *peerAPI
 	configCache   configCache
 	service       *service
@@ -104,7 +106,7 @@ func (s *settings) notifyRecord(info ha.ConfigInfo) {
 // channel triggers a reload of the file.
 func (s *settings) run(ctx context.Context, hangups <-chan struct{}) {
 	for {
-		retry, stop := s.retryTimer()
+		timer := time.NewTimer(s.retryInterval)
 		select {
 		case <-s.recordChanged:
 			s.mu.Lock()
@@ -117,8 +119,14 @@ func (s *settings) run(ctx context.Context, hangups <-chan struct{}) {
 		case <-s.reloads:
 			s.reload(ctx)
 			s.recheckRecord()
-		case <-retry:
-			next := *s.waiting
+		case <-timer.C:
+			if s.waiting == nil && !s.archiveDefaultChanged(ctx) {
+				break
+			}
+			next := s.latest("default of archive_timeout")
+			if s.waiting != nil {
+				next = *s.waiting
+			}
 			if err := s.apply(ctx, next); err != nil {
 				s.waiting = nil
 				s.reportFailure(ctx, next, err)
@@ -126,10 +134,10 @@ func (s *settings) run(ctx context.Context, hangups <-chan struct{}) {
 				s.recheckRecord()
 			}
 		case <-ctx.Done():
-			stop()
+			timer.Stop()
 			return
 		}
-		stop()
+		timer.Stop()
 	}
 }
 
@@ -150,13 +158,16 @@ func (s *settings) recheckRecord() {
 	}
 }
 
-// retryTimer returns a timer for the next retry. The channel is nil if no change is waiting.
-func (s *settings) retryTimer() (retry <-chan time.Time, stop func()) {
-	if s.waiting == nil {
-		return nil, func() {}
+// archiveDefaultChanged calls updateArchiveMark.
+func (s *settings) archiveDefaultChanged(ctx context.Context) bool {
+	if s.status == nil {
+		return false
 	}
-	timer := time.NewTimer(s.retryInterval)
-	return timer.C, func() { timer.Stop() }
+	changed, err := updateArchiveMark(s.running, s.status())
+	if err != nil {
+		s.logger.WarnContext(ctx, "could not update the default of archive_timeout", "error", err)
+	}
+	return changed && err == nil
 }
 
 // latest returns the basis for the next attempt: the waiting change, or else the current
@@ -315,7 +326,7 @@ func (s *settings) reconfigure(ctx context.Context, effective *config.Config, re
 
 func serverSettings(cfg *config.Config) pgctl.Settings {
 	p := cfg.Postgres
-	return pgctl.Settings{Parameters: p.Parameters, HBA: p.HBA, ReplicationPassword: p.Replication.Password.Reveal()}
+	return pgctl.Settings{Parameters: p.Parameters, HBA: p.HBA, ReplicationPassword: p.Replication.Password.Reveal(), Archive: new(archiveOf(cfg))}
 }
 
 // isPermanent reports whether a retry of reconfigure would fail with the same error.

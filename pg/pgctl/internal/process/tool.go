@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -187,9 +188,10 @@ func withEnglishMessages(env []string) []string {
 	return append(env, "LC_MESSAGES=C")
 }
 
-// oomVariables tell the postmaster how to reset the OOM score of its children. Without them, the
-// children would inherit any OOM protection that the systemd unit gives the postmaster.
-var oomVariables = []string{"PG_OOM_ADJUST_FILE", "PG_OOM_ADJUST_VALUE"}
+// withheld matches the variables of libpq and the server, such as PGHOST and PGDATA, and those of
+// pghad. It does not match those of backup tools, such as PGBACKREST_STANZA, or PG_OOM_ADJUST_FILE,
+// with which the postmaster resets the OOM score of its children.
+var withheld = regexp.MustCompile(`^(PG[^_]*|PGCONNECT_TIMEOUT|PG_COLOR|PG_GRANDPARENT_PID|PGHAD_.*|HOME|USER|LOGNAME|NOTIFY_SOCKET)$`)
 
 // environment returns the environment for a PostgreSQL binary. It is this process's environment
 // without the variables that would redirect libpq or the server.
@@ -197,8 +199,7 @@ func environment(user host.User, more ...string) []string {
 	var env []string
 	for _, entry := range os.Environ() {
 		name, _, _ := strings.Cut(entry, "=")
-		if strings.HasPrefix(name, "PG") && !slices.Contains(oomVariables, name) || name == "HOME" || name == "USER" || name == "LOGNAME" || name == "NOTIFY_SOCKET" ||
-			len(more) > 0 && (strings.HasPrefix(name, "LC_") || name == "LANG" || name == "LANGUAGE") {
+		if withheld.MatchString(name) || len(more) > 0 && (strings.HasPrefix(name, "LC_") || name == "LANG" || name == "LANGUAGE") {
 			continue
 		}
 		env = append(env, entry)

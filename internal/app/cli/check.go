@@ -1,0 +1,80 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/daemon"
+)
+
+func (a *app) check() *cobra.Command {
+	var (
+		file    string
+		archive bool
+		timeout time.Duration
+	)
+	cmd := &cobra.Command{
+		Use:   "check",
+		Short: "Check that a node can run with its configuration",
+		Long: `check performs the startup checks of pghad run without starting anything. It reads the
+configuration, checks this host's directories, disks, ports and certificates, and
+connects to the store. It also tests whether the node can stream, clone and rewind from
+the primary, and reach the other nodes' REST API. It writes nothing except a store
+session, which it closes immediately.
+
+Warnings go to standard output, one per line, and the exit code is 0. Errors that would
+prevent the node from running go to standard error, and the exit code is 2. If the only
+error is an unreachable store, the exit code is 3.
+
+With --archive, check instead tests the WAL archive, on the primary's host. It completes
+a segment, waits until PostgreSQL has archived it, fetches it with
+backup.restore_command, and compares the two. The exit code is 1 if this server cannot
+archive yet, and 3 if the test fails.`,
+		Example: "  pghad check\n  pghad check --archive",
+		Args:    cobra.NoArgs,
+		RunE: a.command(func(cmd *cobra.Command) error {
+			cfg, err := config.LoadContext(cmd.Context(), config.Options{File: a.configFile(file), Env: a.Env})
+			if err != nil {
+				return err
+			}
+			if archive {
+				return a.checkArchive(cmd.Context(), cfg, timeout)
+			}
+			logger, _ := daemon.NewLogger(a.Err, config.Log{Level: "error"})
+			warnings, err := daemon.Check(cmd.Context(), cfg, logger)
+			for _, warning := range warnings {
+				fmt.Fprintln(a.Out, "warning: "+warning.String())
+			}
+			if errors.Is(err, daemon.ErrStoreUnavailable) {
+				return &outcomeError{code: ExitFailed, err: err}
+			}
+			if err != nil {
+				return err
+			}
+			fmt.Fprintf(a.Out, "node %s of cluster %s can run\n", cfg.Node, cfg.Cluster)
+			return nil
+		}),
+	}
+	cmd.Flags().StringVarP(&file, "config", "c", "", fileHelp)
+	cmd.Flags().BoolVar(&archive, "archive", false, "archive a WAL segment, fetch it back and compare the two")
+	addDuration(cmd.Flags(), &timeout, "timeout", time.Minute, "maximum `DURATION` of the test with --archive")
+	return cmd
+}
+
+func (a *app) checkArchive(ctx context.Context, cfg *config.Config, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timed out after %s (--timeout)", timeout))
+	defer cancel()
+	segment, err := daemon.CheckArchive(ctx, cfg)
+	if errors.Is(err, errors.ErrUnsupported) {
+		return &outcomeError{code: ExitRefused, err: err}
+	}
+	if err != nil {
+		return err
+	}
+	return a.print("WAL segment " + segment + " was archived, fetched back and found identical\n")
+}

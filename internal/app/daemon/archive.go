@@ -1,0 +1,70 @@
+package daemon
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/pg/pgctl"
+)
+
+// archiveTimeout is the default of archive_timeout. It bounds the commits that a disaster can lose.
+const archiveTimeout = 5 * time.Minute
+
+// archiveMark returns the path of a file that exists while the default of archive_timeout applies.
+// With it, the default survives a restart while another node is down.
+func archiveMark(cfg *config.Config) string {
+	return filepath.Join(cfg.Postgres.StateDir, "archive-timeout")
+}
+
+func archiveOf(cfg *config.Config) pgctl.Archive {
+	own := cfg.Postgres.Archive
+	archive := pgctl.Archive{Command: own.Command, RestoreCommand: cfg.Backup.RestoreCommand, Resend: uint64(own.Resend)} //nolint:gosec // validated to be positive
+	if _, err := os.Lstat(archiveMark(cfg)); err == nil {
+		archive.Timeout = archiveTimeout
+	}
+	return archive
+}
+
+// updateArchiveMark applies the default of archive_timeout once every node is known to survive an
+// interrupted segment switch, because the timeout makes switches frequent. It reports whether the
+// server must be reconfigured.
+func updateArchiveMark(cfg *config.Config, status ha.NodeStatus) (changed bool, _ error) {
+	if status.Records == nil || cfg.Witness.Enabled {
+		return false, nil
+	}
+	archives := cfg.Postgres.Archive.Command != ""
+	switch marked := archiveOf(cfg).Timeout > 0; {
+	case marked && len(clusterstate.BelowLevel(*status.Records)) > 0:
+		return archives, durable.Remove(archiveMark(cfg))
+	case !marked && clusterstate.AllAtLevel(*status.Records):
+		return archives, durable.WriteFile(archiveMark(cfg), nil)
+	}
+	return false, nil
+}
+
+// CheckArchive tests the archive of the local primary; see pgctl.CheckArchive.
+func CheckArchive(ctx context.Context, cfg *config.Config) (segment string, _ error) {
+	switch {
+	case cfg.Witness.Enabled:
+		return "", cfg.Problem("witness.enabled", "is set, and a witness archives nothing; run the command on the primary")
+	case cfg.Postgres.Archive.Command == "":
+		return "", cfg.Problem("postgres.archive.command", "is not set, so no WAL is archived; see docs/backup.md")
+	case cfg.Backup.RestoreCommand == "":
+		return "", cfg.Problem("backup.restore_command", "is not set, so the archive cannot be read; see docs/backup.md")
+	}
+	return pgctl.CheckArchive(ctx, localServer(cfg))
+}
+
+// localServer returns the controller configuration for a check that contacts no other node.
+func localServer(cfg *config.Config) pgctl.Config {
+	server := controllerConfig(cfg, address{listen: []string{"localhost"}, host: "localhost"}, "", slog.New(slog.DiscardHandler))
+	server.ReplicationPassword = "none"
+	return server
+}

@@ -1,0 +1,121 @@
+package pgctl
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/client"
+	"github.com/pghad/pghad/pg/pgctl/internal/host"
+)
+
+// This file has the checks that use a running server while another controller manages it.
+
+// withRunningServer calls check with a superuser session on the local server.
+func withRunningServer(ctx context.Context, config Config, check func(*Controller, *client.Session) error) error {
+	config.Effects = Effects{}
+	cfg, err := config.complete()
+	if err != nil {
+		return err
+	}
+	c := assemble(cfg, nil)
+	defer c.end()
+	session, err := c.sessions.connectTo(ctx, cfg.Superuser, cfg.Database)
+	if err != nil {
+		return fmt.Errorf("could not connect to PostgreSQL on this node: %w", err)
+	}
+	defer session.Close()
+	return check(c, session)
+}
+
+// CheckPassword returns pg.ErrPassword if the running local server has no such role, or has a SCRAM
+// verifier for it that does not match the password. It does not try to log in.
+func CheckPassword(ctx context.Context, config Config, role, password string) error {
+	return withRunningServer(ctx, config, func(c *Controller, session *client.Session) error {
+		ctx, cancel := c.withStatementTimeout(ctx, "password check")
+		defer cancel()
+		rows, err := session.Rows(ctx, "SELECT rolpassword, rolpassword LIKE 'SCRAM%' FROM pg_authid WHERE rolname ="+client.QuoteLiteral(role))
+		if err == nil && (len(rows) == 0 || rows[0][1] == "t" && !client.IsVerifierOf(rows[0][0], password)) {
+			return pg.ErrPassword
+		}
+		return err
+	})
+}
+
+// CheckArchive completes a WAL segment on the running local primary, waits until the server has
+// archived it, fetches it with Archive.RestoreCommand and compares the two. It returns the name of
+// the segment. The error wraps errors.ErrUnsupported if the server is not ready for the test.
+func CheckArchive(ctx context.Context, config Config) (segment string, err error) {
+	err = withRunningServer(ctx, config, func(c *Controller, session *client.Session) error {
+		row, err := session.Row(ctx, "SELECT pg_is_in_recovery(), current_setting('archive_mode'), reset_val, now() FROM pg_settings WHERE name = 'archive_command'")
+		switch {
+		case err != nil:
+			return err
+		case row[0] == "t":
+			return notReadyError("this node is a replica, and only the primary archives; run the command on the primary")
+		case row[2] != c.archiver.archiveCommand():
+			return notReadyError("PostgreSQL does not use the configured archive command yet; run sudo pghad reload")
+		case row[1] == "off":
+			return notReadyError("PostgreSQL must restart before it archives; run sudo pghad restart --pending")
+		}
+		if segment, err = switchWAL(ctx, session); err != nil {
+			return err
+		}
+		local, err := os.ReadFile(c.dataPath("pg_wal", segment)) // A checkpoint may soon recycle the file.
+		if err != nil {
+			return err
+		}
+		if err := c.archiveQueue.awaitArchived(ctx, session, segment, row[3]); err != nil {
+			return err
+		}
+		// The directory is separate, because the agent may be fetching a file too.
+		dir := fmt.Sprintf("pg_wal/%scheck-%d", host.BesidePrefix, os.Getpid())
+		if err := c.cfg.account.MakeDir(c.dataPath(dir), 0o700); err != nil {
+			return err
+		}
+		defer os.Remove(c.dataPath(dir)) //nolint:errcheck // an empty directory is harmless
+		archived, err := c.restoreFile(ctx, config.Archive.RestoreCommand, segment, dir)
+		if err == nil && !bytes.Equal(archived, local) {
+			return fmt.Errorf("the restore command returned other content for %s than was archived; "+
+				"check that both commands use the same archive, and that no other cluster writes to it", segment)
+		}
+		return err
+	})
+	return segment, err
+}
+
+// notReadyError explains why a check cannot run.
+type notReadyError string
+
+func (e notReadyError) Error() string { return string(e) }
+func (notReadyError) Unwrap() error   { return errors.ErrUnsupported }
+
+// awaitArchived waits until a segment has left the queue. It fails once the archive command has
+// failed after the given time, unless a later attempt has succeeded.
+func (q *archiveQueue) awaitArchived(ctx context.Context, session *client.Session, segment, since string) error {
+	const interval = 200 * time.Millisecond
+	for {
+		if waiting, err := host.Exists(q.dataPath("pg_wal", "archive_status", segment+".ready")); err != nil || !waiting {
+			return err
+		}
+		// PostgreSQL retries a file twice, at intervals of a second.
+		failed, err := session.Rows(ctx, "SELECT last_failed_wal FROM pg_stat_archiver WHERE last_failed_time > greatest(last_archived_time,"+
+			client.QuoteLiteral(since)+") AND last_failed_time < now() - interval '2 s'")
+		log := filepath.Join(q.cfg.StateDir, "postgresql.log")
+		if len(failed) > 0 {
+			return fmt.Errorf("the archive command fails for %s; its output is in %s", failed[0][0], log)
+		}
+		if err == nil {
+			err = timectx.Sleep(ctx, q.clock, interval)
+		}
+		if err != nil {
+			return fmt.Errorf("%s has not been archived: %w; see %s", segment, err, log)
+		}
+	}
+}
