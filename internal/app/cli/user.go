@@ -29,6 +29,9 @@ func (a *app) leaveRoot(cmd *cobra.Command) error {
 	}
 	file := a.configFile(flag.Value.String())
 	if postgres, err := osuser.Lookup(osuser.Postgres); err == nil && file != "" && postgres.Controls(file) {
+		if isRootsFile(filepath.Dir(file), filepath.Base(file)) && isHidden(file, postgres) {
+			return nil // Only an agent that runs as root can read the file.
+		}
 		return osuser.Become(postgres) // The file must not choose the user.
 	}
 	cfg := config.Peek(cmd.Context(), config.Options{File: file, Env: a.Env})
@@ -73,29 +76,40 @@ func nodeUser(ctx context.Context, cfg *config.Config) (osuser.User, bool) {
 // state as root. It ignores evidence that the given user could forge with a link.
 func agentIsRoot(cfg *config.Config, user osuser.User) bool {
 	for _, path := range []string{cfg.DCS.PasswordFile, cfg.DCS.TLS.KeyFile, cfg.API.PasswordFile, cfg.API.TLS.KeyFile, cfg.Postgres.Replication.PasswordFile} {
-		if filepath.IsAbs(path) && !user.Controls(path) && isHidden(path, user) {
+		if !filepath.IsAbs(path) || user.Controls(path) {
+			continue
+		}
+		if target, err := filepath.EvalSymlinks(path); err == nil && isHidden(target, user) {
 			return true
 		}
 	}
-	dir, err := unix.Open(cfg.Postgres.StateDir, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	return isRootsFile(cfg.Postgres.StateDir, "state.json")
+}
+
+// isRootsFile reports whether a directory has a regular file of root that is not a link of any kind.
+func isRootsFile(path, name string) bool {
+	dir, err := unix.Open(path, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return false
 	}
 	defer unix.Close(dir) //nolint:errcheck // the directory is only read
-	var state unix.Stat_t
-	return unix.Fstatat(dir, "state.json", &state, unix.AT_SYMLINK_NOFOLLOW) == nil && state.Mode&unix.S_IFMT == unix.S_IFREG && state.Uid == 0 && state.Nlink == 1
+	var file unix.Stat_t
+	return unix.Fstatat(dir, name, &file, unix.AT_SYMLINK_NOFOLLOW) == nil && file.Mode&unix.S_IFMT == unix.S_IFREG && file.Uid == 0 && file.Nlink == 1
 }
 
-// isHidden reports whether the mode of another user's file, or of a directory above it, denies the
-// user access to it.
+// isHidden reports whether the mode of a file, or of a directory above it, keeps the user from
+// reading it.
 func isHidden(path string, user osuser.User) bool {
 	const read, search = 0o4, 0o1
-	for needed := os.FileMode(read); path != "/"; path, needed = filepath.Dir(path), search {
-		info, err := os.Stat(path)
+	for needed := os.FileMode(read); path != filepath.Dir(path); path, needed = filepath.Dir(path), search {
+		info, err := os.Lstat(path) // A link hides nothing.
 		if err != nil {
 			return false
 		}
-		if stat, ok := info.Sys().(*syscall.Stat_t); ok && slices.Contains(user.Groups, int(stat.Gid)) {
+		switch stat, ok := info.Sys().(*syscall.Stat_t); {
+		case !ok || int(stat.Uid) == user.UID: // The user can change the mode.
+			continue
+		case slices.Contains(user.Groups, int(stat.Gid)):
 			needed <<= 3
 		}
 		if info.Mode()&needed == 0 {
