@@ -18,6 +18,7 @@ type console struct {
 	config    *pgconn.Config
 	databases []Database // the managed ones
 	conn      *pgconn.PgConn
+	problems  []error // the errors after which the current pass has continued
 }
 
 // row is a row of a SHOW command, by column name. The columns vary between PgBouncer versions.
@@ -61,6 +62,21 @@ func (c *console) run(ctx context.Context, command string) ([]row, error) {
 	return rows, nil
 }
 
+// note records an error that must not keep the other steps or databases from being handled. It
+// reports whether there was none.
+func (c *console) note(err error) bool {
+	if err != nil {
+		c.problems = append(c.problems, err)
+	}
+	return err == nil
+}
+
+// try executes a command, and passes its error to note.
+func (c *console) try(ctx context.Context, command string) bool {
+	_, err := c.run(ctx, command)
+	return c.note(err)
+}
+
 // pause sends PAUSE, which takes effect immediately. The response arrives only after all transactions
 // have finished, which never happens on a frozen server. The connection is unusable until then, so it
 // is closed. The caller must verify the result.
@@ -101,13 +117,11 @@ func (c *console) listDatabases(ctx context.Context) ([]row, error) {
 		return pool["cl_active"] == "0" && pool["cl_waiting"] == "0" ||
 			slices.ContainsFunc(databases, func(db row) bool { return db["name"] == pool["database"] })
 	})
-	if err != nil || len(hidden) == 0 {
-		return databases, err
+	if !c.note(err) || len(hidden) == 0 {
+		return databases, nil
 	}
 	for _, pool := range hidden {
-		if _, err := c.run(ctx, "ENABLE "+quote(pool["database"])); err != nil {
-			return nil, err
-		}
+		c.try(ctx, "ENABLE "+quote(pool["database"]))
 	}
 	return c.show(ctx, "DATABASES", "name")
 }

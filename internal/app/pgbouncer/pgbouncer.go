@@ -5,11 +5,13 @@
 // disconnects the clients that are stuck on a former primary, and resumes.
 //
 // The driver saves no state. Each pass compares PgBouncer's actual state with the cluster's, so it
-// recovers from its own restart at any point, and from a restart of PgBouncer.
+// recovers from its own restart at any point, and from a restart of PgBouncer. A pass continues after
+// an error, so that a database stays paused only while it would lead clients to the wrong server.
 package pgbouncer
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -94,7 +96,8 @@ func (d *Driver) Run(ctx context.Context, cluster interface{ View() watch.View }
 }
 
 // reconcile performs one pass.
-func (d *Driver) reconcile(ctx context.Context, primary watch.Server) error {
+func (d *Driver) reconcile(ctx context.Context, primary watch.Server) (err error) {
+	defer func() { err, d.console.problems = errors.Join(append(d.console.problems, err)...), nil }()
 	ctx, cancel := context.WithTimeout(ctx, passTimeout)
 	defer cancel()
 	if primary.State == watch.Open {
@@ -132,20 +135,18 @@ func (d *Driver) pause(ctx context.Context, databases []row, primary watch.Serve
 	if primary.State == watch.Draining {
 		// PAUSE aborts logins in progress. PgBouncer counts that as a failed login, and after RESUME
 		// it would reject clients until the next login has succeeded.
-		if _, err := d.console.awaitNone(ctx, settleTime, "SERVERS", "database", func(server row) bool { return server["state"] == "new" }); err != nil {
-			return err
-		}
+		_, err := d.console.awaitNone(ctx, settleTime, "SERVERS", "database", func(server row) bool { return server["state"] == "new" })
+		d.console.note(err)
 	}
 	for _, name := range names {
-		if err := d.console.pause(ctx, name); err != nil {
-			return err
-		}
+		d.console.note(d.console.pause(ctx, name))
 	}
-	running, err := d.console.awaitNone(ctx, passTimeout/2, "DATABASES", "name", func(db row) bool { return isRunning(db) && slices.Contains(names, db["name"]) })
+	// The wait is short, because a database that cannot be paused delays the others for that long.
+	running, err := d.console.awaitNone(ctx, 2*settleTime, "DATABASES", "name", func(db row) bool { return isRunning(db) && slices.Contains(names, db["name"]) })
 	if err != nil {
 		return err
 	} else if len(running) > 0 {
-		return fmt.Errorf("PgBouncer did not pause database %s; add the user %s to its admin_users", running[0]["name"], d.Console.User)
+		return fmt.Errorf("PgBouncer did not pause database %s; add the user %s to its admin_users, and check its log", running[0]["name"], d.Console.User)
 	}
 	d.metrics.pauses.Inc()
 	d.Logger.InfoContext(ctx, "paused databases", "count", len(names), "primary", primary.Node, "state", string(primary.State))
@@ -159,10 +160,8 @@ func (d *Driver) serve(ctx context.Context, primary watch.Server) error {
 		return err
 	}
 	changed, err := updateFile(d.File, d.Databases, host, port) // first, so that a PgBouncer that is down starts with it
+	written := d.console.note(err)
 	d.changed = d.changed || changed
-	if err != nil {
-		return err
-	}
 	databases, err := d.databases(ctx)
 	if err != nil {
 		return err
@@ -176,47 +175,49 @@ func (d *Driver) serve(ctx context.Context, primary watch.Server) error {
 	}
 	// Reload only if necessary. With TLS, a reload marks all server connections before PgBouncer 1.24,
 	// so open transactions would count as stuck.
-	if d.changed || unverified || slices.ContainsFunc(databases, outdated) || slices.ContainsFunc(d.Databases, unapplied) {
+	if written && (d.changed || unverified || slices.ContainsFunc(databases, outdated) || slices.ContainsFunc(d.Databases, unapplied)) {
 		// After a quick failover, PgBouncer may not be paused yet. The paused state also indicates to
 		// the next pass, even after a restart of the driver, that stuck clients remain to be disconnected.
-		if err := d.pause(ctx, slices.DeleteFunc(databases, func(db row) bool { return !elsewhere(db) }), primary); err != nil {
-			return err
-		}
-		if _, err := d.console.run(ctx, "RELOAD"); err != nil {
-			return err
-		}
-		d.changed = false
+		d.console.note(d.pause(ctx, slices.DeleteFunc(databases, func(db row) bool { return !outdated(db) }), primary))
+		// RELOAD also fails if it has applied the databases but cannot read a TLS key.
+		reloaded := d.console.try(ctx, "RELOAD")
 		if databases, err = d.databases(ctx); err != nil {
 			return err
 		}
 		if slices.ContainsFunc(d.Databases, unapplied) {
-			return fmt.Errorf("PgBouncer did not apply %[1]s; end pgbouncer.ini with the line \"%%include %[1]s\", and check PgBouncer's log", d.File)
+			reloaded = d.console.note(fmt.Errorf("PgBouncer did not apply %[1]s; end pgbouncer.ini with the line \"%%include %[1]s\", and check PgBouncer's log", d.File))
 		}
-		for _, db := range databases {
-			if outdated(db) {
-				d.foreign[db["name"]] = true
-				d.Logger.WarnContext(ctx, "database does not follow the primary; remove its entry from pgbouncer.ini", "database", db["name"])
-			}
+		if reloaded || slices.ContainsFunc(databases, func(db row) bool { return !elsewhere(db) && !d.foreign[db["name"]] }) {
+			d.noteReload(ctx, slices.DeleteFunc(slices.Clone(databases), func(db row) bool { return !outdated(db) }), primary)
 		}
-		d.Logger.InfoContext(ctx, "pointed PgBouncer at the primary", "primary", primary.Node, "address", primary.Address, "term", primary.Term)
 	}
-	if paused := slices.DeleteFunc(databases, isRunning); len(paused) > 0 {
-		if err := d.resume(ctx, paused); err != nil {
-			return err
-		}
-		d.Logger.InfoContext(ctx, "resumed databases", "count", len(paused))
+	if paused := slices.DeleteFunc(databases, func(db row) bool { return isRunning(db) || outdated(db) }); len(paused) > 0 {
+		d.resume(ctx, paused)
 	}
 	return d.checkSettings(ctx)
 }
 
+// noteReload records that PgBouncer has loaded the file, although the given databases have not moved.
+func (d *Driver) noteReload(ctx context.Context, unmoved []row, primary watch.Server) {
+	if d.changed || len(d.console.problems) == 0 {
+		d.Logger.InfoContext(ctx, "pointed PgBouncer at the primary", "primary", primary.Node, "address", primary.Address, "term", primary.Term)
+	}
+	d.changed = false
+	for _, db := range unmoved {
+		if !slices.ContainsFunc(d.Databases, func(named Database) bool { return named.Name == db["name"] }) {
+			d.foreign[db["name"]] = true
+			d.Logger.WarnContext(ctx, "database does not follow the primary; remove its entry from pgbouncer.ini", "database", db["name"])
+		}
+	}
+}
+
 // resume resumes the databases. Transactions that are stuck on a former primary occupy the pool, so
 // their clients are disconnected first, after settleTime. That wait delays no other database.
-func (d *Driver) resume(ctx context.Context, paused []row) error {
+func (d *Driver) resume(ctx context.Context, paused []row) {
+	resumed := 0
 	for deadline := time.Now().Add(settleTime); ; {
 		servers, err := d.console.show(ctx, "SERVERS", "database")
-		if err != nil {
-			return err
-		}
+		listed := d.console.note(err)
 		stuck := map[string][]row{}
 		for _, server := range servers {
 			if server["close_needed"] == "1" && server["link"] != "" { // RELOAD has marked them
@@ -230,21 +231,24 @@ func (d *Driver) resume(ctx context.Context, paused []row) error {
 				waiting = append(waiting, db)
 				continue
 			} else if len(stuck[name]) > 0 {
-				if err := d.disconnect(ctx, name, stuck[name]); err != nil {
-					return err
-				}
+				d.console.note(d.disconnect(ctx, name, stuck[name]))
 			}
-			if _, err := d.console.run(ctx, "RESUME "+quote(name)); err != nil {
-				return err
+			// PgBouncer caches server_version until the address changes, which an upgrade does not do.
+			// RECONNECT clears the cache, but would also abort a login or end a session.
+			if listed && !slices.ContainsFunc(servers, func(server row) bool { return server["database"] == name }) {
+				d.console.try(ctx, "RECONNECT "+quote(name))
 			}
-			d.metrics.paused.Dec()
+			if d.console.try(ctx, "RESUME "+quote(name)) {
+				d.metrics.paused.Dec()
+				resumed++
+			}
 		}
-		if paused = waiting; len(paused) == 0 {
-			return nil
+		if paused = waiting; len(paused) == 0 || !d.console.note(timectx.Pause(ctx, settlePoll)) {
+			break
 		}
-		if err := timectx.Pause(ctx, settlePoll); err != nil {
-			return err
-		}
+	}
+	if resumed > 0 {
+		d.Logger.InfoContext(ctx, "resumed databases", "count", resumed)
 	}
 }
 
@@ -265,9 +269,7 @@ func (d *Driver) disconnect(ctx context.Context, database string, servers []row)
 			_, err := d.console.run(ctx, "KILL "+quote(database))
 			return err
 		}
-		if _, err := d.console.run(ctx, "KILL_CLIENT "+client["id"]); err != nil {
-			return err
-		}
+		d.console.try(ctx, "KILL_CLIENT "+client["id"])
 	}
 	d.Logger.WarnContext(ctx, "disconnected clients that were stuck on the former primary", "database", database, "clients", len(servers))
 	return nil

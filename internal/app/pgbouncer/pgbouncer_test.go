@@ -332,6 +332,44 @@ func TestSeveralDatabases(t *testing.T) {
 	}
 }
 
+// TestErrorsLeaveNothingPaused verifies that a database resumes despite failures that concern others.
+func TestErrorsLeaveNothingPaused(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, "*")
+	conn := f.connect(f.Conn)
+	f.connect(f.Conn + strings.Repeat("x", 63-len("postgres"))) // The console cannot parse this name in quotes.
+	f.report(f.a, watch.Closed)
+	f.awaitMetric("paused_databases 1")
+	f.awaitMetric("up_to_date 0")
+	f.a.Cut()
+	f.report(f.b, watch.Open)
+	require.NoError(t, <-f.send(conn, "SELECT 1"))
+	f.awaitMetric("paused_databases 0")
+
+	t.Log("a file that cannot be written matters only if the primary has moved")
+	f.report(f.b, watch.Closed)
+	f.awaitMetric("paused_databases 1")
+	require.NoError(t, errors.Join(os.Remove(f.File), os.Mkdir(f.File, 0o755)))
+	f.report(f.b, watch.Open)
+	require.NoError(t, <-f.send(conn, "SELECT 1"))
+}
+
+// TestServerParametersAreRefreshed stands in for an upgrade, which changes server_version at the same
+// address. PgBouncer caches all reported parameters together.
+func TestServerParametersAreRefreshed(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, "postgres")
+	const name = "default_transaction_read_only"
+	require.NoError(t, <-f.send(f.connect(f.Conn), "ALTER DATABASE postgres SET "+name+" = on"))
+	require.Equal(t, "off", f.connect(f.Conn).ParameterStatus(name))
+	f.report(f.a, watch.Draining)
+	f.await("1")
+	f.driver.WatchConfig(watch.Config{}).Drain(f.ctx())
+	f.report(f.a, watch.Open)
+	f.await("0")
+	require.Equal(t, "on", f.connect(f.Conn).ParameterStatus(name))
+}
+
 func TestForeignFileIsKept(t *testing.T) {
 	t.Parallel()
 	path, content := filepath.Join(t.TempDir(), "pgbouncer.ini"), []byte("[pgbouncer]\n")
