@@ -9,6 +9,8 @@
 \set QUIET on
 \pset format unaligned
 \pset tuples_only on
+-- The owner of the database could otherwise make the superuser call its functions.
+SET search_path = pg_catalog, pg_temp;
 SELECT :SERVER_VERSION_NUM >= 150000 AS tracked \gset
 \if :tracked
 SELECT coalesce(datcollversion <> pg_database_collation_actual_version(oid), false) AS resorted FROM pg_database WHERE datname = current_database() \gset

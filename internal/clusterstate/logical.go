@@ -1,9 +1,11 @@
 package clusterstate
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/pg"
@@ -129,4 +131,20 @@ func (r Reading) checkLogical(h *Health) {
 }
 
 // quoteIdentifier always quotes, because a name can be a keyword.
-func quoteIdentifier(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }
+// quoteIdentifier escapes white space, because output is wrapped and its spaces are collapsed.
+func quoteIdentifier(name string) string {
+	name = strings.ReplaceAll(name, `"`, `""`)
+	fragile := func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }
+	if !strings.ContainsFunc(name, fragile) {
+		return `"` + name + `"`
+	}
+	var escaped strings.Builder
+	for _, r := range name {
+		if fragile(r) || r == '\\' {
+			fmt.Fprintf(&escaped, `\+%06X`, r)
+		} else {
+			escaped.WriteRune(r)
+		}
+	}
+	return `U&"` + escaped.String() + `"`
+}

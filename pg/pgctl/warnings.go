@@ -126,7 +126,7 @@ func (s maintenanceState) Warnings(now time.Time) (warnings []string) {
 			"End old transactions, and then run vacuumdb --all --freeze", s.MemberBytes*100/memberSpaceBytes))
 	}
 	for _, slot := range s.Unused {
-		drop := "SELECT pg_drop_replication_slot('" + slot.Name + "')"
+		drop := "SELECT pg_catalog.pg_drop_replication_slot('" + slot.Name + "')"
 		switch {
 		case slot.Lost:
 			warnings = append(warnings, fmt.Sprintf("replication slot %s has lost WAL that its consumer had not read; the consumer has missed changes and must resynchronize with a new slot. To drop the slot: %s", slot.Name, drop))

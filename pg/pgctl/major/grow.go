@@ -30,7 +30,12 @@ const CopyLabel = datadir.CopyLabel
 // old data cannot be started afterward. Otherwise it uses reflinks, which not every file system
 // supports.
 func Grow(ctx context.Context, conninfo, oldDir, dir string, link bool) error {
-	conn, err := pgconn.Connect(ctx, conninfo)
+	config, err := pgconn.ParseConfig(conninfo)
+	if err != nil {
+		return fmt.Errorf("invalid connection string for the primary: %w", err)
+	}
+	config.RuntimeParams = client.SettingsOf(0, false)
+	conn, err := client.Connect(ctx, config)
 	if err != nil {
 		return fmt.Errorf("could not connect to the primary: %w", err)
 	}

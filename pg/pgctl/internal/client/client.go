@@ -32,7 +32,8 @@ type Session struct {
 // sessionSettings override the user's server, database and role settings in the controller's
 // sessions. They ensure that a session does not wait for standbys, has no timeout other than the
 // caller's, does not resolve names in user schemas, uses nothing that a standby rejects, and does
-// not clutter the log.
+// not clutter the log. They also keep its privileges, the meaning of its SQL and the format of its
+// results, all of which the owner of a database could change.
 var sessionSettings = map[string]string{
 	"application_name":                    "pghad",
 	"synchronous_commit":                  "local",
@@ -52,6 +53,17 @@ var sessionSettings = map[string]string{
 	"work_mem":                            "4MB",
 	"hash_mem_multiplier":                 "1",
 	"max_parallel_workers_per_gather":     "0",
+	"role":                                "none",
+	"exit_on_error":                       "off",
+	"standard_conforming_strings":         "on",
+	"quote_all_identifiers":               "off",
+	"transform_null_equals":               "off",
+	"array_nulls":                         "on",
+	"bytea_output":                        "hex",
+	"extra_float_digits":                  "1",
+	"datestyle":                           "ISO",
+	"intervalstyle":                       "postgres",
+	"timezone":                            "GMT",
 }
 
 // superuserSettings can be set only by a superuser.
@@ -137,7 +149,7 @@ func Dial(ctx context.Context, to Address, settings map[string]string) (*pgconn.
 		}
 		return dialNet(ctx, network, addr)
 	}
-	conn, err := pgconn.ConnectConfig(ctx, config)
+	conn, err := Connect(ctx, config)
 	connected.Store(true)
 	if err != nil {
 		if cause := context.Cause(ctx); cause != nil {

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"crypto/hmac"
 	"crypto/pbkdf2"
 	"crypto/rand"
@@ -9,6 +10,9 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/xdg-go/stringprep"
 )
 
 // verifierPrefix is the prefix of a SCRAM verifier as stored by PostgreSQL.
@@ -16,7 +20,7 @@ const verifierPrefix = "SCRAM-SHA-256$"
 
 // scramVerifier computes the SCRAM verifier that PostgreSQL stores for a password; see RFC 5803.
 func scramVerifier(password string, iterations int, salt []byte) (string, error) {
-	salted, err := pbkdf2.Key(sha256.New, password, salt, iterations, sha256.Size)
+	salted, err := pbkdf2.Key(sha256.New, normalize(password), salt, iterations, sha256.Size)
 	if err != nil {
 		return "", fmt.Errorf("compute SCRAM verifier for the replication password: %w", err)
 	}
@@ -55,4 +59,24 @@ func PasswordLiteral(password string) string {
 		return QuoteLiteral(password)
 	}
 	return QuoteLiteral(verifier)
+}
+
+// normalize applies SASLprep as PostgreSQL does, which uses an invalid password as it is.
+func normalize(password string) string {
+	if prepared, err := stringprep.SASLprep.Prepare(password); err == nil && prepared != "" {
+		return prepared
+	}
+	return password
+}
+
+// Connect is like pgconn.ConnectConfig, but accepts the same passwords as libpq. For SCRAM, pgx uses
+// a successor of SASLprep that keeps characters such as µ and ².
+func Connect(ctx context.Context, config *pgconn.Config) (*pgconn.PgConn, error) {
+	prepared := config.Copy()
+	prepared.Password = normalize(config.Password)
+	conn, err := pgconn.ConnectConfig(ctx, prepared)
+	if SQLState(err) == InvalidPassword && prepared.Password != config.Password {
+		return pgconn.ConnectConfig(ctx, config) // An MD5 password is not normalized.
+	}
+	return conn, err
 }
