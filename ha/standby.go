@@ -485,27 +485,32 @@ func (s *sourceCluster) identify(ctx context.Context, system string, up pg.Upstr
 	return remote, nil
 }
 
-// confirm polls the servers of the source cluster until one of its standbys has flushed this
-// cluster's WAL up to the given end position.
+// confirm polls the servers of the source cluster until the loss of one disk there would not lose
+// this cluster's WAL unnoticed. Two standbys must have flushed it up to the given end position, or
+// one must still have it after its cluster has had time to record that position.
 func (s *sourceCluster) confirm(ctx context.Context, system string, limit time.Duration, end pg.Position) error {
-	ctx, cancel := timectx.With(ctx, s.cfg.Clock, limit, "confirmation from the other cluster")
+	recordTime := 3 * s.cfg.Timing.Observe
+	ctx, cancel := timectx.With(ctx, s.cfg.Clock, limit+recordTime, "confirmation from the other cluster")
 	defer cancel()
 	const pollEvery = 50 * time.Millisecond
-	most := pg.LSN(0)
+	most, since := pg.LSN(0), map[pg.Upstream]time.Time{}
 	for {
 		for _, up := range s.servers() {
 			remote, err := s.identify(ctx, system, up)
 			if err != nil || !remote.Standby || remote.Lineage.Timeline != end.Timeline {
 				continue
 			}
-			if most = max(most, remote.Flushed); most >= end.LSN {
+			if most = max(most, remote.Flushed); remote.Flushed < end.LSN {
+				continue
+			}
+			if since[up] = cmp.Or(since[up], s.cfg.Clock.Now()); len(since) > 1 || s.cfg.Clock.Since(since[up]) >= recordTime {
 				return nil
 			}
 		}
 		if timectx.Sleep(ctx, s.cfg.Clock, pollEvery) == nil {
 			continue
 		}
-		if most == 0 {
+		if most == 0 || most >= end.LSN {
 			return fmt.Errorf("no server of the other cluster confirmed that it has all WAL up to %s", end)
 		}
 		return fmt.Errorf("the other cluster is missing the last %d bytes of WAL: it has %s, but needs %s", end.LSN-most, most, end.LSN)

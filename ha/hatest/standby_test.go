@@ -348,6 +348,8 @@ func (s *sites) promoteWithoutLeader(down time.Duration, allow bool) {
 	s.RunFor(time.Second)
 	s.operate(near, func(ctx context.Context, o *admin.Operator) error { return o.DemoteCluster(ctx, "test") })
 	require.True(s.t, s.RunUntil(time.Minute, func() bool { return s.records(near).Follows() }))
+	require.GreaterOrEqual(s.t, s.records(far).Status.Value.Peak.Position.LSN, s.records(near).Quorum.Value.Standby.End.LSN,
+		"the standby cluster must have recorded the position that only one of its nodes has")
 	s.crash(leader)
 	s.RunFor(down)
 
