@@ -137,6 +137,7 @@ api:
 #mode: quorum
 #strict: true                 # block commits while no standby is available
 #maximum_lag_on_failover: 1048576  # in bytes; async mode only
+#failover: automatic          # with manual, only pghad failover replaces a failed primary
 #minimum_failover_interval: 1m     # between automatic failovers; no minimum by default
 #drain_timeout: 3s            # wait for open transactions before a planned stop
 

@@ -246,6 +246,9 @@ type Settings struct {
 	MaxLag uint64
 	// MinFailoverInterval applies to elections that this node would open. See [NodeConfig].
 	MinFailoverInterval time.Duration
+	// ManualFailover keeps the cluster from replacing its primary until an operator requests that
+	// with a switchover or admin.Operator.OpenElection. It applies while any running node sets it.
+	ManualFailover bool
 	// Relaxed applies while this node is the primary. See [NodeConfig].
 	Relaxed bool
 	// Priority and NoFailover apply to this node's future votes.

@@ -192,7 +192,7 @@ func (n *Node) publishView(v observation) publish.View {
 		SeenQuorum: local.SeenQuorum, SeenQuorumNonce: local.SeenQuorumNonce, Remembers: n.observer.recordsToPublish(v.staleReason, v.records.Initialize.Value),
 
 		Priority: n.settings.Priority, NoFailover: n.settings.barredFromLeading(), NoSync: n.settings.NoSync, Tags: n.settings.Tags, Config: n.configState(),
-		Maintenance: maintenance, Pause: &maintenance,
+		Maintenance: maintenance, Pause: &maintenance, ManualFailover: n.settings.ManualFailover,
 
 		Why: n.status.Why, Warnings: n.warnings(), Rejoin: n.follower.replica.Question, CopyFailed: n.follower.replica.Copies.Reclone.Failed,
 		Upstream: following.Upstream.Host, Follows: following.Node,

@@ -37,7 +37,7 @@ type FailoverRequest struct {
 // FailoverPreview is the state of an election as shown to an operator. A decision based on it
 // applies only to that election with exactly those votes.
 type FailoverPreview struct {
-	Open     bool // an election is in progress; otherwise, call OpenElection
+	Open     bool // an election that can serve the request is in progress; otherwise, call OpenElection
 	Election uint64
 	Recorded quorum.Config
 	Why      string // the outcome of the election if no operator intervenes
@@ -53,7 +53,8 @@ type FailoverPreview struct {
 	// Deposes is the leader that OpenElection would depose, or "".
 	Deposes string
 
-	now record.Cluster
+	now       record.Cluster
+	candidate string
 }
 
 // Loss returns the data loss that the history will record, or nil if nothing can be lost.
@@ -79,7 +80,7 @@ func (o *Operator) PreviewFailover(ctx context.Context, req FailoverRequest) (Fa
 func previewFailover(now record.Cluster, req FailoverRequest) (FailoverPreview, error) {
 	state, recorded := now.Failover.Value, now.Quorum.Value
 	p := FailoverPreview{
-		Open: state.Open(), Election: state.ID, Recorded: recorded.Config, Known: map[quorum.Member]pg.Position{}, now: now,
+		Open: state.Open(), Election: state.ID, Recorded: recorded.Config, Known: map[quorum.Member]pg.Position{}, now: now, candidate: req.Candidate,
 	}
 	refuse := func(format string, args ...any) (FailoverPreview, error) {
 		return p, fmt.Errorf("failover %w: %s", ErrRefused, fmt.Sprintf(format, args...))
@@ -113,6 +114,7 @@ func previewFailover(now record.Cluster, req FailoverRequest) (FailoverPreview, 
 	}
 	if state.Phase == record.PhaseFencing {
 		p.Why = election.Choose(view).Why
+		p.Open = !view.Manual && (view.Candidate == "" || view.Candidate == req.Candidate)
 	}
 	// An elected winner that never takes over can be replaced only by the nodes in the quorum
 	// record, and all of those may be gone. An operator may therefore override a winner that is not
@@ -159,8 +161,10 @@ func lastKnownPosition(now record.Cluster, m quorum.Member) pg.Position {
 }
 
 // OpenElection starts an election and returns its ID. Use it when the nodes have not started an
-// election themselves, because the minimum interval between failovers has not elapsed or because no
-// node is able to. The election makes the nodes fence themselves, but OpenElection does not choose
+// election themselves, because failover is manual, the minimum interval between failovers has not
+// elapsed, or no node is able to.
+//
+// The election makes the nodes fence themselves, but OpenElection does not choose
 // a winner. It returns dcs.ErrConflict if the records have changed since the preview.
 func (o *Operator) OpenElection(ctx context.Context, shown FailoverPreview, by string) (uint64, error) {
 	if shown.Open {
@@ -177,10 +181,13 @@ func (o *Operator) OpenElection(ctx context.Context, shown FailoverPreview, by s
 		Deadline: record.Duration(o.cfg.Timing.ElectionTimeout), Reason: "requested by an operator", Opened: o.now(),
 		Cause: string(election.CodeOperator),
 	}
-	txn := dcs.Txn{
-		If:   append(electionGuards(now, keys), dcs.Guard{Key: keys.EpochManager(), Absent: true}),
-		Then: []dcs.Op{{Key: keys.FailoverState(), Value: record.Encode(state)}},
+	guards := electionGuards(now, keys)
+	if clusterstate.ManualFailover(now) { // The coordinator of a replaced election continues with this one.
+		state.Requested, state.Candidate = true, shown.candidate
+	} else {
+		guards = append(guards, dcs.Guard{Key: keys.EpochManager(), Absent: true})
 	}
+	txn := dcs.Txn{If: guards, Then: []dcs.Op{{Key: keys.FailoverState(), Value: record.Encode(state)}}}
 	if shown.Deposes != "" {
 		txn = depose(now, keys, state)
 	}

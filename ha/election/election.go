@@ -113,6 +113,10 @@ type View struct {
 	HeldUntil time.Time
 	// Refused is the embedding program's reason for vetoing a failover by this node, or "".
 	Refused string
+	// Manual is true if only an operator may replace the recorded primary, and no operator has
+	// requested the open election. Candidate is the node that such an operator has chosen, or "".
+	Manual    bool
+	Candidate string
 	// Failed is the number of consecutive winners that were not promoted. Pause is the remaining
 	// backoff before the next election, and PauseUntil is its end, for messages.
 	Failed     int
@@ -229,6 +233,8 @@ func Decide(v View) Plan {
 		return decideFencing(v)
 	case v.Phase == PhaseWon:
 		return decideWon(v)
+	case v.Manual && v.Self != v.Recorded.Primary:
+		return waitForOperator("there is no leader")
 	case v.Held > 0 && !v.PrimaryEnded && v.Self != v.Recorded.Primary:
 		return wait(CodeMinInterval, "there is no leader, but the last automatic failover was too recent; the next one will not start before %s "+
 			"(minimum_failover_interval), unless %s returns or reports that its server has exited",
@@ -252,6 +258,9 @@ func (v View) IsMissed() bool {
 
 func depose(v View) Plan {
 	why := fmt.Sprintf("%s is not responding to %s", v.Recorded.Primary.Node, names(v.Missed))
+	if v.Manual {
+		return waitForOperator(why)
+	}
 	if v.Held > 0 {
 		return wait(CodeMinInterval, "%s, but the last automatic failover was too recent; the next one will not start before %s "+
 			"(minimum_failover_interval)", why, v.HeldUntil.UTC().Format(time.RFC3339))
@@ -362,7 +371,12 @@ func PauseAfter(failed int, observe time.Duration) time.Duration {
 // delayed. This applies even if the other candidates have not voted yet or must first catch up from
 // the lower-ranked one.
 func Choose(v View) Plan {
-	if v.Overdue > v.Deadline {
+	switch {
+	case v.Manual:
+		return v.chooseFormerPrimary()
+	case v.Candidate != "":
+		return v.chooseCandidate()
+	case v.Overdue > v.Deadline:
 		return v.choose()
 	}
 	if votes, some := deprioritize(v.Votes); some {

@@ -37,6 +37,7 @@ const (
 	CodePromised        Code = "promised"          // this node has promised not to vote
 	CodeMinInterval     Code = "min-interval"      // the last automatic failover was too recent
 	CodeRefused         Code = "refused"           // the embedding program's policy refuses a failover
+	CodeManual          Code = "manual"            // only an operator may start a failover
 	CodeNotPromoted     Code = "not-promoted"      // the last winners could not be promoted
 	CodeVotesAwaited    Code = "votes-awaited"     // waiting for running nodes to vote
 	CodeVotesMissing    Code = "votes-missing"     // too few votes

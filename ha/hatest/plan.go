@@ -38,6 +38,7 @@ type Plan struct {
 	// between automatic failovers.
 	NoFailover []string
 	Interval   time.Duration
+	Manual     bool // only an operator starts a failover
 	// Witness is the node that stores only WAL, or "". Zones has the zone of each node, in order,
 	// or is empty. Both apply only to [Simulate].
 	Witness string
@@ -119,7 +120,7 @@ func (p Plan) retriesRenewals() bool {
 
 // settings returns the local settings of a node.
 func (p Plan) settings(node string) ha.Settings {
-	own := ha.Settings{NoFailover: slices.Contains(p.NoFailover, node), MinFailoverInterval: p.Interval, Relaxed: slices.Contains(p.Relaxed, node)}
+	own := ha.Settings{NoFailover: slices.Contains(p.NoFailover, node), MinFailoverInterval: p.Interval, ManualFailover: p.Manual, Relaxed: slices.Contains(p.Relaxed, node)}
 	if own.Zone = p.zoneOf(node); slices.Contains(p.First, node) {
 		own.Priority = 1
 	}
@@ -187,6 +188,9 @@ func (p Plan) String() string {
 	}
 	if len(p.First) > 0 {
 		fmt.Fprintf(&b, "first %s\n", strings.Join(p.First, " "))
+	}
+	if p.Manual {
+		b.WriteString("manual\n")
 	}
 	if p.Interval > 0 {
 		fmt.Fprintf(&b, "interval %s\n", p.Interval)
@@ -312,6 +316,8 @@ func (p *Plan) parse(line string) error {
 		p.Zones, r.Words = r.Words, nil
 	case "first":
 		p.First, r.Words = r.Words, nil
+	case "manual":
+		p.Manual = true
 	case "interval":
 		p.Interval = r.Duration()
 	case "budget":

@@ -79,6 +79,9 @@ func NodeAgent(plan Plan) Agent {
 			Peers: env.Peers, APIURL: env.APIURL, Clock: env.Clock, Wall: env.Wall, Rand: env.Rand, Logger: env.Logger, Effects: env.Effects, Reader: reader,
 			Events: ha.Events{Config: applyConfig(env.Clock, env.Name, own, func() *ha.Node { return node })},
 		})
+		if err == nil && own.ManualFailover {
+			err = node.Reconfigure(own)
+		}
 		if err != nil {
 			return fmt.Errorf("agent of %s: %w", env.Name, err)
 		}

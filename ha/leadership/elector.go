@@ -354,6 +354,9 @@ func (e *Elector) open(ctx context.Context, now record.Cluster, plan election.Pl
 		Electorate: plan.Electorate, QuorumRevision: uint64(now.Quorum.Revision),
 		Deadline: record.Duration(e.cfg.Timing.ElectionTimeout), Reason: plan.Why, Cause: string(plan.Code), Opened: e.wallText(),
 	}
+	if before := now.Failover.Value; before.Open() {
+		state.Requested, state.Candidate = before.Requested, before.Candidate
+	}
 	txn := dcs.Txn{
 		If:   e.electionGuards(now),
 		Then: []dcs.Op{{Key: e.cfg.Keys.FailoverState(), Value: record.Encode(state)}},

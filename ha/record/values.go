@@ -75,6 +75,10 @@ type FailoverState struct {
 	Opened         string          `json:"opened,omitempty"` // RFC 3339, for display
 	Cause          string          `json:"cause,omitempty"`  // why it was started, as an election.Code
 	Report         *Report         `json:"report,omitempty"` // set once there is a winner
+	// Requested is true if an operator has permitted a failover in this election, or in one that it
+	// replaces, and Candidate is the operator's choice, if any. See Member.ManualFailover.
+	Requested bool   `json:"requested,omitempty"`
+	Candidate string `json:"candidate,omitempty"`
 	// Handover is set if there was no vote because the previous primary chose its successor; see
 	// package switchover.
 	Handover *Handover `json:"handover,omitempty"`
@@ -235,6 +239,8 @@ type Member struct {
 	StandbyClusters bool `json:"standby_clusters,omitempty"`
 	// Witnesses is true if the node supports clusters with a witness.
 	Witnesses bool `json:"witnesses,omitempty"`
+	// ManualFailover is true if the node demands that only an operator replaces the primary.
+	ManualFailover bool `json:"manual_failover,omitempty"`
 	// Level identifies the node's later capabilities. From level 1, it survives an interrupted
 	// segment switch, supports a separate role for witnesses, and respects ManualFailover.
 	Level int `json:"level,omitempty"`

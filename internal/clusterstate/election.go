@@ -43,6 +43,11 @@ func Election(now record.Cluster) election.View {
 	if view.Founding {
 		view.Required, view.Peak = requiredVoters(now), now.Status.Value.Peak.Position
 	}
+	if manual := ManualFailover(now); manual && state.Open() && state.Requested {
+		view.Candidate = state.Candidate
+	} else {
+		view.Manual = manual && !view.Founding
+	}
 	for _, m := range view.Recorded.D() {
 		info, ok := now.Member(m.Node)
 		switch {
@@ -61,6 +66,11 @@ func Election(now record.Cluster) election.View {
 			info.State == string(pg.ProcessStopped) || info.State == string(pg.ProcessCrashed)
 	}
 	return view
+}
+
+// ManualFailover reports whether only an operator may replace the primary.
+func ManualFailover(now record.Cluster) bool {
+	return slices.ContainsFunc(now.Members, func(h record.Host) bool { return h.Value.ManualFailover })
 }
 
 // LeaderSuspected reports whether enough quorum members suspect a leader failure to allow a

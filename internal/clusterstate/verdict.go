@@ -408,6 +408,9 @@ func (r Reading) awaitingElection() Verdict {
 				"Restore the connection from " + primary + " to the store.", r.nodeStatus(primary),
 			},
 		}
+	case r.Election().Manual:
+		v.Text = "Not accepting writes: there is no leader, and failover is manual."
+		v.Details = append(v.Details, fmt.Sprintf("pghad would have failed over. Run pghad failover, or wait for %s to return.", recorded.Primary.Node))
 	default:
 		v.Details = append(v.Details, fmt.Sprintf("Any of these nodes can start the election: %s.", Names(recorded.D())))
 	}

@@ -34,7 +34,7 @@ func (a *app) failover() *cobra.Command {
 	var flags failoverFlags
 	cmd := &cobra.Command{
 		Use:   "failover",
-		Short: "Force a failover when the cluster cannot elect a primary automatically",
+		Short: "Fail over when the cluster cannot or may not elect a primary automatically",
 		Long: `failover promotes a node in a cluster that has no leader. If the cluster has a
 leader, use switchover instead. If that fails because the leader cannot commit,
 --depose makes the leader stop its server and abstain from the election.
@@ -139,7 +139,7 @@ func (f *failoverRun) run(ctx context.Context) error {
 		if f.deposed = f.shown.Deposes; f.deposed != "" {
 			f.app.sayf("cluster %s: the primary %s is stopped at once, and its open transactions are aborted", f.client.cfg.Cluster, f.deposed)
 		} else {
-			f.app.sayf("cluster %s has no leader, and no election is in progress", f.client.cfg.Cluster)
+			f.app.sayf("cluster %s has no leader, and no failover is in progress", f.client.cfg.Cluster)
 		}
 		f.app.sayf("  an election fences %s: they stop streaming from the old primary", clusterstate.Names(f.shown.Recorded.D()))
 		if err := f.confirm(ctx, "Start an election?"); err != nil {

@@ -157,6 +157,7 @@ func buildQuorum(records record.Cluster) *Quorum {
 	for _, m := range recorded.Members {
 		q.Members = append(q.Members, Member(m))
 	}
+	q.ManualFailover = clusterstate.ManualFailover(records)
 	if info, there := records.Member(recorded.Primary.Node); there && recorded.Deposable {
 		q.Silence = time.Duration(info.Silence).String()
 	}
@@ -312,7 +313,11 @@ func buildNode(reading clusterstate.Reading, name string, verdict clusterstate.V
 	if n.Leader && verdict.Code == clusterstate.Unreachable || !n.Leader && present && n.State == "streaming" && probeErr != "" {
 		n.State = "unreachable"
 		if n.Why == "" && probeErr != "" {
-			n.Why, n.Since = "PostgreSQL is not reachable from this host: "+probeErr, ""
+			server := "PostgreSQL"
+			if clusterstate.IsWitness(records, name) {
+				server = "the witness"
+			}
+			n.Why, n.Since = server+" is not reachable from this host: "+probeErr, ""
 		}
 	}
 	return n

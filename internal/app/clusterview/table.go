@@ -55,8 +55,13 @@ func writeHead(text *strings.Builder, v View) {
 	}
 	if v.Quorum != nil {
 		line("quorum", "%s", quorumLine(v.Quorum))
-		if v.Quorum.Silence != "" {
+		switch {
+		case v.Quorum.ManualFailover:
+			line("failover", "manual: after the loss of the primary, writes resume only when you run pghad failover")
+		case v.Quorum.Silence != "":
 			line("failover", "starts when the primary has not responded for %s", v.Quorum.Silence)
+		case v.Verdict.Code == clusterstate.Accepting && v.Maintenance == nil && len(v.Nodes) > 1:
+			line("failover", "warning: fast failover is off, so a failover waits for up to timing.ttl")
 		}
 	}
 	if v.Election != nil {

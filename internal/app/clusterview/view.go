@@ -72,6 +72,8 @@ type Quorum struct {
 	// once the primary has been unresponsive for that long. Silence is "" if they wait for the
 	// primary's lease to expire instead.
 	Silence string `json:"silence,omitempty"`
+	// ManualFailover is true if only an operator can start a failover.
+	ManualFailover bool `json:"manual_failover,omitempty"`
 	// Tracker describes the quorum change that the leader is making or waiting for.
 	Tracker string `json:"tracker"`
 }

@@ -117,6 +117,9 @@ func writeQuorumDetail(text *strings.Builder, e Explanation) {
 		if q.Silence != "" {
 			after = "when the primary has not responded for " + q.Silence + " (timing.silence)"
 		}
+		if q.ManualFailover {
+			after = "only when you run pghad failover (failover: manual)"
+		}
 		rows = append(rows,
 			[]string{"failover", "starts " + after},
 			[]string{"streaming", or(strings.Join(q.Streaming, ", "), "none")},

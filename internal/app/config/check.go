@@ -130,6 +130,9 @@ func (l *loader) checkPaths() {
 		if p.path != "" && l.isSet(p.key) && !filepath.IsAbs(p.path) {
 			l.at(p.key, fmt.Sprintf("%q is a relative path; use an absolute path", p.path))
 		}
+		if l.isSet(p.key) && strings.ContainsAny(p.path, "\r\n") {
+			l.at(p.key, fmt.Sprintf("%q contains a line break; choose another path", p.path))
+		}
 	}
 }
 

@@ -28,6 +28,7 @@ type Config struct {
 	API                     API
 	Timing                  Timing
 	Mode                    string
+	Failover                string
 	Strict                  bool
 	MaximumLagOnFailover    Size
 	MinimumFailoverInterval time.Duration

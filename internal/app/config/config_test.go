@@ -329,7 +329,7 @@ func TestEachKeySetsOneField(t *testing.T) {
 		"namespace": "zz", "cluster": "zz", "node": "zz", "zone": "zz", "strict": "false", "postgres.replication.manage_role": "false", "log.level": "warn", "log.format": "json", "postgres.listen": "zz", "postgres.hba": "local all all peer", "postgres.connect_address": "zz:9",
 		"timing.ttl": "11s", "timing.renew": "2s", "timing.margin": "1s", "timing.observe": "2s", "timing.request": "1s",
 		"postgres.replication.password": "s3cret", "api.listen": "127.0.0.1:7", "api.advertise": "zz:7",
-		"initdb.data_checksums": "false", "initdb.database": "zz", "initdb.arguments": "--no-clean", "guard.use": "always", "on_exit": "stop", "mode": "async", "bootstrap_from": "existing",
+		"initdb.data_checksums": "false", "initdb.database": "zz", "initdb.arguments": "--no-clean", "guard.use": "always", "on_exit": "stop", "failover": "manual", "mode": "async", "bootstrap_from": "existing",
 		"postgres.rejoin.then": "hold", "postgres.clone_command": "/copy,{dir}", "tags.replicatefrom": "zz", "postgres.slots": "{z: physical}", "standby_cluster.hosts": "zz:9", "standby_cluster.slot": "z", "api.allow": "10.0.0.0/8",
 	}
 	// Skip the keys that have restricted values or affect other fields. Other tests cover them.

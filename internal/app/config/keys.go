@@ -554,6 +554,10 @@ func policyKeys() []Key {
 			Doc: "in async mode, the maximum amount of WAL by which a failover candidate may be behind the primary's last published position",
 		},
 		{
+			Name: "failover", Cluster: true, Live: true, Default: "automatic", OneOf: []string{"automatic", "manual"}, field: func(c *Config) any { return &c.Failover },
+			Doc: "with manual, pghad reports that it would fail over, but promotes another node only for pghad failover or a switchover",
+		},
+		{
 			Name: "minimum_failover_interval", Cluster: true, Live: true, field: func(c *Config) any { return &c.MinimumFailoverInterval },
 			Doc: "minimum time between two automatic failovers, which does not apply if the primary's agent reports that PostgreSQL has exited; there is no minimum by default",
 		},

@@ -386,6 +386,7 @@ func nodeSettings(cfg *config.Config, state *record.ConfigState) ha.Settings {
 		Slots:               slots,
 		Source:              cfg.StandbyCluster.Servers(),
 		MinFailoverInterval: cfg.MinimumFailoverInterval,
+		ManualFailover:      cfg.Failover == "manual",
 		DrainTimeout:        cmp.Or(cfg.DrainTimeout, -1), // in the library, zero selects the default
 
 		MaxLag:     uint64(cfg.MaximumLagOnFailover), //nolint:gosec // validated to be positive
