@@ -12,7 +12,7 @@ var groups = []struct {
 	commands  []string
 }{
 	{"begin", "Create a cluster:", []string{"init", "join", "bundle", "reset"}},
-	{"look", "Inspect a cluster:", []string{"list", "topology", "why", "history"}},
+	{"look", "Inspect a cluster:", []string{"list", "topology", "why", "history", "report"}},
 	{"connect", "Connect to a cluster:", []string{"dsn", "pgbouncer", "psql"}},
 	{"work", "Operate a cluster:", []string{"edit-config", "maintenance", "pause", "reinit", "reload", "restart", "resume", "rotate", "switchover", "upgrade"}},
 	{"repair", "Repair or recover a cluster:", []string{"demote-cluster", "failover", "forget", "promote-cluster", "rebuild-records", "remove", "restore", "store"}},
