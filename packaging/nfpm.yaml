@@ -30,6 +30,9 @@ contents:
     dst: /etc/needrestart/conf.d/pghad.conf
     type: config|noreplace
     packager: deb
+  - src: logrotate
+    dst: /etc/logrotate.d/pghad
+    type: config|noreplace
   - src: manual/*.1.gz
     dst: /usr/share/man/man1/
   - src: manual/*.5.gz

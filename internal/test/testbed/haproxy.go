@@ -107,6 +107,7 @@ func findHAProxy(dirs ...string) (string, error) {
 
 // fill substitutes the cluster's ports and nodes into the example configuration.
 func (h *HAProxy) fill(example string) string {
+	example, _, _ = strings.Cut(example, "# The status page") // Its port may be in use.
 	var config strings.Builder
 	for line := range strings.Lines(example) {
 		fields := strings.Fields(line)
