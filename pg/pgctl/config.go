@@ -310,6 +310,9 @@ func (cfg *Config) checkPaths() error {
 	if host.Within(cfg.SocketDir, cfg.DataDir) {
 		return fmt.Errorf("SocketDir %s must be outside DataDir %s", cfg.SocketDir, cfg.DataDir)
 	}
+	if strings.Contains(cfg.SocketDir, ",") {
+		return fmt.Errorf("invalid SocketDir %q: PostgreSQL reads a comma as a separator; set SocketDir to a path without one", cfg.SocketDir)
+	}
 	if cfg.Port < 1 || cfg.Port > 65535 {
 		return fmt.Errorf("invalid TCP port %d: must be between 1 and 65535", cfg.Port)
 	}

@@ -14,7 +14,7 @@ func TestBundleTopology(t *testing.T) {
 	t.Parallel()
 	host := func(name, zone string, witnesses bool) record.Host {
 		h := record.Host{Name: name}
-		h.Value = record.Member{Zone: zone, Witnesses: witnesses, Witness: name == "w"}
+		h.Value = record.Member{Zone: zone, Witnesses: witnesses, Level: 1, Witness: name == "w"}
 		return h
 	}
 	a, b, w := host("a", "east", true), host("b", "west", true), host("w", "third", true)

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -78,6 +79,7 @@ cluster in three zones survives the loss of any one.
 init prompts for any required value that is not given as a flag. It never overwrites
 a file. The CA key is stored in /etc/pghad/authority, readable only by root.
 pghad bundle needs it to add nodes and renew certificates; running nodes do not.
+Repeating a successful init with the same arguments changes nothing.
 To start over after a mistake, run pghad reset.`,
 		Example: "  sudo pghad init --cluster orders --nodes n1=10.0.0.11,n2=10.0.0.12,n3=10.0.0.13\n" +
 			"  sudo pghad init --cluster orders --nodes db1=10.0.0.11,db2=10.1.0.11 --witness w=10.2.0.11 \\\n" +
@@ -194,12 +196,23 @@ func (a *app) runInit(ctx context.Context, flags initFlags) error {
 	if err != nil {
 		return err
 	}
-	self, undo, err := setup.New(cluster, setup.Options{Place: place, Database: flags.database, StoreFiles: files, Now: time.Now()})
+	options := setup.Options{Place: place, Database: flags.database, StoreFiles: files, Now: time.Now()}
+	if setup.Completed(cluster, options) {
+		a.sayf("cluster %s was already created with these arguments; nothing was changed; for another bundle, run pghad bundle NODE", cluster.Name)
+		return nil
+	}
+	return a.createCluster(ctx, cluster, options, flags.bundles)
+}
+
+// createCluster sets up and starts the first node, and writes the bundles of the others to dir.
+func (a *app) createCluster(ctx context.Context, cluster setup.Cluster, options setup.Options, dir string) error {
+	place := options.Place
+	self, undo, err := setup.New(cluster, options)
 	if err != nil {
 		return setupError(err)
 	}
 	others := slices.DeleteFunc(slices.Clone(cluster.Nodes), func(n setup.Node) bool { return n == self })
-	bundles, removeBundles, err := a.writeInitialBundles(ctx, place, flags.bundles, others)
+	bundles, removeBundles, err := a.writeInitialBundles(ctx, place, dir, others)
 	if err != nil {
 		undo()
 		return err
@@ -211,8 +224,14 @@ func (a *app) runInit(ctx context.Context, flags initFlags) error {
 	}
 	a.sayf("configured node %s of cluster %s in %s; certificates and passwords are in %s", self.Name, cluster.Name, place.File, place.Dir())
 	a.warnAboutZones(cluster, cluster.Layout())
+	if osuser.Exposed(place.Dir()) {
+		a.sayf("warning: the user %s can replace %s, which has the CA key; use a directory that only root can write", place.Owner.Name, place.Dir())
+	}
 	if err := a.startNode(ctx, place); err != nil {
 		return err
+	}
+	if err := setup.MarkCompleted(cluster, options); err != nil {
+		return setupError(err)
 	}
 	err = a.print(nextSteps(place, others, bundles))
 	if err != nil || cluster.Store.Type == config.StoreEmbedded && len(others) > 0 { // embedded etcd cannot start until the other nodes join
@@ -320,5 +339,8 @@ func (a *app) startNode(ctx context.Context, place setup.Place) error {
 		return err
 	}
 	a.sayf("enabled and started pghad.service")
+	if place.Run(ctx, false, io.Discard, "systemctl", "is-active", "--quiet", "firewalld.service") == nil {
+		a.sayf("note: firewalld is running; the other nodes must reach the TCP ports 5432, 8008, 2379 and 2380 (see docs/install.md)")
+	}
 	return nil
 }

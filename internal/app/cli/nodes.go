@@ -153,6 +153,9 @@ func (a *app) onNodes(flags *nodeFlags, work func(context.Context, *nodeRun) err
 		if err == nil {
 			r.nodes, err = chooseNodes(records, names, flags.role, flags.pending)
 		}
+		if errors.Is(err, errNoNodes) && flags.pending && !flags.cancel && len(records.Members) > 0 {
+			return a.print("no running node that matches needs a restart\n")
+		}
 		if err != nil {
 			return &outcomeError{code: ExitRefused, err: err}
 		}
@@ -170,6 +173,8 @@ func (a *app) onNodes(flags *nodeFlags, work func(context.Context, *nodeRun) err
 		return work(ctx, r)
 	}
 }
+
+var errNoNodes = errors.New("no nodes match the given filters; nothing was changed")
 
 // withoutWitnesses removes the witnesses from the members. It fails if one of them is named.
 func withoutWitnesses(records record.Cluster, names []string) (record.Cluster, error) {
@@ -207,7 +212,7 @@ func chooseNodes(records record.Cluster, names []string, role string, pending bo
 		}
 	}
 	if chosen = append(chosen, last...); len(chosen) == 0 {
-		return nil, errors.New("no nodes match the given filters; nothing was changed")
+		return nil, errNoNodes
 	}
 	return chosen, nil
 }

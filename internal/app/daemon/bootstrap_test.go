@@ -49,6 +49,7 @@ func TestEveryFieldHasAKey(t *testing.T) {
 		"Name", // the node name
 		"ConnectTimeout", "StatementTimeout", "ReloadTimeout", "KillAfter", "FencePatience", "YieldPatience", "PromoteTimeout", "SourceTimeout", "Poll",
 		"Guard.WatchdogMargin",
+		"WitnessUser", "Archive.Timeout", // derived from the certificate and the versions of the nodes
 		"Effects", "Clock", "Logger", // supplied by the process
 	}
 	var names []string

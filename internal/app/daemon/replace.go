@@ -182,7 +182,7 @@ func (r *replacer) requireStopped(ctx context.Context, work succession.Work) (_ 
 	case now.Quorum.Value.Version == 0:
 		return nil, last, refused(what, "the store has no cluster "+r.cfg.Cluster+"; if the store was lost, move the state directory away on every node and retry")
 	case now.Maintenance.On():
-		return nil, last, refused(what, "maintenance mode is on; run pghad maintenance disable, and "+stopRemedy)
+		return nil, last, refused(what, "maintenance mode is on; run sudo pghad maintenance disable, and "+stopRemedy)
 	}
 	return &now, succession.LastTerm(now.History.Value), r.node.Authorize(now)
 }
@@ -310,7 +310,7 @@ func (r *replacer) proceed(ctx context.Context, work succession.Work) error {
 	}
 	r.Say("putting the old data back")
 	if failed := r.node.Abandon(context.WithoutCancel(ctx), work); failed != nil {
-		return fmt.Errorf("%w; could not put the old data back: %w; correct this and run pghad %s --undo", err, failed, commandOf(work))
+		return fmt.Errorf("%w; could not put the old data back: %w; correct this and run sudo pghad %s --undo", err, failed, commandOf(work))
 	}
 	return fmt.Errorf("%w; the data of this node is unchanged", err)
 }

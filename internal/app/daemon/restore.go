@@ -52,7 +52,7 @@ func Restore(ctx context.Context, cfg *config.Config, request RestoreRequest) er
 	case err != nil:
 		return err
 	case begun && earlier.Replacement.Cause == record.GenerationUpgraded:
-		return refused("restore", "an upgrade is unfinished ("+earlier.Replacement.What+"); start pghad to resume it, or run pghad upgrade --undo")
+		return refused("restore", "an upgrade is unfinished ("+earlier.Replacement.What+"); start pghad to resume it, or run sudo pghad upgrade --undo")
 	}
 	if _, work.Replacement.LastTerm, err = r.requireStopped(ctx, work); err != nil {
 		return err
@@ -67,7 +67,7 @@ func Restore(ctx context.Context, cfg *config.Config, request RestoreRequest) er
 		r.Say("This has not taken effect yet and will be canceled: " + earlier.Replacement.What)
 	}
 	r.Say(describeScope(work.Replacement.LastTerm))
-	r.Say("The cluster will be restored to " + target + ". Every node retains its current data until pghad restore --finish.")
+	r.Say("The cluster will be restored to " + target + ". Every node retains its current data until sudo pghad restore --finish.")
 	if err := r.Confirm("Restore the cluster " + cfg.Cluster + "?"); err != nil {
 		return err
 	}

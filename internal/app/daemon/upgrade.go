@@ -109,7 +109,7 @@ func Upgrade(ctx context.Context, cfg *config.Config, request UpgradeRequest) (r
 		err = u.confirm(report)
 	}
 	if err != nil {
-		u.Say("The upgrade has not started, and PostgreSQL is still running. Retry, or start pghad and run pghad maintenance disable.")
+		u.Say("The upgrade has not started, and PostgreSQL is still running. Retry, or start pghad and run sudo pghad maintenance disable.")
 		return report, errors.Join(err, os.RemoveAll(u.work.Made))
 	}
 	if report.Steps, err = u.run(ctx); err != nil {
@@ -163,11 +163,11 @@ func notUpgradable(cfg *config.Config, now record.Cluster, check bool) string {
 	case cfg.Postgres.Commands.Used():
 		return "PostgreSQL is started by postgres.commands, which is tied to one version"
 	case now.Generation.Value.Keeps():
-		return "the nodes still retain the data from before the last upgrade or restore (" + now.Generation.Value.What + "); delete it with pghad " + clusterstate.FinishCommand(now.Generation.Value) + " --finish"
+		return "the nodes still retain the data from before the last upgrade or restore (" + now.Generation.Value.What + "); delete it with sudo pghad " + clusterstate.FinishCommand(now.Generation.Value) + " --finish"
 	case check:
 		return ""
 	case now.Maintenance.Mode.Value != record.MaintenanceOn:
-		return "maintenance mode is off, so the cluster would fail over; run pghad maintenance enable --wait, and then stop pghad on this node"
+		return "maintenance mode is off, so the cluster would fail over; run sudo pghad maintenance enable --wait, and then stop pghad on this node"
 	case running && self.Place == placeOf(cfg):
 		return "pghad is running on this node; stop it (PostgreSQL keeps running in maintenance mode)"
 	}
@@ -277,7 +277,7 @@ func (u *upgrader) run(ctx context.Context) ([]string, error) {
 	if err := u.upgradeData(ctx); err != nil {
 		u.Say("putting the old data back")
 		// The old data must be put back even if ctx is canceled.
-		return nil, errors.Join(fmt.Errorf("%w; the old data is unchanged: start pghad with the binaries of PostgreSQL %d, and then run pghad maintenance disable", err, u.versions.from),
+		return nil, errors.Join(fmt.Errorf("%w; the old data is unchanged: start pghad with the binaries of PostgreSQL %d, and then run sudo pghad maintenance disable", err, u.versions.from),
 			u.node.Abandon(context.WithoutCancel(ctx), u.work))
 	}
 	const keepsStatistics = 18

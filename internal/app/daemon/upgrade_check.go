@@ -31,6 +31,9 @@ func (u *upgrader) check(ctx context.Context) (report UpgradeReport, err error) 
 	if report.Warnings, err = u.checkReplication(ctx); err != nil {
 		return report, err
 	}
+	if u.cfg.Postgres.Archive.Command != "" {
+		u.Say(fmt.Sprintf("note: the rehearsal does not test your backup tool; make sure that it supports PostgreSQL %d on every host, or archiving will fail", v.to))
+	}
 	err = u.server.Check(ctx, v.new)
 	if u.request.Check {
 		// The rehearsal can take long, and an agent that restarts in the meantime needs the lock.
@@ -95,7 +98,7 @@ func (u *upgrader) confirm(report UpgradeReport) error {
 	case len(u.replicas()) == 0:
 		u.Say("The new data shares its files with the old, and there is no replica. Once it has started, only a backup can undo the upgrade. Use --copy to keep the old data.")
 	default:
-		u.Say("The new data shares its files with the old. One replica retains its old data for pghad upgrade --undo until you run --finish.")
+		u.Say("The new data shares its files with the old. One replica retains its old data for sudo pghad upgrade --undo until you run --finish.")
 	}
 	err := u.Confirm("Upgrade the cluster " + u.cfg.Cluster + "?")
 	select {

@@ -135,7 +135,7 @@ func TestOldBundleUndoesNothing(t *testing.T) {
 	older, newer := bundleFor(t, here, Node{Name: "n2"}), bundleFor(t, here, Node{Name: "n2"})
 	require.True(t, join(t, older, there).New)
 	require.Empty(t, join(t, older, there).Installed)
-	require.Equal(t, []string{apiPassword, replicationPassword}, join(t, issuerOf(t, there).NewPasswords(time.Now())[1], there).Installed)
+	require.Equal(t, []string{apiPassword, replicationPassword}, join(t, newPasswords(t, there)[1], there).Installed)
 
 	done := join(t, newer, there)
 	require.Equal(t, []string{certFile}, done.Installed)
@@ -178,7 +178,7 @@ func TestJoinRefusesOtherBundles(t *testing.T) {
 	_, err := Join(bundleFor(t, here, Node{Name: "n4", Address: "203.0.113.4"}), place(t))
 	require.ErrorContains(t, err, "this host does not have that address")
 	require.Len(t, bundleFor(t, here, Node{Name: "n4"}).Cluster.Nodes, 4, "the new node must be remembered")
-	_, err = Join(issuerOf(t, here).NewPasswords(time.Now())[1], place(t))
+	_, err = Join(newPasswords(t, here)[1], place(t))
 	require.ErrorContains(t, err, "only updates an existing node")
 }
 
@@ -328,4 +328,11 @@ func FuzzReadBundle(f *testing.F) {
 			require.Equal(t, []string{b.Cluster.Name, b.Node, "/data"}, []string{cfg.Cluster, cfg.Node, cfg.Postgres.DataDir})
 		}
 	})
+}
+
+func newPasswords(t *testing.T, p Place) []Bundle {
+	t.Helper()
+	bundles, _, err := issuerOf(t, p).NewPasswords(t.Context(), time.Now())
+	require.NoError(t, err)
+	return bundles
 }

@@ -6,8 +6,10 @@ import (
 	"net"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"text/template"
+	"unicode"
 
 	"github.com/pghad/pghad/internal/app/config"
 )
@@ -217,6 +219,9 @@ var plain = regexp.MustCompile(`^[A-Za-z/][A-Za-z0-9/._:-]*$|^[0-9.]+\.[0-9.]+\.
 func quote(text string) string {
 	if plain.MatchString(text) && !slices.Contains([]string{"on", "off", "yes", "no", "true", "false", "null"}, strings.ToLower(text)) {
 		return text
+	}
+	if strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }) { // YAML would fold a line break
+		return strconv.Quote(text)
 	}
 	return "'" + strings.ReplaceAll(text, "'", "''") + "'"
 }

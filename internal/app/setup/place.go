@@ -55,6 +55,10 @@ func NewPlace(file, dataDir string) (Place, error) {
 	if dataDir != "" && !filepath.IsAbs(dataDir) {
 		return Place{}, fmt.Errorf("data directory %s must be an absolute path", dataDir)
 	}
+	// PostgreSQL and libpq read the socket directory, which is derived from this path, as a list.
+	if strings.Contains(dataDir, ",") {
+		return Place{}, fmt.Errorf("data directory %q must not contain a comma; choose another path", dataDir)
+	}
 	return Place{File: file, DataDir: dataDir, Owner: Owner{account.Name, account.Home, account.UID, account.GID, osuser.Privileged()}}, nil
 }
 

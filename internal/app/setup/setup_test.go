@@ -120,7 +120,7 @@ func TestCertificates(t *testing.T) {
 	require.NoError(t, err)
 	other, err := newAuthority("orders", now)
 	require.NoError(t, err)
-	text, _, err := ours.issue("orders", Node{"n1", "10.0.0.11"}, now)
+	text, _, err := ours.issue(&Cluster{Name: "orders"}, Node{"n1", "10.0.0.11"}, now)
 	require.NoError(t, err)
 	cert, err := readCertificate(text)
 	require.NoError(t, err)
