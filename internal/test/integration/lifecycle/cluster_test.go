@@ -324,7 +324,9 @@ func (c *cluster) createNodes() {
 		}
 		n := c.newHost(c.newName(), "")
 		list = append(list, n.name+"="+n.address)
-		if m, ok := n.machine.(*container); ok && m.site.release != "" && c.seed%2 == 1 && c.layout == layoutServers {
+	}
+	for _, n := range c.hosts {
+		if m, ok := n.machine.(*container); ok && m.site.release != "" && (c.released || c.seed%2 == 1 && c.layout == layoutServers) {
 			c.released = true
 			c.check(m.installPghad(c.t.Context(), m.site.release))
 		}
@@ -337,12 +339,21 @@ func (c *cluster) createNodes() {
 	}
 	first := c.hosts[0]
 	c.authority = first
-	c.pghad(first, "init --cluster orders --nodes "+strings.Join(list, ",")+options)
+	command := "init --cluster orders --nodes " + strings.Join(list, ",") + options
+	c.pghad(first, command)
 	c.started(first)
 	for _, n := range c.hosts[1:] {
 		c.join(first, n)
 	}
 	c.awaitHealthy()
+	if !c.released {
+		authority := c.secret(first, "ca.crt")
+		c.pghad(first, command)
+		c.equal(authority, c.secret(first, "ca.crt"))
+		_, err := c.try(first, strings.Fields("pghad "+command+" --database other")...)
+		require.Error(c.t, err, "init must refuse other arguments")
+		c.verifyPrivileges()
+	}
 }
 
 func (c *cluster) startClient() {

@@ -19,10 +19,11 @@ var manualPages = []string{"install.md", "operations.md", "backup.md", "upgrade.
 var notRun = map[string]string{
 	"make package":              "it needs a clone and Go; scripts/prove builds the package under test with the same script",
 	"GOARCH=arm64 make package": "it builds for another architecture",
-	"sudo dnf install postgresql-server ./pghad-*.x86_64.rpm": "it is for another distribution",
-	"sudo dnf remove pghad":                                   "it is for another distribution",
-	"/usr/bin/pghad run -c /etc/pghad.yaml":                   "systemd runs it, not the reader",
-	"hostssl all all 10.1.0.0/16 scram-sha-256":               "it is a rule for pg_hba.conf, not a command",
+	"sudo dnf install postgresql-server ./pghad-*.x86_64.rpm":                                          "it is for another distribution",
+	"sudo firewall-cmd --permanent --add-port={5432,8008,2379,2380}/tcp && sudo firewall-cmd --reload": "it is for another distribution",
+	"sudo dnf remove pghad":                     "it is for another distribution",
+	"/usr/bin/pghad run -c /etc/pghad.yaml":     "systemd runs it, not the reader",
+	"hostssl all all 10.1.0.0/16 scram-sha-256": "it is a rule for pg_hba.conf, not a command",
 	"go install": "it is the name of another way to install pghad, not a complete command",
 }
 

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/test/prove"
 )
@@ -38,6 +40,7 @@ var manualParts = []struct {
 	{"basebackup", (*operator).followBaseBackup, []string{
 		"backup.md: Backups with pg_basebackup", "backup.md: Disaster recovery", "backup.md: Deleting a cluster from the store",
 	}},
+	{"disaster", (*operator).followDisaster, []string{"backup.md: Turning on archiving", "backup.md: Recovery without the configuration"}},
 	{"upgrade", (*operator).followUpgrades, []string{
 		"upgrade.md: Minor version upgrades", "upgrade.md: Special cases", "upgrade.md: Interrupted upgrades",
 		"upgrade.md: Operating system upgrades",
@@ -209,6 +212,14 @@ func (o *operator) followRoutine() {
 	o.contains(o.run(db1, "pghad why"), "db2")
 	o.contains(o.run(db1, "journalctl"), "pghad[")
 	o.runOn(o.nodes, "pghad check")
+	require.NotContains(o.t, o.run(db1, "pghad report"), "warning")
+	report := o.must(db1, asAdmin("tar -xzOf pghad-report-*.tar.gz")...)
+	for _, text := range []string{"/service/orders/quorum", "pghad[", "(PostgreSQL) 15", "database system is ready"} {
+		o.contains(report, text)
+	}
+	for _, file := range []string{"api-password", "replication-password", "database-password"} {
+		require.NotContains(o.t, report, o.secret(db1, file))
+	}
 }
 
 func (o *operator) followNodeChanges() {
@@ -322,38 +333,86 @@ func (o *operator) followMajorityLoss() {
 }
 
 func (o *operator) followPgBackRest() {
-	repo := o.createClusterWithPgBackRest()
+	repo := o.createClusterWithPgBackRest(o.createCluster)
 	o.in("backup.md: Backups with pgBackRest").backUpOn(repo, "orders backup")
 	o.restoreToTime()
 }
 
 // createClusterWithPgBackRest creates a cluster that archives to a repository host, and returns that
 // host.
-func (o *operator) createClusterWithPgBackRest() *node {
+func (o *operator) createClusterWithPgBackRest(create func() (_, _, _ *node)) *node {
 	o.prepareImage(`ln -s "$1/pgbackrest/usr/bin/pgbackrest" usr/bin; chroot . install -d -o postgres -g postgres /var/log/pgbackrest`)
-	o.createCluster()
+	create()
 	repo := o.newHost("repository", "10.0.0.20")
 	o = o.in("backup.md: Backups with pgBackRest")
 	files := o.sections[o.title].files
-	keys := map[*node]string{}
-	for _, n := range o.hosts {
-		o.run(n, "ssh-keygen")
-		keys[n] = o.run(n, ".pub")
-	}
-	authorize := func(from, to *node) {
-		o.must(to, append(asPostgres("sh -c"), `echo "$0" >>~/.ssh/authorized_keys`, keys[from])...)
-		o.run(from, "ssh 10.0.0.20", repo.address, to.address)
-	}
-	for _, n := range o.nodes {
-		authorize(n, repo)
-		authorize(repo, n)
-		o.check(os.WriteFile(n.path("/etc/pgbackrest.conf"), []byte(files[1]), 0o644))
-	}
+	o.run(repo, "ssh-keygen")
+	o.connectRepository(repo)
 	o.run(repo, "install -d")
-	o.check(os.WriteFile(repo.path("/etc/pgbackrest.conf"), []byte(files[0]), 0o644))
+	servers, _, _ := strings.Cut(files[0], fmt.Sprintf("pg%d-host", len(o.servers())+1))
+	o.check(os.WriteFile(repo.path("/etc/pgbackrest.conf"), []byte(servers), 0o644))
 	o.run(repo, "stanza-create")
 	o.enableArchiving(files[2])
 	return repo
+}
+
+// connectRepository sets up pgBackRest on the database servers.
+func (o *operator) connectRepository(repo *node) {
+	o = o.in("backup.md: Backups with pgBackRest")
+	authorize := func(from, to *node) {
+		o.must(to, append(asPostgres("sh -c"), `echo "$0" >>~/.ssh/authorized_keys`, o.run(from, ".pub"))...)
+		o.run(from, "ssh 10.0.0.20", repo.address, to.address)
+	}
+	for _, n := range o.servers() {
+		o.run(n, "ssh-keygen")
+		authorize(n, repo)
+		authorize(repo, n)
+		o.check(os.WriteFile(n.path("/etc/pgbackrest.conf"), []byte(o.sections[o.title].files[1]), 0o644))
+	}
+}
+
+// followDisaster backs up two database servers and a witness while the replica is down, loses all
+// hosts, and recovers on new ones from the repository alone.
+func (o *operator) followDisaster() {
+	var db1, db2, w *node
+	create := func() {
+		db1, db2, w = o.installHost("db1", 11), o.installHost("db2", 12), o.installHost("w", 13)
+		w.witness, o.nodes, o.authority = true, []*node{db1, db2, w}, db1
+		o.installBundles(db1, o.in("install.md: Two database servers and a witness").run(db1, "pghad init"))
+		o.awaitHealthy()
+	}
+	repo := o.createClusterWithPgBackRest(func() (_, _, _ *node) {
+		create()
+		o.verifyPrivileges()
+		o.sql(db1, "CREATE TABLE ledger (id int PRIMARY KEY); ALTER TABLE ledger OWNER TO orders")
+		o.startClient()
+		return db1, db2, w
+	})
+	o.survive(db2)
+	o.in("backup.md: Backups with pgBackRest").backUpOn(repo, "orders backup")
+	o.awaitWrite()
+	archived := o.client.snapshot()
+	o.pghad(db1, "check --archive")
+	o.destroy(db1, w)
+	o.client.mayLoseSince(archived)
+
+	create()
+	o.connectRepository(repo)
+	o = o.in("backup.md: Disaster recovery")
+	o.runOn(o.primaryLast(), "systemctl stop")
+	o.addArchiving(o.sections["backup.md: Backups with pgBackRest"].files[2])
+	o.run(db1, "--latest")
+	o.runOn(o.nodes, "systemctl start")
+	o.awaitHealthy()
+	o.run(db1, "--finish")
+	o = o.in("backup.md: Recovery without the configuration")
+	const stale = "does not have the password"
+	o.contains(o.pghad(db2, "check"), stale)
+	o.contains(o.typeLine(db2, "sudo pghad dsn --url"), stale)
+	o.run(db2, "ALTER ROLE")
+	o.equal("orders", o.typeLine(db2, `psql "$(sudo pghad dsn --url --driver libpq)" -Atc 'SELECT user FROM ledger LIMIT 1'`))
+	o.verifyLedger()
+	o.pghad(o.primary(), "check --archive")
 }
 
 // backUpOn runs a backup command on the repository host.
@@ -362,14 +421,25 @@ func (o *operator) backUpOn(repo *node, fragment string) {
 	o.run(repo, fragment)
 }
 
-// enableArchiving adds the settings from docs/backup.md to every node, and restarts the agents.
-func (o *operator) enableArchiving(settings string) {
+// addArchiving adds the settings from docs/backup.md to every database server.
+func (o *operator) addArchiving(settings string) {
 	archive, backup, _ := strings.Cut(settings, "\nbackup:")
-	for _, n := range o.nodes {
+	for _, n := range o.servers() {
 		o.editFile(n, "\npostgres:\n", "\nbackup:"+backup+archive+"\n")
 	}
-	o.restartAgents()
-	o.verifyArchiving()
+}
+
+// enableArchiving adds those settings and puts them into effect.
+func (o *operator) enableArchiving(settings string) {
+	o.addArchiving(settings)
+	primary := o.primary()
+	for _, command := range []string{"reload", "restart", "--archive"} {
+		o.in("backup.md: Turning on archiving").run(primary, command)
+	}
+	o.awaitHealthy()
+	for _, n := range o.servers() {
+		o.check(o.expect(n, "SELECT current_setting('archive_mode') || ' ' || current_setting('archive_timeout')", "on 5min"))
+	}
 }
 
 // restoreToTime restores the cluster to a point in time, and then undoes that.
@@ -482,7 +552,7 @@ func (o *operator) followUpgrades() {
 
 	o.sql(primary, "CREATE COLLATION outdated (provider = icu, locale = 'de', version = '1'); CREATE TABLE names (name text COLLATE outdated UNIQUE)")
 	o.linkSocket(primary)
-	o.contains(o.in("upgrade.md: Operating system upgrades").run(primary, "collations.sql"), "REINDEX INDEX CONCURRENTLY names_name_key;")
+	o.contains(o.in("upgrade.md: Operating system upgrades").run(primary, "collations.sql"), "REINDEX INDEX CONCURRENTLY public.names_name_key;")
 }
 
 // linkSocket lets the client programs in the cache find the server. Unlike Debian's, they look for
@@ -494,7 +564,7 @@ func (o *operator) linkSocket(n *node) {
 // followRollback upgrades a cluster with pgBackRest to PostgreSQL 18, and rolls the upgrade back.
 func (o *operator) followRollback() {
 	o.useCachedPostgres()
-	repo := o.createClusterWithPgBackRest()
+	repo := o.createClusterWithPgBackRest(o.createCluster)
 	o = o.in("upgrade.md: Major version upgrades")
 	primary := o.upgradeData(18)
 	beforeUpgrade := o.client.snapshot()

@@ -39,7 +39,7 @@ var tasks = map[string]task{
 	"switch-over":         {run: (*cluster).switchOver},
 	"configure":           {run: (*cluster).configure},
 	"rotate-certificates": {run: func(c *cluster) { c.rotate(c.authority, "certificates") }},
-	"rotate-passwords":    {run: func(c *cluster) { c.rotate(c.pick(), "passwords") }},
+	"rotate-passwords":    {run: func(c *cluster) { c.rotate(c.pickServer(), "passwords") }},
 	"back-up":             {run: (*cluster).backUp},
 	"restore":             {run: func(c *cluster) { c.restore(false) }, possible: (*cluster).retainsNothing, weight: 3},
 	"restore-undo":        {run: (*cluster).undo, possible: canUndo("restore"), weight: 10},
@@ -166,6 +166,10 @@ func (c *cluster) rotate(on *node, what string) {
 	file := "/etc/pghad/" + map[string]string{"certificates": "node.crt", "passwords": "replication-password", "ca": "ca.crt"}[strings.Fields(what)[0]]
 	c.pghad(on, "rotate "+what)
 	for _, n := range c.primaryLast() {
+		file := file
+		if n.witness && what == "passwords" {
+			file = "/etc/pghad/api-password"
+		}
 		before, errBefore := os.ReadFile(n.path(file))
 		c.join(on, n)
 		after, errAfter := os.ReadFile(n.path(file))

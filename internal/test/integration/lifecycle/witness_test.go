@@ -96,6 +96,9 @@ func (c *cluster) reinitialize(n *node) {
 // connectForWAL opens a replication connection to a witness with the credentials on its host.
 func (n *node) connectForWAL(ctx context.Context) (*pgconn.PgConn, error) {
 	password, err := os.ReadFile(n.path("/etc/pghad/replication-password"))
+	if os.IsNotExist(err) {
+		return pgconn.Connect(ctx, n.conninfo()+" user=pghad_witness replication=true")
+	}
 	if err != nil {
 		return nil, err
 	}
