@@ -266,7 +266,7 @@ func TestBundlesAreChecked(t *testing.T) {
 	t.Parallel()
 	good, foreign := bundleFor(t, first(t), Node{Name: "n2"}), bundleFor(t, first(t), Node{Name: "n2"})
 	for want, change := range map[string]func(*Bundle){
-		"has unsupported format":  func(b *Bundle) { b.Format = 4 },
+		"has unsupported format":  func(b *Bundle) { b.Format = 5 },
 		"unexpected file":         func(b *Bundle) { b.Files["../../cron.d/x"] = "x" },
 		"api-password is missing": func(b *Bundle) { delete(b.Files, apiPassword) },
 		`has no node "x"`:         func(b *Bundle) { b.Node = "x" },

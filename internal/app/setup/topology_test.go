@@ -2,7 +2,9 @@ package setup
 
 import (
 	"fmt"
+	"maps"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -52,7 +54,8 @@ func TestWitnessLifeCycle(t *testing.T) {
 	edit(t, here, "postgres:\n", "postgres:\n  archive: {command: 'secret %p'}\n")
 
 	first := bundleFor(t, here, Node{Name: "w"})
-	require.Equal(t, formatTopology, first.Format, "an earlier version must reject the bundle")
+	require.Equal(t, formatWitness, first.Format, "an earlier version must reject the bundle")
+	require.ElementsMatch(t, []string{caFile, certFile, keyFile, apiPassword}, slices.Collect(maps.Keys(first.Files)))
 	join(t, first, there)
 	cfg := load(t, there)
 	require.True(t, cfg.Witness.Enabled)
