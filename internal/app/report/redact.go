@@ -88,9 +88,9 @@ func (r *Redactor) Clean(text string) string {
 	return text
 }
 
-// statements matches the parts of PostgreSQL's log that quote SQL or rows, including the indented
-// lines that continue them.
-var statements = regexp.MustCompile(`\b(STATEMENT:|QUERY:|CONTEXT:|DETAIL:|AUDIT:|statement:|plan:|(?:execute|parse|bind) \S+:).*(?:\n\t.*)*`)
+// statements matches the parts of PostgreSQL's log that quote SQL, rows or commands, including
+// the indented lines that continue them.
+var statements = regexp.MustCompile(`\b(STATEMENT:|QUERY:|CONTEXT:|DETAIL:|AUDIT:|statement:|plan:|parameter "\w+(?:\.\S+|_command)" changed to|(?:execute|parse|bind) \S+:).*(?:\n\t.*)*`)
 
 // withoutStatements removes the application's SQL from a part of PostgreSQL's log.
 func withoutStatements(log string) string {

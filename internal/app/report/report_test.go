@@ -31,7 +31,7 @@ postgres:
 `)})
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(dir+"/postgresql.log", []byte("STATEMENT:  SELECT\n"+strings.Repeat("\tLEAK7\n", maxFile/5)+
-		"ERROR:  duplicate key\nDETAIL:  Key (a)=(LEAK8) exists.\nSTATEMENT:  INSERT\n\t'LEAK9'\nLOG:  duration: 1 ms  execute s1: LEAK\nLOG:  checkpoint starting\n"), 0o600))
+		"LOG:  parameter \"app.old\" changed to \"LEAK\"\nERROR:  duplicate key\nDETAIL:  Key (a)=(LEAK8) exists.\nSTATEMENT:  INSERT\n\t'LEAK9'\nLOG:  duration: 1 ms  execute s1: LEAK\nLOG:  checkpoint starting\n"), 0o600))
 	var r Report
 	var shown strings.Builder
 	require.NoError(t, cfg.Write(&shown, false))
