@@ -26,7 +26,7 @@ func (c *cluster) secret(n *node, name string) string {
 func (c *cluster) admitted(conninfos ...string) (found []string) {
 	for _, conninfo := range conninfos {
 		conn, err := pgconn.Connect(c.t.Context(), conninfo)
-		if refusal, ok := errors.AsType[*pgconn.PgError](err); ok && strings.HasPrefix(refusal.Code, "28") {
+		if refusal, ok := errors.AsType[*pgconn.PgError](err); ok && (strings.HasPrefix(refusal.Code, "28") || refusal.Code == "42501") { // not authorized, or no privilege
 			continue
 		}
 		c.check(err)
