@@ -87,7 +87,7 @@ func TestCollations(t *testing.T) {
 		return err == nil && strings.Contains(why, "collation version mismatch in database orders")
 	}, waitTimeout, waitTimeout/100, "no collation warning")
 	g.blocks = [][]string{again}
-	const commands = "REINDEX INDEX CONCURRENTLY by_name;\nALTER DATABASE orders REFRESH COLLATION VERSION;\n"
+	const commands = "REINDEX INDEX CONCURRENTLY public.by_name;\nALTER DATABASE orders REFRESH COLLATION VERSION;\n"
 	require.True(t, strings.HasSuffix(g.next("a"), "\n"+commands)) // PostgreSQL's own warning comes first
 	for command := range strings.Lines(commands) {
 		do(strings.TrimSpace(command))
