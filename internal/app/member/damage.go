@@ -18,8 +18,9 @@ import (
 )
 
 // etcd reacts to a damaged database or WAL file by crashing the process. To recognize that, each start
-// appends one byte to crashFile. The file is removed when the member stops in an orderly way, has run
-// for stableAfter or has a full disk, so its size is the number of consecutive unexplained crashes.
+// appends one byte to crashFile. The file is removed when the agent starts, and when the member stops
+// in an orderly way, has run for stableAfter or has a full disk. Its size is therefore the number of
+// consecutive unexplained crashes.
 const (
 	crashFile   = "crashes"
 	maxCrashes  = 3

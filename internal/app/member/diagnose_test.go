@@ -1,6 +1,8 @@
 package member
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"log/slog"
 	"net"
@@ -9,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -98,4 +101,26 @@ dcs:
 	require.Equal(t, agent.DCS, own.DCS)
 	require.Equal(t, agent.Log, own.Log)
 	require.Equal(t, token(agent, "x")+onlyMember(agent), token(own, "x")+onlyMember(own))
+}
+
+// TestOnlyObservedCrashesCount starts a supervisor after three power failures. Its stand-in for the
+// member records its starts as countCrashes does, and exits.
+func TestOnlyObservedCrashesCount(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	path := filepath.Join(dir, crashFile)
+	require.NoError(t, os.WriteFile(path, []byte("..."), 0o600))
+	ctx, cancel := context.WithCancel(t.Context())
+	m := &Member{
+		program: "/bin/sh", args: []string{"-c", `printf x >>"$0"`, path}, dataDir: dir,
+		logger: slog.New(slog.DiscardHandler), cancel: cancel, done: make(chan struct{}),
+	}
+	go m.supervise(ctx)
+	defer m.Close()
+	var starts []byte
+	require.Eventually(t, func() bool {
+		starts, _ = os.ReadFile(path)
+		return bytes.Contains(starts, []byte("xx"))
+	}, time.Minute, 10*time.Millisecond)
+	require.NotContains(t, string(starts), ".")
 }

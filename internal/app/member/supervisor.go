@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"sync"
 	"syscall"
 	"time"
@@ -126,6 +127,9 @@ func awaitPort(ctx context.Context, address string) error {
 // supervise restarts the member process until ctx is canceled.
 func (m *Member) supervise(ctx context.Context) {
 	defer close(m.done)
+	// A member that died together with its agent, as in a power failure, has not crashed. Replacing
+	// its intact data would cost the store a voter when hosts are most likely to fail again.
+	_ = os.Remove(filepath.Join(m.dataDir, crashFile)) // It rarely exists.
 	for {
 		reload, err := m.runUntilCAChanges(ctx)
 		if ctx.Err() != nil {
