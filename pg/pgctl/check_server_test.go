@@ -56,7 +56,8 @@ func TestArchiveIsReloadedAndChecked(t *testing.T) {
 	require.ErrorContains(t, check(), "the archive command fails")
 }
 
-// TestPasswordIsNormalized also runs with database settings that would break the controller's sessions.
+// TestPasswordIsNormalized also runs with database settings that would break the controller's
+// sessions.
 func TestPasswordIsNormalized(t *testing.T) {
 	t.Parallel()
 	const password = "Gr3y-µ²"
