@@ -31,6 +31,10 @@ type fencer struct {
 	launcher  *launcher
 	gate      *gate
 	conflicts *conflicts
+
+	// woken is the sample after which the startup process was last woken; see complete. It is
+	// protected by the operation lock.
+	woken fenceSample
 }
 
 func (f *fencer) fence(ctx context.Context) error {
@@ -125,13 +129,15 @@ func (f *fencer) stoppedPosition(ctx context.Context) (pg.Position, error) {
 func (f *fencer) positionInSession(ctx context.Context) (pg.Position, error) {
 	ctx, cancel := f.withStatementTimeout(ctx, "fence verification")
 	defer cancel()
-	var before fenceSample
 	for {
-		sample, err := f.sampleFence(ctx, before)
-		switch {
+		sample, err := f.sampleFence(ctx)
+		if err != nil {
+			return pg.Position{}, err
+		}
+		switch fenced, err := f.complete(sample); {
 		case err != nil:
 			return pg.Position{}, err
-		case sample.fenced(before):
+		case fenced:
 			return sample.position(f.cfg.DataDir)
 		case !sample.standby:
 			return pg.Position{}, fmt.Errorf("%w: server is running as a primary", pg.ErrNotFenced)
@@ -139,28 +145,41 @@ func (f *fencer) positionInSession(ctx context.Context) (pg.Position, error) {
 			return pg.Position{}, fmt.Errorf("%w: upstream cleared: %t, walreceivers: %d, replay paused: %t",
 				pg.ErrNotFenced, sample.upstreamCleared, len(sample.receivers), sample.paused)
 		}
-		if sample.asleep() {
-			if err := sample.wake(); err != nil {
-				return pg.Position{}, err
-			}
-		}
-		before = sample
 		if err := f.pause(ctx); err != nil {
 			return pg.Position{}, fmt.Errorf("%w: startup process is waiting on %q: %w", pg.ErrNotFenced, sample.wait, err)
 		}
 	}
 }
 
-// sampleFence queries the fencing state in a probe session (see probe). The before argument is the
-// previous sample.
-func (f *fencer) sampleFence(ctx context.Context, before fenceSample) (fenceSample, error) {
+// complete reports whether the sample shows a complete fence, and wakes the startup process if a
+// second sleep is needed to tell. The process then reads a partial record again from its beginning,
+// which can take seconds, so any number of samples may lie between the two sleeps.
+func (f *fencer) complete(sample fenceSample) (bool, error) {
+	if sample.fenced(f.woken) {
+		return true, nil
+	}
+	if !sample.isolated() {
+		f.woken = fenceSample{} // more WAL may arrive
+	}
+	if !sample.asleep() || sample.follows(f.woken) {
+		return false, nil
+	}
+	if err := sample.wake(); err != nil {
+		return false, err
+	}
+	f.woken = sample
+	return false, nil
+}
+
+// sampleFence queries the fencing state in a probe session (see probe).
+func (f *fencer) sampleFence(ctx context.Context) (fenceSample, error) {
 	ctx, cancel := f.withStatementTimeout(ctx, "fence query")
 	defer cancel()
 	sample := fenceSample{at: f.clock.Now()}
-	if before.startup != 0 {
+	if f.woken.startup != 0 {
 		// Read the startup process's sleep count before running the query. Any sleep that the query
 		// observes is then the last one counted, or a later one.
-		sample.slept, _, _ = process.SleepCount(before.startup) // if the process has exited, the sample is not fenced
+		sample.slept, _, _ = process.SleepCount(f.woken.startup) // if the process has exited, the sample is not fenced
 	}
 	err := f.sessions.withProbe(ctx, "check fence", func(p *probe) error { return f.sampleFenceOn(ctx, p, &sample) })
 	return sample, err
@@ -173,6 +192,7 @@ func (f *fencer) sampleFenceOn(ctx context.Context, p *probe, sample *fenceSampl
 	}
 	sample.standby = row[0] == "t"
 	sample.upstreamCleared = f.settings.confirm(p.shown) && f.settings.current().Upstream.IsZero() && row[1] == "" && row[2] == ""
+	sample.revision = p.shown
 	sample.noDelay = f.settings.current().NoDelay
 	for text := range strings.FieldsSeq(row[3]) {
 		pid, err := strconv.Atoi(text)
@@ -204,10 +224,11 @@ func (f *fencer) sampleFenceOn(ctx context.Context, p *probe, sample *fenceSampl
 type fenceSample struct {
 	at              time.Time // just before the query, by the controller's clock
 	standby         bool
-	upstreamCleared bool  // the settings of the fence are in effect
-	noDelay         bool  // those settings also disable the apply delay
-	receivers       []int // walreceiver PIDs
-	startup         int   // PID of the startup process
+	revision        string // of the settings in effect
+	upstreamCleared bool   // the settings of the fence are in effect
+	noDelay         bool   // those settings also disable the apply delay
+	receivers       []int  // walreceiver PIDs
+	startup         int    // PID of the startup process
 	wait            string
 	slept           uint64 // the startup process's sleep count before the query
 	paused          bool
@@ -217,7 +238,7 @@ type fenceSample struct {
 	geometry        wal.Geometry
 }
 
-// fenced reports whether the fence is complete, based on this sample and the previous one, which
+// fenced reports whether the fence is complete, based on this sample and an earlier one, which
 // may be zero. An exiting walreceiver can leave WAL that the startup process reads only after it
 // next wakes up, or a partial record that it will never read. If more WAL was received than
 // replayed, the startup process must therefore be observed in two different sleeps with no replay
@@ -232,7 +253,14 @@ func (l fenceSample) fenced(before fenceSample) bool {
 	if l.replayed >= l.received {
 		return true
 	}
-	return before.asleep() && before.startup == l.startup && before.replayed == l.replayed && l.slept > before.counted
+	return l.follows(before) && l.slept > before.counted
+}
+
+// follows reports whether before has counted a sleep of the same process with the same WAL. The
+// revision is compared because the server may have had an upstream in between.
+func (l fenceSample) follows(before fenceSample) bool {
+	return before.asleep() && before.counted != math.MaxUint64 && before.startup == l.startup &&
+		before.revision == l.revision && before.received == l.received && before.replayed == l.replayed
 }
 
 // wake records the sleep count of a startup process that was observed asleep, and signals the
@@ -310,7 +338,7 @@ func (f *fenceRun) step(ctx context.Context) (bool, error) {
 		}
 		return false, f.restart(ctx, "server accepts no sessions")
 	}
-	sample, err := f.c.sampleFence(ctx, f.last)
+	sample, err := f.c.sampleFence(ctx)
 	f.lastErr = err
 	if err != nil {
 		if cause := context.Cause(ctx); cause != nil {
@@ -325,14 +353,8 @@ func (f *fenceRun) step(ctx context.Context) (bool, error) {
 	if !sample.standby {
 		return false, errors.New("server is running as a primary; stop it first")
 	}
-	if sample.fenced(f.last) {
-		f.last = sample
-		return true, nil
-	}
-	if sample.asleep() {
-		if err := sample.wake(); err != nil {
-			return false, err
-		}
+	if fenced, err := f.c.complete(sample); fenced || err != nil {
+		return fenced, err
 	}
 	if sample.replayed != f.last.replayed || sample.received != f.last.received {
 		f.moved = sample.at

@@ -1,7 +1,9 @@
 package pgctl_test
 
 import (
+	"io"
 	"net"
+	"net/netip"
 	"strconv"
 	"strings"
 	"sync"
@@ -163,18 +165,52 @@ func TestPositionAfterRestart(t *testing.T) {
 }
 
 // TestFenceAfterPartialRecord covers a stream that ends in the middle of a record. The partial
-// record can never be replayed and must not count toward the position.
+// record can never be replayed and must not count toward the position. It is so long that the
+// startup process is busy reading it for several polls after every wakeup.
 func TestFenceAfterPartialRecord(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
-	a.sql("SET synchronous_commit = off; INSERT INTO t SELECT generate_series(1, 200000)")
-	a.kill9()
+	const arrives = 60 << 20
+	require.NoError(t, b.Follow(b.ctx(), stallingAfter(t, a.up("b"), arrives)))
+	a.sql("SET synchronous_commit = local; SELECT pg_logical_emit_message(true, 'test', repeat('x', 70 << 20))")
+	b.await("most of the record has arrived", func() bool {
+		status := b.status()
+		return status.Received > status.Replayed+arrives*2/3
+	})
+	startup := b.sql("SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'")
 	require.NoError(t, b.Fence(b.ctx()))
+	require.Equal(t, startup, b.sql("SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'"), "no restart is needed")
+	a.kill9()
 	status := b.status()
 	position, err := b.Position(b.ctx())
 	require.NoError(t, err)
 	require.Equal(t, status.Replayed, position.LSN)
+}
+
+// stallingAfter returns an upstream that forwards only the first bytes that up sends on a connection.
+func stallingAfter(t *testing.T, up pg.Upstream, bytes int64) pg.Upstream {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = listener.Close() })
+	target := net.JoinHostPort(up.Host, strconv.Itoa(up.Port))
+	go func() {
+		for {
+			standby, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			if primary, err := net.Dial("tcp", target); err == nil {
+				go func() { _, _ = io.CopyN(standby, primary, bytes) }()
+				_, _ = io.Copy(primary, standby)
+				_ = primary.Close()
+			}
+			_ = standby.Close()
+		}
+	}()
+	up.Port = int(netip.MustParseAddrPort(listener.Addr().String()).Port())
+	return up
 }
 
 func TestFenceRejectsPrimary(t *testing.T) {

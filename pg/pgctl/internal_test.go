@@ -75,6 +75,11 @@ func TestFenceSamples(t *testing.T) {
 	require.False(t, half.fenced(before), "the same sleep must not count twice")
 	half.slept = 41
 	require.True(t, half.fenced(before))
+	reconfigured, longer := half, half
+	reconfigured.revision = "later"
+	require.False(t, reconfigured.fenced(before), "the server may have had an upstream between the samples")
+	longer.received++
+	require.False(t, longer.fenced(before), "WAL arrived between the samples")
 	before.replayed = 90
 	require.False(t, half.fenced(before), "replay advanced between the samples")
 	before.replayed, before.startup = 100, 8
