@@ -3,6 +3,7 @@ package osuser
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"sync/atomic"
 
@@ -73,7 +74,11 @@ func Exposed(path string) bool {
 // is exposed and could thus lead root to any other file.
 func Access[T any](path string, use func(path string) (T, error)) (result T, err error) {
 	if Exposed(path) {
-		return use(path)
+		if result, err = use(path); errors.Is(err, fs.ErrPermission) {
+			err = fmt.Errorf("%w; pghad accesses this path as the user %s, who could replace it; use a directory that this user cannot change",
+				err, switched.Load().user.Name)
+		}
+		return result, err
 	}
 	err = AsRoot(func() (err error) {
 		result, err = use(path)

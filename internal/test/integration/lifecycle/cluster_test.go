@@ -296,6 +296,9 @@ func (c *cluster) join(from, n *node) {
 	bundle, err := os.ReadFile(from.path(file))
 	c.check(errors.Join(err, os.Remove(from.path(file))))
 	c.check(os.WriteFile(n.path(file), bundle, 0o600))
+	if host, ok := n.machine.(*directory); ok { // All of such a host belongs to the server's user.
+		c.check(host.site.account.Own(n.path(file)))
+	}
 	c.pghad(n, "join "+n.name+".bundle")
 	c.check(os.Remove(n.path(file)))
 	c.started(n)
