@@ -152,7 +152,7 @@ func (f *fencer) positionInSession(ctx context.Context) (pg.Position, error) {
 }
 
 // complete reports whether the sample shows a complete fence, and wakes the startup process if a
-// second sleep is needed to tell. The process then reads a partial record again from its beginning,
+// second sleep must be observed. The process then reads a partial record again from its beginning,
 // which can take seconds, so any number of samples may lie between the two sleeps.
 func (f *fencer) complete(sample fenceSample) (bool, error) {
 	if sample.fenced(f.woken) {
