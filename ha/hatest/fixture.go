@@ -56,6 +56,9 @@ type FixtureNode struct {
 	Locker   *lock.Locker
 	Postgres *pgtest.Controller
 	Memory   *localstate.Memory
+	// MemberLock announces that a replica is streaming and may be a quorum member. It is nil on the
+	// initial primary.
+	MemberLock *lock.Lease
 }
 
 const (
@@ -64,6 +67,8 @@ const (
 	fixturePort        = 5432
 	// replicationInterval is how often Advance lets the servers replicate.
 	replicationInterval = 250 * time.Millisecond
+	// retryAction is the timer of the model at which a standby looks for WAL again.
+	retryAction = "wake"
 )
 
 // NewFixture returns a running cluster. The caller must call [Fixture.Close].
@@ -143,7 +148,7 @@ func (f *Fixture) publish(ctx context.Context, n *FixtureNode, isPrimary bool) {
 			dcs.Op{Key: f.Keys.Status(), Value: record.Encode(record.Status{Format: record.Format, Term: 1, Leader: n.Name, Flushed: status.Flushed})},
 			dcs.Op{Key: f.Keys.ReplicsInfo(), Value: record.Encode(record.ReplicsInfo{Format: record.Format, Senders: status.Senders})})
 	} else {
-		ops = append(ops, dcs.Op{Key: f.Keys.QuorumMember(n.Name), Value: []byte(n.Member.String()), Session: session})
+		n.MemberLock = orPanic(n.Locker.TryAcquire(ctx, f.Keys.QuorumMember(n.Name), []byte(n.Member.String())))
 	}
 	orPanic(n.Store.Commit(ctx, dcs.Txn{Then: ops}))
 }
@@ -167,11 +172,16 @@ func (f *Fixture) Records() record.Cluster {
 	return orPanic(ha.ReadRecords(context.Background(), f.Store.Client("fixture"), f.Keys))
 }
 
-// Advance moves the mock clock forward by d. Meanwhile the servers replicate, and the nodes that
-// have not crashed keep their locks. See [memory.Cluster.Advance].
+// Advance moves the mock clock forward by d. Meanwhile the servers replicate, standbys retry their
+// connections, and the nodes that have not crashed keep their locks. See [memory.Cluster.Advance].
 func (f *Fixture) Advance(d time.Duration) {
 	for f.Servers.Settle(nil); d > 0; d -= replicationInterval {
 		f.Store.Advance(min(d, replicationInterval))
+		for _, event := range f.Servers.Enabled() {
+			if event.Action == retryAction {
+				f.Servers.Fire(event)
+			}
+		}
 		f.Servers.Settle(nil)
 	}
 }
@@ -193,7 +203,9 @@ func (f *Fixture) Close() {
 	f.Store.Close()
 }
 
-// memoryDisk is a localstate.Disk that keeps the state in memory.
+// NewDisk returns an empty Disk that keeps the state of one node in memory.
+func NewDisk() ha.Disk { return &memoryDisk{} }
+
 type memoryDisk struct{ state localstate.LocalState }
 
 func (d *memoryDisk) Load() (localstate.LocalState, error) { return d.state, nil }
