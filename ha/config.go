@@ -27,7 +27,8 @@ import (
 // NodeConfig configures a [Node]. Cluster, Name, Store, Postgres, Disk, Host and Port are required.
 // Typically Store comes from dcs/etcd or one of its sibling packages, Postgres from pg/pgctl, Disk
 // from FileDisk, and Peers from ha/api. The node is a witness if Postgres is a pg.Witness, such as
-// pgctl.Witness.
+// pgctl.Witness. The node finds the optional interfaces of Postgres with [pg.As], and warns if one
+// that protects commits is missing.
 type NodeConfig struct {
 	Namespace string // default "service"
 	Cluster   string
@@ -147,6 +148,7 @@ func NewNode(cfg NodeConfig) (*Node, error) {
 		return nil, fmt.Errorf("node: %w", err)
 	}
 	e := &env{cfg: cfg, keys: keys, memory: memory, wake: make(chan struct{}, 1), settings: cfg.settings()}
+	e.optional = capabilitiesOf(cfg.Postgres)
 	if err := e.checkKind(); err != nil {
 		return nil, fmt.Errorf("node: %w", err)
 	}
@@ -208,9 +210,8 @@ func (n *Node) assemble() error {
 	n.observer = &observer{env: e}
 	n.consumers = &consumerManager{env: e}
 	slots, source := &slotManager{env: e, consumers: n.consumers}, &sourceCluster{env: e}
-	accessKeeper, _ := cfg.Postgres.(AccessKeeper)
 	prober, _ := cfg.Peers.(PeerProber)
-	n.access = &reach.Access{Keeper: accessKeeper, Timing: cfg.Timing, Clock: cfg.Clock, Logger: cfg.Logger}
+	n.access = &reach.Access{Keeper: e.optional.accessKeeper, Timing: cfg.Timing, Clock: cfg.Clock, Logger: cfg.Logger}
 	n.peers = &reach.Peers{Prober: prober, Prefix: e.keys.Prefix(), Others: n.observer.otherNodes, Timing: cfg.Timing, Clock: cfg.Clock, Logger: cfg.Logger}
 	n.duplicate = &duplicateDetector{env: e}
 	n.publisher = &publisher{env: e, observer: n.observer, view: n.publishView}
@@ -222,14 +223,12 @@ func (n *Node) assemble() error {
 		promiseLeft: promiser.Bound, reportCopy: n.reportCopy, drain: n.drainServer,
 	}
 	n.standby = &standbyCluster{env: e, follower: n.follower, publisher: n.publisher, source: source}
-	pinger, _ := cfg.Postgres.(Pinger)
 	n.promises = &promises{env: e, promiser: promiser, detector: &reach.Primary{
-		Pinger: pinger, Bound: promiser.Bound, OnChange: e.notify, Promised: make(chan struct{}, 1), Timing: cfg.Timing, Clock: cfg.Clock,
+		Pinger: e.optional.pinger, Bound: promiser.Bound, OnChange: e.notify, Promised: make(chan struct{}, 1), Timing: cfg.Timing, Clock: cfg.Clock,
 		AwaitTurn: e.awaitTurn,
 	}}
-	tester, _ := cfg.Postgres.(pg.TransferTester)
 	n.promises.transfer = &reach.Transfer{
-		Tester: tester, OnChange: e.notify, Starved: make(chan struct{}, 1), Timing: cfg.Timing, Clock: cfg.Clock, AwaitTurn: e.awaitTurn,
+		Tester: e.optional.transferTester, OnChange: e.notify, Starved: make(chan struct{}, 1), Timing: cfg.Timing, Clock: cfg.Clock, AwaitTurn: e.awaitTurn,
 	}
 	return nil
 }

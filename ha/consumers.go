@@ -46,8 +46,8 @@ func (k *consumerManager) update(ctx context.Context, view slots.View) {
 }
 
 func (k *consumerManager) keep(ctx context.Context, consumers pg.Consumers) error {
-	keeper, can := k.cfg.Postgres.(pg.ConsumerKeeper)
-	if !can {
+	keeper := k.optional.consumerKeeper
+	if keeper == nil {
 		return nil
 	}
 	ctx, cancel := k.request(ctx, "protecting logical replication slots")

@@ -151,10 +151,10 @@ func (d *duplicateDetector) mayBeCopy(records record.Cluster) bool {
 
 // addressResponds reports whether a server responds at the address that this node advertises.
 func (d *duplicateDetector) addressResponds(ctx context.Context) bool {
-	pinger, can := d.cfg.Postgres.(pg.Pinger)
+	pinger := d.optional.pinger
 	ctx, cancel := d.request(ctx, "checking this node's address")
 	defer cancel()
-	return can && pinger.Ping(ctx, pg.Upstream{Host: d.cfg.Host, Port: d.cfg.Port}) == nil
+	return pinger != nil && pinger.Ping(ctx, pg.Upstream{Host: d.cfg.Host, Port: d.cfg.Port}) == nil
 }
 
 // nameTaken describes the other agent that owns this node's name, or returns "" if there is none.

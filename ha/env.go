@@ -28,6 +28,7 @@ import (
 // between reconcile steps, and the configuration never changes.
 type env struct {
 	cfg        NodeConfig
+	optional   capabilities // of cfg.Postgres
 	keys       record.Keys
 	locker     *lock.Locker
 	elector    *Elector

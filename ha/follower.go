@@ -169,8 +169,7 @@ func (f *follower) vote(ctx context.Context, records record.Cluster, pause time.
 // voteWithoutServer lets the Elector vote from the files once the server has failed to start several
 // times. The other nodes may need that vote although this node cannot be promoted.
 func (f *follower) voteWithoutServer(ctx context.Context, records record.Cluster) error {
-	_, can := f.cfg.Postgres.(pg.FileReader)
-	if !can || f.server.starts.failed < immediateStarts || !slices.Contains(clusterstate.MissingVotes(records), f.self()) {
+	if f.optional.fileReader == nil || f.server.starts.failed < immediateStarts || !slices.Contains(clusterstate.MissingVotes(records), f.self()) {
 		return nil
 	}
 	_, _, err := f.vote(ctx, records, 0)
@@ -234,8 +233,8 @@ func (f *follower) view(v observation, term followedTerm, to follow.Target) foll
 	if !v.server.Ended() && !v.server.Streams() {
 		view.Work = f.work().Recovery
 	}
-	_, view.Checkable = f.cfg.Postgres.(StreamChecker)
-	_, view.RewindsAlongside = f.cfg.Postgres.(pg.BesideRewinder)
+	view.Checkable = f.optional.streamChecker != nil
+	view.RewindsAlongside = f.optional.besideRewinder != nil
 	view.HasArchive, view.Witness = f.archiveReader() != nil, f.isWitness()
 	return view
 }
@@ -430,8 +429,8 @@ func (f *follower) identify(ctx context.Context, system string, to follow.Target
 
 // checkStream diagnoses why the server cannot stream from up, if the controller supports that.
 func (f *follower) checkStream(ctx context.Context, up pg.Upstream, own pg.Position) error {
-	checker, can := f.cfg.Postgres.(StreamChecker)
-	if !can {
+	checker := f.optional.streamChecker
+	if checker == nil {
 		return nil
 	}
 	ctx, cancel := f.request(ctx, "asking "+up.Address()+" for its WAL")

@@ -11,7 +11,7 @@ import (
 
 // archiveReader returns the controller's access to the WAL archive, or nil if it has none.
 func (f *follower) archiveReader() pg.ArchiveReader {
-	if reader, can := f.cfg.Postgres.(pg.ArchiveReader); can && reader.ReadsArchive() {
+	if reader := f.optional.archiveReader; reader != nil && reader.ReadsArchive() {
 		return reader
 	}
 	return nil

@@ -322,7 +322,7 @@ func (l *leader) switchoverSeen(records record.Cluster, server pg.Status) Switch
 
 // mayWaive reports whether the cluster is healthy enough to enable fast failover.
 func (l *leader) mayWaive(records record.Cluster, server pg.Status) bool {
-	_, canSuspend := l.cfg.Postgres.(pg.Suspender)
+	canSuspend := l.optional.suspender != nil
 	return canSuspend && l.activeTerm.heartbeat.MayWaive() && !l.memory.State().Maintenance && !l.switchoverPending(records) &&
 		lead.MayWaive(records.Quorum.Value.Config, l.members(records, server)) == ""
 }

@@ -179,7 +179,7 @@ func (n *Node) warnings() []string {
 	if n.cfg.Warnings != nil {
 		own = append(own, n.cfg.Warnings()...)
 	}
-	return slices.Concat(n.peers.Warnings(), n.access.Warnings(), n.leader.warnings(), n.consumers.warnings(), own)
+	return slices.Concat(n.optional.warnings(), n.peers.Warnings(), n.access.Warnings(), n.leader.warnings(), n.consumers.warnings(), own)
 }
 
 // Intervals for publishing and logging the progress of a copy, as multiples of Timing.Observe.
@@ -201,8 +201,8 @@ func (n *Node) reportCopy(ctx context.Context, records record.Cluster, server pg
 	n.problem = problem{} // time spent copying does not count toward a problem
 	n.announce(ctx, role.Plan{Action: role.Follow, Why: n.plan.Why}, v, why)
 	show(ctx)
-	reporter, ok := n.cfg.Postgres.(pg.CopyReporter)
-	if !ok {
+	reporter := n.optional.copyReporter
+	if reporter == nil {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(ctx)

@@ -20,7 +20,7 @@ const (
 
 // work samples the server's counters. They never change if the controller does not report them.
 func (e *env) work() pg.Work {
-	if reporter, ok := e.cfg.Postgres.(pg.WorkReporter); ok {
+	if reporter := e.optional.workReporter; reporter != nil {
 		return reporter.Work()
 	}
 	return pg.Work{}

@@ -17,10 +17,7 @@ import (
 // may not be promoted. This file contains the differences.
 
 // isWitness reports whether the node stores only WAL.
-func (e *env) isWitness() bool {
-	_, is := e.cfg.Postgres.(pg.Witness)
-	return is
-}
+func (e *env) isWitness() bool { return e.optional.witness != nil }
 
 // checkKind rejects a saved state of the wrong kind. Other nodes identify a witness by its
 // incarnation, so a node can change its kind only together with its state.
@@ -50,7 +47,7 @@ func (e *env) incarnationFrom(nonce string) string {
 // the term of the records, or be about to discard its WAL. Otherwise that WAL may have commits that
 // no other node has.
 func (e *env) keepWAL(ctx context.Context, records record.Cluster) {
-	if witness, is := e.cfg.Postgres.(pg.Witness); is {
+	if witness := e.optional.witness; witness != nil {
 		from, _ := clusterstate.NeededWAL(records)
 		witness.KeepWAL(ctx, from)
 	}

@@ -7,7 +7,8 @@ import (
 
 // Controller controls one local PostgreSQL server. It combines the small interfaces below, so that
 // each caller can depend on only the methods it needs. Package pg/pgctl implements it for a real
-// server, and package pg/pgtest for a simulated one.
+// server, and package pg/pgtest for a simulated one. To add behavior to either, use [Wrapper] or
+// [Trace]; embedding a Controller hides its optional interfaces.
 //
 // References such as (X4) identify rules of PostgreSQL's behavior. The pg/pgtest documentation
 // lists these rules, and its conformance suite checks them against both the model and real servers.

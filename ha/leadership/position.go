@@ -50,8 +50,8 @@ func (e *Elector) fencedPosition(ctx context.Context, now record.Cluster) (posit
 // serverIsUnusable reports whether the node should vote from its files because its server has exited
 // or rejects the controller. A server that is in recovery or replaying WAL is left to finish.
 func (e *Elector) serverIsUnusable(ctx context.Context) bool {
-	server, observable := e.cfg.Postgres.(Streamer)
-	if _, readable := e.cfg.Postgres.(pg.FileReader); !readable || !observable {
+	server, observable := pg.As[Streamer](e.cfg.Postgres)
+	if _, readable := pg.As[pg.FileReader](e.cfg.Postgres); !readable || !observable {
 		return false
 	}
 	ctx, cancel := timectx.With(ctx, e.cfg.Clock, e.cfg.Timing.Request, "server status query")
@@ -72,7 +72,7 @@ func (e *Elector) stoppedPosition(ctx context.Context, now record.Cluster, cause
 	if err := e.cfg.Effects.Run("election/fence", func() error { return e.cfg.Postgres.Stop(ctx, pg.StopImmediate) }); err != nil {
 		return pg.Position{}, errors.Join(cause, err)
 	}
-	reader, _ := e.cfg.Postgres.(pg.FileReader) // see serverIsUnusable
+	reader, _ := pg.As[pg.FileReader](e.cfg.Postgres) // see serverIsUnusable
 	position, lineage, err := reader.StoppedPosition(ctx)
 	if err != nil {
 		return pg.Position{}, errors.Join(cause, err)
@@ -100,7 +100,7 @@ func (e *Elector) checkPosition(now record.Cluster, position pg.Position, lineag
 // Lineage returns the timeline history for a position of the local server, as far as the server
 // reports it. Timeline 1 has no history.
 func (e *Elector) Lineage(ctx context.Context, position pg.Position) pg.Lineage {
-	if server, ok := e.cfg.Postgres.(Streamer); ok && position.Timeline > 1 {
+	if server, ok := pg.As[Streamer](e.cfg.Postgres); ok && position.Timeline > 1 {
 		if status, err := server.Status(ctx); err == nil && status.Timeline == position.Timeline {
 			return status.Lineage
 		}

@@ -319,7 +319,7 @@ func (c *SwitchoverCoordinator) view(seen SwitchoverSeen) switchover.View {
 
 // sample returns the server's counters, which never change if it does not report them.
 func (c *SwitchoverCoordinator) sample() pg.Work {
-	if reporter, ok := c.cfg.Postgres.(pg.WorkReporter); ok {
+	if reporter, ok := pg.As[pg.WorkReporter](c.cfg.Postgres); ok {
 		return reporter.Work()
 	}
 	return pg.Work{}

@@ -92,7 +92,7 @@ func (d *Drain) Step(ctx context.Context, cfg Config) (done bool) {
 // transactionsFinished reports whether no transaction is left to wait for. If the query fails, the
 // drain continues until its timeout.
 func (d *Drain) transactionsFinished(ctx context.Context, cfg Config, now time.Time) bool {
-	reporter, ok := cfg.Postgres.(pg.TransactionReporter)
+	reporter, ok := pg.As[pg.TransactionReporter](cfg.Postgres)
 	if !ok {
 		return true
 	}
