@@ -98,7 +98,15 @@ func TestWriteIsLikeBeginTxFunc(t *testing.T) {
 		for name, script := range scripts {
 			want := outcome(plain, options, script)
 			for subject, run := range subjects {
-				require.Equal(t, want, outcome(run, options, script), "%s, %s, %+v", subject, name, options)
+				// Start with prepared statements. Some scripts turn the pipeline off for their second run.
+				require.NoError(t, f.pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) error {
+					delete(conn.Conn().PgConn().CustomData(), markerKey)
+					return nil
+				}))
+				outcome(run, options, nil)
+				for range 2 {
+					require.Equal(t, want, outcome(run, options, script), "%s, %s, %+v", subject, name, options)
+				}
 			}
 		}
 	}

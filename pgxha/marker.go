@@ -19,19 +19,32 @@ import (
 //
 // The answer is reliable for these reasons:
 //
-//   - COMMIT is sent only after the transaction has locked the row. The resolution updates the row,
-//     so on the same server it waits until the transaction has ended, even if COMMIT is delayed.
+//   - The resolution updates the row. If the transaction has locked the row first, the resolution
+//     waits until the transaction has ended, even if COMMIT is delayed.
+//   - A transaction cannot commit if the resolution comes first. Either COMMIT is sent only after the
+//     row is locked (record), or it follows a statement that fails once another session has updated
+//     the row (commitPipelined).
 //   - The resolution is a write and waits for the synchronous standbys. Once it is acknowledged, no
 //     failover can remove the first attempt from the history or add it.
 //   - A connection is closed after an unanswered commit, so its row never advances further.
 //   - The row is committed before its first use, and the resolution never inserts it. A missing row
 //     yields "unknown", so deleting rows at any time cannot cause a wrong answer.
 type marker struct {
-	id      string
-	seq     int64
-	created time.Time
+	id  string
+	seq int64
+}
 
-	user, role string // the session authorization and the role with which the row was created
+// markerRow is a connection's row, with the marker of its current transaction. The zero value stands
+// for a read-only transaction.
+type markerRow struct {
+	marker
+
+	created time.Time
+	// The session authorization, the role setting and the resulting user with which the row was created.
+	user, role, currentUser string
+
+	version  string // the row's xmin, or "" if the connection no longer uses commitPipelined
+	prepared bool   // the session has the statements of commitPipelined
 }
 
 const (
@@ -50,7 +63,7 @@ CREATE TABLE IF NOT EXISTS pghad.commit_markers (
 
 	registerSQL = beginDurable + `DELETE FROM pghad.commit_markers WHERE id IN (
   SELECT id FROM pghad.commit_markers WHERE created < now() - interval '1 day' LIMIT 100 FOR UPDATE SKIP LOCKED);
-INSERT INTO pghad.commit_markers (id, seq) VALUES ('%s', 0) RETURNING current_setting('role'); `
+INSERT INTO pghad.commit_markers (id, seq) VALUES ('%s', 0) RETURNING current_setting('role'), current_user, xmin; `
 
 	// The first line fails, without aborting the transaction, if the application has made it read-only.
 	// The application may also have switched to a role that cannot access the table. An UPDATE would
@@ -68,38 +81,43 @@ var errReadOnly = errors.New("the transaction is read-only")
 
 // nextMarker returns the marker for the next transaction on conn. It creates the connection's row,
 // and the table, if necessary.
-func nextMarker(ctx context.Context, conn *pgx.Conn) (marker, error) {
+func nextMarker(ctx context.Context, conn *pgx.Conn) (*markerRow, error) {
 	data := conn.PgConn().CustomData()
-	m, ok := data[markerKey].(*marker)
+	m, ok := data[markerKey].(*markerRow)
 	if !ok || time.Since(m.created) > markerLifetime {
-		m = &marker{id: rand.Text(), created: time.Now(), user: sessionUser(conn)}
-		if err := m.register(ctx, conn); err != nil {
-			return marker{}, fmt.Errorf("pgxha: could not create a row in pghad.commit_markers: %w", err)
+		id := rand.Text()
+		row, err := register(ctx, conn, id)
+		if err == nil && row == nil {
+			err = errors.New("a trigger or rule has suppressed the row")
 		}
+		if err != nil {
+			return nil, fmt.Errorf("pgxha: could not create a row in pghad.commit_markers: %w", err)
+		}
+		m = &markerRow{marker: marker{id: id}, created: time.Now(), user: sessionUser(conn), role: row[0], currentUser: row[1], version: row[2]}
 		data[markerKey] = m
 	}
 	m.seq++
-	return *m, nil
+	return m, nil
 }
 
-// register commits m's row.
-func (m *marker) register(ctx context.Context, conn *pgx.Conn) (err error) {
-	insert := fmt.Sprintf(registerSQL, m.id)
-	if m.role, err = commit(ctx, conn, insert); !tableMissing(err) {
-		return err
+// register commits a new row, and returns the result of registerSQL.
+func register(ctx context.Context, conn *pgx.Conn, id string) (row []string, err error) {
+	insert := fmt.Sprintf(registerSQL, id)
+	if row, err = commit(ctx, conn, insert); !tableMissing(err) {
+		return row, err
 	}
 	// IF NOT EXISTS fails if another session creates the object concurrently, so the error matters
 	// only if the table is still missing.
 	_, creation := commit(ctx, conn, "ROLLBACK; "+createSQL)
 	if conn.IsClosed() {
-		return creation
+		return nil, creation
 	} else if conn.PgConn().TxStatus() != 'I' {
 		insert = "ROLLBACK; " + insert
 	}
-	if m.role, err = commit(ctx, conn, insert); tableMissing(err) {
-		return cmp.Or(creation, err)
+	if row, err = commit(ctx, conn, insert); tableMissing(err) {
+		return nil, cmp.Or(creation, err)
 	}
-	return err
+	return row, err
 }
 
 func tableMissing(err error) bool {
@@ -109,7 +127,7 @@ func tableMissing(err error) bool {
 
 // record stores m in the current transaction, and returns the statements that must precede COMMIT.
 // If it returns errReadOnly, the transaction can still commit.
-func (m marker) record(ctx context.Context, conn *pgx.Conn) (epilogue string, err error) {
+func (m *markerRow) record(ctx context.Context, conn *pgx.Conn) (epilogue string, err error) {
 	if m.id == "" {
 		return "", errReadOnly
 	}
@@ -152,14 +170,14 @@ func query(ctx context.Context, conn *pgx.Conn, statements string) (string, erro
 
 // committed determines whether m's transaction has committed. The answer is final.
 func (m marker) committed(ctx context.Context, conn *pgx.Conn) (bool, error) {
-	value, err := commit(ctx, conn, fmt.Sprintf(resolveSQL, m.id))
+	row, err := commit(ctx, conn, fmt.Sprintf(resolveSQL, m.id))
 	if err != nil {
 		return false, err
 	}
-	if value == "" {
+	if row == nil {
 		return false, ErrNoMarker
 	}
-	seq, err := strconv.ParseInt(value, 10, 64)
+	seq, err := strconv.ParseInt(row[0], 10, 64)
 	return seq >= m.seq, err
 }
 

@@ -15,6 +15,8 @@ import (
 
 // SQLSTATE codes.
 const (
+	invalidText          = "22P02"
+	undefinedStatement   = "26000"
 	activeTransaction    = "25001"
 	undefinedTable       = "42P01"
 	undefinedSchema      = "3F000"
@@ -55,6 +57,7 @@ type retrier struct{ tries, lost int }
 func (r *retrier) wait(ctx context.Context, err error, lost bool) error {
 	switch code := sqlState(err); {
 	case code == serializationFailure || code == deadlockDetected:
+	case errors.Is(err, errMarkerChanged): // at most once per connection and row
 	case !lost, code != "" && !transient(err), errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		// A timeout of the application or of the session also closes the connection.
 		return err

@@ -26,9 +26,11 @@ var errEndedByFunction = errors.New("pgxha: the function must not commit or roll
 // been created from the configuration that was passed to [Follow]. The CommitQuery of options must
 // be empty.
 //
-// Write runs fn again after a lost connection, a serialization failure or a deadlock, so fn must
-// have no effects outside the transaction. It must return the errors of its statements, and must not
-// commit or roll back. If COMMIT gets no reply, Write finds out from the current primary whether the
+// Write runs fn again after a lost connection, a serialization failure, a deadlock or an outside
+// change to its table, so fn must have no effects outside the transaction. It must return the errors
+// of its statements, and must not commit or roll back.
+//
+// If COMMIT gets no reply, Write finds out from the current primary whether the
 // transaction has committed, and runs fn again only if it has not and never will.
 //
 // A nil error means that exactly one run of fn, the last one, has committed. An error that matches
@@ -89,7 +91,8 @@ func (c *Cluster) write(ctx context.Context, pool *pgxpool.Pool, try func() (att
 
 // attempt is the result of one run of a transaction.
 type attempt struct {
-	marker     marker // zero if the transaction is read-only
+	row        *markerRow // valid only until the connection is released
+	marker     marker     // zero if the transaction is read-only
 	err        error
 	lost       bool // the connection is closed
 	unanswered bool // COMMIT may have been sent for a transaction that has written
@@ -104,11 +107,12 @@ func attemptWrite(ctx context.Context, conn *pgx.Conn, options pgx.TxOptions, fn
 			_ = tx.Tx.Rollback(ctx) // If this fails, the connection is closed.
 		}
 	}()
-	if options.AccessMode != pgx.ReadOnly {
-		if a.marker, a.err = nextMarker(ctx, conn); a.err != nil {
-			return a
-		}
+	if options.AccessMode == pgx.ReadOnly {
+		a.row = &markerRow{}
+	} else if a.row, a.err = nextMarker(ctx, conn); a.err != nil {
+		return a
 	}
+	a.marker = a.row.marker
 	if tx.Tx, a.err = conn.BeginTx(ctx, options); a.err != nil {
 		return a
 	}
@@ -127,14 +131,18 @@ func attemptWrite(ctx context.Context, conn *pgx.Conn, options pgx.TxOptions, fn
 	case conn.PgConn().TxStatus() == 'E':
 		a.err = pgx.ErrTxCommitRollback
 	default:
-		a.err = a.finish(ctx, conn)
+		a.err = traceCommit(ctx, conn, a.finish)
 	}
 	return a
 }
 
 // finish records and commits the transaction.
 func (a *attempt) finish(ctx context.Context, conn *pgx.Conn) error {
-	epilogue, err := a.marker.record(ctx, conn)
+	if err := a.row.commitPipelined(ctx, conn); !errors.Is(err, errNotPipelined) {
+		a.unanswered = err != nil && conn.IsClosed()
+		return err
+	}
+	epilogue, err := a.row.record(ctx, conn)
 	written := "t"
 	if errors.Is(err, errReadOnly) {
 		a.marker = marker{}
@@ -143,7 +151,7 @@ func (a *attempt) finish(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil {
 		return err
 	}
-	err = tracedCommit(ctx, conn, epilogue)
+	_, err = commit(ctx, conn, epilogue)
 	a.unanswered = err != nil && conn.IsClosed() && written == "t"
 	return err
 }

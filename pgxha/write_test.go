@@ -97,7 +97,7 @@ func (c *faultyConn) Write(p []byte) (int, error) {
 	if c.broken.Load() {
 		return 0, net.ErrClosed
 	}
-	if len(p) > 5 && bytes.HasPrefix(p[5:], []byte("SET LOCAL client_min_messages")) {
+	if len(p) > 5 && bytes.HasPrefix(p[5:], []byte("SET LOCAL client_min_messages")) || bytes.Contains(p, []byte("pghad_commit")) {
 		if fault := c.f.onCommit.Swap(nil); fault != nil {
 			c.broken.Store(true)
 			(*fault)(c.Conn, bytes.Clone(p))
@@ -123,6 +123,17 @@ func (c *faultyConn) Close() error {
 
 func (f *fixture) breakNextCommit(fault func(conn net.Conn, message []byte)) {
 	f.onCommit.Store(&fault)
+}
+
+// stopPipelining makes the pool's connection record its transactions in a separate round trip, as
+// earlier releases always did.
+func (f *fixture) stopPipelining() {
+	f.t.Helper()
+	_, err := f.Write(f.t.Context(), f.pool, pgx.TxOptions{}, func(tx pgx.Tx) error {
+		_, err := tx.Exec(f.t.Context(), "SET TRANSACTION READ ONLY")
+		return err
+	})
+	require.NoError(f.t, err)
 }
 
 // loseReply delivers COMMIT and discards the reply.
@@ -224,7 +235,50 @@ func TestExactlyOnce(t *testing.T) {
 		f.requireRows(id, "1")
 		require.EqualValues(t, 2, f.runs.Load())
 	})
+	for name, meanwhile := range map[string]string{"commit is overtaken": "SELECT 1", "commit arrives after the deletion": "DELETE FROM pghad.commit_markers"} {
+		run(name, func(t *testing.T, f *fixture) {
+			var deliver func()
+			f.breakNextCommit(func(conn net.Conn, message []byte) { deliver = func() { loseReply(conn, message) } })
+			_, err := f.insert(t.Context(), id)
+			require.NoError(t, err)
+			require.EqualValues(t, 2, f.runs.Load())
+			f.sql(meanwhile)
+			deliver()
+			f.requireRows(id, "1")
+		})
+	}
+	run("pipelined commit is slow", func(t *testing.T, f *fixture) {
+		deliver := make(chan func(), 1)
+		f.breakNextCommit(func(conn net.Conn, message []byte) {
+			split := bytes.Index(message, []byte("pghad_commit"))
+			_, _ = conn.Write(message[:split])
+			f.awaitSession("EXISTS (SELECT FROM pghad.commit_markers WHERE xmax = backend_xid)", nil)
+			deliver <- func() { loseReply(conn, message[split:]) }
+		})
+		done := f.startInsert(t.Context(), id)
+		delayed := sync.OnceFunc(<-deliver)
+		defer delayed()
+		f.awaitSession("wait_event_type = 'Lock'", done)
+		delayed()
+		require.NoError(t, <-done)
+		f.requireRows(id, "1")
+	})
+	run("earlier token is settled", func(t *testing.T, f *fixture) {
+		token, err := f.insert(t.Context(), 0)
+		require.NoError(t, err)
+		f.requireSettled(token, true)
+		_, err = f.insert(t.Context(), id)
+		require.NoError(t, err)
+		f.requireRows(id, "1")
+		f.requireSettled(token, true)
+	})
+	run("one transaction ID", func(t *testing.T, f *fixture) {
+		_, err := f.insert(t.Context(), id)
+		require.NoError(t, err)
+		require.Equal(t, "1", f.sql(fmt.Sprint("SELECT count(*) FROM rows r JOIN pghad.commit_markers m ON r.xmin = m.xmin WHERE r.id = ", id)))
+	})
 	run("commit is delayed", func(t *testing.T, f *fixture) {
+		f.stopPipelining()
 		deliver := make(chan func(), 1)
 		f.breakNextCommit(func(conn net.Conn, message []byte) { deliver <- func() { loseReply(conn, message) } })
 		done := f.startInsert(t.Context(), id)
@@ -271,6 +325,7 @@ func TestExactlyOnce(t *testing.T) {
 	})
 	run("read-only", func(t *testing.T, f *fixture) {
 		readOnly := func(statements string) (Token, error) {
+			f.stopPipelining()
 			f.breakNextCommit(loseReply)
 			return f.Write(t.Context(), f.pool, pgx.TxOptions{}, func(tx pgx.Tx) error {
 				_, err := tx.Exec(t.Context(), statements+"; SET TRANSACTION READ ONLY")
