@@ -46,6 +46,7 @@ release: ## build a release from its tag into bin/TAG (TAG=v0.1.0)
 
 vet: ## run go vet
 	scripts/go vet ./...
+	scripts/go vet -C examples/gorm ./...
 
 lint: ## run the pinned version of golangci-lint
 	@scripts/lint
