@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/pg"
 )
 
 // Config configures an agent. The zero value behaves like "pghad run" without flags.
@@ -37,6 +38,10 @@ type Config struct {
 	// Store replaces the store that the dcs section describes, and makes that section optional. The
 	// caller closes the store after Run has returned.
 	Store dcs.Store
+	// WrapPostgres decorates the controller that the node uses; see [pg.Trace] and [pg.Wrapper]. The
+	// result must unwrap to the argument. The function is called again when the agent creates a new
+	// controller, as after a restore.
+	WrapPostgres func(pg.Controller) pg.Controller
 
 	// Logger receives the agent's log, in which case the log section and LogOutput are ignored. Its
 	// handler must not block. The embedded etcd always logs to standard error.
@@ -58,9 +63,11 @@ func (e configError) Unwrap() []error { return []error{e.error, ErrConfig} }
 // Run runs the agent until ctx is done. It then shuts the node down as on_exit specifies, which by
 // default includes a switchover, and returns nil. An unavailable store is logged and retried; it is
 // not an error. SIGHUP and POST /reload reload the configuration.
-func Run(ctx context.Context, cfg Config) error {
-	err := run(ctx, cfg)
-	if _, invalid := errors.AsType[*config.Error](err); invalid || errors.Is(err, ha.ErrForeignData) {
+func Run(ctx context.Context, cfg Config) error { return classify(run(ctx, cfg)) }
+
+// classify makes a configuration error match ErrConfig.
+func classify(err error) error {
+	if _, invalid := errors.AsType[*config.Error](err); invalid || errors.Is(err, ha.ErrForeignData) || errors.Is(err, daemon.ErrOpaqueWrapper) {
 		return configError{err}
 	}
 	return err
@@ -79,7 +86,7 @@ func run(ctx context.Context, cfg Config) error {
 		Version:    daemon.Version(),
 		Read:       func() (*config.Config, error) { return config.Load(source) },
 		Hangups:    hangups,
-		Extensions: daemon.Extensions{Policy: cfg.Policy, Events: cfg.Events, Routes: cfg.Routes, Store: cfg.Store},
+		Extensions: daemon.Extensions{Policy: cfg.Policy, Events: cfg.Events, Routes: cfg.Routes, Store: cfg.Store, WrapPostgres: cfg.WrapPostgres},
 	}
 	if cfg.Logger == nil {
 		if cfg.LogOutput == nil {

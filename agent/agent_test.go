@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -20,9 +21,10 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/test/testbed"
+	"github.com/pghad/pghad/pg"
 )
 
-// TestExtensions runs a node with a custom store, logger, route and event handlers.
+// TestExtensions runs a node with a custom store, logger, route, wrapper and event handlers.
 func TestExtensions(t *testing.T) {
 	t.Parallel()
 	testbed.NeedPostgres(t)
@@ -53,6 +55,12 @@ func TestExtensions(t *testing.T) {
 		Routes: map[string]http.Handler{"GET /app": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) })},
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	cfg.WrapPostgres = func(c pg.Controller) pg.Controller { return struct{ pg.Controller }{c} }
+	require.ErrorIs(t, Run(ctx, cfg), ErrConfig)
+	var calls sync.Map
+	cfg.WrapPostgres = func(c pg.Controller) pg.Controller {
+		return pg.Trace(c, func(_ context.Context, method string) func(error) { calls.Store(method, true); return nil })
+	}
 	done := make(chan struct{})
 	var result error
 	go func() {
@@ -92,6 +100,15 @@ func TestExtensions(t *testing.T) {
 
 	await(func(now *ha.NodeStatus) bool {
 		return now.Admitted && call(http.MethodGet, "/primary", "", false) == http.StatusOK
+	})
+	for _, method := range []string{"StartPrimary", "SetDeadline"} {
+		_, traced := calls.Load(method)
+		require.True(t, traced, method)
+	}
+	await(func(*ha.NodeStatus) bool {
+		view, why, err := Inspect(ctx, Target{Store: store, Cluster: "orders"})
+		require.NoError(t, err)
+		return view.Leader == "a" && why.Verdict.Code == "accepting"
 	})
 	pid, err := os.ReadFile(dataDir + ".pghad/agent.pid")
 	require.NoError(t, err)

@@ -3,10 +3,11 @@
 // The command "pghad run" is a call to [Run], so an embedded agent has all of its features: the
 // configuration file, the guard, the REST API, the web UI, metrics, the embedded etcd, callbacks
 // and systemd notification. It can join a cluster of pghad agents, and the pghad commands manage
-// it like any other node. [Config] adds a policy, event handlers, a logger, HTTP routes or a
-// custom store.
+// it like any other node. [Config] adds a policy, event handlers, a logger, HTTP routes, a
+// custom store or a wrapper for the PostgreSQL controller.
 //
 // Use [Main] if the agent is the whole program, and [Run] if the program has its own command line.
+// [Inspect] and [Clusters] report the state of clusters without running a node.
 //
 // # Child processes
 //

@@ -5,6 +5,7 @@ package pieces
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"path/filepath"
 	"time"
 
@@ -112,6 +113,18 @@ func sleep(ctx context.Context, clk clock.Clock, d time.Duration) {
 	case <-clk.After(d):
 	case <-ctx.Done():
 	}
+}
+
+// LogFailures returns a controller that logs every failed call.
+func LogFailures(server pg.Controller, logger *slog.Logger) pg.Controller {
+	return pg.Trace(server, func(ctx context.Context, method string) func(error) {
+		start := time.Now()
+		return func(err error) {
+			if err != nil {
+				logger.WarnContext(ctx, "call failed", "method", method, "duration", time.Since(start), "error", err)
+			}
+		}
+	})
 }
 
 // RunWitness runs a witness until ctx is done. The node's configuration needs neither Postgres nor

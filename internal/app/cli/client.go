@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/goccy/go-yaml"
 	"github.com/spf13/cobra"
@@ -19,7 +18,6 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/member"
-	"github.com/pghad/pghad/internal/clusterstate"
 )
 
 // clientFlags select the cluster and the output format. An empty flag leaves the setting to the
@@ -151,38 +149,13 @@ func (a *app) openOperator(ctx context.Context, flags clientFlags) (*client, *ad
 
 func (c *client) close() { _ = c.store.Close() } // the result no longer depends on the store
 
-// records reads the cluster's records. It makes up to one attempt per store endpoint, because the
-// store client moves to the next endpoint after a timeout or a connection failure. The request
-// timeout applies to each attempt.
+// records reads the cluster's records.
 func (c *client) records(ctx context.Context) (record.Cluster, error) {
-	keys, err := record.NewKeys(c.cfg.Namespace, c.cfg.Cluster)
+	records, err := daemon.ReadRecords(ctx, c.cfg, c.store)
 	if err != nil {
-		return record.Cluster{}, err
+		return records, c.storeError(ctx, err)
 	}
-	for servers := max(len(member.Current(c.cfg).DCS.Endpoints), 1); ; servers-- {
-		asked, cancel := context.WithTimeout(ctx, c.cfg.Timing.Request)
-		records, err := clusterstate.Read(asked, c.store, keys)
-		silent := asked.Err() != nil || errors.Is(err, dcs.ErrUnavailable)
-		cancel()
-		if err == nil {
-			return records, nil
-		}
-		if !silent || servers <= 1 || ctx.Err() != nil {
-			return records, c.storeError(ctx, err)
-		}
-	}
-}
-
-// reading combines the records with the current time and the settings that are needed to determine
-// whether the cluster accepts writes.
-func (c *client) reading(records record.Cluster) clusterstate.Reading {
-	cfg := c.cfg
-	if set, err := config.DecodeRecord(records.Config.Value); err == nil {
-		if whole, err := cfg.WithRecord(set); err == nil {
-			cfg = whole
-		}
-	}
-	return clusterstate.Reading{Cluster: records, At: time.Now(), MaxLag: uint64(max(cfg.MaximumLagOnFailover, 0))}
+	return records, nil
 }
 
 // storeError wraps an error from reading the store with a hint for the operator.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/osuser"
@@ -206,7 +207,7 @@ func (a *app) verdict(ctx context.Context, place setup.Place) (clusterstate.Verd
 	if err != nil {
 		return clusterstate.Verdict{}, err
 	}
-	verdict := c.reading(records).Judge()
+	verdict := daemon.NewReading(c.cfg, records).Judge()
 	if verdict.Code == clusterstate.Accepting {
 		if pending := checkJoined(ctx, c.cfg, records); pending != nil {
 			verdict = clusterstate.Verdict{Code: clusterstate.Unreported, Text: pending.Error()}

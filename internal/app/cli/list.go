@@ -114,18 +114,7 @@ func (a *app) readOnce(ctx context.Context, c *client, r reader, flags clientFla
 		}
 		return err
 	}
-	reading := c.reading(records)
-	reading.Store = daemon.InspectEmbeddedStore(ctx, c.cfg, records)
-	var warnings []string
-	for _, warning := range daemon.StoreHealth(ctx, c.cfg, c.store) {
-		if reading.Store == nil || !strings.HasPrefix(warning.Code, "silent ") { // otherwise a health warning
-			warnings = append(warnings, "store: "+warning.Text)
-		}
-	}
-	own, _ := records.Member(c.cfg.Node)
-	if full := daemon.FullDisk(c.cfg); full != "" && !own.NoRoom {
-		warnings = append(warnings, full)
-	}
+	reading, warnings := daemon.Inspect(ctx, c.cfg, c.store, records)
 	if r.probes {
 		reading.Probe(ctx, "", daemon.Ping)
 	}
@@ -143,7 +132,7 @@ func (a *app) readOnce(ctx context.Context, c *client, r reader, flags clientFla
 
 // missing reports whether the records show that the cluster does not exist.
 func (c *client) missing(records record.Cluster) bool {
-	return clusterview.Build(c.cfg.Namespace, c.cfg.Cluster, c.reading(records)).Verdict.Code == clusterstate.Missing
+	return clusterview.Build(c.cfg.Namespace, c.cfg.Cluster, daemon.NewReading(c.cfg, records)).Verdict.Code == clusterstate.Missing
 }
 
 func (c *client) missingError() error {

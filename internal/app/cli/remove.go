@@ -87,7 +87,7 @@ func (a *app) runRemove(ctx context.Context, flags removeFlags, node string) err
 	if err != nil {
 		return err
 	}
-	reading := c.reading(records)
+	reading := daemon.NewReading(c.cfg, records)
 	reading.Store = daemon.InspectEmbeddedStore(ctx, c.cfg, records)
 	place, stops := ownService(ctx, c.cfg, node)
 	_, running := records.Member(node)

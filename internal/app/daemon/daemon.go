@@ -184,6 +184,10 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 	server, hasData := controller.(bootstrapController)
 	cfg := start.config
 	defer func() { err = errors.Join(err, controller.Close()) }()
+	wrapped, err := opts.Extensions.wrap(controller)
+	if err != nil {
+		return err
+	}
 	defer writePIDFile(ctx, cfg.AgentPIDFile(), logger)()
 	if err := linkLog(cfg); err != nil {
 		return err
@@ -212,7 +216,7 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 		Cluster:    cfg.Cluster,
 		Name:       cfg.Node,
 		Store:      store,
-		Postgres:   controller,
+		Postgres:   wrapped,
 		Disk:       disk,
 		Peers:      peerAPI.peers(),
 		Host:       at.host,

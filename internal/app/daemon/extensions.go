@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -12,6 +13,7 @@ import (
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/rejoin"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/pg"
 )
 
 // Extensions holds the customizations of a program that embeds the agent; see agent.Config.
@@ -20,6 +22,24 @@ type Extensions struct {
 	Events ha.Events
 	Routes map[string]http.Handler
 	Store  dcs.Store
+
+	WrapPostgres func(pg.Controller) pg.Controller
+}
+
+// ErrOpaqueWrapper indicates that the result of Extensions.WrapPostgres hides the node's controller,
+// and with it the optional interfaces that protect commits.
+var ErrOpaqueWrapper = errors.New("invalid WrapPostgres: the result does not unwrap to the argument; embed pg.Wrapper instead of pg.Controller")
+
+// wrap returns the controller for the node.
+func (e Extensions) wrap(controller nodeController) (pg.Controller, error) {
+	if e.WrapPostgres == nil {
+		return controller, nil
+	}
+	wrapped := e.WrapPostgres(controller)
+	if _, found := pg.As[nodeController](wrapped); !found {
+		return nil, ErrOpaqueWrapper
+	}
+	return wrapped, nil
 }
 
 // openStore returns the store that the embedding program supplied, or else opens the configured

@@ -1,0 +1,60 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/clusterstate"
+)
+
+// ReadRecords reads the cluster's records for a client. It makes up to one attempt per store
+// endpoint, because the store client moves to the next endpoint after a timeout or a connection
+// failure. The request timeout applies to each attempt.
+func ReadRecords(ctx context.Context, cfg *config.Config, store dcs.Store) (record.Cluster, error) {
+	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
+	if err != nil {
+		return record.Cluster{}, err
+	}
+	for servers := len(member.Current(cfg).DCS.Endpoints); ; servers-- {
+		request, cancel := context.WithTimeout(ctx, cfg.Timing.Request)
+		records, err := clusterstate.Read(request, store, keys)
+		unavailable := request.Err() != nil || errors.Is(err, dcs.ErrUnavailable)
+		cancel()
+		if err == nil || !unavailable || servers <= 1 || ctx.Err() != nil {
+			return records, err
+		}
+	}
+}
+
+// NewReading combines the records with the current time and the settings that are needed to
+// determine whether the cluster accepts writes.
+func NewReading(cfg *config.Config, records record.Cluster) clusterstate.Reading {
+	if set, err := config.DecodeRecord(records.Config.Value); err == nil {
+		if merged, err := cfg.WithRecord(set); err == nil {
+			cfg = merged
+		}
+	}
+	return clusterstate.Reading{Cluster: records, At: time.Now(), MaxLag: uint64(max(cfg.MaximumLagOnFailover, 0))}
+}
+
+// Inspect is like NewReading, but also checks the store's servers and the local disks.
+func Inspect(ctx context.Context, cfg *config.Config, store dcs.Store, records record.Cluster) (reading clusterstate.Reading, warnings []string) {
+	reading = NewReading(cfg, records)
+	reading.Store = InspectEmbeddedStore(ctx, cfg, records)
+	for _, warning := range StoreHealth(ctx, cfg, store) {
+		if reading.Store == nil || !strings.HasPrefix(warning.Code, "silent ") { // otherwise a health warning
+			warnings = append(warnings, "store: "+warning.Text)
+		}
+	}
+	own, _ := records.Member(cfg.Node)
+	if full := FullDisk(cfg); full != "" && !own.NoRoom {
+		warnings = append(warnings, full)
+	}
+	return reading, warnings
+}
