@@ -1,6 +1,7 @@
 package main
 
 import (
+	_ "embed"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,7 +13,8 @@ import (
 	"github.com/pghad/pghad/internal/test/workload"
 )
 
-// page returns the content of docs/benchmarks.md. Every measured figure in it comes from r.
+// page returns the content of docs/benchmarks.md. Every measured figure in it comes from r, or
+// from driverTable.
 func page(r *results) string {
 	var text report
 	text.heading("# Benchmarks")
@@ -24,12 +26,27 @@ func page(r *results) string {
 	}
 	r.writeDowntime(&text)
 	r.writeRoutes(&text)
+	writeDrivers(&text)
 	r.writeWitness(&text)
 	r.writeLarge(&text)
 	r.writeIdle(&text)
 	r.writeSetup(&text)
 	r.writeParts(&text)
 	return strings.TrimSuffix(text.String(), "\n")
+}
+
+// driverTable is a copy of .cache/drivers/drivers.txt, which "make prove PART=drivers" writes.
+//
+//go:embed drivers.txt
+var driverTable string
+
+func writeDrivers(text *report) {
+	text.heading("## Drivers")
+	text.WriteString(driverTable + "\n")
+	text.paragraphf("This table comes from `make prove PART=drivers`, whose [script](../scripts/drivers) has the versions. " +
+		`Each value is the longest time in seconds between two commits of one client, which uses its [recipe](drivers.md) and
+		pauses for 100 ms between transactions. All clients run at once, on the same machine as the three nodes, with the default
+		timing. The dead host is the first in the connection string, which is the slowest case.`)
 }
 
 // quiet is the share of CPU time that other processes may use before the report shows a warning.

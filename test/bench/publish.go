@@ -100,7 +100,8 @@ func headlines(r *results) string {
 	}
 	text.table([]string{"System", "Client", "Primary's host dies", "The same, tuned", "Switchover", "The same, tuned"}, rows)
 	text.paragraphf("Each value is the median time without a commit, over at least %d runs for pghad and %d for Patroni, with three "+
-		"nodes on one machine and synchronous replication. \"Tuned\" means short timeouts. [Benchmarks](docs/benchmarks.md) has the method and all results.",
+		"nodes on one machine and synchronous replication. \"Tuned\" means short timeouts. The figures describe Go clients that use pgx, and "+
+		"the first of them to commit again. A single client with a direct connection [waits longer](docs/benchmarks.md#drivers). [Benchmarks](docs/benchmarks.md) has the method and all results.",
 		fewest[ours], fewest[productPatroni])
 	return text.String()
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"net"
-	"net/url"
 	"os"
 	"slices"
 	"strconv"
@@ -33,28 +32,11 @@ func (f *connectFlags) add(cmd *cobra.Command) {
 	cmd.Flags().StringVarP(&f.role, "role", "r", "primary", "connect to a node with this `ROLE`: primary, replica or any")
 }
 
-// These are the values of --driver.
-const (
-	driverLibpq = "libpq"
-	driverPgx   = "pgx"
-	driverJDBC  = "jdbc"
-	// driverSubscription is for CREATE SUBSCRIPTION.
-	driverSubscription = "subscription"
-)
-
-// driverNotes holds, for each driver, the advice that the connection string cannot express.
-var driverNotes = map[string]string{
-	driverLibpq:        "",
-	driverPgx:          "pgx has no connection parameter that detects a dead host; pass the pool's configuration to Follow in github.com/pghad/pghad/pgxha",
-	driverSubscription: "add dbname, user and password, and create the subscription WITH (failover = true)",
-	driverJDBC:         "socketTimeout detects a dead host, but it also fails any statement that takes longer; adjust it to your longest statement",
-}
-
 func (a *app) dsn() *cobra.Command {
 	var (
-		flags     connectFlags
-		asAddress bool
-		driver    string
+		flags             connectFlags
+		asAddress, pooled bool
+		driver            string
 	)
 	cmd := &cobra.Command{
 		Use:   "dsn",
@@ -66,10 +48,12 @@ failover, and connect_timeout, so the client skips hosts that are down.
 Specify --driver, because each driver has its own settings for detecting that the host
 of an open connection has lost power:
 
-  libpq         TCP keepalives and a TCP user timeout (psql, psycopg, Ruby, PHP)
-  pgx           none, because the Go package pgxha sets the socket options
-  jdbc          a JDBC URL with a socket timeout
-  subscription  the CONNECTION string of a subscription to this cluster
+  libpq, psycopg      TCP keepalives and a TCP user timeout; also for psql
+  sqlalchemy, django  the same, in a URL for create_engine or dj-database-url
+  pgx, ent, sqlx      none, because the Go package pgxha sets the socket options
+  asyncpg, jdbc       a URL; these need PgBouncer or the settings in docs/drivers.md
+  node-postgres       a URL; implies --pgbouncer, unless --node selects one server
+  subscription        the CONNECTION string of a subscription to this cluster
 
 Without --driver, the string has only the settings that both libpq and pgx accept, and
 an open connection can hang for minutes or hours.
@@ -77,22 +61,35 @@ an open connection can hang for minutes or hours.
 If the nodes verify each other's certificates, the client is set up to do the same;
 copy the sslrootcert file to the client's host.
 
-With --url or --driver jdbc, dsn prints a URL that includes the database from
-initdb.database, its owner and the owner's password, so treat it as a secret.
-Otherwise the client supplies its own user, database and password.`,
+A URL includes the database from initdb.database, its owner and the owner's password,
+so treat it as a secret. Otherwise the client supplies its own user, database and
+password.`,
 		Example: "  psql \"$(pghad dsn --driver libpq) dbname=orders user=app\"\n  pghad dsn --driver libpq --role replica\n  psql \"$(sudo pghad dsn --url --driver libpq)\"\n  sudo pghad dsn --driver jdbc",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
-			note, known := driverNotes[driver]
-			if !known && cmd.Flags().Changed("driver") {
-				return &usageError{fmt.Errorf("invalid --driver %q: expected libpq, pgx, jdbc or subscription", driver)}
+			driver := cmp.Or(driverAliases[driver], driver)
+			format, known := drivers[driver]
+			pooled := pooled || driver == driverNode && flags.node == ""
+			switch {
+			case !known && cmd.Flags().Changed("driver"):
+				names := slices.AppendSeq(slices.Collect(maps.Keys(drivers)), maps.Keys(driverAliases))
+				slices.Sort(names)
+				return &usageError{fmt.Errorf("invalid --driver %q: expected one of %s", driver, strings.Join(names, ", "))}
+			case pooled && (flags.node != "" || flags.role != "primary" || driver == driverSubscription):
+				return &usageError{errors.New("a connection through PgBouncer cannot be combined with --node, --role or --driver subscription")}
 			}
 			c, servers, err := a.findServers(cmd.Context(), flags)
 			if err != nil {
 				return err
 			}
-			if c.json && known {
-				return &usageError{errors.New("--driver cannot be used with JSON output")}
+			note := format.note
+			switch {
+			case c.json && (known || pooled):
+				return &usageError{errors.New("--driver and --pgbouncer cannot be used with JSON output")}
+			case pooled:
+				servers, note = localPgBouncer(), "this string needs PgBouncer on the application's host; see docs/applications.md#pgbouncer"
+			case !known && a.terminal():
+				note = "without --driver, a connection can hang if its host loses power; for psql, add --driver libpq"
 			}
 			if len(servers.omitted) > 0 {
 				a.sayf("warning: the address of %s is unknown and was omitted; run pghad dsn again when all nodes are running", strings.Join(servers.omitted, ", "))
@@ -102,7 +99,7 @@ Otherwise the client supplies its own user, database and password.`,
 			}
 			servers.driver = driver
 			text := servers.dsn()
-			if asAddress || driver == driverJDBC {
+			if asAddress || format.onlyURL {
 				if text, err = servers.url(c.cfg.Initdb); err != nil {
 					return err
 				}
@@ -117,9 +114,6 @@ Otherwise the client supplies its own user, database and password.`,
 						"add them, or, if pghad init created the cluster, run pghad bundle %s and join that bundle here", cmp.Or(c.cfg.Node, "NODE"))
 				}
 			}
-			if !known && a.terminal() {
-				note = "without --driver, a connection can hang if its host loses power; for psql, add --driver libpq"
-			}
 			if note != "" {
 				a.sayf("note: %s", note)
 			}
@@ -128,7 +122,8 @@ Otherwise the client supplies its own user, database and password.`,
 	}
 	flags.add(cmd)
 	cmd.Flags().BoolVar(&asAddress, "url", false, "print a URL, including the user and password if this node has them")
-	cmd.Flags().StringVar(&driver, "driver", "", "add the settings with which `DRIVER` detects a dead host: libpq, pgx, jdbc or subscription")
+	cmd.Flags().StringVar(&driver, "driver", "", "use the format and the settings of `DRIVER`")
+	cmd.Flags().BoolVar(&pooled, "pgbouncer", false, "connect through PgBouncer on the application's host")
 	return cmd
 }
 
@@ -145,6 +140,7 @@ type servers struct {
 	own     string   // host:port of the local node, or ""
 	omitted []string // the nodes whose address is unknown
 	driver  string   // the value of --driver
+	pooled  bool     // the server is a PgBouncer
 }
 
 // findServers reads the records and selects the servers that match the flags. If the store is
@@ -251,78 +247,3 @@ func (s *servers) verify(nodes config.Replication) {
 	}
 	s.SSLMode, s.SSLRootCert = nodes.SSLMode, nodes.SSLRootCert
 }
-
-// connectTimeout is the client's timeout per node, in seconds. It is needed because a host that is
-// down does not refuse connections. Two seconds is libpq's minimum.
-const connectTimeout = 2
-
-// parameters returns the driver's connection parameters as name=value, with values escaped by the
-// given function.
-func (s servers) parameters(escape func(string) string) []string {
-	timeout := strconv.Itoa(connectTimeout)
-	list := []string{"target_session_attrs=" + s.Session, "connect_timeout=" + timeout}
-	switch s.driver {
-	case driverLibpq:
-		// Keepalives cover a client that waits for a result, and the user timeout covers one whose
-		// request is unacknowledged. pgx would send these parameters to the server.
-		list = append(list, "keepalives_idle=1", "keepalives_interval=1", "keepalives_count=4", "tcp_user_timeout=5000")
-	case driverSubscription:
-		// A subscription ignores connect_timeout, so only the user timeout gets it past a dead host.
-		list = []string{list[0], "keepalives_idle=1", "keepalives_interval=1", "keepalives_count=3", "tcp_user_timeout=3000"}
-	case driverJDBC:
-		target := map[string]string{"read-write": "primary", "standby": "secondary", "any": "any"}[s.Session]
-		list = []string{"targetServerType=" + target, "connectTimeout=" + timeout, "socketTimeout=30", "tcpKeepAlive=true"}
-	}
-	if s.SSLMode != "" {
-		list = append(list, "sslmode="+s.SSLMode, "sslrootcert="+escape(s.SSLRootCert))
-	}
-	return list
-}
-
-func (s servers) dsn() string {
-	return fmt.Sprintf("host=%s port=%s %s", strings.Join(s.Hosts, ","), s.portText(), strings.Join(s.parameters(quoteConninfo), " "))
-}
-
-// quoteConninfo quotes a connection string value if necessary.
-func quoteConninfo(value string) string {
-	if !strings.ContainsAny(value, ` '\\`) {
-		return value
-	}
-	return "'" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(value) + "'"
-}
-
-// url returns the connection string as a URL. It includes the initial database and its owner if
-// they are configured.
-func (s servers) url(first config.Initdb) (string, error) {
-	hosts := make([]string, len(s.Hosts))
-	for i, host := range s.Hosts {
-		hosts[i] = net.JoinHostPort(host, strconv.Itoa(s.Ports[i]))
-	}
-	scheme, user, parameters := "postgresql://", "", s.parameters(escapeURL)
-	role, password := first.Role(), ""
-	if role != "" && first.PasswordFile != "" {
-		secret, err := config.ReadSecretFile(first.PasswordFile)
-		if err != nil {
-			return "", fmt.Errorf("could not read the password of role %s: %w", role, err)
-		}
-		password = secret.Reveal()
-	}
-	switch {
-	case s.driver == driverJDBC:
-		scheme = "jdbc:postgresql://"
-		if role != "" {
-			parameters = append(parameters, "user="+escapeURL(role))
-		}
-		if password != "" {
-			parameters = append(parameters, "password="+escapeURL(password))
-		}
-	case password != "":
-		user = escapeURL(role) + ":" + escapeURL(password) + "@"
-	case role != "":
-		user = escapeURL(role) + "@"
-	}
-	return scheme + user + strings.Join(hosts, ",") + "/" + escapeURL(first.Database) + "?" + strings.Join(parameters, "&"), nil
-}
-
-// escapeURL escapes text for any part of a URL. libpq does not decode a plus sign as a space.
-func escapeURL(text string) string { return strings.ReplaceAll(url.QueryEscape(text), "+", "%20") }

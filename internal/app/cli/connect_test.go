@@ -90,11 +90,22 @@ func TestDriverStrings(t *testing.T) {
 		driverPgx:          plain,
 		driverSubscription: strings.TrimSuffix(plain, "&connect_timeout=2") + "&keepalives_idle=1&keepalives_interval=1&keepalives_count=3&tcp_user_timeout=3000",
 		driverLibpq:        plain + "&keepalives_idle=1&keepalives_interval=1&keepalives_count=4&tcp_user_timeout=5000",
-		driverJDBC:         "jdbc:postgresql://h:1/shop%3Aeu?targetServerType=secondary&connectTimeout=2&socketTimeout=30&tcpKeepAlive=true&user=shop%3Aeu&password=a%26b%2B",
+		driverJDBC:         "jdbc:postgresql://h:1/shop%3Aeu?targetServerType=secondary&connectTimeout=2&tcpKeepAlive=true&user=shop%3Aeu&password=a%26b%2B",
 	} {
 		got, err := servers{Hosts: []string{"h"}, Ports: []int{1}, Session: "standby", driver: driver}.url(first)
 		require.NoError(t, err)
 		require.Equal(t, want, got)
+	}
+	for driver, want := range map[string]string{
+		driverAsyncpg:    "postgresql://h:1,[::1]:2/?target_session_attrs=any",
+		driverDjango:     "postgresql:///?host=h,::1&port=1,2&target_session_attrs=any",
+		driverSQLAlchemy: "postgresql+psycopg:///?host=h,::1&port=1,2&target_session_attrs=any",
+	} {
+		got, err := servers{Hosts: []string{"h", "::1"}, Ports: []int{1, 2}, Session: "any", driver: driver}.url(config.Initdb{})
+		require.NoError(t, err)
+		got, _, hasTimeout := strings.Cut(got, "&connect_timeout=2&keepalives")
+		require.Equal(t, want, got)
+		require.Equal(t, driver != driverAsyncpg, hasTimeout)
 	}
 	parsed, err := pgconn.ParseConfig(plain)
 	require.NoError(t, err)

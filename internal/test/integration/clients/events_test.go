@@ -34,7 +34,7 @@ import (
 )
 
 var (
-	repeats = flag.Int("events", 2, "the `number` of times that TestEvents causes each kind of event")
+	repeats = flag.Int("events", 2, "the `number` of times that a test causes each kind of event")
 	only    = flag.String("kinds", "", "a `regexp` that selects the kinds of events")
 )
 

@@ -1,0 +1,238 @@
+package clients_test
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/test/prove"
+	"github.com/pghad/pghad/internal/test/testbed"
+	"github.com/pghad/pghad/internal/timectx"
+)
+
+const (
+	writersDir = "../../../../.cache/drivers" // see scripts/drivers
+
+	// Each writer's second statement outlasts the usual timeouts, which the recipes must not have.
+	itemsSQL = `CREATE TABLE items (id bigserial PRIMARY KEY, writer text, n bigint);
+CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN PERFORM pg_sleep(35); RETURN NULL; END$$;
+CREATE TRIGGER slow AFTER INSERT ON items FOR EACH ROW WHEN (NEW.n = 2) EXECUTE FUNCTION slow()`
+)
+
+// writer is a process that runs a recipe of docs/drivers.md.
+type writer struct {
+	name string
+	stop func()
+
+	mu           sync.Mutex
+	acknowledged []int64
+	times        []time.Time // of the acknowledged commits
+	failures     []string
+}
+
+// TestDrivers runs every recipe, directly and through PgBouncer. Each must work without an error on a
+// healthy cluster, and commit again while the old primary's host is still dead. The test prints the
+// table for docs/benchmarks.md.
+func TestDrivers(t *testing.T) {
+	prove.Only(t, "drivers")
+	require.FileExists(t, filepath.Join(writersDir, "writer"), "run scripts/drivers first")
+	c := startCluster(t)
+	_, observer := c.follow(1, slog.DiscardHandler)
+	_, err := observer.Exec(t.Context(), itemsSQL)
+	require.NoError(t, err)
+	first := c.awaitHealthy() // The URLs list this host first, which is the slowest case.
+	writers := c.startWriters()
+	unprotected := c.startWriter(nil, "jdbc", "direct", c.directURL("jdbc"))
+	all := append(slices.Clone(writers), unprotected)
+	c.awaitCommits(all)
+	for _, w := range all {
+		require.Empty(t, w.errors(), w.name)
+	}
+
+	dead, planned := map[*writer][]float64{}, map[*writer][]float64{}
+	measure := func(results map[*writer][]float64, cause func()) {
+		start := time.Now()
+		cause()
+		c.awaitCommits(writers)
+		for _, w := range writers {
+			results[w] = append(results[w], w.longestWait(start).Seconds())
+		}
+	}
+	var control string
+	for round := range *repeats {
+		var heal func()
+		start := time.Now()
+		measure(dead, func() {
+			heal = c.cut(testbed.Cut{From: []string{first}})
+			require.NoError(t, c.machine(first).Kill(t.Context()))
+		})
+		if round == 0 {
+			_ = timectx.Pause(t.Context(), time.Minute-time.Since(start))
+			control = fmt.Sprintf("Without the kernel settings, a direct JDBC client waited for %.0f s of the %.0f s that it was observed.",
+				unprotected.longestWait(start).Seconds(), time.Since(start).Seconds())
+			unprotected.stop()
+		}
+		heal()
+		c.start(first)
+		c.awaitHealthy()
+		c.awaitCommits(writers)
+		measure(planned, func() { c.must(first, "switchover", "--yes", "--to", first) })
+		require.Equal(t, first, c.awaitHealthy())
+		c.awaitCommits(writers)
+	}
+
+	table := []string{"| Driver | Route | Switchover | Dead host | Dead host, worst |", "|---|---|---|---|---|"}
+	for _, w := range writers {
+		w.stop()
+		var missing, duplicated int
+		require.NoError(t, observer.QueryRow(t.Context(), `SELECT
+  (SELECT count(*) FROM (SELECT unnest($2::bigint[]) EXCEPT SELECT n FROM items WHERE writer = $1) AS missing),
+  count(n) - count(DISTINCT n) FROM items WHERE writer = $1`, w.name, w.acknowledged).Scan(&missing, &duplicated))
+		require.Zero(t, missing, w.name)
+		require.Zero(t, duplicated, w.name)
+		if strings.HasSuffix(w.name, "pgxha") {
+			require.Empty(t, w.errors(), w.name)
+		}
+		table = append(table, fmt.Sprintf("| %s | %.1f | %.1f | %.1f |", w.name, median(planned[w]), median(dead[w]), slices.Max(dead[w])))
+	}
+	load, _ := os.ReadFile("/proc/loadavg")
+	pooler, err := exec.Command(testbed.Need(t, "pgbouncer", "scripts/install-deps test"), "--version").Output()
+	require.NoError(t, err)
+	report := fmt.Sprintf("%s\n\nMedians of %d events, measured on %s with %s on %d CPUs at a load average of %s.\n%s\n",
+		strings.Join(table, "\n"), *repeats, time.Now().Format(time.DateOnly), strings.Split(string(pooler), "\n")[0], runtime.NumCPU(),
+		strings.Fields(string(load))[1], control)
+	t.Logf("seconds without a commit:\n%s", report)
+	require.NoError(t, os.WriteFile(filepath.Join(writersDir, "drivers.txt"), []byte(report), 0o600))
+}
+
+// startWriters starts each recipe on each route that can detect a dead host.
+func (c *cluster) startWriters() (writers []*writer) {
+	pooler, err := pgx.ParseConfig(c.startPgBouncer())
+	require.NoError(c.tb, err)
+	tuned, err := c.net.Host(c.tb.Context(), "app")
+	require.NoError(c.tb, err)
+	require.NoError(c.tb, tuned.Do(exec.Command("sh", "-e", filepath.Join(writersDir, "kernel.sh")).Run))
+	for _, driver := range []string{"jdbc", "psycopg", "sqlalchemy", "django", "asyncpg", "node-postgres", "ent", "sqlx"} {
+		url := c.must("n1", "dsn", "--url", "--driver", driver, "--pgbouncer")
+		writers = append(writers, c.startWriter(nil, driver, "PgBouncer", strings.Replace(url, ":6432/", fmt.Sprintf(":%d/", pooler.Port), 1)))
+		switch driver {
+		case "jdbc":
+			writers = append(writers, c.startWriter(tuned, driver, "direct, with the kernel settings", c.directURL(driver)))
+		case "node-postgres":
+			w := c.startWriter(nil, driver, "one node", c.directURL(driver, "--node", c.awaitHealthy()))
+			w.stop()
+			require.Empty(c.tb, w.errors())
+		case "ent", "sqlx":
+			writers = append(writers, c.startWriter(nil, driver, "pgxha", c.directURL(driver)))
+		default:
+			writers = append(writers, c.startWriter(nil, driver, "direct", c.directURL(driver)))
+		}
+	}
+	return writers
+}
+
+// directURL returns the URL with which a driver connects to the nodes.
+func (c *cluster) directURL(driver string, flags ...string) string {
+	url := c.must("n1", append([]string{"dsn", "--url", "--driver", driver}, flags...)...)
+	require.Contains(c.tb, url, "sslmode=verify-full")
+	return url
+}
+
+// startWriter starts a writer on the given host, or on that of the test if host is nil, and waits
+// for its first commit.
+func (c *cluster) startWriter(host *testbed.Host, driver, route, url string) *writer {
+	program := []string{"python/bin/python", "writer.py"}
+	switch driver {
+	case "jdbc":
+		program = []string{"java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", "./*:.", "Writer"}
+	case "node-postgres":
+		program = []string{"node", "writer.js"}
+	case "ent", "sqlx":
+		program = []string{"./writer"}
+	}
+	w := &writer{name: driver + " | " + route}
+	var log strings.Builder
+	cmd := exec.Command(program[0], append(program[1:], driver, w.name, url)...)
+	cmd.Dir, cmd.Stderr = writersDir, &log
+	out, err := cmd.StdoutPipe()
+	require.NoError(c.tb, err)
+	require.NoError(c.tb, host.Do(cmd.Start))
+	var reading sync.WaitGroup
+	reading.Go(func() {
+		for lines := bufio.NewScanner(out); lines.Scan(); {
+			w.record(lines.Text())
+		}
+	})
+	w.stop = sync.OnceFunc(func() {
+		_ = cmd.Process.Kill()
+		reading.Wait()
+		_ = cmd.Wait()
+	})
+	c.tb.Cleanup(func() {
+		if w.stop(); c.tb.Failed() {
+			c.tb.Logf("%s: %d commits; %.1000s\n%.2000s", w.name, len(w.times), strings.Join(w.errors(), "\n"), &log)
+		}
+	})
+	c.await("a commit of "+w.name, func(context.Context) error { return w.hasCommitted(1, time.Time{}) })
+	return w
+}
+
+// awaitCommits waits for enough new commits of each writer to use all connections of its pool.
+func (c *cluster) awaitCommits(writers []*writer) {
+	c.tb.Helper()
+	since := time.Now()
+	for _, w := range writers {
+		c.await("commits of "+w.name, func(context.Context) error { return w.hasCommitted(30, since) })
+	}
+}
+
+func (w *writer) record(line string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if n, err := strconv.ParseInt(line, 10, 64); err == nil {
+		w.acknowledged, w.times = append(w.acknowledged, n), append(w.times, time.Now())
+	} else {
+		w.failures = append(w.failures, line)
+	}
+}
+
+func (w *writer) errors() []string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Clone(w.failures)
+}
+
+func (w *writer) hasCommitted(count int, since time.Time) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.times) < count || w.times[len(w.times)-count].Before(since) {
+		return fmt.Errorf("fewer than %d commits", count)
+	}
+	return nil
+}
+
+// longestWait returns the longest time without a commit between since and now.
+func (w *writer) longestWait(since time.Time) (longest time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, at := range w.times {
+		if at.After(since) {
+			longest, since = max(longest, at.Sub(since)), at
+		}
+	}
+	return max(longest, time.Since(since))
+}
