@@ -30,6 +30,12 @@ type HealthWarning struct {
 	Text string `json:"text"`
 }
 
+// IsOutage reports whether the warning means that a part of the cluster is not working, as opposed
+// to a weakness of its layout or configuration.
+func (w HealthWarning) IsOutage() bool {
+	return slices.Contains([]string{warnNoWrites, warnNodeDown, warnPreserved, warnStoreMemberDown}, w.Code)
+}
+
 // These are the values of HealthWarning.Code.
 const (
 	warnNoWrites         = "no_writes"

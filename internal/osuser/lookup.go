@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -24,6 +25,15 @@ type User struct {
 	Name, Home string
 	UID, GID   int
 	Groups     []int // sorted; includes GID
+}
+
+// Credential returns the IDs with which root starts a program as the user.
+func (u User) Credential() *syscall.Credential {
+	credential := &syscall.Credential{Uid: uint32(u.UID), Gid: uint32(u.GID)} //nolint:gosec // IDs have 32 bits
+	for _, group := range u.Groups {
+		credential.Groups = append(credential.Groups, uint32(group)) //nolint:gosec // as above
+	}
+	return credential
 }
 
 // directoryTimeout limits a request to a directory service.

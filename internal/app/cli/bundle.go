@@ -17,11 +17,15 @@ import (
 )
 
 // bundleFlags holds the flags of the commands that write bundles on an existing node.
-type bundleFlags struct{ file, dir string }
+type bundleFlags struct {
+	file, dir string
+	ssh       bool
+}
 
 func (f *bundleFlags) add(cmd *cobra.Command) {
 	cmd.Flags().StringVarP(&f.file, "config", "c", setup.DefaultFile, "configuration `FILE` of this node")
 	cmd.Flags().StringVar(&f.dir, "bundles", ".", "`DIRECTORY` for the bundles")
+	addSSHFlag(cmd, &f.ssh)
 }
 
 func (f *bundleFlags) open() (setup.Place, *setup.Issuer, error) {
@@ -106,7 +110,13 @@ func (a *app) runBundle(ctx context.Context, flags bundleFlags, topology topolog
 	if err := checkJoin(members, issuer.Cluster, node); err != nil {
 		return err
 	}
-	bundles, err := issuer.Bundles(ctx, []setup.Node{node}, time.Now())
+	nodes := []setup.Node{node}
+	if flags.ssh {
+		if err := a.checkSSH(ctx, place, flags.dir, nodes, issuer.Node()); err != nil {
+			return err
+		}
+	}
+	bundles, err := issuer.Bundles(ctx, nodes, time.Now())
 	if err != nil {
 		return setupError(err)
 	}
@@ -120,7 +130,11 @@ func (a *app) runBundle(ctx context.Context, flags bundleFlags, topology topolog
 		return setupError(err)
 	}
 	a.warnAboutZones(issuer.Cluster, layout)
-	return a.print(paths[0] + " was created. It contains a private key, so this command installs it and then deletes it:\n" + joinCommands([]setup.Node{node}, paths, issuer.Node()))
+	commands := joinCommands(nodes, paths, issuer.Node())
+	if flags.ssh {
+		return a.installBundles(ctx, nodes, commands, nil)
+	}
+	return a.print(paths[0] + " was created. It contains a private key, so this command installs it and then deletes it:\n" + indented(commands))
 }
 
 func bundlePath(dir, node string) string { return filepath.Join(dir, node+".bundle") }
@@ -164,24 +178,31 @@ func (a *app) writeBundles(dir string, bundles []setup.Bundle) (paths []string, 
 	return written, undo, nil
 }
 
-// joinCommands returns the commands that install the bundles of the nodes, one on each line. Each
-// command deletes every copy of its bundle, unless it fails and must be repeated.
-func joinCommands(nodes []setup.Node, paths []string, self string) string {
-	var text strings.Builder
-	install := func(path string) string { return "sudo pghad join " + path + " && rm " + path }
+// joinCommands returns the joinCommand of each node.
+func joinCommands(nodes []setup.Node, paths []string, self string) (commands []string) {
 	for i, node := range nodes {
-		path, target := shellQuote(paths[i]), node.Address+":"
-		if strings.Contains(node.Address, ":") { // scp treats the text before a colon as the host
-			target = shellQuote("[" + node.Address + "]:")
-		}
-		if node.Name == self {
-			fmt.Fprintf(&text, "  %s\n", install(path))
-		} else {
-			fmt.Fprintf(&text, "  scp %s %s && ssh -t %s '%s' && rm %[1]s\n", path, target, node.Address, install(filepath.Base(paths[i])))
-		}
+		commands = append(commands, joinCommand(node, paths[i], self, ""))
 	}
-	return text.String()
+	return commands
 }
+
+// joinCommand returns the command that installs a bundle, with the given quoted options of pghad
+// join. It deletes every copy of the bundle, unless it fails and must be repeated.
+func joinCommand(node setup.Node, path, self, options string) string {
+	install := func(path string) string {
+		return "sudo pghad join " + shellQuote(path) + options + " && rm " + shellQuote(path)
+	}
+	if node.Name == self {
+		return install(path)
+	}
+	target := node.Address + ":"
+	if strings.Contains(node.Address, ":") { // scp treats the text before a colon as the host
+		target = shellQuote("[" + node.Address + "]:")
+	}
+	return fmt.Sprintf("scp %s %s && ssh -t %s %s && rm %[1]s", shellQuote(path), target, node.Address, shellQuote(install(filepath.Base(path))))
+}
+
+func indented(commands []string) string { return "  " + strings.Join(commands, "\n  ") + "\n" }
 
 var shellWord = regexp.MustCompile(`^[\w./-]+$`)
 

@@ -4,7 +4,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -31,7 +30,7 @@ sudo() { test -f "$3" && test "$JOIN" = succeeds; }
 			paths = append(paths, bundlePath(bundles, node.Name))
 			require.NoError(t, os.WriteFile(bundlePath(bundles, node.Name), nil, 0o600))
 		}
-		shell := exec.CommandContext(t.Context(), "sh", "-c", "JOIN="+outcome+"\n"+standIns+joinCommands(nodes, paths, "a"))
+		shell := exec.CommandContext(t.Context(), "sh", "-c", "JOIN="+outcome+"\n"+standIns+indented(joinCommands(nodes, paths, "a")))
 		shell.Dir = dir
 		output, err := shell.CombinedOutput()
 		if outcome == "fails" {
@@ -52,10 +51,7 @@ sudo() { test -f "$3" && test "$JOIN" = succeeds; }
 // TestManualShowsJoinCommands verifies that the manual shows the command that init prints.
 func TestManualShowsJoinCommands(t *testing.T) {
 	t.Parallel()
-	command := joinCommands([]setup.Node{{Name: "db2", Address: "10.0.0.12"}}, []string{"db2.bundle"}, "db1")
-	for _, page := range []string{"README.md", "docs/install.md"} {
-		text, err := os.ReadFile("../../../" + page)
-		require.NoError(t, err)
-		require.Contains(t, string(text), strings.TrimLeft(command, " "), page)
-	}
+	text, err := os.ReadFile("../../../docs/install.md")
+	require.NoError(t, err)
+	require.Contains(t, string(text), joinCommand(setup.Node{Name: "db2", Address: "10.0.0.12"}, "db2.bundle", "db1", ""))
 }

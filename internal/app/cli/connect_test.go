@@ -116,7 +116,7 @@ func TestDriverStrings(t *testing.T) {
 // connection strings that detect a dead host. The string without --driver does not.
 func TestExamplesNameADriver(t *testing.T) {
 	t.Parallel()
-	texts := map[string]string{"init": nextSteps(setup.Place{File: setup.DefaultFile}, nil, nil)}
+	texts := map[string]string{"init": nextSteps(setup.Place{File: setup.DefaultFile}, nil)}
 	for _, pattern := range []string{"README.md", "docs/*.md", "examples/*/README.md"} {
 		files, err := filepath.Glob("../../../" + pattern)
 		require.NoError(t, err)

@@ -54,6 +54,7 @@ type initFlags struct {
 	placeFlags
 	cluster, store, database, bundles string
 	nodes, witnesses, zones, clients  []string
+	ssh                               bool
 	storeUser                         string
 	storeFiles                        map[string]*string // source path by destination file name
 }
@@ -67,7 +68,8 @@ func (a *app) initCluster() *cobra.Command {
 certificate for each node, passwords, and a configuration file. It starts this node
 and writes a join bundle, NODE.bundle, for each other node. Copy each bundle to its
 host over a secure channel, run pghad join there, and then delete the bundle, because
-it contains the node's private key and the cluster's passwords.
+it contains the node's private key and the cluster's passwords. With --ssh, init does
+that itself, and also applies --data-dir and --bin-dir to the other database servers.
 
 The cluster is created with one application database and a role that owns it.
 pghad dsn prints the connection string.
@@ -81,7 +83,7 @@ a file. The CA key is stored in /etc/pghad/authority, readable only by root.
 pghad bundle needs it to add nodes and renew certificates; running nodes do not.
 Repeating a successful init with the same arguments changes nothing.
 To start over after a mistake, run pghad reset.`,
-		Example: "  sudo pghad init --cluster orders --nodes n1=10.0.0.11,n2=10.0.0.12,n3=10.0.0.13\n" +
+		Example: "  sudo pghad init --ssh --cluster orders --nodes n1=10.0.0.11,n2=10.0.0.12,n3=10.0.0.13\n" +
 			"  sudo pghad init --cluster orders --nodes db1=10.0.0.11,db2=10.1.0.11 --witness w=10.2.0.11 \\\n" +
 			"      --zones db1=east,db2=west,w=third",
 		Args: cobra.NoArgs,
@@ -90,6 +92,7 @@ To start over after a mistake, run pghad reset.`,
 		}),
 	}
 	flags.add(cmd)
+	addSSHFlag(cmd, &flags.ssh)
 	set := cmd.Flags()
 	set.StringVar(&flags.cluster, "cluster", "", "cluster `NAME`")
 	set.StringSliceVar(&flags.nodes, "nodes", nil, "`NODES` and their addresses, including this host, such as n1=10.0.0.11,n2=10.0.0.12,n3=10.0.0.13")
@@ -189,7 +192,8 @@ func (a *app) runInit(ctx context.Context, flags initFlags) error {
 			return setupError(err)
 		}
 	}
-	if _, err := cluster.Self(); err != nil { // On the witness's host, a.place would ask for PostgreSQL.
+	self, err := cluster.Self()
+	if err != nil { // On the witness's host, a.place would ask for PostgreSQL.
 		return setupError(err)
 	}
 	place, err := a.place(flags.placeFlags)
@@ -197,22 +201,60 @@ func (a *app) runInit(ctx context.Context, flags initFlags) error {
 		return err
 	}
 	options := setup.Options{Place: place, Database: flags.database, StoreFiles: files, Now: time.Now()}
-	if setup.Completed(cluster, options) {
-		a.sayf("cluster %s was already created with these arguments; nothing was changed; for another bundle, run pghad bundle NODE", cluster.Name)
-		return nil
+	if flags.ssh {
+		if err := a.checkSSH(ctx, place, flags.bundles, cluster.Nodes, self.Name); err != nil {
+			return err
+		}
 	}
-	return a.createCluster(ctx, cluster, options, flags.bundles)
+	switch {
+	case !setup.Completed(cluster, options):
+		return a.createCluster(ctx, cluster, options, flags)
+	case flags.ssh:
+		return a.joinOthers(ctx, cluster, place, flags, self)
+	}
+	a.sayf("cluster %s was already created with these arguments; nothing was changed; for another bundle, run pghad bundle NODE", cluster.Name)
+	return nil
 }
 
-// createCluster sets up and starts the first node, and writes the bundles of the others to dir.
-func (a *app) createCluster(ctx context.Context, cluster setup.Cluster, options setup.Options, dir string) error {
+// joinOthers installs the bundles that remain in their directory, so that a repeated init continues
+// after a failure. The cluster can become healthy only after the last one.
+func (a *app) joinOthers(ctx context.Context, cluster setup.Cluster, place setup.Place, flags initFlags, self setup.Node) error {
+	var nodes []setup.Node
+	var commands []string
+	for _, node := range cluster.Nodes {
+		path, options := bundlePath(flags.bundles, node.Name), ""
+		if _, err := osuser.Access(path, os.Lstat); node == self || errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if flags.dataDir != "" && !cluster.IsWitness(node.Name) {
+			options += " --data-dir " + shellQuote(place.DataDir)
+		}
+		if flags.binDir != "" && !cluster.IsWitness(node.Name) {
+			options += " --bin-dir " + shellQuote(place.BinDir)
+		}
+		nodes, commands = append(nodes, node), append(commands, joinCommand(node, path, self.Name, options))
+	}
+	if err := a.installBundles(ctx, nodes, commands, nil); err != nil {
+		return err
+	}
+	if place.Managed(ctx) { // Otherwise the operator has yet to start the nodes.
+		if err := a.awaitNodes(ctx, place, cluster.Nodes); err != nil {
+			return &outcomeError{code: ExitFailed, err: err}
+		}
+		a.sayf("all nodes of cluster %s are running", cluster.Name)
+	}
+	return a.print(nextSteps(place, nil))
+}
+
+// createCluster sets up and starts the first node, and writes the bundles of the others.
+func (a *app) createCluster(ctx context.Context, cluster setup.Cluster, options setup.Options, flags initFlags) error {
 	place := options.Place
 	self, undo, err := setup.New(cluster, options)
 	if err != nil {
 		return setupError(err)
 	}
 	others := slices.DeleteFunc(slices.Clone(cluster.Nodes), func(n setup.Node) bool { return n == self })
-	bundles, removeBundles, err := a.writeInitialBundles(ctx, place, dir, others)
+	bundles, removeBundles, err := a.writeInitialBundles(ctx, place, flags.bundles, others)
 	if err != nil {
 		undo()
 		return err
@@ -233,7 +275,10 @@ func (a *app) createCluster(ctx context.Context, cluster setup.Cluster, options 
 	if err := setup.MarkCompleted(cluster, options); err != nil {
 		return setupError(err)
 	}
-	err = a.print(nextSteps(place, others, bundles))
+	if flags.ssh {
+		return a.joinOthers(ctx, cluster, place, flags, self)
+	}
+	err = a.print(nextSteps(place, joinCommands(others, bundles, "")))
 	if err != nil || cluster.Store.Type == config.StoreEmbedded && len(others) > 0 { // embedded etcd cannot start until the other nodes join
 		return err
 	}
@@ -257,16 +302,16 @@ func (a *app) writeInitialBundles(ctx context.Context, place setup.Place, dir st
 }
 
 // nextSteps returns instructions for joining the other nodes and connecting an application.
-func nextSteps(place setup.Place, others []setup.Node, bundles []string) string {
+func nextSteps(place setup.Place, commands []string) string {
 	var text strings.Builder
-	if len(others) > 0 {
-		text.WriteString("\nTo join the other nodes and delete their bundles, run:\n" + joinCommands(others, bundles, ""))
+	if len(commands) > 0 {
+		text.WriteString("\nTo join the other nodes and delete their bundles, run:\n" + indented(commands))
 	}
 	file := ""
 	if place.File != setup.DefaultFile {
 		file = " -c " + shellQuote(place.File)
 	}
-	fmt.Fprintf(&text, "\nThen connect to the cluster, for example from this host:\n  psql \"$(sudo pghad dsn --url --driver libpq%s)\"\n", file)
+	fmt.Fprintf(&text, "\nTo connect to the running cluster, for example from this host:\n  psql \"$(sudo pghad dsn --url --driver libpq%s)\"\n", file)
 	fmt.Fprintf(&text, "\nBack up %s to a safe place. It is needed to add nodes and renew certificates.\n", filepath.Join(place.Dir(), "authority"))
 	return text.String()
 }

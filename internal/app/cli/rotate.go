@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,13 +22,16 @@ func (a *app) rotate() *cobra.Command {
 		Long: `The rotate commands work on a cluster that was created by pghad init. Each command writes
 a bundle, NODE.bundle, for every node, including this one. Nothing changes on a node
 until you run pghad join there. Install the bundles one node at a time, with the
-primary last, and then delete them. The cluster keeps running.`,
+primary last, and then delete them. The cluster keeps running.
+
+With --ssh, the command installs the bundles itself, and waits for a healthy cluster
+before and after each one. After a failure, it prints the remaining commands.`,
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			return &usageError{errors.New("specify what to rotate: certificates, passwords or ca")}
+			return &usageError{errors.New("specify what to rotate: all, certificates, passwords or ca")}
 		},
 	}
-	cmd.AddCommand(a.rotateCertificates(), a.rotatePasswords(), a.rotateCA())
+	cmd.AddCommand(a.rotateAll(), a.rotateCertificates(), a.rotatePasswords(), a.rotateCA())
 	return cmd
 }
 
@@ -38,13 +42,32 @@ func (a *app) rotateCertificates() *cobra.Command {
 		Long: `certificates writes a bundle with a new key and certificate for every node. Run it on
 the host that has the CA key in /etc/pghad/authority.`,
 		Example: "  sudo pghad rotate certificates",
-	}, func(ctx context.Context, issuer *setup.Issuer) ([]setup.Bundle, string, error) {
-		bundles, err := issuer.Bundles(ctx, issuer.Cluster.Nodes, time.Now())
-		if issuer.ReplacingCA() {
-			return bundles, "Then run sudo pghad rotate ca --finish on this host.", err
-		}
-		return bundles, "", err
-	})
+	}, certificateRound)
+}
+
+// round is one set of bundles for all nodes.
+type round struct {
+	name string // of the subcommand
+	// create returns the bundles, and a sentence about the next step.
+	create func(context.Context, *setup.Issuer) ([]setup.Bundle, string, error)
+}
+
+var certificateRound = round{"certificates", func(ctx context.Context, issuer *setup.Issuer) ([]setup.Bundle, string, error) {
+	bundles, err := issuer.Bundles(ctx, issuer.Cluster.Nodes, time.Now())
+	if issuer.ReplacingCA() {
+		return bundles, "Then run sudo pghad rotate ca --finish on this host.", err
+	}
+	return bundles, "", err
+}}
+
+func (a *app) rotateAll() *cobra.Command {
+	return a.rotation(&cobra.Command{
+		Use:   "all",
+		Short: "Replace the certificates and passwords of all nodes",
+		Long: `all runs rotate certificates and then rotate passwords, and requires --ssh. It keeps the
+CA and the application's password, so applications need no change.`,
+		Example: "  sudo pghad rotate all --ssh",
+	}, certificateRound, a.passwordRound())
 }
 
 func (a *app) rotatePasswords() *cobra.Command {
@@ -55,13 +78,19 @@ func (a *app) rotatePasswords() *cobra.Command {
 any database server. Install all bundles within ten minutes, because a node accepts the
 old API password only for that long. The application's password does not change.`,
 		Example: "  sudo pghad rotate passwords",
-	}, func(ctx context.Context, issuer *setup.Issuer) ([]setup.Bundle, string, error) {
+	}, a.passwordRound())
+}
+
+const passwords = "passwords"
+
+func (a *app) passwordRound() round {
+	return round{passwords, func(ctx context.Context, issuer *setup.Issuer) ([]setup.Bundle, string, error) {
 		bundles, unknown, err := issuer.NewPasswords(ctx, time.Now())
 		for _, witness := range unknown {
 			a.sayf("warning: witness %s is not responding; if it has the file replication-password, run pghad bundle %[1]s afterward and install that bundle too", witness)
 		}
 		return bundles, "Install all bundles within ten minutes, because a node accepts the old API password only for that long.", err
-	})
+	}}
 }
 
 func (a *app) rotateCA() *cobra.Command {
@@ -79,58 +108,91 @@ and install the bundles on all nodes after each step:
 
 Steps 2 and 3 are refused while a running node has not completed the previous step.`,
 		Example: "  sudo pghad rotate ca\n  sudo pghad rotate ca --finish",
-	}, func(ctx context.Context, issuer *setup.Issuer) ([]setup.Bundle, string, error) {
+	}, round{"ca", func(ctx context.Context, issuer *setup.Issuer) ([]setup.Bundle, string, error) {
 		if finish {
 			bundles, err := issuer.FinishCA(ctx, time.Now())
 			return bundles, "Then copy ca.crt to all clients again, and back up the directory with the new CA key.", err
 		}
 		bundles, err := issuer.NewCA(time.Now())
 		return bundles, "Then copy ca.crt from any node to all clients, and run sudo pghad rotate certificates on this host.", err
-	})
+	}})
 	cmd.Flags().BoolVar(&finish, "finish", false, "stop trusting the old CA")
 	return cmd
 }
 
-// rotation completes a rotate command. The create function returns the bundles, and a sentence
-// about the next step.
-func (a *app) rotation(cmd *cobra.Command, create func(context.Context, *setup.Issuer) ([]setup.Bundle, string, error)) *cobra.Command {
+// rotation completes a rotate command.
+func (a *app) rotation(cmd *cobra.Command, rounds ...round) *cobra.Command {
 	var flags bundleFlags
 	flags.add(cmd)
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = a.command(func(cmd *cobra.Command) error {
-		place, issuer, err := flags.open()
-		if err != nil {
-			return err
+		if len(rounds) > 1 && !flags.ssh {
+			return &usageError{errors.New("rotate all requires --ssh; without it, run rotate certificates and then rotate passwords")}
 		}
-		refreshMembers(cmd.Context(), place, &issuer.Cluster)
-		records := a.addRecordedNodes(cmd.Context(), place, &issuer.Cluster)
-		if cmd.Name() != "passwords" && slices.ContainsFunc(issuer.Cluster.Nodes, func(n setup.Node) bool { return issuer.Cluster.IsWitness(n.Name) }) {
-			if err := checkWitnessRole(records); err != nil {
-				return &outcomeError{code: ExitRefused, err: fmt.Errorf("%w; nothing was changed", err)}
+		for i, r := range rounds {
+			if err := a.runRound(cmd.Context(), flags, r); err != nil && i > 0 { // not a refusal, because an earlier round took effect
+				return &outcomeError{code: ExitFailed, err: fmt.Errorf("could not rotate the %s: %w", r.name, err)}
+			} else if err != nil {
+				for _, later := range rounds[i+1:] {
+					a.sayf("the %s were not changed; to change them afterward, run sudo pghad rotate %[1]s --ssh", later.name)
+				}
+				return err
 			}
 		}
-		nodes := issuer.Cluster.Nodes
-		if at := slices.IndexFunc(nodes, func(n setup.Node) bool { return n.Name == records.Leader.Holder }); at >= 0 {
-			issuer.Cluster.Nodes = slices.Concat(nodes[:at], nodes[at+1:], nodes[at:at+1]) // the order of installation
-		}
-		if err := checkBundlePaths(flags.dir, issuer.Cluster.Nodes); err != nil {
-			return err
-		}
-		bundles, next, err := create(cmd.Context(), issuer)
-		if err != nil {
-			return setupError(err)
-		}
-		paths, _, err := a.writeBundles(flags.dir, bundles)
-		if err != nil {
-			return err
-		}
-		text := "Install the bundles one node at a time, with the primary last. These commands also delete them:\n" + joinCommands(issuer.Cluster.Nodes, paths, issuer.Node())
-		if next != "" {
-			text += next + "\n"
-		}
-		return a.print(text)
+		return nil
 	})
 	return cmd
+}
+
+func (a *app) runRound(ctx context.Context, flags bundleFlags, r round) error {
+	place, issuer, err := flags.open()
+	if err != nil {
+		return err
+	}
+	refreshMembers(ctx, place, &issuer.Cluster)
+	records := a.addRecordedNodes(ctx, place, &issuer.Cluster)
+	if r.name != passwords && slices.ContainsFunc(issuer.Cluster.Nodes, func(n setup.Node) bool { return issuer.Cluster.IsWitness(n.Name) }) {
+		if err := checkWitnessRole(records); err != nil {
+			return &outcomeError{code: ExitRefused, err: fmt.Errorf("%w; nothing was changed", err)}
+		}
+	}
+	nodes := issuer.Cluster.Nodes
+	if at := slices.IndexFunc(nodes, func(n setup.Node) bool { return n.Name == records.Leader.Holder }); at >= 0 {
+		issuer.Cluster.Nodes = slices.Concat(nodes[:at], nodes[at+1:], nodes[at:at+1]) // the order of installation
+	}
+	if err := checkBundlePaths(flags.dir, issuer.Cluster.Nodes); err != nil {
+		return err
+	}
+	if flags.ssh {
+		if err := a.checkSSH(ctx, place, flags.dir, nodes, issuer.Node()); err != nil {
+			return err
+		}
+		// A bundle can restart a store member, which a cluster with another failure may not survive.
+		if err := a.awaitNodes(ctx, place, nodes); err != nil {
+			return &outcomeError{code: ExitRefused, err: fmt.Errorf("%w; repair it, or omit --ssh", err)}
+		}
+	}
+	bundles, next, err := r.create(ctx, issuer)
+	if err != nil {
+		return setupError(err)
+	}
+	paths, _, err := a.writeBundles(flags.dir, bundles)
+	if err != nil {
+		return err
+	}
+	commands := joinCommands(issuer.Cluster.Nodes, paths, issuer.Node())
+	if !flags.ssh {
+		err = a.print("Install the bundles one node at a time, with the primary last. These commands also delete them:\n" + indented(commands))
+	} else if err = a.installBundles(ctx, issuer.Cluster.Nodes, commands, func() error { return a.awaitNodes(ctx, place, nodes) }); err == nil {
+		a.sayf("rotate %s has finished on all nodes", r.name)
+		if r.name == passwords {
+			next = "Give the new passwords in " + place.Dir() + " to the tools that use the API or the replication role."
+		}
+	}
+	if next != "" {
+		err = cmp.Or(err, a.print(next+"\n"))
+	}
+	return err
 }
 
 // addRecordedNodes adds the nodes in the store to a cluster description that lacks them. It returns

@@ -160,16 +160,19 @@ func (o *operator) installHost(name string, number int) *node {
 func (o *operator) createCluster() (db1, db2, db3 *node) {
 	o.t.Helper()
 	db1, db2, db3 = o.installHost("db1", 11), o.installHost("db2", 12), o.installHost("db3", 13)
-	o = o.in("install.md: Creating a cluster")
-	o.run(db1, "pghad init")
-	o.run(db1, "pghad join")
-	o.run(db1, "pghad join", "db2", "db3", db2.address, db3.address)
+	o.in("install.md: Creating a cluster").run(db1, "pghad init")
+	o.startLedger(db1, db2, db3)
+	return db1, db2, db3
+}
+
+// startLedger starts the client on a cluster that was created on db1.
+func (o *operator) startLedger(db1, db2, db3 *node) {
+	o.t.Helper()
 	o.nodes, o.authority = []*node{db1, db2, db3}, db1
 	o.awaitHealthy()
 	o.sql(db1, "CREATE TABLE ledger (id int PRIMARY KEY); ALTER TABLE ledger OWNER TO orders")
 	o.startClient()
 	o.awaitWrite()
-	return db1, db2, db3
 }
 
 var printedJoin = regexp.MustCompile(`(?m)^  (scp|sudo pghad join) .*`)

@@ -103,18 +103,19 @@ func (o *operator) followInstallation() {
 	o.equal("inactive", o.must(db4, "systemctl", "show", "--value", "--property=ActiveState", defaultUnit))
 	o = o.in("install.md: Adding a node or renewing a certificate")
 	for _, n := range []*node{db4, w} {
-		o.installBundles(db1, o.run(db1, n.name+"="))
+		o.run(db1, n.name+"=")
 		o.nodes = append(o.nodes, n)
 		o.awaitHealthy()
 	}
 	before := o.must(db2, "cat", "/etc/pghad/node.crt")
-	o.installBundles(db1, o.run(db1, "bundle db2"))
+	o.run(db1, "--ssh db2", " --ssh", "")
+	o.in("install.md: Creating a cluster").run(db1, "pghad join")
 	if o.must(db2, "cat", "/etc/pghad/node.crt") == before {
 		o.check(errors.New("db2 has its old certificate"))
 	}
 	o.verifyCertificates()
 	o.verifyLedger()
-	o.installBundles(db1, o.run(db1, "--zone west"))
+	o.run(db1, "--zone west")
 	o.until("db2 to be in its zone", func() error {
 		view, err := o.list(db1)
 		if listed, _ := view.Node("db2"); listed.Zone != "west" {
@@ -126,7 +127,7 @@ func (o *operator) followInstallation() {
 	o.destroy(db4, w)
 	o.in("install.md: Creating a cluster").runOn(o.nodes, "pghad reset")
 	db3.name, db3.witness = "w", true
-	o.installBundles(db1, o.in("install.md: Two database servers and a witness").run(db1, "pghad init"))
+	o.in("install.md: Two database servers and a witness").run(db1, "pghad init")
 	o.awaitHealthy()
 }
 
@@ -378,7 +379,7 @@ func (o *operator) followDisaster() {
 	create := func() {
 		db1, db2, w = o.installHost("db1", 11), o.installHost("db2", 12), o.installHost("w", 13)
 		w.witness, o.nodes, o.authority = true, []*node{db1, db2, w}, db1
-		o.installBundles(db1, o.in("install.md: Two database servers and a witness").run(db1, "pghad init"))
+		o.installBundles(db1, o.in("install.md: Two database servers and a witness").run(db1, "pghad init", " --ssh", ""))
 		o.awaitHealthy()
 	}
 	repo := o.createClusterWithPgBackRest(func() (_, _, _ *node) {

@@ -31,7 +31,7 @@ var sudoCommands = []string{
 	"rebuild-records --yes", "forget --yes", "store members", "store repair --yes", "store snapshot store.db", "store restore --yes store.db",
 	"restore --yes --latest", "restore --yes --undo", "restore --yes --finish", "upgrade --check", "upgrade --yes", "upgrade --yes --undo",
 	"migrate --from-patroni /etc/patroni.yml", "migrate --undo", "rotate passwords --bundles 1", "rotate certificates --bundles 2",
-	"rotate ca --bundles 3", "bundle db1", "join --timeout 5s db1.bundle",
+	"rotate ca --bundles 3", "rotate all --ssh --bundles 4", "bundle db1", "join --timeout 5s db1.bundle",
 }
 
 // sudoSetupCommands lists the commands that remove the node and create it again.
