@@ -78,6 +78,10 @@ func mergeFold(under, over map[string]string) map[string]string {
 // not apply any change.
 func (c *Config) Effective(wanted *Config, fixed ...string) (mixed *Config, keys, pending []string, err error) {
 	mixed = wanted.clone()
+	if wanted.Initdb.PasswordFile != "" && wanted.Initdb.Role() != c.Initdb.Role() {
+		// The password belongs to the role, which changes only with a restart.
+		fixed = append(slices.Clip(fixed), "initdb.password_file")
+	}
 	for _, key := range Keys() {
 		now, then := key.field(c), key.field(mixed)
 		switch {

@@ -222,6 +222,19 @@ func TestEffective(t *testing.T) {
 	require.ErrorContains(t, err, "on_exit: keep requires the guard")
 }
 
+// TestApplicationPasswordWaitsForItsRole covers the keys that a bundle adds to a node from an earlier
+// release. They must not keep the node from reloading the bundle's certificate.
+func TestApplicationPasswordWaitsForItsRole(t *testing.T) {
+	t.Parallel()
+	without, with := load(t, minimal), load(t, minimal+"initdb: {database: orders, password_file: /etc/pghad/database-password}\n")
+	_, _, pending, err := without.Effective(with)
+	require.NoError(t, err)
+	require.Equal(t, []string{"initdb.database", "initdb.password_file"}, pending)
+	_, live, _, err := with.Effective(without)
+	require.NoError(t, err)
+	require.Equal(t, []string{"initdb.password_file"}, live)
+}
+
 // TestStorePasswordChange verifies that a new store password requires a restart unless it comes
 // from the same password file.
 func TestStorePasswordChange(t *testing.T) {
