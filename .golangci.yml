@@ -74,6 +74,8 @@ linters:
       ignore: [all] # "host all all" is valid in pg_hba.conf
     errcheck:
       check-type-assertions: true
+    gomoddirectives:
+      replace-local: true # examples/gorm builds against this checkout
     exhaustive:
       # A default branch handles unknown values, such as a state written by a newer release.
       default-signifies-exhaustive: true
@@ -246,4 +248,4 @@ formatters:
       sections:
         - standard
         - default
-        - localmodule
+        - prefix(github.com/pghad/pghad)
