@@ -27,8 +27,8 @@ var errEndedByFunction = errors.New("pgxha: the function must not commit or roll
 // be empty.
 //
 // Write runs fn again after a lost connection, a serialization failure, a deadlock or an outside
-// change to its table, so fn must have no effects outside the transaction. It must return the errors
-// of its statements, and must not commit or roll back.
+// change to pghad.commit_markers, so fn must have no effects outside the transaction. It must return
+// the errors of its statements, and must not commit or roll back.
 //
 // If COMMIT gets no reply, Write finds out from the current primary whether the
 // transaction has committed, and runs fn again only if it has not and never will.
