@@ -47,7 +47,7 @@ func (p *server) running() *postmaster {
 // work samples the counters of the running server.
 func (p *server) work() pg.Work {
 	if server := p.running(); server != nil {
-		return process.Work(server.pid)
+		return process.Work(server.pid, !p.serving())
 	}
 	return pg.Work{}
 }

@@ -198,8 +198,10 @@ func TestWorkFollowsTheCheckpointer(t *testing.T) {
 	after := a.Work()
 	require.NotEqual(t, before.Checkpoint, after.Checkpoint)
 	require.Greater(t, after.Bytes, before.Bytes+100<<10)
-	a.sql("INSERT INTO t SELECT generate_series(1, 20000)")
-	a.await("the session has exited", func() bool { return a.Work().Bytes < after.Bytes+100<<10 })
+	for range 20 { // each sample is taken while a session exits
+		a.sql("INSERT INTO t SELECT generate_series(1, 5000)")
+		require.Less(t, a.Work().Bytes, after.Bytes+100<<10)
+	}
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	require.Zero(t, a.Work())
 }

@@ -9,7 +9,7 @@ import (
 
 // Work samples the processes that start, recover, checkpoint and stop a postmaster's server. It
 // ignores sessions and walsenders, because a busy one may be what keeps the server from stopping.
-func Work(postmaster int) (work pg.Work) {
+func Work(postmaster int, stopping bool) (work pg.Work) {
 	children := childrenOf(postmaster)
 	if len(children) == 0 { // releasing a large shared memory segment takes seconds
 		work.Checkpoint = procfs.Work(postmaster)
@@ -21,7 +21,14 @@ func Work(postmaster int) (work pg.Work) {
 			if !child.Asleep {
 				work.Recovery += procfs.Work(child.PID)
 			}
-		case "checkpointer", "": // an exiting process has no title
+		case "checkpointer":
+			work.Checkpoint += procfs.Work(child.PID)
+		case "":
+			// An exiting process has no title. Its exit is part of a shutdown. At any other time it is
+			// a session, and clients that come and go would make a stuck checkpoint appear to advance.
+			if !stopping {
+				continue
+			}
 			work.Checkpoint += procfs.Work(child.PID)
 		default:
 			continue
