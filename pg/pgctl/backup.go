@@ -34,6 +34,10 @@ type Backup struct {
 	// Progress, if set, receives a line of text for each step, at intervals during long steps, and
 	// for the point at which recovery stopped.
 	Progress func(line string) `json:"-"`
+	// Review is for a restore on a host whose own server keeps running. If it is set, recovery uses
+	// little memory and runs no background workers. Review is then called while the recovered data is
+	// open for reading on the controller's socket. Its error fails the restore.
+	Review func() error `json:"-"`
 }
 
 // Normalize validates the target and the timeline, and returns b with Value in a form that both

@@ -50,6 +50,32 @@ func FindBinDirOf(major int) (string, error) {
 	}
 }
 
+const majorPlaceholder = "{major}"
+
+// ResolveBinDir returns the directory that a value of Config.BinDir selects for a major version, or
+// for the newest installed version if major is 0. It returns a fixed directory unchanged, whatever
+// its version is.
+func ResolveBinDir(binDir string, major int) (string, error) {
+	switch {
+	case binDir == "":
+		return FindBinDirOf(major)
+	case !strings.Contains(binDir, majorPlaceholder):
+		return binDir, nil
+	case major != 0:
+		dir := strings.ReplaceAll(binDir, majorPlaceholder, strconv.Itoa(major))
+		if err := checkBinaries(dir); err != nil {
+			return "", err
+		}
+		return dir, nil
+	}
+	for major := maxVersion; major >= minVersion; major-- {
+		if dir, err := ResolveBinDir(binDir, major); err == nil {
+			return dir, nil
+		}
+	}
+	return "", &pg.FaultError{Kind: pg.ErrBinaries, Path: binDir, Err: errors.New("no supported PostgreSQL server found"), Remedy: binariesRemedy}
+}
+
 // candidateBinDirs returns the directories that may contain PostgreSQL binaries.
 func candidateBinDirs() ([]string, error) {
 	var dirs []string
@@ -101,12 +127,12 @@ func (cfg *Config) findBinaries() (string, error) {
 			continue // checkData reports problems with the data directory
 		}
 		if major, _ := leadingNumber(string(text)); major > 0 {
-			if found, err := FindBinDirOf(major); err == nil {
+			if found, err := ResolveBinDir(cfg.BinDir, major); err == nil {
 				return found, nil
 			}
 		}
 	}
-	return FindBinDir()
+	return ResolveBinDir(cfg.BinDir, 0)
 }
 
 // Version returns the version of the PostgreSQL in binDir in the format of server_version_num, such
@@ -145,7 +171,7 @@ func parseVersion(text string) (int, error) {
 func checkBinaries(dir string) error {
 	for _, name := range binaries {
 		path := filepath.Join(dir, name)
-		info, err := os.Stat(path)
+		info, err := os.Stat(path) //nolint:gosec // a configured directory
 		if err == nil && (info.IsDir() || info.Mode()&0o111 == 0) {
 			err = errors.New("not an executable file")
 		}

@@ -26,7 +26,8 @@ import (
 // value uses the documented default.
 type Config struct {
 	// BinDir is the directory of the PostgreSQL binaries. Default: the installation that matches
-	// the data's version, or else the result of FindBinDir.
+	// the data's version, or else the result of FindBinDir. The text {major} is replaced by the
+	// data's major version, or else by the newest one for which the directory exists.
 	BinDir string
 	// DataDir is the absolute path of the data directory. A clone is created in DataDir.new and
 	// swapped in by renaming. If DataDir is a mount point or its parent is not writable, the clone
@@ -198,7 +199,7 @@ var hostName = regexp.MustCompile(`^[^\x00-\x1f']+$`)
 // directory.
 func (cfg Config) complete() (Config, error) {
 	cfg.defaults()
-	if cfg.BinDir == "" {
+	if cfg.BinDir == "" || strings.Contains(cfg.BinDir, majorPlaceholder) {
 		dir, err := cfg.findBinaries()
 		if err != nil {
 			return cfg, err

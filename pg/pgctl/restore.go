@@ -62,6 +62,11 @@ func (f *bootstrapper) restore(ctx context.Context, backup Backup) error {
 		}
 		return err
 	}
+	if backup.Review != nil {
+		if err := f.review(ctx, backup); err != nil {
+			return err
+		}
+	}
 	if err := f.data.recordSystemID(control.SystemID()); err != nil {
 		return err
 	}
@@ -308,7 +313,7 @@ func (f *bootstrapper) runRecovery(ctx context.Context, backup Backup, timeline 
 	if err := f.cfg.account.WriteFile(f.dataPath(conf.ManagedFile), []byte(settings)); err != nil {
 		return end, err
 	}
-	server, err := f.server.spawnWith(ctx, process.NewChild(f.cfg.runner()), false)
+	server, err := f.server.spawnWith(ctx, process.NewChild(f.cfg.runner()), false, backup.serverOptions(&f.cfg)...)
 	if err != nil {
 		return end, err
 	}

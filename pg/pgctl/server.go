@@ -70,8 +70,8 @@ func (p *server) spawn(ctx context.Context, writable bool) (*postmaster, error) 
 	return p.spawnWith(ctx, p.runner, writable)
 }
 
-// spawnWith starts the postmaster with the given runner.
-func (p *server) spawnWith(ctx context.Context, r process.Runner, writable bool) (*postmaster, error) {
+// spawnWith starts the postmaster with the given runner and command-line options.
+func (p *server) spawnWith(ctx context.Context, r process.Runner, writable bool, options ...string) (*postmaster, error) {
 	logFile, err := p.openLog()
 	if err != nil {
 		return nil, err
@@ -84,7 +84,7 @@ func (p *server) spawnWith(ctx context.Context, r process.Runner, writable bool)
 	collected := diagnose.Collected(p.cfg.DataDir)
 	started := p.cfg.effects.Begin("start postgres")
 	found, err := r.Start(ctx, process.Spec{
-		Argv:     []string{filepath.Join(p.cfg.BinDir, "postgres"), "-D", p.cfg.DataDir},
+		Argv:     append([]string{filepath.Join(p.cfg.BinDir, "postgres"), "-D", p.cfg.DataDir}, options...),
 		Env:      process.ServerEnvironment(p.cfg.account),
 		Log:      logFile,
 		Writable: writable,

@@ -163,7 +163,7 @@ func (k *Keeper) begin(d Data) (moveState, error) {
 		return moveState{}, err
 	}
 	control, err := datadir.ReadControl(k.cfg.DataDir)
-	if err != nil {
+	if err != nil && !d.Shared { // pg_upgrade --link renames the file.
 		k.cfg.Logger.Warn("could not read the control file of the data being retained", "error", err.Error())
 	}
 	d.System = control.SystemID()
@@ -277,7 +277,7 @@ func (k *Keeper) NewDir() (string, error) {
 // CanShare reports whether the file system of the retained data supports reflinks (copy-on-write
 // file clones).
 func (k *Keeper) CanShare(d Data) bool {
-	probe := d.Dir + ".probe"
+	probe := filepath.Join(d.Dir, swap.InsidePrefix+"probe") // The directory may be a mount point.
 	err := host.ShareFile(probe, filepath.Join(d.Dir, "PG_VERSION"), 0o600)
 	return errors.Join(err, host.RemoveIfExists(probe)) == nil
 }

@@ -1,20 +1,22 @@
 package major
 
 import (
+	"bufio"
+	"cmp"
 	"context"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strconv"
+	"slices"
 	"strings"
+	"sync"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
@@ -41,7 +43,7 @@ func Grow(ctx context.Context, conninfo, oldDir, dir string, link bool) error {
 	}
 	session := &client.Session{Conn: conn}
 	defer session.Close()
-	text, err := fetch(ctx, session, seedList)
+	text, err := io.ReadAll(openSeedFile(ctx, conn, seedList))
 	if err != nil {
 		return fmt.Errorf("could not read the list of upgraded files from the primary: %w", err)
 	}
@@ -80,19 +82,11 @@ func Grow(ctx context.Context, conninfo, oldDir, dir string, link bool) error {
 			return err
 		}
 	}
-	for _, name := range s.Files {
-		data, err := fetch(ctx, session, name)
-		if err == nil {
-			err = durable.Create(filepath.Join(dir, name), data, func(f *os.File) error { return f.Chmod(fileMode) })
-		}
-		if err != nil {
-			return fmt.Errorf("could not copy %s: %w", name, err)
-		}
+	if err := s.fetchFiles(ctx, conn, dir, fileMode); err != nil {
+		return err
 	}
-	for _, name := range append(s.Dirs, ".") {
-		if err := host.SyncDir(filepath.Join(dir, name)); err != nil {
-			return err
-		}
+	if err := syncAll(dir, slices.Concat(s.Files, s.Dirs, []string{"."})); err != nil {
+		return err
 	}
 	return requireWAL(ctx, session, dir)
 }
@@ -140,11 +134,14 @@ func (s seed) check(oldDir string) error {
 		if info.ModTime().After(stopped.ModTime()) { // An earlier copy has used the file.
 			return fmt.Errorf("%s was modified after the shutdown", l.Old)
 		}
+		if info.Size() == l.Size {
+			continue
+		}
 		used, err := usedSize(path)
 		if err != nil {
 			return err
 		}
-		if info.Size() != l.Size && used != l.Size-l.Unused {
+		if used != l.Size-l.Unused {
 			return fmt.Errorf("%s has %d bytes here and %d on the primary", l.Old, info.Size(), l.Size)
 		}
 	}
@@ -161,23 +158,64 @@ func (l link) optional(oldDir string) bool {
 	return strings.Contains(name, "_fsm") || err == nil
 }
 
-// chunkSize is the number of bytes that one query fetches.
-const chunkSize = 8 << 20
-
-func fetch(ctx context.Context, s *client.Session, name string) ([]byte, error) {
-	path := client.QuoteLiteral(filepath.Join(SeedDir, name))
-	var all []byte
-	for {
-		row, err := s.Row(ctx, "SELECT encode(pg_read_binary_file("+path+", "+strconv.Itoa(len(all))+", "+strconv.Itoa(chunkSize)+", false), 'hex')")
+// fetchFiles creates the files that the new data does not share with the old, without an fsync.
+func (s seed) fetchFiles(ctx context.Context, conn *pgconn.PgConn, dir string, mode fs.FileMode) error {
+	archive := openSeedFile(ctx, conn, seedArchive)
+	for i, name := range s.Files {
+		file, err := os.OpenFile(filepath.Join(dir, name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode) //nolint:gosec // a file of the new data
 		if err != nil {
-			return nil, err
+			return err
 		}
-		part, err := hex.DecodeString(row[0])
-		if err != nil {
-			return nil, fmt.Errorf("could not decode %s: %w", name, err)
+		if i < len(s.Sizes) {
+			_, err = io.CopyN(file, archive, s.Sizes[i])
+		} else {
+			_, err = io.Copy(file, openSeedFile(ctx, conn, name))
 		}
-		if all = append(all, part...); len(part) < chunkSize {
-			return all, nil
+		if err := errors.Join(err, file.Chmod(mode), file.Close()); err != nil {
+			return fmt.Errorf("could not copy %s: %w", name, err)
 		}
 	}
+	return nil
 }
+
+// syncAll syncs files and directories concurrently, so that the file system combines the flushes.
+func syncAll(dir string, names []string) error {
+	var (
+		workers sync.WaitGroup
+		errs    [16]error
+	)
+	for w := range errs {
+		workers.Go(func() {
+			for i := w; i < len(names) && errs[w] == nil; i += len(errs) {
+				var file *os.File
+				if file, errs[w] = os.Open(filepath.Join(dir, names[i])); errs[w] == nil { //nolint:gosec // a file of the new data
+					errs[w] = errors.Join(file.Sync(), file.Close())
+				}
+			}
+		})
+	}
+	workers.Wait()
+	return cmp.Or(errs[:]...)
+}
+
+// chunkSize is the number of bytes that one query fetches.
+const chunkSize = 1 << 20
+
+// openSeedFile returns a reader of a file in the primary's SeedDir.
+func openSeedFile(ctx context.Context, conn *pgconn.PgConn, name string) io.Reader {
+	const binaryFormat = 1
+	offset := 0
+	return bufio.NewReaderSize(readerFunc(func(p []byte) (int, error) {
+		query := fmt.Sprintf("SELECT pg_read_binary_file(%s, %d, %d, false)", client.QuoteLiteral(filepath.Join(SeedDir, name)), offset, len(p))
+		result := conn.ExecParams(ctx, query, nil, nil, nil, []int16{binaryFormat}).Read()
+		if result.Err != nil || len(result.Rows[0][0]) == 0 {
+			return 0, cmp.Or(result.Err, io.EOF)
+		}
+		offset += len(result.Rows[0][0])
+		return copy(p, result.Rows[0][0]), nil
+	}), chunkSize)
+}
+
+type readerFunc func([]byte) (int, error)
+
+func (read readerFunc) Read(p []byte) (int, error) { return read(p) }

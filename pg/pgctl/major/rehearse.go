@@ -27,6 +27,8 @@ type Rehearsal struct {
 	// DataSize is the size of the tables and indexes in bytes. With Config.Copy, pg_upgrade also
 	// needs the time to copy them.
 	DataSize int64
+	// ExtensionUpdates is the expected result of Upgrade.ExtensionUpdates.
+	ExtensionUpdates string
 }
 
 // Rehearse upgrades a schema-only copy of the running server, starts the result and deletes both.
@@ -73,6 +75,9 @@ func (u *Upgrade) Rehearse(ctx context.Context, version int, parameters map[stri
 		return result, err
 	}
 	result.Upgrade = time.Since(began)
+	if result.ExtensionUpdates, err = r.ExtensionUpdates(); err != nil {
+		return result, err
+	}
 
 	u.report("starting the upgraded copy")
 	if err := r.configureResult(version, parameters); err != nil {

@@ -181,9 +181,6 @@ func (u *Upgrade) StopWrites(ctx context.Context, discard bool) error {
 		return err
 	}
 	defer s.Close()
-	if err := s.Exec(ctx, "CHECKPOINT"); err != nil { // shortens the shutdown checkpoint
-		return fmt.Errorf("could not write a checkpoint: %w", err)
-	}
 	file, err := datadir.ReadPidFile(u.cfg.DataDir)
 	if err != nil || file.PID <= 0 {
 		return errors.Join(errors.New("could not find the postmaster"), err)
@@ -210,13 +207,18 @@ func (u *Upgrade) StopWrites(ctx context.Context, discard bool) error {
 			return fmt.Errorf("could not advance the logical slots: %w", err)
 		}
 	}
-	u.slots, err = querySlots(ctx, s)
-	return err
+	if u.slots, err = querySlots(ctx, s); err != nil {
+		return err
+	}
+	return s.Exec(ctx, terminateSessions)
 }
+
+const terminateSessions = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()"
 
 // awaitConsumers disconnects the clients and waits until no logical slot has unread changes.
 func (u *Upgrade) awaitConsumers(ctx context.Context, s *client.Session, deadline time.Time) (unread []string, end pg.LSN, err error) {
-	const terminateClients = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()"
+	// A running agent needs its local sessions to release the last changes to the failover slots.
+	const terminateClients = terminateSessions + " AND NOT (application_name = 'pghad' AND client_addr IS NULL)"
 	if err := terminate(ctx, s, terminateClients, deadline); err != nil {
 		return nil, 0, err
 	}

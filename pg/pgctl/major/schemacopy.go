@@ -229,3 +229,13 @@ func (c *schemaCopy) copyWAL(hexTimeline, startLSN, endLSN string) error {
 	}
 	return nil
 }
+
+// copyUnsynced copies a file to a new file without an fsync.
+func copyUnsynced(user host.User, to, from string) error {
+	target, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) //nolint:gosec // a file in a directory of the upgrade
+	if err != nil {
+		return err
+	}
+	_, err = appendFile(target, from)
+	return errors.Join(err, target.Close(), user.Own(to))
+}

@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 
@@ -23,8 +22,13 @@ import (
 // needs in addition to its old data. Base backups skip the directory.
 const SeedDir = host.BesidePrefix + "seed"
 
-// seedList is the file in SeedDir that lists the contents of the new data.
-const seedList = "list.json"
+// The files in SeedDir.
+const (
+	seedList = "list.json" // lists the contents of the new data
+	// seedArchive holds the contents of all files, one after another. Clients are waiting, and one file
+	// is much faster to write, sync and fetch than a thousand.
+	seedArchive = "files"
+)
 
 // seed is the content of seedList.
 type seed struct {
@@ -33,8 +37,11 @@ type seed struct {
 	System     string   `json:"system_id"`
 	Checkpoint pg.LSN   `json:"checkpoint"`
 	Dirs       []string `json:"dirs"`
-	Files      []string `json:"files"` // stored in SeedDir under the same names
-	Links      []link   `json:"links"`
+	Files      []string `json:"files"`
+	// Sizes has the size of each file in seedArchive. It is nil if an earlier release has stored the
+	// files in SeedDir under their own names.
+	Sizes []int64 `json:"sizes"`
+	Links []link  `json:"links"`
 }
 
 // link is a file that the new data shares with the old data.
@@ -75,6 +82,10 @@ func Seed(dataDir, oldDir, userName string, ended pg.LSN) error {
 	if err := user.MakeDir(dir, 0o700); err != nil {
 		return err
 	}
+	archive, err := os.OpenFile(filepath.Join(dir, seedArchive), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) //nolint:gosec // a file in the data directory
+	if err != nil {
+		return err
+	}
 	err = filepath.WalkDir(dataDir, func(path string, entry fs.DirEntry, err error) error {
 		name, errRel := filepath.Rel(dataDir, path)
 		if err = errors.Join(err, errRel); err != nil || name == "." {
@@ -88,7 +99,7 @@ func Seed(dataDir, oldDir, userName string, ended pg.LSN) error {
 			return fs.SkipDir
 		case entry.IsDir():
 			s.Dirs = append(s.Dirs, name)
-			return user.MakeDir(filepath.Join(dir, name), 0o700)
+			return nil
 		case !info.Mode().IsRegular():
 			return fmt.Errorf("%s is not a regular file", name)
 		}
@@ -97,16 +108,11 @@ func Seed(dataDir, oldDir, userName string, ended pg.LSN) error {
 			s.Links = append(s.Links, link{New: name, Old: from, Size: info.Size(), Unused: info.Size() - used})
 			return err
 		}
-		s.Files = append(s.Files, name)
-		return copyUnsynced(user, filepath.Join(dir, name), path)
+		size, err := appendFile(archive, path)
+		s.Files, s.Sizes = append(s.Files, name), append(s.Sizes, size)
+		return err
 	})
-	// Clients are waiting, and syncing the files only now lets the file system combine the writes.
-	for _, name := range slices.Concat(s.Files, s.Dirs) {
-		if err == nil {
-			err = syncPath(filepath.Join(dir, name))
-		}
-	}
-	if err != nil {
+	if err := errors.Join(err, archive.Sync(), archive.Close(), user.Own(archive.Name())); err != nil {
 		return fmt.Errorf("could not save the files that replicas need: %w", err)
 	}
 	text, err := json.Marshal(s)
@@ -116,27 +122,14 @@ func Seed(dataDir, oldDir, userName string, ended pg.LSN) error {
 	return user.WriteFile(filepath.Join(dir, seedList), text)
 }
 
-// copyUnsynced copies a file, which may be changing, to a new file without an fsync.
-func copyUnsynced(user host.User, to, from string) error {
-	source, err := os.Open(from) //nolint:gosec // a file in the data directory
+// appendFile copies a file, which may be changing, and returns the number of bytes.
+func appendFile(to io.Writer, path string) (int64, error) {
+	source, err := os.Open(path) //nolint:gosec // a file in the data directory
 	if err != nil {
-		return err
+		return 0, err
 	}
-	defer source.Close()                                                     //nolint:errcheck // read only
-	target, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) //nolint:gosec // a file in a directory of the upgrade
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(target, source)
-	return errors.Join(err, target.Close(), user.Own(to))
-}
-
-func syncPath(path string) error {
-	file, err := os.Open(path) //nolint:gosec // a file in SeedDir
-	if err != nil {
-		return err
-	}
-	return errors.Join(file.Sync(), file.Close())
+	defer source.Close() //nolint:errcheck // read only
+	return io.Copy(to, source)
 }
 
 // usedSize returns the size of a relation file without the pages at its end that hold no data and

@@ -170,10 +170,10 @@ func (u *Upgrade) inspect(ctx context.Context) error {
 }
 
 // initArgs returns the initdb arguments that make the given PostgreSQL version create data that
-// pg_upgrade accepts.
+// pg_upgrade accepts. initdb syncs its files, so that pg_upgrade has less to sync while clients wait.
 func (of Server) initArgs(dir string, version int) []string {
 	args := []string{
-		"-D", dir, "-U", of.User, "--auth=trust", "--no-sync", "--encoding=" + of.Encoding, "--locale=C",
+		"-D", dir, "-U", of.User, "--auth=trust", "--encoding=" + of.Encoding, "--locale=C",
 		"--lc-collate=" + of.Collate, "--lc-ctype=" + of.Ctype, "--wal-segsize=" + strconv.Itoa(of.Segment>>20),
 	}
 	switch of.Provider {

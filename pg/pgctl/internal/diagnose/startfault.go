@@ -27,6 +27,7 @@ var environmentPatterns = []Pattern{
 	{"maximum number of prepared transactions reached", pg.ErrParameter, "raise max_prepared_transactions to the value of the server that wrote the WAL"},
 	{"must be less than max_connections", pg.ErrParameter, "correct Parameters"},
 	{`must be at least twice "wal_segment_size"`, pg.ErrParameter, "correct Parameters"},
+	{"incompatible library", pg.ErrParameter, libraryRemedy},
 	{"could not load library", pg.ErrParameter, libraryRemedy},
 	{"could not access file", pg.ErrParameter, libraryRemedy},
 	{"could not find function", pg.ErrParameter, libraryRemedy},

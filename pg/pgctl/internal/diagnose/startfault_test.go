@@ -22,6 +22,7 @@ func TestDiagnose(t *testing.T) {
 		`PANIC:  could not open file "global/pg_control": Permission denied`:                                     pg.ErrPermission,
 		`FATAL:  could not write lock file "postmaster.pid": No space left on device`:                            pg.ErrDiskFull,
 		`FATAL:  could not access file "pg_stat_statements": No such file or directory`:                          pg.ErrParameter,
+		`FATAL:  incompatible library "/opt/17/auto_explain.so": version mismatch`:                               pg.ErrParameter,
 		`FATAL:  could not load library "/usr/lib/postgresql/15/lib/timescaledb.so": libssl.so.1.1: cannot open`: pg.ErrParameter,
 		`FATAL:  could not load server certificate file "server.crt": No such file or directory`:                 pg.ErrParameter,
 		`FATAL:  could not load /data/pg_hba.conf`:                                                               pg.ErrParameter,
