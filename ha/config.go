@@ -80,6 +80,10 @@ type NodeConfig struct {
 	// awaited for up to a second, and whether there are clients that follow the notice without
 	// confirming it, which get at least 400 ms. If it is nil, such clients are assumed. It must not block.
 	DrainingClients func() (busy, unconfirmed bool)
+	// AfterDrain, if set, is called when a leader exits, between the drain and the shutdown of its
+	// server. The term is still active, and the context is canceled when it ends. The function must
+	// limit its own duration, because the node keeps its locks meanwhile.
+	AfterDrain func(context.Context)
 
 	Priority   int
 	NoFailover bool
@@ -154,7 +158,9 @@ func NewNode(cfg NodeConfig) (*Node, error) {
 	}
 	e.watchdog = newWatchdog(cfg.Clock, cfg.Timing)
 	e.cfg.Effects = e.watchdog.wrap(cfg.Effects)
-	n := &Node{env: e, wanted: e.settings}
+	// Without the names, a watcher would take a starting agent for a missing one, and assume that its
+	// running server accepts clients.
+	n := &Node{env: e, wanted: e.settings, status: NodeStatus{Name: cfg.Name, Cluster: cfg.Cluster}}
 	if err := n.assemble(); err != nil {
 		return nil, fmt.Errorf("node: %w", err)
 	}

@@ -27,6 +27,15 @@ func (n *Node) drainServer(ctx context.Context) {
 	}
 }
 
+// afterDrain calls NodeConfig.AfterDrain on a primary.
+func (n *Node) afterDrain() {
+	if n.cfg.AfterDrain != nil && n.leader.active() {
+		ctx, end := n.superviseStep(n.leader.activeTerm.ctx, stepShutdown)
+		defer end()
+		n.cfg.AfterDrain(ctx)
+	}
+}
+
 // serverResponds reports whether the local server passes a status check.
 func (n *Node) serverResponds(ctx context.Context) bool {
 	ctx, cancel := n.request(ctx, "server status query")

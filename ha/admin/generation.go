@@ -47,6 +47,8 @@ type Replacement struct {
 	Keeper string `json:"keeper,omitempty"`
 	What   string `json:"what,omitempty"` // description for display
 	By     string `json:"by,omitempty"`
+	// AwaitReplica is copied to record.Generation.
+	AwaitReplica bool `json:"await_replica,omitempty"`
 }
 
 // VoidReason explains why the replacement might discard commits that were made after the operator
@@ -195,7 +197,7 @@ func replacementTxn(now record.Cluster, r Replacement, nonce, at string) (dcs.Tx
 	}
 	generation := record.Generation{
 		Format: record.Format, Number: max(now.Generation.Value.Number, r.After) + 1, Nonce: r.Nonce, Cause: r.Cause, Node: r.Member.Node, Term: state.ID,
-		Major: r.Major, Former: now.Initialize.Value, Keeper: r.Keeper, What: r.What, By: r.By, At: at,
+		Major: r.Major, Former: now.Initialize.Value, Keeper: r.Keeper, AwaitReplica: r.AwaitReplica, What: r.What, By: r.By, At: at,
 		Previous: newestGenerations(now.Generation.Value, keptGenerations),
 	}
 	history := now.History.Value.Reused(r.Timeline).With(record.Term{
@@ -237,6 +239,11 @@ func newestGenerations(g record.Generation, n int) *record.Generation {
 // Announce publishes, for display only, that a node's data is being replaced. The what argument
 // describes the replacement; an empty string withdraws the announcement.
 func (o *Operator) Announce(ctx context.Context, node, what, by string) error {
+	return o.AnnounceStep(ctx, node, what, by, "")
+}
+
+// AnnounceStep is like Announce, and also publishes the current step unless it is empty.
+func (o *Operator) AnnounceStep(ctx context.Context, node, what, by, step string) error {
 	at := o.now()
 	return o.commit(ctx, write{what: "announce a data replacement", plan: func(now record.Cluster) (dcs.Txn, error) {
 		generation := now.Generation.Value
@@ -244,11 +251,13 @@ func (o *Operator) Announce(ctx context.Context, node, what, by string) error {
 		case what == "" && (pending == nil || pending.Node != node), now.Generation.Exists() && generation.Format == 0:
 			return dcs.Txn{}, nil
 		case what != "" && pending != nil && pending.Node == node && pending.What == what:
-			return dcs.Txn{}, nil
+			if at = pending.At; step == "" || step == pending.Step {
+				return dcs.Txn{}, nil
+			}
 		}
 		generation.Format, generation.Pending = record.Format, nil
 		if what != "" {
-			generation.Pending = &record.PendingReplacement{Node: node, What: what, By: by, At: at}
+			generation.Pending = &record.PendingReplacement{Node: node, What: what, By: by, At: at, Step: step}
 		}
 		return dcs.Txn{
 			If:   []dcs.Guard{now.Generation.Guard(o.cfg.Keys.Generation()), now.Initialize.Guard(o.cfg.Keys.Initialize())},

@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"net/url"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/benbjohnson/clock"
@@ -57,6 +58,7 @@ type Server struct {
 	credentials *Credentials
 	listener    *listener
 	http        *http.Server
+	handler     atomic.Pointer[Handler]
 }
 
 // Listen binds the address. Clients can connect immediately, but get no response until Serve is
@@ -118,16 +120,31 @@ func (s *Server) Addr() *net.TCPAddr {
 // than once.
 func (s *Server) Serve(handler *Handler) error {
 	if handler.cfg.Credentials != s.credentials {
-		return errors.New("serve: Handler and Server must have the same Credentials")
+		return errOtherCredentials
 	}
-	s.http.Handler = trackRequests(handler)
-	s.http.RegisterOnShutdown(handler.Close)
+	s.handler.CompareAndSwap(nil, handler) // Serve usually runs in a goroutine, so Replace may come first.
+	s.http.Handler = trackRequests(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.handler.Load().ServeHTTP(w, r) }))
+	s.http.RegisterOnShutdown(func() { s.handler.Load().Close() })
 	var accepting net.Listener = s.listener
 	if security := s.credentials.ServerTLS(); security != nil {
 		accepting = tls.NewListener(accepting, security)
 	}
 	if err := s.http.Serve(accepting); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
 		return fmt.Errorf("could not serve on %s: %w", s.Addr(), err)
+	}
+	return nil
+}
+
+var errOtherCredentials = errors.New("serve: Handler and Server must have the same Credentials")
+
+// Replace directs all later requests to another Handler, and closes the previous one. Clients stay
+// connected, so they do not mistake a restart of the node for the death of its agent.
+func (s *Server) Replace(handler *Handler) error {
+	if handler.cfg.Credentials != s.credentials {
+		return errOtherCredentials
+	}
+	if previous := s.handler.Swap(handler); previous != nil && previous != handler {
+		previous.Close()
 	}
 	return nil
 }

@@ -164,6 +164,7 @@
 //	    large server                 large NODE startup|replay|checkpoint|shutdown|promotion|copy 3m
 //	F35 corrupt files                lose-history, damage
 //	    corrupt WAL tail, no reboot  damage-wal NODE BYTES server|agent
+//	    after an online upgrade      upgraded (at 0s)
 //	    records of another cluster   wrong-store NODE young|clone|restored|other
 //	F36 rewind fails                 fail or hang at each step; crash, kill-agent at crash points
 //	F37 clone fails                  as F36, or any incident on the source

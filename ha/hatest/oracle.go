@@ -66,6 +66,7 @@ type oracle struct {
 	handover    record.FailoverState // the latest handover, which stays valid if the store then loses its record
 	promises    []promiseGiven
 	fewReplicas map[string]bool   // see trackReplicas
+	upgraded    bool              // see markUpgraded
 	zoned       bool              // see checkZones
 	confirmed   map[string]bool   // nodes that have confirmed maintenance mode
 	gates       map[string]uint64 // by node, the server generation that last opened client access
@@ -171,6 +172,7 @@ func (o *oracle) acknowledged(row pgtest.Commit) {
 		o.careless = append(o.careless, row)
 		return
 	}
+	o.checkUpgradedCopies(row)
 	o.trackOutage()
 	o.counts[tally{"ack", row.Node}]++
 	if o.newest > row.Timeline && o.endedAsync(row.Timeline) && !s.guarded(s.world.host(row.Node)) {

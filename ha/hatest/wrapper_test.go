@@ -7,6 +7,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha"
@@ -45,6 +46,7 @@ network min=200µs max=2ms tail=20ms loss=0 stale=0
 			if err != nil {
 				return err
 			}
+			assert.Equal(t, cfg.Name, node.Status().Name, "a node must identify itself to watchers before its first step")
 			env.Serve(node.Promise)
 			env.Obey(node)
 			return node.Run(ctx)

@@ -62,6 +62,10 @@ type Cluster struct {
 	Alive         []string        // hosts that hold alive/<host>, sorted
 	QuorumMembers []quorum.Member // holders of quorum/members/<host>, sorted
 
+	// ReplacementLock is held by a primary that has stopped for an upgrade or a restore. The agents
+	// start no failover meanwhile. It is advisory, because an election only makes the replacement void.
+	ReplacementLock Lock
+
 	Initialize Rec[string]
 	Timeline   Rec[pg.Timeline]
 	History    Rec[History]
@@ -176,6 +180,8 @@ func (c *parser) add(kv dcs.KV) error {
 		c.StandbyLeader = Lock{Holder: string(kv.Value), Created: kv.Created, Session: kv.Session}
 	case "sync_replica":
 		c.SyncReplica = Lock{Holder: string(kv.Value), Created: kv.Created, Session: kv.Session}
+	case "generation/lock":
+		c.ReplacementLock = Lock{Holder: string(kv.Value), Created: kv.Created, Session: kv.Session}
 	case "initialize":
 		c.Initialize = Rec[string]{strings.TrimSpace(string(kv.Value)), kv.Revision}
 	case "timeline":

@@ -19,6 +19,9 @@ type Generation struct {
 	What   string `json:"what,omitempty"` // description of the replacement, for display
 	By     string `json:"by,omitempty"`   // the user who requested it
 	At     string `json:"at,omitempty"`   // RFC 3339, for display
+	// AwaitReplica keeps a primary in strict mode from opening client access while commits would have
+	// a single copy. It has no effect once the generation is finished.
+	AwaitReplica bool `json:"await_replica,omitempty"`
 	// Pending describes a replacement in progress, or is nil. It is only for display; nodes do not
 	// act on it.
 	Pending *PendingReplacement `json:"pending,omitempty"`
@@ -49,6 +52,8 @@ type PendingReplacement struct {
 	What string `json:"what"` // description of the replacement
 	By   string `json:"by"`
 	At   string `json:"at"` // RFC 3339
+	// Step is the current step if the node's agent performs the replacement.
+	Step string `json:"step,omitempty"`
 }
 
 // VoidReplacement describes a data replacement that was canceled because it might have discarded

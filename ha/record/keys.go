@@ -84,6 +84,7 @@ func (k Keys) ReplicsInfo() string          { return k.prefix + "replics_info" }
 func (k Keys) FailoverState() string        { return k.prefix + "failover_state" }
 func (k Keys) CurrentPromotingHost() string { return k.prefix + "current_promoting_host" }
 func (k Keys) Demotion() string             { return k.prefix + "demotion" }
+func (k Keys) ReplacementLock() string      { return k.prefix + "generation/lock" }
 func (k Keys) Generation() string           { return k.prefix + "generation" }
 func (k Keys) Status() string               { return k.prefix + "status" }
 func (k Keys) PatroniFailover() string      { return k.prefix + "failover" }

@@ -33,8 +33,9 @@ func (s *State) admit(v View, why string) Plan {
 		s.Admitted = true
 		return Plan{Action: OpenToClients, Why: why}
 	// If the wait drags on, also maintain the records, so that missing members can be replaced and
-	// returning nodes learn whether they may discard their data.
-	case v.StoreErr == "" && v.Now.Sub(s.barrier.since) >= v.Timing.Observe:
+	// returning nodes learn whether they may discard their data. A missing first replica can only be
+	// added in that way.
+	case v.StoreErr == "" && (v.lacksReplica() || v.Now.Sub(s.barrier.since) >= v.Timing.Observe):
 		return s.tryWrite(v, Plan{Action: Serve, Why: closed})
 	default:
 		return Plan{Action: Await, Why: closed}
@@ -49,6 +50,10 @@ func (s *State) closed(v View) string {
 	if v.Now.Sub(s.Won) < v.Timing.AskEvery() {
 		return "not accepting connections yet: waiting for an isolated former primary to stop"
 	}
+	// An upgrade leaves no member, so k is 0 even in strict mode, and a commit would have one copy.
+	if v.lacksReplica() {
+		return "not accepting connections until a replica has the upgraded data; to accept commits with a single copy, run sudo pghad edit-config --set strict=false"
+	}
 	// After a promotion or crash, commits that no standby has acknowledged become visible. A client
 	// could read such a commit, and the next failover could then lose it.
 	if passed, missing := quorum.Passed(syncView(v.Server), v.Quorum, s.barrier.lsn); !passed {
@@ -57,6 +62,8 @@ func (s *State) closed(v View) string {
 	}
 	return ""
 }
+
+func (v View) lacksReplica() bool { return v.AwaitReplica && v.Quorum.K == 0 }
 
 func syncView(server pg.Status) pg.SyncView {
 	return pg.SyncView{Setting: server.Sync, Flush: server.Flushed, Senders: server.Senders}
