@@ -2,12 +2,16 @@ package clusterstate
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/pghad/pghad/ha/record"
 )
 
 // DescribePending describes a data replacement that has not taken effect yet.
 func DescribePending(p record.PendingReplacement) string {
+	if p.Step != "" {
+		return fmt.Sprintf("%s (pending on %s since %s; last step: %s); it is void if another node becomes the primary first", p.What, p.Node, p.At, strings.TrimSpace(p.Step))
+	}
 	return fmt.Sprintf("%s (pending on %s since %s); it takes effect once it is complete and pghad is running there, and is void if another node becomes the primary first",
 		p.What, p.Node, p.At)
 }
@@ -29,10 +33,10 @@ func DescribeVoid(v record.VoidReplacement) string {
 
 // VoidRemedy explains how to order a void data replacement again, and how to clean up.
 func VoidRemedy(v record.VoidReplacement) string {
-	again, command := "stop pghad on every node, the primary last, and run pghad restore on that primary", "restore"
+	again, command := "run pghad restore on the primary's host", "restore"
 	switch v.Cause {
 	case record.GenerationUpgraded:
-		again, command = "run pghad upgrade on the primary", "upgrade"
+		again, command = "run pghad upgrade", "upgrade"
 	case record.GenerationUndone:
 		again = "stop pghad on every node, the primary last, and repeat the --undo on " + v.Node
 	case record.GenerationRestored:

@@ -14,7 +14,7 @@ import (
 )
 
 // page returns the content of docs/benchmarks.md. Every measured figure in it comes from r, or
-// from driverTable.
+// from an embedded file.
 func page(r *results) string {
 	var text report
 	text.heading("# Benchmarks")
@@ -29,6 +29,8 @@ func page(r *results) string {
 	writeDrivers(&text)
 	r.writeWitness(&text)
 	r.writeLarge(&text)
+	text.heading("## Upgrades and restores")
+	text.WriteString(procedures + "\n")
 	r.writeIdle(&text)
 	r.writeSetup(&text)
 	r.writeParts(&text)
@@ -39,6 +41,11 @@ func page(r *results) string {
 //
 //go:embed drivers.txt
 var driverTable string
+
+// procedures holds the figures that "make prove PART=procedures" prints, and their method.
+//
+//go:embed procedures.txt
+var procedures string
 
 func writeDrivers(text *report) {
 	text.heading("## Drivers")

@@ -17,6 +17,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/osuser"
+	"github.com/pghad/pghad/pg/pgctl"
 )
 
 func (a *app) psql() *cobra.Command {
@@ -89,7 +90,11 @@ func (fileOrCommand) Type() string { return "file" }
 func (a *app) runPsql(binDir string, s servers, args []string, more ...string) error {
 	program := "psql"
 	if binDir != "" {
-		program = filepath.Join(binDir, program)
+		dir, err := pgctl.ResolveBinDir(binDir, 0)
+		if err != nil {
+			return errors.New(config.InKeys(err.Error()))
+		}
+		program = filepath.Join(dir, program)
 	}
 	cmd := exec.Command(program, args...) //nolint:gosec // runs psql with the user's arguments
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = a.In, a.Out, a.Err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"path/filepath"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -16,6 +17,7 @@ import (
 type replaceFlags struct {
 	clientFlags
 	yes, undo, finish bool
+	maxPause          time.Duration
 }
 
 func (f *replaceFlags) add(cmd *cobra.Command, what string) {
@@ -24,6 +26,7 @@ func (f *replaceFlags) add(cmd *cobra.Command, what string) {
 	flags.BoolVarP(&f.yes, "yes", "y", false, "do not ask for confirmation")
 	flags.BoolVar(&f.undo, "undo", false, "return to this node's data from before "+what)
 	flags.BoolVar(&f.finish, "finish", false, "delete the data from before "+what+" on every node")
+	addDuration(flags, &f.maxPause, "max-pause", daemon.DefaultMaxPause, "roll back if the new data is not in place after clients have waited this long")
 	cmd.MarkFlagsMutuallyExclusive("undo", "finish")
 }
 
@@ -45,7 +48,7 @@ func (a *app) replaceData(ctx context.Context, flags replaceFlags, logName strin
 	defer console.close()
 	err = run(cfg, daemon.Replacing{
 		By: a.by(), Say: func(line string) { a.sayf("%s", line) }, Logger: slog.New(slog.DiscardHandler), Hangup: console.lost.Done(),
-		Confirm: func(question string) error {
+		Confirm: func(ctx context.Context, question string) error {
 			a.sayf("If this terminal is lost, see %s for the outcome.", log)
 			if flags.yes {
 				return nil

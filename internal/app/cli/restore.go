@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -27,16 +28,22 @@ func (a *app) restore() *cobra.Command {
 		Use:   "restore",
 		Short: "Restore the cluster from a backup to a point in time",
 		Long: `restore replaces the data of the cluster with a backup that is recovered to a target.
-Run it on one node while pghad is stopped on every node. The settings backup.command
-and backup.restore_command specify where the backup and the WAL archive are.
+The settings backup.command and backup.restore_command specify where the backup and the
+WAL archive are. Recovery follows the timeline that contains the target, and fails if it
+cannot reach the target.
 
-Recovery follows the timeline that contains the target, and fails if it cannot reach
-the target. The command prints where recovery stopped. It continues if its terminal is
-lost, and also writes its output to restore.log in the state directory.
+Run it on the primary's host. It recovers into a separate directory while clients
+continue, lets you inspect the result, and prompts. Nothing changes before you confirm.
+The cluster then switches to the recovered data and discards every commit after the
+target, and the replicas are re-cloned.
 
-Afterward, start pghad on this node, which becomes the primary, and then on the others,
-which are re-cloned. Every node retains its old data until --finish. Until then, --undo
-returns to the data from before the first restore.`,
+If pghad is stopped on every node, the restore is offline, which --latest and
+tablespaces require. It then prompts first and continues if its terminal is lost.
+Afterward, start pghad on this node, and then on the others.
+
+The output is also written to restore.log in the state directory. Every node retains its
+old data until --finish. Until then, --undo returns to the data from before the first
+restore, with pghad stopped on every node.`,
 		Example: "  pghad restore --time '2026-05-04 13:59:00+02'\n  pghad restore --undo\n  pghad restore --finish",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
@@ -49,6 +56,9 @@ returns to the data from before the first restore.`,
 			backup, err := target.backup(time.Now())
 			if err != nil {
 				return &usageError{err}
+			}
+			if flags.maxPause <= 0 {
+				return &usageError{errors.New("--max-pause must be positive")}
 			}
 			return runRestore(cmd.Context(), a, flags, backup)
 		}),
@@ -101,9 +111,33 @@ func runRestore(ctx context.Context, a *app, flags replaceFlags, backup pgctl.Ba
 		return err
 	}
 	return a.replaceData(ctx, flags, restoreLog, func(cfg *config.Config, options daemon.Replacing) error {
-		if err := daemon.Restore(ctx, cfg, daemon.RestoreRequest{Replacing: options, Backup: backup}); err != nil {
+		request := daemon.RestoreRequest{Replacing: options, Backup: backup}
+		if daemon.RestoresOnline(cfg) {
+			return runOnlineRestore(ctx, a, flags, cfg, request)
+		}
+		if err := daemon.Restore(ctx, cfg, request); err != nil {
 			return err
 		}
 		return a.print("restored; start pghad on this node first, then on the others\n")
 	})
+}
+
+func runOnlineRestore(ctx context.Context, a *app, flags replaceFlags, cfg *config.Config, request daemon.RestoreRequest) error {
+	o, err := a.openOnline(ctx, flags.clientFlags)
+	if err != nil {
+		return err
+	}
+	defer o.close()
+	order, err := daemon.StageRestore(ctx, cfg, o.cluster.store, o.agents, request)
+	if ctx.Err() != nil {
+		return errInterrupted
+	} else if err != nil {
+		return err
+	}
+	order.MaxPause = record.Duration(flags.maxPause)
+	if err := o.execute(ctx, daemon.RestorePath, order); err != nil {
+		return err
+	}
+	return a.print("the cluster accepts writes on the restored data; commits have a single copy until a replica has been re-cloned. " +
+		"When you no longer need the old data, run sudo pghad restore --finish.\n")
 }

@@ -142,12 +142,5 @@ func (a *app) checkNodes(ctx context.Context, place setup.Place, nodes []setup.N
 			return fmt.Errorf("pghad is not running on %s", node.Name)
 		}
 	}
-	reading, _ := daemon.Inspect(ctx, c.cfg, c.store, records)
-	reading.Probe(ctx, "", daemon.Ping)
-	for _, warning := range reading.Health().Warnings {
-		if warning.IsOutage() {
-			return errors.New(warning.Text)
-		}
-	}
-	return nil
+	return daemon.Outage(ctx, c.cfg, c.store, records)
 }

@@ -3,10 +3,15 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
 )
@@ -15,47 +20,105 @@ func (a *app) upgrade() *cobra.Command {
 	var (
 		flags   replaceFlags
 		request daemon.UpgradeRequest
+		order   daemon.UpgradeOrder
 	)
 	cmd := &cobra.Command{
 		Use:   "upgrade",
 		Short: "Upgrade the cluster to a new major version of PostgreSQL",
-		Long: `upgrade runs pg_upgrade on the primary's data. Run it on the primary's host, in
-maintenance mode, with pghad stopped there. The new data takes effect when you start
-pghad again, and the replicas then follow. The cluster keeps its name, configuration
-and history.
+		Long: `upgrade --to upgrades a running cluster with pg_upgrade. Run it on any host. It checks
+every node, rehearses the upgrade on a schema-only copy, and shows how long clients will
+wait. After your confirmation, the primary's agent drains the clients and upgrades the
+data. Clients continue as soon as a replica has the upgraded data. If a step fails or
+takes longer than --max-pause, the cluster continues with the old version.
 
---check rehearses the upgrade on a schema-only copy, starts the result, and predicts the
-downtime. It also lists the replication slots and subscriptions that cannot be carried
-over. It changes nothing and can run at any time. The upgrade repeats these checks
-before it stops PostgreSQL.
+--check stops after the rehearsal, and changes nothing. It also lists the replication
+slots and subscriptions that cannot be carried over. The upgrade is refused if a logical
+slot still has unread changes after writes have stopped, unless you specify
+--allow-data-loss.
 
-A lost terminal cancels the checks, but once PostgreSQL is stopping, the upgrade
-continues. The output is also written to upgrade.log in the state directory.
+Without --to, the upgrade is offline: run it on the primary's host, in maintenance mode,
+with pghad stopped there, and then start pghad again. Its output is also written to
+upgrade.log in the state directory.
 
-The upgrade is refused if a logical slot still has unread changes after writes have
-stopped, unless you specify --allow-data-loss.
-
-The nodes retain their old data until --finish. To return to it, run --undo: on the
-primary if pghad has not started there yet, and otherwise on the replica that retains
-the old data, with pghad stopped on every node.`,
-		Example: "  pghad upgrade --check\n  pghad upgrade --bin-dir /usr/lib/postgresql/17/bin\n  pghad upgrade --finish",
+The nodes retain their old data until --finish. To return to it, stop pghad on every
+node, and run --undo on the replica that pghad list names.`,
+		Example: "  pghad upgrade --to 18 --check\n  pghad upgrade --to 18\n  pghad upgrade --finish",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
-			if flags.undo || flags.finish {
-				if request.Check || request.Copy || request.AllowDataLoss || request.BinDir != "" {
-					return &usageError{errors.New("--undo and --finish cannot be combined with other upgrade options")}
-				}
+			given := func(names ...string) bool { return slices.ContainsFunc(names, cmd.Flags().Changed) }
+			switch ending, offline := flags.undo || flags.finish, request.Copy || request.BinDir != ""; {
+			case ending && (offline || request.Check || request.AllowDataLoss || given("to", "max-pause", "allow-single-copy")):
+				return &usageError{errors.New("--undo and --finish cannot be combined with other upgrade options")}
+			case ending:
 				return endReplacement(cmd.Context(), a, flags, true)
+			case given("to") && offline:
+				return &usageError{errors.New("--to cannot be combined with --copy or --bin-dir, which are for an offline upgrade")}
+			case given("to") && (order.To <= 0 || flags.maxPause <= 0):
+				return &usageError{errors.New("--to and --max-pause must be positive, as in --to 18 --max-pause 45s")}
+			case given("to"):
+				order.AllowDataLoss, order.MaxPause, order.By = request.AllowDataLoss, record.Duration(flags.maxPause), a.by()
+				return runOnlineUpgrade(cmd.Context(), a, flags, order, request.Check)
+			case given("max-pause", "allow-single-copy"):
+				return &usageError{errors.New("--max-pause and --allow-single-copy require --to")}
 			}
 			return runUpgrade(cmd.Context(), a, flags, request)
 		}),
 	}
 	flags.add(cmd, "the upgrade")
-	cmd.Flags().StringVar(&request.BinDir, "bin-dir", "", "`DIRECTORY` of the new version's binaries (default: postgres.bin_dir, or the newest installed)")
+	cmd.Flags().IntVar(&order.To, "to", 0, "upgrade the running cluster to this major `VERSION`")
+	cmd.Flags().BoolVar(&order.AllowSingleCopy, "allow-single-copy", false, "accept commits before a replica has the upgraded data")
+	cmd.Flags().StringVar(&request.BinDir, "bin-dir", "", "`DIRECTORY` of the new version's binaries for an offline upgrade (default: postgres.bin_dir, or the newest installed)")
 	cmd.Flags().BoolVar(&request.Check, "check", false, "rehearse the upgrade without changing anything")
-	cmd.Flags().BoolVar(&request.Copy, "copy", false, "copy the data files instead of linking them; slower, but this node's old data stays usable")
+	cmd.Flags().BoolVar(&request.Copy, "copy", false, "in an offline upgrade, copy the data files instead of linking them; slower, but this node's old data stays usable")
 	cmd.Flags().BoolVar(&request.AllowDataLoss, "allow-data-loss", false, "discard changes that the consumers of logical slots have not read")
 	return cmd
+}
+
+func runOnlineUpgrade(ctx context.Context, a *app, flags replaceFlags, order daemon.UpgradeOrder, check bool) error {
+	if err := a.checkCanConfirm(flags.yes || check); err != nil {
+		return err
+	}
+	o, err := a.openOnline(ctx, flags.clientFlags)
+	if err != nil {
+		return err
+	}
+	defer o.close()
+	console := a.openConsole(ctx, "")
+	defer console.close()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(console.lost, cancel)()
+
+	var plan daemon.UpgradePlan
+	if _, err := o.post(ctx, daemon.UpgradePath, order, &plan); ctx.Err() != nil {
+		return errInterrupted
+	} else if errors.Is(err, dcs.ErrAmbiguous) {
+		return &outcomeError{code: ExitFailed, err: fmt.Errorf("the rehearsal did not finish, and nothing was changed: %w", err)}
+	} else if err != nil {
+		return err
+	}
+	for _, warning := range plan.Warnings {
+		a.sayf("warning: %s", warning)
+	}
+	pause := time.Duration(plan.Pause)
+	a.sayf("The rehearsal succeeded. Expect clients to wait for about %.0f s.", pause.Seconds())
+	switch {
+	case pause > flags.maxPause:
+		return &outcomeError{code: ExitRefused, err: fmt.Errorf("the pause would exceed %s; raise --max-pause, and the timeouts of the clients, such as PgBouncer's query_wait_timeout", flags.maxPause)}
+	case check:
+		return a.print("the cluster can be upgraded\n")
+	case !flags.yes:
+		question := fmt.Sprintf("Upgrade the cluster %s from PostgreSQL %d to %d?", o.cluster.cfg.Cluster, plan.From, order.To)
+		if err := console.prompt(ctx, func(ctx context.Context) error { return a.confirm(ctx, question) }); err != nil {
+			return err
+		}
+	}
+	order.Term = plan.Term
+	if err := o.execute(ctx, daemon.UpgradePath, order); err != nil {
+		return err
+	}
+	steps := slices.Concat(plan.Steps, []string{"When you no longer need the old data, run sudo pghad upgrade --finish."})
+	return a.print(fmt.Sprintf("the cluster accepts writes on PostgreSQL %d, and the primary is collecting planner statistics. Next:\n- %s\n", order.To, strings.Join(steps, "\n- ")))
 }
 
 func runUpgrade(ctx context.Context, a *app, flags replaceFlags, r daemon.UpgradeRequest) error {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/pghad/pghad/ha/record"
@@ -269,3 +270,6 @@ func (c *Config) Problem(key, sentence string) error {
 func (c *Config) Remark(key, sentence string) Problem {
 	return Problem{Where: c.origins[key].String(), Key: key, Sentence: sentence}
 }
+
+// FixedBinDir reports whether postgres.bin_dir ties the node to one major version.
+func (p Postgres) FixedBinDir() bool { return p.BinDir != "" && !strings.Contains(p.BinDir, "{major}") }

@@ -399,7 +399,7 @@ func serverKeys() []Key {
 	return []Key{
 		{
 			Name: "postgres.bin_dir", Note: "the version of the data directory, or of the cluster on a new node, or else the newest installed version", field: func(c *Config) any { return &c.Postgres.BinDir },
-			Doc: "directory that contains the PostgreSQL binaries, version 13 or later",
+			Doc: "directory that contains the PostgreSQL binaries, version 13 or later; {major} stands for the major version",
 		},
 		{
 			Name: "postgres.data_dir", need: forRun, field: func(c *Config) any { return &c.Postgres.DataDir },

@@ -13,7 +13,7 @@ import (
 )
 
 // binariesToJoin verifies, before a new node is cloned, that its PostgreSQL binaries have the
-// cluster's major version. If postgres.bin_dir is not set, it returns the directory of that
+// cluster's major version. If postgres.bin_dir is not fixed, it returns the directory of that
 // version. A node that already has data uses the version of its data; see pgctl.Config.BinDir.
 func binariesToJoin(cfg *config.Config, now record.Cluster) (binDir string, err error) {
 	const key = "postgres.bin_dir"
@@ -21,8 +21,8 @@ func binariesToJoin(cfg *config.Config, now record.Cluster) (binDir string, err 
 	if _, err := os.Stat(filepath.Join(cfg.Postgres.DataDir, "PG_VERSION")); cfg.Witness.Enabled || major == 0 || !errors.Is(err, os.ErrNotExist) {
 		return "", nil
 	}
-	if cfg.Postgres.BinDir == "" {
-		dir, err := pgctl.FindBinDirOf(major)
+	if !cfg.Postgres.FixedBinDir() {
+		dir, err := pgctl.ResolveBinDir(cfg.Postgres.BinDir, major)
 		if err != nil {
 			return "", cfg.Problem(key, fmt.Sprintf("cluster %s runs PostgreSQL %d, which was not found on this host; install that version, or specify the directory of its binaries",
 				cfg.Cluster, major))
@@ -49,7 +49,7 @@ func needsOtherBinaries(cfg *config.Config, now record.Cluster, binDir string) b
 		return false // the node reports a version that it cannot clone
 	}
 	if binDir == "" {
-		binDir, _ = pgctl.FindBinDir() // cannot fail, because wanted was found
+		binDir, _ = pgctl.ResolveBinDir(cfg.Postgres.BinDir, 0) // cannot fail, because wanted was found
 	}
 	return wanted != binDir
 }

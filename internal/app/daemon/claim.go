@@ -105,7 +105,7 @@ func claimHolder(ctx context.Context, cfg *config.Config, store dcs.Store) strin
 }
 
 // awaitClaimRelease blocks while another node holds the claim lock.
-func awaitClaimRelease(ctx context.Context, cfg *config.Config, at address, store dcs.Store, logger *slog.Logger) {
+func awaitClaimRelease(ctx context.Context, cfg *config.Config, store dcs.Store, logger *slog.Logger) {
 	node := claimHolder(ctx, cfg, store)
 	if node == "" {
 		return
@@ -113,7 +113,6 @@ func awaitClaimRelease(ctx context.Context, cfg *config.Config, at address, stor
 	logger.InfoContext(ctx, "waiting for the restored data of another node to take effect", "node", node)
 	notifyWaiting(ctx, logger, "waiting for the restored data of "+node+" to take effect")
 	defer feedWatchdog(ctx, logger)()
-	defer serveIdleAPI(ctx, cfg, at, store, logger)()
 	for node != "" && timectx.Pause(ctx, recordPollInterval) == nil {
 		node = claimHolder(ctx, cfg, store)
 	}

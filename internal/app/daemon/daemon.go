@@ -90,34 +90,87 @@ func Run(ctx context.Context, base *config.Config, opts Options) error {
 				return err
 			}
 		}
-		return runGenerations(ctx, base, at, warnings, store, grace, opts)
+		a := &agent{Options: opts, at: at, warnings: warnings, store: store, grace: grace, api: &restAPI{store: store, host: at.host, logger: logger}}
+		return a.runGenerations(ctx, base)
 	})
 }
 
+// agent holds what lasts from one run of the node to the next.
+type agent struct {
+	Options
+	at       address
+	warnings []config.Problem
+	store    dcs.Store
+	grace    *claimGrace
+	api      *restAPI
+	// online is the replacement for which the last run has ended, or nil.
+	online *onlineReplacement
+}
+
 // runGenerations runs the node, and starts it again after each replacement of its data.
-func runGenerations(ctx context.Context, base *config.Config, at address, warnings []config.Problem, store dcs.Store, grace *claimGrace, opts Options) error {
-	logger := opts.Logger
+func (a *agent) runGenerations(ctx context.Context, base *config.Config) error {
+	defer a.api.close()
+	defer func() { a.setOnline(nil) }()
 	for {
-		if err := resumeReplacement(ctx, base, at, store, logger); err != nil || ctx.Err() != nil {
+		if err := a.resumeReplacement(ctx, base); err != nil || ctx.Err() != nil {
 			return unlessCanceled(ctx, err)
 		}
-		err := runOnce(ctx, base, at, warnings, store, grace, opts)
-		if ctx.Err() != nil || !errors.Is(err, errReplaced) && (err == nil || !isBehind(ctx, base, store, logger)) {
-			return err
+		requests := &orders{agent: a}
+		requests.lifetime, requests.stopNode = withStop(ctx) //nolint:fatcontext // derived from ctx, not nested
+		err := a.runOnce(ctx, base, requests)
+		if requests.settings != nil { // The node may have reloaded its configuration.
+			base = requests.settings.checked.Load()
 		}
-		awaitClaimRelease(ctx, base, at, store, logger)
-		if opts.Read != nil { // An upgrade may have changed the PostgreSQL binaries.
-			if base, err = opts.Read(); err != nil {
+		if a.setOnline(requests.close()); a.online != nil {
+			a.api.serveIdle(ctx, base)
+			if err := a.online.finish(ctx, err); err != nil {
 				return err
 			}
 		}
+		if ctx.Err() != nil && errors.Is(err, errReplaced) {
+			return nil // cancellation is a normal shutdown
+		}
+		if ctx.Err() != nil || !errors.Is(err, errReplaced) && (err == nil || !isBehind(ctx, base, a.store, a.Logger)) {
+			return err
+		}
+		a.api.serveIdle(ctx, base)
+		awaitClaimRelease(ctx, base, a.store, a.Logger)
+		if a.Read == nil {
+			continue
+		}
+		// An upgrade may have changed the PostgreSQL binaries. Clients are waiting, so a mistake in the
+		// file must not stop the agent.
+		if reread, err := a.Read(); err == nil {
+			base = reread
+		} else {
+			a.Logger.ErrorContext(ctx, "could not read the configuration; continuing with the previous one", "error", err)
+		}
+	}
+}
+
+func (a *agent) setOnline(next *onlineReplacement) {
+	if a.online != nil {
+		a.online.unlock()
+	}
+	a.online = next
+}
+
+// withStop returns the context of one run of the node. For a data replacement, the node always
+// drains and stops its server, regardless of on_exit.
+func withStop(ctx context.Context) (context.Context, func(cause error)) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	return ctx, func(cause error) {
+		if errors.Is(cause, errReplaced) {
+			cause = errors.Join(cause, ha.ExitStop.Cause())
+		}
+		cancel(cause)
 	}
 }
 
 // runOnce performs the startup checks and runs the node until ctx is canceled or the node's data is
 // replaced (errReplaced).
-func runOnce(ctx context.Context, base *config.Config, at address, warnings []config.Problem, store dcs.Store, grace *claimGrace, opts Options) error {
-	logger := opts.Logger
+func (a *agent) runOnce(ctx context.Context, base *config.Config, requests *orders) error {
+	at, warnings, store, logger := a.at, a.warnings, a.store, a.Logger
 	start := newStart(ctx, base, store, logger)
 	cfg := start.config
 	running, err := serverRunning(cfg)
@@ -134,8 +187,10 @@ func runOnce(ctx context.Context, base *config.Config, at address, warnings []co
 	if start.takesOver, err = checkTakeOver(ctx, cfg, at, seen, logger); err != nil {
 		return err
 	}
-	start.binDir, start.grace = seen.binDir, grace
-	start.grow = upgradeCloneCommand(ctx, cfg, at, store, seen.binDir, logger)
+	start.binDir, start.grace = seen.binDir, a.grace
+	if start.grow = upgradeCloneCommand(ctx, cfg, at, store, seen.binDir, logger); start.grow == nil {
+		yieldToReuse(ctx, cfg, store)
+	}
 	if !cfg.Witness.Enabled { // A witness checks its files when it is opened.
 		if err := pgctl.CheckTLS(controllerConfig(cfg, at, seen.binDir, logger), at.host); err != nil {
 			warnings = append(warnings, cfg.Remark("postgres.replication.sslmode", config.InKeys(err.Error())))
@@ -146,14 +201,13 @@ func runOnce(ctx context.Context, base *config.Config, at address, warnings []co
 	}
 	var peerAPI *peerAPI
 	err = awaitNetwork(ctx, logger, func() (err error) {
-		peerAPI, err = openPeerAPI(ctx, cfg, at.host, logger)
+		peerAPI, err = a.api.open(ctx, cfg)
 		return err
 	})
 	if err != nil {
 		return unlessCanceled(ctx, err)
 	}
-	defer peerAPI.close()
-	if peerAPI == nil && len(opts.Extensions.Routes) > 0 {
+	if peerAPI == nil && len(a.Extensions.Routes) > 0 {
 		return cfg.Problem("api", "is required because this program adds HTTP routes; set api.username and api.password_file, or api.tls")
 	}
 	watch := &storeWatch{logger: logger}
@@ -167,12 +221,12 @@ func runOnce(ctx context.Context, base *config.Config, at address, warnings []co
 	default:
 		defer orphans.Stop()
 	}
-	return runNode(ctx, start, at, store, peerAPI, watch, opts)
+	return a.runNode(ctx, start, peerAPI, watch, requests)
 }
 
 // runNode creates the local components, which may write to the state directory, and runs the node.
-func runNode(ctx context.Context, start startConfig, at address, store dcs.Store, peerAPI *peerAPI, watch *storeWatch, opts Options) (err error) {
-	logger := watch.logger
+func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI, watch *storeWatch, requests *orders) (err error) {
+	at, store, opts, logger := a.at, a.store, a.Options, a.Logger
 	found, err := serverRunning(start.base)
 	if err != nil {
 		return err
@@ -211,6 +265,7 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 	node, collector, err := metrics.NewNode(ha.NodeConfig{
 		MinFailoverInterval: cfg.MinimumFailoverInterval,
 		DrainingClients:     peerAPI.drainingClients,
+		AfterDrain:          requests.afterDrain,
 
 		Namespace:  cfg.Namespace,
 		Cluster:    cfg.Cluster,
@@ -254,8 +309,11 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 	changes.publish(start.problem)
 	hooks := newHooks(cfg, announcer(cfg, at, peerAPI.address(), logger), logger)
 	cluster := &clusterWatch{cfg: cfg, store: store, node: node, logger: logger}
+	if requests.settings, requests.node = changes, node; peerAPI != nil {
+		requests.client = peerAPI.client
+	}
 	err = peerAPI.serve(ctx, node, hooks.withPooler,
-		changes.withAdmin(node), withMetrics(logger, collector, certificates.ends, cluster), withExplain(cfg.Namespace, cluster), opts.Extensions.addRoutes)
+		changes.withAdmin(node), withMetrics(logger, collector, certificates.ends, cluster), withExplain(cfg.Namespace, cluster), opts.Extensions.addRoutes, requests.addRoutes)
 	if err != nil {
 		return err
 	}
@@ -274,7 +332,12 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 	if hasData {
 		resumePrimary(ctx, cfg, store, disk, server.Controller, logger)
 	}
-	err = runWithTasks(ctx, node, systemd, loopbacks, replacements,
+	err = runWithTasks(ctx, requests.lifetime, node, systemd,
+		func(ctx context.Context) { loopbacks.run(ctx, node, requests.stopNode) },
+		func(ctx context.Context) { replacements.run(ctx, requests.stopNode) },
+		func(ctx context.Context) { a.online.unlockWhenLed(ctx, node) },
+		func(ctx context.Context) { a.collectStatistics(ctx, cfg, node) },
+		func(ctx context.Context) { a.sweepStaging(ctx, cfg) },
 		func(ctx context.Context) { watch.run(ctx, node, &addressBook{cfg: cfg}) },
 		(&healthWatch{cfg: cfg, store: store, logger: logger}).run,
 		certificates.run,
@@ -297,7 +360,7 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 	}
 	if err != nil {
 		err = fmt.Errorf("node %s: %w", cfg.Node, err)
-		if !found { // Do not leave a server running that this process started.
+		if !found && !errors.Is(err, errReplaced) { // Do not leave a server running that this process started.
 			err = errors.Join(err, stopServer(controller))
 		}
 		return err
@@ -307,18 +370,13 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 }
 
 // runWithTasks runs the node together with its background tasks, which stop after the node does. It
-// returns the node's error, or the reason why the loopbackWatch or the replacementWatch stopped the
-// node.
-func runWithTasks(ctx context.Context, node *ha.Node, systemd *service, loopbacks *loopbackWatch, replaced replacementWatch, tasks ...func(context.Context)) error {
+// returns the node's error, or the cause with which the running context was canceled before ctx.
+func runWithTasks(ctx, running context.Context, node *ha.Node, systemd *service, tasks ...func(context.Context)) error {
 	watching, stop := context.WithCancel(context.WithoutCancel(ctx))
-	running, end := context.WithCancelCause(ctx)
-	defer end(nil)
 	var wait sync.WaitGroup
 	for _, task := range tasks {
 		wait.Go(func() { task(watching) })
 	}
-	wait.Go(func() { loopbacks.run(watching, node, end) })
-	wait.Go(func() { replaced.run(watching, end) })
 	defer context.AfterFunc(running, func() {
 		// In these cases the process keeps running, so it must not notify systemd that it is stopping.
 		// systemd would kill it.
@@ -364,12 +422,12 @@ func stopServer(controller nodeController) error {
 	return nil
 }
 
-// controllerConfig returns the configuration of the node's PostgreSQL controller. binDir is used if
-// postgres.bin_dir is not set.
+// controllerConfig returns the configuration of the node's PostgreSQL controller. Unless binDir is
+// empty, it overrides postgres.bin_dir.
 func controllerConfig(cfg *config.Config, at address, binDir string, logger *slog.Logger) pgctl.Config {
 	p := cfg.Postgres
 	return pgctl.Config{
-		BinDir:              cmp.Or(p.BinDir, binDir),
+		BinDir:              cmp.Or(binDir, p.BinDir),
 		DataDir:             p.DataDir,
 		StateDir:            p.StateDir,
 		SocketDir:           p.SocketDir,

@@ -11,7 +11,6 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/api"
-	"github.com/pghad/pghad/ha/rejoin"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/pg"
 )
@@ -60,17 +59,20 @@ func (e Extensions) describeStore(cfg *config.Config) string {
 	return cfg.DCS.Type + " at " + strings.Join(storeAddresses(cfg), ",")
 }
 
-// policy combines the embedding program's policy with the agent's own policy. A re-clone needs the
+// policy combines the embedding program's policy with the agent's own policy. An action needs the
 // approval of both.
 func (e Extensions) policy(own ha.Policy) ha.Policy {
-	policy := e.Policy
-	policy.Rebuild = func(plan rejoin.Plan) string {
-		if refusal := own.Rebuild(plan); refusal != "" || e.Policy.Rebuild == nil {
+	return ha.Policy{Failover: firstRefusal(own.Failover, e.Policy.Failover), Rebuild: firstRefusal(own.Rebuild, e.Policy.Rebuild)}
+}
+
+// firstRefusal combines two rules. The second rule may be nil.
+func firstRefusal[T any](first, second func(T) string) func(T) string {
+	return func(subject T) string {
+		if refusal := first(subject); refusal != "" || second == nil {
 			return refusal
 		}
-		return e.Policy.Rebuild(plan)
+		return second(subject)
 	}
-	return policy
 }
 
 // events returns event handlers that call the agent's own handlers first and then those of the

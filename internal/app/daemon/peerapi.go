@@ -200,8 +200,8 @@ type apiNode interface {
 	Status() ha.NodeStatus
 }
 
-// serve serves the node's API in the background until close is called. Each function in the more
-// argument adds optional endpoints.
+// serve serves the node's API in the background until close or serve is called. Each function in
+// the more argument adds optional endpoints.
 func (l *peerAPI) serve(ctx context.Context, node apiNode, more ...func(*api.HandlerConfig) error) error {
 	if l == nil {
 		return nil
@@ -215,6 +215,10 @@ func (l *peerAPI) serve(ctx context.Context, node apiNode, more ...func(*api.Han
 	handler, err := api.NewHandler(cfg)
 	if err != nil {
 		return fmt.Errorf("could not set up the REST API: %w", err)
+	}
+	if l.handler != nil {
+		l.handler = handler
+		return l.server.Replace(handler)
 	}
 	l.handler = handler
 	l.serving.Go(func() {

@@ -59,7 +59,7 @@ func (p *pendingReplacement) lockNode(ctx context.Context) error {
 }
 
 // resume completes or rolls back the replacement that was started on this node, if there is one.
-func (p *pendingReplacement) resume(ctx context.Context, at address) error {
+func (p *pendingReplacement) resume(ctx context.Context, api *restAPI) error {
 	if err := p.node.Clean(ctx); err != nil {
 		return fmt.Errorf("could not finish an interrupted rollback: %w", err)
 	}
@@ -71,12 +71,13 @@ func (p *pendingReplacement) resume(ctx context.Context, at address) error {
 	case err != nil:
 		return fmt.Errorf("could not resume the data replacement: %w", err)
 	case begun && work.Phase == succession.Making:
-		p.logger.WarnContext(ctx, "an upgrade of this node was interrupted; continuing with the old data")
+		p.logger.WarnContext(ctx, "a data replacement on this node was interrupted; continuing with the old data", "what", work.Replacement.What)
 		if err := p.node.Abandon(ctx, work); err != nil {
-			return fmt.Errorf("could not roll back an interrupted upgrade: %w", err)
+			return fmt.Errorf("could not roll back an interrupted %s: %w", commandOf(work), err)
 		}
 	case begun:
-		if err := p.settle(ctx, at, work); err != nil || ctx.Err() != nil {
+		api.serveIdle(ctx, p.cfg)
+		if err := p.settle(ctx, work); err != nil || ctx.Err() != nil {
 			return err
 		}
 	}
@@ -84,16 +85,15 @@ func (p *pendingReplacement) resume(ctx context.Context, at address) error {
 }
 
 // settle blocks until a replacement has taken effect, or until the old data is back in place.
-func (p *pendingReplacement) settle(ctx context.Context, at address, work succession.Work) error {
-	defer serveIdleAPI(ctx, p.cfg, at, p.store, p.logger)()
+func (p *pendingReplacement) settle(ctx context.Context, work succession.Work) error {
 	work, err := p.apply(ctx, work)
 	p.releaseClaim(ctx)
 	if reason, void := errors.AsType[succession.VoidError](err); void {
 		err = p.cancel(ctx, work, string(reason))
 	} else if err != nil && ctx.Err() == nil && work.Made != "" && work.Phase == succession.Placing {
-		// The command would have rolled back too. The old data has every commit, so unlike a failed
-		// restore, a failed upgrade is no reason to keep the cluster down.
-		p.logger.ErrorContext(ctx, "could not finish an interrupted upgrade; continuing with the old data", "error", errors.Unwrap(err))
+		// The command would have rolled back too. The old data has every commit, and was in use, so unlike
+		// in an offline restore, the failure is no reason to keep the cluster down.
+		p.logger.ErrorContext(ctx, "could not finish an interrupted data replacement; continuing with the old data", "error", errors.Unwrap(err))
 		err = p.node.Abandon(ctx, work)
 	}
 	return unlessCanceled(ctx, err)

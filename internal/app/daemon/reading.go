@@ -58,3 +58,15 @@ func Inspect(ctx context.Context, cfg *config.Config, store dcs.Store, records r
 	}
 	return reading, warnings
 }
+
+// Outage returns an error if the cluster accepts no writes, or if a node or store member is down.
+func Outage(ctx context.Context, cfg *config.Config, store dcs.Store, records record.Cluster) error {
+	reading, _ := Inspect(ctx, cfg, store, records)
+	reading.Probe(ctx, "", Ping)
+	for _, warning := range reading.Health().Warnings {
+		if warning.IsOutage() {
+			return errors.New(warning.Text)
+		}
+	}
+	return nil
+}

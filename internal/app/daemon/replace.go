@@ -29,10 +29,10 @@ import (
 type Replacing struct {
 	By      string            // the operator, for the records
 	Say     func(line string) // prints progress
-	Confirm func(question string) error
+	Confirm func(ctx context.Context, question string) error
 	Logger  *slog.Logger
-	// Hangup, if not nil, is closed when the operator's terminal is lost. That cancels an upgrade
-	// only until it stops PostgreSQL, and never cancels a restore or an undo.
+	// Hangup, if not nil, is closed when the operator's terminal is lost. That cancels a command
+	// only while clients can still write.
 	Hangup <-chan struct{}
 }
 
@@ -118,7 +118,7 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, opti
 		return r.proceed(ctx, work)
 	case begun:
 		r.Say("This has not taken effect yet and will be canceled: " + work.Replacement.What)
-		if err := r.Confirm("Cancel it?"); err != nil {
+		if err := r.Confirm(ctx, "Cancel it?"); err != nil {
 			return err
 		}
 		if err := r.node.Abandon(ctx, work); err != nil {
@@ -140,7 +140,7 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, opti
 	}
 	r.Say(describeScope(last))
 	r.Say(fmt.Sprintf("The cluster will return to the PostgreSQL %d data in %s. It will not contain later changes; every node retains its current data until --finish.", back.Major, back.Dir))
-	if err := r.Confirm("Return to that data?"); err != nil {
+	if err := r.Confirm(ctx, "Return to that data?"); err != nil {
 		return err
 	}
 	if work, err = newWork(r.cfg, r.node, record.GenerationUndone, fmt.Sprintf("returned to the earlier data (PostgreSQL %d)", back.Major), r.By); err != nil {
@@ -299,6 +299,21 @@ func (r *replacer) replace(ctx context.Context, work succession.Work) error {
 		return err
 	}
 	return r.proceed(ctx, work)
+}
+
+// startPlacing journals that the new data is complete.
+func (r *replacer) startPlacing(ctx context.Context, work *succession.Work) error {
+	now, err := awaitRecords(ctx, r.cfg, r.store)
+	if err != nil {
+		return fmt.Errorf("could not read the records of cluster %s: %w", r.cfg.Cluster, err)
+	}
+	placing := *work
+	placing.Phase = succession.Placing
+	if err := r.node.Start(now, placing); err != nil {
+		return err
+	}
+	*work = placing
+	return nil
 }
 
 // proceed puts the new data in place. After an error, it puts the old data back.

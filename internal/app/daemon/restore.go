@@ -21,6 +21,20 @@ type RestoreRequest struct {
 	Backup pgctl.Backup
 }
 
+// backupFrom completes the recovery target with the configured commands.
+func (r RestoreRequest) backupFrom(cfg *config.Config) (pgctl.Backup, error) {
+	backup := r.Backup
+	if len(cfg.Backup.Command) == 0 {
+		return backup, cfg.Problem("backup.command", "is missing; set it to the program and arguments that restore a base backup into {dir}")
+	}
+	backup.Command, backup.RestoreCommand, backup.Progress = fillTarget(cfg.Backup.Command, backup.Target, backup.Value), cfg.Backup.RestoreCommand, r.Say
+	return backup, nil
+}
+
+func describeTarget(backup pgctl.Backup) string {
+	return cmp.Or(strings.TrimSpace(backup.Target+" "+backup.Value), "the end of the archive")
+}
+
 // Restore replaces the data of this node with a recovered backup and retains the old data. The
 // agents must be stopped on every node. The new data takes effect when the agent on this node
 // starts.
@@ -28,17 +42,16 @@ type RestoreRequest struct {
 // If an earlier restore has not taken effect, Restore resumes it if it has the same recovery
 // target and the cluster has had no later term, and cancels it otherwise.
 func Restore(ctx context.Context, cfg *config.Config, request RestoreRequest) error {
-	if len(cfg.Backup.Command) == 0 {
-		return cfg.Problem("backup.command", "is missing; set it to the program and arguments that restore a base backup into {dir}")
+	backup, err := request.backupFrom(cfg)
+	if err != nil {
+		return err
 	}
 	r, err := openReplacer(ctx, cfg, request.Replacing)
 	if err != nil {
 		return err
 	}
 	defer r.close()
-	backup := request.Backup
-	backup.Command, backup.RestoreCommand, backup.Progress = fillTarget(cfg.Backup.Command, backup.Target, backup.Value), cfg.Backup.RestoreCommand, r.Say
-	target := cmp.Or(strings.TrimSpace(backup.Target+" "+backup.Value), "the end of the archive")
+	target := describeTarget(backup)
 	work, err := newWork(r.cfg, r.node, record.GenerationRestored, "restored to "+target, r.By)
 	if err != nil {
 		return err
@@ -58,7 +71,7 @@ func Restore(ctx context.Context, cfg *config.Config, request RestoreRequest) er
 		return err
 	}
 	valid := begun && earlier.Void == nil && earlier.Replacement.LastTerm.ID == work.Replacement.LastTerm.ID
-	if valid && earlier.Backup != nil && earlier.Phase != succession.Ready && sameRecovery(*earlier.Backup, backup) {
+	if valid && earlier.Backup != nil && earlier.Made == "" && earlier.Phase != succession.Ready && sameRecovery(*earlier.Backup, backup) {
 		r.Say("resuming the interrupted restore to " + target)
 		earlier.Backup = &backup
 		return r.proceed(ctx, earlier)
@@ -68,7 +81,7 @@ func Restore(ctx context.Context, cfg *config.Config, request RestoreRequest) er
 	}
 	r.Say(describeScope(work.Replacement.LastTerm))
 	r.Say("The cluster will be restored to " + target + ". Every node retains its current data until sudo pghad restore --finish.")
-	if err := r.Confirm("Restore the cluster " + cfg.Cluster + "?"); err != nil {
+	if err := r.Confirm(ctx, "Restore the cluster "+cfg.Cluster+"?"); err != nil {
 		return err
 	}
 	if begun {

@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/pghad/pghad/dcs"
@@ -22,6 +22,7 @@ import (
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg/pgctl"
+	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
 // errReplaced is the reason for stopping a node when another node has replaced the cluster's data
@@ -31,7 +32,8 @@ var errReplaced = errors.New("the data of the cluster was replaced")
 // resumeReplacement resumes a data replacement that was started on this node, or applies a
 // replacement that another node has made; see package succession. It blocks until a pending
 // replacement has taken effect or has become void.
-func resumeReplacement(ctx context.Context, cfg *config.Config, at address, store dcs.Store, logger *slog.Logger) error {
+func (a *agent) resumeReplacement(ctx context.Context, cfg *config.Config) error {
+	at, store, logger := a.at, a.store, a.Logger
 	// Nothing is written for a new node until its configuration has been checked.
 	if !hasNodeState(cfg) && !succession.InProgress(cfg) {
 		return nil
@@ -51,7 +53,7 @@ func resumeReplacement(ctx context.Context, cfg *config.Config, at address, stor
 		return err
 	}
 	if !cfg.Witness.Enabled {
-		if err := pending.resume(ctx, at); err != nil || ctx.Err() != nil {
+		if err := pending.resume(ctx, a.api); err != nil || ctx.Err() != nil {
 			return err
 		}
 	}
@@ -63,11 +65,6 @@ func resumeReplacement(ctx context.Context, cfg *config.Config, at address, stor
 	step, err := node.Join(ctx, now)
 	if step.Outdated && step.Wait != nil {
 		logger.WarnContext(ctx, "could not follow a replacement of the cluster's data", "error", step.Wait)
-	}
-	if p := now.Generation.Value.Pending; p != nil && p.Node == cfg.Node && step.Wait == nil { // The replacement was abandoned.
-		if err := announce(ctx, cfg, store, "", "", logger); err != nil {
-			logger.WarnContext(ctx, "could not remove the notice of an abandoned data replacement", "error", err)
-		}
 	}
 	return err
 }
@@ -122,11 +119,11 @@ func openSuccession(cfg *config.Config, at address, logger *slog.Logger) (*succe
 
 func controllerOpener(cfg *config.Config, at address, logger *slog.Logger) func(major int) (*pgctl.Controller, error) {
 	return func(major int) (*pgctl.Controller, error) {
-		settings := controllerConfig(cfg, at, "", logger)
-		if settings.BinDir == "" && major != 0 {
-			settings.BinDir, _ = pgctl.FindBinDirOf(major) // the controller reports missing binaries
+		binDir := ""
+		if major != 0 {
+			binDir, _ = pgctl.ResolveBinDir(cfg.Postgres.BinDir, major) // the controller reports missing binaries
 		}
-		return pgctl.New(settings)
+		return pgctl.New(controllerConfig(cfg, at, binDir, logger))
 	}
 }
 
@@ -149,8 +146,8 @@ func upgradeCloneCommand(ctx context.Context, cfg *config.Config, at address, st
 	if err != nil {
 		return nil
 	}
-	if binDir = cmp.Or(cfg.Postgres.BinDir, binDir); binDir == "" {
-		if binDir, err = pgctl.FindBinDirOf(now.Generation.Value.Major); err != nil {
+	if binDir == "" {
+		if binDir, err = pgctl.ResolveBinDir(cfg.Postgres.BinDir, now.Generation.Value.Major); err != nil {
 			return nil
 		}
 	}
@@ -161,6 +158,24 @@ func upgradeCloneCommand(ctx context.Context, cfg *config.Config, at address, st
 	return []string{
 		program, member.HelperArgument, "grow", "--old", from.Dir, "--link=" + strconv.FormatBool(from.Link), "--database", cfg.Postgres.Database,
 		"--bin-dir", binDir, "--conninfo", "{conninfo}", "--dir", "{dir}",
+	}
+}
+
+// yieldToReuse delays a full clone while clients wait for a replica that reuses its files, because
+// the clone would compete with that replica for the primary's disk and network. The delay is limited,
+// in case that replica has failed.
+func yieldToReuse(ctx context.Context, cfg *config.Config, store dcs.Store) {
+	const limit = 10 * time.Second
+	if cfg.Witness.Enabled || !hasNodeState(cfg) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for _, noData := major.Version(cfg.Postgres.DataDir); noData != nil; _ = timectx.Pause(ctx, recordPollInterval) {
+		now, err := readRecords(ctx, cfg, store)
+		if g := now.Generation.Value; err != nil || ctx.Err() != nil || !g.AwaitReplica || !g.Keeps() || now.Quorum.Value.K > 0 {
+			return
+		}
 	}
 }
 
@@ -202,11 +217,20 @@ func (w replacementWatch) run(ctx context.Context, end func(error)) {
 		return // The names were validated at startup.
 	}
 	var (
-		handled *dcs.Revision // A watch can deliver the same revision repeatedly.
-		logged  string
+		handled  *dcs.Revision // A watch can deliver the same revision repeatedly.
+		logged   string
+		flushed  dcs.Revision // the lock for which a restartpoint was requested
+		flushing sync.WaitGroup
 	)
+	defer flushing.Wait()
 	for update := range w.store.Watch(ctx, keys.Generation()) {
-		revision := record.Parse(keys, update.KVs).Generation.Revision
+		seen := record.Parse(keys, update.KVs)
+		// The replica will have to stop while clients wait. A restartpoint now makes that quick.
+		if status := w.status(); seen.ReplacementLock.Created > flushed && status.Server.IsStandby() && !status.Witness && !hasLivePrimary(status) {
+			flushed = seen.ReplacementLock.Created
+			flushing.Go(func() { _ = major.Checkpoint(ctx, majorConfig(w.cfg)) }) // the shutdown otherwise does the work
+		}
+		revision := seen.Generation.Revision
 		claimed := slices.ContainsFunc(update.KVs, func(kv dcs.KV) bool { return kv.Key == claimKey(keys) })
 		if update.Err != nil || handled != nil && *handled == revision && !claimed {
 			continue
@@ -224,11 +248,15 @@ func (w replacementWatch) run(ctx context.Context, end func(error)) {
 			if err == nil && step.Outdated {
 				err = step.Wait
 			}
-			if err != nil && ctx.Err() == nil && err.Error() != logged {
+			if err != nil && ctx.Err() == nil && err.Error() != logged && !errors.Is(err, succession.ErrBusy) {
 				logged = err.Error()
 				w.logger.WarnContext(ctx, "could not follow a replacement of the cluster's data", "error", err)
 			}
-			if timectx.Pause(ctx, replacementRetryInterval) != nil {
+			interval := replacementRetryInterval
+			if claimed { // Clients are waiting.
+				interval = 2 * pausePollInterval
+			}
+			if timectx.Pause(ctx, interval) != nil {
 				return
 			}
 		}
@@ -257,6 +285,11 @@ func (w replacementWatch) update(ctx context.Context) (safeguard.Step, error) {
 		return safeguard.Step{}, err
 	}
 	defer node.Close()
+	if p := now.Generation.Value.Pending; p != nil && p.Node == w.cfg.Node && !succession.InProgress(w.cfg) {
+		if err := announce(ctx, w.cfg, w.store, "", "", w.logger); err != nil {
+			return safeguard.Step{}, fmt.Errorf("could not remove the notice of an abandoned data replacement: %w", err)
+		}
+	}
 	return node.Update(ctx, now)
 }
 
@@ -272,7 +305,7 @@ func (w replacementWatch) peek(ctx context.Context) (safeguard.Step, error) {
 // because that data must be retired (renamed and retained) and not overwritten. The node can notice
 // a replacement before the watch does, and the watch may not be allowed to retire the data yet.
 func (w replacementWatch) policy(ctx context.Context) ha.Policy {
-	return ha.Policy{Rebuild: func(rejoin.Plan) string {
+	return ha.Policy{Failover: refuseDuringReplacement, Rebuild: func(rejoin.Plan) string {
 		step, err := w.peek(ctx)
 		switch {
 		case err != nil:

@@ -8,20 +8,17 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/app/succession"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
-	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 	"github.com/pghad/pghad/pg/pgctl/major"
 )
@@ -55,7 +52,7 @@ type versions struct {
 	new            int // as server_version_num
 }
 
-// upgrader holds the state of one call of Upgrade.
+// upgrader holds the state of one upgrade.
 type upgrader struct {
 	*replacer
 	request  UpgradeRequest
@@ -63,6 +60,7 @@ type upgrader struct {
 	versions versions
 	server   *major.Upgrade
 	work     succession.Work
+	nodes    map[string]Readiness // only in an online upgrade
 }
 
 // Upgrade upgrades the primary's data to a new major version. PostgreSQL must be running and the
@@ -106,7 +104,7 @@ func Upgrade(ctx context.Context, cfg *config.Config, request UpgradeRequest) (r
 		return report, err
 	}
 	if err == nil {
-		err = u.confirm(report)
+		err = u.confirm(ctx, report)
 	}
 	if err != nil {
 		u.Say("The upgrade has not started, and PostgreSQL is still running. Retry, or start pghad and run sudo pghad maintenance disable.")
@@ -149,6 +147,8 @@ func awaitRecords(ctx context.Context, cfg *config.Config, store dcs.Store) (rec
 
 const analyzeStep = "Collect planner statistics: vacuumdb --all --analyze-in-stages"
 
+const tiedToVersion = "PostgreSQL is started by postgres.commands, which is tied to one version"
+
 // notUpgradable returns the reason why this node cannot be upgraded now, or an empty string.
 func notUpgradable(cfg *config.Config, now record.Cluster, check bool) string {
 	self, running := now.Member(cfg.Node)
@@ -159,15 +159,15 @@ func notUpgradable(cfg *config.Config, now record.Cluster, check bool) string {
 	case now.Follows():
 		return "this is a standby cluster; upgrade its source cluster, and then re-clone this one"
 	case primary != cfg.Node:
-		return "the primary is " + primary + "; run the upgrade there"
+		return "the primary is " + primary + "; use --to, or run the upgrade there"
 	case cfg.Postgres.Commands.Used():
-		return "PostgreSQL is started by postgres.commands, which is tied to one version"
+		return tiedToVersion
 	case now.Generation.Value.Keeps():
 		return "the nodes still retain the data from before the last upgrade or restore (" + now.Generation.Value.What + "); delete it with sudo pghad " + clusterstate.FinishCommand(now.Generation.Value) + " --finish"
 	case check:
 		return ""
 	case now.Maintenance.Mode.Value != record.MaintenanceOn:
-		return "maintenance mode is off, so the cluster would fail over; run sudo pghad maintenance enable --wait, and then stop pghad on this node"
+		return "maintenance mode is off, so the cluster would fail over; use --to to upgrade a running cluster, or run sudo pghad maintenance enable --wait, and then stop pghad on this node"
 	case running && self.Place == placeOf(cfg):
 		return "pghad is running on this node; stop it (PostgreSQL keeps running in maintenance mode)"
 	}
@@ -193,10 +193,8 @@ func chooseVersions(cfg *config.Config, wanted string) (v versions, err error) {
 	if err != nil {
 		return v, err
 	}
-	if v.newBin = cmp.Or(wanted, cfg.Postgres.BinDir); v.newBin == "" {
-		if v.newBin, err = pgctl.FindBinDir(); err != nil {
-			return v, err
-		}
+	if v.newBin, err = pgctl.ResolveBinDir(cmp.Or(wanted, cfg.Postgres.BinDir), 0); err != nil {
+		return v, err
 	}
 	if v.new, err = pgctl.Version(v.newBin); err != nil {
 		return v, err
@@ -208,11 +206,9 @@ func chooseVersions(cfg *config.Config, wanted string) (v versions, err error) {
 	if v.to <= v.from {
 		return v, refused("upgrade", fmt.Sprintf("PostgreSQL %d is running, and %s has version %d; install a newer version, or specify its binaries with --bin-dir", v.from, v.newBin, v.to))
 	}
-	after := cfg.Postgres.BinDir
-	if after == "" {
-		if after, err = pgctl.FindBinDirOf(v.to); err != nil {
-			return v, cfg.Problem(key, fmt.Sprintf("is not set, and pghad would not find PostgreSQL %d after the upgrade; set it to %s", v.to, v.newBin))
-		}
+	after, err := pgctl.ResolveBinDir(cfg.Postgres.BinDir, v.to)
+	if err != nil {
+		return v, cfg.Problem(key, fmt.Sprintf("pghad would not find PostgreSQL %d after the upgrade; set it to %s", v.to, v.newBin))
 	}
 	if found, err := pgctl.Version(after); err != nil || found/10000 != v.to {
 		return v, cfg.Problem(key, fmt.Sprintf("%s is not PostgreSQL %d; set it to %s on every node (the change takes effect when pghad restarts)", after, v.to, v.newBin))
@@ -242,12 +238,20 @@ func (u *upgrader) prepare(ctx context.Context) error {
 	if primary := u.records.Quorum.Value.Primary; u.work.Replacement.Before != primary {
 		return refused("upgrade", fmt.Sprintf("the recorded primary is %s, but the data here belongs to %s", primary, u.work.Replacement.Before))
 	}
-	u.server, err = major.New(ctx, major.Config{
-		OldBin: v.oldBin, NewBin: v.newBin, DataDir: cfg.Postgres.DataDir, NewDir: made, SocketDir: cmp.Or(cfg.Postgres.SocketDir, cfg.Postgres.StateDir),
-		Port: cfg.Postgres.Port, User: cfg.Postgres.OSUser, Superuser: cfg.Postgres.Superuser, Copy: u.request.Copy, Jobs: runtime.NumCPU(),
-		LogDir: filepath.Join(cfg.Postgres.StateDir, "pg_upgrade"), Progress: func(line string) { u.Say("  " + line) },
-	})
+	server := majorConfig(cfg)
+	server.OldBin, server.NewBin, server.NewDir, server.Copy = v.oldBin, v.newBin, made, u.request.Copy
+	server.Progress = func(line string) { u.Say("  " + line) }
+	u.server, err = major.New(ctx, server)
 	return err
+}
+
+// majorConfig describes the node's server for package major.
+func majorConfig(cfg *config.Config) major.Config {
+	p := cfg.Postgres
+	return major.Config{
+		DataDir: p.DataDir, SocketDir: cmp.Or(p.SocketDir, p.StateDir), Port: p.Port, User: p.OSUser, Superuser: p.Superuser,
+		Jobs: runtime.NumCPU(), LogDir: filepath.Join(p.StateDir, "pg_upgrade"),
+	}
 }
 
 // checkUnread returns an error if logical slots have unread changes that the upgrade would lose,
@@ -274,7 +278,10 @@ func (u *upgrader) run(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(u.work.Made))
 	}
-	if err := u.upgradeData(ctx); err != nil {
+	if err = u.stopServer(ctx); err == nil {
+		err = u.upgradeData(ctx)
+	}
+	if err != nil {
 		u.Say("putting the old data back")
 		// The old data must be put back even if ctx is canceled.
 		return nil, errors.Join(fmt.Errorf("%w; the old data is unchanged: start pghad with the binaries of PostgreSQL %d, and then run sudo pghad maintenance disable", err, u.versions.from),
@@ -285,17 +292,22 @@ func (u *upgrader) run(ctx context.Context) ([]string, error) {
 	if u.versions.to >= keepsStatistics {
 		steps[0] += " --missing-stats-only, and then vacuumdb --all --analyze-only"
 	}
-	switch updates, err := u.server.ExtensionUpdates(); {
-	case err != nil:
+	updates, err := u.server.ExtensionUpdates()
+	if err != nil {
 		steps = append(steps, "Check for outdated extensions; the report of pg_upgrade could not be read: "+err.Error())
-	case updates != "":
-		steps = append(steps, "Update the outdated extensions with psql:\n"+strings.TrimSpace(updates))
 	}
-	return steps, nil
+	return append(steps, extensionSteps(updates)...), nil
 }
 
-// upgradeData performs the steps during which clients cannot write.
-func (u *upgrader) upgradeData(ctx context.Context) error {
+func extensionSteps(updates string) []string {
+	if updates == "" {
+		return nil
+	}
+	return []string{"Update the outdated extensions with psql:\n" + strings.TrimSpace(updates)}
+}
+
+// stopServer stops a server that has no agent.
+func (u *upgrader) stopServer(ctx context.Context) error {
 	if err := announce(ctx, u.cfg, u.store, u.work.Replacement.What, u.By, u.Logger); err != nil {
 		return err
 	}
@@ -303,10 +315,15 @@ func (u *upgrader) upgradeData(ctx context.Context) error {
 		return err
 	}
 	u.Say("stopping PostgreSQL; from now on, the upgrade continues if the terminal is lost")
-	began := time.Now()
-	if err := errors.Join(u.server.StopWrites(ctx, u.request.AllowDataLoss), u.node.Stop(ctx)); err != nil {
+	if err := major.Checkpoint(ctx, majorConfig(u.cfg)); err != nil {
 		return err
 	}
+	return errors.Join(u.server.StopWrites(ctx, u.request.AllowDataLoss), u.node.Stop(ctx))
+}
+
+// upgradeData runs pg_upgrade after the server has stopped.
+func (u *upgrader) upgradeData(ctx context.Context) error {
+	began := time.Now()
 	unread, err := u.server.Unread()
 	if err != nil && !u.request.AllowDataLoss {
 		return err
@@ -318,58 +335,16 @@ func (u *upgrader) upgradeData(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("could not verify the shutdown of PostgreSQL: %w", err)
 	}
-	if members := u.replicas(); len(members) > 0 {
-		caughtUp, err := u.awaitReplica(ctx, members, end)
-		if err != nil {
-			return err
-		}
-		u.work.Replacement.Keeper, u.work.Ended = caughtUp[0], checkpoint
-		u.Say("stopped; all WAL has reached " + strings.Join(caughtUp, ", "))
-	}
 	u.Say("running pg_upgrade")
 	if err := u.server.Run(ctx); err != nil {
 		return err
 	}
-	u.Say(fmt.Sprintf("upgraded %.1f s after the shutdown started", time.Since(began).Seconds()))
-	now, err := awaitRecords(ctx, u.cfg, u.store)
-	if err != nil {
-		return fmt.Errorf("could not read the records of cluster %s: %w", u.cfg.Cluster, err)
-	}
-	placing := u.work
-	placing.Phase = succession.Placing
-	if err := u.node.Start(now, placing); err != nil {
-		return err
-	}
-	u.work = placing
-	return nil
-}
-
-// replicas returns the quorum members whose data could undo the upgrade. The WAL of a witness
-// cannot.
-func (u *upgrader) replicas() []quorum.Member {
-	return slices.DeleteFunc(slices.Clone(u.records.Quorum.Value.Members), quorum.Member.IsWitness)
-}
-
-// replicaTimeout is the time for a replica to report that it has received all WAL.
-const replicaTimeout = 15 * time.Second
-
-// awaitReplica waits until at least one quorum member has all of the primary's WAL, because a
-// rollback needs that member's data. It returns the members that have caught up.
-func (u *upgrader) awaitReplica(ctx context.Context, members []quorum.Member, end pg.Position) (caughtUp []string, err error) {
-	for until := time.Now().Add(replicaTimeout); time.Now().Before(until); {
-		if now, err := readRecords(ctx, u.cfg, u.store); err == nil {
-			for _, m := range members {
-				if state, ok := now.Member(m.Node); ok && max(state.Received, state.Replayed, pg.LSN(state.XlogLSN)) >= end.LSN {
-					caughtUp = append(caughtUp, m.Node)
-				}
-			}
+	u.Say(fmt.Sprintf("pg_upgrade took %.1f s", time.Since(began).Seconds()))
+	if len(u.replicas()) > 0 { // The replicas have caught up and published their positions in the meantime.
+		if u.work.Replacement.Keeper, err = u.awaitKeeper(ctx, end.LSN, began.Add(replicaTimeout)); err != nil {
+			return err
 		}
-		if len(caughtUp) > 0 {
-			return caughtUp, nil
-		}
-		if err := timectx.Pause(ctx, recordPollInterval); err != nil {
-			return nil, err
-		}
+		u.work.Ended = checkpoint
 	}
-	return nil, refused("upgrade", fmt.Sprintf("no replica has received the WAL up to %s, so the upgrade could not be rolled back", end.LSN))
+	return u.startPlacing(ctx, &u.work)
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
-// errHangup cancels an upgrade that has not stopped PostgreSQL yet, because nobody would be there
-// to start the agent and end the downtime.
-var errHangup = errors.New("the terminal was lost before the upgrade started")
+// errHangup cancels an upgrade or restore that has not stopped PostgreSQL yet, because nobody would
+// be there to complete it.
+var errHangup = errors.New("the terminal was lost before PostgreSQL was stopped")
 
 // check runs every check that is possible without downtime, including a rehearsal.
 func (u *upgrader) check(ctx context.Context) (report UpgradeReport, err error) {
@@ -26,15 +26,10 @@ func (u *upgrader) check(ctx context.Context) (report UpgradeReport, err error) 
 		case <-ctx.Done():
 		}
 	}()
-	v := u.versions
-	u.Say(fmt.Sprintf("checking the upgrade from PostgreSQL %d (%s) to %d (%s)", v.from, v.oldBin, v.to, v.newBin))
-	if report.Warnings, err = u.checkReplication(ctx); err != nil {
-		return report, err
-	}
 	if u.cfg.Postgres.Archive.Command != "" {
-		u.Say(fmt.Sprintf("note: the rehearsal does not test your backup tool; make sure that it supports PostgreSQL %d on every host, or archiving will fail", v.to))
+		u.Say("note: " + u.backupToolNote())
 	}
-	err = u.server.Check(ctx, v.new)
+	report.Warnings, err = u.checkServer(ctx)
 	if u.request.Check {
 		// The rehearsal can take long, and an agent that restarts in the meantime needs the lock.
 		err = errors.Join(err, os.RemoveAll(u.work.Made))
@@ -43,13 +38,34 @@ func (u *upgrader) check(ctx context.Context) (report UpgradeReport, err error) 
 	if err != nil {
 		return report, err
 	}
-	u.Say("rehearsing the upgrade on a schema-only copy")
-	rehearsal, err := u.server.Rehearse(ctx, v.new, u.cfg.Postgres.Parameters)
-	if err != nil {
-		return report, fmt.Errorf("the rehearsal failed: %w", err)
+	rehearsal, err := u.rehearse(ctx)
+	if err == nil {
+		report.Downtime = predictDowntime(rehearsal, u.request.Copy)
 	}
-	report.Downtime = predictDowntime(rehearsal, u.request.Copy)
-	return report, nil
+	return report, err
+}
+
+func (u *upgrader) backupToolNote() string {
+	return fmt.Sprintf("the rehearsal does not test your backup tool; make sure that it supports PostgreSQL %d on every host, or archiving will fail", u.versions.to)
+}
+
+// checkServer checks the running server, and initializes the new data directory.
+func (u *upgrader) checkServer(ctx context.Context) (warnings []string, err error) {
+	v := u.versions
+	u.Say(fmt.Sprintf("checking the upgrade from PostgreSQL %d (%s) to %d (%s)", v.from, v.oldBin, v.to, v.newBin))
+	if warnings, err = u.checkReplication(ctx); err != nil {
+		return warnings, err
+	}
+	return warnings, u.server.Check(ctx, v.new)
+}
+
+func (u *upgrader) rehearse(ctx context.Context) (major.Rehearsal, error) {
+	u.Say("rehearsing the upgrade on a schema-only copy")
+	rehearsal, err := u.server.Rehearse(ctx, u.versions.new, u.cfg.Postgres.Parameters)
+	if err != nil {
+		return rehearsal, fmt.Errorf("the rehearsal failed: %w", err)
+	}
+	return rehearsal, nil
 }
 
 // checkReplication returns the warnings about slots and subscriptions.
@@ -71,14 +87,18 @@ func (u *upgrader) checkReplication(ctx context.Context) ([]string, error) {
 	return warnings, nil
 }
 
-// predictDowntime describes the time from the shutdown until the upgraded primary accepts writes,
-// provided that the operator starts the agent at once.
-func predictDowntime(r major.Rehearsal, copies bool) string {
+// downtimeOf predicts the time from the shutdown until the upgraded primary accepts writes.
+func downtimeOf(r major.Rehearsal) time.Duration {
 	// The server starts twice: in single-user mode to create pghad's roles, and under the agent. The
-	// rest is the shutdown, the wait for a replica and the start of the agent.
-	const overhead = 4 * time.Second
-	downtime := r.Upgrade + 2*r.Restart + overhead
-	text := fmt.Sprintf("pg_upgrade took %.1f s in the rehearsal. Expect writes to be unavailable for about %.0f s", r.Upgrade.Seconds(), downtime.Seconds())
+	// rest is the shutdown, the start of the node, and the wait for a replica or for the operator.
+	const overhead = 3 * time.Second
+	// Listing the linked files for the replicas, and linking them there, grows like pg_upgrade itself.
+	return r.Upgrade*6/5 + 2*r.Restart + overhead
+}
+
+// predictDowntime describes the downtime of an offline upgrade.
+func predictDowntime(r major.Rehearsal, copies bool) string {
+	text := fmt.Sprintf("pg_upgrade took %.1f s in the rehearsal. Expect writes to be unavailable for about %.0f s", r.Upgrade.Seconds(), downtimeOf(r).Seconds())
 	if copies {
 		text += fmt.Sprintf(", plus the time to copy %d MB", r.DataSize>>20)
 	}
@@ -86,7 +106,7 @@ func predictDowntime(r major.Rehearsal, copies bool) string {
 }
 
 // confirm describes the upgrade and prompts for confirmation.
-func (u *upgrader) confirm(report UpgradeReport) error {
+func (u *upgrader) confirm(ctx context.Context, report UpgradeReport) error {
 	for _, warning := range report.Warnings {
 		u.Say("warning: " + warning)
 	}
@@ -100,7 +120,7 @@ func (u *upgrader) confirm(report UpgradeReport) error {
 	default:
 		u.Say("The new data shares its files with the old. One replica retains its old data for sudo pghad upgrade --undo until you run --finish.")
 	}
-	err := u.Confirm("Upgrade the cluster " + u.cfg.Cluster + "?")
+	err := u.Confirm(ctx, "Upgrade the cluster "+u.cfg.Cluster+"?")
 	select {
 	case <-u.Hangup:
 		return errHangup

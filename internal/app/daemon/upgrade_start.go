@@ -19,7 +19,7 @@ import (
 )
 
 // stoppedFile is the name of a marker file in the state directory. The file exists from the moment
-// an upgrade stops PostgreSQL until the agent next starts.
+// an upgrade or an online restore stops PostgreSQL until the agent next starts.
 const stoppedFile = "stopped-for-upgrade"
 
 func markStoppedForUpgrade(cfg *config.Config) error {
@@ -81,8 +81,12 @@ func mayResumePrimary(now record.Cluster, self quorum.Member, data pg.OnDisk, st
 		return false
 	}
 	generation := now.Generation.Value
-	upgraded := generation.Cause == record.GenerationUpgraded && generation.Term == now.Failover.Value.ID && len(now.Quorum.Value.Members) == 0
-	return upgraded || stoppedForUpgrade && now.Maintenance.On() && now.Failover.Value.Phase == record.PhaseTaken
+	if generation.Term == now.Failover.Value.ID { // Restored data starts with an election.
+		return generation.Cause == record.GenerationUpgraded && len(now.Quorum.Value.Members) == 0
+	}
+	// If the lock expires now, an election can still begin. The node then fails to resume leadership,
+	// and stops the server without having opened client access.
+	return stoppedForUpgrade && (now.Maintenance.On() || now.ReplacementLock.Holder == self.Node) && now.Failover.Value.Phase == record.PhaseTaken
 }
 
 // startupLease is a write lease that expires at a fixed time.

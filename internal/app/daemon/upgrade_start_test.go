@@ -20,12 +20,17 @@ func TestMayResumePrimary(t *testing.T) {
 		change        func(*record.Cluster)
 		stopped, want bool
 	}{
-		"upgraded":                       {func(*record.Cluster) {}, false, true},
-		"a later term":                   {func(now *record.Cluster) { now.Failover.Value.ID++ }, true, false},
-		"another primary":                {func(now *record.Cluster) { now.Quorum.Value.Primary = other }, true, false},
-		"another system":                 {func(now *record.Cluster) { now.Initialize.Value = "8" }, true, false},
-		"restored":                       {func(now *record.Cluster) { now.Generation.Value.Cause = record.GenerationRestored }, true, false},
-		"a failed upgrade":               {failed, true, true},
+		"upgraded":                {func(*record.Cluster) {}, false, true},
+		"a later term":            {func(now *record.Cluster) { now.Failover.Value.ID++ }, true, false},
+		"another primary":         {func(now *record.Cluster) { now.Quorum.Value.Primary = other }, true, false},
+		"another system":          {func(now *record.Cluster) { now.Initialize.Value = "8" }, true, false},
+		"restored":                {func(now *record.Cluster) { now.Generation.Value.Cause = record.GenerationRestored }, true, false},
+		"a failed upgrade":        {failed, true, true},
+		"a failed online upgrade": {func(now *record.Cluster) { now.Generation.Value, now.ReplacementLock.Holder = record.Generation{}, "a" }, true, true},
+		"the lock has expired":    {func(now *record.Cluster) { now.Generation.Value = record.Generation{} }, true, false},
+		"restored online": {func(now *record.Cluster) {
+			now.Generation.Value.Cause, now.ReplacementLock.Holder = record.GenerationRestored, "a"
+		}, true, false},
 		"maintenance without an upgrade": {failed, false, false},
 	} {
 		var now record.Cluster

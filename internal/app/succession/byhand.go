@@ -76,7 +76,7 @@ func counters(ctx context.Context, cfg *config.Config) (major.Counters, error) {
 	if err != nil {
 		return major.Counters{}, err
 	}
-	binDir := p.BinDir
+	binDir, _ := pgctl.ResolveBinDir(p.BinDir, version) // checked below
 	if found, err := pgctl.Version(binDir); binDir == "" || err != nil || found/10000 != version {
 		if binDir, err = pgctl.FindBinDirOf(version); err != nil {
 			return major.Counters{}, err

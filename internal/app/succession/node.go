@@ -121,6 +121,9 @@ func (n *Node) NewDir() (string, error) {
 	return n.keeper.NewDir()
 }
 
+// HasReflinks reports whether the file system of the data directory can clone files.
+func (n *Node) HasReflinks() bool { return n.keeper.CanShare(Former{Dir: n.cfg.Postgres.DataDir}) }
+
 // facts collects the inputs for a decision of package safeguard.
 func (n *Node) facts(now record.Cluster) (safeguard.Facts, error) {
 	f := safeguard.Facts{Node: n.cfg.Node, Records: now}

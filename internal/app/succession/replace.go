@@ -29,8 +29,8 @@ type Work struct {
 	Replacement admin.Replacement `json:"replacement"`
 	// Number is the generation of the old data.
 	Number uint64 `json:"number"`
-	// Made is the directory in which pg_upgrade builds the new data. Shared is true if the new data
-	// consists of hard links to the old data.
+	// Made is the directory in which pg_upgrade or an online restore builds the new data. Shared is
+	// true if the new data consists of hard links to the old data.
 	Made   string `json:"made,omitempty"`
 	Shared bool   `json:"shared,omitempty"`
 	// Ended is the location of the old server's last checkpoint before pg_upgrade.
@@ -55,7 +55,7 @@ type Work struct {
 type Phase string
 
 const (
-	Making  Phase = "making"  // pg_upgrade is building the new data; the old data is still in place.
+	Making  Phase = "making"  // The new data is in Work.Made, and the old data is still in place.
 	Placing Phase = "placing" // The old data is being retired and the new data is being moved in.
 	Ready   Phase = "ready"   // The new data is in place but is not recorded in the store yet.
 )
@@ -232,7 +232,7 @@ func (n *Node) putBack(ctx context.Context, w Work) error {
 	if w.Here { // The operator moves the old data back.
 		return n.keeper.Disown()
 	}
-	if w.Backup != nil { // Opening a controller kills the backup tool of an interrupted command.
+	if w.Backup != nil && w.Made == "" { // Opening a controller kills the backup tool of an interrupted command.
 		if controller, err := n.open(0); err == nil {
 			_ = controller.Close() // it was not used
 		}
@@ -330,7 +330,7 @@ func (n *Node) Proceed(ctx context.Context, w Work) (Work, error) {
 		return w, nil
 	}
 	err = n.swap(ctx, w)
-	if version, _ := major.Version(n.cfg.Postgres.DataDir); errors.Is(err, pg.ErrUnsupported) && w.Backup != nil && n.canRun(version) {
+	if version, _ := major.Version(n.cfg.Postgres.DataDir); errors.Is(err, pg.ErrUnsupported) && w.Backup != nil && w.Made == "" && n.canRun(version) {
 		// The version of a backup is known only after it has been copied.
 		if w.Backup.Progress != nil {
 			w.Backup.Progress(fmt.Sprintf("the backup is from PostgreSQL %d; starting again with the binaries of that version", version))
@@ -355,8 +355,8 @@ func (n *Node) Proceed(ctx context.Context, w Work) (Work, error) {
 
 // canRun reports whether a controller would use the binaries of a major version if asked to.
 func (n *Node) canRun(version int) bool {
-	_, err := pgctl.FindBinDirOf(version)
-	return version != 0 && err == nil && n.cfg.Postgres.BinDir == ""
+	_, err := pgctl.ResolveBinDir(n.cfg.Postgres.BinDir, version)
+	return version != 0 && err == nil && !n.cfg.Postgres.FixedBinDir()
 }
 
 // swap retires the old data and puts the new data in its place. If an earlier attempt has left part
@@ -412,37 +412,52 @@ func (n *Node) place(ctx context.Context, w Work) error {
 		return fmt.Errorf("could not open the new data: %w", err)
 	}
 	defer controller.Close() //nolint:errcheck // no server is running
-	if w.Backup == nil {
+	if w.Backup == nil || w.Made != "" {
 		return controller.Adopt(ctx, pgctl.Existing{})
 	}
 	if _, err := n.keeper.Inspect(); err == nil {
 		return n.keeper.Configure()
 	}
 	backup := *w.Backup
-	kept, err := n.keeper.List()
-	if err != nil {
+	if backup.RestoreCommand, err = n.WithLocalWAL(backup.RestoreCommand, ""); err != nil {
 		return err
 	}
-	var directories []string
-	for _, d := range kept { // Oldest first: a later restore has at most a copy of the same segment.
-		wal, err := n.keeper.WAL(d.Number)
-		if err != nil {
-			return err
-		}
-		if d.Major == kept[len(kept)-1].Major {
-			directories = append(directories, wal)
-		}
-	}
-	backup.RestoreCommand = withLocalWAL(backup.RestoreCommand, directories)
 	if err := controller.Restore(ctx, backup); err != nil {
 		return err
 	}
 	return n.keeper.Configure()
 }
 
-// withLocalWAL returns a restore_command that falls back to the WAL directories of retired data,
-// because the newest segments were not yet archived when the cluster stopped. An exit status above
-// 125 is passed on, since it tells PostgreSQL to abort recovery.
+// WithLocalWAL returns a restore_command that falls back to the WAL directories of retired data,
+// because their newest segments were not archived. If the node has a running server, current is its
+// WAL directory, which comes last.
+func (n *Node) WithLocalWAL(command, current string) (string, error) {
+	kept, err := n.keeper.List()
+	if err != nil {
+		return "", err
+	}
+	version, _ := major.Version(n.cfg.Postgres.DataDir)
+	if current == "" && len(kept) > 0 {
+		version = kept[len(kept)-1].Major
+	}
+	var directories []string
+	for _, d := range kept { // Oldest first: a later restore has at most a copy of the same segment.
+		wal, err := n.keeper.WAL(d.Number)
+		if err != nil {
+			return "", err
+		}
+		if d.Major == version {
+			directories = append(directories, wal)
+		}
+	}
+	if current != "" {
+		directories = append(directories, current)
+	}
+	return withLocalWAL(command, directories), nil
+}
+
+// withLocalWAL returns a restore_command that falls back to the given directories. An exit status
+// above 125 is passed on, since it tells PostgreSQL to abort recovery.
 func withLocalWAL(command string, directories []string) string {
 	if len(directories) == 0 {
 		return command

@@ -6,12 +6,14 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"flag"
 	"fmt"
 	"log/slog"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -32,6 +34,8 @@ const (
 )
 
 var nodes = []string{"n1", "n2", "n3"}
+
+var logs = flag.String("logs", "", "a `directory` that receives the logs of the agents")
 
 // TestMain runs the tests in a private network namespace and reaps the processes of killed nodes.
 func TestMain(m *testing.M) {
@@ -60,11 +64,28 @@ type cluster struct {
 	hosts   map[string]*testbed.Host
 	url     string // for pgx, with the application's credentials
 	api     *http.Client
+	pooler  string // set by startTraffic
+}
+
+// layout describes how a cluster differs from the default.
+type layout struct {
+	major   int  // the version of PostgreSQL; see install
+	witness bool // n3 is a witness
+	xfs     bool // the file system has reflinks
+	archive bool // WAL is archived; see backUp
 }
 
 func startCluster(tb testing.TB) *cluster {
 	tb.Helper()
+	return startLayout(tb, layout{})
+}
+
+func startLayout(tb testing.TB, l layout) *cluster {
+	tb.Helper()
 	c := &cluster{tb: tb, binDir: testbed.NeedPostgres(tb), dir: testbed.Dir(tb), net: testbed.StartNet(tb), hosts: map[string]*testbed.Host{}}
+	if l.xfs {
+		c.mountXFS()
+	}
 	var err error
 	c.binary, err = testbed.Build(tb.Context(), c.dir, "pghad")
 	require.NoError(tb, err)
@@ -80,23 +101,38 @@ func startCluster(tb testing.TB) *cluster {
 	tb.Cleanup(func() {
 		require.NoError(tb, testbed.Machine{Dir: c.dir}.Kill(context.WithoutCancel(tb.Context())))
 		for _, node := range nodes {
-			if tb.Failed() {
+			if *logs != "" {
+				const script = `mkdir -p "$0"; cd "$1"; cp $2.log "$0"; cp $2/data.pghad/postgresql.log "$0/$2-postgresql.log"`
+				_ = exec.Command("sh", "-c", script, filepath.Join(*logs, tb.Name()), c.dir, node).Run() // a witness has no server
+			} else if tb.Failed() {
 				tb.Logf("log of %s:\n%s", node, testbed.Tail(filepath.Join(c.dir, node+".log")))
 			}
 		}
 	})
+	servers, create := len(nodes), []string{"init", "--cluster", "orders"}
+	if l.witness {
+		servers--
+		create = append(create, "--witness", list[servers])
+	}
 	for i, node := range nodes {
 		args := []string{"join", node + ".bundle"}
 		if i == 0 {
-			args = []string{"init", "--cluster", "orders", "--nodes", strings.Join(list, ",")}
+			args = append(create, "--nodes", strings.Join(list[:servers], ",")) //nolint:gocritic // used once
+		}
+		if l.major != 0 && i < servers {
+			c.install(l.major, node)
+			args = append(args, "--bin-dir", filepath.Join(c.dir, node, "{major}", "bin"))
 		}
 		c.must(node, append(args, "--data-dir", filepath.Join(c.dir, node, "data"))...)
+		if l.archive {
+			c.addArchiving(node)
+		}
 	}
 	for _, node := range nodes {
 		c.start(node)
 	}
 	c.await("all nodes to publish their addresses", func(context.Context) (err error) {
-		if c.url, err = c.run("n1", "dsn", "--url", "--driver", "pgx"); err == nil && strings.Count(c.url, ":5432") < len(nodes) {
+		if c.url, err = c.run("n1", "dsn", "--url", "--driver", "pgx"); err == nil && strings.Count(c.url, ":5432") < servers {
 			err = errors.New("a node is missing")
 		}
 		return err
@@ -106,7 +142,9 @@ func startCluster(tb testing.TB) *cluster {
 	encryption := cfg.ConnConfig.TLSConfig.Clone()
 	encryption.ServerName, encryption.NextProtos = "", nil
 	c.api = &http.Client{Timeout: 2 * time.Second, Transport: &http.Transport{TLSClientConfig: encryption}}
-	c.awaitHealthy()
+	if c.awaitSettled(); !l.witness {
+		c.awaitHealthy()
+	}
 	return c
 }
 
@@ -118,13 +156,18 @@ func (c *cluster) machine(node string) testbed.Machine {
 
 // run runs a pghad command on a node's host and returns its standard output.
 func (c *cluster) run(node string, args ...string) (string, error) {
-	cmd := exec.Command(c.binary, append(args, "-c", c.file(node))...)
+	stdout, _, err := c.output(node, args...)
+	return stdout, err
+}
+
+func (c *cluster) output(node string, args ...string) (stdout, stderr string, _ error) {
+	cmd := exec.Command(c.binary, slices.Concat(args[:1], []string{"-c", c.file(node)}, args[1:])...)
 	var out, errs bytes.Buffer
 	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = c.dir, testbed.AgentEnv(), &out, &errs
 	if err := c.hosts[node].Do(cmd.Run); err != nil {
-		return "", fmt.Errorf("pghad %s on %s: %w: %s%s", args[0], node, err, &out, &errs)
+		return "", "", fmt.Errorf("pghad %s on %s: %w: %s%s", args[0], node, err, &out, &errs)
 	}
-	return strings.TrimSpace(out.String()), nil
+	return strings.TrimSpace(out.String()), errs.String(), nil
 }
 
 func (c *cluster) must(node string, args ...string) string {

@@ -40,14 +40,21 @@ func (r rows) compare(found []int) error {
 	return nil
 }
 
+// dataMark identifies the data that an insert has reached.
+type dataMark struct {
+	major   int
+	comment string // on the table
+}
+
 // client is the application. It inserts numbered rows and records the outcome of each insert.
 type client struct {
 	mu           sync.Mutex // held during an insert
 	config       *pgconn.Config
 	conn         *pgconn.PgConn
 	rows         rows
-	last         int // the last row that was sent
-	acknowledged int // the last row that was acknowledged
+	marks        map[int]dataMark // of the acknowledged rows
+	last         int              // the last row that was sent
+	acknowledged int              // the last row that was acknowledged
 	err          error
 }
 
@@ -82,14 +89,19 @@ func (c *client) insert(ctx context.Context) (err error) {
 		}
 	}
 	c.last++
-	results, err := c.conn.Exec(ctx, "INSERT INTO ledger VALUES ("+strconv.Itoa(c.last)+")").ReadAll()
+	results, err := c.conn.Exec(ctx, "INSERT INTO ledger VALUES ("+strconv.Itoa(c.last)+
+		") RETURNING current_setting('server_version_num')::int / 10000, obj_description('ledger'::regclass)").ReadAll()
 	c.rows[c.last] = err == nil && len(results) == 1
 	if err != nil {
 		c.disconnect(ctx)
 		return err
 	}
-	c.acknowledged = c.last
-	return nil
+	if c.marks == nil {
+		c.marks = map[int]dataMark{}
+	}
+	major, err := strconv.Atoi(string(results[0].Rows[0][0]))
+	c.acknowledged, c.marks[c.last] = c.last, dataMark{major, string(results[0].Rows[0][1])}
+	return err
 }
 
 func (c *client) disconnect(ctx context.Context) {

@@ -129,6 +129,7 @@ func (c *cluster) undo() {
 	c.complete(r.node, undoLines, c.asAnyone("pghad "+r.command+" --undo --yes"))
 	c.major = r.major
 	c.resume(r.node, r.rows)
+	c.createTablespace()
 	r.node = nil
 	if r.command == "upgrade" {
 		c.pgBackRest("stanza-upgrade")
@@ -164,9 +165,9 @@ func (c *cluster) installPostgres(major int) {
 	}
 }
 
-// upgrade upgrades to the next major version, while a consumer reads the logical slot. If interrupt
-// is true, the first attempt is interrupted, and the cluster may stay on the old version.
-func (c *cluster) upgrade(interrupt bool) {
+// prepareUpgrade installs the next major version, fills the unlogged table, and starts a consumer of
+// the logical slot. It returns the primary.
+func (c *cluster) prepareUpgrade() *node {
 	c.newest = max(c.newest, c.major+1)
 	c.installPostgres(c.major + 1)
 	primary := c.primary()
@@ -176,6 +177,16 @@ func (c *cluster) upgrade(interrupt bool) {
 	c.until("the consumer to connect", func() error {
 		return c.expect(primary, "SELECT active FROM pg_replication_slots WHERE slot_name = 'cdc'", "t")
 	})
+	return primary
+}
+
+// stopConsumer stops the consumer of prepareUpgrade, which still runs if PostgreSQL has not stopped.
+func (c *cluster) stopConsumer(n *node) { c.must(n, "sh", "-c", "systemctl stop 'run-*.service'") }
+
+// upgrade performs an offline upgrade to the next major version. If interrupt is true, the first
+// attempt is interrupted, and the cluster may stay on the old version.
+func (c *cluster) upgrade(interrupt bool) {
+	primary := c.prepareUpgrade()
 	binDir := fmt.Sprintf(" --bin-dir /usr/lib/postgresql/%d/bin", c.major+1)
 	check := c.asAnyone("pghad upgrade --check" + binDir)
 	if interrupt {
@@ -197,22 +208,32 @@ func (c *cluster) upgrade(interrupt bool) {
 	}
 	if !upgraded {
 		c.pghad(primary, "maintenance disable --wait")
-		c.must(primary, "sh", "-c", "systemctl stop 'run-*.service'") // the consumer, if PostgreSQL has not stopped
+		c.stopConsumer(primary)
 		return
 	}
+	c.noteUpgrade(saved)
+	c.check(c.expect(primary, "SELECT id FROM scratch", "7"))
+}
+
+// noteUpgrade updates the model and the backup tool after an upgrade, given the rows of the old data.
+func (c *cluster) noteUpgrade(saved rows) {
 	c.retained = &retained{command: "upgrade", rows: saved, major: c.major}
 	c.major++
 	c.backedUp = false
 	c.awaitHealthy()
-	c.check(c.expect(primary, "SELECT id FROM scratch", "7"))
 	c.pgBackRest("stanza-upgrade")
-	view, err := c.list(primary)
+	c.retained.node = c.keeper()
+}
+
+// keeper returns the replica that retains the data from before an upgrade.
+func (c *cluster) keeper() *node {
+	view, err := c.list(c.primary())
 	c.check(err)
 	i := slices.IndexFunc(c.nodes, func(n *node) bool { return view.Data != nil && n.name == view.Data.Keeper && !n.witness })
 	if i < 0 {
 		c.check(fmt.Errorf("pghad list names no replica that retains the old data: %+v", view.Data))
 	}
-	c.retained.node = c.nodes[i]
+	return c.nodes[i]
 }
 
 // interruptUpgrade interrupts an upgrade and starts the agent, which continues the upgrade or rolls it

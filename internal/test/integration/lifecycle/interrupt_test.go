@@ -44,6 +44,8 @@ type interrupted struct {
 	cmd     *exec.Cmd
 	output  *os.File // closed after a hangup
 	lines   *bufio.Scanner
+	// cleanedByAgent is true if the work can outlive the command. verifyUnits then finds leftovers.
+	cleanedByAgent bool
 }
 
 // interrupt starts a command and interrupts it shortly after a random one of its first lines of
@@ -100,7 +102,7 @@ func (c *cluster) await(run *interrupted) (succeeded bool) {
 		}
 	}
 	c.notef("result: %s", run.cmd.ProcessState)
-	if run.how == ctrlC || run.how == hangup {
+	if !run.cleanedByAgent && (run.how == ctrlC || run.how == hangup) {
 		c.check(c.findOrphans(run.node))
 	}
 	return run.cmd.ProcessState.Success()

@@ -36,13 +36,13 @@ var manualParts = []struct {
 	{"majority", (*operator).followMajorityLoss, []string{
 		"operations.md: Recovering from the loss of a majority", "operations.md: If a lost host returns",
 	}},
-	{"pgbackrest", (*operator).followPgBackRest, []string{"backup.md: Backups with pgBackRest", "backup.md: Point-in-time recovery"}},
+	{"pgbackrest", (*operator).followPgBackRest, []string{"backup.md: Backups with pgBackRest", "backup.md: Point-in-time recovery", "backup.md: Offline restores and undo"}},
 	{"basebackup", (*operator).followBaseBackup, []string{
 		"backup.md: Backups with pg_basebackup", "backup.md: Disaster recovery", "backup.md: Deleting a cluster from the store",
 	}},
 	{"disaster", (*operator).followDisaster, []string{"backup.md: Turning on archiving", "backup.md: Recovery without the configuration"}},
 	{"upgrade", (*operator).followUpgrades, []string{
-		"upgrade.md: Minor version upgrades", "upgrade.md: Special cases", "upgrade.md: Interrupted upgrades",
+		"upgrade.md: Minor version upgrades", "upgrade.md: Offline upgrades",
 		"upgrade.md: Operating system upgrades",
 	}},
 	{"rollback", (*operator).followRollback, []string{"upgrade.md: Major version upgrades", "upgrade.md: Rolling back a major upgrade"}},
@@ -443,30 +443,33 @@ func (o *operator) enableArchiving(settings string) {
 	}
 }
 
-// restoreToTime restores the cluster to a point in time, and then undoes that.
+// restoreToTime restores the cluster to a point in time, first online and then offline, and undoes
+// that.
 func (o *operator) restoreToTime() {
 	o = o.in("backup.md: Point-in-time recovery")
 	// pgBackRest records the end of a backup in seconds, and the target must be later.
 	o.sql(o.primary(), "SELECT pg_sleep(2)")
 	var target string
-	var atTarget, latest rows
+	var atTarget rows
 	o.client.paused(func() {
 		target, atTarget = time.Now().UTC().Format("2006-01-02 15:04:05.000000+00"), maps.Clone(o.client.rows)
 	})
 	o.awaitWrite()
+	marked := o.markOldData()
+	o.run(o.primary(), "--time", "2026-05-04 13:59:00+02", target)
+	latest := o.client.discardOld(marked, atTarget)
+	o.verifyLedger()
+	o = o.in("backup.md: Offline restores and undo")
 	for _, command := range []string{"--time", "--undo"} {
 		nodes := o.primaryLast()
 		primary := nodes[len(nodes)-1]
 		o.runOn(nodes, "systemctl stop")
-		if latest == nil {
-			latest = o.client.snapshot()
-		}
 		o.run(primary, command, "2026-05-04 13:59:00+02", target)
 		o.client.rewind(map[string]rows{"--time": atTarget, "--undo": latest}[command])
 		o.runOn(append([]*node{primary}, o.others(primary)...), "systemctl start")
 		o.verifyLedger()
 	}
-	o.run(o.pick(), "--finish")
+	o.in("backup.md: Point-in-time recovery").run(o.pick(), "--finish")
 	o.awaitNoOldData()
 }
 
@@ -520,12 +523,12 @@ func (o *operator) useCachedPostgres() {
 	o.prepareImage(`rm -r usr/lib/postgresql/15; ln -s "$1/postgres/15" usr/lib/postgresql`)
 }
 
-// upgradeData follows a major upgrade until pghad has to be started again, and returns the primary.
+// upgradeData follows an offline upgrade until pghad has to be started again, and returns the primary.
 func (o *operator) upgradeData(major int) *node {
 	o.installPostgres(major)
 	primary := o.primary()
 	for _, command := range []string{"--check", "maintenance enable", "systemctl stop", "upgrade --yes"} {
-		o.in("upgrade.md: Major version upgrades").run(primary, command)
+		o.run(primary, command)
 	}
 	return primary
 }
@@ -536,12 +539,11 @@ func (o *operator) followUpgrades() {
 	o.createCluster()
 	o.verifyRestart(func() { o.in("upgrade.md: Minor version upgrades").run(o.pick(), "pghad restart") }, o.nodes...)
 
+	o = o.in("upgrade.md: Offline upgrades")
 	primary := o.upgradeData(17)
-	o.in("upgrade.md: Special cases").run(primary, "--undo")
-	o.start(primary)
-	o.in("upgrade.md: Interrupted upgrades").run(primary, "pghad list")
-	o.in("upgrade.md: Interrupted upgrades").run(primary, "maintenance disable")
-	o.in("upgrade.md: Special cases").run(primary, "maintenance disable")
+	for _, command := range []string{"--undo", "systemctl start", "pghad list", "maintenance disable"} {
+		o.run(primary, command)
+	}
 	o.verifyLedger()
 
 	primary = o.upgradeData(17)
@@ -567,24 +569,20 @@ func (o *operator) followRollback() {
 	o.useCachedPostgres()
 	repo := o.createClusterWithPgBackRest(o.createCluster)
 	o = o.in("upgrade.md: Major version upgrades")
-	primary := o.upgradeData(18)
-	beforeUpgrade := o.client.snapshot()
-	o.run(primary, "systemctl start")
+	o.installPostgres(18)
+	primary := o.primary()
+	o.run(o.pick(primary), "--to 18")
+	beforeUpgrade := o.client.oldRows(func(m dataMark) bool { return m.major < 18 })
 	o.major = 18
-	o.awaitWrite()
-	o.contains(o.run(primary, "pghad list"), "PostgreSQL 15 becomes 18")
+	o.contains(o.pghad(primary, "list"), "PostgreSQL 15 becomes 18")
 	o.verifyLedger()
-	o.linkSocket(primary)
-	for _, command := range []string{"postgres vacuumdb", "--missing-stats-only", "--analyze-only"} {
-		o.run(primary, command)
-	}
-	o.check(o.expect(primary, "SELECT analyze_count > 0 FROM pg_stat_user_tables WHERE relname = 'ledger'", "t"))
+	o.until("the statistics", func() error {
+		return o.expect(primary, "SELECT analyze_count > 0 FROM pg_stat_user_tables WHERE relname = 'ledger'", "t")
+	})
 	o.run(repo, "stanza-upgrade")
 	o.backUpOn(repo, "--type=full")
 
-	view, err := o.list(primary)
-	o.check(err)
-	keeper := o.nodes[slices.IndexFunc(o.nodes, func(n *node) bool { return n.name == view.Data.Keeper })]
+	keeper := o.keeper()
 	back := o.in("upgrade.md: Rolling back a major upgrade")
 	back.runOn(o.primaryLast(), "systemctl stop")
 	back.run(keeper, "--undo")

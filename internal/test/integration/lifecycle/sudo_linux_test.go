@@ -29,7 +29,8 @@ var sudoCommands = []string{
 	"edit-config --yes --pg work_mem=$$kB", "switchover --yes --to db1", "failover --yes", "restart --yes --pending", "reload db2",
 	"reinit --yes db1", "remove --yes db2", "maintenance enable", "maintenance disable", "promote-cluster --yes", "demote-cluster --yes",
 	"rebuild-records --yes", "forget --yes", "store members", "store repair --yes", "store snapshot store.db", "store restore --yes store.db",
-	"restore --yes --latest", "restore --yes --undo", "restore --yes --finish", "upgrade --check", "upgrade --yes", "upgrade --yes --undo",
+	"restore --yes --latest", "restore --yes --undo", "restore --yes --finish", "upgrade --check", "upgrade --yes --to 18", "restore --yes --immediate",
+	"upgrade --yes", "upgrade --yes --undo",
 	"migrate --from-patroni /etc/patroni.yml", "migrate --undo", "rotate passwords --bundles 1", "rotate certificates --bundles 2",
 	"rotate ca --bundles 3", "rotate all --ssh --bundles 4", "bundle db1", "join --timeout 5s db1.bundle",
 }

@@ -113,7 +113,7 @@ func TestMajorUpgrade(t *testing.T) {
 	for _, name := range c.Names() {
 		c.setBinDir(name, before, after)
 	}
-	g := c.follow("upgrade.md", "## Major version upgrades").without("/postgresql/18/", "pgbackrest")
+	g := c.follow("upgrade.md", "## Offline upgrades")
 	g.env = c.socketOf("a")
 	conf := filepath.Join(filepath.Dir(c.configFile("a")), "data", "postgresql.conf")
 	own, err := os.ReadFile(conf)
@@ -133,7 +133,7 @@ func TestMajorUpgrade(t *testing.T) {
 	for _, name := range c.Names() {
 		require.Equal(t, "17", c.version(name))
 	}
-	g.next("a")
+	g.end()
 	list, err := c.Command(c.waitCtx(), "list")
 	require.NoError(t, err)
 	require.Contains(t, list, "PostgreSQL 15 becomes 17")
@@ -156,8 +156,7 @@ func TestMajorUpgrade(t *testing.T) {
 		require.Equal(t, []string{"t"}, rows)
 	}
 
-	g.next("b")
-	g.end()
+	c.follow("upgrade.md", "## Major version upgrades").without("--to", "pgbackrest").next("b")
 	require.Eventually(t, func() bool {
 		left, err := filepath.Glob(filepath.Join(filepath.Dir(filepath.Dir(c.configFile("a"))), "*", "data.former-*"))
 		return err == nil && len(left) == 0
@@ -184,7 +183,7 @@ func TestMajorUpgradeOfAll(t *testing.T) {
 	for _, name := range c.Names() {
 		c.setBinDir(name, before, after)
 	}
-	g := c.follow("upgrade.md", "## Major version upgrades")
+	g := c.follow("upgrade.md", "## Offline upgrades")
 	g.env = c.socketOf("a")
 	g.next("a")
 	g.next("a")
@@ -227,7 +226,7 @@ func TestUpgradeRehearsal(t *testing.T) {
 		c.setBinDir(name, before, after)
 		require.NoError(t, os.Chmod(dataOf(name), 0o750))
 	}
-	g := c.follow("upgrade.md", "## Major version upgrades")
+	g := c.follow("upgrade.md", "## Offline upgrades")
 	g.env = c.socketOf("a")
 	_, err := g.run("a", g.blocks[0][0])
 	require.ErrorContains(t, err, "max_active_replication_origins")
@@ -262,7 +261,7 @@ func TestMajorUpgradeWithLogicalSlots(t *testing.T) {
 	c.superuser(leader, "CREATE UNLOGGED TABLE cache AS SELECT 1 AS i")
 	c.superuser(leader, "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')")
 	c.superuser(leader, "CREATE TABLE orders AS SELECT 1 AS i")
-	g := c.follow("upgrade.md", "## Major version upgrades")
+	g := c.follow("upgrade.md", "## Offline upgrades")
 	g.env = c.socketOf(leader)
 	run := func(commands ...string) {
 		t.Helper()

@@ -153,7 +153,7 @@ func runPointInTimeRecovery(t *testing.T, section string, prepare func(c *cluste
 	// restore follows the guide up to the start of the agents, with the given arguments for pghad
 	// restore.
 	restore := func(arguments, sum string) *guide {
-		g := c.follow("backup.md", "## Point-in-time recovery")
+		g := c.follow("backup.md", "## Offline restores and undo")
 		g.vary = strings.NewReplacer("--time '2026-05-04 13:59:00+02'", arguments)
 		g.next(append(others, leader)...)
 		g.next(leader)
@@ -171,9 +171,8 @@ func runPointInTimeRecovery(t *testing.T, section string, prepare func(c *cluste
 	g := restore("--undo", "15")
 	_, err := g.run(leader, "pghad restore --undo --yes")
 	require.ErrorContains(t, err, "nothing to undo")
-	g = restore("--time '"+late+"'", "7")
-	g.next("b")
-	g.end()
+	restore("--time '"+late+"'", "7").end()
+	c.follow("backup.md", "## Point-in-time recovery").without("--time").next("b")
 }
 
 // others returns all nodes except the given one.

@@ -1,0 +1,233 @@
+package daemon
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/ha/admin"
+	"github.com/pghad/pghad/ha/api"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/succession"
+)
+
+// The endpoints of the online upgrade and restore. docs/rest.md describes them.
+const (
+	UpgradePath = "/upgrade"
+	RestorePath = "/restore"
+)
+
+// orders serves the requests for an online upgrade or restore during one run of the node. It accepts
+// at most one of them, and then stops the node.
+type orders struct {
+	*agent
+	lifetime context.Context // canceled when the node starts to stop
+	stopNode func(cause error)
+	settings *settings
+	node     *ha.Node
+	client   *api.Client
+
+	step     atomic.Pointer[string] // the current step of a request, for its progress
+	accepted atomic.Pointer[onlineReplacement]
+
+	busy      sync.Mutex   // held during a request; guards the field below
+	rehearsed UpgradeOrder // the version and the term of the last successful rehearsal
+}
+
+func (o *orders) config() *config.Config { return o.settings.current.Load() }
+
+// addRoutes adds the endpoints, unless the embedding program uses their paths.
+func (o *orders) addRoutes(cfg *api.HandlerConfig) error {
+	routes := map[string]http.Handler{
+		"GET " + UpgradePath: jsonRoute(o.lifetime, func(ctx context.Context, r *http.Request) (any, error) {
+			return o.readiness(ctx, r.URL.Query().Get("to"))
+		}),
+		"POST " + UpgradePath: orderRoute(o, o.upgrade),
+		"POST " + RestorePath: orderRoute(o, o.restore),
+	}
+	for pattern := range cfg.Routes {
+		_, path, _ := strings.Cut(pattern, " ")
+		maps.DeleteFunc(routes, func(own string, _ http.Handler) bool { return strings.HasSuffix(own, " "+path) })
+	}
+	maps.Copy(routes, cfg.Routes)
+	cfg.Routes = routes
+	return nil
+}
+
+var errBadRequest = errors.New("invalid request")
+
+// orderRoute returns a handler that decodes an order and executes one at a time.
+func orderRoute[T any](o *orders, execute func(context.Context, T) (any, error)) http.Handler {
+	return jsonRoute(o.lifetime, func(ctx context.Context, r *http.Request) (any, error) {
+		var order T
+		body := json.NewDecoder(http.MaxBytesReader(nil, r.Body, 4<<10))
+		body.DisallowUnknownFields()
+		if err := body.Decode(&order); err != nil {
+			return nil, fmt.Errorf("%w: %w", errBadRequest, err)
+		}
+		if !o.busy.TryLock() {
+			return nil, refused("request", "the agent is busy with another upgrade or restore")
+		}
+		defer o.busy.Unlock()
+		defer o.step.Store(nil)
+		if o.lifetime.Err() != nil {
+			return nil, refused("request", "the node is stopping")
+		}
+		return execute(ctx, order)
+	})
+}
+
+// jsonRoute returns a handler without a time limit. Its context is canceled when the client
+// disconnects or the lifetime ends.
+func jsonRoute(lifetime context.Context, serve func(context.Context, *http.Request) (any, error)) http.Handler {
+	return http.NewCrossOriginProtection().Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		control := http.NewResponseController(w)
+		_ = errors.Join(control.SetReadDeadline(time.Time{}), control.SetWriteDeadline(time.Time{})) // api.Server supports both
+		ctx, cancel := context.WithCancel(r.Context())
+		defer cancel()
+		defer context.AfterFunc(lifetime, cancel)()
+		result, err := serve(ctx, r)
+		status, outcome := http.StatusOK, "refused"
+		switch {
+		case errors.Is(err, errBadRequest):
+			status = http.StatusBadRequest
+		case errors.Is(err, admin.ErrRefused):
+			status = http.StatusPreconditionFailed
+		case err != nil:
+			status, outcome = http.StatusInternalServerError, "failed"
+		}
+		if err != nil {
+			result = map[string]string{"error": err.Error(), "outcome": outcome}
+		}
+		w.Header().Set("Content-Type", "application/json")
+		w.WriteHeader(status)
+		_, _ = w.Write(record.Encode(result)) // fails only if the client has disconnected
+	}))
+}
+
+// openReplacer locks the node for a request.
+func (o *orders) openReplacer(by string) (_ *replacer, err error) {
+	r := &replacer{cfg: o.config(), at: o.at, store: o.store}
+	r.Replacing = Replacing{By: by, Logger: o.Logger, Say: func(step string) { o.step.Store(&step) }}
+	if r.node, err = openSuccession(r.cfg, r.at, r.Logger); errors.Is(err, succession.ErrBusy) {
+		return nil, refused("request", err.Error())
+	}
+	return r, err
+}
+
+// notPausable returns the reason why a node cannot stop for an online replacement, or "".
+func notPausable(node string, now record.Cluster) string {
+	term, err := now.InOffice()
+	switch {
+	case now.Follows():
+		return "this is a standby cluster, whose data must be replaced in its source cluster"
+	case err != nil:
+		return "the cluster has no working primary; see sudo pghad why"
+	case term.Primary != node:
+		return "the primary is " + term.Primary + ", and not " + node
+	case now.Maintenance.On():
+		return "maintenance mode is on; run sudo pghad maintenance disable --wait"
+	case now.SwitchoverState.Value.Open(), now.Demotion.Value.Asked():
+		return "a switchover or a demotion is scheduled or in progress"
+	}
+	return ""
+}
+
+// accept starts a replacement and stops the node, provided that the given term continues.
+func (o *orders) accept(ctx context.Context, r *onlineReplacement, term uint64) error {
+	now, err := readRecords(ctx, r.cfg, o.store)
+	if err != nil {
+		return fmt.Errorf("could not read the records of cluster %s: %w", r.cfg.Cluster, err)
+	}
+	if why := notPausable(r.cfg.Node, now); why != "" {
+		return refused(commandOf(*r.work), why)
+	}
+	if r.work.Replacement.LastTerm = succession.LastTerm(now.History.Value); r.work.Replacement.LastTerm.ID != term || o.node.Status().Term != term {
+		return refused(commandOf(*r.work), fmt.Sprintf("term %d has ended; run the command again", term))
+	}
+	if err := r.begin(ctx, now); err != nil {
+		return err
+	}
+	o.accepted.Store(r)
+	o.stopNode(errReplaced)
+	return nil
+}
+
+// afterDrain implements ha.NodeConfig.AfterDrain.
+func (o *orders) afterDrain(ctx context.Context) {
+	if r := o.accepted.Load(); r != nil && errors.Is(context.Cause(o.lifetime), errReplaced) {
+		r.afterDrain(ctx)
+	}
+}
+
+// close waits for the current request after the node has stopped. It returns the accepted
+// replacement, or nil.
+func (o *orders) close() *onlineReplacement {
+	o.stopNode(nil)
+	o.busy.Lock()
+	defer o.busy.Unlock()
+	return o.accepted.Load()
+}
+
+// surveyTimeout limits the checks of one node, which include a trial start of PostgreSQL.
+const surveyTimeout = 2 * time.Minute
+
+// survey asks every running agent whether it is ready for an upgrade to a major version. With
+// version 0, it only verifies that the agents support online replacements. An older agent would
+// start a failover as soon as the primary stops.
+func survey(ctx context.Context, client *api.Client, now record.Cluster, to int) (_ map[string]Readiness, problems string) {
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	answers, errs := make([]Readiness, len(now.Members)), make([]error, len(now.Members))
+	var requests sync.WaitGroup
+	for i, m := range now.Members {
+		requests.Go(func() {
+			err := client.Ask(ctx, ha.Peer{Name: m.Name, APIURL: m.Value.APIURL}, http.MethodGet, UpgradePath+"?to="+strconv.Itoa(to), nil, &answers[i])
+			switch {
+			case err != nil:
+				errs[i] = fmt.Errorf("on %s, %w", m.Name, AgentError(err))
+			case answers[i].Problem != "":
+				errs[i] = fmt.Errorf("on %s, %s", m.Name, answers[i].Problem)
+			}
+		})
+	}
+	requests.Wait()
+	if err := errors.Join(errs...); err != nil {
+		return nil, err.Error()
+	}
+	byNode := map[string]Readiness{}
+	for i, m := range now.Members {
+		byNode[m.Name] = answers[i]
+	}
+	return byNode, ""
+}
+
+// AgentError removes the details of HTTP from the error of a request to UpgradePath or RestorePath.
+func AgentError(err error) error {
+	status, responded := errors.AsType[*api.StatusError](err)
+	switch {
+	case responded && status.Status == http.StatusNotFound:
+		return agentError{"pghad is too old for this command, or its node is not running; upgrade pghad on every node first", admin.ErrRefused}
+	case responded:
+		return agentError{status.Text, err}
+	}
+	return err
+}
+
+type agentError struct {
+	text string
+	kind error
+}
+
+func (e agentError) Error() string { return e.text }
+func (e agentError) Unwrap() error { return e.kind }

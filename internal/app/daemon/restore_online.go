@@ -1,0 +1,238 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/ha/api"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl"
+	"github.com/pghad/pghad/pg/pgctl/major"
+)
+
+// RestoreOrder is the body of POST /restore. It only refers to a restore that was recovered and
+// confirmed on the primary's host.
+type RestoreOrder struct {
+	Nonce    string          `json:"nonce"`
+	MaxPause record.Duration `json:"max_pause,omitempty"`
+}
+
+// stagedRestore describes a recovered backup that the operator has confirmed.
+type stagedRestore struct {
+	Nonce  string       `json:"nonce"`
+	Backup pgctl.Backup `json:"backup"`
+	By     string       `json:"by"`
+	// Generation and Timeline describe the cluster's data when the recovery started.
+	Generation uint64      `json:"generation"`
+	Timeline   pg.Timeline `json:"timeline"`
+}
+
+const stagedFile = "confirmed.json"
+
+// checkTimeline returns an error if the cluster has left its timeline. The recovery gives its own
+// timeline the next ID, and publishes it only after the switch. If the cluster has taken that ID in
+// the meantime, the recovered data must never reach the archive.
+func (r stagedRestore) checkTimeline(now record.Cluster) error {
+	if last := succession.LastTerm(now.History.Value); last.Timeline != r.Timeline || now.Generation.Value.Number != r.Generation {
+		return refused("restore", fmt.Sprintf("%s became the primary on timeline %d during the restore; run the command again there", last.Primary, last.Timeline))
+	}
+	return nil
+}
+
+// RestoresOnline reports whether a restore on this node would run alongside its agent.
+func RestoresOnline(cfg *config.Config) bool { return agentRunning(cfg) && !succession.InProgress(cfg) }
+
+// notRestorableOnline returns the reason why a restore needs a stopped cluster, or "".
+func notRestorableOnline(cfg *config.Config, backup pgctl.Backup) string {
+	_, notLinked := os.Readlink(filepath.Join(cfg.Postgres.DataDir, "pg_wal"))
+	switch {
+	case backup.Target == "":
+		return "the archive of a running cluster has no end"
+	case hasTablespaces(cfg), notLinked == nil:
+		return "the backup would be restored into the tablespaces or the linked WAL directory of the running server"
+	case !slices.ContainsFunc(cfg.Backup.Command, func(argument string) bool { return strings.Contains(argument, "{dir}") }):
+		return "backup.command does not use {dir}, so it could overwrite the data of the running server"
+	}
+	return ""
+}
+
+// StageRestore recovers a backup alongside the running primary, lets the operator inspect it, and
+// prompts. It returns the order with which the agent switches to the recovered data. After an error,
+// nothing has changed.
+func StageRestore(ctx context.Context, cfg *config.Config, store dcs.Store, client *api.Client, request RestoreRequest) (order RestoreOrder, err error) {
+	cfg = newStart(ctx, cfg, store, slog.New(slog.DiscardHandler)).config
+	backup, err := request.backupFrom(cfg)
+	if err != nil {
+		return order, err
+	}
+	now, err := ReadRecords(ctx, cfg, store)
+	if err != nil {
+		return order, refused("restore", fmt.Sprintf("pghad is running on this node, but the store is unavailable (%v); %s", err, stopRemedy))
+	}
+	if why := notRestorableOnline(cfg, backup); why != "" {
+		return order, refused("restore", why+"; "+stopRemedy+", and run the command again")
+	}
+	why := notPausable(cfg.Node, now)
+	if why == "" {
+		_, why = survey(ctx, client, now, 0)
+	}
+	if why != "" {
+		return order, refused("restore", why+"; run the command on a working primary, or first "+stopRemedy)
+	}
+	at, err := addressOf(ctx, cfg)
+	if err != nil {
+		return order, err
+	}
+	s, err := lockStaging(cfg, at, request.Logger)
+	if err != nil {
+		return order, err
+	}
+	defer s.close()
+	if err := s.discard(); err != nil {
+		return order, err
+	}
+	staged := stagedRestore{
+		Nonce: rand.Text(), Backup: backup, By: request.By, Generation: now.Generation.Value.Number, Timeline: succession.LastTerm(now.History.Value).Timeline,
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	var monitor sync.WaitGroup
+	monitor.Go(func() { cancel(staged.monitor(ctx, cfg, store, request.Hangup)) })
+	if err = s.recover(ctx, backup, request.Replacing); ctx.Err() != nil {
+		err = fmt.Errorf("%w; the data of the cluster is unchanged", context.Cause(ctx))
+	}
+	cancel(nil)
+	monitor.Wait()
+	if err == nil {
+		err = durable.WriteFile(filepath.Join(s.server.StateDir, stagedFile), record.Encode(staged))
+	}
+	if err != nil {
+		return order, errors.Join(err, s.discard())
+	}
+	return RestoreOrder{Nonce: staged.Nonce}, nil
+}
+
+// monitor returns the reason to cancel a recovery as soon as there is one.
+func (r stagedRestore) monitor(ctx context.Context, cfg *config.Config, store dcs.Store, hangup <-chan struct{}) error {
+	for {
+		// The copy shares a file system with the primary, which crashes if it cannot write WAL.
+		if free, size, err := durable.Space(cfg.Postgres.DataDir); err == nil && free < min(size/100*lowSpacePercent, ampleSpace)/2 {
+			return fmt.Errorf("the restore was canceled because only %d MB is free in %s", free>>20, cfg.Postgres.DataDir)
+		}
+		if now, err := readRecords(ctx, cfg, store); err == nil && len(now.Errs) == 0 { // The agent checks again.
+			if err := r.checkTimeline(now); err != nil {
+				return err
+			}
+		}
+		select {
+		case <-hangup:
+			return errHangup
+		case <-ctx.Done():
+			return nil
+		case <-time.After(recordPollInterval):
+		}
+	}
+}
+
+// recover recovers the backup, and prompts while the result is open for inspection.
+func (s *staging) recover(ctx context.Context, backup pgctl.Backup, operator Replacing) (err error) {
+	// pgBackRest rejects a request from a server outside the data directory that it was configured with.
+	if backup.RestoreCommand != "" {
+		backup.RestoreCommand = "export PGBACKREST_PG1_PATH=\"$(pwd)\"\n" + backup.RestoreCommand
+	}
+	if backup.RestoreCommand, err = s.node.WithLocalWAL(backup.RestoreCommand, filepath.Join(s.cfg.Postgres.DataDir, "pg_wal")); err != nil {
+		return err
+	}
+	var declined error
+	backup.Review = func() error {
+		operator.Say(fmt.Sprintf("The recovered data is open for reading until you answer. To inspect it, run this in another terminal:\n  sudo -u %s psql -h '%s' -p %d -U %s",
+			cmp.Or(s.server.User, "postgres"), s.server.SocketDir, s.server.Port, s.server.Superuser))
+		operator.Say("The cluster will switch to this data. Every commit after " + describeTarget(backup) + " is discarded, including those that clients make until the switch. " +
+			"Every node retains its current data until sudo pghad restore --finish.")
+		declined = operator.Confirm(ctx, "Restore the cluster "+s.cfg.Cluster+"?")
+		return declined
+	}
+	operator.Say("recovering into " + s.server.DataDir + " while clients continue")
+	controller, err := pgctl.New(s.server)
+	if err != nil {
+		return err
+	}
+	err = errors.Join(controller.Restore(ctx, backup), controller.Close())
+	if errors.Is(err, pg.ErrUnsupported) {
+		return fmt.Errorf("%w; for a backup of another major version, %s, and run the command again", err, stopRemedy)
+	}
+	return cmp.Or(declined, err)
+}
+
+// restore switches to a staged restore.
+func (o *orders) restore(ctx context.Context, order RestoreOrder) (any, error) {
+	cfg := o.config()
+	var staged stagedRestore
+	confirmation := filepath.Join(stagingStateDir(cfg), stagedFile)
+	if text, err := os.ReadFile(confirmation); err != nil || json.Unmarshal(text, &staged) != nil || staged.Nonce != order.Nonce { //nolint:gosec,musttag // in the state directory; Backup is stored as in the journal
+		return nil, refused("restore", "this node has no confirmed restore with that nonce; run sudo pghad restore on the primary's host")
+	}
+	s, err := lockStaging(cfg, o.at, o.Logger)
+	for attempt := 0; err != nil && attempt < 10 && timectx.Pause(ctx, pausePollInterval) == nil; attempt++ { // sweepStaging takes the lock briefly
+		s, err = lockStaging(cfg, o.at, o.Logger)
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer s.close()
+	if err := os.Remove(confirmation); err != nil { // The order cannot be replayed.
+		return nil, err
+	}
+	r, err := o.openReplacer(staged.By)
+	if err != nil {
+		return nil, err
+	}
+	if err := o.switchTo(ctx, r, s.server.DataDir, staged, cmp.Or(time.Duration(order.MaxPause), DefaultMaxPause)); err != nil {
+		r.node.Close()
+		return nil, err
+	}
+	return struct{}{}, nil
+}
+
+func (o *orders) switchTo(ctx context.Context, r *replacer, dir string, staged stagedRestore, maxPause time.Duration) error {
+	now, err := awaitRecords(ctx, r.cfg, r.store)
+	if err != nil {
+		return fmt.Errorf("could not read the records of cluster %s: %w", r.cfg.Cluster, err)
+	}
+	if err := staged.checkTimeline(now); err != nil {
+		return err
+	}
+	if why := notRestorableOnline(r.cfg, staged.Backup); why != "" {
+		return refused("restore", why)
+	}
+	if end, _, err := major.End(dir); err != nil || end.Timeline <= staged.Timeline {
+		return errors.Join(fmt.Errorf("could not verify that the recovered data was shut down on a timeline above %d", staged.Timeline), err)
+	}
+	work, err := newWork(r.cfg, r.node, record.GenerationRestored, "restored to "+describeTarget(staged.Backup), r.By)
+	if err != nil {
+		return err
+	}
+	work.Phase, work.Made, work.Backup = succession.Making, dir, &staged.Backup
+	r.Say("writing a checkpoint")
+	if err := major.Checkpoint(ctx, majorConfig(r.cfg)); err != nil { // The data may be damaged, which is a reason to restore it.
+		o.Logger.WarnContext(ctx, "the shutdown for the restore may be slow", "error", err)
+	}
+	build := func(ctx context.Context) error { return r.startPlacing(ctx, &work) }
+	return o.accept(ctx, &onlineReplacement{replacer: r, work: &work, maxPause: maxPause, build: build}, succession.LastTerm(now.History.Value).ID)
+}

@@ -1,0 +1,230 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/pg/pgctl"
+	"github.com/pghad/pghad/pg/pgctl/major"
+)
+
+// Readiness is the response to GET /upgrade.
+type Readiness struct {
+	// Problem is the reason why the node could not run the new version, or "".
+	Problem string `json:"problem,omitempty"`
+	// Reuse is how a replica can build the upgraded data from its files, or "" if it needs a clone.
+	Reuse string `json:"reuse,omitempty"`
+	// Step is the current step of a POST request.
+	Step string `json:"step,omitempty"`
+}
+
+// The values of Readiness.Reuse.
+const (
+	reuseReflink = "reflink"
+	reuseLink    = "link" // makes the old data unusable, so the keeper cannot do it
+)
+
+// UpgradeOrder is the body of POST /upgrade.
+type UpgradeOrder struct {
+	To int `json:"to"`
+	// Term confirms the upgrade, and must be that of a rehearsal. Without it, the agent only rehearses.
+	Term            uint64          `json:"term,omitempty"`
+	MaxPause        record.Duration `json:"max_pause,omitempty"`
+	AllowDataLoss   bool            `json:"allow_data_loss,omitempty"`
+	AllowSingleCopy bool            `json:"allow_single_copy,omitempty"`
+	By              string          `json:"by,omitempty"`
+}
+
+// UpgradePlan is the response to a rehearsal.
+type UpgradePlan struct {
+	From     int             `json:"from"`
+	Term     uint64          `json:"term"`
+	Pause    record.Duration `json:"pause"`              // the predicted time for which clients wait
+	Warnings []string        `json:"warnings,omitempty"` // what the operator should know beforehand
+	Steps    []string        `json:"steps,omitempty"`    // what the operator has to do afterward
+}
+
+// readiness checks whether this node can follow an upgrade to the given major version, if any.
+func (o *orders) readiness(ctx context.Context, version string) (r Readiness, _ error) {
+	cfg := o.config()
+	if step := o.step.Load(); step != nil {
+		r.Step = *step
+	}
+	to, err := strconv.Atoi(cmp.Or(version, "0"))
+	switch {
+	case err != nil || to < 0:
+		return r, fmt.Errorf(`%w: "to" must be a major version, such as 18`, errBadRequest)
+	case to == 0 || cfg.Witness.Enabled:
+		return r, nil
+	}
+	node, err := succession.New(cfg, o.Logger, nil)
+	if err != nil {
+		return r, err
+	}
+	switch err := o.checkVersion(ctx, cfg, to); {
+	case err != nil:
+		r.Problem = config.InKeys(err.Error())
+	case hasTablespaces(cfg) || len(cfg.Postgres.CloneCommand) > 0:
+	case node.HasReflinks():
+		r.Reuse = reuseReflink
+	default:
+		r.Reuse = reuseLink
+	}
+	return r, nil
+}
+
+func hasTablespaces(cfg *config.Config) bool {
+	entries, err := os.ReadDir(filepath.Join(cfg.Postgres.DataDir, "pg_tblspc"))
+	return err != nil || len(entries) > 0
+}
+
+// checkVersion verifies that this node has the binaries of a major version, and that they start with
+// its parameters and preloaded libraries.
+func (o *orders) checkVersion(ctx context.Context, cfg *config.Config, to int) error {
+	switch {
+	case cfg.Postgres.Commands.Used():
+		return errors.New(tiedToVersion)
+	case cfg.Postgres.FixedBinDir(): // The node must be able to run either version without an operator.
+		return errors.New("postgres.bin_dir names one version; write {major} in place of the version, and restart pghad")
+	}
+	binDir, err := pgctl.ResolveBinDir(cfg.Postgres.BinDir, to)
+	if err != nil {
+		return fmt.Errorf("PostgreSQL %d is not installed: %w", to, err)
+	}
+	libraries, err := major.PreloadLibraries(ctx, majorConfig(cfg))
+	if err != nil {
+		return err
+	}
+	trial := controllerConfig(cfg, o.at, binDir, o.Logger)
+	trial.DataDir = filepath.Join(os.TempDir(), "pghad-"+rand.Text()) // Check does not create it.
+	trial.Parameters = map[string]string{"shared_preload_libraries": libraries}
+	maps.Copy(trial.Parameters, cfg.Postgres.Parameters)
+	return pgctl.Check(trial)
+}
+
+// upgrade rehearses an upgrade, or starts one that was rehearsed.
+func (o *orders) upgrade(ctx context.Context, order UpgradeOrder) (_ any, err error) {
+	rehearsal := order.Term == 0
+	switch {
+	case order.To <= 0 || order.MaxPause < 0:
+		return nil, fmt.Errorf(`%w: "to" must be a major version, such as 18, and "max_pause" must be positive`, errBadRequest)
+	case !rehearsal && (o.rehearsed.To != order.To || o.rehearsed.Term != order.Term):
+		return nil, refused("upgrade", "this agent has not rehearsed the upgrade in that term; run the command again")
+	}
+	u := &upgrader{request: UpgradeRequest{Check: rehearsal, AllowDataLoss: order.AllowDataLoss}}
+	if u.replacer, err = o.openReplacer(order.By); err != nil {
+		return nil, err
+	}
+	defer func() {
+		if o.accepted.Load() == nil {
+			u.discard(ctx)
+		}
+	}()
+	if err := o.prepareUpgrade(ctx, u, order); err != nil {
+		return nil, err
+	}
+	if rehearsal {
+		plan, err := u.plan(ctx)
+		if err == nil {
+			o.rehearsed = UpgradeOrder{To: order.To, Term: plan.Term}
+		}
+		return plan, err
+	}
+	if _, err := u.checkServer(ctx); err != nil {
+		return nil, err
+	}
+	u.Say("writing a checkpoint")
+	if err := major.Checkpoint(ctx, majorConfig(u.cfg)); err != nil {
+		return nil, err
+	}
+	return struct{}{}, o.accept(ctx, &onlineReplacement{
+		replacer: u.replacer, work: &u.work, maxPause: cmp.Or(time.Duration(order.MaxPause), DefaultMaxPause), cleanUp: u.server.Close,
+		stopWrites: func(ctx context.Context) error { return u.server.StopWrites(ctx, order.AllowDataLoss) },
+		build: func(ctx context.Context) error {
+			if err := requestStatistics(u.cfg, u.work); err != nil {
+				return err
+			}
+			return u.upgradeData(ctx)
+		},
+	}, order.Term)
+}
+
+// prepareUpgrade checks the cluster and all of its nodes, and plans the data replacement.
+func (o *orders) prepareUpgrade(ctx context.Context, u *upgrader, order UpgradeOrder) (err error) {
+	if u.records, err = readRecords(ctx, u.cfg, u.store); err != nil {
+		return fmt.Errorf("could not read the records of cluster %s: %w", u.cfg.Cluster, err)
+	}
+	if why := cmp.Or(notPausable(u.cfg.Node, u.records), notUpgradable(u.cfg, u.records, true)); why != "" {
+		return refused("upgrade", why)
+	}
+	if from, err := major.Version(u.cfg.Postgres.DataDir); err == nil && from >= order.To {
+		return refused("upgrade", fmt.Sprintf("the cluster already runs PostgreSQL %d", from))
+	}
+	if outage := Outage(ctx, u.cfg, u.store, u.records); outage != nil {
+		return refused("upgrade", "the cluster is not healthy: "+outage.Error())
+	}
+	u.Say("checking the nodes")
+	var problems string
+	if u.nodes, problems = survey(ctx, o.client, u.records, order.To); problems != "" {
+		return refused("upgrade", problems)
+	}
+	if _, reused := chooseKeeper(u.replicas(), u.replicas(), u.nodes); !reused && !order.AllowSingleCopy {
+		return refused("upgrade", "no synchronous replica can reuse its files, so commits would have a single copy until one has been cloned; "+
+			"add --allow-single-copy to accept that (reuse needs two replicas or a file system with reflinks, and neither tablespaces nor postgres.clone_command)")
+	}
+	binDir, err := pgctl.ResolveBinDir(u.cfg.Postgres.BinDir, order.To)
+	if err != nil {
+		return err
+	}
+	if u.versions, err = chooseVersions(u.cfg, binDir); err != nil {
+		return err
+	}
+	if err := u.prepare(ctx); err != nil {
+		return err
+	}
+	u.work.Replacement.AwaitReplica = !order.AllowSingleCopy
+	return nil
+}
+
+// discard deletes the files of an upgrade that has not started, and unlocks the node.
+func (u *upgrader) discard(ctx context.Context) {
+	defer u.node.Close()
+	if u.server == nil {
+		return
+	}
+	if err := errors.Join(u.server.Close(), u.node.Clean(ctx)); err != nil {
+		u.Logger.WarnContext(ctx, "could not delete the temporary files of the upgrade", "error", err)
+	}
+}
+
+// plan rehearses the upgrade.
+func (u *upgrader) plan(ctx context.Context) (plan UpgradePlan, err error) {
+	if plan.Warnings, err = u.checkServer(ctx); err != nil {
+		return plan, err
+	}
+	rehearsal, err := u.rehearse(ctx)
+	if err != nil {
+		return plan, err
+	}
+	plan.From, plan.Term = u.versions.from, succession.LastTerm(u.records.History.Value).ID
+	plan.Pause, plan.Steps = record.Duration(downtimeOf(rehearsal).Round(time.Second/10)), extensionSteps(rehearsal.ExtensionUpdates)
+	if len(u.replicas()) == 0 {
+		plan.Warnings = append(plan.Warnings, "no synchronous replica can retain the old data, so only a backup can undo the upgrade")
+	}
+	if u.cfg.Postgres.Archive.Command != "" {
+		plan.Warnings = append(plan.Warnings, u.backupToolNote())
+		plan.Steps = append(plan.Steps, "Take a new full backup. With pgBackRest, run stanza-upgrade on the repository host first; archiving fails until then.")
+	}
+	return plan, nil
+}
