@@ -55,6 +55,11 @@ func (h *Handler) refreshWatch(maxAge time.Duration) *watchResponse {
 	s.checked = now
 	_, records, _ := h.cfg.Cluster.Cluster()
 	report := reportOf(h.cfg.Health.Health(), records, s.report.Address, now)
+	// A node that has just started can lead before it has published its address. Watchers ignore the
+	// state of such a primary, but would take its name as a confirmation that it is still open.
+	if report.Primary.Address == "" && report.Primary.State == watch.Closed {
+		report.Primary = watch.Server{}
+	}
 	if s.current != nil && reflect.DeepEqual(report, s.report) {
 		return s.current
 	}
