@@ -232,11 +232,7 @@ func (n *Node) putBack(ctx context.Context, w Work) error {
 	if w.Here { // The operator moves the old data back.
 		return n.keeper.Disown()
 	}
-	if w.Backup != nil && w.Made == "" { // Opening a controller kills the backup tool of an interrupted command.
-		if controller, err := n.open(0); err == nil {
-			_ = controller.Close() // it was not used
-		}
-	}
+	n.stopInterruptedRestore(w)
 	if w.Made != "" {
 		if err := major.Clean(ctx, w.Made); err != nil {
 			return err
@@ -288,6 +284,16 @@ func (n *Node) putBack(ctx context.Context, w Work) error {
 		}
 	}
 	return nil
+}
+
+// stopInterruptedRestore stops the backup tool or the recovery that a killed command has left running
+// in the data directory. Opening a controller has that effect.
+func (n *Node) stopInterruptedRestore(w Work) {
+	if w.Backup != nil && w.Made == "" {
+		if controller, err := n.open(0); err == nil {
+			_ = controller.Close() // it was not used
+		}
+	}
 }
 
 // startedByUpgrade reports whether the server in a data directory runs in binary upgrade mode.
@@ -362,6 +368,10 @@ func (n *Node) canRun(version int) bool {
 // swap retires the old data and puts the new data in its place. If an earlier attempt has left part
 // of a backup, swap deletes it first, including the files in tablespaces.
 func (n *Node) swap(ctx context.Context, w Work) error {
+	// A recovery that is still running could end after the check below, and could then not be resumed.
+	if _, err := n.keeper.Inspect(); errors.Is(err, pg.ErrIncompleteCopy) {
+		n.stopInterruptedRestore(w)
+	}
 	partial, err := n.keeper.HasPartialBackup()
 	if err == nil && partial && w.Backup != nil {
 		err = n.putBack(ctx, w)
