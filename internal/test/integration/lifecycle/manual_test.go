@@ -439,7 +439,9 @@ func (o *operator) enableArchiving(settings string) {
 	}
 	o.awaitHealthy()
 	for _, n := range o.servers() {
-		o.check(o.expect(n, "SELECT current_setting('archive_mode') || ' ' || current_setting('archive_timeout')", "on 5min"))
+		o.until("the default of archive_timeout", func() error { // An agent checks periodically that all nodes support it.
+			return o.expect(n, "SELECT current_setting('archive_mode') || ' ' || current_setting('archive_timeout')", "on 5min")
+		})
 	}
 }
 
