@@ -96,6 +96,9 @@ func Upgrade(ctx context.Context, cfg *config.Config, request UpgradeRequest) (r
 	if u.versions, err = chooseVersions(u.cfg, request.BinDir); err != nil {
 		return report, err
 	}
+	if err := u.node.Authorize(u.records); err != nil {
+		return report, err
+	}
 	if err := u.prepare(ctx); err != nil {
 		return report, err
 	}
@@ -219,9 +222,6 @@ func chooseVersions(cfg *config.Config, wanted string) (v versions, err error) {
 // prepare plans the data replacement and inspects the running server.
 func (u *upgrader) prepare(ctx context.Context) error {
 	cfg, v := u.cfg, u.versions
-	if err := u.node.Authorize(u.records); err != nil {
-		return err
-	}
 	made, err := u.node.NewDir()
 	if err != nil {
 		return err

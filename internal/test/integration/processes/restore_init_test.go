@@ -315,8 +315,8 @@ func TestRestoreWithEmbeddedStore(t *testing.T) {
 	c.sql("INSERT INTO t VALUES (2)")
 	c.sql("SELECT pg_create_restore_point('good')")
 	c.sql("INSERT INTO t VALUES (4)")
-	_, err := c.run("n1", "restore", "--yes", "--name", "good")
-	require.ErrorContains(t, err, "pghad is running on this node")
+	_, err := c.run("n1", "restore", "--yes", "--latest")
+	require.ErrorContains(t, err, "stop pghad on every node")
 	c.stopAll("n3", "n2", "n1")
 
 	_, err = c.run("n1", "restore", "--yes", "--name", "missing")
