@@ -28,8 +28,8 @@ func (a *app) upgrade() *cobra.Command {
 		Long: `upgrade --to upgrades a running cluster with pg_upgrade. Run it on any host. It checks
 every node, rehearses the upgrade on a schema-only copy, and shows how long clients will
 wait. After your confirmation, the primary's agent drains the clients and upgrades the
-data. Clients continue as soon as a replica has the upgraded data. If a step fails or
-takes longer than --max-pause, the cluster continues with the old version.
+data. Clients continue as soon as a replica has the upgraded data. If pg_upgrade fails,
+or the new data is not in place within --max-pause, the cluster keeps the old version.
 
 --check stops after the rehearsal, and changes nothing. It also lists the replication
 slots and subscriptions that cannot be carried over. The upgrade is refused if a logical

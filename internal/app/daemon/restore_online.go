@@ -163,7 +163,7 @@ func (s *staging) recover(ctx context.Context, backup pgctl.Backup, operator Rep
 	backup.Review = func() error {
 		operator.Say(fmt.Sprintf("The recovered data is open for reading until you answer. To inspect it, run this in another terminal:\n  sudo -u %s psql -h '%s' -p %d -U %s",
 			cmp.Or(s.server.User, "postgres"), s.server.SocketDir, s.server.Port, s.server.Superuser))
-		operator.Say("The cluster will switch to this data. Every commit after " + describeTarget(backup) + " is discarded, including those that clients make until the switch. " +
+		operator.Say("The cluster will switch to this data. Every commit after the recovery target (" + describeTarget(backup) + ") is discarded, including those that clients make until the switch. " +
 			"Every node retains its current data until sudo pghad restore --finish.")
 		declined = operator.Confirm(ctx, "Restore the cluster "+s.cfg.Cluster+"?")
 		return declined
