@@ -230,7 +230,7 @@ func (o *orders) switchTo(ctx context.Context, r *replacer, dir string, staged s
 	}
 	work.Phase, work.Made, work.Backup = succession.Making, dir, &staged.Backup
 	r.Say("writing a checkpoint")
-	if err := major.Checkpoint(ctx, majorConfig(r.cfg)); err != nil { // The data may be damaged, which is a reason to restore it.
+	if _, err := major.Checkpoint(ctx, majorConfig(r.cfg)); err != nil { // The data may be damaged, which is a reason to restore it.
 		o.Logger.WarnContext(ctx, "the shutdown for the restore may be slow", "error", err)
 	}
 	build := func(ctx context.Context) error { return r.startPlacing(ctx, &work) }

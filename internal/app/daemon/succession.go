@@ -228,7 +228,7 @@ func (w replacementWatch) run(ctx context.Context, end func(error)) {
 		// The replica will have to stop while clients wait. A restartpoint now makes that quick.
 		if status := w.status(); seen.ReplacementLock.Created > flushed && status.Server.IsStandby() && !status.Witness && !hasLivePrimary(status) {
 			flushed = seen.ReplacementLock.Created
-			flushing.Go(func() { _ = major.Checkpoint(ctx, majorConfig(w.cfg)) }) // the shutdown otherwise does the work
+			flushing.Go(func() { _, _ = major.Checkpoint(ctx, majorConfig(w.cfg)) }) // the shutdown otherwise does the work
 		}
 		revision := seen.Generation.Revision
 		claimed := slices.ContainsFunc(update.KVs, func(kv dcs.KV) bool { return kv.Key == claimKey(keys) })

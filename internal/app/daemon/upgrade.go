@@ -315,7 +315,7 @@ func (u *upgrader) stopServer(ctx context.Context) error {
 		return err
 	}
 	u.Say("stopping PostgreSQL; from now on, the upgrade continues if the terminal is lost")
-	if err := major.Checkpoint(ctx, majorConfig(u.cfg)); err != nil {
+	if _, err := major.Checkpoint(ctx, majorConfig(u.cfg)); err != nil {
 		return err
 	}
 	return errors.Join(u.server.StopWrites(ctx, u.request.AllowDataLoss), u.node.Stop(ctx))

@@ -7,14 +7,17 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strconv"
 	"time"
 
+	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 	"github.com/pghad/pghad/pg/pgctl/major"
 )
@@ -44,6 +47,8 @@ type UpgradeOrder struct {
 	AllowDataLoss   bool            `json:"allow_data_loss,omitempty"`
 	AllowSingleCopy bool            `json:"allow_single_copy,omitempty"`
 	By              string          `json:"by,omitempty"`
+	// Checkpoint is sent by the primary's agent, and only asks a replica to write a restartpoint there.
+	Checkpoint pg.LSN `json:"checkpoint,omitempty"`
 }
 
 // UpgradePlan is the response to a rehearsal.
@@ -117,6 +122,8 @@ func (o *orders) checkVersion(ctx context.Context, cfg *config.Config, to int) e
 func (o *orders) upgrade(ctx context.Context, order UpgradeOrder) (_ any, err error) {
 	rehearsal := order.Term == 0
 	switch {
+	case order.Checkpoint != 0:
+		return struct{}{}, major.Restartpoint(ctx, majorConfig(o.config()), order.Checkpoint, maxReplayStall)
 	case order.To <= 0 || order.MaxPause < 0:
 		return nil, fmt.Errorf(`%w: "to" must be a major version, such as 18, and "max_pause" must be positive`, errBadRequest)
 	case !rehearsal && (o.rehearsed.To != order.To || o.rehearsed.Term != order.Term):
@@ -141,11 +148,13 @@ func (o *orders) upgrade(ctx context.Context, order UpgradeOrder) (_ any, err er
 		}
 		return plan, err
 	}
-	if _, err := u.checkServer(ctx); err != nil {
-		return nil, err
+	// The first round can take long, so the second one covers the WAL that was written during it.
+	for range 2 {
+		if err := o.checkpointAll(ctx, u); err != nil {
+			return nil, err
+		}
 	}
-	u.Say("writing a checkpoint")
-	if err := major.Checkpoint(ctx, majorConfig(u.cfg)); err != nil {
+	if _, err := u.checkServer(ctx); err != nil {
 		return nil, err
 	}
 	return struct{}{}, o.accept(ctx, &onlineReplacement{
@@ -158,6 +167,28 @@ func (o *orders) upgrade(ctx context.Context, order UpgradeOrder) (_ any, err er
 			return u.upgradeData(ctx)
 		},
 	}, order.Term)
+}
+
+// maxReplayStall exceeds the default max_standby_streaming_delay, for which a query can block replay.
+const maxReplayStall = 45 * time.Second
+
+// checkpointAll writes a checkpoint, and waits until the synchronous replicas have replayed it and
+// written their buffers. Clients continue, and the pause then does not depend on earlier writes.
+func (o *orders) checkpointAll(ctx context.Context, u *upgrader) error {
+	u.Say("writing a checkpoint")
+	checkpoint, err := major.Checkpoint(ctx, majorConfig(u.cfg))
+	if err != nil {
+		return err
+	}
+	for _, name := range u.replicas() {
+		u.Say("waiting for " + name + " to replay the checkpoint")
+		info, _ := u.records.Member(name)
+		err := o.client.Ask(ctx, ha.Peer{Name: name, APIURL: info.APIURL}, http.MethodPost, UpgradePath, UpgradeOrder{Checkpoint: checkpoint}, nil)
+		if err != nil {
+			return refused("upgrade", fmt.Sprintf("on %s, %v", name, AgentError(err)))
+		}
+	}
+	return nil
 }
 
 // prepareUpgrade checks the cluster and all of its nodes, and plans the data replacement.

@@ -6,7 +6,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"time"
 
+	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
@@ -21,12 +24,41 @@ func PreloadLibraries(ctx context.Context, cfg Config) (string, error) {
 }
 
 // Checkpoint writes a checkpoint while clients continue, which shortens a later shutdown. Call it
-// before Upgrade.StopWrites.
-func Checkpoint(ctx context.Context, cfg Config) error {
-	if _, err := (&Upgrade{cfg: cfg}).query(ctx, "template1", "CHECKPOINT"); err != nil {
-		return fmt.Errorf("could not write a checkpoint: %w", err)
+// before Upgrade.StopWrites. It returns the location of the checkpoint record.
+func Checkpoint(ctx context.Context, cfg Config) (pg.LSN, error) {
+	rows, err := (&Upgrade{cfg: cfg}).query(ctx, "template1", "CHECKPOINT; SELECT checkpoint_lsn FROM pg_control_checkpoint()")
+	if err != nil {
+		return 0, fmt.Errorf("could not write a checkpoint: %w", err)
 	}
-	return nil
+	return pg.ParseLSN(rows[0][0])
+}
+
+// Restartpoint waits until a standby has replayed the given checkpoint of the primary, and then
+// writes a restartpoint. The standby would otherwise do both while clients wait for the upgrade. It
+// fails if replay does not advance for maxStall.
+func Restartpoint(ctx context.Context, cfg Config, checkpoint pg.LSN, maxStall time.Duration) error {
+	session, err := (&Upgrade{cfg: cfg}).connectTo(ctx, "template1")
+	if err != nil {
+		return fmt.Errorf("could not connect to the standby: %w", err)
+	}
+	defer session.Close()
+	query := "SELECT pg_last_wal_replay_lsn(), pg_last_wal_replay_lsn() > '" + checkpoint.String() +
+		"' OR current_setting('recovery_min_apply_delay') <> '0'" // A delayed standby never catches up.
+	for replayed, advanced := "", time.Now(); ; {
+		switch row, err := session.Row(ctx, query); {
+		case err != nil:
+			return fmt.Errorf("could not read the replay position: %w", err)
+		case row[1] == "t":
+			return session.Exec(ctx, "CHECKPOINT")
+		case row[0] != replayed:
+			replayed, advanced = row[0], time.Now()
+		case time.Since(advanced) > maxStall:
+			return fmt.Errorf("WAL replay has not advanced for %s; check pg_is_wal_replay_paused(), and end queries that block replay", maxStall)
+		}
+		if err := timectx.Pause(ctx, 50*time.Millisecond); err != nil {
+			return err
+		}
+	}
 }
 
 // Analyze collects the statistics that pg_upgrade has not carried over. The upgraded server must be
