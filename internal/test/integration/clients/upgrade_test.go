@@ -154,6 +154,10 @@ func TestUpgradeRefusals(t *testing.T) {
 	refuse("on n2", "--allow-single-copy")
 	c.install(newMajor, "n2")
 
+	c.tool(c.binDir+"/psql", "-h", c.socketDir("n2"), "-c", "SELECT pg_wal_replay_pause()")
+	refuse("pg_is_wal_replay_paused", "--allow-single-copy")
+	c.tool(c.binDir+"/psql", "-h", c.socketDir("n2"), "-c", "SELECT pg_wal_replay_resume()")
+
 	// The replica preloads a library that only the old version can load.
 	c.tool(c.binDir+"/psql", "-h", c.socketDir("n2"), "-c", "ALTER SYSTEM SET shared_preload_libraries = '"+installation(t, oldMajor)+"/lib/auto_explain'")
 	c.must("n2", "restart", "--yes", "n2")
