@@ -15,8 +15,8 @@ import (
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
-// stopDefaultCluster is the command that docs/install.md gives for hosts that are set up without
-// init or join.
+// stopDefaultCluster is the command that docs/procedures.md gives for hosts that are set up
+// without init or join.
 const stopDefaultCluster = "systemctl disable --now postgresql && systemctl stop 'postgresql@*'"
 
 // TestInstallation runs the installation commands of docs/install.md and README.md on stock Debian

@@ -13,7 +13,10 @@ import (
 )
 
 // manualPages lists the pages in docs whose commands TestManual runs.
-var manualPages = []string{"install.md", "operations.md", "backup.md", "upgrade.md"}
+var manualPages = []string{"install.md", "operations.md", "backup.md", "upgrade.md", "procedures.md", "upgrading-from-prerelease.md"}
+
+// manualRunbooks lists the sections of docs/runbooks.md whose commands TestManual also runs.
+var manualRunbooks = []string{"Lost majority", "If a lost host returns"}
 
 // notRun gives the reason for each command in those pages that TestManual does not run.
 var notRun = map[string]string{
@@ -22,7 +25,6 @@ var notRun = map[string]string{
 	"sudo dnf install postgresql-server ./pghad-*.x86_64.rpm":                                          "it is for another distribution",
 	"sudo firewall-cmd --permanent --add-port={5432,8008,2379,2380}/tcp && sudo firewall-cmd --reload": "it is for another distribution",
 	"sudo dnf remove pghad":                     "it is for another distribution",
-	"/usr/bin/pghad run -c /etc/pghad.yaml":     "systemd runs it, not the reader",
 	"hostssl all all 10.1.0.0/16 scram-sha-256": "it is a rule for pg_hba.conf, not a command",
 	"go install": "it is the name of another way to install pghad, not a complete command",
 }
@@ -86,12 +88,20 @@ func parsePage(text string) map[string]section {
 func readManual(t *testing.T) map[string]section {
 	t.Helper()
 	sections := map[string]section{}
-	for _, page := range manualPages {
+	read := func(page string) map[string]section {
 		text, err := os.ReadFile(filepath.Join(repository, "docs", page))
 		require.NoError(t, err)
-		for heading, s := range parsePage(string(text)) {
+		return parsePage(string(text))
+	}
+	for _, page := range manualPages {
+		for heading, s := range read(page) {
 			sections[page+": "+heading] = s
 		}
+	}
+	runbooks := read("runbooks.md")
+	for _, heading := range manualRunbooks {
+		require.Contains(t, runbooks, heading)
+		sections["runbooks.md: "+heading] = runbooks[heading]
 	}
 	return sections
 }

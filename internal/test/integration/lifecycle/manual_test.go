@@ -14,6 +14,7 @@ import (
 
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/test/prove"
+	"github.com/pghad/pghad/pg"
 )
 
 // manualParts lists the parts of TestManual. Each part has its own cluster, and must run every
@@ -25,32 +26,33 @@ var manualParts = []struct {
 }{
 	{"install", (*operator).followInstallation, []string{
 		"install.md: Installing the package", "install.md: Creating a cluster", "install.md: Connecting",
-		"install.md: Two database servers and a witness", "install.md: Adding a node or renewing a certificate",
+		"install.md: Two database servers and a witness", "operations.md: Adding a node or renewing a certificate",
+		"procedures.md: Other installations", "procedures.md: Manually configured nodes",
 	}},
 	{"package", (*operator).followPackageUpgrade, []string{
-		"install.md: Upgrading pghad", "install.md: Upgrading from a commit before 0.1.0",
-		"install.md: Customizing the systemd unit", "install.md: Uninstalling",
+		"install.md: Upgrading pghad", "upgrading-from-prerelease.md: After the upgrade",
+		"install.md: Customizing the systemd unit", "procedures.md: Uninstalling",
 	}},
 	{"routine", (*operator).followRoutine, []string{"operations.md: Routine operations", "operations.md: Troubleshooting"}},
 	{"nodes", (*operator).followNodeChanges, []string{"operations.md: Managing nodes"}},
 	{"majority", (*operator).followMajorityLoss, []string{
-		"operations.md: Recovering from the loss of a majority", "operations.md: If a lost host returns",
+		"runbooks.md: Lost majority", "runbooks.md: If a lost host returns",
 	}},
-	{"pgbackrest", (*operator).followPgBackRest, []string{"backup.md: Backups with pgBackRest", "backup.md: Point-in-time recovery", "backup.md: Offline restores and undo"}},
+	{"pgbackrest", (*operator).followPgBackRest, []string{"backup.md: Backups with pgBackRest", "backup.md: Point-in-time recovery", "procedures.md: Offline restores and undo"}},
 	{"basebackup", (*operator).followBaseBackup, []string{
-		"backup.md: Backups with pg_basebackup", "backup.md: Disaster recovery", "backup.md: Deleting a cluster from the store",
+		"procedures.md: Backups with pg_basebackup", "backup.md: Disaster recovery", "procedures.md: Deleting a cluster from the store",
 	}},
-	{"disaster", (*operator).followDisaster, []string{"backup.md: Turning on archiving", "backup.md: Recovery without the configuration"}},
+	{"disaster", (*operator).followDisaster, []string{"backup.md: Turning on archiving", "procedures.md: Recovery without the configuration"}},
 	{"upgrade", (*operator).followUpgrades, []string{
-		"upgrade.md: Minor version upgrades", "upgrade.md: Offline upgrades",
+		"upgrade.md: Minor version upgrades", "procedures.md: Offline upgrades",
 		"upgrade.md: Operating system upgrades",
 	}},
 	{"rollback", (*operator).followRollback, []string{"upgrade.md: Major version upgrades", "upgrade.md: Rolling back a major upgrade"}},
 }
 
-// TestManual runs the commands of the installation, operations, backup and upgrade pages as they are
-// written, as a user with sudo at a terminal, while a client writes. The parts are not parallel,
-// because they all use the addresses in those pages.
+// TestManual runs the commands of manualPages and manualRunbooks as they are written, as a user with
+// sudo at a terminal, while a client writes. The parts are not parallel, because they all use the
+// addresses in those pages.
 func TestManual(t *testing.T) {
 	prove.Only(t, "manual")
 	for _, part := range manualParts {
@@ -99,9 +101,9 @@ func (o *operator) followInstallation() {
 
 	db4, w := o.installHost("db4", 14), o.installHost("w", 15)
 	w.witness = true
-	o.in("install.md: Creating a cluster").run(db4, "systemctl disable")
+	o.in("procedures.md: Manually configured nodes").run(db4, "systemctl disable")
 	o.equal("inactive", o.must(db4, "systemctl", "show", "--value", "--property=ActiveState", defaultUnit))
-	o = o.in("install.md: Adding a node or renewing a certificate")
+	o = o.in("operations.md: Adding a node or renewing a certificate")
 	for _, n := range []*node{db4, w} {
 		o.run(db1, n.name+"=")
 		o.nodes = append(o.nodes, n)
@@ -149,14 +151,15 @@ func (o *operator) followPackageUpgrade() {
 	o.contains(o.run(db2, "pghad list"), "db3")
 	o.equal("100", o.must(db1, "cat", "/proc/"+mainPID(db1)+"/oom_score_adj"))
 
-	o = o.in("install.md: Upgrading from a commit before 0.1.0")
+	o = o.in("upgrading-from-prerelease.md: After the upgrade")
 	o.must(db2, "rm", "/etc/pghad/database-password")
 	o.installBundles(db1, o.run(db1, "rotate certificates"))
 	o.must(db2, "test", "-s", "/etc/pghad/database-password")
 	o.installBundles(db1, o.run(db1, "pghad bundle", "NODE", db3.name))
 	o.verifyLedger()
+	o.run(db1, "pghad check")
 
-	o = o.in("install.md: Uninstalling")
+	o = o.in("procedures.md: Uninstalling")
 	if o.primary() != db3 {
 		o.pghad(db1, "switchover --yes --to db3")
 		o.awaitHealthy()
@@ -226,18 +229,19 @@ func (o *operator) followRoutine() {
 func (o *operator) followNodeChanges() {
 	db1, db2, db3 := o.createCluster()
 	o = o.in("operations.md: Managing nodes")
-	enroll := func(n *node, bundleCommand string) {
-		o.run(db1, bundleCommand)
+	adding := o.in("operations.md: Adding a node or renewing a certificate")
+	enroll := func(reader *operator, n *node, bundleCommand string) {
+		reader.run(db1, bundleCommand, " --ssh", "") // followInstallation covers --ssh
 		o.typeLine(db1, fmt.Sprintf("scp %s.bundle %s: && rm %[1]s.bundle", n.name, n.address))
-		o.run(n, "join "+n.name)
+		o.run(n, "pghad join", "NODE", n.name)
 		o.typeLine(n, "rm "+n.name+".bundle")
 		o.started(n)
 		o.verifyLedger()
 	}
 	db4, w := o.installHost("db4", 14), o.installHost("w", 15)
 	w.witness = true
-	enroll(db4, "bundle db4")
-	enroll(w, "--witness")
+	enroll(adding, db4, "db4=")
+	enroll(adding, w, "--witness")
 	o.run(db4, "remove db4")
 	o.equal("disabled\ninactive", o.must(db4, "sh", "-c", "systemctl is-enabled pghad; systemctl is-active pghad; true"))
 	o.destroy(db4)
@@ -245,15 +249,15 @@ func (o *operator) followNodeChanges() {
 
 	o.destroy(db3)
 	db3 = o.installHost("db3", 13)
-	enroll(db3, "bundle db3")
+	enroll(o, db3, "bundle db3")
 	o.destroy(db3)
 	db3 = o.installHost("db3", 23)
-	enroll(db3, "bundle db3=")
+	enroll(o, db3, "bundle db3=")
 
 	host, _ := db2.machine.(*container) // the manual needs systemd
 	host.address, db2.address = "10.0.0.22", "10.0.0.22"
 	o.check(host.assign(o.t.Context()))
-	enroll(db2, "bundle db2")
+	enroll(o, db2, "bundle db2")
 
 	o.survive(db3)
 	o.until("db3 to be absent", func() error {
@@ -291,7 +295,7 @@ func (o *operator) followMajorityLoss() {
 		return err
 	})
 
-	o = o.in("operations.md: Recovering from the loss of a majority")
+	o = o.in("runbooks.md: Lost majority")
 	o.run(db1, "store repair")
 	o.until("an election", func() error {
 		view, err := o.list(db1)
@@ -310,12 +314,12 @@ func (o *operator) followMajorityLoss() {
 		o.pghad(db1, "remove --yes "+n.name)
 	}
 
-	o = o.in("operations.md: If a lost host returns")
+	o = o.in("runbooks.md: If a lost host returns")
 	site, _ := o.site.(*containers) // the manual needs systemd
 	connectLost(site.bridge)
 	o.until("db2 to be a stray node", func() error {
 		view, err := o.list(db2)
-		if !slices.ContainsFunc(view.Health.Warnings, func(w clusterstate.HealthWarning) bool { return w.Code == "stray" }) {
+		if !slices.ContainsFunc(view.Health.Warnings, func(w pg.Warning) bool { return w.Code == "stray" }) {
 			return errors.Join(err, fmt.Errorf("the warnings are %v", view.Health.Warnings))
 		}
 		return nil
@@ -406,7 +410,7 @@ func (o *operator) followDisaster() {
 	o.runOn(o.nodes, "systemctl start")
 	o.awaitHealthy()
 	o.run(db1, "--finish")
-	o = o.in("backup.md: Recovery without the configuration")
+	o = o.in("procedures.md: Recovery without the configuration")
 	const stale = "does not have the password"
 	o.contains(o.pghad(db2, "check"), stale)
 	o.contains(o.typeLine(db2, "sudo pghad dsn --url"), stale)
@@ -422,7 +426,7 @@ func (o *operator) backUpOn(repo *node, fragment string) {
 	o.run(repo, fragment)
 }
 
-// addArchiving adds the settings from docs/backup.md to every database server.
+// addArchiving adds the manual's archive settings to every database server.
 func (o *operator) addArchiving(settings string) {
 	archive, backup, _ := strings.Cut(settings, "\nbackup:")
 	for _, n := range o.servers() {
@@ -461,7 +465,7 @@ func (o *operator) restoreToTime() {
 	o.run(o.primary(), "--time", "2026-05-04 13:59:00+02", target)
 	latest := o.client.discardOld(marked, atTarget)
 	o.verifyLedger()
-	o = o.in("backup.md: Offline restores and undo")
+	o = o.in("procedures.md: Offline restores and undo")
 	for _, command := range []string{"--time", "--undo"} {
 		nodes := o.primaryLast()
 		primary := nodes[len(nodes)-1]
@@ -477,7 +481,7 @@ func (o *operator) restoreToTime() {
 
 func (o *operator) followBaseBackup() {
 	db1, db2, db3 := o.createCluster()
-	o = o.in("backup.md: Backups with pg_basebackup")
+	o = o.in("procedures.md: Backups with pg_basebackup")
 	o.run(db1, "install -d")
 	o.enableArchiving(o.sections[o.title].files[0])
 	if o.primary() == db2 {
@@ -501,7 +505,7 @@ func (o *operator) followBaseBackup() {
 	for i, lost := range old {
 		n := o.installHost(lost.name, []int{11, 12, 23}[i])
 		o.check(shell(o.t.Context(), `cp -a "$1"/* "$2"`, saved+"/"+n.name, n.path("/etc")))
-		o.in("install.md: Creating a cluster").run(n, "systemctl disable")
+		o.in("procedures.md: Manually configured nodes").run(n, "systemctl disable")
 		o.run(n, "systemctl enable")
 		o.nodes = append(o.nodes, n)
 	}
@@ -515,7 +519,7 @@ func (o *operator) followBaseBackup() {
 	o.awaitNoOldData()
 
 	o.stop(o.primaryLast()...)
-	o.in("backup.md: Deleting a cluster from the store").runOn(o.nodes, "pghad forget")
+	o.in("procedures.md: Deleting a cluster from the store").runOn(o.nodes, "pghad forget")
 	o.must(db1, "sh", "-c", "test -e "+dataDir+"/PG_VERSION -a ! -e "+dataDir+".etcd/member")
 }
 
@@ -541,7 +545,7 @@ func (o *operator) followUpgrades() {
 	o.createCluster()
 	o.verifyRestart(func() { o.in("upgrade.md: Minor version upgrades").run(o.pick(), "pghad restart") }, o.nodes...)
 
-	o = o.in("upgrade.md: Offline upgrades")
+	o = o.in("procedures.md: Offline upgrades")
 	primary := o.upgradeData(17)
 	for _, command := range []string{"--undo", "systemctl start", "pghad list", "maintenance disable"} {
 		o.run(primary, command)

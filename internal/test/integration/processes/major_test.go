@@ -97,7 +97,7 @@ func TestCollations(t *testing.T) {
 	g.end()
 }
 
-// TestMajorUpgrade follows docs/upgrade.md to upgrade from PostgreSQL 15 to 17 while clients write.
+// TestMajorUpgrade follows the manual to upgrade from PostgreSQL 15 to 17 while clients write.
 // A node that was down during the upgrade rejoins, and no acknowledged commit is lost. The test
 // then rolls the upgrade back.
 func TestMajorUpgrade(t *testing.T) {
@@ -113,7 +113,7 @@ func TestMajorUpgrade(t *testing.T) {
 	for _, name := range c.Names() {
 		c.setBinDir(name, before, after)
 	}
-	g := c.follow("upgrade.md", "## Offline upgrades")
+	g := c.follow("procedures.md", "## Offline upgrades")
 	g.env = c.socketOf("a")
 	conf := filepath.Join(filepath.Dir(c.configFile("a")), "data", "postgresql.conf")
 	own, err := os.ReadFile(conf)
@@ -183,7 +183,7 @@ func TestMajorUpgradeOfAll(t *testing.T) {
 	for _, name := range c.Names() {
 		c.setBinDir(name, before, after)
 	}
-	g := c.follow("upgrade.md", "## Offline upgrades")
+	g := c.follow("procedures.md", "## Offline upgrades")
 	g.env = c.socketOf("a")
 	g.next("a")
 	g.next("a")
@@ -226,7 +226,7 @@ func TestUpgradeRehearsal(t *testing.T) {
 		c.setBinDir(name, before, after)
 		require.NoError(t, os.Chmod(dataOf(name), 0o750))
 	}
-	g := c.follow("upgrade.md", "## Offline upgrades")
+	g := c.follow("procedures.md", "## Offline upgrades")
 	g.env = c.socketOf("a")
 	_, err := g.run("a", g.blocks[0][0])
 	require.ErrorContains(t, err, "max_active_replication_origins")
@@ -261,7 +261,7 @@ func TestMajorUpgradeWithLogicalSlots(t *testing.T) {
 	c.superuser(leader, "CREATE UNLOGGED TABLE cache AS SELECT 1 AS i")
 	c.superuser(leader, "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')")
 	c.superuser(leader, "CREATE TABLE orders AS SELECT 1 AS i")
-	g := c.follow("upgrade.md", "## Offline upgrades")
+	g := c.follow("procedures.md", "## Offline upgrades")
 	g.env = c.socketOf(leader)
 	run := func(commands ...string) {
 		t.Helper()

@@ -16,7 +16,7 @@ import (
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
-// TestPointInTimeRecovery follows docs/backup.md with a backup taken from a replica. The cluster is
+// TestPointInTimeRecovery follows the manual with a backup taken from a replica. The cluster is
 // restored to a time that is too early, then to a later time, then back to its original data with
 // --undo, and finally to the later time again.
 func TestPointInTimeRecovery(t *testing.T) {
@@ -27,7 +27,7 @@ func TestPointInTimeRecovery(t *testing.T) {
 		if _, err := exec.LookPath("pgbackrest"); err != nil {
 			testbed.Skipf(t, "pgBackRest: apt-get install pgbackrest")
 		}
-		runPointInTimeRecovery(t, "## Backups with pgBackRest", func(c *cluster, dir string) (vary []string, env []string) {
+		runPointInTimeRecovery(t, "backup.md", "## Backups with pgBackRest", func(c *cluster, dir string) (vary []string, env []string) {
 			// A restore empties the spool directory, so it must be separate from the repository.
 			global := "[global]\nrepo1-path=" + dir + "/repo\nlog-path=" + dir + "\nlock-path=" + dir + "\nspool-path=" + dir + "/spool\nbackup-standby=y\nstart-fast=y\nlog-level-console=warn\nrepo1-retention-full=4\n"
 			var text strings.Builder
@@ -49,7 +49,7 @@ func TestPointInTimeRecovery(t *testing.T) {
 	})
 	t.Run("a plain copy", func(t *testing.T) {
 		t.Parallel()
-		runPointInTimeRecovery(t, "## Backups with pg_basebackup", func(c *cluster, dir string) (vary []string, env []string) {
+		runPointInTimeRecovery(t, "procedures.md", "## Backups with pg_basebackup", func(c *cluster, dir string) (vary []string, env []string) {
 			require.NoError(t, c.makeDir(filepath.Join(dir, "wal")))
 			require.NoError(t, c.makeDir(filepath.Join(dir, "monday")))
 			replica := c.Target().Nodes[1]
@@ -118,13 +118,13 @@ func (c *cluster) configureAll(added string) {
 	}
 }
 
-func runPointInTimeRecovery(t *testing.T, section string, prepare func(c *cluster, dir string) (vary, env []string)) {
+func runPointInTimeRecovery(t *testing.T, page, section string, prepare func(c *cluster, dir string) (vary, env []string)) {
 	t.Helper()
 	c := startAs(t, testbed.ClusterConfig{}, "etcd", 3)
 	dir := filepath.Join(testbed.Dir(t), "backup")
 	require.NoError(t, c.makeDir(dir))
 	vary, env := prepare(c, dir)
-	taking := c.follow("backup.md", section).without("ssh-keygen")
+	taking := c.follow(page, section).without("ssh-keygen")
 	taking.vary, taking.env = strings.NewReplacer(vary...), env
 	for len(taking.blocks) > 1 { // steps that precede enabling archiving
 		taking.next("b")
@@ -153,7 +153,7 @@ func runPointInTimeRecovery(t *testing.T, section string, prepare func(c *cluste
 	// restore follows the guide up to the start of the agents, with the given arguments for pghad
 	// restore.
 	restore := func(arguments, sum string) *guide {
-		g := c.follow("backup.md", "## Offline restores and undo")
+		g := c.follow("procedures.md", "## Offline restores and undo")
 		g.vary = strings.NewReplacer("--time '2026-05-04 13:59:00+02'", arguments)
 		g.next(append(others, leader)...)
 		g.next(leader)
