@@ -1,4 +1,4 @@
-# See docs/monitoring.md for how to respond to each alert. The scope label is the cluster, and name is the node.
+# See docs/runbooks.md for how to respond to each alert. The scope label is the cluster, and name is the node.
 groups:
   - name: pghad
     rules:
@@ -11,6 +11,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.scope }} has no primary"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#no-primary
           description: No node accepts writes. Run `pghad why` to see what the cluster is waiting for.
 
       - alert: PghadTwoPrimaries
@@ -19,6 +20,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.scope }} has {{ $value }} primaries"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#two-primaries
           description: More than one node reports that it is the primary, or two clusters have the same name.
 
       - alert: PghadCommitsWait
@@ -27,6 +29,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.scope }}: commits are blocked (missing standbys: {{ $value }})"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#no_writes
           description: Too few replicas are streaming from {{ $labels.name }}, so commits cannot be acknowledged.
 
       - alert: PghadDiskFull
@@ -34,12 +37,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.scope }}: PostgreSQL on {{ $labels.name }} is out of disk space"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#full-disk
 
       - alert: PghadWritesRefused
         expr: pghad_writes_refused == 1
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.scope }}: {{ $labels.name }} refuses writes at a wraparound limit"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#wraparound
           description: A failover would not help. Run `pghad why` to see the error and the remedy.
 
       - alert: PghadWraparound
@@ -48,6 +53,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.scope }} is approaching wraparound (age {{ $value | humanize }})"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#wraparound
           description: Writes fail at an age of about 2.1 billion. Find out what keeps VACUUM from freezing old rows.
 
       - alert: PghadDataPreserved
@@ -56,13 +62,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.scope }}: a node may hold commits that the primary lacks"
-          description: "The node has stopped replicating. Run `pghad why`, recover what you need, and then run `pghad reinit NODE`."
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#preserved
+          description: "The node has stopped replicating. Run `pghad why`, and decide which data to keep."
 
       - alert: PghadStoreAway
         expr: time() - patroni_dcs_last_seen > 60
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.scope }}: {{ $labels.name }} cannot reach the store"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#store_member_down
           description: Failover is not possible, and the primary accepts writes only while it can reach the other nodes.
 
       - alert: PghadHung
@@ -71,6 +79,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.scope }}: pghad is hung on {{ $labels.name }}"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#hung-agent
           description: The agent is no longer managing PostgreSQL. A common cause is an unresponsive disk.
 
       - alert: PghadNodeDown
@@ -79,12 +88,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "pghad is not responding at {{ $labels.instance }}"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#node_down
 
       - alert: PghadFailover
         expr: increase(pghad_outage_duration_seconds_count{cause="failover"}[10m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.scope }} has failed over to {{ $labels.name }}"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#recent-failover
           description: "Run `pghad history` to see the cause and whether commits were lost."
 
       - alert: PghadReplicaAway
@@ -93,6 +104,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.scope }}: replica {{ $labels.name }} is not streaming"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#node_down
 
       - alert: PghadReplicaLag
         expr: pghad_member_replay_lag_bytes > 256 * 1024 * 1024
@@ -100,6 +112,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.scope }}: {{ $labels.member }} is {{ $value | humanize1024 }}B behind the primary"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#replay_lag
 
       - alert: PghadReplayBehind
         # The health warning omits replicas that no election waits for.
@@ -108,6 +121,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.scope }}: unreplayed WAL on {{ $labels.name }} would delay a failover"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#replay_lag
 
       - alert: PghadSlotKeepsWAL
         expr: pghad_slot_retained_wal_bytes > 10 * 1024 * 1024 * 1024
@@ -115,6 +129,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.scope }}: slot {{ $labels.slot }} retains {{ $value | humanize1024 }}B of WAL on {{ $labels.name }}"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#slot_inactive
 
       - alert: PghadRestarts
         # Subtract role changes, each of which can cause one start.
@@ -122,6 +137,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.scope }}: PostgreSQL is restarting repeatedly on {{ $labels.name }}"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#repeated-restarts
 
       - alert: PghadWarnings
         expr: pghad_warnings > 0
@@ -129,7 +145,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.scope }}: {{ $labels.name }} reports problems that could prevent a failover"
-          description: "Run `pghad why` to see the warnings."
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#node-problems
+          description: "Run `pghad list` to see the problems and their codes."
 
       - alert: PghadHealth
         # Other alerts cover the excluded codes.
@@ -138,6 +155,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.scope }} has the health warning {{ $labels.code }}"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#{{ $labels.code }}
           description: "Run `pghad list` to see the warning."
 
       - alert: PghadMaintenance
@@ -146,4 +164,5 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.scope }} is in maintenance mode"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#maintenance
           description: Failover is disabled until you run `pghad maintenance disable`.

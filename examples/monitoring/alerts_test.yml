@@ -40,19 +40,23 @@ tests:
           - exp_labels: {scope: orders, severity: critical}
             exp_annotations:
               summary: orders has no primary
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#no-primary
               description: No node accepts writes. Run `pghad why` to see what the cluster is waiting for.
       - {alertname: PghadNoPrimary, eval_time: 4m, exp_alerts: []}
       - alertname: PghadNodeDown
         eval_time: 4m
         exp_alerts:
           - exp_labels: {job: pghad, instance: "db1:8008", severity: warning}
-            exp_annotations: {summary: "pghad is not responding at db1:8008"}
+            exp_annotations:
+              summary: "pghad is not responding at db1:8008"
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#node_down
       - alertname: PghadFailover
         eval_time: 5m
         exp_alerts:
           - exp_labels: {scope: orders, name: b, cause: failover, severity: warning}
             exp_annotations:
               summary: orders has failed over to b
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#recent-failover
               description: "Run `pghad history` to see the cause and whether commits were lost."
 
   - name: one cluster is down and another was removed from prometheus.yml
@@ -72,6 +76,7 @@ tests:
           - exp_labels: {scope: orders, severity: critical}
             exp_annotations:
               summary: orders has no primary
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#no-primary
               description: No node accepts writes. Run `pghad why` to see what the cluster is waiting for.
 
   - name: frequent switchovers do not count as restarts
@@ -95,6 +100,7 @@ tests:
           - exp_labels: {scope: orders, severity: critical}
             exp_annotations:
               summary: orders has 2 primaries
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#two-primaries
               description: More than one node reports that it is the primary, or two clusters have the same name.
 
   - name: the store becomes unavailable
@@ -109,6 +115,7 @@ tests:
           - exp_labels: {scope: orders, name: a, severity: critical}
             exp_annotations:
               summary: "orders: a cannot reach the store"
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#store_member_down
               description: Failover is not possible, and the primary accepts writes only while it can reach the other nodes.
 
   - name: wraparound and replay lag
@@ -131,6 +138,7 @@ tests:
           - exp_labels: {scope: orders, severity: critical}
             exp_annotations:
               summary: orders is approaching wraparound (age 1.6G)
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#wraparound
               description: Writes fail at an age of about 2.1 billion. Find out what keeps VACUUM from freezing old rows.
       - alertname: PghadWritesRefused
         eval_time: 14m
@@ -138,12 +146,15 @@ tests:
           - exp_labels: {scope: orders, name: a, severity: critical}
             exp_annotations:
               summary: "orders: a refuses writes at a wraparound limit"
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#wraparound
               description: A failover would not help. Run `pghad why` to see the error and the remedy.
       - alertname: PghadReplayBehind
         eval_time: 10m
         exp_alerts:
           - exp_labels: {scope: orders, name: b, severity: warning}
-            exp_annotations: {summary: "orders: unreplayed WAL on b would delay a failover"}
+            exp_annotations:
+              summary: "orders: unreplayed WAL on b would delay a failover"
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#replay_lag
 
   - name: alerts about individual nodes
     interval: 15s
@@ -168,6 +179,7 @@ tests:
           - exp_labels: {scope: orders, code: strict_off, severity: warning}
             exp_annotations:
               summary: orders has the health warning strict_off
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#strict_off
               description: "Run `pghad list` to see the warning."
       - alertname: PghadCommitsWait
         eval_time: 10m
@@ -175,6 +187,7 @@ tests:
           - exp_labels: {scope: orders, name: a, severity: critical}
             exp_annotations:
               summary: "orders: commits are blocked (missing standbys: 1)"
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#no_writes
               description: Too few replicas are streaming from a, so commits cannot be acknowledged.
       - alertname: PghadDataPreserved
         eval_time: 10m
@@ -182,47 +195,60 @@ tests:
           - exp_labels: {scope: orders, severity: critical}
             exp_annotations:
               summary: "orders: a node may hold commits that the primary lacks"
-              description: "The node has stopped replicating. Run `pghad why`, recover what you need, and then run `pghad reinit NODE`."
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#preserved
+              description: "The node has stopped replicating. Run `pghad why`, and decide which data to keep."
       - alertname: PghadDiskFull
         eval_time: 10m
         exp_alerts:
           - exp_labels: {scope: orders, name: a, severity: critical}
-            exp_annotations: {summary: "orders: PostgreSQL on a is out of disk space"}
+            exp_annotations:
+              summary: "orders: PostgreSQL on a is out of disk space"
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#full-disk
       - alertname: PghadHung
         eval_time: 10m
         exp_alerts:
           - exp_labels: {scope: orders, name: b, severity: critical}
             exp_annotations:
               summary: "orders: pghad is hung on b"
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#hung-agent
               description: The agent is no longer managing PostgreSQL. A common cause is an unresponsive disk.
       - {alertname: PghadReplicaAway, eval_time: 6m, exp_alerts: []}
       - alertname: PghadReplicaAway
         eval_time: 10m
         exp_alerts:
           - exp_labels: {scope: orders, name: b, severity: warning}
-            exp_annotations: {summary: "orders: replica b is not streaming"}
+            exp_annotations:
+              summary: "orders: replica b is not streaming"
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#node_down
       - alertname: PghadReplicaLag
         eval_time: 10m
         exp_alerts:
           - exp_labels: {scope: orders, name: a, member: b, severity: warning}
-            exp_annotations: {summary: "orders: b is 1GiB behind the primary"}
+            exp_annotations:
+              summary: "orders: b is 1GiB behind the primary"
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#replay_lag
       - alertname: PghadSlotKeepsWAL
         eval_time: 10m
         exp_alerts:
           - exp_labels: {scope: orders, name: a, slot: pghad_b, severity: warning}
-            exp_annotations: {summary: "orders: slot pghad_b retains 20GiB of WAL on a"}
+            exp_annotations:
+              summary: "orders: slot pghad_b retains 20GiB of WAL on a"
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#slot_inactive
       - alertname: PghadRestarts
         eval_time: 10m
         exp_alerts:
           - exp_labels: {scope: orders, name: b, severity: warning}
-            exp_annotations: {summary: "orders: PostgreSQL is restarting repeatedly on b"}
+            exp_annotations:
+              summary: "orders: PostgreSQL is restarting repeatedly on b"
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#repeated-restarts
       - alertname: PghadWarnings
         eval_time: 10m30s
         exp_alerts:
           - exp_labels: {scope: orders, name: b, severity: warning}
             exp_annotations:
               summary: "orders: b reports problems that could prevent a failover"
-              description: "Run `pghad why` to see the warnings."
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#node-problems
+              description: "Run `pghad list` to see the problems and their codes."
 
   - name: maintenance mode is left on
     interval: 1m
@@ -237,6 +263,7 @@ tests:
           - exp_labels: {scope: orders, severity: warning}
             exp_annotations:
               summary: orders is in maintenance mode
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#maintenance
               description: Failover is disabled until you run `pghad maintenance disable`.
 
   - name: PgBouncer is paused briefly and then for long, and later its driver stops
@@ -251,9 +278,13 @@ tests:
         eval_time: 7m
         exp_alerts:
           - exp_labels: {job: pghad-pgbouncer, instance: app1, severity: critical}
-            exp_annotations: {summary: PgBouncer on app1 is holding its clients}
+            exp_annotations:
+              summary: PgBouncer on app1 is holding its clients
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#pgbouncer
       - alertname: PghadPgBouncerUnmanaged
         eval_time: 14m
         exp_alerts:
           - exp_labels: {job: pghad-pgbouncer, instance: app1, severity: warning}
-            exp_annotations: {summary: PgBouncer on app1 may not follow the next switchover}
+            exp_annotations:
+              summary: PgBouncer on app1 may not follow the next switchover
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#pgbouncer

@@ -1,4 +1,4 @@
-# Alerts for "pghad pgbouncer". See docs/monitoring.md.
+# Alerts for "pghad pgbouncer". See docs/metrics.md.
 groups:
   - name: pghad-pgbouncer
     rules:
@@ -8,6 +8,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "PgBouncer on {{ $labels.instance }} is holding its clients"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#pgbouncer
 
       - alert: PghadPgBouncerUnmanaged
         # The first clause depends on the name of the scrape job.
@@ -16,3 +17,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "PgBouncer on {{ $labels.instance }} may not follow the next switchover"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#pgbouncer
