@@ -263,10 +263,10 @@ func TestReleasedMetrics(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, problems)
 
-	manual, err := os.ReadFile("../../docs/monitoring.md")
+	manual, err := os.ReadFile("../../docs/metrics.md")
 	require.NoError(t, err)
 	for _, family := range families {
-		require.Contains(t, string(manual), "`"+family.GetName(), "docs/monitoring.md")
+		require.Contains(t, string(manual), "`"+family.GetName(), "docs/metrics.md")
 	}
 }
 
