@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/warn"
 )
 
 // The results of [Inspect]. Fields may be added, but are never renamed or removed.
@@ -58,9 +59,9 @@ func Inspect(ctx context.Context, target Target) (View, Explanation, error) {
 	if err != nil {
 		return View{}, Explanation{}, fmt.Errorf("could not read cluster %s: %w", cfg.Cluster, err)
 	}
-	reading, warnings := daemon.Inspect(ctx, cfg, store, records)
+	reading := daemon.Inspect(ctx, cfg, store, records)
 	if refusal := daemon.Refusal(cfg); refusal != "" { // This host's store may not be the cluster's.
-		warnings = append(warnings, refusal)
+		reading.Problems = append(reading.Problems, warn.Stray.Newf("%s", refusal))
 	}
 	reading.Probe(ctx, "", daemon.Ping)
 	if ctx.Err() != nil { // Canceled checks would be reported as failures of the cluster.
@@ -70,7 +71,6 @@ func Inspect(ctx context.Context, target Target) (View, Explanation, error) {
 	if view.Verdict.Code == clusterstate.Missing {
 		return View{}, Explanation{}, fmt.Errorf("cluster %s does not exist in namespace %s: %w", cfg.Cluster, cfg.Namespace, dcs.ErrNotFound)
 	}
-	view.Problems, why.Problems = append(view.Problems, warnings...), append(why.Problems, warnings...)
 	return view, why, nil
 }
 

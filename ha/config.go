@@ -95,7 +95,8 @@ type NodeConfig struct {
 	// certificate that is about to expire. Each warning is one sentence. The function is called
 	// often and must not block.
 	Warnings func() []string
-
+	// CodedWarnings is like Warnings, for warnings that have a code.
+	CodedWarnings func() []pg.Warning
 	// Policy can veto actions that the node would take automatically.
 	Policy Policy
 

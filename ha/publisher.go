@@ -182,6 +182,7 @@ func (p *publisher) updateSyncLock(ctx context.Context, recorded quorum.Config, 
 
 // publishView collects the state of all parts of the node as the input for package publish.
 func (n *Node) publishView(v observation) publish.View {
+	codes, warnings := n.warnings()
 	local, following, maintenance := n.memory.State(), n.server.following, n.leader.inMaintenance(v.server)
 	own := record.Member{
 		APIURL: n.cfg.APIURL, Format: record.Format, Version: n.cfg.Version, Place: n.cfg.Place,
@@ -194,7 +195,8 @@ func (n *Node) publishView(v observation) publish.View {
 		Priority: n.settings.Priority, NoFailover: n.settings.barredFromLeading(), NoSync: n.settings.NoSync, Tags: n.settings.Tags, Config: n.configState(),
 		Maintenance: maintenance, Pause: &maintenance, ManualFailover: n.settings.ManualFailover,
 
-		Why: n.status.Why, Warnings: n.warnings(), Rejoin: n.follower.replica.Question, CopyFailed: n.follower.replica.Copies.Reclone.Failed,
+		Why: n.status.Why, Warnings: warnings, WarningCodes: codes,
+		Rejoin: n.follower.replica.Question, CopyFailed: n.follower.replica.Copies.Reclone.Failed,
 		Upstream: following.Upstream.Host, Follows: following.Node,
 		Progress: cmp.Or(n.copying, n.recovery), Preserved: n.follower.preservedReason(),
 	}

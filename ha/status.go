@@ -10,10 +10,12 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/internal/publish"
 	"github.com/pghad/pghad/ha/internal/writelease"
+	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/role"
 	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -30,7 +32,8 @@ type NodeStatus struct {
 	// StoreDenied is set if the store responds but denies this node access, possibly only for
 	// writes. See dcs.ErrDenied.
 	StoreDenied string
-
+	// Unsaved is true if StoreErr reports that the node could not save its own state.
+	Unsaved  bool
 	Leader   string
 	Term     uint64 // the term in which this node is the leader, or 0
 	Until    time.Time
@@ -97,12 +100,13 @@ func (n *Node) Status() NodeStatus {
 // announce updates the status after a step. If the plan or the reason for waiting has changed, it
 // also logs the plan and calls Events.Plan.
 func (n *Node) announce(ctx context.Context, plan role.Plan, v observation, why string) {
+	_, warnings := n.warnings()
 	status := NodeStatus{
 		Name: n.cfg.Name, At: n.cfg.Wall(), Plan: string(plan.Action), Because: plan.Why, Why: why,
 		Server: v.server, Local: n.memory.State(), Leader: v.records.Leader.Holder,
 		Recorded: v.recorded(), Version: v.records.Quorum.Value.Version, Election: v.records.Failover.Value,
 		Upstream: n.server.following.Upstream, Member: n.publisher.memberLock != nil, Namesake: n.duplicate.idle,
-		Warnings: n.warnings(), StoreDenied: n.publisher.denied,
+		Warnings: warnings, StoreDenied: n.publisher.denied,
 		Cluster: n.cfg.Cluster, AgentVersion: n.cfg.Version, Settings: n.settings, Timing: n.cfg.Timing,
 		Records: n.status.Records, ReadAt: n.status.ReadAt, Witness: n.isWitness(),
 	}
@@ -111,7 +115,7 @@ func (n *Node) announce(ctx context.Context, plan role.Plan, v observation, why 
 		status.Records, status.ReadAt = &records, n.observer.recordsAsOf()
 	}
 	if v.storeErr != nil {
-		status.StoreErr = v.storeErr.Error()
+		status.StoreErr, status.Unsaved = v.storeErr.Error(), errors.Is(v.storeErr, localstate.ErrNotSaved)
 		if errors.Is(v.storeErr, dcs.ErrDenied) {
 			status.StoreDenied = status.StoreErr
 		}
@@ -164,22 +168,30 @@ func (n *Node) setStatus(status NodeStatus, lease *writelease.Lease) {
 }
 
 // warnings returns the problems that do not affect service yet.
-func (n *Node) warnings() []string {
-	var own []string
+func (n *Node) warnings() (codes, texts []string) {
+	all := slices.Concat(
+		warn.ControllerIncomplete.Each(n.optional.warnings()...),
+		warn.APIUnreachable.Each(n.peers.Warnings()...),
+		warn.ReplicationAccess.Each(n.access.Warnings()...),
+		warn.Unguarded.Each(n.leader.warnings()...),
+		warn.ConsumersStalled.Each(n.consumers.warnings()...))
 	if failed := n.follower.replica.Copies.Reclone.Failed; failed != "" {
-		own = append(own, "the requested re-clone failed and will be retried: "+failed)
+		all = append(all, warn.RecloneFailed.Newf("the requested re-clone failed and will be retried: %s", failed))
 	}
 	if state := n.configState(); state != nil && state.Problem != "" {
-		own = append(own, "could not apply the cluster configuration on this node: "+state.Problem)
+		all = append(all, warn.ConfigRejected.Newf("could not apply the cluster configuration on this node: %s", state.Problem))
 	}
 	if n.status.Server.NoSessions {
-		own = append(own, "PostgreSQL replicates and can take part in a failover, but accepts no connections "+
-			"until a transaction with more than 64 subtransactions has ended on the primary")
+		all = append(all, warn.NoSessions.Newf("PostgreSQL replicates and can take part in a failover, but accepts no connections "+
+			"until a transaction with more than 64 subtransactions has ended on the primary"))
+	}
+	if n.cfg.CodedWarnings != nil {
+		all = append(all, n.cfg.CodedWarnings()...)
 	}
 	if n.cfg.Warnings != nil {
-		own = append(own, n.cfg.Warnings()...)
+		all = append(all, warn.Other.Each(n.cfg.Warnings()...)...)
 	}
-	return slices.Concat(n.optional.warnings(), n.peers.Warnings(), n.access.Warnings(), n.leader.warnings(), n.consumers.warnings(), own)
+	return warn.Split(all)
 }
 
 // Intervals for publishing and logging the progress of a copy, as multiples of Timing.Observe.

@@ -262,8 +262,10 @@ type Member struct {
 	// SyncedSlots lists the failover slots that a standby could serve after a promotion.
 	SyncedSlots []string `json:"synced_slots,omitempty"`
 	// Warnings lists problems on the node that have no effect yet.
-	Warnings []string  `json:"warnings,omitempty"`
-	Sampled  time.Time `json:"sampled"`
+	Warnings []string `json:"warnings,omitempty"`
+	// WarningCodes has the pg.Warning.Code for each entry of Warnings. Older agents omit it.
+	WarningCodes []string  `json:"warning_codes,omitempty"`
+	Sampled      time.Time `json:"sampled"`
 }
 
 // PatroniVersion is the Patroni version whose tools can read the records and the REST API.

@@ -9,6 +9,8 @@ import (
 
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/warn"
+	"github.com/pghad/pghad/pg"
 )
 
 // Health describes the fault tolerance of a cluster. The JSON format is stable.
@@ -21,53 +23,7 @@ type Health struct {
 	// the loss of any one zone. It is nil if no node has a zone.
 	SurvivesZone *bool `json:"survives_zone,omitempty"`
 	// Warnings has at least one entry if Healthy is false. A healthy cluster can have warnings too.
-	Warnings []HealthWarning `json:"warnings"`
-}
-
-// HealthWarning reports reduced fault tolerance or an inconsistent configuration.
-type HealthWarning struct {
-	Code string `json:"code"`
-	Text string `json:"text"`
-}
-
-// IsOutage reports whether the warning means that a part of the cluster is not working, as opposed
-// to a weakness of its layout or configuration.
-func (w HealthWarning) IsOutage() bool {
-	return slices.Contains([]string{warnNoWrites, warnNodeDown, warnPreserved, warnStoreMemberDown}, w.Code)
-}
-
-// These are the values of HealthWarning.Code.
-const (
-	warnNoWrites         = "no_writes"
-	warnMaintenance      = "maintenance"
-	warnNodeDown         = "node_down"
-	warnStandbys         = "standbys"
-	warnCandidates       = "candidates"
-	warnStoreMemberDown  = "store_member_down"
-	warnStoreMembers     = "store_members"
-	warnStrictOff        = "strict_off"
-	warnConfigDiffers    = "config_differs"
-	warnPreserved        = "preserved"
-	warnStray            = "stray"
-	warnLogicalSlot      = "logical_slot"
-	warnSlotsLost        = "logical_slots_lost"
-	warnConsumersStalled = "consumers_stalled"
-	warnSubscription     = "subscription"
-	warnArchive          = "archive"
-	warnAtRisk           = "at_risk"
-	warnWitnessFull      = "witness_full"
-	warnZones            = "zones"
-	warnWraparound       = "wraparound"
-	warnReplayLag        = "replay_lag"
-)
-
-// HealthCodes returns all values of HealthWarning.Code.
-func HealthCodes() []string {
-	return []string{
-		warnNoWrites, warnMaintenance, warnNodeDown, warnStandbys, warnCandidates, warnStoreMemberDown, warnStoreMembers, warnStrictOff, warnConfigDiffers,
-		warnPreserved, warnStray, warnLogicalSlot, warnSlotsLost, warnConsumersStalled, warnSubscription, warnArchive,
-		warnAtRisk, warnWitnessFull, warnZones, warnWraparound, warnReplayLag,
-	}
+	Warnings []pg.Warning `json:"warnings"`
 }
 
 // These entries of record.ConfigState.Settings hold a value instead of a hash.
@@ -101,17 +57,17 @@ func settingsOf(m record.Member) map[string]string {
 	return m.Config.Settings
 }
 
-func (h *Health) warnf(code, format string, args ...any) {
-	h.Warnings = append(h.Warnings, HealthWarning{Code: code, Text: fmt.Sprintf(format, args...)})
+func (h *Health) warnf(code warn.Code, format string, args ...any) {
+	h.Warnings = append(h.Warnings, code.Newf(format, args...))
 }
 
 // Health assesses the fault tolerance of the cluster. An external store is assumed to be
 // independent of the cluster's hosts.
 func (r Reading) Health() Health {
-	h := Health{Warnings: []HealthWarning{}}
+	h := Health{Warnings: []pg.Warning{}}
 	leader := r.workingLeader()
 	if leader == "" {
-		h.warnf(warnNoWrites, "no leader is known to accept writes")
+		h.warnf(warn.NoWrites, "no leader is known to accept writes")
 	}
 	available := r.availableReplicas(&h, leader)
 	if leader != "" {
@@ -127,10 +83,10 @@ func (r Reading) Health() Health {
 	r.compareSettings(&h)
 	r.checkLogical(&h)
 	if leader, _ := r.Member(r.Leader.Holder); leader.ArchiveProblem != "" {
-		h.warnf(warnArchive, "%s cannot archive WAL: %s; check the PostgreSQL log on that node", r.Leader.Holder, leader.ArchiveProblem)
+		h.warnf(warn.Archive, "%s cannot archive WAL: %s; check the PostgreSQL log on that node", r.Leader.Holder, leader.ArchiveProblem)
 	}
 	for _, stray := range r.Strays {
-		h.warnf(warnStray, "%s", stray)
+		h.warnf(warn.Stray, "%s", stray)
 	}
 	h.Healthy = h.Tolerated > 0
 	return h
@@ -145,12 +101,12 @@ func (r Reading) availableReplicas(h *Health, leader string) map[string]record.M
 		direct := info.Follows == "" || info.Follows == leader // The leader cannot observe a cascading replica.
 		switch {
 		case !present:
-			h.warnf(warnNodeDown, "node %s is down; check its host and its log, and start pghad there", name)
+			h.warnf(warn.NodeDown, "node %s is down; check its host and its log, and start pghad there", name)
 		case info.Preserved != "":
-			h.warnf(warnPreserved, "%s", r.describePreserved(name, info.Preserved))
+			h.warnf(warn.Preserved, "%s", r.describePreserved(name, info.Preserved))
 		case leader == "" || name == leader || info.Witness && info.NoSync: // such a witness receives no WAL
 		case !mayBeStreaming(info) || r.ProbeError(name) != "" || direct && !r.Follows() && report.Nodes[name].Stream != stateStreaming:
-			h.warnf(warnNodeDown, "node %s is not streaming, or is still catching up", name)
+			h.warnf(warn.NodeDown, "node %s is not streaming, or is still catching up", name)
 		default:
 			available[name] = info
 		}
@@ -212,16 +168,16 @@ func (r Reading) replicationTolerance(h *Health, leader string, available map[st
 	}
 	switch {
 	case tolerated == 0 && (synchronous || voters == 0):
-		h.warnf(warnStandbys, "too few standbys are available for writes to continue if the leader fails; start or add a node")
+		h.warnf(warn.Standbys, "too few standbys are available for writes to continue if the leader fails; start or add a node")
 	case candidates == 0:
-		h.warnf(warnCandidates, "no available replica may be promoted; check tags.nofailover and tags.failover_priority")
+		h.warnf(warn.Candidates, "no available replica may be promoted; check tags.nofailover and tags.failover_priority")
 	}
 	if r.Maintenance.On() {
-		h.warnf(warnMaintenance, "maintenance mode disables failover; to end it, run pghad maintenance disable")
+		h.warnf(warn.Maintenance, "maintenance mode disables failover; to end it, run pghad maintenance disable")
 		return 0
 	}
 	if !r.Stale.IsZero() {
-		h.warnf(warnStoreMemberDown, "the store is unavailable, so failover is not possible")
+		h.warnf(warn.StoreMemberDown, "the store is unavailable, so failover is not possible")
 		return 0
 	}
 	return min(tolerated, candidates)
@@ -230,7 +186,7 @@ func (r Reading) replicationTolerance(h *Health, leader string, available map[st
 // storeTolerance returns the number of members of the embedded etcd that can fail.
 func (r Reading) storeTolerance(h *Health) int {
 	if r.Store.Err != nil {
-		h.warnf(warnStoreMemberDown, "%v", r.Store.Err)
+		h.warnf(warn.StoreMemberDown, "%v", r.Store.Err)
 		return 0
 	}
 	voters, responding := 0, 0
@@ -242,9 +198,9 @@ func (r Reading) storeTolerance(h *Health) int {
 		}
 		switch {
 		case !m.Responds:
-			h.warnf(warnStoreMemberDown, "the store member on %s is not responding; check that pghad is running there, and see its log", m.Node)
+			h.warnf(warn.StoreMemberDown, "the store member on %s is not responding; check that pghad is running there, and see its log", m.Node)
 		case !m.Votes:
-			h.warnf(warnStoreMemberDown, "the store member of %s is still catching up and does not vote", m.Node)
+			h.warnf(warn.StoreMemberDown, "the store member of %s is still catching up and does not vote", m.Node)
 		default:
 			responding++
 		}
@@ -254,10 +210,10 @@ func (r Reading) storeTolerance(h *Health) int {
 	without := slices.DeleteFunc(slices.Clone(nodes), func(name string) bool { return slices.Contains(members, name) })
 	switch tolerates := (len(r.Store.Members) - 1) / 2; {
 	case len(without) > 0 && tolerates < (min(len(nodes), 7)-1)/2:
-		h.warnf(warnStoreMembers, "the store has only %d members for %d nodes; to add one, run pghad bundle NODE and pghad join for %s",
+		h.warnf(warn.StoreMembers, "the store has only %d members for %d nodes; to add one, run pghad bundle NODE and pghad join for %s",
 			len(r.Store.Members), len(nodes), strings.Join(without, " and "))
 	case tolerates == 0:
-		h.warnf(warnStoreMembers, "the store needs three members to survive the loss of one, but has %d; add a node with pghad bundle", len(r.Store.Members))
+		h.warnf(warn.StoreMembers, "the store needs three members to survive the loss of one, but has %d; add a node with pghad bundle", len(r.Store.Members))
 	}
 	return max(responding-voters/2-1, 0)
 }
@@ -275,7 +231,7 @@ func (r Reading) relaxedNodes() (names []string) {
 // compareSettings warns about strict being off, and about each setting that differs between nodes.
 func (r Reading) compareSettings(h *Health) {
 	if relaxed := r.relaxedNodes(); len(relaxed) > 0 && r.Quorum.Value.Mode != quorum.ModeAsync {
-		h.warnf(warnStrictOff, "strict is off on %s, so a primary without standbys acknowledges commits that have no second copy; "+
+		h.warnf(warn.StrictOff, "strict is off on %s, so a primary without standbys acknowledges commits that have no second copy; "+
 			"to turn it on, run pghad edit-config --set strict=true", strings.Join(relaxed, ", "))
 	}
 	nodes := slices.DeleteFunc(slices.Clone(r.Members), func(h record.Host) bool { return settingsOf(h.Value) == nil })
@@ -306,6 +262,6 @@ func (r Reading) compareSettings(h *Health) {
 		if unset := groups[""]; len(unset) > 0 {
 			text += ", but is not set on " + strings.Join(unset, ", ")
 		}
-		h.warnf(warnConfigDiffers, "%s %s; the cluster will behave differently after a failover", key, text)
+		h.warnf(warn.ConfigDiffers, "%s %s; the cluster will behave differently after a failover", key, text)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/warn"
 )
 
 // change modifies a healthy cluster.
@@ -114,7 +115,7 @@ func TestHealth(t *testing.T) {
 		health := reading.Health()
 		var codes []string
 		for _, warning := range health.Warnings {
-			require.Contains(t, clusterstate.HealthCodes(), warning.Code)
+			require.Contains(t, warn.HealthCodes(), warn.Code(warning.Code))
 			codes = append(codes, warning.Code)
 		}
 		require.Equal(t, c.codes, strings.Join(codes, " "), name)

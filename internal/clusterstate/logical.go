@@ -8,6 +8,7 @@ import (
 	"unicode"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -99,7 +100,7 @@ const lostSlotsWarning = 24 * time.Hour
 func (r Reading) checkLogical(h *Health) {
 	for _, slot := range LogicalSlots(r.Cluster) {
 		if !slot.Survives && slot.Risk != riskUnknown {
-			h.warnf(warnLogicalSlot, "logical slot %s would not survive a failover: %s; %s", slot.Name, slot.Why, slot.remedy)
+			h.warnf(warn.LogicalSlot, "logical slot %s would not survive a failover: %s; %s", slot.Name, slot.Why, slot.remedy)
 		}
 	}
 	report, current := LeaderReport(r.Cluster)
@@ -107,24 +108,24 @@ func (r Reading) checkLogical(h *Health) {
 	switch stalled := logical.Inactive; {
 	case !current || len(stalled) == 0 || len(logical.ValidFailoverSlots()) == 0:
 	case slices.Contains(stalled, pg.QuorumSlot):
-		h.warnf(warnConsumersStalled, "consumers of failover slots are stalled: the agent of %s is not advancing slot %s; if this lasts, see that node's problems",
+		h.warnf(warn.ConsumersStalled, "consumers of failover slots are stalled: the agent of %s is not advancing slot %s; if this lasts, see that node's problems",
 			report.Leader, pg.QuorumSlot)
 	default:
-		h.warnf(warnConsumersStalled, "consumers of failover slots are stalled: synchronized_standby_slots on %s lists %s, which no standby is using; "+
+		h.warnf(warn.ConsumersStalled, "consumers of failover slots are stalled: synchronized_standby_slots on %s lists %s, which no standby is using; "+
 			"remove that setting, so that pghad manages it", report.Leader, strings.Join(stalled, ", "))
 	}
 	for _, s := range logical.Subscriptions {
 		const risk = "subscription %s in database %s confirms changes before they are replicated, so a failover can lose them"
 		switch {
 		case !s.Waits:
-			h.warnf(warnSubscription, risk+"; in that database, run: ALTER SUBSCRIPTION %s SET (synchronous_commit = on)", s.Name, s.Database, quoteIdentifier(s.Name))
+			h.warnf(warn.Subscription, risk+"; in that database, run: ALTER SUBSCRIPTION %s SET (synchronous_commit = on)", s.Name, s.Database, quoteIdentifier(s.Name))
 		case r.Quorum.Value.K == 0:
-			h.warnf(warnSubscription, risk+": commits wait for no standby", s.Name, s.Database)
+			h.warnf(warn.Subscription, risk+": commits wait for no standby", s.Name, s.Database)
 		}
 	}
 	for _, term := range r.History.Value {
 		if at, err := time.Parse(time.RFC3339, term.At); term.LostSlots != "" && err == nil && r.At.Sub(at) < lostSlotsWarning {
-			h.warnf(warnSlotsLost, "logical slots were lost when %s became the primary at %s: %s; their consumers must copy the data again, even if they have created new slots",
+			h.warnf(warn.LogicalSlotsLost, "logical slots were lost when %s became the primary at %s: %s; their consumers must copy the data again, even if they have created new slots",
 				term.Primary, term.At, term.LostSlots)
 		}
 	}

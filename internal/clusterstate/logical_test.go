@@ -9,6 +9,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -67,7 +68,7 @@ func TestLogicalReplication(t *testing.T) {
 		require.Equal(t, c.risk == "", slots[0].Survives, name)
 		var codes []string
 		for _, warning := range reading.Health().Warnings {
-			require.Contains(t, clusterstate.HealthCodes(), warning.Code)
+			require.Contains(t, warn.HealthCodes(), warn.Code(warning.Code))
 			if warning.Code != "standbys" { // follows from k = 0
 				codes = append(codes, warning.Code)
 			}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/pghad/pghad/ha/election"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/pg"
 )
 
 // Reading holds the records of a cluster as read by an outside observer, such as a CLI command. A
@@ -25,6 +26,8 @@ type Reading struct {
 	Probes Probes
 	// Store is the state of the embedded etcd. It is nil for other stores.
 	Store *EmbeddedStore
+	// Problems lists what the reader itself has found, such as a full disk on its host.
+	Problems []pg.Warning
 }
 
 // Election returns the current or most recent election as a node without any local state would see

@@ -7,6 +7,7 @@ import (
 
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/internal/zones"
 )
 
@@ -48,7 +49,7 @@ func (r Reading) checkZones(h *Health, available map[string]record.Member, hasLe
 		problem = r.zoneProblem(layout, available)
 	}
 	if problem != "" {
-		h.warnf(warnZones, "%s", problem)
+		h.warnf(warn.Zones, "%s", problem)
 	}
 	survives := problem == "" && h.Tolerated > 0
 	h.SurvivesZone = &survives

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
@@ -479,20 +480,27 @@ func (c *Controller) EnsureSlots(ctx context.Context, slots []pg.Slot) error {
 	return nil
 }
 
-// Warnings returns one message for each problem that is harmless now but causes trouble if it
+// Warnings returns the texts of CodedWarnings.
+func (c *Controller) Warnings(ctx context.Context) ([]string, error) {
+	warnings, err := c.CodedWarnings(ctx)
+	_, texts := warn.Split(warnings)
+	return texts, err
+}
+
+// CodedWarnings returns a warning for each problem that is harmless now but causes trouble if it
 // persists: replication slots or prepared transactions that unnecessarily retain WAL or dead rows,
 // exhausted slots, a lagging WAL archive or a gap in it, and the directories that Retain has kept.
-// It returns nothing while the server is stopped. ha.NodeConfig.Warnings can publish the messages.
-func (c *Controller) Warnings(ctx context.Context) ([]string, error) {
+// It returns nothing while the server is stopped. ha.NodeConfig.CodedWarnings can publish them.
+func (c *Controller) CodedWarnings(ctx context.Context) ([]pg.Warning, error) {
 	if c.server.running() == nil {
 		return nil, nil
 	}
-	texts, err := c.slots.warnings(ctx)
+	warnings, err := c.slots.warnings(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("check for maintenance warnings: %w", err)
 	}
 	alongside, inside, _ := c.swap.Retained() // an inaccessible tablespace must not hide the other warnings
-	return append(texts, retainedWarnings(alongside, inside)...), nil
+	return append(warnings, retainedWarnings(alongside, inside)...), nil
 }
 
 // Reconfigure replaces the user's parameters and pg_hba.conf rules. A running server reloads them

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
 	"github.com/pghad/pghad/pg/pgctl/internal/conf"
@@ -46,18 +47,18 @@ func (k *slotKeeper) ensureSlots(ctx context.Context, asked []pg.Slot) error {
 }
 
 // warnings returns the maintenance warnings for the server; see Controller.Warnings.
-func (k *slotKeeper) warnings(ctx context.Context) (texts []string, _ error) {
-	return texts, k.sessions.with(ctx, &k.sessions.maintenance, func(session *client.Session) error {
+func (k *slotKeeper) warnings(ctx context.Context) (warnings []pg.Warning, _ error) {
+	return warnings, k.sessions.with(ctx, &k.sessions.maintenance, func(session *client.Session) error {
 		found, err := inspectMaintenance(ctx, session)
 		if err != nil {
 			return err
 		}
-		texts = append(k.logical.losses.Warnings(k.clock.Now()), found.Warnings(k.clock.Now())...)
+		warnings = append(warn.SlotLost.Each(k.logical.losses.Warnings(k.clock.Now())...), found.Warnings(k.clock.Now())...)
 		if found.Standby || k.archiving.Load().Command == "" {
 			return nil
 		}
 		archive, err := archiveWarnings(k.cfg.DataDir, k.clock.Now(), found.Segment, k.archiver.gapFile())
-		texts = append(archive, texts...)
+		warnings = append(archive, warnings...)
 		return err
 	})
 }

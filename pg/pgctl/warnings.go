@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pghad/pghad/internal/warn"
+	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
@@ -113,37 +115,37 @@ FROM (SELECT pg_is_in_recovery() AS recovery,
   CASE WHEN pg_is_in_recovery() THEN coalesce(pg_last_wal_replay_lsn(), '0/0') ELSE pg_current_wal_flush_lsn() END AS at) r`
 
 // Warnings returns one message for each problem that an operator should know about.
-func (s maintenanceState) Warnings(now time.Time) (warnings []string) {
+func (s maintenanceState) Warnings(now time.Time) (warnings []pg.Warning) {
 	if s.Slots.Used >= s.Slots.Max {
-		warnings = append(warnings, fmt.Sprintf("all %d replication slots are in use, so no further replica, backup or subscription can connect. "+
+		warnings = append(warnings, warn.SlotsExhausted.Newf("all %d replication slots are in use, so no further replica, backup or subscription can connect. "+
 			"Drop unneeded slots (see pg_replication_slots), or raise max_replication_slots", s.Slots.Max))
 	}
 	if !s.Standby && s.Senders.Used >= s.Senders.Max {
-		warnings = append(warnings, fmt.Sprintf("all %d walsenders for replicas, backups and subscriptions are in use; raise max_wal_senders", s.Senders.Max))
+		warnings = append(warnings, warn.SlotsExhausted.Newf("all %d walsenders for replicas, backups and subscriptions are in use; raise max_wal_senders", s.Senders.Max))
 	}
 	if !s.Standby && s.Version < minVersionWideMembers && s.MemberBytes >= memberBytesThreshold {
-		warnings = append(warnings, fmt.Sprintf("%d%% of the multixact member space is in use; at its wraparound limit, concurrent row locks and foreign key checks fail. "+
+		warnings = append(warnings, warn.Wraparound.Newf("%d%% of the multixact member space is in use; at its wraparound limit, concurrent row locks and foreign key checks fail. "+
 			"End old transactions, and then run vacuumdb --all --freeze", s.MemberBytes*100/memberSpaceBytes))
 	}
 	for _, slot := range s.Unused {
 		drop := "SELECT pg_catalog.pg_drop_replication_slot('" + slot.Name + "')"
 		switch {
 		case slot.Lost:
-			warnings = append(warnings, fmt.Sprintf("replication slot %s has lost WAL that its consumer had not read; the consumer has missed changes and must resynchronize with a new slot. To drop the slot: %s", slot.Name, drop))
+			warnings = append(warnings, warn.SlotLost.Newf("replication slot %s has lost WAL that its consumer had not read; the consumer has missed changes and must resynchronize with a new slot. To drop the slot: %s", slot.Name, drop))
 		case s.Standby && slot.Logical && !slot.Synced && s.Version < minVersionStandbyDecoding:
-			warnings = append(warnings, fmt.Sprintf("logical replication slot %s is left over from when this node was the primary and cannot be used on a replica. It retains %s of WAL and blocks vacuuming of the catalogs. "+
+			warnings = append(warnings, warn.SlotInactive.Newf("logical replication slot %s is left over from when this node was the primary and cannot be used on a replica. It retains %s of WAL and blocks vacuuming of the catalogs. "+
 				"If its consumer no longer needs it, run: %s", slot.Name, approxSize(slot.Kept), drop))
 		case slot.Kept >= retainedWALThreshold:
-			warnings = append(warnings, fmt.Sprintf("replication slot %s is inactive and retains %s of WAL; start its consumer, or drop the slot: %s", slot.Name, approxSize(slot.Kept), drop))
+			warnings = append(warnings, warn.SlotInactive.Newf("replication slot %s is inactive and retains %s of WAL; start its consumer, or drop the slot: %s", slot.Name, approxSize(slot.Kept), drop))
 		}
 	}
 	for _, d := range s.CollationMismatches {
-		warnings = append(warnings, fmt.Sprintf("collation version mismatch in database %s: this host provides version %s, but the indexes were built with %s, so queries may miss rows. "+
+		warnings = append(warnings, warn.Collation.Newf("collation version mismatch in database %s: this host provides version %s, but the indexes were built with %s, so queries may miss rows. "+
 			"To list the indexes to rebuild, run psql -f /usr/share/doc/pghad/examples/collations.sql in that database", d.Database, d.Now, d.Before))
 	}
 	for _, p := range s.Prepared {
 		if !s.Standby && now.Sub(p.Since) >= preparedAgeThreshold {
-			warnings = append(warnings, fmt.Sprintf("transaction %q has been prepared since %s; it holds locks and prevents VACUUM from removing dead rows. Finish it with COMMIT PREPARED or ROLLBACK PREPARED",
+			warnings = append(warnings, warn.PreparedTransaction.Newf("transaction %q has been prepared since %s; it holds locks and prevents VACUUM from removing dead rows. Finish it with COMMIT PREPARED or ROLLBACK PREPARED",
 				p.GID, p.Since.UTC().Format(time.RFC3339)))
 		}
 	}
@@ -156,7 +158,7 @@ const minVersionStandbyDecoding = 160000
 
 // archiveWarnings returns warnings about a primary's WAL archive. gapFile records the gap, if any, that was
 // found at promotion. It is removed once a later base backup exists.
-func archiveWarnings(dataDir string, now time.Time, segment uint64, gapFile host.StateFile[datadir.Gap]) (warnings []string, err error) {
+func archiveWarnings(dataDir string, now time.Time, segment uint64, gapFile host.StateFile[datadir.Gap]) (warnings []pg.Warning, err error) {
 	gap, found, err := gapFile.Read()
 	switch {
 	case err != nil:
@@ -164,10 +166,10 @@ func archiveWarnings(dataDir string, now time.Time, segment uint64, gapFile host
 	case found && datadir.BackedUp(dataDir, gap.To, segment):
 		err = gapFile.Remove()
 	case found:
-		warnings = append(warnings, gap.String())
+		warnings = append(warnings, warn.ArchiveGap.Newf("%s", gap))
 	}
 	if since := datadir.WaitingSince(dataDir); !since.IsZero() && now.Sub(since) >= archiveDelayThreshold {
-		warnings = append(warnings, fmt.Sprintf("WAL archiving is falling behind: the oldest file has been waiting since %s. "+
+		warnings = append(warnings, warn.Archive.Newf("WAL archiving is falling behind: the oldest file has been waiting since %s. "+
 			"Check the PostgreSQL log for archive command errors; unarchived WAL fills the disk and is not available for point-in-time recovery",
 			since.UTC().Format(time.RFC3339)))
 	}
@@ -175,7 +177,7 @@ func archiveWarnings(dataDir string, now time.Time, segment uint64, gapFile host
 }
 
 // retainedWarnings returns a warning about the directories that Retain has kept, if there are any.
-func retainedWarnings(alongside, inside []string) []string {
+func retainedWarnings(alongside, inside []string) []pg.Warning {
 	if len(alongside)+len(inside) == 0 {
 		return nil
 	}
@@ -183,7 +185,7 @@ func retainedWarnings(alongside, inside []string) []string {
 	if len(inside) > 0 {
 		text += ". Until then, this node is re-cloned instead of rewound"
 	}
-	return []string{text}
+	return warn.DiscardedData.Each(text)
 }
 
 // approxSize rounds a size down to a power of two, so that a warning rarely changes while the size

@@ -1,7 +1,6 @@
 package pgctl
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -64,7 +63,7 @@ func TestMaintenanceWarnings(t *testing.T) {
 				return
 			}
 			require.Len(t, warnings, 1)
-			require.Contains(t, strings.Join(warnings, ""), c.want)
+			require.Contains(t, warnings[0].Text, c.want)
 		})
 	}
 }

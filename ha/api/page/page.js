@@ -30,7 +30,8 @@ function severity(code) {
 }
 
 function showVerdict(why) {
-  const warnings = [...(why.health?.warnings || []).map((w) => w.text), ...(why.problems || [])];
+  const warnings = [...(why.health?.warnings || []), ...(why.coded_problems || why.problems || [])]
+    .map((w) => (w.code ? `${w.text} (${w.code})` : w));
   const level = severity(why.verdict.code);
   $("verdict").dataset.state = level === "good" && warnings.length ? "warn" : level;
   $("sentence").textContent = why.verdict.text;

@@ -19,7 +19,7 @@ cause, and any data that may have been lost. It then shows the elections of the 
 ten terms: why each was started, the votes, and why each node won or lost.
 
 Times come from the nodes' clocks. To see the current state, use pghad why.`,
-		show: func(namespace, cluster string, reading clusterstate.Reading, _ []string) (any, func(io.Writer) error) {
+		show: func(namespace, cluster string, reading clusterstate.Reading) (any, func(io.Writer) error) {
 			history := clusterview.BuildHistory(namespace, cluster, reading.Cluster)
 			return history, func(w io.Writer) error { return clusterview.WriteHistory(w, history) }
 		},

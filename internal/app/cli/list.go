@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/warn"
 )
 
 func (a *app) list() *cobra.Command {
@@ -31,8 +32,9 @@ mode. A table of the nodes follows; columns that are empty for all nodes are omi
   TAGS      tags that differ from the defaults
 
 The health line shows how many hosts the cluster can lose. Warnings below the table
-explain reduced fault tolerance and settings that differ between the nodes. Scripts
-should check "health" in the output of -o json.
+explain reduced fault tolerance and settings that differ between the nodes. Each
+warning and problem has a code, which names its section in runbooks.md. Scripts should
+check "health" in the output of -o json.
 
 Notes below the table show what a node is waiting for and the progress of a clone.
 For a node that is offline, they show when it was last seen and how much WAL is
@@ -40,9 +42,8 @@ retained for it. An offline node stays in the list until you run pghad remove.
 
 The information is reported by the nodes and may be a few seconds old, so list also
 checks that the PostgreSQL servers respond.`,
-		show: func(namespace, cluster string, reading clusterstate.Reading, warnings []string) (any, func(io.Writer) error) {
+		show: func(namespace, cluster string, reading clusterstate.Reading) (any, func(io.Writer) error) {
 			view := clusterview.Build(namespace, cluster, reading)
-			view.Problems = append(view.Problems, warnings...)
 			return view, func(w io.Writer) error { return clusterview.WriteTable(w, view) }
 		},
 	})
@@ -53,7 +54,7 @@ func (a *app) topology() *cobra.Command {
 		use:   "topology",
 		short: "Show the replication topology",
 		long:  "topology shows the nodes as a tree, with each replica below the node that it streams from.",
-		show: func(namespace, cluster string, reading clusterstate.Reading, _ []string) (any, func(io.Writer) error) {
+		show: func(namespace, cluster string, reading clusterstate.Reading) (any, func(io.Writer) error) {
 			view := clusterview.Build(namespace, cluster, reading)
 			return view, func(w io.Writer) error { return clusterview.WriteTopology(w, view) }
 		},
@@ -64,9 +65,8 @@ func (a *app) topology() *cobra.Command {
 type reader struct {
 	use, short, long string
 	probes           bool // also probe the PostgreSQL servers
-	// show returns the result for JSON output, and a function that writes it as text. The warnings
-	// concern the store's servers and the local disks.
-	show func(namespace, cluster string, reading clusterstate.Reading, warnings []string) (any, func(io.Writer) error)
+	// show returns the result for JSON output, and a function that writes it as text.
+	show func(namespace, cluster string, reading clusterstate.Reading) (any, func(io.Writer) error)
 }
 
 func (a *app) reader(r reader) *cobra.Command {
@@ -109,16 +109,16 @@ func (a *app) readOnce(ctx context.Context, c *client, r reader, flags clientFla
 		if r.probes && ctx.Err() == nil {
 			a.withoutStore(ctx, flags)
 			if full := daemon.FullDisk(c.cfg); full != "" {
-				a.sayf("warning: %s", full)
+				a.sayf("warning (%s): %s", warn.DiskSpace, full)
 			}
 		}
 		return err
 	}
-	reading, warnings := daemon.Inspect(ctx, c.cfg, c.store, records)
+	reading := daemon.Inspect(ctx, c.cfg, c.store, records)
 	if r.probes {
 		reading.Probe(ctx, "", daemon.Ping)
 	}
-	result, write := r.show(c.cfg.Namespace, c.cfg.Cluster, reading, warnings)
+	result, write := r.show(c.cfg.Namespace, c.cfg.Cluster, reading)
 	if c.json {
 		err = a.printJSON(result)
 	} else {

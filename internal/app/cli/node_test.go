@@ -227,7 +227,7 @@ func TestList(t *testing.T) {
 	got := pghad(t.Context(), "list", "--cluster", "orders", "--dcs-endpoints", address)
 	require.Equal(t, result{0, `cluster      orders
 writes       Write status unknown: primary a (timeline 1) has not published its status yet
-health       at risk: the loss of one host can stop writes
+health       degraded: the loss of one host can stop writes
 leader       a, timeline 1
 quorum       commits wait for b (quorum mode)
 election     finished, won by a
@@ -236,8 +236,8 @@ NODE  ROLE            STATE      TIMELINE
 a     leader          absent     -
 b     quorum standby  streaming  1
 
-warning: no leader is known to accept writes
-warning: node a is down; check its host and its log, and start pghad there
+warning (no_writes): no leader is known to accept writes
+warning (node_down): node a is down; check its host and its log, and start pghad there
 `, ""}, got)
 
 	got = pghadEnv(t.Context(), []string{"PGHAD_DCS_ENDPOINTS=" + address, "PGHAD_CLUSTER=orders"}, "list", "-o", "json")
@@ -252,10 +252,10 @@ warning: node a is down; check its host and its log, and start pghad there
 	got = pghad(t.Context(), "list", "--cluster", "orders", "--namespace", "elsewhere", "--dcs-endpoints", address)
 	require.Equal(t, result{1, `cluster      orders
 writes       Cluster not found: the store has no records under /elsewhere/orders/
-health       at risk: the loss of one host can stop writes
+health       degraded: the loss of one host can stop writes
 leader       none: the cluster has not been created yet; start a node with bootstrap: true
 
-warning: no leader is known to accept writes
+warning (no_writes): no leader is known to accept writes
 `, "pghad: cluster orders does not exist in namespace elsewhere; check the name\n"}, got)
 	require.Equal(t, 1, pghad(t.Context(), "forget", "wrong", "--yes", "--dcs-endpoints", address).code)
 }

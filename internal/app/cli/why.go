@@ -23,9 +23,8 @@ The information is reported by the nodes and may be a few seconds old, so why al
 checks that the PostgreSQL servers respond. The exit code only indicates whether the
 store could be read and the named cluster exists. Scripts should check "verdict" in the
 output of -o json.`,
-		show: func(namespace, cluster string, reading clusterstate.Reading, warnings []string) (any, func(io.Writer) error) {
+		show: func(namespace, cluster string, reading clusterstate.Reading) (any, func(io.Writer) error) {
 			explanation := clusterview.Explain(namespace, cluster, reading)
-			explanation.Problems = append(explanation.Problems, warnings...)
 			return explanation, func(w io.Writer) error { return clusterview.WriteExplanation(w, explanation) }
 		},
 	})

@@ -1,6 +1,7 @@
 package clusterview
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -13,6 +14,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -47,12 +49,12 @@ func Build(namespace, cluster string, reading clusterstate.Reading) View {
 		Data:         buildData(records),
 		Nodes:        []Node{},
 		LogicalSlots: clusterstate.LogicalSlots(records),
-		Problems:     problems(records),
 		Verdict:      reading.Judge(),
 		Health:       reading.Health(),
 		unverified:   reading.Probes.Inconclusive(),
 		shortNames:   clusterstate.ShortNames(records),
 	}
+	v.Problems, v.CodedProblems = problems(records, reading.Problems...)
 	if term, err := clusterstate.CurrentTerm(records); err == nil {
 		v.Term, v.Timeline = term.ID, term.Timeline
 	} else {
@@ -87,25 +89,32 @@ func withConfigKeys(records record.Cluster) record.Cluster {
 	return records
 }
 
-// problems lists unreadable records, agents that need an operator's attention, and the nodes'
-// warnings.
-func problems(records record.Cluster) []string {
-	texts := []string{}
-	for _, err := range slices.Concat(records.Errs, records.Ignored) {
-		texts = append(texts, err.Error())
-	}
-	if records.SwitchoverErr != nil {
-		texts = append(texts, records.SwitchoverErr.Error())
-	}
-	for _, duplicate := range records.Namesakes {
-		texts = append(texts, duplicate.String())
-	}
-	for _, h := range records.Members {
-		for _, warning := range h.Value.Warnings {
-			texts = append(texts, h.Name+": "+warning)
+// problems lists unreadable records, agents that need an operator's attention, the nodes' warnings,
+// and the reader's own findings. The results are never nil.
+func problems(records record.Cluster, own ...pg.Warning) (texts []string, coded []pg.Warning) {
+	coded = []pg.Warning{}
+	for _, err := range slices.Concat(records.Errs, records.Ignored, []error{records.SwitchoverErr}) {
+		if err != nil {
+			coded = append(coded, warn.UnreadableRecord.Newf("%v", err))
 		}
 	}
-	return append(texts, missingAgents(records)...)
+	for _, duplicate := range records.Namesakes {
+		coded = append(coded, warn.DuplicateNode.Newf("%s", duplicate))
+	}
+	for _, h := range records.Members {
+		for i, text := range h.Value.Warnings {
+			code := warn.Other
+			if i < len(h.Value.WarningCodes) {
+				code = cmp.Or(warn.Code(h.Value.WarningCodes[i]), code)
+			}
+			if inHealth := code == warn.Archive && h.Name == records.Leader.Holder && h.Value.ArchiveProblem != ""; !inHealth {
+				coded = append(coded, code.Newf("%s: %s", h.Name, text))
+			}
+		}
+	}
+	coded = append(append(coded, warn.NodeDown.Each(missingAgents(records)...)...), own...)
+	_, texts = warn.Split(coded)
+	return append([]string{}, texts...), coded
 }
 
 // missingAgents lists the nodes whose servers are streaming from the leader but whose agents are

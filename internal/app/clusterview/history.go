@@ -78,7 +78,8 @@ type Ballot struct {
 
 // BuildHistory creates a History from the records.
 func BuildHistory(namespace, cluster string, records record.Cluster) History {
-	history := History{Namespace: namespace, Cluster: cluster, Terms: []HistoryTerm{}, Problems: problems(records)}
+	history := History{Namespace: namespace, Cluster: cluster, Terms: []HistoryTerm{}}
+	history.Problems, _ = problems(records)
 	replacements := map[uint64]record.GenerationCause{}
 	for _, g := range records.Generation.Value.Chain() {
 		replacements[g.Term] = g.Cause

@@ -9,6 +9,8 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/warn"
+	"github.com/pghad/pghad/pg"
 )
 
 // WriteTable writes the view as text.
@@ -23,16 +25,19 @@ func WriteTable(w io.Writer, v View) error {
 		text.WriteByte('\n')
 	}
 	for _, warning := range v.Health.Warnings {
-		writeLine(&text, "warning: ", warning.Text)
+		writeLine(&text, "warning ", withCode(warning))
 	}
-	for _, problem := range v.Problems {
-		writeLine(&text, "problem: ", problem)
+	for _, problem := range v.CodedProblems {
+		writeLine(&text, "problem ", withCode(problem))
 	}
 	if _, err := io.WriteString(w, clusterstate.Printable(text.String())); err != nil {
 		return fmt.Errorf("could not write the status of cluster %s: %w", v.Cluster, err)
 	}
 	return nil
 }
+
+// withCode prefixes a warning with the code that identifies its runbook.
+func withCode(w pg.Warning) string { return "(" + w.Code + "): " + w.Text }
 
 // writeHead writes the summary lines above the node table.
 func writeHead(text *strings.Builder, v View) {
@@ -61,7 +66,7 @@ func writeHead(text *strings.Builder, v View) {
 		case v.Quorum.Silence != "":
 			line("failover", "starts when the primary has not responded for %s", v.Quorum.Silence)
 		case v.Verdict.Code == clusterstate.Accepting && v.Maintenance == nil && len(v.Nodes) > 1:
-			line("failover", "warning: fast failover is off, so a failover waits for up to timing.ttl")
+			line("failover", "warning (%s): fast failover is off, so a failover waits for up to timing.ttl", warn.SlowFailover)
 		}
 	}
 	if v.Election != nil {
@@ -108,7 +113,7 @@ func writesLine(v clusterstate.Verdict, unverified bool) string {
 func healthLine(h clusterstate.Health) string {
 	switch h.Tolerated {
 	case 0:
-		return "at risk: the loss of one host can stop writes"
+		return "degraded: the loss of one host can stop writes"
 	case 1:
 		return "healthy: survives the loss of any one host"
 	}
@@ -119,7 +124,7 @@ func zonesLine(survives bool) string {
 	if survives {
 		return "healthy: survives the loss of any one zone"
 	}
-	return "at risk: the loss of one zone can stop writes or lose commits"
+	return "degraded: the loss of one zone can stop writes or lose commits"
 }
 
 func quorumLine(q *Quorum) string {

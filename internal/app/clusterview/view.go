@@ -49,6 +49,8 @@ type View struct {
 	LogicalSlots []clusterstate.LogicalSlot `json:"logical_slots"`
 	// Problems lists unreadable or inconsistent records and the nodes' warnings.
 	Problems []string `json:"problems"`
+	// CodedProblems has the same entries as Problems, with their codes.
+	CodedProblems []pg.Warning `json:"coded_problems"`
 
 	// unverified is true if the verdict could not be confirmed because no server was reachable.
 	unverified bool

@@ -33,6 +33,8 @@ type Explanation struct {
 	Nodes        []NodeStatus               `json:"nodes"`          // every node in any record, sorted by name
 	LogicalSlots []clusterstate.LogicalSlot `json:"logical_slots"`  // see View
 	Problems     []string                   `json:"problems"`
+	// CodedProblems has the same entries as Problems, with their codes.
+	CodedProblems []pg.Warning `json:"coded_problems"`
 }
 
 // Lock describes a lock. Holder is "" if the lock is free.
@@ -109,10 +111,10 @@ func Explain(namespace, cluster string, reading clusterstate.Reading) Explanatio
 		Data:         buildData(records),
 		Nodes:        []NodeStatus{},
 		LogicalSlots: clusterstate.LogicalSlots(records),
-		Problems:     problems(records),
 		Verdict:      reading.Judge(),
 		Health:       reading.Health(),
 	}
+	e.Problems, e.CodedProblems = problems(records, reading.Problems...)
 	for _, name := range clusterstate.Nodes(records) {
 		e.Nodes = append(e.Nodes, buildNodeStatus(reading, name, e.Verdict))
 	}

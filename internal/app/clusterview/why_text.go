@@ -42,12 +42,12 @@ func WriteExplanation(w io.Writer, e Explanation) error {
 		fmt.Fprintln(&text, "  "+zonesLine(*e.Health.SurvivesZone))
 	}
 	for _, warning := range e.Health.Warnings {
-		fmt.Fprintln(&text, "  "+oneLine(warning.Text))
+		fmt.Fprintln(&text, "  warning "+oneLine(withCode(warning)))
 	}
 	if len(e.Problems) > 0 {
 		heading(&text, "problems")
-		for _, problem := range e.Problems {
-			fmt.Fprintln(&text, "  "+oneLine(problem))
+		for _, problem := range e.CodedProblems {
+			fmt.Fprintln(&text, "  problem "+oneLine(withCode(problem)))
 		}
 	}
 	if _, err := io.WriteString(w, clusterstate.Printable(text.String())); err != nil {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -30,19 +31,19 @@ func PasswordWarnings(ctx context.Context, cfg *config.Config) ([]string, error)
 		`see "The application's password" in docs/credentials.md`, role, file)}, nil
 }
 
-// watchPassword returns the fetch function of an upkeepWatch. The check starts processes, so it is
-// rarely repeated while it passes.
-func watchPassword(current func() *config.Config) func(context.Context) ([]string, error) {
+// watchPassword returns the fetch function of a warningSource. The check starts processes, so it is
+// rarely repeated while it passes, and the first one is left until the node has started.
+func watchPassword(current func() *config.Config) func(context.Context) ([]pg.Warning, error) {
 	const interval = 10 * time.Minute
-	var passed time.Time
-	return func(ctx context.Context) ([]string, error) {
-		if time.Since(passed) < interval {
+	due := time.Now().Add(10 * time.Second)
+	return func(ctx context.Context) ([]pg.Warning, error) {
+		if time.Now().Before(due) {
 			return nil, nil
 		}
 		warnings, err := PasswordWarnings(ctx, current())
 		if err == nil && len(warnings) == 0 {
-			passed = time.Now()
+			due = time.Now().Add(interval)
 		}
-		return warnings, err
+		return warn.AppPassword.Each(warnings...), err
 	}
 }

@@ -8,18 +8,17 @@ import (
 	"log/slog"
 	"os"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/warn"
+	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
 const (
-	// certificateCheckInterval is the interval between checks of the certificate files.
-	certificateCheckInterval = time.Minute
 	// certificateNotice is how long before a certificate expires the agent starts to warn.
 	// Short-lived certificates are renewed late, so the period is limited to a fifth of the
 	// certificate's lifetime.
@@ -106,60 +105,28 @@ func certificateWarnings(cfg *config.Config, server string) (warnings []config.P
 	return warnings
 }
 
-// certificateWatch monitors certificate expiry and exports the expiry times as a metric. Each
-// warning is logged once. Until the problem is resolved, the warning is also published in the
-// node's record, so that pghad list and pghad why show it.
-type certificateWatch struct {
-	files  func() []certificateFile // returns the files currently in use
-	logger *slog.Logger
-	ends   *prometheus.GaugeVec
-
-	mu       sync.Mutex // protects warnings
-	warnings []string
+// certificateCheck checks for expiring certificates, and exports the expiry times as a metric.
+type certificateCheck struct {
+	files func() []certificateFile // returns the files currently in use
+	ends  *prometheus.GaugeVec
 }
 
-func newCertificateWatch(cfg *config.Config, files func() []certificateFile, logger *slog.Logger) *certificateWatch {
-	return &certificateWatch{files: files, logger: logger, ends: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+func newCertificateCheck(cfg *config.Config, files func() []certificateFile) *certificateCheck {
+	return &certificateCheck{files: files, ends: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 		Name: "pghad_certificate_expiry_timestamp_seconds", Help: "Expiry time of the certificate in each configured file, as a Unix timestamp.",
 		ConstLabels: prometheus.Labels{"scope": cfg.Cluster, "name": cfg.Node},
 	}, []string{"key"})}
 }
 
-// current returns the warnings from the last check.
-func (w *certificateWatch) current() []string {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.warnings
-}
-
-func (w *certificateWatch) run(ctx context.Context) {
-	ticker := time.NewTicker(certificateCheckInterval)
-	defer ticker.Stop()
-	for {
-		w.check(ctx, time.Now())
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-func (w *certificateWatch) check(ctx context.Context, now time.Time) {
-	var warnings []string
-	w.ends.Reset()
-	for _, file := range w.files() {
+func (c *certificateCheck) warnings(context.Context) (warnings []pg.Warning, _ error) {
+	c.ends.Reset()
+	for _, file := range c.files() {
 		if _, end, ok := file.validity(); ok {
-			w.ends.WithLabelValues(file.key).Set(float64(end.Unix()))
+			c.ends.WithLabelValues(file.key).Set(float64(end.Unix()))
 		}
-		if warning := file.warning(now); warning != "" {
-			warnings = append(warnings, warning)
-			if !slices.Contains(w.current(), warning) {
-				w.logger.WarnContext(ctx, "certificate needs renewal", "problem", warning)
-			}
+		if text := file.warning(time.Now()); text != "" {
+			warnings = append(warnings, warn.Certificate.Newf("%s", text))
 		}
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.warnings = warnings
+	return warnings, nil
 }

@@ -3,10 +3,8 @@ package daemon
 import (
 	"bytes"
 	"crypto/x509"
-	"log/slog"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -27,9 +25,8 @@ func certificateUntil(t *testing.T, now time.Time, before, after float64) []byte
 	return certs.Encode(pair.Cert)
 }
 
-// TestCertificates verifies that an upcoming expiry is reported by Check, logged once, and
-// published until it is resolved. A short-lived certificate causes no warning unless its renewal is
-// overdue.
+// TestCertificates verifies that an upcoming expiry is reported by Check and by the agent until it
+// is resolved. A short-lived certificate causes no warning unless its renewal is overdue.
 func TestCertificates(t *testing.T) {
 	t.Parallel()
 	now := time.Now().Truncate(time.Second)
@@ -64,18 +61,18 @@ func TestCertificates(t *testing.T) {
 	require.Len(t, warnings, 1)
 	require.Equal(t, "api.tls.cert_file", warnings[0].Key)
 
-	var log strings.Builder
-	watch := newCertificateWatch(cfg, func() []certificateFile { return certificatesOf(cfg, "") }, slog.New(slog.NewTextHandler(&log, nil)))
-	watch.check(t.Context(), now)
-	watch.check(t.Context(), now)
-	require.Len(t, watch.current(), 1)
-	require.Equal(t, 1, strings.Count(log.String(), "\n"), log.String())
+	check := newCertificateCheck(cfg, func() []certificateFile { return certificatesOf(cfg, "") })
+	found, err := check.warnings(t.Context())
+	require.NoError(t, err)
+	require.Len(t, found, 1)
+	require.Equal(t, "certificate", found[0].Code)
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(watch.ends)
+	registry.MustRegister(check.ends)
 	families, err := registry.Gather()
 	require.NoError(t, err)
 	require.InDelta(t, now.Add(5*24*time.Hour).Unix(), families[0].GetMetric()[0].GetGauge().GetValue(), 1)
 	with(of(0, 365))
-	watch.check(t.Context(), now)
-	require.Empty(t, watch.current())
+	found, err = check.warnings(t.Context())
+	require.NoError(t, err)
+	require.Empty(t, found)
 }

@@ -68,7 +68,9 @@ func Check(ctx context.Context, cfg *config.Config, logger *slog.Logger) ([]conf
 			return warnings, err
 		}
 	}
-	warnings = append(warnings, healthWarnings(ctx, cfg, store)...)
+	for _, problem := range storeProblems(ctx, cfg, store, cfg.DCS.Type == config.StoreEmbedded) {
+		warnings = append(warnings, cfg.Remark("dcs", problem.Text))
+	}
 	wrong, _ := PasswordWarnings(ctx, cfg) // PostgreSQL need not be running.
 	for _, warning := range wrong {
 		warnings = append(warnings, cfg.Remark("initdb.password_file", warning))

@@ -22,7 +22,6 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/app/succession"
-	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/reaper"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -254,13 +253,11 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	changes := newSettings(logger, start)
 	changes.controller, changes.peerAPI, changes.service = controller, peerAPI, systemd
 	changes.read, changes.level = opts.Read, opts.SetLevel
-	certificates := newCertificateWatch(cfg, func() []certificateFile {
+	certificates := newCertificateCheck(cfg, func() []certificateFile {
 		now := changes.current.Load()
 		return certificatesOf(now, serverCertificate(now, at, start.binDir, logger))
-	}, logger)
-	upkeep := &upkeepWatch{fetch: controller.Warnings, logger: logger}
-	disks := &upkeepWatch{logger: logger, fetch: func(context.Context) ([]string, error) { return lowSpaceWarnings(cfg, durable.Space), nil }}
-	password := &upkeepWatch{logger: logger, fetch: watchPassword(changes.current.Load)}
+	})
+	warnings := watchWarnings(changes.current.Load, controller, store, certificates, logger)
 	replacements := replacementWatch{cfg: cfg, store: store, logger: logger, binDir: start.binDir}
 	node, collector, err := metrics.NewNode(ha.NodeConfig{
 		MinFailoverInterval: cfg.MinimumFailoverInterval,
@@ -288,15 +285,14 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 		Standby:    cfg.BootstrapFrom == config.FromStandby,
 		Priority:   cfg.Tags.FailoverPriority,
 		NoFailover: !cfg.Tags.MayWin(), NoSync: cfg.Tags.NoSync,
-		Tags:    cfg.Tags.Published(),
-		Zone:    cfg.Zone,
-		Version: opts.Version, Warnings: func() []string {
-			return slices.Concat(certificates.current(), upkeep.current(), disks.current(), password.current())
-		},
-		Logger:  logger,
-		Events:  opts.Extensions.events(changes.notifyRecord, peerAPI.publishStatus),
-		Effects: start.grace.delayElections(systemd.effects()),
-		Policy:  opts.Extensions.policy(replacements.policy(ctx)),
+		Tags:          cfg.Tags.Published(),
+		Zone:          cfg.Zone,
+		Version:       opts.Version,
+		CodedWarnings: warnings.current,
+		Logger:        logger,
+		Events:        opts.Extensions.events(changes.notifyRecord, peerAPI.publishStatus),
+		Effects:       start.grace.delayElections(systemd.effects()),
+		Policy:        opts.Extensions.policy(replacements.policy(ctx)),
 	})
 	if err != nil {
 		return fmt.Errorf("node %s: %w", cfg.Node, err)
@@ -339,11 +335,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 		func(ctx context.Context) { a.collectStatistics(ctx, cfg, node) },
 		func(ctx context.Context) { a.sweepStaging(ctx, cfg) },
 		func(ctx context.Context) { watch.run(ctx, node, &addressBook{cfg: cfg}) },
-		(&healthWatch{cfg: cfg, store: store, logger: logger}).run,
-		certificates.run,
-		upkeep.run,
-		disks.run,
-		password.run,
+		warnings.run,
 		cluster.run,
 		func(ctx context.Context) { systemd.run(ctx, node) },
 		func(ctx context.Context) { changes.run(ctx, opts.Hangups) },

@@ -7,6 +7,7 @@ import (
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/warn"
 )
 
 // withExplain adds GET /why and the web UI to the node's REST API.
@@ -29,10 +30,10 @@ func explainer(namespace string, cluster *clusterWatch, ping clusterstate.Ping) 
 		}
 		reading := cluster.reading(status)
 		reading.Probe(context.Background(), status.Name, ping)
-		found := clusterview.Explain(namespace, status.Cluster, reading)
 		if status.StoreErr != "" {
-			found.Problems = append(found.Problems, "this node cannot read the store and is showing the last known state: "+status.StoreErr)
+			reading.Problems = warn.StoreMemberDown.Each("this node cannot read the store and is showing the last known state: " + status.StoreErr)
 		}
+		found := clusterview.Explain(namespace, status.Cluster, reading)
 		var builder strings.Builder
 		_ = clusterview.WriteExplanation(&builder, found) // Writing to memory cannot fail.
 		return found, builder.String()

@@ -3,7 +3,6 @@ package daemon
 import (
 	"context"
 	"errors"
-	"strings"
 	"time"
 
 	"github.com/pghad/pghad/dcs"
@@ -11,6 +10,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/warn"
 )
 
 // ReadRecords reads the cluster's records for a client. It makes up to one attempt per store
@@ -44,27 +44,23 @@ func NewReading(cfg *config.Config, records record.Cluster) clusterstate.Reading
 }
 
 // Inspect is like NewReading, but also checks the store's servers and the local disks.
-func Inspect(ctx context.Context, cfg *config.Config, store dcs.Store, records record.Cluster) (reading clusterstate.Reading, warnings []string) {
-	reading = NewReading(cfg, records)
+func Inspect(ctx context.Context, cfg *config.Config, store dcs.Store, records record.Cluster) clusterstate.Reading {
+	reading := NewReading(cfg, records)
 	reading.Store = InspectEmbeddedStore(ctx, cfg, records)
-	for _, warning := range StoreHealth(ctx, cfg, store) {
-		if reading.Store == nil || !strings.HasPrefix(warning.Code, "silent ") { // otherwise a health warning
-			warnings = append(warnings, "store: "+warning.Text)
-		}
-	}
+	reading.Problems = storeProblems(ctx, cfg, store, reading.Store != nil)
 	own, _ := records.Member(cfg.Node)
 	if full := FullDisk(cfg); full != "" && !own.NoRoom {
-		warnings = append(warnings, full)
+		reading.Problems = append(reading.Problems, warn.DiskSpace.Newf("%s", full))
 	}
-	return reading, warnings
+	return reading
 }
 
 // Outage returns an error if the cluster accepts no writes, or if a node or store member is down.
 func Outage(ctx context.Context, cfg *config.Config, store dcs.Store, records record.Cluster) error {
-	reading, _ := Inspect(ctx, cfg, store, records)
+	reading := Inspect(ctx, cfg, store, records)
 	reading.Probe(ctx, "", Ping)
 	for _, warning := range reading.Health().Warnings {
-		if warning.IsOutage() {
+		if warn.IsOutage(warning) {
 			return errors.New(warning.Text)
 		}
 	}

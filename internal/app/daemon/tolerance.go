@@ -21,6 +21,7 @@ import (
 	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/internal/warn"
 )
 
 // This file supplies the inputs of clusterstate.Reading.Health and exports its result.
@@ -75,7 +76,8 @@ func toleranceWarnings(ctx context.Context, cfg *config.Config, store dcs.Store)
 	if err != nil || !records.Quorum.Exists() {
 		return nil // Check reports an unavailable store.
 	}
-	reading := clusterstate.Reading{Cluster: records, At: time.Now(), Store: InspectEmbeddedStore(ctx, cfg, records)}
+	reading := NewReading(cfg, records)
+	reading.Store = InspectEmbeddedStore(ctx, cfg, records)
 	for _, warning := range reading.Health().Warnings {
 		warnings = append(warnings, cfg.Remark("", warning.Text))
 	}
@@ -196,7 +198,7 @@ func (w *clusterWatch) Collect(out chan<- prometheus.Metric) {
 	for _, warning := range health.Warnings {
 		counts[warning.Code]++
 	}
-	for _, code := range clusterstate.HealthCodes() {
-		out <- prometheus.MustNewConstMetric(warnings, prometheus.GaugeValue, counts[code], code)
+	for _, code := range warn.HealthCodes() {
+		out <- prometheus.MustNewConstMetric(warnings, prometheus.GaugeValue, counts[string(code)], string(code))
 	}
 }

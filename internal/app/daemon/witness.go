@@ -9,6 +9,8 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/warn"
+	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -17,7 +19,7 @@ import (
 type nodeController interface {
 	ha.PostgresController
 	Reconfigure(ctx context.Context, s pgctl.Settings) error
-	Warnings(ctx context.Context) ([]string, error)
+	CodedWarnings(ctx context.Context) ([]pg.Warning, error)
 	Close() error
 }
 
@@ -108,10 +110,10 @@ func (w *witnessController) Reconfigure(_ context.Context, s pgctl.Settings) err
 	return nil
 }
 
-// Warnings reports a change of the configuration that the witness cannot apply while it runs.
-func (w *witnessController) Warnings(context.Context) ([]string, error) {
+// CodedWarnings reports a change of the configuration that the witness cannot apply while it runs.
+func (w *witnessController) CodedWarnings(context.Context) ([]pg.Warning, error) {
 	if !w.moved.Load() {
 		return nil, nil
 	}
-	return []string{"the witness still uses its previous ssl_cert_file and ssl_key_file; restart pghad on this node"}, nil
+	return warn.Certificate.Each("the witness still uses its previous ssl_cert_file and ssl_key_file; restart pghad on this node"), nil
 }

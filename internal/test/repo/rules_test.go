@@ -161,7 +161,7 @@ var rules = []rule{
 		only: []string{
 			"std", "./dcs", "./dcs/lock", "./dcs/internal/...", "./pg", "./ha/...",
 			"./internal/clusterstate", "./internal/durable", "./internal/injected", "./internal/leasing", "./internal/safeguard", "./internal/timectx",
-			"./internal/zones", "github.com/benbjohnson/clock",
+			"./internal/warn", "./internal/zones", "github.com/benbjohnson/clock",
 		},
 	},
 	{

@@ -263,7 +263,7 @@ func (c *cluster) verifyHealth(down int) {
 	c.until(fmt.Sprintf("pghad list to report that %d failures are tolerated", tolerated), func() error {
 		view, err := c.list(c.nodes[0])
 		// The warnings about the logical slot are the documented result of an old version or new data.
-		view.Health.Warnings = slices.DeleteFunc(view.Health.Warnings, func(w clusterstate.HealthWarning) bool {
+		view.Health.Warnings = slices.DeleteFunc(view.Health.Warnings, func(w pg.Warning) bool {
 			return w.Code == "logical_slot" && c.major < firstFailoverSlots || w.Code == "logical_slots_lost" && c.oldest < firstFailoverSlots
 		})
 		problems := slices.DeleteFunc(view.Problems, func(text string) bool { return strings.Contains(text, "may have missed changes") })

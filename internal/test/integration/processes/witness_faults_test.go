@@ -15,10 +15,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/app/clusterview"
-	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/workload"
+	"github.com/pghad/pghad/pg"
 )
 
 // witnessed is a cluster from `pghad init` with the primary a, the replica b and the witness c.
@@ -113,7 +113,7 @@ func (c *witnessed) killWitness() { require.NoError(c.t, c.KillNode("c")) }
 func (c *witnessed) awaitWarning(code string) {
 	require.Eventually(c.t, func() bool {
 		health, _ := c.Health(c.t.Context()) // retried
-		return slices.ContainsFunc(health.Warnings, func(w clusterstate.HealthWarning) bool { return w.Code == code })
+		return slices.ContainsFunc(health.Warnings, func(w pg.Warning) bool { return w.Code == code })
 	}, waitTimeout, 200*time.Millisecond, "pghad list does not report %s", code)
 }
 

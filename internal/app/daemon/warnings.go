@@ -1,0 +1,114 @@
+package daemon
+
+import (
+	"context"
+	"log/slog"
+	"regexp"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/internal/warn"
+	"github.com/pghad/pghad/pg"
+)
+
+// warningSource is a periodic check. An error means that the result is unknown.
+type warningSource struct {
+	interval time.Duration // also the timeout of a check
+	fetch    func(context.Context) ([]pg.Warning, error)
+	// logOnly keeps the warnings out of the node's record, because they are not about this node.
+	logOnly bool
+}
+
+// warningWatch runs the periodic checks. It logs each warning once when it appears and once when it
+// is resolved.
+type warningWatch struct {
+	logger  *slog.Logger
+	sources []warningSource
+
+	mu    sync.Mutex
+	found [][]pg.Warning // the last result of each source
+}
+
+func newWarningWatch(logger *slog.Logger, sources ...warningSource) *warningWatch {
+	return &warningWatch{logger: logger, sources: sources, found: make([][]pg.Warning, len(sources))}
+}
+
+// current returns the warnings to publish in the node's record.
+func (w *warningWatch) current() (warnings []pg.Warning) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for i, source := range w.sources {
+		if !source.logOnly {
+			warnings = append(warnings, w.found[i]...)
+		}
+	}
+	return warnings
+}
+
+// run checks each source in a goroutine of its own, so that a hung disk or server hides no other
+// warning. It returns when ctx is canceled.
+func (w *warningWatch) run(ctx context.Context) {
+	var checks sync.WaitGroup
+	for i, source := range w.sources {
+		checks.Go(func() {
+			for err := ctx.Err(); err == nil; err = timectx.Pause(ctx, source.interval) {
+				w.check(ctx, i)
+			}
+		})
+	}
+	checks.Wait()
+}
+
+func (w *warningWatch) check(ctx context.Context, i int) {
+	source := w.sources[i]
+	ctx, cancel := context.WithTimeout(ctx, source.interval)
+	defer cancel()
+	now, err := source.fetch(ctx)
+	if err != nil {
+		w.logger.DebugContext(ctx, "could not check for warnings", "error", err)
+		return // Keep the previous warnings. The node reports an unresponsive server or store.
+	}
+	w.mu.Lock()
+	before := w.found[i]
+	w.found[i] = now
+	w.mu.Unlock()
+	for _, warning := range now {
+		if !slices.ContainsFunc(before, sameProblem(warning)) {
+			w.logger.WarnContext(ctx, "problem detected", "code", warning.Code, "problem", warning.Text)
+		}
+	}
+	for _, warning := range before {
+		// A problem whose text has changed, such as a certificate that has now expired, still exists.
+		if !slices.ContainsFunc(now, func(other pg.Warning) bool { return other.Code == warning.Code }) {
+			w.logger.InfoContext(ctx, "problem resolved", "code", warning.Code, "problem", warning.Text)
+		}
+	}
+}
+
+var figure = regexp.MustCompile(` [0-9]+%? `)
+
+// sameProblem matches the warnings that differ from w only in figures, such as a growing size.
+func sameProblem(w pg.Warning) func(pg.Warning) bool {
+	text := figure.ReplaceAllString(w.Text, " ")
+	return func(other pg.Warning) bool { return figure.ReplaceAllString(other.Text, " ") == text }
+}
+
+// watchWarnings returns the watch with all of a node's checks.
+func watchWarnings(current func() *config.Config, controller nodeController, store dcs.Store, certificates *certificateCheck, logger *slog.Logger) *warningWatch {
+	const often, rarely = 20 * time.Second, time.Minute
+	return newWarningWatch(logger,
+		warningSource{interval: rarely, fetch: certificates.warnings},
+		warningSource{interval: often, fetch: controller.CodedWarnings},
+		warningSource{interval: often, fetch: func(context.Context) ([]pg.Warning, error) {
+			return warn.DiskSpace.Each(lowSpaceWarnings(current(), durable.Space)...), nil
+		}},
+		warningSource{interval: often, fetch: watchPassword(current)},
+		warningSource{interval: rarely, logOnly: true, fetch: func(ctx context.Context) ([]pg.Warning, error) {
+			return storeWarnings(ctx, current(), store)
+		}})
+}
