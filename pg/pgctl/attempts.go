@@ -54,7 +54,7 @@ func (p *RejoinPolicy) complete() error {
 		p.Then = RejoinClone
 	case RejoinClone, RejoinAlert, RejoinHold:
 	default:
-		return fmt.Errorf("invalid Rejoin.Then %q: must be %s, %s or %s", p.Then, RejoinClone, RejoinAlert, RejoinHold)
+		return fmt.Errorf("invalid Config.Rejoin.Then %q: must be %s, %s or %s", p.Then, RejoinClone, RejoinAlert, RejoinHold)
 	}
 	return nil
 }

@@ -45,7 +45,7 @@ func FindBinDirOf(major int) (string, error) {
 		which = " " + strconv.Itoa(major)
 	}
 	return "", &pg.FaultError{
-		Kind: pg.ErrBinaries, Remedy: "install a server" + strings.Replace(which, " ", " of version ", 1) + ", or set BinDir to the directory of its binaries",
+		Kind: pg.ErrBinaries, Remedy: "install a server" + strings.Replace(which, " ", " of version ", 1) + ", or set Config.BinDir to the directory of its binaries",
 		Err: fmt.Errorf("no PostgreSQL%s server found in /usr/lib/postgresql/*/bin, /usr/pgsql-*/bin or PATH", which),
 	}
 }
@@ -182,7 +182,7 @@ func checkBinaries(dir string) error {
 	return nil
 }
 
-const binariesRemedy = "set BinDir to the directory that contains the PostgreSQL server and client binaries"
+const binariesRemedy = "set Config.BinDir to the directory that contains the PostgreSQL server and client binaries"
 
 func leadingNumber(s string) (n int, rest string) {
 	digits := len(s) - len(strings.TrimLeft(s, "0123456789"))

@@ -287,7 +287,7 @@ func (g *walGap) restore(ctx context.Context, name string) ([]byte, error) {
 	if g.archiving.Load().RestoreCommand == "" {
 		return nil, &pg.FaultError{
 			Kind: pg.ErrWALRemoved, Address: g.up.Address(), Err: errors.New("the upstream no longer has WAL file " + name),
-			Remedy: "set Archive.RestoreCommand so that the WAL can be read from the archive",
+			Remedy: "set Config.Archive.RestoreCommand so that the WAL can be read from the archive",
 		}
 	}
 	data, err := g.readArchive(ctx, name)

@@ -192,7 +192,7 @@ func (c *copier) foreign(here, there string, source pg.Upstream) error {
 	return &pg.FaultError{
 		Kind: pg.ErrForeign, Path: c.cfg.DataDir, Address: source.Address(),
 		Err:    fmt.Errorf("local data has system identifier %s, but the server at %s has %s", here, source.Address(), there),
-		Remedy: "set DataDir and StateDir to directories of the same cluster, or empty both if their contents are not needed",
+		Remedy: "set Config.DataDir and Config.StateDir to directories of the same cluster, or empty both if their contents are not needed",
 	}
 }
 

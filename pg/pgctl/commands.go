@@ -33,7 +33,7 @@ func (cfg *Config) checkCommands() error {
 		args []string
 	}{{"Start", cfg.Commands.Start}, {"Stop", cfg.Commands.Stop}} {
 		if len(command.args) == 0 || command.args[0] == "" {
-			return fmt.Errorf("the %s command in Commands is empty; set it to a program and its arguments", command.name)
+			return fmt.Errorf("the %s command in Config.Commands is empty; set it to a program and its arguments", command.name)
 		}
 	}
 	return nil

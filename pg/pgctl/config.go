@@ -216,13 +216,13 @@ func (cfg Config) complete() (Config, error) {
 	if cfg.version/10000 < minVersion {
 		return cfg, &pg.FaultError{
 			Kind: pg.ErrUnsupported, Path: cfg.BinDir, Err: fmt.Errorf("the binaries are PostgreSQL %d", cfg.version/10000),
-			Remedy: fmt.Sprintf("version %d or later is required; set BinDir to its binaries", minVersion),
+			Remedy: fmt.Sprintf("version %d or later is required; set Config.BinDir to its binaries", minVersion),
 		}
 	}
 	if cfg.version/10000 > maxVersion {
 		return cfg, &pg.FaultError{
 			Kind: pg.ErrUnsupported, Path: cfg.BinDir, Err: fmt.Errorf("the binaries are PostgreSQL %d, which this version of pghad does not support", cfg.version/10000),
-			Remedy: fmt.Sprintf("install PostgreSQL %d to %d and set BinDir to its binaries, or upgrade pghad", minVersion, maxVersion),
+			Remedy: fmt.Sprintf("install PostgreSQL %d to %d and set Config.BinDir to its binaries, or upgrade pghad", minVersion, maxVersion),
 		}
 	}
 	if cfg.account, err = host.LookupUser(cfg.User); err != nil {
@@ -299,33 +299,33 @@ func (cfg *Config) defaults() {
 }
 
 func (cfg *Config) checkPaths() error {
-	for name, dir := range map[string]*string{"DataDir": &cfg.DataDir, "StateDir": &cfg.StateDir, "SocketDir": &cfg.SocketDir} {
+	for name, dir := range map[string]*string{"Config.DataDir": &cfg.DataDir, "Config.StateDir": &cfg.StateDir, "Config.SocketDir": &cfg.SocketDir} {
 		if !filepath.IsAbs(*dir) || strings.ContainsAny(*dir, "\n\r\x00'") {
 			return fmt.Errorf("invalid %s %q: must be an absolute path without quotes or line breaks", name, *dir)
 		}
 		*dir = filepath.Clean(*dir)
 	}
 	if host.Within(cfg.StateDir, cfg.DataDir) || host.Within(cfg.DataDir, cfg.StateDir) {
-		return fmt.Errorf("StateDir %s and DataDir %s must not be nested, because a clone replaces all of DataDir", cfg.StateDir, cfg.DataDir)
+		return fmt.Errorf("Config.StateDir %s and Config.DataDir %s must not be nested, because a clone replaces all of Config.DataDir", cfg.StateDir, cfg.DataDir)
 	}
 	if host.Within(cfg.SocketDir, cfg.DataDir) {
-		return fmt.Errorf("SocketDir %s must be outside DataDir %s", cfg.SocketDir, cfg.DataDir)
+		return fmt.Errorf("Config.SocketDir %s must be outside Config.DataDir %s", cfg.SocketDir, cfg.DataDir)
 	}
 	if strings.Contains(cfg.SocketDir, ",") {
-		return fmt.Errorf("invalid SocketDir %q: PostgreSQL reads a comma as a separator; set SocketDir to a path without one", cfg.SocketDir)
+		return fmt.Errorf("invalid Config.SocketDir %q: PostgreSQL reads a comma as a separator; set Config.SocketDir to a path without one", cfg.SocketDir)
 	}
 	if cfg.Port < 1 || cfg.Port > 65535 {
 		return fmt.Errorf("invalid TCP port %d: must be between 1 and 65535", cfg.Port)
 	}
 	if path := cfg.socketPath(); len(path) > maxSocketPath {
-		return fmt.Errorf("server socket path %s is too long (%d bytes, maximum %d); set SocketDir to a shorter path", path, len(path), maxSocketPath)
+		return fmt.Errorf("server socket path %s is too long (%d bytes, maximum %d); set Config.SocketDir to a shorter path", path, len(path), maxSocketPath)
 	}
 	return nil
 }
 
 func (cfg *Config) checkNames() error {
 	for name, value := range map[string]string{
-		"Superuser": cfg.Superuser, "Database": cfg.Database, "ReplicationUser": cfg.ReplicationUser, "MonitorUser": cfg.MonitorUser, "WitnessUser": cfg.WitnessUser,
+		"Config.Superuser": cfg.Superuser, "Config.Database": cfg.Database, "Config.ReplicationUser": cfg.ReplicationUser, "Config.MonitorUser": cfg.MonitorUser, "WitnessUser": cfg.WitnessUser,
 	} {
 		if len(value) > 63 || strings.ContainsAny(value, "\n\r\x00\"") {
 			return fmt.Errorf("invalid %s %q: must be at most 63 bytes, without quotes or line breaks", name, value)
@@ -335,13 +335,13 @@ func (cfg *Config) checkNames() error {
 		return fmt.Errorf("invalid cluster_name %q: Name must be at most 63 printable ASCII characters", cfg.Name)
 	}
 	if !hostName.MatchString(cfg.ListenHost) {
-		return fmt.Errorf("invalid ListenHost %q: must be a comma-separated list of host names or addresses", cfg.ListenHost)
+		return fmt.Errorf("invalid Config.ListenHost %q: must be a comma-separated list of host names or addresses", cfg.ListenHost)
 	}
 	if cfg.ReplicationUser == cfg.Superuser {
-		return fmt.Errorf("ReplicationUser %q is the superuser; replication requires a separate role", cfg.ReplicationUser)
+		return fmt.Errorf("Config.ReplicationUser %q is the superuser; replication requires a separate role", cfg.ReplicationUser)
 	}
 	if cfg.WitnessUser != "" && (!cfg.RequireSSL || cfg.SSLCert == "" || cfg.WitnessUser == cfg.ReplicationUser || cfg.WitnessUser == cfg.Superuser) {
-		return fmt.Errorf("invalid WitnessUser %q: it must be a separate role, and requires RequireSSL and SSLCert", cfg.WitnessUser)
+		return fmt.Errorf("invalid WitnessUser %q: it must be a separate role, and requires Config.RequireSSL and Config.SSLCert", cfg.WitnessUser)
 	}
 	if cfg.ReplicationPassword == "" && !cfg.hasWitnessCertificate() {
 		return errPassword
@@ -355,19 +355,19 @@ func (cfg *Config) checkNames() error {
 	switch cfg.SSLMode {
 	case "disable", "allow", "prefer", "require", "verify-ca", "verify-full":
 	default:
-		return fmt.Errorf("invalid SSLMode %q: must be disable, allow, prefer, require, verify-ca or verify-full", cfg.SSLMode)
+		return fmt.Errorf("invalid Config.SSLMode %q: must be disable, allow, prefer, require, verify-ca or verify-full", cfg.SSLMode)
 	}
 	if (cfg.SSLCert == "") != (cfg.SSLKey == "") || cfg.SSLCert != "" && cfg.SSLRootCert == "" {
-		return errors.New("incomplete TLS settings: set all of SSLCert, SSLKey and SSLRootCert, or only SSLRootCert")
+		return errors.New("incomplete TLS settings: set all of Config.SSLCert, Config.SSLKey and Config.SSLRootCert, or only Config.SSLRootCert")
 	}
 	return cfg.checkLines()
 }
 
 func (cfg *Config) checkLines() error {
 	if strings.ContainsAny(cfg.Archive.Command, "\r\x00") {
-		return errors.New("invalid Archive.Command: must not contain carriage returns or zero bytes")
+		return errors.New("invalid Config.Archive.Command: must not contain carriage returns or zero bytes")
 	}
-	for name, lines := range map[string][]string{"HBA": cfg.HBA, "Ident": cfg.Ident} {
+	for name, lines := range map[string][]string{"Config.HBA": cfg.HBA, "Config.Ident": cfg.Ident} {
 		for _, line := range lines {
 			if strings.ContainsAny(line, "\n\r\x00") {
 				return fmt.Errorf("invalid %s entry %q: must be a single line", name, line)
@@ -432,7 +432,7 @@ func (cfg *Config) checkData() error {
 	if stat, ok := info.Sys().(*syscall.Stat_t); ok && stat.Uid != cfg.account.UID {
 		remedy := fmt.Sprintf("chown -R %s: %s", cfg.account.Name, cfg.DataDir)
 		if stat.Uid != 0 { // PostgreSQL cannot run as root
-			remedy += ", or set User to its owner"
+			remedy += ", or set Config.User to its owner"
 		}
 		return &pg.FaultError{
 			Kind: pg.ErrPermission, Path: cfg.DataDir,
@@ -465,7 +465,7 @@ func (cfg *Config) checkVersion(dir string) error {
 		return &pg.FaultError{
 			Kind: pg.ErrUnsupported, Path: dir,
 			Err:    fmt.Errorf("data is from PostgreSQL %s, but the binaries in %s are version %s", major, cfg.BinDir, want),
-			Remedy: "set BinDir to the binaries of version " + major + ", or upgrade the data",
+			Remedy: "set Config.BinDir to the binaries of version " + major + ", or upgrade the data",
 		}
 	}
 	return nil

@@ -134,7 +134,7 @@ func (c *configuration) rejected(ctx context.Context) error {
 	if err != nil || len(rows) == 0 {
 		return nil
 	}
-	return &pg.FaultError{Kind: pg.ErrParameter, Path: rows[0][0], Err: errors.New(rows[0][1]), Remedy: "correct the setting in that file or in Parameters"}
+	return &pg.FaultError{Kind: pg.ErrParameter, Path: rows[0][0], Err: errors.New(rows[0][1]), Remedy: "correct the setting in that file or in Config.Parameters"}
 }
 
 // showsRevision returns nil if a new session shows the wanted revision, and the upstream and
@@ -190,7 +190,7 @@ func (c *configuration) reconfigure(ctx context.Context, s Settings) error {
 	if err == nil && !c.server.isSessionless(ctx, server) { // OpenGate checks the rules before a primary uses them
 		var broken string
 		if broken, err = c.invalidHBARules(ctx); broken != "" {
-			err = &pg.FaultError{Kind: pg.ErrParameter, Path: c.dataPath(conf.HBAFile), Err: errors.New(broken), Remedy: "correct HBA"}
+			err = &pg.FaultError{Kind: pg.ErrParameter, Path: c.dataPath(conf.HBAFile), Err: errors.New(broken), Remedy: "correct Config.HBA"}
 		}
 	}
 	if err == nil {
@@ -282,7 +282,7 @@ func (c *configuration) readParameters(dir string, parameters map[string]string)
 		if line := diagnose.Complaint(failed.Output); line != "" {
 			seen = errors.New(line)
 		}
-		err = &pg.FaultError{Kind: pg.ErrParameter, Path: c.cfg.BinDir, Err: seen, Remedy: "correct Parameters"}
+		err = &pg.FaultError{Kind: pg.ErrParameter, Path: c.cfg.BinDir, Err: seen, Remedy: "correct Config.Parameters"}
 	}
 	return errors.Join(err, os.RemoveAll(dir))
 }

@@ -70,7 +70,7 @@ func (d *data) checkSystemID(systemID, place string) error {
 	}
 	return &pg.FaultError{
 		Kind: pg.ErrForeign, Path: place, Err: fmt.Errorf("system identifier is %s, but this node previously had %s", systemID, known),
-		Remedy: "set DataDir and StateDir to directories of the same server, or remove " + d.identityFile().Path + " if the change is intended",
+		Remedy: "set Config.DataDir and Config.StateDir to directories of the same server, or remove " + d.identityFile().Path + " if the change is intended",
 	}
 }
 

@@ -38,7 +38,7 @@ func (g *gate) openGate(ctx context.Context) error {
 	if err := g.config.change(ctx, func(s *conf.State) { s.GateOpen = false }); err != nil {
 		return fmt.Errorf("close client access after invalid rules: %w", err)
 	}
-	return fmt.Errorf("open client access: invalid rules in HBA: %s", broken)
+	return fmt.Errorf("open client access: invalid rules in Config.HBA: %s", broken)
 }
 
 // closeGate closes client access and terminates client sessions, which may exist even if access is

@@ -54,7 +54,7 @@ func (cfg *Config) completeGuard() error {
 		return nil
 	}
 	if cfg.Commands != nil {
-		return errors.New("a guard and Commands cannot be used together; remove one of them")
+		return errors.New("a guard and Config.Commands cannot be used together; remove one of them")
 	}
 	if runtime.GOOS != "linux" {
 		return fmt.Errorf("the guard requires Linux: %w", errors.ErrUnsupported)
@@ -66,14 +66,14 @@ func (cfg *Config) completeGuard() error {
 	info, err := os.Stat(found.Program)
 	switch {
 	case err != nil:
-		return fmt.Errorf("invalid Guard.Program: %w; set it to the path of %s", err, guardName)
+		return fmt.Errorf("invalid Config.Guard.Program: %w; set it to the path of %s", err, guardName)
 	case !filepath.IsAbs(found.Program) || info.IsDir() || info.Mode()&0o111 == 0:
-		return fmt.Errorf("invalid Guard.Program %q: must be the absolute path of the %s executable", found.Program, guardName)
+		return fmt.Errorf("invalid Config.Guard.Program %q: must be the absolute path of the %s executable", found.Program, guardName)
 	case found.WatchdogTimeout%time.Second != 0 || found.WatchdogTimeout < 0:
-		return fmt.Errorf("invalid Guard.WatchdogTimeout %s: must be a whole number of seconds", found.WatchdogTimeout)
+		return fmt.Errorf("invalid Config.Guard.WatchdogTimeout %s: must be a whole number of seconds", found.WatchdogTimeout)
 	}
 	if path := process.GuardSocket(cfg.StateDir); len(path) > maxSocketPath {
-		return fmt.Errorf("guard socket path %s is too long (%d bytes, maximum %d); set StateDir to a shorter path", path, len(path), maxSocketPath)
+		return fmt.Errorf("guard socket path %s is too long (%d bytes, maximum %d); set Config.StateDir to a shorter path", path, len(path), maxSocketPath)
 	}
 	cfg.Guard = &found
 	return nil

@@ -80,7 +80,7 @@ func (c *credentials) checkPasswordCurrent(up pg.Upstream) error {
 	}
 	return &pg.FaultError{
 		Kind: pg.ErrPassword, Address: up.Address(), Err: errors.New("server accepts the previous replication password but not the one configured on this node"),
-		Remedy: "set ReplicationPassword to the same value on all nodes",
+		Remedy: "set Config.ReplicationPassword to the same value on all nodes",
 	}
 }
 
@@ -132,7 +132,7 @@ func (c *credentials) readPassfile() string {
 	return strings.NewReplacer(`\\`, `\`, `\:`, `:`).Replace(password)
 }
 
-var errPassword = errors.New("invalid ReplicationPassword: must be a single nonempty line, and the same on all nodes")
+var errPassword = errors.New("invalid Config.ReplicationPassword: must be a single nonempty line, and the same on all nodes")
 
 func checkPassword(password string) error {
 	if strings.ContainsAny(password, "\n\r\x00") {

@@ -212,7 +212,7 @@ func (t trial) classify(ctx context.Context, settings map[string]string, message
 	if _, still, err := t.rehearse(ctx, extensions); still != "" || err != nil {
 		return nil, err
 	}
-	return &startFailure{message, "correct Parameters"}, nil
+	return &startFailure{message, "correct Config.Parameters"}, nil
 }
 
 var numberLine = regexp.MustCompile(`(?m)^\d+$`)

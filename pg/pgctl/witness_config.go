@@ -69,10 +69,10 @@ const (
 // server.
 func (w WitnessConfig) complete() (cfg Config, err error) {
 	if !filepath.IsAbs(w.Dir) || !filepath.IsAbs(w.StateDir) {
-		return cfg, fmt.Errorf("invalid Dir %q or StateDir %q: both must be absolute paths", w.Dir, w.StateDir)
+		return cfg, fmt.Errorf("invalid Dir %q or Config.StateDir %q: both must be absolute paths", w.Dir, w.StateDir)
 	}
 	if host.Within(w.StateDir, w.Dir) {
-		return cfg, fmt.Errorf("StateDir %s must be outside Dir %s", w.StateDir, w.Dir)
+		return cfg, fmt.Errorf("Config.StateDir %s must be outside Dir %s", w.StateDir, w.Dir)
 	}
 	if w.Port < 0 || w.Port > 65535 {
 		return cfg, fmt.Errorf("invalid TCP port %d: must be between 1 and 65535", w.Port)

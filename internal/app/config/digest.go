@@ -6,12 +6,8 @@ import (
 	"fmt"
 	"path/filepath"
 	"reflect"
-	"slices"
 	"strings"
 )
-
-// sharedKeys lists the keys that should be equal on all nodes but cannot be set cluster-wide.
-var sharedKeys = []string{"postgres.archive.command", "postgres.ident", "backup.command", "backup.restore_command"}
 
 // Digests returns a short hash of each setting that should be equal on all nodes. Settings that
 // have their default value are omitted. The node's own directories are ignored in the values.
@@ -24,7 +20,7 @@ func (c *Config) Digests() map[string]string {
 	for _, key := range defaults.keys {
 		value := reflect.ValueOf(key.field(c)).Elem().Interface()
 		text := fmt.Sprint(value)
-		if !key.Cluster && !slices.Contains(sharedKeys, key.Name) || text == fmt.Sprint(reflect.ValueOf(key.field(defaults.config)).Elem().Interface()) {
+		if !key.Cluster && key.scope != compared || text == fmt.Sprint(reflect.ValueOf(key.field(defaults.config)).Elem().Interface()) {
 			continue
 		}
 		for _, dir := range []string{c.Postgres.DataDir, strings.TrimSuffix(c.file, filepath.Ext(c.file)), filepath.Dir(c.DCS.TLS.CertFile)} {

@@ -16,17 +16,10 @@ type Setting struct {
 	List  []string `json:"list,omitempty"` // replaces Value if the key is a list
 }
 
-// hostKeys matches the keys that describe one host or its files, and the keys that apply only to
-// the bootstrap.
-var hostKeys = regexp.MustCompile(`^(cluster|node|zone|bootstrap|bootstrap_from|.*_file|(witness|existing|standby_cluster|guard|tags)\..*|` +
-	`initdb\.(locale|encoding|data_checksums|arguments)|backup\.(target|value|exclusive|timeline)|` +
-	`dcs\.(type|endpoints|kubeconfig|bucket|table|chroot|username|embedded\..*)|api\.(listen|advertise)|` +
-	`postgres\.(.*_dir|listen|connect_address|os_user|log|commands\..*|replication\.ssl.*))$`)
-
 // hostParameters lists the PostgreSQL parameters that each node sets for its own TLS files.
 var hostParameters = []string{"ssl", "ssl_cert_file", "ssl_key_file", "ssl_ca_file"}
 
-func (k Key) shared() bool { return !k.Secret() && !hostKeys.MatchString(k.Name) }
+func (k Key) shared() bool { return !k.Secret() && (k.scope == bundled || k.scope == compared) }
 
 // SharedSettings returns the explicitly configured settings that other nodes of the cluster need
 // too. It omits passwords and everything that is specific to this host.

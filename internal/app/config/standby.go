@@ -17,12 +17,14 @@ type StandbyCluster struct {
 func standbyKeys() []Key {
 	return []Key{
 		{
-			Name: "standby_cluster.hosts", Cluster: true, Live: true, allowString: true, field: func(c *Config) any { return &c.StandbyCluster.Hosts },
-			Doc: "nodes of the source cluster, as host or host:port, among which the standby leader finds the current primary; used only in a standby cluster (see standby.md)",
+			Name: "standby_cluster.hosts", scope: local, Cluster: true, Live: true, allowString: true,
+			field: func(c *Config) any { return &c.StandbyCluster.Hosts },
+			Doc:   "nodes of the source cluster, as host or host:port, among which the standby leader finds the current primary; used only in a standby cluster (see standby.md)",
 		},
 		{
-			Name: "standby_cluster.slot", Cluster: true, Live: true, Note: "none", field: func(c *Config) any { return &c.StandbyCluster.Slot },
-			Doc: "physical replication slot to use on the source cluster, which must be listed in that cluster's postgres.slots",
+			Name: "standby_cluster.slot", scope: local, Cluster: true, Live: true, Note: "none",
+			field: func(c *Config) any { return &c.StandbyCluster.Slot },
+			Doc:   "physical replication slot to use on the source cluster, which must be listed in that cluster's postgres.slots",
 		},
 	}
 }

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"path/filepath"
-	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -22,30 +22,26 @@ const minWitnessWAL = 64 << 20
 func witnessKeys() []Key {
 	return []Key{
 		{
-			Name: "witness.enabled", Default: "false", field: func(c *Config) any { return &c.Witness.Enabled },
+			Name: "witness.enabled", scope: local, Default: "false", field: func(c *Config) any { return &c.Witness.Enabled },
 			Doc: "makes this node a witness, which stores only WAL, runs no PostgreSQL server and never becomes the primary (see topologies.md); a witness sets postgres.state_dir instead of postgres.data_dir",
 		},
 		{
-			Name: "witness.dir", Note: "<postgres.state_dir>/witness", field: func(c *Config) any { return &c.Witness.Dir },
-			Doc: "directory for the witness's WAL",
+			Name: "witness.dir", scope: local, Note: "<postgres.state_dir>/witness",
+			field: func(c *Config) any { return &c.Witness.Dir },
+			Doc:   "directory for the witness's WAL",
 		},
 		{
-			Name: "witness.max_wal_size", Live: true, Note: "limited by the file system", field: func(c *Config) any { return &c.Witness.MaxWALSize },
-			Doc: "maximum amount of WAL on the witness, or 0 for no limit; a full witness stops acknowledging commits instead of discarding WAL that a replica needs",
+			Name: "witness.max_wal_size", scope: local, Live: true, Note: "limited by the file system",
+			field: func(c *Config) any { return &c.Witness.MaxWALSize },
+			Doc:   "maximum amount of WAL on the witness, or 0 for no limit; a full witness stops acknowledging commits instead of discarding WAL that a replica needs",
 		},
 	}
 }
 
-// notOnWitness matches the keys that would suggest that a witness has a server or data of its own.
-// A witness ignores the other PostgreSQL settings, because they may be cluster-wide or come from a
-// template that all nodes share.
-var notOnWitness = regexp.MustCompile(`^(bootstrap|bootstrap_from|existing\..*|guard\.watchdog|tags\.(clonefrom|replicatefrom)|postgres\.(data_dir|commands\.start))$`)
-
-// serverOnlyKeys matches the shared keys that have no effect on a witness.
-var serverOnlyKeys = regexp.MustCompile(`^((backup|callbacks|pooler)\..*|postgres\.(parameters|hba|ident|slots|clone_command|archive\..*|rejoin\..*))$`)
-
 // AppliesToWitness reports whether a witness has any use for the setting.
-func (s Setting) AppliesToWitness() bool { return !serverOnlyKeys.MatchString(s.Key) }
+func (s Setting) AppliesToWitness() bool {
+	return !slices.ContainsFunc(Keys(), func(k Key) bool { return k.Name == s.Key && k.witness == ignored })
+}
 
 // deriveWitness places the directories of a witness, which has no data directory to name them
 // after.
@@ -70,7 +66,7 @@ func (l *loader) checkWitness() {
 		shown, _ := c.show(key)
 		switch preset, _ := defaults.config.show(key); {
 		case shown == preset:
-		case c.Witness.Enabled && notOnWitness.MatchString(key.Name):
+		case c.Witness.Enabled && key.witness == rejected:
 			l.at(key.Name, "cannot be set on a witness, which has no data directory and runs no PostgreSQL server; remove the key")
 		case !c.Witness.Enabled && strings.HasPrefix(key.Name, "witness."):
 			l.at(key.Name, "applies only to a witness; remove the key or set witness.enabled: true")

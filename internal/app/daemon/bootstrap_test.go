@@ -23,19 +23,13 @@ var (
 func TestInKeys(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
-		"set BinDir to its programs":                         "set postgres.bin_dir to its programs",
-		"set User to its owner, or chown -R it":              "set postgres.os_user to its owner, or chown -R it",
-		"leave User empty":                                   "leave postgres.os_user empty",
-		`ReplicationUser "x" is the superuser`:               `postgres.replication.user "x" is the superuser`,
-		"port 5432":                                          "port 5432",
-		"set Archive instead":                                "set postgres.archive.command instead",
-		"Archive.Command: a command has":                     "postgres.archive.command: a command has",
-		"Rejoin.Then \"x\": want":                            "postgres.rejoin.then \"x\": want",
-		"correct HBA and Ident":                              "correct postgres.hba and postgres.ident",
-		"or set SocketDir or Port":                           "or set postgres.socket_dir or postgres.port",
-		"set ListenHost to addresses and Port to one":        "set postgres.listen to addresses and postgres.port to one",
-		"Guard.Program: there is no pghad-guard":             "guard.program: there is no pghad-guard",
-		"no identifier, no Identity, no /Port and no \"Port": "no identifier, no Identity, no /Port and no \"Port",
+		"set Config.BinDir to its programs":           "set postgres.bin_dir to its programs",
+		`Config.ReplicationUser "x" is the superuser`: `postgres.replication.user "x" is the superuser`,
+		"set Config.Archive instead":                  "set postgres.archive.command instead",
+		"invalid Config.Rejoin.Then: want":            "invalid postgres.rejoin.then: want",
+		"correct Config.HBA and Config.Ident":         "correct postgres.hba and postgres.ident",
+		"/x/Orders Database/bin, User and Port":       "/x/Orders Database/bin, User and Port",
+		`/Config.Port, "Config.Port", Config.Other`:   `/Config.Port, "Config.Port", Config.Other`,
 	} {
 		require.Equal(t, want, config.InKeys(text))
 	}
@@ -70,7 +64,7 @@ func TestEveryFieldHasAKey(t *testing.T) {
 				walk(path+f.Name+".", f.Type.Elem())
 				continue
 			}
-			require.Contains(t, names, config.InKeys(path+f.Name), path+f.Name)
+			require.Contains(t, names, config.InKeys("Config."+path+f.Name), path+f.Name)
 		}
 	}
 	walk("", reflect.TypeFor[pgctl.Config]())

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
-	"strings"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/internal/app/config"
@@ -61,7 +60,7 @@ func Check(ctx context.Context, cfg *config.Config, logger *slog.Logger) ([]conf
 	if _, err := checkTakeOver(ctx, cfg, at, seen, logger); err != nil {
 		return warnings, err
 	}
-	if seen.err == "" {
+	if seen.err == nil {
 		broken, err := checkPeers(ctx, cfg, at.host, store, logger)
 		warnings = slices.Concat(warnings, broken, toleranceWarnings(ctx, cfg, store))
 		if err != nil {
@@ -76,16 +75,16 @@ func Check(ctx context.Context, cfg *config.Config, logger *slog.Logger) ([]conf
 		warnings = append(warnings, cfg.Remark("initdb.password_file", warning))
 	}
 	var storeErr error
-	if seen.err != "" {
+	if seen.err != nil {
 		how := "could not reach the store: "
 		switch {
-		case denied(seen.err):
+		case errors.Is(seen.err, dcs.ErrDenied):
 			how = "the store denied access to this node: "
 		case cfg.DCS.Type == config.StoreEmbedded:
 			how = "embedded etcd is not responding, which is expected until pghad runs on a majority of its members: "
 		}
-		warnings = append(warnings, cfg.Remark("dcs.endpoints", how+seen.err))
-		if cfg.DCS.Type != config.StoreEmbedded || denied(seen.err) {
+		warnings = append(warnings, cfg.Remark("dcs.endpoints", how+seen.err.Error()))
+		if cfg.DCS.Type != config.StoreEmbedded || errors.Is(seen.err, dcs.ErrDenied) {
 			storeErr = ErrStoreUnavailable
 		}
 	}
@@ -117,6 +116,3 @@ func checkServer(cfg *config.Config, at address, binDir string, logger *slog.Log
 	}
 	return nil
 }
-
-// denied reports whether the text of a store error indicates that access was denied.
-func denied(problem string) bool { return strings.Contains(problem, dcs.ErrDenied.Error()) }

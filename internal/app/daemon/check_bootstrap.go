@@ -48,7 +48,7 @@ func checkBootstrap(cfg *config.Config, at address, seen storeView, logger *slog
 	dir := cfg.Postgres.DataDir
 	_, err := os.Stat(filepath.Join(dir, "PG_VERSION"))
 	switch hasData := err == nil; {
-	case hasData && cfg.BootstrapFrom != config.FromExisting && seen.err == "":
+	case hasData && cfg.BootstrapFrom != config.FromExisting && seen.err == nil:
 		return cfg.Problem(key, fmt.Sprintf("%s already contains PostgreSQL data, but cluster %s does not exist yet; "+
 			"set bootstrap_from: existing to create the cluster from that data, or choose another postgres.data_dir", dir, cfg.Cluster))
 	case !hasData && cfg.BootstrapFrom == config.FromExisting && errors.Is(err, os.ErrNotExist):

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -32,7 +33,7 @@ func TestCheckBootstrap(t *testing.T) {
 		{"data of this node", ours, nil, storeView{}, ""},
 		{"data on a joining node", full, []string{"PGHAD_BOOTSTRAP=false"}, storeView{}, ""},
 		{"data of the cluster", full, nil, storeView{created: true}, ""},
-		{"store unavailable", full, nil, storeView{err: "away"}, ""},
+		{"store unavailable", full, nil, storeView{err: errors.New("away")}, ""},
 		{"no data", empty, []string{existing}, storeView{}, "bootstrap_from: existing requires PostgreSQL data, but there is none in " + empty + "/data"},
 		{"new data", empty, nil, storeView{}, ""},
 		{

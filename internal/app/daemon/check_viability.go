@@ -90,7 +90,7 @@ func checkFreeSpace(cfg *config.Config, seen storeView) error {
 // this node is not allowed to bootstrap one. A standby's data directory is accepted, because the
 // node may be waiting for pghad to adopt its primary.
 func checkOrphan(cfg *config.Config, seen storeView) (warnings []config.Problem, err error) {
-	if seen.err != "" || seen.created || cfg.Bootstrap {
+	if seen.err != nil || seen.created || cfg.Bootstrap {
 		return nil, nil
 	}
 	_, err = os.Stat(filepath.Join(cfg.Postgres.DataDir, "standby.signal"))

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -35,7 +36,7 @@ func TestCheckOrphan(t *testing.T) {
 		{"data of a primary, no cluster", with("PG_VERSION"), storeView{}, 0, true},
 		{"data of a replica, no cluster", with("PG_VERSION", "standby.signal"), storeView{}, 1, false},
 		{"data and a cluster", with("PG_VERSION"), storeView{created: true}, 0, false},
-		{"data, store unavailable", with("PG_VERSION"), storeView{err: "away"}, 0, false},
+		{"data, store unavailable", with("PG_VERSION"), storeView{err: errors.New("away")}, 0, false},
 	} {
 		warnings, err := checkOrphan(load(t, tt.dir), tt.seen)
 		require.Len(t, warnings, tt.warnings, tt.name)

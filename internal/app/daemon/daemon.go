@@ -210,7 +210,9 @@ func (a *agent) runOnce(ctx context.Context, base *config.Config, requests *orde
 		return cfg.Problem("api", "is required because this program adds HTTP routes; set api.username and api.password_file, or api.tls")
 	}
 	watch := &storeWatch{logger: logger}
-	watch.check(ctx, time.Now(), seen.err)
+	if seen.err != nil {
+		watch.check(ctx, time.Now(), storeStatus(seen.err))
+	}
 	orphans, err := reaper.Start(reaper.Config{})
 	switch {
 	case errors.Is(err, reaper.ErrUnsupported):
@@ -260,33 +262,25 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	warnings := watchWarnings(changes.current.Load, controller, store, certificates, logger)
 	replacements := replacementWatch{cfg: cfg, store: store, logger: logger, binDir: start.binDir}
 	node, collector, err := metrics.NewNode(ha.NodeConfig{
-		MinFailoverInterval: cfg.MinimumFailoverInterval,
-		DrainingClients:     peerAPI.drainingClients,
-		AfterDrain:          requests.afterDrain,
+		DrainingClients: peerAPI.drainingClients,
+		AfterDrain:      requests.afterDrain,
 
-		Namespace:  cfg.Namespace,
-		Cluster:    cfg.Cluster,
-		Name:       cfg.Node,
-		Store:      store,
-		Postgres:   wrapped,
-		Disk:       disk,
-		Peers:      peerAPI.peers(),
-		Host:       at.host,
-		Port:       at.port,
-		APIURL:     peerAPI.address(),
-		Place:      placeOf(cfg),
-		Timing:     cfg.Timing.HA(),
-		Mode:       quorum.Mode(cfg.Mode),
-		MaxLag:     uint64(cfg.MaximumLagOnFailover), //nolint:gosec // validated to be positive
-		Exit:       ha.Exit(cfg.OnExit),
-		Relaxed:    !cfg.Strict,
-		Bootstrap:  cfg.Bootstrap,
-		Existing:   cfg.BootstrapFrom == config.FromExisting,
-		Standby:    cfg.BootstrapFrom == config.FromStandby,
-		Priority:   cfg.Tags.FailoverPriority,
-		NoFailover: !cfg.Tags.MayWin(), NoSync: cfg.Tags.NoSync,
-		Tags:          cfg.Tags.Published(),
-		Zone:          cfg.Zone,
+		Namespace:     cfg.Namespace,
+		Cluster:       cfg.Cluster,
+		Name:          cfg.Node,
+		Store:         store,
+		Postgres:      wrapped,
+		Disk:          disk,
+		Peers:         peerAPI.peers(),
+		Host:          at.host,
+		Port:          at.port,
+		APIURL:        peerAPI.address(),
+		Place:         placeOf(cfg),
+		Timing:        cfg.Timing.HA(),
+		Mode:          quorum.Mode(cfg.Mode),
+		Bootstrap:     cfg.Bootstrap,
+		Existing:      cfg.BootstrapFrom == config.FromExisting,
+		Standby:       cfg.BootstrapFrom == config.FromStandby,
 		Version:       opts.Version,
 		CodedWarnings: warnings.current,
 		Logger:        logger,
@@ -294,6 +288,9 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 		Effects:       start.grace.delayElections(systemd.effects()),
 		Policy:        opts.Extensions.policy(replacements.policy(ctx)),
 	})
+	if err == nil {
+		err = node.Reconfigure(nodeSettings(cfg, nil))
+	}
 	if err != nil {
 		return fmt.Errorf("node %s: %w", cfg.Node, err)
 	}

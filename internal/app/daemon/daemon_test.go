@@ -3,6 +3,7 @@ package daemon
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -13,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/internal/app/config"
 )
@@ -49,20 +51,20 @@ func TestStoreWatch(t *testing.T) {
 	}})
 	watch := &storeWatch{logger: slog.New(handler)}
 	start := time.Unix(1000, 0)
-	at := func(seconds int, problem string) {
-		watch.check(context.Background(), start.Add(time.Duration(seconds)*time.Second), problem)
+	at := func(seconds int, status ha.NodeStatus) {
+		watch.check(context.Background(), start.Add(time.Duration(seconds)*time.Second), status)
 	}
-	at(0, "")
+	at(0, ha.NodeStatus{})
 	for second := 1; second <= 130; second++ {
-		at(second, "no route")
+		at(second, ha.NodeStatus{StoreErr: "no route"})
 	}
-	at(131, "")
-	at(132, "")
-	at(133, "again")
-	at(134, "commit of members/a: "+dcs.ErrDenied.Error())
-	at(135, "commit of members/a: "+dcs.ErrDenied.Error())
-	at(136, localstate.ErrNotSaved.Error()+": disk full")
-	at(137, "")
+	at(131, ha.NodeStatus{})
+	at(132, ha.NodeStatus{})
+	at(133, ha.NodeStatus{StoreErr: "again"})
+	at(134, storeStatus(fmt.Errorf("commit of members/a: %w", dcs.ErrDenied)))
+	at(135, storeStatus(fmt.Errorf("commit of members/a: %w", dcs.ErrDenied)))
+	at(136, ha.NodeStatus{StoreErr: localstate.ErrNotSaved.Error() + ": disk full", Unsaved: true})
+	at(137, ha.NodeStatus{})
 	require.Equal(t, []string{
 		`level=ERROR msg="could not reach the store; retrying" error="no route"`,
 		`level=ERROR msg="store is still unreachable; retrying" since=1m0s error="no route"`,

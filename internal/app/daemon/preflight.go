@@ -44,7 +44,7 @@ func checkHost(cfg *config.Config) error {
 // storeView holds the results of the store checks at startup.
 type storeView struct {
 	warnings []config.Problem // risky settings
-	err      string           // why the store is unavailable, or empty
+	err      error            // why the store is unavailable
 	binDir   string           // binaries of the cluster's version, for a new node without bin_dir
 	created  bool             // the cluster exists
 	primary  pg.Upstream      // the zero value if unknown or if it is this node
@@ -57,12 +57,12 @@ type storeView struct {
 // server already running skips these tests, because the agent must finish starting before the lease
 // expires.
 func checkStore(ctx context.Context, cfg *config.Config, at address, store dcs.Store, try bool) (seen storeView, err error) {
-	if seen.err, err = checkCluster(ctx, cfg, store); err != nil || seen.err != "" {
+	if seen.err, err = checkCluster(ctx, cfg, store); err != nil || seen.err != nil {
 		return seen, err
 	}
 	now, err := readRecords(ctx, cfg, store)
 	if err != nil {
-		seen.err = err.Error()
+		seen.err = err
 		return seen, nil //nolint:nilerr // the node retries
 	}
 	seen.created, seen.primary = now.Initialize.Value != "", primaryOf(cfg, now)
@@ -83,7 +83,7 @@ func checkStore(ctx context.Context, cfg *config.Config, at address, store dcs.S
 	if try {
 		seen.warnings, seen.err, err = checkSession(ctx, cfg, store, written)
 	}
-	if err != nil || seen.err != "" {
+	if err != nil || seen.err != nil {
 		return seen, err
 	}
 	if seen.binDir, err = binariesToJoin(cfg, now); err != nil {
@@ -122,29 +122,29 @@ func checkBucket(ctx context.Context, cfg *config.Config, store dcs.Store, creat
 // whether the store grants the configured TTL. If the written argument names a key, checkSession
 // also writes that key to test write permission, because etcd grants sessions to any user. No node
 // reads the key, and it is deleted with the session.
-func checkSession(ctx context.Context, cfg *config.Config, store dcs.Store, written string) (warnings []config.Problem, storeErr string, err error) {
+func checkSession(ctx context.Context, cfg *config.Config, store dcs.Store, written string) (warnings []config.Problem, storeErr, err error) {
 	const key = "timing.ttl"
 	requestCtx, cancel := context.WithTimeout(ctx, cfg.Timing.Request)
 	defer cancel()
 	session, err := store.NewSession(requestCtx, cfg.Timing.TTL)
 	switch {
 	case errors.Is(err, dcs.ErrInvalid):
-		return nil, "", cfg.Problem(key, fmt.Sprintf("rejected by the store: %s; lower it, or raise the limit on every store server",
+		return nil, nil, cfg.Problem(key, fmt.Sprintf("rejected by the store: %s; lower it, or raise the limit on every store server",
 			strings.TrimSuffix(err.Error(), ": "+dcs.ErrInvalid.Error())))
 	case err != nil:
-		return nil, err.Error(), nil // The node retries.
+		return nil, err, nil // The node retries.
 	}
 	defer session.Close(requestCtx) //nolint:errcheck // the session expires anyway
 	if written != "" {
 		if _, err := store.Commit(requestCtx, dcs.Txn{Then: []dcs.Op{{Key: written, Session: session.ID()}}}); err != nil {
-			return nil, err.Error(), nil // The node retries.
+			return nil, err, nil // The node retries.
 		}
 	}
 	if granted := session.TTL(); granted > cfg.Timing.TTL {
 		warnings = append(warnings, cfg.Remark(key, fmt.Sprintf("%s is below the store's minimum of %s, "+
 			"so the locks of a failed node expire later than configured; raise it, or lower the store's minimum", cfg.Timing.TTL, granted)))
 	}
-	return warnings, "", nil
+	return warnings, nil, nil
 }
 
 // checkGuard rejects the setting "on_exit: keep" if PostgreSQL runs without a guard.
@@ -278,43 +278,43 @@ func serverRunning(cfg *config.Config) (bool, error) {
 
 // checkCluster rejects data whose system identifier is not the cluster's. If the store is
 // unavailable, the node performs this check later.
-func checkCluster(ctx context.Context, cfg *config.Config, store dcs.Store) (storeErr string, err error) {
+func checkCluster(ctx context.Context, cfg *config.Config, store dcs.Store) (storeErr, err error) {
 	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
 	if err != nil {
-		return "", cfg.Problem("cluster", err.Error())
+		return nil, cfg.Problem("cluster", err.Error())
 	}
 	requestCtx, cancel := context.WithTimeout(ctx, cfg.Timing.Request)
 	defer cancel()
 	kv, err := store.Get(requestCtx, keys.Initialize())
 	if errors.Is(err, dcs.ErrNotFound) {
-		return "", nil // The cluster does not exist yet.
+		return nil, nil // The cluster does not exist yet.
 	}
 	if err != nil {
-		return err.Error(), nil // The node retries.
+		return err, nil // The node retries.
 	}
 	if cfg.Witness.Enabled {
-		return "", nil // The node compares the identifier of its WAL.
+		return nil, nil // The node compares the identifier of its WAL.
 	}
 	recorded := strings.TrimSpace(string(kv.Value))
 	local, err := systemID(cfg.Postgres.DataDir)
 	switch {
 	case errors.Is(err, os.ErrNotExist) || recorded == "":
-		return "", nil // There is no data yet, or the record is empty.
+		return nil, nil // There is no data yet, or the record is empty.
 	case err != nil:
-		return "", cfg.Problem("postgres.data_dir", fmt.Sprintf("%v; specify a PostgreSQL data directory or an empty directory", err))
+		return nil, cfg.Problem("postgres.data_dir", fmt.Sprintf("%v; specify a PostgreSQL data directory or an empty directory", err))
 	case local != recorded:
 		if _, _, err := succession.Upgraded(ctx, cfg); err == nil {
-			return "", nil // The next start records the upgrade.
+			return nil, nil // The next start records the upgrade.
 		}
 		remedy := "correct the data directory or the cluster name"
 		if hasNodeState(cfg) {
 			remedy += "; to change the major version of PostgreSQL, use pghad upgrade"
 		}
-		return "", cfg.Problem("postgres.data_dir", fmt.Sprintf(
+		return nil, cfg.Problem("postgres.data_dir", fmt.Sprintf(
 			"%s contains data of another cluster (system identifier %s, but cluster %s has %s); %s",
 			cfg.Postgres.DataDir, local, cfg.Cluster, recorded, remedy))
 	}
-	return "", nil
+	return nil, nil
 }
 
 // systemID reads the system identifier, which has been the first field of pg_control since

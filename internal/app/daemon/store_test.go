@@ -32,7 +32,10 @@ func openStore(t *testing.T, cfg *config.Config) dcs.Store {
 func probeStore(t *testing.T, cfg *config.Config) (warnings []config.Problem, storeErr string, err error) {
 	t.Helper()
 	seen, err := checkStore(t.Context(), cfg, address{host: "127.0.0.1"}, openStore(t, cfg), true)
-	return seen.warnings, seen.err, err
+	if seen.err != nil {
+		storeErr = seen.err.Error()
+	}
+	return seen.warnings, storeErr, err
 }
 
 // longTimeouts appends a timing to env whose request timeout does not expire on a busy host.

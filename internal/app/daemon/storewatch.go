@@ -3,12 +3,12 @@ package daemon
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
-	"strings"
 	"time"
 
+	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -35,21 +35,22 @@ var (
 	stateUnsaved     = outageMessages{"could not save the node's state; retrying", "still cannot save the node's state; retrying", "saving the node's state works again"}
 )
 
-// messagesFor returns the outage messages that fit the text of a store error.
-func messagesFor(problem string) outageMessages {
-	switch {
-	case denied(problem):
-		return storeDenied
-	case strings.Contains(problem, localstate.ErrNotSaved.Error()):
-		return stateUnsaved
+// storeStatus returns the status that a node would report after the given store error.
+func storeStatus(err error) ha.NodeStatus {
+	if errors.Is(err, dcs.ErrDenied) {
+		return ha.NodeStatus{StoreDenied: err.Error()}
 	}
-	return storeUnreachable
+	return ha.NodeStatus{StoreErr: err.Error()}
 }
 
-// check logs the node's current store error if a message is due. An empty problem means that the
-// store is available.
-func (w *storeWatch) check(ctx context.Context, now time.Time, problem string) {
-	kind := messagesFor(problem)
+// check logs the node's current store error if a message is due.
+func (w *storeWatch) check(ctx context.Context, now time.Time, status ha.NodeStatus) {
+	problem, kind := cmp.Or(status.StoreErr, status.StoreDenied), storeUnreachable
+	if status.Unsaved {
+		kind = stateUnsaved
+	} else if problem == status.StoreDenied {
+		kind = storeDenied
+	}
 	switch {
 	case problem == "" && w.since.IsZero():
 	case problem == "":
@@ -70,7 +71,7 @@ func (w *storeWatch) run(ctx context.Context, node interface{ Status() ha.NodeSt
 	for timectx.AwaitTick(ctx, storePollInterval) == nil {
 		status := node.Status()
 		if !status.At.IsZero() {
-			w.check(ctx, time.Now(), cmp.Or(status.StoreErr, status.StoreDenied))
+			w.check(ctx, time.Now(), status)
 		}
 		if status.Records == nil {
 			continue

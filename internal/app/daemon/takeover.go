@@ -26,8 +26,8 @@ func checkTakeOver(ctx context.Context, cfg *config.Config, at address, seen sto
 	if file == "" || !holdsData(cfg) || hasNodeState(cfg) && !abandoned {
 		return false, nil
 	}
-	if seen.err != "" {
-		return false, cfg.Problem(key, "cannot take over the server while the store is unavailable: "+seen.err)
+	if seen.err != nil {
+		return false, cfg.Problem(key, "cannot take over the server while the store is unavailable: "+seen.err.Error())
 	}
 	if err := pgctl.CheckTakeOver(controllerConfig(cfg, at, "", logger), adoptionConfig(cfg)); err != nil {
 		return false, cfg.Problem(key, config.InKeys(err.Error()))

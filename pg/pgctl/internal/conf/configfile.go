@@ -329,7 +329,7 @@ func (c *Files) warnIgnoredArchiveSetting(user string) {
 	logged := c.warnedArchive == found
 	c.warnedArchive = found
 	if found != "" && !logged {
-		c.Logger.Warn("ignoring archive setting in postgresql.conf because it would keep archiving on a primary that has lost its write lease; set Archive instead",
+		c.Logger.Warn("ignoring archive setting in postgresql.conf because it would keep archiving on a primary that has lost its write lease; set Config.Archive instead",
 			"name", found, "path", c.dataPath(MainFile))
 	}
 }

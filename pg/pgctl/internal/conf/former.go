@@ -78,7 +78,7 @@ func (c *Files) Former(configFile string) (Expanded, error) {
 			if (name == "archive_command" || name == "archive_library") && value != "" {
 				return expanded, &pg.FaultError{
 					Kind: pg.ErrUnsupported, Path: path, Err: errors.New("WAL archiving is configured with " + name),
-					Remedy: "set Archive to that command, so that the server archives only while it is the primary",
+					Remedy: "set Config.Archive to that command, so that the server archives only while it is the primary",
 				}
 			}
 		}

@@ -132,7 +132,7 @@ func CheckParameters(parameters map[string]string) error {
 		switch managementOf(name) {
 		case fixed:
 			if strings.HasPrefix(lower, "archive_") {
-				return fmt.Errorf("parameter %s is managed by pghad, so that a primary that has lost its write lease cannot archive; set Archive instead", name)
+				return fmt.Errorf("parameter %s is managed by pghad, so that a primary that has lost its write lease cannot archive; set Config.Archive instead", name)
 			}
 			return fmt.Errorf("parameter %s is managed by pghad; remove it from the parameters", name)
 		case bounded:

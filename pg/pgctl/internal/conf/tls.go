@@ -58,7 +58,7 @@ func (c *Files) CheckTLS(address string, now time.Time) error {
 	if path == "" {
 		return &pg.FaultError{
 			Kind: pg.ErrParameter, Err: errors.New("ssl is off, but the servers in this cluster require TLS to connect to each other"),
-			Remedy: "set ssl, ssl_cert_file and ssl_key_file in Parameters",
+			Remedy: "set ssl, ssl_cert_file and ssl_key_file in Config.Parameters",
 		}
 	}
 	chain, err := readCertificates(path)
@@ -68,7 +68,7 @@ func (c *Files) CheckTLS(address string, now time.Time) error {
 	if err != nil {
 		return &pg.FaultError{
 			Kind: pg.ErrParameter, Path: path, Err: err,
-			Remedy: "install a certificate for " + address + " at this path, or point ssl_cert_file in Parameters to one",
+			Remedy: "install a certificate for " + address + " at this path, or point ssl_cert_file in Config.Parameters to one",
 		}
 	}
 	return nil

@@ -31,4 +31,4 @@ func Major(dataDir string) (string, error) {
 	return strings.TrimSpace(string(text)), nil
 }
 
-const notDataRemedy = "set DataDir to the data directory, or move the existing files elsewhere"
+const notDataRemedy = "set Config.DataDir to the data directory, or move the existing files elsewhere"

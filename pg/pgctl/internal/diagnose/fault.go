@@ -39,7 +39,7 @@ var connectionPatterns = []Pattern{
 }
 
 const (
-	passwordRemedy = "set ReplicationPassword to the role's password on all nodes, or change the password on that server with ALTER ROLE" //nolint:gosec // not a credential
+	passwordRemedy = "set Config.ReplicationPassword to the role's password on all nodes, or change the password on that server with ALTER ROLE" //nolint:gosec // not a credential
 	HBARemedy      = "in that server's pg_hba.conf, allow the replication role from this host, both for replication and for the controller's database"
 	reachRemedy    = "check that PostgreSQL is running and listening on this address, and that no firewall blocks it"
 	HistoryRemedy  = "copy the file from another server's pg_wal or from the archive, or re-clone the node"

@@ -38,14 +38,14 @@ func LookupUser(name string) (User, error) {
 	found := self
 	if name != self.Name {
 		if !root {
-			return User{}, fmt.Errorf("cannot run the server as user %q: only root can switch users; leave User empty or run as %s", name, name)
+			return User{}, fmt.Errorf("cannot run the server as user %q: only root can switch users; leave Config.User empty or run as %s", name, name)
 		}
 		if found, err = osuser.Lookup(name); err != nil {
-			return User{}, fmt.Errorf("could not find server user %q: %w; create the user or set User", name, err)
+			return User{}, fmt.Errorf("could not find server user %q: %w; create the user or set Config.User", name, err)
 		}
 	}
 	if found.UID == 0 {
-		return User{}, errors.New("PostgreSQL cannot run as root; set User to an unprivileged user such as postgres")
+		return User{}, errors.New("PostgreSQL cannot run as root; set Config.User to an unprivileged user such as postgres")
 	}
 	return User{Name: found.Name, UID: uint32(found.UID), GID: uint32(found.GID), Home: found.Home, Change: root, groups: found.Groups}, nil //nolint:gosec // IDs fit in 32 bits
 }

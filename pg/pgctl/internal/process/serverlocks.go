@@ -138,5 +138,5 @@ func (l ServerLocks) checkNoListener(ctx context.Context) error {
 	case errors.Is(err, syscall.ENOENT), errors.Is(err, syscall.ECONNREFUSED):
 		return nil
 	}
-	return &pg.FaultError{Kind: pg.ErrDataInUse, Path: l.Socket, Err: err, Remedy: "stop that server (it may be in another container), or set Port to a different port"}
+	return &pg.FaultError{Kind: pg.ErrDataInUse, Path: l.Socket, Err: err, Remedy: "stop that server (it may be in another container), or set Config.Port to a different port"}
 }

@@ -96,7 +96,7 @@ func checkLocationUnused(dir string, space Tablespace, source pg.Upstream) error
 	return &pg.FaultError{
 		Kind: pg.ErrNotEmpty, Path: dir, Address: source.Address(),
 		Err:    fmt.Errorf("tablespace %s of the server at %s would be copied to %s", space.Name, source.Address(), dir),
-		Remedy: "move the existing files elsewhere if they are not needed (they may be a former tablespace of this server), or set CloneCommand to a command that relocates the tablespace",
+		Remedy: "move the existing files elsewhere if they are not needed (they may be a former tablespace of this server), or set Config.CloneCommand to a command that relocates the tablespace",
 	}
 }
 
