@@ -56,7 +56,7 @@ func (d *duplicateDetector) detect(ctx context.Context, v observation, leads boo
 		d.free = time.Time{} // the previous owner may reconnect first
 		return
 	}
-	if v.foreign { // a stray node does not use its name
+	if v.stray { // a stray node does not use its name
 		d.who = ""
 		return
 	}

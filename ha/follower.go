@@ -347,7 +347,7 @@ func (f *follower) execute(ctx context.Context, term followedTerm, plan follow.P
 	case follow.StartAgain:
 		return 0, f.startAgain(ctx, to.Upstream)
 	case follow.Stop:
-		f.cfg.Logger.WarnContext(ctx, "stopping PostgreSQL", "because", plan.Why)
+		f.cfg.Logger.WarnContext(ctx, "stopping the server", "because", plan.Why)
 		return 0, f.server.stop(ctx, pg.StopImmediate)
 	case follow.Restart:
 		return shortPause, f.restartForStream(ctx, to.Upstream, plan.Needed)
@@ -698,7 +698,7 @@ func (f *follower) restartForStream(ctx context.Context, up pg.Upstream, needed 
 		return nil
 	}
 	f.replica.Stream.Restarted()
-	f.cfg.Logger.WarnContext(ctx, "replication cannot start although the primary is reachable; restarting PostgreSQL",
+	f.cfg.Logger.WarnContext(ctx, "replication cannot start although the primary is reachable; restarting the server",
 		"primary", up.Address(), "time", f.replica.Stream.Restarts)
 	return f.restartIsolated(ctx)
 }
@@ -714,7 +714,7 @@ func (f *follower) restartIsolated(ctx context.Context) error {
 		if ctx.Err() != nil || !errors.Is(err, errStart) {
 			return err
 		}
-		f.cfg.Logger.WarnContext(ctx, "could not restart PostgreSQL; will retry", "error", err)
+		f.cfg.Logger.WarnContext(ctx, "could not restart the server; will retry", "error", err)
 	}
 	return nil
 }

@@ -47,9 +47,9 @@ type observation struct {
 	// See safeguard.Judge and clusterstate.Stale.
 	staleReason string
 	misled      bool // only other nodes have seen newer records than the store has
-	// foreign is true if this node is a stray; staleReason is set as well.
-	foreign bool
-	lost    bool // the node is a stray because an operator has declared it lost
+	// stray is true if the records belong to another cluster; staleReason is set as well.
+	stray bool
+	lost  bool // the node is a stray because an operator has declared it lost
 }
 
 func (v observation) recorded() quorum.Config { return v.records.Quorum.Value.Config }
@@ -101,7 +101,7 @@ func (o *observer) observe(ctx context.Context, idle bool) observation {
 	// The node ignores records that do not continue its own, and not only older ones. It would
 	// otherwise join a cluster that was created from a backup of its data, and be rewound.
 	if o.refusal != nil {
-		v.foreign, v.staleReason = errors.Is(o.refusal, safeguard.ErrForeign), o.refusal.Error()
+		v.stray, v.staleReason = errors.Is(o.refusal, safeguard.ErrForeign), o.refusal.Error()
 		v.lost = errors.Is(o.refusal, safeguard.ErrLost)
 		return v
 	}

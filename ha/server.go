@@ -72,14 +72,14 @@ func standbySync(recorded quorum.Config, self string) pg.SyncSetting {
 func (s *server) clearUpstream() { s.following = follow.Target{} }
 
 // errStart indicates that the server did not start as a standby.
-var errStart = errors.New("could not start PostgreSQL as a standby")
+var errStart = errors.New("could not start the server as a standby")
 
 // stop stops the server and records that none of its processes are left.
 func (s *server) stop(ctx context.Context, mode pg.StopMode) error {
 	s.clearUpstream()
 	err := s.cfg.Effects.Run("server/stop", func() error { return s.cfg.Postgres.Stop(ctx, mode) })
 	if err != nil {
-		return fmt.Errorf("could not stop PostgreSQL (%s): %w", mode, err)
+		return fmt.Errorf("could not stop the server (%s): %w", mode, err)
 	}
 	s.stopped()
 	return nil
@@ -102,7 +102,7 @@ func (s *server) stopWithin(ctx context.Context, limit time.Duration) error {
 		s.unclean = 0
 		return nil
 	case ctx.Err() != nil:
-		return fmt.Errorf("could not stop PostgreSQL (%s): %w", pg.StopFast, err)
+		return fmt.Errorf("could not stop the server (%s): %w", pg.StopFast, err)
 	}
 	s.unclean++
 	s.cfg.Logger.WarnContext(ctx, "fast shutdown did not finish; starting an immediate shutdown", "error", err)

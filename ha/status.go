@@ -125,7 +125,7 @@ func (n *Node) announce(ctx context.Context, plan role.Plan, v observation, why 
 	}
 	lease := n.leader.describe(&status)
 	status.Leaving = status.Leaving || n.requests.restarting()
-	status.Diverged = v.foreign || n.follower.preservedReason() != ""
+	status.Diverged = v.stray || n.follower.preservedReason() != ""
 	before := n.status
 	if full := v.server.DiskFull; full != "" {
 		if status.Why != "" && status.Why != full {

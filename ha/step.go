@@ -120,7 +120,7 @@ func (n *Node) reportStep(ctx context.Context, v observation, how string) (elect
 	n.announce(ctx, n.plan, v, "waiting for the "+how+" of PostgreSQL")
 	records, err := n.rereadRecords(ctx)
 	// As in housekeep, a stray or a duplicate must not overwrite the record of another node.
-	if v.records = records; err != nil || !n.publisher.ownsRecord(records) || v.foreign || n.duplicate.who != "" {
+	if v.records = records; err != nil || !n.publisher.ownsRecord(records) || v.stray || n.duplicate.who != "" {
 		return false
 	}
 	if err := n.publishMember(ctx, v, true); err != nil {

@@ -57,7 +57,9 @@ func (e *env) keepWAL(ctx context.Context, records record.Cluster) {
 // It reports whether it did.
 func (n *Node) witnessStep(ctx context.Context, plan role.Plan, v observation) (done bool, err error) {
 	recorded, following := v.recorded().InD(n.self()), plan.Action == role.Follow || plan.Action == role.FollowCluster
-	if known := v.storeErr == nil; !n.isWitness() || !known || !following && plan.Action != role.Keep {
+	if !n.isWitness() ||
+		v.storeErr != nil || // the witness may be a quorum member, for which commits wait
+		!following && plan.Action != role.Keep { // other plans, such as voting, apply as on a replica
 		return false, nil
 	}
 	switch outdated := clusterstate.WithoutWitnessSupport(v.records); {
@@ -65,7 +67,9 @@ func (n *Node) witnessStep(ctx context.Context, plan role.Plan, v observation) (
 	case !recorded && len(outdated) > 0:
 		n.why = fmt.Sprintf("waiting for an upgrade of pghad on %s, which would mistake a witness for a replica", strings.Join(outdated, ", "))
 	// A witness stops with its agent, and no operator can start it by hand. See follow.State.Watch.
-	case plan.Action == role.Keep && v.server.Ended() && v.data == role.DataPresent && !n.memory.State().BelowFloor():
+	case plan.Action == role.Keep && v.server.Ended() &&
+		v.data == role.DataPresent && // there is WAL to serve
+		!n.memory.State().BelowFloor(): // and that WAL is complete
 		if err := n.memory.Update(func(s *LocalState) { s.Detached = true }); err != nil {
 			return true, err
 		}

@@ -38,7 +38,8 @@ func (c *Cluster) admit(ctx context.Context, key any) (*state, error) {
 		}
 	}()
 	for {
-		c.inUse.Store(key, time.Now()) // first, so that a drain that this call misses sees the work
+		// Register the connection before checking for a drain, so that a concurrent drain waits for it.
+		c.inUse.Store(key, time.Now())
 		s := c.state.Load()
 		mayStall := s.view.Primary.State == watch.Draining && time.Since(s.since) < stallWindow
 		if s.admits() || mayStall && time.Since(s.since) >= stallTime && c.idleInTransaction() >= stallTime {

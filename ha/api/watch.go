@@ -96,7 +96,7 @@ func (h *Handler) watch(w http.ResponseWriter, r *http.Request) {
 		}
 	}()
 	for {
-		if id != "" || known != "" { // a single request, as from curl, does not follow the notice
+		if id != "" || known != "" { // a drain does not wait for one-off requests
 			h.followers.note(id, known, h.cfg.Clock.Now())
 		}
 		// A write lease can expire without a new status, for example if the node's loop hangs.

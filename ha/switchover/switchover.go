@@ -73,8 +73,8 @@ type Candidate struct {
 	BelowFloor bool   // it has not reached its minimum recovery point
 	Unknown    bool   // its record is unreadable or belongs to another incarnation
 	NoSessions bool   // its server refuses every connection
-	// MissingSlots is the comma-separated list of the primary's failover slots that it has not
-	// synchronized.
+	// MissingSlots is the comma-separated list of the primary's failover slots that the candidate
+	// has not synchronized.
 	MissingSlots string
 }
 

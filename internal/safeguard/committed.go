@@ -49,8 +49,15 @@ type WAL struct {
 func (w WAL) contains(p pg.Position, proof Proof) bool {
 	remote := w.Upstream.Lineage
 	here, there := w.Lineage.Begin(p.Timeline), remote.Begin(p.Timeline)
-	sameID := here != 0 && there != 0 && here != there // two promotions used one timeline ID
-	return proof == Same || proof != Different && !sameID && remote.Contains(p) && p.LSN <= w.Upstream.Flushed
+	switch {
+	case proof == Same, proof == Different: // the content was compared
+		return proof == Same
+	case here != 0 && there != 0 && here != there: // two promotions used one timeline ID
+		return false
+	case !remote.Contains(p): // the upstream's history branched off before p
+		return false
+	}
+	return p.LSN <= w.Upstream.Flushed // a history does not show where its last timeline ends
 }
 
 // Whole reports whether the upstream has all of the local WAL.
@@ -71,9 +78,9 @@ func (w WAL) holds(p pg.Position) bool {
 	}
 }
 
-// Discard decides whether the upstream's data may replace the local data, as far as commits are
-// concerned. The error wraps ErrCommitted. The result is true if the local data may have the only
-// copy of some commits, and an operator's order permits their loss.
+// Discard returns a nil error if the upstream's data may replace the local data. If that could lose
+// commits, it returns an error that wraps ErrCommitted, unless an operator's order permits the loss.
+// In that case, ordered is true.
 func Discard(f Facts) (ordered bool, err error) {
 	state, w, whole := f.State, f.WAL, f.WAL.Whole()
 	switch {
@@ -136,11 +143,11 @@ func (f Facts) discardTail() (ordered bool, err error) {
 		return false, nil // any failover of the source can discard the newest WAL
 	}
 	end := cmp.Or(w.End, pg.Position{Timeline: math.MaxUint32})
-	remaining := end // the WAL above it is known to have no acknowledged commits, or has been given up
+	discardableFrom := end // WAL is discardable if it has no acknowledged commits, or they were given up
 	for _, term := range f.termsSince() {
 		start := clusterstate.Start(term)
 		switch {
-		case term.Loss == nil && start.LSN == 0, start.Compare(remaining) >= 0: // the term began with all of it
+		case term.Loss == nil && start.LSN == 0, start.Compare(discardableFrom) >= 0: // the term began with all of it
 			continue
 		// An election with doubtful votes can drop the newest commits, and this node may be the
 		// only one that still has them.
@@ -148,10 +155,10 @@ func (f Facts) discardTail() (ordered bool, err error) {
 			return false, fmt.Errorf("%w: the election of term %d may have lost commits, and this node may have WAL after %s, where that term began",
 				ErrCommitted, term.ID, start)
 		}
-		remaining, ordered = start, ordered || term.Loss != nil && byOperator(term)
+		discardableFrom, ordered = start, ordered || term.Loss != nil && byOperator(term)
 	}
 	// A server that was promoted by hand cannot acknowledge commits, because no standby follows it.
-	if remaining == w.End && f.State.Strayed == 0 {
+	if discardableFrom == w.End && f.State.Strayed == 0 {
 		return false, fmt.Errorf("%w: its WAL ends at %s, and no election in the history ended that WAL", ErrCommitted, w.End)
 	}
 	return ordered, nil

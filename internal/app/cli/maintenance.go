@@ -37,7 +37,7 @@ fails, the cluster stays without a primary, and its standbys are disconnected un
 it is running again with all of their WAL.
 
 pghad stops a server only if it may be a second primary, such as a replica that was
-promoted by hand.`,
+promoted by hand, or if its node was declared lost by pghad store repair.`,
 		Args: cobra.NoArgs,
 		RunE: a.command(func(*cobra.Command) error {
 			return &usageError{errors.New("maintenance requires a subcommand: enable, disable or show")}

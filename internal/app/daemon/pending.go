@@ -122,7 +122,8 @@ func (p *pendingReplacement) releaseClaim(ctx context.Context) {
 	p.locker = nil
 }
 
-// apply puts the new data in place and records it in the store. It takes the claim in the meantime.
+// apply puts the new data in place and records it in the store. Meanwhile it holds the lock
+// generation/claim, which keeps the other agents' servers stopped.
 func (p *pendingReplacement) apply(ctx context.Context, work succession.Work) (_ succession.Work, err error) {
 	if work.Void != nil {
 		return work, succession.VoidError(work.Void.Reason)
@@ -252,7 +253,7 @@ func voidReason(r admin.Replacement, first, now record.Cluster) string {
 func (p *pendingReplacement) cancel(ctx context.Context, work succession.Work, reason string) error {
 	work, err := p.node.Void(ctx, work, reason)
 	if err != nil {
-		return fmt.Errorf("could not put the old data back after a void data replacement (%s): %w", reason, err)
+		return fmt.Errorf("could not put the old data back after a canceled restore or upgrade (%s): %w", reason, err)
 	}
 	p.logger.ErrorContext(ctx, "the data replacement is void and cannot take effect; continuing with the old data",
 		"what", work.Void.What, "reason", reason, "hint", clusterstate.VoidRemedy(*work.Void))

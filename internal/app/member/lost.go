@@ -100,8 +100,8 @@ func Recorded(cfg *config.Config) (nodes []string, known bool) {
 
 // Report is a recorded member's view of this node.
 type Report struct {
-	// Repairs is empty unless a repair has excluded this node from that member's store, and the node
-	// has not joined it again. It then holds the repairs of that store, oldest first.
+	// Repairs is set only while a repair excludes this node from the member's store. It lists all
+	// repairs of that store, oldest first.
 	Repairs []record.Repair
 	// Refused is true if the cluster's CA was replaced without this node, and the member either
 	// refuses the node's certificate or reports the node as lost. That report is not authenticated.

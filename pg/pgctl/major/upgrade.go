@@ -345,7 +345,7 @@ func failureOf(output string) string {
 
 var consultedLog = regexp.MustCompile(`"(/[^"]*\.log)"`)
 
-// withLoggedError adds the error of the failed tool, for which pg_upgrade only refers to a log.
+// withLoggedError appends the error from the log file that pg_upgrade names.
 func withLoggedError(failure string) string {
 	for _, match := range consultedLog.FindAllStringSubmatch(failure, -1) {
 		if text, err := host.ReadIfExists(match[1]); err == nil && text != "" {
