@@ -406,7 +406,7 @@ func (f *follower) dataUnusable(err error) bool {
 func (f *follower) position(ctx context.Context) *follow.Isolated {
 	own, err := f.cfg.Postgres.Position(ctx)
 	if err != nil {
-		return &follow.Isolated{Err: fmt.Errorf("read the local WAL position: %w", err)}
+		return &follow.Isolated{Err: fmt.Errorf("could not read the local WAL position: %w", err)}
 	}
 	return &follow.Isolated{Own: own, Lineage: f.elector.Lineage(ctx, own)}
 }
@@ -436,7 +436,7 @@ func (f *follower) checkStream(ctx context.Context, up pg.Upstream, own pg.Posit
 	ctx, cancel := f.request(ctx, "asking "+up.Address()+" for its WAL")
 	defer cancel()
 	if err := checker.CheckStream(ctx, up, own); err != nil {
-		return fmt.Errorf("check the stream: %w", err)
+		return fmt.Errorf("could not check the stream: %w", err)
 	}
 	return nil
 }

@@ -301,7 +301,7 @@ func (l *leader) requestSwitchover(ctx context.Context, to string) error {
 	defer cancel()
 	_, err = operator.ScheduleSwitchover(ctx, admin.SwitchoverRequest{From: l.cfg.Name, To: to, By: "full disk on " + l.cfg.Name, AbandonSlots: true})
 	if err != nil && !errors.Is(err, admin.ErrRefused) {
-		return fmt.Errorf("request a switchover: %w", err)
+		return fmt.Errorf("could not request a switchover: %w", err)
 	}
 	return nil
 }

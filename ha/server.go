@@ -152,7 +152,7 @@ func (s *server) startStandby(ctx context.Context, up pg.Upstream) error {
 		return err
 	}
 	if err := s.cfg.Postgres.SetSync(ctx, s.standbySync); err != nil {
-		return fmt.Errorf("set synchronous_standby_names: %w", err)
+		return fmt.Errorf("could not set synchronous_standby_names: %w", err)
 	}
 	// If recovery takes longer than the timeout, it continues in the background.
 	ctx, cancel := timectx.With(ctx, s.cfg.Clock, s.cfg.Timing.ElectionTimeout, "standby startup")

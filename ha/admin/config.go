@@ -63,7 +63,7 @@ func (v ConfigView) next() uint64 {
 func (o *Operator) Config(ctx context.Context) (ConfigView, error) {
 	now, err := o.read(ctx)
 	if err != nil {
-		return ConfigView{}, fmt.Errorf("read configuration: %w", err)
+		return ConfigView{}, fmt.Errorf("could not read configuration: %w", err)
 	}
 	return ConfigOf(now), nil
 }

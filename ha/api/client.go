@@ -118,7 +118,7 @@ func (c *Client) dialTLS(ctx context.Context, network, address string) (net.Conn
 func (c *Client) AskPromise(ctx context.Context, peer ha.Peer, ask ha.PromiseRequest) (ha.Promise, error) {
 	promise, err := c.askPromise(ctx, peer, ask)
 	if err != nil {
-		return ha.Promise{}, fmt.Errorf("request promise from %s: %w", peer.Name, err)
+		return ha.Promise{}, fmt.Errorf("could not request promise from %s: %w", peer.Name, err)
 	}
 	return promise, nil
 }
@@ -177,7 +177,7 @@ func (c *Client) post(ctx context.Context, where string, q wireRequest, again bo
 	credentials := c.cfg.Credentials.version()
 	text, err := json.Marshal(q)
 	if err != nil {
-		return nil, nil, fmt.Errorf("encode request: %w", err)
+		return nil, nil, fmt.Errorf("could not encode request: %w", err)
 	}
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, where, bytes.NewReader(text))
 	if err != nil {

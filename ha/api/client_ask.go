@@ -72,7 +72,7 @@ func (c *Client) send(ctx context.Context, method, url string, body any) (*http.
 	if body != nil {
 		text, err := json.Marshal(body)
 		if err != nil {
-			return nil, fmt.Errorf("encode request body: %w", err)
+			return nil, fmt.Errorf("could not encode request body: %w", err)
 		}
 		content = bytes.NewReader(text)
 	}

@@ -40,7 +40,7 @@ func (e *Elector) MayReturn(now record.Cluster) error {
 // its ID, so that nodes that are isolated for it can follow again.
 func (e *Elector) Return(ctx context.Context, now record.Cluster) (*Office, error) {
 	if err := e.MayReturn(now); err != nil {
-		return nil, fmt.Errorf("resume leadership: %w", err)
+		return nil, fmt.Errorf("could not resume leadership: %w", err)
 	}
 	last, err := clusterstate.LastTerm(now)
 	if err != nil {
@@ -69,7 +69,7 @@ func (e *Elector) Return(ctx context.Context, now record.Cluster) (*Office, erro
 		})
 	})
 	if err != nil {
-		return nil, fmt.Errorf("resume leadership: %w", err)
+		return nil, fmt.Errorf("could not resume leadership: %w", err)
 	}
 	office, txn, err := e.sameTimeline(now, state, last)
 	if err != nil {
@@ -80,7 +80,7 @@ func (e *Elector) Return(ctx context.Context, now record.Cluster) (*Office, erro
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("resume leadership in term %d: %w", state.ID, err)
+		return nil, fmt.Errorf("could not resume leadership in term %d: %w", state.ID, err)
 	}
 	e.cfg.Logger.InfoContext(ctx, "leadership resumed without an election", "term", state.ID, "timeline", last.Timeline)
 	e.report(ElectionInfo{ID: state.ID, Step: "returned", Winner: state.Winner, Why: state.Reason})
@@ -125,13 +125,13 @@ func (e *Elector) TakeUp(ctx context.Context, now record.Cluster, mark localstat
 	term, err := now.InOffice()
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("resume term %d: %w", mark.Term, err)
+		return nil, fmt.Errorf("could not resume term %d: %w", mark.Term, err)
 	case now.Leader.Created != mark.Token || state.ID != mark.Term || state.Nonce != mark.Nonce:
-		return nil, fmt.Errorf("resume term %d: %w: the leader lock has a different token or term", mark.Term, lock.ErrLockLost)
+		return nil, fmt.Errorf("could not resume term %d: %w: the leader lock has a different token or term", mark.Term, lock.ErrLockLost)
 	case now.Quorum.Value.Primary != e.self():
-		return nil, fmt.Errorf("resume term %d: %w: the recorded primary is %s", mark.Term, lock.ErrLockLost, now.Quorum.Value.Primary)
+		return nil, fmt.Errorf("could not resume term %d: %w: the recorded primary is %s", mark.Term, lock.ErrLockLost, now.Quorum.Value.Primary)
 	case local.Pledge != mark.Term:
-		return nil, fmt.Errorf("resume term %d: %w: this node has promised term %d", mark.Term, localstate.ErrPledged, local.Pledge)
+		return nil, fmt.Errorf("could not resume term %d: %w: this node has promised term %d", mark.Term, localstate.ErrPledged, local.Pledge)
 	}
 	nonce, err := injected.Nonce(e.cfg.Rand)
 	if err != nil {
@@ -148,7 +148,7 @@ func (e *Elector) TakeUp(ctx context.Context, now record.Cluster, mark localstat
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("resume term %d: %w", mark.Term, err)
+		return nil, fmt.Errorf("could not resume term %d: %w", mark.Term, err)
 	}
 	e.cfg.Logger.InfoContext(ctx, "leadership resumed with the existing leader lock", "term", mark.Term, "timeline", term.Timeline)
 	e.report(ElectionInfo{ID: mark.Term, Step: "taken up", Winner: state.Winner})

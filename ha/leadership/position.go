@@ -29,7 +29,7 @@ func (e *Elector) fencedPosition(ctx context.Context, now record.Cluster) (posit
 	if local.BelowFloor() {
 		err := e.cfg.Effects.Run("election/fence", func() error { return e.cfg.Postgres.Stop(ctx, pg.StopImmediate) })
 		if err != nil {
-			return pg.Position{}, false, fmt.Errorf("stop the inconsistent standby: %w", err)
+			return pg.Position{}, false, fmt.Errorf("could not stop the inconsistent standby: %w", err)
 		}
 		return pg.Position{}, false, nil
 	}

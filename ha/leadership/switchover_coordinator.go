@@ -474,7 +474,7 @@ func (c *SwitchoverCoordinator) handOver(ctx context.Context, seen SwitchoverSee
 			return false, nil // clients were not affected
 		}
 		if err := c.cfg.Postgres.Stop(ctx, pg.StopImmediate); err != nil {
-			return false, fmt.Errorf("stop the remaining server processes: %w", err)
+			return false, fmt.Errorf("could not stop the remaining server processes: %w", err)
 		}
 		return false, nil
 	}

@@ -190,7 +190,7 @@ func (k *Keeper) write(ctx context.Context, lease *lock.Lease, before record.Rec
 		Then: []dcs.Op{{Key: key, Value: record.Encode(before.Value.Next(rand.Text(), config))}},
 	})
 	if err != nil {
-		return fmt.Errorf("record the primary %s: %w", k.cfg.Self, err)
+		return fmt.Errorf("could not record the primary %s: %w", k.cfg.Self, err)
 	}
 	return nil
 }

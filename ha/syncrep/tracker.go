@@ -216,7 +216,7 @@ func (t *QuorumTracker) Observe(ctx context.Context) (QuorumSeen, error) {
 		return QuorumSeen{}, fmt.Errorf("%s: %w", key, ErrNoQuorumRecord)
 	}
 	if err != nil {
-		return QuorumSeen{}, fmt.Errorf("read the quorum record: %w", err)
+		return QuorumSeen{}, fmt.Errorf("could not read the quorum record: %w", err)
 	}
 	rec, err := record.Decode[record.Quorum](key, kv.Value)
 	if err != nil {
@@ -224,7 +224,7 @@ func (t *QuorumTracker) Observe(ctx context.Context) (QuorumSeen, error) {
 	}
 	members, err := t.cfg.Store.List(ctx, t.cfg.Keys.QuorumMember(""))
 	if err != nil {
-		return QuorumSeen{}, fmt.Errorf("list the quorum members: %w", err)
+		return QuorumSeen{}, fmt.Errorf("could not list the quorum members: %w", err)
 	}
 	seen := QuorumSeen{Record: rec, Revision: kv.Revision}
 	for _, kv := range members {
@@ -326,7 +326,7 @@ func (t *QuorumTracker) syncView(ctx context.Context) (pg.SyncView, error) {
 	defer cancel()
 	view, err := t.cfg.Postgres.SyncView(ctx)
 	if err != nil {
-		return pg.SyncView{}, fmt.Errorf("query synchronous replication: %w", err)
+		return pg.SyncView{}, fmt.Errorf("could not query synchronous replication: %w", err)
 	}
 	return view, nil
 }
@@ -389,7 +389,7 @@ func (t *QuorumTracker) effect(ctx context.Context, lock LeaderLock, view quorum
 		t.writes++
 		if err := t.cfg.Postgres.SetSync(ctx, step.Setting); err != nil {
 			t.Forget() // the setting may be in effect now or later
-			return fmt.Errorf("set synchronous_standby_names to '%s': %w", step.Setting, err)
+			return fmt.Errorf("could not set synchronous_standby_names to '%s': %w", step.Setting, err)
 		}
 	case quorum.ReadBarrier:
 		sync, err := t.syncView(ctx)
@@ -398,7 +398,7 @@ func (t *QuorumTracker) effect(ctx context.Context, lock LeaderLock, view quorum
 		}
 		t.progress = view.Progress.Read(sync)
 		if t.progress.Barrier == 0 {
-			return fmt.Errorf("read the barrier: a new session shows '%s' and flush position %s", sync.Setting, sync.Flush)
+			return fmt.Errorf("could not read the barrier: a new session shows '%s' and flush position %s", sync.Setting, sync.Flush)
 		}
 		return nil
 	default:
@@ -464,7 +464,7 @@ func (t *QuorumTracker) checkpoint(ctx context.Context, lock LeaderLock) (return
 		t.job = nil
 		if job.write == t.writes {
 			if job.err != nil {
-				return false, "", fmt.Errorf("run the CHECKPOINT that makes commits wait for standbys: %w", job.err)
+				return false, "", fmt.Errorf("could not run the CHECKPOINT that makes commits wait for standbys: %w", job.err)
 			}
 			return true, "", nil
 		}

@@ -13,7 +13,7 @@ import (
 func List(ctx context.Context, store dcs.Store, keys record.Keys) ([]dcs.KV, error) {
 	kvs, err := store.List(ctx, keys.Prefix())
 	if err != nil && !strings.Contains(err.Error(), keys.Prefix()) { // most stores already name the prefix
-		err = fmt.Errorf("list %s: %w", keys.Prefix(), err)
+		err = fmt.Errorf("could not list %s: %w", keys.Prefix(), err)
 	}
 	return kvs, err
 }

@@ -35,7 +35,7 @@ func newAlarm() (*alarm, error) {
 func (a *alarm) openTimer(clock uintptr) (*os.File, error) {
 	fd, _, errno := syscall.Syscall(syscall.SYS_TIMERFD_CREATE, clock, syscall.O_NONBLOCK|syscall.O_CLOEXEC, 0)
 	if errno != 0 {
-		return nil, fmt.Errorf("create timer: %w", errno)
+		return nil, fmt.Errorf("could not create timer: %w", errno)
 	}
 	file := os.NewFile(fd, "timer")
 	go func() { // exits when the file is closed

@@ -50,7 +50,7 @@ func Dial(ctx context.Context, socket string) (*Client, error) {
 	}
 	c, err := handshake(ctx, conn, pid)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("connect to the guard at %s: %w", socket, err), conn.Close())
+		return nil, errors.Join(fmt.Errorf("could not connect to the guard at %s: %w", socket, err), conn.Close())
 	}
 	return c, nil
 }
@@ -70,21 +70,21 @@ func connect(ctx context.Context, socket string) (conn *net.UnixConn, pid int, e
 	var dialer net.Dialer
 	dialed, err := dialer.DialContext(ctx, "unix", socket)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED) {
-		return nil, 0, fmt.Errorf("connect to the guard at %s: %w", socket, ErrNoGuard)
+		return nil, 0, fmt.Errorf("could not connect to the guard at %s: %w", socket, ErrNoGuard)
 	}
 	if err != nil {
-		return nil, 0, fmt.Errorf("connect to the guard: %w", err)
+		return nil, 0, fmt.Errorf("could not connect to the guard: %w", err)
 	}
 	conn, ok := dialed.(*net.UnixConn)
 	if !ok {
-		return nil, 0, errors.Join(fmt.Errorf("connect to the guard: %s is not a Unix socket", socket), dialed.Close())
+		return nil, 0, errors.Join(fmt.Errorf("could not connect to the guard: %s is not a Unix socket", socket), dialed.Close())
 	}
 	uid, pid, err := peerOf(conn)
 	if err == nil && uid != os.Geteuid() && uid != 0 {
 		err = newError(ErrDenied, fmt.Sprintf("the guard runs as user %d but this process runs as user %d; check which process opened the socket", uid, os.Geteuid()))
 	}
 	if err != nil {
-		return nil, 0, errors.Join(fmt.Errorf("connect to the guard at %s: %w", socket, err), conn.Close())
+		return nil, 0, errors.Join(fmt.Errorf("could not connect to the guard at %s: %w", socket, err), conn.Close())
 	}
 	return conn, pid, nil
 }
@@ -196,7 +196,7 @@ func (c *Client) Close() error {
 func (c *Client) Start(ctx context.Context, start Start) (pid int, err error) {
 	status, err := c.call(ctx, Request{Start: &start})
 	if err != nil {
-		return 0, fmt.Errorf("start server under guard: %w", err)
+		return 0, fmt.Errorf("could not start server under guard: %w", err)
 	}
 	return status.Pid, nil
 }
@@ -205,7 +205,7 @@ func (c *Client) Start(ctx context.Context, start Start) (pid int, err error) {
 func (c *Client) SetDeadline(ctx context.Context, deadline Deadline) (Status, error) {
 	status, err := c.call(ctx, Request{Deadline: &deadline})
 	if err != nil {
-		return status, fmt.Errorf("set guard deadline: %w", err)
+		return status, fmt.Errorf("could not set guard deadline: %w", err)
 	}
 	return status, nil
 }
@@ -213,7 +213,7 @@ func (c *Client) SetDeadline(ctx context.Context, deadline Deadline) (Status, er
 // Stop initiates a shutdown of the server. EventGone reports its completion.
 func (c *Client) Stop(ctx context.Context, mode StopMode) error {
 	if _, err := c.call(ctx, Request{Stop: &Stop{Mode: mode}}); err != nil {
-		return fmt.Errorf("stop server through guard: %w", err)
+		return fmt.Errorf("could not stop server through guard: %w", err)
 	}
 	return nil
 }
@@ -222,7 +222,7 @@ func (c *Client) Stop(ctx context.Context, mode StopMode) error {
 func (c *Client) Status(ctx context.Context) (Status, error) {
 	status, err := c.call(ctx, Request{Status: &struct{}{}})
 	if err != nil {
-		return status, fmt.Errorf("get guard status: %w", err)
+		return status, fmt.Errorf("could not get guard status: %w", err)
 	}
 	return status, nil
 }

@@ -19,15 +19,15 @@ const lockUsedPages = 1 | 2 | 4 // MCL_CURRENT, MCL_FUTURE, MCL_ONFAULT
 // the permission.
 func lockMemory() error {
 	if _, _, errno := syscall.Syscall(syscall.SYS_MLOCKALL, lockUsedPages, 0, 0); errno != 0 {
-		return fmt.Errorf("lock used pages: %w", errno)
+		return fmt.Errorf("could not lock used pages: %w", errno)
 	}
 	executable, err := os.Readlink("/proc/self/exe")
 	if err != nil {
-		return fmt.Errorf("locate executable: %w", err)
+		return fmt.Errorf("could not locate executable: %w", err)
 	}
 	maps, err := os.Open("/proc/self/maps")
 	if err != nil {
-		return fmt.Errorf("locate executable: %w", err)
+		return fmt.Errorf("could not locate executable: %w", err)
 	}
 	defer maps.Close() //nolint:errcheck // read only
 	for lines := bufio.NewScanner(maps); lines.Scan(); {
@@ -36,7 +36,7 @@ func lockMemory() error {
 			continue
 		}
 		if _, _, errno := syscall.Syscall(syscall.SYS_MLOCK, begin, end-begin, 0); errno != 0 {
-			return fmt.Errorf("lock executable in memory: %w", errno)
+			return fmt.Errorf("could not lock executable in memory: %w", errno)
 		}
 	}
 	return nil

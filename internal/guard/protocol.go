@@ -237,7 +237,7 @@ func (r Request) check() error {
 	case r.Deadline != nil:
 		return r.Deadline.check()
 	case r.Stop != nil && r.Stop.Mode != StopFast && r.Stop.Mode != StopImmediate:
-		return fmt.Errorf("stop: invalid mode %q; expected %s or %s", r.Stop.Mode, StopFast, StopImmediate)
+		return fmt.Errorf("could not stop: invalid mode %q; expected %s or %s", r.Stop.Mode, StopFast, StopImmediate)
 	}
 	return nil
 }

@@ -57,7 +57,7 @@ func describe(status syscall.WaitStatus) (text string, code int) {
 func spawn(s Start) (int, error) {
 	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
 	if err != nil {
-		return 0, fmt.Errorf("start server: %w", err)
+		return 0, fmt.Errorf("could not start server: %w", err)
 	}
 	defer null.Close() //nolint:errcheck // the child has its own descriptor
 	output := os.Stderr
@@ -81,7 +81,7 @@ func spawn(s Start) (int, error) {
 	}
 	pid, err := syscall.ForkExec(s.Argv[0], s.Argv, attr) //nolint:gosec // requested by the agent, which runs as this user
 	if err != nil {
-		return 0, fmt.Errorf("start %s: %w", s.Argv[0], err)
+		return 0, fmt.Errorf("could not start %s: %w", s.Argv[0], err)
 	}
 	return pid, nil
 }
@@ -90,14 +90,14 @@ func spawn(s Start) (int, error) {
 func openLog(path string, owner *Credential) (*os.File, error) {
 	log, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_APPEND|syscall.O_NOFOLLOW, 0o600) //nolint:gosec // requested by the agent, which runs as this user
 	if err != nil {
-		return nil, fmt.Errorf("open server log: %w", err)
+		return nil, fmt.Errorf("could not open server log: %w", err)
 	}
 	info, err := log.Stat()
 	if err == nil && owner != nil && info.Mode().IsRegular() {
 		err = log.Chown(int(owner.UID), int(owner.GID))
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("change owner of server log: %w", err), log.Close())
+		return nil, errors.Join(fmt.Errorf("could not change owner of server log: %w", err), log.Close())
 	}
 	return log, nil
 }
@@ -107,7 +107,7 @@ const setChildSubreaper = 36 // PR_SET_CHILD_SUBREAPER
 // becomeSubreaper makes this process the parent of all its orphaned descendants.
 func becomeSubreaper() error {
 	if _, _, errno := syscall.Syscall6(syscall.SYS_PRCTL, setChildSubreaper, 1, 0, 0, 0, 0); errno != 0 {
-		return fmt.Errorf("become subreaper: %w", errno)
+		return fmt.Errorf("could not become subreaper: %w", errno)
 	}
 	return nil
 }

@@ -46,13 +46,13 @@ func listen(path string, quit <-chan struct{}) (*socket, error) {
 	}
 	// This guard holds the lock, so an existing socket was left by a guard that was killed.
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, errors.Join(fmt.Errorf("remove stale socket: %w", err), lock.Close())
+		return nil, errors.Join(fmt.Errorf("could not remove stale socket: %w", err), lock.Close())
 	}
 	before := syscall.Umask(0o177)
 	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
 	syscall.Umask(before)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("listen on socket: %w", err), lock.Close())
+		return nil, errors.Join(fmt.Errorf("could not listen on socket: %w", err), lock.Close())
 	}
 	s := &socket{path: path, listener: listener, lock: lock, connected: make(chan *net.UnixConn)}
 	go s.accept(quit)
@@ -64,11 +64,11 @@ func listen(path string, quit <-chan struct{}) (*socket, error) {
 func ensurePrivateDir(dir string) error {
 	err := os.Mkdir(dir, 0o700)
 	if err != nil && !errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("create socket directory: %w", err)
+		return fmt.Errorf("could not create socket directory: %w", err)
 	}
 	info, err := os.Lstat(dir)
 	if err != nil {
-		return fmt.Errorf("check socket directory: %w", err)
+		return fmt.Errorf("could not check socket directory: %w", err)
 	}
 	stat, ok := info.Sys().(*syscall.Stat_t)
 	switch {
@@ -87,7 +87,7 @@ func ensurePrivateDir(dir string) error {
 func lockFile(path string) (*os.File, error) {
 	lock, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW, 0o600) //nolint:gosec // a file next to the socket
 	if err != nil {
-		return nil, fmt.Errorf("lock socket: %w", err)
+		return nil, fmt.Errorf("could not lock socket: %w", err)
 	}
 	for range lockTries {
 		if err = syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err == nil {

@@ -31,7 +31,7 @@ func openWatchdog(cfg WatchdogConfig, left time.Duration) (*watchdog, error) {
 	// Open without blocking: a pipe that stands in for the device may have no reader.
 	w.fd, err = syscall.Open(cfg.Device, syscall.O_WRONLY|syscall.O_APPEND|syscall.O_NONBLOCK|syscall.O_CLOEXEC, 0)
 	if err != nil {
-		return nil, fmt.Errorf("open watchdog: %w", &os.PathError{Op: "open", Path: cfg.Device, Err: err})
+		return nil, fmt.Errorf("could not open watchdog: %w", &os.PathError{Op: "open", Path: cfg.Device, Err: err})
 	}
 	seconds := int32(cfg.Timeout / time.Second)                                                                     //nolint:gosec // a small number of seconds
 	_, _, errno := syscall.Syscall(syscall.SYS_IOCTL, uintptr(w.fd), setTimeout, uintptr(unsafe.Pointer(&seconds))) //nolint:gosec // the kernel reads and writes the timeout through this pointer
@@ -41,7 +41,7 @@ func openWatchdog(cfg WatchdogConfig, left time.Duration) (*watchdog, error) {
 		return nil, fmt.Errorf("the watchdog device set its timeout to %ds instead of %s; configure a timeout that the device supports", seconds, cfg.Timeout)
 	case errno != 0 && !errors.Is(errno, syscall.ENOTTY): // a file or pipe that stands in for the device has no timeout
 		w.close()
-		return nil, fmt.Errorf("set watchdog timeout: %w", errno)
+		return nil, fmt.Errorf("could not set watchdog timeout: %w", errno)
 	}
 	return w, nil
 }

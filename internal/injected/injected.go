@@ -37,7 +37,7 @@ func Defaults(clk clock.Clock, wall func() time.Time, random io.Reader, logger *
 func Nonce(random io.Reader) (string, error) {
 	var raw [8]byte
 	if _, err := io.ReadFull(random, raw[:]); err != nil {
-		return "", fmt.Errorf("generate nonce: %w", err)
+		return "", fmt.Errorf("could not generate nonce: %w", err)
 	}
 	return hex.EncodeToString(raw[:]), nil
 }

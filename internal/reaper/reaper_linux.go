@@ -139,7 +139,7 @@ func zombies(parent int) []int {
 func withPidfd() (map[int]bool, error) {
 	fds, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
-		return nil, fmt.Errorf("list file descriptors: %w", err)
+		return nil, fmt.Errorf("could not list file descriptors: %w", err)
 	}
 	pids := make(map[int]bool)
 	for _, fd := range fds {

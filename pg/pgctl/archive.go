@@ -106,7 +106,7 @@ func (a *archiver) forbidArchiving() error {
 		return nil
 	}
 	if err := a.cfg.account.RemoveDurably(a.archivePermit()); err != nil {
-		return fmt.Errorf("revoke archive permit: %w", host.FileFault(a.archivePermit(), err))
+		return fmt.Errorf("could not revoke archive permit: %w", host.FileFault(a.archivePermit(), err))
 	}
 	return nil
 }
@@ -148,11 +148,11 @@ func (a *archiver) archiveDeadline(left time.Duration) error {
 		return nil // archiving is not currently permitted
 	}
 	if err != nil {
-		return fmt.Errorf("extend archive permit: %w", err)
+		return fmt.Errorf("could not extend archive permit: %w", err)
 	}
 	_, err = f.WriteString(permitText(until))
 	if err := errors.Join(err, f.Close()); err != nil {
-		return fmt.Errorf("extend archive permit: %w", err)
+		return fmt.Errorf("could not extend archive permit: %w", err)
 	}
 	return nil
 }
@@ -166,17 +166,17 @@ func (a *archiver) resendArchive(timeline pg.Timeline, history pg.History) error
 	}
 	unsent, err := datadir.FindArchiveBacklog(a.dataPath("pg_wal"), pg.Lineage{Timeline: timeline, History: history}, a.upstreamUnarchived, a.archiving.Load().Resend)
 	if err != nil {
-		return fmt.Errorf("queue pre-promotion WAL for archiving: %w", err)
+		return fmt.Errorf("could not queue pre-promotion WAL for archiving: %w", err)
 	}
 	if unsent.Gap.To > 0 {
 		unsent.Gap.Found = a.clock.Now()
 		a.log.Error("WAL archive has a gap", "problem", unsent.Gap.String())
 		if err := a.gapFile().Write(unsent.Gap); err != nil {
-			return fmt.Errorf("queue pre-promotion WAL for archiving: %w", err)
+			return fmt.Errorf("could not queue pre-promotion WAL for archiving: %w", err)
 		}
 	}
 	if err := datadir.SendAgain(a.cfg.account, a.cfg.DataDir, unsent.Files); err != nil {
-		return fmt.Errorf("queue pre-promotion WAL for archiving: %w", err)
+		return fmt.Errorf("could not queue pre-promotion WAL for archiving: %w", err)
 	}
 	a.log.Info("re-archiving WAL from before the promotion", "files", len(unsent.Files))
 	return nil

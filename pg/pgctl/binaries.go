@@ -82,7 +82,7 @@ func candidateBinDirs() ([]string, error) {
 	for _, pattern := range []string{"/usr/lib/postgresql/*/bin", "/usr/pgsql-*/bin"} {
 		found, err := filepath.Glob(pattern)
 		if err != nil {
-			return nil, fmt.Errorf("search for PostgreSQL in %s: %w", pattern, err)
+			return nil, fmt.Errorf("could not search for PostgreSQL in %s: %w", pattern, err)
 		}
 		dirs = append(dirs, found...)
 	}
@@ -141,7 +141,7 @@ func Version(binDir string) (int, error) {
 	path := filepath.Join(binDir, "postgres")
 	out, err := exec.CommandContext(context.Background(), path, "--version").Output() //nolint:gosec // runs the configured PostgreSQL binary
 	if err != nil {
-		return 0, &pg.FaultError{Kind: pg.ErrBinaries, Path: path, Err: fmt.Errorf("run postgres --version: %w", err), Remedy: binariesRemedy}
+		return 0, &pg.FaultError{Kind: pg.ErrBinaries, Path: path, Err: fmt.Errorf("could not run postgres --version: %w", err), Remedy: binariesRemedy}
 	}
 	version, err := parseVersion(string(out))
 	if err != nil {

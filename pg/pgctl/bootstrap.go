@@ -54,7 +54,7 @@ func (f *bootstrapper) initdb(ctx context.Context) error {
 		return err
 	}
 	if err := f.role.createRole(ctx, true); err != nil {
-		return fmt.Errorf("create replication role: %w", err)
+		return fmt.Errorf("could not create replication role: %w", err)
 	}
 	control, err := datadir.ReadControl(f.cfg.DataDir)
 	if err != nil {
@@ -144,7 +144,7 @@ func (f *bootstrapper) adoptData(ctx context.Context, existing Existing) error {
 	}
 	if !f.roles {
 		if err := f.role.createRole(ctx, false); err != nil {
-			return fmt.Errorf("create replication role: %w", err)
+			return fmt.Errorf("could not create replication role: %w", err)
 		}
 	}
 	return f.data.recordSystemID(disk.SystemID)
@@ -217,7 +217,7 @@ func CheckExisting(config Config, existing Existing) error {
 	c := assemble(cfg, nil)
 	defer c.end()
 	if _, err := c.data.checkAdoptable(); err != nil {
-		return fmt.Errorf("take over data in %s: %w", cfg.DataDir, err)
+		return fmt.Errorf("could not take over data in %s: %w", cfg.DataDir, err)
 	}
 	_, err = c.files.Former(existing.ConfigFile)
 	return err

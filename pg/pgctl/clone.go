@@ -116,7 +116,7 @@ func (c *copier) sitesFor(ctx context.Context, source pg.Upstream) ([]swap.Site,
 	defer cancel()
 	spaces, err := swap.Tablespaces(asked, s)
 	if err != nil {
-		return nil, fmt.Errorf("list tablespaces of %s: %w", source.Address(), err)
+		return nil, fmt.Errorf("could not list tablespaces of %s: %w", source.Address(), err)
 	}
 	return c.swap.SitesFor(spaces, source)
 }
@@ -268,14 +268,14 @@ func (c *copier) cloneCommand(source pg.Upstream, dir string) []string {
 func (c *copier) checkCopy(plan copyPlan) error {
 	dir := plan.dir()
 	if err := c.cfg.checkVersion(dir); err != nil {
-		return fmt.Errorf("check cloned data: %w", err)
+		return fmt.Errorf("could not check cloned data: %w", err)
 	}
 	control, err := datadir.ReadControl(dir)
 	if err != nil {
-		return fmt.Errorf("check cloned data: %w", err)
+		return fmt.Errorf("could not check cloned data: %w", err)
 	}
 	if control.SystemID() != plan.systemID {
-		return fmt.Errorf("check cloned data: %w", c.foreign(control.SystemID(), plan.systemID, plan.source))
+		return fmt.Errorf("could not check cloned data: %w", c.foreign(control.SystemID(), plan.systemID, plan.source))
 	}
 	return host.SyncDir(dir)
 }
@@ -287,7 +287,7 @@ func (c *copier) copyHistories(ctx context.Context, plan copyPlan) error {
 	return c.peers.retryTimeouts(ctx, func() error {
 		s, newest, err := c.peers.openReplication(ctx, plan.source)
 		if err != nil {
-			return fmt.Errorf("fetch timeline history files: %w", err)
+			return fmt.Errorf("could not fetch timeline history files: %w", err)
 		}
 		defer s.Close()
 		return c.peers.copyHistories(ctx, s, newest.Lineage.Timeline, filepath.Join(plan.dir(), "pg_wal"))
@@ -346,7 +346,7 @@ func (c *copier) configureCopy() error {
 func (c *copier) floor(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	remote, err := c.peers.identifyPatiently(ctx, source)
 	if err != nil {
-		return pg.Position{}, fmt.Errorf("read minimum recovery point: %w", err)
+		return pg.Position{}, fmt.Errorf("could not read minimum recovery point: %w", err)
 	}
 	return pg.Position{Timeline: remote.Lineage.Timeline, LSN: remote.Flushed}, nil
 }

@@ -28,7 +28,7 @@ func TestConfigIsChecked(t *testing.T) {
 	t.Parallel()
 	cfg := validConfig(t)
 	for want, edit := range map[string]func(*pgctl.Config){
-		"set BinDir":               func(c *pgctl.Config) { c.BinDir = "/nowhere" },
+		"set Config.BinDir":               func(c *pgctl.Config) { c.BinDir = "/nowhere" },
 		`DataDir "data"`:           func(c *pgctl.Config) { c.DataDir = "data" },
 		`StateDir ""`:              func(c *pgctl.Config) { c.StateDir, c.SocketDir = "", "/tmp" },
 		"must not be nested":       func(c *pgctl.Config) { c.StateDir = filepath.Join(c.DataDir, "state") },
@@ -48,8 +48,8 @@ func TestConfigIsChecked(t *testing.T) {
 		"parameter name":           func(c *pgctl.Config) { c.Parameters = map[string]string{"a = 'b'\nc": "1"} },
 		"standbys require replica": func(c *pgctl.Config) { c.Parameters = map[string]string{"wal_level": "minimal"} },
 		"invalid cluster_name":     func(c *pgctl.Config) { c.Name = "ä" },
-		"invalid ListenHost":       func(c *pgctl.Config) { c.ListenHost = "a'b" },
-		"must be outside DataDir":  func(c *pgctl.Config) { c.SocketDir = c.DataDir },
+		"invalid Config.ListenHost":       func(c *pgctl.Config) { c.ListenHost = "a'b" },
+		"must be outside Config.DataDir":  func(c *pgctl.Config) { c.SocketDir = c.DataDir },
 		"invalid Superuser":        func(c *pgctl.Config) { c.Superuser = `a"b` },
 		"must be a single line":    func(c *pgctl.Config) { c.Ident = []string{"a\nb"} },
 		"zero byte":                func(c *pgctl.Config) { c.Parameters = map[string]string{"work_mem": "\x00"} },

@@ -107,7 +107,7 @@ func (c *configuration) awaitRevision(ctx context.Context, server *postmaster, w
 		}
 		select {
 		case <-server.gone:
-			return fmt.Errorf("reload configuration: %w: %s", pg.ErrNotRunning, c.server.lastMessage(server))
+			return fmt.Errorf("could not reload configuration: %w: %s", pg.ErrNotRunning, c.server.lastMessage(server))
 		default:
 		}
 		if len(c.files.Altered()) > 0 { // an ALTER SYSTEM since the write may be blocking new sessions
@@ -116,7 +116,7 @@ func (c *configuration) awaitRevision(ctx context.Context, server *postmaster, w
 			}
 		}
 		if err := c.pause(ctx); err != nil {
-			return errors.Join(fmt.Errorf("reload configuration: %w (%w)", err, last), c.rejected(context.WithoutCancel(ctx)))
+			return errors.Join(fmt.Errorf("could not reload configuration: %w (%w)", err, last), c.rejected(context.WithoutCancel(ctx)))
 		}
 	}
 }
@@ -362,7 +362,7 @@ func (c *configuration) currentSyncView(ctx context.Context) (pg.SyncView, error
 		}
 	}
 	if err != nil {
-		return pg.SyncView{}, fmt.Errorf("query synchronous replication state: %w", err)
+		return pg.SyncView{}, fmt.Errorf("could not query synchronous replication state: %w", err)
 	}
 	return view, nil
 }

@@ -48,7 +48,7 @@ func (c *conflicts) resolve(ctx context.Context) error {
 			free++
 		}
 		if err := timectx.Sleep(ctx, c.clock, c.cfg.Poll); err != nil {
-			return fmt.Errorf("cancel queries that conflict with replay: %w", err)
+			return fmt.Errorf("could not cancel queries that conflict with replay: %w", err)
 		}
 	}
 }

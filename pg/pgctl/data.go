@@ -127,7 +127,7 @@ func (d *data) onDisk() (pg.OnDisk, error) {
 		err = &pg.FaultError{Kind: pg.ErrCorrupt, Path: d.cfg.DataDir, Err: err, Remedy: datadir.CloneRemedy}
 	}
 	if err != nil {
-		return pg.OnDisk{}, fmt.Errorf("inspect data directory: %w", err)
+		return pg.OnDisk{}, fmt.Errorf("could not inspect data directory: %w", err)
 	}
 	disk := pg.OnDisk{SystemID: control.SystemID(), State: control.StateName(), Clean: control.Clean(), Timeline: control.Timeline}
 	if disk.Version, err = datadir.Major(d.cfg.DataDir); err != nil {
@@ -173,7 +173,7 @@ func (d *data) padTruncatedWAL() error {
 	for _, path := range short {
 		d.log.Warn("padding truncated WAL file with zeros", "path", path)
 		if err := os.Truncate(path, size); err != nil {
-			return fmt.Errorf("pad truncated WAL file: %w", host.FileFault(path, err))
+			return fmt.Errorf("could not pad truncated WAL file: %w", host.FileFault(path, err))
 		}
 	}
 	return nil
@@ -228,7 +228,7 @@ func (d *data) removePlaceholders() (bool, error) {
 	for _, path := range found {
 		d.log.Info("removing placeholder history file", "file", filepath.Base(path))
 		if err := d.cfg.effects.Run("remove placeholder", func() error { return host.RemoveIfExists(path) }); err != nil {
-			return true, fmt.Errorf("remove placeholder history file: %w", err)
+			return true, fmt.Errorf("could not remove placeholder history file: %w", err)
 		}
 	}
 	if len(found) > 0 {

@@ -61,7 +61,7 @@ func TestParameterFaults(t *testing.T) {
 	cfg := validConfig(t)
 	cfg.Parameters = map[string]string{"archive_command": "x"}
 	_, err := pgctl.New(cfg)
-	require.ErrorContains(t, err, "set Archive instead")
+	require.ErrorContains(t, err, "set Config.Archive instead")
 }
 
 // TestDirectoryFaults verifies that a directory that holds anything other than this cluster's data

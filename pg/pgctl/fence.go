@@ -197,7 +197,7 @@ func (f *fencer) sampleFenceOn(ctx context.Context, p *probe, sample *fenceSampl
 	for text := range strings.FieldsSeq(row[3]) {
 		pid, err := strconv.Atoi(text)
 		if err != nil {
-			return fmt.Errorf("parse walreceiver PID: %w", err)
+			return fmt.Errorf("could not parse walreceiver PID: %w", err)
 		}
 		sample.receivers = append(sample.receivers, pid)
 	}
@@ -207,7 +207,7 @@ func (f *fencer) sampleFenceOn(ctx context.Context, p *probe, sample *fenceSampl
 		return nil
 	}
 	if sample.startup, err = strconv.Atoi(row[5]); err != nil {
-		return fmt.Errorf("parse startup process PID: %w", err)
+		return fmt.Errorf("could not parse startup process PID: %w", err)
 	}
 	if row, err = p.Row(ctx, positionQuery); err != nil {
 		return err
@@ -280,7 +280,7 @@ func (l *fenceSample) wake() error {
 		l.counted = math.MaxUint64
 	}
 	if err := syscall.Kill(l.startup, syscall.SIGHUP); err != nil {
-		return fmt.Errorf("wake startup process %d: %w", l.startup, err)
+		return fmt.Errorf("could not wake startup process %d: %w", l.startup, err)
 	}
 	return nil
 }

@@ -23,22 +23,22 @@ type gate struct {
 // openGate opens client access. The caller must hold the operation lock.
 func (g *gate) openGate(ctx context.Context) error {
 	if _, err := g.server.requireRunning(); err != nil {
-		return fmt.Errorf("open client access: %w", err)
+		return fmt.Errorf("could not open client access: %w", err)
 	}
 	if err := g.config.change(ctx, func(s *conf.State) { s.GateOpen = true }); err != nil {
-		return fmt.Errorf("open client access: %w", err)
+		return fmt.Errorf("could not open client access: %w", err)
 	}
 	broken, err := g.config.invalidHBARules(ctx)
 	if err != nil {
-		return fmt.Errorf("open client access: %w", err)
+		return fmt.Errorf("could not open client access: %w", err)
 	}
 	if broken == "" {
 		return nil
 	}
 	if err := g.config.change(ctx, func(s *conf.State) { s.GateOpen = false }); err != nil {
-		return fmt.Errorf("close client access after invalid rules: %w", err)
+		return fmt.Errorf("could not close client access after invalid rules: %w", err)
 	}
-	return fmt.Errorf("open client access: invalid rules in Config.HBA: %s", broken)
+	return fmt.Errorf("could not open client access: invalid rules in Config.HBA: %s", broken)
 }
 
 // closeGate closes client access and terminates client sessions, which may exist even if access is
@@ -49,7 +49,7 @@ func (g *gate) closeGate(ctx context.Context) error {
 	defer cancel()
 	if s := g.settings.current(); s.GateOpen || g.config.showsRevision(ctx, s) != nil {
 		if err := g.config.change(ctx, func(s *conf.State) { s.GateOpen = false }); err != nil {
-			return fmt.Errorf("close client access: %w", err)
+			return fmt.Errorf("could not close client access: %w", err)
 		}
 	}
 	return g.endClients(ctx, true)

@@ -21,7 +21,7 @@ func (c *Controller) Init(ctx context.Context) error {
 	}
 	defer done()
 	if err := c.bootstrapper.init(ctx); err != nil {
-		return fmt.Errorf("initialize data directory %s: %w", c.cfg.DataDir, err)
+		return fmt.Errorf("could not initialize data directory %s: %w", c.cfg.DataDir, err)
 	}
 	return nil
 }
@@ -36,7 +36,7 @@ func (c *Controller) Restore(ctx context.Context, backup Backup) error {
 	}
 	defer done()
 	if err := c.bootstrapper.restore(ctx, backup); err != nil {
-		return fmt.Errorf("restore backup to %s: %w", c.cfg.DataDir, err)
+		return fmt.Errorf("could not restore backup to %s: %w", c.cfg.DataDir, err)
 	}
 	return nil
 }
@@ -55,7 +55,7 @@ func (c *Controller) Adopt(ctx context.Context, existing Existing) error {
 	}
 	defer done()
 	if err := c.bootstrapper.adoptData(ctx, existing); err != nil {
-		return fmt.Errorf("take over data in %s: %w", c.cfg.DataDir, err)
+		return fmt.Errorf("could not take over data in %s: %w", c.cfg.DataDir, err)
 	}
 	return nil
 }
@@ -74,7 +74,7 @@ func (c *Controller) TakeOver(ctx context.Context, existing Existing) error {
 	}
 	defer done()
 	if err := c.bootstrapper.takeOver(ctx, existing); err != nil {
-		return fmt.Errorf("take over server in %s: %w", c.cfg.DataDir, err)
+		return fmt.Errorf("could not take over server in %s: %w", c.cfg.DataDir, err)
 	}
 	return nil
 }
@@ -89,7 +89,7 @@ func (c *Controller) StartStandby(ctx context.Context, up pg.Upstream) error {
 	}
 	defer done()
 	if err := c.launcher.startStandby(ctx, up); err != nil {
-		return fmt.Errorf("start PostgreSQL as a standby of %s: %w", up.Address(), err)
+		return fmt.Errorf("could not start PostgreSQL as a standby of %s: %w", up.Address(), err)
 	}
 	return nil
 }
@@ -104,7 +104,7 @@ func (c *Controller) StartPrimary(ctx context.Context, warrant pg.Warrant, setti
 	}
 	defer done()
 	if err := c.launcher.startPrimary(ctx, warrant, setting); err != nil {
-		return fmt.Errorf("start PostgreSQL as a primary: %w", err)
+		return fmt.Errorf("could not start PostgreSQL as a primary: %w", err)
 	}
 	return nil
 }
@@ -112,12 +112,12 @@ func (c *Controller) StartPrimary(ctx context.Context, warrant pg.Warrant, setti
 // Stop implements pg.Starter.
 func (c *Controller) Stop(ctx context.Context, mode pg.StopMode) error {
 	if mode != pg.StopFast && mode != pg.StopImmediate {
-		return fmt.Errorf("stop PostgreSQL: invalid mode %q: must be %s or %s", mode, pg.StopFast, pg.StopImmediate)
+		return fmt.Errorf("could not stop PostgreSQL: invalid mode %q: must be %s or %s", mode, pg.StopFast, pg.StopImmediate)
 	}
 	if mode == pg.StopImmediate {
 		// Signal first, before anything that could block. The running operation is abandoned.
 		if err := c.server.signalStop(mode); err != nil {
-			return fmt.Errorf("stop PostgreSQL: %w", err)
+			return fmt.Errorf("could not stop PostgreSQL: %w", err)
 		}
 		killTimer := c.clock.AfterFunc(c.cfg.KillAfter, c.server.killAll)
 		defer killTimer.Stop()
@@ -131,7 +131,7 @@ func (c *Controller) Stop(ctx context.Context, mode pg.StopMode) error {
 	}
 	defer done()
 	if _, err := c.server.adopt(); err != nil && mode != pg.StopImmediate { // an immediate shutdown can find the processes without it
-		return fmt.Errorf("stop PostgreSQL: %w", err)
+		return fmt.Errorf("could not stop PostgreSQL: %w", err)
 	}
 	return c.server.stop(ctx, mode)
 }
@@ -172,7 +172,7 @@ func (c *Controller) moveDeadline(ctx context.Context, left func() time.Duration
 ) error {
 	d, ok := c.server.runner.(process.Deadliner)
 	if !ok {
-		return fmt.Errorf("set write deadline: no guard is configured: %w", errors.ErrUnsupported)
+		return fmt.Errorf("could not set write deadline: no guard is configured: %w", errors.ErrUnsupported)
 	}
 	var remaining time.Duration
 	set, err := move(d, ctx, func() time.Duration {
@@ -183,7 +183,7 @@ func (c *Controller) moveDeadline(ctx context.Context, left func() time.Duration
 		err = c.archiver.archiveDeadline(remaining)
 	}
 	if err != nil {
-		return fmt.Errorf("set write deadline: %w", err)
+		return fmt.Errorf("could not set write deadline: %w", err)
 	}
 	return nil
 }
@@ -250,10 +250,10 @@ func (c *Controller) Follow(ctx context.Context, up pg.Upstream) error {
 	}
 	defer done()
 	if _, err := c.server.requireRunning(); err != nil {
-		return fmt.Errorf("follow %s: %w", up.Address(), err)
+		return fmt.Errorf("could not follow %s: %w", up.Address(), err)
 	}
 	if err := c.launcher.startStandby(ctx, up); err != nil {
-		return fmt.Errorf("follow %s: %w", up.Address(), err)
+		return fmt.Errorf("could not follow %s: %w", up.Address(), err)
 	}
 	return nil
 }
@@ -267,7 +267,7 @@ func (c *Controller) Follow(ctx context.Context, up pg.Upstream) error {
 func (c *Controller) Identify(ctx context.Context, up pg.Upstream) (pg.Remote, error) {
 	remote, err := c.peers.identify(ctx, up)
 	if err != nil {
-		return pg.Remote{}, fmt.Errorf("identify server at %s: %w", up.Address(), err)
+		return pg.Remote{}, fmt.Errorf("could not identify server at %s: %w", up.Address(), err)
 	}
 	return remote, nil
 }
@@ -312,7 +312,7 @@ func (c *Controller) KeepAccess(ctx context.Context) error {
 	}
 	defer done()
 	if err := c.role.keepAccess(ctx); err != nil {
-		return fmt.Errorf("maintain replication role: %w", err)
+		return fmt.Errorf("could not maintain replication role: %w", err)
 	}
 	return nil
 }
@@ -336,7 +336,7 @@ func (c *Controller) Fence(ctx context.Context) error {
 	}
 	defer done()
 	if err := c.fencer.fence(ctx); err != nil {
-		return fmt.Errorf("fence PostgreSQL: %w", err)
+		return fmt.Errorf("could not fence PostgreSQL: %w", err)
 	}
 	return nil
 }
@@ -350,7 +350,7 @@ func (c *Controller) Position(ctx context.Context) (pg.Position, error) {
 	defer done()
 	position, err := c.fencer.position(ctx)
 	if err != nil {
-		return pg.Position{}, fmt.Errorf("read WAL position: %w", err)
+		return pg.Position{}, fmt.Errorf("could not read WAL position: %w", err)
 	}
 	return position, nil
 }
@@ -379,7 +379,7 @@ func (c *Controller) Promote(ctx context.Context, warrant pg.Warrant, next pg.Ti
 	defer done()
 	promotion, err := c.promoter.promote(ctx, warrant, next, kept)
 	if err != nil {
-		return pg.Promotion{}, fmt.Errorf("promote PostgreSQL to timeline %d: %w", next, err)
+		return pg.Promotion{}, fmt.Errorf("could not promote PostgreSQL to timeline %d: %w", next, err)
 	}
 	return promotion, nil
 }
@@ -405,7 +405,7 @@ func (c *Controller) Yield(ctx context.Context, to string) (pg.Position, error) 
 	defer done()
 	end, err := c.yielder.yield(ctx, to)
 	if err != nil {
-		return pg.Position{}, fmt.Errorf("shut down for switchover to %s: %w", to, err)
+		return pg.Position{}, fmt.Errorf("could not shut down for switchover to %s: %w", to, err)
 	}
 	return end, nil
 }
@@ -418,7 +418,7 @@ func (c *Controller) CloseGate(ctx context.Context) error {
 	}
 	defer done()
 	if _, err := c.server.requireRunning(); err != nil {
-		return fmt.Errorf("close client access: %w", err)
+		return fmt.Errorf("could not close client access: %w", err)
 	}
 	return c.gate.closeGate(ctx)
 }
@@ -443,7 +443,7 @@ func (c *Controller) SetSync(ctx context.Context, setting pg.SyncSetting) error 
 	}
 	defer done()
 	if err := c.config.setSync(ctx, setting.String()); err != nil {
-		return fmt.Errorf("set synchronous_standby_names to %q: %w", setting, err)
+		return fmt.Errorf("could not set synchronous_standby_names to %q: %w", setting, err)
 	}
 	return nil
 }
@@ -475,7 +475,7 @@ func (c *Controller) EnsureSlots(ctx context.Context, slots []pg.Slot) error {
 	}
 	defer done()
 	if err := c.slots.ensureSlots(ctx, slots); err != nil {
-		return fmt.Errorf("maintain replication slots: %w", err)
+		return fmt.Errorf("could not maintain replication slots: %w", err)
 	}
 	return nil
 }
@@ -497,7 +497,7 @@ func (c *Controller) CodedWarnings(ctx context.Context) ([]pg.Warning, error) {
 	}
 	warnings, err := c.slots.warnings(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("check for maintenance warnings: %w", err)
+		return nil, fmt.Errorf("could not check for maintenance warnings: %w", err)
 	}
 	alongside, inside, _ := c.swap.Retained() // an inaccessible tablespace must not hide the other warnings
 	return append(warnings, retainedWarnings(alongside, inside)...), nil
@@ -541,7 +541,7 @@ func (c *Controller) Rewind(ctx context.Context, source pg.Upstream) (pg.Positio
 	defer done()
 	floor, err := c.rewinder.rewind(ctx, source)
 	if err != nil {
-		return pg.Position{}, fmt.Errorf("rewind to %s: %w", source.Address(), err)
+		return pg.Position{}, fmt.Errorf("could not rewind to %s: %w", source.Address(), err)
 	}
 	return floor, nil
 }
@@ -556,7 +556,7 @@ func (c *Controller) Clone(ctx context.Context, source pg.Upstream) (pg.Position
 	defer done()
 	floor, err := c.copier.clone(ctx, source)
 	if err != nil {
-		return pg.Position{}, fmt.Errorf("clone %s: %w", source.Address(), err)
+		return pg.Position{}, fmt.Errorf("could not clone %s: %w", source.Address(), err)
 	}
 	return floor, nil
 }
@@ -571,7 +571,7 @@ func (c *Controller) CloneBeside(ctx context.Context, source pg.Upstream) (pg.Po
 	defer done()
 	floor, err := c.besideCloner.cloneBeside(ctx, source)
 	if err != nil {
-		return pg.Position{}, fmt.Errorf("clone %s alongside existing data: %w", source.Address(), err)
+		return pg.Position{}, fmt.Errorf("could not clone %s alongside existing data: %w", source.Address(), err)
 	}
 	return floor, nil
 }
@@ -634,7 +634,7 @@ func (c *Controller) TakeBack(ctx context.Context) error {
 	}
 	defer done()
 	if err := c.besideCloner.takeBack(ctx); err != nil {
-		return fmt.Errorf("restore retained data: %w", err)
+		return fmt.Errorf("could not restore retained data: %w", err)
 	}
 	return nil
 }
@@ -647,7 +647,7 @@ func (c *Controller) GiveUp(ctx context.Context) error {
 	}
 	defer done()
 	if err := c.besideCloner.giveUp(); err != nil {
-		return fmt.Errorf("discard retained data: %w", err)
+		return fmt.Errorf("could not discard retained data: %w", err)
 	}
 	return nil
 }

@@ -70,7 +70,7 @@ func (t *opLock) beginStop(ctx context.Context) (_ context.Context, done func(),
 	case t.sem <- struct{}{}:
 	case <-ctx.Done():
 		leave()
-		return nil, nil, fmt.Errorf("stop PostgreSQL: wait for the previous operation: %w", context.Cause(ctx))
+		return nil, nil, fmt.Errorf("could not stop PostgreSQL: wait for the previous operation: %w", context.Cause(ctx))
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	t.mu.Lock()

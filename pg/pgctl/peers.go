@@ -224,7 +224,7 @@ func identifySystem(ctx context.Context, s *client.Session, remote *pg.Remote) e
 func historyText(ctx context.Context, s *client.Session, timeline pg.Timeline) (string, error) {
 	row, err := s.Row(ctx, "TIMELINE_HISTORY "+timeline.String())
 	if err != nil {
-		return "", fmt.Errorf("fetch history of timeline %d: %w", timeline, err)
+		return "", fmt.Errorf("could not fetch history of timeline %d: %w", timeline, err)
 	}
 	if len(row) < 2 {
 		return "", fmt.Errorf("TIMELINE_HISTORY %d returned only %d columns", timeline, len(row))
@@ -307,7 +307,7 @@ func (p *peers) tryRoles(ctx context.Context, up pg.Upstream, rewind bool) error
 		return identifySystem(ctx, s, new(pg.Remote))
 	})
 	if err != nil {
-		return fmt.Errorf("connect to %s as a standby: %w", up.Address(), err)
+		return fmt.Errorf("could not connect to %s as a standby: %w", up.Address(), err)
 	}
 	if !rewind {
 		return nil
@@ -320,7 +320,7 @@ func (p *peers) tryRoles(ctx context.Context, up pg.Upstream, rewind bool) error
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("connect to %s for a rewind: %w", up.Address(), err)
+		return fmt.Errorf("could not connect to %s for a rewind: %w", up.Address(), err)
 	}
 	return p.credentials.checkPasswordCurrent(up)
 }

@@ -261,14 +261,14 @@ func (r *rewinder) checkRewindable(ctx context.Context, source pg.Upstream, seen
 	redo := seen.common.redo
 	missing, err := diagnose.FirstMissingWAL(ctx, s, seen.common.geometry, local, redo, remote.Flushed)
 	if err != nil {
-		return fmt.Errorf("list WAL of %s: %w", source.Address(), err)
+		return fmt.Errorf("could not list WAL of %s: %w", source.Address(), err)
 	}
 	if missing != "" {
 		return r.notRewindable(source, fmt.Errorf("recovery would start at %s and needs WAL file ........%s, which the server at %s no longer has", redo, missing, source.Address()))
 	}
 	spaces, err := swap.Tablespaces(ctx, s)
 	if err != nil {
-		return fmt.Errorf("list tablespaces of %s: %w", source.Address(), err)
+		return fmt.Errorf("could not list tablespaces of %s: %w", source.Address(), err)
 	}
 	for _, space := range spaces {
 		if there, err := host.Exists(r.dataPath("pg_tblspc", space.OID)); err != nil || !there {

@@ -79,7 +79,7 @@ func (p *server) spawnWith(ctx context.Context, r process.Runner, writable bool,
 	defer logFile.Close() //nolint:errcheck // the server has its own descriptor
 	size, err := logFile.Seek(0, io.SeekEnd)
 	if err != nil {
-		return nil, fmt.Errorf("open PostgreSQL log: %w", err)
+		return nil, fmt.Errorf("could not open PostgreSQL log: %w", err)
 	}
 	collected := diagnose.Collected(p.cfg.DataDir)
 	started := p.cfg.effects.Begin("start postgres")
@@ -306,10 +306,10 @@ func (p *server) logLocation() string {
 func (p *server) openLog() (*os.File, error) {
 	f, err := os.OpenFile(p.statePath(logName), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("open PostgreSQL log: %w", err)
+		return nil, fmt.Errorf("could not open PostgreSQL log: %w", err)
 	}
 	if err := p.cfg.account.Own(f.Name()); err != nil {
-		return nil, errors.Join(fmt.Errorf("change owner of PostgreSQL log: %w", err), f.Close())
+		return nil, errors.Join(fmt.Errorf("could not change owner of PostgreSQL log: %w", err), f.Close())
 	}
 	return f, nil
 }
@@ -403,7 +403,7 @@ func (p *server) stop(ctx context.Context, mode pg.StopMode) error {
 		p.log.Info("stopping PostgreSQL", "mode", string(mode), "pid", server.pid)
 	}
 	if err := p.signalStop(mode); err != nil {
-		return fmt.Errorf("stop PostgreSQL: %w", err)
+		return fmt.Errorf("could not stop PostgreSQL: %w", err)
 	}
 	if mode == pg.StopImmediate {
 		return p.awaitKilled(ctx, server)
@@ -413,11 +413,11 @@ func (p *server) stop(ctx context.Context, mode pg.StopMode) error {
 		case <-server.gone:
 		case <-p.lifetime.Done(): // the process is no longer being watched
 		case <-ctx.Done():
-			return fmt.Errorf("stop PostgreSQL: shutdown is still in progress: %w", context.Cause(ctx))
+			return fmt.Errorf("could not stop PostgreSQL: shutdown is still in progress: %w", context.Cause(ctx))
 		}
 	}
 	if err := p.drain(ctx); err != nil {
-		return fmt.Errorf("stop PostgreSQL: %w", err)
+		return fmt.Errorf("could not stop PostgreSQL: %w", err)
 	}
 	return nil
 }
@@ -465,7 +465,7 @@ func (p *server) awaitKilled(ctx context.Context, server *postmaster) error {
 			if p.clock.Now().Before(deadline) && p.pause(ctx) == nil {
 				continue
 			}
-			err = fmt.Errorf("stop PostgreSQL: %w", err)
+			err = fmt.Errorf("could not stop PostgreSQL: %w", err)
 			if server != nil { // kill at least the postmaster; other processes may remain
 				err = errors.Join(err, server.Signal(syscall.SIGKILL))
 			}
@@ -479,7 +479,7 @@ func (p *server) awaitKilled(ctx context.Context, server *postmaster) error {
 			process.Kill(left)
 		}
 		if err := p.pause(ctx); err != nil {
-			return fmt.Errorf("stop PostgreSQL: wait for %d killed processes to exit: %w", len(left), err)
+			return fmt.Errorf("could not stop PostgreSQL: wait for %d killed processes to exit: %w", len(left), err)
 		}
 	}
 }
@@ -500,7 +500,7 @@ func (p *server) awaitGone(ctx context.Context, server *postmaster) error {
 		case <-ended:
 			ended, late = nil, p.clock.After(p.cfg.KillAfter) // give the parent a moment to report the exit
 		case <-late:
-			return fmt.Errorf("stop PostgreSQL: no process remains, but the exit of postmaster %d has not been reported: %w", server.pid, context.Cause(ctx))
+			return fmt.Errorf("could not stop PostgreSQL: no process remains, but the exit of postmaster %d has not been reported: %w", server.pid, context.Cause(ctx))
 		}
 	}
 }

@@ -116,7 +116,7 @@ func (o *observer) queryStatus(ctx context.Context) (row statusRow, err error) {
 			return fmt.Errorf("status query returned %d rows instead of one", len(result.Rows))
 		}
 		if err := json.Unmarshal(result.Rows[0][0], &row); err != nil {
-			return fmt.Errorf("parse status: %w", err)
+			return fmt.Errorf("could not parse status: %w", err)
 		}
 		row.Settings = cmp.Or(row.Settings, known)
 		o.lastSettings.Store(row.Settings)
@@ -220,7 +220,7 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 	status.StartedAt = row.Started
 	var err error
 	if status.Sync, err = pg.ParseSyncSetting(row.Sync); err != nil {
-		return fmt.Errorf("parse status: %w", err)
+		return fmt.Errorf("could not parse status: %w", err)
 	}
 	if !row.Recovery {
 		status.Role = pg.RolePrimary

@@ -41,13 +41,13 @@ func (p *server) signalAll(signal syscall.Signal) error {
 	gone := func(err error) bool { return errors.Is(err, syscall.ESRCH) || errors.Is(err, os.ErrProcessDone) }
 	if server := p.running(); server != nil {
 		if err := syscall.Kill(server.pid, signal); err != nil && !gone(err) {
-			return fmt.Errorf("signal the postmaster: %w", err)
+			return fmt.Errorf("could not signal the postmaster: %w", err)
 		}
 	}
 	pids, unseen, err := process.Remains(p.cfg.DataDir)
 	for _, pid := range pids {
 		if failed := syscall.Kill(pid, signal); failed != nil && !gone(failed) {
-			err = cmp.Or(err, fmt.Errorf("signal process %d: %w", pid, failed))
+			err = cmp.Or(err, fmt.Errorf("could not signal process %d: %w", pid, failed))
 		}
 	}
 	return cmp.Or(err, unseen)

@@ -35,7 +35,7 @@ func CheckTakeOver(config Config, existing Existing) error {
 	c := assemble(cfg, nil)
 	defer c.end()
 	if _, err := c.data.onDisk(); err != nil {
-		return fmt.Errorf("take over data in %s: %w", cfg.DataDir, err)
+		return fmt.Errorf("could not take over data in %s: %w", cfg.DataDir, err)
 	}
 	_, err = c.files.Former(existing.ConfigFile)
 	return err
@@ -115,7 +115,7 @@ func (f *bootstrapper) prepareStop(ctx context.Context) error {
 		asked, cancel := f.withStatementTimeout(ctx, "roles")
 		defer cancel()
 		if err := session.Exec(asked, strings.Join(f.role.roleStatements(), ";\n")); err != nil {
-			return fmt.Errorf("create roles: %w", err)
+			return fmt.Errorf("could not create roles: %w", err)
 		}
 		f.roles = true
 	}
@@ -168,7 +168,7 @@ func GiveBack(config Config, existing Existing) error {
 	}
 	lock, err := process.Lock(filepath.Join(cfg.StateDir, "lock"), cfg.runner())
 	if err != nil {
-		return fmt.Errorf("hand back server in %s: %w", cfg.DataDir, err)
+		return fmt.Errorf("could not hand back server in %s: %w", cfg.DataDir, err)
 	}
 	return errors.Join(giveBack(cfg, existing), process.Unlock(lock))
 }
@@ -184,7 +184,7 @@ func giveBack(cfg Config, existing Existing) error {
 	}
 	if pid != 0 {
 		if err := syscall.Kill(pid, syscall.SIGHUP); err != nil && !errors.Is(err, syscall.ESRCH) {
-			return fmt.Errorf("reload PostgreSQL configuration: %w", err)
+			return fmt.Errorf("could not reload PostgreSQL configuration: %w", err)
 		}
 	}
 	notes, err := filepath.Glob(filepath.Join(cfg.StateDir, "*.json"))

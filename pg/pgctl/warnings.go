@@ -72,7 +72,7 @@ func inspectMaintenance(ctx context.Context, s *client.Session) (found maintenan
 		return found, err
 	}
 	if err := json.Unmarshal([]byte(row[0]), &found); err != nil {
-		return found, fmt.Errorf("parse slot and transaction status: %w", err)
+		return found, fmt.Errorf("could not parse slot and transaction status: %w", err)
 	}
 	if found.Version < minVersionCollationTracking {
 		return found, nil

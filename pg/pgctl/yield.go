@@ -68,7 +68,7 @@ func (y *yieldRun) prepareOn(ctx context.Context, session *client.Session) error
 	begin := y.c.clock.Now()
 	for {
 		if err := y.sample(ctx, session); err != nil {
-			return fmt.Errorf("check standbys: %w", err)
+			return fmt.Errorf("could not check standbys: %w", err)
 		}
 		waited := y.c.clock.Now().Sub(begin)
 		targetCaughtUp, missing := y.to == "" || y.target() != nil, y.missing()
@@ -92,7 +92,7 @@ func (y *yieldRun) write(ctx context.Context, session *client.Session) error {
 	defer cancel()
 	mark, err := y.c.flushMarker(ctx, session, "yield")
 	if err != nil {
-		return fmt.Errorf("write switchover marker: %w", err)
+		return fmt.Errorf("could not write switchover marker: %w", err)
 	}
 	y.mark = mark
 	return nil

@@ -131,7 +131,7 @@ func readRecord(ctx context.Context, cfg *config.Config, store dcs.Store) (read 
 	case errors.Is(err, dcs.ErrNotFound):
 		return read, nil, nil
 	case err != nil:
-		return read, nil, fmt.Errorf("read %s: %w", keys.Config(), err)
+		return read, nil, fmt.Errorf("could not read %s: %w", keys.Config(), err)
 	}
 	read.Revision = kv.Revision
 	read.Value, recordErr = record.DecodeConfig(keys.Config(), kv.Value)

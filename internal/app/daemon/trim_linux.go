@@ -17,11 +17,11 @@ import (
 func trimExecutable() error {
 	program, err := os.Readlink("/proc/self/exe")
 	if err != nil {
-		return fmt.Errorf("find executable: %w", err)
+		return fmt.Errorf("could not find executable: %w", err)
 	}
 	smaps, err := os.Open("/proc/self/smaps")
 	if err != nil {
-		return fmt.Errorf("read memory mappings: %w", err)
+		return fmt.Errorf("could not read memory mappings: %w", err)
 	}
 	defer smaps.Close() //nolint:errcheck // read only
 	for _, m := range cleanMappings(smaps, program) {

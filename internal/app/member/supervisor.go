@@ -189,7 +189,7 @@ func (m *Member) runProcess(ctx context.Context) error {
 	cmd.Env, cmd.Stdout, cmd.Stderr = m.env, os.Stderr, os.Stderr
 	stdin, err := cmd.StdinPipe() // closed when the agent exits
 	if err != nil {
-		return fmt.Errorf("create pipe: %w", err)
+		return fmt.Errorf("could not create pipe: %w", err)
 	}
 	cmd.Cancel, cmd.WaitDelay = stdin.Close, stopTimeout
 	if err := cmd.Run(); err != nil {

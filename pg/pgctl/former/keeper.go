@@ -96,7 +96,7 @@ func (k *Keeper) moveStates() ([]moveState, error) {
 		}
 		n, exists, err := k.moveState(number).Read()
 		if err != nil {
-			return nil, fmt.Errorf("read state of retained data: %w", err)
+			return nil, fmt.Errorf("could not read state of retained data: %w", err)
 		}
 		if exists {
 			found = append(found, n)
@@ -197,7 +197,7 @@ func (k *Keeper) Disown() error { return k.disown() }
 func (k *Keeper) disown() error {
 	for _, name := range []string{"identity.json", "clone.json", "unfinished.json"} {
 		if err := k.user.RemoveDurably(filepath.Join(k.cfg.StateDir, name)); err != nil {
-			return fmt.Errorf("remove state of the previous data: %w", err)
+			return fmt.Errorf("could not remove state of the previous data: %w", err)
 		}
 	}
 	return nil
@@ -383,7 +383,7 @@ func (k *Keeper) Inspect() (Found, error) {
 	}
 	control, err := datadir.ReadControl(k.cfg.DataDir)
 	if err != nil {
-		return Found{}, fmt.Errorf("inspect data directory: %w", err)
+		return Found{}, fmt.Errorf("could not inspect data directory: %w", err)
 	}
 	major, err := strconv.Atoi(version)
 	if err != nil {

@@ -134,7 +134,7 @@ func (to Address) config() (*pgconn.Config, error) {
 func Dial(ctx context.Context, to Address, settings map[string]string) (*pgconn.PgConn, error) {
 	config, err := to.config()
 	if err != nil {
-		return nil, fmt.Errorf("connect to %s: %w", net.JoinHostPort(to.Host, strconv.Itoa(to.Port)), err)
+		return nil, fmt.Errorf("could not connect to %s: %w", net.JoinHostPort(to.Host, strconv.Itoa(to.Port)), err)
 	}
 	// Override any values that came from this process's environment.
 	config.Password = to.Password

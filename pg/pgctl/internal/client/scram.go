@@ -22,7 +22,7 @@ const verifierPrefix = "SCRAM-SHA-256$"
 func scramVerifier(password string, iterations int, salt []byte) (string, error) {
 	salted, err := pbkdf2.Key(sha256.New, normalize(password), salt, iterations, sha256.Size)
 	if err != nil {
-		return "", fmt.Errorf("compute SCRAM verifier for the replication password: %w", err)
+		return "", fmt.Errorf("could not compute SCRAM verifier for the replication password: %w", err)
 	}
 	sign := func(text string) []byte {
 		mac := hmac.New(sha256.New, salted)

@@ -271,7 +271,7 @@ func (c *Files) hba(gateOpen bool) string {
 func (c *Files) ident() (string, error) {
 	self, err := osuser.Current()
 	if err != nil {
-		return "", fmt.Errorf("look up current user: %w", err)
+		return "", fmt.Errorf("could not look up current user: %w", err)
 	}
 	users := []string{self.Name, c.User.Name}
 	slices.Sort(users)

@@ -145,7 +145,7 @@ var locationParameters = []string{"data_directory", "hba_file", "ident_file", "s
 func DataDirOf(configFile string) (string, error) {
 	expanded, err := ReadExpanded(configFile)
 	if err != nil {
-		return "", fmt.Errorf("read configuration file %s: %w", configFile, err)
+		return "", fmt.Errorf("could not read configuration file %s: %w", configFile, err)
 	}
 	dir := expanded.Value("data_directory")
 	if dir == "" {

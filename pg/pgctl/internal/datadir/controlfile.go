@@ -87,7 +87,7 @@ func ReadControlFile(path string) (Control, error) {
 	defer f.Close() //nolint:errcheck // opened read-only
 	content, err := io.ReadAll(io.LimitReader(f, maxSize))
 	if err != nil {
-		return Control{}, fmt.Errorf("read pg_control: %w", host.FileFault(path, err))
+		return Control{}, fmt.Errorf("could not read pg_control: %w", host.FileFault(path, err))
 	}
 	if !hasValidChecksum(content) {
 		return Control{}, &pg.FaultError{Kind: pg.ErrCorrupt, Path: path, Err: errors.New("checksum mismatch"), Remedy: CloneRemedy}

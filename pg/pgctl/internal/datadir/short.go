@@ -22,7 +22,7 @@ func ShortSegments(dataDir string) (short []string, segment int64, err error) {
 		return nil, 0, nil
 	}
 	if err != nil {
-		return nil, 0, fmt.Errorf("check for truncated WAL files: %w", err)
+		return nil, 0, fmt.Errorf("could not check for truncated WAL files: %w", err)
 	}
 	sizes := map[string]int64{}
 	for _, entry := range entries {
@@ -35,13 +35,13 @@ func ShortSegments(dataDir string) (short []string, segment int64, err error) {
 			continue
 		}
 		if err != nil {
-			return nil, 0, fmt.Errorf("check for truncated WAL files: %w", err)
+			return nil, 0, fmt.Errorf("could not check for truncated WAL files: %w", err)
 		}
 		sizes[path] = info.Size()
 		if segment == 0 {
 			geometry, err := geometryInHeader(path)
 			if err != nil {
-				return nil, 0, fmt.Errorf("check for truncated WAL files: %w", err)
+				return nil, 0, fmt.Errorf("could not check for truncated WAL files: %w", err)
 			}
 			segment = int64(geometry.Segment) //nolint:gosec // at most 1 GB
 		}

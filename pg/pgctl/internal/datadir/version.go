@@ -26,7 +26,7 @@ func Major(dataDir string) (string, error) {
 		return "", fmt.Errorf("data directory %s: %w", dataDir, pg.ErrNoData)
 	}
 	if err != nil {
-		return "", fmt.Errorf("read version of data directory %s: %w", dataDir, host.FileFault(dataDir, err))
+		return "", fmt.Errorf("could not read version of data directory %s: %w", dataDir, host.FileFault(dataDir, err))
 	}
 	return strings.TrimSpace(string(text)), nil
 }

@@ -40,7 +40,7 @@ func TimelineOf(directory string, geometry wal.Geometry, end pg.LSN) (pg.Timelin
 	}
 	entries, err := os.ReadDir(directory)
 	if err != nil {
-		return 0, fmt.Errorf("find WAL before %s: %w", end, err)
+		return 0, fmt.Errorf("could not find WAL before %s: %w", end, err)
 	}
 	timeline, err := fileWith(directory, entries, geometry, end-1, anyTimeline, hasPageOrPadding)
 	if err != nil || timeline == 0 {
@@ -165,11 +165,11 @@ func isIOError(err error) bool {
 func ReadHistory(directory string, timeline pg.Timeline) (pg.History, error) {
 	text, err := os.ReadFile(filepath.Join(directory, wal.HistoryName(timeline))) //nolint:gosec // the path is in a configured directory
 	if err != nil {
-		return nil, fmt.Errorf("read history of timeline %d: %w", timeline, err)
+		return nil, fmt.Errorf("could not read history of timeline %d: %w", timeline, err)
 	}
 	history, err := pg.ParseHistory(string(text))
 	if err != nil {
-		return nil, fmt.Errorf("parse history of timeline %d: %w", timeline, err)
+		return nil, fmt.Errorf("could not parse history of timeline %d: %w", timeline, err)
 	}
 	return history, nil
 }
@@ -183,7 +183,7 @@ func ReadHistory(directory string, timeline pg.Timeline) (pg.History, error) {
 func FindPlaceholders(walDir string) ([]string, error) {
 	paths, err := filepath.Glob(filepath.Join(EscapeGlob(walDir), "????????.history"))
 	if err != nil {
-		return nil, fmt.Errorf("find placeholder history files: %w", err)
+		return nil, fmt.Errorf("could not find placeholder history files: %w", err)
 	}
 	var found []string
 	for _, path := range slices.Backward(paths) { // highest timeline first
@@ -192,7 +192,7 @@ func FindPlaceholders(walDir string) ([]string, error) {
 			continue
 		}
 		if err != nil {
-			return nil, fmt.Errorf("find placeholder history files: %w", err)
+			return nil, fmt.Errorf("could not find placeholder history files: %w", err)
 		}
 		if !wal.IsPlaceholder(string(text)) {
 			break

@@ -29,7 +29,7 @@ func SizeOfFileSystem(path string) (uint64, error) {
 		}
 		parent := filepath.Dir(path)
 		if !errors.Is(err, syscall.ENOENT) || parent == path {
-			return 0, fmt.Errorf("get file system size of %s: %w", path, err)
+			return 0, fmt.Errorf("could not get file system size of %s: %w", path, err)
 		}
 		path = parent
 	}

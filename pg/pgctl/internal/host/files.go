@@ -47,17 +47,17 @@ func (u User) WriteFile(path string, data []byte) (err error) {
 func (u User) MakeDir(path string, mode fs.FileMode) error {
 	defer u.Effects.Begin("make " + filepath.Base(path))()
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil { //nolint:gosec // parents must be searchable by the server's user
-		return fmt.Errorf("create parent directory of %s: %w", path, FileFault(filepath.Dir(path), err))
+		return fmt.Errorf("could not create parent directory of %s: %w", path, FileFault(filepath.Dir(path), err))
 	}
 	err := os.Mkdir(path, mode)
 	if errors.Is(err, fs.ErrExist) {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("create directory %s: %w", path, FileFault(path, err))
+		return fmt.Errorf("could not create directory %s: %w", path, FileFault(path, err))
 	}
 	if err := u.Own(path); err != nil {
-		return fmt.Errorf("change owner of directory %s to %s: %w", path, u.Name, err)
+		return fmt.Errorf("could not change owner of directory %s to %s: %w", path, u.Name, err)
 	}
 	return nil
 }
@@ -74,11 +74,11 @@ func (u User) TakeDir(path string) error {
 	}
 	if info.Mode().Perm()&0o027 != 0 {
 		if err := os.Chmod(path, 0o700); err != nil { //nolint:gosec // a directory needs the execute bit
-			return fmt.Errorf("change mode of directory %s to 0700: %w", path, FileFault(path, err))
+			return fmt.Errorf("could not change mode of directory %s to 0700: %w", path, FileFault(path, err))
 		}
 	}
 	if err := u.Own(path); err != nil {
-		return fmt.Errorf("change owner of directory %s to %s: %w", path, u.Name, err)
+		return fmt.Errorf("could not change owner of directory %s to %s: %w", path, u.Name, err)
 	}
 	return nil
 }
@@ -206,7 +206,7 @@ func (n StateFile[T]) Read() (value T, found bool, err error) {
 		return value, false, err
 	}
 	if err := json.Unmarshal(data, &value); err != nil {
-		return value, false, fmt.Errorf("read %s: %w (%w): %s", n.Path, ErrDamaged, err, cmp.Or(n.Remedy, "remove or rename it"))
+		return value, false, fmt.Errorf("could not read %s: %w (%w): %s", n.Path, ErrDamaged, err, cmp.Or(n.Remedy, "remove or rename it"))
 	}
 	return value, true, nil
 }
@@ -312,7 +312,7 @@ func (u User) RemoveContent(dir string, keep func(name string) bool) error {
 func ReadIfExists(path string) (string, error) {
 	text, err := os.ReadFile(path) //nolint:gosec // the path is in a configured directory
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return "", fmt.Errorf("read %s: %w", path, FileFault(path, err))
+		return "", fmt.Errorf("could not read %s: %w", path, FileFault(path, err))
 	}
 	return string(text), nil
 }

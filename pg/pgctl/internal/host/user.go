@@ -26,7 +26,7 @@ type User struct {
 func LookupUser(name string) (User, error) {
 	self, err := osuser.Current()
 	if err != nil {
-		return User{}, fmt.Errorf("look up current user: %w", err)
+		return User{}, fmt.Errorf("could not look up current user: %w", err)
 	}
 	root := os.Geteuid() == 0
 	if name == "" {

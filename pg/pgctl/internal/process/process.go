@@ -67,7 +67,7 @@ func (h *Handle) Signal(s syscall.Signal) error {
 	if err == nil || errors.Is(err, syscall.ESRCH) {
 		return nil
 	}
-	return fmt.Errorf("send %v to process %d: %w", s, h.pid, err)
+	return fmt.Errorf("could not send %v to process %d: %w", s, h.pid, err)
 }
 
 // Wait blocks until the process has exited, even if its parent has not reaped it yet, or until ctx

@@ -29,17 +29,17 @@ func List(dataDir string) ([]int, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("list processes of %s: %w", dataDir, err)
+		return nil, fmt.Errorf("could not list processes of %s: %w", dataDir, err)
 	}
 	all, err := procfs.PIDs()
 	if err != nil {
-		return nil, fmt.Errorf("list processes of %s: %w", dataDir, err)
+		return nil, fmt.Errorf("could not list processes of %s: %w", dataDir, err)
 	}
 	var pids []int
 	for _, pid := range all {
 		is, err := isProcessOf(pid, data)
 		if err != nil {
-			return nil, fmt.Errorf("list processes of %s: %w", dataDir, err)
+			return nil, fmt.Errorf("could not list processes of %s: %w", dataDir, err)
 		}
 		if is {
 			pids = append(pids, pid)
@@ -56,11 +56,11 @@ func IsServer(pid int, dataDir string) (bool, error) {
 		return false, nil
 	}
 	if err != nil {
-		return false, fmt.Errorf("check whether process %d belongs to %s: %w", pid, dataDir, err)
+		return false, fmt.Errorf("could not check whether process %d belongs to %s: %w", pid, dataDir, err)
 	}
 	is, err := isProcessOf(pid, data)
 	if err != nil {
-		return false, fmt.Errorf("check whether process %d belongs to %s: %w", pid, dataDir, err)
+		return false, fmt.Errorf("could not check whether process %d belongs to %s: %w", pid, dataDir, err)
 	}
 	return is, nil
 }
@@ -122,7 +122,7 @@ func memoryInUse(file datadir.PidFile, dataDir string) (bool, error) {
 		return false, nil // PostgreSQL cannot run without System V IPC
 	}
 	if err != nil {
-		return false, fmt.Errorf("list shared memory segments: %w", err)
+		return false, fmt.Errorf("could not list shared memory segments: %w", err)
 	}
 	for line := range strings.Lines(string(text)) {
 		var found datadir.SharedMemory
@@ -158,7 +158,7 @@ func SleepCount(pid int) (count uint64, asleep bool, err error) {
 	const field = "voluntary_ctxt_switches:"
 	text, err := os.ReadFile(procfs.Path(pid, "status"))
 	if err != nil {
-		return 0, false, fmt.Errorf("inspect process %d: %w", pid, err)
+		return 0, false, fmt.Errorf("could not inspect process %d: %w", pid, err)
 	}
 	for line := range strings.Lines(string(text)) {
 		asleep = asleep || strings.HasPrefix(line, "State:\tS ")
@@ -167,7 +167,7 @@ func SleepCount(pid int) (count uint64, asleep bool, err error) {
 			return count, asleep, err
 		}
 	}
-	return 0, false, fmt.Errorf("inspect process %d: the kernel does not report voluntary context switches", pid)
+	return 0, false, fmt.Errorf("could not inspect process %d: the kernel does not report voluntary context switches", pid)
 }
 
 // RecoveringFile returns the WAL file that recovery has reached according to the title of the
@@ -199,11 +199,11 @@ func arguments(pid int) []string { return procfs.Arguments(pid) }
 func killOrphans(lock string, uid uint32) error {
 	held, err := os.Stat(lock)
 	if err != nil {
-		return fmt.Errorf("find holder of lock %s: %w", lock, err)
+		return fmt.Errorf("could not find holder of lock %s: %w", lock, err)
 	}
 	text, err := os.ReadFile(lock) //nolint:gosec // the path is in a configured directory
 	if err != nil {
-		return fmt.Errorf("find holder of lock %s: %w", lock, err)
+		return fmt.Errorf("could not find holder of lock %s: %w", lock, err)
 	}
 	owner, err := strconv.Atoi(strings.TrimSpace(string(text)))
 	if err != nil || owner == os.Getpid() || holds(owner, held) {
@@ -211,11 +211,11 @@ func killOrphans(lock string, uid uint32) error {
 	}
 	self, err := os.Stat("/proc/self/exe")
 	if err != nil {
-		return fmt.Errorf("find holder of lock %s: %w", lock, err)
+		return fmt.Errorf("could not find holder of lock %s: %w", lock, err)
 	}
 	pids, err := procfs.PIDs()
 	if err != nil {
-		return fmt.Errorf("find holder of lock %s: %w", lock, err)
+		return fmt.Errorf("could not find holder of lock %s: %w", lock, err)
 	}
 	for _, pid := range pids {
 		inherited, err := readAsUser(pid, uid, filepath.Join("fd", strconv.Itoa(inheritedLock)), os.Stat)

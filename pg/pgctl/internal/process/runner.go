@@ -114,5 +114,5 @@ func (p *adopted) Wait(ctx context.Context) (string, error) {
 
 // signalError wraps the error from a failed attempt to signal the postmaster.
 func signalError(s syscall.Signal, pid int, err error) error {
-	return fmt.Errorf("send %v to postmaster %d: %w", s, pid, err)
+	return fmt.Errorf("could not send %v to postmaster %d: %w", s, pid, err)
 }

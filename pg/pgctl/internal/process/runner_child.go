@@ -24,7 +24,7 @@ func (r *childRunner) Start(_ context.Context, o Spec) (Process, error) {
 	cmd.SysProcAttr = r.cfg.User.Attributes()
 	cmd.Stdout, cmd.Stderr = o.Log, o.Log
 	if err := cmd.Start(); err != nil {
-		return nil, fmt.Errorf("start PostgreSQL: %w", err)
+		return nil, fmt.Errorf("could not start PostgreSQL: %w", err)
 	}
 	p := &child{cmd: cmd, ended: make(chan struct{})}
 	go func() { // exits when the postmaster does; see Controller.Close

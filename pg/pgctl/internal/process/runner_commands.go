@@ -62,14 +62,14 @@ func newCommandRunner(cfg Config) *commandRunner {
 func (r *commandRunner) Start(ctx context.Context, _ Spec) (Process, error) {
 	p, err := r.tryStart(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("start PostgreSQL: %w", err)
+		return nil, fmt.Errorf("could not start PostgreSQL: %w", err)
 	}
 	lastStart := r.lastStart
 	if err := r.cfg.Verify(arguments(p.PID()), r.cfg.DataDir); err != nil {
 		err = errors.Join(err, p.Stop(pg.StopImmediate)) // stop it before clients connect
 		r.undo(lastStart.ended)
 		p.Close()
-		return nil, fmt.Errorf("start PostgreSQL: %w", err)
+		return nil, fmt.Errorf("could not start PostgreSQL: %w", err)
 	}
 	r.tasks.Go(func() {
 		if <-lastStart.ended; lastStart.err != nil && r.lifetime.Err() == nil {
@@ -215,12 +215,12 @@ func (r *commandRunner) Run(ctx context.Context, name string, command []string) 
 	// writing to it.
 	output, err := os.OpenFile(filepath.Join(r.cfg.StateDir, CommandLog), os.O_RDWR|os.O_CREATE|os.O_APPEND|syscall.O_NOFOLLOW, 0o600)
 	if err != nil {
-		return fmt.Errorf("open log for %s command: %w", name, err)
+		return fmt.Errorf("could not open log for %s command: %w", name, err)
 	}
 	defer output.Close() //nolint:errcheck // the command has its own descriptor
 	from, err := output.Seek(0, io.SeekEnd)
 	if err != nil {
-		return fmt.Errorf("open log for %s command: %w", name, err)
+		return fmt.Errorf("could not open log for %s command: %w", name, err)
 	}
 	cmd := exec.Command(command[0], command[1:]...) //nolint:gosec // runs the configured command; cancellation kills the whole process group below
 	cmd.Dir = "/"

@@ -121,16 +121,16 @@ func (r *guardRunner) Close() error {
 func (r *guardRunner) Start(ctx context.Context, o Spec) (Process, error) {
 	done, err := r.acquire(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("start PostgreSQL: %w", err)
+		return nil, fmt.Errorf("could not start PostgreSQL: %w", err)
 	}
 	defer done()
 	if o.Writable {
 		if err := r.checkDeadline(); err != nil {
-			return nil, fmt.Errorf("start PostgreSQL: %w", err)
+			return nil, fmt.Errorf("could not start PostgreSQL: %w", err)
 		}
 	}
 	if err := r.stopOldGuard(ctx); err != nil {
-		return nil, fmt.Errorf("start PostgreSQL: %w", err)
+		return nil, fmt.Errorf("could not start PostgreSQL: %w", err)
 	}
 	ctx, cancel := timectx.With(ctx, r.cfg.Clock, guardStartStopTimeout, "start of PostgreSQL under the guard")
 	defer cancel()
@@ -138,7 +138,7 @@ func (r *guardRunner) Start(ctx context.Context, o Spec) (Process, error) {
 	cmd, err := r.launch(ctx)
 	launched()
 	if err != nil {
-		return nil, fmt.Errorf("start guard process: %w", err)
+		return nil, fmt.Errorf("could not start guard process: %w", err)
 	}
 	started := r.cfg.Effects.Begin("start under guard")
 	p, err := r.startUnder(ctx, o)
@@ -155,12 +155,12 @@ func (r *guardRunner) Start(ctx context.Context, o Spec) (Process, error) {
 func (r *guardRunner) launch(ctx context.Context) (*exec.Cmd, error) {
 	log, err := os.OpenFile(filepath.Join(r.cfg.StateDir, guardLogName), os.O_RDWR|os.O_CREATE|os.O_APPEND|syscall.O_NOFOLLOW, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("open log: %w", err)
+		return nil, fmt.Errorf("could not open log: %w", err)
 	}
 	defer log.Close() //nolint:errcheck // the guard has its own descriptor
 	from, err := log.Seek(0, io.SeekEnd)
 	if err != nil {
-		return nil, fmt.Errorf("open log: %w", err)
+		return nil, fmt.Errorf("could not open log: %w", err)
 	}
 	cmd := exec.Command(r.cfg.Guard.Program, r.arguments()...) //nolint:gosec // runs the configured guard, which must outlive any context
 	if r.cfg.Guard.Program == Self {
@@ -234,7 +234,7 @@ func realPath(f *os.File) string {
 func (r *guardRunner) startUnder(ctx context.Context, o Spec) (Process, error) {
 	client, err := guard.Dial(ctx, GuardSocket(r.cfg.StateDir))
 	if err != nil {
-		return nil, fmt.Errorf("start PostgreSQL: %w", err)
+		return nil, fmt.Errorf("could not start PostgreSQL: %w", err)
 	}
 	start := guard.Start{Argv: o.Argv, Env: o.Env, Log: realPath(o.Log)}
 	if a := r.cfg.User; a.Change {
@@ -509,7 +509,7 @@ func (r *guardRunner) killGuard(pid int) error {
 		return err
 	}
 	if err := r.cfg.Effects.Run("kill guard", process.Kill); err != nil && !errors.Is(err, os.ErrProcessDone) {
-		return fmt.Errorf("kill guard %d: %w", pid, err)
+		return fmt.Errorf("could not kill guard %d: %w", pid, err)
 	}
 	return nil
 }

@@ -103,7 +103,7 @@ func (l ServerLocks) read(path string) (lockFile, error) {
 	}
 	text, err := host.ReadIfExists(path)
 	if err != nil {
-		return lock, fmt.Errorf("read lock file: %w", err)
+		return lock, fmt.Errorf("could not read lock file: %w", err)
 	}
 	first, rest, _ := strings.Cut(text, "\n")
 	pid, err := strconv.Atoi(strings.TrimSpace(first))

@@ -102,12 +102,12 @@ func (p Programs) Execute(ctx context.Context, t Tool) (string, error) {
 	output := &tail{line: t.Line}
 	cmd.Stdout, cmd.Stderr = output, output
 	if err := context.Cause(ctx); err != nil {
-		return "", fmt.Errorf("run %s: %w", name, err)
+		return "", fmt.Errorf("could not run %s: %w", name, err)
 	}
 	runtime.LockOSThread() // the parent-death signal is tied to the thread that starts the child
 	defer runtime.UnlockOSThread()
 	if err := cmd.Start(); err != nil {
-		return "", fmt.Errorf("run %s: %w", name, err)
+		return "", fmt.Errorf("could not run %s: %w", name, err)
 	}
 	if t.Started != nil {
 		t.Started(cmd.Process.Pid)
@@ -121,7 +121,7 @@ func (p Programs) Execute(ctx context.Context, t Tool) (string, error) {
 		err = nil // The tool succeeded, but a descendant or a busy host kept its output open.
 	}
 	if cause := context.Cause(ctx); cause != nil && err != nil {
-		return output.String(), fmt.Errorf("run %s: %w", name, cause)
+		return output.String(), fmt.Errorf("could not run %s: %w", name, cause)
 	}
 	if err != nil {
 		return output.String(), &ToolError{tool: name, Output: output.String(), err: err}

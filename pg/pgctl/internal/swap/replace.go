@@ -154,7 +154,7 @@ func (r *Replacement) Exchange(journal *Journal) error {
 	}
 	for _, s := range journal.Sites {
 		if err := r.moveOut(s, journal.HadData); err != nil {
-			return fmt.Errorf("move old data aside: %w", err)
+			return fmt.Errorf("could not move old data aside: %w", err)
 		}
 	}
 	journal.Phase = Placing
@@ -163,7 +163,7 @@ func (r *Replacement) Exchange(journal *Journal) error {
 	}
 	for _, s := range journal.Sites {
 		if err := r.moveIn(s); err != nil {
-			return fmt.Errorf("move copy into place: %w", err)
+			return fmt.Errorf("could not move copy into place: %w", err)
 		}
 	}
 	return nil
@@ -177,7 +177,7 @@ func (r *Replacement) relink(sites []Site) error {
 			continue
 		}
 		if err := r.replaceLink(path, s.Target); err != nil {
-			return fmt.Errorf("create symlink to %s: %w", s.Dir, err)
+			return fmt.Errorf("could not create symlink to %s: %w", s.Dir, err)
 		}
 	}
 	return nil
@@ -249,7 +249,7 @@ func (r *Replacement) Repair() error {
 		return r.Finish()
 	}
 	if err := r.undoSwap(journal); err != nil {
-		return fmt.Errorf("roll back interrupted clone from %s: %w", journal.From, err)
+		return fmt.Errorf("could not roll back interrupted clone from %s: %w", journal.From, err)
 	}
 	return r.removeClone()
 }
@@ -310,7 +310,7 @@ func (r *Replacement) removeClone() error {
 		err = errors.Join(err, r.User.RemoveAll(s.NewDir()), r.User.RemoveAll(s.OldDir()))
 	}
 	if err != nil {
-		return fmt.Errorf("remove temporary clone directories of %s: %w", r.DataDir, err)
+		return fmt.Errorf("could not remove temporary clone directories of %s: %w", r.DataDir, err)
 	}
 	return r.JournalFile().Remove()
 }
@@ -323,7 +323,7 @@ func (r *Replacement) DataSite() (Site, error) {
 	}
 	mounts, err := host.MountPoints()
 	if err != nil {
-		return Site{}, fmt.Errorf("list mount points: %w", err)
+		return Site{}, fmt.Errorf("could not list mount points: %w", err)
 	}
 	for _, mount := range mounts {
 		if mount != dir && host.Within(mount, dir) {
@@ -475,7 +475,7 @@ func (r *Replacement) SaveOwnFiles() error {
 			return err
 		}
 		if err := r.User.CopyFile(r.statePath("own."+name), r.dataPath(name)); err != nil {
-			return fmt.Errorf("save %s: %w", name, err)
+			return fmt.Errorf("could not save %s: %w", name, err)
 		}
 	}
 	if err := r.User.RemoveAll(r.statePath("own")); err != nil {
@@ -488,7 +488,7 @@ func (r *Replacement) SaveOwnFiles() error {
 	for _, entry := range entries {
 		if isUserFile(entry.Name()) {
 			if err := r.copyTree(r.statePath("own"), r.DataDir, entry.Name()); err != nil {
-				return fmt.Errorf("save %s: %w", entry.Name(), err)
+				return fmt.Errorf("could not save %s: %w", entry.Name(), err)
 			}
 		}
 	}
@@ -500,7 +500,7 @@ func (r *Replacement) SaveOwnFiles() error {
 func (r *Replacement) RestoreOwnFiles() error {
 	for _, name := range ownFiles {
 		if err := r.User.CopyFile(r.dataPath(name), r.statePath("own."+name)); err != nil {
-			return fmt.Errorf("restore %s: %w", name, err)
+			return fmt.Errorf("could not restore %s: %w", name, err)
 		}
 	}
 	entries, err := os.ReadDir(r.statePath("own"))
@@ -512,7 +512,7 @@ func (r *Replacement) RestoreOwnFiles() error {
 			return err
 		}
 		if err := r.copyTree(r.DataDir, r.statePath("own"), entry.Name()); err != nil {
-			return fmt.Errorf("restore %s: %w", entry.Name(), err)
+			return fmt.Errorf("could not restore %s: %w", entry.Name(), err)
 		}
 	}
 	// An interrupted copy by an earlier version saved the user's configuration as BaseFile.

@@ -110,11 +110,11 @@ func (f Files) EndsInRecord(after Record) (bool, error) {
 func ReadAt(path string, data []byte, offset int64) error {
 	f, err := os.Open(path) //nolint:gosec // the path is in a configured directory
 	if err != nil {
-		return fmt.Errorf("read WAL: %w", err)
+		return fmt.Errorf("could not read WAL: %w", err)
 	}
 	defer f.Close() //nolint:errcheck // opened read-only
 	if _, err := f.ReadAt(data, offset); err != nil {
-		return fmt.Errorf("read WAL: %w", err)
+		return fmt.Errorf("could not read WAL: %w", err)
 	}
 	return nil
 }
