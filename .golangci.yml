@@ -212,7 +212,7 @@ linters:
       # SQL repeats column names, and selects all columns of subqueries and of unnest.
       - path: ^dcs/postgres/statements\.go$
         linters: [dupword, unqueryvet]
-      # These tests are quoted in docs/library.md. They check the cluster's state instead of the loops' results.
+      # These tests are the examples of docs/library.md. They check the cluster's state instead of the loops' results.
       - path: ^examples/pieces/pieces_test\.go$
         linters: [errcheck]
       # This program is quoted in docs/library.md. Its operator chooses the file that it checks.

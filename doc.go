@@ -1,5 +1,5 @@
 // Package pghad provides high availability for PostgreSQL as a Go library. This package contains no
-// code. It is a guide to the other packages, and docs/library.md has a program and a test for each
+// code. It is a guide to the other packages, and docs/library.md has a program for each
 // piece. README.md introduces the pghad daemon.
 //
 // # Packages to import

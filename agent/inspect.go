@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/warn"
 )
@@ -50,7 +51,7 @@ func Inspect(ctx context.Context, target Target) (View, Explanation, error) {
 	}
 	store := target.Store
 	if store == nil {
-		if store, err = daemon.OpenStore(ctx, cfg, slog.New(slog.DiscardHandler)); err != nil {
+		if store, err = stores.Open(ctx, cfg, slog.New(slog.DiscardHandler)); err != nil {
 			return View{}, Explanation{}, classify(err)
 		}
 		defer store.Close() //nolint:errcheck // the result no longer depends on the store

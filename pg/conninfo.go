@@ -223,3 +223,6 @@ func (c Conninfo) String() string {
 func QuoteConninfo(value string) string {
 	return "'" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(value) + "'"
 }
+
+// QuoteIdentifier quotes a name for use in SQL, pg_hba.conf or pg_ident.conf.
+func QuoteIdentifier(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }

@@ -20,5 +20,5 @@
 // an advisory lock, the next or current call on that connection returns an error when the primary
 // changes, and the application must listen or lock again.
 //
-// See docs/applications.md in the repository for the guide.
+// See docs/pgxha.md in the repository for the guide.
 package pgxha

@@ -16,7 +16,7 @@
 // The Collector reads only from memory, so it works while the store or PostgreSQL is unresponsive.
 // As in Patroni, all metrics have the labels scope (the cluster) and name (the node), so the
 // collectors of several nodes can share a registry. The patroni_* metrics have the same names and
-// meanings as in Patroni. All metrics are described in docs/monitoring.md, and their names, labels
+// meanings as in Patroni. All metrics are described in docs/metrics.md, and their names, labels
 // and meanings are stable.
 //
 // Programs that do not import this package do not link the Prometheus client.

@@ -131,8 +131,8 @@ func (r Reading) checkLogical(h *Health) {
 	}
 }
 
-// quoteIdentifier always quotes, because a name can be a keyword.
-// quoteIdentifier escapes white space, because output is wrapped and its spaces are collapsed.
+// quoteIdentifier is like pg.QuoteIdentifier, but escapes white space, because output is wrapped and
+// its spaces are collapsed.
 func quoteIdentifier(name string) string {
 	name = strings.ReplaceAll(name, `"`, `""`)
 	fragile := func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }

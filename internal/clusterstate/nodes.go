@@ -1,7 +1,6 @@
 package clusterstate
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -143,9 +142,6 @@ func isControl(r rune) bool { return unicode.IsControl(r) && r != '\n' && r != '
 
 // sentence returns text on one line, ending with a period.
 func sentence(text string) string { return strings.TrimRight(OneLine(text), ".") + "." }
-
-// or returns text, or otherwise if text is empty.
-func or(text, otherwise string) string { return cmp.Or(text, otherwise) }
 
 // Level is the value of record.Member.Level in this version.
 const Level = 1

@@ -101,7 +101,7 @@ func (r Reading) withLeader(term record.Term) Verdict {
 	switch {
 	case r.SwitchoverState.Value == record.SwitchoverStopping && asked.Term == term.ID:
 		return Verdict{Code: Switching, Text: fmt.Sprintf(
-			"Writes are paused for a switchover from %s to %s. If the switchover fails, the old primary resumes.", asked.Hostname, or(asked.Target.Node, "another node"))}
+			"Writes are paused for a switchover from %s to %s. If the switchover fails, the old primary resumes.", asked.Hostname, cmp.Or(asked.Target.Node, "another node"))}
 	case present && leader.State != stateRunning && leader.Progress != nil && leader.Progress.How == recovery:
 		return Verdict{
 			Code: Closed, Since: Time(leader.Since), Text: "Not accepting writes yet: " + primaryText + " is in crash recovery.",
@@ -135,7 +135,7 @@ func (r Reading) withLeader(term record.Term) Verdict {
 		return v
 	case r.Probes.failure(term.Primary) != "" && !r.Probes.Inconclusive():
 		return Verdict{
-			Code: Unreachable, Text: fmt.Sprintf("Write status unknown: PostgreSQL on %s is not reachable from %s.", primaryText, or(r.Probes.By, "this host")),
+			Code: Unreachable, Text: fmt.Sprintf("Write status unknown: PostgreSQL on %s is not reachable from %s.", primaryText, cmp.Or(r.Probes.By, "this host")),
 			Details: []string{sentence(r.Probes.failure(term.Primary)), r.lastReport(term.Primary)},
 		}
 	case recorded.Version == 0:
@@ -144,14 +144,14 @@ func (r Reading) withLeader(term record.Term) Verdict {
 		return Verdict{
 			Code: Stalled, Since: r.stalledSince(streaming), Text: "Commits are blocked: " + primaryText + " has too few synchronous standbys.",
 			Details: append([]string{
-				fmt.Sprintf("Commits wait for %s; currently streaming: %s. Reads still work.", anyOf(recorded.K, recorded.Members), or(Names(streaming), "none")),
+				fmt.Sprintf("Commits wait for %s; currently streaming: %s. Reads still work.", anyOf(recorded.K, recorded.Members), cmp.Or(Names(streaming), "none")),
 			}, r.startReplicaHint()...),
 		}
 	}
 	if reachable := r.reachable(streaming); len(reachable) < recorded.K {
 		return Verdict{
 			Code: Stalled, Text: "Commits are probably blocked: " + primaryText + " cannot reach enough synchronous standbys.",
-			Details: []string{fmt.Sprintf("Commits wait for %s; currently reachable: %s.", anyOf(recorded.K, recorded.Members), or(Names(reachable), "none"))},
+			Details: []string{fmt.Sprintf("Commits wait for %s; currently reachable: %s.", anyOf(recorded.K, recorded.Members), cmp.Or(Names(reachable), "none"))},
 		}
 	}
 	// A fault of the primary's own comes first, because it may still cause a failover.
@@ -454,7 +454,7 @@ func (r Reading) nodeStatus(node string) string {
 		return node + " is offline" + last
 	}
 	if info.Why == "" {
-		return fmt.Sprintf("%s is online (%s) and reports no problem.", node, or(info.State, stateUnknown))
+		return fmt.Sprintf("%s is online (%s) and reports no problem.", node, cmp.Or(info.State, stateUnknown))
 	}
 	since := ""
 	if !info.Since.IsZero() {
@@ -471,7 +471,7 @@ func (r Reading) extraDetails(v Verdict, hasLeader bool) (texts []string) {
 		leaving := m.Mode.Value == record.MaintenanceLeaving
 		text := "Maintenance mode is on"
 		if leaving {
-			text = fmt.Sprintf("Maintenance mode stays on until %s confirms its end", or(m.Master.Value, "the primary"))
+			text = fmt.Sprintf("Maintenance mode stays on until %s confirms its end", cmp.Or(m.Master.Value, "the primary"))
 		}
 		add("%s: pghad does not start, stop or promote PostgreSQL, and automatic failover is disabled.", text)
 		if words := r.nodeStatus(m.Master.Value); leaving && !slices.Contains(v.Details, words) {
@@ -511,7 +511,7 @@ func promisedLaterTerm(now record.Cluster) []string {
 
 // describeSwitchover describes a pending or running switchover.
 func describeSwitchover(phase record.SwitchoverPhase, s record.Switchover, accepting bool) string {
-	to := or(or(s.Target.Node, s.Destination), "the best candidate")
+	to := cmp.Or(cmp.Or(s.Target.Node, s.Destination), "the best candidate")
 	from := SwitchoverFrom(s.Hostname, !s.Due.IsZero())
 	var text string
 	switch {
@@ -539,7 +539,7 @@ func SwitchoverFrom(host string, due bool) string {
 	if host == "" && due {
 		return "the leader at that time"
 	}
-	return or(host, "an unspecified node")
+	return cmp.Or(host, "an unspecified node")
 }
 
 // SwitchoverTolerance returns how long after its scheduled time a switchover may still start.

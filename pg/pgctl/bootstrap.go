@@ -162,18 +162,16 @@ func (f *bootstrapper) keepFormer(existing Existing) error {
 // CheckInit checks that initdb accepts InitArgs, for example that the locale exists on this host.
 // It makes no changes.
 func CheckInit(config Config) error {
-	config.Effects = Effects{}
-	cfg, err := config.complete()
+	c, err := config.forCheck()
 	if err != nil {
 		return err
 	}
+	defer c.end()
 	return withTempDir("test initdb arguments", func(dir string) error {
-		c := assemble(cfg, nil)
-		defer c.end()
 		// initdb checks that the directory is empty after it has validated its arguments and before
 		// it writes anything.
 		full := filepath.Join(dir, "full")
-		if err := errors.Join(cfg.account.MakeDir(full, 0o700), cfg.account.WriteFile(filepath.Join(full, "file"), nil)); err != nil {
+		if err := errors.Join(c.cfg.account.MakeDir(full, 0o700), c.cfg.account.WriteFile(filepath.Join(full, "file"), nil)); err != nil {
 			return err
 		}
 		_, err := c.programs.Run(c.lifetime, "", "initdb", c.bootstrapper.initArgs(full)...)
@@ -181,7 +179,7 @@ func CheckInit(config Config) error {
 		if !ok || strings.Contains(failed.Output, "exists but is not empty") {
 			return nil
 		}
-		return &pg.FaultError{Kind: pg.ErrParameter, Path: cfg.BinDir, Err: errors.New(initdbErrorMessage(failed.Output)), Remedy: "correct Config.InitArgs"}
+		return &pg.FaultError{Kind: pg.ErrParameter, Path: c.cfg.BinDir, Err: errors.New(initdbErrorMessage(failed.Output)), Remedy: "correct Config.InitArgs"}
 	})
 }
 
@@ -206,18 +204,16 @@ type Existing struct {
 // CheckExisting returns the error that Adopt would return for the data and its configuration. It
 // makes no changes.
 func CheckExisting(config Config, existing Existing) error {
-	config.Effects = Effects{}
-	cfg, err := config.complete()
+	c, err := config.forCheck()
 	if err != nil {
 		return err
 	}
-	if err := cfg.checkData(); err != nil {
+	defer c.end()
+	if err := c.cfg.checkData(); err != nil {
 		return err
 	}
-	c := assemble(cfg, nil)
-	defer c.end()
 	if _, err := c.data.checkAdoptable(); err != nil {
-		return fmt.Errorf("could not take over data in %s: %w", cfg.DataDir, err)
+		return fmt.Errorf("could not take over data in %s: %w", c.cfg.DataDir, err)
 	}
 	_, err = c.files.Former(existing.ConfigFile)
 	return err

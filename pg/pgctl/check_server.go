@@ -19,14 +19,12 @@ import (
 
 // withRunningServer calls check with a superuser session on the local server.
 func withRunningServer(ctx context.Context, config Config, check func(*Controller, *client.Session) error) error {
-	config.Effects = Effects{}
-	cfg, err := config.complete()
+	c, err := config.forCheck()
 	if err != nil {
 		return err
 	}
-	c := assemble(cfg, nil)
 	defer c.end()
-	session, err := c.sessions.connectTo(ctx, cfg.Superuser, cfg.Database)
+	session, err := c.sessions.connectTo(ctx, c.cfg.Superuser, c.cfg.Database)
 	if err != nil {
 		return fmt.Errorf("could not connect to PostgreSQL on this node: %w", err)
 	}

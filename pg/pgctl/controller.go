@@ -183,32 +183,30 @@ func New(config Config) (*Controller, error) {
 // Check validates the configuration and the data directory as New does, but makes no changes. It
 // can be used while another controller is running.
 func Check(config Config) error {
-	config.Effects = Effects{}
-	cfg, err := config.complete()
+	c, err := config.forCheck()
 	if err != nil {
 		return err
 	}
-	if err := cfg.checkData(); err != nil {
+	defer c.end()
+	if err := c.cfg.checkData(); err != nil {
 		return err
 	}
-	c := assemble(cfg, nil)
-	defer c.end()
 	_, errData := c.swap.DataSite()
 	_, errLinked := c.swap.LinkedSites()
 	if err := errors.Join(errData, errLinked); err != nil {
 		return fmt.Errorf("data directory layout does not support re-cloning: %w", err)
 	}
-	if len(cfg.Parameters) == 0 {
+	if len(c.cfg.Parameters) == 0 {
 		return nil
 	}
 	return withTempDir("test parameters", func(dir string) error {
-		if err := c.config.readParameters(filepath.Join(dir, "try"), cfg.Parameters); err != nil {
+		if err := c.config.readParameters(filepath.Join(dir, "try"), c.cfg.Parameters); err != nil {
 			return err
 		}
-		if _, err := datadir.Major(cfg.DataDir); err != nil {
-			return c.bootstrapper.tryNewServer(dir, cfg.Parameters)
+		if _, err := datadir.Major(c.cfg.DataDir); err != nil {
+			return c.bootstrapper.tryNewServer(dir, c.cfg.Parameters)
 		}
-		return c.config.tryStart(filepath.Join(dir, "start"), cfg.DataDir, cfg.Parameters)
+		return c.config.tryStart(filepath.Join(dir, "start"), c.cfg.DataDir, c.cfg.Parameters)
 	})
 }
 
@@ -216,14 +214,12 @@ func Check(config Config) error {
 // address when Config.RequireSSL is set. It returns an error if ssl is off or if the other servers
 // would reject the certificate.
 func CheckTLS(config Config, address string) error {
-	config.Effects = Effects{}
-	cfg, err := config.complete()
+	c, err := config.forCheck()
 	if err != nil {
 		return err
 	}
-	c := assemble(cfg, nil)
 	defer c.end()
-	return c.files.CheckTLS(address, cfg.Clock.Now())
+	return c.files.CheckTLS(address, c.cfg.Clock.Now())
 }
 
 // CertificateFile returns the path of the certificate that the server presents to clients. It
@@ -240,18 +236,16 @@ func CertificateFile(config Config) (string, error) {
 // connection, the replication role and the major version. If there is no local data yet, it also
 // checks the disk space for a clone.
 func CheckUpstream(ctx context.Context, config Config, up pg.Upstream) error {
-	config.Effects = Effects{}
-	cfg, err := config.complete()
+	c, err := config.forCheck()
 	if err != nil {
 		return err
 	}
-	c := assemble(cfg, nil)
 	defer c.end()
-	c.credentials.passwords.wanted, c.credentials.passwords.used = cfg.ReplicationPassword, cfg.ReplicationPassword
+	c.credentials.passwords.wanted, c.credentials.passwords.used = c.cfg.ReplicationPassword, c.cfg.ReplicationPassword
 	if err := c.peers.tryRoles(ctx, up, true); err != nil {
 		return err
 	}
-	if _, err := datadir.Major(cfg.DataDir); err != nil {
+	if _, err := datadir.Major(c.cfg.DataDir); err != nil {
 		plan, err := c.copier.plan(ctx, up)
 		if err != nil {
 			return err
@@ -305,4 +299,15 @@ func (c *Controller) Close() error {
 	c.archiveQueue.work.End()
 	c.tasks.Wait()
 	return errors.Join(c.server.runner.Close(), process.Unlock(c.lock))
+}
+
+// forCheck validates the configuration and returns a controller that has not touched any file or
+// process. The caller must call its end function.
+func (cfg Config) forCheck() (*Controller, error) {
+	cfg.Effects = Effects{}
+	completed, err := cfg.complete()
+	if err != nil {
+		return nil, err
+	}
+	return assemble(completed, nil), nil
 }

@@ -63,7 +63,7 @@ func (s *sessions) findSubstitute(ctx context.Context) (string, error) {
 // only while client access is closed, because the standbys then need the database to join the new
 // primary. Otherwise it reports the problem and leaves the name to the administrator who dropped it.
 func (r *replicationRole) restoreDatabase(ctx context.Context, s *client.Session) error {
-	name := client.QuoteIdentifier(r.cfg.Database)
+	name := pg.QuoteIdentifier(r.cfg.Database)
 	rows, err := s.Rows(ctx, "SELECT FROM pg_database WHERE datname ="+client.QuoteLiteral(r.cfg.Database))
 	switch {
 	case err != nil:

@@ -38,8 +38,8 @@ func TestParseVersion(t *testing.T) {
 func TestQuotes(t *testing.T) {
 	t.Parallel()
 	require.Equal(t, `'it''s a \\ back\nslash'`, conf.QuoteSetting("it's a \\ back\nslash"))
-	require.Equal(t, `'it\'s a \\'`, client.QuoteConninfo(`it's a \`))
-	require.Equal(t, `"a""b"`, client.QuoteIdentifier(`a"b`))
+	require.Equal(t, `'it\'s a \\'`, pg.QuoteConninfo(`it's a \`))
+	require.Equal(t, `"a""b"`, pg.QuoteIdentifier(`a"b`))
 	require.Equal(t, ` E'it''s a \\'`, client.QuoteLiteral(`it's a \`))
 }
 

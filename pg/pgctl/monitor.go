@@ -1,8 +1,6 @@
 package pgctl
 
-import (
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
-)
+import "github.com/pghad/pghad/pg"
 
 // monitorFunctions are the functions that Status calls in addition to those that pg_monitor allows.
 var monitorFunctions = []string{
@@ -17,7 +15,7 @@ var monitorFunctions = []string{
 //
 // If Config.MonitorUser is set, Init and Adopt create this role and Status uses it.
 func MonitoringRole(name string) []string {
-	role := client.QuoteIdentifier(name)
+	role := pg.QuoteIdentifier(name)
 	statements := []string{
 		createMissing(name),
 		"ALTER ROLE " + role + " LOGIN",

@@ -294,10 +294,10 @@ const sourceKeepalives = "keepalives_idle=5 keepalives_interval=3 keepalives_cou
 // sourceConninfo returns the libpq connection string that a tool uses to connect to source.
 func (p *peers) sourceConninfo(source pg.Upstream, database string) string {
 	text := fmt.Sprintf("host=%s port=%d user=%s passfile=%s %s connect_timeout=%d %s application_name='pghad copy'",
-		client.QuoteConninfo(source.Host), source.Port, client.QuoteConninfo(p.cfg.ReplicationUser), client.QuoteConninfo(p.cfg.passfile()),
+		pg.QuoteConninfo(source.Host), source.Port, pg.QuoteConninfo(p.cfg.ReplicationUser), pg.QuoteConninfo(p.cfg.passfile()),
 		p.cfg.tls(), max(2, int(p.cfg.ConnectTimeout.Seconds())), sourceKeepalives)
 	if database != "" {
-		text += " dbname=" + client.QuoteConninfo(database)
+		text += " dbname=" + pg.QuoteConninfo(database)
 	}
 	return text
 }

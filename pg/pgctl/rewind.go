@@ -215,7 +215,7 @@ func (r *rewinder) awaitSource(ctx context.Context, source pg.Upstream) (pg.Remo
 // disable JIT, because the planner overestimates the cost of pg_rewind's file list query, and
 // compiling that query takes about twenty times as long as running it.
 func (r *rewinder) runRewind(ctx context.Context, dir string, source pg.Upstream, line func(string), more ...string) error {
-	conninfo := r.peers.sourceConninfo(source, r.cfg.Database) + " options=" + client.QuoteConninfo(client.Options(client.SettingsOf(r.cfg.version, false)))
+	conninfo := r.peers.sourceConninfo(source, r.cfg.Database) + " options=" + pg.QuoteConninfo(client.Options(client.SettingsOf(r.cfg.version, false)))
 	args := append([]string{
 		filepath.Join(r.cfg.BinDir, "pg_rewind"), "-D", dir, "--source-server=" + conninfo,
 		"--no-ensure-shutdown", "--progress",

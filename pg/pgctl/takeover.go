@@ -24,18 +24,16 @@ import (
 // CheckTakeOver returns the error that TakeOver would return for the data and its configuration. It
 // makes no changes.
 func CheckTakeOver(config Config, existing Existing) error {
-	config.Effects = Effects{}
-	cfg, err := config.complete()
+	c, err := config.forCheck()
 	if err != nil {
 		return err
 	}
-	if err := cfg.checkData(); err != nil {
+	defer c.end()
+	if err := c.cfg.checkData(); err != nil {
 		return err
 	}
-	c := assemble(cfg, nil)
-	defer c.end()
 	if _, err := c.data.onDisk(); err != nil {
-		return fmt.Errorf("could not take over data in %s: %w", cfg.DataDir, err)
+		return fmt.Errorf("could not take over data in %s: %w", c.cfg.DataDir, err)
 	}
 	_, err = c.files.Former(existing.ConfigFile)
 	return err

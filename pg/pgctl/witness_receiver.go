@@ -103,7 +103,7 @@ func (r *walReceiver) segmentTimeline() pg.Timeline {
 func (r *walReceiver) stream(timeline pg.Timeline) error {
 	slot, start := "", pg.LSN(r.received.Load())
 	if r.up.Slot != "" {
-		slot = "SLOT " + client.QuoteIdentifier(r.up.Slot) + " "
+		slot = "SLOT " + pg.QuoteIdentifier(r.up.Slot) + " "
 	}
 	err := r.send(&pgproto3.Query{String: fmt.Sprintf("START_REPLICATION %sPHYSICAL %s TIMELINE %d", slot, start-start%maxSendSize, timeline)})
 	for err == nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/stores"
 )
 
 // clientFlags select the cluster and the output format. An empty flag leaves the setting to the
@@ -126,7 +127,7 @@ func (a *app) openFor(ctx context.Context, flags clientFlags, useAPI bool) (*cli
 	if why := daemon.Refusal(cfg); why != "" { // This host's store may not be the cluster's.
 		a.sayf("warning: %s", why)
 	}
-	store, err := daemon.OpenStore(ctx, cfg, slog.New(slog.DiscardHandler))
+	store, err := stores.Open(ctx, cfg, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return nil, err
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/pg"
 )
 
 // These are the values of --driver, apart from driverAliases.
@@ -91,7 +92,7 @@ func quoteConninfo(value string) string {
 	if !strings.ContainsAny(value, ` '\\`) {
 		return value
 	}
-	return "'" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(value) + "'"
+	return pg.QuoteConninfo(value)
 }
 
 // url returns the connection string as a URL. It includes the initial database and its owner if

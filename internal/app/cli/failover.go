@@ -327,7 +327,7 @@ func (f *failoverRun) lossText() string {
 	if o.Unknown {
 		return fmt.Sprintf("unknown amount: any commits that %s acknowledged and %s did not receive", o.Of.Node, o.Winner.Node)
 	}
-	text := fmt.Sprintf("%s of WAL up to %s, the last known position of %s", bytesText(o.Bytes), positionText(o.At), o.Of.Node)
+	text := fmt.Sprintf("%s of WAL up to %s, the last known position of %s", clusterstate.SizeText(o.Bytes), positionText(o.At), o.Of.Node)
 	if slices.Contains(o.Missing, o.Of) {
 		text += ", plus anything it wrote later"
 	}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/stores"
 )
 
 // showConfigFlags holds the flags of show-config.
@@ -121,7 +121,7 @@ func decodeRecord(view admin.ConfigView) (*config.Record, error) {
 
 // recordOf reads the configuration record of a node's cluster.
 func (a *app) recordOf(ctx context.Context, cfg *config.Config) (admin.ConfigView, error) {
-	store, err := daemon.OpenStore(ctx, cfg, slog.New(slog.DiscardHandler))
+	store, err := stores.Open(ctx, cfg, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return admin.ConfigView{}, err
 	}

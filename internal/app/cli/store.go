@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -84,17 +85,10 @@ func memberTable(all []member.Info) string {
 	tw := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(tw, "NODE\tSTATE\tSIZE\tVERSION\tPROBLEM")
 	for _, m := range all {
-		fmt.Fprintf(tw, "%s\t%s\t%.1f MiB\t%s\t%s\n", m.Name(), m.State, float64(m.Size)/(1<<20), or(m.Version, "-"), or(m.Problem, "-"))
+		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\n", m.Name(), m.State, clusterstate.SizeText(uint64(max(m.Size, 0))), cmp.Or(m.Version, "-"), cmp.Or(m.Problem, "-"))
 	}
 	_ = tw.Flush() // writing to a buffer cannot fail
 	return text.String()
-}
-
-func or(text, otherwise string) string {
-	if text == "" {
-		return otherwise
-	}
-	return text
 }
 
 func (a *app) storeRemove() *cobra.Command {

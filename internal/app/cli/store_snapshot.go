@@ -10,6 +10,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/clusterstate"
 )
 
 func (a *app) storeSnapshot() *cobra.Command {
@@ -41,7 +42,7 @@ contains no passwords and no PostgreSQL data.`,
 				if found.MayBeStale {
 					a.sayf("warning: the snapshot may lack recent changes, because no majority of the members confirmed it; check pghad store members")
 				}
-				return a.print(fmt.Sprintf("saved snapshot %s: revision %d, %d keys, %.1f MiB\n", args[0], found.Revision, found.Keys, float64(found.Size)/(1<<20)))
+				return a.print(fmt.Sprintf("saved snapshot %s: revision %d, %d keys, %s\n", args[0], found.Revision, found.Keys, clusterstate.SizeText(uint64(max(found.Size, 0)))))
 			})(cmd, nil)
 		},
 	}

@@ -238,7 +238,7 @@ func (a *app) announce(c *client, p admin.SwitchoverPreview, req admin.Switchove
 		}
 	}
 	for _, cut := range p.Copies {
-		a.sayf("  warning   the clone of %s from %s (%d%% of %s done) will be interrupted and start over", cut.Node, p.From, cut.Progress.Percent(), bytesText(cut.Progress.Total))
+		a.sayf("  warning   the clone of %s from %s (%d%% of %s done) will be interrupted and start over", cut.Node, p.From, cut.Progress.Percent(), clusterstate.SizeText(cut.Progress.Total))
 	}
 	if len(p.LocalSlots) > 0 {
 		a.sayf("  warning   these logical slots exist only on %s, so their consumers must copy the data again: %s", p.From, strings.Join(p.LocalSlots, ", "))
@@ -290,18 +290,7 @@ func lagText(c switchover.Candidate) string {
 	case c.Lag == 0 && c.ReplayLag == 0:
 		return "fully caught up"
 	}
-	return fmt.Sprintf("flush lag %s, replay lag %s", bytesText(c.Lag), bytesText(c.ReplayLag))
-}
-
-func bytesText(n uint64) string {
-	const kib = 1 << 10
-	switch {
-	case n < 10*kib:
-		return fmt.Sprintf("%d B", n)
-	case n < 10*kib*kib:
-		return fmt.Sprintf("%d KiB", n/kib)
-	}
-	return fmt.Sprintf("%d MiB", n/kib/kib)
+	return fmt.Sprintf("flush lag %s, replay lag %s", clusterstate.SizeText(c.Lag), clusterstate.SizeText(c.ReplayLag))
 }
 
 // Outcomes of a switchover in the JSON output.

@@ -301,7 +301,7 @@ func buildNode(reading clusterstate.Reading, name string, verdict clusterstate.V
 		Version:       info.Version,
 	}
 	if present {
-		n.Role, n.State = or(info.Role, "unknown"), or(info.State, "unknown")
+		n.Role, n.State = cmp.Or(info.Role, "unknown"), cmp.Or(info.State, "unknown")
 	}
 	if records.Follows() && records.StandbyLeader.Holder == name {
 		n.Role = StandbyLeader

@@ -1,6 +1,7 @@
 package clusterview
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -141,7 +142,7 @@ func WriteHistory(w io.Writer, p History) error {
 	var text strings.Builder
 	rows := [][]string{{"TERM", "SINCE", "PRIMARY", "TIMELINE", "SWITCH POINT", "CAUSE", "LOSS"}}
 	for i, t := range p.Terms {
-		cause := or(t.Replacement, or(t.Cause, "unknown"))
+		cause := cmp.Or(t.Replacement, cmp.Or(t.Cause, "unknown"))
 		if t.Cause == string(record.CauseFailover) && i > 0 && p.Terms[i-1].Primary == t.Primary {
 			cause = "restart" // The same node won the election again.
 		}
@@ -160,7 +161,7 @@ func WriteHistory(w io.Writer, p History) error {
 			loss += "; logical slots lost: " + strings.Join(t.LostSlots, ", ")
 		}
 		rows = append(rows, []string{
-			fmt.Sprint(t.ID), or(t.Since, "-"), t.Primary, t.Timeline.String(), begins, cause, loss,
+			fmt.Sprint(t.ID), cmp.Or(t.Since, "-"), t.Primary, t.Timeline.String(), begins, cause, loss,
 		})
 	}
 	columns(&text, rows)
@@ -206,8 +207,8 @@ func lossText(l HistoryLoss) string {
 // writeReport writes the report of an election that had a winner.
 func writeReport(text *strings.Builder, r Report) {
 	rows := [][]string{
-		{"started", fmt.Sprintf("%s by %s", or(r.Opened, "at an unknown time"), or(r.Manager, "an unknown node"))},
-		{"reason", fmt.Sprintf("%s (%s)", or(oneLine(r.Why), "not recorded"), or(r.Cause, "unknown"))},
+		{"started", fmt.Sprintf("%s by %s", cmp.Or(r.Opened, "at an unknown time"), cmp.Or(r.Manager, "an unknown node"))},
+		{"reason", fmt.Sprintf("%s (%s)", cmp.Or(oneLine(r.Why), "not recorded"), cmp.Or(r.Cause, "unknown"))},
 	}
 	rows = append(rows, []string{"result", fmt.Sprintf("%s (%s; %s required)", oneLine(r.Because), r.Choice, count(r.Needed, "vote"))})
 	if r.By != "" {

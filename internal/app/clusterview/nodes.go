@@ -2,6 +2,7 @@ package clusterview
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"maps"
 	"net"
@@ -49,7 +50,7 @@ func writeNodes(text *strings.Builder, v View) {
 		for i, c := range columns {
 			cells[i] = c.title
 			if row >= 0 {
-				cells[i] = or(c.cells[row], "-")
+				cells[i] = cmp.Or(c.cells[row], "-")
 			}
 		}
 		fmt.Fprintln(tw, strings.Join(cells, "\t"))
@@ -232,7 +233,7 @@ func (v View) notes(n *Node) []string {
 // whyText returns a node's status message with its start time, or a description of the node's
 // absence.
 func whyText(why, since, away string) string {
-	text := oneLine(or(why, away))
+	text := oneLine(cmp.Or(why, away))
 	if why != "" && since != "" {
 		text = strings.TrimRight(text, ".") + ", since " + since
 	}

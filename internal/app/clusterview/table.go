@@ -1,6 +1,7 @@
 package clusterview
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strconv"
@@ -144,7 +145,7 @@ func electionLine(e *Election) string {
 	case e.Open && e.Handover != nil:
 		text += "; handed over by " + e.Handover.From
 	case e.Open:
-		text += fmt.Sprintf("; votes: %s; missing: %s", votes(e.Votes), or(strings.Join(e.Missing, ", "), "none"))
+		text += fmt.Sprintf("; votes: %s; missing: %s", votes(e.Votes), cmp.Or(strings.Join(e.Missing, ", "), "none"))
 	}
 	return text
 }
@@ -163,7 +164,7 @@ func (e *Election) status() string {
 }
 
 func switchoverLine(s *Switchover) string {
-	text := fmt.Sprintf("%s, from %s to %s", s.Phase, s.from(), or(or(s.Target, s.To), "the best candidate"))
+	text := fmt.Sprintf("%s, from %s to %s", s.Phase, s.from(), cmp.Or(cmp.Or(s.Target, s.To), "the best candidate"))
 	if s.Due != "" {
 		text += ", at " + s.Due
 	}
@@ -187,7 +188,7 @@ func (s *Switchover) from() string { return clusterstate.SwitchoverFrom(s.From, 
 
 func maintenanceLine(m *Maintenance) string {
 	if m.Leaving {
-		return fmt.Sprintf("ending; waiting for %s to confirm", or(m.Primary, "the primary"))
+		return fmt.Sprintf("ending; waiting for %s to confirm", cmp.Or(m.Primary, "the primary"))
 	}
 	text := "on"
 	if m.Since != "" {
@@ -248,11 +249,4 @@ func number(n uint64) string {
 		return ""
 	}
 	return strconv.FormatUint(n, 10)
-}
-
-func or(text, otherwise string) string {
-	if text == "" {
-		return otherwise
-	}
-	return text
 }

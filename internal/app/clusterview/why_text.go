@@ -2,6 +2,7 @@ package clusterview
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -77,7 +78,7 @@ func writeLocks(text *strings.Builder, e Explanation) {
 	for _, lock := range e.Locks {
 		holder := "free"
 		if lock.Token != 0 {
-			holder = fmt.Sprintf("%s, fencing token %d", or(lock.Holder, "unknown holder"), lock.Token)
+			holder = fmt.Sprintf("%s, fencing token %d", cmp.Or(lock.Holder, "unknown holder"), lock.Token)
 			if lock.Session != "" {
 				holder += ", session " + lock.Session
 			}
@@ -91,7 +92,7 @@ func writeLocks(text *strings.Builder, e Explanation) {
 		rows = append(rows, []string{lock.Name, holder})
 	}
 	if e.Term != nil {
-		rows = append(rows, []string{"client access", or(oneLine(e.Gate), "not reported yet")})
+		rows = append(rows, []string{"client access", cmp.Or(oneLine(e.Gate), "not reported yet")})
 	}
 	columns(text, rows)
 }
@@ -122,8 +123,8 @@ func writeQuorumDetail(text *strings.Builder, e Explanation) {
 		}
 		rows = append(rows,
 			[]string{"failover", "starts " + after},
-			[]string{"streaming", or(strings.Join(q.Streaming, ", "), "none")},
-			[]string{"changes", or(oneLine(q.Tracker), "not reported yet")})
+			[]string{"streaming", cmp.Or(strings.Join(q.Streaming, ", "), "none")},
+			[]string{"changes", cmp.Or(oneLine(q.Tracker), "not reported yet")})
 	}
 	columns(text, rows)
 }
@@ -193,7 +194,7 @@ func writeSwitchover(text *strings.Builder, s *Switchover) {
 		return
 	}
 	heading(text, "switchover: "+s.Phase)
-	rows := [][]string{{"requested", fmt.Sprintf("from %s to %s", s.from(), or(s.To, "the best candidate"))}}
+	rows := [][]string{{"requested", fmt.Sprintf("from %s to %s", s.from(), cmp.Or(s.To, "the best candidate"))}}
 	if s.By != "" {
 		rows[0][1] += ", by " + s.By
 	}
@@ -244,14 +245,14 @@ func writeMaintenance(text *strings.Builder, e Explanation) {
 		title = "maintenance: ending"
 	}
 	heading(text, title)
-	rows := [][]string{{"since", or(m.Since, "not recorded")}, {"primary", or(m.Primary, "not recorded")}}
+	rows := [][]string{{"since", cmp.Or(m.Since, "not recorded")}, {"primary", cmp.Or(m.Primary, "not recorded")}}
 	var confirmed []string
 	for _, w := range e.Nodes {
 		if w.Maintenance {
 			confirmed = append(confirmed, w.Node)
 		}
 	}
-	rows = append(rows, []string{"confirmed", or(strings.Join(confirmed, ", "), "none")})
+	rows = append(rows, []string{"confirmed", cmp.Or(strings.Join(confirmed, ", "), "none")})
 	if len(m.Waiting) > 0 {
 		rows = append(rows, []string{"unconfirmed", strings.Join(m.Waiting, ", ")})
 	}
@@ -293,7 +294,7 @@ func writeNodeStatuses(text *strings.Builder, e Explanation) {
 		if !w.Present {
 			what = slices.DeleteFunc(what, func(s string) bool { return s == "unknown" })
 		}
-		rows = append(rows, []string{w.Node, strings.Join(what, ", "), or(whyText(w.Why, w.Since, w.Away), "-")})
+		rows = append(rows, []string{w.Node, strings.Join(what, ", "), cmp.Or(whyText(w.Why, w.Since, w.Away), "-")})
 	}
 	columns(text, rows)
 }

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -107,7 +108,7 @@ func addressOf(ctx context.Context, cfg *config.Config) (address, error) {
 // address and a loopback address. Either may be empty.
 func routesToStore(ctx context.Context, cfg *config.Config) (outside, inside string, err error) {
 	var reasons, unknown []string
-	for _, server := range storeAddresses(cfg) {
+	for _, server := range stores.Addresses(cfg) {
 		// Connecting a UDP socket only looks up the route. It sends no packets.
 		conn, err := (&net.Dialer{Timeout: cfg.Timing.Request}).DialContext(ctx, udpNetwork(cfg.Postgres.Listen), server)
 		if err != nil {
@@ -221,7 +222,7 @@ func loopbackWarnings(ctx context.Context, cfg *config.Config, at address) []con
 	if !loopback(ctx, at.host) {
 		return nil
 	}
-	for _, server := range storeAddresses(cfg) {
+	for _, server := range stores.Addresses(cfg) {
 		if host, _, err := net.SplitHostPort(server); err == nil && loopback(ctx, host) && len(cfg.Postgres.Listen) > 0 {
 			return nil // the whole cluster is on one host
 		}

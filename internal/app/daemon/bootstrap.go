@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -59,7 +60,7 @@ func initialDatabaseSQL(i config.Initdb) func() ([]string, error) {
 		return nil
 	}
 	return func() ([]string, error) {
-		role := `CREATE ROLE ` + quoteName(i.Role()) + ` LOGIN`
+		role := `CREATE ROLE ` + pg.QuoteIdentifier(i.Role()) + ` LOGIN`
 		if i.PasswordFile != "" {
 			password, err := config.ReadSecretFile(i.PasswordFile)
 			if err != nil {
@@ -67,12 +68,9 @@ func initialDatabaseSQL(i config.Initdb) func() ([]string, error) {
 			}
 			role += ` PASSWORD E'` + strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(password.Reveal()) + `'`
 		}
-		return []string{role, `CREATE DATABASE ` + quoteName(i.Database) + ` OWNER ` + quoteName(i.Role())}, nil
+		return []string{role, `CREATE DATABASE ` + pg.QuoteIdentifier(i.Database) + ` OWNER ` + pg.QuoteIdentifier(i.Role())}, nil
 	}
 }
-
-// quoteName quotes an SQL identifier.
-func quoteName(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }
 
 // initArgs returns the initdb arguments for a new cluster.
 func initArgs(i config.Initdb) []string {

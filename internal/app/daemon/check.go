@@ -9,6 +9,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -20,7 +21,7 @@ var ErrStoreUnavailable = errors.New("the store is unavailable, so the cluster's
 // nothing, apart from briefly opening a store session. It is not an error if the node is already
 // running with this configuration, or if the embedded etcd has not been started yet.
 func Check(ctx context.Context, cfg *config.Config, logger *slog.Logger) ([]config.Problem, error) {
-	store, err := OpenStore(ctx, cfg, logger)
+	store, err := stores.Open(ctx, cfg, logger)
 	if err != nil {
 		return nil, err
 	}

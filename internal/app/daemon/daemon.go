@@ -21,6 +21,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/app/succession"
 	"github.com/pghad/pghad/internal/reaper"
 	"github.com/pghad/pghad/pg"
@@ -300,7 +301,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	}
 	changes.cacheInitial(ctx, start.loaded)
 	changes.publish(start.problem)
-	hooks := newHooks(cfg, announcer(cfg, at, peerAPI.address(), logger), logger)
+	hooks := newHooks(cfg, stores.Announcer(cfg, at.host, at.port, peerAPI.address(), logger), logger)
 	cluster := &clusterWatch{cfg: cfg, store: store, node: node, logger: logger}
 	if requests.settings, requests.node = changes, node; peerAPI != nil {
 		requests.client = peerAPI.client

@@ -105,23 +105,3 @@ func TestLinkLog(t *testing.T) {
 	require.NoFileExists(t, link, "the file must not link to itself")
 	require.NoError(t, linkLog(load(t, dir)))
 }
-
-func TestTLS(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	security, err := tlsConfig(load(t, dir))
-	require.NoError(t, err)
-	require.Nil(t, security)
-	broken := filepath.Join(dir, "broken.pem")
-	require.NoError(t, os.WriteFile(broken, []byte("x"), 0o600))
-	for _, tt := range []struct{ env, want string }{
-		{"PGHAD_DCS_TLS_CA_FILE=/nowhere", "PGHAD_DCS_TLS_CA_FILE: dcs.tls.ca_file: open /nowhere: no such file or directory; specify a readable file"},
-		{"PGHAD_DCS_TLS_CA_FILE=" + broken, "PGHAD_DCS_TLS_CA_FILE: dcs.tls.ca_file: " + broken + " contains no PEM certificate; specify a file of CA certificates"},
-	} {
-		_, err := credentialsOf(load(t, dir, "PGHAD_DCS_ENDPOINTS=https://127.0.0.1:1", tt.env))
-		require.EqualError(t, err, tt.want)
-	}
-	security, err = tlsConfig(load(t, dir, "PGHAD_DCS_ENDPOINTS=https://127.0.0.1:1", "PGHAD_DCS_TLS_SERVER_NAME=etcd"))
-	require.NoError(t, err)
-	require.Equal(t, "etcd", security.ServerName)
-}

@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -47,7 +48,7 @@ func (e Extensions) openStore(ctx context.Context, cfg *config.Config, logger *s
 	if e.Store != nil {
 		return e.Store, func() {}, nil
 	}
-	store, err := OpenStore(ctx, cfg, logger)
+	store, err := stores.Open(ctx, cfg, logger)
 	return store, func() { _ = store.Close() }, err // nothing depends on the store any more
 }
 
@@ -56,7 +57,7 @@ func (e Extensions) describeStore(cfg *config.Config) string {
 	if e.Store != nil {
 		return fmt.Sprintf("%T", e.Store)
 	}
-	return cfg.DCS.Type + " at " + strings.Join(storeAddresses(cfg), ",")
+	return cfg.DCS.Type + " at " + strings.Join(stores.Addresses(cfg), ",")
 }
 
 // policy combines the embedding program's policy with the agent's own policy. An action needs the

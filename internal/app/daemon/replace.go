@@ -22,6 +22,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/app/succession"
 )
 
@@ -47,7 +48,7 @@ type replacer struct {
 
 // openReplacer locks the local node until close is called.
 func openReplacer(ctx context.Context, cfg *config.Config, options Replacing) (*replacer, error) {
-	store, err := OpenStore(ctx, cfg, options.Logger)
+	store, err := stores.Open(ctx, cfg, options.Logger)
 	if err != nil {
 		return nil, err
 	}

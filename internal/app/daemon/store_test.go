@@ -3,7 +3,6 @@ package daemon
 import (
 	"context"
 	"log/slog"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/testlog"
 )
@@ -22,7 +22,7 @@ import (
 // openStore opens the configured store for the duration of the test.
 func openStore(t *testing.T, cfg *config.Config) dcs.Store {
 	t.Helper()
-	store, err := OpenStore(t.Context(), cfg, quiet)
+	store, err := stores.Open(t.Context(), cfg, quiet)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, store.Close()) })
 	return store
@@ -234,38 +234,10 @@ func TestZooKeeperAsConfigured(t *testing.T) {
 	require.Equal(t, 0, strings.Count(storeErr, "\n"))
 }
 
-// TestCertificateIsReloaded verifies that the client certificate is read for each connection, and
-// that the last valid pair is used while the files mismatch.
-func TestCertificateIsReloaded(t *testing.T) {
-	t.Parallel()
-	files, err := testbed.NewCertificate(t.TempDir())
-	require.NoError(t, err)
-	security, err := tlsConfig(load(t, t.TempDir(), "PGHAD_DCS_ENDPOINTS=https://127.0.0.1:1",
-		"PGHAD_DCS_TLS_CERT_FILE="+files.Cert, "PGHAD_DCS_TLS_KEY_FILE="+files.Key))
-	require.NoError(t, err)
-	presented := func() []byte {
-		pair, err := security.GetClientCertificate(nil)
-		require.NoError(t, err)
-		return pair.Certificate[0]
-	}
-	first := presented()
-	others, err := testbed.NewCertificate(t.TempDir())
-	require.NoError(t, err)
-	require.NoError(t, os.Rename(others.Cert, files.Cert))
-	require.Equal(t, first, presented(), "the key is still the old one")
-	require.NoError(t, os.Rename(others.Key, files.Key))
-	require.NotEqual(t, first, presented())
-
-	_, err = tlsConfig(load(t, t.TempDir(), "PGHAD_DCS_ENDPOINTS=https://127.0.0.1:1",
-		"PGHAD_DCS_TLS_CERT_FILE="+files.Cert, "PGHAD_DCS_TLS_KEY_FILE="+files.CA))
-	require.ErrorContains(t, err, "PGHAD_DCS_TLS_CERT_FILE: dcs.tls.cert_file: tls: ")
-	require.ErrorContains(t, err, "must contain a PEM certificate and its key")
-}
-
 // TestStoreClientRejectsConfiguration covers an error that only the store's client library detects.
 func TestStoreClientRejectsConfiguration(t *testing.T) {
 	t.Parallel()
 	cfg := load(t, t.TempDir(), "PGHAD_DCS_TYPE=zookeeper", "PGHAD_DCS_ENDPOINTS=127.0.0.1:1", "PGHAD_DCS_CHROOT=/\U0001f600")
-	_, err := OpenStore(t.Context(), cfg, quiet)
+	_, err := stores.Open(t.Context(), cfg, quiet)
 	require.EqualError(t, err, "dcs: chroot \"/\U0001f600\" has a character at byte 1 that ZooKeeper does not allow in a path")
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/migrate"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -63,7 +64,7 @@ func GiveBack(ctx context.Context, cfg *config.Config, logger *slog.Logger) (run
 	if err != nil {
 		return false, err
 	}
-	store, err := OpenStore(ctx, cfg, logger)
+	store, err := stores.Open(ctx, cfg, logger)
 	if err != nil {
 		return false, err
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/warn"
@@ -141,7 +142,7 @@ func (w *clusterWatch) hasMember() bool {
 // member prefers one in its own zone, so that the loss of another zone interrupts none of its
 // requests.
 func (w *clusterWatch) endpoints() []string {
-	endpoints, status := etcdEndpoints(w.cfg), w.node.Status()
+	endpoints, status := stores.EtcdEndpoints(w.cfg), w.node.Status()
 	if w.hasMember() || status.Records == nil || status.Settings.Zone == "" {
 		return endpoints
 	}

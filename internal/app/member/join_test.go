@@ -21,8 +21,8 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -34,7 +34,7 @@ type store struct {
 
 func openStore(t *testing.T, cfg *config.Config) store {
 	t.Helper()
-	s, err := daemon.OpenStore(t.Context(), cfg, slog.New(slog.DiscardHandler))
+	s, err := stores.Open(t.Context(), cfg, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
 	return store{t, s}

@@ -20,8 +20,8 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/reaper"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/testlog"
@@ -121,7 +121,7 @@ func TestMembers(t *testing.T) {
 	for _, cfg := range all {
 		stops = append(stops, run(t, cfg))
 	}
-	store, err := daemon.OpenStore(t.Context(), all[0], slog.New(slog.DiscardHandler))
+	store, err := stores.Open(t.Context(), all[0], slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, store.Close()) })
 	put := func(value string) func() bool {
@@ -151,7 +151,7 @@ func TestMemberStopsWhileWatched(t *testing.T) {
 	run(t, all[2])
 	other := *all[0]
 	other.DCS.Endpoints = other.DCS.Endpoints[:1]
-	store, err := daemon.OpenStore(t.Context(), &other, slog.New(slog.DiscardHandler))
+	store, err := stores.Open(t.Context(), &other, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, store.Close()) })
 	ctx, cancel := context.WithTimeout(t.Context(), eventTimeout)

@@ -14,8 +14,8 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/stores"
 )
 
 // awaitMembers waits until the store has three members that satisfy a condition.
@@ -36,7 +36,7 @@ func allServing(members []member.Info) bool {
 // write stores a key, retrying until the store is available.
 func write(t *testing.T, cfg *config.Config, key, value string) {
 	t.Helper()
-	store, err := daemon.OpenStore(t.Context(), cfg, slog.New(slog.DiscardHandler))
+	store, err := stores.Open(t.Context(), cfg, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	defer func() { require.NoError(t, store.Close()) }()
 	require.Eventually(t, func() bool {

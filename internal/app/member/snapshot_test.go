@@ -13,8 +13,8 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -108,7 +108,7 @@ func localOnly(cfg *config.Config) *config.Config {
 
 func put(ctx context.Context, t *testing.T, cfg *config.Config, value string) (written dcs.Revision) {
 	t.Helper()
-	store, err := daemon.OpenStore(ctx, localOnly(cfg), slog.New(slog.DiscardHandler))
+	store, err := stores.Open(ctx, localOnly(cfg), slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	defer store.Close() //nolint:errcheck // the store is no longer needed
 	require.Eventually(t, func() bool {
@@ -122,7 +122,7 @@ func put(ctx context.Context, t *testing.T, cfg *config.Config, value string) (w
 
 func get(ctx context.Context, t *testing.T, cfg *config.Config) (kv dcs.KV) {
 	t.Helper()
-	store, err := daemon.OpenStore(ctx, localOnly(cfg), slog.New(slog.DiscardHandler))
+	store, err := stores.Open(ctx, localOnly(cfg), slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	defer store.Close() //nolint:errcheck // the store is no longer needed
 	require.Eventually(t, func() bool {

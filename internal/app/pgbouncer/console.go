@@ -4,13 +4,13 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pg"
 )
 
 // console is a connection to PgBouncer's admin console. It connects on demand.
@@ -85,7 +85,7 @@ func (c *console) pause(ctx context.Context, database string) error {
 		return err
 	}
 	defer c.close()
-	command := "PAUSE " + quote(database)
+	command := "PAUSE " + pg.QuoteIdentifier(database)
 	c.conn.Frontend().Send(&pgproto3.Query{String: command})
 	if err := c.conn.Frontend().Flush(); err != nil {
 		return fmt.Errorf("%s failed: %w", command, err)
@@ -121,7 +121,7 @@ func (c *console) listDatabases(ctx context.Context) ([]row, error) {
 		return databases, nil
 	}
 	for _, pool := range hidden {
-		c.try(ctx, "ENABLE "+quote(pool["database"]))
+		c.try(ctx, "ENABLE "+pg.QuoteIdentifier(pool["database"]))
 	}
 	return c.show(ctx, "DATABASES", "name")
 }
@@ -150,6 +150,3 @@ func (c *console) settings(ctx context.Context) (map[string]string, error) {
 	}
 	return settings, err
 }
-
-// quote quotes a database name for the console.
-func quote(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }

@@ -10,7 +10,7 @@ import (
 	"github.com/pghad/pghad/internal/watch"
 )
 
-// metrics holds the metrics that docs/monitoring.md lists.
+// metrics holds the metrics that docs/metrics.md lists.
 type metrics struct {
 	registry *prometheus.Registry
 

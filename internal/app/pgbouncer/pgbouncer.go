@@ -22,6 +22,7 @@ import (
 
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/watch"
+	"github.com/pghad/pghad/pg"
 )
 
 const (
@@ -236,9 +237,9 @@ func (d *Driver) resume(ctx context.Context, paused []row) {
 			// PgBouncer caches server_version until the address changes, which an upgrade does not do.
 			// RECONNECT clears the cache, but would also abort a login or end a session.
 			if listed && !slices.ContainsFunc(servers, func(server row) bool { return server["database"] == name }) {
-				d.console.try(ctx, "RECONNECT "+quote(name))
+				d.console.try(ctx, "RECONNECT "+pg.QuoteIdentifier(name))
 			}
-			if d.console.try(ctx, "RESUME "+quote(name)) {
+			if d.console.try(ctx, "RESUME "+pg.QuoteIdentifier(name)) {
 				d.metrics.paused.Dec()
 				resumed++
 			}
@@ -266,7 +267,7 @@ func (d *Driver) disconnect(ctx context.Context, database string, servers []row)
 		if client["id"] == "" { // PgBouncer 1.24 added this column together with KILL_CLIENT
 			d.Logger.WarnContext(ctx, "disconnecting all clients because some are stuck on the former primary; PgBouncer 1.24 or later would keep the others",
 				"database", database, "stuck", len(servers))
-			_, err := d.console.run(ctx, "KILL "+quote(database))
+			_, err := d.console.run(ctx, "KILL "+pg.QuoteIdentifier(database))
 			return err
 		}
 		d.console.try(ctx, "KILL_CLIENT "+client["id"])

@@ -14,7 +14,7 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// TestSubscriberCost prints the figures in docs/logical.md. It verifies only that changes arrive.
+// TestSubscriberCost prints the figures in docs/benchmarks.md. It verifies only that changes arrive.
 func TestSubscriberCost(t *testing.T) {
 	prove.Only(t, "logical")
 	p := newPublisher(t, newImage(t, ""))

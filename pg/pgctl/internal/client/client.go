@@ -15,6 +15,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgconn/ctxwatch"
+
+	"github.com/pghad/pghad/pg"
 )
 
 // Session is a controller connection to a server. If a context is done during a query, Session
@@ -118,7 +120,7 @@ var baseConfig = sync.OnceValues(func() (*pgconn.Config, error) {
 func (to Address) config() (*pgconn.Config, error) {
 	if to.TLS.Mode != "" && to.TLS.Mode != "disable" {
 		return pgconn.ParseConfig(fmt.Sprintf("host=%s port=%d user=%s password=%s dbname=%s %s",
-			QuoteConninfo(to.Host), to.Port, QuoteConninfo(to.User), QuoteConninfo(to.Password), QuoteConninfo(to.Database), to.TLS))
+			pg.QuoteConninfo(to.Host), to.Port, pg.QuoteConninfo(to.User), pg.QuoteConninfo(to.Password), pg.QuoteConninfo(to.Database), to.TLS))
 	}
 	base, err := baseConfig()
 	if err != nil {

@@ -1,6 +1,10 @@
 package client
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/pghad/pghad/pg"
+)
 
 // TLS holds the libpq TLS options for a connection to another server.
 type TLS struct {
@@ -14,7 +18,7 @@ func (t TLS) String() string {
 	items := []string{"sslmode=" + t.Mode}
 	for _, item := range []struct{ keyword, value string }{{"sslrootcert", t.RootCert}, {"sslcert", t.Cert}, {"sslkey", t.Key}} {
 		if item.value != "" {
-			items = append(items, item.keyword+"="+QuoteConninfo(item.value))
+			items = append(items, item.keyword+"="+pg.QuoteConninfo(item.value))
 		}
 	}
 	return strings.Join(items, " ")

@@ -223,10 +223,10 @@ func (c *Files) Conninfo(up pg.Upstream) string {
 		return ""
 	}
 	text := fmt.Sprintf("host=%s port=%d user=%s application_name=%s passfile=%s %s connect_timeout=%d keepalives_idle=5 keepalives_interval=2 keepalives_count=3",
-		client.QuoteConninfo(up.Host), up.Port, client.QuoteConninfo(c.ReplicationUser), client.QuoteConninfo(up.Name),
-		client.QuoteConninfo(c.Passfile), c.TLS, max(2, int(c.ConnectTimeout.Seconds())))
+		pg.QuoteConninfo(up.Host), up.Port, pg.QuoteConninfo(c.ReplicationUser), pg.QuoteConninfo(up.Name),
+		pg.QuoteConninfo(c.Passfile), c.TLS, max(2, int(c.ConnectTimeout.Seconds())))
 	if c.Version >= SyncedSlotsVersion { // sync_replication_slots needs a database to query the primary's slots
-		text += " dbname=" + client.QuoteConninfo(c.Database)
+		text += " dbname=" + pg.QuoteConninfo(c.Database)
 	}
 	return text
 }
@@ -234,19 +234,19 @@ func (c *Files) Conninfo(up pg.Upstream) string {
 // hba returns the content of pg_hba.conf. When client access is closed, the user's rules are
 // omitted, and PostgreSQL rejects connections that match no rule.
 func (c *Files) hba(gateOpen bool) string {
-	superuser, replication := client.QuoteIdentifier(c.Superuser), client.QuoteIdentifier(c.ReplicationUser)
+	superuser, replication := pg.QuoteIdentifier(c.Superuser), pg.QuoteIdentifier(c.ReplicationUser)
 	var b strings.Builder
 	b.WriteString(GeneratedBy + " and rewritten on every change.\n\n# The controller.\n")
 	fmt.Fprintf(&b, "local all %s peer map=%s\n", superuser, identMap)
 	if c.MonitorUser != "" {
-		fmt.Fprintf(&b, "local all %s peer map=%s\n", client.QuoteIdentifier(c.MonitorUser), identMap)
+		fmt.Fprintf(&b, "local all %s peer map=%s\n", pg.QuoteIdentifier(c.MonitorUser), identMap)
 	}
 	b.WriteString("\n# Other servers in the cluster: streaming replication, base backups and pg_rewind.\n")
 	kind, method := c.peerRule()
 	fmt.Fprintf(&b, "%s replication %s all %s\n", kind, replication, method)
-	fmt.Fprintf(&b, "%s %s %s all %s\n", kind, client.QuoteIdentifier(c.Database), replication, method)
+	fmt.Fprintf(&b, "%s %s %s all %s\n", kind, pg.QuoteIdentifier(c.Database), replication, method)
 	if c.WitnessUser != "" {
-		witness := client.QuoteIdentifier(c.WitnessUser)
+		witness := pg.QuoteIdentifier(c.WitnessUser)
 		fmt.Fprintf(&b, "\n# Witnesses: only physical replication.\nhostssl replication %s all cert\nhost all,replication %[1]s all reject\n", witness)
 	}
 	if !gateOpen {
@@ -278,9 +278,9 @@ func (c *Files) ident() (string, error) {
 	var b strings.Builder
 	b.WriteString(GeneratedBy + " and rewritten on every change.\n\n")
 	for _, name := range slices.Compact(users) {
-		fmt.Fprintf(&b, "%s %s %s\n", identMap, client.QuoteIdentifier(name), client.QuoteIdentifier(c.Superuser))
+		fmt.Fprintf(&b, "%s %s %s\n", identMap, pg.QuoteIdentifier(name), pg.QuoteIdentifier(c.Superuser))
 		if c.MonitorUser != "" {
-			fmt.Fprintf(&b, "%s %s %s\n", identMap, client.QuoteIdentifier(name), client.QuoteIdentifier(c.MonitorUser))
+			fmt.Fprintf(&b, "%s %s %s\n", identMap, pg.QuoteIdentifier(name), pg.QuoteIdentifier(c.MonitorUser))
 		}
 	}
 	for _, line := range c.Ident {

@@ -17,7 +17,7 @@ func startStreaming(ctx context.Context, conn *pgconn.PgConn, slot string, start
 	if _, err := conn.Exec(ctx, "IDENTIFY_SYSTEM").ReadAll(); err != nil {
 		return client.WithCause(ctx, err)
 	}
-	conn.Frontend().Send(&pgproto3.Query{String: "START_REPLICATION SLOT " + client.QuoteIdentifier(slot) + " PHYSICAL " + start.String()})
+	conn.Frontend().Send(&pgproto3.Query{String: "START_REPLICATION SLOT " + pg.QuoteIdentifier(slot) + " PHYSICAL " + start.String()})
 	if err := conn.Frontend().Flush(); err != nil {
 		return client.WithCause(ctx, err)
 	}

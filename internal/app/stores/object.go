@@ -1,26 +1,19 @@
-package daemon
+package stores
 
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
-	"errors"
-	"fmt"
-	"log/slog"
 	"net"
 	"net/url"
 	"os"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/consul"
 	"github.com/pghad/pghad/dcs/dynamodb"
 	"github.com/pghad/pghad/dcs/kubernetes"
 	"github.com/pghad/pghad/dcs/s3"
-	"github.com/pghad/pghad/internal/app/callbacks"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/member"
 )
@@ -75,8 +68,8 @@ func consulConfig(cfg *config.Config, credentials storeCredentials, key string) 
 	return found
 }
 
-// storeAddresses returns the host:port addresses of the store's servers.
-func storeAddresses(cfg *config.Config) []string {
+// Addresses returns the host:port addresses of the store's servers.
+func Addresses(cfg *config.Config) []string {
 	endpoints := member.Current(cfg).DCS.Endpoints
 	if len(endpoints) == 0 {
 		switch cfg.DCS.Type {
@@ -105,61 +98,4 @@ func storeAddresses(cfg *config.Config) []string {
 		}
 	}
 	return addresses
-}
-
-// clusterLabel is the label that identifies the pods of a cluster. Its value is a hash of the store
-// namespace and the cluster name, because label values are more restricted than names.
-const clusterLabel = "pghad-cluster"
-
-func clusterLabelOf(cfg *config.Config) string {
-	sum := sha256.Sum256([]byte(cfg.Namespace + "/" + cfg.Cluster))
-	return hex.EncodeToString(sum[:8])
-}
-
-// announcer returns a function that publishes the node's role for service discovery, as a pod label
-// or as a Consul service. It returns nil if neither applies.
-func announcer(cfg *config.Config, at address, api string, logger *slog.Logger) func(context.Context, callbacks.State) error {
-	roles := map[callbacks.State]string{callbacks.Primary: "primary", callbacks.Replica: "replica", callbacks.Stopped: "none"}
-	switch {
-	case cfg.DCS.Type == config.StoreKubernetes && (cfg.DCS.Kubeconfig == "" || os.Getenv("POD_NAME") != ""):
-		pod := cmp.Or(os.Getenv("POD_NAME"), hostName())
-		var denied sync.Once
-		return func(ctx context.Context, state callbacks.State) error {
-			access, err := kubernetesAccess(cfg)
-			if err != nil {
-				return err
-			}
-			own := map[string]string{clusterLabel: clusterLabelOf(cfg), "role": roles[state]}
-			if err := kubernetes.LabelPod(ctx, access, pod, own); err != nil || state != callbacks.Primary {
-				return err
-			}
-			err = kubernetes.LabelOtherPods(ctx, access, pod, own, map[string]string{"role": roles[callbacks.Stopped]})
-			if errors.Is(err, dcs.ErrDenied) { // Earlier versions did not need this permission.
-				denied.Do(func() {
-					logger.WarnContext(ctx, "could not relabel the pod of a former primary, which may receive connections for a while; grant the pods permission to list pods", "error", err)
-				})
-				return nil
-			}
-			if err != nil {
-				return fmt.Errorf("could not relabel the pod of a former primary, which may still receive connections: %w", err)
-			}
-			return nil
-		}
-	case cfg.DCS.Type == config.StoreConsul && cfg.DCS.RegisterService:
-		return func(ctx context.Context, state callbacks.State) error {
-			credentials, err := credentialsOf(cfg)
-			if err != nil {
-				return err
-			}
-			service := consul.Service{Name: cfg.Cluster, ID: cfg.Cluster + "/" + cfg.Node, Address: at.host, Port: at.port}
-			if state != callbacks.Stopped {
-				service.Tags = []string{roles[state]}
-				if api != "" {
-					service.Check = api + "/" + roles[state] // The check fails if the tag is stale.
-				}
-			}
-			return consul.Register(ctx, consulConfig(cfg, credentials, cfg.Cluster), service)
-		}
-	}
-	return nil
 }

@@ -1,4 +1,5 @@
-package daemon
+// Package stores opens the store that a configuration describes, for the agent and the commands.
+package stores
 
 import (
 	"context"
@@ -28,10 +29,10 @@ func runsOnNodes(cfg *config.Config) bool {
 	return cfg.DCS.Type == config.StoreEmbedded || cfg.DCS.TLS.CAFile != "" && cfg.DCS.TLS.CAFile == cfg.API.TLS.CAFile
 }
 
-// OpenStore creates a client for the configured store. It does not connect, so an unreachable store
+// Open creates a client for the configured store. It does not connect, so an unreachable store
 // is detected only by the first request. Errors are of type *config.Error. The caller must close
 // the store.
-func OpenStore(ctx context.Context, cfg *config.Config, logger *slog.Logger) (dcs.Store, error) {
+func Open(ctx context.Context, cfg *config.Config, logger *slog.Logger) (dcs.Store, error) {
 	credentials, err := credentialsOf(cfg)
 	if err != nil {
 		return nil, err
@@ -43,7 +44,7 @@ func OpenStore(ctx context.Context, cfg *config.Config, logger *slog.Logger) (dc
 	case config.StoreKubernetes, config.StoreConsul, config.StoreS3, config.StoreDynamoDB:
 		store, err = openObject(ctx, cfg, credentials)
 	default:
-		endpoints := etcdEndpoints(cfg)
+		endpoints := EtcdEndpoints(cfg)
 		store, err = etcd.Open(ctx, etcd.Config{
 			Endpoints:       endpoints,
 			PreferFirst:     slices.Contains(endpoints, cfg.DCS.Embedded.Listen) || runsOnNodes(cfg) && cfg.Zone != "",
@@ -62,8 +63,8 @@ func OpenStore(ctx context.Context, cfg *config.Config, logger *slog.Logger) (dc
 	return store, nil
 }
 
-// etcdEndpoints returns the current endpoints of etcd, starting with the node's own member.
-func etcdEndpoints(cfg *config.Config) []string {
+// EtcdEndpoints returns the current endpoints of etcd, starting with the node's own member.
+func EtcdEndpoints(cfg *config.Config) []string {
 	endpoints := slices.Clone(member.Current(cfg).DCS.Endpoints)
 	if local := slices.Index(endpoints, cfg.DCS.Embedded.Listen); local > 0 {
 		endpoints[0], endpoints[local] = endpoints[local], endpoints[0]
