@@ -65,7 +65,7 @@ type NodeStatus struct {
 	// CannotCommit is the reason why the primary has been unable to commit for half a TTL, or "".
 	CannotCommit string
 	// Diverged is true if the node is preserved or a stray, so that its data may differ from the
-	// cluster's. See docs/safeguards.md.
+	// cluster's. See docs/runbooks.md.
 	Diverged bool
 	// Witness is true if the node stores only WAL, so that its server accepts no clients.
 	Witness bool

@@ -57,7 +57,7 @@ func (s *simulation) recovers(healthy func() bool) bool {
 		reason, resolve := s.blocked()
 		intervenes := reason != "" && reason == previous && interventions < maxInterventions
 		// A lease that cannot outlast a lost renewal is not stable on a lossy network (see
-		// docs/failover.md), and its expiry could undo an intervention.
+		// docs/failover-details.md), and its expiry could undo an intervention.
 		if !s.plan.retriesRenewals() && (intervenes || left < s.recoveryTimeout()/2) {
 			s.world.Calm()
 		}
@@ -127,7 +127,7 @@ func (s *simulation) rebuildWithoutStaleNodes() {
 
 // blockedByFormerCluster detects that the store was wiped before the bootstrap node had learned that
 // its first records were stored, so that it created the cluster again. The nodes that had read those
-// records are strays; see docs/safeguards.md.
+// records are strays; see docs/runbooks.md.
 func (s *simulation) blockedByFormerCluster() string {
 	if !slices.ContainsFunc(s.core(), s.awaitsFormerCluster) {
 		return ""

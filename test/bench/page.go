@@ -42,7 +42,7 @@ func page(r *results) string {
 //go:embed drivers.txt
 var driverTable string
 
-// procedures holds the figures that "make prove PART=procedures" prints, and their method.
+// procedures holds the figures that tests of "make prove" print, and their method.
 //
 //go:embed procedures.txt
 var procedures string
@@ -109,7 +109,7 @@ func (r *results) writeDowntime(text *report) {
 		{"Cut off", "It drops the packets between the primary's host and all other nodes and store servers. Clients can still reach the primary."},
 		{"Agent restarts", fmt.Sprintf("It kills the agent and starts it after %s, as pghad's systemd unit does. PostgreSQL and pghad's guard keep running, but pghad's store member exits with its agent.", duration(restartDelay))},
 		{"Agent stays down", fmt.Sprintf("The same, but the agent starts %s after another node was promoted, or after %s.", duration(settleTime), duration(outageLength))},
-		{"Store is unavailable", fmt.Sprintf("It suspends all three members of pghad's store, Patroni's etcd or the monitor for %s. After the measurement it restarts Patroni's agents, because version 3.0 may otherwise never select a synchronous standby again.", duration(outageLength))},
+		{"Store is unavailable", fmt.Sprintf("It suspends all three members of pghad's store, Patroni's etcd or the monitor for %s. After the measurement it restarts Patroni's agents, so that the next run does not depend on their recovery.", duration(outageLength))},
 		{"Store leader's host dies", fmt.Sprintf("The host of the replica whose member leads pghad's store dies for %s. The other systems have no store on their nodes.", duration(faultLength))},
 	})
 }

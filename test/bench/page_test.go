@@ -167,7 +167,8 @@ func TestReadmeTable(t *testing.T) {
 	text := updated("before\n" + openMarker + "\nstale\n" + closeMarker + "\nafter\n")
 	require.Equal(t, "before\n"+openMarker+"\n\n"+headlines(recorded())+closeMarker+"\nafter\n", text)
 	require.Equal(t, text, updated(text))
-	require.Contains(t, text, "| pghad | Reconnects at once | 2.5 s | – | – | 0.0 s |\n")
-	require.Contains(t, text, "| pghad | PgBouncer, driven by pghad | 2.2 s | – | – | – |\n")
-	require.Contains(t, text, "at least 1 runs for pghad and 3 for Patroni")
+	require.Contains(t, text, "| Small | pghad | Reconnects at once | 2.5 s | – |\n")
+	require.Contains(t, headlines(recordedLarge()), "| Large | pghad | Reconnects at once | 2.0 s | 6.0 s |\n")
+	require.Contains(t, text, "| pghad | PgBouncer, driven by pghad | 2.2 s | – |\n")
+	require.Contains(t, text, "at least 3 runs for pghad and 3 for Patroni")
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -71,37 +72,41 @@ func headlines(r *results) string {
 	var text report
 	var rows [][]string
 	fewest := map[string]int{}
-	for _, row := range []struct{ product, system, client, route string }{
-		{ours, "pghad", direct, ""},
-		{ours, "pghad", "Go with `pgxha`", routes.GoPool},
-		{ours, "pghad", "PgBouncer, driven by pghad", routes.PgBouncer},
-		{ours, "pghad", "URL from `pghad dsn`", routes.DSN},
-		{productPatroni, "patroni", direct, ""},
-		{productPatroni, "patroni", "HAProxy", routes.HAProxy},
+	for _, row := range []struct{ product, system, client, route, section string }{
+		{ours, "pghad", direct, "", sectionDowntime},
+		{ours, "pghad", "Go with `pgxha`", routes.GoPool, sectionDowntime},
+		{ours, "pghad", "PgBouncer, driven by pghad", routes.PgBouncer, sectionDowntime},
+		{ours, "pghad", "URL from `pghad dsn`", routes.DSN, sectionDowntime},
+		{productPatroni, "patroni", direct, "", sectionDowntime},
+		{productPatroni, "patroni", "HAProxy", routes.HAProxy, sectionDowntime},
+		{ours, "pghad", direct, "", sectionLarge},
+		{productPatroni, "patroni", direct, "", sectionLarge},
 	} {
-		cells := []string{row.product, row.client}
+		cells := []string{"Small", row.product, row.client}
+		if row.section == sectionLarge {
+			cells[0] = "Large"
+		}
 		for _, scenario := range []string{hostScenario, switchoverScenario} {
-			for _, system := range []string{row.system, row.system + "-tuned"} {
-				values := seriesOf(r.runs(sectionDowntime, system, scenario), outage)
-				if row.route != "" {
-					values = seriesOf(r.counts(system, scenario, row.route), routeOutage)
-				}
-				if len(values) == 0 {
-					cells = append(cells, notMeasured)
-					continue
-				}
-				if n := fewest[row.product]; n == 0 || len(values) < n {
-					fewest[row.product] = len(values)
-				}
-				cells = append(cells, fmt.Sprintf("%.1f s", values.median()))
+			values := seriesOf(r.runs(row.section, row.system, scenario), outage)
+			if row.route != "" {
+				values = seriesOf(r.counts(row.system, scenario, row.route), routeOutage)
 			}
+			if len(values) == 0 {
+				cells = append(cells, notMeasured)
+				continue
+			}
+			if n := fewest[row.product]; n == 0 || len(values) < n {
+				fewest[row.product] = len(values)
+			}
+			cells = append(cells, fmt.Sprintf("%.1f s", values.median()))
 		}
 		rows = append(rows, cells)
 	}
-	text.table([]string{"System", "Client", "Primary's host dies", "The same, tuned", "Switchover", "The same, tuned"}, rows)
+	text.table([]string{"Database", "System", "Client", "Primary's host dies", "Switchover"}, rows)
 	text.paragraphf("Each value is the median time without a commit, over at least %d runs for pghad and %d for Patroni, with three "+
-		"nodes on one machine and synchronous replication. \"Tuned\" means short timeouts. The figures describe Go clients that use pgx, and "+
+		"nodes on one machine, synchronous replication and the default timing. The large database has %d MiB, a third of it in dirty buffers. "+
+		"The figures describe Go clients that use pgx, and "+
 		"the first of them to commit again. A single client with a direct connection [waits longer](docs/benchmarks.md#drivers). [Benchmarks](docs/benchmarks.md) has the method and all results.",
-		fewest[ours], fewest[productPatroni])
+		fewest[ours], fewest[productPatroni], cmp.Or(r.largeSize(), fullSize))
 	return text.String()
 }

@@ -28,7 +28,7 @@ var testPrograms = []string{"./test/...", "./internal/test/testbed/...", "./inte
 
 // unchecked lists, by package, the destructive calls that are not preceded by safeguard.Check in
 // the same function, with the reason why they are safe. Prefer adding the check to adding an entry.
-// If you add an entry, update docs/safeguards.md.
+// If you add an entry, update "Orders" in docs/protocol.md.
 var unchecked = map[string]struct{ calls, reason string }{
 	"internal/app/succession": {"RemoveAll:2 Rename:2 SetAside:1 TakeBack:1", "the empty cluster of a killed upgrade --check; one rename moves a single file; the SetAside and Delete of a witness; Proceed requires the work file that Start writes after the check"},
 	"internal/app/daemon":     {"DeleteUnused:1 RemoveAll:6 Rename:1", "the scratch directory of pg_upgrade --check; the unused copy of an online restore; a directory that was empty when Grow started; a log file"},
