@@ -16,7 +16,7 @@ import (
 var manualPages = []string{"install.md", "operations.md", "backup.md", "upgrade.md", "procedures.md", "upgrading-from-prerelease.md"}
 
 // manualRunbooks lists the sections of docs/runbooks.md whose commands TestManual also runs.
-var manualRunbooks = []string{"Lost majority", "If a lost host returns"}
+var manualRunbooks = []string{"Lost majority", "If a lost host returns", "`preserved`"}
 
 // notRun gives the reason for each command in those pages that TestManual does not run.
 var notRun = map[string]string{
@@ -26,7 +26,8 @@ var notRun = map[string]string{
 	"sudo firewall-cmd --permanent --add-port={5432,8008,2379,2380}/tcp && sudo firewall-cmd --reload": "it is for another distribution",
 	"sudo dnf remove pghad":                     "it is for another distribution",
 	"hostssl all all 10.1.0.0/16 scram-sha-256": "it is a rule for pg_hba.conf, not a command",
-	"go install": "it is the name of another way to install pghad, not a complete command",
+	"sudo pghad promote-cluster":                "it needs a standby cluster, which the process tests cover",
+	"go install":                                "it is the name of another way to install pghad, not a complete command",
 }
 
 // section is the part of a page between two headings.

@@ -38,6 +38,7 @@ var manualParts = []struct {
 	{"majority", (*operator).followMajorityLoss, []string{
 		"runbooks.md: Lost majority", "runbooks.md: If a lost host returns",
 	}},
+	{"preserved", (*operator).followPreserved, []string{"runbooks.md: `preserved`"}},
 	{"pgbackrest", (*operator).followPgBackRest, []string{"backup.md: Backups with pgBackRest", "backup.md: Point-in-time recovery", "procedures.md: Offline restores and undo"}},
 	{"basebackup", (*operator).followBaseBackup, []string{
 		"procedures.md: Backups with pg_basebackup", "backup.md: Disaster recovery", "procedures.md: Deleting a cluster from the store",
