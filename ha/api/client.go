@@ -118,7 +118,7 @@ func (c *Client) dialTLS(ctx context.Context, network, address string) (net.Conn
 func (c *Client) AskPromise(ctx context.Context, peer ha.Peer, ask ha.PromiseRequest) (ha.Promise, error) {
 	promise, err := c.askPromise(ctx, peer, ask)
 	if err != nil {
-		return ha.Promise{}, fmt.Errorf("could not request promise from %s: %w", peer.Name, err)
+		return ha.Promise{}, fmt.Errorf("could not request a promise from %s: %w", peer.Name, err)
 	}
 	return promise, nil
 }

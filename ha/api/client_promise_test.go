@@ -156,5 +156,5 @@ func TestRenewalTimeout(t *testing.T) {
 	require.NoError(t, err)
 	_, err = client.AskPromise(within(t, 50*time.Millisecond), peer, promiseRequest())
 	require.ErrorIs(t, err, context.DeadlineExceeded)
-	require.ErrorContains(t, err, "request promise from b: "+peer.APIURL+": no response: ")
+	require.ErrorContains(t, err, "could not request a promise from b: "+peer.APIURL+": no response: ")
 }

@@ -51,7 +51,7 @@ func TestClientRoundTrip(t *testing.T) {
 	} {
 		answers <- given
 		_, err := client.AskPromise(t.Context(), peer, promiseRequest())
-		require.EqualError(t, err, "request promise from b: "+peer.APIURL+": "+want)
+		require.EqualError(t, err, "could not request a promise from b: "+peer.APIURL+": "+want)
 		<-asked
 	}
 }
@@ -155,7 +155,7 @@ func TestClientRejectsInvalidResponses(t *testing.T) {
 			t.Parallel()
 			peer := fakePeer(t, tt.answer)
 			_, err := newClient(t, nil).AskPromise(within(t, testTimeout), peer, promiseRequest())
-			require.EqualError(t, err, "request promise from b: "+peer.APIURL+": "+tt.want)
+			require.EqualError(t, err, "could not request a promise from b: "+peer.APIURL+": "+tt.want)
 		})
 	}
 	t.Run("valid response", func(t *testing.T) {
@@ -213,7 +213,7 @@ func TestClientAddress(t *testing.T) {
 		"http://127.0.0.1:70000": "http://127.0.0.1:70000: no response: dial tcp: address 70000: invalid port",
 	} {
 		_, err := client.AskPromise(within(t, testTimeout), ha.Peer{Name: "b", APIURL: url}, promiseRequest())
-		require.EqualError(t, err, "request promise from b: "+want, url)
+		require.EqualError(t, err, "could not request a promise from b: "+want, url)
 	}
 	peer := serve(t, alwaysPromise, nil, nil)
 	for _, rest := range []string{"", "/", "/patroni", "/x?y#z"} {
@@ -252,7 +252,7 @@ func TestClientTimeout(t *testing.T) {
 	mock.Add(time.Second)
 	err := <-failed
 	require.ErrorIs(t, err, context.DeadlineExceeded)
-	require.EqualError(t, err, "request promise from b: "+peer.APIURL+": no response: waiting for the response took longer than 1s: context deadline exceeded")
+	require.EqualError(t, err, "could not request a promise from b: "+peer.APIURL+": no response: waiting for the response took longer than 1s: context deadline exceeded")
 	<-release
 	_, err = client.AskPromise(t.Context(), peer, promiseRequest())
 	require.NoError(t, err)
@@ -261,7 +261,7 @@ func TestClientTimeout(t *testing.T) {
 	ended, cancel := context.WithCancelCause(t.Context())
 	cancel(errors.New("the term has ended"))
 	_, err = client.AskPromise(ended, peer, promiseRequest())
-	require.EqualError(t, err, "request promise from b: "+peer.APIURL+": no response: the term has ended")
+	require.EqualError(t, err, "could not request a promise from b: "+peer.APIURL+": no response: the term has ended")
 }
 
 // TestClientKeepsConnections verifies that the client reuses a connection, and reconnects without

@@ -55,10 +55,10 @@ func TestMutualTLS(t *testing.T) {
 			promise, err := newClient(t, tt.client).AskPromise(within(t, testTimeout), peer, promiseRequest())
 			switch {
 			case tt.asked != "":
-				require.ErrorContains(t, err, "request promise from b: "+peer.APIURL+": no response: tls: failed to verify certificate: "+tt.asked)
+				require.ErrorContains(t, err, "could not request a promise from b: "+peer.APIURL+": no response: tls: failed to verify certificate: "+tt.asked)
 			case tt.served != "":
 				// The client also gets a TLS alert, but may lose it when the connection closes.
-				require.ErrorContains(t, err, "request promise from b: "+peer.APIURL+": no response: ")
+				require.ErrorContains(t, err, "could not request a promise from b: "+peer.APIURL+": no response: ")
 				logs.await(t, "tls: failed to verify certificate: "+tt.served)
 			default:
 				require.NoError(t, err)
@@ -115,7 +115,7 @@ func TestNoPlaintextFallback(t *testing.T) {
 	secure := open(t, newNode(t, ours, ours).mutual())
 	plain := serve(t, alwaysPromise, nil, nil)
 	_, err := newClient(t, secure).AskPromise(within(t, testTimeout), plain, promiseRequest())
-	require.EqualError(t, err, "request promise from b: "+plain.APIURL+" does not use TLS, but this node does; configure certificates on all nodes")
+	require.EqualError(t, err, "could not request a promise from b: "+plain.APIURL+" does not use TLS, but this node does; configure certificates on all nodes")
 
 	encrypted := serve(t, alwaysPromise, secure, nil)
 	_, err = newClient(t, nil).AskPromise(within(t, testTimeout), ha.Peer{Name: "b", APIURL: "http" + encrypted.APIURL[len("https"):]}, promiseRequest())
@@ -141,7 +141,7 @@ func TestPasswordOverTLS(t *testing.T) {
 		"":      `unexpected response: status 401: "user name and password are required"`,
 	} {
 		_, err := newClient(t, with(password)).AskPromise(within(t, testTimeout), peer, promiseRequest())
-		require.EqualError(t, err, "request promise from b: "+peer.APIURL+": "+want)
+		require.EqualError(t, err, "could not request a promise from b: "+peer.APIURL+": "+want)
 	}
 }
 

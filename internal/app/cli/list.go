@@ -109,7 +109,7 @@ func (a *app) readOnce(ctx context.Context, c *client, r reader, flags clientFla
 		if r.probes && ctx.Err() == nil {
 			a.withoutStore(ctx, flags)
 			if full := daemon.FullDisk(c.cfg); full != "" {
-				a.sayf("warning (%s): %s", warn.DiskSpace, full)
+				a.sayf("problem (%s): %s", warn.DiskSpace, full)
 			}
 		}
 		return err

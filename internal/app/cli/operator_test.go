@@ -248,7 +248,7 @@ func TestSwitchover(t *testing.T) {
 		require.Contains(t, got.err, `cluster done: switchover from a to b
   from      a: primary on timeline 4
   to        b: flush lag 0 B, replay lag 256 B
-  replica   c: flush lag 16 MiB, replay lag 32 MiB
+  replica   c: flush lag 16 MB, replay lag 32 MB
   impact    writes continue while b catches up (at most 1m0s); then all sessions on a are terminated, and
             writes are unavailable until b is promoted (usually a second or two)
   not kept  unlogged tables will be empty on b, and settings made with ALTER SYSTEM on a do not apply there

@@ -35,7 +35,7 @@ func TestCheckTLS(t *testing.T) {
 	}{
 		{"good", on, "", full, 15, "10.0.0.1", 0, ""},
 		{"valid, set in postgresql.conf", nil, "ssl = on\nssl_cert_file = '" + own.Cert + "'\n", full, 15, "10.0.0.1", 0, ""},
-		{"off", nil, "port = 1\n", full, 15, "10.0.0.1", 0, "set ssl, ssl_cert_file and ssl_key_file in Parameters"},
+		{"off", nil, "port = 1\n", full, 15, "10.0.0.1", 0, "set ssl, ssl_cert_file and ssl_key_file in Config.Parameters"},
 		{"no data yet", nil, "", full, 15, "10.0.0.1", 0, ""},
 		{"no certificate", map[string]string{"ssl": "on"}, "", full, 15, "10.0.0.1", 0, "server.crt"},
 		{"wrong host", on, "", full, 15, "10.0.0.2", 0, "valid for 127.0.0.1, 10.0.0.1, but other servers connect to this server at 10.0.0.2"},
