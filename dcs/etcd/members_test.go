@@ -13,6 +13,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/etcd"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -34,6 +35,7 @@ func TestDeadEndpoints(t *testing.T) {
 // TestMembers injects a series of member failures into one cluster.
 func TestMembers(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	for name, binary := range versions {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -17,6 +17,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/lock"
 	"github.com/pghad/pghad/dcs/memory"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/storefault"
 )
 
@@ -162,6 +163,7 @@ func (a *adopter) check() (valid bool) {
 // that there are never two.
 func TestAdoptUnderFaults(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	var mu sync.Mutex
 	adopted := map[bool]int{}
 	t.Cleanup(func() {

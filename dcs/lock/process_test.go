@@ -16,6 +16,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/lock"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -27,6 +28,7 @@ const holderEnv = "PGHAD_TEST_LOCK_HOLDER"
 // the store rejects the process's write.
 func TestLockerProcessStopped(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	for _, backend := range []struct {
 		name  string
 		start func(t *testing.T) (address string, connect lockConnect)

@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/lock"
 	"github.com/pghad/pghad/dcs/postgres"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -34,6 +35,7 @@ func startPair(t *testing.T, parameters map[string]string) (primary, standby *te
 // TestAsynchronousFailover promotes a standby that has the holder's session but not its lock.
 func TestAsynchronousFailover(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	primary, standby, dsn := startPair(t, nil)
 	a, b := newClient(t, dsn, "", 0), newClient(t, dsn, "", time.Minute)
 	session := a.newSession(t, time.Hour)
@@ -89,6 +91,7 @@ func TestUnreplicatedWrite(t *testing.T) {
 
 func TestRestore(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	runOnOneServer(t, map[string]func(*testing.T, string, string){
 		"a lost acquisition":                  testLostAcquisition,
 		"a successor with the same token":     testReusedToken,

@@ -22,6 +22,7 @@ import (
 // passwords, the client switches to the new one, and the old ACLs are removed.
 func TestPasswordRotation(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	server := testbed.StartZooKeeper(t, longSessions)
 	first, second := client.DigestACL(client.PermAll, "ha", "first"), client.DigestACL(client.PermAll, "ha", "second")
 	var present atomic.Pointer[string]

@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/zk"
 	"github.com/pghad/pghad/internal/certs"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -38,6 +39,7 @@ func stores(t *testing.T, ca testbed.Authority) (keys, trust string) {
 
 func TestTLS(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	ca := testbed.NewAuthority(t, "authority")
 	keys, trust := stores(t, ca)
 	server := testbed.StartZooKeeper(t, longSessions,

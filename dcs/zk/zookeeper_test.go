@@ -17,6 +17,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/zk"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -329,6 +330,7 @@ func TestConfiguredACL(t *testing.T) {
 
 func TestNegotiatedTTL(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	server := testbed.StartZooKeeper(t, "minSessionTimeout=60000", "maxSessionTimeout=90000")
 	s := open(t, zk.Config{Servers: []string{server.Address()}, DialTimeout: slowDial})
 	for asked, granted := range map[time.Duration]time.Duration{
@@ -354,6 +356,7 @@ func TestNegotiatedTTL(t *testing.T) {
 // TestNamesAreLookedUpAgain verifies that the store follows a server to a new address.
 func TestNamesAreLookedUpAgain(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	old, now := testbed.StartZooKeeper(t, longSessions), testbed.StartZooKeeper(t, longSessions)
 	var (
 		mu sync.Mutex
@@ -402,6 +405,7 @@ func TestNamesAreLookedUpAgain(t *testing.T) {
 // TestServerLimits sends requests at and just above the server's size limit.
 func TestServerLimits(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	server := testbed.StartZooKeeper(t, longSessions)
 	s := open(t, zk.Config{Servers: []string{server.Address()}})
 	// Subtract the packet overhead; see plan.size.
@@ -426,6 +430,7 @@ func TestServerLimits(t *testing.T) {
 // verifies that all writes and renewals succeed.
 func TestRenewalsDoNotDisturbWrites(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	s := open(t, sharedServerConfig(t))
 	session, err := s.NewSession(t.Context(), time.Hour)
 	require.NoError(t, err)
@@ -452,6 +457,7 @@ func TestRenewalsDoNotDisturbWrites(t *testing.T) {
 // TestCloseUnderLoad closes stores while calls are in progress at every stage.
 func TestCloseUnderLoad(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	cfg := sharedServerConfig(t)
 	for range 20 {
 		s := open(t, cfg)

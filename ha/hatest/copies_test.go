@@ -128,7 +128,7 @@ func TestCopiesPlan(t *testing.T) {
 
 // TestCopiesPlans replays the stored plans.
 func TestCopiesPlans(t *testing.T) {
-	prove.SkipIfShort(t)
+	prove.OnlyExhaustive(t)
 	files, err := filepath.Glob("testdata/copies/*.plan")
 	require.NoError(t, err)
 	require.NotEmpty(t, files)

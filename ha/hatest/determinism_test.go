@@ -41,7 +41,7 @@ func TestDeterminism(t *testing.T) {
 // TestConcurrentWakeups verifies that the order of goroutines does not affect seeds in which one
 // event wakes several goroutines of a node. Each run ends shortly after that event.
 func TestConcurrentWakeups(t *testing.T) {
-	prove.SkipIfShort(t)
+	prove.OnlyExhaustive(t)
 	for name, tc := range map[string]struct {
 		seed   uint64
 		length time.Duration

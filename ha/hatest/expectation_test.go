@@ -15,7 +15,7 @@ import (
 // TestExpectationsCanFail negates the expectations of stored plans and verifies that all of them
 // then fail.
 func TestExpectationsCanFail(t *testing.T) {
-	prove.SkipIfShort(t)
+	prove.OnlyExhaustive(t)
 	files, err := filepath.Glob("testdata/plans/*.plan")
 	require.NoError(t, err)
 	for n, file := range files {

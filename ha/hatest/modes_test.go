@@ -80,6 +80,7 @@ func strikeInChange(t *testing.T, p hatest.Plan, strike hatest.Incident) {
 // copy of the visible commits is enough to satisfy the quorum, the target never closes client
 // access.
 func TestTargetServesUntilThePrimaryStops(t *testing.T) {
+	prove.OnlyExhaustive(t)
 	for text, closes := range map[string]bool{
 		"nodes 3\nat 20s switchover c\n":                                         false,
 		"nodes 5\nat 20s switchover c\n":                                         true,

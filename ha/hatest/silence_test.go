@@ -51,7 +51,7 @@ func transientFault(seed uint64) hatest.Plan {
 // TestFastFailoverIsNeverWorse runs each seed with and without fast failover. With it, there must be
 // no additional failover, and the longest outage must not be substantially longer.
 func TestFastFailoverIsNeverWorse(t *testing.T) {
-	prove.SkipIfShort(t)
+	prove.OnlyExhaustive(t)
 	// The simulator occasionally delays a server process by up to 3 s, in either run.
 	const tolerance = 6 * time.Second
 	for seed := *first; seed < *first+uint64(max(*seeds/4, 4)); seed++ {

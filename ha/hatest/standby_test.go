@@ -316,7 +316,7 @@ func TestStandbyCluster(t *testing.T) {
 // allows data loss, whether or not the node's session has expired yet.
 func TestPromotionWithoutTheStandbyLeader(t *testing.T) {
 	t.Parallel()
-	prove.SkipIfShort(t)
+	prove.OnlyExhaustive(t)
 	for _, down := range []time.Duration{0, time.Minute} {
 		for _, allow := range []bool{false, true} {
 			t.Run(fmt.Sprintf("down %s, allow %t", down, allow), func(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testlog"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -18,6 +19,7 @@ import (
 // that would prevent other servers from using it.
 func TestReplicationRoleIsRepaired(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	var log testlog.Buffer
 	logged := func(cfg *pgctl.Config) { cfg.Logger = slog.New(slog.NewTextHandler(&log, nil)) }
 	a := newPrimary(t, "a", logged)

@@ -130,6 +130,7 @@ func TestArchiveAfterAPromotionWithClients(t *testing.T) {
 // file has passed.
 func TestArchivePermitExpires(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	place := newArchive(t)
 	a := newPrimary(t, "a", place.command)
 	permit := filepath.Join(a.cfg.StateDir, "archive.permit")
@@ -145,6 +146,7 @@ func TestArchivePermitExpires(t *testing.T) {
 // TestArchivePermitUnderGuard verifies that the permit's expiration follows the guard's deadline.
 func TestArchivePermitUnderGuard(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	place := newArchive(t)
 	a := newNode(t, "a", place.command, underGuard(t))
 	a.initialize()
@@ -234,6 +236,7 @@ func TestArchiveOutage(t *testing.T) {
 // TestArchiveHangs verifies that a hanging archive command does not block a shutdown.
 func TestArchiveHangs(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	place := newArchive(t)
 	begun := filepath.Join(string(place), "begun")
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -64,6 +65,7 @@ func TestCloneBeside(t *testing.T) {
 // running.
 func TestCloneBesideThatFails(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 	require.NoError(t, b.Fence(b.ctx()))
@@ -92,6 +94,7 @@ func TestCloneBesideThatFails(t *testing.T) {
 // directory that is a mount point, relocated WAL, a relocated tablespace and a certificate.
 func TestCopiesOnVolumes(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	if !mayMount(t) {
 		return
 	}
@@ -165,6 +168,7 @@ func TestCopiesOnVolumes(t *testing.T) {
 // copies.
 func TestCloneBesideOnASmallDisk(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	if !mayMount(t) {
 		return
 	}

@@ -148,6 +148,7 @@ func TestAgentKilledInRestore(t *testing.T) {
 // become a node.
 func TestAdoptAnExistingServer(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newNode(t, "a", func(cfg *pgctl.Config) { cfg.MonitorUser = "watcher" })
 	before := newNode(t, "before", func(cfg *pgctl.Config) { cfg.ReplicationUser = "other" })
 	require.NoError(t, before.Init(before.ctx()))
@@ -215,6 +216,7 @@ func (n *node) read(name string) string {
 // and that Init applies valid ones.
 func TestCheckInit(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	n := newNode(t, "n", func(cfg *pgctl.Config) {
 		cfg.InitArgs = []string{"--encoding=UTF8", "--locale=C.UTF-8", "--no-data-checksums", "--wal-segsize=1"}
 	})
@@ -238,6 +240,7 @@ func TestCheckInit(t *testing.T) {
 // no cluster that can be started.
 func TestInitSQL(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	statements := []string{"CREATE ROLE app LOGIN", "CREATE DATABASE orders OWNER nobody"}
 	n := newNode(t, "n", func(cfg *pgctl.Config) {
 		cfg.InitSQL = func() ([]string, error) { return statements, nil }

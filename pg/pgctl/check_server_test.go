@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -17,6 +18,7 @@ import (
 // of the round trip.
 func TestArchiveIsReloadedAndChecked(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	place, a := newArchive(t), newPrimary(t, "a")
 	cfg := a.cfg
 	reload := func() {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -52,6 +53,7 @@ func (n *node) commandLog() string {
 
 func TestServerRunByCommands(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", byCommands(t))
 	b := newStandby(t, "b", a, byCommands(t))
 	status := a.status()
@@ -89,6 +91,7 @@ func TestServerRunByCommands(t *testing.T) {
 
 func TestCommandsThatFail(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newNode(t, "a", byCommands(t))
 	a.initialize()
 	start := func(edit func(*pgctl.Commands)) error {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -72,6 +73,7 @@ func (n *node) recordEnds(from, to pg.LSN) (ends []pg.LSN) {
 
 func TestFingerprintFindsTheLastCompleteRecord(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", keepWAL)
 	at := func(lsn pg.LSN) pg.Position { return pg.Position{Timeline: 1, LSN: lsn} }
 	from := a.emit("'first'")
@@ -194,6 +196,7 @@ func (n *node) rejoinByRewind(source *node) {
 // timeline.
 func TestCompareWALOfADiskCopy(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", keepWAL)
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	b := newNode(t, "b", keepWAL, func(cfg *pgctl.Config) {

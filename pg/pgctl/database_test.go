@@ -8,12 +8,14 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
 func TestControllerDatabaseIsDropped(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", withTemplates, func(cfg *pgctl.Config) { cfg.StatementTimeout = testTimeout / 3 })
 	b := newStandby(t, "b", a)
 	administer := func(statement string) {

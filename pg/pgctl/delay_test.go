@@ -38,6 +38,7 @@ func (n *node) fallBehind(a *node) {
 // without replaying, even after a restart, and that it keeps its delay afterward.
 func TestFenceKeepsTheDelay(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newDelayedStandby(t, a)
 	acknowledged, err := pg.ParseLSN(a.sql("SELECT pg_current_wal_flush_lsn()"))
@@ -125,6 +126,7 @@ func TestPromoteDelayedStandby(t *testing.T) {
 // not replayed.
 func TestRewindDelayedStandby(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	c := newStandby(t, "c", a)
 	b := newStandby(t, "b", a, delayed)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -61,6 +62,7 @@ func mountTmpfs(t *testing.T, path string, megabytes int) {
 
 func TestDiskFullFault(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	if !mayMount(t) {
 		return
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -68,6 +69,7 @@ func TestParameterFaults(t *testing.T) {
 // is never replaced.
 func TestDirectoryFaults(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newNode(t, "b")
 	owner, err := os.Stat(filepath.Join(a.cfg.DataDir, "PG_VERSION"))

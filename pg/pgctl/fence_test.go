@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -109,6 +110,7 @@ func TestFenceWhileReceiverConnects(t *testing.T) {
 // is stuck, for example on a stalled disk, because the fence cannot be verified then.
 func TestFenceWithFrozenStartupProcess(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 	startup := atoi(t, b.sql("SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'"))
@@ -125,6 +127,7 @@ func TestFenceWithFrozenStartupProcess(t *testing.T) {
 // and waits for existing sessions, including the controller's.
 func TestFenceDuringSmartShutdown(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 	require.NoError(t, syscall.Kill(b.status().Postgres, syscall.SIGTERM))
@@ -145,6 +148,7 @@ func TestFenceDuringSmartShutdown(t *testing.T) {
 // has acknowledged.
 func TestPositionAfterRestart(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 	b.sql("SELECT pg_wal_replay_pause()")

@@ -15,6 +15,7 @@ import (
 // upstream and is re-enabled soon afterward, even if the controller restarts.
 func TestZeroFillIsRestored(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 	require.Equal(t, "off", b.sql("SHOW wal_init_zero"))
@@ -47,6 +48,7 @@ func TestFollowRepeatedly(t *testing.T) {
 // wal_init_zero was still disabled.
 func TestZeroFillLeavesAnEmptyDirectoryAlone(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 	require.NoError(t, b.Stop(b.ctx(), pg.StopFast))

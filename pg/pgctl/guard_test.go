@@ -21,6 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/guard"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -148,6 +149,7 @@ func leadGuarded(ctx context.Context, c *pgctl.Controller, _ agentJob) error {
 // installed.
 func TestProgramIsItsOwnGuard(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	if runtime.GOOS != "linux" || pgctl.FindGuard() != "" {
 		testbed.Skipf(t, "requires Linux without an installed pghad-guard")
 	}
@@ -354,6 +356,7 @@ func (a *agent) thaw() {
 // TestGuardedServerOutlivesItsAgents verifies that the server and its guard survive agent restarts.
 func TestGuardedServerOutlivesItsAgents(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newNode(t, "a", underGuard(t))
 	a.initialize()
 	first := a.startAgent(agentJob{Work: "lead-held"})
@@ -385,6 +388,7 @@ func TestGuardedServerOutlivesItsAgents(t *testing.T) {
 // cannot act on the kernel's signal.
 func TestGuardDies(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	const lingering = "frozen postmaster and lingering socket"
 	for name, freeze := range map[string]bool{"": false, "frozen postmaster": true, lingering: true} {
 		t.Run(name, func(t *testing.T) {
@@ -434,6 +438,7 @@ func hasPendingConnection(socket string) func(context.Context) error {
 // retrying, and must stop the server when that guard dies.
 func TestGuardDiesBeforeFirstContact(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	for _, meanwhile := range []bool{false, true} {
 		t.Run(map[bool]string{false: "after the agent has started", true: "while the agent is connecting"}[meanwhile], func(t *testing.T) {
 			t.Parallel()
@@ -468,6 +473,7 @@ func TestGuardDiesBeforeFirstContact(t *testing.T) {
 // server and no connection.
 func TestFrozenGuardOfAnEarlierAgent(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newGuardedPrimary(t, "a")
 	guardPID := a.guardOf()
 	require.NoError(t, a.Close())
@@ -482,6 +488,7 @@ func TestFrozenGuardOfAnEarlierAgent(t *testing.T) {
 // still be stopped and started.
 func TestGuardIsFrozen(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newGuardedPrimary(t, "a")
 	guardPID := a.guardOf()
 	require.NoError(t, syscall.Kill(guardPID, syscall.SIGSTOP))
@@ -500,6 +507,7 @@ func TestGuardIsFrozen(t *testing.T) {
 // freeze that outlasted the deadline.
 func TestGuardAndAgentAreFrozen(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newNode(t, "a", underGuard(t))
 	a.initialize()
 	first := a.startAgent(agentJob{Work: "hold"})
@@ -532,6 +540,7 @@ func (n *node) postmaster() int {
 // was killed in the middle of a start.
 func TestAgentsKilledInGuardedStarts(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newNode(t, "a", underGuard(t))
 	a.initialize()
 	guardLog := filepath.Join(a.cfg.StateDir, "guard.log")
@@ -567,6 +576,7 @@ func TestAgentsKilledInGuardedStarts(t *testing.T) {
 // without one.
 func TestServerWithoutItsGuard(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 	require.ErrorIs(t, a.SetDeadline(a.ctx(), fixedDuration(time.Hour)), errors.ErrUnsupported)
@@ -598,6 +608,7 @@ func TestServerWithoutItsGuard(t *testing.T) {
 
 func TestGuardedStartFailures(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newNode(t, "a", underGuard(t))
 	a.initialize()
 	require.NoError(t, os.MkdirAll(filepath.Join(a.cfg.StateDir, "guard"), 0o755))
@@ -647,6 +658,7 @@ const longName = "a-name-that-is-far-too-long-for-the-path-of-a-socket-and-that-
 // location.
 func TestGuardedServerWithSymlinkedLog(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newNode(t, "a", underGuard(t))
 	a.initialize()
 	elsewhere := filepath.Join(filepath.Dir(a.cfg.StateDir), "elsewhere.log")

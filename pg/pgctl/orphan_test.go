@@ -181,6 +181,7 @@ func (a *agent) kill() {
 
 func TestOrphanIsTakenOver(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newNode(t, "a", longKillAfter)
 	a.initialize()
 	first := a.startAgent(agentJob{Work: "lead"})
@@ -212,6 +213,7 @@ func TestOrphanIsTakenOver(t *testing.T) {
 
 func TestOrphanIsStopped(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	for _, mode := range []pg.StopMode{pg.StopFast, pg.StopImmediate} {
 		t.Run(string(mode), func(t *testing.T) {
 			t.Parallel()
@@ -382,6 +384,7 @@ func (n *node) requireSettled(view pg.SyncView) {
 // pg_hba.conf and pghad.conf. The server has not reloaded in any of these cases.
 func TestInterruptedChange(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	files := []string{"settings.json", "pg_hba.conf", "pghad.conf"}
 	for written := 1; written <= len(files); written++ {

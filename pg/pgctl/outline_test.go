@@ -107,6 +107,7 @@ func TestRewindBeside(t *testing.T) {
 // TestRewindBesideWithLinks covers a tablespace and a separate WAL directory.
 func TestRewindBesideWithLinks(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a, b := divergeWithLinks(t, func(string) {})
 	_, err := a.RewindBeside(a.ctx(), b.up("a"))
 	require.NoError(t, err)
@@ -120,6 +121,7 @@ func TestRewindBesideWithLinks(t *testing.T) {
 // or loses its source.
 func TestRewindBesideIsInterrupted(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a, b, _ := divergeWidely(t)
 	before := a.dataChecksums()
 	for _, at := range []string{"outline", "write rewound.json", "make pgsql_tmp.pghad.fetched"} {
@@ -148,6 +150,7 @@ func TestRewindBesideIsInterrupted(t *testing.T) {
 // TestRewindBesideOnASmallDisk uses a data directory that is a mount point without room for a clone.
 func TestRewindBesideOnASmallDisk(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	if !mayMount(t) {
 		return
 	}
@@ -226,6 +229,7 @@ func TestAgentKilledInRewindBeside(t *testing.T) {
 // TestOutlineCannotBeStarted verifies that PostgreSQL itself refuses data that has not been merged.
 func TestOutlineCannotBeStarted(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a, b := diverge(t, keepWAL)
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	_, err := a.RewindBeside(a.ctx(), b.up("a"))

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -62,6 +63,7 @@ func (l observedLease) Check() error {
 
 func TestPromotionHoldsRecycledWALOpen(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	b := newFencedAfterLoad(t, true)
 	var open int
 	_, err := b.Promote(b.ctx(), observedLease{checked: func() { open = b.openWALFiles() }}, 2, pg.Position{})
@@ -75,6 +77,7 @@ func TestPromotionHoldsRecycledWALOpen(t *testing.T) {
 // files for pg_rewind to copy, and that recycling resumes even if the controller restarts.
 func TestFailoverRecyclesNoWAL(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	b := newFencedAfterLoad(t, false)
 	if atoi(t, b.sql("SHOW server_version_num")) >= 190000 {
 		testbed.Skipf(t, "since PostgreSQL 19, a promotion waits for a frozen checkpointer")

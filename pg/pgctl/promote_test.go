@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -193,6 +194,7 @@ func TestPromoteRejectsUsedTimeline(t *testing.T) {
 // intermediate timeline would be sent WAL that does not exist.
 func TestPromoteIgnoresUnreachedTimeline(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 	c := newStandby(t, "c", a)

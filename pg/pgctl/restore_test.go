@@ -212,6 +212,7 @@ func TestRestoreRejectsAnArchiveWithAGap(t *testing.T) {
 
 func TestRestoreRejectsATargetBeforeTheBackup(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	f := newRestoreFixture(t)
 	f.insert("1")
 	f.retire()

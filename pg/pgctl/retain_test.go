@@ -91,6 +91,7 @@ func (n *node) rejoinByClone(source *node) {
 
 func TestRewindAndCloneSaveDivergedWAL(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a, b := diverge(t, keepWAL)
 	a.sql("SELECT pg_switch_wal()")
 	lost := "tx: " + fmt.Sprintf("%10s", a.sql("INSERT INTO t VALUES (0) RETURNING xmin"))

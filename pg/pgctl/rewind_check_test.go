@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -32,6 +33,7 @@ func (n *node) dataChecksums() map[string]string {
 // subsequent recovery would need WAL that the source has removed.
 func TestRewindNeedsRemovedWAL(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a, b := diverge(t, fullSegments, func(cfg *pgctl.Config) {
 		cfg.Parameters["wal_keep_size"] = "0"
 		cfg.Parameters["min_wal_size"], cfg.Parameters["max_wal_size"] = "32MB", "32MB"
@@ -77,6 +79,7 @@ func (n *node) tablespaceDir(name string) string {
 
 func TestTablespaces(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", keepWAL)
 	space := a.tablespaceDir("space")
 	a.sql("CREATE TABLESPACE far LOCATION '" + space + "'")
@@ -125,6 +128,7 @@ func TestTablespaces(t *testing.T) {
 // a tablespace that was created after the divergence, because pg_rewind cannot create it.
 func TestRewindWithANewTablespace(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a, b := diverge(t, keepWAL)
 	b.sql("CREATE TABLESPACE made LOCATION '" + b.tablespaceDir("made") + "'")
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
@@ -141,6 +145,7 @@ func TestRewindWithANewTablespace(t *testing.T) {
 // cannot read a file that the dry run does not reach.
 func TestRewindWithAnUnreadableFile(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a, b := diverge(t, keepWAL)
 	unreadable := filepath.Join(b.cfg.DataDir, "zz it's private")
 	require.NoError(t, os.WriteFile(unreadable, []byte("x"), 0))

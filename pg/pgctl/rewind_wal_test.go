@@ -5,6 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -60,6 +61,7 @@ func divergeAfterSpreadCheckpoint(t *testing.T) (old, promoted *node) {
 
 func TestRewindAfterSpreadCheckpoint(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a, b := divergeAfterSpreadCheckpoint(t)
 	a.rejoinByRewind(b)
 	require.Equal(t, "7", a.sql("SELECT sum(i) FROM t"))
@@ -67,6 +69,7 @@ func TestRewindAfterSpreadCheckpoint(t *testing.T) {
 
 func TestRewindBesideAfterSpreadCheckpoint(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a, b := divergeAfterSpreadCheckpoint(t)
 	_, err := a.RewindBeside(a.ctx(), b.up("a"))
 	require.NoError(t, err)

@@ -6,6 +6,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -14,6 +15,7 @@ import (
 // sessions. For example, a standby rejects serializable transactions.
 func TestSessionsIgnoreUserSettings(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a, b := diverge(t, keepWAL, func(cfg *pgctl.Config) {
 		cfg.Parameters["default_transaction_isolation"] = "serializable"
 		cfg.Parameters["default_transaction_read_only"] = "off"

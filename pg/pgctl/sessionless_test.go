@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -86,6 +87,7 @@ func TestFailoverWithoutSessions(t *testing.T) {
 
 func TestDisconnectWithoutSessions(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	a.sql("ALTER ROLE client SUPERUSER")
 	b := newStandby(t, "b", a)
@@ -102,6 +104,7 @@ func TestDisconnectWithoutSessions(t *testing.T) {
 
 func TestCloneBesideWithoutSessions(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	a.sql("ALTER ROLE client SUPERUSER")
 	b := newStandby(t, "b", a)
@@ -115,6 +118,7 @@ func TestCloneBesideWithoutSessions(t *testing.T) {
 
 func TestSessionsReturnWhenTheTransactionEnds(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	a.sql("ALTER ROLE client SUPERUSER")
 	b := newStandby(t, "b", a)

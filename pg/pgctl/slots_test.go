@@ -5,6 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -92,6 +93,7 @@ func TestSyncedSlots(t *testing.T) {
 // hot_standby_feedback forever after its replica has left, and that it still retains its WAL.
 func TestInactiveSlotReleasesXmin(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	feedback := func(cfg *pgctl.Config) { cfg.Parameters["hot_standby_feedback"] = "on" }
 	a := newPrimary(t, "a", feedback)
 	b := newStandby(t, "b", a, feedback)

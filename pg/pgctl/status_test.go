@@ -19,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/procfs"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -161,6 +162,7 @@ func TestStatusIsOneRoundTrip(t *testing.T) {
 // instead of sending a cancel request.
 func TestSessionsAreClosedNeverCanceled(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", longTimeouts)
 	blocker, err := a.connect("postgres")
 	require.NoError(t, err)
@@ -182,6 +184,7 @@ func TestSessionsAreClosedNeverCanceled(t *testing.T) {
 // UnknownSince is the time of the first unanswered query.
 func TestStatusUnknownSince(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", longTimeouts)
 	status := a.status()
 	require.Zero(t, status.UnknownSince)
@@ -214,6 +217,7 @@ func TestStatusUnknownSince(t *testing.T) {
 
 func TestStatusPendingRestart(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", longTimeouts)
 	require.Empty(t, a.status().Pending)
 	require.NoError(t, a.Close())
@@ -230,6 +234,7 @@ func TestStatusPendingRestart(t *testing.T) {
 // when its content can have changed.
 func TestStatusReadsSettingsAfterReload(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", longTimeouts)
 	skipsSettings := func() bool {
 		before := a.LastSettings()
@@ -247,6 +252,7 @@ func TestStatusReadsSettingsAfterReload(t *testing.T) {
 // reached. Recycled segments must not count toward the total.
 func TestRecoveryProgress(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", fullSegments, longTimeouts)
 	a.sql("CHECKPOINT")
 	var files []string
@@ -272,6 +278,7 @@ func TestRecoveryProgress(t *testing.T) {
 // TestStatusOfARecovery verifies that Status shows the current WAL file during a long recovery.
 func TestStatusOfARecovery(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", longTimeouts)
 	backup := a.baseBackup()
 	b := newNode(t, "b")
@@ -368,6 +375,7 @@ func TestWritesOmitSelfChecks(t *testing.T) {
 // no other privileges.
 func TestStatusWithMonitoringRole(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	monitored := func(cfg *pgctl.Config) { cfg.MonitorUser = "watcher" }
 	a := newPrimary(t, "a", longTimeouts, monitored)
 	b := newStandby(t, "b", a, longTimeouts, monitored)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -53,6 +54,7 @@ func TestCheckStream(t *testing.T) {
 // ID.
 func TestCheckStreamWithDuplicateTimeline(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a, b := diverge(t, keepWAL)
 	c := newStandby(t, "c", b, keepWAL)
 	require.NoError(t, c.Fence(c.ctx()))

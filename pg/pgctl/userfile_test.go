@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testlog"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -107,6 +108,7 @@ func TestOverriddenSettingsAreRestored(t *testing.T) {
 // TestOverriddenSettingsAreRestoredLater verifies that a failed restore is retried.
 func TestOverriddenSettingsAreRestoredLater(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	logged := &testlog.Buffer{}
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) { cfg.Logger = slog.New(slog.NewTextHandler(logged, nil)) })
 	settings := filepath.Join(a.cfg.StateDir, "settings.json")
@@ -171,6 +173,7 @@ func TestLegacyFilesAreConverted(t *testing.T) {
 // by an earlier version was interrupted.
 func TestInterruptedLegacyRewind(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a, b := diverge(t, keepWAL)
 	b.append("postgresql.conf", "work_mem = 11MB\n")
 	require.NoError(t, b.SetSync(b.ctx(), pg.SyncSetting{}))

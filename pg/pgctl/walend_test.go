@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
@@ -72,6 +73,7 @@ func TestPositionAfterAnInterruptedSegmentSwitch(t *testing.T) {
 // record. The new primary stays idle, so it never writes as far as that boundary.
 func TestFollowAfterARecordAcrossSegments(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b, c := newStandby(t, "b", a), newStandby(t, "c", a)
 	size := a.segmentSize()
@@ -102,6 +104,7 @@ func TestFollowAfterARecordAcrossSegments(t *testing.T) {
 // but none of its records before its primary failed.
 func TestFollowASiblingOfAnUnreachedTimeline(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b, c := newStandby(t, "b", a), newStandby(t, "c", a)
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))

@@ -9,6 +9,7 @@ import (
 	"github.com/benbjohnson/clock"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
@@ -17,6 +18,7 @@ import (
 // clock when it is abandoned.
 func TestCopyToolTimeouts(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	if _, err := os.Stat("/proc/self/io"); err != nil {
 		testbed.Skipf(t, "this system does not count the I/O of processes")
 	}

@@ -77,6 +77,7 @@ func TestYield(t *testing.T) {
 
 func TestYieldRequiresPrimaryAndStandby(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) { cfg.YieldPatience = 20 * time.Millisecond })
 	b := newStandby(t, "b", a)
 	_, err := b.Yield(b.ctx(), "c")
@@ -102,6 +103,7 @@ func TestYieldRequiresPrimaryAndStandby(t *testing.T) {
 // standby, whether or not its connection's buffer is full.
 func TestYieldWithFrozenStandbys(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", noStreamTimeout)
 	b, c := newStandby(t, "b", a), newStandby(t, "c", a)
 	for _, load := range []string{
@@ -127,6 +129,7 @@ func TestYieldWithFrozenStandbys(t *testing.T) {
 // does not delay it for long.
 func TestYieldWithAStandbyThatFreezesLate(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", noStreamTimeout, func(cfg *pgctl.Config) { cfg.YieldPatience = time.Second })
 	b, c := newStandby(t, "b", a), newStandby(t, "c", a)
 	// Keep Yield waiting for the target until the other standby has caught up.
@@ -178,6 +181,7 @@ func TestYieldWithASlowCheckpoint(t *testing.T) {
 // TestYieldWithoutATarget verifies that no standby can delay the shutdown for a restart.
 func TestYieldWithoutATarget(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", noStreamTimeout)
 	b := newStandby(t, "b", a)
 	b.freeze(b.receiver())
@@ -191,6 +195,7 @@ func TestYieldWithoutATarget(t *testing.T) {
 // TestWorkFollowsTheCheckpointer verifies that a checkpoint counts as work, and a query does not.
 func TestWorkFollowsTheCheckpointer(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	a.sql("INSERT INTO t SELECT generate_series(1, 20000)")
 	before := a.Work()
@@ -210,6 +215,7 @@ func TestWorkFollowsTheCheckpointer(t *testing.T) {
 // hangs. The shutdown stays in progress until an immediate shutdown ends it.
 func TestYieldToATargetThatHangs(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", noStreamTimeout, func(cfg *pgctl.Config) { cfg.YieldPatience = 3 * time.Second })
 	b, c := newStandby(t, "b", a), newStandby(t, "c", a)
 	// Use a frozen session to hold up the shutdown until the target has been frozen too.
@@ -294,6 +300,7 @@ func TestSwitchoversInARow(t *testing.T) {
 // TestStopInterruptsYield verifies that an immediate shutdown interrupts a blocked Yield.
 func TestStopInterruptsYield(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", noStreamTimeout)
 	b := newStandby(t, "b", a)
 	client, err := a.connect("client")

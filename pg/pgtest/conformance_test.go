@@ -101,6 +101,7 @@ const pinBudget = 150
 // trace impossible to reproduce, and that every rule is named by some recipe.
 func TestRecipesFailWithoutTheirRules(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	traces := recordedTraces(t)
 	recipes, err := loadRecipes()
 	require.NoError(t, err)

@@ -23,6 +23,7 @@ import (
 	"github.com/pghad/pghad/dcs/etcd"
 	"github.com/pghad/pghad/internal/app/cli"
 	"github.com/pghad/pghad/internal/app/clusterview"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -295,6 +296,7 @@ func TestRunOneNode(t *testing.T) {
 // TestRunWithBlockedLog verifies that a node does not block when its log is not being read.
 func TestRunWithBlockedLog(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	testbed.NeedPostgres(t)
 	server := testbed.StartEtcd(t)
 	n := newNode(t, server.Endpoints()[0], "")

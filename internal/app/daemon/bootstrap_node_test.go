@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/dcs/etcd"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -92,6 +93,7 @@ func TestBootstrapFromExistingData(t *testing.T) {
 // and that other nodes can clone it.
 func TestBootstrapFromBackup(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	testbed.NeedPostgres(t)
 	endpoint, store := startedStore(t)
 	server, data := startUnmanagedServer(t)

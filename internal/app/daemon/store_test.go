@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/testlog"
 )
@@ -183,6 +184,7 @@ func enableAuth(t *testing.T, server *testbed.EtcdServer) {
 // anything is written.
 func TestSessionTTLLimits(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	short := testbed.StartZooKeeper(t, "maxSessionTimeout=50000")
 	long := testbed.StartZooKeeper(t, "minSessionTimeout=120000")
 	env := func(s *testbed.ZooKeeperServer) []string {
@@ -203,6 +205,7 @@ func TestSessionTTLLimits(t *testing.T) {
 // configuration take effect.
 func TestZooKeeperAsConfigured(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	files, err := testbed.NewCertificate(t.TempDir())
 	require.NoError(t, err)
 	server := testbed.StartZooKeeper(t,

@@ -18,6 +18,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -28,6 +29,7 @@ const secretMark = "sEcReTmArK"
 // command output, process arguments or PostgreSQL's environment. The only exception is PostgreSQL's
 // password file, which must be readable only by its owner.
 func TestSecretsDoNotLeak(t *testing.T) {
+	prove.OnlyExhaustive(t)
 	testbed.NeedPostgres(t)
 	testbed.NeedEtcd(t)
 	dir := testbed.Dir(t)

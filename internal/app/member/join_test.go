@@ -23,6 +23,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -125,6 +126,7 @@ func wipe(t *testing.T, cfg *config.Config) {
 // cluster then tolerates another failure.
 func TestReplacedHost(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	all := threeNodes(t, "http")
 	stops := []func(){run(t, all[0]), run(t, all[1]), run(t, all[2])}
 	s := openStore(t, all[0])
@@ -201,6 +203,7 @@ func TestNoBootstrapWhileDataMayExist(t *testing.T) {
 // tolerates two failures.
 func TestThreeMembersBecomeFive(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	ports, err := testbed.FreePorts(10)
 	require.NoError(t, err)
 	names := []string{"a", "b", "c", "d", "e"}
@@ -224,6 +227,7 @@ func TestThreeMembersBecomeFive(t *testing.T) {
 // renames that data and rejoins.
 func TestRemovedDataComesBack(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	all := threeNodes(t, "http")
 	stops := []func(){run(t, all[0]), run(t, all[1]), run(t, all[2])}
 	s := openStore(t, all[0])

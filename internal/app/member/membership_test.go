@@ -12,6 +12,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -84,6 +85,7 @@ func TestRunningMemberIsNotReplaced(t *testing.T) {
 // stores, and that a repair creates one store for all of them.
 func TestRepairWithoutData(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	ports, err := testbed.FreePorts(6)
 	require.NoError(t, err)
 	first, later := nodeConfigs(t, "http", ports, []string{"a", "b"})[0], nodeConfigs(t, "http", ports, []string{"a", "b", "c"})

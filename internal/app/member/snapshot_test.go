@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -60,6 +61,7 @@ func TestRestoreASnapshot(t *testing.T) {
 // a partition.
 func TestSnapshotPrefersACurrentMember(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	ports, err := testbed.FreePorts(6)
 	require.NoError(t, err)
 	minority := nodeConfigs(t, "http", ports, []string{"a", "b"})

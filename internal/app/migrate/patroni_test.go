@@ -120,7 +120,7 @@ func assign(doc document, keys []string, value any) {
 // random keys and values of all types at random positions.
 func TestNothingIsSilent(t *testing.T) {
 	t.Parallel()
-	prove.SkipIfShort(t)
+	prove.OnlyExhaustive(t)
 	site := newSite(t, nil)
 	run := func(doc document) (Result, error) {
 		data, err := json.Marshal(doc)

@@ -21,6 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/app/pgbouncer"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/watch"
 )
@@ -256,6 +257,7 @@ func testDriver(t *testing.T, f *fixture) {
 // PgBouncer. Only the wildcard admits a client of the database postgres0.
 func TestInterruptedReload(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	t.Run("the pass fails", func(t *testing.T) {
 		t.Parallel()
 		f := newFixture(t, "postgres")

@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/test/prove"
 )
 
 // relay forwards TCP connections to a port. It can drop them like a restarted firewall: the client
@@ -103,6 +104,7 @@ func (r *relay) close() {
 // for that, without a restart or a re-clone.
 func TestHalfOpenConnections(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	c := newTolerantCluster(t, "a", "b", "c")
 	// A standby considers a restart after the election timeout, so the outage must last longer.
 	c.timing.ElectionTimeout, c.timing.Request = 5*time.Second, 2*time.Second

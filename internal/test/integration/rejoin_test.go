@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -20,6 +21,7 @@ import (
 // row that no other node received.
 func TestDivergedPrimaryIsRewound(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	c := newTolerantCluster(t, "a", "b", "c")
 	var mu sync.Mutex
 	var rejoined []ha.RejoinInfo

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/test/prove"
 )
 
 // ownerVariable names the environment variable that makes the test binary run the owner function
@@ -373,6 +375,7 @@ func TestSlowKeepsOrder(t *testing.T) {
 
 func TestPostgresOnHost(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	bin := NeedPostgres(t)
 	_, hosts := hostsOf(t, "a", "b")
 	s, err := NewPostgres(PostgresConfig{BinDir: bin, Dir: Dir(t), Host: hosts["a"]})

@@ -8,12 +8,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/internal/test/prove"
 )
 
 // TestStoreOutageAndRecovery verifies that all servers of a store can be stopped and restarted, and
 // that the data survives.
 func TestStoreOutageAndRecovery(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	for _, config := range []StoreConfig{{Kind: StoreEtcd, Servers: 3}, {Kind: StoreZooKeeper}} {
 		t.Run(config.Kind, func(t *testing.T) {
 			t.Parallel()

@@ -11,6 +11,7 @@ import (
 
 func TestZooKeeperServerLifecycle(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	s := testbed.StartZooKeeper(t)
 	mode, err := s.Mode(t.Context())
 	require.NoError(t, err)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/workload"
 )
 
@@ -13,6 +14,7 @@ import (
 // across a crash, and that the heartbeat client reconnects.
 func TestRegistersAndHeartbeatThroughACrash(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	b := newFixture(t, nil)
 	registers, err := workload.StartRegisters(b.context(t), workload.RegistersConfig{
 		Target: b.target, Run: b.ledger.Run(), Now: b.ledger.Now, Count: 1, Every: time.Millisecond, Ops: 20,

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/workload"
 )
@@ -175,6 +176,7 @@ func newBlockedFixture(t *testing.T) (*fixture, *pgx.Conn) {
 // out. The client must not send a cancel request, which would make the commit succeed.
 func TestAHungCommitIsUnknown(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	b, admin := newBlockedFixture(t)
 	b.target.StatementTimeout = 200 * time.Millisecond
 	writers := b.writers(t)
@@ -201,6 +203,7 @@ func TestAHungCommitIsUnknown(t *testing.T) {
 // interrupts its wait for a standby. PostgreSQL reports a canceled wait as success with a warning.
 func TestInterruptedWaitIsUnknown(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	for function, warned := range map[string]bool{"pg_cancel_backend": true, "pg_terminate_backend": false} {
 		t.Run(function, func(t *testing.T) {
 			t.Parallel()
@@ -232,6 +235,7 @@ func TestInterruptedWaitIsUnknown(t *testing.T) {
 
 func TestCheckWithoutAPrimary(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	b := newFixture(t, nil)
 	require.NoError(t, b.server.Stop())
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -19,6 +20,7 @@ import (
 // the pghad-guard binary. When the primary's agent is killed, its guard must stop PostgreSQL, and
 // the failover must wait for the example's policy.
 func TestEmbeddedAgent(t *testing.T) {
+	prove.OnlyExhaustive(t)
 	testbed.NeedPostgres(t)
 	dir := testbed.Dir(t)
 	agent, freeze := filepath.Join(dir, "policy"), filepath.Join(dir, "freeze")

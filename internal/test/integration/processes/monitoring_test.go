@@ -28,6 +28,7 @@ const (
 // TestAlertRules checks the example alert rules and runs their unit tests with promtool.
 func TestAlertRules(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	program := testbed.Need(t, "promtool", installPrometheus)
 	for _, args := range [][]string{{"check", "rules", "alerts.yml"}, {"test", "rules", "alerts_test.yml"}} {
 		cmd := exec.CommandContext(t.Context(), program, args...)

@@ -134,6 +134,7 @@ func TestStandbyCluster(t *testing.T) {
 // while the standby cluster is not receiving WAL. No row is lost and no node is re-cloned.
 func TestSitesSwapRoles(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	c := startAs(t, testbed.ClusterConfig{Timing: testbed.TolerantTiming()}, "etcd", 2)
 	site := startStandby(c, "d", "e")
 	hosts := strings.Join(site.Addresses(), ",")
