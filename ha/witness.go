@@ -60,7 +60,7 @@ func (n *Node) witnessStep(ctx context.Context, plan role.Plan, v observation) (
 	if !n.isWitness() ||
 		v.storeErr != nil || // the witness may be a quorum member, for which commits wait
 		!following && plan.Action != role.Keep { // other plans, such as voting, apply as on a replica
-		return false, nil
+		return false, nil //nolint:nilerr // the ordinary step handles a store error
 	}
 	switch outdated := clusterstate.WithoutWitnessSupport(v.records); {
 	case !recorded && n.settings.NoSync: // such a witness must not see the data

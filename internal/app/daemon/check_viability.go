@@ -91,7 +91,7 @@ func checkFreeSpace(cfg *config.Config, seen storeView) error {
 // node may be waiting for pghad to adopt its primary.
 func checkOrphan(cfg *config.Config, seen storeView) (warnings []config.Problem, err error) {
 	if seen.err != nil || seen.created || cfg.Bootstrap {
-		return nil, nil
+		return nil, nil //nolint:nilerr // the caller reports an unavailable store
 	}
 	_, err = os.Stat(filepath.Join(cfg.Postgres.DataDir, "standby.signal"))
 	if holdsData(cfg) && errors.Is(err, os.ErrNotExist) && !hasNodeState(cfg) {

@@ -3,6 +3,7 @@ package lifecycle_test
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 )
 
@@ -28,7 +29,7 @@ func (o *operator) followPreserved() {
 		tags := strings.ReplaceAll("\n"+o.sections[o.title].files[0], "\n   ", "\n")
 		o.editFile(db3, "\npostgres:", tags+"postgres:")
 		o.run(db3, "pghad reload")
-		o.awaitListed(db2, "nofailover")
+		o.awaitListed(db2, `(?m)^db3 .*nofailover`)
 		o.run(db1, "systemctl stop")
 		o.run(db2, "pghad failover", "NODE", "db2")
 		o.run(db1, "systemctl start")
@@ -62,14 +63,14 @@ func (o *operator) preserveReplica(primary, replica, down *node) {
 	o.until("the replica to be disconnected", func() error { return o.expect(replica, "SHOW primary_conninfo", "") })
 	o.must(primary, "dd", "if=/dev/zero", "of="+data+"/pg_wal/"+file, "bs=1", "count=512", "seek="+offset, "conv=notrunc")
 	o.must(primary, asPostgres(fmt.Sprintf("/usr/lib/postgresql/%d/bin/pg_ctl start -l /tmp/by-hand.log -D %s", o.major, data))...)
-	o.awaitListed(replica, "(preserved): node "+replica.name)
+	o.awaitListed(replica, `\(preserved\): node `+replica.name)
 	o.start(down)
 }
 
-// awaitListed waits until the output of pghad list contains a text.
-func (o *operator) awaitListed(on *node, text string) {
-	o.until("pghad list to show "+text, func() error {
-		if out, err := o.try(on, "pghad", "list"); !strings.Contains(out, text) {
+// awaitListed waits until the output of pghad list matches a pattern.
+func (o *operator) awaitListed(on *node, pattern string) {
+	o.until("pghad list to show "+pattern, func() error {
+		if out, err := o.try(on, "pghad", "list"); !regexp.MustCompile(pattern).MatchString(out) {
 			return errors.Join(err, errors.New(out))
 		}
 		return nil
