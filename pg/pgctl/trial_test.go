@@ -22,7 +22,7 @@ var unstartableParameters = []struct {
 	parameters map[string]string
 	want       string
 }{
-	{map[string]string{"min_wal_size": "2MB"}, `"min_wal_size" must be at least twice "wal_segment_size": correct Parameters`},
+	{map[string]string{"min_wal_size": "2MB"}, `"min_wal_size" must be at least twice "wal_segment_size": correct Config.Parameters`},
 	{map[string]string{"max_connections": "5", "superuser_reserved_connections": "7"}, "must be less than"},
 	{map[string]string{"shared_preload_libraries": "auto_explain, none"}, `could not access file "none"`},
 	{map[string]string{"session_preload_libraries": "none"}, "remove it from shared_preload_libraries"},

@@ -100,7 +100,7 @@ func TestFailover(t *testing.T) {
   a          is running with data that is not in the quorum record, at 0/5000000 on timeline 4
   c          is running with data that is not in the quorum record, at 0/4000000 on timeline 4
   candidate  b at 0/5001000 on timeline 4; it has no valid vote, and its data will replace the recorded data
-  data loss  15 MB of WAL up to 0/6000000 on timeline 4, the last known position of a
+  data loss  16 MB of WAL up to 0/6000000 on timeline 4, the last known position of a
 `)
 		require.Equal(t, "a.1", s.records().Quorum.Value.Primary.String(), "nothing was decided")
 
