@@ -24,8 +24,8 @@ type warningSource struct {
 	logOnly bool
 }
 
-// warningWatch runs the periodic checks. It logs each warning once when it appears and once when it
-// is resolved.
+// warningWatch runs the periodic checks. It logs each warning when it appears, and logs a
+// resolution when its source has no more warnings with that code.
 type warningWatch struct {
 	logger  *slog.Logger
 	sources []warningSource

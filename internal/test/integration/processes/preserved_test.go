@@ -15,7 +15,7 @@ import (
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
-// TestDamagedPrimaryStartedByHand follows docs/safeguards.md after an operator has started a primary
+// TestDamagedPrimaryStartedByHand follows docs/runbooks.md after an operator has started a primary
 // that lost WAL. The cluster continues with the data of a standby, and no acknowledged row is lost.
 func TestDamagedPrimaryStartedByHand(t *testing.T) {
 	t.Parallel()
