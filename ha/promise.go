@@ -110,7 +110,7 @@ func (p *promises) monitored(records record.Cluster, followed uint64, streams bo
 			continue
 		}
 		if peer, err := p.upstreamOf(records, h.Name); err == nil {
-			watched.Peers = append(watched.Peers, reach.Target{Node: h.Name, Server: peer})
+			watched.Peers = append(watched.Peers, reach.Target{Node: h.Name, Server: peer, NoSessions: h.Value.NoSessions})
 		}
 	}
 	return watched

@@ -273,6 +273,9 @@ type Pinger interface {
 	// Ping opens a replication connection to the given server. It returns nil if the server
 	// responds, even if the response is to reject the connection. A server that is starting up or
 	// shutting down counts as not responding. Ping may be called while another method is running.
+	//
+	// For a standby that accepts no session (see Status.NoSessions), it returns an error that wraps
+	// the server's response, with a method SQLState() string like that of pgconn.PgError.
 	Ping(ctx context.Context, up Upstream) error
 }
 
@@ -282,7 +285,8 @@ type Pinger interface {
 type TransferTester interface {
 	// TestTransfer connects to the given server as a standby would, fetches the history of its
 	// timeline, and receives more data than fits into one packet. The result must not depend on the
-	// local data. TestTransfer may be called while another method is running.
+	// local data. TestTransfer may be called while another method is running. It reports a standby
+	// that accepts no session in the same way as Pinger.Ping.
 	TestTransfer(ctx context.Context, up Upstream) error
 }
 

@@ -1,6 +1,7 @@
 package pgctl_test
 
 import (
+	"context"
 	"strings"
 	"testing"
 
@@ -32,6 +33,11 @@ func overflowSubtransactions(primary *node, standbys ...*node) (commit func()) {
 		_, err := standby.connect("client")
 		require.Error(t, err, "the test needs a standby that refuses sessions")
 		require.True(t, standby.status().NoSessions)
+		for _, probe := range []func(context.Context, pg.Upstream) error{primary.Ping, primary.TestTransfer} {
+			var response interface{ SQLState() string }
+			require.ErrorAs(t, probe(primary.ctx(), standby.up(primary.name)), &response)
+			require.Equal(t, "57P03", response.SQLState())
+		}
 	}
 	return func() {
 		_, err := batch.Exec(primary.ctx(), "COMMIT; CHECKPOINT").ReadAll()

@@ -79,7 +79,7 @@ func (k *Controller) remote(ctx context.Context, name string, up pg.Upstream, us
 		if s != nil && k.c.without(RuleCopyNeedsItsSource) && (s.proc == nil || !s.proc.admits()) {
 			return false
 		}
-		return s != nil && k.c.reachable(k.s.Name, s.Name) && (!isBulk(name) || k.c.carries(s.Name, k.s.Name)) && (s.proc == nil || !s.proc.unresponsive())
+		return s != nil && k.c.reachable(k.s.Name, s.Name) && (!isBulk(name) || s.sessionless() || k.c.carries(s.Name, k.s.Name)) && (s.proc == nil || !s.proc.unresponsive())
 	})
 	if err != nil {
 		return err
@@ -89,6 +89,9 @@ func (k *Controller) remote(ctx context.Context, name string, up pg.Upstream, us
 			return err
 		}
 		s := k.c.at(up)
+		if s.sessionless() {
+			return fmt.Errorf("%s: %w: %w", s.Name, ErrRefused, cannotConnectError{})
+		}
 		if s.proc == nil || !s.proc.admits() {
 			return fmt.Errorf("%s: %w: server is not accepting connections", s.Name, ErrRefused)
 		}

@@ -16,6 +16,12 @@ var _ pg.FileReader = (*Controller)(nil)
 
 var errNoSessions = errors.New("standby accepts no sessions")
 
+// cannotConnectError is the response of such a standby to another server.
+type cannotConnectError struct{}
+
+func (cannotConnectError) Error() string    { return "server is not accepting connections" }
+func (cannotConnectError) SQLState() string { return "57P03" }
+
 // Overflow opens a transaction with more than 64 subtransactions on a primary, and writes a
 // checkpoint. A standby that starts from a checkpoint that was taken during this transaction accepts
 // no session until it replays the end of the transaction or a checkpoint without it, or is promoted.

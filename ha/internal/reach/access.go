@@ -54,6 +54,9 @@ type Target struct {
 	Node    string
 	Server  pg.Upstream
 	Primary bool // also test the connection that pg_rewind needs
+	// NoSessions means that the node reports a standby that refuses every connection. See
+	// pg.Status.NoSessions.
+	NoSessions bool
 }
 
 // Warnings returns the current connection problems.

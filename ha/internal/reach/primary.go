@@ -2,6 +2,7 @@ package reach
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -195,7 +196,7 @@ func probe(ctx context.Context, clk clock.Clock, check func(context.Context, pg.
 	for i, peer := range w.Peers {
 		wait.Go(func() {
 			_ = timectx.Sleep(waiting, clk, headStart) // ends early when the primary has failed
-			responded[i] = ctx.Err() == nil && check(ctx, peer.Server) == nil
+			responded[i] = ctx.Err() == nil && passed(peer, check(ctx, peer.Server))
 		})
 	}
 	if ok = check(ctx, w.Server) == nil; ok {
@@ -209,6 +210,16 @@ func probe(ctx context.Context, clk clock.Clock, check func(context.Context, pg.
 		}
 	}
 	return reached, ok
+}
+
+// cannotConnectNow is the SQLSTATE with which a running server refuses every connection.
+const cannotConnectNow = "57P03"
+
+// passed evaluates the result of a peer's check. A standby that accepts no session can only respond
+// with a refusal. That counts, because such a standby can vote and may be the only candidate.
+func passed(peer Target, err error) bool {
+	var response interface{ SQLState() string }
+	return err == nil || peer.NoSessions && errors.As(err, &response) && response.SQLState() == cannotConnectNow
 }
 
 // outage is a series of probes to which the primary's server did not respond.
