@@ -83,6 +83,7 @@ func admin(t *testing.T, address string) *client.Conn {
 
 func TestServerRestart(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	server := testbed.StartZooKeeper(t, longSessions)
 	s := open(t, zk.Config{Servers: []string{server.Address()}})
 	session, err := s.NewSession(t.Context(), time.Minute)
@@ -116,6 +117,7 @@ func TestServerRestart(t *testing.T) {
 
 func TestFrozenServer(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	server := testbed.StartZooKeeper(t, longSessions)
 	s := open(t, zk.Config{Servers: []string{server.Address()}, DialTimeout: slowDial})
 	session, err := s.NewSession(t.Context(), time.Minute)
@@ -265,6 +267,7 @@ func TestGuardsAndCreationsInOneFolder(t *testing.T) {
 
 func TestDigest(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	server := testbed.StartZooKeeper(t, longSessions)
 	cfg := zk.Config{Servers: []string{server.Address()}, Chroot: "/pghad", Username: "ha", Password: "secret", DialTimeout: slowDial}
 	s := open(t, cfg)
@@ -308,6 +311,7 @@ func TestDigest(t *testing.T) {
 
 func TestConfiguredACL(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	acl := append(client.DigestACL(client.PermAll, "ha", "secret"), client.WorldACL(client.PermRead)...)
 	cfg := sharedServerConfig(t)
 	cfg.Username, cfg.Password, cfg.ACL = "ha", "secret", acl

@@ -73,6 +73,7 @@ func TestUnmanagedRoleIsLeftAlone(t *testing.T) {
 // any order, without interrupting replication.
 func TestReplicationPasswordIsChanged(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	var log bytes.Buffer
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) { cfg.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
 	b := newStandby(t, "b", a)

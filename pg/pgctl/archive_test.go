@@ -72,6 +72,7 @@ func (n *node) switchSegment() string {
 // primary archives the WAL that the former primary did not.
 func TestArchive(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	place := newArchive(t)
 	a := newPrimary(t, "a", place.command)
 	b := newStandby(t, "b", a, place.command)
@@ -107,6 +108,7 @@ func TestArchive(t *testing.T) {
 // during its promotion starts archiving afterward.
 func TestArchiveAfterAPromotionWithClients(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	place := newArchive(t)
 	a := newPrimary(t, "a", place.command)
 	b := newStandby(t, "b", a, place.command)

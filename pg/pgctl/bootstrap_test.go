@@ -41,6 +41,7 @@ func (n *node) baseBackup() string {
 // from a backup and an archive.
 func TestRestoreToAPointInTime(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	place := newArchive(t)
 	a := newPrimary(t, "a", place.command)
 	backup := a.baseBackup()
@@ -191,6 +192,7 @@ func TestAdoptAnExistingServer(t *testing.T) {
 
 func TestAdoptRejectsExistingArchiveCommand(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newNode(t, "a")
 	require.NoError(t, a.Init(a.ctx()))
 	base := filepath.Join(a.cfg.DataDir, "postgresql.conf")

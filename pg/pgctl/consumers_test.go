@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -30,6 +31,7 @@ func needFailoverSlots(t *testing.T) {
 // TestLogicalStatus verifies that Status lists the slots and subscriptions of all databases.
 func TestLogicalStatus(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", withTemplates, withLogical)
 	a.sql("CREATE DATABASE app")
 	a.sql("SELECT pg_create_logical_replication_slot('own', 'pgoutput')")

@@ -110,6 +110,7 @@ func TestDelayedStandbyPosition(t *testing.T) {
 // promoted.
 func TestPromoteDelayedStandby(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newDelayedStandby(t, a)
 	a.kill9()

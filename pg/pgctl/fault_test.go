@@ -209,6 +209,7 @@ func TestCloneRejectsOtherMajorVersion(t *testing.T) {
 
 func TestMissingHistoryFault(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a, b := diverge(t)
 	require.NoError(t, a.TestTransfer(a.ctx(), b.up("a")), "diverged local data should not matter")
 	require.NoError(t, os.Remove(b.walFile("00000002.history")))
@@ -225,6 +226,7 @@ func TestMissingHistoryFault(t *testing.T) {
 
 func TestPermissionFaults(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	setTimeout := func(timeout time.Duration) {
 		require.NoError(t, a.Close())

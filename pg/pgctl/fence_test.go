@@ -232,6 +232,7 @@ func TestFenceRejectsPrimary(t *testing.T) {
 // streaming, and can then follow the primary.
 func TestCascade(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 	c := newNode(t, "c")

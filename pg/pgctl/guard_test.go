@@ -245,6 +245,7 @@ func TestShortenDeadline(t *testing.T) {
 // exit.
 func TestExitingGuard(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newNode(t, "a", underGuard(t))
 	a.initialize()
 	socket := filepath.Join(a.cfg.StateDir, "guard", "socket")

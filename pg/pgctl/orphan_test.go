@@ -251,6 +251,7 @@ func requireGone(tb testing.TB, pid int) {
 // connections yet.
 func TestTakeOverStartingServer(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newNode(t, "b")
 	_, err := b.Clone(b.ctx(), a.up("b"))
@@ -289,6 +290,7 @@ func TestTakeOverStartingServer(t *testing.T) {
 // delaying.
 func TestTakeOverStoppingServer(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", noStreamTimeout)
 	b := newStandby(t, "b", a)
 	thaw := b.freeze(b.receiver())

@@ -62,6 +62,7 @@ func (n *node) beforeEffect(hook func(name string)) {
 
 func TestRewindBeside(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a, b, _ := divergeWidely(t)
 	before := a.dataChecksums()
 	changed := false

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/testlog"
 	"github.com/pghad/pghad/pg"
@@ -40,6 +41,7 @@ func recordingBinaries(t *testing.T, bin string) (dir, logged string) {
 // or the server's log, even with statement logging enabled.
 func TestPasswordStaysInThePassfile(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	const password = "tohuwabohu"
 	bin, logged := recordingBinaries(t, needPostgres(t))
 	var log testlog.Buffer

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -126,6 +127,7 @@ func TestLockFilesOfAHiddenServer(t *testing.T) {
 // file is corrupt, and that a clone replaces it.
 func TestCorruptUnfinishedMarker(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 	require.NoError(t, b.Stop(b.ctx(), pg.StopFast))

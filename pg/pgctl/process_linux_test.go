@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -166,6 +167,7 @@ func TestServerCalledPostmaster(t *testing.T) {
 // server is running, although its processes are not recognized.
 func TestUnrecognizedServer(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	program := filepath.Join(filepath.Dir(a.cfg.DataDir), "unheard-of")

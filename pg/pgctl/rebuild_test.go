@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -83,6 +84,7 @@ func TestRewindImpossible(t *testing.T) {
 
 func TestRewindWithoutTheNeededWAL(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a, b := diverge(t)
 	// Remove the local WAL from before the divergence.
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
@@ -124,6 +126,7 @@ func TestIncompleteCopyIsRefused(t *testing.T) {
 
 func TestCloneKeepsLocalConfiguration(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	a.sql("ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (x)'")
 	a.sql("ALTER SYSTEM SET work_mem = '5MB'")

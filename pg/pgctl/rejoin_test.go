@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -87,6 +88,7 @@ func TestCloneBackoff(t *testing.T) {
 // RejoinPolicy.Within, unless RejoinHold has suspended further attempts.
 func TestFailedClonesExpire(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	for _, then := range []pgctl.RejoinThen{pgctl.RejoinAlert, pgctl.RejoinHold} {
 		b := newNode(t, "b", failingClone, func(cfg *pgctl.Config) {
@@ -144,6 +146,7 @@ func TestCanceledClonesDoNotCount(t *testing.T) {
 // TestTooManyRewindsFail verifies the fallback to a clone after too many failed rewinds.
 func TestTooManyRewindsFail(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a, b := diverge(t, func(cfg *pgctl.Config) { cfg.Rejoin.Attempts = 1 })
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	a.place(filepath.Join(a.cfg.StateDir, "attempts.json"), `{"rewind":["`+time.Now().Format(time.RFC3339)+`"]}`)
@@ -159,6 +162,7 @@ func TestTooManyRewindsFail(t *testing.T) {
 // before the old data is replaced.
 func TestCloneCommand(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	backup := a.baseBackup()
 	a.sql("INSERT INTO t VALUES (1)")
@@ -192,6 +196,7 @@ func TestCloneCommand(t *testing.T) {
 // finish between two calls, so pg_basebackup does not exit until the test has seen its progress.
 func TestCloneReportsProgress(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a, b := newPrimary(t, "a"), newNode(t, "b")
 	programs, dir := b.cfg.BinDir, testbed.Dir(t)
 	require.NoError(t, os.Chmod(dir, 0o755))
@@ -223,6 +228,7 @@ func TestCloneReportsProgress(t *testing.T) {
 
 func TestMemberSlotsTTL(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) { cfg.MemberSlotsTTL = time.Hour })
 	a.sql("SELECT pg_create_physical_replication_slot('somebody', true)")
 	require.NoError(t, a.EnsureSlots(a.ctx(), []pg.Slot{{Name: "x"}, {Name: "y"}}))

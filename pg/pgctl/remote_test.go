@@ -19,6 +19,7 @@ func (n *node) controllerWalsenders() string {
 // not reported as a standby.
 func TestIdentifyReusesConnection(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newNode(t, "b")
 	first, err := b.Identify(b.ctx(), a.up("b"))

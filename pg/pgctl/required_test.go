@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -15,6 +16,7 @@ import (
 // starting before then.
 func TestStandbyKeepsRequiredParameters(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
 		cfg.Parameters["max_connections"] = "45"
 		cfg.Parameters["max_worker_processes"] = "11"

@@ -193,6 +193,7 @@ func (n *node) requireOwnLayout() {
 
 func TestRetain(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a, b := divergeWithLinks(t, func(string) {})
 	copied := a.retain("first", false)
 	require.Equal(t, a.cfg.DataDir+".discarded-first", copied)

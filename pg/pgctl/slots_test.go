@@ -15,6 +15,7 @@ import (
 // advanced on a standby. A logical slot that a former primary cannot use is dropped.
 func TestPermanentSlots(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	logical := func(cfg *pgctl.Config) { cfg.Parameters["wal_level"] = "logical" }
 	a := newPrimary(t, "a", withTemplates, logical)
 	a.sql("CREATE DATABASE app")

@@ -5,6 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg/pgctl"
 	"github.com/pghad/pghad/pg/pgctl/major"
 )
@@ -13,6 +14,7 @@ import (
 // a consumer would receive.
 func TestUpgradeFindsUnreadChanges(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", withTemplates, func(cfg *pgctl.Config) {
 		cfg.Parameters["wal_level"], cfg.Parameters["wal_compression"] = "logical", "on"
 	})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 	pgclient "github.com/pghad/pghad/pg/pgctl/internal/client"
@@ -88,6 +89,7 @@ func (n *node) cure() {
 
 func TestTransactionIDWraparound(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newAgedPrimary(t, false)
 	require.Greater(t, a.status().XIDAge, 2_000_000_000)
 	a.exhaust("SELECT txid_current()")
@@ -123,6 +125,7 @@ func TestTransactionIDWraparound(t *testing.T) {
 
 func TestMultiXactWraparound(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	const lockTwice = "BEGIN; SELECT FROM t FOR SHARE; SAVEPOINT s; SELECT FROM t FOR UPDATE; COMMIT"
 	a := newAgedPrimary(t, true)
 	require.Greater(t, a.status().MultiXactAge, 2_000_000_000)

@@ -157,6 +157,7 @@ func TestYieldWithAStandbyThatFreezesLate(t *testing.T) {
 // primary's own checkpoint takes. They all receive the shutdown checkpoint.
 func TestYieldWithASlowCheckpoint(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	const patience = time.Second
 	a := newPrimary(t, "a", noStreamTimeout, func(cfg *pgctl.Config) { cfg.YieldPatience = patience })
 	b, c := newStandby(t, "b", a), newStandby(t, "c", a)

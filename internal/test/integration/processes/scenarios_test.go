@@ -80,7 +80,7 @@ func TestStoreAndReplicasLost(t *testing.T) {
 // replica.
 func TestPrimaryLost(t *testing.T) {
 	t.Parallel()
-	for _, kind := range kinds {
+	for _, kind := range prove.Size(kinds[:1], kinds) {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			c := startAs(t, testbed.ClusterConfig{Timing: testbed.TolerantTiming()}, kind, 3)
