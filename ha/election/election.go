@@ -478,7 +478,7 @@ func (v View) choose() Plan {
 	// Another voter must catch up before it wins, because the WAL that it lacks may contain
 	// acknowledged commits.
 	if !best.MayWin {
-		return behind(held, missing)
+		return v.catchUp(held, missing)
 	}
 	// A missing member is not isolated, and may be ahead of a former primary that lost WAL. It
 	// would reconnect to the same address and report its old position, which PostgreSQL counts as
@@ -609,6 +609,21 @@ func rankVotes(votes []Vote) []Vote {
 	held := slices.DeleteFunc(slices.Clone(votes), func(v Vote) bool { return !v.HasPosition })
 	slices.SortFunc(held, compareVotes)
 	return held
+}
+
+// catchUp is like behind, but consecutive elections use different sources if several voters have the
+// highest position. A vote does not show whether its server can send WAL to the candidate.
+func (v View) catchUp(held []Vote, missing []quorum.Member) Plan {
+	var plans []Plan
+	for i, source := range held {
+		if plan := behind(held[i:], missing); source.Position == held[0].Position && !source.Stopped && plan.Action == CatchUp {
+			plans = append(plans, plan)
+		}
+	}
+	if len(plans) == 0 {
+		return behind(held, missing)
+	}
+	return plans[v.ID%uint64(len(plans))]
 }
 
 // behind returns the plan for an election whose most advanced voter is not eligible to win. The
