@@ -139,7 +139,7 @@ func (s *standbyCluster) publish(ctx context.Context, view publish.View) error {
 	}
 	holds := view.Server.Held()
 	view.Server.Flushed = holds.LSN // the lag of the other nodes is measured against this position
-	source := s.source.report(view.Server, strings.TrimPrefix(s.follower.replica.Stream.Trouble, "check the stream: "))
+	source := s.source.report(view.Server, s.follower.replica.Stream.Trouble)
 	committed, peak := s.positions(ctx, view.Server, view.Records.Status.Value, source)
 	err := s.publisher.publishAsLeader(ctx, view, record.Status{
 		Committed: committed, Peak: peak,
