@@ -435,7 +435,7 @@ func (f *follower) checkStream(ctx context.Context, up pg.Upstream, own pg.Posit
 	}
 	ctx, cancel := f.request(ctx, "asking "+up.Address()+" for its WAL")
 	defer cancel()
-	return checker.CheckStream(ctx, up, own) //nolint:wrapcheck // the error is the diagnosis that operators see
+	return checker.CheckStream(ctx, up, own)
 }
 
 // startFollowing saves the term as the node's promised term and then points the server at its
