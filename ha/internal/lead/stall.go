@@ -12,26 +12,26 @@ import (
 // acks tracks whether the quorum keeps up with the primary's WAL. The self-check writes WAL once per
 // Timing.Observe, so a stall also shows on an idle primary.
 type acks struct {
-	highest pg.LSN    // the highest position that k members have flushed
+	highest pg.LSN    // the highest position that enough standbys have flushed
 	since   time.Time // when it last advanced, if WAL is waiting for acknowledgment; otherwise zero
 }
 
 func (a *acks) note(v View) {
-	if v.Suspended || !v.Server.IsPrimary() || v.Quorum.K == 0 {
+	// Commits wait for the standbys in the server's setting. While a quorum change is unfinished, the
+	// record can list other members, whose acknowledgments release no commit.
+	setting := v.Server.Sync
+	if v.Suspended || !v.Server.IsPrimary() || v.Quorum.K == 0 || setting.Empty() {
 		*a = acks{}
 		return
 	}
-	flushed := make([]pg.LSN, len(v.Quorum.Members))
-	for i, m := range v.Quorum.Members {
-		name := m.String()
-		for _, sender := range v.Server.Senders {
-			if sender.Name == name {
-				flushed[i] = max(flushed[i], sender.Flush)
-			}
+	flushed := make([]pg.LSN, setting.K) // a missing standby has flushed nothing
+	for _, sender := range v.Server.Senders {
+		if setting.Has(sender.Name) || setting.Has("*") {
+			flushed = append(flushed, sender.Flush)
 		}
 	}
 	slices.Sort(flushed)
-	acked := flushed[max(len(flushed)-v.Quorum.K, 0)]
+	acked := flushed[len(flushed)-setting.K]
 	switch {
 	case acked >= v.Server.Flushed:
 		a.since = time.Time{}
@@ -65,7 +65,7 @@ func (s *State) CannotCommit(v View) string {
 	case s.IsFailing(v.Now, v.Timing):
 		return s.failure
 	case s.Stalled(v.Now) >= v.Timing.TTL/2:
-		return fmt.Sprintf("fewer than %d of its standbys acknowledge commits", v.Quorum.K)
+		return fmt.Sprintf("fewer than %d of its standbys acknowledge commits", v.Server.Sync.K)
 	}
 	return ""
 }

@@ -41,6 +41,41 @@ func TestStalledPrimaryHandsOver(t *testing.T) {
 	}
 }
 
+// TestStalledPrimaryWithUnsavedState verifies that a primary resigns if it cannot finish the quorum
+// change that would release its commits.
+func TestStalledPrimaryWithUnsavedState(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		standby                          string // in the server's setting; only b.1 is streaming
+		unsaved, othersCanElect, resigns bool
+	}{
+		"the other nodes can take over":  {standby: "c.1", unsaved: true, othersCanElect: true, resigns: true},
+		"too few nodes are running":      {standby: "c.1", unsaved: true},
+		"the state can be saved":         {standby: "c.1", othersCanElect: true},
+		"the change is not needed":       {standby: "B.1", unsaved: true, othersCanElect: true},
+		"the setting accepts any sender": {standby: "*", unsaved: true, othersCanElect: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n := serving()
+			v := &n.view
+			v.Quorum.Members = append(v.Quorum.Members, quorum.Member{Node: "c", Incarnation: "1"})
+			v.Server.Sync.Names, v.OthersCanElect, v.Tried, v.Repaired = []string{tc.standby}, tc.othersCanElect, true, true
+			if tc.unsaved {
+				v.StoreErr, v.Unsaved = "read-only file system", true
+			}
+			for second := range 60 {
+				plan := n.state.Step(*v)
+				require.Equal(t, tc.resigns && second >= 10, plan.Action == lead.Resign && plan.Abstain, "after %d s: %s", second, plan)
+				require.Equal(t, tc.standby == "c.1" && second >= 5, n.state.CannotCommit(*v) != "", "after %d s", second)
+				v.Now = v.Now.Add(time.Second)
+				v.Server.Flushed += 0x100
+				v.Server.Senders[0].Flush += 0x100
+			}
+		})
+	}
+}
+
 func TestReplacement(t *testing.T) {
 	t.Parallel()
 	recorded := func(k, members int) quorum.Config {
