@@ -24,14 +24,17 @@ func (a *acks) note(v View) {
 		*a = acks{}
 		return
 	}
-	flushed := make([]pg.LSN, setting.K) // a missing standby has flushed nothing
+	var flushed []pg.LSN
 	for _, sender := range v.Server.Senders {
 		if setting.Has(sender.Name) || setting.Has("*") {
 			flushed = append(flushed, sender.Flush)
 		}
 	}
 	slices.Sort(flushed)
-	acked := flushed[len(flushed)-setting.K]
+	var acked pg.LSN
+	if len(flushed) >= setting.K {
+		acked = flushed[len(flushed)-setting.K]
+	}
 	switch {
 	case acked >= v.Server.Flushed:
 		a.since = time.Time{}
