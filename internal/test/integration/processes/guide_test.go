@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -88,6 +89,19 @@ func (g *guide) end() {
 	require.Empty(g.c.t, g.blocks, "%s has commands that this test does not run", g.page)
 }
 
+// start starts a node and waits until it is running, as systemctl does. The procedures rely on this:
+// a node that starts before a restore or rollback is recorded still uses its own data.
+func (g *guide) start(node string) error {
+	if err := g.c.StartNode(node); err != nil {
+		return err
+	}
+	g.c.awaitRecords("the start of "+node, func(r record.Cluster) bool {
+		_, published := r.Member(node)
+		return published
+	})
+	return nil
+}
+
 func (g *guide) run(node, command string) (string, error) {
 	ctx, cancel := context.WithTimeout(g.c.t.Context(), 2*waitTimeout)
 	defer cancel()
@@ -97,7 +111,7 @@ func (g *guide) run(node, command string) (string, error) {
 	case "systemctl stop pghad":
 		return "", g.c.StopAgent(ctx, node)
 	case "systemctl start pghad":
-		return "", g.c.StartNode(node)
+		return "", g.start(node)
 	}
 	file, err := g.c.ConfigFile(node)
 	if err != nil {
