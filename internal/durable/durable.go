@@ -27,6 +27,9 @@ func WriteFile(path string, data []byte, prepare ...func(*os.File) error) error 
 	if failed, ok := errors.AsType[*fs.PathError](err); ok {
 		return &fs.PathError{Op: failed.Op, Path: path, Err: failed.Err}
 	}
+	if failed, ok := errors.AsType[*os.LinkError](err); ok {
+		return &fs.PathError{Op: "replace", Path: path, Err: failed.Err}
+	}
 	return err
 }
 

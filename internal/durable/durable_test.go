@@ -30,3 +30,12 @@ func TestFailedWriteKeepsOldFile(t *testing.T) {
 	require.NoError(t, durable.Remove(path))
 	require.NoError(t, os.Remove(dir), "no temporary file may remain")
 }
+
+// TestFailedRenameHasAStableMessage matters to callers that log an error only when it changes.
+func TestFailedRenameHasAStableMessage(t *testing.T) {
+	t.Parallel()
+	path := t.TempDir() // a file cannot replace a directory
+	err := durable.WriteFile(path, nil)
+	require.ErrorIs(t, err, fs.ErrExist)
+	require.EqualError(t, durable.WriteFile(path, nil), err.Error())
+}
