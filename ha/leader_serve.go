@@ -24,14 +24,18 @@ import (
 // serve is the rest of the reconcile step of a healthy primary. It builds the input for each of the
 // remaining decisions in turn: the switchover, the slots, the quorum, the published records and
 // fast failover.
-func (l *leader) serve(ctx context.Context, v observation) (time.Duration, error) {
-	pause := shortPause
+func (l *leader) serve(ctx context.Context, v observation) (pause time.Duration, err error) {
+	pause = shortPause
 	l.access.Keep(ctx, v.server)
 	if v.server.GateOpen {
 		pause = l.cfg.Timing.Observe
 		l.publisher.releaseMemberLock(ctx) // left over from when it was a standby
-		if err := errors.Join(l.saveTerm(), l.server.deleteLeftoverData(ctx)); err != nil {
-			return shortPause, err
+		unsaved, undeleted := l.saveTerm(), l.server.deleteLeftoverData(ctx)
+		// The old data only takes up space. A failure to delete it is reported after the other
+		// decisions, because commits and the standbys depend on those.
+		defer func() { err = errors.Join(err, undeleted) }()
+		if unsaved != nil {
+			return shortPause, unsaved
 		}
 	}
 	done, soon, err := l.switchOver(ctx, l.switchoverSeen(v.records, v.server))
