@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/role"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/leasing"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -134,6 +135,8 @@ func (o *observer) read(ctx context.Context) (record.Cluster, error) {
 	if err != nil {
 		return record.Cluster{}, err
 	}
+	// The leader lock is exempt, because this node's server may still be running as the primary.
+	leasing.LockerOf(o.locker).DeleteUnused(kvs, o.keys.Leader())
 	o.idleCache.read, o.idleCache.currentAt = watched{kvs: kvs}, asked
 	return o.cfg.Reader.Parse(kvs), nil
 }

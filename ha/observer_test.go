@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/lock"
 	"github.com/pghad/pghad/dcs/memory"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
@@ -66,7 +67,7 @@ func TestObservingWritesNothing(t *testing.T) {
 	local, err := OpenMemory(disk)
 	require.NoError(t, err)
 	server := statusOnlyServer{status: pg.Status{Process: pg.ProcessRunning, Health: pg.HealthAlive, Role: pg.RolePrimary, Timeline: 5}}
-	o := &observer{env: &env{keys: keys, memory: local, cfg: NodeConfig{
+	o := &observer{env: &env{keys: keys, memory: local, locker: idleLocker(t), cfg: NodeConfig{
 		Name: "b", Store: store, Postgres: server, Reader: record.NewReader(keys), Clock: clock.New(), Timing: Timing{}.Defaults(),
 		Rand: zeros{}, Logger: slog.New(slog.DiscardHandler),
 	}}}
@@ -96,6 +97,14 @@ func TestObservingWritesNothing(t *testing.T) {
 	require.NoError(t, o.learn(o.observe(t.Context(), false), false).diverged, "the divergence is reported only once")
 }
 
+// idleLocker returns a Locker without a session.
+func idleLocker(t *testing.T) *lock.Locker {
+	t.Helper()
+	locker, err := lock.NewLocker(lock.LockerConfig{Store: memory.New(memory.Config{}).Client("idle")})
+	require.NoError(t, err)
+	return locker
+}
+
 type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { return len(p), nil }
@@ -109,7 +118,7 @@ func TestIdleNodeReportsCurrentRecords(t *testing.T) {
 	require.NoError(t, err)
 	local, err := OpenMemory(&stateInMemory{})
 	require.NoError(t, err)
-	o := &observer{env: &env{keys: keys, memory: local, cfg: NodeConfig{
+	o := &observer{env: &env{keys: keys, memory: local, locker: idleLocker(t), cfg: NodeConfig{
 		Name: "b", Store: memory.New(memory.Config{Clock: now}).Client("b"), Reader: record.NewReader(keys),
 		Postgres: statusOnlyServer{status: pg.Status{Process: pg.ProcessRunning, Health: pg.HealthAlive}},
 		Clock:    now, Timing: timing, Rand: zeros{}, Logger: slog.New(slog.DiscardHandler),

@@ -3,6 +3,8 @@ package lock
 import (
 	"context"
 	"log/slog"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/pghad/pghad/dcs"
@@ -54,6 +56,28 @@ func (a lockerAccess) InForce() dcs.SessionID {
 		return ""
 	}
 	return a.session.id
+}
+
+func (a lockerAccess) DeleteUnused(listed []dcs.KV, except string) {
+	a.mu.Lock()
+	defer a.unlock()
+	s := a.session
+	if s == nil {
+		return
+	}
+	for _, kv := range listed {
+		// An ended lease also counts as a use, because its work may still be running.
+		if kv.Session != s.id || kv.Key == except || len(s.leases.find(kv.Key))+len(s.claims.find(kv.Key))+len(s.leaks.find(kv.Key)) > 0 {
+			continue
+		}
+		// Callers bind keys of their own to the session. Only a lock has a companion key.
+		if slices.ContainsFunc(listed, func(other dcs.KV) bool {
+			lock, companion := strings.CutSuffix(other.Key, TwinSuffix)
+			return companion && lock == kv.Key && other.Session == s.id
+		}) {
+			s.addLeak(leak{key: kv.Key, token: kv.Created})
+		}
+	}
 }
 
 func (a lockerAccess) Lasting(ctx context.Context) (left func() time.Duration, err error) {

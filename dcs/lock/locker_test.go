@@ -1340,3 +1340,42 @@ func firstDifference(a, b string) string {
 	}
 	return "one log is shorter"
 }
+
+// TestLockerDeletesUnusedLocks restores the store to a snapshot with locks that the Locker has since
+// released. Only those locks may be deleted.
+func TestLockerDeletesUnusedLocks(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newLockWorld(t)
+		l, _ := w.node("a")
+		other, _ := w.node("b")
+		leases := map[string]*lock.Lease{}
+		for key, holder := range map[string]*lock.Locker{"/held": l, "/released": l, "/exempt": l, "/other": other} {
+			lease, err := holder.TryAcquire(background, key, nil)
+			require.NoError(t, err)
+			leases[key] = lease
+		}
+		session, err := l.Session(background)
+		require.NoError(t, err)
+		_, err = w.admin.Commit(background, dcs.Txn{Then: []dcs.Op{{Key: "/record", Session: session}}})
+		require.NoError(t, err)
+
+		snapshot := w.cluster.Snapshot()
+		require.NoError(t, leases["/released"].Release(background))
+		require.NoError(t, leases["/exempt"].Release(background))
+		w.cluster.Restore(snapshot)
+		time.Sleep(time.Minute)
+		require.True(t, w.exists("/released"), "the renewals must have kept the restored lock")
+
+		listed, err := w.admin.List(background, "/")
+		require.NoError(t, err)
+		leasing.LockerOf(l).DeleteUnused(listed, "/exempt")
+		time.Sleep(time.Minute)
+		assert.False(t, w.exists("/released"))
+		assert.False(t, w.exists("/released"+lock.TwinSuffix))
+		for _, key := range []string{"/held", "/exempt", "/other", "/record"} {
+			assert.True(t, w.exists(key), key)
+		}
+		require.NoError(t, leases["/held"].Check())
+	})
+}
