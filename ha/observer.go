@@ -136,7 +136,7 @@ func (o *observer) read(ctx context.Context) (record.Cluster, error) {
 		return record.Cluster{}, err
 	}
 	// The leader lock is exempt, because this node's server may still be running as the primary.
-	leasing.LockerOf(o.locker).DeleteUnused(kvs, o.keys.Leader())
+	leasing.LockerOf(o.locker).ReleaseUnheld(kvs, o.keys.Leader())
 	o.idleCache.read, o.idleCache.currentAt = watched{kvs: kvs}, asked
 	return o.cfg.Reader.Parse(kvs), nil
 }

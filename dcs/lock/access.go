@@ -58,7 +58,7 @@ func (a lockerAccess) InForce() dcs.SessionID {
 	return a.session.id
 }
 
-func (a lockerAccess) DeleteUnused(listed []dcs.KV, except string) {
+func (a lockerAccess) ReleaseUnheld(listed []dcs.KV, except string) {
 	a.mu.Lock()
 	defer a.unlock()
 	s := a.session

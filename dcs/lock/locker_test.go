@@ -1341,9 +1341,9 @@ func firstDifference(a, b string) string {
 	return "one log is shorter"
 }
 
-// TestLockerDeletesUnusedLocks restores the store to a snapshot with locks that the Locker has since
+// TestLockerReleasesUnheldLocks restores the store to a snapshot with locks that the Locker has since
 // released. Only those locks may be deleted.
-func TestLockerDeletesUnusedLocks(t *testing.T) {
+func TestLockerReleasesUnheldLocks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newLockWorld(t)
@@ -1369,7 +1369,7 @@ func TestLockerDeletesUnusedLocks(t *testing.T) {
 
 		listed, err := w.admin.List(background, "/")
 		require.NoError(t, err)
-		leasing.LockerOf(l).DeleteUnused(listed, "/exempt")
+		leasing.LockerOf(l).ReleaseUnheld(listed, "/exempt")
 		time.Sleep(time.Minute)
 		assert.False(t, w.exists("/released"))
 		assert.False(t, w.exists("/released"+lock.TwinSuffix))

@@ -29,10 +29,10 @@ type Locker interface {
 	Logger() *slog.Logger
 	// InForce returns the current valid session, or "" if there is none.
 	InForce() dcs.SessionID
-	// DeleteUnused schedules the deletion of the listed locks that are bound to the current session
+	// ReleaseUnheld schedules the deletion of the listed locks that are bound to the current session
 	// although the Locker does not hold them, apart from the key except. A store that is restored
 	// together with its sessions brings back released locks, which the Locker would renew forever.
-	DeleteUnused(listed []dcs.KV, except string)
+	ReleaseUnheld(listed []dcs.KV, except string)
 	// Lasting opens a session if necessary. The returned function reports how long a lease in that
 	// session would last without further renewals.
 	Lasting(ctx context.Context) (left func() time.Duration, err error)
