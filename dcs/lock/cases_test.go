@@ -345,7 +345,9 @@ func lockKeyDeletedUnnoticed(b *lockBench) {
 // acquires it once the holder's work must have stopped.
 func lockKeyDeletedUnreleased(b *lockBench) {
 	t := b.t
-	a, _ := b.node(shortTTL)
+	// The renewal that finds the deleted key takes five requests. They must fit into the lease even
+	// if a busy server answers each just in time, or the other lock would expire.
+	a, _ := b.node(shortTTL, func(cfg *lock.LockerConfig) { cfg.TTL *= 2 })
 	other, _ := b.node(longTTL)
 	lost := b.acquire(a, "a")
 	kept, err := a.Acquire(b.ctx, b.key+"-kept", nil)
