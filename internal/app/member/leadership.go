@@ -55,7 +55,9 @@ func moveLeaderOffPrimary(ctx context.Context, cfg *config.Config, server *etcds
 			continue
 		}
 		target := transferTarget(ctx, cfg, server, betterLeaders(localRecords(ctx, cfg, server), cfg.Node, namesOf(localMembers(server))))
-		if target == 0 {
+		// A store request that the transfer interrupts would abort a switchover after the primary has
+		// stopped. The records are read again because choosing the target takes time.
+		if target == 0 || switchingOver(localRecords(ctx, cfg, server)) {
 			continue
 		}
 		bounded, cancel := context.WithTimeout(ctx, transferTimeout)
@@ -76,6 +78,12 @@ func lockHolder(ctx context.Context, server *etcdserver.EtcdServer, lock string)
 		return ""
 	}
 	return string(found.KVs[0].Value)
+}
+
+// switchingOver reports whether the primary has started a switchover that has not ended.
+func switchingOver(now record.Cluster) bool {
+	phase := now.SwitchoverState.Value
+	return phase.Open() && phase != record.SwitchoverScheduled
 }
 
 // betterLeaders returns the members to which the etcd leader should transfer its leadership, best

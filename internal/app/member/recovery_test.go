@@ -47,7 +47,8 @@ func write(t *testing.T, cfg *config.Config, key, value string) {
 	}, eventTimeout, 10*time.Millisecond)
 }
 
-// TestLeadershipAvoidsThePrimary verifies that the etcd leader moves away from the primary's node.
+// TestLeadershipAvoidsThePrimary verifies that the etcd leader moves away from the primary's node,
+// but not during a switchover.
 func TestLeadershipAvoidsThePrimary(t *testing.T) {
 	t.Parallel()
 	all := threeNodes(t, "http")
@@ -62,11 +63,21 @@ func TestLeadershipAvoidsThePrimary(t *testing.T) {
 		}
 		return i >= 0
 	}
-	awaitMembers(t, all[0], findLeader)
-	primary := leader
 	keys, err := record.NewKeys(all[0].Namespace, all[0].Cluster)
 	require.NoError(t, err)
-	write(t, all[0], keys.Leader(), primary)
+	awaitMembers(t, all[0], allServing)
+	write(t, all[0], keys.SwitchoverState(), string(record.SwitchoverStopping))
+	awaitMembers(t, all[0], findLeader)
+	primary := ""
+	for try := 1; leader != primary; try++ { // a busy host can cause an etcd election too
+		require.LessOrEqual(t, try, 3, "the leadership moves during a switchover")
+		primary = leader
+		write(t, all[0], keys.Leader(), primary)
+		time.Sleep(6 * time.Second) // twice as long as a member waits before a transfer
+		awaitMembers(t, all[0], findLeader)
+	}
+	// A switchover can be scheduled for next week, so it must not delay the transfer.
+	write(t, all[0], keys.SwitchoverState(), string(record.SwitchoverScheduled))
 	awaitMembers(t, all[0], func(members []member.Info) bool { return findLeader(members) && leader != primary })
 }
 
