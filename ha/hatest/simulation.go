@@ -455,8 +455,7 @@ func (s *simulation) blockedInMaintenance() string {
 }
 
 // blockedByNoFailover detects that the most advanced remaining voter is tagged nofailover and no
-// eligible node can catch up from it. A node can catch up only if the history shows that its WAL is
-// a prefix of that voter's, which requires that the start of the newest timeline was recorded.
+// eligible node can catch up from it.
 func (s *simulation) blockedByNoFailover() string {
 	if s.records.Leader.Held() || len(s.plan.NoFailover) == 0 {
 		return ""
@@ -473,11 +472,11 @@ func (s *simulation) blockedByNoFailover() string {
 	if !slices.Contains(s.plan.NoFailover, best) {
 		return ""
 	}
-	log, lineage := s.servers.cluster.Log(best), s.records.History.Value.Lineage(held.Timeline)
+	log := s.servers.cluster.Log(best)
 	for _, m := range voters {
-		own, node := s.servers.cluster.Log(m.Node), s.servers.cluster.Server(m.Node)
+		own := s.servers.cluster.Log(m.Node)
 		mayWin := !slices.Contains(s.plan.NoFailover, m.Node) && !s.world.host(m.Node).disk.BelowFloor()
-		if mayWin && !s.lacksWALFor(best, m.Node) && !s.withholdsWAL(best) && lineage.Contains(node.Held) && len(own) <= len(log) && slices.Equal(own, log[:len(own)]) {
+		if mayWin && !s.lacksWALFor(best, m.Node) && !s.withholdsWAL(best) && len(own) <= len(log) && slices.Equal(own, log[:len(own)]) {
 			return "" // this node can stream the missing WAL
 		}
 	}
