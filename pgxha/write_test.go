@@ -14,6 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -119,6 +120,14 @@ func (c *faultyConn) Close() error {
 		return nil
 	}
 	return c.Conn.Close()
+}
+
+// SetDeadline has no effect on a broken connection, so that a delayed message is still delivered.
+func (c *faultyConn) SetDeadline(deadline time.Time) error {
+	if c.broken.Load() {
+		return nil
+	}
+	return c.Conn.SetDeadline(deadline)
 }
 
 func (f *fixture) breakNextCommit(fault func(conn net.Conn, message []byte)) {
