@@ -27,6 +27,11 @@ func (s *Store) Front(tb TB, wrap func(server http.Handler) http.Handler) {
 	proxy := httputil.NewSingleHostReverseProxy(server)
 	proxy.FlushInterval = -1 // deliver watch events immediately
 	proxy.ErrorHandler = func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) }
+	if s.Kind == StoreS3 {
+		// MinIO closes the connection after a failed conditional write without announcing it. If the
+		// proxy reused the connection, one client's conflict could abort another client's write.
+		proxy.Transport = &http.Transport{DisableKeepAlives: true}
+	}
 	front := &http.Server{Handler: wrap(proxy), ReadHeaderTimeout: time.Minute}
 	serve := func() error { return front.Serve(listener) }
 	if s.Kind == StoreKubernetes {
