@@ -132,18 +132,22 @@ func (m *modelServers) beginStep(n int, kind stepKind) {
 	}
 }
 
-// escalateFences times out the wait of each fence that a frozen process or paused replay blocks.
-// This can happen between any two steps of a recipe, because the host may be busy and a real
-// controller resumes replay immediately.
+// escalateFences times out the wait of each fence that a frozen process or paused replay blocks,
+// including the fast shutdown with which a fence restarts the server. This can happen between any
+// two steps of a recipe, because the host may be busy and a real controller resumes replay
+// immediately.
 func (m *modelServers) escalateFences() {
 	for _, t := range m.tasks {
-		if t.what != awaitFenced || t.ready() {
+		if t.what != awaitFenced && !t.escalated || t.ready() {
 			continue
 		}
 		p := m.cluster.server(t.node).proc
+		if t.what != awaitFenced && (p == nil || p.postmaster.stopping != pg.StopFast) {
+			continue
+		}
 		paused := p != nil && p.startup != nil && p.startup.paused
 		if paused || m.frozen[t.node+"/"+processStartup] || m.frozen[t.node+"/"+processReceiver] {
-			t.interrupt = ErrImpatient
+			t.interrupt, t.escalated = ErrImpatient, true
 		}
 	}
 }
@@ -360,6 +364,7 @@ type modelTask struct {
 	interrupt error         // ends the current wait unless its condition holds
 	turns     int           // number of times that the task has run
 	stallAt   int           // if not zero, the turn before which the task stalls
+	escalated bool          // the task is a fence whose wait has timed out
 	done      bool
 	err       error
 }
