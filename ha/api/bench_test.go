@@ -45,7 +45,7 @@ func BenchmarkHealthCheck(b *testing.B) {
 	require.NoError(b, err)
 	handler, err := NewHandler(HandlerConfig{Promiser: member(alwaysPromise), Health: NodeHealth(benchNode{})})
 	require.NoError(b, err)
-	handler.limiter = newLimiter(clock.New(), rate{1e9, 1e9}, rate{1e9, 1e9})
+	handler.checked = newLimiter(clock.New(), rate{1e9, 1e9}, rate{1e9, 1e9})
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(handler) }()
 	b.Run("pghad", func(b *testing.B) { checkHealth(b, server.Addr().String(), true) })

@@ -78,7 +78,7 @@ func BenchmarkLoop(b *testing.B) {
 	asked := &countingNode{Node: node}
 	handler, err := NewHandler(HandlerConfig{Promiser: node, Health: NodeHealth(asked)})
 	require.NoError(b, err)
-	handler.limiter = newLimiter(clock.New(), rate{1e9, 1e9}, rate{1e9, 1e9}) // disable rate limiting
+	handler.checked = newLimiter(clock.New(), rate{1e9, 1e9}, rate{1e9, 1e9}) // disable rate limiting
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(handler) })
 	defer func() {
