@@ -191,7 +191,8 @@ func (r *results) writeRoutes(text *report) {
 	text.paragraphf("pghad's routes use TLS, except between the clients and PgBouncer. The `pghad dsn` route uses the URL for " +
 		"`--driver libpq`, whose keepalives and TCP user timeout the benchmark applies to pgx's sockets. Its pool has room to " +
 		"replace failed connections that pgx is still closing, because libpq closes them at once. Such a client cannot detect " +
-		"frozen processes, so it depends on its request timeout. Both systems use the HAProxy configuration in " +
+		"frozen processes, so it depends on its request timeout. When a host dies, some runs wait for the TCP user timeout " +
+		"and others do not, so the median of this route varies widely. Both systems use the HAProxy configuration in " +
 		"[examples/haproxy](../examples/haproxy).")
 	text.heading("## Failed requests by route")
 	text.paragraphf("These are numbers of requests in the same runs, counted until every client has committed again.")
