@@ -233,6 +233,11 @@ type Member struct {
 	// ReplayBehind is true if a standby's replay is stuck or far behind the WAL that it has received,
 	// unless recovery_min_apply_delay is the cause.
 	ReplayBehind bool `json:"replay_behind,omitempty"`
+	// Fitness is nil if the node's version or its controller does not collect such evidence.
+	Fitness *Fitness `json:"fitness,omitempty"`
+	// CannotFollow lists the other replicas to which this node repeatedly failed to open a
+	// replication connection.
+	CannotFollow []string `json:"cannot_follow,omitempty"`
 	// ShortHistory is true if the node can read a history whose oldest entries were dropped.
 	ShortHistory bool `json:"short_history,omitempty"`
 	// StandbyClusters is true if the node supports standby clusters.
