@@ -305,12 +305,12 @@ func (r *Replacement) removeClone() error {
 	if err != nil || !found {
 		return err
 	}
-	err = host.RemoveIfExists(r.writtenFile().Path)
 	for _, s := range r.sitesOf(journal) {
-		err = errors.Join(err, r.User.RemoveAll(s.NewDir()), r.User.RemoveAll(s.OldDir()))
+		r.dispose(s, s.NewDir())
+		r.dispose(s, s.OldDir())
 	}
-	if err != nil {
-		return fmt.Errorf("could not remove temporary clone directories of %s: %w", r.DataDir, err)
+	if err := host.RemoveIfExists(r.writtenFile().Path); err != nil {
+		return err
 	}
 	return r.JournalFile().Remove()
 }

@@ -378,8 +378,8 @@ func (r *Replacement) repairRetention() error {
 		return r.finishRetention(journal)
 	}
 	for _, p := range journal.Parts {
-		if err := r.User.RemoveAll(p.To); err != nil {
-			return fmt.Errorf("could not remove an incomplete copy of the data: %w", err)
+		if !r.dispose(p.Site, p.To) { // Retain would mistake the rest for a complete copy
+			return fmt.Errorf("could not remove or rename the incomplete copy of the data in %s", p.To)
 		}
 		if err := host.SyncDir(nearestExisting(p.To)); err != nil {
 			return err
