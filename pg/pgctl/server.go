@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pghad/pghad/internal/priority"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
@@ -92,6 +93,9 @@ func (p *server) spawnWith(ctx context.Context, r process.Runner, writable bool,
 	started()
 	if err != nil {
 		return nil, err
+	}
+	if p.cfg.Commands == nil { // a service has its own priority
+		priority.Lower(found.PID())
 	}
 	server := newPostmaster(found)
 	server.log, server.collected = size, collected

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/pghad/pghad/internal/priority"
 )
 
 // maxOutput is the number of bytes of a command's output that are logged.
@@ -43,7 +45,11 @@ func (r *Runner) run(ctx context.Context, timeout time.Duration, action string, 
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = time.Second // A process that left the group may keep the output pipe open.
 	begun := time.Now()
-	err := cmd.Run()
+	err := cmd.Start()
+	if err == nil {
+		priority.Reset(cmd.Process.Pid)
+		err = cmd.Wait()
+	}
 	if errors.Is(err, exec.ErrWaitDelay) {
 		err = nil // The command itself succeeded.
 	}

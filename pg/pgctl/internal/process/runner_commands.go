@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pghad/pghad/internal/priority"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
@@ -229,6 +230,7 @@ func (r *commandRunner) Run(ctx context.Context, name string, command []string) 
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("%s command: %w", name, err)
 	}
+	priority.Reset(cmd.Process.Pid)
 	stop := context.AfterFunc(ctx, func() { killGroup(cmd.Process.Pid) })
 	err = cmd.Wait()
 	stop()

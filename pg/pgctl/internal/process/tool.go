@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pghad/pghad/internal/priority"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
@@ -109,6 +110,7 @@ func (p Programs) Execute(ctx context.Context, t Tool) (string, error) {
 	if err := cmd.Start(); err != nil {
 		return "", fmt.Errorf("could not run %s: %w", name, err)
 	}
+	priority.Reset(cmd.Process.Pid)
 	if t.Started != nil {
 		t.Started(cmd.Process.Pid)
 	}
