@@ -348,7 +348,7 @@ func (n *Node) applySettings() {
 	}
 	n.settings = s
 	n.elector.Reconfigure(leadership.ElectorSettings{
-		Priority: s.Priority, NoFailover: s.NoFailover, MaxLag: s.MaxLag, MinInterval: s.MinFailoverInterval,
+		Priority: s.Priority, NoFailover: s.NoFailover, MaxLag: s.MaxLag, MinInterval: s.MinFailoverInterval, ManualFailover: s.ManualFailover,
 	})
 	n.leader.applySettings()
 }

@@ -44,10 +44,8 @@ func Election(now record.Cluster) election.View {
 	if view.Founding {
 		view.Required, view.Peak = requiredVoters(now), now.Status.Value.Peak.Position
 	}
-	if manual := ManualFailover(now); manual && state.Open() && state.Requested {
-		view.Candidate = state.Candidate
-	} else {
-		view.Manual = manual && !view.Founding
+	if ManualFailover(now) {
+		RequireOperator(&view, state)
 	}
 	for _, m := range view.Recorded.D() {
 		info, ok := now.Member(m.Node)
@@ -69,9 +67,20 @@ func Election(now record.Cluster) election.View {
 	return view
 }
 
-// ManualFailover reports whether only an operator may replace the primary.
+// ManualFailover reports whether only an operator may replace the primary. It reads the
+// cluster-wide setting too, because the member records expire with their agents' sessions.
 func ManualFailover(now record.Cluster) bool {
-	return slices.ContainsFunc(now.Members, func(h record.Host) bool { return h.Value.ManualFailover })
+	return string(now.Config.Value.Values["failover"]) == `"manual"` ||
+		slices.ContainsFunc(now.Members, func(h record.Host) bool { return h.Value.ManualFailover })
+}
+
+// RequireOperator applies manual failover to the view of an election.
+func RequireOperator(view *election.View, state record.FailoverState) {
+	if state.Open() && state.Requested {
+		view.Candidate = state.Candidate
+	} else {
+		view.Manual = !view.Founding
+	}
 }
 
 // LeaderSuspected reports whether enough quorum members suspect a leader failure to allow a
