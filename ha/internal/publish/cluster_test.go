@@ -23,3 +23,21 @@ func TestStatusRetainsAddresses(t *testing.T) {
 	require.Equal(t, "postgres://moved:5432", nodes["a"].ConnURL)
 	require.Equal(t, "postgres://b:5432", nodes["b"].ConnURL)
 }
+
+// TestStatusRetainsZones verifies that the next leader still knows the zones of the nodes that have
+// failed, including the former leader's.
+func TestStatusRetainsZones(t *testing.T) {
+	t.Parallel()
+	v := View{Name: "a"}
+	v.Records.Members = []record.Host{{Name: "a"}, {Name: "b"}, {Name: "c"}}
+	for i, h := range v.Records.Members {
+		v.Records.Members[i].Value.Zone = "zone-" + h.Name
+	}
+	v.Records.Status.Value.Nodes, _ = new(State).nodeStatuses(v)
+
+	v.Name, v.Records.Members = "c", v.Records.Members[2:]
+	nodes, _ := new(State).nodeStatuses(v)
+	for _, node := range []string{"a", "b", "c"} {
+		require.Equal(t, "zone-"+node, nodes[node].Zone)
+	}
+}
