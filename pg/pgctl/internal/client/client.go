@@ -71,6 +71,7 @@ var sessionSettings = map[string]string{
 // superuserSettings can be set only by a superuser.
 var superuserSettings = map[string]string{
 	"log_statement": "none", "log_min_duration_statement": "-1", "session_preload_libraries": "", "session_replication_role": "replica", // disables event triggers
+	"pgaudit.log": "none", // a placeholder if pgaudit is not loaded
 }
 
 // Options formats settings as a value for libpq's options parameter.
