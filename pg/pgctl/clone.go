@@ -302,6 +302,7 @@ func (c *copier) putInPlace(ctx context.Context, plan copyPlan, journal swap.Jou
 	if err := c.walSaver.save(ctx, plan.source, func(own pg.Lineage) pg.LSN { return datadir.Fork(own, plan.lineage) }); err != nil {
 		return err
 	}
+	c.swap.SaveLogs()
 	if err := c.swap.Exchange(&journal); err != nil {
 		return err
 	}
@@ -329,6 +330,8 @@ func (c *copier) putInPlace(ctx context.Context, plan copyPlan, journal swap.Jou
 // history files, and marks the data as a standby. It must run while the marker file of the
 // unfinished copy still prevents the server from starting.
 func (c *copier) configureCopy() error {
+	c.server.needsMessages.Store(false)
+	c.swap.RestoreLogs()
 	if err := c.swap.RestoreOwnFiles(); err != nil {
 		return err
 	}

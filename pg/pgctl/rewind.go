@@ -106,11 +106,13 @@ func (r *rewinder) rewindInPlace(ctx context.Context, source pg.Upstream, seen r
 	if err := r.swap.SaveOwnFiles(); err != nil {
 		return err
 	}
+	r.swap.SaveLogs()
 	progress := swap.Unfinished{Kind: swap.UnfinishedRewind, From: source.Address()}
 	err := seen.common.keep(r.cfg.account, r.cfg.DataDir, func() error {
 		if err := r.data.unfinishedFile().Write(progress); err != nil {
 			return err
 		}
+		r.swap.UnlinkLogs()
 		if err := r.runRewind(ctx, r.cfg.DataDir, source, r.copier.copies.line); err != nil {
 			return fmt.Errorf("%w: %w", pg.ErrIncompleteCopy, err)
 		}
@@ -220,13 +222,16 @@ func (r *rewinder) runRewind(ctx context.Context, dir string, source pg.Upstream
 		filepath.Join(r.cfg.BinDir, "pg_rewind"), "-D", dir, "--source-server=" + conninfo,
 		"--no-ensure-shutdown", "--progress",
 	}, more...)
-	err := r.runCopyTool(ctx, process.Tool{Argv: args, Line: line})
+	err := r.runWithSlot(ctx, process.Tool{Argv: args, Line: line})
 	failed, exited := errors.AsType[*process.ToolError](err)
 	if !exited {
 		return err
 	}
 	// The debug messages before the error name files, such as pg_hba.conf, that look like a cause.
 	failed.Output = failed.Output[max(0, strings.LastIndex(failed.Output, process.LastLine(failed.Output))):]
+	if diagnose.NoConnectionSlot(err) && r.canCloneQuickly(ctx, source) {
+		return r.notRewindable(source, err)
+	}
 	if err = diagnose.ToolFault(dir, source.Address(), err); diagnose.RewindImpossible(failed.Output) {
 		return fmt.Errorf("%w: %w", pg.ErrRewindImpossible, err)
 	}

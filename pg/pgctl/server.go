@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -30,6 +31,8 @@ type server struct {
 	archiver   *archiver
 	runner     process.Runner    // starts and adopts the postmaster
 	background []*backgroundTask // tasks that use the server and are canceled before it stops
+	// needsMessages is true if the next start must explain a failure; see diagnosticOptions.
+	needsMessages atomic.Bool
 
 	// The fields below are protected by mu.
 	postmaster *postmaster   // nil if none is running
@@ -68,7 +71,12 @@ func (p *server) serving() bool {
 
 // spawn starts the postmaster. The writable argument is true if the server starts as a primary.
 func (p *server) spawn(ctx context.Context, writable bool) (*postmaster, error) {
-	return p.spawnWith(ctx, p.runner, writable)
+	options := p.diagnosticOptions(ctx)
+	server, err := p.spawnWith(ctx, p.runner, writable, options...)
+	if err == nil {
+		server.diagnostic = len(options) > 0
+	}
+	return server, err
 }
 
 // spawnWith starts the postmaster with the given runner and command-line options.
@@ -522,6 +530,7 @@ func (p *server) exitError(server *postmaster) error {
 	message, serverLog := p.lastMessage(server), p.messages(server)
 	err := fmt.Errorf("postmaster exited: %s", cmp.Or(message, "no log output"))
 	s, ok := diagnose.Message(message, serverLog)
+	p.needsMessages.Store(!ok || server.diagnostic)
 	if !ok {
 		if found := datadir.FindDamage(p.cfg.DataDir); found != nil {
 			return fmt.Errorf("%w: %w", err, found)
@@ -550,6 +559,7 @@ type postmaster struct {
 	collected     map[string]int64
 	stopRequested bool // Stop was called; protected by mu
 
+	diagnostic  bool            // it runs with diagnosticOptions; protected by the operation lock
 	adopted     bool            // another controller or program started the server
 	upstreams   map[string]bool // the addresses that this controller has pointed it at; protected by mu
 	fencedAt    pg.LSN          // its position when it was last fenced; protected by the operation lock

@@ -1,10 +1,20 @@
 package diagnose
 
 import (
+	"errors"
+	"regexp"
 	"strings"
 
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
+
+var noConnectionSlot = regexp.MustCompile(`FATAL: +(remaining connection slots are reserved|sorry, too many clients|too many connections for)`)
+
+// NoConnectionSlot reports whether a tool failed because the server had reached a connection limit.
+func NoConnectionSlot(err error) bool {
+	failed, exited := errors.AsType[*process.ToolError](err)
+	return exited && noConnectionSlot.MatchString(failed.Output)
+}
 
 // RewindImpossible reports whether pg_rewind failed for a reason that a retry cannot fix: the
 // timelines have no common ancestor, required local WAL is missing, or the servers are

@@ -537,14 +537,14 @@ func (r *Replacement) HasOwnFiles() (bool, error) {
 // directory that was moved aside.
 const formerDataMarker = "former"
 
-// DropOwnFiles removes the files saved by SaveOwnFiles.
+// DropOwnFiles removes the files saved by SaveOwnFiles and SaveLogs.
 func (r *Replacement) DropOwnFiles() error {
 	for _, name := range append([]string{formerDataMarker, conf.BaseFile}, ownFiles...) {
 		if err := r.User.RemoveDurably(r.statePath("own." + name)); err != nil {
 			return err
 		}
 	}
-	return errors.Join(r.linksFile().Remove(), r.User.RemoveAll(r.statePath("own")))
+	return errors.Join(r.linksFile().Remove(), r.User.RemoveAll(r.statePath("own")), os.RemoveAll(r.statePath(savedLogs)))
 }
 
 // copyTree copies a user's file, symlink or directory from one directory to another. It preserves

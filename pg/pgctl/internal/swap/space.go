@@ -28,6 +28,19 @@ func Sizes(ctx context.Context, s *client.Session) (map[string]uint64, error) {
 	return sizes, nil
 }
 
+// Size returns the size of the local data, including its tablespaces and WAL.
+func (r *Replacement) Size(ctx context.Context) (total uint64, _ error) {
+	parts, err := r.planRetention("")
+	for _, p := range parts {
+		size, err := treeSize(ctx, p.Dir)
+		if err != nil {
+			return 0, err
+		}
+		total += size
+	}
+	return total, err
+}
+
 // sizesQuery excludes pg_wal, which a base backup does not copy as is.
 const sizesQuery = `WITH RECURSIVE found(path, isdir, size) AS (
  SELECT name, stat.isdir, stat.size FROM pg_ls_dir('.', true, false) AS name, pg_stat_file(name, true) AS stat

@@ -1,0 +1,102 @@
+package swap
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/host"
+)
+
+// logDirs are the usual values of log_directory. Any other directory is preserved as a user file.
+var logDirs = []string{"log", "pg_log"}
+
+const (
+	// savedLogs is the directory in StateDir that holds the log files while the data is replaced.
+	savedLogs = "own.logs"
+	// logShare limits copies of log files to this fraction of the free space.
+	logShare = 4
+)
+
+// SaveLogs saves the log files of the stopped server for RestoreLogs. After an interrupted rewind,
+// it keeps the files that were already saved. A failure is only logged, here and in the other
+// methods for log files, because the node must be able to rejoin regardless.
+func (r *Replacement) SaveLogs() {
+	if _, interrupted, err := ReadUnfinished(r.User, r.StateDir); err != nil || interrupted {
+		return
+	}
+	r.eachLogDir(func(dir, saved string) error {
+		if err := os.RemoveAll(saved); err != nil || !isDir(dir) {
+			return err
+		}
+		return errors.Join(r.User.MakeDir(filepath.Dir(saved), 0o700), r.linkFiles(saved, dir))
+	})
+}
+
+// UnlinkLogs removes the saved log files from the data directory, where pg_rewind would overwrite
+// them in place.
+func (r *Replacement) UnlinkLogs() {
+	r.eachLogDir(func(dir, saved string) error {
+		if !isDir(saved) || !isDir(dir) {
+			return nil
+		}
+		return r.User.RemoveContent(dir, IsReserved)
+	})
+}
+
+// RestoreLogs replaces the source's log files in a copy with those that SaveLogs has saved.
+func (r *Replacement) RestoreLogs() {
+	r.UnlinkLogs()
+	r.eachLogDir(func(dir, saved string) error {
+		if !isDir(saved) {
+			return nil
+		}
+		return r.linkFiles(dir, saved)
+	})
+}
+
+func (r *Replacement) eachLogDir(step func(dir, saved string) error) {
+	for _, name := range logDirs {
+		if err := step(r.dataPath(name), filepath.Join(r.StateDir, savedLogs, name)); err != nil {
+			r.Logger.Warn("could not preserve all PostgreSQL log files", "path", r.dataPath(name), "error", err.Error())
+		}
+	}
+}
+
+func isDir(path string) bool {
+	info, err := os.Lstat(path)
+	return err == nil && info.IsDir()
+}
+
+// linkFiles creates hard links to the regular files of a directory. Where that is impossible, it
+// copies as many of the newest files as fit.
+func (r *Replacement) linkFiles(toDir, fromDir string) error {
+	entries, errList := os.ReadDir(fromDir)
+	errMake := r.User.MakeDir(toDir, 0o700)
+	free, err := host.FreeSpace(toDir)
+	if err := errors.Join(errList, errMake, err); err != nil {
+		return err
+	}
+	var files []fs.FileInfo
+	for _, entry := range entries {
+		if info, err := entry.Info(); err == nil && info.Mode().IsRegular() {
+			files = append(files, info)
+		}
+	}
+	slices.SortFunc(files, func(a, b fs.FileInfo) int { return b.ModTime().Compare(a.ModTime()) })
+	var copied uint64
+	for _, file := range files {
+		to, from := filepath.Join(toDir, file.Name()), filepath.Join(fromDir, file.Name())
+		if os.Link(from, to) == nil {
+			continue
+		}
+		if copied += uint64(file.Size()); copied > free/logShare { //nolint:gosec // a size is not negative
+			return errors.Join(err, &fs.PathError{Op: "copy to", Path: to, Err: pg.ErrDiskFull})
+		}
+		err = errors.Join(err, host.CopyPrefix(to, from, file.Mode().Perm(), -1), r.User.Own(to), os.Chtimes(to, file.ModTime(), file.ModTime()))
+	}
+	return errors.Join(err, host.SyncDir(toDir))
+}
