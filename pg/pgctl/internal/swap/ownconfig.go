@@ -1,0 +1,22 @@
+package swap
+
+import (
+	"strings"
+
+	"github.com/pghad/pghad/pg/pgctl/internal/conf"
+	"github.com/pghad/pghad/pg/pgctl/internal/host"
+)
+
+// saveForClone is like SaveOwnFiles, but lets the clone keep the source's postgresql.conf if this
+// node's has nothing from the user. That is the case in a data directory from Debian's packages.
+func (r *Replacement) saveForClone() error {
+	if err := r.SaveOwnFiles(); err != nil {
+		return err
+	}
+	saved := r.statePath("own." + conf.MainFile)
+	text, err := host.ReadIfExists(saved)
+	if err != nil || strings.TrimSpace(text) != conf.IncludeLine {
+		return err
+	}
+	return r.User.RemoveDurably(saved)
+}
