@@ -154,6 +154,7 @@ func (s *session) RenewIf(ctx context.Context, guards []dcs.Guard) error {
 			return nil, dcs.ErrSessionLost
 		}
 		alive.Renewals++
+		alive.RenewedAt = s.store.cfg.Clock.Now().UnixMilli()
 		st.Sessions[s.id] = alive
 		return st.check(guards), nil
 	})

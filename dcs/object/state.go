@@ -79,6 +79,9 @@ type entry struct {
 type heartbeat struct {
 	TTL      time.Duration `json:"ttl"`
 	Renewals uint64        `json:"renewals"`
+	// RenewedAt is the holder's Unix time of the last renewal, in milliseconds. It is only a hint for
+	// Store.Abandoned. It is zero before the first renewal and after a write by an older release.
+	RenewedAt int64 `json:"renewed_at,omitempty"`
 }
 
 func decode(content []byte) (*state, error) {
