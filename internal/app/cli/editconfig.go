@@ -135,7 +135,7 @@ func (a *app) runEditConfig(ctx context.Context, flags editConfigFlags) error {
 	}
 	after, err := e.fromFlags()
 	if err == nil {
-		err = e.validate(after)
+		err = e.validate(ctx, after)
 	}
 	if err != nil {
 		return err
@@ -209,7 +209,7 @@ var emptyMap = regexp.MustCompile(`(?m)^\s*\{\s*\}`)
 
 // validate checks a record in combination with the local configuration. If PostgreSQL parameters
 // change, it also has PostgreSQL validate them.
-func (e *configEdit) validate(after *config.Record) error {
+func (e *configEdit) validate(ctx context.Context, after *config.Record) error {
 	cfg, err := e.client.cfg.WithRecord(after)
 	changes := config.Changes(e.before, after)
 	if err != nil || !slices.ContainsFunc(changes, func(c config.Change) bool {
@@ -217,7 +217,11 @@ func (e *configEdit) validate(after *config.Record) error {
 	}) {
 		return err
 	}
-	return daemon.CheckParameters(cfg)
+	before, err := e.client.cfg.WithRecord(e.before)
+	if err != nil { // A node runs without a record that is invalid.
+		before = e.client.cfg
+	}
+	return daemon.CheckChange(ctx, before, cfg)
 }
 
 // inEditor opens the record in the user's editor. If the result is rejected, the edited file is
@@ -261,7 +265,7 @@ func (e *configEdit) edit(ctx context.Context, name string) error {
 	defer stop()
 	after, err := e.fromFile(name)
 	if err == nil {
-		err = e.validate(after)
+		err = e.validate(ctx, after)
 	}
 	if err != nil {
 		return err

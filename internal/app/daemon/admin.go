@@ -62,7 +62,7 @@ func (s *settings) rules(now record.Config, body []byte, replace bool) (map[stri
 	if err == nil {
 		var cfg *config.Config
 		if cfg, err = s.checked.Load().WithRecord(after); err == nil {
-			err = CheckParameters(cfg)
+			err = s.checkRecord(cfg)
 		}
 	}
 	if err != nil {

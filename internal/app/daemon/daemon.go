@@ -255,7 +255,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	systemd := newService(logger, cfg.Timing.HA())
 	changes := newSettings(logger, start)
 	changes.controller, changes.peerAPI, changes.service = controller, peerAPI, systemd
-	changes.read, changes.level = opts.Read, opts.SetLevel
+	changes.read, changes.level, changes.host = opts.Read, opts.SetLevel, at.host
 	certificates := newCertificateCheck(cfg, func() []certificateFile {
 		now := changes.current.Load()
 		return certificatesOf(now, serverCertificate(now, at, start.binDir, logger))

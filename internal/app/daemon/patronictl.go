@@ -70,7 +70,7 @@ func (s *settings) translateEdit(got record.Config) (map[string]json.RawMessage,
 	}
 	cfg, err := s.base.WithRecord(after)
 	if err == nil {
-		err = CheckParameters(cfg)
+		err = s.checkRecord(cfg)
 	}
 	return after.Values(), err
 }

@@ -50,6 +50,7 @@ type settings struct {
 	configCache   configCache
 	service       *service
 	hooks         *hooks // may be nil
+	host          string // the address at which other nodes connect
 	retryInterval time.Duration
 
 	// The following fields are owned by the goroutine that calls run.
@@ -289,6 +290,9 @@ func (s *settings) apply(ctx context.Context, next attempt) error {
 	effective, live, pending, err := s.running.Effective(wanted, s.peerAPI.restartOnlyKeys(wanted.API)...)
 	if err == nil {
 		err = checkGuard(effective)
+	}
+	if err == nil {
+		err = checkTLSChange(s.running, effective, s.host)
 	}
 	if err != nil {
 		return err
