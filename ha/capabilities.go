@@ -17,6 +17,7 @@ type capabilities struct {
 	deadlineSetter    pg.DeadlineSetter
 	deadlineShortener pg.DeadlineShortener
 	fileReader        pg.FileReader
+	fitnessChecker    pg.FitnessChecker
 	pinger            pg.Pinger
 	recoveryChecker   pg.RecoveryChecker
 	retainer          pg.Retainer
@@ -37,6 +38,7 @@ func capabilitiesOf(controller pg.Controller) (c capabilities) {
 	c.deadlineSetter, _ = pg.As[pg.DeadlineSetter](controller)
 	c.deadlineShortener, _ = pg.As[pg.DeadlineShortener](controller)
 	c.fileReader, _ = pg.As[pg.FileReader](controller)
+	c.fitnessChecker, _ = pg.As[pg.FitnessChecker](controller)
 	c.pinger, _ = pg.As[pg.Pinger](controller)
 	c.recoveryChecker, _ = pg.As[pg.RecoveryChecker](controller)
 	c.retainer, _ = pg.As[pg.Retainer](controller)

@@ -199,6 +199,7 @@ func (n *Node) publishView(v observation) publish.View {
 		Rejoin: n.follower.replica.Question, CopyFailed: n.follower.replica.Copies.Reclone.Failed,
 		Upstream: following.Upstream.Host, Follows: following.Node,
 		Progress: cmp.Or(n.copying, n.recovery), Preserved: n.follower.preservedReason(),
+		Fitness: n.fitnessRecord(), CannotFollow: n.access.CannotFollow(),
 	}
 	suspicion := n.promises.suspicion()
 	own.Missing, own.Unreachable, own.Reaches = suspicion.Missing, suspicion.Unreachable, suspicion.Reaches

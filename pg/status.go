@@ -109,6 +109,9 @@ type Status struct {
 	// Writes is a counter of a primary that changes soon after a client has written. The WAL
 	// position cannot show that, because SelfCheck writes too. A controller may leave it zero.
 	Writes uint64
+	// WaitingCommit is the lowest transaction ID whose commit is waiting for the primary's standbys, or
+	// zero if there is none. A controller may leave it zero.
+	WaitingCommit uint64
 	// Received is the position up to which a standby's walreceiver has received and flushed WAL
 	// since the server started. It is valid only if ReceivedValid is true: after a restart, the
 	// position is unknown until streaming begins (rule X6 in package pgtest).
@@ -172,7 +175,7 @@ func (s Status) Held() Position {
 func (s Status) Standing() Status {
 	s.SampledAt, s.AnsweredAt = time.Time{}, time.Time{}
 	s.Flushed, s.Writes, s.Received, s.Replayed, s.OldestWAL, s.Startup, s.SlotsFrom = 0, 0, 0, 0, 0, "", nil
-	s.XIDAge, s.MultiXactAge = 0, 0
+	s.XIDAge, s.MultiXactAge, s.WaitingCommit = 0, 0, 0
 	s.Senders = slices.Clone(s.Senders)
 	for i := range s.Senders {
 		s.Senders[i].Flush, s.Senders[i].Replay = 0, 0

@@ -119,7 +119,7 @@ func (h Health) evaluate(now time.Time, l limits) checkResults {
 		running: alive && !h.Witness, // load balancers use /health too
 		live:    !h.Hangs || h.Maintenance,
 	}
-	standby := a.running && s.Role == pg.RoleStandby && s.GateOpen && !h.Hangs && !h.Leaving && !h.Diverged
+	standby := a.running && s.Role == pg.RoleStandby && s.GateOpen && !s.NoSessions && !h.Hangs && !h.Leaving && !h.Diverged
 	lag, known := h.lag(now, false)
 	a.standby = standby && h.StandbyLeader && !h.SeenStore.IsZero() && now.Sub(h.SeenStore) < h.TTL
 	a.replica = standby && !a.standby && h.Tags["noloadbalance"] != true && (!l.limited || known && lag <= l.lag) &&

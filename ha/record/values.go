@@ -238,6 +238,11 @@ type Member struct {
 	// CannotFollow lists the other replicas to which this node repeatedly failed to open a
 	// replication connection.
 	CannotFollow []string `json:"cannot_follow,omitempty"`
+	// StaleRecords is set by the leader. It lists the nodes whose records still exist but are no longer
+	// being updated.
+	StaleRecords []string `json:"stale_records,omitempty"`
+	// CommitBlocked is true if a commit on the primary has waited for its standbys for half a TTL.
+	CommitBlocked bool `json:"commit_blocked,omitempty"`
 	// ShortHistory is true if the node can read a history whose oldest entries were dropped.
 	ShortHistory bool `json:"short_history,omitempty"`
 	// StandbyClusters is true if the node supports standby clusters.

@@ -73,6 +73,7 @@ type Candidate struct {
 	BelowFloor bool   // it has not reached its minimum recovery point
 	Unknown    bool   // its record is unreadable or belongs to another incarnation
 	NoSessions bool   // its server refuses every connection
+	Unfit      bool   // there is evidence that it could not serve as the primary
 	// MissingSlots is the comma-separated list of the primary's failover slots that the candidate
 	// has not synchronized.
 	MissingSlots string
@@ -353,15 +354,18 @@ func Impossible(primary quorum.Member, candidates []Candidate, destination strin
 }
 
 // Choose returns the target of a switchover. If destination is not "", it is the target. Otherwise
-// Choose prefers streaming candidates that have all failover slots, then those that have caught up,
-// then the highest priority, then the lowest lag. It returns false if no eligible candidate is
-// streaming.
+// Choose prefers streaming candidates that are fit, then those that have all failover slots, then those
+// that have caught up, then the highest priority, then the lowest lag. It returns false if no eligible
+// candidate is streaming.
 func Choose(candidates []Candidate, destination string) (quorum.Member, bool) {
 	possible := slices.DeleteFunc(slices.Clone(candidates), func(c Candidate) bool {
 		return c.fault() != "" || !c.Streams || destination != "" && c.Member.Node != destination
 	})
 	if len(possible) == 0 {
 		return quorum.Member{}, false
+	}
+	if fit := slices.DeleteFunc(slices.Clone(possible), func(c Candidate) bool { return c.Unfit }); len(fit) > 0 {
+		possible = fit
 	}
 	best := slices.MinFunc(possible, func(a, b Candidate) int {
 		return cmp.Or(

@@ -15,7 +15,7 @@ func Candidates(now record.Cluster, primary pg.Status) []switchover.Candidate {
 	for _, m := range now.Quorum.Value.Members {
 		c := switchover.Candidate{Member: m, Unknown: true}
 		if info, ok := now.Member(m.Node); ok && info.Incarnation == m.Incarnation {
-			c.Unknown, c.NoSessions = false, info.NoSessions
+			c.Unknown, c.NoSessions, c.Unfit = false, info.NoSessions, Unfit(now, m.Node) != ""
 			c.Priority, c.NoFailover, c.BelowFloor = info.Priority, info.NoFailover, info.Floor != nil
 			c.MissingSlots = strings.Join(primary.Logical.Lacking(info.SyncedSlots), ", ")
 		}

@@ -2,10 +2,12 @@ package clusterstate
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/warn"
 )
 
 // Unfit returns the reason why the published evidence shows that a node could not serve as the
@@ -45,4 +47,78 @@ func replicationProblem(now record.Cluster, node string) string {
 		return ""
 	}
 	return strings.Join(sources, ", ") + " cannot open a replication connection to it"
+}
+
+// lackOfEvidence returns the reason why a streaming replica does not count toward the health, or "". A
+// node that collects no evidence always counts.
+func (r Reading) lackOfEvidence(node, leader string) string {
+	info, _ := r.Member(node)
+	observer, _ := r.Member(leader)
+	switch reason := Unfit(r.Cluster, node); {
+	case info.Fitness == nil:
+		return ""
+	case slices.Contains(observer.StaleRecords, node):
+		return "its agent has stopped updating its record"
+	case reason == "" && !info.Fitness.Recent:
+		return "its agent has not completed a check of the server recently"
+	default:
+		return reason
+	}
+}
+
+// checkLeaderFitness warns about the leader's own findings. A cluster is degraded if only its replicas
+// can open a database, because no automatic failover would bring that database back.
+func (r Reading) checkLeaderFitness(h *Health, leader string, available map[string]record.Member) {
+	info, _ := r.Member(leader)
+	if info.Fitness == nil {
+		return
+	}
+	if problem := info.Fitness.ConfigProblem; problem != "" {
+		h.warnf(warn.Unfit, "leader %s may not survive a reload or restart: %s", leader, problem)
+	}
+	if problem := info.Fitness.DatabaseProblem; problem != "" {
+		h.warnf(warn.Unfit, "leader %s is faulty: %s; repair it, or run pghad switchover", leader, problem)
+		h.Tolerated = 0
+		return
+	}
+	for _, database := range info.Fitness.Unopened {
+		for _, replica := range available {
+			if replica.Fitness != nil && slices.Contains(replica.Fitness.Unopened, database) {
+				h.warnf(warn.Unfit, "database %q cannot be opened on leader %s or on its replicas; see the PostgreSQL log", database, leader)
+				return
+			}
+		}
+	}
+}
+
+// compareParameters warns about the replicas whose PostgreSQL configuration files differ from the
+// leader's, unless they cannot be promoted.
+func (r Reading) compareParameters(h *Health, leader string, available map[string]record.Member) {
+	info, _ := r.Member(leader)
+	if info.Fitness == nil || !info.Fitness.Recent || info.Fitness.ConfigProblem != "" {
+		return
+	}
+	for _, node := range slices.Sorted(maps.Keys(available)) {
+		replica := available[node]
+		if replica.Fitness == nil || replica.Witness || replica.NoFailover {
+			continue
+		}
+		ours, theirs := info.Fitness.Parameters, replica.Fitness.Parameters
+		if names := slices.Concat(changedParameters(ours, theirs), changedParameters(theirs, ours)); len(names) > 0 {
+			slices.Sort(names)
+			h.warnf(warn.ConfigDiffers, "the PostgreSQL configuration files of %s and %s differ in %s; the cluster will behave differently after a failover",
+				leader, node, strings.Join(slices.Compact(names), ", "))
+		}
+	}
+}
+
+// changedParameters returns the parameters in ours that are missing or different in theirs. It omits
+// those that pghad overrides on either node.
+func changedParameters(ours, theirs map[string]string) (names []string) {
+	for name, hash := range ours {
+		if other, set := theirs[name]; hash != "" && hash != other && (other != "" || !set) {
+			names = append(names, name)
+		}
+	}
+	return names
 }

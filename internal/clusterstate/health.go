@@ -69,18 +69,20 @@ func (r Reading) Health() Health {
 	if leader == "" {
 		h.warnf(warn.NoWrites, "no leader is known to accept writes")
 	}
-	available := r.availableReplicas(&h, leader)
+	streaming, available := r.availableReplicas(&h, leader)
 	if leader != "" {
 		h.Tolerated = r.replicationTolerance(&h, leader, available)
 	}
-	r.checkWitness(&h, available, leader != "")
+	r.checkLeaderFitness(&h, leader, available)
+	r.checkWitness(&h, streaming, leader != "")
 	if r.Store != nil {
 		h.Tolerated = min(h.Tolerated, r.storeTolerance(&h))
 	}
 	r.checkZones(&h, available, leader != "")
 	r.checkWraparound(&h)
-	r.checkReplay(&h, available)
+	r.checkReplay(&h, streaming)
 	r.compareSettings(&h)
+	r.compareParameters(&h, leader, available)
 	r.checkLogical(&h)
 	if leader, _ := r.Member(r.Leader.Holder); leader.ArchiveProblem != "" {
 		h.warnf(warn.Archive, "%s cannot archive WAL: %s; check the PostgreSQL log on that node", r.Leader.Holder, leader.ArchiveProblem)
@@ -92,9 +94,10 @@ func (r Reading) Health() Health {
 	return h
 }
 
-// availableReplicas returns the replicas that are streaming and whose agents are running.
-func (r Reading) availableReplicas(h *Health, leader string) map[string]record.Member {
-	available := map[string]record.Member{}
+// availableReplicas returns the replicas that are streaming and whose agents are running, and
+// those among them that a failover can rely on.
+func (r Reading) availableReplicas(h *Health, leader string) (streaming, available map[string]record.Member) {
+	streaming, available = map[string]record.Member{}, map[string]record.Member{}
 	report, _ := LeaderReport(r.Cluster)
 	for _, name := range Nodes(r.Cluster) {
 		info, present := r.Member(name)
@@ -107,11 +110,15 @@ func (r Reading) availableReplicas(h *Health, leader string) map[string]record.M
 		case leader == "" || name == leader || info.Witness && info.NoSync: // such a witness receives no WAL
 		case !mayBeStreaming(info) || r.ProbeError(name) != "" || direct && !r.Follows() && report.Nodes[name].Stream != stateStreaming:
 			h.warnf(warn.NodeDown, "node %s is not streaming, or is still catching up", name)
+		case r.lackOfEvidence(name, leader) != "":
+			h.warnf(warn.Unfit, "node %s cannot be relied on in a failover: %s", name, r.lackOfEvidence(name, leader))
+			streaming[name] = info
 		default:
+			streaming[name] = info
 			available[name] = info
 		}
 	}
-	return available
+	return streaming, available
 }
 
 // describePreserved explains the operator's choice for a node that may hold commits that its upstream
@@ -128,7 +135,7 @@ func (r Reading) describePreserved(node, why string) string {
 // workingLeader returns the node that accepts writes or leads a standby cluster, or "".
 func (r Reading) workingLeader() string {
 	switch {
-	case r.Follows() && r.Stale.IsZero():
+	case r.Follows() && r.Stale.IsZero() && !r.Abandoned:
 		return r.StandbyLeader.Holder
 	case !r.Follows() && r.Judge().Code == Accepting:
 		return cmp.Or(r.Leader.Holder, r.ServingPrimary)

@@ -17,6 +17,8 @@ type Reading struct {
 	// Stale is the time at which the records were read. It is set only if the records are so old
 	// that another leader may have been elected in the meantime.
 	Stale time.Time
+	// Abandoned is true if the records are still in the store although no agent renews its session.
+	Abandoned bool
 	// ServingPrimary is the name of the local node if it is the primary and may accept writes without the
 	// store. It is used only if Stale is set.
 	ServingPrimary string
@@ -37,6 +39,12 @@ func (r Reading) Election() election.View {
 	view.MaxLag = r.MaxLag
 	if opened, err := time.Parse(time.RFC3339, r.Failover.Value.Opened); err == nil {
 		view.Overdue = max(r.At.Sub(opened), 0)
+	}
+	// The records do not show when the last vote arrived. Once a timed wait may be over, report the
+	// obstacle that remains after it, if there is one.
+	later := view
+	if later.Quiet = view.Overdue; r.Quorum.Value.Version > 0 && election.Choose(later).Action == election.Wait {
+		return later
 	}
 	return view
 }

@@ -50,6 +50,12 @@ func (r Reading) Judge() Verdict {
 	if !r.Stale.IsZero() {
 		return r.withoutStore()
 	}
+	if r.Abandoned {
+		return Verdict{
+			Code: Unreported, Text: "Write status unknown: no agent was seen renewing its session in the store, so the records may be out of date.",
+			Details: []string{r.lastReport(r.Quorum.Value.Primary.Node), "Check that the hosts are running and can reach the store."},
+		}
+	}
 	if r.Follows() {
 		v := StandbyClusterVerdict(r.Cluster)
 		v.Details = append(v.Details, r.extraDetails(v, true)...)
@@ -168,6 +174,12 @@ func (r Reading) withLeader(term record.Term) Verdict {
 		return Verdict{
 			Code: Full, Since: Time(leader.Since), Text: "Writes that need disk space are failing: the disk of " + primaryText + " is full.",
 			Details: []string{r.nodeStatus(term.Primary)},
+		}
+	}
+	if leader.CommitBlocked {
+		return Verdict{
+			Code: Stalled, Text: "Commits are blocked: " + primaryText + " is waiting for " + WaitsFor(recorded.Config) + ".",
+			Details: []string{"With synchronous_commit = remote_apply, commits wait for replay. Check the standbys for paused replay, conflicting queries and a slow disk."},
 		}
 	}
 	v := Verdict{Code: Accepting, Since: term.At, Text: fmt.Sprintf("Accepting writes. Primary: %s (timeline %s). Commits wait for %s.", term.Primary, term.Timeline, WaitsFor(recorded.Config))}

@@ -34,6 +34,7 @@ const (
 	Zones            Code = "zones"
 	Wraparound       Code = "wraparound"
 	ReplayLag        Code = "replay_lag"
+	Unfit            Code = "unfit"
 )
 
 // These codes concern one node or the store.
@@ -67,7 +68,7 @@ func HealthCodes() []Code {
 	return []Code{
 		NoWrites, Maintenance, NodeDown, Standbys, Candidates, StoreMemberDown, StoreMembers,
 		StrictOff, ConfigDiffers, Preserved, Stray, LogicalSlot, LogicalSlotsLost, ConsumersStalled,
-		Subscription, Archive, AtRisk, WitnessFull, Zones, Wraparound, ReplayLag,
+		Subscription, Archive, AtRisk, WitnessFull, Zones, Wraparound, ReplayLag, Unfit,
 	}
 }
 

@@ -249,9 +249,12 @@ func (c *configuration) tryParameters(parameters map[string]string) error {
 
 // tryNextStart returns an error if the parameters would prevent the server's next start.
 func (c *configuration) tryNextStart(parameters map[string]string) error {
-	return c.runTrial(parameters, func(dir string) error {
-		return errors.Join(c.tryStart(dir, c.cfg.DataDir, parameters), os.RemoveAll(dir))
-	})
+	return c.runTrial(parameters, func(dir string) error { return c.tryStartIn(dir, parameters) })
+}
+
+// tryStartIn runs a trial of this server's start in a scratch directory, which it then removes.
+func (c *configuration) tryStartIn(dir string, parameters map[string]string) error {
+	return errors.Join(c.tryStart(dir, c.cfg.DataDir, parameters), os.RemoveAll(dir))
 }
 
 func (c *configuration) runTrial(parameters map[string]string, try func(dir string) error) error {

@@ -24,6 +24,7 @@ var (
 	_ pg.Retainer          = (*Controller)(nil)
 	_ pg.FileReader        = (*Controller)(nil)
 	_ pg.WorkReporter      = (*Controller)(nil)
+	_ pg.FitnessChecker    = (*Controller)(nil)
 	_ pg.Pinger            = (*Controller)(nil)
 	_ pg.DeadlineSetter    = (*Controller)(nil)
 	_ pg.DeadlineShortener = (*Controller)(nil)
@@ -68,6 +69,7 @@ type Controller struct {
 	bootstrapper *bootstrapper
 	observer     *observer
 	selfChecks   *selfChecks
+	fitness      *fitnessChecks
 }
 
 // assemble creates the components of a controller without starting anything. The lock argument is
@@ -132,6 +134,7 @@ func assemble(cfg Config, lock *os.File) *Controller {
 	c.observer = &observer{
 		base: b, settings: c.settings, config: c.config, archiver: c.archiver, archiveQueue: c.archiveQueue, server: c.server, sessions: c.sessions, selfChecks: c.selfChecks,
 	}
+	c.fitness = &fitnessChecks{base: b, server: c.server, config: c.config, gate: c.gate, tested: map[string]int{}, unopened: map[string]string{}}
 	c.server.background = []*backgroundTask{&c.promoter.checkpoints, &c.slots.logical.work, &c.consumers.work, &c.archiveQueue.work}
 	return c
 }

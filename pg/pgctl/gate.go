@@ -18,6 +18,14 @@ type gate struct {
 	config   *configuration
 	server   *server
 	sessions *sessions
+	rejected string // the invalid rules that the last openGate found; protected by mu
+}
+
+// lastRejection describes the invalid rules that keep client access closed, or returns "".
+func (g *gate) lastRejection() string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.rejected
 }
 
 // openGate opens client access. The caller must hold the operation lock.
@@ -32,6 +40,9 @@ func (g *gate) openGate(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("could not open client access: %w", err)
 	}
+	g.mu.Lock()
+	g.rejected = broken
+	g.mu.Unlock()
 	if broken == "" {
 		return nil
 	}

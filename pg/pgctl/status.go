@@ -225,6 +225,7 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 	if !row.Recovery {
 		status.Role = pg.RolePrimary
 		status.Flushed, status.Writes = row.Flushed, o.clientWrites.Load()
+		status.WaitingCommit = row.Waiting
 		status.XIDAge, status.MultiXactAge = row.Ages.XID, row.Ages.MultiXact
 		// The ages cover the time before the first self-check, and multixacts, which it does not use.
 		status.WritesRefused = cmp.Or(o.selfChecks.lastRefusal(o.server.running()), row.Ages.refusal(row.Version))
@@ -255,6 +256,9 @@ func (o *observer) diskFull() string {
 	for _, dir := range []string{o.cfg.DataDir, o.dataPath("pg_wal")} {
 		if free, err := host.FreeSpace(dir); err == nil && free < minFreeSpace {
 			return fmt.Sprintf("the disk is full: less than %d MB is available to PostgreSQL in %s; free up space on the file system", minFreeSpace>>20, dir)
+		}
+		if host.LacksInodes(dir) {
+			return "the disk is full: almost no inodes are available to PostgreSQL in " + dir + "; delete files on the file system"
 		}
 	}
 	return ""
@@ -310,7 +314,8 @@ SELECT json_build_object(
  'sync', current_setting('synchronous_standby_names'),
  'revision', current_setting('` + conf.RevisionParameter + `', true),
  'started', to_char(pg_postmaster_start_time() AT TIME ZONE 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"'),
- 'startup', (SELECT wait_event FROM pg_stat_get_activity(NULL) WHERE backend_type = 'startup'),
+ 'startup', CASE WHEN r.recovery THEN (SELECT wait_event FROM pg_stat_get_activity(NULL) WHERE backend_type = 'startup') END,
+ 'waiting', CASE WHEN NOT r.recovery THEN (SELECT min(backend_xid::text::bigint) FROM pg_stat_get_activity(NULL) WHERE wait_event = 'SyncRep') END,
  'receiver', (SELECT json_build_object('state', status, 'host', sender_host, 'port', sender_port, 'slot', slot_name, 'timeline', received_tli, 'pid', pid)
    FROM pg_stat_wal_receiver WHERE status IS DISTINCT FROM 'connecting'),
  'senders', ` + sendersQuery + `,
@@ -351,6 +356,7 @@ type statusRow struct {
 	Revision string            `json:"revision"`
 	Started  time.Time         `json:"started"`
 	Startup  string            `json:"startup"`
+	Waiting  uint64            `json:"waiting"`
 	Receiver *receiverRow      `json:"receiver"`
 	Senders  senderRows        `json:"senders"`
 	Slots    map[string]pg.LSN `json:"slots"`

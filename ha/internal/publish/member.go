@@ -38,10 +38,14 @@ func (s *State) Step(v View) Plan {
 func (s *State) own(v View, every time.Duration) Plan {
 	member := v.member()
 	member.Wraparound, member.ReplayBehind = wraparoundWarning(v.Server), s.replayBehind(v)
+	member.StaleRecords, member.CommitBlocked = s.staleRecords(v), s.commitBlocked(v)
 	before, _ := v.Records.Member(v.Name)
 	member.Since = s.waits.since(before, member, v.Wall)
 	next := written{content: memberContent(member), lsn: max(v.Server.Held().LSN, v.Server.Received, v.Server.Replayed), at: v.Now}
 	why := cmp.Or(v.awaited(member), s.member.outdated(next, every, v.Timing))
+	if why == "" && s.needsRefresh(v, member) {
+		why = "the record would become stale"
+	}
 	if why == "" || v.Session == "" || s.newer {
 		return Plan{}
 	}
@@ -109,6 +113,8 @@ func (v View) awaited(next record.Member) string {
 		{"promised term", before.Pledge != next.Pledge},
 		{"synchronized slots", !slices.Equal(before.SyncedSlots, next.SyncedSlots)},
 		{"upstream", before.Follows != next.Follows},
+		{"evidence", before.Fitness != nil && next.Fitness != nil &&
+			(before.Fitness.Recent != next.Fitness.Recent || !slices.Equal(before.Fitness.Unopened, next.Fitness.Unopened))},
 		{"suspicion", before.Missing != next.Missing},
 		{"unreachable primary", before.Unreachable != next.Unreachable || !slices.Equal(before.Reaches, next.Reaches)},
 		{"quorum on disk", !v.Leads && counts && before.SeenQuorum != next.SeenQuorum},

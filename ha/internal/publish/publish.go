@@ -55,6 +55,9 @@ type State struct {
 	received        walSamples // the same while it is a standby
 	writes          uint64     // the last value of pg.Status.Writes
 	clientWAL       pg.LSN     // the flush position when that value appeared
+	waitingCommit   unchanged  // pg.Status.WaitingCommit
+
+	revisions map[string]unchanged // the revisions of the other nodes' records
 }
 
 // Plan is a transaction that is due.

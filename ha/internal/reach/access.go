@@ -23,6 +23,10 @@ const AccessEvery = 3
 // Each test needs a new backend, a TLS handshake and a password check, so it is expensive.
 const trialInterval = 12
 
+// replicaTrialInterval replaces trialInterval for the other replicas, because the cluster's health
+// depends on those connections.
+const replicaTrialInterval = 3
+
 // Access checks the connections between servers that a failover would need.
 type Access struct {
 	Keeper pg.AccessKeeper // nil disables the checks
@@ -34,11 +38,13 @@ type Access struct {
 	kept keptAccess // the last check of the replication role; used only by Keep
 
 	failed map[string]time.Time // since when connections to each node have failed; used only by Watch
+	passed map[Target]time.Time // when each connection last worked; used only by Watch
 
-	mu      sync.Mutex // protects the fields below
-	targets []Target   // the servers to test; empty unless the node is following
-	role    []string   // problems with the replication role, on a primary
-	trials  []string   // persistent connection failures, on a standby
+	mu           sync.Mutex // protects the fields below
+	targets      []Target   // the servers to test; empty unless the node is following
+	role         []string   // problems with the replication role, on a primary
+	trials       []string   // persistent connection failures, on a standby
+	cannotFollow []string
 }
 
 // keptAccess records a primary's last check of the replication role.
@@ -88,6 +94,7 @@ func (a *Access) Keep(ctx context.Context, server pg.Status) {
 	}
 	a.report(ctx, &a.role, warnings)
 	a.report(ctx, &a.trials, nil)
+	a.setCannotFollow(nil)
 }
 
 // report replaces the list of warnings that the noted argument points to. It logs a message when
@@ -119,43 +126,68 @@ func (a *Access) Watch(ctx context.Context) {
 	if a.Keeper == nil {
 		return
 	}
-	pause := a.Timing.TTL
-	for timectx.Sleep(ctx, a.Clock, pause) == nil {
-		pause = trialInterval * a.Timing.TTL
-		if a.try(ctx) {
-			pause = a.Timing.TTL / 2
-		}
+	for timectx.Sleep(ctx, a.Clock, a.Timing.TTL/2) == nil {
+		a.try(ctx)
 	}
 }
 
-// try tests every connection once and reports whether any failed. A failure becomes a warning after
-// two TTLs, by which time the record of a stopped node has expired.
-func (a *Access) try(ctx context.Context) bool {
+// CannotFollow returns the other replicas for which at least two consecutive tests have failed. The
+// result stays the same while the node is not following, so that an election can use it.
+func (a *Access) CannotFollow() []string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.cannotFollow
+}
+
+// try tests the connections that are new, have failed or are due. A failure becomes a warning after two
+// TTLs, by which time the record of a stopped node has expired.
+func (a *Access) try(ctx context.Context) {
 	a.mu.Lock()
 	targets := a.targets
 	a.targets = nil // a following node sets them again in every step
 	a.mu.Unlock()
-	failed := map[string]time.Time{}
-	var warnings []string
+	failed, passed := map[string]time.Time{}, map[Target]time.Time{}
+	var warnings, cannotFollow []string
 	for _, target := range targets {
-		err := a.Keeper.TryAccess(ctx, target.Server, target.Primary)
-		if ctx.Err() != nil {
-			return false
+		interval := replicaTrialInterval * a.Timing.TTL
+		if target.Primary {
+			interval = trialInterval * a.Timing.TTL
 		}
-		if err == nil {
+		if at, ok := a.passed[target]; ok && a.Clock.Since(at) < interval {
+			passed[target] = at
 			continue
 		}
+		err := a.Keeper.TryAccess(ctx, target.Server, target.Primary)
+		if ctx.Err() != nil {
+			return
+		}
 		now := a.Clock.Now()
+		if err == nil {
+			passed[target] = now
+			continue
+		}
 		since, again := a.failed[target.Node]
 		if !again {
 			since = now
 		}
 		failed[target.Node] = since
+		if !target.Primary && (again || slices.Contains(a.CannotFollow(), target.Node)) {
+			cannotFollow = append(cannotFollow, target.Node)
+		}
 		if now.Sub(since) >= 2*a.Timing.TTL {
 			warnings = append(warnings, fmt.Sprintf("this node would be unable to follow %s: %s", target.Node, err))
 		}
 	}
-	a.failed = failed
+	a.failed, a.passed = failed, passed
 	a.report(ctx, &a.trials, warnings)
-	return len(failed) > 0
+	// After the loss of the primary, no replica streams, so none is a target.
+	if slices.ContainsFunc(targets, func(t Target) bool { return !t.Primary }) {
+		a.setCannotFollow(cannotFollow)
+	}
+}
+
+func (a *Access) setCannotFollow(nodes []string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.cannotFollow = nodes
 }

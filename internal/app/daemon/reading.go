@@ -46,13 +46,28 @@ func NewReading(cfg *config.Config, records record.Cluster) clusterstate.Reading
 // Inspect is like NewReading, but also checks the store's servers and the local disks.
 func Inspect(ctx context.Context, cfg *config.Config, store dcs.Store, records record.Cluster) clusterstate.Reading {
 	reading := NewReading(cfg, records)
-	reading.Store = InspectEmbeddedStore(ctx, cfg, records)
+	reading.Store, reading.Abandoned = InspectEmbeddedStore(ctx, cfg, records), isAbandoned(ctx, cfg, store)
 	reading.Problems = storeProblems(ctx, cfg, store, reading.Store != nil)
 	own, _ := records.Member(cfg.Node)
 	if full := FullDisk(cfg); full != "" && !own.NoRoom {
 		reading.Problems = append(reading.Problems, warn.DiskSpace.Newf("%s", full))
 	}
 	return reading
+}
+
+// isAbandoned returns the value of clusterstate.Reading.Abandoned. Only a store whose sessions are expired
+// by its clients can be in that state.
+func isAbandoned(ctx context.Context, cfg *config.Config, store dcs.Store) bool {
+	checker, ok := store.(interface {
+		Abandoned(ctx context.Context) (bool, error)
+	})
+	if !ok {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*cfg.Timing.TTL)
+	defer cancel()
+	abandoned, err := checker.Abandoned(ctx)
+	return abandoned || err != nil // An error is no evidence that the records are current.
 }
 
 // Outage returns an error if the cluster accepts no writes, or if a node or store member is down.

@@ -78,7 +78,7 @@ func toleranceWarnings(ctx context.Context, cfg *config.Config, store dcs.Store)
 		return nil // Check reports an unavailable store.
 	}
 	reading := NewReading(cfg, records)
-	reading.Store = InspectEmbeddedStore(ctx, cfg, records)
+	reading.Store, reading.Abandoned = InspectEmbeddedStore(ctx, cfg, records), isAbandoned(ctx, cfg, store)
 	for _, warning := range reading.Health().Warnings {
 		warnings = append(warnings, cfg.Remark("", warning.Text))
 	}

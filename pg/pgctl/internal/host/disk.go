@@ -18,6 +18,14 @@ func FreeSpace(dir string) (uint64, error) {
 	return found.Bavail * uint64(found.Bsize), nil //nolint:gosec // the block size is positive; its type varies by platform
 }
 
+// LacksInodes reports whether the file system of dir is known to have room for only a few more files.
+// A file system without a fixed number of inodes reports a total of zero.
+func LacksInodes(dir string) bool {
+	const minFree = 16
+	var found syscall.Statfs_t
+	return syscall.Statfs(dir, &found) == nil && found.Files > 0 && found.Ffree < minFree
+}
+
 // SizeOfFileSystem returns the size in bytes of the file system that contains path, or that would
 // contain it once it is created.
 func SizeOfFileSystem(path string) (uint64, error) {

@@ -1,0 +1,111 @@
+package publish
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/pg"
+)
+
+const (
+	// checkInterval is the interval between fitness checks, and recheckInterval replaces it after a
+	// failure. They bound the cost of the checks, so they do not depend on the timing.
+	checkInterval   = 20 * time.Second
+	recheckInterval = 4 * time.Second
+	// evidenceLifetime is how long a completed check counts as recent.
+	evidenceLifetime = 45 * time.Second
+	// maxUnopened limits the databases that a record lists.
+	maxUnopened = 100
+)
+
+// Evidence schedules the checks of a pg.FitnessChecker, and derives record.Member.Fitness from their
+// results. A failure counts only if two consecutive checks find it. That ignores a slow login, and gives
+// the other nodes time to test the same database.
+type Evidence struct {
+	next       time.Time // when the next check is due
+	generation uint64    // the server that the last check ran on
+	suspects   []string  // the suspects of the last check
+
+	last      pg.Fitness
+	completed time.Time // when the last check ended whose result was clear
+	published record.Fitness
+}
+
+// Begin reports whether a check should start now, and returns the databases that other nodes could not
+// open. No check starts during a failover.
+func (e *Evidence) Begin(v View) (suspects []string, due bool) {
+	serves := v.Server.IsPrimary() && v.Server.GateOpen || v.Server.IsStandby() && v.Server.Streams()
+	if !serves || v.Server.NoSessions || v.Records.Failover.Value.Open() {
+		return nil, false
+	}
+	for _, h := range v.Records.Members {
+		if h.Name != v.Name && h.Value.Fitness != nil {
+			suspects = append(suspects, h.Value.Fitness.Unopened...)
+		}
+	}
+	isNew := func(name string) bool { return !slices.Contains(e.suspects, name) && e.last.Unopened[name] == "" }
+	if v.Now.Before(e.next) && v.Server.Generation == e.generation && !slices.ContainsFunc(suspects, isNew) {
+		return nil, false
+	}
+	e.next, e.generation, e.suspects = v.Now.Add(recheckInterval), v.Server.Generation, suspects
+	return suspects, true
+}
+
+// Complete records the result of a check.
+func (e *Evidence) Complete(v View, found pg.Fitness) {
+	unopened := slices.Sorted(maps.Keys(found.Unopened))
+	next := record.Fitness{Unopened: unopened[:min(len(unopened), maxUnopened)], TLS: found.TLS, Parameters: found.Parameters}
+	failed := found.ConfigProblem != ""
+	if e.last.ConfigProblem != "" {
+		next.ConfigProblem = found.ConfigProblem
+	}
+	for _, name := range next.Unopened {
+		if v.othersOpen(name) {
+			failed = true
+			if e.last.Unopened[name] != "" && next.DatabaseProblem == "" {
+				next.DatabaseProblem = fmt.Sprintf("it cannot open database %q: %s", name, found.Unopened[name])
+			}
+		}
+	}
+	if leader, _ := v.Records.Member(v.leader()); next.ConfigProblem == "" && v.leader() != v.Name && leader.Fitness != nil && leader.Fitness.TLS && !found.TLS {
+		next.ConfigProblem, failed = "ssl is off, but the primary's clients may require it", true
+	}
+	e.next = v.Now.Add(checkInterval)
+	if failed {
+		e.next = v.Now.Add(recheckInterval)
+	}
+	if !failed || next.ConfigProblem != "" || next.DatabaseProblem != "" {
+		e.completed = v.Now
+	}
+	e.last, e.published = found, next
+}
+
+// Record returns the value of record.Member.Fitness.
+func (e *Evidence) Record(now time.Time) *record.Fitness {
+	fitness := e.published
+	fitness.Recent = !e.completed.IsZero() && now.Sub(e.completed) < evidenceLifetime
+	return &fitness
+}
+
+func (v View) leader() string {
+	if v.Records.Follows() {
+		return v.Records.StandbyLeader.Holder
+	}
+	return v.Records.Quorum.Value.Primary.Node
+}
+
+// othersOpen reports whether the leader is presumed to open a database or, on the leader, whether a
+// replica is.
+func (v View) othersOpen(database string) bool {
+	if v.leader() != v.Name {
+		leader, _ := v.Records.Member(v.leader())
+		return leader.Fitness == nil || !slices.Contains(leader.Fitness.Unopened, database)
+	}
+	return slices.ContainsFunc(v.Records.Members, func(h record.Host) bool {
+		fitness := h.Value.Fitness
+		return h.Name != v.Name && !h.Value.Witness && fitness != nil && fitness.Recent && !slices.Contains(fitness.Unopened, database)
+	})
+}

@@ -1,0 +1,88 @@
+package publish
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/ha/timing"
+	"github.com/pghad/pghad/pg"
+)
+
+// evidenceView returns a node's view of a cluster with the primary a and the replica b.
+func evidenceView(name string) View {
+	v := View{Name: name, Now: time.Unix(1000, 0), Timing: timing.Timing{}.Defaults()}
+	v.Server = pg.Status{Health: pg.HealthAlive, Role: pg.RolePrimary, GateOpen: true}
+	v.Records.Quorum.Value.Primary.Node = "a"
+	for _, node := range []string{"a", "b"} {
+		h := record.Host{Name: node}
+		h.Value = record.Member{Fitness: &record.Fitness{Recent: true}, TTL: record.Duration(v.Timing.TTL)}
+		v.Records.Members = append(v.Records.Members, h)
+	}
+	return v
+}
+
+func TestFailureNeedsTwoChecks(t *testing.T) {
+	t.Parallel()
+	for other, node := range []string{"b", "a"} {
+		var e Evidence
+		v := evidenceView(node)
+		check := func(found pg.Fitness) *record.Fitness {
+			e.Complete(v, found)
+			return e.Record(v.Now)
+		}
+		broken := pg.Fitness{ConfigProblem: "typo", Unopened: map[string]string{"shop": "damaged"}}
+		require.Equal(t, &record.Fitness{Unopened: []string{"shop"}}, check(broken))
+		second := check(broken)
+		require.Equal(t, "typo", second.ConfigProblem)
+		require.NotEmpty(t, second.DatabaseProblem)
+		v.Records.Members[other].Value.Fitness.Unopened = []string{"shop"}
+		require.Empty(t, check(broken).DatabaseProblem, "the other node cannot open it either")
+		require.Equal(t, &record.Fitness{Recent: true}, check(pg.Fitness{}))
+		require.False(t, e.Record(v.Now.Add(evidenceLifetime)).Recent)
+		v.Records.Members[other].Value.Fitness.TLS = true
+		require.Equal(t, node == "b", check(pg.Fitness{}).ConfigProblem != "", "a replica needs TLS if the primary has it")
+	}
+}
+
+func TestCheckSchedule(t *testing.T) {
+	t.Parallel()
+	var e Evidence
+	v := evidenceView("a")
+	dueAfter := func(d time.Duration) bool {
+		v.Now = v.Now.Add(d)
+		_, due := e.Begin(v)
+		return due
+	}
+	require.True(t, dueAfter(0))
+	e.Complete(v, pg.Fitness{})
+	require.False(t, dueAfter(recheckInterval))
+	require.True(t, dueAfter(checkInterval))
+	e.Complete(v, pg.Fitness{ConfigProblem: "typo"})
+	require.True(t, dueAfter(recheckInterval))
+	v.Records.Members[1].Value.Fitness.Unopened = []string{"shop"}
+	require.True(t, dueAfter(0), "a new suspect")
+	require.False(t, dueAfter(0))
+	v.Server.Generation++
+	require.True(t, dueAfter(0), "a restart")
+	v.Records.Failover.Value.Phase = record.PhaseFencing
+	require.False(t, dueAfter(time.Hour))
+}
+
+func TestStaleRecordsAndBlockedCommits(t *testing.T) {
+	t.Parallel()
+	var s State
+	v := evidenceView("a")
+	v.Server.WaitingCommit = 7
+	require.Empty(t, s.staleRecords(v))
+	require.False(t, s.commitBlocked(v))
+	v.Now = v.Now.Add(time.Minute)
+	require.Equal(t, []string{"b"}, s.staleRecords(v))
+	require.True(t, s.commitBlocked(v))
+	v.Records.Members[1].Revision++
+	v.Server.WaitingCommit++
+	require.Empty(t, s.staleRecords(v))
+	require.False(t, s.commitBlocked(v), "a busy primary always has some waiting commit")
+}

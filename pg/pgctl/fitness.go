@@ -1,0 +1,146 @@
+package pgctl
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"syscall"
+
+	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/client"
+	"github.com/pghad/pghad/pg/pgctl/internal/process"
+)
+
+// databasesPerCheck limits the logins of one check, separately for suspects and for other databases.
+const databasesPerCheck = 3
+
+// fitnessChecks tests whether the server could serve as the primary. Checks do not overlap, so the
+// fields need no lock.
+type fitnessChecks struct {
+	*base
+	server *server
+	config *configuration
+	gate   *gate
+
+	round    int               // the number of checks
+	tested   map[string]int    // the round in which each database was last tested
+	unopened map[string]string // see pg.Fitness
+	tried    string            // the changes with which the last successful trial start ran
+}
+
+// fitnessQuery returns a fitnessRow. Its first statement sets pending_restart in this session, which
+// distinguishes a value that needs a restart from an invalid one.
+//
+// A database is not testable while a command such as CREATE DATABASE has locked it against logins. It
+// is dormant if nobody has used it on this primary. A login would make autovacuum visit it from then on.
+const fitnessQuery = `SELECT count(*) FROM pg_show_all_file_settings();
+SELECT json_build_object(
+ 'started', extract(epoch FROM pg_postmaster_start_time())::float8,
+ 'tls', current_setting('ssl')::bool,
+ 'settings', (SELECT json_agg(json_build_object('file', sourcefile, 'line', sourceline, 'name', lower(name), 'value', setting, 'error', error,
+   'pending', CASE WHEN error IS NOT NULL THEN error LIKE '%without restarting%' OR lower(name) IN (SELECT name FROM pg_show_all_settings() WHERE pending_restart)
+     WHEN applied AND starts_with(lower(name), 'ssl') THEN setting <> current_setting(name, true) END)) FROM pg_show_all_file_settings()),
+ 'rule', (SELECT 'line ' || line_number::text || ': ' || coalesce(error, 'rejected by PostgreSQL') FROM pg_hba_file_rules() WHERE error IS NOT NULL OR type IS NULL LIMIT 1),
+ 'databases', (SELECT json_object_agg(datname, CASE
+   WHEN oid IN (SELECT objid FROM pg_lock_status() WHERE classid = 'pg_database'::regclass AND mode IN ('ShareLock', 'AccessExclusiveLock')) THEN 'locked'
+   WHEN NOT pg_is_in_recovery() AND pg_stat_get_db_xact_commit(oid) = 0 THEN 'dormant' ELSE '' END)
+  FROM pg_database WHERE datallowconn AND datconnlimit <> -2))`
+
+// fitnessRow is the result of fitnessQuery.
+type fitnessRow struct {
+	Started     float64           `json:"started"` // Unix time
+	TLS         bool              `json:"tls"`
+	Settings    []fileSetting     `json:"settings"` // in order of precedence, lowest first
+	InvalidRule string            `json:"rule"`
+	Databases   map[string]string `json:"databases"` // locked, dormant or "", by name
+}
+
+// CheckFitness implements pg.FitnessChecker.
+func (c *Controller) CheckFitness(ctx context.Context, host string, suspects []string) (pg.Fitness, error) {
+	f := c.fitness
+	// The primary may have lost Config.Database too, so its failure alone proves nothing.
+	text, err := f.visit(ctx, f.cfg.Database, client.SettingsOf(f.cfg.version, true), fitnessQuery)
+	if err != nil {
+		text, err = f.visit(ctx, "template1", client.SettingsOf(f.cfg.version, true), fitnessQuery)
+	}
+	var row fitnessRow
+	if err == nil {
+		err = json.Unmarshal([]byte(text), &row)
+	}
+	if err == nil {
+		err = f.testDatabases(ctx, row.Databases, suspects)
+	}
+	if err != nil {
+		return pg.Fitness{}, fmt.Errorf("could not check the server's configuration and databases: %w", err)
+	}
+	found := pg.Fitness{Unopened: maps.Clone(f.unopened), TLS: row.TLS, Parameters: f.parameterHashes(row.Settings)}
+	if err := f.checkConfig(row, host); err != nil {
+		found.ConfigProblem = err.Error()
+	}
+	return found, nil
+}
+
+// testDatabases logs in to the databases that were tested least recently, and updates f.unopened.
+func (f *fitnessChecks) testDatabases(ctx context.Context, databases map[string]string, suspects []string) error {
+	for name := range f.tested {
+		if _, exists := databases[name]; !exists {
+			delete(f.tested, name)
+			delete(f.unopened, name)
+		}
+	}
+	// Unlike the controller's other sessions, these load the libraries that a client's session would.
+	settings := client.SettingsOf(f.cfg.version, true)
+	delete(settings, "session_preload_libraries")
+	delete(settings, "local_preload_libraries")
+	f.round++
+	logins := map[bool]int{} // by whether the database is a suspect
+	oldestFirst := func(a, b string) int { return cmp.Or(cmp.Compare(f.tested[a], f.tested[b]), cmp.Compare(a, b)) }
+	for _, name := range slices.SortedFunc(maps.Keys(databases), oldestFirst) {
+		_, failed := f.unopened[name]
+		suspect := failed || slices.Contains(suspects, name)
+		if logins[suspect] == databasesPerCheck || databases[name] == "locked" || databases[name] == "dormant" && !suspect {
+			continue
+		}
+		_, err := f.visit(ctx, name, settings, "SELECT FROM pg_class LIMIT 1")
+		if state := client.SQLState(err); ctx.Err() != nil || state == client.TooManyConnections || state == client.CannotConnectNow {
+			return err // not a fault of this database
+		}
+		f.tested[name] = f.round
+		delete(f.unopened, name)
+		if err != nil {
+			f.unopened[name] = err.Error()
+		}
+		if err != nil || !failed { // One repair may have fixed many databases, so those do not count.
+			logins[suspect]++
+		}
+	}
+	return nil
+}
+
+// visit runs a query in a session of its own. It terminates a backend that hangs, which would otherwise
+// keep a connection slot and block CREATE DATABASE and DROP DATABASE.
+func (f *fitnessChecks) visit(ctx context.Context, database string, settings map[string]string, query string) (string, error) {
+	server, err := f.server.requireRunning()
+	if err != nil {
+		return "", err
+	}
+	ctx, cancel := timectx.With(ctx, f.clock, f.cfg.ConnectTimeout, "test login")
+	defer cancel()
+	// Those commands wait 5 s for other sessions to end.
+	login := overlay(settings, map[string]string{"user": f.cfg.Superuser, "database": database, "statement_timeout": "4s"})
+	value, pid, err := client.Visit(ctx, f.cfg.socketPath(), login, query)
+	if err == nil || ctx.Err() == nil {
+		return value, err
+	}
+	if pid > 0 && pid != server.pid {
+		if backend, err := process.Open(pid, f.cfg.DataDir); err == nil { // otherwise it has exited
+			_ = backend.Signal(syscall.SIGTERM) // the timeout is the error to report
+			backend.Close()
+		}
+	}
+	return "", context.Cause(ctx)
+}

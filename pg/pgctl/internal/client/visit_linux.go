@@ -1,0 +1,38 @@
+package client
+
+import (
+	"errors"
+	"net"
+	"syscall"
+)
+
+// backendPID returns the PID of the backend of a new connection, which PostgreSQL itself reports only
+// after the login. The backend declines an SSLRequest, and the kernel identifies the sender of that reply.
+func backendPID(conn *net.UnixConn) (int, error) {
+	raw, err := conn.SyscallConn()
+	if err != nil {
+		return 0, err
+	}
+	// If the system does not support the option, the PID stays unknown.
+	_ = raw.Control(func(fd uintptr) { _ = syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_PASSCRED, 1) })
+	if _, err := conn.Write(sslRequest); err != nil {
+		return 0, err
+	}
+	reply, control := make([]byte, 1), make([]byte, syscall.CmsgSpace(syscall.SizeofUcred))
+	_, size, _, _, err := conn.ReadMsgUnix(reply, control)
+	if err != nil {
+		return 0, err
+	}
+	if reply[0] != 'N' { // an error, which the postmaster has sent itself
+		return 0, errors.New("postmaster did not start a backend")
+	}
+	messages, err := syscall.ParseSocketControlMessage(control[:size])
+	if err != nil || len(messages) == 0 {
+		return 0, err
+	}
+	sender, err := syscall.ParseUnixCredentials(&messages[0])
+	if err != nil {
+		return 0, err
+	}
+	return int(sender.Pid), nil
+}
