@@ -131,36 +131,6 @@ func (c *cluster) stop() error {
 	return errors.Join(errs...)
 }
 
-// saveLogs copies the nodes' logs into a directory, along with a description of the failure and
-// pghad's own explanation.
-func (c *cluster) saveLogs(ctx context.Context, dir, failure string) error {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return err
-	}
-	var errs []error
-	report := []byte(failure + "\n")
-	if c.Cluster != nil {
-		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-		defer cancel()
-		for _, command := range []string{"list", "why", "history"} {
-			out, err := c.Command(ctx, command)
-			report = fmt.Appendf(report, "\n$ pghad %s\n%s", command, out)
-			if err != nil {
-				report = fmt.Appendln(report, err)
-			}
-		}
-		for _, name := range c.Names() {
-			logs, _ := c.Logs(name) // the node exists
-			for _, log := range logs {
-				if text, err := os.ReadFile(log); err == nil { // a witness has only one log
-					errs = append(errs, os.WriteFile(filepath.Join(dir, name+"-"+filepath.Base(log)), text, 0o644))
-				}
-			}
-		}
-	}
-	return errors.Join(append(errs, os.WriteFile(filepath.Join(dir, "failure.txt"), report, 0o644))...)
-}
-
 func (c *cluster) isWitness(name string) bool { return c.layout == witness && name == witnessNode }
 
 // standbys returns all nodes but the primary, with the witness last.

@@ -200,7 +200,7 @@ func (r *runner) report(ctx context.Context, c *cluster, res result) {
 	}
 	text += "\n" + res.err.Error()
 	dir := filepath.Join(r.logs, res.name)
-	if err := c.saveLogs(ctx, dir, text); err != nil {
+	if err := c.SaveLogs(ctx, dir, text); err != nil {
 		r.t.Errorf("could not save the logs: %v", err)
 	}
 	r.t.Errorf("FAILED %s\nthe logs are in %s", text, dir)
