@@ -1,0 +1,90 @@
+package healthy_test
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/pghad/pghad/internal/test/testbed"
+)
+
+// command repeats a pghad command until it succeeds.
+func command(name string, args ...string) step {
+	return func(ctx context.Context, n *node) error {
+		return testbed.Until(ctx, 5*time.Second, "pghad "+name, func(ctx context.Context) error {
+			_, err := n.Command(ctx, name, args...)
+			return err
+		})
+	}
+}
+
+// reinit re-clones a node, unless pghad has already done so.
+func reinit(ctx context.Context, n *node) error {
+	if err := n.awaitCommit(ctx); err != nil {
+		return err
+	}
+	if asApplication.try(ctx, n) == nil {
+		return nil
+	}
+	return command("reinit", n.name, "--yes")(ctx, n)
+}
+
+// repairCatalog runs an idempotent statement as the superuser. It resorts to single-user mode if no
+// server accepts the statement within the time of a failover.
+func repairCatalog(database, sql string) step {
+	return func(ctx context.Context, n *node) error {
+		began, accepted := time.Now(), time.Time{}
+		// A primary that has not opened may be replaced, which loses the change. The statement is
+		// therefore repeated until the application has committed on the same server.
+		return testbed.Until(ctx, time.Second, "the repair", func(ctx context.Context) error {
+			for _, name := range n.servers() {
+				if executeIn(database, "SET synchronous_commit = local; "+sql)(ctx, n.node(name)) != nil {
+					continue
+				}
+				if last := n.app.last(); last.server == name && !accepted.IsZero() && last.began.After(accepted) {
+					return nil
+				}
+				accepted = time.Now()
+			}
+			if accepted.IsZero() && time.Since(began) > bound {
+				return testbed.FinalError{Err: n.repairOffline(ctx, database, sql)}
+			}
+			return errors.New("the application cannot commit")
+		})
+	}
+}
+
+// repairOffline stops all nodes, runs a statement in single-user mode on the most recent primary, and
+// starts the nodes again.
+func (t *trial) repairOffline(ctx context.Context, database, sql string) error {
+	if err := t.Kill(); err != nil {
+		return err
+	}
+	latest := t.node(t.app.last().server)
+	for _, name := range t.servers() {
+		if n := t.node(name); n.newestTimeline() > latest.newestTimeline() {
+			latest = n
+		}
+	}
+	t.note("running %q in single-user mode on %s", sql, latest.name)
+	// Single-user mode does not work on a standby.
+	if err := ignoreMissing(os.Remove(latest.path("data/standby.signal"))); err != nil {
+		return err
+	}
+	cmd := t.account.Command(filepath.Join(t.binDir, "postgres"), "--single", "-D", latest.path("data"),
+		"-c", "exit_on_error=on", "-c", "synchronous_commit=local", database)
+	cmd.Stdin = strings.NewReader(sql + "\n")
+	return errors.Join(run(cmd), t.Start(), ctx.Err())
+}
+
+// newestTimeline returns the timeline of the node's last WAL segment, in hexadecimal.
+func (n *node) newestTimeline() string {
+	segments, _ := filepath.Glob(n.path("data/pg_wal/" + strings.Repeat("[0-9A-F]", 24))) // the pattern is valid
+	if len(segments) == 0 {
+		return ""
+	}
+	return filepath.Base(segments[len(segments)-1])[:8]
+}
