@@ -11,6 +11,7 @@ import (
 
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/client"
 	"github.com/pghad/pghad/pg/pgctl/internal/conf"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
@@ -229,6 +230,7 @@ func (c *copier) copyBase(ctx context.Context, plan copyPlan) error {
 	defer c.copies.begin(pg.Copying{How: copyClone, From: source.Address(), Since: c.clock.Now()})()
 	argv := c.cloneCommand(source, dir)
 	if len(argv) == 0 {
+		defer c.reserveWAL(ctx, source)()
 		argv = []string{
 			filepath.Join(c.cfg.BinDir, "pg_basebackup"), "-D", dir, "-d", c.peers.sourceConninfo(source, ""),
 			"-X", "stream", "-c", "fast", "-w", "--progress", "--label", datadir.CopyLabel,
@@ -252,6 +254,34 @@ func (c *copier) copyBase(ctx context.Context, plan copyPlan) error {
 	}
 	return nil
 }
+
+// reserveWAL keeps the source from removing WAL until the returned function is called. pg_basebackup
+// creates its slot only after its checkpoint, so another checkpoint can remove the backup's first
+// segment. The clone usually succeeds without the reservation, so a failure is only logged.
+func (c *copier) reserveWAL(ctx context.Context, source pg.Upstream) (release func()) {
+	conn, err := c.peers.dialServer(ctx, source, "database")
+	if err == nil {
+		s := &client.Session{Conn: conn}
+		ctx, cancel := c.withStatementTimeout(ctx, "WAL reservation on "+source.Address())
+		defer cancel()
+		var created [][]string
+		if created, err = s.Rows(ctx, fmt.Sprintf(reserveWALQuery, client.QuoteLiteral(source.Slot))); len(created) > 0 {
+			return s.Close
+		}
+		s.Close()
+	}
+	if err != nil {
+		c.log.Warn("could not reserve WAL for the clone; continuing without a reservation", "error", err.Error())
+	}
+	return func() {}
+}
+
+// reserveWALQuery creates a temporary slot, unless the node's own slot already retains WAL, or too
+// few slots or walsenders would be left for pg_basebackup.
+const reserveWALQuery = `SELECT pg_create_physical_replication_slot('clone_' || pg_backend_pid(), true, true)
+WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = %s AND restart_lsn IS NOT NULL)
+ AND current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots) >= 4
+ AND current_setting('max_wal_senders')::int - (SELECT count(*) FROM pg_stat_replication) >= 4`
 
 // cloneCommand returns Config.CloneCommand with its placeholders expanded.
 func (c *copier) cloneCommand(source pg.Upstream, dir string) []string {
