@@ -6,9 +6,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/timectx"
 )
 
 // MaintenanceState describes maintenance mode according to the records and to each node. The JSON
@@ -95,9 +98,13 @@ func (o *Operator) Maintenance(ctx context.Context) (MaintenanceState, error) {
 // time. If the end of maintenance has been requested, the call cancels that request. The by
 // argument names the requesting user or program; it is logged but not recorded in the store.
 //
+// Right after a change of the primary, it first waits up to 5 s for the running quorum members to
+// follow the new primary.
+//
 // It returns ErrRefused if the cluster does not exist, or if the primary has handed over in a
 // switchover and the target has not taken over yet.
 func (o *Operator) EnableMaintenance(ctx context.Context, by string) error {
+	o.awaitFollowers(ctx)
 	since := o.now()
 	err := o.commit(ctx, write{what: "enable maintenance", plan: func(now record.Cluster) (dcs.Txn, error) {
 		return o.enabling(now, since)
@@ -106,6 +113,25 @@ func (o *Operator) EnableMaintenance(ctx context.Context, by string) error {
 		o.cfg.Logger.InfoContext(ctx, "maintenance mode enabled", "by", by)
 	}
 	return err
+}
+
+// awaitFollowers waits for the members to follow the leader, because they would not do so in
+// maintenance mode, and commits would be blocked. The wait is limited, because an operator may need
+// maintenance mode to repair such a member.
+func (o *Operator) awaitFollowers(ctx context.Context) {
+	const timeout = 5 * time.Second
+	ctx, cancel := timectx.With(ctx, o.cfg.Clock, timeout, "wait for the members to follow the primary")
+	defer cancel()
+	_ = o.watch(ctx, func(now record.Cluster, err error) bool { // the caller's own read reports any error
+		term, noLeader := now.InOffice()
+		if err != nil || noLeader != nil || now.Maintenance.On() {
+			return true
+		}
+		return now.SwitchoverState.Value != record.SwitchoverCommitted && !slices.ContainsFunc(now.Quorum.Value.Members, func(m quorum.Member) bool {
+			node, present := now.Member(m.Node)
+			return present && node.Incarnation == m.Incarnation && (node.Pledge < term.ID || node.Upstream == "")
+		})
+	})
 }
 
 func (o *Operator) enabling(now record.Cluster, since string) (dcs.Txn, error) {

@@ -58,8 +58,8 @@ func newFakeCluster(t *testing.T) *fakeCluster {
 		}},
 		keys.Alive("a"):  "a",
 		keys.Member("a"): record.Member{Format: 1, Role: "primary", Incarnation: "1", Priority: 1},
-		keys.Member("b"): record.Member{Format: 1, Role: "replica", Incarnation: "1", Priority: 1},
-		keys.Member("c"): record.Member{Format: 1, Role: "replica", Incarnation: "1", Priority: 1},
+		keys.Member("b"): record.Member{Format: 1, Role: "replica", Incarnation: "1", Priority: 1, Pledge: 8, Upstream: "a"},
+		keys.Member("c"): record.Member{Format: 1, Role: "replica", Incarnation: "1", Priority: 1, Pledge: 8, Upstream: "a"},
 	})
 	return d
 }
@@ -819,7 +819,7 @@ func TestMaintenance(t *testing.T) {
 		require.NoError(t, o.ForceMaintenanceOff(t.Context()))
 
 		require.NoError(t, o.EnableMaintenance(t.Context(), "jo"))
-		is(record.MaintenanceOn, "2000-01-01T01:00:00Z", "b")
+		is(record.MaintenanceOn, "2000-01-01T01:00:05Z", "b") // after the wait for c, which does not follow b
 	})
 }
 

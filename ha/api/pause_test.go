@@ -3,6 +3,7 @@ package api_test
 import (
 	"net/http"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -17,6 +18,7 @@ func TestPause(t *testing.T) {
 	simulate(t, func(s *simulated) {
 		shows := func(config string) {
 			t.Helper()
+			s.RunUntil(time.Second, func() bool { return false }) // c responds with the records that it last observed
 			require.JSONEq(t, config, s.ask("c", http.MethodGet, "/config", "").body)
 		}
 		now := s.records()
