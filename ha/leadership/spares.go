@@ -38,8 +38,8 @@ func questionPrefix(term uint64) string { return strconv.FormatUint(term, 10) + 
 // it. See rejoin.Spared. Use a new Spares for each term, and set only its exported fields.
 type Spares struct {
 	Clock clock.Clock
-	// Patience is how long to wait for members that are not streaming before telling a member to
-	// clone alongside its data.
+	// Patience is how long to wait for running members that are not streaming before telling a
+	// member to clone alongside its data.
 	Patience time.Duration
 
 	rebuilding string                    // the member that was released because isolated members have the data
@@ -114,7 +114,11 @@ func (s *Spares) isSpared(v SparesSeen, host string) bool {
 	sync := pg.SyncView{Setting: v.Server.Sync, Flush: v.Server.Flushed, Senders: v.Server.Senders}
 	// A witness's WAL is useless without a data directory, so it is no substitute for one.
 	others := slices.DeleteFunc(slices.Clone(recorded.Members), func(m quorum.Member) bool { return m.Node == host || m.IsWitness() })
-	if asker, _ := v.Records.Member(host); asker.Witness || recorded.HasWitness() && len(others) < recorded.K {
+	running := slices.DeleteFunc(slices.Clone(others), func(m quorum.Member) bool {
+		_, present := v.Records.Member(m.Node)
+		return !present
+	})
+	if asker, _ := v.Records.Member(host); asker.Witness || len(running) < recorded.K {
 		view.Patience = 0 // the clone of a witness costs little, and otherwise no member can make waiting worthwhile
 	}
 	for _, m := range others {

@@ -1,0 +1,30 @@
+package leadership_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/benbjohnson/clock"
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/ha/leadership"
+	"github.com/pghad/pghad/ha/record"
+)
+
+// TestSparesWaitOnlyForRunningMembers covers a primary whose commits wait for b, which has diverged,
+// or for c, which does not stream.
+func TestSparesWaitOnlyForRunningMembers(t *testing.T) {
+	t.Parallel()
+	var seen leadership.SparesSeen
+	seen.Records.Quorum.Value.Config = recordedABC()
+	seen.Records.Members = []record.Host{{Name: "b"}, {Name: "c"}}
+	seen.Records.Members[0].Value.Rejoin = "question"
+	spares := leadership.Spares{Clock: clock.NewMock(), Patience: time.Minute}
+	_, beside, _ := spares.Answer(seen)
+	require.Empty(t, beside)
+
+	seen.Records.Members = seen.Records.Members[:1]
+	spared, beside, _ := spares.Answer(seen)
+	require.Empty(t, spared, "b's data is still needed")
+	require.Equal(t, map[string]string{"b": "question"}, beside)
+}
