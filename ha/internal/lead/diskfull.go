@@ -10,21 +10,37 @@ import (
 // responds, but fails every operation that needs space. The state outlives the term, because the
 // disk may still be full in the next term and the switchover may fail again.
 type FullDisk struct {
-	since time.Time   // zero while there is free space
+	since time.Time   // zero once there has been free space for a TTL
+	last  time.Time   // when the disk was last seen full
 	tries retry.Pause // backoff after failed switchovers
+}
+
+// note records the state of the disk. Brief relief does not count, because a process that fails for
+// lack of space releases some, and takes it again when it restarts.
+func (d *FullDisk) note(v View) {
+	switch {
+	case v.Server.DiskFull != "":
+		if d.last = v.Now; d.since.IsZero() {
+			d.since = v.Now
+		}
+	case v.Now.Sub(d.last) >= v.Timing.TTL:
+		*d = FullDisk{}
+	}
+}
+
+// mustResign reports whether an election must take the place of the switchover, which needs space for
+// a checkpoint and for the node's state. A restart in place would only lead to the next failure.
+func (d *FullDisk) mustResign(v View) bool {
+	if d.since.IsZero() || v.SuccessorWithSpace == "" || !v.OthersCanElect || v.Maintenance || v.PromisedNext {
+		return false
+	}
+	return v.Server.Ended() || v.Unsaved && v.Now.Sub(d.since) >= v.Timing.TTL
 }
 
 // shouldSwitchOver reports whether to request a switchover to a member with free space. If there is
 // no such member, the primary continues.
 func (d *FullDisk) shouldSwitchOver(v View) bool {
-	if v.Server.DiskFull == "" {
-		*d = FullDisk{}
-		return false
-	}
-	if d.since.IsZero() {
-		d.since = v.Now
-	}
-	if v.SwitchoverTarget == "" || v.Maintenance || v.Now.Sub(d.since) < v.Timing.TTL/2 || d.tries.Reason(v.Now) != "" {
+	if v.Server.DiskFull == "" || v.SwitchoverTarget == "" || v.Maintenance || v.Now.Sub(d.since) < v.Timing.TTL/2 || d.tries.Reason(v.Now) != "" {
 		return false
 	}
 	t := v.Timing.ElectionTimeout

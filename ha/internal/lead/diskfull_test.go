@@ -1,0 +1,42 @@
+package lead_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/ha/internal/lead"
+	"github.com/pghad/pghad/pg"
+)
+
+func TestFullDiskPreventsSwitchover(t *testing.T) {
+	t.Parallel()
+	crash := func(v *lead.View) { v.Server = pg.Status{Process: pg.ProcessCrashed, Health: pg.HealthDead} } // which frees some space
+	unsaved := func(v *lead.View) { v.StoreErr, v.Unsaved = "no space left on device", true }
+	for name, tc := range map[string]struct {
+		after   time.Duration
+		fault   func(*lead.View)
+		resigns bool
+	}{
+		"the checkpoint crashes":         {time.Second, crash, true},
+		"a crash long afterward":         {time.Minute, crash, false},
+		"no member has space":            {time.Second, func(v *lead.View) { crash(v); v.SuccessorWithSpace = "" }, false},
+		"no election is possible":        {time.Second, func(v *lead.View) { crash(v); v.OthersCanElect = false }, false},
+		"maintenance mode":               {time.Second, func(v *lead.View) { crash(v); v.Maintenance = true }, false},
+		"the handover is unresolved":     {time.Second, func(v *lead.View) { crash(v); v.PromisedNext = true }, false},
+		"the state is briefly unsaved":   {time.Second, unsaved, false},
+		"the state stays unsaved":        {time.Minute, unsaved, true},
+		"a switchover is still possible": {time.Minute, func(*lead.View) {}, false},
+	} {
+		n := serving()
+		v := n.view
+		v.Tried, v.Server.DiskFull, v.SuccessorWithSpace, v.OthersCanElect = true, "full", "b", true
+		require.Equal(t, lead.Serve, n.state.Step(v).Action, name)
+		v.Now = v.Now.Add(tc.after)
+		tc.fault(&v)
+		plan := n.state.Step(v)
+		require.Equal(t, tc.resigns, plan.Action == lead.Resign, name)
+		require.Equal(t, tc.resigns, plan.Abstain, name)
+	}
+}
