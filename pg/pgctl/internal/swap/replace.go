@@ -117,7 +117,7 @@ func (r *Replacement) Begin(source pg.Upstream, sites []Site) (journal Journal, 
 		return journal, err
 	}
 	if !empty {
-		err = r.SaveOwnFiles()
+		err = r.saveForClone()
 	} else if !hasSaved {
 		err = r.DropOwnFiles()
 	}

@@ -261,7 +261,7 @@ func (r *Replacement) beginRetention(ctx context.Context, label string, move boo
 		return journal, err
 	}
 	if move {
-		if err := errors.Join(r.SaveOwnFiles(), r.linksFile().Write(links)); err != nil {
+		if err := errors.Join(r.saveForClone(), r.linksFile().Write(links)); err != nil {
 			return journal, err
 		}
 	}
