@@ -44,7 +44,7 @@ var unchecked = map[string]struct{ calls, reason string }{
 	"pg/pgctl":                   {"Clone:1 RemoveAll:6 Rename:8 Rewind:1", "Rewind and Clone, also of a witness; scratch directories; saved diverged WAL; fetched WAL"},
 	"pg/pgctl/former":            {"DeleteTablespaceVersion:1 MoveContent:1 RemoveAll:4 RemoveContent:2 Rename:2", "former.Keeper"},
 	"pg/pgctl/internal/host":     {"RemoveAll:2 RemoveContent:1 Rename:3", "file operations"},
-	"pg/pgctl/internal/swap":     {"MoveContent:4 RemoveAll:7 RemoveContent:1 Rename:5", "the directory swap of a clone; the merge of a rewound outline; Retain"},
+	"pg/pgctl/internal/swap":     {"MoveContent:4 RemoveAll:7 RemoveContent:2 Rename:7", "the directory swap of a clone; the merge of a rewound outline; Retain"},
 	"pg/pgctl/major":             {"RemoveAll:4", "the scratch, log, seed and target directories of an upgrade"},
 	"pg/pgctl/internal/walstore": {"Rename:3", "the segments of a witness that pg.Witness.KeepWAL has released"},
 }
