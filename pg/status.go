@@ -87,16 +87,20 @@ type Status struct {
 	Version  int    // server_version_num, such as 150018
 	SystemID string // the system identifier, in decimal
 	Role     Role
-	// NoSessions is true for a standby that has replayed its WAL but refuses every connection. That
-	// happens if it started from a checkpoint that was taken during a transaction with more than 64
-	// subtransactions, and lasts until it replays the end of that transaction or is promoted.
+	// NoSessions is true for a consistent standby that gives the controller no new session. If
+	// SessionFailure is zero, the standby has started from a checkpoint that was taken during a
+	// transaction with more than 64 subtransactions. It then refuses every connection until it replays
+	// the end of that transaction or is promoted.
 	//
 	// Such a standby is HealthAlive: it streams, acknowledges commits, and can vote and be promoted.
-	// Its status comes from its files and processes. Received and Replayed are both the end of its
-	// last complete record, GateOpen is false, and it reports no senders, slots or pending settings.
-	// It cannot be the upstream of another server. Operations that need a session fail, namely
+	// Unless an older session still works, its status comes from its files and processes. Received
+	// and Replayed are then both the end of its last complete record, GateOpen is false, and it
+	// reports no senders, slots or pending settings. Operations that need a session fail, namely
 	// EnsureSlots, Checkpoint and OpenGate.
 	NoSessions bool
+	// SessionFailure is set if a primary or standby has finished starting, but the controller's new
+	// sessions fail or hang. Clients may be unaffected.
+	SessionFailure SessionFailure
 
 	// Timeline is the timeline of the last durable byte of WAL. It is read from the WAL itself,
 	// because on a standby the SQL functions either fail or lag behind.

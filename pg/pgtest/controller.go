@@ -38,11 +38,12 @@ type Controller struct {
 	cancelStop context.CancelCauseFunc // cancels the latest Stop
 
 	// The remaining fields are protected by the cluster's lock.
-	kept      *process // server process that the persistent status session is connected to
-	confirmed uint64   // latest settings revision observed to be in effect
-	written   *selfWrite
-	launched  *process // the server process that this controller started last
-	upstreams []string // the addresses that this process was pointed at
+	kept           *process // server process that the persistent status session is connected to
+	confirmed      uint64   // latest settings revision observed to be in effect
+	written        *selfWrite
+	launched       *process // the server process that this controller started last
+	syncUnverified bool     // the last SyncView had no session
+	upstreams      []string // the addresses that this process was pointed at
 }
 
 // Controller returns a new controller for a node, to be used by one agent process. If the agent
@@ -139,7 +140,7 @@ func (k *Controller) await(ctx context.Context, what string, done func() bool) e
 func (k *Controller) session(ctx context.Context, name string, use func(*process) error) error {
 	return k.sessionOrFiles(ctx, name, func(p *process) error {
 		if p.sessionless() {
-			return errNoSessions
+			return pg.ErrNoSessions
 		}
 		return use(p)
 	})
@@ -167,6 +168,8 @@ func (k *Controller) sessionOrFiles(ctx context.Context, name string, use func(*
 			return pg.ErrNotRunning
 		case !p.ready():
 			return errors.New("server is starting up or shutting down")
+		case k.s.locksOut():
+			return pg.ErrNoSessions
 		}
 		return use(p)
 	})
@@ -219,6 +222,9 @@ func (k *Controller) configure(ctx context.Context, name string, edit func(*sett
 	})
 	if err == nil && !k.running() {
 		return pg.ErrNotRunning
+	}
+	if err == nil && locked(k.c, k.s.locksOut) {
+		return pg.ErrNoSessions
 	}
 	if err == nil {
 		locked(k.c, func() bool { k.confirmed = revision; return true })
@@ -310,6 +316,7 @@ func (s *server) status(unanswered error) pg.Status {
 		return status
 	}
 	status.Postgres, status.Process, status.Health = p.pid, pg.ProcessRunning, pg.HealthUnknown
+	status.SessionFailure = p.sessionFailure()
 	switch {
 	case p.postmaster.stopping != "":
 		status.Process, status.Err = pg.ProcessStopping, "server is shutting down"
@@ -317,6 +324,8 @@ func (s *server) status(unanswered error) pg.Status {
 		status.Process, status.Err = pg.ProcessStarting, "server is starting up"
 	case unanswered != nil:
 		status.Err = unanswered.Error()
+	case s.locksOut():
+		status.Err = status.SessionFailure.Message
 	default:
 		status.Health = pg.HealthAlive
 		p.fill(&status)
@@ -364,7 +373,7 @@ func (p *process) fill(status *pg.Status) {
 		end := p.endInFiles()
 		status.Received, status.ReceivedValid, status.Replayed = end, true, end
 		status.Slots, status.SlotsFrom, status.Logical = nil, nil, pg.Status{}.Logical
-		status.ReplayPaused, status.Startup = false, ""
+		status.ReplayPaused, status.Startup, status.Senders = false, "", nil
 	}
 	status.Timeline = s.disk.wal.timelineAt(status.Held().LSN)
 	status.Lineage = s.disk.lineageOf(status.Timeline)

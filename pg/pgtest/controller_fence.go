@@ -64,7 +64,7 @@ func (k *Controller) awaitFence(ctx context.Context, what string) (fenceState, e
 		case err != nil:
 			return last, err
 		case unprovable:
-			return last, errNoSessions
+			return last, pg.ErrNoSessions
 		case last.fenced(first):
 			return last, nil
 		case last.process == nil && !k.running():
@@ -113,7 +113,7 @@ func (k *Controller) fence(ctx context.Context) error {
 	// replay immediately.
 	for _, escalate := range []func(context.Context) error{k.endReceiver, k.restartFenced} {
 		_, err := k.awaitFence(ctx, awaitFenced)
-		if errors.Is(err, errNoSessions) {
+		if errors.Is(err, pg.ErrNoSessions) {
 			escalate = k.restartFenced
 		} else if !errors.Is(err, ErrImpatient) {
 			return err

@@ -56,12 +56,24 @@ func (k *Controller) promote(ctx context.Context, warrant pg.Warrant, next pg.Ti
 		return pg.Promotion{}, err
 	}
 	open := locked(k.c, func() bool { return k.settingsApplied() && k.s.disk.wanted.GateOpen && !k.s.sessionless() })
-	if !kept.Covers(held) || !open {
-		if err := k.closeGate(ctx, "promote"); err != nil {
-			return pg.Promotion{}, err
-		}
+	if locked(k.c, func() bool { return k.syncUnverified || k.s.running() && !k.s.proc.sessionFailure().IsZero() }) {
+		err = k.restartSealed(ctx)
+	} else if !kept.Covers(held) || !open {
+		err = k.closeGate(ctx, "promote")
+	}
+	if err != nil {
+		return pg.Promotion{}, err
 	}
 	return k.signalPromotion(ctx, warrant, held, next)
+}
+
+// restartSealed restarts a fenced standby with client access closed. Without a session, that is the
+// only way to terminate its clients and walsenders.
+func (k *Controller) restartSealed(ctx context.Context) error {
+	if err := k.stop(ctx, pg.StopImmediate); err != nil {
+		return err
+	}
+	return k.start(ctx, func(s *settings) { s.GateOpen = false }, nil)
 }
 
 // dropFutureHistories removes the history files of timelines that the server has learned about but
@@ -111,6 +123,9 @@ func (k *Controller) endClients() error {
 	p := k.s.proc
 	if p == nil {
 		return pg.ErrNotRunning
+	}
+	if !p.sessionFailure().IsZero() {
+		return pg.ErrNoSessions
 	}
 	p.loseSessions()
 	return nil

@@ -146,6 +146,9 @@ func (k *Controller) start(ctx context.Context, edit func(*settings), warrant pg
 			return err
 		}
 		refusal := k.s.startError()
+		if k.s.has(NoStart) {
+			refusal = &pg.FaultError{Kind: pg.ErrParameter}
+		}
 		k.s.launch()
 		k.launched, k.upstreams = k.s.proc, nil
 		k.noteUpstream()
@@ -211,6 +214,9 @@ func (k *Controller) awaitReady(ctx context.Context, warrant pg.Warrant) error {
 	}
 	if !k.running() {
 		return errors.New("server exited during startup")
+	}
+	if warrant != nil && locked(k.c, k.s.locksOut) {
+		return errors.Join(pg.ErrNoSessions, k.stop(context.WithoutCancel(ctx), pg.StopImmediate))
 	}
 	locked(k.c, func() bool { k.kept = k.s.proc; return true })
 	return nil

@@ -2,6 +2,7 @@ package pgtest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -50,7 +51,10 @@ func (k *Controller) Identify(ctx context.Context, up pg.Upstream) (pg.Remote, e
 
 // Ping implements pg.Pinger.
 func (k *Controller) Ping(ctx context.Context, up pg.Upstream) error {
-	return k.remote(ctx, "look/ping", up, func(*process) error { return nil })
+	if err := k.remote(ctx, "look/ping", up, func(*process) error { return nil }); !errors.Is(err, errLoginFails) {
+		return err
+	}
+	return nil // a refusal is a response
 }
 
 // TestTransfer implements pg.TransferTester.
@@ -79,7 +83,7 @@ func (k *Controller) remote(ctx context.Context, name string, up pg.Upstream, us
 		if s != nil && k.c.without(RuleCopyNeedsItsSource) && (s.proc == nil || !s.proc.admits()) {
 			return false
 		}
-		return s != nil && k.c.reachable(k.s.Name, s.Name) && (!isBulk(name) || s.sessionless() || k.c.carries(s.Name, k.s.Name)) && (s.proc == nil || !s.proc.unresponsive())
+		return s != nil && k.c.reachable(k.s.Name, s.Name) && (!isBulk(name) || s.running() && s.proc.awaitsSnapshot() || k.c.carries(s.Name, k.s.Name)) && (s.proc == nil || !s.proc.unresponsive())
 	})
 	if err != nil {
 		return err
@@ -89,8 +93,11 @@ func (k *Controller) remote(ctx context.Context, name string, up pg.Upstream, us
 			return err
 		}
 		s := k.c.at(up)
-		if s.sessionless() {
+		if s.running() && s.proc.awaitsSnapshot() {
 			return fmt.Errorf("%s: %w: %w", s.Name, ErrRefused, cannotConnectError{})
+		}
+		if s.running() && s.proc.ready() && s.has(SessionsFail) {
+			return fmt.Errorf("%s: %w: %w", s.Name, ErrRefused, errLoginFails)
 		}
 		if s.proc == nil || !s.proc.admits() {
 			return fmt.Errorf("%s: %w: server is not accepting connections", s.Name, ErrRefused)
@@ -130,7 +137,9 @@ func (k *Controller) SyncView(ctx context.Context) (pg.SyncView, error) {
 func (k *Controller) syncView(ctx context.Context) (view pg.SyncView, settingsApplied bool, err error) {
 	err = k.sessionOrFiles(ctx, "look/sync", func(p *process) error {
 		view.Setting = p.postmaster.read.Sync
-		view.Senders = p.sync.show(p, view.Setting)
+		if k.syncUnverified = !p.sessionFailure().IsZero(); !k.syncUnverified {
+			view.Senders = p.sync.show(p, view.Setting)
+		}
 		if p.phase == phasePrimary {
 			view.Flush = p.flushed()
 		}
@@ -145,6 +154,9 @@ func (k *Controller) DropSenders(ctx context.Context) error {
 	var ended []*sender
 	var by *process
 	err := k.sessionOrFiles(ctx, "sync/drop-senders", func(p *process) error {
+		if !p.sessionFailure().IsZero() {
+			return pg.ErrNoSessions
+		}
 		ended, by = p.senders, p
 		for _, w := range ended {
 			w.terminated = true
@@ -238,7 +250,10 @@ func (k *Controller) CloseGate(ctx context.Context) error {
 func (k *Controller) OpenGate(ctx context.Context) error {
 	return k.setAccess(ctx, "open", func(ctx context.Context) error {
 		if locked(k.c, k.s.sessionless) {
-			return errNoSessions
+			return pg.ErrNoSessions
+		}
+		if locked(k.c, func() bool { return k.s.has(NoOpen) }) {
+			return &pg.FaultError{Kind: pg.ErrParameter}
 		}
 		return k.configure(ctx, "gate/open", func(s *settings) { s.GateOpen = true })
 	})

@@ -29,6 +29,8 @@ type server struct {
 	keptOrigin string         // origin of the retained data
 	retained   []wal          // the WAL of the data directories that Retain has kept
 
+	symptoms []Symptom
+
 	boots  int    // number of host reboots
 	needed pg.LSN // the last position that was given to KeepWAL
 
@@ -147,7 +149,7 @@ func (s *server) launch() {
 	if s.c.without(RuleReceivedIsForgotten) {
 		p.received = s.received
 	}
-	if err := s.startError(); err != nil {
+	if s.startError() != nil || s.has(NoStart) {
 		p.end(s.exitState())
 		return
 	}
@@ -218,7 +220,7 @@ func (p *process) writable() bool { return p.phase == phasePrimary && !p.postmas
 
 // admits reports whether the postmaster accepts a new connection. A frozen postmaster neither
 // accepts nor rejects it.
-func (p *process) admits() bool { return p.ready() && !p.sessionless() }
+func (p *process) admits() bool { return p.ready() && !p.awaitsSnapshot() && !p.s.has(SessionsFail) }
 
 // ready is like admits, but is also true for a standby that accepts no session.
 func (p *process) ready() bool {

@@ -14,8 +14,6 @@ import (
 
 var _ pg.FileReader = (*Controller)(nil)
 
-var errNoSessions = errors.New("standby accepts no sessions")
-
 // cannotConnectError is the response of such a standby to another server.
 type cannotConnectError struct{}
 
@@ -71,8 +69,13 @@ func (s *server) startsOverflowed() bool {
 	return !s.Witness && i < len(w.records) && w.records[i].snapshot == snapshotOverflowed
 }
 
-// sessionless reports whether the server is a consistent standby that refuses all connections.
+// sessionless reports whether the server is a consistent standby that gives its controller no session.
 func (p *process) sessionless() bool {
+	return p.awaitsSnapshot() || p.phase != phasePrimary && !p.sessionFailure().IsZero()
+}
+
+// awaitsSnapshot reports whether a consistent standby refuses all connections; see Cluster.Overflow.
+func (p *process) awaitsSnapshot() bool {
 	return p.snapshotPending && (p.phase == phaseStandby || p.phase == phasePromoting)
 }
 
@@ -91,6 +94,9 @@ func (w *wal) replayableEnd(along lineage, from pg.LSN) pg.LSN {
 
 // endInFiles returns the position of a sessionless standby, which a controller reads from its files.
 func (p *process) endInFiles() pg.LSN {
+	if p.startup == nil {
+		return p.replayed
+	}
 	return p.s.disk.wal.replayableEnd(p.startup.along, p.replayed)
 }
 

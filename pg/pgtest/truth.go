@@ -139,7 +139,7 @@ func (c *Cluster) Visible(node string, commit Commit) bool {
 		if s.proc.phase == phasePrimary {
 			return c.without(RuleWaitingIsHidden) || !slices.ContainsFunc(s.proc.hidden, func(r *Record) bool { return r.ID == commit.Record })
 		}
-		return s.proc.phase != phaseStarting && !s.proc.sessionless() && s.proc.replayed >= commit.End
+		return s.proc.phase != phaseStarting && !s.proc.awaitsSnapshot() && s.proc.replayed >= commit.End
 	})
 }
 

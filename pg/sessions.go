@@ -1,0 +1,32 @@
+package pg
+
+import "errors"
+
+// ErrNoSessions indicates that an operation failed only because the controller gets no working
+// session on a running server. See Status.SessionFailure.
+var ErrNoSessions = errors.New("the server accepts no new sessions")
+
+// SessionFailure describes how a new session failed. The zero value means that none has.
+type SessionFailure struct {
+	// Code is the SQLSTATE, SessionTimeout or SessionBroken. Servers with equal codes fail in the same
+	// way.
+	Code    string `json:"code"`
+	Message string `json:"message"`
+}
+
+// These values of SessionFailure.Code mean that the server gave no answer.
+const (
+	SessionTimeout = "timeout" // the login or a query hangs
+	SessionBroken  = "broken"  // the connection could not be opened, or was closed
+)
+
+// IsZero reports whether no session has failed.
+func (f SessionFailure) IsZero() bool { return f.Code == "" }
+
+// SessionChecker is an optional interface of an Observer that tests new sessions only occasionally.
+type SessionChecker interface {
+	// CheckSessions starts such a test without waiting for it.
+	CheckSessions()
+	// SessionFailure returns the current value of Status.SessionFailure without querying the server.
+	SessionFailure() SessionFailure
+}
