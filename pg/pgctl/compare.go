@@ -31,7 +31,7 @@ func (p *peers) openWAL(ctx context.Context, up pg.Upstream) (*remoteWAL, error)
 	}
 	ctx, cancel := p.withStatementTimeout(ctx, "WAL segment size query on "+up.Address())
 	defer cancel()
-	w := &remoteWAL{session: s, address: up.Address(), remote: remote, noSQL: p.witness}
+	w := &remoteWAL{session: s, address: up.Address(), remote: remote, noSQL: p.noSQL}
 	if w.geometry.Segment, err = showSize(ctx, s, "wal_segment_size"); err == nil {
 		w.geometry.Page, err = showSize(ctx, s, "wal_block_size")
 	}

@@ -64,7 +64,7 @@ func (c *configuration) prepare(edit func(*conf.State)) (conf.State, error) {
 	s := c.settings.current()
 	edit(&s)
 	s.Revision++
-	c.server.noteUpstream(s.Upstream)
+	c.server.noteSettings(s)
 	if err := c.settings.remember(s); err != nil {
 		return s, err
 	}
@@ -94,8 +94,7 @@ func (c *configuration) finishChange(ctx context.Context) error {
 // session, which inherits the postmaster's configuration.
 //
 // It cannot check a standby that accepts no session, and returns nil. The settings that protect
-// commits are verified in other ways there: the upstream by a restart, and client access and
-// synchronous_standby_names at the end of a promotion.
+// commits take effect there through a restart; see neverHadOtherUpstream and isSealed.
 func (c *configuration) awaitRevision(ctx context.Context, server *postmaster, want conf.State) error {
 	ctx, cancel := timectx.With(ctx, c.clock, c.cfg.ReloadTimeout, "configuration reload")
 	defer cancel()
@@ -320,6 +319,29 @@ func (c *configuration) restoreOverridden(names []string) {
 	})
 }
 
+// rewriteInBackground writes the current settings again and reloads them, which needs no session.
+func (c *configuration) rewriteInBackground(server *postmaster) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closed {
+		return
+	}
+	c.tasks.Go(func() {
+		_, done, err := c.opLock.begin(c.lifetime, "rewrite configuration files")
+		if err != nil {
+			return // the server is stopping, and every start writes the files
+		}
+		defer done()
+		// Files in an emptied data directory would prevent a clone.
+		if c.server.running() != server || c.data.checkComplete() != nil {
+			return
+		}
+		if err := errors.Join(c.files.Write(c.settings.current()), c.reload(server)); err != nil {
+			c.log.Warn("could not rewrite the configuration files", "error", err.Error())
+		}
+	})
+}
+
 func (c *configuration) reapply(ctx context.Context) error {
 	ctx, done, err := c.opLock.begin(ctx, "restore managed settings")
 	if err != nil {
@@ -354,7 +376,12 @@ func (c *configuration) setSync(ctx context.Context, value string) error {
 func (c *configuration) currentSyncView(ctx context.Context) (pg.SyncView, error) {
 	ctx, cancel := c.withStatementTimeout(ctx, "synchronous replication query")
 	defer cancel()
-	if c.server.isSessionless(ctx, c.server.running()) { // it has no walsenders either
+	server := c.server.running()
+	sessionless := c.server.isSessionless(ctx, server)
+	if server != nil {
+		server.syncUnverified.Store(sessionless)
+	}
+	if sessionless {
 		setting, err := pg.ParseSyncSetting(c.settings.current().Sync)
 		return pg.SyncView{Setting: setting}, err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
@@ -19,8 +20,8 @@ const substituteQuery = `SELECT datname FROM pg_database WHERE datallowconn AND 
 // dialAnyDatabase connects to Config.Database, or to another database if that one does not exist or
 // accepts no connections. The caller should not keep a substitute session, because it would block
 // DROP DATABASE.
-func (s *sessions) dialAnyDatabase(ctx context.Context, user string, settings map[string]string) (*client.Session, error) {
-	conn, refusal := s.dial(ctx, user, s.cfg.Database, settings)
+func (s *sessions) dialAnyDatabase(ctx context.Context, user string, settings map[string]string, timeout time.Duration) (*client.Session, error) {
+	conn, refusal := s.dialWithin(ctx, user, s.cfg.Database, settings, timeout)
 	if refusal == nil {
 		return &client.Session{Conn: conn}, nil
 	}
@@ -35,7 +36,7 @@ func (s *sessions) dialAnyDatabase(ctx context.Context, user string, settings ma
 		database, err = s.findSubstitute(ctx)
 	}
 	if err == nil {
-		conn, err = s.dial(ctx, user, database, settings)
+		conn, err = s.dialWithin(ctx, user, database, settings, timeout)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -60,8 +61,8 @@ func (s *sessions) findSubstitute(ctx context.Context) (string, error) {
 }
 
 // restoreDatabase creates Config.Database again, in a substitute session on a primary. It does so
-// only while client access is closed, because the standbys then need the database to join the new
-// primary. Otherwise it reports the problem and leaves the name to the administrator who dropped it.
+// only while client access is closed, because commits may then depend on a rewind, which needs the
+// database. Otherwise it reports the problem and leaves the name to the administrator.
 func (r *replicationRole) restoreDatabase(ctx context.Context, s *client.Session) error {
 	name := pg.QuoteIdentifier(r.cfg.Database)
 	rows, err := s.Rows(ctx, "SELECT FROM pg_database WHERE datname ="+client.QuoteLiteral(r.cfg.Database))
@@ -80,6 +81,6 @@ func (r *replicationRole) restoreDatabase(ctx context.Context, s *client.Session
 func (r *replicationRole) databaseFault(problem, remedy string) error {
 	return &pg.FaultError{
 		Kind: pg.ErrReplicationRole, Remedy: remedy,
-		Err: fmt.Errorf("database %s %s, so no replica can join or be rebuilt", r.cfg.Database, problem),
+		Err: fmt.Errorf("database %s %s, so no replica can be cloned or rewound", r.cfg.Database, problem),
 	}
 }

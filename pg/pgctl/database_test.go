@@ -40,7 +40,8 @@ func TestControllerDatabaseIsDropped(t *testing.T) {
 	_, err := b.Promote(b.ctx(), warrant{}, 2, pg.Position{})
 	require.NoError(t, err)
 	_, err = a.Identify(a.ctx(), b.up("a"))
-	require.Error(t, err)
+	require.NoError(t, err, "following needs no database")
+	require.Error(t, a.TryAccess(a.ctx(), b.up("a"), true))
 	require.NoError(t, b.KeepAccess(b.ctx()))
 	require.NoError(t, a.TryAccess(a.ctx(), b.up("a"), true))
 }

@@ -28,7 +28,7 @@ func (f *fencer) replayAll(ctx context.Context, warrant pg.Warrant) error {
 				return err
 			}
 			if sessionless { // only a start shows when such a server has finished replaying
-				return f.launcher.restart(ctx, pg.Upstream{})
+				return f.launcher.restartSealed(ctx)
 			}
 			work = &fenceRun{c: f, since: f.clock.Now()}
 			continue

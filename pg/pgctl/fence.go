@@ -35,6 +35,12 @@ type fencer struct {
 	// woken is the sample after which the startup process was last woken; see complete. It is
 	// protected by the operation lock.
 	woken fenceSample
+	// interrupted is a scan of the stopped server's WAL that ran out of time. It is protected by the
+	// operation lock.
+	interrupted struct {
+		scanner *datadir.Scanner
+		control datadir.Control
+	}
 }
 
 func (f *fencer) fence(ctx context.Context) error {
@@ -121,7 +127,21 @@ func (f *fencer) stoppedPosition(ctx context.Context) (pg.Position, error) {
 	if err := f.data.repairWAL(); err != nil {
 		return pg.Position{}, err
 	}
-	return durablePosition(ctx, new(datadir.Scanner), f.cfg.DataDir)
+	control, err := datadir.ReadControl(f.cfg.DataDir)
+	if err != nil {
+		return pg.Position{}, err
+	}
+	// The scan continues where the last call stopped, because it can take longer than any timeout. A
+	// rewind or clone, which replaces WAL, also changes the control file.
+	scan := &f.interrupted
+	if scan.scanner == nil || scan.control != control {
+		scan.scanner, scan.control = new(datadir.Scanner), control
+	}
+	position, err := durablePosition(ctx, scan.scanner, f.cfg.DataDir)
+	if err == nil || ctx.Err() == nil {
+		scan.scanner = nil
+	}
+	return position, err
 }
 
 // positionInSession takes another sample if the startup process may still be in its first sleep since
@@ -430,7 +450,12 @@ func (f *fenceRun) escalate(ctx context.Context, why string) error {
 func (f *fenceRun) restart(ctx context.Context, why string) error {
 	f.restarted = true
 	f.c.log.Warn("restarting PostgreSQL to fence the standby", "reason", why)
-	err := f.c.launcher.restart(ctx, pg.Upstream{})
+	var err error
+	if !f.c.server.sessionFailure(f.c.server.running()).IsZero() {
+		err = f.c.launcher.restartSealed(ctx) // this saves another restart before a promotion
+	} else {
+		err = f.c.launcher.restart(ctx, pg.Upstream{})
+	}
 	f.since = f.c.clock.Now()
 	f.last = fenceSample{}
 	return err

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
 	"github.com/pghad/pghad/pg/pgctl/internal/conf"
 )
@@ -102,8 +103,11 @@ func (g *gate) endSlotSync(ctx context.Context) {
 // endSessions terminates the processes that a query returns. If wait is true, it waits for them to
 // exit.
 func (g *gate) endSessions(ctx context.Context, what, query string, wait bool) error {
-	if g.server.isSessionless(ctx, g.server.running()) {
-		return nil
+	if server := g.server.running(); g.server.isSessionless(ctx, server) {
+		if !wait || g.server.isSealed(ctx, server) {
+			return nil
+		}
+		return fmt.Errorf("%s: %w", what, pg.ErrNoSessions)
 	}
 	return g.sessions.withProbe(ctx, what, func(p *probe) error { return g.endSessionsOn(ctx, p.Session, what, query, wait) })
 }

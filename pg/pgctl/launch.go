@@ -40,6 +40,13 @@ type launcher struct {
 // hold the operation lock.
 func (l *launcher) startStandby(ctx context.Context, up pg.Upstream) error {
 	defer l.scheduleZeroFill()
+	if err := l.startOrRepoint(ctx, up); err != nil {
+		return err
+	}
+	return l.withdrawIfBroken(ctx, up)
+}
+
+func (l *launcher) startOrRepoint(ctx context.Context, up pg.Upstream) error {
 	server, err := l.server.adopt()
 	if err != nil {
 		return err
@@ -63,19 +70,21 @@ func (l *launcher) startStandby(ctx context.Context, up pg.Upstream) error {
 		if stopped, err := l.resetToPosition(ctx, server); err != nil {
 			return err
 		} else if stopped {
-			return l.relaunch(ctx, up)
+			return l.relaunch(ctx, standbyOf(up))
 		}
 	}
-	sessionless := l.server.isSessionless(ctx, server)
+	if err := l.repoint(ctx, up); err != nil {
+		return err
+	}
 	// Clearing the upstream proves nothing, so it needs no restart; see Fence. The caller may also
 	// know that the WAL files were overwritten, and a restart would replay them.
-	if sessionless && !up.IsZero() && !l.server.neverHadOtherUpstream(server, up) {
-		if err := l.stopForRestart(ctx); err != nil {
-			return err
-		}
-		return l.relaunch(ctx, up)
+	if up.IsZero() || l.server.neverHadOtherUpstream(server, up) || !l.server.isSessionless(ctx, server) {
+		return nil
 	}
-	return l.repoint(ctx, up, sessionless)
+	if err := l.stopForRestart(ctx); err != nil {
+		return err
+	}
+	return l.relaunch(ctx, standbyOf(up))
 }
 
 // standbyOf returns the change that makes the settings those of a standby of the given upstream.
@@ -88,9 +97,9 @@ func standbyOf(up pg.Upstream) func(*conf.State) {
 
 // repoint changes the upstream of a running standby. If up.NoDelay is true, it also cancels queries
 // that block replay.
-func (l *launcher) repoint(ctx context.Context, up pg.Upstream, sessionless bool) error {
+func (l *launcher) repoint(ctx context.Context, up pg.Upstream) error {
 	before := l.settings.current().Upstream
-	if err := l.config.change(ctx, standbyOf(up)); err != nil || sessionless {
+	if err := l.config.change(ctx, standbyOf(up)); err != nil || l.server.isSessionless(ctx, l.server.running()) {
 		return err
 	}
 	if !before.IsZero() && before.Address() != up.Address() {
@@ -110,6 +119,18 @@ func (l *launcher) restart(ctx context.Context, up pg.Upstream) error {
 	return l.launch(ctx, standbyOf(up), nil)
 }
 
+// restartSealed restarts a standby without an upstream and with client access closed, so that it can
+// be promoted without a session.
+func (l *launcher) restartSealed(ctx context.Context) error {
+	if err := l.stopForRestart(ctx); err != nil {
+		return err
+	}
+	return l.launch(ctx, func(s *conf.State) {
+		standbyOf(pg.Upstream{})(s)
+		s.GateOpen = false
+	}, nil)
+}
+
 // stopForRestart does not wait for a slow shutdown, even one that advances. An election or a commit
 // may be waiting for this standby, and a standby loses nothing in an immediate shutdown.
 func (l *launcher) stopForRestart(ctx context.Context) error {
@@ -121,12 +142,12 @@ func (l *launcher) stopForRestart(ctx context.Context) error {
 	return l.server.stopNow(ctx)
 }
 
-// relaunch starts a standby that was stopped only to change its upstream. The caller expects a
+// relaunch starts a standby that was stopped only to change its settings. The caller expects a
 // reload, so relaunch leaves a long recovery to continue in the background.
-func (l *launcher) relaunch(ctx context.Context, up pg.Upstream) error {
-	bounded, cancel := timectx.With(ctx, l.clock, l.cfg.ReloadTimeout, "restart with another upstream")
+func (l *launcher) relaunch(ctx context.Context, edit func(*conf.State)) error {
+	bounded, cancel := timectx.With(ctx, l.clock, l.cfg.ReloadTimeout, "restart with other settings")
 	defer cancel()
-	err := l.launch(bounded, standbyOf(up), nil)
+	err := l.launch(bounded, edit, nil)
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil && l.server.running() != nil {
 		return nil
 	}
@@ -156,7 +177,7 @@ func (l *launcher) startPrimary(ctx context.Context, warrant pg.Warrant, setting
 
 // requireStandby returns an error if the server is running as a primary.
 func (l *launcher) requireStandby(ctx context.Context) error {
-	if l.server.isSessionless(ctx, l.server.running()) {
+	if l.server.filesShowStandby() {
 		return nil
 	}
 	return l.sessions.withProbe(ctx, "query server role", func(p *probe) error {
@@ -205,7 +226,7 @@ func (l *launcher) launch(ctx context.Context, edit func(*conf.State), warrant p
 	if err := l.data.placeSignal(warrant == nil); err != nil {
 		return err
 	}
-	if _, err := l.config.prepare(edit); err != nil {
+	if _, err := l.config.prepare(func(s *conf.State) { s.Withdrawn = false; edit(s) }); err != nil {
 		return err
 	}
 	if err := context.Cause(ctx); err != nil {
@@ -235,9 +256,9 @@ func checkWarrant(warrant pg.Warrant) error {
 	return nil
 }
 
-// awaitReady waits until the server accepts the controller's connection, or is a standby that will
-// accept none with the WAL that it has. There is no timeout for recovery. However, if the server is
-// up and keeps rejecting the connection, awaitReady fails after ReloadTimeout.
+// awaitReady waits until the server accepts the controller's connection, or is a consistent standby
+// that accepts none. There is no timeout for recovery. However, if a primary is up and its sessions
+// keep failing, awaitReady fails after ReloadTimeout.
 func (l *launcher) awaitReady(ctx context.Context, server *postmaster, warrant pg.Warrant) error {
 	var last error
 	var refused time.Time
@@ -251,7 +272,7 @@ func (l *launcher) awaitReady(ctx context.Context, server *postmaster, warrant p
 				return nil
 			}
 			switch now := l.clock.Now(); {
-			case !isRefusal(last):
+			case l.server.sessionFailure(server).IsZero():
 				refused = time.Time{}
 			case refused.IsZero():
 				refused = now
@@ -326,6 +347,8 @@ func (l *launcher) handleRejection(ctx context.Context, err error, warrant pg.Wa
 // checkReady opens the persistent superuser session. On a primary, it also checks that the
 // checkpointer has reached its main loop, because commits do not wait for standbys before then.
 func (l *launcher) checkReady(ctx context.Context, primary bool) error {
+	ctx, cancel := timectx.With(ctx, l.clock, l.cfg.ConnectTimeout+l.cfg.StatementTimeout, "first query on the local server")
+	defer cancel()
 	return l.sessions.withSuperuser(ctx, func(s *client.Session) error {
 		if !primary {
 			return s.Exec(ctx, "SELECT 1")

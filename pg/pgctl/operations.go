@@ -265,7 +265,11 @@ func (c *Controller) Follow(ctx context.Context, up pg.Upstream) error {
 // reports received WAL only if it is on the timeline being replayed. Separate SQL calls could pair
 // a timeline with a position on the next timeline.
 func (c *Controller) Identify(ctx context.Context, up pg.Upstream) (pg.Remote, error) {
-	remote, err := c.peers.identify(ctx, up)
+	var remote pg.Remote
+	err := c.peers.withFallback(ctx, up, func(p *peers) (err error) {
+		remote, err = p.identify(ctx, up)
+		return err
+	})
 	if err != nil {
 		return pg.Remote{}, fmt.Errorf("could not identify server at %s: %w", up.Address(), err)
 	}
@@ -275,7 +279,7 @@ func (c *Controller) Identify(ctx context.Context, up pg.Upstream) (pg.Remote, e
 // CheckStream implements pg.StreamChecker. It uses one connection to the other server to check for
 // the WAL, the history files and the slot that the standby will request.
 func (c *Controller) CheckStream(ctx context.Context, up pg.Upstream, own pg.Position) error {
-	if err := c.peers.checkStream(ctx, up, own); err != nil {
+	if err := c.peers.withFallback(ctx, up, func(p *peers) error { return p.checkStream(ctx, up, own) }); err != nil {
 		return fmt.Errorf("stream from %s: %w", up.Address(), err)
 	}
 	return nil
@@ -297,7 +301,7 @@ func (c *Controller) Fingerprint(_ context.Context, at pg.Position) (pg.Fingerpr
 // the replication role may not read files, the WAL is fetched with the replication protocol. If the
 // server refuses that too, the error wraps errors.ErrUnsupported.
 func (c *Controller) CompareWAL(ctx context.Context, up pg.Upstream, f pg.Fingerprint) error {
-	if err := c.peers.compareWAL(ctx, up, f); err != nil {
+	if err := c.peers.withFallback(ctx, up, func(p *peers) error { return p.compareWAL(ctx, up, f) }); err != nil {
 		return fmt.Errorf("could not find WAL position %s on %s: %w", f.Position.LSN, up.Address(), err)
 	}
 	return nil
@@ -431,6 +435,9 @@ func (c *Controller) OpenGate(ctx context.Context) error {
 		return err
 	}
 	defer done()
+	if err := c.launcher.restoreListener(ctx); err != nil {
+		return fmt.Errorf("could not open client access: %w", err)
+	}
 	return c.gate.openGate(ctx)
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -18,6 +19,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 	"github.com/pghad/pghad/pg/pgctl/internal/wal"
+	"github.com/pghad/pghad/pg/pgctl/internal/walserver"
 )
 
 // peers connects to the other servers in the cluster.
@@ -25,7 +27,9 @@ type peers struct {
 	*base
 	credentials *credentials
 	remote      client.Cache // cached connection for Identify
-	witness     bool         // this node opens only physical replication connections
+	witness     bool
+	noSQL       bool // open only physical replication connections
+	hung        hungDatabases
 }
 
 // dialServer connects to another server as the replication role. The kind argument is the value of
@@ -51,16 +55,16 @@ func (p *peers) dialAs(ctx context.Context, up pg.Upstream, kind, name string) (
 		settings["application_name"] = name
 	}
 	to := client.Address{Host: up.Host, Port: up.Port, User: p.cfg.ReplicationUser, Database: p.cfg.Database, TLS: p.cfg.tls()}
-	if p.witness {
+	if p.noSQL {
 		settings["replication"] = "true"
-		if p.cfg.hasWitnessCertificate() {
-			to.User = p.cfg.WitnessUser
-		}
+	}
+	if p.witness && p.cfg.hasWitnessCertificate() {
+		to.User = p.cfg.WitnessUser
 	}
 	var refused error
 	for i, password := range p.credentials.candidates() {
 		to.Password = password
-		conn, err := client.Dial(ctx, to, settings)
+		conn, err := dialPeer(ctx, to, settings)
 		switch {
 		case err == nil && i > 0:
 			p.credentials.passwords.mu.Lock()
@@ -83,6 +87,27 @@ func (p *peers) dialAs(ctx context.Context, up pg.Upstream, kind, name string) (
 		}
 	}
 	return nil, diagnose.DialFault(up.Address(), refused)
+}
+
+// dialPeer is like client.Dial, but sets the search path only after the login. The replication role
+// cannot disable login triggers, and those may depend on the usual search path.
+func dialPeer(ctx context.Context, to client.Address, settings map[string]string) (*pgconn.PgConn, error) {
+	conn, err := client.Dial(ctx, to, withoutSearchPath(settings))
+	if err != nil || settings["replication"] == "true" || conn.ParameterStatus(walserver.Parameter) != "" {
+		return conn, err
+	}
+	s := &client.Session{Conn: conn}
+	if err := s.Exec(ctx, "SET search_path = pg_catalog"); err != nil {
+		s.Close()
+		return nil, err
+	}
+	return conn, nil
+}
+
+func withoutSearchPath(settings map[string]string) map[string]string {
+	settings = maps.Clone(settings)
+	delete(settings, "search_path")
+	return settings
 }
 
 // openReplication opens a replication connection to another server and queries its system
@@ -190,8 +215,8 @@ func fetchHistory(ctx context.Context, s *client.Session, address string, timeli
 
 // identifyRole reads the values that IDENTIFY_SYSTEM does not provide.
 func (p *peers) identifyRole(ctx context.Context, s *client.Session, remote *pg.Remote) (err error) {
-	if p.witness {
-		remote.CheckpointTimeline = remote.Lineage.Timeline // Only a rewind has to wait for a checkpoint.
+	if p.noSQL {
+		remote.CheckpointTimeline = remote.Lineage.Timeline // A rewind checks this again, with SQL.
 		remote.Standby, err = isStandby(ctx, s)
 		return err
 	}
@@ -312,14 +337,14 @@ func (p *peers) tryRoles(ctx context.Context, up pg.Upstream, rewind bool) error
 	if !rewind {
 		return nil
 	}
-	err = p.tryAccess(ctx, up, "", func(ctx context.Context, s *client.Session) error {
+	checkGrants := func(ctx context.Context, s *client.Session) error {
 		missing, err := missingFunctions(ctx, s, client.QuoteLiteral(p.cfg.ReplicationUser))
 		if err == nil && len(missing) > 0 {
 			err = errors.New("replication role lacks EXECUTE on " + strings.Join(missing, ", "))
 		}
 		return err
-	})
-	if err != nil {
+	}
+	if err := p.trySQL(up, func() error { return p.tryAccess(ctx, up, "", checkGrants) }); err != nil {
 		return fmt.Errorf("could not connect to %s for a rewind: %w", up.Address(), err)
 	}
 	return p.credentials.checkPasswordCurrent(up)
@@ -350,7 +375,7 @@ func (p *peers) checkStream(ctx context.Context, up pg.Upstream, own pg.Position
 		return err
 	}
 	var missing string
-	if p.witness {
+	if p.noSQL {
 		missing, err = w.firstMissingSegment(ctx, own.LSN)
 	} else {
 		missing, err = diagnose.FirstMissingWAL(ctx, s, w.geometry, map[string]bool{}, own.LSN, remote.Flushed)
@@ -369,8 +394,8 @@ func (p *peers) checkStream(ctx context.Context, up pg.Upstream, own pg.Position
 			return err
 		}
 	}
-	if p.witness {
-		return nil // Its own stream reports a problem with the slot.
+	if p.noSQL {
+		return nil // The stream itself reports a problem with the slot.
 	}
 	return diagnose.SlotIsFree(ctx, s, up.Slot)
 }

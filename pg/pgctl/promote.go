@@ -77,10 +77,8 @@ func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Time
 	if err := p.archiver.forbidArchiving(); err != nil {
 		return pg.Promotion{}, err
 	}
-	if !kept.Covers(held) || !p.gate.gateIsOpen(ctx) { // a standby without sessions never shows open access
-		if err := p.gate.closeGate(ctx); err != nil {
-			return pg.Promotion{}, err
-		}
+	if err := p.excludeClients(ctx, held, kept); err != nil {
+		return pg.Promotion{}, err
 	}
 	defer p.holdRecycledWAL(held.LSN)()
 	if err := checkWarrant(warrant); err != nil {
@@ -103,6 +101,29 @@ func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Time
 		return pg.Promotion{}, errors.Join(err, p.unreserve(ctx, reserved))
 	}
 	return p.runPromotion(ctx, next, kept)
+}
+
+// excludeClients closes client access and terminates client sessions, unless access may stay open.
+func (p *promoter) excludeClients(ctx context.Context, held, kept pg.Position) error {
+	server, err := p.server.requireRunning()
+	if err != nil {
+		return err
+	}
+	if !p.settings.current().Withdrawn && (!server.syncUnverified.Load() || p.server.isSealed(ctx, server)) {
+		if kept.Covers(held) && p.gate.gateIsOpen(ctx) {
+			return nil
+		}
+		if err := p.gate.closeGate(ctx); err == nil || !p.server.isSessionless(ctx, server) {
+			return err
+		}
+	}
+	// Remaining clients could read unreplicated commits, and a remaining walsender could release
+	// commits under an old setting. Without a session, only a restart rules out both.
+	p.log.Warn("restarting PostgreSQL before its promotion because it accepts no sessions")
+	if err := p.launcher.restartSealed(ctx); err != nil {
+		return err
+	}
+	return p.requirePosition(ctx, held)
 }
 
 // removeUnreachedHistories prevents a promotion from branching off a timeline that this server
@@ -131,6 +152,14 @@ func (p *promoter) removeUnreachedHistories(ctx context.Context, held pg.Positio
 		return err
 	}
 	if err := p.launcher.startStandby(ctx, pg.Upstream{}); err != nil {
+		return err
+	}
+	return p.requirePosition(ctx, held)
+}
+
+// requirePosition returns an error unless a restarted standby is fenced at the given position.
+func (p *promoter) requirePosition(ctx context.Context, held pg.Position) error {
+	if err := p.fencer.replayAll(ctx, nil); err != nil {
 		return err
 	}
 	now, err := p.fencer.position(ctx)
@@ -226,31 +255,20 @@ func (p *promoter) awaitPromotion(ctx context.Context) (pg.Timeline, error) {
 	if server == nil {
 		return 0, pg.ErrNotRunning
 	}
-	bySignal := p.server.isSessionless(ctx, server)
-	if bySignal {
-		if err := p.cfg.effects.Run("promote", func() error { return p.signalPromotion(server) }); err != nil {
-			return 0, err
-		}
+	if err := p.cfg.effects.Run("promote", func() error { return p.requestPromotion(ctx, server) }); err != nil {
+		return 0, err
 	}
-	for requested := bySignal; ; {
-		var sample roleSample
-		err := p.sessions.withSuperuser(ctx, func(s *client.Session) (err error) {
-			if !requested {
-				ask := func() error { return s.Exec(ctx, "SELECT pg_promote(wait => false)") }
-				if err := p.cfg.effects.Run("promote", ask); err != nil {
-					return err
-				}
-				requested = true
-			}
-			sample, err = roleOf(ctx, s)
-			return err
-		})
+	for usable := p.clock.Now(); ; {
+		sample, err := p.queryRole(ctx)
 		if err == nil && sample.primary {
 			// The last settings may have been written while no session could show them.
 			return sample.timeline, p.config.awaitRevision(ctx, server, p.settings.current())
 		}
-		if err != nil && !requested {
-			return 0, err
+		// The end of recovery releases the locks that the standby has replayed, but cures nothing else.
+		if err == nil || !p.hasLeftRecovery() {
+			usable = p.clock.Now()
+		} else if p.clock.Since(usable) >= p.cfg.ReloadTimeout {
+			return 0, fmt.Errorf("could not open a session on the promoted server: %w", err)
 		}
 		select {
 		case <-server.gone:
@@ -266,9 +284,23 @@ func (p *promoter) awaitPromotion(ctx context.Context) (pg.Timeline, error) {
 	}
 }
 
-// signalPromotion requests a promotion as pg_ctl does. The postmaster handles the earlier reload
-// first, so client access is closed before the server accepts any session.
-func (p *promoter) signalPromotion(server *postmaster) error {
+func (p *promoter) hasLeftRecovery() bool {
+	control, err := datadir.ReadControl(p.cfg.DataDir)
+	return err == nil && control.State == datadir.StateInProduction
+}
+
+// requestPromotion calls pg_promote, or else signals the server as pg_ctl does. The postmaster handles
+// an earlier reload first, so client access is closed before the server accepts any session.
+func (p *promoter) requestPromotion(ctx context.Context, server *postmaster) error {
+	bounded, cancel := p.withStatementTimeout(ctx, "promotion request")
+	defer cancel()
+	ask := func(s *client.Session) error { return s.Exec(bounded, "SELECT pg_promote(wait => false)") }
+	if !p.server.isSessionless(ctx, server) && p.sessions.withSuperuser(bounded, ask) == nil {
+		return nil
+	}
+	if err := context.Cause(ctx); err != nil {
+		return err
+	}
 	if err := p.cfg.account.WriteFile(p.dataPath("promote"), nil); err != nil {
 		return err
 	}
@@ -281,7 +313,7 @@ type roleSample struct {
 }
 
 func (p *promoter) queryRole(ctx context.Context) (sample roleSample, err error) {
-	if p.server.isSessionless(ctx, p.server.running()) {
+	if p.server.filesShowStandby() {
 		return sample, nil
 	}
 	ctx, cancel := p.withStatementTimeout(ctx, "role query on the local server")

@@ -215,9 +215,10 @@ func (r *rewinder) awaitSource(ctx context.Context, source pg.Upstream) (pg.Remo
 
 // runRewind runs pg_rewind and passes each line of output to the callback. The session settings
 // disable JIT, because the planner overestimates the cost of pg_rewind's file list query, and
-// compiling that query takes about twenty times as long as running it.
+// compiling that query takes about twenty times as long as running it. pg_rewind sets a safe search
+// path itself, after the login; see dialPeer.
 func (r *rewinder) runRewind(ctx context.Context, dir string, source pg.Upstream, line func(string), more ...string) error {
-	conninfo := r.peers.sourceConninfo(source, r.cfg.Database) + " options=" + pg.QuoteConninfo(client.Options(client.SettingsOf(r.cfg.version, false)))
+	conninfo := r.peers.sourceConninfo(source, r.cfg.Database) + " options=" + pg.QuoteConninfo(client.Options(withoutSearchPath(client.SettingsOf(r.cfg.version, false))))
 	args := append([]string{
 		filepath.Join(r.cfg.BinDir, "pg_rewind"), "-D", dir, "--source-server=" + conninfo,
 		"--no-ensure-shutdown", "--progress",

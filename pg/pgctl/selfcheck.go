@@ -135,6 +135,9 @@ func (s *selfChecks) selfWrite() (*selfWrite, error) {
 	s.tasks.Go(func() {
 		defer close(w.done)
 		w.err = s.sessions.withProbe(s.lifetime, "session", s.write)
+		if w.err != nil && !errors.Is(w.err, pg.ErrNoSessions) && !s.server.sessionFailure(s.server.running()).IsZero() {
+			w.err = fmt.Errorf("%w: %w", pg.ErrNoSessions, w.err)
+		}
 		if err := s.probeDataDir(); err != nil {
 			w.err = err
 		}

@@ -112,6 +112,9 @@ func (p *server) spawnWith(ctx context.Context, r process.Runner, writable bool,
 	if up := p.settings.wanted.Upstream; !up.IsZero() {
 		server.upstreams[up.Address()] = true
 	}
+	if wanted := p.settings.wanted; !wanted.GateOpen {
+		server.sealedWith = &wanted.Sync
+	}
 	p.register(server)
 	p.settings.confirmLocked(p.settings.wanted.Shown()) // a new server loads the settings that were just written
 	return server, nil
@@ -559,11 +562,17 @@ type postmaster struct {
 	collected     map[string]int64
 	stopRequested bool // Stop was called; protected by mu
 
-	diagnostic  bool            // it runs with diagnosticOptions; protected by the operation lock
-	adopted     bool            // another controller or program started the server
-	upstreams   map[string]bool // the addresses that this controller has pointed it at; protected by mu
-	fencedAt    pg.LSN          // its position when it was last fenced; protected by the operation lock
-	sessionless sessionlessState
+	diagnostic   bool            // it runs with diagnosticOptions; protected by the operation lock
+	adopted      bool            // another controller or program started the server
+	upstreams    map[string]bool // the addresses that this controller has pointed it at; protected by mu
+	fencedAt     pg.LSN          // its position when it was last fenced; protected by the operation lock
+	sessionless  sessionlessState
+	sessionCheck sessionCheck
+	// sealedWith is the value of synchronous_standby_names if the server has had no other value, and
+	// has never been open to clients. Otherwise it is nil. It is protected by mu.
+	sealedWith *string
+	// syncUnverified is true if the last SyncView had no session, and may have missed walsenders.
+	syncUnverified atomic.Bool
 }
 
 func newPostmaster(p process.Process) *postmaster {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"strconv"
 	"sync"
 	"time"
 
@@ -33,11 +34,15 @@ type sessions struct {
 
 // connect opens a new superuser session on the local server over the Unix socket.
 func (s *sessions) connect(ctx context.Context) (*client.Session, error) {
-	return s.connectAs(ctx, s.cfg.Superuser)
+	return s.dialAnyDatabase(ctx, s.cfg.Superuser, client.SettingsOf(s.cfg.version, true), s.cfg.ConnectTimeout)
 }
 
-func (s *sessions) connectAs(ctx context.Context, user string) (*client.Session, error) {
-	return s.dialAnyDatabase(ctx, user, client.SettingsOf(s.cfg.version, user == s.cfg.Superuser))
+// connectObserver opens a session for queries that are repeated after a timeout. It limits the wait
+// for locks, because each abandoned query would otherwise keep a connection slot.
+func (s *sessions) connectObserver(ctx context.Context, user string, timeout time.Duration) (*client.Session, error) {
+	settings := client.SettingsOf(s.cfg.version, user == s.cfg.Superuser)
+	settings["lock_timeout"] = strconv.FormatInt(min(s.cfg.StatementTimeout.Milliseconds(), math.MaxInt32), 10)
+	return s.dialAnyDatabase(ctx, user, settings, timeout)
 }
 
 func (s *sessions) connectTo(ctx context.Context, user, database string) (*client.Session, error) {
@@ -58,7 +63,7 @@ func (s *sessions) streamWith(ctx context.Context, extra map[string]string) (*pg
 	settings := client.SettingsOf(s.cfg.version, true)
 	settings["replication"] = "database"
 	maps.Copy(settings, extra)
-	session, err := s.dialAnyDatabase(ctx, s.cfg.Superuser, settings)
+	session, err := s.dialAnyDatabase(ctx, s.cfg.Superuser, settings, s.cfg.ConnectTimeout)
 	if err != nil {
 		return nil, err
 	}
@@ -66,8 +71,22 @@ func (s *sessions) streamWith(ctx context.Context, extra map[string]string) (*pg
 }
 
 func (s *sessions) dial(ctx context.Context, user, database string, settings map[string]string) (*pgconn.PgConn, error) {
-	ctx, cancel := timectx.With(ctx, s.clock, s.cfg.ConnectTimeout, "connection to the local PostgreSQL")
-	defer cancel()
+	return s.dialWithin(ctx, user, database, settings, s.cfg.ConnectTimeout)
+}
+
+// noTimeout is the connection timeout of the session check.
+const noTimeout time.Duration = 0
+
+func (s *sessions) dialWithin(ctx context.Context, user, database string, settings map[string]string, timeout time.Duration) (*pgconn.PgConn, error) {
+	if timeout != noTimeout {
+		// Another attempt would only occupy one more connection slot; see sessionCheck.
+		if s.server.sessionFailure(s.server.running()) == sessionTimeout {
+			return nil, s.noteError(fmt.Errorf("%w: %s", pg.ErrNoSessions, sessionTimeout.Message))
+		}
+		var cancel context.CancelFunc
+		ctx, cancel = timectx.With(ctx, s.clock, timeout, "connection to the local PostgreSQL")
+		defer cancel()
+	}
 	conn, err := client.Dial(ctx, client.Address{Host: s.cfg.SocketDir, Port: s.cfg.Port, User: user, Database: database}, settings)
 	if err != nil {
 		return nil, s.localFault(err)
@@ -77,7 +96,8 @@ func (s *sessions) dial(ctx context.Context, user, database string, settings map
 
 // localFault adds a remedy to the error if the local server's pg_hba.conf rejected the controller.
 func (s *sessions) localFault(err error) error {
-	if client.SQLState(err) != client.NotAdmitted {
+	// The same code reports a role that may not log in, and a restart would then cause an outage.
+	if answer, ok := errors.AsType[*pgconn.PgError](err); !ok || answer.Code != client.NotAdmitted || answer.Routine == "InitializeSessionUserId" {
 		return err
 	}
 	return &pg.FaultError{
@@ -112,7 +132,7 @@ func (s *sessions) withProbe(ctx context.Context, what string, work func(*probe)
 	}
 	p := s.probes.take()
 	if p == nil || !s.reusable(p, probeMaxAge) {
-		next, err := s.newProbe(ctx)
+		next, err := s.newProbe(ctx, s.cfg.ConnectTimeout)
 		switch {
 		case err == nil:
 			if p != nil {
@@ -125,12 +145,12 @@ func (s *sessions) withProbe(ctx context.Context, what string, work func(*probe)
 			if p != nil {
 				p.Close()
 			}
-			return fmt.Errorf("%s: %w", what, err)
+			return fmt.Errorf("%s: %w", what, s.noteError(err))
 		}
 	}
 	if err := work(p); err != nil || p.Substitute {
 		p.Close()
-		return err
+		return s.noteError(err)
 	}
 	s.probes.put(p)
 	return nil
@@ -143,10 +163,10 @@ func (s *sessions) reusable(p *probe, limit time.Duration) bool {
 		s.clock.Now().Sub(p.opened) < limit && !p.Conn.IsClosed()
 }
 
-func (s *sessions) newProbe(ctx context.Context) (*probe, error) {
+func (s *sessions) newProbe(ctx context.Context, timeout time.Duration) (*probe, error) {
 	p := &probe{server: s.server.running(), opened: s.clock.Now()}
 	var err error
-	if p.Session, err = s.connect(ctx); err != nil {
+	if p.Session, err = s.connectObserver(ctx, s.cfg.Superuser, timeout); err != nil {
 		return nil, err
 	}
 	row, err := p.Row(ctx, "SELECT current_setting('"+conf.RevisionParameter+"', true)")
@@ -160,7 +180,7 @@ func (s *sessions) newProbe(ctx context.Context) (*probe, error) {
 
 // withSuperuser calls the work function with the superuser's persistent session.
 func (s *sessions) withSuperuser(ctx context.Context, work func(*client.Session) error) error {
-	return s.with(ctx, &s.superuser, work)
+	return s.noteError(s.with(ctx, &s.superuser, work))
 }
 
 // withMonitor calls the work function with the persistent session of Config.MonitorUser. If the
@@ -181,8 +201,9 @@ func (s *sessions) withMonitor(ctx context.Context, work func(*client.Session) e
 		return s.withSuperuser(ctx, work)
 	case state == client.NotAdmitted, state == client.NotGranted:
 	case unconnected && isRefusal(err): // an invalid role setting or a failing login trigger
+	case unconnected && errors.Is(err, context.DeadlineExceeded): // a login trigger may hang
 	default:
-		return err
+		return s.noteError(err)
 	}
 	s.mu.Lock()
 	s.rejectsMonitor = server
@@ -215,7 +236,7 @@ func (s *sessions) with(ctx context.Context, kept *persistentSession, work func(
 		kept.drop()
 	}
 	if kept.session == nil {
-		session, err := s.connectAs(ctx, kept.user)
+		session, err := s.connectObserver(ctx, kept.user, s.cfg.ConnectTimeout)
 		if err != nil {
 			return err
 		}

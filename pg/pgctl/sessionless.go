@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/conf"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
+	"github.com/pghad/pghad/pg/pgctl/internal/host"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
@@ -35,9 +37,22 @@ type sessionlessState struct {
 // much longer than a standby takes to accept sessions after it has become consistent.
 const startupProbeInterval = 100 * time.Millisecond
 
-// isSessionless reports whether a server is a consistent standby that is waiting for more WAL and
-// refuses connections. For a server that accepts connections, it only reads postmaster.pid.
+// isSessionless reports whether a server is a consistent standby that gives the controller no session.
 func (p *server) isSessionless(ctx context.Context, server *postmaster) bool {
+	return !p.sessionFailure(server).IsZero() && p.filesShowStandby() || p.awaitsSnapshot(ctx, server)
+}
+
+// filesShowStandby reports whether the running server is in recovery. A promotion removes the signal
+// file before the server accepts writes, and a primary's control file never shows archive recovery.
+func (p *server) filesShowStandby() bool {
+	control, err := datadir.ReadControl(p.cfg.DataDir)
+	signal, _ := host.Exists(p.dataPath(datadir.SignalFile)) // an error proves nothing
+	return signal && err == nil && control.State == datadir.StateInArchiveRecovery
+}
+
+// awaitsSnapshot reports whether a consistent standby needs more WAL before it accepts its first
+// connection. For a server that accepts connections, it only reads postmaster.pid.
+func (p *server) awaitsSnapshot(ctx context.Context, server *postmaster) bool {
 	if file := p.pidFile(); server == nil || file.PID != server.pid || file.Status != "starting" {
 		return false
 	}
@@ -80,13 +95,29 @@ func durablePosition(ctx context.Context, scanner *datadir.Scanner, dataDir stri
 	return end.Position, end.Flush(dataDir)
 }
 
-// noteUpstream records an upstream before it is written to the configuration of a running server.
-func (p *server) noteUpstream(up pg.Upstream) {
+// noteSettings records settings before they are written to the configuration of a running server.
+func (p *server) noteSettings(s conf.State) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if server := p.postmaster; server != nil && !up.IsZero() {
-		server.upstreams[up.Address()] = true
+	server := p.postmaster
+	if server == nil {
+		return
 	}
+	if !s.Upstream.IsZero() {
+		server.upstreams[s.Upstream.Address()] = true
+	}
+	if server.sealedWith != nil && (s.GateOpen || s.Sync != *server.sealedWith) {
+		server.sealedWith = nil
+	}
+}
+
+// isSealed reports whether a server can have neither clients nor walsenders with an outdated
+// synchronous_standby_names. This needs no session.
+func (p *server) isSealed(ctx context.Context, server *postmaster) bool {
+	p.mu.Lock()
+	sealed := server != nil && server.sealedWith != nil
+	p.mu.Unlock()
+	return sealed || p.awaitsSnapshot(ctx, server)
 }
 
 // neverHadOtherUpstream reports whether a server has had no upstream but the given one, which may be

@@ -26,15 +26,17 @@ import (
 // observer reports the status of the server.
 type observer struct {
 	*base
-	settings     *settingsRecord
-	config       *configuration
-	archiver     *archiver
-	archiveQueue *archiveQueue
-	server       *server
-	sessions     *sessions
-	selfChecks   *selfChecks
-	unresponsive unresponsive // protected by mu
-	lastSettings atomic.Pointer[settingsRow]
+	settings       *settingsRecord
+	config         *configuration
+	archiver       *archiver
+	archiveQueue   *archiveQueue
+	server         *server
+	sessions       *sessions
+	selfChecks     *selfChecks
+	unresponsive   unresponsive               // protected by mu
+	managed        atomic.Pointer[postmaster] // the last server that has shown the controller's settings
+	sessionsFailed atomic.Bool                // the last status had a SessionFailure
+	lastSettings   atomic.Pointer[settingsRow]
 	// recovering records when the postmaster of a given generation was first seen replaying WAL
 	// during startup. It is protected by mu.
 	recovering struct {
@@ -54,6 +56,7 @@ func (o *observer) status(ctx context.Context) (found pg.Status, _ error) {
 	if server == nil {
 		return o.absentStatus(ctx, status)
 	}
+	defer o.observeSessions(&found, server)
 	row, err := o.queryStatus(ctx)
 	if err != nil && ctx.Err() == nil && o.server.running() == server && o.shouldRetry(err) {
 		row, err = o.queryStatus(ctx)
@@ -62,11 +65,12 @@ func (o *observer) status(ctx context.Context) (found pg.Status, _ error) {
 		if o.server.running() != server {
 			return o.absentStatus(ctx, o.processStatus()) // the server exited in the meantime
 		}
-		if client.SQLState(err) == client.CannotConnectNow && status.Process == pg.ProcessStarting && o.server.isSessionless(ctx, server) {
+		if status.Process != pg.ProcessStopping && o.server.isSessionless(ctx, server) {
 			if err = o.fillFromFiles(ctx, &status, server); err == nil {
 				o.clearUnresponsive()
 				return status, nil
 			}
+			status.NoSessions = ctx.Err() != nil // the next call continues to read the WAL
 		}
 		o.markUnresponsive(&status, server)
 		status.Err = err.Error()
@@ -197,8 +201,10 @@ func (o *observer) absentStatus(ctx context.Context, status pg.Status) (pg.Statu
 }
 
 func (o *observer) fill(status *pg.Status, row statusRow) error {
-	status.GateOpen = o.settings.gateOf(row.Revision)
-	o.settings.confirm(row.Revision)
+	status.GateOpen = o.settings.gateOf(row.Revision) && !o.settings.current().Withdrawn
+	if o.settings.confirm(row.Revision) {
+		o.managed.Store(o.server.running())
+	}
 	status.Version = row.Version
 	status.SystemID = row.System
 	status.Replayed = row.Replayed

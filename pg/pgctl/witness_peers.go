@@ -14,7 +14,7 @@ import (
 
 func newWitnessPeers(cfg Config) *peers {
 	b := &base{cfg: cfg, clock: cfg.Clock, log: cfg.Logger}
-	return &peers{base: b, credentials: &credentials{base: b}, witness: true}
+	return &peers{base: b, credentials: &credentials{base: b}, witness: true, noSQL: true}
 }
 
 // hasWitnessCertificate reports whether the node logs in as Config.WitnessUser. It reads the file

@@ -18,6 +18,8 @@ const (
 	ProgramLimitExceeded   = "54000"
 	NotInPrerequisiteState = "55000"
 	ObjectInUse            = "55006"
+	LockNotAvailable       = "55P03"
+	QueryCanceled          = "57014"
 	CannotConnectNow       = "57P03" // the server is starting up or shutting down
 	UndefinedFile          = "58P01"
 )

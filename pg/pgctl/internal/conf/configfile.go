@@ -122,11 +122,15 @@ func (c *Files) conf(s State, user string) string {
 // parameters that the user has set in postgresql.conf; the controller's defaults for those are
 // omitted.
 func (c *Files) managed(s State, chosen map[string]bool) []Setting {
+	listen := c.ListenHost
+	if s.Withdrawn {
+		listen = ""
+	}
 	lines := []Setting{
 		{"data_directory", c.DataDir},
 		{"hba_file", c.dataPath(HBAFile)},
 		{"ident_file", c.dataPath(IdentFile)},
-		{"listen_addresses", c.ListenHost},
+		{"listen_addresses", listen},
 		{"port", strconv.Itoa(c.Port)},
 		{"unix_socket_directories", c.SocketDir},
 		{"cluster_name", c.Name},
@@ -530,6 +534,8 @@ type State struct {
 	// NoDelay makes the server replay WAL immediately, regardless of recovery_min_apply_delay and
 	// max_standby_streaming_delay, until it is next pointed at an upstream.
 	NoDelay bool `json:"no_delay,omitempty"`
+	// Withdrawn makes a standby listen only on its Unix socket, until its next start.
+	Withdrawn bool `json:"withdrawn,omitempty"`
 	// StandbySlots is the value of synchronized_standby_slots, and SyncSlots makes a standby synchronize
 	// the failover slots of its upstream.
 	StandbySlots string `json:"standby_slots,omitempty"`

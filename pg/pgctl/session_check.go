@@ -1,0 +1,169 @@
+package pgctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pghad/pghad/internal/procfs"
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/client"
+)
+
+// This file tests in the background whether a server gives the controller a new session.
+//
+// The test has no timeout. A backend that waits for a lock during its login does not notice that its
+// client has left, so repeated attempts would use up the clients' connection slots.
+
+const (
+	// sessionCheckInterval is the interval between routine tests on a standby. The self-check opens
+	// new sessions on a primary.
+	sessionCheckInterval = 15 * time.Second
+	// sessionRecheckInterval is the minimum interval between tests after a sign of failure.
+	sessionRecheckInterval = 500 * time.Millisecond
+)
+
+// sessionCheck is the state of the tests of one postmaster.
+type sessionCheck struct {
+	mu      sync.Mutex
+	started time.Time         // when the last test began
+	pending int               // the number of tests that have begun since one finished
+	failure pg.SessionFailure // of the last test that finished
+}
+
+var _ pg.SessionChecker = (*Controller)(nil)
+
+// CheckSessions implements pg.SessionChecker.
+func (c *Controller) CheckSessions() { c.sessions.startCheck(true) }
+
+// SessionFailure implements pg.SessionChecker.
+func (c *Controller) SessionFailure() pg.SessionFailure {
+	return c.server.sessionFailure(c.server.running())
+}
+
+// observeSessions adds the result of the tests to a status, and starts the next test if it is due.
+func (o *observer) observeSessions(status *pg.Status, server *postmaster) {
+	status.SessionFailure = o.server.sessionFailure(server)
+	failed := !status.SessionFailure.IsZero()
+	status.NoSessions = status.NoSessions || failed && status.IsStandby()
+	if failed || status.IsStandby() {
+		o.sessions.startCheck(failed)
+	}
+	// Someone may have replaced a generated file, such as pg_hba.conf.
+	if before := o.sessionsFailed.Swap(failed); failed && !before && o.managed.Load() == server {
+		o.config.rewriteInBackground(server)
+	}
+}
+
+// noteError starts a test if an error may mean that sessions do not work. It returns the error.
+func (s *sessions) noteError(err error) error {
+	_, unconnected := errors.AsType[*pgconn.ConnectError](err)
+	if unconnected || client.SQLState(err) != "" || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, pg.ErrNoSessions) {
+		s.startCheck(true)
+	}
+	return err
+}
+
+// startCheck starts a test if one is due. Unless a failure is suspected, the test only logs in.
+func (s *sessions) startCheck(suspected bool) {
+	server := s.server.running()
+	if server == nil {
+		return
+	}
+	check := &server.sessionCheck
+	check.mu.Lock()
+	defer check.mu.Unlock()
+	interval := sessionCheckInterval
+	switch {
+	case check.pending > 0: // a few more attempts, because only that backend may be stuck
+		interval = s.cfg.ConnectTimeout << (2 * min(check.pending, 6))
+	case suspected:
+		interval = sessionRecheckInterval
+	case check.started.IsZero(): // the caller has just opened a session
+		check.started = s.clock.Now().Add(-sessionRecheckInterval)
+	}
+	if !check.started.IsZero() && s.clock.Since(check.started) < interval || !s.server.acceptsConnections(server) {
+		return
+	}
+	check.started = s.clock.Now()
+	check.pending++
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		return
+	}
+	s.tasks.Go(func() {
+		failure := describeSessionError(s.trySession(suspected))
+		check.mu.Lock()
+		defer check.mu.Unlock()
+		check.pending, check.failure = 0, failure
+	})
+}
+
+// trySession logs in. If thorough is true, it also runs the queries that observe and fence a server,
+// and keeps the session as the probe, because a slow server may never finish a login in time.
+func (s *sessions) trySession(thorough bool) error {
+	p, err := s.newProbe(s.lifetime, noTimeout)
+	if err != nil {
+		return err
+	}
+	if thorough {
+		err = p.Conn.ExecParams(s.lifetime, fmt.Sprintf(statusQuery, overriddenQuery()), [][]byte{{}}, nil, nil, nil).Read().Err
+	}
+	if thorough && err == nil {
+		err = p.Exec(s.lifetime, fenceQuery)
+	}
+	if !thorough || err != nil || p.Substitute {
+		p.Close()
+		return err
+	}
+	p.opened = s.clock.Now()
+	s.probes.put(p)
+	return nil
+}
+
+var sessionTimeout = pg.SessionFailure{Code: pg.SessionTimeout, Message: "the login or a query hangs, for example on a locked system catalog"}
+
+func describeSessionError(err error) pg.SessionFailure {
+	switch answer, answered := errors.AsType[*pgconn.PgError](err); {
+	case err == nil:
+		return pg.SessionFailure{}
+	case !answered:
+		return pg.SessionFailure{Code: pg.SessionBroken, Message: err.Error()}
+	case answer.Code == client.LockNotAvailable, answer.Code == client.QueryCanceled: // lock_timeout, authentication_timeout
+		return sessionTimeout
+	default:
+		return pg.SessionFailure{Code: answer.Code, Message: answer.Message}
+	}
+}
+
+// sessionFailure returns the result of the last test, or a timeout if the current one is overdue. The
+// server may be nil.
+func (p *server) sessionFailure(server *postmaster) pg.SessionFailure {
+	if server == nil {
+		return pg.SessionFailure{}
+	}
+	check := &server.sessionCheck
+	check.mu.Lock()
+	failure := check.failure
+	if check.pending > 1 || check.pending == 1 && p.clock.Since(check.started) >= p.cfg.ConnectTimeout {
+		failure = sessionTimeout
+	}
+	check.mu.Unlock()
+	if failure.IsZero() || !p.acceptsConnections(server) {
+		return pg.SessionFailure{}
+	}
+	return failure
+}
+
+// acceptsConnections reports whether a postmaster has finished starting, and is neither stopping nor
+// suspended. Otherwise a failed session is expected.
+func (p *server) acceptsConnections(server *postmaster) bool {
+	file := p.pidFile()
+	stat, err := procfs.Read(server.pid)
+	return file.PID == server.pid && file.Status == "ready" && (err != nil || stat.State != 'T')
+}
