@@ -21,6 +21,7 @@ type capabilities struct {
 	pinger            pg.Pinger
 	recoveryChecker   pg.RecoveryChecker
 	retainer          pg.Retainer
+	sessionChecker    pg.SessionChecker
 	streamChecker     pg.StreamChecker
 	suspender         pg.Suspender
 	transferTester    pg.TransferTester
@@ -42,6 +43,7 @@ func capabilitiesOf(controller pg.Controller) (c capabilities) {
 	c.pinger, _ = pg.As[pg.Pinger](controller)
 	c.recoveryChecker, _ = pg.As[pg.RecoveryChecker](controller)
 	c.retainer, _ = pg.As[pg.Retainer](controller)
+	c.sessionChecker, _ = pg.As[pg.SessionChecker](controller)
 	c.streamChecker, _ = pg.As[pg.StreamChecker](controller)
 	c.suspender, _ = pg.As[pg.Suspender](controller)
 	c.transferTester, _ = pg.As[pg.TransferTester](controller)

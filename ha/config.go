@@ -200,6 +200,7 @@ func (n *Node) assemble() error {
 		Store: cfg.Store, Locker: e.locker, Keys: e.keys, Postgres: cfg.Postgres, Memory: e.memory, Name: cfg.Name,
 		Priority: cfg.Priority, NoFailover: cfg.NoFailover, MaxLag: cfg.MaxLag, Timing: cfg.Timing, Clock: cfg.Clock, Wall: cfg.Wall,
 		Promised: promiser.Bound, MinInterval: cfg.MinFailoverInterval, Delayed: func() bool { return n.server.delayed }, Refuse: cfg.Policy.Failover,
+		Failed:   func() int { return len(n.follower.unopened) },
 		Upstream: e.catchUpSource, Rand: cfg.Rand, Logger: cfg.Logger, OnStep: cfg.Events.Election, Effects: cfg.Effects,
 	})
 	if err != nil {

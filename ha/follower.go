@@ -46,6 +46,7 @@ type follower struct {
 	withoutCopy  bool      // the operator's last release of preserved data does not require a copy
 	retained     string    // the label of the data that was last kept
 	cloneStarted func()    // notifies the operator that the requested re-clone has started
+	unopened     []uint64  // the elections that this node has won since the cluster last accepted connections
 	failing      time.Time // wall-clock time of the first of the consecutive copy failures
 }
 
@@ -156,6 +157,9 @@ func (f *follower) vote(ctx context.Context, records record.Cluster, pause time.
 	if out.Plan.Action == election.CastVote || out.Plan.Action == election.CatchUp {
 		f.server.clearUpstream() // the server may have been isolated
 	}
+	if out.Plan.Action == election.TakeOver && !slices.Contains(f.unopened, out.Plan.ID) {
+		f.unopened = append(f.unopened, out.Plan.ID)
+	}
 	f.why = out.Plan.Why
 	if out.Office != nil {
 		f.preserved = ""
@@ -164,6 +168,14 @@ func (f *follower) vote(ctx context.Context, records record.Cluster, pause time.
 		pause = 0
 	}
 	return out.Office, pause, err
+}
+
+// noteOpenAccess forgets this node's failures as a winner once a primary accepts connections.
+func (f *follower) noteOpenAccess(v observation) {
+	published := v.records.Status.Value
+	if v.server.IsPrimary() && v.server.GateOpen || published.Gate == "open" && published.Term == v.records.Failover.Value.ID {
+		f.unopened = nil
+	}
 }
 
 // voteWithoutServer lets the Elector vote from the files once the server has failed to start several
@@ -193,6 +205,10 @@ func (f *follower) follow(ctx context.Context, v observation, urgent bool) (time
 	term, err := currentTerm(v.records)
 	if err != nil {
 		return shortPause, err
+	}
+	// The leader must learn within a TTL whether a failover would help; see lead.FailoverIsFutile.
+	if leader, _ := v.records.Member(term.Primary); !leader.SessionFailure.IsZero() && f.optional.sessionChecker != nil {
+		f.optional.sessionChecker.CheckSessions()
 	}
 	to, why, unknown := f.chooseUpstream(v.records, term, v.server.Streams())
 	view := f.view(v, term, to)
@@ -286,7 +302,7 @@ func (f *follower) plan(ctx context.Context, system string, view *follow.View, d
 				return plan, err
 			}
 			view.Isolated = &follow.Isolated{}
-			if view.HasPosition() {
+			if view.HasPosition() && plan.Isolation != follow.StopServer {
 				view.Isolated = f.position(ctx)
 			}
 		case follow.Identify:
@@ -372,7 +388,7 @@ func (f *follower) isolate(ctx context.Context, how follow.Isolation) error {
 		return nil
 	}
 	f.server.clearUpstream()
-	if how == follow.StopCopy {
+	if how == follow.StopServer {
 		return f.server.stop(ctx, pg.StopImmediate)
 	}
 	if how == follow.StartIsolated {

@@ -213,7 +213,7 @@ func (n *Node) publishView(v observation) publish.View {
 	view := publish.View{
 		Now: n.cfg.Clock.Now(), Wall: n.cfg.Wall(), Timing: n.cfg.Timing, Name: n.cfg.Name, Session: leasing.LockerOf(n.locker).InForce(),
 		Records: v.records, Server: v.server, Data: v.data, Own: own, Leads: n.leader.active(), Slots: n.settings.Slots,
-		Delayed: n.server.delayed,
+		Delayed: n.server.delayed, Serves: n.leader.servesUnobserved(v.server),
 	}
 	if n.plan.Action == role.Wait && !n.follower.replica.Verified(v.server) {
 		view.Server.Receiver = nil // without usable records, a new connection cannot be verified

@@ -64,6 +64,9 @@ type NodeStatus struct {
 	Leaving bool
 	// CannotCommit is the reason why the primary has been unable to commit for half a TTL, or "".
 	CannotCommit string
+	// Unobserved is true if the primary does not answer the status query, but keeps its role because
+	// it is only slow or a failover would not help.
+	Unobserved bool
 	// Diverged is true if the node is preserved or a stray, so that its data may differ from the
 	// cluster's. See docs/runbooks.md.
 	Diverged bool
@@ -181,7 +184,9 @@ func (n *Node) warnings() (codes, texts []string) {
 	if state := n.configState(); state != nil && state.Problem != "" {
 		all = append(all, warn.ConfigRejected.Newf("could not apply the cluster configuration on this node: %s", state.Problem))
 	}
-	if n.status.Server.NoSessions {
+	if failure := n.status.Server.SessionFailure; !failure.IsZero() {
+		all = append(all, warn.NoSessions.Newf("pghad cannot use a new session on this node's server: %s", failure.Message))
+	} else if n.status.Server.NoSessions {
 		all = append(all, warn.NoSessions.Newf("PostgreSQL replicates and can take part in a failover, but accepts no connections "+
 			"until a transaction with more than 64 subtransactions has ended on the primary"))
 	}

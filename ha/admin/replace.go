@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/ha/election"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
@@ -58,6 +59,10 @@ func (o *Operator) replace(ctx context.Context, shown FailoverPreview, by string
 	}
 	term := record.Term{
 		ID: state.ID, Primary: winner.Node, Timeline: shown.Override.Position.Timeline, At: state.Opened, Loss: state.Loss, Cause: record.CauseOperator,
+	}
+	if now.Failover.Value.Open() { // The winner catches up from the voters in this report.
+		term.Report = clusterstate.WithWinner(now, election.Plan{Code: election.CodeOperator, Winner: winner, Why: state.Reason}).Report
+		term.Report.By = by
 	}
 	txn := dcs.Txn{
 		If: append(electionGuards(now, keys), now.History.Guard(keys.History())),

@@ -148,7 +148,7 @@ func (h Health) isPrimary(now time.Time) bool {
 	case s.Health == pg.HealthAlive:
 		return s.Role == pg.RolePrimary
 	default: // a single failed probe does not prove that the server is down
-		return h.Admitted && s.Process == pg.ProcessRunning && !s.UnknownSince.IsZero() && now.Sub(s.UnknownSince) < h.TTL/2
+		return h.Unobserved || h.Admitted && s.Process == pg.ProcessRunning && !s.UnknownSince.IsZero() && now.Sub(s.UnknownSince) < h.TTL/2
 	}
 }
 

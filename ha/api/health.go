@@ -36,6 +36,8 @@ type Health struct {
 	// Admitted is true if the server has been opened to clients since the node acquired the write
 	// lease. If such a server stops responding, it is still reported as the primary for TTL/2.
 	Admitted bool
+	// Unobserved lifts that limit; see ha.NodeStatus.Unobserved.
+	Unobserved bool
 	// Leaving is true if the server is being drained or stopped for planned work, such as a
 	// switchover. It is then reported neither as the primary nor as a replica.
 	Leaving bool
@@ -89,7 +91,7 @@ func (n nodeHealth) Health() Health {
 		Cluster: status.Cluster, Name: status.Name, Version: status.AgentVersion,
 		Server: status.Server, Copying: status.Local.Copying,
 		WritableUntil: status.WritableUntil, Admitted: status.Admitted, Leaving: status.Leaving, Diverged: status.Diverged, Hangs: status.Hangs != "",
-		CannotCommit: status.CannotCommit != "", Term: status.Term, Witness: status.Witness,
+		CannotCommit: status.CannotCommit != "", Unobserved: status.Unobserved, Term: status.Term, Witness: status.Witness,
 		Maintenance: status.Local.Maintenance, SeenStore: status.ReadAt, TTL: status.Timing.TTL,
 		MaxLag: settings.MaxLag, Tags: tagsOf(settings.Tags, settings.NoFailover, settings.NoSync, settings.Priority),
 	}

@@ -25,7 +25,6 @@ package election
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 	"time"
@@ -54,9 +53,9 @@ type Vote struct {
 	// Delayed is true if the node has WAL whose replay is delayed by recovery_min_apply_delay, and
 	// that it would have to replay before a promotion.
 	Delayed bool
-	Stopped bool // Delayed is set because the node's server is not usable
-	// Failed is the number of recent terms that this node won without being promoted, since the
-	// last successful promotion.
+	Stopped bool   // the node's server is not usable, so it can neither win nor send WAL
+	Unfit   string // why the node expects that it could not serve as the primary, or ""
+	// Failed is the number of recent elections that this node won without opening client access.
 	Failed int
 	// Doubt is the reason why the data may lack commits that the node acknowledged, or "". For
 	// example, the host rebooted and the disk may have lost its last writes.
@@ -99,6 +98,9 @@ type View struct {
 
 	Manager     string // the holder of the coordinator's lock, or ""
 	ManagerIsMe bool   // this node holds that lock with its current lease
+
+	// Started is true if this node has voted as Vote.Stopped, and its server has started since.
+	Started bool
 
 	// Promised is the remaining time of this node's promise not to vote.
 	Promised time.Duration
@@ -150,8 +152,8 @@ type View struct {
 	// The remaining fields mainly apply to async mode.
 
 	// Present lists the running nodes. The election waits for their votes until the deadline in
-	// three cases: in async mode, while Founding is true, and if the best candidate is a delayed
-	// standby or has failed to be promoted before.
+	// three cases: in async mode, while Founding is true, and if the best candidate is delayed
+	// or impaired (see Choose).
 	Present []string
 	// Published is the recorded primary's last published position.
 	Published pg.Position
@@ -303,7 +305,7 @@ func decideFencing(v View) Plan {
 		return open(v, CodePledgedAbove, fmt.Sprintf("this node has promised term %d, which is newer than the open election %d", v.Pledge, v.ID))
 	case !slices.Contains(v.Electorate, v.Self):
 		return wait(CodeNotInElectorate, "%s is not in the electorate", v.Self).of(v.ID)
-	case !slices.ContainsFunc(v.Votes, func(vote Vote) bool { return vote.Member == v.Self }):
+	case v.Started, !slices.ContainsFunc(v.Votes, func(vote Vote) bool { return vote.Member == v.Self }):
 		if choice := Choose(v); v.ManagerIsMe && v.Overdue > v.Deadline && choice.Action == Name {
 			return choice.of(v.ID) // the other votes suffice, and this node could not isolate itself
 		}
@@ -329,6 +331,9 @@ func decideFencing(v View) Plan {
 	switch {
 	case choice.Action == CatchUp && v.Overdue > limit && !yielded:
 		return open(v, CodeNotCaughtUp, fmt.Sprintf("%s, but did not finish within %s", choice.Why, limit))
+	// An agent of an earlier release replaces the vote of a stopped server only in a new election.
+	case choice.Code == CodeStopped && v.Overdue > limit:
+		return open(v, CodeStopped, choice.Why)
 	case choice.Action == CatchUp && choice.Winner != v.Self:
 		return wait(choice.Code, "%s", choice.Why).of(v.ID)
 	case choice.Action == Name && v.Manager != "" && !v.ManagerIsMe:
@@ -338,82 +343,46 @@ func decideFencing(v View) Plan {
 }
 
 func decideWon(v View) Plan {
+	late := v.Overdue > v.Deadline+v.TTL || v.Handover && v.Overdue > v.Deadline
+	// A late winner that is also the coordinator keeps the other nodes from opening a new election.
+	blocksOthers := late && v.ManagerIsMe && len(v.There) > 1
 	switch {
-	case v.Winner == v.Self && (v.Pledge == v.ID || v.Handover && v.Pledge < v.ID):
+	case v.Winner == v.Self && (v.Pledge == v.ID || v.Handover && v.Pledge < v.ID) && !blocksOthers:
 		return Plan{Action: TakeOver, ID: v.ID, Winner: v.Winner}
-	case v.Overdue > v.Deadline+v.TTL, v.Handover && v.Overdue > v.Deadline:
+	case late:
 		return open(v, CodeWinnerLate, fmt.Sprintf("%s won election %d but did not become the leader within %s", v.Winner.Node, v.ID, v.Overdue))
 	default:
 		return wait(CodeWinnerComes, "%s won and is becoming the leader", v.Winner.Node).of(v.ID)
 	}
 }
 
-// maxTries is the number of consecutive failed promotions after which other nodes are preferred.
-const maxTries = 2
-
 // PauseAfter returns the backoff before the next election after the given number of consecutive
-// failed promotions. Two nodes get their attempts without delay. Beyond that an operator is
+// failed promotions. The first few attempts have no delay. Beyond that an operator is
 // probably needed, and every further term uses up a history entry and a timeline ID.
 func PauseAfter(failed int, observe time.Duration) time.Duration {
-	const longest = time.Minute
-	if failed <= 2*maxTries {
+	const promptAttempts, longest = 4, time.Minute
+	if failed <= promptAttempts {
 		return 0
 	}
-	return min(observe<<min(failed-2*maxTries-1, 16), longest)
+	return min(observe<<min(failed-promptAttempts-1, 16), longest)
 }
 
 // Choose names the winner among the valid votes of an election, or reports which votes are missing.
 // Votes of nodes that are not recorded do not count. If the most advanced voter is not eligible to
 // win, an eligible node first streams the missing WAL from it.
 //
-// Until the deadline, two kinds of candidates rank below every other eligible candidate: those
-// whose last promotions failed, for example because of a full disk, and those whose replay is
-// delayed. This applies even if the other candidates have not voted yet or must first catch up from
-// the lower-ranked one.
+// A voter is impaired if it is Stopped or Unfit, or has Failed. An impaired or Delayed voter wins
+// only if no sounder candidate can, and a Stopped voter never does. The WAL of an impaired voter is
+// ignored if the other votes cover every acknowledged commit.
 func Choose(v View) Plan {
 	switch {
 	case v.Manual:
 		return v.chooseFormerPrimary()
 	case v.Candidate != "":
 		return v.chooseCandidate()
-	case v.Overdue > v.Deadline:
-		return v.choose()
+	default:
+		return v.chooseSoundest()
 	}
-	if votes, some := deprioritize(v.Votes); some {
-		others := v
-		others.Votes = votes
-		if plan := others.choose(); plan.Action == Name || plan.Action == CatchUp {
-			return plan
-		}
-	}
-	plan := v.choose()
-	reluctant := slices.IndexFunc(v.Votes, func(vote Vote) bool { return vote.Member == plan.Winner && (vote.Failed >= maxTries || vote.Delayed) })
-	if awaited := v.awaited(plan.Missing); plan.Action == Name && len(awaited) > 0 && reluctant >= 0 {
-		return wait(CodeVotesAwaited,
-			"%s, but %s; waiting for the other running nodes until %s after the start of the election; missing: %s",
-			plan.Why, v.Votes[reluctant].barred(), v.Deadline, names(awaited)).without(awaited)
-	}
-	return plan
-}
-
-// deprioritize returns the votes with MayWin cleared for two kinds of candidates: those that have
-// failed too often and more often than another eligible one, and delayed standbys if a candidate
-// without delay exists. It reports whether it changed any vote.
-func deprioritize(votes []Vote) (given []Vote, some bool) {
-	fewest, prompt := math.MaxInt, false
-	for _, v := range votes {
-		if v.MayWin && v.HasPosition {
-			fewest = min(fewest, v.Failed)
-			prompt = prompt || !v.Delayed && v.Failed < maxTries
-		}
-	}
-	given = slices.Clone(votes)
-	for i, v := range given {
-		if v.MayWin && (v.Failed >= maxTries && v.Failed > fewest || v.Delayed && prompt) {
-			given[i].MayWin, some = false, true
-		}
-	}
-	return given, some
 }
 
 // barred explains why a voter with a position may not win.
@@ -421,10 +390,12 @@ func (v Vote) barred() string {
 	switch {
 	case v.Member.IsWitness():
 		return "is a witness"
-	case v.Failed >= maxTries:
-		return fmt.Sprintf("could not be promoted in its last %d terms", v.Failed)
 	case v.Stopped:
 		return "could not start its server"
+	case v.Unfit != "":
+		return "could not serve (" + v.Unfit + ")"
+	case v.Failed > 0:
+		return "did not open client access after its last election"
 	case v.Delayed:
 		return "is a delayed standby (recovery_min_apply_delay)"
 	}
@@ -614,11 +585,16 @@ func rankVotes(votes []Vote) []Vote {
 // catchUp is like behind, but consecutive elections use different sources if several voters have the
 // highest position. A vote does not show whether its server can send WAL to the candidate.
 func (v View) catchUp(held []Vote, missing []quorum.Member) Plan {
-	var plans []Plan
+	var plans, sound []Plan
 	for i, source := range held {
 		if plan := behind(held[i:], missing); source.Position == held[0].Position && !source.Stopped && plan.Action == CatchUp {
-			plans = append(plans, plan)
+			if plans = append(plans, plan); !source.isImpaired() {
+				sound = append(sound, plan)
+			}
 		}
+	}
+	if len(sound) > 0 && v.Overdue <= v.Deadline {
+		plans = sound
 	}
 	if len(plans) == 0 {
 		return behind(held, missing)

@@ -33,7 +33,7 @@ func (v View) chooseCandidate() Plan {
 	for i, vote := range v.Votes {
 		v.Votes[i].MayWin = vote.MayWin && vote.Member.Node == v.Candidate
 	}
-	plan := v.choose()
+	plan := v.chooseSoundest()
 	if plan.Code == CodeNoFailover || plan.Action == CatchUp {
 		plan.Why = "an operator chose " + v.Candidate + ", which has not voted as an eligible node with the highest WAL position yet"
 	}

@@ -100,7 +100,7 @@ func candidateOf(v View, held []Vote, candidate string) (Vote, error) {
 		if len(held) == 0 {
 			return Vote{}, errors.New("no voter has a data directory with a valid WAL position")
 		}
-		if i := slices.IndexFunc(held, func(vote Vote) bool { return vote.MayWin }); i >= 0 {
+		if i := slices.IndexFunc(held, func(vote Vote) bool { return vote.MayWin && !vote.Stopped }); i >= 0 {
 			return held[i], nil
 		}
 		return held[0], nil

@@ -44,6 +44,7 @@ const (
 	CodeInDoubt         Code = "in-doubt"          // a voter may have lost commits that a missing node has
 	CodeNoPosition      Code = "no-position"       // no voter has a valid position
 	CodeNoFailover      Code = "nofailover"        // no voter may win
+	CodeStopped         Code = "stopped"           // the election needs a voter whose server does not start
 	CodeCatchingUp      Code = "catching-up"       // an eligible node is streaming missing WAL
 	CodeDiverged        Code = "diverged"          // no eligible node is known to share the most advanced node's history
 	CodeWALGap          Code = "wal-gap"           // the witness lacks the WAL that the best eligible node needs next
@@ -61,7 +62,8 @@ const (
 	VerdictAhead      Verdict = "ahead"        // more WAL than the winner, but not eligible or overruled
 	VerdictPriority   Verdict = "priority"     // the same position, but a lower priority
 	VerdictName       Verdict = "name"         // equal except that its name sorts later
-	VerdictFailed     Verdict = "not-promoted" // the same position, but its last promotions failed
+	VerdictFailed     Verdict = "not-promoted" // the same position, but it has won before and did not open
+	VerdictUnfit      Verdict = "unfit"        // the same position, but it could not serve
 	VerdictNoFailover Verdict = "nofailover"   // the same position, but it may not win
 	VerdictNoPosition Verdict = "no-position"  // isolated, but its data is not consistent
 	VerdictMissing    Verdict = "missing"      // it has not voted
@@ -105,8 +107,10 @@ func verdict(vote, chosen Vote) Verdict {
 		return VerdictAhead
 	case !vote.MayWin:
 		return VerdictNoFailover
-	case vote.Failed >= maxTries && vote.Failed > chosen.Failed:
+	case vote.Failed > chosen.Failed:
 		return VerdictFailed
+	case vote.isImpaired() && vote.handicap() > chosen.handicap():
+		return VerdictUnfit
 	case vote.Priority < chosen.Priority:
 		return VerdictPriority
 	}

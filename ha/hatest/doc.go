@@ -164,6 +164,7 @@
 //	    large server                 large NODE startup|replay|checkpoint|shutdown|promotion|copy 3m
 //	F35 corrupt files                lose-history, damage
 //	    corrupt WAL tail, no reboot  damage-wal NODE BYTES server|agent
+//	    broken startup or login      symptom NODE sessions-fail|sessions-hang|no-start|no-open
 //	    after an online upgrade      upgraded (at 0s)
 //	    records of another cluster   wrong-store NODE young|clone|restored|other
 //	F36 rewind fails                 fail or hang at each step; crash, kill-agent at crash points

@@ -21,6 +21,7 @@ func NewPlan(seed uint64) Plan {
 	drawWitness(&p, newRand(seed, streamWitness))
 	drawZones(&p, newRand(seed, streamZones))
 	drawSavepoints(&p, newRand(seed, streamSavepoints))
+	drawSymptoms(&p, newRand(seed, streamSymptoms))
 	drawLargeServers(&p, newRand(seed, streamLarge))
 	return p
 }

@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // impostor connects a WAL receiver to the primary under a node's name. Its acknowledgments do not
@@ -60,6 +61,15 @@ func (s *simulation) savepoints(h *host) (undo func()) {
 		return nil
 	}
 	return func() { s.servers.touch(); end() }
+}
+
+// symptom gives a server a pgtest.Symptom.
+func (s *simulation) symptom(i Incident, h *host) (undo func()) {
+	cure, err := s.servers.cluster.Afflict(h.name, pgtest.Symptom(i.Args[1]))
+	if err != nil {
+		return nil
+	}
+	return func() { s.servers.touch(); cure() }
 }
 
 // receiver connects a third-party WAL receiver that reports a position the given number of bytes

@@ -42,6 +42,7 @@ const (
 	streamNoFailover  randStream = "nofailover"
 	streamWitness     randStream = "witness"
 	streamLarge       randStream = "large"
+	streamSymptoms    randStream = "symptoms"
 	streamSavepoints  randStream = "savepoints"
 	streamZones       randStream = "zones"
 	streamMeddling    randStream = "meddling"

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
+	"github.com/pghad/pghad/ha/election"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/rejoin"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -47,17 +50,46 @@ func (e *Elector) fencedPosition(ctx context.Context, now record.Cluster) (posit
 	return position, true, nil
 }
 
-// serverIsUnusable reports whether the node should vote from its files because its server has exited
-// or rejects the controller. A server that is in recovery or replaying WAL is left to finish.
-func (e *Elector) serverIsUnusable(ctx context.Context) bool {
-	server, observable := pg.As[Streamer](e.cfg.Postgres)
-	if _, readable := pg.As[pg.FileReader](e.cfg.Postgres); !readable || !observable {
-		return false
+// status returns the server's status, or errors.ErrUnsupported if the controller is not a Streamer.
+func (e *Elector) status(ctx context.Context) (pg.Status, error) {
+	server, ok := pg.As[Streamer](e.cfg.Postgres)
+	if !ok {
+		return pg.Status{}, errors.ErrUnsupported
 	}
 	ctx, cancel := timectx.With(ctx, e.cfg.Clock, e.cfg.Timing.Request, "server status query")
 	defer cancel()
-	status, err := server.Status(ctx)
-	return err == nil && status.Health != pg.HealthAlive && status.Process != pg.ProcessStarting
+	return server.Status(ctx)
+}
+
+// serverIsUnusable reports whether the node should vote from its files because its server has exited
+// or cannot be observed. A server that is in recovery or replaying WAL is left to finish.
+func (e *Elector) serverIsUnusable(ctx context.Context) bool {
+	if _, readable := pg.As[pg.FileReader](e.cfg.Postgres); !readable {
+		return false
+	}
+	status, err := e.status(ctx)
+	return err == nil && status.Health != pg.HealthAlive && status.Process != pg.ProcessStarting && !status.NoSessions
+}
+
+// unfitReason returns the value of record.Vote.Unfit for a fenced server.
+func (e *Elector) unfitReason(now record.Cluster) (reason string) {
+	if checker, ok := pg.As[pg.SessionChecker](e.cfg.Postgres); ok {
+		reason = checker.SessionFailure().Message
+	}
+	// The record is no evidence about sessions, because the fence's restart or a promotion may cure them.
+	if own, _ := now.Member(e.cfg.Name); reason != "" || own.NoSessions {
+		return reason
+	}
+	return clusterstate.Unfit(now, e.cfg.Name)
+}
+
+// hasStartedSinceVote returns the value of election.View.Started.
+func (e *Elector) hasStartedSinceVote(ctx context.Context, votes []election.Vote) bool {
+	if !slices.ContainsFunc(votes, func(v election.Vote) bool { return v.Member == e.self() && v.Stopped }) {
+		return false
+	}
+	status, err := e.status(ctx)
+	return err == nil && status.IsStandby()
 }
 
 // stoppedPosition stops an unusable server and reads its position from its files. The cause argument

@@ -150,6 +150,10 @@ type Vote struct {
 	// Stopped is true if the node voted from its files because its server is not usable. Delayed is
 	// then set too, so that every version ranks the node last.
 	Stopped bool `json:"stopped,omitempty"`
+	// Unfit is the reason why the node expects that it could not serve as the primary, or "". Failed
+	// is the number of elections that it has won since the cluster last accepted connections.
+	Unfit  string `json:"unfit,omitempty"`
+	Failed int    `json:"failed,omitempty"`
 	// Whole is true if the node definitely still has all the WAL that it flushed. Otherwise the
 	// node may have lost WAL, and the Doubt field gives the reason. Older versions set neither
 	// field.
@@ -223,9 +227,9 @@ type Member struct {
 	// NoRoom is true if the server's disk is full or nearly full. A leader with a full disk does
 	// not hand over to such a node.
 	NoRoom bool `json:"no_room,omitempty"`
-	// NoSessions is true if the server is a standby that refuses every connection, including those
-	// of other servers. See pg.Status.NoSessions.
-	NoSessions bool `json:"no_sessions,omitempty"`
+	// NoSessions and SessionFailure are as in pg.Status.
+	NoSessions     bool              `json:"no_sessions,omitempty"`
+	SessionFailure pg.SessionFailure `json:"session_failure,omitzero"`
 	// ArchiveProblem describes why the primary cannot archive its WAL, or is "".
 	ArchiveProblem string `json:"archive_problem,omitempty"`
 	// Wraparound describes the primary's oldest ID if that is approaching its limit, or is "".

@@ -99,22 +99,27 @@ func Votes(now record.Cluster) []election.Vote {
 	for _, term := range now.History.Value.Unpromoted() {
 		failed[term.Primary]++
 	}
-	// A primary can fail before it records its switch point. The expected one is then as good,
-	// because a node whose timeline starts elsewhere does not vote (see History.Unrecorded).
-	history := slices.Clone(now.History.Value)
-	for i, term := range history {
-		history[i].SwitchAt = cmp.Or(term.SwitchAt, term.Begins)
-	}
 	for _, v := range now.ValidVotes() {
 		if !v.Whole && v.Doubt == "" && v.Member == now.Quorum.Value.Primary {
 			v.Doubt = "its pghad version does not report whether its disk may have lost WAL"
 		}
 		votes = append(votes, election.Vote{
 			Doubt: v.Doubt, Member: v.Member, Position: v.Position, HasPosition: v.HasPosition, Priority: v.Priority, MayWin: v.MayWin, Delayed: v.Delayed, Stopped: v.Stopped,
-			Lineage: history.Lineage(v.Position.Timeline), Failed: failed[v.Member.Node], OldestWAL: v.OldestWAL,
+			Lineage: VoterLineage(now, v.Position.Timeline), Failed: max(v.Failed, failed[v.Member.Node]), Unfit: v.Unfit, OldestWAL: v.OldestWAL,
 		})
 	}
 	return votes
+}
+
+// VoterLineage returns the recorded lineage of a voter's timeline.
+func VoterLineage(now record.Cluster, timeline pg.Timeline) pg.Lineage {
+	// A primary can fail before it records its switch point. The expected one is then as good,
+	// because a node whose timeline starts elsewhere does not vote (see History.Unrecorded).
+	history := slices.Clone(now.History.Value)
+	for i, term := range history {
+		history[i].SwitchAt = cmp.Or(term.SwitchAt, term.Begins)
+	}
+	return history.Lineage(timeline)
 }
 
 // WithWinner returns the election record updated with the plan's winner and a report of how the

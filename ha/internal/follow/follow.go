@@ -258,6 +258,11 @@ func (s *State) Step(v View) Plan { return v.withArguments(s.step(v)) }
 func (v View) withArguments(plan Plan) Plan {
 	plan.To = cmp.Or(plan.To, v.Target())
 	plan.Isolation, plan.Needed = v.Isolation(), v.Recorded && v.CommitsWait
+	// The operator may have requested the re-clone because the server does not start. A restart
+	// would also be needed to isolate a standby without sessions.
+	if v.CloneRequested && plan.Action == Isolate && plan.Isolation != NoData && (!v.Server.IsStandby() || !v.Server.SessionFailure.IsZero()) {
+		plan.Isolation = StopServer
+	}
 	return plan
 }
 

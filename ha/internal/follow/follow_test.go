@@ -212,7 +212,7 @@ func TestIsolation(t *testing.T) {
 		"data of a lost bootstrap": {follow.Replica{Server: stopped, Present: true, Creating: true}, follow.NoData},
 		"stopped server":           {follow.Replica{Server: stopped, Present: true}, follow.StartIsolated},
 		"running standby":          {follow.Replica{Server: replica().Server, Present: true}, follow.Disconnect},
-		"copy that does not run":   {follow.Replica{Server: stopped, Present: true, Inconsistent: true}, follow.StopCopy},
+		"copy that does not run":   {follow.Replica{Server: stopped, Present: true, Inconsistent: true}, follow.StopServer},
 		"copy that responds":       {follow.Replica{Server: replica().Server, Present: true, Inconsistent: true}, follow.Disconnect},
 	} {
 		require.Equal(t, c.want, c.replica.Isolation(), name)

@@ -15,7 +15,7 @@ const (
 	NoData        Isolation = "nothing to isolate"
 	Disconnect    Isolation = "disconnect the standby"
 	StartIsolated Isolation = "start without an upstream"
-	StopCopy      Isolation = "stop the copy" // it cannot become consistent without its source
+	StopServer    Isolation = "stop the server"
 )
 
 // Isolation returns the way to isolate the server in its current state.
@@ -23,8 +23,8 @@ func (r Replica) Isolation() Isolation {
 	switch {
 	case !r.Present || r.Creating:
 		return NoData
-	case !r.HasPosition():
-		return StopCopy
+	case !r.HasPosition(): // a copy cannot become consistent without its source
+		return StopServer
 	case r.Server.Ended():
 		return StartIsolated
 	default:

@@ -24,14 +24,14 @@ type blockage struct {
 
 // requireProgress replaces a plan with a resignation if the leader has been at the same stage for a
 // TTL without accepting writes. The cause does not matter: any action can keep failing, for example
-// on a read-only disk, while the lock is still being renewed. A suspension and a crash recovery have
-// their own limits.
+// on a read-only disk, while the lock is still being renewed. A suspension, a crash recovery and an
+// unobserved primary have their own limits.
 func (s *State) requireProgress(v View, plan Plan) Plan {
 	server, b := v.Server, &s.blocked
 	switch {
 	case plan.Action == Resign, plan.Action == Concede, plan.Action == StepDown:
 		return plan
-	case v.Maintenance, v.Suspended, v.Recovery.Runs, server.IsPrimary() && server.GateOpen, s.awaitsMembers(v),
+	case v.Maintenance, v.Suspended, v.Recovery.Runs, server.IsPrimary() && server.GateOpen, s.isUnobserved(server), s.awaitsMembers(v),
 		v.storeIsDown() && len(v.Quorum.Members) < max(v.Quorum.R(), v.Quorum.W()): // too few to take over
 		*b = blockage{}
 		return plan

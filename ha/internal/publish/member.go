@@ -71,7 +71,7 @@ func (v View) member() record.Member {
 	switch {
 	case v.Data != role.DataPresent:
 		m.Role = "uninitialized"
-	case v.Leads && server.IsPrimary():
+	case v.Leads && (server.IsPrimary() || v.Serves):
 		m.Role = "primary"
 	}
 	m.State = string(server.Process)
@@ -84,6 +84,7 @@ func (v View) member() record.Member {
 	m.Timeline, m.XlogLSN, m.Received, m.Replayed = held.Timeline, uint64(held.LSN), server.Received, server.Replayed
 	m.Server, m.Pending, m.NoRoom = server.Version, server.Pending, server.DiskFull != ""
 	m.ArchiveProblem, m.OldestWAL, m.NoSessions = server.ArchiveProblem, server.OldestWAL, server.NoSessions
+	m.SessionFailure = server.SessionFailure
 	if server.IsStandby() {
 		m.SyncedSlots = server.Logical.ValidFailoverSlots()
 	}
@@ -106,6 +107,7 @@ func (v View) awaited(next record.Member) string {
 			next.Progress != nil && v.Wall.Sub(before.Sampled).Abs() >= progressInterval*v.Timing.Observe},
 		{"role", before.Role != next.Role},
 		{"state", before.State != next.State},
+		{"sessions", before.SessionFailure.Code != next.SessionFailure.Code},
 		{"question to the leader", before.Rejoin != next.Rejoin},
 		{"incarnation", before.Incarnation != next.Incarnation},
 		{"preserved data", (before.Preserved == "") != (next.Preserved == "")},

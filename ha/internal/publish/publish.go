@@ -40,6 +40,7 @@ type View struct {
 	Own     record.Member // the member record, except for the fields derived from Server and Data
 	Slots   []pg.Slot     // the configured permanent slots
 	Leads   bool          // the node is the leader
+	Serves  bool          // the leader's server serves clients although it does not report its status
 	Delayed bool          // the standby delays replay because of recovery_min_apply_delay
 	Busy    bool          // the node is starting a copy, which blocks further updates
 }

@@ -1,0 +1,98 @@
+package election
+
+import (
+	"math"
+	"slices"
+
+	"github.com/pghad/pghad/ha/quorum"
+)
+
+// This file prefers the candidates that are likely to serve. It only withdraws votes or their
+// eligibility, and leaves the decision to View.choose, so it cannot weaken the quorum rules.
+
+func (v Vote) isImpaired() bool { return v.Stopped || v.Unfit != "" || v.Failed > 0 }
+
+// handicap ranks a candidate; zero is the best. Each failure outweighs the other faults, so that
+// every candidate gets an attempt.
+func (v Vote) handicap() int {
+	if v.Stopped {
+		return math.MaxInt
+	}
+	return 4*v.Failed + 2*btoi(v.Unfit != "") + btoi(v.Delayed)
+}
+
+// chooseSoundest admits the candidates in the order of their handicaps until one can win.
+func (v View) chooseSoundest() Plan {
+	counted, missing := count(v.Recorded, v.Votes)
+	v.Votes = counted
+	limits := []int{0}
+	for _, vote := range counted {
+		if vote.MayWin && vote.HasPosition && !vote.Stopped {
+			limits = append(limits, vote.handicap())
+		}
+	}
+	slices.Sort(limits)
+	limits = slices.Compact(limits)
+	var plan Plan
+	for _, limit := range limits {
+		if plan = v.chooseWithin(limit); v.isPromising(plan) {
+			break
+		}
+	}
+	winner, _ := find(counted, plan.Winner)
+	if awaited := v.awaited(missing); plan.Action == Name && winner.handicap() > 0 && len(awaited) > 0 {
+		return wait(CodeVotesAwaited,
+			"%s, but %s; waiting for the other running nodes until %s after the start of the election; missing: %s",
+			plan.Why, winner.barred(), v.Deadline, names(awaited)).without(awaited)
+	}
+	return plan
+}
+
+// isPromising reports whether a plan is worth following although there may be another. A vote does
+// not show whether its server can send WAL, so a catch-up has only until the deadline.
+func (v View) isPromising(plan Plan) bool {
+	return plan.Action == Name || plan.Action == CatchUp && v.Overdue <= v.Deadline
+}
+
+// chooseWithin is like choose, but only candidates with at most the given handicap may win.
+func (v View) chooseWithin(limit int) Plan {
+	all := v.Votes
+	v.Votes = slices.Clone(all)
+	for i, vote := range all {
+		v.Votes[i].MayWin = vote.MayWin && vote.handicap() <= limit
+	}
+	plan := v.choose()
+	if stopped, blocks := stoppedBlocker(all, plan); blocks {
+		plan = wait(CodeStopped, "%s is needed for its data up to %s, but %s; see its log; missing: %s",
+			stopped.Member.Node, stopped.Position, stopped.barred(), names(plan.Missing)).without(plan.Missing)
+	}
+	// Treat the impaired voters that are ahead of all others as missing, as far as the other votes
+	// permit. Only async mode may lose commits in that way, and only WAL that is out of reach.
+	_, missing := count(v.Recorded, all)
+	mayLose := v.Recorded.Mode == quorum.ModeAsync
+	for _, ahead := range rankVotes(v.Votes) {
+		// A voter whose WAL is ignored must be rewound before it can acknowledge commits.
+		needed := len(v.Votes) <= v.Recorded.W() && v.isPromising(plan)
+		if ahead.MayWin || !ahead.isImpaired() || needed {
+			break
+		}
+		mayLose = mayLose && (ahead.Stopped || ahead.Failed > 0 && v.Overdue > v.Deadline)
+		v.Votes = slices.DeleteFunc(v.Votes, func(vote Vote) bool { return vote.Member == ahead.Member })
+		v.Present = slices.DeleteFunc(slices.Clone(v.Present), func(node string) bool { return node == ahead.Member.Node })
+		other := v.choose()
+		if _, blocked := stoppedBlocker(all, other); !blocked && other.Action != Wait && (!other.Lossy || mayLose) {
+			plan = other.without(missing)
+		}
+	}
+	return plan
+}
+
+// stoppedBlocker returns the stopped voter without which a plan cannot lead to a winner.
+func stoppedBlocker(votes []Vote, plan Plan) (Vote, bool) {
+	for _, vote := range rankVotes(votes) {
+		if vote.Stopped && (vote.Member == plan.Source || vote.MayWin && (plan.Code == CodeNoFailover || plan.Code == CodeDiverged)) {
+			return vote, true
+		}
+	}
+	return Vote{}, false
+}

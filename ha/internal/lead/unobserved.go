@@ -1,0 +1,63 @@
+package lead
+
+import (
+	"time"
+
+	"github.com/pghad/pghad/ha/timing"
+	"github.com/pghad/pghad/pg"
+)
+
+// A primary is unobserved if it was serving clients and no longer answers the status query. It may
+// be hung, merely slow, or closed only to the agent.
+
+func (s *State) isUnobserved(server pg.Status) bool {
+	return server.Health == pg.HealthUnknown && server.Process == pg.ProcessRunning && server.GateOpen &&
+		s.Promoted && s.Served.Generation == server.Generation
+}
+
+// serveUnobserved leaves the decision to the self-check, which has no deadline of its own and
+// therefore tells a slow server from a hung one.
+func (s *State) serveUnobserved(v View, why string) Plan {
+	// Without a status, stalled commits show only in the replicas' reports.
+	if v.Stopping || v.Replacement != "" {
+		return s.tolerate(v, why, Watch)
+	}
+	if !v.Tried && !s.failingSince.IsZero() && v.Now.Sub(s.failingSince) >= v.Timing.TTL {
+		return s.tolerate(v, s.failure, Watch) // another check would only delay the failover
+	}
+	return s.tryWrite(v, Plan{Action: Watch, Why: why})
+}
+
+// ServesUnobserved reports whether the primary is unobserved, and a recent self-check has given no
+// reason to replace it.
+func (s *State) ServesUnobserved(server pg.Status, now time.Time, t timing.Timing) bool {
+	return s.isUnobserved(server) && s.passed.After(s.observed) && now.Sub(s.passed) < t.TTL
+}
+
+// ReplicaSessions describes whether a running replica gives its agent new sessions.
+type ReplicaSessions struct {
+	Failure  pg.SessionFailure
+	MayWin   bool // it is a recorded member that may be promoted
+	Replayed pg.LSN
+}
+
+// FailoverIsFutile reports whether a primary whose sessions fail should stay. The flushed argument is
+// its last position before the failure.
+func FailoverIsFutile(own pg.SessionFailure, flushed pg.LSN, replicas []ReplicaSessions) bool {
+	var shared, lagging bool
+	for _, r := range replicas {
+		switch {
+		case r.Failure.Code == own.Code:
+			shared = true
+		case !r.MayWin:
+		case r.Replayed < flushed: // it may fail too once it has replayed the cause
+			lagging = true
+		default:
+			return false
+		}
+	}
+	// Without a candidate, a restart may still cure a server that gives no answer. A server that
+	// refuses the agent would do so again, and client access could then not be opened.
+	refuses := own.Code != pg.SessionTimeout && own.Code != pg.SessionBroken
+	return !own.IsZero() && (shared || refuses && !lagging)
+}

@@ -1,0 +1,126 @@
+package leadership
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/pghad/pghad/ha/election"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pg"
+)
+
+// salvage is the progress of a winner that an operator chose, and that is streaming the WAL of other
+// voters before it takes the leadership.
+type salvage struct {
+	nonce     string   // of the election
+	abandoned []string // the sources that made no progress
+	source    string
+	pointed   bool // the server's upstream is the source
+	reached   pg.LSN
+	moved     time.Time // when reached last changed
+}
+
+// isForced reports whether the election has a winner that an operator chose, directly or by making
+// its data the only recorded copy.
+func isForced(now record.Cluster) bool {
+	state := now.Failover.Value
+	return state.Phase == record.PhaseWon && (state.Report != nil && state.Report.By != "" || clusterstate.ChosenByOperator(now) == state.Winner)
+}
+
+// salvageWAL makes a forced winner stream from a running voter that has more WAL, so that the
+// operator loses no more commits than necessary. It returns that voter, or "" if nothing more can be
+// gained. Errors count only as a lack of progress, because a forced failover is the last resort.
+func (e *Elector) salvageWAL(ctx context.Context, now record.Cluster) string {
+	server, ok := pg.As[Streamer](e.cfg.Postgres)
+	// Such data can differ from the voters' WAL at the same positions, and streaming would overwrite it.
+	local := e.cfg.Memory.State()
+	mayDiffer := local.Ahead || local.Unproven || local.Strayed != 0 || local.Committed.Refuted
+	if !isForced(now) || !ok || e.cfg.Upstream == nil || mayDiffer {
+		return ""
+	}
+	s := &e.salvage
+	if nonce := now.Failover.Value.Nonce; s.nonce != nonce {
+		*s = salvage{nonce: nonce}
+	}
+	held := local.Published
+	status, err := e.status(ctx)
+	if err == nil && status.IsStandby() {
+		held = status.Held()
+	}
+	source := s.chooseSource(now, held)
+	if source == "" {
+		return ""
+	}
+	// A standby replays its local WAL before it connects, so replay is progress too.
+	reached := held.LSN + status.Replayed
+	if source != s.source {
+		s.source, s.pointed, s.reached = source, false, 0
+	}
+	if !s.pointed || status.IsStandby() && status.Upstream == "" {
+		s.pointed = e.streamFrom(ctx, server, now, source)
+	}
+	if reached > s.reached {
+		s.reached, s.moved = reached, e.cfg.Clock.Now()
+	} else if e.cfg.Clock.Since(s.moved) > e.cfg.Timing.ElectionTimeout/2 {
+		e.cfg.Logger.WarnContext(ctx, "no WAL arrives from a voter that is ahead; continuing without it", "from", source, "position", held.String())
+		s.abandoned = append(s.abandoned, source)
+	}
+	return source
+}
+
+// chooseSource returns the most advanced running voter whose WAL continues a position, or "".
+func (s *salvage) chooseSource(now record.Cluster, held pg.Position) (source string) {
+	most := held
+	for _, ballot := range forcedBallots(now) {
+		node, runs := now.Member(ballot.Member.Node)
+		runs = runs && node.Incarnation == ballot.Member.Incarnation && slices.Contains(now.Alive, ballot.Member.Node)
+		if runs && ballot.Member != now.Failover.Value.Winner && !slices.Contains(s.abandoned, ballot.Member.Node) &&
+			ballot.Position.Compare(most) > 0 && clusterstate.VoterLineage(now, ballot.Position.Timeline).Contains(held) {
+			source, most = ballot.Member.Node, ballot.Position
+		}
+	}
+	return source
+}
+
+// forcedBallots returns the votes that the operator overruled.
+func forcedBallots(now record.Cluster) []record.Ballot {
+	report := now.Failover.Value.Report
+	if history := now.History.Value; clusterstate.ChosenByOperator(now) == now.Failover.Value.Winner {
+		report = history[len(history)-1].Report
+	}
+	if report == nil {
+		return nil
+	}
+	return report.Ballots
+}
+
+// streamFrom points the server at another voter, and reports whether that has succeeded.
+func (e *Elector) streamFrom(ctx context.Context, server Streamer, now record.Cluster, source string) bool {
+	ctx, cancel := timectx.With(ctx, e.cfg.Clock, e.cfg.Timing.ElectionTimeout/2, "catching up")
+	defer cancel()
+	up, err := e.cfg.Upstream(now, source)
+	if err == nil {
+		up.NoDelay, up.Slot = true, "" // the source may have no slot for this node
+		err = e.cfg.Effects.Run("election/catch-up", func() error { return server.Follow(ctx, up) })
+	}
+	if err != nil {
+		e.cfg.Logger.WarnContext(ctx, "could not stream missing WAL before the promotion", "from", source, "error", err)
+		return false
+	}
+	e.cfg.Logger.InfoContext(ctx, "streaming missing WAL before the promotion", "from", source)
+	e.report(ElectionInfo{ID: now.Failover.Value.ID, Step: "catching up", Code: election.CodeCatchingUp})
+	return true
+}
+
+// remainingLoss returns a loss without the WAL that the winner has received since it was named.
+func remainingLoss(loss *record.Loss, reached pg.Position) *record.Loss {
+	if loss == nil || loss.Published.Timeline != reached.Timeline {
+		return loss
+	}
+	less := *loss
+	less.Bytes = min(loss.Bytes, uint64(loss.Published.LSN-min(reached.LSN, loss.Published.LSN)))
+	return &less
+}
