@@ -97,8 +97,11 @@ func (c *cluster) create(ctx context.Context, binary string) (err error) {
 	}
 	cfg := testbed.ClusterConfig{
 		Binary: binary, BinDir: c.binDir, Dir: c.dir, Net: c.network, Init: true, Store: &testbed.Store{Kind: testbed.StoreEmbedded},
-		Env:        []string{"PGHAD_INITDB_ARGUMENTS=--wal-segsize=1"},
-		Parameters: map[string]string{"shared_buffers": "16MB", "max_connections": "40"},
+		Env: []string{"PGHAD_INITDB_ARGUMENTS=--wal-segsize=1"},
+		Parameters: map[string]string{
+			"shared_buffers": "16MB", "max_connections": "40",
+			"autovacuum_naptime": "1h", // analyzing a catalog deletes the relation cache's init files
+		},
 	}
 	if c.layout == witness {
 		c.witness, cfg.Witnesses = "c", []string{"c"}

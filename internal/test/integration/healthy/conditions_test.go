@@ -151,7 +151,7 @@ var loginConditions = []condition{
 	{
 		name: "pre-auth-delay", scopes: scopes{onPrimary}, blocks: true, keeps: standby,
 		apply:  configure("pre_auth_delay = 30"),
-		effect: loginHangs(asApplication),
+		effect: logged("pre_auth_delay"), // pghad may reset it before a login can hang
 	},
 	{
 		name: "untrusted-certificate", scopes: scopes{onReplica}, keeps: standby,
@@ -225,7 +225,7 @@ var loginConditions = []condition{
 	{
 		name: "post-auth-delay", scopes: scopes{onReplica}, blocks: true, keeps: standby,
 		apply:  configure("post_auth_delay = 30"),
-		effect: loginHangs(asApplication),
+		effect: logged("post_auth_delay"), // pghad may reset it before a login can hang
 	},
 	{
 		name: "session-library", scopes: scopes{onPrimary, onReplica}, blocks: true, keeps: standby,

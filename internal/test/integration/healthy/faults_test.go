@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -88,7 +89,11 @@ func corrupt(file, content string) step {
 
 // overwrite replaces a file's content. It returns on removal, unless pghad has rewritten the file.
 func overwrite(file, content string) step {
-	return func(_ context.Context, n *node) error {
+	return func(ctx context.Context, n *node) error {
+		// pghad writes its files once more shortly after a failover, which would end the condition by chance.
+		if err := timectx.Pause(ctx, time.Until(n.healed.Add(bound))); err != nil {
+			return err
+		}
 		return n.editFile(file, func(original string) string {
 			n.onRemove(func() error {
 				return ignoreMissing(n.editFile(file, func(current string) string {
@@ -261,7 +266,11 @@ func partitionStandbys(ctx context.Context, n *node) error {
 // withForeignCertificate installs a server certificate from a CA that the nodes do not trust.
 func withForeignCertificate(install func(testbed.Certificate) step) step {
 	return func(ctx context.Context, n *node) error {
-		files, err := testbed.NewCertificate(n.dir)
+		var addresses []netip.Addr
+		for _, server := range n.logins {
+			addresses = append(addresses, netip.MustParseAddr(server.Host))
+		}
+		files, err := testbed.NewCertificate(n.dir, addresses...)
 		if err := errors.Join(err, n.account.Own(files.Cert), n.account.Own(files.Key)); err != nil {
 			return err
 		}

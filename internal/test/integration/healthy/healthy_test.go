@@ -45,7 +45,7 @@ var (
 	scopesFlag     = flag.String("scopes", "primary,replica,all", "the scopes")
 	seed           = flag.Uint64("seed", 0, "shuffle the cases with this seed")
 	spend          = flag.Duration("spend", 0, "start no further case after this time")
-	clusters       = flag.Int("clusters", 8, "the number of clusters that run at the same time")
+	clusters       = flag.Int("clusters", 7, "the number of clusters that run at the same time")
 	deadline       = flag.Duration("deadline", 90*time.Second, "the timeout for a condition to take effect, for a runbook, and for healing")
 	enforceBound   = flag.Bool("bound", false, "limit an outage to the manual's bound instead of three times as much")
 	logsFlag       = flag.String("logs", "", "the directory for the logs of failed cases; by default a new one in /tmp")
@@ -202,7 +202,7 @@ func (r *runner) useCluster(ctx context.Context, tc testCase) {
 	var earlier []string
 	for ok := true; ok; tc, ok = r.next(ctx, c.layout) {
 		res := &result{testCase: tc}
-		one := &trial{cluster: c, result: res, killTurn: r.killTurn}
+		one := &trial{cluster: c, result: res, killTurn: r.killTurn, healed: time.Now()}
 		one.note("earlier cases on this cluster: %v", earlier)
 		res.err = errors.Join(one.run(ctx), ctx.Err())
 		r.report(ctx, c, res)

@@ -28,7 +28,8 @@ type trial struct {
 	result   *result
 	where    placement
 	killTurn <-chan time.Time
-	targets  []*node // where the condition was applied
+	targets  []*node   // where the condition was applied
+	healed   time.Time // when the previous case or the setup ended
 	victim   string
 	removals []func() error
 }
