@@ -159,7 +159,7 @@ func (n *Node) startReclone(ctx context.Context, req *operatorRequest) bool {
 func (n *Node) requestView(v observation, plan role.Plan) requests.View {
 	view := requests.View{
 		Now: n.cfg.Clock.Now(), Timing: n.cfg.Timing, Plan: plan, Why: n.status.Why, StoreErr: v.storeErr, Server: v.server,
-		Incomplete: n.memory.State().BelowFloor(), Needed: n.follower.needed(v.records) && v.server.IsStandby() && n.follower.preservedReason() == "",
+		Incomplete: n.memory.State().BelowFloor(), Needed: n.follower.needed(v.records) && !v.server.Ended() && n.follower.preservedReason() == "",
 	}
 	if v.server.Process == pg.ProcessStarting {
 		view.Work = n.work().Recovery

@@ -57,6 +57,8 @@ type Vote struct {
 	Unfit   string // why the node expects that it could not serve as the primary, or ""
 	// Failed is the number of recent elections that this node won without opening client access.
 	Failed int
+	// Advancing is true if the node has replayed more WAL since it cast this vote.
+	Advancing bool
 	// Doubt is the reason why the data may lack commits that the node acknowledged, or "". For
 	// example, the host rebooted and the disk may have lost its last writes.
 	Doubt string
@@ -593,7 +595,7 @@ func (v View) catchUp(held []Vote, missing []quorum.Member) Plan {
 			}
 		}
 	}
-	if len(sound) > 0 && v.Overdue <= v.Deadline {
+	if len(sound) > 0 && v.isPromising(sound[0]) {
 		plans = sound
 	}
 	if len(plans) == 0 {

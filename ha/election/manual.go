@@ -13,6 +13,9 @@ func waitForOperator(why string) Plan {
 // chooseFormerPrimary is Choose for an election that only the recorded primary may win. The usual
 // rules still decide whether it has every commit.
 func (v View) chooseFormerPrimary() Plan {
+	if former, _ := find(v.Votes, v.Recorded.Primary); former.Stopped {
+		return waitForOperator(former.Member.Node + " " + former.barred())
+	}
 	v.Votes = slices.Clone(v.Votes)
 	for i, vote := range v.Votes {
 		if vote.Member == v.Recorded.Primary {

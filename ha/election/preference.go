@@ -49,9 +49,10 @@ func (v View) chooseSoundest() Plan {
 }
 
 // isPromising reports whether a plan is worth following although there may be another. A vote does
-// not show whether its server can send WAL, so a catch-up has only until the deadline.
+// not show whether its server can send WAL, so a catch-up must show progress by the deadline.
 func (v View) isPromising(plan Plan) bool {
-	return plan.Action == Name || plan.Action == CatchUp && v.Overdue <= v.Deadline
+	winner, _ := find(v.Votes, plan.Winner)
+	return plan.Action == Name || plan.Action == CatchUp && (v.Overdue <= v.Deadline || winner.Advancing)
 }
 
 // chooseWithin is like choose, but only candidates with at most the given handicap may win.

@@ -40,6 +40,7 @@ func TestChooseWithImpairedVoters(t *testing.T) {
 		"an unfit voter is ignored":       {[]election.Vote{voteAt("a", 9, unfit), voteAt("b", 7, sound), voteAt("c", 5, sound)}, "name b", "name b"},
 		"a stopped voter is needed":       {[]election.Vote{voteAt("a", 9, stopped), voteAt("b", 5, sound)}, "wait ", "wait "},
 		"an unfit voter is needed":        {[]election.Vote{voteAt("b", 9, unfit), voteAt("c", 5, sound)}, "catch-up c", "name b"},
+		"the catch-up advances":           {[]election.Vote{voteAt("b", 9, unfit), voteAt("c", 5, election.Vote{Advancing: true})}, "catch-up c", "catch-up c"},
 		"an unfit voter loses the tie":    {[]election.Vote{voteAt("b", 5, unfit), voteAt("c", 5, sound)}, "name c", "name c"},
 		"a stopped voter loses the tie":   {[]election.Vote{voteAt("b", 5, stopped), voteAt("c", 5, unfit)}, "name c", "name c"},
 		"a failed winner loses the tie":   {[]election.Vote{voteAt("b", 5, election.Vote{Failed: 1}), voteAt("c", 5, unfit)}, "name c", "name c"},
@@ -98,7 +99,9 @@ func TestStoppedVoterVotesAgain(t *testing.T) {
 	t.Parallel()
 	v := electionOfThree(voteAt("a", 9, election.Vote{Stopped: true}))
 	require.Equal(t, election.CodeStopped, election.Decide(v).Code)
-	v.Started = true
+	v.Manual = true
+	require.Equal(t, election.CodeManual, election.Decide(v).Code, "a winner would block pghad failover")
+	v.Manual, v.Started = false, true
 	require.Equal(t, election.CastVote, election.Decide(v).Action)
 	v.Started, v.Overdue = false, time.Minute
 	require.Equal(t, election.Open, election.Decide(v).Action)

@@ -2,6 +2,7 @@ package leadership
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -18,7 +19,8 @@ type salvage struct {
 	nonce     string   // of the election
 	abandoned []string // the sources that made no progress
 	source    string
-	pointed   bool // the server's upstream is the source
+	pointed   bool  // the server's upstream is the source
+	err       error // why it is not
 	reached   pg.LSN
 	moved     time.Time // when reached last changed
 }
@@ -35,17 +37,14 @@ func isForced(now record.Cluster) bool {
 // gained. Errors count only as a lack of progress, because a forced failover is the last resort.
 func (e *Elector) salvageWAL(ctx context.Context, now record.Cluster) string {
 	server, ok := pg.As[Streamer](e.cfg.Postgres)
-	// Such data can differ from the voters' WAL at the same positions, and streaming would overwrite it.
-	local := e.cfg.Memory.State()
-	mayDiffer := local.Ahead || local.Unproven || local.Strayed != 0 || local.Committed.Refuted
-	if !isForced(now) || !ok || e.cfg.Upstream == nil || mayDiffer {
+	if !isForced(now) || !ok || e.cfg.Upstream == nil {
 		return ""
 	}
 	s := &e.salvage
 	if nonce := now.Failover.Value.Nonce; s.nonce != nonce {
 		*s = salvage{nonce: nonce}
 	}
-	held := local.Published
+	held := e.cfg.Memory.State().Published
 	status, err := e.status(ctx)
 	if err == nil && status.IsStandby() {
 		held = status.Held()
@@ -57,15 +56,15 @@ func (e *Elector) salvageWAL(ctx context.Context, now record.Cluster) string {
 	// A standby replays its local WAL before it connects, so replay is progress too.
 	reached := held.LSN + status.Replayed
 	if source != s.source {
-		s.source, s.pointed, s.reached = source, false, 0
+		s.source, s.pointed, s.err, s.reached = source, false, nil, 0
 	}
 	if !s.pointed || status.IsStandby() && status.Upstream == "" {
-		s.pointed = e.streamFrom(ctx, server, now, source)
+		s.pointed = e.streamFrom(ctx, server, now, source, held)
 	}
 	if reached > s.reached {
 		s.reached, s.moved = reached, e.cfg.Clock.Now()
 	} else if e.cfg.Clock.Since(s.moved) > e.cfg.Timing.ElectionTimeout/2 {
-		e.cfg.Logger.WarnContext(ctx, "no WAL arrives from a voter that is ahead; continuing without it", "from", source, "position", held.String())
+		e.cfg.Logger.WarnContext(ctx, "no WAL arrives from a voter that is ahead; continuing without it", "from", source, "position", held.String(), "error", s.err)
 		s.abandoned = append(s.abandoned, source)
 	}
 	return source
@@ -98,21 +97,41 @@ func forcedBallots(now record.Cluster) []record.Ballot {
 }
 
 // streamFrom points the server at another voter, and reports whether that has succeeded.
-func (e *Elector) streamFrom(ctx context.Context, server Streamer, now record.Cluster, source string) bool {
+func (e *Elector) streamFrom(ctx context.Context, server Streamer, now record.Cluster, source string, held pg.Position) bool {
 	ctx, cancel := timectx.With(ctx, e.cfg.Clock, e.cfg.Timing.ElectionTimeout/2, "catching up")
 	defer cancel()
 	up, err := e.cfg.Upstream(now, source)
+	if err == nil {
+		err = e.checkSameWAL(ctx, up, held)
+	}
 	if err == nil {
 		up.NoDelay, up.Slot = true, "" // the source may have no slot for this node
 		err = e.cfg.Effects.Run("election/catch-up", func() error { return server.Follow(ctx, up) })
 	}
 	if err != nil {
-		e.cfg.Logger.WarnContext(ctx, "could not stream missing WAL before the promotion", "from", source, "error", err)
+		e.salvage.err = err
 		return false
 	}
 	e.cfg.Logger.InfoContext(ctx, "streaming missing WAL before the promotion", "from", source)
 	e.report(ElectionInfo{ID: now.Failover.Value.ID, Step: "catching up", Code: election.CodeCatchingUp})
 	return true
+}
+
+// checkSameWAL returns an error if the local WAL may differ from a voter's at the same positions,
+// because streaming would overwrite it. Only data of doubtful origin needs a comparison.
+func (e *Elector) checkSameWAL(ctx context.Context, up pg.Upstream, held pg.Position) error {
+	if local := e.cfg.Memory.State(); !local.Ahead && !local.Unproven && local.Strayed == 0 && !local.Committed.Refuted {
+		return nil
+	}
+	comparer, ok := pg.As[pg.WALComparer](e.cfg.Postgres)
+	if !ok {
+		return errors.ErrUnsupported
+	}
+	last, err := comparer.Fingerprint(ctx, held)
+	if err != nil {
+		return err
+	}
+	return comparer.CompareWAL(ctx, up, last)
 }
 
 // remainingLoss returns a loss without the WAL that the winner has received since it was named.

@@ -103,8 +103,10 @@ func Votes(now record.Cluster) []election.Vote {
 		if !v.Whole && v.Doubt == "" && v.Member == now.Quorum.Value.Primary {
 			v.Doubt = "its pghad version does not report whether its disk may have lost WAL"
 		}
+		published, _ := now.Member(v.Member.Node)
 		votes = append(votes, election.Vote{
-			Doubt: v.Doubt, Member: v.Member, Position: v.Position, HasPosition: v.HasPosition, Priority: v.Priority, MayWin: v.MayWin, Delayed: v.Delayed, Stopped: v.Stopped,
+			Advancing: published.Incarnation == v.Member.Incarnation && published.Replayed > v.Position.LSN,
+			Doubt:     v.Doubt, Member: v.Member, Position: v.Position, HasPosition: v.HasPosition, Priority: v.Priority, MayWin: v.MayWin, Delayed: v.Delayed, Stopped: v.Stopped,
 			Lineage: VoterLineage(now, v.Position.Timeline), Failed: max(v.Failed, failed[v.Member.Node]), Unfit: v.Unfit, OldestWAL: v.OldestWAL,
 		})
 	}

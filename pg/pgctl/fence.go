@@ -72,13 +72,14 @@ func (f *fencer) fence(ctx context.Context) error {
 }
 
 // clearUpstream clears the upstream of a running server and reloads, without waiting for the change
-// to take effect. It restarts a server that has run with a placeholder history file.
+// to take effect. It restarts a server that has run with a placeholder history file, and a withdrawn
+// one, from which another voter may have to catch up.
 func (f *fencer) clearUpstream(ctx context.Context, server *postmaster) error {
 	found, err := f.data.removePlaceholders()
 	if err != nil {
 		return err
 	}
-	if found {
+	if found || f.settings.current().Withdrawn {
 		if err := f.server.stopWithin(ctx, f.cfg.PromoteTimeout); err != nil {
 			return err
 		}

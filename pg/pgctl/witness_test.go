@@ -108,6 +108,9 @@ func TestWitnessFailover(t *testing.T) {
 		require.Equal(t, end, position)
 	}
 	catchUp(b, end)
+	last, err := b.Fingerprint(b.ctx(), end)
+	require.NoError(t, err)
+	require.NoError(t, b.CompareWAL(b.ctx(), w.up(""), last))
 	require.NoError(t, b.SetSync(b.ctx(), anyOf(1, "w")))
 	require.NoError(t, w.Follow(b.ctx(), b.up("w"))) // before the promotion, as in a switchover
 	_, err = b.Promote(b.ctx(), warrant{}, 3, pg.Position{})

@@ -83,7 +83,7 @@ func (s *State) compare(v View) Plan {
 	if aside := rejoin.Settle(v.Aside); aside.Step == rejoin.TakeBack || aside.Step == rejoin.GiveUp {
 		return Plan{Action: Action(aside.Step), Why: aside.Why}
 	}
-	if plan.Action == rejoin.Beside && v.CloneRequested && v.CommitsWait && v.Server.IsStandby() { // the data is usable, so wait until the request times out
+	if plan.Action == rejoin.Beside && v.CloneRequested && v.CommitsWait && !v.Server.Ended() { // the data is usable, so wait until the request times out
 		plan.Action = rejoin.Wait
 	}
 	return s.copy(v, Plan{Action: Action(plan.Action), Why: plan.Why})

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"time"
 
@@ -70,6 +71,10 @@ func (c *session) execute(command string) error {
 		c.row("filename", wal.HistoryName(timeline), "content", string(text))
 	case command == "SHOW "+Receiving:
 		c.row(Receiving, map[bool]string{true: "on", false: "off"}[c.Receives()])
+	case command == "SHOW wal_segment_size": // for pg.WALComparer
+		c.row(argument, strconv.FormatUint(now.Files.Geometry.Segment>>20, 10)+"MB")
+	case command == "SHOW wal_block_size":
+		c.row(argument, strconv.FormatUint(now.Files.Geometry.Page, 10))
 	case command == "SHOW ALL": // pg.TransferTester needs a result that fills several packets
 		c.row("name", "pghad.padding", "setting", strings.Repeat(" ", 32<<10))
 	default:
