@@ -1,6 +1,7 @@
 package leadership
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,8 +77,10 @@ func (e *Elector) unfitReason(now record.Cluster) (reason string) {
 	if checker, ok := pg.As[pg.SessionChecker](e.cfg.Postgres); ok {
 		reason = checker.SessionFailure().Message
 	}
-	// The record is no evidence about sessions, because the fence's restart or a promotion may cure them.
-	if own, _ := now.Member(e.cfg.Name); reason != "" || own.NoSessions {
+	// The restart for the fence may have cured the sessions only briefly, so the record counts too. A
+	// standby that only waits for the end of a transaction is fit, because a promotion ends that.
+	own, _ := now.Member(e.cfg.Name)
+	if reason = cmp.Or(reason, own.SessionFailure.Message); reason != "" || own.NoSessions {
 		return reason
 	}
 	return clusterstate.Unfit(now, e.cfg.Name)

@@ -38,6 +38,9 @@ func Election(now record.Cluster) election.View {
 		Present:       now.Alive,
 		Published:     now.PublishedBy(now.Quorum.Value.Primary),
 	}
+	if state.Cause == string(election.CodeMissed) { // The locks of a failed primary remain for up to a TTL.
+		view.Present = slices.DeleteFunc(slices.Clone(now.Alive), func(node string) bool { return node == view.Recorded.Primary.Node })
+	}
 	if promoted := len(now.History.Value) - view.Failed; promoted > 0 {
 		view.Founding = now.History.Value[promoted-1].Cause == record.CausePromoted
 	}

@@ -268,7 +268,8 @@ func (p *promoter) awaitPromotion(ctx context.Context) (pg.Timeline, error) {
 		if err == nil || !p.hasLeftRecovery() {
 			usable = p.clock.Now()
 		} else if p.clock.Since(usable) >= p.cfg.ReloadTimeout {
-			return 0, fmt.Errorf("could not open a session on the promoted server: %w", err)
+			// An immediate shutdown would count as a crash, and cast doubt on the node's next vote.
+			return 0, errors.Join(fmt.Errorf("could not open a session on the promoted server: %w", err), p.launcher.stopForRestart(ctx))
 		}
 		select {
 		case <-server.gone:

@@ -292,8 +292,8 @@ type probe struct {
 }
 
 // probeMaxAge is how long a probe is reused. Replacing it regularly also verifies that the server
-// still accepts new sessions.
-const probeMaxAge = 10 * time.Second
+// still accepts new sessions, so this time adds to the outage when it does not.
+const probeMaxAge = 5 * time.Second
 
 // probeCache caches one probe between queries, because opening a session costs far more than the
 // queries do. A caller that finds no probe opens a new one.

@@ -57,17 +57,23 @@ func repairCatalog(database, sql string) step {
 	}
 }
 
-// repairOffline stops all nodes, runs a statement in single-user mode on the most recent primary, and
-// starts the nodes again.
+// repairOffline follows the runbook for no_sessions. It pins the last primary with manual failover,
+// and runs a statement there in single-user mode.
 func (t *trial) repairOffline(ctx context.Context, database, sql string) error {
-	if err := t.Kill(); err != nil {
+	setFailover := func(mode string) error {
+		return command("edit-config", "--yes", "--wait", "--set", "failover="+mode)(ctx, t.node(t.victim))
+	}
+	if err := setFailover("manual"); err != nil {
 		return err
 	}
-	latest := t.node(t.app.last().server)
-	for _, name := range t.servers() {
-		if n := t.node(name); n.newestTimeline() > latest.newestTimeline() {
-			latest = n
-		}
+	records, err := t.Records(ctx)
+	if err != nil {
+		return err
+	}
+	history := records.History.Value
+	latest := t.node(history[len(history)-1].Primary)
+	if err := t.StopAgent(ctx, latest.name); err != nil {
+		return err
 	}
 	t.note("running %q in single-user mode on %s", sql, latest.name)
 	// Single-user mode does not work on a standby.
@@ -77,14 +83,5 @@ func (t *trial) repairOffline(ctx context.Context, database, sql string) error {
 	cmd := t.account.Command(filepath.Join(t.binDir, "postgres"), "--single", "-D", latest.path("data"),
 		"-c", "exit_on_error=on", "-c", "synchronous_commit=local", database)
 	cmd.Stdin = strings.NewReader(sql + "\n")
-	return errors.Join(run(cmd), t.Start(), ctx.Err())
-}
-
-// newestTimeline returns the timeline of the node's last WAL segment, in hexadecimal.
-func (n *node) newestTimeline() string {
-	segments, _ := filepath.Glob(n.path("data/pg_wal/" + strings.Repeat("[0-9A-F]", 24))) // the pattern is valid
-	if len(segments) == 0 {
-		return ""
-	}
-	return filepath.Base(segments[len(segments)-1])[:8]
+	return errors.Join(run(cmd), t.Start(), t.awaitCommit(ctx), setFailover("automatic"))
 }
