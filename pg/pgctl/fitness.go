@@ -16,7 +16,13 @@ import (
 )
 
 // databasesPerCheck limits the logins of one check, separately for suspects and for other databases.
-const databasesPerCheck = 3
+// The first login to a database is expensive, so a server with many databases gets a lower limit.
+func databasesPerCheck(total int) int {
+	if total > 6 {
+		return 2
+	}
+	return 3
+}
 
 // fitnessChecks tests whether the server could serve as the primary. Checks do not overlap, so the
 // fields need no lock.
@@ -32,13 +38,12 @@ type fitnessChecks struct {
 	tried    string            // the changes with which the last successful trial start ran
 }
 
-// fitnessQuery returns a fitnessRow. Its first statement sets pending_restart in this session, which
+// fitnessQuery returns a fitnessRow. Reading the files sets pending_restart in this session, which
 // distinguishes a value that needs a restart from an invalid one.
 //
 // A database is not testable while a command such as CREATE DATABASE has locked it against logins. It
 // is dormant if nobody has used it on this primary. A login would make autovacuum visit it from then on.
-const fitnessQuery = `SELECT count(*) FROM pg_show_all_file_settings();
-SELECT json_build_object(
+const fitnessQuery = `SELECT json_build_object(
  'started', extract(epoch FROM pg_postmaster_start_time())::float8,
  'tls', current_setting('ssl')::bool,
  'settings', (SELECT json_agg(json_build_object('file', sourcefile, 'line', sourceline, 'name', lower(name), 'value', setting, 'error', error,
@@ -102,7 +107,7 @@ func (f *fitnessChecks) testDatabases(ctx context.Context, databases map[string]
 	for _, name := range slices.SortedFunc(maps.Keys(databases), oldestFirst) {
 		_, failed := f.unopened[name]
 		suspect := failed || slices.Contains(suspects, name)
-		if logins[suspect] == databasesPerCheck || databases[name] == "locked" || databases[name] == "dormant" && !suspect {
+		if logins[suspect] == databasesPerCheck(len(databases)) || databases[name] == "locked" || databases[name] == "dormant" && !suspect {
 			continue
 		}
 		_, err := f.visit(ctx, name, settings, "SELECT FROM pg_class LIMIT 1")
