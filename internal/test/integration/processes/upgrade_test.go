@@ -17,7 +17,7 @@ import (
 
 // released lists the commits, oldest first, whose clusters and binaries all later versions must
 // remain compatible with.
-var released = []string{"d5be1ef", "6b01107", "a6dac857", "0c4a4dee"}
+var released = []string{"d5be1ef", "6b01107", "a6dac857", "0c4a4dee", "d38a32e7"}
 
 // releasedProgram builds pghad from a commit in this repository's history.
 func releasedProgram(t *testing.T, released string) string {
