@@ -162,6 +162,7 @@ func (s *selfChecks) write(p *probe) error {
 	xid, err := strconv.ParseUint(row[0], 10, 64)
 	if s.lastXID+1 != xid { // another transaction has written since the last check
 		s.clientWrites.Add(1)
+		s.sessions.lastClientWrite.Store(new(s.clock.Now()))
 	}
 	s.lastXID = xid
 	return err

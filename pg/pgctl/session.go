@@ -8,6 +8,7 @@ import (
 	"math"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -22,14 +23,15 @@ import (
 // sessions manages the controller's connections to the local server.
 type sessions struct {
 	*base
-	settings       *settingsRecord
-	server         *server
-	superuser      persistentSession // the superuser's session
-	monitor        persistentSession // MonitorUser's session, for Status; unused if that is not set
-	maintenance    persistentSession // for slot and role maintenance, which can be slow
-	probes         probeCache
-	rejectsMonitor *postmaster // a server that rejected MonitorUser; protected by mu
-	substitute     string      // the database that dialAnyDatabase last used instead; protected by mu
+	settings        *settingsRecord
+	server          *server
+	superuser       persistentSession // the superuser's session
+	monitor         persistentSession // MonitorUser's session, for Status; unused if that is not set
+	maintenance     persistentSession // for slot and role maintenance, which can be slow
+	probes          probeCache
+	lastClientWrite atomic.Pointer[time.Time] // as noticed by the self-check
+	rejectsMonitor  *postmaster               // a server that rejected MonitorUser; protected by mu
+	substitute      string                    // the database that dialAnyDatabase last used instead; protected by mu
 }
 
 // connect opens a new superuser session on the local server over the Unix socket.
@@ -131,7 +133,7 @@ func (s *sessions) withProbe(ctx context.Context, what string, work func(*probe)
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	p := s.probes.take()
-	if p == nil || !s.reusable(p, probeMaxAge) {
+	if p == nil || !s.reusable(p, s.probeMaxAge()) {
 		next, err := s.newProbe(ctx, s.cfg.ConnectTimeout)
 		switch {
 		case err == nil:
@@ -291,9 +293,14 @@ type probe struct {
 	shown  string      // the revision that the session showed when it was opened
 }
 
-// probeMaxAge is how long a probe is reused. Replacing it regularly also verifies that the server
-// still accepts new sessions, so this time adds to the outage when it does not.
-const probeMaxAge = 5 * time.Second
+// probeMaxAge returns how long a probe is reused. Replacing it also verifies that the server still
+// accepts new sessions. That is more urgent while clients write, because it adds to their outage.
+func (s *sessions) probeMaxAge() time.Duration {
+	if last := s.lastClientWrite.Load(); last != nil && s.clock.Since(*last) < 30*time.Second {
+		return 5 * time.Second
+	}
+	return 10 * time.Second
+}
 
 // probeCache caches one probe between queries, because opening a session costs far more than the
 // queries do. A caller that finds no probe opens a new one.
