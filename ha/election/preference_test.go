@@ -61,7 +61,7 @@ func TestChooseWithImpairedVoters(t *testing.T) {
 // TestImpairedVotersLoseNoCommit verifies that the winner has all WAL that k+1 nodes have.
 func TestImpairedVotersLoseNoCommit(t *testing.T) {
 	t.Parallel()
-	r, ignored := rand.New(rand.NewPCG(1, 2)), 0 //nolint:gosec // a repeatable sample
+	r, ignored := rand.New(rand.NewPCG(1, 2)), 0
 	for range 20000 {
 		v := electionOfThree()
 		v.Recorded.Members = append(v.Recorded.Members, []quorum.Member{voter("d"), voter("e")}[:r.IntN(3)]...)

@@ -48,7 +48,7 @@ func TestFitnessOfConfigurationFiles(t *testing.T) {
 		"max_files_per_process = 900":          false, // needs a restart
 		"max_files_per_process = many":         true,
 		"work_mem = much":                      true, // the controller's sessions override it
-		"wrok_mem = 1MB":                       true,
+		"work_men = 1MB":                       true,
 		"work_mem = '":                         true,
 		"include 'missing.conf'":               true,
 		"ssl = on":                             a.status().Version >= 150000,

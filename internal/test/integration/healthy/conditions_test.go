@@ -283,8 +283,9 @@ var startupConditions = []condition{
 	},
 	{
 		name: "port-taken", scopes: scopes{onPrimary, onReplica}, crash: true,
-		apply:  takePort,
-		effect: logged("(?i)address already in use"),
+		apply:   takePort,
+		effect:  logged("(?i)address already in use"),
+		runbook: restart,
 	},
 	{
 		name: "socket-lock-file", scopes: scopes{onPrimary}, crash: true,

@@ -203,7 +203,7 @@ func (r *runner) useCluster(ctx context.Context, tc testCase) {
 	for ok := true; ok; tc, ok = r.next(ctx, c.layout) {
 		res := &result{testCase: tc}
 		one := &trial{cluster: c, result: res, killTurn: r.killTurn, healed: time.Now()}
-		one.note("earlier cases on this cluster: %v", earlier)
+		one.notef("earlier cases on this cluster: %v", earlier)
 		res.err = errors.Join(one.run(ctx), ctx.Err())
 		r.report(ctx, c, res)
 		if res.err != nil || res.seen.healErr != nil {

@@ -32,6 +32,14 @@ func reinit(ctx context.Context, n *node) error {
 	return command("reinit", n.name, "--yes")(ctx, n)
 }
 
+// restart restarts a server, unless it already accepts the application.
+func restart(ctx context.Context, n *node) error {
+	if err := n.awaitCommit(ctx); err != nil || asApplication.try(ctx, n) == nil {
+		return err
+	}
+	return command("restart", n.name, "--yes")(ctx, n)
+}
+
 // repairCatalog runs an idempotent statement as the superuser. It resorts to single-user mode if no
 // server accepts the statement within the time of a failover.
 func repairCatalog(database, sql string) step {
@@ -75,7 +83,7 @@ func (t *trial) repairOffline(ctx context.Context, database, sql string) error {
 	if err := t.StopAgent(ctx, latest.name); err != nil {
 		return err
 	}
-	t.note("running %q in single-user mode on %s", sql, latest.name)
+	t.notef("running %q in single-user mode on %s", sql, latest.name)
 	// Single-user mode does not work on a standby.
 	if err := ignoreMissing(os.Remove(latest.path("data/standby.signal"))); err != nil {
 		return err

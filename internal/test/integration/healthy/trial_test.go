@@ -34,8 +34,8 @@ type trial struct {
 	removals []func() error
 }
 
-// note adds a line to the transcript that is saved with the logs.
-func (t *trial) note(format string, args ...any) {
+// notef adds a line to the transcript that is saved with the logs.
+func (t *trial) notef(format string, args ...any) {
 	t.result.transcript += time.Now().Format("15:04:05.000 ") + fmt.Sprintf(format, args...) + "\n"
 }
 
@@ -60,17 +60,17 @@ func (t *trial) run(ctx context.Context) (err error) {
 		onAll:     t.servers(),
 	}[r.scope]}
 
-	t.note("applying the condition to %v; the primary is %s", t.where.affected, primary)
+	t.notef("applying the condition to %v; the primary is %s", t.where.affected, primary)
 	began, err := t.applyCondition(ctx)
 	if err != nil {
 		return err
 	}
-	t.note("the condition is in effect")
+	t.notef("the condition is in effect")
 	if err := timectx.Pause(ctx, time.Until(began.Add(detectionTime-reactionTime))); err != nil {
 		return err
 	}
 	if err := r.effect(ctx, t.targets[0]); err != nil {
-		t.note("the symptom has changed: %v", err)
+		t.notef("the symptom has changed: %v", err)
 		r.changed = true
 	}
 	before := &r.seen.before
@@ -83,7 +83,7 @@ func (t *trial) run(ctx context.Context) (err error) {
 		return err
 	}
 
-	t.note("removing the condition and starting %s", t.victim)
+	t.notef("removing the condition and starting %s", t.victim)
 	removed := time.Now()
 	if err := errors.Join(t.remove(), t.Start()); err != nil {
 		return fmt.Errorf("could not remove the condition: %w", err)
@@ -138,7 +138,7 @@ func (t *trial) losePrimary(ctx context.Context) error {
 	}
 	after.mustResume = r.healthy || r.sound
 
-	t.note("killing %s; the health is %+v", t.victim, health)
+	t.notef("killing %s; the health is %+v", t.victim, health)
 	reconnect, err := t.killHost(ctx, t.victim)
 	if err != nil {
 		return err
@@ -152,7 +152,7 @@ func (t *trial) losePrimary(ctx context.Context) error {
 		return !conditionSurvives || after.length >= after.outage()+reactionTime
 	})
 	if len(r.seen.violations(bound)) > 0 {
-		t.note("%s", strings.TrimSpace(t.Explain(ctx)))
+		t.notef("%s", strings.TrimSpace(t.Explain(ctx)))
 	}
 	return err
 }

@@ -19,7 +19,7 @@ func backendPID(conn *net.UnixConn) (int, error) {
 		return 0, err
 	}
 	reply, control := make([]byte, 1), make([]byte, syscall.CmsgSpace(syscall.SizeofUcred))
-	_, size, _, _, err := conn.ReadMsgUnix(reply, control)
+	_, size, _, _, err := conn.ReadMsgUnix(reply, control) //nolint:dogsled // only the control message matters
 	if err != nil {
 		return 0, err
 	}
