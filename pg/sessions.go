@@ -6,6 +6,9 @@ import "errors"
 // session on a running server. See Status.SessionFailure.
 var ErrNoSessions = errors.New("the server accepts no new sessions")
 
+// ErrOverloaded indicates that a SelfCheck has timed out on a server that lacks CPU time.
+var ErrOverloaded = errors.New("the server is overloaded")
+
 // SessionFailure describes how a new session failed. The zero value means that none has.
 type SessionFailure struct {
 	// Code is the SQLSTATE, SessionTimeout or SessionBroken. Servers with equal codes fail in the same

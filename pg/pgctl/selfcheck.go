@@ -28,6 +28,8 @@ type selfChecks struct {
 	pending pendingMarker
 
 	backend atomic.Int64 // the PID of the session that performed the last write
+	probing atomic.Bool  // probeDataDir is running
+	load    process.LoadMeter
 
 	// The following fields are protected by mu.
 	writing  *selfWrite  // the write of the current or a timed-out check
@@ -61,6 +63,18 @@ func (w *selfWrite) over() bool {
 }
 
 func (s *selfChecks) selfCheck(ctx context.Context) error {
+	err, server := s.awaitCheck(ctx), s.server.running()
+	timedOut := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, errStillWriting) ||
+		errors.Is(err, pg.ErrNoSessions) && s.server.sessionFailure(server) == sessionTimeout
+	if timedOut && server != nil && !s.probing.Load() && s.load.Overloaded(server.pid) {
+		return fmt.Errorf("%w: %w", pg.ErrOverloaded, err)
+	}
+	return err
+}
+
+var errStillWriting = errors.New("has not finished")
+
+func (s *selfChecks) awaitCheck(ctx context.Context) error {
 	ctx, cancel := timectx.With(ctx, s.clock, s.cfg.SelfCheckTimeout, "test write on the local server")
 	defer cancel()
 	w, err := s.selfWrite()
@@ -126,7 +140,7 @@ func (s *selfChecks) selfWrite() (*selfWrite, error) {
 	case s.closed:
 		return nil, process.ErrClosed
 	case w != nil && w.late && !w.over():
-		return nil, fmt.Errorf("the write that started at %s has not finished", w.since.Format(time.RFC3339))
+		return nil, fmt.Errorf("the write that started at %s %w", w.since.Format(time.RFC3339), errStillWriting)
 	case w != nil && (!w.late || w.err == nil):
 		return w, nil
 	}
@@ -215,6 +229,8 @@ const probeFile = "base/pgsql_tmp.pghad"
 // probeDataDir writes one byte to the data directory and flushes it. A full disk is not a failure
 // here; Status reports it.
 func (s *selfChecks) probeDataDir() error {
+	s.probing.Store(true)
+	defer s.probing.Store(false)
 	path := s.dataPath(probeFile)
 	f, err := os.OpenFile(path, os.O_WRONLY|syscall.O_NOFOLLOW|syscall.O_DSYNC, 0) //nolint:gosec // in the configured directory
 	switch {

@@ -126,7 +126,7 @@ func (s *sessions) trySession(thorough bool) error {
 	return nil
 }
 
-var sessionTimeout = pg.SessionFailure{Code: pg.SessionTimeout, Message: "the login or a query hangs, for example on a locked system catalog"}
+var sessionTimeout = pg.SessionFailure{Code: pg.SessionTimeout, Message: "the login or a query hangs, for example because of a locked system catalog or overload"}
 
 func describeSessionError(err error) pg.SessionFailure {
 	switch answer, answered := errors.AsType[*pgconn.PgError](err); {

@@ -73,6 +73,8 @@ func (n *node) execute(words []string) (string, error) {
 		v.Server.DiskFull, v.SwitchoverTarget = "no space left on device", strings.TrimPrefix(rest, "everywhere")
 	case "cannot-write":
 		n.failures.CannotWrite = fails()
+	case "overloaded":
+		n.failures.CannotWrite = pg.ErrOverloaded
 	case "cannot-prepare":
 		n.failures.Unprepared = fails()
 	case "promotion-fails":

@@ -1,6 +1,7 @@
 package lead
 
 import (
+	"errors"
 	"time"
 
 	"github.com/pghad/pghad/ha/timing"
@@ -15,17 +16,26 @@ func (s *State) isUnobserved(server pg.Status) bool {
 		s.Promoted && s.Served.Generation == server.Generation
 }
 
-// serveUnobserved leaves the decision to the self-check, which has no deadline of its own and
-// therefore tells a slow server from a hung one.
+// serveUnobserved leaves the decision to the self-check, which tells a slow server from a hung one.
 func (s *State) serveUnobserved(v View, why string) Plan {
-	// Without a status, stalled commits show only in the replicas' reports.
-	if v.Stopping || v.Replacement != "" {
+	// Without a status, stalled commits show only in the replicas' reports. Their probes also
+	// time out on an overloaded server.
+	if v.Stopping || v.Replacement != "" && v.Tried && !errors.Is(v.CannotWrite, pg.ErrOverloaded) {
 		return s.tolerate(v, why, Watch)
 	}
 	if !v.Tried && !s.failingSince.IsZero() && v.Now.Sub(s.failingSince) >= v.Timing.TTL {
 		return s.tolerate(v, s.failure, Watch) // another check would only delay the failover
 	}
 	return s.tryWrite(v, Plan{Action: Watch, Why: why})
+}
+
+// overloadTTLs is how long an overloaded primary may go without a successful self-check, in TTLs.
+const overloadTTLs = 12
+
+// excuses reports whether the self-check has failed for a reason that a failover would not remove.
+func (s *State) excuses(v View) bool {
+	overloaded := errors.Is(v.CannotWrite, pg.ErrOverloaded) && v.Now.Sub(s.written) < overloadTTLs*v.Timing.TTL
+	return v.Server.GateOpen && (overloaded || v.Futile && errors.Is(v.CannotWrite, pg.ErrNoSessions))
 }
 
 // ServesUnobserved reports whether the primary is unobserved, and a recent self-check has given no

@@ -1,0 +1,42 @@
+package process
+
+import (
+	"runtime"
+	"sync"
+
+	"github.com/pghad/pghad/internal/procfs"
+)
+
+// cpus is the initial value of GOMAXPROCS, which respects a container's CPU limit. The agent lowers
+// GOMAXPROCS later.
+var cpus = runtime.GOMAXPROCS(0)
+
+// LoadMeter tells a server that lacks CPU time from one that is stuck.
+type LoadMeter struct {
+	mu      sync.Mutex
+	blocked map[int]uint64 // the work of each process that was blocked in the last sample
+}
+
+// Overloaded reports whether more of a server's processes are runnable than there are CPUs, and none
+// has been suspended or blocked on a disk since the last call.
+//
+// The state of the process that the caller is waiting for would show nothing. It is usually asleep on
+// a lock whose holders have been preempted.
+func (m *LoadMeter) Overloaded(postmaster int) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	before, runnable, stuck := m.blocked, 0, false
+	m.blocked = map[int]uint64{}
+	for _, p := range procfs.All() {
+		switch {
+		case p.PID != postmaster && p.Parent != postmaster:
+		case p.State == 'R':
+			runnable++
+		case p.State == 'D' || p.State == 'T':
+			m.blocked[p.PID] = procfs.Work(p.PID)
+			work, again := before[p.PID]
+			stuck = stuck || again && work == m.blocked[p.PID]
+		}
+	}
+	return !stuck && runnable > cpus
+}
