@@ -91,6 +91,8 @@ type View struct {
 	// Changed is true if the quorum record has changed since the election was opened. Only a leader
 	// writes it, so the store must have been restored or repaired.
 	Changed bool
+	// Stalled is true if the election was opened with CodeStalled.
+	Stalled bool
 	// Handover is true if the winner was named by a switchover, without votes, after it had
 	// received all of the former primary's WAL.
 	Handover bool
@@ -309,7 +311,7 @@ func decideFencing(v View) Plan {
 		return wait(CodeNotInElectorate, "%s is not in the electorate", v.Self).of(v.ID)
 	case v.Started, !slices.ContainsFunc(v.Votes, func(vote Vote) bool { return vote.Member == v.Self }):
 		if choice := Choose(v); v.ManagerIsMe && v.Overdue > v.Deadline && choice.Action == Name {
-			return choice.of(v.ID) // the other votes suffice, and this node could not isolate itself
+			return v.confirm(choice.of(v.ID)) // the other votes suffice, and this node could not isolate itself
 		}
 		// The primary's write lease rests on this node's promise not to vote. Voting sooner could
 		// elect another node while the primary still serves clients.
@@ -341,7 +343,7 @@ func decideFencing(v View) Plan {
 	case choice.Action == Name && v.Manager != "" && !v.ManagerIsMe:
 		return wait(CodeOtherManager, "waiting for %s to name the winner", v.Manager).of(v.ID)
 	}
-	return choice
+	return v.confirm(choice)
 }
 
 func decideWon(v View) Plan {

@@ -52,7 +52,23 @@ func (v View) chooseSoundest() Plan {
 // not show whether its server can send WAL, so a catch-up must show progress by the deadline.
 func (v View) isPromising(plan Plan) bool {
 	winner, _ := find(v.Votes, plan.Winner)
-	return plan.Action == Name || plan.Action == CatchUp && (v.Overdue <= v.Deadline || winner.Advancing)
+	source, _ := find(v.Votes, plan.Source)
+	expired := v.Overdue > v.Deadline || v.Stalled && source.isImpaired()
+	return plan.Action == Name || plan.Action == CatchUp && (!expired || winner.Advancing)
+}
+
+// confirm returns the result of Choose, unless that names an impaired voter from which a candidate was
+// catching up. That candidate is no longer isolated, so a new election comes first.
+func (v View) confirm(choice Plan) Plan {
+	if winner, _ := find(v.Votes, choice.Winner); choice.Action != Name || !winner.isImpaired() {
+		return choice
+	}
+	early := v
+	early.Overdue = 0
+	if before := Choose(early); before.Action == CatchUp && before.Source == choice.Winner {
+		return open(v, CodeStalled, before.Why+", but has received nothing")
+	}
+	return choice
 }
 
 // chooseWithin is like choose, but only candidates with at most the given handicap may win.
@@ -77,7 +93,7 @@ func (v View) chooseWithin(limit int) Plan {
 		if ahead.MayWin || !ahead.isImpaired() || needed {
 			break
 		}
-		mayLose = mayLose && (ahead.Stopped || ahead.Failed > 0 && v.Overdue > v.Deadline)
+		mayLose = mayLose && (ahead.Stopped || plan.Action == CatchUp && !v.isPromising(plan))
 		v.Votes = slices.DeleteFunc(v.Votes, func(vote Vote) bool { return vote.Member == ahead.Member })
 		v.Present = slices.DeleteFunc(slices.Clone(v.Present), func(node string) bool { return node == ahead.Member.Node })
 		other := v.choose()

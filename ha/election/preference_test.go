@@ -117,3 +117,28 @@ func TestLateWinnerDoesNotBlockTheOthers(t *testing.T) {
 	v.There = []quorum.Member{v.Self}
 	require.Equal(t, election.TakeOver, election.Decide(v).Action, "no other node could do better")
 }
+
+func TestImpairedSourceWinsOnlyANewElection(t *testing.T) {
+	t.Parallel()
+	v := electionOfThree(voteAt("a", 9, election.Vote{Unfit: "no sessions"}), voteAt("b", 5, election.Vote{}))
+	v.Overdue = v.Deadline + time.Second
+	plan := election.Decide(v)
+	require.Equal(t, election.Open, plan.Action)
+	require.Equal(t, election.CodeStalled, plan.Code)
+	v.Overdue, v.Stalled = 0, true
+	plan = election.Decide(v)
+	require.Equal(t, election.Name, plan.Action)
+	require.Equal(t, voter("a"), plan.Winner)
+}
+
+func TestAsyncModeGivesUpOnlyUnreachableWAL(t *testing.T) {
+	t.Parallel()
+	v := electionOfThree(voteAt("a", 9, election.Vote{Unfit: "no sessions"}), voteAt("b", 5, election.Vote{}), voteAt("c", 4, election.Vote{}))
+	v.Recorded.Mode, v.Recorded.K, v.Published, v.MaxLag = quorum.ModeAsync, 0, v.Votes[0].Position, 4
+	require.Equal(t, election.CatchUp, election.Choose(v).Action)
+	v.Overdue = time.Minute
+	require.Equal(t, voter("b"), election.Choose(v).Winner)
+	require.True(t, election.Choose(v).Lossy)
+	v.MaxLag = 3
+	require.Equal(t, voter("a"), election.Choose(v).Winner)
+}

@@ -19,6 +19,7 @@ const (
 	CodeWinnerLate   Code = "winner-late"   // the winner did not become the leader in time
 	CodeChanged      Code = "changed"       // the quorum record changed after the election started
 	CodeNotCaughtUp  Code = "not-caught-up" // a candidate did not catch up in time
+	CodeStalled      Code = "stalled"       // a candidate got no WAL from an impaired voter, which may now win
 	CodeOperator     Code = "operator"      // an operator requested or decided the election
 	CodeDeposed      Code = "deposed"       // an operator deposed the leader
 )

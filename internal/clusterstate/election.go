@@ -31,6 +31,7 @@ func Election(now record.Cluster) election.View {
 		Votes:         Votes(now),
 		Changed:       state.Handover == nil && state.QuorumRevision != uint64(now.Quorum.Revision),
 		Handover:      state.Handover != nil,
+		Stalled:       state.Cause == string(election.CodeStalled),
 		HighestPledge: now.HighestPledge(),
 		Manager:       now.EpochManager.Holder,
 		Deadline:      time.Duration(state.Deadline),
