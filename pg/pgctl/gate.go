@@ -24,6 +24,9 @@ type gate struct {
 
 // lastRejection describes the invalid rules that keep client access closed, or returns "".
 func (g *gate) lastRejection() string {
+	if g.settings.current().GateOpen { // a standby also opens when it starts
+		return ""
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.rejected

@@ -85,4 +85,14 @@ func TestStaleRecordsAndBlockedCommits(t *testing.T) {
 	v.Server.WaitingCommit++
 	require.Empty(t, s.staleRecords(v))
 	require.False(t, s.commitBlocked(v), "a busy primary always has some waiting commit")
+
+	v.Server.Senders = []pg.Walsender{{Replay: 100}}
+	for i := range uint64(8) { // each client gives up after two seconds
+		v.Now = v.Now.Add(time.Second)
+		v.Server.WaitingCommit = 10 + i/2
+		s.commitBlocked(v)
+	}
+	require.True(t, s.commitBlocked(v))
+	v.Server.Senders[0].Replay++
+	require.False(t, s.commitBlocked(v))
 }

@@ -56,6 +56,8 @@ type State struct {
 	received        walSamples // the same while it is a standby
 	writes          uint64     // the last value of pg.Status.Writes
 	clientWAL       pg.LSN     // the flush position when that value appeared
+	replayed        unchanged  // the highest replay position of the standbys
+	slowCommit      time.Time  // when a commit was last seen waiting in two observations
 	waitingCommit   unchanged  // pg.Status.WaitingCommit
 
 	revisions map[string]unchanged // the revisions of the other nodes' records

@@ -49,7 +49,18 @@ func (s *State) needsRefresh(v View, member record.Member) bool {
 	return member.Fitness != nil && v.Now.Sub(s.member.at) >= refreshTTLs*v.Timing.TTL
 }
 
-// commitBlocked returns the value of record.Member.CommitBlocked.
+// commitBlocked returns the value of record.Member.CommitBlocked. Clients with a timeout abandon their
+// commits, so shorter waits count too while no standby replays anything.
 func (s *State) commitBlocked(v View) bool {
-	return s.waitingCommit.note(v.Server.WaitingCommit, v.Now) >= v.Timing.TTL/2 && v.Server.WaitingCommit != 0
+	limit, waited := v.Timing.TTL/2, s.waitingCommit.note(v.Server.WaitingCommit, v.Now)
+	if v.Server.WaitingCommit == 0 {
+		waited = 0
+	} else if waited >= v.Timing.Observe/2 {
+		s.slowCommit = v.Now
+	}
+	var replayed uint64
+	for _, sender := range v.Server.Senders {
+		replayed = max(replayed, uint64(sender.Replay))
+	}
+	return s.replayed.note(replayed, v.Now) >= limit && replayed > 0 && v.Now.Sub(s.slowCommit) < v.Timing.TTL || waited >= limit
 }
