@@ -237,3 +237,7 @@ func (o tracedOptional) OldestTransaction(ctx context.Context) (time.Duration, b
 	age, open, err := inner[TransactionReporter](o).OldestTransaction(ctx)
 	return age, open, end(err)
 }
+
+func (o tracedOptional) CheckFitness(ctx context.Context, host string, suspects []string) (Fitness, error) {
+	return begin[Fitness](ctx, o.traced, "CheckFitness")(inner[FitnessChecker](o).CheckFitness(ctx, host, suspects))
+}

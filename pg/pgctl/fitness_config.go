@@ -40,7 +40,7 @@ const maxParameterHashes = 200
 // may restart the server.
 func (f *fitnessChecks) checkConfig(row fitnessRow, host string) error {
 	for _, dir := range []string{f.cfg.DataDir, f.dataPath("pg_wal"), f.cfg.StateDir} {
-		if err := unix.Access(dir, unix.W_OK); err != nil {
+		if err := f.cfg.account.CheckWritable(dir); err != nil {
 			return fmt.Errorf("directory %s is not writable: %w", dir, err)
 		}
 	}

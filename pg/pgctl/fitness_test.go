@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"syscall"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -59,6 +60,11 @@ func TestFitnessOfConfigurationFiles(t *testing.T) {
 	}
 	require.NotEqual(t, with("TimeZone = 'UTC+1'").Parameters["timezone"], with("TimeZone = 'UTC+2'").Parameters["timezone"])
 	require.NotContains(t, with("").Parameters, "port")
+
+	walDir := filepath.Join(a.cfg.DataDir, "pg_wal")
+	require.NoError(t, syscall.Chmod(walDir, 0o500))
+	require.NotEmpty(t, a.fitness().ConfigProblem)
+	require.NoError(t, syscall.Chmod(walDir, 0o700))
 
 	require.NoError(t, a.CloseGate(a.ctx()))
 	require.NoError(t, a.Reconfigure(a.ctx(), pgctl.Settings{Parameters: a.cfg.Parameters, HBA: []string{"hostssl all all all trust"}}))

@@ -277,8 +277,8 @@ var startupConditions = []condition{
 		effect: logged("has group or world access"),
 	},
 	{
-		name: "shared-memory", scopes: scopes{onPrimary}, since: 14, crash: true,
-		apply:  configure("huge_pages = on", "huge_page_size = 128kB"),
+		name: "shared-memory", scopes: scopes{onPrimary}, crash: true,
+		apply:  configure("huge_pages = on", "shared_buffers = 1TB"),
 		effect: logged("could not map anonymous shared memory"),
 	},
 	{

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -82,4 +83,18 @@ func (u User) Own(path string) error {
 		return nil
 	}
 	return os.Chown(path, int(u.UID), int(u.GID))
+}
+
+// CheckWritable returns an error if the user cannot create files in one of its own directories.
+func (u User) CheckWritable(dir string) error {
+	const write = 0o2
+	var stat syscall.Stat_t
+	if err := cmp.Or(syscall.Access(dir, write), syscall.Stat(dir, &stat)); err != nil || !u.Change {
+		return err
+	}
+	// Root has passed the test above regardless of the permissions.
+	if stat.Uid == u.UID && stat.Mode&0o200 == 0 || stat.Uid != u.UID && stat.Mode&0o022 == 0 {
+		return syscall.EACCES
+	}
+	return nil
 }
