@@ -32,12 +32,27 @@ func reinit(ctx context.Context, n *node) error {
 	return command("reinit", n.name, "--yes")(ctx, n)
 }
 
-// restart restarts a server, unless it already accepts the application.
+// restart restarts a server, unless it already accepts the application. If the node was promoted and
+// then replaced by a crashed one, it is preserved, and the runbook for that is a re-clone.
 func restart(ctx context.Context, n *node) error {
-	if err := n.awaitCommit(ctx); err != nil || asApplication.try(ctx, n) == nil {
+	if err := n.awaitCommit(ctx); err != nil {
 		return err
 	}
-	return command("restart", n.name, "--yes")(ctx, n)
+	return testbed.Until(ctx, time.Second, "the node to rejoin", func(ctx context.Context) error {
+		records, err := n.Records(ctx)
+		switch own, _ := records.Member(n.name); {
+		case err != nil:
+			return err
+		case own.Preserved != "":
+			n.notef("re-cloning %s, which is preserved", n.name)
+			return command("reinit", n.name, "--yes")(ctx, n)
+		case own.State != "streaming" && records.Leader.Holder != n.name:
+			return errors.New("it is not streaming")
+		case asApplication.try(ctx, n) != nil:
+			return command("restart", n.name, "--yes")(ctx, n)
+		}
+		return nil
+	})
 }
 
 // repairCatalog runs an idempotent statement as the superuser. It resorts to single-user mode if no
