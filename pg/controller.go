@@ -274,8 +274,8 @@ type Pinger interface {
 	// responds, even if the response is to reject the connection. A server that is starting up or
 	// shutting down counts as not responding. Ping may be called while another method is running.
 	//
-	// For a standby that accepts no session (see Status.NoSessions), it returns an error that wraps
-	// the server's response, with a method SQLState() string like that of pgconn.PgError.
+	// For a standby that reports Status.NoSessions without a SessionFailure, the error wraps the
+	// server's response, with a method SQLState() string like that of pgconn.PgError.
 	Ping(ctx context.Context, up Upstream) error
 }
 

@@ -311,6 +311,8 @@ type Remote struct {
 	Standby  bool
 	// CheckpointTimeline is the timeline in the server's control file. A rewind source must have
 	// completed its first checkpoint on its current timeline.
+	// A controller that cannot run SQL on the server reports Lineage.Timeline, and Rewind
+	// checks again.
 	CheckpointTimeline Timeline
 }
 

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/test/testbed"
 )
 
 func TestChildren(t *testing.T) {
@@ -25,7 +27,7 @@ func TestChildren(t *testing.T) {
 			t.Parallel()
 			runtime.LockOSThread() // the thread and its priority are discarded with the goroutine
 			if err := syscall.Setpriority(syscall.PRIO_PROCESS, 0, c.own); err != nil {
-				t.Skipf("could not set the nice value: %v", err)
+				testbed.Skipf(t, "could not set the nice value: %v", err)
 			}
 			// Like a backend, the grandchild has its own process group.
 			cmd := exec.CommandContext(t.Context(), "sh", "-c", `setsid sh -c 'echo $$; read -r line'; true`)

@@ -10,7 +10,8 @@ import (
 )
 
 // A witness may not run SQL, because SQL would give it access to tables and to the server's files.
-// This file has the queries that it makes with the physical replication protocol instead.
+// This file has the queries that use the physical replication protocol instead. Other nodes fall back
+// to them; see peers.withFallback.
 
 func newWitnessPeers(cfg Config) *peers {
 	b := &base{cfg: cfg, clock: cfg.Clock, log: cfg.Logger}
@@ -59,7 +60,7 @@ func (w *remoteWAL) stream(ctx context.Context, start, end pg.LSN) ([]byte, erro
 	return nil, nil
 }
 
-// firstMissingSegment is the witness's form of diagnose.FirstMissingWAL. PostgreSQL removes the
+// firstMissingSegment is diagnose.FirstMissingWAL without SQL. PostgreSQL removes the
 // oldest segments first, so it checks only the two with which a stream would start.
 func (w *remoteWAL) firstMissingSegment(ctx context.Context, from pg.LSN) (_ string, err error) {
 	if w.remote.Lineage.History, err = fetchHistory(ctx, w.session, w.address, w.remote.Lineage.Timeline); err != nil {

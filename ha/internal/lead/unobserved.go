@@ -16,7 +16,8 @@ func (s *State) isUnobserved(server pg.Status) bool {
 		s.Promoted && s.Served.Generation == server.Generation
 }
 
-// serveUnobserved leaves the decision to the self-check, which tells a slow server from a hung one.
+// serveUnobserved decides for an unobserved primary. It relies on the self-check, which eventually
+// succeeds on a slow server but never on a hung one.
 func (s *State) serveUnobserved(v View, why string) Plan {
 	// Without a status, stalled commits show only in the replicas' reports. Their probes also
 	// time out on an overloaded server.

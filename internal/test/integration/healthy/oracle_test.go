@@ -53,7 +53,7 @@ func (p placement) leavesSoundPair(lost string) bool {
 	return count[candidate] >= 1 && count[candidate]+count[standby] >= 2
 }
 
-// period is what the application saw between two actions of the test.
+// period records the application's commits between two actions of the test.
 type period struct {
 	length  time.Duration
 	commits []time.Duration // since the start of the period, in ascending order

@@ -11,7 +11,7 @@ import (
 // GOMAXPROCS later.
 var cpus = runtime.GOMAXPROCS(0)
 
-// LoadMeter tells a server that lacks CPU time from one that is stuck.
+// LoadMeter detects CPU overload by sampling the states of a server's processes.
 type LoadMeter struct {
 	mu      sync.Mutex
 	blocked map[int]uint64 // the work of each process that was blocked in the last sample
