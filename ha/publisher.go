@@ -33,6 +33,15 @@ type publisher struct {
 	stray       *lock.Lease // strays/<host>
 	published   publish.State
 	denied      string // the store's last permission error; see noteDenied
+	claimed     bool   // this agent has written members/<host>
+}
+
+// holdAsMember holds a lock that speaks for the node. An agent that has never written its member
+// record takes none, because the name may belong to another agent.
+func (p *publisher) holdAsMember(ctx context.Context, lease **lock.Lease, key, value string) {
+	if p.claimed {
+		p.hold(ctx, lease, key, value)
+	}
 }
 
 // stateStreaming is the published state of a streaming standby.
@@ -47,7 +56,7 @@ func (p *publisher) updateAliveLock(ctx context.Context, server pg.Status) {
 	live := server.Health == pg.HealthAlive
 	switch {
 	case live && p.alive == nil:
-		p.hold(ctx, &p.alive, p.keys.Alive(p.cfg.Name), p.cfg.Name)
+		p.holdAsMember(ctx, &p.alive, p.keys.Alive(p.cfg.Name), p.cfg.Name)
 	case !live && server.Ended():
 		p.releaseAlive(ctx)
 	}
@@ -82,7 +91,13 @@ func (p *publisher) ownsRecord(records record.Cluster) bool {
 
 // publishMember writes members/<host> if an update is due.
 func (p *publisher) publishMember(ctx context.Context, view publish.View) error {
-	return p.write(ctx, p.published.Step(view), p.commit)
+	plan := p.published.Step(view)
+	err := p.write(ctx, plan, p.commit)
+	if !p.claimed && (err == nil && plan.Why != "" || p.ownsRecord(view.Records)) {
+		p.claimed = true
+		p.updateAliveLock(ctx, view.Server)
+	}
+	return err
 }
 
 // publishAsLeader writes the leader's records if an update is due. See publish.State.Lead.
@@ -159,7 +174,7 @@ func (p *publisher) noteDenied(err error) {
 // takeMemberLock acquires quorum/members/<host>, which signals that this incarnation is streaming
 // and can be added to the quorum.
 func (p *publisher) takeMemberLock(ctx context.Context) {
-	p.hold(ctx, &p.memberLock, p.keys.QuorumMember(p.cfg.Name), p.self().String())
+	p.holdAsMember(ctx, &p.memberLock, p.keys.QuorumMember(p.cfg.Name), p.self().String())
 }
 
 // releaseMemberLock releases quorum/members/<host> and sync_replica because the node is not
@@ -176,7 +191,7 @@ func (p *publisher) updateSyncLock(ctx context.Context, recorded quorum.Config, 
 	case recorded.Mode != quorum.ModeSync || len(recorded.Members) != 1 || recorded.Members[0] != p.self():
 		p.drop(ctx, &p.syncReplica)
 	case !current.Held() || p.syncReplica != nil:
-		p.hold(ctx, &p.syncReplica, p.keys.SyncReplica(), p.cfg.Name)
+		p.holdAsMember(ctx, &p.syncReplica, p.keys.SyncReplica(), p.cfg.Name)
 	}
 }
 
