@@ -15,14 +15,9 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
-// databasesPerCheck limits the logins of one check, separately for suspects and for other databases.
-// The first login to a database is expensive, so a server with many databases gets a lower limit.
-func databasesPerCheck(total int) int {
-	if total > 6 {
-		return 2
-	}
-	return 3
-}
+// databasesPerCheck limits the logins of one check in addition to Config.Database, separately for
+// suspects and for other databases.
+const databasesPerCheck = 2
 
 // fitnessChecks tests whether the server could serve as the primary. Checks do not overlap, so the
 // fields need no lock.
@@ -67,10 +62,19 @@ type fitnessRow struct {
 // CheckFitness implements pg.FitnessChecker.
 func (c *Controller) CheckFitness(ctx context.Context, host string, suspects []string) (pg.Fitness, error) {
 	f := c.fitness
-	// The primary may have lost Config.Database too, so its failure alone proves nothing.
-	text, err := f.visit(ctx, f.cfg.Database, client.SettingsOf(f.cfg.version, true), fitnessQuery)
-	if err != nil {
-		text, err = f.visit(ctx, "template1", client.SettingsOf(f.cfg.version, true), fitnessQuery)
+	// A login costs more than the query, so the first attempt is also the test of its database. The
+	// primary may have lost that database too, so its failure alone proves nothing.
+	f.round++
+	text, err := f.visit(ctx, f.cfg.Database, f.clientSettings(), fitnessQuery)
+	if err == nil {
+		f.tested[f.cfg.Database] = f.round
+		delete(f.unopened, f.cfg.Database)
+		c.sessions.postponeCheck()
+	}
+	for _, database := range []string{"template1", f.cfg.Database} {
+		if err != nil {
+			text, err = f.visit(ctx, database, client.SettingsOf(f.cfg.version, true), fitnessQuery)
+		}
 	}
 	var row fitnessRow
 	if err == nil {
@@ -97,20 +101,16 @@ func (f *fitnessChecks) testDatabases(ctx context.Context, databases map[string]
 			delete(f.unopened, name)
 		}
 	}
-	// Unlike the controller's other sessions, these load the libraries that a client's session would.
-	settings := client.SettingsOf(f.cfg.version, true)
-	delete(settings, "session_preload_libraries")
-	delete(settings, "local_preload_libraries")
-	f.round++
 	logins := map[bool]int{} // by whether the database is a suspect
 	oldestFirst := func(a, b string) int { return cmp.Or(cmp.Compare(f.tested[a], f.tested[b]), cmp.Compare(a, b)) }
 	for _, name := range slices.SortedFunc(maps.Keys(databases), oldestFirst) {
 		_, failed := f.unopened[name]
 		suspect := failed || slices.Contains(suspects, name)
-		if logins[suspect] == databasesPerCheck(len(databases)) || databases[name] == "locked" || databases[name] == "dormant" && !suspect {
+		if logins[suspect] == databasesPerCheck || f.tested[name] == f.round ||
+			databases[name] == "locked" || databases[name] == "dormant" && !suspect {
 			continue
 		}
-		_, err := f.visit(ctx, name, settings, "SELECT FROM pg_class LIMIT 1")
+		_, err := f.visit(ctx, name, f.clientSettings(), "SELECT FROM pg_class LIMIT 1")
 		if state := client.SQLState(err); ctx.Err() != nil || state == client.TooManyConnections || state == client.CannotConnectNow {
 			return err // not a fault of this database
 		}
@@ -124,6 +124,15 @@ func (f *fitnessChecks) testDatabases(ctx context.Context, databases map[string]
 		}
 	}
 	return nil
+}
+
+// clientSettings returns the settings for a test login. Unlike the controller's other sessions, it loads
+// the libraries that a client's session would.
+func (f *fitnessChecks) clientSettings() map[string]string {
+	settings := client.SettingsOf(f.cfg.version, true)
+	delete(settings, "session_preload_libraries")
+	delete(settings, "local_preload_libraries")
+	return settings
 }
 
 // visit runs a query in a session of its own. It terminates a backend that hangs, which would otherwise

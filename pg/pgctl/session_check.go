@@ -104,6 +104,18 @@ func (s *sessions) startCheck(suspected bool) {
 	})
 }
 
+// postponeCheck counts a successful login as the routine test.
+func (s *sessions) postponeCheck() {
+	if server := s.server.running(); server != nil {
+		check := &server.sessionCheck
+		check.mu.Lock()
+		defer check.mu.Unlock()
+		if check.pending == 0 && check.failure.IsZero() {
+			check.started = s.clock.Now().Add(-sessionRecheckInterval) // a suspected failure is still tested at once
+		}
+	}
+}
+
 // trySession logs in. If thorough is true, it also runs the queries that observe and fence a server,
 // and keeps the session as the probe, because a slow server may never finish a login in time.
 func (s *sessions) trySession(thorough bool) error {

@@ -13,7 +13,7 @@ import (
 const (
 	// checkInterval is the interval between fitness checks, and recheckInterval replaces it after a
 	// failure. They bound the cost of the checks, so they do not depend on the timing.
-	checkInterval   = 20 * time.Second
+	checkInterval   = 25 * time.Second
 	recheckInterval = 4 * time.Second
 	// evidenceLifetime is how long a completed check counts as recent.
 	evidenceLifetime = 45 * time.Second
