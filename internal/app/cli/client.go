@@ -17,6 +17,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/app/stores"
 )
@@ -152,7 +153,7 @@ func (c *client) close() { _ = c.store.Close() } // the result no longer depends
 
 // records reads the cluster's records.
 func (c *client) records(ctx context.Context) (record.Cluster, error) {
-	records, err := daemon.ReadRecords(ctx, c.cfg, c.store)
+	records, err := local.ReadFromAnyEndpoint(ctx, c.cfg, c.store)
 	if err != nil {
 		return records, c.storeError(ctx, err)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/replace"
 )
 
 // replaceFlags are the flags that upgrade and restore share.
@@ -26,13 +27,13 @@ func (f *replaceFlags) add(cmd *cobra.Command, what string) {
 	flags.BoolVarP(&f.yes, "yes", "y", false, "do not ask for confirmation")
 	flags.BoolVar(&f.undo, "undo", false, "return to this node's data from before "+what)
 	flags.BoolVar(&f.finish, "finish", false, "delete the data from before "+what+" on every node")
-	addDuration(flags, &f.maxPause, "max-pause", daemon.DefaultMaxPause, "roll back if the new data is not in place after clients have waited this long")
+	addDuration(flags, &f.maxPause, "max-pause", replace.DefaultMaxPause, "roll back if the new data is not in place after clients have waited this long")
 	cmd.MarkFlagsMutuallyExclusive("undo", "finish")
 }
 
 // replaceData runs an upgrade, restore or undo on the node of this host, on a console. Unless logName
 // is empty, the output is also appended to that file in the state directory.
-func (a *app) replaceData(ctx context.Context, flags replaceFlags, logName string, run func(*config.Config, daemon.Replacing) error) error {
+func (a *app) replaceData(ctx context.Context, flags replaceFlags, logName string, run func(*config.Config, replace.Replacing) error) error {
 	cfg, err := config.LoadContext(ctx, config.Options{File: a.configFile(flags.file), Env: a.Env, Flags: flags.overrides()})
 	if err != nil {
 		return err
@@ -46,8 +47,9 @@ func (a *app) replaceData(ctx context.Context, flags replaceFlags, logName strin
 	}
 	console := a.openConsole(ctx, log)
 	defer console.close()
-	err = run(cfg, daemon.Replacing{
-		By: a.by(), Say: func(line string) { a.sayf("%s", line) }, Logger: slog.New(slog.DiscardHandler), Hangup: console.lost.Done(),
+	err = run(cfg, replace.Replacing{
+		Locate: daemon.Locate,
+		By:     a.by(), Say: func(line string) { a.sayf("%s", line) }, Logger: slog.New(slog.DiscardHandler), Hangup: console.lost.Done(),
 		Confirm: func(ctx context.Context, question string) error {
 			a.sayf("If this terminal is lost, see %s for the outcome.", log)
 			if flags.yes {
@@ -75,8 +77,8 @@ func endReplacement(ctx context.Context, a *app, flags replaceFlags, upgrade boo
 		if upgrade {
 			log = upgradeLog
 		}
-		return a.replaceData(ctx, flags, log, func(cfg *config.Config, options daemon.Replacing) error {
-			if err := daemon.UndoReplacement(ctx, cfg, upgrade, options); err != nil {
+		return a.replaceData(ctx, flags, log, func(cfg *config.Config, options replace.Replacing) error {
+			if err := replace.UndoReplacement(ctx, cfg, upgrade, options); err != nil {
 				return err
 			}
 			return a.print("done; start pghad on this node first, then on the others\n")

@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/replace"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -71,13 +72,13 @@ func (o *onlineCommand) post(ctx context.Context, path string, order, response a
 	defer func() { cancel(); progress.Wait() }()
 	progress.Go(func() {
 		for timectx.Pause(ctx, stepPollInterval) == nil {
-			var state daemon.Readiness
-			if o.agents.Ask(ctx, leader, http.MethodGet, daemon.UpgradePath, nil, &state) == nil {
+			var state replace.Readiness
+			if o.agents.Ask(ctx, leader, http.MethodGet, replace.UpgradePath, nil, &state) == nil {
 				o.showStep(state.Step)
 			}
 		}
 	})
-	return before, daemon.AgentError(o.agents.Ask(ctx, leader, http.MethodPost, path, order, response))
+	return before, replace.AgentError(o.agents.Ask(ctx, leader, http.MethodPost, path, order, response))
 }
 
 // outcomeTimeout limits the wait while the records show nobody working on the outcome.

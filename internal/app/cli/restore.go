@@ -9,7 +9,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/replace"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -110,32 +110,32 @@ func runRestore(ctx context.Context, a *app, flags replaceFlags, backup pgctl.Ba
 	if err := a.checkCanConfirm(flags.yes); err != nil {
 		return err
 	}
-	return a.replaceData(ctx, flags, restoreLog, func(cfg *config.Config, options daemon.Replacing) error {
-		request := daemon.RestoreRequest{Replacing: options, Backup: backup}
-		if daemon.RestoresOnline(cfg) {
+	return a.replaceData(ctx, flags, restoreLog, func(cfg *config.Config, options replace.Replacing) error {
+		request := replace.RestoreRequest{Replacing: options, Backup: backup}
+		if replace.RestoresOnline(cfg) {
 			return runOnlineRestore(ctx, a, flags, cfg, request)
 		}
-		if err := daemon.Restore(ctx, cfg, request); err != nil {
+		if err := replace.Restore(ctx, cfg, request); err != nil {
 			return err
 		}
 		return a.print("restored; start pghad on this node first, then on the others\n")
 	})
 }
 
-func runOnlineRestore(ctx context.Context, a *app, flags replaceFlags, cfg *config.Config, request daemon.RestoreRequest) error {
+func runOnlineRestore(ctx context.Context, a *app, flags replaceFlags, cfg *config.Config, request replace.RestoreRequest) error {
 	o, err := a.openOnline(ctx, flags.clientFlags)
 	if err != nil {
 		return err
 	}
 	defer o.close()
-	order, err := daemon.StageRestore(ctx, cfg, o.cluster.store, o.agents, request)
+	order, err := replace.StageRestore(ctx, cfg, o.cluster.store, o.agents, request)
 	if ctx.Err() != nil {
 		return errInterrupted
 	} else if err != nil {
 		return err
 	}
 	order.MaxPause = record.Duration(flags.maxPause)
-	if err := o.execute(ctx, daemon.RestorePath, order); err != nil {
+	if err := o.execute(ctx, replace.RestorePath, order); err != nil {
 		return err
 	}
 	return a.print("the cluster accepts writes on the restored data; commits have a single copy until a replica has been re-cloned. " +

@@ -13,14 +13,14 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/replace"
 )
 
 func (a *app) upgrade() *cobra.Command {
 	var (
 		flags   replaceFlags
-		request daemon.UpgradeRequest
-		order   daemon.UpgradeOrder
+		request replace.UpgradeRequest
+		order   replace.UpgradeOrder
 	)
 	cmd := &cobra.Command{
 		Use:   "upgrade",
@@ -74,7 +74,7 @@ node, and run --undo on the replica that pghad list names.`,
 	return cmd
 }
 
-func runOnlineUpgrade(ctx context.Context, a *app, flags replaceFlags, order daemon.UpgradeOrder, check bool) error {
+func runOnlineUpgrade(ctx context.Context, a *app, flags replaceFlags, order replace.UpgradeOrder, check bool) error {
 	if err := a.checkCanConfirm(flags.yes || check); err != nil {
 		return err
 	}
@@ -89,8 +89,8 @@ func runOnlineUpgrade(ctx context.Context, a *app, flags replaceFlags, order dae
 	defer cancel()
 	defer context.AfterFunc(console.lost, cancel)()
 
-	var plan daemon.UpgradePlan
-	if _, err := o.post(ctx, daemon.UpgradePath, order, &plan); ctx.Err() != nil {
+	var plan replace.UpgradePlan
+	if _, err := o.post(ctx, replace.UpgradePath, order, &plan); ctx.Err() != nil {
 		return errInterrupted
 	} else if errors.Is(err, dcs.ErrAmbiguous) {
 		return &outcomeError{code: ExitFailed, err: fmt.Errorf("the rehearsal did not finish, and nothing was changed: %w", err)}
@@ -114,14 +114,14 @@ func runOnlineUpgrade(ctx context.Context, a *app, flags replaceFlags, order dae
 		}
 	}
 	order.Term = plan.Term
-	if err := o.execute(ctx, daemon.UpgradePath, order); err != nil {
+	if err := o.execute(ctx, replace.UpgradePath, order); err != nil {
 		return err
 	}
 	steps := slices.Concat(plan.Steps, []string{"When you no longer need the old data, run sudo pghad upgrade --finish."})
 	return a.print(fmt.Sprintf("the cluster accepts writes on PostgreSQL %d, and the primary is collecting planner statistics. Next:\n- %s\n", order.To, strings.Join(steps, "\n- ")))
 }
 
-func runUpgrade(ctx context.Context, a *app, flags replaceFlags, r daemon.UpgradeRequest) error {
+func runUpgrade(ctx context.Context, a *app, flags replaceFlags, r replace.UpgradeRequest) error {
 	log := ""
 	if !r.Check {
 		if err := a.checkCanConfirm(flags.yes); err != nil {
@@ -129,15 +129,15 @@ func runUpgrade(ctx context.Context, a *app, flags replaceFlags, r daemon.Upgrad
 		}
 		log = upgradeLog
 	}
-	return a.replaceData(ctx, flags, log, func(cfg *config.Config, options daemon.Replacing) error {
+	return a.replaceData(ctx, flags, log, func(cfg *config.Config, options replace.Replacing) error {
 		r.Replacing = options
-		report, err := daemon.Upgrade(ctx, cfg, r)
+		report, err := replace.Upgrade(ctx, cfg, r)
 		return errors.Join(err, a.print(upgradeResult(r, report, err)))
 	})
 }
 
 // upgradeResult formats the report of an upgrade or a check that has ended with err.
-func upgradeResult(r daemon.UpgradeRequest, report daemon.UpgradeReport, err error) string {
+func upgradeResult(r replace.UpgradeRequest, report replace.UpgradeReport, err error) string {
 	var text strings.Builder
 	if r.Check {
 		for _, warning := range report.Warnings {

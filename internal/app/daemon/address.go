@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -74,7 +75,7 @@ func findAddress(ctx context.Context, cfg *config.Config) (at address, warnings 
 		return at, nil, err
 	}
 	warnings = loopbackWarnings(ctx, cfg, at)
-	if runs, err := serverRunning(cfg); err != nil || runs || cfg.Witness.Enabled && agentRunning(cfg) {
+	if runs, err := serverRunning(cfg); err != nil || runs || cfg.Witness.Enabled && local.AgentRunning(cfg) {
 		return at, warnings, err
 	}
 	missing, err := tryToListen(ctx, cfg, at)

@@ -1,12 +1,12 @@
 package daemon
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"strings"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/replace"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -27,26 +27,12 @@ func (f bootstrapController) Init(ctx context.Context) error {
 		if normal, err := backup.Normalize(); err == nil { // otherwise PostgreSQL may still accept the value
 			backup = normal
 		}
-		backup.Command, backup.RestoreCommand = fillTarget(b.Command, backup.Target, backup.Value), b.RestoreCommand
+		backup.Command, backup.RestoreCommand = replace.FillTarget(b.Command, backup.Target, backup.Value), b.RestoreCommand
 		return f.Restore(ctx, backup)
 	case config.FromExisting:
 		return f.Adopt(ctx, adoptionConfig(f.cfg))
 	}
 	return f.Controller.Init(ctx)
-}
-
-// fillTarget substitutes the recovery target into the command that restores the base backup, so
-// that the command can choose a suitable backup. If the target has no value, arguments that contain
-// {value} are omitted.
-func fillTarget(command []string, target, value string) []string {
-	var filled []string
-	for _, argument := range command {
-		if value == "" && strings.Contains(argument, "{value}") {
-			continue
-		}
-		filled = append(filled, strings.NewReplacer("{target}", cmp.Or(target, "default"), "{value}", value).Replace(argument))
-	}
-	return filled
 }
 
 func adoptionConfig(cfg *config.Config) pgctl.Existing {

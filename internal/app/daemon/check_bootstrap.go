@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -26,7 +27,7 @@ func checkExisting(cfg *config.Config) error {
 			return cfg.Problem("existing.config_file", fmt.Sprintf("%s: %v; specify the server's current postgresql.conf", file, err))
 		}
 	}
-	if hasNodeState(cfg) || cfg.Existing.Patroni != "" {
+	if local.HasState(cfg) || cfg.Existing.Patroni != "" {
 		return nil // pghad already manages the server, or will stop it; see checkTakeOver.
 	}
 	if runs, err := serverRunning(cfg); err != nil {
@@ -41,7 +42,7 @@ func checkExisting(cfg *config.Config) error {
 // checkBootstrap verifies that a bootstrap node can create its cluster: the data directory must
 // match bootstrap_from, and initdb must accept its arguments.
 func checkBootstrap(cfg *config.Config, at address, seen storeView, logger *slog.Logger) error {
-	if !cfg.Bootstrap || seen.created || hasNodeState(cfg) {
+	if !cfg.Bootstrap || seen.created || local.HasState(cfg) {
 		return nil
 	}
 	const key = "bootstrap_from"
@@ -70,7 +71,7 @@ func checkBootstrap(cfg *config.Config, at address, seen storeView, logger *slog
 // keep postgresql.conf outside the data directory.
 func bootstrapWarnings(cfg *config.Config, seen storeView, configurations string) []config.Problem {
 	dir := cfg.Postgres.DataDir
-	if !cfg.Bootstrap || cfg.BootstrapFrom != config.FromExisting || cfg.Existing.ConfigFile != "" || seen.created || hasNodeState(cfg) {
+	if !cfg.Bootstrap || cfg.BootstrapFrom != config.FromExisting || cfg.Existing.ConfigFile != "" || seen.created || local.HasState(cfg) {
 		return nil
 	}
 	if _, err := os.Stat(filepath.Join(dir, "postgresql.conf")); !errors.Is(err, os.ErrNotExist) {
@@ -104,10 +105,4 @@ func checkInitdb(cfg *config.Config, at address, logger *slog.Logger) error {
 		return cfg.Problem("postgres", config.InKeys(err.Error()))
 	}
 	return nil
-}
-
-// hasNodeState reports whether a node has already run with this state directory.
-func hasNodeState(cfg *config.Config) bool {
-	_, err := os.Stat(filepath.Join(cfg.Postgres.StateDir, "state.json"))
-	return err == nil
 }

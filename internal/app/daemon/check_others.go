@@ -1,14 +1,12 @@
 package daemon
 
 import (
-	"context"
 	"fmt"
 	"time"
 
-	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/local"
 )
 
 // checkOthers compares the configuration with the records of the running agents. It returns only
@@ -17,7 +15,7 @@ func checkOthers(cfg *config.Config, now record.Cluster) (warnings []config.Prob
 	for _, h := range now.Members {
 		member, ttl := h.Value, record.Duration(cfg.Timing.TTL)
 		switch {
-		case h.Name == cfg.Node && member.Place != "" && member.Place != placeOf(cfg):
+		case h.Name == cfg.Node && member.Place != "" && member.Place != local.Place(cfg):
 			warnings = append(warnings, cfg.Remark("node", fmt.Sprintf("duplicate node name: an agent named %s is already running on %s, "+
 				"so this agent will not join the cluster; choose another name, or stop the other agent", h.Name, member.Place)))
 		case h.Name != cfg.Node && member.TTL != 0 && member.TTL != ttl:
@@ -27,15 +25,4 @@ func checkOthers(cfg *config.Config, now record.Cluster) (warnings []config.Prob
 		}
 	}
 	return warnings
-}
-
-// readRecords reads the cluster's records from the store.
-func readRecords(ctx context.Context, cfg *config.Config, store dcs.Store) (record.Cluster, error) {
-	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
-	if err != nil {
-		return record.Cluster{}, err
-	}
-	requestCtx, cancel := context.WithTimeout(ctx, cfg.Timing.Request)
-	defer cancel()
-	return ha.ReadRecords(requestCtx, store, keys)
 }

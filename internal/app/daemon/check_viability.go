@@ -12,6 +12,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -94,7 +95,7 @@ func checkOrphan(cfg *config.Config, seen storeView) (warnings []config.Problem,
 		return nil, nil //nolint:nilerr // the caller reports an unavailable store
 	}
 	_, err = os.Stat(filepath.Join(cfg.Postgres.DataDir, "standby.signal"))
-	if holdsData(cfg) && errors.Is(err, os.ErrNotExist) && !hasNodeState(cfg) {
+	if holdsData(cfg) && errors.Is(err, os.ErrNotExist) && !local.HasState(cfg) {
 		return nil, cfg.Problem("bootstrap_from", fmt.Sprintf("%s contains PostgreSQL data, but cluster %s does not exist, so this node would wait indefinitely; "+
 			"set bootstrap: true and bootstrap_from: existing to create the cluster from that data, or empty the directory to clone another node", cfg.Postgres.DataDir, cfg.Cluster))
 	}
@@ -104,7 +105,7 @@ func checkOrphan(cfg *config.Config, seen storeView) (warnings []config.Problem,
 // joinWarnings warns if a new bootstrap node would join an existing cluster instead of creating
 // one. The cause may be an unrelated cluster with the same name.
 func joinWarnings(cfg *config.Config, seen storeView) []config.Problem {
-	if !seen.created || !cfg.Bootstrap || hasNodeState(cfg) {
+	if !seen.created || !cfg.Bootstrap || local.HasState(cfg) {
 		return nil
 	}
 	led, ignored := "", "bootstrap"

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
 	"runtime"
 	"slices"
 	"strconv"
@@ -19,8 +18,11 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/metrics"
 	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/replace"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/app/succession"
 	"github.com/pghad/pghad/internal/reaper"
@@ -82,8 +84,8 @@ func Run(ctx context.Context, base *config.Config, opts Options) error {
 	}
 	lost := startLostWatch(ctx, base, own, logger)
 	defer lost.close() // stops the member after the node has released its locks
-	grace := startClaimGrace(ctx, base, store)
-	defer grace.stop()
+	grace := replace.StartClaimGrace(ctx, base, store)
+	defer grace.Stop()
 	return lost.supervise(ctx, at, func(ctx context.Context, again bool) (err error) {
 		if again && opts.Read != nil { // The node may have reloaded its configuration.
 			if base, err = opts.Read(); err != nil {
@@ -101,40 +103,28 @@ type agent struct {
 	at       address
 	warnings []config.Problem
 	store    dcs.Store
-	grace    *claimGrace
+	grace    *replace.ClaimGrace
 	api      *restAPI
-	// online is the replacement for which the last run has ended, or nil.
-	online *onlineReplacement
+	settings *settings // of the current run, once its node exists
 }
 
 // runGenerations runs the node, and starts it again after each replacement of its data.
 func (a *agent) runGenerations(ctx context.Context, base *config.Config) error {
 	defer a.api.close()
-	defer func() { a.setOnline(nil) }()
+	replacements := replace.NewAgent(replaceHost{a.at}, a.store, a.api.serveIdle, a.Logger)
+	defer replacements.Close()
 	for {
-		if err := a.resumeReplacement(ctx, base); err != nil || ctx.Err() != nil {
+		if err := replacements.Resume(ctx, base); err != nil || ctx.Err() != nil {
 			return unlessCanceled(ctx, err)
 		}
-		requests := &orders{agent: a}
-		requests.lifetime, requests.stopNode = withStop(ctx) //nolint:fatcontext // derived from ctx, not nested
-		err := a.runOnce(ctx, base, requests)
-		if requests.settings != nil { // The node may have reloaded its configuration.
-			base = requests.settings.checked.Load()
+		run := replacements.NewRun(ctx)
+		err := a.runOnce(ctx, base, run)
+		if a.settings != nil { // The node may have reloaded its configuration.
+			base, a.settings = a.settings.checked.Load(), nil
 		}
-		if a.setOnline(requests.close()); a.online != nil {
-			a.api.serveIdle(ctx, base)
-			if err := a.online.finish(ctx, err); err != nil {
-				return err
-			}
-		}
-		if ctx.Err() != nil && errors.Is(err, errReplaced) {
-			return nil // cancellation is a normal shutdown
-		}
-		if ctx.Err() != nil || !errors.Is(err, errReplaced) && (err == nil || !isBehind(ctx, base, a.store, a.Logger)) {
+		if again, err := run.Finish(ctx, base, err); !again {
 			return err
 		}
-		a.api.serveIdle(ctx, base)
-		awaitClaimRelease(ctx, base, a.store, a.Logger)
 		if a.Read == nil {
 			continue
 		}
@@ -148,28 +138,9 @@ func (a *agent) runGenerations(ctx context.Context, base *config.Config) error {
 	}
 }
 
-func (a *agent) setOnline(next *onlineReplacement) {
-	if a.online != nil {
-		a.online.unlock()
-	}
-	a.online = next
-}
-
-// withStop returns the context of one run of the node. For a data replacement, the node always
-// drains and stops its server, regardless of on_exit.
-func withStop(ctx context.Context) (context.Context, func(cause error)) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	return ctx, func(cause error) {
-		if errors.Is(cause, errReplaced) {
-			cause = errors.Join(cause, ha.ExitStop.Cause())
-		}
-		cancel(cause)
-	}
-}
-
 // runOnce performs the startup checks and runs the node until ctx is canceled or the node's data is
-// replaced (errReplaced).
-func (a *agent) runOnce(ctx context.Context, base *config.Config, requests *orders) error {
+// replaced (replace.ErrReplaced).
+func (a *agent) runOnce(ctx context.Context, base *config.Config, run *replace.Run) error {
 	at, warnings, store, logger := a.at, a.warnings, a.store, a.Logger
 	start := newStart(ctx, base, store, logger)
 	cfg := start.config
@@ -188,9 +159,7 @@ func (a *agent) runOnce(ctx context.Context, base *config.Config, requests *orde
 		return err
 	}
 	start.binDir, start.grace = seen.binDir, a.grace
-	if start.grow = upgradeCloneCommand(ctx, cfg, at, store, seen.binDir, logger); start.grow == nil {
-		yieldToReuse(ctx, cfg, store)
-	}
+	start.grow = run.PrepareClone(ctx, cfg, seen.binDir)
 	if !cfg.Witness.Enabled { // A witness checks its files when it is opened.
 		if err := pgctl.CheckTLS(controllerConfig(cfg, at, seen.binDir, logger), at.host); err != nil {
 			warnings = append(warnings, cfg.Remark("postgres.replication.sslmode", config.InKeys(err.Error())))
@@ -223,11 +192,11 @@ func (a *agent) runOnce(ctx context.Context, base *config.Config, requests *orde
 	default:
 		defer orphans.Stop()
 	}
-	return a.runNode(ctx, start, peerAPI, watch, requests)
+	return a.runNode(ctx, start, peerAPI, watch, run)
 }
 
 // runNode creates the local components, which may write to the state directory, and runs the node.
-func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI, watch *storeWatch, requests *orders) (err error) {
+func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI, watch *storeWatch, run *replace.Run) (err error) {
 	at, store, opts, logger := a.at, a.store, a.Options, a.Logger
 	found, err := serverRunning(start.base)
 	if err != nil {
@@ -261,10 +230,9 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 		return certificatesOf(now, serverCertificate(now, at, start.binDir, logger))
 	})
 	warnings := watchWarnings(changes.current.Load, controller, store, certificates, logger)
-	replacements := replacementWatch{cfg: cfg, store: store, logger: logger, binDir: start.binDir}
 	node, collector, err := metrics.NewNode(ha.NodeConfig{
 		DrainingClients: peerAPI.drainingClients,
-		AfterDrain:      requests.afterDrain,
+		AfterDrain:      run.AfterDrain,
 
 		Namespace:     cfg.Namespace,
 		Cluster:       cfg.Cluster,
@@ -276,7 +244,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 		Host:          at.host,
 		Port:          at.port,
 		APIURL:        peerAPI.address(),
-		Place:         placeOf(cfg),
+		Place:         local.Place(cfg),
 		Timing:        cfg.Timing.HA(),
 		Mode:          quorum.Mode(cfg.Mode),
 		Bootstrap:     cfg.Bootstrap,
@@ -286,8 +254,8 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 		CodedWarnings: warnings.current,
 		Logger:        logger,
 		Events:        opts.Extensions.events(changes.notifyRecord, peerAPI.publishStatus),
-		Effects:       start.grace.delayElections(systemd.effects()),
-		Policy:        opts.Extensions.policy(replacements.policy(ctx)),
+		Effects:       start.grace.DelayElections(systemd.effects()),
+		Policy:        opts.Extensions.policy(run.Policy(ctx, cfg)),
 	})
 	if err == nil {
 		err = node.Reconfigure(nodeSettings(cfg, nil))
@@ -295,7 +263,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	if err != nil {
 		return fmt.Errorf("node %s: %w", cfg.Node, err)
 	}
-	changes.node, changes.status, replacements.status = node, node.Status, node.Status
+	changes.node, changes.status, a.settings = node, node.Status, changes
 	if err := changes.initOperator(store); err != nil {
 		return err
 	}
@@ -303,11 +271,16 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	changes.publish(start.problem)
 	hooks := newHooks(cfg, stores.Announcer(cfg, at.host, at.port, peerAPI.address(), logger), logger)
 	cluster := &clusterWatch{cfg: cfg, store: store, node: node, logger: logger}
-	if requests.settings, requests.node = changes, node; peerAPI != nil {
-		requests.client = peerAPI.client
+	attached := replace.Node{
+		Node: node, Config: changes.current.Load,
+		NeedsOtherBinaries: func(now record.Cluster) bool { return needsOtherBinaries(cfg, now, start.binDir) },
 	}
+	if peerAPI != nil {
+		attached.Peers = peerAPI.client
+	}
+	running := run.Attach(attached)
 	err = peerAPI.serve(ctx, node, hooks.withPooler,
-		changes.withAdmin(node), withMetrics(logger, collector, certificates.ends, cluster), withExplain(cfg.Namespace, cluster), opts.Extensions.addRoutes, requests.addRoutes)
+		changes.withAdmin(node), withMetrics(logger, collector, certificates.ends, cluster), withExplain(cfg.Namespace, cluster), opts.Extensions.addRoutes, run.AddRoutes)
 	if err != nil {
 		return err
 	}
@@ -324,14 +297,11 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 		found = false
 	}
 	if hasData {
-		resumePrimary(ctx, cfg, store, disk, server.Controller, logger)
+		replace.ResumePrimary(ctx, cfg, store, disk, server.Controller, logger)
 	}
-	err = runWithTasks(ctx, requests.lifetime, node, systemd,
-		func(ctx context.Context) { loopbacks.run(ctx, node, requests.stopNode) },
-		func(ctx context.Context) { replacements.run(ctx, requests.stopNode) },
-		func(ctx context.Context) { a.online.unlockWhenLed(ctx, node) },
-		func(ctx context.Context) { a.collectStatistics(ctx, cfg, node) },
-		func(ctx context.Context) { a.sweepStaging(ctx, cfg) },
+	err = runWithTasks(ctx, running, node, systemd,
+		func(ctx context.Context) { loopbacks.run(ctx, node, run.StopNode) },
+		func(ctx context.Context) { run.Background(ctx, cfg) },
 		func(ctx context.Context) { watch.run(ctx, node, &addressBook{cfg: cfg}) },
 		warnings.run,
 		cluster.run,
@@ -350,7 +320,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	}
 	if err != nil {
 		err = fmt.Errorf("node %s: %w", cfg.Node, err)
-		if !found && !errors.Is(err, errReplaced) { // Do not leave a server running that this process started.
+		if !found && !errors.Is(err, replace.ErrReplaced) { // Do not leave a server running that this process started.
 			err = errors.Join(err, stopServer(controller))
 		}
 		return err
@@ -370,7 +340,7 @@ func runWithTasks(ctx, running context.Context, node *ha.Node, systemd *service,
 	defer context.AfterFunc(running, func() {
 		// In these cases the process keeps running, so it must not notify systemd that it is stopping.
 		// systemd would kill it.
-		if cause := context.Cause(running); !errors.Is(cause, errReplaced) && !errors.Is(cause, errFenced) {
+		if cause := context.Cause(running); !errors.Is(cause, replace.ErrReplaced) && !errors.Is(cause, errFenced) {
 			systemd.stopping()
 		}
 	})()
@@ -389,17 +359,6 @@ func unlessCanceled(ctx context.Context, err error) error {
 		return nil //nolint:nilerr // cancellation is a normal shutdown
 	}
 	return err
-}
-
-// placeOf returns the host name and state directory, which identify this agent.
-func placeOf(cfg *config.Config) string { return hostName() + ":" + cfg.Postgres.StateDir }
-
-func hostName() string {
-	machine, err := os.Hostname()
-	if err != nil {
-		return "unknown"
-	}
-	return machine
 }
 
 // stopServer stops PostgreSQL after the node has failed.

@@ -6,13 +6,8 @@ import (
 	"slices"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/durable"
-)
-
-// A disk is nearly full if less than lowSpacePercent of it is free, unless at least ampleSpace is.
-const (
-	lowSpacePercent = 10
-	ampleSpace      = 20 << 30
 )
 
 // spaceFunc has the signature of durable.Space.
@@ -35,11 +30,11 @@ func lowSpaceWarnings(cfg *config.Config, space spaceFunc) (warnings []string) {
 	var reported []uint64 // The size identifies a file system well enough to avoid duplicates.
 	for _, dir := range nodeDirs(cfg) {
 		free, size, err := space(dir)
-		if err != nil || free >= min(size/100*lowSpacePercent, ampleSpace) || slices.Contains(reported, size) {
+		if err != nil || free >= local.LowSpace(size) || slices.Contains(reported, size) {
 			continue
 		}
 		reported = append(reported, size)
-		warnings = append(warnings, fmt.Sprintf("less than %d%% of the disk is free in %s; free up space or enlarge the file system", lowSpacePercent, dir))
+		warnings = append(warnings, fmt.Sprintf("less than %d%% of the disk is free in %s; free up space or enlarge the file system", local.LowSpacePercent, dir))
 	}
 	return warnings
 }

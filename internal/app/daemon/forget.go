@@ -2,8 +2,11 @@ package daemon
 
 import (
 	"context"
+	"fmt"
 
+	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/member"
 )
 
@@ -11,8 +14,8 @@ import (
 // nil. The records cannot be deleted with store requests, because the embedded store is unavailable
 // while the agents are stopped.
 func ForgetEmbedded(ctx context.Context, cfg *config.Config, confirm func() error) error {
-	if agentRunning(cfg) {
-		return refused("forget", "pghad is running on this node; stop it on every node first")
+	if local.AgentRunning(cfg) {
+		return fmt.Errorf("forget %w: pghad is running on this node; stop it on every node first", admin.ErrRefused)
 	}
 	if err := confirm(); err != nil {
 		return err

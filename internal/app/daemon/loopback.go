@@ -16,6 +16,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/local"
 )
 
 // checkLoopback detects loopback addresses in a cluster that spans several hosts.
@@ -62,7 +63,7 @@ func holdsData(cfg *config.Config) bool {
 // name or address that the node advertises. isRemote returns false if that name cannot be resolved.
 func isRemote(ctx context.Context, h record.Host, host string) bool {
 	if loopback(ctx, host) {
-		machine, mine := nodeHostName(h, ""), hostName()
+		machine, mine := nodeHostName(h, ""), local.HostName()
 		return machine != "" && machine != mine
 	}
 	found, err := net.DefaultResolver.LookupIPAddr(ctx, host)
@@ -128,7 +129,7 @@ func (w *loopbackWatch) check(ctx context.Context, status ha.NodeStatus) error {
 	if status.At.IsZero() || status.StoreErr != "" || now == w.seen {
 		return nil
 	}
-	records, err := readRecords(ctx, w.cfg, w.store)
+	records, err := local.ReadRecords(ctx, w.cfg, w.store)
 	if err != nil {
 		return nil //nolint:nilerr // the next check retries
 	}

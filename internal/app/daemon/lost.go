@@ -17,6 +17,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/safeguard"
@@ -257,7 +258,7 @@ func (w *lostWatch) supervise(ctx context.Context, at address, run func(ctx cont
 // awaitPermission blocks until the node may run, and registers the function that stops it. It
 // returns false if ctx is canceled first.
 func (w *lostWatch) awaitPermission(ctx context.Context, at address, stopNode context.CancelCauseFunc) bool {
-	defer feedWatchdog(ctx, w.logger)()
+	defer local.FeedWatchdog(ctx, w.logger)()
 	for notified := ""; ; {
 		w.mu.Lock()
 		reason, mustStop := cmp.Or(w.leaving, w.refusal), w.mustStop
@@ -270,7 +271,7 @@ func (w *lostWatch) awaitPermission(ctx context.Context, at address, stopNode co
 		w.mu.Unlock()
 		if reason != "" && reason != notified {
 			notified = reason
-			notifyWaiting(ctx, w.logger, reason)
+			local.NotifyWaiting(ctx, w.logger, reason)
 		}
 		for mustStop {
 			err := w.stopServer(ctx, at)

@@ -21,6 +21,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/succession"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/pg"
@@ -60,7 +61,7 @@ func checkStore(ctx context.Context, cfg *config.Config, at address, store dcs.S
 	if seen.err, err = checkCluster(ctx, cfg, store); err != nil || seen.err != nil {
 		return seen, err
 	}
-	now, err := readRecords(ctx, cfg, store)
+	now, err := local.ReadRecords(ctx, cfg, store)
 	if err != nil {
 		seen.err = err
 		return seen, nil //nolint:nilerr // the node retries
@@ -74,7 +75,7 @@ func checkStore(ctx context.Context, cfg *config.Config, at address, store dcs.S
 		}
 	}
 	if member, there := now.Member(cfg.Node); there {
-		seen.agent = member.Place == placeOf(cfg)
+		seen.agent = member.Place == local.Place(cfg)
 	}
 	written := "" // Write nothing under the cluster's prefix before the cluster exists.
 	if seen.created {
@@ -296,23 +297,23 @@ func checkCluster(ctx context.Context, cfg *config.Config, store dcs.Store) (sto
 		return nil, nil // The node compares the identifier of its WAL.
 	}
 	recorded := strings.TrimSpace(string(kv.Value))
-	local, err := systemID(cfg.Postgres.DataDir)
+	own, err := systemID(cfg.Postgres.DataDir)
 	switch {
 	case errors.Is(err, os.ErrNotExist) || recorded == "":
 		return nil, nil // There is no data yet, or the record is empty.
 	case err != nil:
 		return nil, cfg.Problem("postgres.data_dir", fmt.Sprintf("%v; specify a PostgreSQL data directory or an empty directory", err))
-	case local != recorded:
+	case own != recorded:
 		if _, _, err := succession.Upgraded(ctx, cfg); err == nil {
 			return nil, nil // The next start records the upgrade.
 		}
 		remedy := "correct the data directory or the cluster name"
-		if hasNodeState(cfg) {
+		if local.HasState(cfg) {
 			remedy += "; to change the major version of PostgreSQL, use pghad upgrade"
 		}
 		return nil, cfg.Problem("postgres.data_dir", fmt.Sprintf(
 			"%s contains data of another cluster (system identifier %s, but cluster %s has %s); %s",
-			cfg.Postgres.DataDir, local, cfg.Cluster, recorded, remedy))
+			cfg.Postgres.DataDir, own, cfg.Cluster, recorded, remedy))
 	}
 	return nil, nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -86,7 +87,7 @@ func (r *restAPI) serveIdle(ctx context.Context, cfg *config.Config) {
 	reader.Go(func() {
 		for {
 			status := node.Status()
-			if now, err := readRecords(ctx, cfg, r.store); err != nil {
+			if now, err := local.ReadRecords(ctx, cfg, r.store); err != nil {
 				status.StoreErr = err.Error()
 			} else {
 				status.Records, status.ReadAt, status.StoreErr = &now, time.Now(), ""
@@ -100,3 +101,6 @@ func (r *restAPI) serveIdle(ctx context.Context, cfg *config.Config) {
 	})
 	r.stopIdle = func() { cancel(); reader.Wait() }
 }
+
+// recordPollInterval is the interval between reads of the store while no node runs.
+const recordPollInterval = 500 * time.Millisecond

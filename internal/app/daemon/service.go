@@ -13,6 +13,7 @@ import (
 	sd "github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/internal/app/local"
 )
 
 // service reports the node's status to systemd with the sd_notify protocol, for a unit with
@@ -134,12 +135,7 @@ func (s *service) stopsPostgres(now time.Time, status ha.NodeStatus) bool {
 }
 
 func (s *service) notify(ctx context.Context, messages ...string) {
-	if len(messages) == 0 {
-		return
-	}
-	if _, err := sd.SdNotify(false, strings.Join(messages, "\n")); err != nil {
-		s.logger.WarnContext(ctx, "could not send status notification to systemd", "error", err)
-	}
+	local.Notify(ctx, s.logger, messages...)
 }
 
 // makesProgress reports whether the node's loop is still running. If the loop hangs, for example in

@@ -9,6 +9,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/replace"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -25,9 +26,9 @@ type startConfig struct {
 
 	takesOver bool // the server is taken over from Patroni; see checkTakeOver
 
-	grow []string // the clone command after a major upgrade; see upgradeCloneCommand
+	grow []string // the clone command after a major upgrade; see replace.Agent.PrepareClone
 
-	grace *claimGrace
+	grace *replace.ClaimGrace
 
 	// older holds the configurations to fall back to, in order of preference, if PostgreSQL rejects
 	// the chosen configuration.

@@ -31,7 +31,8 @@ var testPrograms = []string{"./test/...", "./internal/test/testbed/...", "./inte
 // If you add an entry, update "Orders" in docs/protocol.md.
 var unchecked = map[string]struct{ calls, reason string }{
 	"internal/app/succession": {"RemoveAll:2 Rename:2 SetAside:1 TakeBack:1", "the empty cluster of a killed upgrade --check; one rename moves a single file; the SetAside and Delete of a witness; Proceed requires the work file that Start writes after the check"},
-	"internal/app/daemon":     {"DeleteUnused:1 RemoveAll:6 Rename:1", "the scratch directory of pg_upgrade --check; the unused copy of an online restore; a directory that was empty when Grow started; a log file"},
+	"internal/app/daemon":     {"Rename:1", "a log file"},
+	"internal/app/replace":    {"DeleteUnused:1 RemoveAll:6", "the scratch directory of pg_upgrade --check; the unused copy of an online restore; a directory that was empty when Grow started"},
 	"internal/app/member":     {"RemoveAll:7 Rename:3", "the files of the embedded etcd"},
 	"internal/app/setup":      {"Rename:1", "pghad reset renames the directories of a stopped node and deletes nothing"},
 	"internal/app/cli":        {"Undo:1", "removes the configuration files that a failed join has just written"},

@@ -1,4 +1,4 @@
-package daemon
+package replace
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/succession"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
@@ -47,7 +48,7 @@ func (p *pendingReplacement) lockNode(ctx context.Context) error {
 		if !waiting {
 			const status = "waiting for a running pghad upgrade or pghad restore to finish"
 			p.logger.InfoContext(ctx, status, "log_directory", p.cfg.Postgres.StateDir)
-			notifyWaiting(ctx, p.logger, status)
+			local.NotifyWaiting(ctx, p.logger, status)
 		}
 		if work, begun, err := p.node.Work(); err == nil && begun && work.Void == nil && !work.Abandoned {
 			_, _ = p.check(ctx, work) // settle repeats the check
@@ -59,7 +60,7 @@ func (p *pendingReplacement) lockNode(ctx context.Context) error {
 }
 
 // resume completes or rolls back the replacement that was started on this node, if there is one.
-func (p *pendingReplacement) resume(ctx context.Context, api *restAPI) error {
+func (p *pendingReplacement) resume(ctx context.Context, serveIdle func(context.Context, *config.Config)) error {
 	if err := p.node.Clean(ctx); err != nil {
 		return fmt.Errorf("could not finish an interrupted rollback: %w", err)
 	}
@@ -76,7 +77,7 @@ func (p *pendingReplacement) resume(ctx context.Context, api *restAPI) error {
 			return fmt.Errorf("could not roll back an interrupted %s: %w", commandOf(work), err)
 		}
 	case begun:
-		api.serveIdle(ctx, p.cfg)
+		serveIdle(ctx, p.cfg)
 		if err := p.settle(ctx, work); err != nil || ctx.Err() != nil {
 			return err
 		}
@@ -96,7 +97,10 @@ func (p *pendingReplacement) settle(ctx context.Context, work succession.Work) e
 		p.logger.ErrorContext(ctx, "could not finish an interrupted data replacement; continuing with the old data", "error", errors.Unwrap(err))
 		err = p.node.Abandon(ctx, work)
 	}
-	return unlessCanceled(ctx, err)
+	if ctx.Err() != nil {
+		return nil //nolint:nilerr // cancellation is a normal shutdown
+	}
+	return err
 }
 
 // takeClaim tries to take the claim, unless the node already holds it.
@@ -143,7 +147,7 @@ func (p *pendingReplacement) apply(ctx context.Context, work succession.Work) (_
 				return err
 			}
 		}
-		err = p.node.Record(ctx, p.operator, func() (record.Cluster, error) { return readRecords(ctx, p.cfg, p.store) }, work)
+		err = p.node.Record(ctx, p.operator, func() (record.Cluster, error) { return local.ReadRecords(ctx, p.cfg, p.store) }, work)
 		if reason, void := errors.AsType[succession.VoidError](err); void {
 			return errors.New(string(reason)) // The next check decides.
 		}
@@ -155,7 +159,7 @@ func (p *pendingReplacement) apply(ctx context.Context, work succession.Work) (_
 // and stops early if the replacement becomes void.
 func (p *pendingReplacement) place(ctx context.Context, work succession.Work) (succession.Work, error) {
 	if work.Backup != nil {
-		notifyWaiting(ctx, p.logger, "resuming an interrupted restore")
+		local.NotifyWaiting(ctx, p.logger, "resuming an interrupted restore")
 		work.Backup.Progress = func(line string) { p.logger.InfoContext(ctx, "restore in progress", "step", line) }
 	}
 	placing, stop := context.WithCancelCause(ctx)
@@ -220,7 +224,7 @@ func (p *pendingReplacement) check(ctx context.Context, work succession.Work) (r
 
 // read returns the records of the node's cluster and, if the replacement is void, the reason.
 func (p *pendingReplacement) read(ctx context.Context, work succession.Work) (now record.Cluster, reason string, err error) {
-	if now, err = readRecords(ctx, p.cfg, p.store); err != nil {
+	if now, err = local.ReadRecords(ctx, p.cfg, p.store); err != nil {
 		return now, "", fmt.Errorf("the store is unavailable; with the embedded store, start pghad on the other nodes: %w", err)
 	}
 	if p.node.MayCreate(now, work) {
@@ -275,7 +279,7 @@ func (p *pendingReplacement) retry(ctx context.Context, work succession.Work, at
 			logged = text
 			p.logger.WarnContext(ctx, "the data replacement is waiting", "what", work.Replacement.What, "waits", text,
 				"way_back", "stop pghad, and run pghad "+commandOf(work)+" --undo")
-			notifyWaiting(ctx, p.logger, work.Replacement.What+"; waiting: "+text)
+			local.NotifyWaiting(ctx, p.logger, work.Replacement.What+"; waiting: "+text)
 		}
 		if err := timectx.Pause(ctx, recordPollInterval); err != nil {
 			return err

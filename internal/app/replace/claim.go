@@ -1,4 +1,4 @@
-package daemon
+package replace
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -26,11 +27,11 @@ func claimKey(keys record.Keys) string { return keys.Generation() + "/claim" }
 // claim: the cluster may be accepting commits, so the replacement must become void instead.
 func hasLivePrimary(status ha.NodeStatus) bool { return status.Term != 0 || status.Server.Streams() }
 
-// claimGrace delays the first election after the embedded store has regained its majority. All
+// ClaimGrace delays the first election after the embedded store has regained its majority. All
 // agents reach the store at about the same time, and the vote of the last primary decides an
 // election by itself. Without the delay, that election could make a restore void before the
 // restored node has had a chance to take the claim.
-type claimGrace struct {
+type ClaimGrace struct {
 	period time.Duration
 	over   chan struct{}
 	cancel context.CancelFunc
@@ -44,15 +45,15 @@ const (
 	availableStoreLatency = 500 * time.Millisecond
 )
 
-// startClaimGrace starts to wait for the store. There is no grace period if the store is external or
-// is already available. The caller must call stop.
-func startClaimGrace(ctx context.Context, cfg *config.Config, store dcs.Store) *claimGrace {
-	g := &claimGrace{period: min(maxClaimGrace, cfg.Timing.TTL/4), over: make(chan struct{})}
+// StartClaimGrace starts to wait for the store. There is no grace period if the store is external or
+// is already available. The caller must call Stop.
+func StartClaimGrace(ctx context.Context, cfg *config.Config, store dcs.Store) *ClaimGrace {
+	g := &ClaimGrace{period: min(maxClaimGrace, cfg.Timing.TTL/4), over: make(chan struct{})}
 	ctx, g.cancel = context.WithCancel(ctx)
 	go func() {
 		defer close(g.over)
 		for began := time.Now(); cfg.DCS.Type == config.StoreEmbedded; {
-			if _, err := readRecords(ctx, cfg, store); err == nil {
+			if _, err := local.ReadRecords(ctx, cfg, store); err == nil {
 				if time.Since(began) > availableStoreLatency {
 					_ = timectx.Pause(ctx, g.period) // only fails during a shutdown
 				}
@@ -66,14 +67,15 @@ func startClaimGrace(ctx context.Context, cfg *config.Config, store dcs.Store) *
 	return g
 }
 
-func (g *claimGrace) stop() {
+// Stop ends the grace period.
+func (g *ClaimGrace) Stop() {
 	g.cancel()
 	<-g.over
 }
 
-// delayElections returns hooks that also block the start of an election during the grace period. If
+// DelayElections returns hooks that also block the start of an election during the grace period. If
 // the claim is taken in the meantime, the node is stopped, which cancels the election.
-func (g *claimGrace) delayElections(effects ha.Effects) ha.Effects {
+func (g *ClaimGrace) DelayElections(effects ha.Effects) ha.Effects {
 	before := effects.Before
 	effects.Before = func(name string) {
 		if name == "election/open" {
@@ -111,8 +113,8 @@ func awaitClaimRelease(ctx context.Context, cfg *config.Config, store dcs.Store,
 		return
 	}
 	logger.InfoContext(ctx, "waiting for the restored data of another node to take effect", "node", node)
-	notifyWaiting(ctx, logger, "waiting for the restored data of "+node+" to take effect")
-	defer feedWatchdog(ctx, logger)()
+	local.NotifyWaiting(ctx, logger, "waiting for the restored data of "+node+" to take effect")
+	defer local.FeedWatchdog(ctx, logger)()
 	for node != "" && timectx.Pause(ctx, recordPollInterval) == nil {
 		node = claimHolder(ctx, cfg, store)
 	}

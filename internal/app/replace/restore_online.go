@@ -1,4 +1,4 @@
-package daemon
+package replace
 
 import (
 	"cmp"
@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,6 +18,7 @@ import (
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/succession"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/timectx"
@@ -57,7 +57,9 @@ func (r stagedRestore) checkTimeline(now record.Cluster) error {
 }
 
 // RestoresOnline reports whether a restore on this node would run alongside its agent.
-func RestoresOnline(cfg *config.Config) bool { return agentRunning(cfg) && !succession.InProgress(cfg) }
+func RestoresOnline(cfg *config.Config) bool {
+	return local.AgentRunning(cfg) && !succession.InProgress(cfg)
+}
 
 // notRestorableOnline returns the reason why a restore needs a stopped cluster, or "".
 func notRestorableOnline(cfg *config.Config, backup pgctl.Backup) string {
@@ -77,12 +79,15 @@ func notRestorableOnline(cfg *config.Config, backup pgctl.Backup) string {
 // prompts. It returns the order with which the agent switches to the recovered data. After an error,
 // nothing has changed.
 func StageRestore(ctx context.Context, cfg *config.Config, store dcs.Store, client *api.Client, request RestoreRequest) (order RestoreOrder, err error) {
-	cfg = newStart(ctx, cfg, store, slog.New(slog.DiscardHandler)).config
+	cfg, host, err := request.Locate(ctx, cfg, store)
+	if err != nil {
+		return order, err
+	}
 	backup, err := request.backupFrom(cfg)
 	if err != nil {
 		return order, err
 	}
-	now, err := ReadRecords(ctx, cfg, store)
+	now, err := local.ReadFromAnyEndpoint(ctx, cfg, store)
 	if err != nil {
 		return order, refused("restore", fmt.Sprintf("pghad is running on this node, but the store is unavailable (%v); %s", err, stopRemedy))
 	}
@@ -96,11 +101,7 @@ func StageRestore(ctx context.Context, cfg *config.Config, store dcs.Store, clie
 	if why != "" {
 		return order, refused("restore", why+"; run the command on a working primary, or first "+stopRemedy)
 	}
-	at, err := addressOf(ctx, cfg)
-	if err != nil {
-		return order, err
-	}
-	s, err := lockStaging(cfg, at, request.Logger)
+	s, err := lockStaging(cfg, host, request.Logger)
 	if err != nil {
 		return order, err
 	}
@@ -132,10 +133,10 @@ func StageRestore(ctx context.Context, cfg *config.Config, store dcs.Store, clie
 func (r stagedRestore) monitor(ctx context.Context, cfg *config.Config, store dcs.Store, hangup <-chan struct{}) error {
 	for {
 		// The copy shares a file system with the primary, which crashes if it cannot write WAL.
-		if free, size, err := durable.Space(cfg.Postgres.DataDir); err == nil && free < min(size/100*lowSpacePercent, ampleSpace)/2 {
+		if free, size, err := durable.Space(cfg.Postgres.DataDir); err == nil && free < local.LowSpace(size)/2 {
 			return fmt.Errorf("the restore was canceled because only %d MB is free in %s", free>>20, cfg.Postgres.DataDir)
 		}
-		if now, err := readRecords(ctx, cfg, store); err == nil && len(now.Errs) == 0 { // The agent checks again.
+		if now, err := local.ReadRecords(ctx, cfg, store); err == nil && len(now.Errs) == 0 { // The agent checks again.
 			if err := r.checkTimeline(now); err != nil {
 				return err
 			}
@@ -181,16 +182,16 @@ func (s *staging) recover(ctx context.Context, backup pgctl.Backup, operator Rep
 }
 
 // restore switches to a staged restore.
-func (o *orders) restore(ctx context.Context, order RestoreOrder) (any, error) {
-	cfg := o.config()
+func (o *Run) restore(ctx context.Context, order RestoreOrder) (any, error) {
+	cfg := o.node.Config()
 	var staged stagedRestore
 	confirmation := filepath.Join(stagingStateDir(cfg), stagedFile)
 	if text, err := os.ReadFile(confirmation); err != nil || json.Unmarshal(text, &staged) != nil || staged.Nonce != order.Nonce { //nolint:gosec,musttag // in the state directory; Backup is stored as in the journal
 		return nil, refused("restore", "this node has no confirmed restore with that nonce; run sudo pghad restore on the primary's host")
 	}
-	s, err := lockStaging(cfg, o.at, o.Logger)
+	s, err := lockStaging(cfg, o.host, o.Logger)
 	for attempt := 0; err != nil && attempt < 10 && timectx.Pause(ctx, pausePollInterval) == nil; attempt++ { // sweepStaging takes the lock briefly
-		s, err = lockStaging(cfg, o.at, o.Logger)
+		s, err = lockStaging(cfg, o.host, o.Logger)
 	}
 	if err != nil {
 		return nil, err
@@ -210,7 +211,7 @@ func (o *orders) restore(ctx context.Context, order RestoreOrder) (any, error) {
 	return struct{}{}, nil
 }
 
-func (o *orders) switchTo(ctx context.Context, r *replacer, dir string, staged stagedRestore, maxPause time.Duration) error {
+func (o *Run) switchTo(ctx context.Context, r *replacer, dir string, staged stagedRestore, maxPause time.Duration) error {
 	now, err := awaitRecords(ctx, r.cfg, r.store)
 	if err != nil {
 		return fmt.Errorf("could not read the records of cluster %s: %w", r.cfg.Cluster, err)
@@ -234,5 +235,5 @@ func (o *orders) switchTo(ctx context.Context, r *replacer, dir string, staged s
 		o.Logger.WarnContext(ctx, "the shutdown for the restore may be slow", "error", err)
 	}
 	build := func(ctx context.Context) error { return r.startPlacing(ctx, &work) }
-	return o.accept(ctx, &onlineReplacement{replacer: r, work: &work, maxPause: maxPause, build: build}, succession.LastTerm(now.History.Value).ID)
+	return o.accept(ctx, &onlineReplacement{replacer: r, work: &work, maxPause: maxPause, stages: stages{stopped: []step{build}}}, succession.LastTerm(now.History.Value).ID)
 }

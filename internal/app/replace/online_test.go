@@ -1,4 +1,4 @@
-package daemon
+package replace
 
 import (
 	"maps"
@@ -48,13 +48,13 @@ func TestOnlyThePrimaryHoldsOffFailovers(t *testing.T) {
 func TestProgramKeepsItsRoutes(t *testing.T) {
 	t.Parallel()
 	cfg := api.HandlerConfig{Routes: map[string]http.Handler{"PUT /upgrade": http.NotFoundHandler()}}
-	require.NoError(t, (&orders{}).addRoutes(&cfg))
+	require.NoError(t, (&Run{}).AddRoutes(&cfg))
 	require.Equal(t, []string{"POST /restore", "PUT /upgrade"}, slices.Sorted(maps.Keys(cfg.Routes)))
 }
 
 func TestInvalidUpgradeOrders(t *testing.T) {
 	t.Parallel()
-	o := &orders{lifetime: t.Context(), rehearsed: UpgradeOrder{To: 18, Term: 4}}
+	o := &Run{lifetime: t.Context(), rehearsed: UpgradeOrder{To: 18, Term: 4}}
 	for body, status := range map[string]int{
 		``:                                http.StatusBadRequest,
 		`{}`:                              http.StatusBadRequest,

@@ -1,4 +1,4 @@
-package daemon
+package replace
 
 import (
 	"context"
@@ -7,7 +7,6 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/succession"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -20,12 +19,12 @@ func statisticsFile(cfg *config.Config) string {
 	return filepath.Join(cfg.Postgres.StateDir, "analyze-after-upgrade")
 }
 
-func requestStatistics(cfg *config.Config, work succession.Work) error {
-	return durable.WriteFile(statisticsFile(cfg), []byte(work.Replacement.Nonce))
+func (u *upgrader) requestStatistics(context.Context) error {
+	return durable.WriteFile(statisticsFile(u.cfg), []byte(u.work.Replacement.Nonce))
 }
 
 // collectStatistics collects the planner statistics after an online upgrade on this node.
-func (a *agent) collectStatistics(ctx context.Context, cfg *config.Config, node *ha.Node) {
+func (a *Agent) collectStatistics(ctx context.Context, cfg *config.Config, node *ha.Node) {
 	nonce, err := os.ReadFile(statisticsFile(cfg))
 	if err != nil {
 		return // there was no upgrade

@@ -1,4 +1,4 @@
-package daemon
+package replace
 
 import (
 	"context"
@@ -32,7 +32,7 @@ func stagingStateDir(cfg *config.Config) string {
 }
 
 // lockStaging locks the staging directories until close is called.
-func lockStaging(cfg *config.Config, at address, logger *slog.Logger) (_ *staging, err error) {
+func lockStaging(cfg *config.Config, host Host, logger *slog.Logger) (_ *staging, err error) {
 	s := &staging{cfg: cfg}
 	if s.node, err = succession.New(cfg, logger, nil); err != nil {
 		return nil, err
@@ -43,7 +43,7 @@ func lockStaging(cfg *config.Config, at address, logger *slog.Logger) (_ *stagin
 	}
 	version, _ := major.Version(cfg.Postgres.DataDir)              // 0 while the node is being cloned
 	binDir, _ := pgctl.ResolveBinDir(cfg.Postgres.BinDir, version) // the controller reports missing binaries
-	s.server = controllerConfig(cfg, at, binDir, logger)
+	s.server = host.Controller(cfg, binDir, logger)
 	s.server.DataDir, s.server.StateDir, s.server.SocketDir = made+".restore", stagingStateDir(cfg), stagingStateDir(cfg)
 	s.server.Guard, s.server.Commands, s.server.Archive = nil, nil, pgctl.Archive{}
 	if s.lock, err = os.OpenFile(s.server.StateDir+".lock", os.O_CREATE|os.O_RDWR, 0o600); err != nil {
@@ -82,12 +82,12 @@ func (s *staging) discard() error {
 
 // sweepStaging deletes what an online restore has left behind. The directories must be unlocked at
 // two successive checks, because the command unlocks them just before it hands them to the agent.
-func (a *agent) sweepStaging(ctx context.Context, cfg *config.Config) {
+func (a *Agent) sweepStaging(ctx context.Context, cfg *config.Config) {
 	const interval = 10 * time.Second
 	for unlocked := 0; timectx.Pause(ctx, interval) == nil; {
 		var s *staging
 		if _, err := os.Stat(stagingStateDir(cfg)); err == nil && !cfg.Witness.Enabled {
-			s, _ = lockStaging(cfg, a.at, a.Logger) // nil while a restore is running
+			s, _ = lockStaging(cfg, a.host, a.Logger) // nil while a restore is running
 		}
 		if s == nil {
 			unlocked = 0

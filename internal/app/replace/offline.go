@@ -1,4 +1,4 @@
-package daemon
+package replace
 
 import (
 	"cmp"
@@ -8,12 +8,8 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"os"
-	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
-	"syscall"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
@@ -21,6 +17,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/app/succession"
@@ -35,13 +32,15 @@ type Replacing struct {
 	// Hangup, if not nil, is closed when the operator's terminal is lost. That cancels a command
 	// only while clients can still write.
 	Hangup <-chan struct{}
+	// Locate returns the node's configuration with the cluster-wide settings, and its host.
+	Locate func(context.Context, *config.Config, dcs.Store) (*config.Config, Host, error)
 }
 
 // replacer is the state of a command that replaces the data of the local node.
 type replacer struct {
 	Replacing
 	cfg   *config.Config // includes the cluster-wide settings
-	at    address
+	host  Host
 	store dcs.Store
 	node  *succession.Node
 }
@@ -52,9 +51,9 @@ func openReplacer(ctx context.Context, cfg *config.Config, options Replacing) (*
 	if err != nil {
 		return nil, err
 	}
-	r := &replacer{Replacing: options, store: store, cfg: newStart(ctx, cfg, store, slog.New(slog.DiscardHandler)).config}
-	if r.at, err = addressOf(ctx, r.cfg); err == nil {
-		r.node, err = openSuccession(r.cfg, r.at, r.Logger)
+	r := &replacer{Replacing: options, store: store}
+	if r.cfg, r.host, err = options.Locate(ctx, cfg, store); err == nil {
+		r.node, err = openSuccession(r.cfg, r.host, r.Logger)
 	}
 	if errors.Is(err, succession.ErrBusy) {
 		err = refused("data replacement", err.Error()+"; wait for the running upgrade or restore, whose log is in "+cfg.Postgres.StateDir+", or stop the agent")
@@ -160,10 +159,10 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, opti
 // It also returns the last term of the cluster, which has ended; see admin.Replacement.LastTerm.
 func (r *replacer) requireStopped(ctx context.Context, work succession.Work) (_ *record.Cluster, last record.Term, _ error) {
 	const what = "data replacement"
-	if agentRunning(r.cfg) {
+	if local.AgentRunning(r.cfg) {
 		return nil, last, refused(what, "pghad is running on this node; "+stopRemedy)
 	}
-	now, err := readRecords(ctx, r.cfg, r.store)
+	now, err := local.ReadRecords(ctx, r.cfg, r.store)
 	switch {
 	case err != nil && ctx.Err() == nil && r.cfg.DCS.Type == config.StoreEmbedded:
 		last, err = r.lastTermWithoutStore(ctx)
@@ -253,24 +252,6 @@ func describeScope(last record.Term) string {
 		return "This node has no records of the cluster, so the operation takes effect only if the store is empty."
 	}
 	return fmt.Sprintf("The last primary that this node knows of is %s (term %d). The operation is void if the cluster has a later term when pghad starts here.", last.Primary, last.ID)
-}
-
-// agentRunning reports whether a live process holds the lock of the node's PostgreSQL controller.
-func agentRunning(cfg *config.Config) bool {
-	path := filepath.Join(cfg.Postgres.StateDir, "lock")
-	file, err := os.Open(path) //nolint:gosec // a file in the state directory
-	if err != nil {
-		return false
-	}
-	defer file.Close() //nolint:errcheck // read only; also releases the lock
-	if syscall.Flock(int(file.Fd()), syscall.LOCK_SH|syscall.LOCK_NB) == nil {
-		return false
-	}
-	// The lock may be held only by the children of a killed command, so check whether the process
-	// in the lock file still exists. The next controller kills such children.
-	text, _ := os.ReadFile(path) //nolint:gosec // as above
-	pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
-	return err != nil || !errors.Is(syscall.Kill(pid, 0), syscall.ESRCH)
 }
 
 // replace performs a restore or an undo. It first checks again that the cluster is stopped, because

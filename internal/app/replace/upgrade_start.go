@@ -1,4 +1,4 @@
-package daemon
+package replace
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -29,17 +30,17 @@ func markStoppedForUpgrade(cfg *config.Config) error {
 	return nil
 }
 
-// handoverTimeout is how long a primary started by resumePrimary may run before the node holds a
+// handoverTimeout is how long a primary started by ResumePrimary may run before the node holds a
 // write lease for it.
 const handoverTimeout = time.Minute
 
-// resumePrimary starts PostgreSQL as a primary after an upgrade, whether the upgrade succeeded or
+// ResumePrimary starts PostgreSQL as a primary after an upgrade, whether the upgrade succeeded or
 // not. The node would otherwise start it as a standby and promote it, and PostgreSQL empties
 // unlogged tables whenever it runs recovery. Client access stays closed until the node has resumed
 // leadership, which it does as for any running server of the recorded primary.
 //
 // After a failure the node still becomes the leader through an election, so the error is only logged.
-func resumePrimary(ctx context.Context, cfg *config.Config, store dcs.Store, disk ha.Disk, controller *pgctl.Controller, logger *slog.Logger) {
+func ResumePrimary(ctx context.Context, cfg *config.Config, store dcs.Store, disk ha.Disk, controller *pgctl.Controller, logger *slog.Logger) {
 	stopped := os.Remove(filepath.Join(cfg.Postgres.StateDir, stoppedFile)) == nil
 	data, err := controller.OnDisk(ctx)
 	if err != nil || !data.Clean || data.Standby {
@@ -49,9 +50,9 @@ func resumePrimary(ctx context.Context, cfg *config.Config, store dcs.Store, dis
 	if err != nil || !stopped && data.Timeline != 1 { // pg_upgrade always produces timeline 1
 		return
 	}
-	read := readRecords
+	read := local.ReadRecords
 	if stopped { // The embedded store may still be starting.
-		defer feedWatchdog(ctx, logger)()
+		defer local.FeedWatchdog(ctx, logger)()
 		read = awaitRecords
 	}
 	now, err := read(ctx, cfg, store)

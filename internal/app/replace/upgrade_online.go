@@ -1,4 +1,4 @@
-package daemon
+package replace
 
 import (
 	"cmp"
@@ -16,6 +16,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/succession"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -61,8 +62,8 @@ type UpgradePlan struct {
 }
 
 // readiness checks whether this node can follow an upgrade to the given major version, if any.
-func (o *orders) readiness(ctx context.Context, version string) (r Readiness, _ error) {
-	cfg := o.config()
+func (o *Run) readiness(ctx context.Context, version string) (r Readiness, _ error) {
+	cfg := o.node.Config()
 	if step := o.step.Load(); step != nil {
 		r.Step = *step
 	}
@@ -96,7 +97,7 @@ func hasTablespaces(cfg *config.Config) bool {
 
 // checkVersion verifies that this node has the binaries of a major version, and that they start with
 // its parameters and preloaded libraries.
-func (o *orders) checkVersion(ctx context.Context, cfg *config.Config, to int) error {
+func (o *Run) checkVersion(ctx context.Context, cfg *config.Config, to int) error {
 	switch {
 	case cfg.Postgres.Commands.Used():
 		return errors.New(tiedToVersion)
@@ -111,62 +112,68 @@ func (o *orders) checkVersion(ctx context.Context, cfg *config.Config, to int) e
 	if err != nil {
 		return err
 	}
-	trial := controllerConfig(cfg, o.at, binDir, o.Logger)
+	trial := o.host.Controller(cfg, binDir, o.Logger)
 	trial.DataDir = filepath.Join(os.TempDir(), "pghad-"+rand.Text()) // Check does not create it.
 	trial.Parameters = map[string]string{"shared_preload_libraries": libraries}
 	maps.Copy(trial.Parameters, cfg.Postgres.Parameters)
 	return pgctl.Check(trial)
 }
 
-// upgrade rehearses an upgrade, or starts one that was rehearsed.
-func (o *orders) upgrade(ctx context.Context, order UpgradeOrder) (_ any, err error) {
-	rehearsal := order.Term == 0
+// upgrade dispatches the three operations of POST /upgrade.
+func (o *Run) upgrade(ctx context.Context, order UpgradeOrder) (any, error) {
 	switch {
 	case order.Checkpoint != 0:
-		return struct{}{}, major.Restartpoint(ctx, majorConfig(o.config()), order.Checkpoint, maxReplayStall)
+		return struct{}{}, major.Restartpoint(ctx, majorConfig(o.node.Config()), order.Checkpoint, maxReplayStall)
 	case order.To <= 0 || order.MaxPause < 0:
 		return nil, fmt.Errorf(`%w: "to" must be a major version, such as 18, and "max_pause" must be positive`, errBadRequest)
-	case !rehearsal && (o.rehearsed.To != order.To || o.rehearsed.Term != order.Term):
-		return nil, refused("upgrade", "this agent has not rehearsed the upgrade in that term; run the command again")
+	case order.Term == 0:
+		return o.rehearseUpgrade(ctx, order)
 	}
-	u := &upgrader{request: UpgradeRequest{Check: rehearsal, AllowDataLoss: order.AllowDataLoss}}
+	return struct{}{}, o.startUpgrade(ctx, order)
+}
+
+func (o *Run) rehearseUpgrade(ctx context.Context, order UpgradeOrder) (UpgradePlan, error) {
+	u, err := o.openUpgrader(ctx, order)
+	if err != nil {
+		return UpgradePlan{}, err
+	}
+	defer u.discard(ctx)
+	plan, err := u.plan(ctx)
+	if err == nil {
+		o.rehearsed = UpgradeOrder{To: order.To, Term: plan.Term}
+	}
+	return plan, err
+}
+
+func (o *Run) startUpgrade(ctx context.Context, order UpgradeOrder) error {
+	if o.rehearsed.To != order.To || o.rehearsed.Term != order.Term {
+		return refused("upgrade", "this agent has not rehearsed the upgrade in that term; run the command again")
+	}
+	u, err := o.openUpgrader(ctx, order)
+	if err != nil {
+		return err
+	}
+	err = o.accept(ctx, &onlineReplacement{
+		replacer: u.replacer, work: &u.work, stages: o.upgradeStages(u), cleanUp: u.server.Close,
+		maxPause: cmp.Or(time.Duration(order.MaxPause), DefaultMaxPause),
+	}, order.Term)
+	if err != nil {
+		u.discard(ctx)
+	}
+	return err
+}
+
+// openUpgrader locks the node and prepares an upgrade. The caller must start it or call discard.
+func (o *Run) openUpgrader(ctx context.Context, order UpgradeOrder) (_ *upgrader, err error) {
+	u := &upgrader{request: UpgradeRequest{Check: order.Term == 0, AllowDataLoss: order.AllowDataLoss}}
 	if u.replacer, err = o.openReplacer(order.By); err != nil {
 		return nil, err
 	}
-	defer func() {
-		if o.accepted.Load() == nil {
-			u.discard(ctx)
-		}
-	}()
 	if err := o.prepareUpgrade(ctx, u, order); err != nil {
+		u.discard(ctx)
 		return nil, err
 	}
-	if rehearsal {
-		plan, err := u.plan(ctx)
-		if err == nil {
-			o.rehearsed = UpgradeOrder{To: order.To, Term: plan.Term}
-		}
-		return plan, err
-	}
-	// The first round can take long, so the second one covers the WAL that was written during it.
-	for range 2 {
-		if err := o.checkpointAll(ctx, u); err != nil {
-			return nil, err
-		}
-	}
-	if _, err := u.checkServer(ctx); err != nil {
-		return nil, err
-	}
-	return struct{}{}, o.accept(ctx, &onlineReplacement{
-		replacer: u.replacer, work: &u.work, maxPause: cmp.Or(time.Duration(order.MaxPause), DefaultMaxPause), cleanUp: u.server.Close,
-		stopWrites: func(ctx context.Context) error { return u.server.StopWrites(ctx, order.AllowDataLoss) },
-		build: func(ctx context.Context) error {
-			if err := requestStatistics(u.cfg, u.work); err != nil {
-				return err
-			}
-			return u.upgradeData(ctx)
-		},
-	}, order.Term)
+	return u, nil
 }
 
 // maxReplayStall exceeds the default max_standby_streaming_delay, for which a query can block replay.
@@ -174,7 +181,7 @@ const maxReplayStall = 45 * time.Second
 
 // checkpointAll writes a checkpoint, and waits until the synchronous replicas have replayed it and
 // written their buffers. Clients continue, and the pause then does not depend on earlier writes.
-func (o *orders) checkpointAll(ctx context.Context, u *upgrader) error {
+func (o *Run) checkpointAll(ctx context.Context, u *upgrader) error {
 	u.Say("writing a checkpoint")
 	checkpoint, err := major.Checkpoint(ctx, majorConfig(u.cfg))
 	if err != nil {
@@ -183,7 +190,7 @@ func (o *orders) checkpointAll(ctx context.Context, u *upgrader) error {
 	for _, name := range u.replicas() {
 		u.Say("waiting for " + name + " to replay the checkpoint")
 		info, _ := u.records.Member(name)
-		err := o.client.Ask(ctx, ha.Peer{Name: name, APIURL: info.APIURL}, http.MethodPost, UpgradePath, UpgradeOrder{Checkpoint: checkpoint}, nil)
+		err := o.node.Peers.Ask(ctx, ha.Peer{Name: name, APIURL: info.APIURL}, http.MethodPost, UpgradePath, UpgradeOrder{Checkpoint: checkpoint}, nil)
 		if err != nil {
 			return refused("upgrade", fmt.Sprintf("on %s, %v", name, AgentError(err)))
 		}
@@ -192,8 +199,8 @@ func (o *orders) checkpointAll(ctx context.Context, u *upgrader) error {
 }
 
 // prepareUpgrade checks the cluster and all of its nodes, and plans the data replacement.
-func (o *orders) prepareUpgrade(ctx context.Context, u *upgrader, order UpgradeOrder) (err error) {
-	if u.records, err = readRecords(ctx, u.cfg, u.store); err != nil {
+func (o *Run) prepareUpgrade(ctx context.Context, u *upgrader, order UpgradeOrder) (err error) {
+	if u.records, err = local.ReadRecords(ctx, u.cfg, u.store); err != nil {
 		return fmt.Errorf("could not read the records of cluster %s: %w", u.cfg.Cluster, err)
 	}
 	if why := cmp.Or(notPausable(u.cfg.Node, u.records), notUpgradable(u.cfg, u.records, true)); why != "" {
@@ -202,12 +209,12 @@ func (o *orders) prepareUpgrade(ctx context.Context, u *upgrader, order UpgradeO
 	if from, err := major.Version(u.cfg.Postgres.DataDir); err == nil && from >= order.To {
 		return refused("upgrade", fmt.Sprintf("the cluster already runs PostgreSQL %d", from))
 	}
-	if outage := Outage(ctx, u.cfg, u.store, u.records); outage != nil {
+	if outage := o.host.Outage(ctx, u.cfg, u.store, u.records); outage != nil {
 		return refused("upgrade", "the cluster is not healthy: "+outage.Error())
 	}
 	u.Say("checking the nodes")
 	var problems string
-	if u.nodes, problems = survey(ctx, o.client, u.records, order.To); problems != "" {
+	if u.nodes, problems = survey(ctx, o.node.Peers, u.records, order.To); problems != "" {
 		return refused("upgrade", problems)
 	}
 	if _, reused := chooseKeeper(u.replicas(), u.replicas(), u.nodes); !reused && !order.AllowSingleCopy {

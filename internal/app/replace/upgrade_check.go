@@ -1,4 +1,4 @@
-package daemon
+package replace
 
 import (
 	"context"
@@ -57,6 +57,11 @@ func (u *upgrader) checkServer(ctx context.Context) (warnings []string, err erro
 		return warnings, err
 	}
 	return warnings, u.server.Check(ctx, v.new)
+}
+
+func (u *upgrader) recheckServer(ctx context.Context) error {
+	_, err := u.checkServer(ctx) // The operator has seen the warnings.
+	return err
 }
 
 func (u *upgrader) rehearse(ctx context.Context) (major.Rehearsal, error) {

@@ -1,4 +1,4 @@
-package daemon
+package replace
 
 import (
 	"context"
@@ -10,14 +10,13 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/succession"
 )
 
@@ -27,27 +26,8 @@ const (
 	RestorePath = "/restore"
 )
 
-// orders serves the requests for an online upgrade or restore during one run of the node. It accepts
-// at most one of them, and then stops the node.
-type orders struct {
-	*agent
-	lifetime context.Context // canceled when the node starts to stop
-	stopNode func(cause error)
-	settings *settings
-	node     *ha.Node
-	client   *api.Client
-
-	step     atomic.Pointer[string] // the current step of a request, for its progress
-	accepted atomic.Pointer[onlineReplacement]
-
-	busy      sync.Mutex   // held during a request; guards the field below
-	rehearsed UpgradeOrder // the version and the term of the last successful rehearsal
-}
-
-func (o *orders) config() *config.Config { return o.settings.current.Load() }
-
-// addRoutes adds the endpoints, unless the embedding program uses their paths.
-func (o *orders) addRoutes(cfg *api.HandlerConfig) error {
+// AddRoutes adds the endpoints, unless the embedding program uses their paths.
+func (o *Run) AddRoutes(cfg *api.HandlerConfig) error {
 	routes := map[string]http.Handler{
 		"GET " + UpgradePath: jsonRoute(o.lifetime, func(ctx context.Context, r *http.Request) (any, error) {
 			return o.readiness(ctx, r.URL.Query().Get("to"))
@@ -67,7 +47,7 @@ func (o *orders) addRoutes(cfg *api.HandlerConfig) error {
 var errBadRequest = errors.New("invalid request")
 
 // orderRoute returns a handler that decodes an order and executes one at a time.
-func orderRoute[T any](o *orders, execute func(context.Context, T) (any, error)) http.Handler {
+func orderRoute[T any](o *Run, execute func(context.Context, T) (any, error)) http.Handler {
 	return jsonRoute(o.lifetime, func(ctx context.Context, r *http.Request) (any, error) {
 		var order T
 		body := json.NewDecoder(http.MaxBytesReader(nil, r.Body, 4<<10))
@@ -116,10 +96,10 @@ func jsonRoute(lifetime context.Context, serve func(context.Context, *http.Reque
 }
 
 // openReplacer locks the node for a request.
-func (o *orders) openReplacer(by string) (_ *replacer, err error) {
-	r := &replacer{cfg: o.config(), at: o.at, store: o.store}
+func (o *Run) openReplacer(by string) (_ *replacer, err error) {
+	r := &replacer{cfg: o.node.Config(), host: o.host, store: o.store}
 	r.Replacing = Replacing{By: by, Logger: o.Logger, Say: func(step string) { o.step.Store(&step) }}
-	if r.node, err = openSuccession(r.cfg, r.at, r.Logger); errors.Is(err, succession.ErrBusy) {
+	if r.node, err = openSuccession(r.cfg, r.host, r.Logger); errors.Is(err, succession.ErrBusy) {
 		return nil, refused("request", err.Error())
 	}
 	return r, err
@@ -144,8 +124,11 @@ func notPausable(node string, now record.Cluster) string {
 }
 
 // accept starts a replacement and stops the node, provided that the given term continues.
-func (o *orders) accept(ctx context.Context, r *onlineReplacement, term uint64) error {
-	now, err := readRecords(ctx, r.cfg, o.store)
+func (o *Run) accept(ctx context.Context, r *onlineReplacement, term uint64) error {
+	if err := perform(ctx, r.stages.serving...); err != nil {
+		return err
+	}
+	now, err := local.ReadRecords(ctx, r.cfg, o.store)
 	if err != nil {
 		return fmt.Errorf("could not read the records of cluster %s: %w", r.cfg.Cluster, err)
 	}
@@ -159,24 +142,8 @@ func (o *orders) accept(ctx context.Context, r *onlineReplacement, term uint64) 
 		return err
 	}
 	o.accepted.Store(r)
-	o.stopNode(errReplaced)
+	o.StopNode(ErrReplaced)
 	return nil
-}
-
-// afterDrain implements ha.NodeConfig.AfterDrain.
-func (o *orders) afterDrain(ctx context.Context) {
-	if r := o.accepted.Load(); r != nil && errors.Is(context.Cause(o.lifetime), errReplaced) {
-		r.afterDrain(ctx)
-	}
-}
-
-// close waits for the current request after the node has stopped. It returns the accepted
-// replacement, or nil.
-func (o *orders) close() *onlineReplacement {
-	o.stopNode(nil)
-	o.busy.Lock()
-	defer o.busy.Unlock()
-	return o.accepted.Load()
 }
 
 // surveyTimeout limits the checks of one node, which include a trial start of PostgreSQL.

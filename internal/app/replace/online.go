@@ -1,4 +1,4 @@
-package daemon
+package replace
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/succession"
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -24,16 +25,13 @@ type onlineReplacement struct {
 	work *succession.Work
 	// maxPause limits the time from the drain until the new data is in place.
 	maxPause time.Duration
-	// stopWrites, if set, runs between the drain and the shutdown.
-	stopWrites func(context.Context) error
-	// build runs after the shutdown, and advances the work to the phase Placing.
-	build func(context.Context) error
+	stages   stages
 	// cleanUp, if set, deletes temporary files.
 	cleanUp func() error
 
 	operator  *admin.Operator
 	deadline  time.Time
-	drainErr  error // why the primary was not drained, or the result of stopWrites
+	drainErr  error // why the primary was not drained, or the result of stages.drained
 	step      atomic.Pointer[string]
 	stopSteps func()
 	unlock    func() // releases record.Cluster.ReplacementLock; it can be called repeatedly
@@ -104,8 +102,8 @@ func (o *onlineReplacement) withDeadline(ctx context.Context) (context.Context, 
 func (o *onlineReplacement) afterDrain(ctx context.Context) {
 	ctx, cancel := o.withDeadline(ctx)
 	defer cancel()
-	if o.drainErr = markStoppedForUpgrade(o.cfg); o.drainErr == nil && o.stopWrites != nil {
-		o.drainErr = o.stopWrites(ctx)
+	if o.drainErr = markStoppedForUpgrade(o.cfg); o.drainErr == nil {
+		o.drainErr = perform(ctx, o.stages.drained...)
 	}
 }
 
@@ -116,12 +114,12 @@ func (o *onlineReplacement) finish(ctx context.Context, stopped error) error {
 	if o.cleanUp != nil {
 		defer o.cleanUp() //nolint:errcheck // only temporary files
 	}
-	defer feedWatchdog(context.WithoutCancel(ctx), o.Logger)()
-	notifyWaiting(ctx, o.Logger, o.work.Replacement.What)
+	defer local.FeedWatchdog(context.WithoutCancel(ctx), o.Logger)()
+	local.NotifyWaiting(ctx, o.Logger, o.work.Replacement.What)
 	limited, cancel := o.withDeadline(ctx)
 	defer cancel()
 	err := stopped
-	if errors.Is(stopped, errReplaced) {
+	if errors.Is(stopped, ErrReplaced) {
 		err = o.place(limited)
 	}
 	switch o.stopSteps(); {
@@ -140,7 +138,7 @@ func (o *onlineReplacement) place(ctx context.Context) (err error) {
 	if o.drainErr != nil {
 		return o.drainErr
 	}
-	if err := o.build(ctx); err != nil {
+	if err := perform(ctx, o.stages.stopped...); err != nil {
 		return err
 	}
 	o.Say("putting the new data in place")

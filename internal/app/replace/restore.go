@@ -1,4 +1,4 @@
-package daemon
+package replace
 
 import (
 	"cmp"
@@ -27,7 +27,7 @@ func (r RestoreRequest) backupFrom(cfg *config.Config) (pgctl.Backup, error) {
 	if len(cfg.Backup.Command) == 0 {
 		return backup, cfg.Problem("backup.command", "is missing; set it to the program and arguments that restore a base backup into {dir}")
 	}
-	backup.Command, backup.RestoreCommand, backup.Progress = fillTarget(cfg.Backup.Command, backup.Target, backup.Value), cfg.Backup.RestoreCommand, r.Say
+	backup.Command, backup.RestoreCommand, backup.Progress = FillTarget(cfg.Backup.Command, backup.Target, backup.Value), cfg.Backup.RestoreCommand, r.Say
 	return backup, nil
 }
 
@@ -94,4 +94,18 @@ func Restore(ctx context.Context, cfg *config.Config, request RestoreRequest) er
 
 func sameRecovery(a, b pgctl.Backup) bool {
 	return slices.Equal(a.Command, b.Command) && a.Target == b.Target && a.Value == b.Value && a.Exclusive == b.Exclusive && a.Timeline == b.Timeline
+}
+
+// FillTarget substitutes the recovery target into the command that restores the base backup, so
+// that the command can choose a suitable backup. If the target has no value, arguments that contain
+// {value} are omitted.
+func FillTarget(command []string, target, value string) []string {
+	var filled []string
+	for _, argument := range command {
+		if value == "" && strings.Contains(argument, "{value}") {
+			continue
+		}
+		filled = append(filled, strings.NewReplacer("{target}", cmp.Or(target, "default"), "{value}", value).Replace(argument))
+	}
+	return filled
 }

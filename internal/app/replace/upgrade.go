@@ -1,4 +1,4 @@
-package daemon
+package replace
 
 import (
 	"cmp"
@@ -15,10 +15,12 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/app/succession"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 	"github.com/pghad/pghad/pg/pgctl/major"
 )
@@ -61,6 +63,11 @@ type upgrader struct {
 	server   *major.Upgrade
 	work     succession.Work
 	nodes    map[string]Readiness // only in an online upgrade
+
+	// The following fields describe the shutdown.
+	stoppedAt  time.Time
+	end        pg.Position
+	checkpoint pg.LSN
 }
 
 // Upgrade upgrades the primary's data to a new major version. PostgreSQL must be running and the
@@ -83,7 +90,7 @@ func Upgrade(ctx context.Context, cfg *config.Config, request UpgradeRequest) (r
 	case begun:
 		return report, refused("upgrade", "an operation is unfinished ("+work.Replacement.What+"); start pghad to complete it")
 	}
-	own, err := u.readRecords(ctx)
+	own, err := u.loadRecords(ctx)
 	if own != nil {
 		defer own.Close()
 	}
@@ -122,12 +129,12 @@ func Upgrade(ctx context.Context, cfg *config.Config, request UpgradeRequest) (r
 // storeTimeout limits the wait for the embedded store to regain its majority.
 const storeTimeout = 30 * time.Second
 
-// readRecords reads the cluster's records. This node's agent is stopped, so the embedded store may
-// lack a majority. In that case readRecords starts the node's etcd member, which the caller must
+// loadRecords reads the cluster's records. This node's agent is stopped, so the embedded store may
+// lack a majority. In that case loadRecords starts the node's etcd member, which the caller must
 // close.
-func (u *upgrader) readRecords(ctx context.Context) (own *member.Member, err error) {
-	u.records, err = readRecords(ctx, u.cfg, u.store)
-	if err == nil || u.cfg.DCS.Type != config.StoreEmbedded || agentRunning(u.cfg) {
+func (u *upgrader) loadRecords(ctx context.Context) (own *member.Member, err error) {
+	u.records, err = local.ReadRecords(ctx, u.cfg, u.store)
+	if err == nil || u.cfg.DCS.Type != config.StoreEmbedded || local.AgentRunning(u.cfg) {
 		return nil, err
 	}
 	u.Say("starting this node's member of the embedded store")
@@ -141,7 +148,7 @@ func (u *upgrader) readRecords(ctx context.Context) (own *member.Member, err err
 // awaitRecords reads the cluster's records, and retries for storeTimeout.
 func awaitRecords(ctx context.Context, cfg *config.Config, store dcs.Store) (record.Cluster, error) {
 	for until := time.Now().Add(storeTimeout); ; {
-		now, err := readRecords(ctx, cfg, store)
+		now, err := local.ReadRecords(ctx, cfg, store)
 		if err == nil || time.Now().After(until) || timectx.Pause(ctx, recordPollInterval) != nil {
 			return now, err
 		}
@@ -171,7 +178,7 @@ func notUpgradable(cfg *config.Config, now record.Cluster, check bool) string {
 		return ""
 	case now.Maintenance.Mode.Value != record.MaintenanceOn:
 		return "maintenance mode is off, so the cluster would fail over; use --to to upgrade a running cluster, or run sudo pghad maintenance enable --wait, and then stop pghad on this node"
-	case running && self.Place == placeOf(cfg):
+	case running && self.Place == local.Place(cfg):
 		return "pghad is running on this node; stop it (PostgreSQL keeps running in maintenance mode)"
 	}
 	return ""
@@ -226,7 +233,7 @@ func (u *upgrader) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	upgraded := controllerConfig(cfg, u.at, "", u.Logger)
+	upgraded := u.host.Controller(cfg, "", u.Logger)
 	upgraded.BinDir, upgraded.DataDir = v.newBin, made
 	if err := pgctl.Check(upgraded); err != nil {
 		return cfg.Problem("postgres", "PostgreSQL "+strconv.Itoa(v.to)+": "+config.InKeys(err.Error()))
@@ -266,7 +273,7 @@ func (u *upgrader) checkUnread(slots []string) error {
 
 // run stops the server and upgrades its data. It returns the operator's remaining steps.
 func (u *upgrader) run(ctx context.Context) ([]string, error) {
-	now, err := readRecords(ctx, u.cfg, u.store)
+	now, err := local.ReadRecords(ctx, u.cfg, u.store)
 	if err == nil {
 		// The cluster may have changed during the rehearsal and the prompt.
 		if why := notUpgradable(u.cfg, now, false); why != "" {
@@ -279,7 +286,7 @@ func (u *upgrader) run(ctx context.Context) ([]string, error) {
 		return nil, errors.Join(err, os.RemoveAll(u.work.Made))
 	}
 	if err = u.stopServer(ctx); err == nil {
-		err = u.upgradeData(ctx)
+		err = perform(ctx, u.stoppedSteps()...)
 	}
 	if err != nil {
 		u.Say("putting the old data back")
@@ -318,12 +325,16 @@ func (u *upgrader) stopServer(ctx context.Context) error {
 	if _, err := major.Checkpoint(ctx, majorConfig(u.cfg)); err != nil {
 		return err
 	}
-	return errors.Join(u.server.StopWrites(ctx, u.request.AllowDataLoss), u.node.Stop(ctx))
+	return errors.Join(u.stopWrites(ctx), u.node.Stop(ctx))
 }
 
-// upgradeData runs pg_upgrade after the server has stopped.
-func (u *upgrader) upgradeData(ctx context.Context) error {
-	began := time.Now()
+func (u *upgrader) stopWrites(ctx context.Context) error {
+	return u.server.StopWrites(ctx, u.request.AllowDataLoss)
+}
+
+// checkShutdown verifies that the server has stopped cleanly, and that no consumer misses a change.
+func (u *upgrader) checkShutdown(context.Context) error {
+	u.stoppedAt = time.Now()
 	unread, err := u.server.Unread()
 	if err != nil && !u.request.AllowDataLoss {
 		return err
@@ -331,20 +342,26 @@ func (u *upgrader) upgradeData(ctx context.Context) error {
 	if err := u.checkUnread(unread); err != nil {
 		return err
 	}
-	end, checkpoint, err := major.End(u.cfg.Postgres.DataDir)
-	if err != nil {
+	if u.end, u.checkpoint, err = major.End(u.cfg.Postgres.DataDir); err != nil {
 		return fmt.Errorf("could not verify the shutdown of PostgreSQL: %w", err)
 	}
+	return nil
+}
+
+func (u *upgrader) runUpgrade(ctx context.Context) error {
 	u.Say("running pg_upgrade")
 	if err := u.server.Run(ctx); err != nil {
 		return err
 	}
-	u.Say(fmt.Sprintf("pg_upgrade took %.1f s", time.Since(began).Seconds()))
-	if len(u.replicas()) > 0 { // The replicas have caught up and published their positions in the meantime.
-		if u.work.Replacement.Keeper, err = u.awaitKeeper(ctx, end.LSN, began.Add(replicaTimeout)); err != nil {
-			return err
-		}
-		u.work.Ended = checkpoint
+	u.Say(fmt.Sprintf("pg_upgrade took %.1f s", time.Since(u.stoppedAt).Seconds()))
+	return nil
+}
+
+// selectKeeper runs after pg_upgrade, so that the replicas have had time to publish their positions.
+func (u *upgrader) selectKeeper(ctx context.Context) (err error) {
+	if len(u.replicas()) > 0 {
+		u.work.Ended = u.checkpoint
+		u.work.Replacement.Keeper, err = u.awaitKeeper(ctx, u.end.LSN, u.stoppedAt.Add(replicaTimeout))
 	}
-	return u.startPlacing(ctx, &u.work)
+	return err
 }
