@@ -15,9 +15,17 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
-// databasesPerCheck limits the logins of one check in addition to Config.Database, separately for
-// suspects and for other databases.
-const databasesPerCheck = 2
+// databasesPerCheck limits the logins of one check in addition to Config.Database. A few databases are
+// all tested within two checks. With more, the limit keeps the cost on an idle server low.
+func databasesPerCheck(total int, suspects bool) int {
+	switch {
+	case suspects:
+		return 3
+	case total > 7:
+		return 1
+	}
+	return max(1, total/2)
+}
 
 // fitnessChecks tests whether the server could serve as the primary. Checks do not overlap, so the
 // fields need no lock.
@@ -106,7 +114,7 @@ func (f *fitnessChecks) testDatabases(ctx context.Context, databases map[string]
 	for _, name := range slices.SortedFunc(maps.Keys(databases), oldestFirst) {
 		_, failed := f.unopened[name]
 		suspect := failed || slices.Contains(suspects, name)
-		if logins[suspect] == databasesPerCheck || f.tested[name] == f.round ||
+		if logins[suspect] == databasesPerCheck(len(databases), suspect) || f.tested[name] == f.round ||
 			databases[name] == "locked" || databases[name] == "dormant" && !suspect {
 			continue
 		}

@@ -69,7 +69,7 @@ func TestManualLength(t *testing.T) {
 	}
 	t.Logf("the guide has %d words, and the manual has %d", guide, total)
 	require.LessOrEqual(t, guide, 10_000)
-	require.LessOrEqual(t, total, 45_000)
+	require.LessOrEqual(t, total, 48_000)
 }
 
 // TestLinks verifies the relative links in the documentation, including their anchors.
