@@ -289,18 +289,26 @@ func (o *Operator) AnnounceVoid(ctx context.Context, void record.VoidReplacement
 
 // FinishGeneration makes every node delete the data that it retained from before the last
 // replacement, including nodes that return later. The replacement cannot be undone afterward.
-// It also removes the notice of a void replacement. Repeating the call has no effect.
+// It also removes the notice of a void replacement. Repeating the call has no effect. A node first
+// archives the remaining WAL of that data.
 //
 // It returns ErrRefused if the store is stale, or if the data was never replaced and there is no
 // such notice.
-func (o *Operator) FinishGeneration(ctx context.Context) error {
+func (o *Operator) FinishGeneration(ctx context.Context) error { return o.finishGeneration(ctx, false) }
+
+// FinishGenerationDiscardingWAL is like FinishGeneration, but also deletes WAL that was never archived.
+func (o *Operator) FinishGenerationDiscardingWAL(ctx context.Context) error {
+	return o.finishGeneration(ctx, true)
+}
+
+func (o *Operator) finishGeneration(ctx context.Context, discardWAL bool) error {
 	at := o.now()
 	return o.commit(ctx, write{what: "release the previous data", plan: func(now record.Cluster) (dcs.Txn, error) {
 		generation := now.Generation.Value
 		switch {
 		case generation.Number == 0 && generation.Void == nil:
 			return dcs.Txn{}, fmt.Errorf("deleting the previous data %w: no upgrade or restore is recorded for this cluster", ErrRefused)
-		case !generation.Keeps() && generation.Void == nil:
+		case !generation.Keeps() && generation.Void == nil && (generation.DiscardWAL || !discardWAL):
 			return dcs.Txn{}, nil
 		case clusterstate.Stale(now) != "":
 			return dcs.Txn{}, fmt.Errorf("deleting the previous data %w: %s", ErrRefused, clusterstate.Stale(now))
@@ -308,6 +316,7 @@ func (o *Operator) FinishGeneration(ctx context.Context) error {
 		if generation.Void = nil; generation.Keeps() {
 			generation.Finished = at
 		}
+		generation.DiscardWAL = generation.DiscardWAL || discardWAL
 		return dcs.Txn{
 			If:   []dcs.Guard{now.Generation.Guard(o.cfg.Keys.Generation())},
 			Then: []dcs.Op{{Key: o.cfg.Keys.Generation(), Value: record.Encode(generation)}},

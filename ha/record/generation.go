@@ -31,6 +31,8 @@ type Generation struct {
 	// Finished is when the operator allowed the previous data to be deleted (RFC 3339). Until then,
 	// every node retains its copy.
 	Finished string `json:"finished,omitempty"`
+	// DiscardWAL allows that deletion even if the previous data has WAL that was never archived.
+	DiscardWAL bool `json:"discard_wal,omitempty"`
 	// Previous is the generation that this one replaced, or nil. The chain can be incomplete: its
 	// length is limited, and earlier releases drop it when they write the record.
 	Previous *Generation `json:"previous,omitempty"`

@@ -70,6 +70,8 @@ type Facts struct {
 	HasMarker bool
 	// Replacing is the incarnation of the new data while a replacement is in progress on this node.
 	Replacing string
+	// Unarchived is true if retired data has WAL that the archive needs.
+	Unarchived bool
 	// Released is true if the primary has confirmed, in its current term, that this node may
 	// discard its data, or that this node must create a clone alongside its existing data.
 	Released bool
@@ -220,6 +222,9 @@ func (f Facts) deleteRetired() error {
 	}
 	if LastReplacement(f.Records).Finished == "" || f.Replacing != "" {
 		return fmt.Errorf("%w: the last data replacement is not finished", ErrNotOrdered)
+	}
+	if f.Unarchived && !LastReplacement(f.Records).DiscardWAL { // No backup could be recovered to its last commits.
+		return fmt.Errorf("%w: some of its WAL is not archived", ErrNeeded)
 	}
 	complete := f.Data.Present && f.Data.SystemID == f.Records.Initialize.Value && !f.State.BelowFloor()
 	_, noLeader := f.Records.InOffice()

@@ -210,6 +210,7 @@ func TestCheck(t *testing.T) {
 		{"generation record lost", retire, func(f *facts) { f.Records.Generation.Value = record.Generation{} }, nil},
 		{"--finish of another cluster", deleteOld, func(f *facts) { f.Records.Generation.Value.At = "other" }, safeguard.ErrNotOrdered},
 		{"data is of another generation", onRetired, func(f *facts) { f.Marker.Term = 2 }, safeguard.ErrNotOrdered},
+		{"unarchived WAL", deleteOld, func(f *facts) { f.Unarchived = true }, safeguard.ErrNeeded},
 		{"no --finish", deleteOld, func(f *facts) { f.Records.Generation.Value.Finished = "" }, safeguard.ErrNotOrdered},
 		{"next replacement in progress", deleteOld, func(f *facts) { f.Replacing = "next" }, safeguard.ErrNotOrdered},
 		{"new data only on the primary", deleteOld, func(f *facts) { f.Data = safeguard.Data{} }, nil},

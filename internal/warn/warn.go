@@ -58,6 +58,7 @@ const (
 	SlotsExhausted       Code = "slots_exhausted"
 	SlowFailover         Code = "slow_failover"
 	Store                Code = "store"
+	UnarchivedWAL        Code = "unarchived_wal"
 	Unguarded            Code = "unguarded"
 	UnreadableRecord     Code = "unreadable_record"
 	Other                Code = "other" // from an older agent, or from ha.NodeConfig.Warnings

@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
+	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
 // archiveQueue monitors the files that a primary has not archived yet.
@@ -206,7 +207,7 @@ func switchWAL(ctx context.Context, session *client.Session) (string, error) {
 
 // archive runs the archive command for a waiting file, subject to the same permit as in PostgreSQL.
 func (q *archiveQueue) archive(ctx context.Context, name string) error {
-	ctx, cancel := timectx.With(ctx, q.clock, fileCommandTimeout, "archive command for "+name)
+	ctx, cancel := timectx.With(ctx, q.clock, process.FileCommandTimeout, "archive command for "+name)
 	defer cancel()
 	if err := q.runFileCommand(ctx, q.archiver.archiveCommand(), name, "pg_wal/"+name); err != nil {
 		return fmt.Errorf("could not archive %s: %w", name, err)

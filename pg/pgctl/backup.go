@@ -31,11 +31,15 @@ type Backup struct {
 	// Timeline is the timeline to recover: latest, current or a number. The default is the timeline
 	// that contains the target, or the latest if there is no target.
 	Timeline string
+	// WALDir, if set, is an empty or missing directory that receives the WAL. pg_wal links to it.
+	WALDir string `json:"-"`
+	// DisableSubscriptions disables the subscriptions in the recovered data, and names them to Progress.
+	DisableSubscriptions bool `json:",omitempty"`
 	// Progress, if set, receives a line of text for each step, at intervals during long steps, and
 	// for the point at which recovery stopped.
 	Progress func(line string) `json:"-"`
 	// Review is for a restore on a host whose own server keeps running. If it is set, recovery uses
-	// little memory and runs no background workers. Review is then called while the recovered data is
+	// little memory. Review is then called while the recovered data is
 	// open for reading on the controller's socket. Its error fails the restore.
 	Review func() error `json:"-"`
 }
@@ -149,7 +153,7 @@ func (b Backup) settings(timeline pg.Timeline) []conf.Setting {
 		{Name: "recovery_target_inclusive", Value: inclusive},
 		{Name: "listen_addresses", Value: ""},
 		{Name: "hot_standby", Value: "off"}, // so that the original server's limits do not matter
-		{Name: "archive_mode", Value: "off"},
+		{Name: "archive_command", Value: ""},
 		{Name: "synchronous_standby_names", Value: ""},
 	}
 	switch b.Target {

@@ -33,6 +33,7 @@ type copier struct {
 	walSaver   *walSaver
 	walFetcher *walFetcher
 	copies     copyTracker // the current rewind or clone
+	cloned     bool        // a clone has succeeded; protected by the operation lock
 }
 
 func (c *copier) clone(ctx context.Context, source pg.Upstream) (floor pg.Position, err error) {
@@ -49,20 +50,52 @@ func (c *copier) clone(ctx context.Context, source pg.Upstream) (floor pg.Positi
 	if err != nil {
 		return floor, err
 	}
-	if err := c.checkSpace(ctx, plan); err != nil {
-		return floor, err
+	floor, reused := c.reuse(ctx, plan)
+	if !reused {
+		if err := c.checkSpace(ctx, plan); err != nil {
+			return floor, err
+		}
+		floor, err = c.replace(ctx, plan, func(journal swap.Journal) error {
+			return c.putInPlace(ctx, plan, journal, swap.Removing)
+		})
+		if err != nil {
+			return floor, err
+		}
 	}
-	floor, err = c.replace(ctx, plan, func(journal swap.Journal) error {
-		return c.putInPlace(ctx, plan, journal, swap.Removing)
-	})
-	if err != nil {
-		return floor, err
-	}
+	c.cloned = true
 	// From here on, the new data is authoritative, even if the old data cannot be removed.
 	if err := c.swap.Finish(); err != nil {
 		c.log.Warn("could not clean up after clone; will retry later", "error", err.Error())
 	}
 	return floor, nil
+}
+
+// reuse tries to build the copy with Config.ReuseCommand, and reports whether it is in place.
+func (c *copier) reuse(ctx context.Context, plan copyPlan) (floor pg.Position, reused bool) {
+	if len(c.cfg.ReuseCommand) == 0 || c.cloned {
+		return floor, false
+	}
+	var err error
+	if len(c.cfg.CloneCommand) > 0 {
+		plan.completeWAL = nil
+		plan.sites, err = c.sitesFor(ctx, plan.source)
+	}
+	fill := func(ctx context.Context, plan copyPlan) error {
+		defer c.copies.begin(pg.Copying{How: copyClone, From: plan.source.Address(), Since: c.clock.Now()})()
+		if err := c.swap.LinkNewDirs(plan.sites); err != nil {
+			return err
+		}
+		return c.runCloneTool(ctx, c.expandCommand(c.cfg.ReuseCommand, plan.source, plan.dir()), plan.dir())
+	}
+	if err == nil {
+		floor, err = c.build(ctx, plan, fill, func(journal swap.Journal) error { return c.putInPlace(ctx, plan, journal, swap.Removing) })
+	}
+	if err != nil {
+		c.log.Warn("could not reuse the local files; taking a full copy", "error", err.Error())
+		return floor, false
+	}
+	c.log.Info("built the data from local files")
+	return floor, true
 }
 
 // copyPlan describes the source and the target directories of a clone.
@@ -80,7 +113,7 @@ func (p copyPlan) dir() string { return p.sites[0].NewDir() }
 
 // plan determines the target directories for a copy of source. It fails if the copy has no usable
 // location or would replace data that must be kept. With a CloneCommand, the locations of
-// tablespaces and WAL are unknown.
+// tablespaces are unknown.
 func (c *copier) plan(ctx context.Context, source pg.Upstream) (copyPlan, error) {
 	remote, err := c.peers.identify(ctx, source)
 	if err != nil {
@@ -148,6 +181,9 @@ func (c *copier) build(ctx context.Context, plan copyPlan, fill func(context.Con
 		return floor, diagnose.ToolFault(plan.dir(), plan.source.Address(), err)
 	}
 	if err := c.checkCopy(plan); err != nil {
+		return floor, err
+	}
+	if err := c.swap.AddWALSite(&journal); err != nil {
 		return floor, err
 	}
 	if err := c.copyHistories(ctx, plan); err != nil {
@@ -228,7 +264,7 @@ func (c *copier) copyBase(ctx context.Context, plan copyPlan) error {
 		return err
 	}
 	defer c.copies.begin(pg.Copying{How: copyClone, From: source.Address(), Since: c.clock.Now()})()
-	argv := c.cloneCommand(source, dir)
+	argv := c.expandCommand(c.cfg.CloneCommand, source, dir)
 	if len(argv) == 0 {
 		defer c.reserveWAL(ctx, source)()
 		argv = []string{
@@ -244,6 +280,10 @@ func (c *copier) copyBase(ctx context.Context, plan copyPlan) error {
 			}
 		}
 	}
+	return c.runCloneTool(ctx, argv, dir)
+}
+
+func (c *copier) runCloneTool(ctx context.Context, argv []string, dir string) error {
 	if err := c.runCopyTool(ctx, process.Tool{Argv: argv, Line: c.copies.line}); err != nil {
 		return err
 	}
@@ -283,12 +323,12 @@ WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = %s AND rest
  AND current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots) >= 4
  AND current_setting('max_wal_senders')::int - (SELECT count(*) FROM pg_stat_replication) >= 4`
 
-// cloneCommand returns Config.CloneCommand with its placeholders expanded.
-func (c *copier) cloneCommand(source pg.Upstream, dir string) []string {
+// expandCommand expands the placeholders of Config.CloneCommand in a command.
+func (c *copier) expandCommand(command []string, source pg.Upstream, dir string) []string {
 	fill := strings.NewReplacer("{dir}", dir, "{host}", source.Host, "{port}", strconv.Itoa(source.Port),
 		"{user}", c.cfg.ReplicationUser, "{passfile}", c.cfg.passfile(), "{conninfo}", c.peers.sourceConninfo(source, ""))
-	argv := make([]string, len(c.cfg.CloneCommand))
-	for i, argument := range c.cfg.CloneCommand {
+	argv := make([]string, len(command))
+	for i, argument := range command {
 		argv[i] = fill.Replace(argument)
 	}
 	return argv

@@ -107,6 +107,10 @@ type Config struct {
 	// removed since the backup is fetched with Archive.RestoreCommand. If that is not possible, the
 	// clone fails and the old data stays in place.
 	CloneCommand []string
+	// ReuseCommand, if set, builds the first clone from local files, as after a major upgrade. If it
+	// fails, the clone proceeds as usual. It has the placeholders of CloneCommand, but {dir} already
+	// contains the links to empty directories for the tablespaces and for a separate WAL volume.
+	ReuseCommand []string
 	// Rejoin limits failed rewinds and clones.
 	Rejoin RejoinPolicy
 

@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -26,9 +25,8 @@ var errDeclined = errors.New("the command failed")
 // runFileCommand runs an archive or restore command for one file, as PostgreSQL would. The path is
 // relative to the data directory.
 func (b *base) runFileCommand(ctx context.Context, command, name, path string) error {
-	command = strings.NewReplacer("%%", "%", "%f", name, "%p", path, "%r", strings.Repeat("0", 24)).Replace(command)
 	// The command does not inherit the controller's lock, because it may leave a prefetching process behind.
-	_, err := process.Programs{User: b.cfg.account}.Execute(ctx, process.Tool{Argv: []string{"/bin/sh", "-c", command}, Dir: b.cfg.DataDir})
+	_, err := process.Programs{User: b.cfg.account}.Execute(ctx, process.Tool{Argv: process.FileCommand(command, name, path), Dir: b.cfg.DataDir})
 	const highestOrdinary = 125 // as in PostgreSQL, a higher status or a signal means that the command is broken
 	if exit, failed := errors.AsType[*exec.ExitError](err); failed && exit.ExitCode() > 0 && exit.ExitCode() <= highestOrdinary {
 		return fmt.Errorf("%w: %w", errDeclined, err)
@@ -61,12 +59,9 @@ func (b *base) restoreFile(ctx context.Context, command, name, dir string) ([]by
 	return data, err
 }
 
-// fileCommandTimeout limits an archive or restore command that runs without an operator watching.
-const fileCommandTimeout = 5 * time.Minute
-
 // readArchive returns the content of a file in the cluster's own archive; see restoreFile.
 func (b *base) readArchive(ctx context.Context, name string) ([]byte, error) {
-	ctx, cancel := timectx.With(ctx, b.clock, fileCommandTimeout, "restore command for "+name)
+	ctx, cancel := timectx.With(ctx, b.clock, process.FileCommandTimeout, "restore command for "+name)
 	defer cancel()
 	return b.restoreFile(ctx, b.archiving.Load().RestoreCommand, name, "pg_wal")
 }

@@ -107,6 +107,11 @@ func (f *bootstrapper) copyBackup(ctx context.Context, backup Backup) error {
 	if err := f.checkTargetAfterBackup(backup); err != nil {
 		return err
 	}
+	if backup.WALDir != "" {
+		if err := f.swap.MoveWAL(f.cfg.DataDir, backup.WALDir, backup.WALDir); err != nil {
+			return err
+		}
+	}
 	if err := f.cfg.account.RemoveDurably(f.cfg.signalFile()); err != nil {
 		return err
 	}
@@ -336,6 +341,11 @@ func (f *bootstrapper) runRecovery(ctx context.Context, backup Backup, timeline 
 		return end, fmt.Errorf("could not query the end of recovery: %w", err)
 	}
 	end.lastCommit = row[0]
+	if backup.DisableSubscriptions {
+		if err := disableSubscriptions(ctx, session, backup); err != nil {
+			return end, err
+		}
+	}
 	for _, statement := range append(f.role.roleStatements(), "CHECKPOINT") {
 		if err := session.Exec(ctx, statement); err != nil {
 			return end, fmt.Errorf("could not create the roles: %w", err)

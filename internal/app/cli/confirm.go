@@ -37,21 +37,38 @@ func (a *app) checkCanConfirm(yes bool) error {
 // confirm prompts on the terminal. It returns nil if the user confirms, and otherwise an error that
 // says that nothing was changed.
 func (a *app) confirm(ctx context.Context, question string) error {
-	fmt.Fprintf(a.Err, "%s Type yes to continue: ", clusterstate.Printable(question))
-	answer := make(chan string, 1)
-	go func() { // may run until the process exits, because a terminal read cannot be canceled
-		line, _ := bufio.NewReader(a.In).ReadString('\n')
-		answer <- line
-	}()
-	select {
-	case line := <-answer:
-		if strings.EqualFold(strings.TrimSpace(line), "yes") {
-			return nil
+	return a.ask(ctx, question+" Type yes to continue: ", func(string) bool { return true })
+}
+
+// confirmOrDiscard is like confirm if a refusal discards long work. It accepts only yes and no.
+func (a *app) confirmOrDiscard(ctx context.Context, question string) error {
+	return a.ask(ctx, question+" Type yes to continue, or no to discard the result: ", func(answer string) bool { return answer == "no" })
+}
+
+// ask repeats a prompt until the answer is yes or a refusal, or the input ends.
+func (a *app) ask(ctx context.Context, prompt string, refuses func(answer string) bool) error {
+	for input, answers := bufio.NewScanner(a.In), make(chan string, 1); ; {
+		fmt.Fprint(a.Err, clusterstate.Printable(prompt))
+		go func() { // may run until the process exits, because a terminal read cannot be canceled
+			if !input.Scan() {
+				close(answers)
+				return
+			}
+			answers <- strings.ToLower(strings.TrimSpace(input.Text()))
+		}()
+		select {
+		case answer, open := <-answers:
+			if answer == "yes" {
+				return nil
+			}
+			if open && !refuses(answer) {
+				continue
+			}
+		case <-ctx.Done():
+			a.sayf("")
 		}
-	case <-ctx.Done():
-		a.sayf("")
+		return &outcomeError{code: ExitRefused, err: errors.New("not confirmed; nothing was changed")}
 	}
-	return &outcomeError{code: ExitRefused, err: errors.New("not confirmed; nothing was changed")}
 }
 
 // stopReason returns the reason why ctx is done: its cause, or "interrupted" if it was canceled.

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"path/filepath"
 	"time"
@@ -11,13 +12,16 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/replace"
+	"github.com/pghad/pghad/internal/timectx"
 )
 
 // replaceFlags are the flags that upgrade and restore share.
 type replaceFlags struct {
 	clientFlags
 	yes, undo, finish bool
+	allowDataLoss     bool
 	maxPause          time.Duration
 }
 
@@ -55,7 +59,11 @@ func (a *app) replaceData(ctx context.Context, flags replaceFlags, logName strin
 			if flags.yes {
 				return nil
 			}
-			return console.prompt(ctx, func(ctx context.Context) error { return a.confirm(ctx, question) })
+			confirm := a.confirm
+			if logName == restoreLog && local.AgentRunning(cfg) { // The recovery has finished.
+				confirm = a.confirmOrDiscard
+			}
+			return console.prompt(ctx, func(ctx context.Context) error { return confirm(ctx, question) })
 		},
 	})
 	if err != nil {
@@ -93,17 +101,45 @@ func endReplacement(ctx context.Context, a *app, flags replaceFlags, upgrade boo
 	if err != nil {
 		return err
 	}
-	if g := records.Generation.Value; g.Keeps() && !flags.yes {
+	finish := o.FinishGenerationDiscardingWAL
+	if !flags.allowDataLoss {
+		finish = o.FinishGeneration
+		if err := a.awaitOldWAL(ctx, c); err != nil {
+			return &outcomeError{code: ExitRefused, err: fmt.Errorf("%w; see that node's log for the cause, or add --allow-data-loss to delete the WAL", err)}
+		}
+	}
+	if g := records.Generation.Value; (g.Keeps() || flags.allowDataLoss) && !flags.yes {
 		a.sayf("Every node will delete the data that it retains from before %s (%s).", g.At, g.What)
 		if err := a.confirm(ctx, "This cannot be undone. Delete the data?"); err != nil {
 			return err
 		}
 	}
-	if err := o.FinishGeneration(ctx); err != nil {
+	if err := finish(ctx); err != nil {
 		return c.words(ctx, err)
 	}
 	if g := records.Generation.Value; g.Void != nil && !g.Keeps() {
 		return a.print("dismissed the notice of the void data replacement\n")
 	}
 	return a.print("each node deletes its old data in the background; a node that is down does so when it starts\n")
+}
+
+// awaitOldWAL waits a little for the running nodes to archive the WAL of their old data.
+func (a *app) awaitOldWAL(ctx context.Context, c *client) error {
+	const timeout = 20 * time.Second
+	for began, first := time.Now(), true; ; first = false {
+		records, err := c.records(ctx)
+		if err != nil {
+			return fmt.Errorf("could not check for unarchived WAL: %w", err)
+		}
+		problem := replace.UnarchivedWAL(records)
+		if problem == "" {
+			return nil
+		}
+		if first {
+			a.sayf("waiting for the WAL of the old data to be archived")
+		}
+		if time.Since(began) > timeout || timectx.Pause(ctx, stepPollInterval) != nil {
+			return errors.New(problem)
+		}
+	}
 }

@@ -47,6 +47,9 @@ restore, with pghad stopped on every node.`,
 		Example: "  pghad restore --time '2026-05-04 13:59:00+02'\n  pghad restore --undo\n  pghad restore --finish",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
+			if flags.allowDataLoss && !flags.finish {
+				return &usageError{errors.New("--allow-data-loss requires --finish")}
+			}
 			if flags.undo || flags.finish {
 				if target != (targetFlags{}) {
 					return &usageError{errors.New("--undo and --finish cannot be combined with a recovery target")}
@@ -64,6 +67,7 @@ restore, with pghad stopped on every node.`,
 		}),
 	}
 	flags.add(cmd, "the first restore")
+	cmd.Flags().BoolVar(&flags.allowDataLoss, "allow-data-loss", false, "with --finish, delete WAL that was never archived")
 	cmd.Flags().StringVar(&target.time, "time", "", "recover to a `TIME` with a zone, such as '2026-05-04 13:59:00+02'")
 	cmd.Flags().StringVar(&target.lsn, "lsn", "", "recover to a WAL `POSITION`")
 	cmd.Flags().StringVar(&target.name, "name", "", "recover to the restore point `NAME` (see pg_create_restore_point)")

@@ -32,7 +32,7 @@ data. Clients continue as soon as a replica has the upgraded data. If pg_upgrade
 or the new data is not in place within --max-pause, the cluster keeps the old version.
 
 --check stops after the rehearsal, and changes nothing. It also lists the replication
-slots and subscriptions that cannot be carried over. The upgrade is refused if a logical
+slots that cannot be carried over. The upgrade is refused if a logical
 slot still has unread changes after writes have stopped, unless you specify
 --allow-data-loss.
 
@@ -45,9 +45,10 @@ node, and run --undo on the replica that pghad list names.`,
 		Example: "  pghad upgrade --to 18 --check\n  pghad upgrade --to 18\n  pghad upgrade --finish",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
+			request.AllowDataLoss = flags.allowDataLoss
 			given := func(names ...string) bool { return slices.ContainsFunc(names, cmd.Flags().Changed) }
 			switch ending, offline := flags.undo || flags.finish, request.Copy || request.BinDir != ""; {
-			case ending && (offline || request.Check || request.AllowDataLoss || given("to", "max-pause", "allow-single-copy")):
+			case ending && (offline || request.Check || given("to", "max-pause", "allow-single-copy")), flags.undo && flags.allowDataLoss:
 				return &usageError{errors.New("--undo and --finish cannot be combined with other upgrade options")}
 			case ending:
 				return endReplacement(cmd.Context(), a, flags, true)
@@ -70,7 +71,7 @@ node, and run --undo on the replica that pghad list names.`,
 	cmd.Flags().StringVar(&request.BinDir, "bin-dir", "", "`DIRECTORY` of the new version's binaries for an offline upgrade (default: postgres.bin_dir, or the newest installed)")
 	cmd.Flags().BoolVar(&request.Check, "check", false, "rehearse the upgrade without changing anything")
 	cmd.Flags().BoolVar(&request.Copy, "copy", false, "in an offline upgrade, copy the data files instead of linking them; slower, but this node's old data stays usable")
-	cmd.Flags().BoolVar(&request.AllowDataLoss, "allow-data-loss", false, "discard changes that the consumers of logical slots have not read")
+	cmd.Flags().BoolVar(&flags.allowDataLoss, "allow-data-loss", false, "discard changes that the consumers of logical slots have not read; with --finish, delete WAL that was never archived")
 	return cmd
 }
 
@@ -116,6 +117,9 @@ func runOnlineUpgrade(ctx context.Context, a *app, flags replaceFlags, order rep
 	order.Term = plan.Term
 	if err := o.execute(ctx, replace.UpgradePath, order); err != nil {
 		return err
+	}
+	if err := a.awaitOldWAL(ctx, o.cluster); err != nil {
+		a.sayf("warning: %v; with pgBackRest, do not upgrade the stanza while sudo pghad list shows this warning", err)
 	}
 	steps := slices.Concat(plan.Steps, []string{"When you no longer need the old data, run sudo pghad upgrade --finish."})
 	return a.print(fmt.Sprintf("the cluster accepts writes on PostgreSQL %d, and the primary is collecting planner statistics. Next:\n- %s\n", order.To, strings.Join(steps, "\n- ")))

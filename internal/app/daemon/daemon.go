@@ -159,7 +159,7 @@ func (a *agent) runOnce(ctx context.Context, base *config.Config, run *replace.R
 		return err
 	}
 	start.binDir, start.grace = seen.binDir, a.grace
-	start.grow = run.PrepareClone(ctx, cfg, seen.binDir)
+	start.grow = run.PrepareClone(ctx, cfg)
 	if !cfg.Witness.Enabled { // A witness checks its files when it is opened.
 		if err := pgctl.CheckTLS(controllerConfig(cfg, at, seen.binDir, logger), at.host); err != nil {
 			warnings = append(warnings, cfg.Remark("postgres.replication.sslmode", config.InKeys(err.Error())))
@@ -251,7 +251,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 		Existing:      cfg.BootstrapFrom == config.FromExisting,
 		Standby:       cfg.BootstrapFrom == config.FromStandby,
 		Version:       opts.Version,
-		CodedWarnings: warnings.current,
+		CodedWarnings: func() []pg.Warning { return append(warnings.current(), run.Warnings()...) },
 		Logger:        logger,
 		Events:        opts.Extensions.events(changes.notifyRecord, peerAPI.publishStatus),
 		Effects:       start.grace.DelayElections(systemd.effects()),

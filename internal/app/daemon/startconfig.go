@@ -102,9 +102,7 @@ func (s *startConfig) refused(ctx context.Context, logger *slog.Logger, version 
 func (s *startConfig) open(ctx context.Context, at address, logger *slog.Logger) (*pgctl.Controller, error) {
 	for {
 		wanted := controllerConfig(s.config, at, s.binDir, logger)
-		if len(wanted.CloneCommand) == 0 {
-			wanted.CloneCommand = s.grow
-		}
+		wanted.ReuseCommand = s.grow
 		controller, err := pgctl.New(wanted)
 		version := s.config.Record().Version()
 		if err == nil || version == 0 || len(s.older) == 0 || !errors.Is(err, pg.ErrParameter) {

@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -70,8 +71,9 @@ type Run struct {
 	cancel   context.CancelCauseFunc
 	node     Node
 
-	step     atomic.Pointer[string] // the current step of a request, for its progress
-	accepted atomic.Pointer[onlineReplacement]
+	step       atomic.Pointer[string]     // the current step of a request, for its progress
+	unarchived atomic.Pointer[pg.Warning] // see Warnings
+	accepted   atomic.Pointer[onlineReplacement]
 
 	busy      sync.Mutex   // held during a request; guards the field below
 	rehearsed UpgradeOrder // the version and the term of the last successful rehearsal
@@ -79,13 +81,14 @@ type Run struct {
 
 // NewRun prepares one run of the node. The caller must call Finish.
 func (a *Agent) NewRun(ctx context.Context) *Run {
-	lifetime, cancel := context.WithCancelCause(ctx) //nolint:gosec // Finish cancels it
+	lifetime, cancel := context.WithCancelCause(ctx)
 	return &Run{Agent: a, lifetime: lifetime, cancel: cancel}
 }
 
 // Attach sets the node before the REST API is served. It returns the context to run the node with.
 func (o *Run) Attach(node Node) context.Context {
 	o.node = node
+	o.checkRetired()
 	return o.lifetime
 }
 

@@ -18,13 +18,12 @@ import (
 	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/timectx"
-	"github.com/pghad/pghad/pg/pgctl"
 	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
 // PrepareClone returns the command that reuses the node's retired data after an upgrade, or nil.
-func (a *Agent) PrepareClone(ctx context.Context, cfg *config.Config, binDir string) []string {
-	command := upgradeCloneCommand(ctx, cfg, a.host, a.store, binDir, a.Logger)
+func (a *Agent) PrepareClone(ctx context.Context, cfg *config.Config) []string {
+	command := upgradeCloneCommand(ctx, cfg, a.host, a.store, a.Logger)
 	if command == nil {
 		yieldToReuse(ctx, cfg, a.store)
 	}
@@ -33,7 +32,7 @@ func (a *Agent) PrepareClone(ctx context.Context, cfg *config.Config, binDir str
 
 // upgradeCloneCommand returns the clone command that builds a copy of an upgraded primary from the node's retired
 // data, or nil if that is not possible.
-func upgradeCloneCommand(ctx context.Context, cfg *config.Config, host Host, store dcs.Store, binDir string, logger *slog.Logger) []string {
+func upgradeCloneCommand(ctx context.Context, cfg *config.Config, host Host, store dcs.Store, logger *slog.Logger) []string {
 	if !local.HasState(cfg) {
 		return nil
 	}
@@ -50,18 +49,13 @@ func upgradeCloneCommand(ctx context.Context, cfg *config.Config, host Host, sto
 	if err != nil {
 		return nil
 	}
-	if binDir == "" {
-		if binDir, err = pgctl.ResolveBinDir(cfg.Postgres.BinDir, now.Generation.Value.Major); err != nil {
-			return nil
-		}
-	}
 	from, can, err := node.Growth(now)
 	if err != nil || !can {
 		return nil
 	}
 	return []string{
 		program, member.HelperArgument, "grow", "--old", from.Dir, "--link=" + strconv.FormatBool(from.Link), "--database", cfg.Postgres.Database,
-		"--bin-dir", binDir, "--conninfo", "{conninfo}", "--dir", "{dir}",
+		"--reuse-only", "--conninfo", "{conninfo}", "--dir", "{dir}",
 	}
 }
 
@@ -87,7 +81,7 @@ func yieldToReuse(ctx context.Context, cfg *config.Config, store dcs.Store) {
 // that the replica has retained from before the upgrade.
 type Grow struct {
 	conninfo, old, dir, binDir, database string
-	link                                 bool
+	link, reuseOnly                      bool
 }
 
 // AddFlags defines the flags that configure g.
@@ -98,19 +92,25 @@ func (g *Grow) AddFlags(flags *flag.FlagSet) {
 	flags.StringVar(&g.dir, "dir", "", "`DIRECTORY` to fill")
 	flags.StringVar(&g.binDir, "bin-dir", "", "`DIRECTORY` of the PostgreSQL binaries")
 	flags.BoolVar(&g.link, "link", false, "use the files of the old data")
+	flags.BoolVar(&g.reuseOnly, "reuse-only", false, "fail if the old data cannot be reused")
 }
 
 // ErrNotEmpty indicates that the target of Grow is not an empty directory.
 var ErrNotEmpty = errors.New("not an empty directory")
 
-// Run clones the primary. It falls back to pg_basebackup if the old data cannot be reused.
+// Run clones the primary. For the agent of an earlier release, whose executable has been replaced, it
+// falls back to pg_basebackup.
 func (g *Grow) Run(ctx context.Context, stdout, stderr io.Writer) error {
+	conninfo := g.conninfo + " dbname='" + g.database + "'"
+	if g.reuseOnly {
+		return major.Grow(ctx, conninfo, g.old, g.dir, g.link)
+	}
 	// The directory must be empty, because the cleanup after a failed attempt deletes everything in
 	// it.
 	if entries, err := os.ReadDir(g.dir); err != nil || len(entries) > 0 {
 		return fmt.Errorf("invalid value for --dir: %q is %w", g.dir, ErrNotEmpty)
 	}
-	err := major.Grow(ctx, g.conninfo+" dbname='"+g.database+"'", g.old, g.dir, g.link)
+	err := major.Grow(ctx, conninfo, g.old, g.dir, g.link)
 	if err == nil {
 		_, err = fmt.Fprintln(stdout, "reused the old data files")
 		return err

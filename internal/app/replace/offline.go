@@ -139,6 +139,8 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, opti
 		return err
 	}
 	r.Say(describeScope(last))
+	r.warnAboutSlots(r.cfg)
+	r.Say("A subscription will skip the changes that it has received since then. To copy its tables again, drop it, empty the tables and create it again.")
 	r.Say(fmt.Sprintf("The cluster will return to the PostgreSQL %d data in %s. It will not contain later changes; every node retains its current data until --finish.", back.Major, back.Dir))
 	if err := r.Confirm(ctx, "Return to that data?"); err != nil {
 		return err

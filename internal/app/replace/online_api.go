@@ -163,6 +163,8 @@ func survey(ctx context.Context, client *api.Client, now record.Cluster, to int)
 			switch {
 			case err != nil:
 				errs[i] = fmt.Errorf("on %s, %w", m.Name, AgentError(err))
+			case to != 0 && !m.Value.Witness && answers[i].Level < readinessLevel:
+				errs[i] = fmt.Errorf("on %s, pghad is too old to check the node; upgrade pghad on every node first", m.Name)
 			case answers[i].Problem != "":
 				errs[i] = fmt.Errorf("on %s, %s", m.Name, answers[i].Problem)
 			}

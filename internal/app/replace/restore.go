@@ -3,6 +3,10 @@ package replace
 import (
 	"cmp"
 	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -28,7 +32,21 @@ func (r RestoreRequest) backupFrom(cfg *config.Config) (pgctl.Backup, error) {
 		return backup, cfg.Problem("backup.command", "is missing; set it to the program and arguments that restore a base backup into {dir}")
 	}
 	backup.Command, backup.RestoreCommand, backup.Progress = FillTarget(cfg.Backup.Command, backup.Target, backup.Value), cfg.Backup.RestoreCommand, r.Say
+	backup.DisableSubscriptions = true
 	return backup, nil
+}
+
+// warnAboutSlots names the replication slots of other programs, which do not survive a restore or an undo.
+func (r Replacing) warnAboutSlots(cfg *config.Config) {
+	slots, err := os.ReadDir(filepath.Join(cfg.Postgres.DataDir, "pg_replslot"))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		r.Say("warning: could not list the replication slots, all of which will be lost: " + err.Error())
+	}
+	for _, slot := range slots {
+		if !strings.HasPrefix(slot.Name(), "pghad_") {
+			r.Say("warning: replication slot " + slot.Name() + " will be lost; its consumer needs a new slot and a new copy of the data")
+		}
+	}
 }
 
 func describeTarget(backup pgctl.Backup) string {
@@ -80,7 +98,8 @@ func Restore(ctx context.Context, cfg *config.Config, request RestoreRequest) er
 		r.Say("This has not taken effect yet and will be canceled: " + earlier.Replacement.What)
 	}
 	r.Say(describeScope(work.Replacement.LastTerm))
-	r.Say("The cluster will be restored to " + target + ". Every node retains its current data until sudo pghad restore --finish.")
+	r.warnAboutSlots(r.cfg)
+	r.Say("The cluster will be restored to " + target + ", with its subscriptions disabled. Every node retains its current data until sudo pghad restore --finish.")
 	if err := r.Confirm(ctx, "Restore the cluster "+cfg.Cluster+"?"); err != nil {
 		return err
 	}

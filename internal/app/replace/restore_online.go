@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -63,16 +64,21 @@ func RestoresOnline(cfg *config.Config) bool {
 
 // notRestorableOnline returns the reason why a restore needs a stopped cluster, or "".
 func notRestorableOnline(cfg *config.Config, backup pgctl.Backup) string {
-	_, notLinked := os.Readlink(filepath.Join(cfg.Postgres.DataDir, "pg_wal"))
 	switch {
 	case backup.Target == "":
 		return "the archive of a running cluster has no end"
-	case hasTablespaces(cfg), notLinked == nil:
-		return "the backup would be restored into the tablespaces or the linked WAL directory of the running server"
+	case hasTablespaces(cfg):
+		return "the backup would be restored into the tablespaces of the running server"
 	case !slices.ContainsFunc(cfg.Backup.Command, func(argument string) bool { return strings.Contains(argument, "{dir}") }):
 		return "backup.command does not use {dir}, so it could overwrite the data of the running server"
 	}
 	return ""
+}
+
+// hasTablespaces reports whether the node has tablespaces outside its data directory.
+func hasTablespaces(cfg *config.Config) bool {
+	entries, err := os.ReadDir(filepath.Join(cfg.Postgres.DataDir, "pg_tblspc"))
+	return err != nil || slices.ContainsFunc(entries, func(entry fs.DirEntry) bool { return !entry.IsDir() })
 }
 
 // StageRestore recovers a backup alongside the running primary, lets the operator inspect it, and
@@ -133,8 +139,10 @@ func StageRestore(ctx context.Context, cfg *config.Config, store dcs.Store, clie
 func (r stagedRestore) monitor(ctx context.Context, cfg *config.Config, store dcs.Store, hangup <-chan struct{}) error {
 	for {
 		// The copy shares a file system with the primary, which crashes if it cannot write WAL.
-		if free, size, err := durable.Space(cfg.Postgres.DataDir); err == nil && free < local.LowSpace(size)/2 {
-			return fmt.Errorf("the restore was canceled because only %d MB is free in %s", free>>20, cfg.Postgres.DataDir)
+		for _, dir := range []string{cfg.Postgres.DataDir, filepath.Join(cfg.Postgres.DataDir, "pg_wal")} {
+			if free, size, err := durable.Space(dir); err == nil && free < local.LowSpace(size)/2 {
+				return fmt.Errorf("the restore was canceled because only %d MB is free in %s", free>>20, dir)
+			}
 		}
 		if now, err := local.ReadRecords(ctx, cfg, store); err == nil && len(now.Errs) == 0 { // The agent checks again.
 			if err := r.checkTimeline(now); err != nil {
@@ -161,7 +169,9 @@ func (s *staging) recover(ctx context.Context, backup pgctl.Backup, operator Rep
 		return err
 	}
 	var declined error
+	backup.WALDir = s.walDir
 	backup.Review = func() error {
+		operator.warnAboutSlots(s.cfg)
 		operator.Say(fmt.Sprintf("The recovered data is open for reading until you answer. To inspect it, run this in another terminal:\n  sudo -u %s psql -h '%s' -p %d -U %s",
 			cmp.Or(s.server.User, "postgres"), s.server.SocketDir, s.server.Port, s.server.Superuser))
 		operator.Say("The cluster will switch to this data. Every commit after the recovery target (" + describeTarget(backup) + ") is discarded, including those that clients make until the switch. " +

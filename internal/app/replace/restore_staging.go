@@ -24,6 +24,7 @@ type staging struct {
 	cfg    *config.Config
 	node   *succession.Node // not locked
 	server pgctl.Config
+	walDir string // on the WAL volume, or ""
 	lock   *os.File
 }
 
@@ -39,6 +40,9 @@ func lockStaging(cfg *config.Config, host Host, logger *slog.Logger) (_ *staging
 	}
 	made, err := s.node.NewDir()
 	if err != nil {
+		return nil, err
+	}
+	if s.walDir, err = s.node.NewWALDir(); err != nil {
 		return nil, err
 	}
 	version, _ := major.Version(cfg.Postgres.DataDir)              // 0 while the node is being cloned
@@ -74,7 +78,7 @@ func (s *staging) discard() error {
 	if _, missing := os.Stat(s.server.StateDir); err == nil && missing == nil && !hasTablespaces(s.cfg) { // A tablespace of the cluster may have the same location.
 		err = keeper.DeleteUnused()
 	}
-	if err := errors.Join(err, os.RemoveAll(dir)); err != nil {
+	if err := errors.Join(err, os.RemoveAll(dir), os.RemoveAll(s.walDir)); err != nil {
 		return err
 	}
 	return os.RemoveAll(s.server.StateDir)

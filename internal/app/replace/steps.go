@@ -51,6 +51,7 @@ func (u *upgrader) stoppedSteps() []step {
 		u.checkShutdown,
 		u.runUpgrade,
 		u.selectKeeper,
+		u.verifyFiles,
 		func(ctx context.Context) error { return u.startPlacing(ctx, &u.work) },
 	}
 }
@@ -61,6 +62,7 @@ func (o *Run) Background(ctx context.Context, cfg *config.Config) {
 	var tasks sync.WaitGroup
 	tasks.Go(func() { o.online.unlockWhenLed(ctx, o.node.Node) })
 	tasks.Go(func() { o.collectStatistics(ctx, cfg, o.node.Node) })
+	tasks.Go(func() { o.archiveRetired(ctx) })
 	tasks.Go(func() { o.sweepStaging(ctx, cfg) })
 	replacementWatch{cfg: cfg, store: o.store, logger: o.Logger, node: o.node}.run(ctx, o.StopNode)
 	tasks.Wait()

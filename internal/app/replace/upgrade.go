@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -39,7 +40,7 @@ type UpgradeRequest struct {
 
 // UpgradeReport is what the operator needs to know after an upgrade or a check.
 type UpgradeReport struct {
-	// Warnings describe the slots and subscriptions that the upgrade cannot carry over.
+	// Warnings describe the slots that the upgrade cannot carry over.
 	Warnings []string
 	// Steps are the tasks that remain after the agent has started.
 	Steps []string
@@ -65,9 +66,8 @@ type upgrader struct {
 	nodes    map[string]Readiness // only in an online upgrade
 
 	// The following fields describe the shutdown.
-	stoppedAt  time.Time
-	end        pg.Position
-	checkpoint pg.LSN
+	stoppedAt time.Time
+	end       pg.Position
 }
 
 // Upgrade upgrades the primary's data to a new major version. PostgreSQL must be running and the
@@ -247,9 +247,23 @@ func (u *upgrader) prepare(ctx context.Context) error {
 	}
 	server := majorConfig(cfg)
 	server.OldBin, server.NewBin, server.NewDir, server.Copy = v.oldBin, v.newBin, made, u.request.Copy
+	server.MinWAL = unusedWAL(u.records.History.Value)
 	server.Progress = func(line string) { u.Say("  " + line) }
 	u.server, err = major.New(ctx, server)
 	return err
+}
+
+// unusedWAL returns a position beyond all WAL that restores and rollbacks have abandoned, or zero if there
+// were none. An upgrade returns to timeline 1, whose files the archive may already have up to there.
+func unusedWAL(history record.History) (highest pg.LSN) {
+	const margin = 16 << 30 // The recorded positions are a few seconds old.
+	if !slices.ContainsFunc(history, func(t record.Term) bool { return t.Cause == record.CauseReplaced }) {
+		return 0
+	}
+	for _, t := range history {
+		highest = max(highest, t.SwitchAt, t.Covers.LSN)
+	}
+	return highest + margin
 }
 
 // majorConfig describes the node's server for package major.
@@ -342,7 +356,7 @@ func (u *upgrader) checkShutdown(context.Context) error {
 	if err := u.checkUnread(unread); err != nil {
 		return err
 	}
-	if u.end, u.checkpoint, err = major.End(u.cfg.Postgres.DataDir); err != nil {
+	if u.end, u.work.Ended, err = major.End(u.cfg.Postgres.DataDir); err != nil {
 		return fmt.Errorf("could not verify the shutdown of PostgreSQL: %w", err)
 	}
 	return nil
@@ -360,8 +374,23 @@ func (u *upgrader) runUpgrade(ctx context.Context) error {
 // selectKeeper runs after pg_upgrade, so that the replicas have had time to publish their positions.
 func (u *upgrader) selectKeeper(ctx context.Context) (err error) {
 	if len(u.replicas()) > 0 {
-		u.work.Ended = u.checkpoint
 		u.work.Replacement.Keeper, err = u.awaitKeeper(ctx, u.end.LSN, u.stoppedAt.Add(replicaTimeout))
 	}
 	return err
+}
+
+// verifyFiles decides whether the replicas may reuse their files. If they may not, the upgrade continues
+// only if clients do not wait for a replica.
+func (u *upgrader) verifyFiles(context.Context) error {
+	err := u.server.CheckUnchanged()
+	switch {
+	case err == nil:
+		u.work.Unchanged = true
+	case u.work.Replacement.AwaitReplica:
+		u.work.Damaged = errors.Is(err, major.ErrOldDataDamaged)
+		return fmt.Errorf("%w; stop the extension or program that writes to it, or add --allow-single-copy", err)
+	default:
+		u.Say("warning: " + err.Error() + "; they will be re-cloned")
+	}
+	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
@@ -80,8 +81,11 @@ func (u *upgrader) checkReplication(ctx context.Context) ([]string, error) {
 	case err != nil:
 		return nil, err
 	case len(replication.Stalled) > 0:
-		return nil, refused("upgrade", "the failover slots are waiting for these inactive slots in synchronized_standby_slots: "+strings.Join(replication.Stalled, ", ")+
-			"; start pghad here, wait until a replica is streaming, and then stop pghad again")
+		remedy := "wait until a replica is streaming"
+		if !local.AgentRunning(u.cfg) {
+			remedy = "start pghad here, " + remedy + ", and then stop pghad again"
+		}
+		return nil, refused("upgrade", "the failover slots are waiting for these inactive slots in synchronized_standby_slots: "+strings.Join(replication.Stalled, ", ")+"; "+remedy)
 	case !u.request.Check:
 		return replication.Warnings, u.checkUnread(replication.Unread)
 	}

@@ -29,9 +29,14 @@ type Readiness struct {
 	Problem string `json:"problem,omitempty"`
 	// Reuse is how a replica can build the upgraded data from its files, or "" if it needs a clone.
 	Reuse string `json:"reuse,omitempty"`
+	// Level is readinessLevel in a response about a version. Earlier releases omit it.
+	Level int `json:"level,omitempty"`
 	// Step is the current step of a POST request.
 	Step string `json:"step,omitempty"`
 }
+
+// readinessLevel indicates that the node has checked its own configuration files and libraries.
+const readinessLevel = 1
 
 // The values of Readiness.Reuse.
 const (
@@ -78,10 +83,10 @@ func (o *Run) readiness(ctx context.Context, version string) (r Readiness, _ err
 	if err != nil {
 		return r, err
 	}
-	switch err := o.checkVersion(ctx, cfg, to); {
+	r.Level = readinessLevel
+	switch err := o.checkVersion(ctx, cfg, node, to); {
 	case err != nil:
 		r.Problem = config.InKeys(err.Error())
-	case hasTablespaces(cfg) || len(cfg.Postgres.CloneCommand) > 0:
 	case node.HasReflinks():
 		r.Reuse = reuseReflink
 	default:
@@ -90,14 +95,9 @@ func (o *Run) readiness(ctx context.Context, version string) (r Readiness, _ err
 	return r, nil
 }
 
-func hasTablespaces(cfg *config.Config) bool {
-	entries, err := os.ReadDir(filepath.Join(cfg.Postgres.DataDir, "pg_tblspc"))
-	return err != nil || len(entries) > 0
-}
-
 // checkVersion verifies that this node has the binaries of a major version, and that they start with
-// its parameters and preloaded libraries.
-func (o *Run) checkVersion(ctx context.Context, cfg *config.Config, to int) error {
+// its configuration and load the libraries of its databases.
+func (o *Run) checkVersion(ctx context.Context, cfg *config.Config, node *succession.Node, to int) error {
 	switch {
 	case cfg.Postgres.Commands.Used():
 		return errors.New(tiedToVersion)
@@ -116,7 +116,14 @@ func (o *Run) checkVersion(ctx context.Context, cfg *config.Config, to int) erro
 	trial.DataDir = filepath.Join(os.TempDir(), "pghad-"+rand.Text()) // Check does not create it.
 	trial.Parameters = map[string]string{"shared_preload_libraries": libraries}
 	maps.Copy(trial.Parameters, cfg.Postgres.Parameters)
-	return pgctl.Check(trial)
+	server := majorConfig(cfg)
+	server.NewBin = binDir
+	server.NewDir, err = node.NewDir()
+	version, errVersion := pgctl.Version(binDir)
+	if err := cmp.Or(err, errVersion, pgctl.Check(trial)); err != nil {
+		return err
+	}
+	return major.CheckNode(ctx, server, version, cfg.Postgres.Parameters)
 }
 
 // upgrade dispatches the three operations of POST /upgrade.
@@ -219,7 +226,7 @@ func (o *Run) prepareUpgrade(ctx context.Context, u *upgrader, order UpgradeOrde
 	}
 	if _, reused := chooseKeeper(u.replicas(), u.replicas(), u.nodes); !reused && !order.AllowSingleCopy {
 		return refused("upgrade", "no synchronous replica can reuse its files, so commits would have a single copy until one has been cloned; "+
-			"add --allow-single-copy to accept that (reuse needs two replicas or a file system with reflinks, and neither tablespaces nor postgres.clone_command)")
+			"add --allow-single-copy to accept that (reuse needs two replicas or a file system with reflinks)")
 	}
 	binDir, err := pgctl.ResolveBinDir(u.cfg.Postgres.BinDir, order.To)
 	if err != nil {

@@ -7,11 +7,11 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/safeguard"
-	"github.com/pghad/pghad/pg/pgctl/former"
 	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
@@ -75,7 +75,7 @@ func (n *Node) retire(ctx context.Context, f safeguard.Facts) error {
 	if err := n.Stop(ctx); err != nil {
 		return err
 	}
-	if err := n.data.SetAside(former.Data{Number: f.Marker.Number}); err != nil {
+	if err := n.setAside(Former{Number: f.Marker.Number}, lastPrimary(f.Records.History.Value, f.Marker.Term), 0); err != nil {
 		return err
 	}
 	if _, err := n.data.Inspect(); err == nil {
@@ -83,6 +83,14 @@ func (n *Node) retire(ctx context.Context, f safeguard.Facts) error {
 			n.cfg.Postgres.DataDir, f.Marker.Number)
 	}
 	return n.saveState(safeguard.Reset(f.State, "", f.Records))
+}
+
+// lastPrimary returns the last primary of the data that the cluster had in the given term, or "".
+func lastPrimary(history record.History, term uint64) string {
+	if i := slices.IndexFunc(history, func(t record.Term) bool { return t.ID > term && t.Cause == record.CauseReplaced }); i > 0 {
+		return history[i-1].Primary
+	}
+	return ""
 }
 
 func (n *Node) deleteRetired(ctx context.Context, f safeguard.Facts) error {
@@ -114,8 +122,7 @@ type Growth struct {
 }
 
 // Growth returns the retired data that the node can reuse after an upgrade. It returns false if the
-// node already has data, or if the retired data has tablespaces or is not the data that was
-// upgraded.
+// node already has data, or if the retired data is not the data that was upgraded.
 //
 // If the file system does not support reflinks, reuse needs hard links, which make the retired data
 // unusable. In that case Growth returns false if the cluster depends on that data for --undo, and
@@ -131,9 +138,8 @@ func (n *Node) Growth(now record.Cluster) (Growth, bool, error) {
 		return Growth{}, false, err
 	}
 	last := kept[len(kept)-1]
-	tablespaces, _ := os.ReadDir(filepath.Join(last.Dir, "pg_tblspc")) // Only a regular clone supports tablespaces.
 	switch {
-	case len(tablespaces) > 0 || last.Shared || last.System != g.Former || last.Number+1 != g.Number:
+	case last.Shared || last.System != g.Former || last.Number+1 != g.Number:
 		return Growth{}, false, nil
 	case n.keeper.CanShare(last):
 		return Growth{Dir: last.Dir}, true, nil

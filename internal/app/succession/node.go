@@ -121,6 +121,31 @@ func (n *Node) NewDir() (string, error) {
 	return n.keeper.NewDir()
 }
 
+// NewWALDir returns a path on the node's WAL volume for the WAL of new data, or "" if it has none.
+func (n *Node) NewWALDir() (string, error) { return n.keeper.NewWALDir() }
+
+// Unarchived returns the WAL files of retired data that the archive needs.
+func (n *Node) Unarchived() ([]string, error) {
+	if n.keeper == nil || n.cfg.Postgres.Archive.Command == "" {
+		return nil, nil
+	}
+	return n.keeper.Unarchived()
+}
+
+// Archive archives the files that Unarchived returns. It needs no lock.
+func (n *Node) Archive(ctx context.Context) error {
+	return n.keeper.Archive(ctx, n.cfg.Postgres.Archive.Command, n.cfg.Backup.RestoreCommand)
+}
+
+// setAside retires the data. Only the last primary archives its remaining WAL, because the WAL of an
+// earlier one may not be part of the cluster's history.
+func (n *Node) setAside(d Former, lastPrimary string, end pg.LSN) error {
+	if lastPrimary == n.cfg.Node && n.keeper != nil {
+		return n.keeper.SetAsidePrimary(d, end)
+	}
+	return n.data.SetAside(d)
+}
+
 // HasReflinks reports whether the file system of the data directory can clone files.
 func (n *Node) HasReflinks() bool { return n.keeper.CanShare(Former{Dir: n.cfg.Postgres.DataDir}) }
 
@@ -137,6 +162,8 @@ func (n *Node) facts(now record.Cluster) (safeguard.Facts, error) {
 	if f.Marker, f.HasMarker, err = read[safeguard.Marker](n.path(generationFile)); err != nil {
 		return f, err
 	}
+	unarchived, err := n.Unarchived()
+	f.Unarchived = err != nil || len(unarchived) > 0
 	work, _, err := n.Work()
 	f.Replacing = work.Replacement.Member.Incarnation
 	// Unreadable data counts as present.

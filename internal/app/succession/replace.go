@@ -35,6 +35,10 @@ type Work struct {
 	Shared bool   `json:"shared,omitempty"`
 	// Ended is the location of the old server's last checkpoint before pg_upgrade.
 	Ended pg.LSN `json:"ended,omitempty"`
+	// Unchanged is true if the shared files are known to be as they were at that checkpoint. Damaged is
+	// true if the new version has written to them, so that the old data must not be used again.
+	Unchanged bool `json:"unchanged,omitempty"`
+	Damaged   bool `json:"damaged,omitempty"`
 	// Backup is the source of a restore.
 	Backup *pgctl.Backup `json:"backup,omitempty"`
 	// Here is true if an operator has already put the new data in the data directory.
@@ -158,6 +162,10 @@ func (n *Node) Abandon(ctx context.Context, w Work) (err error) {
 			n.logger.WarnContext(ctx, "could not record the start of the rollback", "error", err)
 		}
 		err = n.putBack(ctx, w)
+	}
+	if err == nil && w.Damaged { // A replica has all of the WAL, and takes over.
+		n.logger.ErrorContext(ctx, "the upgrade has modified the old data; moving it away, so that this node is re-cloned")
+		_, err = n.keeper.Discard(ctx, "upgrade-"+w.Replacement.Member.Incarnation)
 	}
 	if err != nil {
 		return err
@@ -353,7 +361,11 @@ func (n *Node) Proceed(ctx context.Context, w Work) (Work, error) {
 		return w, err
 	}
 	if w.Made != "" && w.Shared {
-		n.seed(ctx, w)
+		if err := n.seed(w); err != nil && w.Replacement.AwaitReplica { // Clients would wait for a whole clone.
+			return w, err
+		} else if err != nil {
+			n.logger.WarnContext(ctx, "replicas cannot reuse their old data and will take a full base backup", "reason", err)
+		}
 	}
 	w.Phase = Ready
 	return w, write(n.path(workFile), w)
@@ -380,8 +392,10 @@ func (n *Node) swap(ctx context.Context, w Work) error {
 	case err != nil || w.Empty:
 	case w.Here:
 		err = n.keeper.Disown()
+	case w.Replacement.Cause == record.GenerationUpgraded:
+		err = n.setAside(Former{Number: w.Number, Shared: w.Shared}, n.cfg.Node, w.Ended)
 	default:
-		err = n.keeper.SetAside(former.Data{Number: w.Number, Shared: w.Shared})
+		err = n.setAside(Former{Number: w.Number}, w.Replacement.LastTerm.Primary, 0)
 	}
 	if err != nil {
 		return err
@@ -391,16 +405,17 @@ func (n *Node) swap(ctx context.Context, w Work) error {
 
 // seed saves the files that replicas need to build the upgraded data from their old data. Without
 // these files, the replicas take a full base backup.
-func (n *Node) seed(ctx context.Context, w Work) {
+func (n *Node) seed(w Work) error {
+	if !w.Unchanged {
+		return errors.New("could not verify that the data files are unchanged since the shutdown")
+	}
 	kept, err := n.keeper.List()
 	for _, d := range kept {
 		if d.Number == w.Number {
 			err = major.Seed(n.cfg.Postgres.DataDir, d.Dir, n.cfg.Postgres.OSUser, w.Ended)
 		}
 	}
-	if err != nil {
-		n.logger.WarnContext(ctx, "replicas cannot reuse their old data and will take a full base backup", "reason", err)
-	}
+	return err
 }
 
 // place moves or restores the new data into the empty data directory and configures it.
@@ -430,6 +445,9 @@ func (n *Node) place(ctx context.Context, w Work) error {
 	}
 	backup := *w.Backup
 	if backup.RestoreCommand, err = n.WithLocalWAL(backup.RestoreCommand, ""); err != nil {
+		return err
+	}
+	if backup.WALDir, err = n.keeper.WALVolume(); err != nil {
 		return err
 	}
 	if err := controller.Restore(ctx, backup); err != nil {

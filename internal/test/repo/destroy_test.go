@@ -18,8 +18,8 @@ import (
 // destructive lists the functions and methods that can delete, overwrite or move a data directory.
 var destructive = []string{
 	"Rewind", "Clone", "CloneBeside", "GiveUp", "TakeBack", // pg.Rebuilder
-	"RewindBeside",                                                                                  // pg.BesideRewinder
-	"SetAside", "Shelve", "Undo", "Delete", "MarkShared", "DeleteUnused", "DeleteTablespaceVersion", // former.Keeper
+	"RewindBeside",                                                                                                     // pg.BesideRewinder
+	"SetAside", "SetAsidePrimary", "Shelve", "Undo", "Delete", "MarkShared", "DeleteUnused", "DeleteTablespaceVersion", // former.Keeper
 	"RemoveAll", "Rename", "RemoveContent", "MoveContent", // os and host.User
 }
 
@@ -30,9 +30,9 @@ var testPrograms = []string{"./test/...", "./internal/test/testbed/...", "./inte
 // the same function, with the reason why they are safe. Prefer adding the check to adding an entry.
 // If you add an entry, update "Orders" in docs/protocol.md.
 var unchecked = map[string]struct{ calls, reason string }{
-	"internal/app/succession": {"RemoveAll:2 Rename:2 SetAside:1 TakeBack:1", "the empty cluster of a killed upgrade --check; one rename moves a single file; the SetAside and Delete of a witness; Proceed requires the work file that Start writes after the check"},
+	"internal/app/succession": {"RemoveAll:2 Rename:2 SetAside:1 SetAsidePrimary:1 TakeBack:1", "the empty cluster of a killed upgrade --check; one rename moves a single file; the SetAside and Delete of a witness; Proceed requires the work file that Start writes after the check"},
 	"internal/app/daemon":     {"Rename:1", "a log file"},
-	"internal/app/replace":    {"DeleteUnused:1 RemoveAll:6", "the scratch directory of pg_upgrade --check; the unused copy of an online restore; a directory that was empty when Grow started"},
+	"internal/app/replace":    {"DeleteUnused:1 RemoveAll:7", "the scratch directory of pg_upgrade --check; the unused copy of an online restore; a directory that was empty when Grow started"},
 	"internal/app/member":     {"RemoveAll:7 Rename:3", "the files of the embedded etcd"},
 	"internal/app/setup":      {"Rename:1", "pghad reset renames the directories of a stopped node and deletes nothing"},
 	"internal/app/cli":        {"Undo:1", "removes the configuration files that a failed join has just written"},
@@ -43,9 +43,9 @@ var unchecked = map[string]struct{ calls, reason string }{
 	// These packages implement the destructive methods; their callers perform the check.
 	"pg":                         {"Clone:1 CloneBeside:1 GiveUp:1 Rewind:1 RewindBeside:1 TakeBack:1", "Trace only forwards the calls"},
 	"pg/pgctl":                   {"Clone:1 RemoveAll:6 Rename:8 Rewind:1", "Rewind and Clone, also of a witness; scratch directories; saved diverged WAL; fetched WAL"},
-	"pg/pgctl/former":            {"DeleteTablespaceVersion:1 MoveContent:1 RemoveAll:4 RemoveContent:2 Rename:2", "former.Keeper"},
+	"pg/pgctl/former":            {"DeleteTablespaceVersion:1 MoveContent:1 RemoveAll:5 RemoveContent:2 Rename:2", "former.Keeper"},
 	"pg/pgctl/internal/host":     {"RemoveAll:2 RemoveContent:1 Rename:3", "file operations"},
-	"pg/pgctl/internal/swap":     {"MoveContent:4 RemoveAll:7 RemoveContent:2 Rename:7", "the directory swap of a clone; the merge of a rewound outline; Retain"},
+	"pg/pgctl/internal/swap":     {"MoveContent:4 RemoveAll:8 RemoveContent:2 Rename:8", "the directory swap of a clone; the merge of a rewound outline; Retain; the move of new WAL to its volume"},
 	"pg/pgctl/major":             {"RemoveAll:4", "the scratch, log, seed and target directories of an upgrade"},
 	"pg/pgctl/internal/walstore": {"Rename:3", "the segments of a witness that pg.Witness.KeepWAL has released"},
 }

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"testing"
 )
 
 // Build builds commands of this module (pghad, pghad-guard) into dir and returns the path of the
@@ -36,4 +37,34 @@ func IsolateBuilder(ctx context.Context) error {
 		return fmt.Errorf("download pghad's modules: %w: %s", err, out)
 	}
 	return Isolate()
+}
+
+// BuildRelease builds pghad from a commit in this repository's history, for a package in
+// internal/test/integration.
+func BuildRelease(tb testing.TB, released string) string {
+	tb.Helper()
+	dir := Dir(tb)
+	source, binary := filepath.Join(dir, "source"), filepath.Join(dir, "pghad")
+	if err := os.Mkdir(source, 0o700); err != nil {
+		tb.Fatal(err)
+	}
+	run := func(dir string, command ...string) error {
+		cmd := exec.CommandContext(tb.Context(), command[0], command[1:]...) //nolint:gosec // fixed programs
+		cmd.Dir = dir
+		if out, err := cmd.CombinedOutput(); err != nil {
+			return fmt.Errorf("%v: %w: %s", command, err, out)
+		}
+		return nil
+	}
+	archive := filepath.Join(dir, "source.tar")
+	if err := run("../../../..", "git", "archive", "-o", archive, released); err != nil {
+		Skipf(tb, "repository history with commit %s: %v", released, err)
+	}
+	if err := run(source, "tar", "-xf", archive); err != nil {
+		tb.Fatal(err)
+	}
+	if err := run(source, "go", "build", "-buildvcs=false", "-o", binary, "./cmd/pghad"); err != nil {
+		tb.Fatal(err)
+	}
+	return binary
 }

@@ -1,9 +1,11 @@
 package former
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -47,6 +49,9 @@ type moveState struct {
 	Data
 	Phase string      `json:"phase"`
 	Sites []swap.Site `json:"sites"`
+	// Unarchived lists the WAL files that this node had yet to archive. It is nil if an earlier release
+	// has retained the data.
+	Unarchived []string `json:"unarchived"`
 }
 
 const (
@@ -124,7 +129,15 @@ func suffixedPath(s swap.Site, suffix string) string {
 // data directory. It saves the server's configuration files, so that the replacement data can use
 // them. If d.Shared is set, tablespaces stay in place, because the new data uses the same
 // directories. If there is no data, nothing is retained.
-func (k *Keeper) SetAside(d Data) error {
+func (k *Keeper) SetAside(d Data) error { return k.setAside(d, 0) }
+
+// SetAsidePrimary is like SetAside for the data of the cluster's last primary, whose remaining WAL
+// Archive then archives. Unless end is zero, WAL after that position is not part of the history.
+func (k *Keeper) SetAsidePrimary(d Data, end pg.LSN) error {
+	return k.setAside(d, cmp.Or(end, math.MaxUint64))
+}
+
+func (k *Keeper) setAside(d Data, archiveUpTo pg.LSN) error {
 	n, begun, err := k.moveState(d.Number).Read()
 	if err != nil {
 		return fmt.Errorf("could not retain the data directory: %w", err)
@@ -133,7 +146,7 @@ func (k *Keeper) SetAside(d Data) error {
 		return nil
 	}
 	if !begun {
-		n, err = k.begin(d)
+		n, err = k.begin(d, archiveUpTo)
 		if errors.Is(err, pg.ErrNoData) {
 			return k.disown()
 		}
@@ -146,15 +159,24 @@ func (k *Keeper) SetAside(d Data) error {
 			return fmt.Errorf("could not retain the data directory: %w", err)
 		}
 	}
-	if err := errors.Join(k.disown(), k.user.MakeDir(n.Sites[len(n.Sites)-1].Dir, 0o700)); err != nil {
+	errLinks := k.relink(n, n.Dir, func(s swap.Site) string { return retainedPath(s, d.Number) })
+	if err := errors.Join(errLinks, k.disown(), k.user.MakeDir(n.Sites[len(n.Sites)-1].Dir, 0o700)); err != nil {
 		return err
 	}
 	n.Phase = kept
 	return k.moveState(d.Number).Write(n)
 }
 
+// relink points the links of data that was moved to dir at the locations of their content.
+func (k *Keeper) relink(n moveState, dir string, target func(swap.Site) string) (err error) {
+	for _, s := range n.Sites[:len(n.Sites)-1] {
+		err = errors.Join(err, k.swap.ReplaceLink(filepath.Join(dir, s.Link), target(s)))
+	}
+	return err
+}
+
 // begin saves the configuration files and records which data is about to be moved.
-func (k *Keeper) begin(d Data) (moveState, error) {
+func (k *Keeper) begin(d Data, archiveUpTo pg.LSN) (moveState, error) {
 	if err := k.swap.Repair(); err != nil {
 		return moveState{}, err
 	}
@@ -172,6 +194,13 @@ func (k *Keeper) begin(d Data) (moveState, error) {
 	if err != nil {
 		return n, err
 	}
+	if n.Unarchived = []string{}; archiveUpTo != 0 {
+		files, err := findUnarchived(k.cfg.DataDir, archiveUpTo)
+		if err != nil { // Damaged data is a reason for a restore, and must not prevent it.
+			k.cfg.Logger.Warn("could not find all unarchived WAL of the data being retained", "error", err.Error())
+		}
+		n.Unarchived = append(n.Unarchived, files...)
+	}
 	return n, errors.Join(k.swap.SaveOwnFiles(), k.swap.KeepOwnFiles(), k.moveState(d.Number).Write(n))
 }
 
@@ -182,10 +211,13 @@ func (k *Keeper) plan(d Data) (moveState, error) {
 	}
 	n := moveState{Data: d, Phase: leaving, Sites: []swap.Site{data}}
 	n.Dir = retainedPath(data, d.Number)
-	if d.Shared {
-		return n, nil
-	}
 	linked, err := k.swap.LinkedSites()
+	if err == nil {
+		err = k.swap.SaveLinks(data, linked)
+	}
+	if d.Shared {
+		linked = slices.DeleteFunc(linked, func(s swap.Site) bool { return s.Link != "pg_wal" })
+	}
 	n.Sites = slices.Concat(linked, n.Sites) // move the data directory last, because it contains the links
 	return n, err
 }
@@ -242,44 +274,63 @@ func (k *Keeper) Place(from string) error {
 	return k.Configure()
 }
 
-// Configure copies the configuration files that SetAside saved to the new data directory.
+// Configure copies the configuration files that SetAside saved to the new data directory. If the
+// old data had its WAL on another volume, Configure moves the new WAL there.
 func (k *Keeper) Configure() error {
 	own, err := k.swap.HasOwnFiles()
 	if err != nil || !own {
 		return err
 	}
-	if err := k.swap.RestoreOwnFiles(); err != nil {
+	wal, err := k.swap.SavedWALSite()
+	if wal.Dir != "" {
+		err = k.swap.MoveWAL(k.cfg.DataDir, wal.Dir, wal.Target)
+	}
+	if err := errors.Join(err, k.swap.RestoreOwnFiles()); err != nil {
 		return err
 	}
 	return k.swap.DropOwnFiles()
 }
 
-// NewDir returns the path of a staging directory on the same file system as the data, in which to
-// build new data for Place. It fails if pg_wal is a symbolic link, because the new data would not
-// preserve that layout.
-func (k *Keeper) NewDir() (string, error) {
-	if target, err := os.Readlink(filepath.Join(k.cfg.DataDir, "pg_wal")); err == nil {
-		return "", &pg.FaultError{
-			Kind: pg.ErrUnsupported, Path: filepath.Join(k.cfg.DataDir, "pg_wal"), Err: errors.New("pg_wal is a symbolic link to " + target + ", which the new data directory would not preserve"),
-			Remedy: "stop PostgreSQL and replace the link with the WAL directory itself",
+// WALVolume returns the directory to which Configure will move the WAL, or "".
+func (k *Keeper) WALVolume() (string, error) {
+	wal, err := k.swap.SavedWALSite()
+	return wal.Dir, err
+}
+
+// NewWALDir returns a path on the WAL volume for the WAL of new data, from which Configure moves it
+// without copying. It returns "" unless pg_wal is a symbolic link.
+func (k *Keeper) NewWALDir() (string, error) {
+	linked, err := k.swap.LinkedSites()
+	for _, s := range linked {
+		if s.Link == "pg_wal" {
+			return filepath.Join(s.Dir, host.MadeDir), nil
 		}
 	}
+	return "", err
+}
+
+// NewDir returns the path of a staging directory on the same file system as the data, in which to
+// build new data for Place.
+func (k *Keeper) NewDir() (string, error) {
 	data, err := k.swap.DataSite()
 	if err != nil {
 		return "", err
 	}
 	if data.Inside {
-		return filepath.Join(data.Dir, swap.InsidePrefix+"made"), nil
+		return filepath.Join(data.Dir, host.MadeDir), nil
 	}
 	return data.Dir + ".made", nil
 }
 
-// CanShare reports whether the file system of the retained data supports reflinks (copy-on-write
-// file clones).
+// CanShare reports whether the file systems of the retained data and its tablespaces support reflinks
+// (copy-on-write file clones).
 func (k *Keeper) CanShare(d Data) bool {
-	probe := filepath.Join(d.Dir, swap.InsidePrefix+"probe") // The directory may be a mount point.
-	err := host.ShareFile(probe, filepath.Join(d.Dir, "PG_VERSION"), 0o600)
-	return errors.Join(err, host.RemoveIfExists(probe)) == nil
+	tablespaces, _ := filepath.Glob(filepath.Join(datadir.EscapeGlob(d.Dir), "pg_tblspc", "*")) // the pattern is valid
+	return !slices.ContainsFunc(append(tablespaces, d.Dir), func(dir string) bool {
+		probe := filepath.Join(dir, swap.InsidePrefix+"probe") // The directory may be a mount point.
+		err := errors.Join(os.WriteFile(probe+".source", []byte{0}, 0o600), host.ShareFile(probe, probe+".source", 0o600))
+		return errors.Join(err, host.RemoveIfExists(probe), host.RemoveIfExists(probe+".source")) != nil
+	})
 }
 
 // MarkShared records that newer data is about to share the files of the retained data.
@@ -298,12 +349,16 @@ func (k *Keeper) WAL(number uint64) (string, error) {
 	if err != nil || !exists {
 		return "", err
 	}
+	return n.walDir(), nil
+}
+
+func (n moveState) walDir() string {
 	for _, s := range n.Sites {
 		if s.Link == "pg_wal" {
-			return retainedPath(s, number), nil
+			return retainedPath(s, n.Number)
 		}
 	}
-	return filepath.Join(n.Dir, "pg_wal"), nil
+	return filepath.Join(n.Dir, "pg_wal")
 }
 
 // ErrNone indicates that the requested generation is not retained.
@@ -357,7 +412,8 @@ func (k *Keeper) moveBack(n moveState) error {
 			return err
 		}
 	}
-	if err := errors.Join(k.disown(), k.swap.DropOwnFiles()); err != nil {
+	errLinks := k.relink(n, k.cfg.DataDir, func(s swap.Site) string { return s.Target })
+	if err := errors.Join(errLinks, k.disown(), k.swap.DropOwnFiles()); err != nil {
 		return err
 	}
 	return k.moveState(number).Remove()
@@ -432,7 +488,10 @@ func (k *Keeper) Delete() error {
 // for the version of the current data.
 func (k *Keeper) DeleteTablespaceVersion(version int) error {
 	current, err := datadir.Major(k.cfg.DataDir)
-	if err != nil || version == 0 || current == strconv.Itoa(version) {
+	if version == 0 || errors.Is(err, pg.ErrNoData) {
+		return nil
+	}
+	if err != nil || current == strconv.Itoa(version) {
 		return err
 	}
 	dirs, err := filepath.Glob(filepath.Join(datadir.EscapeGlob(k.cfg.DataDir), "pg_tblspc", "*", fmt.Sprintf("PG_%d_*", version)))

@@ -1,6 +1,7 @@
 package former
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -53,4 +54,13 @@ func (k *Keeper) shelveLinked(s swap.Site, to string) error {
 		return err
 	}
 	return k.user.Rename(temporary, filepath.Join(k.cfg.DataDir, s.Link))
+}
+
+// Discard moves the current data away as pg.Retainer does, so that the node is re-cloned. It returns
+// the new location. Repeating the call resumes it.
+func (k *Keeper) Discard(ctx context.Context, label string) (string, error) {
+	if err := k.swap.Repair(); err != nil {
+		return "", err
+	}
+	return k.swap.Retain(ctx, label, true)
 }

@@ -30,7 +30,8 @@ const CopyLabel = datadir.CopyLabel
 // and the primary's SeedDir. The copy matches the upgraded data before its first start, so the
 // replica streams all later WAL. If the link argument is true, the copy uses hard links, and the
 // old data cannot be started afterward. Otherwise it uses reflinks, which not every file system
-// supports.
+// supports. The directory may already have links to empty directories for the WAL and the tablespaces;
+// see pgctl.Config.ReuseCommand.
 func Grow(ctx context.Context, conninfo, oldDir, dir string, link bool) error {
 	config, err := pgconn.ParseConfig(conninfo)
 	if err != nil {
@@ -72,7 +73,7 @@ func Grow(ctx context.Context, conninfo, oldDir, dir string, link bool) error {
 		put = func(to, from string, _ fs.FileMode) error { return os.Link(from, to) }
 	}
 	for _, name := range s.Dirs {
-		if err := errors.Join(os.Mkdir(filepath.Join(dir, name), dirMode), os.Chmod(filepath.Join(dir, name), dirMode)); err != nil {
+		if err := errors.Join(os.MkdirAll(filepath.Join(dir, name), dirMode), os.Chmod(filepath.Join(dir, name), dirMode)); err != nil {
 			return err
 		}
 	}
@@ -108,6 +109,9 @@ func requireWAL(ctx context.Context, session *client.Session, dir string) error 
 // check verifies that this node's old data has the same files as the primary had before the
 // upgrade.
 func (s seed) check(oldDir string) error {
+	if !s.Unchanged || len(s.Sizes) != len(s.Files) {
+		return errors.New("the primary has not verified that its files were unchanged during the upgrade")
+	}
 	control, err := datadir.ReadControl(oldDir)
 	if err != nil {
 		return err
@@ -166,11 +170,7 @@ func (s seed) fetchFiles(ctx context.Context, conn *pgconn.PgConn, dir string, m
 		if err != nil {
 			return err
 		}
-		if i < len(s.Sizes) {
-			_, err = io.CopyN(file, archive, s.Sizes[i])
-		} else {
-			_, err = io.Copy(file, openSeedFile(ctx, conn, name))
-		}
+		_, err = io.CopyN(file, archive, s.Sizes[i])
 		if err := errors.Join(err, file.Chmod(mode), file.Close()); err != nil {
 			return fmt.Errorf("could not copy %s: %w", name, err)
 		}

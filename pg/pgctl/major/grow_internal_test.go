@@ -13,7 +13,6 @@ import (
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
-// TestFetchFiles reads a seed in the current format and in that of earlier releases.
 func TestFetchFiles(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartPostgres(t, nil)
@@ -31,15 +30,13 @@ func TestFetchFiles(t *testing.T) {
 	require.NoError(t, err)
 	defer func() { require.NoError(t, conn.Close(t.Context())) }()
 
-	s := seed{Files: []string{"large", "empty", "small"}}
-	for _, s.Sizes = range [][]int64{{3 * chunkSize, 0, 1}, nil} {
-		dir := t.TempDir()
-		require.NoError(t, s.fetchFiles(t.Context(), conn, dir, 0o600))
-		for _, name := range s.Files {
-			content, err := os.ReadFile(filepath.Join(dir, name))
-			require.NoError(t, err)
-			require.True(t, bytes.Equal(files[name], content), name)
-		}
+	s := seed{Files: []string{"large", "empty", "small"}, Sizes: []int64{3 * chunkSize, 0, 1}}
+	dir := t.TempDir()
+	require.NoError(t, s.fetchFiles(t.Context(), conn, dir, 0o600))
+	for _, name := range s.Files {
+		content, err := os.ReadFile(filepath.Join(dir, name))
+		require.NoError(t, err)
+		require.True(t, bytes.Equal(files[name], content), name)
 	}
 	s.Sizes = []int64{3 * chunkSize, 0, 2}
 	require.Error(t, s.fetchFiles(t.Context(), conn, t.TempDir(), 0o600), "the archive is too short")

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -38,25 +37,38 @@ type Rehearsal struct {
 // The running server writes a checkpoint and switches to a new WAL segment, as for any base backup.
 // Rehearse does not use Config.NewDir itself, but a directory alongside it.
 func (u *Upgrade) Rehearse(ctx context.Context, version int, parameters map[string]string) (result Rehearsal, err error) {
+	err = u.withRehearsal(ctx, func(r *rehearsal) (err error) {
+		result, err = u.rehearseIn(ctx, r, version, parameters)
+		return err
+	})
+	return result, err
+}
+
+// withRehearsal calls a function with the empty directory of a rehearsal, and then deletes it.
+func (u *Upgrade) withRehearsal(ctx context.Context, work func(*rehearsal) error) (err error) {
 	dir := rehearsalDir(u.cfg.NewDir)
 	if err := u.user.MakeDir(dir, 0o700); err != nil {
-		return result, err
+		return err
 	}
 	owner, err := lockDir(dir)
 	if errors.Is(err, syscall.EWOULDBLOCK) {
-		return result, errors.New("another rehearsal is running in " + dir + "; wait until it has finished")
+		return errors.New("another rehearsal is running in " + dir + "; wait until it has finished")
 	}
 	if err != nil {
-		return result, fmt.Errorf("could not lock %s: %w", dir, err)
+		return fmt.Errorf("could not lock %s: %w", dir, err)
 	}
 	defer func() { err = errors.Join(err, removeRehearsal(ctx, dir), owner.Close()) }()
 	if err := emptyRehearsal(ctx, dir); err != nil {
-		return result, err
+		return err
 	}
 	r, err := u.rehearsalIn(dir)
 	if err != nil {
-		return result, err
+		return err
 	}
+	return work(r)
+}
+
+func (u *Upgrade) rehearseIn(ctx context.Context, r *rehearsal, version int, parameters map[string]string) (result Rehearsal, err error) {
 	if err := r.initialize(ctx, version); err != nil {
 		return result, err
 	}
@@ -71,7 +83,7 @@ func (u *Upgrade) Rehearse(ctx context.Context, version int, parameters map[stri
 
 	u.report("upgrading the copy")
 	began := time.Now()
-	if err := r.run(ctx, nil); err != nil {
+	if err := r.Run(ctx); err != nil {
 		return result, err
 	}
 	result.Upgrade = time.Since(began)
@@ -121,13 +133,9 @@ func (u *Upgrade) rehearsalIn(dir string) (*rehearsal, error) {
 	r.scratch = u.scratchPath("r") // The path of a socket is limited to about 100 bytes.
 	r.cfg.DataDir, r.cfg.NewDir, r.cfg.SocketDir = filepath.Join(dir, rehearsalOld), filepath.Join(dir, rehearsalNew), r.scratch
 	r.cfg.Copy = false // Copying would write out the sparse files.
-	r.limits = slices.Concat(u.limits, noWorkers)
+	r.cfg.Progress = nil
 	return r, errors.Join(u.user.MakeDir(r.cfg.DataDir, 0o700), u.user.MakeDir(r.scratch, 0o700), r.writeAccessRules())
 }
-
-// noWorkers keeps a copy from acting on other systems. A subscription would consume changes that
-// belong to the real server, and a scheduler such as pg_cron would run its jobs.
-var noWorkers = []conf.Setting{{Name: "max_worker_processes", Value: "0"}, {Name: "max_logical_replication_workers", Value: "0"}}
 
 // isolate keeps the server of a copy apart from clients, the WAL archive and the resources of the
 // real server. The settings go at the end of postgresql.auto.conf, where they override all others.
@@ -144,14 +152,14 @@ func (r *rehearsal) isolate(dir string, version int) error {
 		"shared_buffers": "128MB", "huge_pages": "off", "fsync": "off",
 		"autovacuum": "off", // The tables are unreadable.
 	}
-	for _, setting := range noWorkers {
+	for _, setting := range quietSettings(version) {
 		settings[setting.Name] = setting.Value
 	}
 	if version < 150000 { // Debian sets an absolute path, which the real server uses.
 		settings["stats_temp_directory"] = "pg_stat_tmp"
 	}
 	if version >= 170000 {
-		settings["event_triggers"], settings["synchronized_standby_slots"] = "off", ""
+		settings["synchronized_standby_slots"] = ""
 	}
 	return r.user.WriteFile(path, []byte(text+"\n"+conf.Lines(settings)))
 }
@@ -170,9 +178,8 @@ func (r *rehearsal) ownFiles(dir string) *swap.Replacement {
 	return swap.New(swap.Config{DataDir: dir, StateDir: filepath.Dir(dir), User: r.user, Logger: files.Logger}, files)
 }
 
-// recoverCopy makes the copy consistent, and gives it the logical slots of the original server if
-// pg_upgrade migrates them.
-func (r *rehearsal) recoverCopy(ctx context.Context, original *Upgrade) (err error) {
+// copyConfig saves the node's configuration for configureResult.
+func (r *rehearsal) copyConfig(original *Upgrade) error {
 	dir := r.cfg.DataDir
 	for _, name := range []string{conf.MainFile, conf.AutoFile} { // An include may not resolve in the copy.
 		expanded, err := conf.ReadExpanded(filepath.Join(original.cfg.DataDir, name))
@@ -184,7 +191,14 @@ func (r *rehearsal) recoverCopy(ctx context.Context, original *Upgrade) (err err
 		}
 	}
 	// SaveOwnFiles includes the managed file again, in which Detach replaces the real data_directory.
-	if err := errors.Join(r.ownFiles(dir).SaveOwnFiles(), conf.Detach(r.user, dir), r.isolate(dir, r.version)); err != nil {
+	return r.ownFiles(dir).SaveOwnFiles()
+}
+
+// recoverCopy makes the copy consistent, and gives it the logical slots of the original server if
+// pg_upgrade migrates them.
+func (r *rehearsal) recoverCopy(ctx context.Context, original *Upgrade) (err error) {
+	dir := r.cfg.DataDir
+	if err := errors.Join(r.copyConfig(original), conf.Detach(r.user, dir), r.isolate(dir, r.version)); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, stopTools(ctx, r.cfg.NewDir)) }()

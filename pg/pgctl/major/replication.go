@@ -61,7 +61,7 @@ func querySlots(ctx context.Context, s *client.Session) ([]slot, error) {
 
 // Replication describes how an upgrade affects replication slots and subscriptions.
 type Replication struct {
-	// Warnings has one sentence for each slot or subscription that the upgrade cannot carry over.
+	// Warnings has one sentence for each slot that the upgrade cannot carry over.
 	Warnings []string
 	// Unread names the logical slots that have unread changes and no connected consumer.
 	Unread []string
@@ -103,16 +103,7 @@ func (u *Upgrade) CheckReplication(ctx context.Context) (found Replication, err 
 		found.Stalled, err = stalledSlots(ctx, s)
 		return found, err
 	}
-	rows, err := s.Rows(ctx, "SELECT subname, datname FROM pg_subscription JOIN pg_database d ON d.oid = subdbid ORDER BY 2, 1")
-	if err != nil {
-		return found, fmt.Errorf("could not list the subscriptions: %w", err)
-	}
-	for _, row := range rows {
-		found.Warnings = append(found.Warnings, fmt.Sprintf(
-			"subscription %s (database %s) will be disabled and lose its position and table list; "+
-				"afterward run ALTER SUBSCRIPTION with ENABLE, then with REFRESH PUBLICATION", row[0], row[1]))
-	}
-	return found, nil
+	return found, u.findSubscribers(ctx, s)
 }
 
 func stalledSlots(ctx context.Context, s *client.Session) (names []string, _ error) {

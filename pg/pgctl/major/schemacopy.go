@@ -69,7 +69,8 @@ func (u *Upgrade) copySchema(ctx context.Context, dir string) (omitted int64, _ 
 // schemaCopy holds the state of one call of copySchema.
 type schemaCopy struct {
 	*Upgrade
-	dir string
+	dir           string
+	onlyUserFiles bool // omit everything that belongs to PostgreSQL
 
 	catalogs map[string]bool // the paths of the relations whose content is copied
 	closed   map[string]bool // the OIDs of the databases that accept no connections, and are copied in full
@@ -138,7 +139,7 @@ func (c *schemaCopy) plan(dir string) error {
 	for _, file := range files {
 		name := filepath.Join(dir, file.Name())
 		otherVersion := filepath.Dir(dir) == "pg_tblspc" && !strings.HasPrefix(file.Name(), "PG_"+strconv.Itoa(c.version/10000)+"_")
-		if otherVersion || skippedFile.MatchString(file.Name()) {
+		if otherVersion || skippedFile.MatchString(file.Name()) || c.onlyUserFiles && serverPath.MatchString(name) {
 			continue
 		}
 		info, err := os.Stat(filepath.Join(c.cfg.DataDir, name))

@@ -9,8 +9,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
-	"syscall"
 
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
@@ -20,7 +18,7 @@ import (
 // SeedDir is a directory in the data directory of an upgraded primary. It holds every file of the
 // new data that pg_upgrade did not link from the old data. These are the only files that a replica
 // needs in addition to its old data. Base backups skip the directory.
-const SeedDir = host.BesidePrefix + "seed"
+const SeedDir = host.SeedDir
 
 // The files in SeedDir.
 const (
@@ -38,10 +36,10 @@ type seed struct {
 	Checkpoint pg.LSN   `json:"checkpoint"`
 	Dirs       []string `json:"dirs"`
 	Files      []string `json:"files"`
-	// Sizes has the size of each file in seedArchive. It is nil if an earlier release has stored the
-	// files in SeedDir under their own names.
-	Sizes []int64 `json:"sizes"`
-	Links []link  `json:"links"`
+	// Unchanged is false if an earlier release has written the seed without Upgrade.CheckUnchanged.
+	Unchanged bool    `json:"unchanged"`
+	Sizes     []int64 `json:"sizes"` // of each file in seedArchive
+	Links     []link  `json:"links"`
 }
 
 // link is a file that the new data shares with the old data.
@@ -55,16 +53,16 @@ type link struct {
 }
 
 // Seed creates SeedDir in a data directory that pg_upgrade --link has built from oldDir. The new
-// data must not have been started, except in single-user mode. Data with tablespaces is not
-// supported. The ended argument is the old server's last checkpoint before the upgrade. The caller
-// must supply it because pg_upgrade starts the old server again.
+// data must not have been started, except in single-user mode. The linked files must not have changed
+// since the shutdown; see Upgrade.CheckUnchanged. The ended argument is the old server's last
+// checkpoint before the upgrade. The caller must supply it because pg_upgrade starts that server again.
 func Seed(dataDir, oldDir, userName string, ended pg.LSN) error {
 	user, err := host.LookupUser(userName)
 	if err != nil {
 		return err
 	}
 	dir := filepath.Join(dataDir, SeedDir)
-	if err := errors.Join(user.RemoveAll(dir), requireNoTablespaces(dataDir)); err != nil {
+	if err := user.RemoveAll(dir); err != nil {
 		return err
 	}
 	control, err := datadir.ReadControl(oldDir)
@@ -74,11 +72,11 @@ func Seed(dataDir, oldDir, userName string, ended pg.LSN) error {
 	if err != nil {
 		return fmt.Errorf("could not read the control file of the old data: %w", err)
 	}
-	old, err := inodes(oldDir)
+	old, err := relationFiles(oldDir)
 	if err != nil {
 		return err
 	}
-	s := seed{System: control.SystemID(), Checkpoint: ended}
+	s := seed{System: control.SystemID(), Checkpoint: ended, Unchanged: true}
 	if err := user.MakeDir(dir, 0o700); err != nil {
 		return err
 	}
@@ -86,26 +84,17 @@ func Seed(dataDir, oldDir, userName string, ended pg.LSN) error {
 	if err != nil {
 		return err
 	}
-	err = filepath.WalkDir(dataDir, func(path string, entry fs.DirEntry, err error) error {
-		name, errRel := filepath.Rel(dataDir, path)
-		if err = errors.Join(err, errRel); err != nil || name == "." {
-			return err
-		}
-		info, err := entry.Info()
-		switch {
-		case err != nil:
-			return err
-		case entry.IsDir() && (strings.HasPrefix(entry.Name(), host.BesidePrefix) || filepath.Dir(name) == "pg_replslot"): // Slots belong to the primary.
-			return fs.SkipDir
-		case entry.IsDir():
+	err = walkData(dataDir, func(name string, info fs.FileInfo) error {
+		if info.IsDir() {
 			s.Dirs = append(s.Dirs, name)
-			return nil
-		case !info.Mode().IsRegular():
-			return fmt.Errorf("%s is not a regular file", name)
 		}
-		if from, linked := old[inodeOf(info)]; linked {
+		if !info.Mode().IsRegular() { // Like a base backup, the seed omits the user's links.
+			return nil
+		}
+		path := filepath.Join(dataDir, name)
+		if from, linked := old[idOf(info)]; linked {
 			used, err := usedSize(path)
-			s.Links = append(s.Links, link{New: name, Old: from, Size: info.Size(), Unused: info.Size() - used})
+			s.Links = append(s.Links, link{New: name, Old: from.name, Size: info.Size(), Unused: info.Size() - used})
 			return err
 		}
 		size, err := appendFile(archive, path)
@@ -148,36 +137,4 @@ func usedSize(path string) (int64, error) {
 		}
 	}
 	return size, err
-}
-
-func requireNoTablespaces(dataDir string) error {
-	entries, err := os.ReadDir(filepath.Join(dataDir, "pg_tblspc"))
-	if err == nil && len(entries) > 0 {
-		err = errors.New("tablespaces are not supported")
-	}
-	return err
-}
-
-func inodeOf(info fs.FileInfo) uint64 {
-	if stat, ok := info.Sys().(*syscall.Stat_t); ok {
-		return stat.Ino
-	}
-	return 0
-}
-
-// inodes returns the relation files of a data directory by inode number.
-func inodes(dir string) (map[uint64]string, error) {
-	found := map[uint64]string{}
-	err := filepath.WalkDir(filepath.Join(dir, "base"), func(path string, entry fs.DirEntry, err error) error {
-		if err != nil || entry.IsDir() {
-			return err
-		}
-		info, err := entry.Info()
-		if err != nil {
-			return err
-		}
-		found[inodeOf(info)], err = filepath.Rel(dir, path)
-		return err
-	})
-	return found, err
 }

@@ -7,7 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -31,6 +31,9 @@ type Config struct {
 	Superuser       string
 	// Copy copies the data files instead of linking them.
 	Copy bool
+	// MinWAL, if set, is a position after which the WAL of the upgraded data starts. That WAL is on
+	// timeline 1, and must not reuse the names of files in the archive.
+	MinWAL pg.LSN
 	// Jobs is the number of processes that pg_upgrade uses. The default is one.
 	Jobs int
 	// LogDir, if set, receives the logs and reports of a pg_upgrade that failed.
@@ -46,11 +49,13 @@ type Upgrade struct {
 	scratch string
 
 	// The following fields describe the old server.
-	of       Server
-	version  int
-	geometry wal.Geometry
-	limits   []conf.Setting // settings that the new server needs during pg_upgrade
-	slots    []slot         // as of StopWrites
+	of          Server
+	version     int
+	geometry    wal.Geometry
+	limits      []conf.Setting          // settings that the new server needs during pg_upgrade
+	slots       []slot                  // as of StopWrites
+	subscribers []string                // the databases whose subscriptions pg_upgrade does not carry over
+	files       map[fileID]relationFile // as of the start of Run
 }
 
 // Server describes how a server's data was initialized, and what the server needs to start.
@@ -72,17 +77,19 @@ const serverQuery = `SELECT (SELECT rolname FROM pg_roles WHERE oid = 10), pg_en
 // limitsQuery returns the settings that the new server needs in order to load the schema, the
 // logical slots and the subscriptions.
 const limitsQuery = `SELECT name, setting FROM pg_settings WHERE name IN ('shared_preload_libraries', 'max_locks_per_transaction',
- 'max_worker_processes', 'wal_level', 'max_replication_slots', 'max_active_replication_origins')`
+ 'wal_level', 'max_replication_slots', 'max_active_replication_origins')`
 
 // New queries the running server, which must be a primary, and creates a temporary directory for
 // pg_upgrade. Close deletes that directory.
-func New(ctx context.Context, cfg Config) (*Upgrade, error) {
+func New(ctx context.Context, cfg Config) (*Upgrade, error) { return open(ctx, cfg, true) }
+
+func open(ctx context.Context, cfg Config, needsPrimary bool) (*Upgrade, error) {
 	user, err := host.LookupUser(cfg.User)
 	if err != nil {
 		return nil, err
 	}
 	u := &Upgrade{cfg: cfg, user: user}
-	if err := u.inspect(ctx); err != nil {
+	if err := u.inspect(ctx, needsPrimary); err != nil {
 		return nil, fmt.Errorf("could not inspect the running server: %w", err)
 	}
 	if u.scratch, err = os.MkdirTemp("", "pghad-upgrade-"); err != nil {
@@ -138,7 +145,7 @@ func (u *Upgrade) report(step string) {
 	}
 }
 
-func (u *Upgrade) inspect(ctx context.Context) error {
+func (u *Upgrade) inspect(ctx context.Context, needsPrimary bool) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	s, err := u.connect(ctx)
@@ -150,7 +157,7 @@ func (u *Upgrade) inspect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if row[11] == "t" {
+	if row[11] == "t" && needsPrimary {
 		return errors.New("it is a standby; upgrade the primary, and the replicas will follow")
 	}
 	u.of = Server{
@@ -166,7 +173,7 @@ func (u *Upgrade) inspect(ctx context.Context) error {
 	for _, row := range rows {
 		u.limits = append(u.limits, conf.Setting{Name: row[0], Value: row[1]})
 	}
-	return errors.Join(err, errors.Join(errs[:]...))
+	return errors.Join(err, errors.Join(errs[:]...), u.findSubscribers(ctx, s))
 }
 
 // initArgs returns the initdb arguments that make the given PostgreSQL version create data that
@@ -209,12 +216,12 @@ func (u *Upgrade) Check(ctx context.Context, version int) error {
 }
 
 // initialize creates the empty cluster that pg_upgrade fills.
-func (u *Upgrade) initialize(ctx context.Context, version int) error {
+func (u *Upgrade) initialize(ctx context.Context, version int, options ...string) error {
 	old, err := os.Stat(u.cfg.DataDir)
 	if err != nil {
 		return err
 	}
-	args := u.of.initArgs(u.cfg.NewDir, version)
+	args := append(u.of.initArgs(u.cfg.NewDir, version), options...)
 	if hasGroupAccess(old) { // pg_upgrade takes the permissions from the new cluster.
 		args = append(args, "--allow-group-access")
 	}
@@ -225,6 +232,10 @@ func (u *Upgrade) initialize(ctx context.Context, version int) error {
 		return err
 	}
 	_, err = u.execute(ctx, process.Tool{Argv: append([]string{filepath.Join(u.cfg.NewBin, "initdb")}, args...)})
+	if err == nil && u.cfg.MinWAL != 0 { // pg_upgrade never moves the start of the WAL backward.
+		first := u.geometry.FileName(1, u.cfg.MinWAL)
+		_, err = u.execute(ctx, process.Tool{Argv: []string{filepath.Join(u.cfg.NewBin, "pg_resetwal"), "-l", first, u.cfg.NewDir}})
+	}
 	if err := errors.Join(err, stopTools(ctx, u.cfg.NewDir)); err != nil {
 		return fmt.Errorf("could not initialize a cluster of the new version: %w", err)
 	}
@@ -240,7 +251,10 @@ func (u *Upgrade) writeSettings(version int) error {
 	const originsVersion = 180000 // before it, max_replication_slots also limits replication origins
 	var text strings.Builder
 	text.WriteString(conf.Setting{Name: "include", Value: filepath.Join(u.cfg.NewDir, conf.MainFile)}.String())
-	for _, setting := range u.limits {
+	if version >= 150000 { // see linkInPlaceTablespaces
+		text.WriteString(conf.Setting{Name: "allow_in_place_tablespaces", Value: "on"}.String())
+	}
+	for _, setting := range slices.Concat(u.limits, quietSettings(version)) {
 		text.WriteString(setting.String())
 		if setting.Name == "max_replication_slots" && u.version < originsVersion && version >= originsVersion {
 			text.WriteString(conf.Setting{Name: "max_active_replication_origins", Value: setting.Value}.String())
@@ -249,8 +263,52 @@ func (u *Upgrade) writeSettings(version int) error {
 	return u.user.WriteFile(u.scratchPath("new.conf"), []byte(text.String()))
 }
 
-// Run upgrades the data. The old server must be stopped.
+// Run upgrades the data. The old server must be stopped. Unlike pg_upgrade alone, Run also carries over
+// the subscriptions of PostgreSQL 16 and earlier.
 func (u *Upgrade) Run(ctx context.Context) error {
+	if err := u.recordFiles(ctx); err != nil {
+		return fmt.Errorf("could not list the data files: %w", err)
+	}
+	subscriptions, err := u.saveSubscriptions(ctx)
+	if err != nil {
+		return err
+	}
+	if err := u.runWithProgress(ctx); err != nil {
+		return err
+	}
+	return u.restoreSubscriptions(ctx, subscriptions)
+}
+
+// quietSettings returns the settings that keep a server from writing or acting on other systems by
+// itself. A subscription would consume changes, and a scheduler such as pg_cron would run its jobs.
+func quietSettings(version int) []conf.Setting {
+	settings := []conf.Setting{
+		{Name: "max_worker_processes", Value: "0"},
+		{Name: "max_logical_replication_workers", Value: "0"},
+		{Name: "session_replication_role", Value: "replica"}, // disables ordinary event triggers
+	}
+	if version >= 170000 {
+		settings = append(settings, conf.Setting{Name: "event_triggers", Value: "off"})
+	}
+	return settings
+}
+
+// oldOptions returns the options for starting the old server after its shutdown. With archive_mode
+// turned off, it would delete WAL that has not been archived.
+func (u *Upgrade) oldOptions() []string {
+	options := []string{
+		"--hba_file=" + u.scratchPath("pg_hba.conf"), "--ident_file=" + u.scratchPath("pg_ident.conf"), "--synchronous_standby_names=", "--archive_command=",
+	}
+	if u.version >= 150000 {
+		options = append(options, "--archive_library=")
+	}
+	for _, setting := range quietSettings(u.version) {
+		options = append(options, "--"+setting.Name+"="+setting.Value)
+	}
+	return options
+}
+
+func (u *Upgrade) runWithProgress(ctx context.Context) error {
 	return u.run(ctx, func(line string) {
 		if step, ok := strings.CutSuffix(strings.TrimSpace(line), " ok"); ok && !strings.HasPrefix(step, "Checking") && !strings.HasPrefix(step, "Setting") {
 			u.report(strings.TrimSpace(step))
@@ -265,10 +323,13 @@ func (u *Upgrade) ExtensionUpdates() (string, error) {
 }
 
 func (u *Upgrade) run(ctx context.Context, line func(string), more ...string) error {
+	if err := u.linkInPlaceTablespaces(); err != nil {
+		return fmt.Errorf("could not prepare the tablespaces: %w", err)
+	}
 	argv := []string{
 		filepath.Join(u.cfg.NewBin, "pg_upgrade"), "-b", u.cfg.OldBin, "-B", u.cfg.NewBin, "-d", u.cfg.DataDir, "-D", u.cfg.NewDir,
 		"-U", u.of.User, "-s", u.scratch, "-j", strconv.Itoa(max(1, u.cfg.Jobs)),
-		"-o", "-c hba_file=" + u.scratchPath("pg_hba.conf") + " -c ident_file=" + u.scratchPath("pg_ident.conf") + " -c synchronous_standby_names= -c archive_mode=off",
+		"-o", strings.Join(u.oldOptions(), " "),
 		"-O", "-c config_file=" + u.scratchPath("new.conf"),
 	}
 	if !u.cfg.Copy {
@@ -289,84 +350,6 @@ func (u *Upgrade) run(ctx context.Context, line func(string), more ...string) er
 		return fmt.Errorf("%s; could not keep its logs: %w", failure, err)
 	}
 	return fmt.Errorf("%s (logs are in %s)", outputDirectory.ReplaceAllLiteralString(failure, u.cfg.LogDir+"/"), u.cfg.LogDir)
-}
-
-// outputDirectory matches the directory in which pg_upgrade writes its logs in PostgreSQL 15 and
-// later.
-var outputDirectory = regexp.MustCompile(`/[^\s"]*pg_upgrade_output\.d/[^/\s]+/(log/)?`)
-
-// keepLogs copies the logs and reports to LogDir, because the caller deletes NewDir after a failure.
-func (u *Upgrade) keepLogs(output string) error {
-	if err := errors.Join(u.user.RemoveAll(u.cfg.LogDir), u.user.MakeDir(u.cfg.LogDir, 0o700)); err != nil {
-		return err
-	}
-	for _, root := range []string{u.scratch, filepath.Join(u.cfg.NewDir, "pg_upgrade_output.d")} {
-		err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
-			if err != nil || filepath.Ext(path) != ".log" && filepath.Ext(path) != ".txt" {
-				return err
-			}
-			return u.user.CopyFile(filepath.Join(u.cfg.LogDir, entry.Name()), path)
-		})
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-	}
-	return u.user.WriteFile(filepath.Join(u.cfg.LogDir, "output.log"), []byte(output))
-}
-
-// failureOf extracts the cause of a failure from the output of pg_upgrade. The result is the
-// paragraph after the failed step, plus the beginning of any report file that the paragraph names.
-// Only the first failure counts, because it stops the server and so makes parallel jobs fail too.
-func failureOf(output string) string {
-	var parts []string
-	after := false
-	for line := range strings.Lines(output) {
-		line = strings.TrimSpace(line)
-		switch failed := strings.HasSuffix(line, " fatal") || strings.HasSuffix(line, "*failure*"); {
-		case failed && after:
-			return strings.Join(parts, " ")
-		case failed:
-			after = true
-			if step := strings.Fields(strings.TrimSuffix(strings.TrimSuffix(line, "fatal"), "*failure*")); len(step) > 0 {
-				parts = append(parts, strings.Join(step, " ")+":")
-			}
-		case line == "" || strings.HasPrefix(line, "Failure, exiting"):
-		case after && filepath.IsAbs(line):
-			parts = append(parts, excerpt(line))
-		case after:
-			parts = append(parts, line)
-		}
-	}
-	if len(parts) == 0 {
-		return process.LastLine(strings.ReplaceAll(output, "Failure, exiting", ""))
-	}
-	return strings.Join(parts, " ")
-}
-
-var consultedLog = regexp.MustCompile(`"(/[^"]*\.log)"`)
-
-// withLoggedError appends the error from the log file that pg_upgrade names.
-func withLoggedError(failure string) string {
-	for _, match := range consultedLog.FindAllStringSubmatch(failure, -1) {
-		if text, err := host.ReadIfExists(match[1]); err == nil && text != "" {
-			return process.LastLine(text) + ". " + failure
-		}
-	}
-	return failure
-}
-
-// excerpt returns the beginning of a pg_upgrade report file as one line.
-func excerpt(path string) string {
-	text, err := os.ReadFile(path) //nolint:gosec // pg_upgrade names the file
-	if err != nil {
-		return path
-	}
-	const limit = 400
-	found := strings.Join(strings.Fields(string(text)), " ")
-	if len(found) > limit {
-		found = found[:limit] + " ..."
-	}
-	return found
 }
 
 // End returns the end of the WAL of a primary that was shut down, and the start of its shutdown

@@ -3,6 +3,7 @@ package clients_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -35,7 +36,10 @@ const (
 
 var nodes = []string{"n1", "n2", "n3"}
 
-var logs = flag.String("logs", "", "a `directory` that receives the logs of the agents")
+var (
+	logs   = flag.String("logs", "", "a `directory` that receives the logs of the agents")
+	binary = flag.String("pghad", "", "test this `program` instead of building pghad")
+)
 
 // TestMain runs the tests in a private network namespace and reaps the processes of killed nodes.
 func TestMain(m *testing.M) {
@@ -73,6 +77,11 @@ type layout struct {
 	witness bool // n3 is a witness
 	xfs     bool // the file system has reflinks
 	archive bool // WAL is archived; see backUp
+
+	pgBackRest   bool   // archives the WAL
+	cloneCommand bool   // postgres.clone_command is set
+	inPlace      bool   // the tablespace of a busyCluster is inside the data directory
+	binary       string // replaces the pghad of this commit
 }
 
 func startCluster(tb testing.TB) *cluster {
@@ -87,8 +96,10 @@ func startLayout(tb testing.TB, l layout) *cluster {
 		c.mountXFS()
 	}
 	var err error
-	c.binary, err = testbed.Build(tb.Context(), c.dir, "pghad")
-	require.NoError(tb, err)
+	if c.binary = cmp.Or(l.binary, *binary); c.binary == "" {
+		c.binary, err = testbed.Build(tb.Context(), c.dir, "pghad")
+		require.NoError(tb, err)
+	}
 	c.account, err = testbed.ServerAccount()
 	require.NoError(tb, err)
 	var list []string
@@ -125,7 +136,7 @@ func startLayout(tb testing.TB, l layout) *cluster {
 		}
 		c.must(node, append(args, "--data-dir", filepath.Join(c.dir, node, "data"))...)
 		if l.archive {
-			c.addArchiving(node)
+			c.addArchiving(node, l)
 		}
 	}
 	for _, node := range nodes {
@@ -145,6 +156,7 @@ func startLayout(tb testing.TB, l layout) *cluster {
 	if c.awaitSettled(); !l.witness {
 		c.awaitHealthy()
 	}
+	c.stanza(l, "stanza-create")
 	return c
 }
 

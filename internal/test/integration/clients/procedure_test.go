@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -145,18 +146,109 @@ func (c *cluster) mountXFS() {
 	c.tb.Cleanup(func() { require.NoError(c.tb, exec.Command("umount", "--lazy", c.dir).Run()) })
 }
 
-// addArchiving adds the settings for archiving and restores to a node's configuration.
-func (c *cluster) addArchiving(node string) {
-	dir := filepath.Join(c.dir, "archive")
+// addArchiving adds the settings for archiving, restores and clones to a node's configuration.
+func (c *cluster) addArchiving(node string, l layout) {
+	dir, own := filepath.Join(c.dir, "archive"), filepath.Join(c.dir, node)
 	if node == nodes[0] {
 		require.NoError(c.tb, c.account.MakeDir(dir))
 	}
 	text, err := os.ReadFile(c.file(node))
 	require.NoError(c.tb, err)
-	settings := strings.ReplaceAll(`
-backup: {command: [/bin/cp, -a, DIR/base/., "{dir}"], restore_command: "cp DIR/%f %p"}
-postgres:
-  archive: {command: "cmp -s %p DIR/%f || { test ! -e DIR/%f && cp %p DIR/%f.tmp && mv DIR/%f.tmp DIR/%f; }"}
-`, "DIR", dir)
+	// The nodes share a host, so each has its own location for a tablespace.
+	const restore = `cp -a DIR/base/. $0; if [ -d OWN/space ]; then cd $0/pg_tblspc; t=$(ls); mv $t/* OWN/space; rmdir $t; ln -s OWN/space $t; fi`
+	archive := "cmp -s %p DIR/%f || { test ! -e DIR/%f && cp %p DIR/%f.$$ && mv DIR/%f.$$ DIR/%f; }"
+	if l.pgBackRest {
+		archive = c.pgBackRest(own+"/data") + " archive-push %p"
+	}
+	settings := fmt.Sprintf("\nbackup: {command: [/bin/sh, -ec, %q, '{dir}'], restore_command: %q}\npostgres:\n  archive: {command: %q}\n",
+		restore, c.restoreCommand(l, own+"/data"), archive)
+	if l.cloneCommand {
+		const clone = `from=$(readlink OWN/../n?/data/pg_tblspc/* | sed 's|.*|-T &=OWN/space/new|'); %s/bin/pg_basebackup -c fast -D $0 -d "$1" $from
+ if [ -d OWN/space/new ]; then mv OWN/space/new/* OWN/space; rmdir OWN/space/new; ln -sfn OWN/space $0/pg_tblspc/*; fi`
+		settings += fmt.Sprintf("  clone_command: [/bin/sh, -ec, %q, '{dir}', '{conninfo}']\n", fmt.Sprintf(clone, installation(c.tb, newMajor)))
+	}
+	settings = strings.NewReplacer("DIR", dir, "OWN", own).Replace(settings)
 	require.NoError(c.tb, os.WriteFile(c.file(node), []byte(strings.Replace(string(text), "\npostgres:\n", settings, 1)), 0o644))
+}
+
+func (c *cluster) restoreCommand(l layout, dataDir string) string {
+	if l.pgBackRest {
+		return c.pgBackRest(dataDir) + " archive-get %f %p"
+	}
+	return "cp " + filepath.Join(c.dir, "archive") + "/%f %p"
+}
+
+// pgBackRest returns the start of a pgBackRest command for a data directory.
+func (c *cluster) pgBackRest(dataDir string) string {
+	program, err := filepath.Abs("../../../../.cache/pgbackrest/usr/bin/pgbackrest")
+	require.NoError(c.tb, err)
+	require.FileExists(c.tb, program, "run scripts/unpack-debian sid .cache/pgbackrest pgbackrest")
+	file := filepath.Join(filepath.Dir(dataDir), "pgbackrest.conf")
+	settings := fmt.Sprintf("[global]\nrepo1-path=%s/archive\nlock-path=%[1]s/archive\nlog-level-file=off\ncompress-type=lz4\n[orders]\npg1-path=%s\n", c.dir, dataDir)
+	require.NoError(c.tb, os.WriteFile(file, []byte(settings), 0o644))
+	return program + " --config=" + file + " --stanza=orders"
+}
+
+// stanza creates or upgrades the stanza, if the cluster uses pgBackRest.
+func (c *cluster) stanza(l layout, command string) {
+	if l.pgBackRest {
+		primary := c.awaitSettled().Leader
+		c.tool("sh", "-c", c.pgBackRest(filepath.Join(c.dir, primary, "data"))+" --pg1-socket-path="+c.socketDir(primary)+" "+command)
+	}
+}
+
+// query runs statements as the superuser on the server with the given socket directory.
+func (c *cluster) query(socketDir string, statements ...string) string {
+	c.tb.Helper()
+	args := []string{"-XAtq", "-v", "ON_ERROR_STOP=1", "-h", socketDir, "orders"}
+	for _, statement := range statements {
+		args = append(args, "-c", statement)
+	}
+	return c.tool(c.binDir+"/psql", args...)
+}
+
+func (c *cluster) awaitValue(socketDir, query, want string) {
+	c.tb.Helper()
+	c.await(query, func(context.Context) error {
+		if got := c.query(socketDir, query); got != want {
+			return fmt.Errorf("got %q, want %q", got, want)
+		}
+		return nil
+	})
+}
+
+// stop stops agents as systemd would.
+func (c *cluster) stop(nodes ...string) {
+	c.tb.Helper()
+	var agents []int
+	for _, node := range nodes {
+		pid, err := strconv.Atoi(c.tool("cat", filepath.Join(c.dir, node, "data.pghad", "agent.pid")))
+		require.NoError(c.tb, err)
+		require.NoError(c.tb, syscall.Kill(pid, syscall.SIGTERM))
+		agents = append(agents, pid)
+	}
+	c.await("the agents to exit", func(context.Context) error {
+		if slices.ContainsFunc(agents, func(pid int) bool { return syscall.Kill(pid, 0) == nil }) {
+			return errors.New("still running")
+		}
+		return nil
+	})
+}
+
+// stopAll stops the cluster, the primary last.
+func (c *cluster) stopAll() {
+	c.tb.Helper()
+	primary := c.awaitSettled().Leader
+	c.stop(replicasOf(primary)...)
+	c.stop(primary)
+}
+
+// startAll starts a stopped cluster, beginning with the given node.
+func (c *cluster) startAll(first string) {
+	c.tb.Helper()
+	for _, node := range append([]string{first}, replicasOf(first)...) {
+		c.start(node)
+	}
+	c.awaitHealthy() // The records may be from before the stop.
+	c.awaitSettled()
 }

@@ -24,7 +24,7 @@ import (
 func (c *cluster) backUp() {
 	c.tb.Helper()
 	const script = `rm -rf "$1"; "$0/psql" -Xq -v ON_ERROR_STOP=1 -h "$3" -At -c "SELECT pg_backup_start('test', true) IS NULL" \
- -c "\! mkdir -m 700 $1; tar -C $2 --exclude='postmaster.*' --exclude='pg_wal/*' --exclude='pg_replslot/*' -c . | tar -C $1 -x" \
+ -c "\! mkdir -m 700 $1; tar -C $2 -h --exclude='pgsql_tmp*' --exclude='postmaster.*' --exclude='pg_wal/*' --exclude='pg_replslot/*' -c . | tar -C $1 -x" \
  -c "\o $1/backup_label" -c "SELECT labelfile FROM pg_backup_stop()"`
 	primary := c.awaitSettled().Leader
 	c.tool("sh", "-ec", script, c.binDir, filepath.Join(c.dir, "archive", "base"), filepath.Join(c.dir, primary, "data"), c.socketDir(primary))
@@ -73,6 +73,7 @@ type prompt struct {
 	*exec.Cmd
 	answer io.Writer
 	socket string // of the recovered server
+	output string // up to the question
 }
 
 func (c *cluster) awaitPrompt(node string, target time.Time) (p prompt) {
@@ -88,7 +89,7 @@ func (c *cluster) awaitPrompt(node string, target time.Time) (p prompt) {
 	require.NoError(c.tb, c.hosts[node].Do(p.Start))
 	text, err := bufio.NewReader(output).ReadString('?')
 	require.NoError(c.tb, err, text)
-	p.socket = regexp.MustCompile(`psql -h '(.*)'`).FindStringSubmatch(text)[1]
+	p.output, p.socket = text, regexp.MustCompile(`psql -h '(.*)'`).FindStringSubmatch(text)[1]
 	return p
 }
 
@@ -112,7 +113,7 @@ func TestRestoreChangesNothingUntilConfirmed(t *testing.T) {
 		return found
 	}
 	for _, end := range []func(prompt){
-		func(p prompt) { _, _ = io.WriteString(p.answer, "no\n"); c.requireExit(1, p.Wait()) },
+		func(p prompt) { _, _ = io.WriteString(p.answer, "y\n\nno\n"); c.requireExit(1, p.Wait()) },
 		func(p prompt) { require.NoError(t, p.Process.Kill()) }, // the terminal is lost
 		func(p prompt) {
 			require.NoError(t, exec.Command("pkill", "-KILL", "-P", fmt.Sprint(p.Process.Pid)).Run())

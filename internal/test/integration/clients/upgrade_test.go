@@ -161,7 +161,7 @@ func TestUpgradeRefusals(t *testing.T) {
 	// The replica preloads a library that only the old version can load.
 	c.tool(c.binDir+"/psql", "-h", c.socketDir("n2"), "-c", "ALTER SYSTEM SET shared_preload_libraries = '"+installation(t, oldMajor)+"/lib/auto_explain'")
 	c.must("n2", "restart", "--yes", "n2")
-	c.awaitSettled()
+	c.awaitValue(c.socketDir("n1"), "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'", "2")
 	refuse("auto_explain", "--allow-single-copy")
 	c.tool(c.binDir+"/psql", "-h", c.socketDir("n2"), "-c", "ALTER SYSTEM RESET shared_preload_libraries")
 	c.must("n2", "restart", "--yes", "n2")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/test/prove"
+	"github.com/pghad/pghad/internal/test/testbed"
 )
 
 // withoutStandby removes the configuration keys that the first released version does not support.
@@ -36,7 +37,7 @@ func (c *cluster) withoutStandby(name string) {
 func TestOldNodeInStandbyCluster(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
-	before := releasedProgram(t, released[0])
+	before := testbed.BuildRelease(t, released[0])
 	after := program(t)
 	c := start(t, "etcd", 2)
 	site := startStandby(c, "d", "e")

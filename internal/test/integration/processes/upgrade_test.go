@@ -2,10 +2,6 @@ package processes_test
 
 import (
 	"context"
-	"fmt"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -19,29 +15,6 @@ import (
 // remain compatible with.
 var released = []string{"d5be1ef", "6b01107", "a6dac857", "0c4a4dee", "d38a32e7"}
 
-// releasedProgram builds pghad from a commit in this repository's history.
-func releasedProgram(t *testing.T, released string) string {
-	t.Helper()
-	dir := testbed.Dir(t)
-	source, binary := filepath.Join(dir, "source"), filepath.Join(dir, "pghad")
-	require.NoError(t, os.Mkdir(source, 0o755))
-	run := func(dir string, command ...string) error {
-		cmd := exec.CommandContext(t.Context(), command[0], command[1:]...)
-		cmd.Dir = dir
-		if out, err := cmd.CombinedOutput(); err != nil {
-			return fmt.Errorf("%v: %w: %s", command, err, out)
-		}
-		return nil
-	}
-	archive := filepath.Join(dir, "source.tar")
-	if err := run("../../../..", "git", "archive", "-o", archive, released); err != nil {
-		testbed.Skipf(t, "repository history with commit %s: %v", released, err)
-	}
-	require.NoError(t, run(source, "tar", "-xf", archive))
-	require.NoError(t, run(source, "go", "build", "-buildvcs=false", "-o", binary, "./cmd/pghad"))
-	return binary
-}
-
 // TestUpgrade performs a rolling upgrade of a cluster created by a released version while clients
 // write, and downgrades one node again. No commit may be lost, and no node may be re-cloned or
 // rewound.
@@ -51,7 +24,7 @@ func TestUpgrade(t *testing.T) {
 	for _, commit := range released {
 		t.Run(commit, func(t *testing.T) {
 			t.Parallel()
-			upgradeFrom(t, releasedProgram(t, commit), commit != released[0])
+			upgradeFrom(t, testbed.BuildRelease(t, commit), commit != released[0])
 		})
 	}
 }

@@ -109,15 +109,20 @@ func (t *Traffic) Stop() (pause time.Duration, _ error) {
 	return t.pause, errors.Join(t.failures...)
 }
 
-// RequireRows verifies, after Stop, that the commits that were acknowledged before a time exist.
-func (t *Traffic) RequireRows(before time.Time) {
-	t.tb.Helper()
-	var ids []int64
+// Acknowledged returns, after Stop, the rows whose commits were acknowledged within a period.
+func (t *Traffic) Acknowledged(from, to time.Time) (ids []int64) {
 	for id, at := range t.acknowledged {
-		if at.Before(before) {
+		if !at.Before(from) && at.Before(to) {
 			ids = append(ids, id)
 		}
 	}
+	return ids
+}
+
+// RequireRows verifies, after Stop, that the commits that were acknowledged before a time exist.
+func (t *Traffic) RequireRows(before time.Time) {
+	t.tb.Helper()
+	ids := t.Acknowledged(time.Time{}, before)
 	require.NotEmpty(t.tb, ids)
 	require.Equal(t.tb, len(ids), t.Count("id = ANY($1)", ids), "acknowledged commits")
 }

@@ -138,14 +138,20 @@ func isRetained(name string) bool {
 }
 
 // IsEmptyDir reports whether path is missing or is an empty directory. It ignores data that was
-// retained inside the directory.
+// retained inside the directory, and the working directories of upgrades and restores.
 func IsEmptyDir(path string) (bool, error) {
 	entries, err := os.ReadDir(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return true, nil
 	}
-	return !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !isRetained(e.Name()) }), err
+	return !slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
+		return !isRetained(e.Name()) && e.Name() != SeedDir && !strings.HasPrefix(e.Name(), MadeDir)
+	}), err
 }
+
+// SeedDir holds the files that replicas need after an upgrade. MadeDir starts the names of the
+// directories in which new data is built.
+const SeedDir, MadeDir = BesidePrefix + "seed", BesidePrefix + "made"
 
 // Rename renames a directory. The rename is durable if both paths have the same parent.
 func (u User) Rename(from, to string) error {

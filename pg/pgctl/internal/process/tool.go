@@ -23,7 +23,7 @@ import (
 // PostgreSQL binary or a user-supplied command.
 type Tool struct {
 	Argv  []string
-	stdin string
+	Stdin string
 	// Dir is the working directory. The default is /.
 	Dir string
 	// Line, if set, is called with each line of output as it arrives.
@@ -76,7 +76,7 @@ type Programs struct {
 
 // Run runs the named PostgreSQL binary; see Execute.
 func (p Programs) Run(ctx context.Context, stdin, name string, args ...string) (string, error) {
-	return p.Execute(ctx, Tool{Argv: append([]string{filepath.Join(p.BinDir, name)}, args...), stdin: stdin})
+	return p.Execute(ctx, Tool{Argv: append([]string{filepath.Join(p.BinDir, name)}, args...), Stdin: stdin})
 }
 
 // Execute runs a tool as the server's user and returns the end of its output. If ctx is done, the
@@ -97,8 +97,8 @@ func (p Programs) Execute(ctx context.Context, t Tool) (string, error) {
 	}
 	dieWithParent(cmd.SysProcAttr)
 	cmd.WaitDelay = toolPipeDelay
-	if t.stdin != "" {
-		cmd.Stdin = strings.NewReader(t.stdin)
+	if t.Stdin != "" {
+		cmd.Stdin = strings.NewReader(t.Stdin)
 	}
 	output := &tail{line: t.Line}
 	cmd.Stdout, cmd.Stderr = output, output
@@ -213,3 +213,11 @@ func environment(user host.User, more ...string) []string {
 // toolPipeDelay is how long to wait, after a tool has exited, for its leftover descendants to close
 // the output pipes.
 const toolPipeDelay = 2 * time.Second
+
+// FileCommandTimeout limits an archive or restore command that runs without an operator watching.
+const FileCommandTimeout = 5 * time.Minute
+
+// FileCommand returns the arguments that run an archive or restore command for one file.
+func FileCommand(command, name, path string) []string {
+	return []string{"/bin/sh", "-c", strings.NewReplacer("%%", "%", "%f", name, "%p", path, "%r", strings.Repeat("0", 24)).Replace(command)}
+}

@@ -176,14 +176,15 @@ func (r *Replacement) relink(sites []Site) error {
 		if s.Link == "" || s.From == "" && s.Link != "pg_wal" {
 			continue
 		}
-		if err := r.replaceLink(path, s.Target); err != nil {
+		if err := r.ReplaceLink(path, s.Target); err != nil {
 			return fmt.Errorf("could not create symlink to %s: %w", s.Dir, err)
 		}
 	}
 	return nil
 }
 
-func (r *Replacement) replaceLink(path, target string) error {
+// ReplaceLink durably points a symlink at a target.
+func (r *Replacement) ReplaceLink(path, target string) error {
 	return r.User.Effects.Run("link "+filepath.Base(path), func() error {
 		return errors.Join(host.RemoveIfExists(path), os.Symlink(target, path), r.User.OwnLink(path), host.SyncDir(filepath.Dir(path)))
 	})

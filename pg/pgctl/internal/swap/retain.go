@@ -332,7 +332,7 @@ func (r *Replacement) finishRetention(journal retention) error {
 	}
 	dir := journal.Parts[0].To
 	for _, p := range journal.Parts[1:] {
-		if err := r.replaceLink(filepath.Join(dir, p.Link), p.To); err != nil {
+		if err := r.ReplaceLink(filepath.Join(dir, p.Link), p.To); err != nil {
 			return fmt.Errorf("could not create symlink to %s: %w", p.To, err)
 		}
 	}

@@ -176,8 +176,28 @@ func (a *Archive) readHistory(timeline pg.Timeline) error {
 	if err != nil {
 		return fmt.Errorf("invalid history file %s: %w", HistoryName(timeline), err)
 	}
-	a.paths[timeline] = newPath(timeline, history)
-	return nil
+	p := newPath(timeline, history)
+	own, err := a.belongsToBackup(p)
+	if own {
+		a.paths[timeline] = p
+	}
+	return err
+}
+
+// belongsToBackup reports whether a timeline is part of the backup's database system. An archive can
+// hold several major versions, each of which starts with timeline 1, and only segments name their system.
+func (a *Archive) belongsToBackup(p path) (bool, error) {
+	for i := len(p) - 1; i > 0; i-- {
+		first, parent := a.backup.Geometry.FileName(p[i].timeline, p[i].from), a.backup.Geometry.FileName(p[i-1].timeline, p[i].from-1)
+		for _, name := range []string{first, parent + ".partial", parent} {
+			if data, err := a.fetch(name); err != nil || len(data) >= SegmentHeaderSize {
+				return err == nil && order.Uint64(data[systemAt:]) == a.backup.System, err
+			}
+			a.missing[name] = true
+		}
+	}
+	// History files remain when old WAL expires.
+	return p.contains(a.backup.Checkpoint), nil
 }
 
 // Newest returns the highest timeline ID in use. A placeholder history file counts as a use.

@@ -1,0 +1,160 @@
+package former
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
+	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/pg/pgctl/internal/process"
+)
+
+// A primary that stops archives nothing, and normally its successor archives the rest of its WAL. Data
+// that was replaced has no successor, so this file archives that WAL from the retained data.
+
+// findUnarchived returns the files that a stopped primary has not archived, up to the segment that
+// contains the end position.
+func findUnarchived(dataDir string, end pg.LSN) ([]string, error) {
+	dir := filepath.Join(dataDir, "pg_wal")
+	files, err := datadir.Waiting(dataDir)
+	files = slices.DeleteFunc(files, func(name string) bool {
+		info, err := os.Stat(filepath.Join(dir, name))
+		if err != nil {
+			return errors.Is(err, fs.ErrNotExist)
+		}
+		size := uint64(info.Size()) //nolint:gosec // a size is not negative
+		_, next, isSegment := datadir.SegmentEnd(name, size)
+		return isSegment && next-pg.LSN(size) > end
+	})
+	// A clean shutdown completes the last segment with commits. pg_upgrade renames the control file.
+	control, errControl := datadir.ReadControl(dataDir)
+	if errors.Is(errControl, fs.ErrNotExist) || control.State == datadir.StateShutDown {
+		return files, err
+	}
+	last, errLast := lastSegment(dataDir)
+	if errLast == nil && !slices.Contains(files, last) {
+		files = append(files, last)
+	}
+	return files, errors.Join(err, errLast)
+}
+
+// lastSegment returns the name of the segment in which a server's WAL ends. Its timeline never
+// continues, because data that is taken back starts a new one.
+func lastSegment(dataDir string) (string, error) {
+	dir := filepath.Join(dataDir, "pg_wal")
+	data, err := datadir.ReadBackup(dataDir)
+	if err != nil {
+		return "", err
+	}
+	end, err := datadir.End(dir, data.Geometry, data.Checkpoint.LSN)
+	if err != nil {
+		return "", err
+	}
+	timeline, err := datadir.TimelineOf(dir, data.Geometry, end)
+	return data.Geometry.FileName(timeline, end-1), err
+}
+
+// controlFile returns the path of the control file, which pg_upgrade --link renames.
+func (n moveState) controlFile() string {
+	path := datadir.ControlPath(n.Dir)
+	if _, err := os.Stat(path + ".old"); err == nil {
+		return path + ".old"
+	}
+	return path
+}
+
+// unarchived returns the files of retained data that remain to be archived.
+func (n moveState) unarchived() []string {
+	if n.Phase != kept {
+		return nil
+	}
+	status, files := filepath.Join(n.walDir(), "archive_status"), slices.Clone(n.Unarchived)
+	if n.Unarchived == nil { // A primary that was fenced has not shut down cleanly.
+		if control, err := datadir.ReadControlFile(n.controlFile()); err == nil && control.State == datadir.StateShutDown {
+			marks, _ := filepath.Glob(filepath.Join(datadir.EscapeGlob(status), "*.ready")) // the pattern is valid
+			for _, mark := range marks {
+				files = append(files, strings.TrimSuffix(filepath.Base(mark), ".ready"))
+			}
+		}
+	}
+	return slices.DeleteFunc(files, func(name string) bool {
+		_, err := os.Stat(filepath.Join(status, name+".done"))
+		return err == nil
+	})
+}
+
+// Unarchived returns the paths of the retained WAL files that Archive has yet to archive.
+func (k *Keeper) Unarchived() (paths []string, _ error) {
+	moveStates, err := k.moveStates()
+	for _, n := range moveStates {
+		for _, name := range n.unarchived() {
+			paths = append(paths, filepath.Join(n.walDir(), name))
+		}
+	}
+	return paths, err
+}
+
+// Archive archives the files that Unarchived returns. The commands are those of pgctl.Archive. The
+// replacement must have taken effect, and a server may be running on the new data.
+func (k *Keeper) Archive(ctx context.Context, command, restoreCommand string) error {
+	moveStates, err := k.moveStates()
+	for _, n := range moveStates {
+		err = errors.Join(err, k.archiveData(ctx, n, command, restoreCommand))
+	}
+	return err
+}
+
+func (k *Keeper) archiveData(ctx context.Context, n moveState, command, restoreCommand string) error {
+	files := n.unarchived()
+	if len(files) == 0 {
+		return nil
+	}
+	// pgBackRest compares a file with the control file of the data directory, so it gets a directory
+	// that has the old one. In asynchronous mode, it would use the running server's queue.
+	view, err := os.MkdirTemp("", "pghad-archive-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(view) //nolint:errcheck // only temporary files and links
+	if err := errors.Join(
+		k.user.Own(view), k.user.MakeDir(filepath.Join(view, "global"), 0o700),
+		k.user.CopyFile(datadir.ControlPath(view), n.controlFile()), os.Symlink(n.walDir(), filepath.Join(view, "pg_wal")),
+	); err != nil {
+		return err
+	}
+	run := func(command, name, path string) error {
+		ctx, cancel := context.WithTimeout(ctx, process.FileCommandTimeout)
+		defer cancel()
+		environment := []string{"env", "PGBACKREST_PG1_PATH=" + view, "PGBACKREST_ARCHIVE_ASYNC=n"}
+		tool := process.Tool{Argv: append(environment, process.FileCommand(command, name, path)...), Dir: k.cfg.DataDir}
+		_, err := process.Programs{User: k.user}.Execute(ctx, tool)
+		return err
+	}
+	for _, name := range files {
+		path, fetched := filepath.Join(view, "pg_wal", name), filepath.Join(view, "RECOVERYXLOG")
+		// Many commands refuse a file that the archive already has.
+		if err := run(command, name, path); err != nil {
+			if errors.Join(host.RemoveIfExists(fetched), run(restoreCommand, name, fetched)) != nil || !sameContent(path, fetched) {
+				return fmt.Errorf("could not archive %s: %w", filepath.Join(n.walDir(), name), err)
+			}
+		}
+		if err := datadir.MarkArchived(k.user, view, name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func sameContent(a, b string) bool {
+	first, errFirst := os.ReadFile(a)   //nolint:gosec // a WAL file
+	second, errSecond := os.ReadFile(b) //nolint:gosec // a WAL file
+	return errFirst == nil && errSecond == nil && bytes.Equal(first, second)
+}

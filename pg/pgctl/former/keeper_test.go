@@ -1,0 +1,88 @@
+package former_test
+
+import (
+	"errors"
+	"log/slog"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/test/testbed"
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/former"
+	"github.com/pghad/pghad/pg/pgctl/major"
+)
+
+const first, second, third = "000000010000000000000001", "000000010000000000000002", "000000010000000000000003"
+
+// newKeeper returns the keeper of data that has three unarchived segments on a WAL volume, and a function
+// that runs a script in their common parent directory.
+func newKeeper(t *testing.T) (_ *former.Keeper, dir string, shell func(string) string) {
+	t.Helper()
+	account, err := testbed.ServerAccount()
+	if err != nil {
+		testbed.Skipf(t, "an account for PostgreSQL: %v", err)
+	}
+	dir = filepath.Join(testbed.Dir(t), "node")
+	require.NoError(t, account.MakeDir(dir))
+	shell = func(script string) string {
+		t.Helper()
+		cmd := account.Command("sh", "-ec", script, "sh", first, second, third)
+		cmd.Dir = dir
+		out, err := cmd.CombinedOutput()
+		require.NoError(t, err, "%s", out)
+		return strings.Join(strings.Fields(string(out)), " ")
+	}
+	shell(`mkdir -p state archive data/global wal/archive_status; echo 15 >data/PG_VERSION; ln -s ../wal data/pg_wal
+ for f; do truncate -s 1M wal/$f; touch wal/archive_status/$f.ready; done`)
+	keeper, err := former.New(former.Config{DataDir: dir + "/data", StateDir: dir + "/state", Logger: slog.New(slog.DiscardHandler)})
+	require.NoError(t, err)
+	return keeper, dir, shell
+}
+
+func TestArchive(t *testing.T) {
+	t.Parallel()
+	keeper, _, shell := newKeeper(t)
+	require.NoError(t, keeper.SetAsidePrimary(former.Data{}, 2<<20+40))
+	archive := func() (int, error) {
+		failure := keeper.Archive(t.Context(), "test ! -e ../archive/%f && cp %p ../archive/%f", "cp ../archive/%f %p")
+		left, err := keeper.Unarchived()
+		require.NoError(t, err)
+		return len(left), failure
+	}
+	shell("truncate -s 1M archive/$1; echo different >archive/$2")
+	left, err := archive()
+	require.ErrorContains(t, err, second)
+	require.Equal(t, 1, left)
+	shell("rm archive/$2")
+	left, err = archive()
+	require.NoError(t, err)
+	require.Zero(t, left)
+	require.Equal(t, first+" "+second, shell("ls archive"))
+}
+
+func TestWALVolume(t *testing.T) {
+	t.Parallel()
+	keeper, dir, shell := newKeeper(t)
+	shell("mkdir -p made/pg_wal/archive_status; touch made/pg_wal/new; echo 18 >made/PG_VERSION")
+	for range 2 { // as after a crash
+		require.NoError(t, errors.Join(keeper.SetAside(former.Data{Shared: true}), keeper.Place(dir+"/made")))
+	}
+	require.Equal(t, "../wal archive_status new pgsql_tmp.pghad.former-0", shell("readlink data/pg_wal; ls wal; test -e data.former-0/pg_wal/$1"))
+	left, err := keeper.Unarchived()
+	require.NoError(t, err)
+	require.Empty(t, left, "only the last primary archives")
+	require.NoError(t, keeper.Undo(0))
+	require.Equal(t, "../wal "+first+" "+second+" "+third+" archive_status", shell("readlink data/pg_wal; ls wal"))
+}
+
+// A data directory that is a mount point keeps the working directories of an upgrade when its data leaves.
+func TestWorkingDirectoriesAreNotData(t *testing.T) {
+	t.Parallel()
+	keeper, _, shell := newKeeper(t)
+	shell("rm -r data/*; mkdir data/pgsql_tmp.pghad.made.rehearsal data/" + major.SeedDir)
+	_, err := keeper.Inspect()
+	require.ErrorIs(t, err, pg.ErrNoData)
+}

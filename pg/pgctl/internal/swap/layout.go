@@ -1,0 +1,115 @@
+package swap
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+
+	"github.com/pghad/pghad/pg/pgctl/internal/host"
+)
+
+// This file keeps the WAL on its own volume when a tool has created data with a plain pg_wal.
+
+// SaveLinks records the linked directories of data that is about to be moved away, so that the data
+// that replaces it uses the same volumes.
+func (r *Replacement) SaveLinks(data Site, linked []Site) error {
+	return r.linksFile().Write(slices.DeleteFunc(slices.Clone(linked), func(s Site) bool { return host.Within(s.Dir, data.Dir) }))
+}
+
+// SavedWALSite returns the WAL directory that SaveLinks has recorded, or the zero value.
+func (r *Replacement) SavedWALSite() (Site, error) {
+	linked, _, err := r.linksFile().Read()
+	return walSite(linked), err
+}
+
+func walSite(sites []Site) Site {
+	if i := slices.IndexFunc(sites, func(s Site) bool { return s.Link == "pg_wal" }); i >= 0 {
+		return sites[i]
+	}
+	return Site{}
+}
+
+// AddWALSite moves the WAL of a finished copy to the node's WAL volume, if there is one, unless the
+// copy already has a link.
+func (r *Replacement) AddWALSite(journal *Journal) error {
+	dir := journal.Sites[0].NewDir()
+	if !isDir(filepath.Join(dir, "pg_wal")) {
+		return nil
+	}
+	linked, err := r.linksToKeep()
+	site := walSite(linked)
+	if err != nil || site.Dir == "" || host.Within(site.Dir, journal.Sites[0].Dir) {
+		return err
+	}
+	journal.Sites = append(journal.Sites, site)
+	if err := r.JournalFile().Write(*journal); err != nil {
+		return err
+	}
+	return r.MoveWAL(dir, site.NewDir(), site.NewDir())
+}
+
+// MoveWAL moves the WAL of a stopped server to a directory, and makes pg_wal a link with the given
+// target. Repeating the call resumes it.
+func (r *Replacement) MoveWAL(dataDir, to, target string) error {
+	link := filepath.Join(dataDir, "pg_wal")
+	from, errFrom := FollowLinks(link)
+	to, errTo := FollowLinks(to)
+	err := errors.Join(errFrom, errTo, r.User.MakeDir(to, 0o700))
+	// Any other link has come with a backup, and may lead to the WAL of a running server.
+	if owned := isDir(link) || IsReserved(filepath.Base(from)); err == nil && owned && from != to {
+		err = r.moveTree(from, to)
+	}
+	if err != nil {
+		return fmt.Errorf("could not move the WAL to %s: %w", to, host.FileFault(to, err))
+	}
+	return r.ReplaceLink(link, target)
+}
+
+// moveTree moves the content of a directory, also between file systems, and removes the directory.
+func (r *Replacement) moveTree(from, to string) error {
+	entries, err := os.ReadDir(from)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	for _, entry := range entries {
+		info, err := entry.Info()
+		source, target := filepath.Join(from, entry.Name()), filepath.Join(to, entry.Name())
+		switch {
+		case err != nil, IsReserved(entry.Name()):
+		case entry.IsDir():
+			if err = r.User.MakeDir(target, info.Mode().Perm()); err == nil {
+				err = r.moveTree(source, target)
+			}
+		default:
+			if err = os.Rename(source, target); errors.Is(err, syscall.EXDEV) {
+				err = errors.Join(host.RemoveIfExists(target), host.CopyPrefix(target, source, info.Mode().Perm(), -1), r.User.Own(target))
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := errors.Join(host.SyncDir(to), host.SyncDir(filepath.Dir(to))); err != nil {
+		return err
+	}
+	return r.User.RemoveAll(from)
+}
+
+// LinkNewDirs creates the directories of a copy, with the links that lead to them.
+func (r *Replacement) LinkNewDirs(sites []Site) error {
+	dir := sites[0].NewDir()
+	err := errors.Join(r.User.MakeDir(dir, 0o700), r.User.MakeDir(filepath.Join(dir, "pg_tblspc"), 0o700))
+	for _, s := range sites[1:] {
+		if s.From != "" || s.Link == "pg_wal" {
+			err = errors.Join(err, r.User.MakeDir(s.NewDir(), 0o700), r.ReplaceLink(filepath.Join(dir, s.Link), s.NewDir()))
+		}
+	}
+	return err
+}
