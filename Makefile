@@ -15,6 +15,7 @@ demo: ## start a local three-node cluster and watch it fail over (ARGS=...)
 	@scripts/demo $(ARGS)
 
 chaos: ## inject faults into a real cluster and write a report (ARGS="-out DIR ..."; see docs/chaos.md)
+	@scripts/module .cache/modules
 	@scripts/go run ./test/chaos $(ARGS)
 
 check: vet ## run go vet and the tests that need no server and no root
@@ -34,9 +35,10 @@ bench: ## compare downtime with Patroni and pg_auto_failover, and write docs/ben
 	@patroni=$$(scripts/patroni) || echo "bench: continuing with the installed Patroni" >&2; \
 	scripts/go run ./test/bench $${patroni:+-patroni "$$patroni"} $(ARGS)
 
-build: ## build bin/pghad and bin/pghad-guard
+build: ## build bin/pghad, bin/pghad-guard and, with a C compiler, the PostgreSQL module
 	scripts/go build -o bin/pghad ./cmd/pghad
 	scripts/go build -ldflags='-s -w' -o bin/pghad-guard ./cmd/pghad-guard
+	@scripts/module bin/modules
 
 package: ## build bin/pghad_VERSION_ARCH.deb, an .rpm and a .tar.gz
 	@scripts/package

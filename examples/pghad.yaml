@@ -100,6 +100,7 @@ postgres:
 
   #monitor_user: monitor      # non-superuser role for status queries
   #self_check_timeout: 2s     # timeout for the test write on the primary
+  #protect_commits: false      # true keeps a canceled commit waiting until it is replicated
   #member_slots_ttl: 168h     # by default, the slot of a departed node is kept indefinitely
   #slots:                     # permanent replication slots
     #barman: physical

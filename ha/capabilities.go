@@ -21,6 +21,7 @@ type capabilities struct {
 	pinger            pg.Pinger
 	recoveryChecker   pg.RecoveryChecker
 	retainer          pg.Retainer
+	segmentSwitcher   pg.SegmentSwitcher
 	sessionChecker    pg.SessionChecker
 	streamChecker     pg.StreamChecker
 	suspender         pg.Suspender
@@ -43,6 +44,7 @@ func capabilitiesOf(controller pg.Controller) (c capabilities) {
 	c.pinger, _ = pg.As[pg.Pinger](controller)
 	c.recoveryChecker, _ = pg.As[pg.RecoveryChecker](controller)
 	c.retainer, _ = pg.As[pg.Retainer](controller)
+	c.segmentSwitcher, _ = pg.As[pg.SegmentSwitcher](controller)
 	c.sessionChecker, _ = pg.As[pg.SessionChecker](controller)
 	c.streamChecker, _ = pg.As[pg.StreamChecker](controller)
 	c.suspender, _ = pg.As[pg.Suspender](controller)

@@ -82,7 +82,7 @@ func (l *leader) status(records record.Cluster, server pg.Status) (status record
 	}
 	status = record.Status{Term: term.Term, Gate: gate, Tracker: term.tracking, Stalled: l.stalled(), CannotCommit: term.cannotCommit}
 	status.WritesRefused, status.CannotCommit = server.WritesRefused, cmp.Or(status.CannotCommit, server.WritesRefused)
-	status.Committed = l.observer.committed(records)
+	status.Committed, status.ProtectsCommits = l.observer.committed(records), term.state.Served.ProtectsCommits
 	if len(server.Logical.Slots)+len(server.Logical.Subscriptions) > 0 {
 		status.Logical = server.Logical
 	}

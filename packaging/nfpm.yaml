@@ -22,6 +22,9 @@ suggests: [postgresql, etcd-server]
 contents:
   - src: bin/*
     dst: /usr/bin/
+  - src: lib/pghad/
+    dst: /usr/lib/pghad/
+    type: tree
   - src: pghad.service
     dst: /usr/lib/systemd/system/pghad.service
   - src: pghad-pgbouncer.service
@@ -59,5 +62,8 @@ scripts:
   preremove: preremove
   postremove: postremove
 
+overrides:
+  deb:
+    depends: [libc6] # for the PostgreSQL module
 rpm:
   summary: High availability for PostgreSQL

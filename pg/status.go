@@ -113,6 +113,8 @@ type Status struct {
 	// Writes is a counter of a primary that changes soon after a client has written. The WAL
 	// position cannot show that, because SelfCheck writes too. A controller may leave it zero.
 	Writes uint64
+	// ProtectsCommits is true if a commit keeps waiting for the standbys when its client cancels it.
+	ProtectsCommits bool
 	// WaitingCommit is the lowest transaction ID whose commit is waiting for the primary's standbys, or
 	// zero if there is none. A controller may leave it zero.
 	WaitingCommit uint64

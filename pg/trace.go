@@ -241,3 +241,7 @@ func (o tracedOptional) OldestTransaction(ctx context.Context) (time.Duration, b
 func (o tracedOptional) CheckFitness(ctx context.Context, host string, suspects []string) (Fitness, error) {
 	return begin[Fitness](ctx, o.traced, "CheckFitness")(inner[FitnessChecker](o).CheckFitness(ctx, host, suspects))
 }
+
+func (o tracedOptional) SwitchSegment(ctx context.Context) error {
+	return o.traced.begin(ctx, "SwitchSegment")(inner[SegmentSwitcher](o).SwitchSegment(ctx))
+}

@@ -48,6 +48,7 @@ patroni_xlog_paused gauge
 patroni_xlog_received_location counter
 patroni_xlog_replayed_location counter
 pghad_build_info gauge version
+pghad_canceled_commits_protected gauge
 pghad_cannot_commit gauge
 pghad_data_copies_total counter method result
 pghad_disk_full gauge

@@ -75,6 +75,10 @@ func stateGauges() []gauge {
 			name: "pghad_write_lease_remaining_seconds", help: "Time until this node's write lease expires unless it is renewed; 0 on a replica, +Inf if unlimited (as in maintenance mode).",
 			read: readLease,
 		},
+		{
+			name: "pghad_canceled_commits_protected", help: "1 if the running server keeps a canceled commit waiting until it is replicated.",
+			read: readProtection,
+		},
 		primaryOnly("pghad_quorum_nodes", "Number of nodes in the quorum, including the primary.", func(_ view, recorded quorum.Config) int {
 			return len(recorded.D())
 		}),
@@ -117,6 +121,15 @@ func readLease(v view, emit func(float64, ...string)) {
 		emit(math.Inf(1))
 	default:
 		emit(max(0, left.Seconds()))
+	}
+}
+
+func readProtection(v view, emit func(float64, ...string)) {
+	switch {
+	case v.Server.ProtectsCommits:
+		emit(1)
+	case v.Server.Health == pg.HealthAlive && !v.Witness:
+		emit(0)
 	}
 }
 

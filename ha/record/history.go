@@ -35,6 +35,9 @@ type Term struct {
 	// LostSlots is the comma-separated list of the former primary's logical replication slots that this
 	// term's primary did not have.
 	LostSlots string
+	// Protected is true if the former primary is known to have kept canceled commits waiting. Otherwise
+	// a failover may have lost such commits even if Loss is nil.
+	Protected bool
 }
 
 // Cause is the reason why a term began. The values are stable.
@@ -151,6 +154,7 @@ type termExtra struct {
 	Nonce     string      `json:"nonce,omitempty"`
 	Covers    pg.Position `json:"covers,omitzero"`
 	LostSlots string      `json:"lost_slots,omitempty"`
+	Protected bool        `json:"protected,omitempty"`
 }
 
 // MarshalJSON encodes the entry in the format described for History.
@@ -164,7 +168,7 @@ func (t Term) MarshalJSON() ([]byte, error) {
 	case t.Cause == CauseSwitchover:
 		reason = string(t.Cause)
 	}
-	return json.Marshal([]any{t.Parent, uint64(t.SwitchAt), reason, t.At, t.Primary, termExtra{t.ID, t.Timeline, uint64(t.Begins), t.Loss, t.Cause, t.Report, t.Origin, t.Nonce, t.Covers, t.LostSlots}})
+	return json.Marshal([]any{t.Parent, uint64(t.SwitchAt), reason, t.At, t.Primary, termExtra{t.ID, t.Timeline, uint64(t.Begins), t.Loss, t.Cause, t.Report, t.Origin, t.Nonce, t.Covers, t.LostSlots, t.Protected}})
 }
 
 // UnmarshalJSON decodes the format that MarshalJSON writes.
@@ -188,7 +192,7 @@ func (t *Term) UnmarshalJSON(data []byte) error {
 	}
 	t.SwitchAt, t.ID, t.Timeline, t.Loss = pg.LSN(lsn), extra.Term, extra.Timeline, extra.Loss
 	t.Begins, t.Cause, t.Report, t.Origin = pg.LSN(extra.Begins), extra.Cause, extra.Report, extra.Origin
-	t.Nonce, t.Covers, t.LostSlots = extra.Nonce, extra.Covers, extra.LostSlots
+	t.Nonce, t.Covers, t.LostSlots, t.Protected = extra.Nonce, extra.Covers, extra.LostSlots, extra.Protected
 	return nil
 }
 

@@ -253,6 +253,8 @@ type Member struct {
 	StandbyClusters bool `json:"standby_clusters,omitempty"`
 	// Witnesses is true if the node supports clusters with a witness.
 	Witnesses bool `json:"witnesses,omitempty"`
+	// ProtectsCommits is the server's pg.Status.ProtectsCommits.
+	ProtectsCommits bool `json:"protects_commits,omitempty"`
 	// ManualFailover is true if the node demands that only an operator replaces the primary.
 	ManualFailover bool `json:"manual_failover,omitempty"`
 	// Level identifies the node's later capabilities. From level 1, it survives an interrupted
@@ -422,6 +424,9 @@ type Status struct {
 	// Peak is set in a standby cluster. It is not lowered while the source has no primary from which
 	// the WAL could be fetched again.
 	Peak Peak `json:"peak,omitzero"`
+	// ProtectsCommits is the primary's pg.Status.ProtectsCommits. Unlike its member record, this one
+	// outlives the primary.
+	ProtectsCommits bool `json:"protects_commits,omitempty"`
 	// Stalled means that commits are waiting and too few members flush WAL. It prompts the replicas
 	// to probe the primary; see Member.Unreachable.
 	Stalled bool `json:"stalled,omitempty"`

@@ -69,6 +69,10 @@ func (r Reading) Judge() Verdict {
 		v = r.withoutLeader(err)
 		v.Details = append(v.Details, r.noDataHint()...)
 	}
+	if v.Code == Stalled && r.Status.Value.ProtectsCommits {
+		v.Details = append(v.Details, "Waiting commits cannot be canceled or terminated, so they can fill every connection slot. "+
+			"They finish when a standby confirms them, or with a single copy after sudo pghad edit-config --set strict=false.")
+	}
 	v.Details = append(v.Details, r.extraDetails(v, err == nil)...)
 	if v.Details == nil {
 		v.Details = []string{}

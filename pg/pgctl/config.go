@@ -96,6 +96,12 @@ type Config struct {
 	// each in its own transaction. Default: none.
 	InitSQL func() ([]string, error) `json:"-"`
 
+	// CommitModule lists the possible paths of pghad_hold.so, which keeps a canceled commit waiting until
+	// it is replicated. {major} is replaced with the major version, and $libdir works as in PostgreSQL.
+	// The server preloads the first one that it can load. If there is none, it starts without the module,
+	// and pg.Status.ProtectsCommits is false. Default: no module.
+	CommitModule []string
+
 	// Archive configures WAL archiving. Default: disabled.
 	Archive Archive
 	// CloneCommand, if set, replaces pg_basebackup for clones. It is a program and its arguments,

@@ -25,6 +25,13 @@ func (s *sessions) dialAnyDatabase(ctx context.Context, user string, settings ma
 	if refusal == nil {
 		return &client.Session{Conn: conn}, nil
 	}
+	// Commits that cannot be canceled may fill even the superusers' slots, and only the controller can
+	// release them. A replication connection can run SQL too, and takes a slot of the walsenders.
+	if client.SQLState(refusal) == client.TooManyConnections && user == s.cfg.Superuser && len(*s.commitModule.Load()) > 0 && !s.server.filesShowStandby() {
+		if conn, err := s.dialWithin(ctx, user, s.cfg.Database, overlay(settings, map[string]string{"replication": "database"}), timeout); err == nil {
+			return &client.Session{Conn: conn, Substitute: true}, nil
+		}
+	}
 	if state := client.SQLState(refusal); state != client.UndefinedDatabase && state != client.NotInPrerequisiteState {
 		return nil, refusal
 	}
@@ -65,10 +72,12 @@ func (s *sessions) findSubstitute(ctx context.Context) (string, error) {
 // database. Otherwise it reports the problem and leaves the name to the administrator.
 func (r *replicationRole) restoreDatabase(ctx context.Context, s *client.Session) error {
 	name := pg.QuoteIdentifier(r.cfg.Database)
-	rows, err := s.Rows(ctx, "SELECT FROM pg_database WHERE datname ="+client.QuoteLiteral(r.cfg.Database))
+	rows, err := s.Rows(ctx, "SELECT datallowconn AND datconnlimit <> -2 FROM pg_database WHERE datname ="+client.QuoteLiteral(r.cfg.Database))
 	switch {
 	case err != nil:
 		return err
+	case len(rows) > 0 && rows[0][0] == "t": // The server only lacks a free slot.
+		return nil
 	case len(rows) > 0:
 		return r.databaseFault("accepts no connections", "run ALTER DATABASE "+name+" ALLOW_CONNECTIONS true on the primary, or drop the database and create it again")
 	case r.settings.current().GateOpen || r.cfg.UnmanagedRole:

@@ -229,17 +229,19 @@ func (l *launcher) launch(ctx context.Context, edit func(*conf.State), warrant p
 	if _, err := l.config.prepare(func(s *conf.State) { s.Withdrawn = false; edit(s) }); err != nil {
 		return err
 	}
+	preload := l.server.moduleOptions(ctx)
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
 	if err := checkWarrant(warrant); err != nil {
 		return err
 	}
-	server, err := l.server.spawn(ctx, warrant != nil)
+	server, err := l.server.spawn(ctx, warrant != nil, preload)
 	if err != nil {
 		return err
 	}
 	l.log.Info("started PostgreSQL", "pid", server.pid, "standby", warrant == nil)
+	defer l.server.forgetModuleOptions()
 	return l.awaitReady(ctx, server, warrant)
 }
 

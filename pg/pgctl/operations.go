@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pghad/pghad/internal/warn"
@@ -532,6 +533,9 @@ func (c *Controller) Reconfigure(ctx context.Context, s Settings) error {
 	}
 	if err != nil {
 		return fmt.Errorf("change configuration: %w", err)
+	}
+	if s.CommitModule != nil {
+		c.commitModule.Store(new(slices.Clone(*s.CommitModule)))
 	}
 	return nil
 }

@@ -369,3 +369,10 @@ func (p *promoter) finishPromotion(next pg.Timeline, kept pg.Position) (pg.Promo
 	p.scheduleCheckpoint(mayRewind && p.recyclesMuchWAL(promotion.SwitchAt))
 	return promotion, nil
 }
+
+// SwitchSegment implements pg.SegmentSwitcher.
+func (c *Controller) SwitchSegment(ctx context.Context) error {
+	ctx, cancel := c.server.whileWorking(ctx, c.cfg.PromoteTimeout, "WAL segment switch")
+	defer cancel()
+	return c.sessions.withProbe(ctx, "could not switch the WAL segment", func(p *probe) error { return p.Exec(ctx, "SELECT pg_switch_wal()") })
+}

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -69,14 +70,22 @@ func (p *server) serving() bool {
 	return p.postmaster != nil && !p.postmaster.stopRequested
 }
 
-// spawn starts the postmaster. The writable argument is true if the server starts as a primary.
-func (p *server) spawn(ctx context.Context, writable bool) (*postmaster, error) {
+// spawn starts the postmaster. The writable argument is true if the server starts as a primary,
+// and preload is the result of moduleOptions.
+func (p *server) spawn(ctx context.Context, writable bool, preload []string) (*postmaster, error) {
 	options := p.diagnosticOptions(ctx)
-	server, err := p.spawnWith(ctx, p.runner, writable, options...)
+	server, err := p.spawnWith(ctx, p.runner, writable, append(options, preload...)...)
 	if err == nil {
 		server.diagnostic = len(options) > 0
 	}
 	return server, err
+}
+
+// configuredValue returns the value that the configuration files give a parameter.
+func (p *server) configuredValue(ctx context.Context, name string) (string, error) {
+	output, err := p.programs.Run(ctx, "", "postgres", "-C", name, "-D", p.cfg.DataDir)
+	output = strings.TrimSuffix(output, "\n")
+	return output[strings.LastIndexByte(output, '\n')+1:], err // log messages may precede it
 }
 
 // spawnWith starts the postmaster with the given runner and command-line options.

@@ -242,7 +242,10 @@ func (s *sessions) with(ctx context.Context, kept *persistentSession, work func(
 		if err != nil {
 			return err
 		}
-		if _, err := session.Conn.Prepare(ctx, statusStatement, fmt.Sprintf(statusQuery, overriddenQuery()), nil); err != nil {
+		if !session.Substitute {
+			_, err = session.Conn.Prepare(ctx, statusStatement, fmt.Sprintf(statusQuery, overriddenQuery()), nil)
+		}
+		if err != nil {
 			session.Close()
 			return client.WithCause(ctx, err)
 		}

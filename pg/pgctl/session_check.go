@@ -3,7 +3,6 @@ package pgctl
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 
@@ -124,7 +123,7 @@ func (s *sessions) trySession(thorough bool) error {
 		return err
 	}
 	if thorough {
-		err = p.Conn.ExecParams(s.lifetime, fmt.Sprintf(statusQuery, overriddenQuery()), [][]byte{{}}, nil, nil, nil).Read().Err
+		err = p.Exec(s.lifetime, plainStatusQuery())
 	}
 	if thorough && err == nil {
 		err = p.Exec(s.lifetime, fenceQuery)

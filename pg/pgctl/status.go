@@ -111,6 +111,13 @@ func (o *observer) queryStatus(ctx context.Context) (row statusRow, err error) {
 	ctx, cancel := o.withStatementTimeout(ctx, "status query on the local server")
 	defer cancel()
 	err = o.sessions.withMonitor(ctx, func(s *client.Session) error {
+		if s.Substitute {
+			text, err := s.Row(ctx, plainStatusQuery())
+			if err != nil {
+				return err
+			}
+			return json.Unmarshal([]byte(text[0]), &row)
+		}
 		known := cmp.Or(o.lastSettings.Load(), &settingsRow{})
 		result := s.Conn.ExecPrepared(ctx, statusStatement, [][]byte{[]byte(known.Loaded)}, nil, nil).Read()
 		if result.Err != nil {
@@ -222,6 +229,7 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 	slices.Sort(status.Overridden)
 	status.Overridden = slices.Compact(status.Overridden)
 	o.config.restoreOverridden(status.Overridden)
+	status.ProtectsCommits = row.Settings.Protects
 	status.Startup = row.Startup
 	status.StartedAt = row.Started
 	var err error
@@ -329,8 +337,14 @@ SELECT json_build_object(
  'logical', ` + logicalQuery + `,
  'settings', CASE WHEN r.loaded IS DISTINCT FROM $1 THEN (SELECT json_build_object('loaded', r.loaded,
    'pending', json_agg(name ORDER BY name) FILTER (WHERE pending_restart),
+   'protects', bool_or(name = 'pghad_hold.active'),
    'overridden', %s) FROM pg_settings) END
 )::text FROM (SELECT pg_is_in_recovery() AS recovery, pg_backend_pid() || ' ' || extract(epoch FROM pg_conf_load_time()) AS loaded) r`
+
+// plainStatusQuery returns statusQuery for the simple protocol, which a replication connection requires.
+func plainStatusQuery() string {
+	return strings.Replace(fmt.Sprintf(statusQuery, overriddenQuery()), "$1", "NULL", 1)
+}
 
 // overriddenQuery returns the SQL expression that lists the managed settings whose effective value
 // comes from another file, through ALTER SYSTEM or an edit and a reload. It excludes settings that
@@ -375,6 +389,7 @@ type settingsRow struct {
 	Loaded     string   `json:"loaded"` // identifies the session and its last reload
 	Pending    []string `json:"pending"`
 	Overridden []string `json:"overridden"`
+	Protects   bool     `json:"protects"`
 }
 
 // receiverRow is pg.Receiver with the JSON keys of statusQuery.

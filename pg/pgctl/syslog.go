@@ -15,9 +15,7 @@ func (p *server) diagnosticOptions(ctx context.Context) []string {
 	if !p.needsMessages.Swap(false) {
 		return nil
 	}
-	output, err := p.programs.Run(ctx, "", "postgres", "-C", "log_destination", "-D", p.cfg.DataDir)
-	output = strings.TrimSuffix(output, "\n")
-	destination := output[strings.LastIndexByte(output, '\n')+1:] // log messages may precede it
+	destination, err := p.configuredValue(ctx, "log_destination")
 	if err != nil || !onlySyslog.MatchString(destination) {
 		return nil
 	}

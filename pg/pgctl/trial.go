@@ -16,6 +16,7 @@ import (
 
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/conf"
+	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
@@ -56,22 +57,11 @@ var relativeTLSFile = regexp.MustCompile(`(certificate|key|list|parameters) (fil
 // libraries and certificates, and creates its socket and shared memory. It then exits by itself,
 // because there is no WAL to recover.
 func (c *configuration) tryStart(dir, like string, parameters map[string]string) error {
-	control, err := os.ReadFile(filepath.Join(like, "global", "pg_control")) //nolint:gosec // the path is in a configured directory
-	if c.cfg.version < trialVersion || errors.Is(err, os.ErrNotExist) {
+	if _, err := os.Stat(datadir.ControlPath(like)); c.cfg.version < trialVersion || errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
-	version, errVersion := host.ReadIfExists(filepath.Join(like, "PG_VERSION"))
-	settings, errSettings := trialSettings(like, parameters)
-	account := c.cfg.account
-	if err := errors.Join(
-		err, errVersion, errSettings, account.MakeDir(dir, 0o700),
-		account.MakeDir(filepath.Join(dir, "global"), 0o700),
-		account.MakeDir(filepath.Join(dir, "pg_notify"), 0o700),
-		account.MakeDir(filepath.Join(dir, "pg_dynshmem"), 0o700),
-		account.WriteFile(filepath.Join(dir, "PG_VERSION"), []byte(version)),
-		account.WriteFile(filepath.Join(dir, "global", "pg_control"), control),
-		account.WriteFile(filepath.Join(dir, conf.HBAFile), []byte("local all all reject\n")),
-	); err != nil {
+	settings, err := trialSettings(like, parameters)
+	if err := errors.Join(err, makeScratchData(c.cfg.account, dir, like)); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(c.lifetime, trialTimeout)
@@ -85,6 +75,20 @@ func (c *configuration) tryStart(dir, like string, parameters map[string]string)
 		return err
 	}
 	return &pg.FaultError{Kind: pg.ErrParameter, Path: c.cfg.BinDir, Err: errors.New("PostgreSQL would not start: " + failure.message), Remedy: failure.remedy}
+}
+
+// makeScratchData creates the files that a postmaster needs until its recovery begins, without an fsync.
+func makeScratchData(account host.User, dir, like string) error {
+	control, errControl := host.ReadIfExists(datadir.ControlPath(like))
+	version, err := host.ReadIfExists(filepath.Join(like, "PG_VERSION"))
+	for _, name := range []string{".", "global", "pg_notify", "pg_dynshmem"} {
+		err = errors.Join(err, account.MakeDir(filepath.Join(dir, name), 0o700))
+	}
+	for name, content := range map[string]string{"PG_VERSION": version, "global/pg_control": control, conf.HBAFile: "local all all reject\n"} {
+		path := filepath.Join(dir, name)
+		err = errors.Join(err, os.WriteFile(path, []byte(content), 0o600), account.Own(path))
+	}
+	return errors.Join(errControl, err)
 }
 
 // trialSettings returns the user's settings for a server in dataDir, by name in lower case. It

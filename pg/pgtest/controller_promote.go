@@ -246,3 +246,19 @@ func (k *Controller) promoted(ctx context.Context, next pg.Timeline) (pg.Promoti
 	})
 	return promotion, err
 }
+
+// SwitchSegment implements pg.SegmentSwitcher.
+func (k *Controller) SwitchSegment(ctx context.Context) error {
+	return k.session(ctx, "switch-segment", func(p *process) error {
+		if !p.writable() {
+			return errors.New("server is not a primary")
+		}
+		if p.s.disk.wal.end()%k.c.cfg.SegmentSize != 0 {
+			p.insert(KindSwitch, nil)
+		}
+		if p.flush(); p.ended() {
+			return pg.ErrNotRunning
+		}
+		return nil
+	})
+}

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"math"
+	"net"
 	"time"
 
 	"github.com/anishathalye/porcupine"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pghad/pghad/ha/hatest"
 	"github.com/pghad/pghad/ha/quorum"
@@ -20,6 +22,7 @@ type clients struct {
 
 	heartbeat *workload.Heartbeat
 	registers *workload.Registers
+	impatient *workload.Impatient // nil unless the servers protect canceled commits
 	stopped   bool
 	history   []workload.RegisterOp
 }
@@ -40,8 +43,41 @@ func (c *clients) start(ctx context.Context, target workload.Target, cluster *te
 	if c.heartbeat, err = workload.StartHeartbeat(workload.HeartbeatConfig{Target: target, Now: c.Ledger.Now}); err != nil {
 		return err
 	}
+	if err := c.startImpatient(ctx, target, cluster); err != nil {
+		return err
+	}
 	c.registers, err = workload.StartRegisters(ctx, workload.RegistersConfig{Target: target, Run: c.Ledger.Run(), Now: c.Ledger.Now})
 	return err
+}
+
+// startImpatient starts clients with a timeout on each node's host, if the module was built.
+func (c *clients) startImpatient(ctx context.Context, target workload.Target, cluster *testbed.Cluster) error {
+	primary, err := target.Config("")
+	if err != nil {
+		return err
+	}
+	conn, err := pgconn.ConnectConfig(ctx, primary)
+	if err != nil {
+		return err
+	}
+	defer conn.Close(ctx) //nolint:errcheck // nothing is pending
+	results, err := conn.Exec(ctx, "SELECT name FROM pg_settings WHERE name = 'pghad_hold.active';"+workload.ImpatientTable).ReadAll()
+	if err != nil || len(results[0].Rows) == 0 {
+		return err
+	}
+	var servers []*pgconn.Config
+	for _, node := range target.Nodes {
+		server, err := target.Config(node.Name)
+		if err != nil {
+			return err
+		}
+		server.DialFunc = func(ctx context.Context, _, address string) (net.Conn, error) {
+			return cluster.DialAt(ctx, node.Name, address)
+		}
+		servers = append(servers, server)
+	}
+	c.impatient = workload.StartImpatient(servers...)
+	return nil
 }
 
 // stop stops all clients. Further calls do nothing.
@@ -53,6 +89,9 @@ func (c *clients) stop() error {
 	err := c.StopClients()
 	if c.heartbeat != nil {
 		c.heartbeat.Stop()
+	}
+	if c.impatient != nil {
+		c.impatient.Stop()
 	}
 	if c.registers != nil {
 		c.history = c.registers.Stop()

@@ -142,6 +142,11 @@ func (r *runner) judge(ctx context.Context) (result, error) {
 			r.walLoss, checkErr = checkErr, nil
 		}
 		r.logf("%d transactions of the WAL load were acknowledged", r.walLoad.Acknowledged())
+		if r.clients.impatient != nil {
+			r.logf("clients with a timeout: %v", r.clients.impatient.Counts())
+		} else {
+			r.logf("NOT TESTED: clients with a timeout, because the module pghad_hold is missing; run make build")
+		}
 	}
 	if checkErr != nil {
 		r.logf("could not compare the rows with the ledger: %v", checkErr)
@@ -290,7 +295,7 @@ func (r *result) evaluate(run *runner, report workload.Report, seen []outage, pa
 		add(string(workload.VerdictLost), "%d acknowledged rows are missing; the first is id %d on %s", r.Lost, report.Lost[0].ID, report.Lost[0].Node)
 	}
 	if run.walLoss != nil && run.o.mode != quorum.ModeAsync {
-		add(string(workload.VerdictLost), "WAL load: %v", run.walLoss)
+		add(string(workload.VerdictLost), "%v", run.walLoss)
 	}
 	if len(report.Resurrected) > 0 {
 		add(string(workload.VerdictError), "rows exist although their writes were classified as failed: %v", report.Resurrected)

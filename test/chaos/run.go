@@ -196,7 +196,7 @@ func (r *runner) makeEnvironment(ctx context.Context, program string) error {
 	}
 	f.cluster, err = testbed.NewCluster(testbed.ClusterConfig{
 		Binary: program, Dir: r.dir, Names: names(r.o.nodes), Store: f.store, Net: net, Mode: string(r.o.mode),
-		Timing: r.timing(), Env: []string{"PGHAD_INITDB_ARGUMENTS=" + segmentArgument},
+		Timing: r.timing(), Env: []string{"PGHAD_INITDB_ARGUMENTS=" + segmentArgument, "PGHAD_POSTGRES_PROTECT_COMMITS=true"},
 		Parameters: map[string]string{
 			"shared_buffers": "32MB", "max_wal_size": "96MB", "min_wal_size": "32MB", "wal_keep_size": "32MB", "max_prepared_transactions": "10",
 		},

@@ -73,7 +73,7 @@ func (r *runner) createWALTables(ctx context.Context) error {
 }
 
 // verifyWAL returns workload.ErrLost if the primary lacks an acknowledged transaction of the WAL
-// load, or another error if it could not find out.
+// load or a row of the clients with a timeout, or another error if it could not find out.
 func (r *runner) verifyWAL(ctx context.Context) error {
 	server, err := r.target().Config("")
 	if err != nil {
@@ -83,6 +83,9 @@ func (r *runner) verifyWAL(ctx context.Context) error {
 		err := r.walLoad.CommitPrepared(ctx, server)
 		if err == nil {
 			err = r.walLoad.Verify(ctx, server)
+		}
+		if err == nil && r.clients.impatient != nil {
+			err = r.clients.impatient.Verify(ctx, server)
 		}
 		if errors.Is(err, workload.ErrLost) {
 			return testbed.FinalError{Err: err}

@@ -84,7 +84,7 @@ func (v View) member() record.Member {
 	m.Timeline, m.XlogLSN, m.Received, m.Replayed = held.Timeline, uint64(held.LSN), server.Received, server.Replayed
 	m.Server, m.Pending, m.NoRoom = server.Version, server.Pending, server.DiskFull != ""
 	m.ArchiveProblem, m.OldestWAL, m.NoSessions = server.ArchiveProblem, server.OldestWAL, server.NoSessions
-	m.SessionFailure = server.SessionFailure
+	m.SessionFailure, m.ProtectsCommits = server.SessionFailure, server.ProtectsCommits
 	if server.IsStandby() {
 		m.SyncedSlots = server.Logical.ValidFailoverSlots()
 	}

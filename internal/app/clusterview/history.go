@@ -38,6 +38,9 @@ type HistoryTerm struct {
 	Replacement string `json:"replacement,omitempty"`
 	// LostSlots lists the former primary's logical replication slots that this term's primary lacked.
 	LostSlots []string `json:"lost_slots,omitempty"`
+	// Unprotected is true if Loss does not cover canceled commits, because the primary that this term
+	// replaced in a failover did not protect them.
+	Unprotected bool `json:"canceled_commits_unprotected,omitempty"`
 }
 
 // HistoryLoss describes the commits that may have been lost when a term started.
@@ -90,6 +93,9 @@ func BuildHistory(namespace, cluster string, records record.Cluster) History {
 			ID: t.ID, Since: t.At, Primary: t.Primary, Timeline: t.Timeline, Parent: t.Parent, SwitchLSN: t.SwitchAt,
 			Cause: string(t.Cause), Loss: buildLoss(t.Loss), Report: buildReport(t.Report),
 			LostSlots: strings.Fields(strings.ReplaceAll(t.LostSlots, ",", "")),
+		}
+		if t.Cause == record.CauseFailover || t.Cause == record.CauseOperator {
+			term.Unprotected = !t.Protected && (i == 0 || records.History.Value[i-1].Primary != t.Primary)
 		}
 		if t.Cause == record.CauseReplaced {
 			cause := replacements[t.ID]
@@ -156,6 +162,9 @@ func WriteHistory(w io.Writer, p History) error {
 		loss := "none"
 		if t.Loss != nil {
 			loss = lossText(*t.Loss)
+		}
+		if t.Unprotected {
+			loss += "; canceled commits not covered"
 		}
 		if len(t.LostSlots) > 0 {
 			loss += "; logical slots lost: " + strings.Join(t.LostSlots, ", ")

@@ -61,6 +61,9 @@ func writeHead(text *strings.Builder, v View) {
 	}
 	if v.Quorum != nil {
 		line("quorum", "%s", quorumLine(v.Quorum))
+		if protection := protectionLine(v.Nodes); protection != "" && v.Quorum.K > 0 {
+			line("durability", "%s", protection)
+		}
 		switch {
 		case v.Quorum.ManualFailover:
 			line("failover", "manual: after the loss of the primary, writes resume only when you run pghad failover")
@@ -85,6 +88,25 @@ func writeHead(text *strings.Builder, v View) {
 	for _, slot := range v.LogicalSlots {
 		line("logical slot", "%s %s", slot.Name, slotFate(slot))
 	}
+}
+
+// protectionLine states whether the running servers protect canceled commits. It returns "" if none runs.
+func protectionLine(nodes []Node) string {
+	running, unprotected := false, []string(nil)
+	for _, n := range nodes {
+		if n.Present && n.ServerVersion != 0 && n.Role != Witness {
+			if running = true; !n.ProtectsCommits {
+				unprotected = append(unprotected, n.Name)
+			}
+		}
+	}
+	switch {
+	case len(unprotected) > 0:
+		return "canceled commits are not protected on " + strings.Join(unprotected, ", ") + "; see pghad check"
+	case running:
+		return "canceled commits are protected"
+	}
+	return ""
 }
 
 // shorten removes incarnation suffixes from the member names in a message.

@@ -235,6 +235,8 @@ type Node struct {
 	// Tags holds the node's remaining tags by name. Values are strings or true.
 	Tags    map[string]any `json:"tags"`
 	Pending []string       `json:"pending_restart"`
+	// ProtectsCommits is true if the node's running server keeps canceled commits waiting.
+	ProtectsCommits bool `json:"protects_commits,omitempty"`
 	// Progress is the progress of a running clone, rewind or recovery, or null.
 	Progress *record.Progress `json:"progress"`
 	// Restart is the scheduled PostgreSQL restart, or null if there is none.

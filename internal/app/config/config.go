@@ -107,6 +107,7 @@ type Postgres struct {
 
 	MonitorUser      string // optional
 	SelfCheckTimeout time.Duration
+	ProtectCommits   bool
 	MemberSlotsTTL   time.Duration // 0 keeps the slots indefinitely
 	Slots            map[string]string
 	Archive          Archive

@@ -413,6 +413,11 @@ func managementKeys() []Key {
 			Doc:   "timeout for the periodic test write on the primary; a primary that exceeds it is considered unable to write",
 		},
 		{
+			Name: "postgres.protect_commits", scope: bundled, witness: ignored, pgctl: "CommitModule", Cluster: true, Live: true, Default: "false",
+			field: func(c *Config) any { return &c.Postgres.ProtectCommits },
+			Doc:   "keep a canceled commit waiting until it is replicated, from the next start of PostgreSQL; pghad init turns this on",
+		},
+		{
 			Name: "postgres.member_slots_ttl", scope: bundled, pgctl: "MemberSlotsTTL", Cluster: true, Note: "no limit",
 			field: func(c *Config) any { return &c.Postgres.MemberSlotsTTL },
 			Doc:   "how long to keep the replication slot of a node that has left the cluster",

@@ -63,7 +63,7 @@ func Check(ctx context.Context, cfg *config.Config, logger *slog.Logger) ([]conf
 	}
 	if seen.err == nil {
 		broken, err := checkPeers(ctx, cfg, at.host, store, logger)
-		warnings = slices.Concat(warnings, broken, toleranceWarnings(ctx, cfg, store))
+		warnings = slices.Concat(warnings, broken, toleranceWarnings(ctx, cfg, store), protectionWarnings(ctx, cfg, store))
 		if err != nil {
 			return warnings, err
 		}

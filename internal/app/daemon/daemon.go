@@ -403,6 +403,7 @@ func controllerConfig(cfg *config.Config, at address, binDir string, logger *slo
 		StreamTimeout:       cfg.Timing.ElectionTimeout * 4 / 5,
 		MemberSlotsTTL:      p.MemberSlotsTTL,
 		Archive:             archiveOf(cfg),
+		CommitModule:        commitModule(cfg),
 		CloneCommand:        p.CloneCommand,
 		Rejoin:              pgctl.RejoinPolicy{Attempts: p.Rejoin.Attempts, Within: p.Rejoin.Within, Then: pgctl.RejoinThen(p.Rejoin.Then)},
 		InitArgs:            initArgs(cfg.Initdb),

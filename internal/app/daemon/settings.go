@@ -330,7 +330,10 @@ func (s *settings) reconfigure(ctx context.Context, effective *config.Config, re
 
 func serverSettings(cfg *config.Config) pgctl.Settings {
 	p := cfg.Postgres
-	return pgctl.Settings{Parameters: p.Parameters, HBA: p.HBA, ReplicationPassword: p.Replication.Password.Reveal(), Archive: new(archiveOf(cfg))}
+	return pgctl.Settings{
+		Parameters: p.Parameters, HBA: p.HBA, ReplicationPassword: p.Replication.Password.Reveal(),
+		Archive: new(archiveOf(cfg)), CommitModule: new(commitModule(cfg)),
+	}
 }
 
 // isPermanent reports whether a retry of reconfigure would fail with the same error.

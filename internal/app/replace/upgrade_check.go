@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/pg/pgctl"
 	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
@@ -31,6 +32,11 @@ func (u *upgrader) check(ctx context.Context) (report UpgradeReport, err error) 
 		u.Say("note: " + u.backupToolNote())
 	}
 	report.Warnings, err = u.checkServer(ctx)
+	upgraded := u.host.Controller(u.cfg, u.versions.newBin, u.Logger)
+	upgraded.DataDir = u.work.Made
+	if warning := moduleWarning(ctx, upgraded); err == nil && warning != "" {
+		report.Warnings = append(report.Warnings, warning)
+	}
 	if u.request.Check {
 		// The rehearsal can take long, and an agent that restarts in the meantime needs the lock.
 		err = errors.Join(err, os.RemoveAll(u.work.Made))
@@ -44,6 +50,16 @@ func (u *upgrader) check(ctx context.Context) (report UpgradeReport, err error) 
 		report.Downtime = predictDowntime(rehearsal, u.request.Copy)
 	}
 	return report, err
+}
+
+// moduleWarning returns a warning if a server of the new version would not protect canceled commits.
+func moduleWarning(ctx context.Context, upgraded pgctl.Config) string {
+	if len(upgraded.CommitModule) > 0 {
+		if err := pgctl.CheckCommitModule(ctx, upgraded); err != nil {
+			return "on " + upgraded.Name + ", canceled commits will not be protected after the upgrade: " + err.Error()
+		}
+	}
+	return ""
 }
 
 func (u *upgrader) backupToolNote() string {

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"time"
 
@@ -27,6 +28,8 @@ import (
 type Readiness struct {
 	// Problem is the reason why the node could not run the new version, or "".
 	Problem string `json:"problem,omitempty"`
+	// Warning describes a protection that the node would lose with the new version, or is "".
+	Warning string `json:"warning,omitempty"`
 	// Reuse is how a replica can build the upgraded data from its files, or "" if it needs a clone.
 	Reuse string `json:"reuse,omitempty"`
 	// Level is readinessLevel in a response about a version. Earlier releases omit it.
@@ -84,7 +87,7 @@ func (o *Run) readiness(ctx context.Context, version string) (r Readiness, _ err
 		return r, err
 	}
 	r.Level = readinessLevel
-	switch err := o.checkVersion(ctx, cfg, node, to); {
+	switch err := o.checkVersion(ctx, cfg, node, to, &r.Warning); {
 	case err != nil:
 		r.Problem = config.InKeys(err.Error())
 	case node.HasReflinks():
@@ -97,7 +100,7 @@ func (o *Run) readiness(ctx context.Context, version string) (r Readiness, _ err
 
 // checkVersion verifies that this node has the binaries of a major version, and that they start with
 // its configuration and load the libraries of its databases.
-func (o *Run) checkVersion(ctx context.Context, cfg *config.Config, node *succession.Node, to int) error {
+func (o *Run) checkVersion(ctx context.Context, cfg *config.Config, node *succession.Node, to int, warning *string) error {
 	switch {
 	case cfg.Postgres.Commands.Used():
 		return errors.New(tiedToVersion)
@@ -123,7 +126,10 @@ func (o *Run) checkVersion(ctx context.Context, cfg *config.Config, node *succes
 	if err := cmp.Or(err, errVersion, pgctl.Check(trial)); err != nil {
 		return err
 	}
-	return major.CheckNode(ctx, server, version, cfg.Postgres.Parameters)
+	return major.CheckNode(ctx, server, version, cfg.Postgres.Parameters, func(dataDir string) {
+		trial.DataDir = dataDir
+		*warning = moduleWarning(ctx, trial)
+	})
 }
 
 // upgrade dispatches the three operations of POST /upgrade.
@@ -264,6 +270,11 @@ func (u *upgrader) plan(ctx context.Context) (plan UpgradePlan, err error) {
 	}
 	plan.From, plan.Term = u.versions.from, succession.LastTerm(u.records.History.Value).ID
 	plan.Pause, plan.Steps = record.Duration(downtimeOf(rehearsal).Round(time.Second/10)), extensionSteps(rehearsal.ExtensionUpdates)
+	for _, name := range slices.Sorted(maps.Keys(u.nodes)) {
+		if warning := u.nodes[name].Warning; warning != "" {
+			plan.Warnings = append(plan.Warnings, warning)
+		}
+	}
 	if len(u.replicas()) == 0 {
 		plan.Warnings = append(plan.Warnings, "no synchronous replica can retain the old data, so only a backup can undo the upgrade")
 	}

@@ -80,7 +80,9 @@ func New(cluster Cluster, opts Options) (self Node, undo func(), err error) {
 	if err != nil {
 		return self, nil, err
 	}
-	own := Bundle{Cluster: cluster, Node: self.Name, Files: files, Settings: []config.Setting{{Key: "initdb.database", Value: database}}}
+	own := Bundle{Cluster: cluster, Node: self.Name, Files: files, Settings: []config.Setting{
+		{Key: "initdb.database", Value: database}, {Key: "postgres.protect_commits", Value: "true"},
+	}}
 	specs, err := opts.Place.files(own, true)
 	if err != nil {
 		return self, nil, err

@@ -23,7 +23,20 @@ func Build(ctx context.Context, dir string, programs ...string) (string, error) 
 			return "", fmt.Errorf("build %s: %w: %s", name, err, output)
 		}
 	}
-	return filepath.Join(dir, programs[0]), nil
+	return filepath.Join(dir, programs[0]), BuildModules(ctx, filepath.Join(dir, "modules"))
+}
+
+// BuildModules builds the PostgreSQL module into dir/MAJOR, for the installed versions whose headers are
+// on this host.
+func BuildModules(ctx context.Context, dir string) error {
+	cmd := exec.CommandContext(ctx, "sh", "-c", `"$(dirname "$(go env GOMOD)")/scripts/module" --offline "$0"`, dir) //nolint:gosec // our own script
+	if built := os.Getenv("PGHAD_TEST_PROGRAMS"); built != "" {
+		cmd = exec.CommandContext(ctx, "cp", "-r", filepath.Join(built, "modules")+"/.", dir) //nolint:gosec // our own files
+	}
+	if output, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("build the PostgreSQL module: %w: %s", err, output)
+	}
+	return nil
 }
 
 // IsolateBuilder is like Isolate, for a process that calls Build later. It downloads the required

@@ -14,8 +14,9 @@ import (
 
 // CheckNode verifies that the host of a running primary or standby could run the upgraded data. It starts
 // an empty cluster of the new version with the server's locale and configuration files, and loads every
-// library that the databases need. The last arguments are those of Upgrade.Rehearse.
-func CheckNode(ctx context.Context, cfg Config, version int, parameters map[string]string) error {
+// library that the databases need. See Upgrade.Rehearse for version and parameters. The caller may
+// inspect that cluster for checks of its own.
+func CheckNode(ctx context.Context, cfg Config, version int, parameters map[string]string, inspect func(dataDir string)) error {
 	u, err := open(ctx, cfg, false)
 	if err != nil {
 		return err
@@ -34,6 +35,7 @@ func CheckNode(ctx context.Context, cfg Config, version int, parameters map[stri
 		if err := cmp.Or(err, r.copyConfig(u), r.configureResult(version, parameters)); err != nil {
 			return err
 		}
+		inspect(r.cfg.NewDir)
 		if err := r.start(ctx, r.cfg.NewBin, r.cfg.NewDir); err != nil {
 			return fmt.Errorf("PostgreSQL %d would not start: %w; check the configured parameters, and %s and %s in %s",
 				version/10000, err, conf.MainFile, conf.AutoFile, cfg.DataDir)

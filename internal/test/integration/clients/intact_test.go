@@ -38,6 +38,7 @@ func (c *busyCluster) upgradeOnline() {
 	clients.RequireRows(time.Now())
 	c.requireVersion(newMajor)
 	c.requireReuse()
+	c.requireProtection(true)
 }
 
 // undo rolls the last upgrade back, and copies the subscription's tables again as the command advises.

@@ -168,7 +168,12 @@ func TestUpgradeRefusals(t *testing.T) {
 	c.awaitSettled()
 	require.Equal(t, before, c.sql(started))
 
-	c.must("n3", append(upgradeCommand, "--allow-single-copy")...)
+	// Without a module for the new version, the upgrade only warns.
+	require.NoError(t, os.Rename(filepath.Join(c.dir, "modules", "17", "pghad_hold.so"), filepath.Join(c.dir, "modules", "18", "pghad_hold.so")))
+	_, progress, err := c.output("n3", append(upgradeCommand, "--allow-single-copy")...)
+	require.NoError(t, err)
+	require.Regexp(t, "on n2, .*pghad_hold", progress)
+	c.requireProtection(false)
 	_, failures := clients.Stop()
 	require.NoError(t, failures)
 	clients.RequireRows(time.Now())

@@ -25,7 +25,8 @@ import (
 // waiting for its standbys.
 type Session struct {
 	Conn *pgconn.PgConn
-	// Substitute is true if the session is not connected to the database that was asked for.
+	// Substitute is true if the session is on another database than requested, or is a replication
+	// connection.
 	Substitute bool
 	// Streamed counts the bytes that StreamWAL has received.
 	Streamed atomic.Uint64

@@ -1,0 +1,171 @@
+/*-------------------------------------------------------------------------
+ *
+ * pghad_hold.c
+ *		Keep a canceled or terminated commit waiting until it is replicated.
+ *
+ * When a wait for synchronous standbys is interrupted, PostgreSQL makes the
+ * commit visible and reports success, although a failover can still lose it.
+ * SyncRepWaitForLSN() raises a warning first.  At that point the backend is
+ * still in the wait queue, holds its locks, and counts as running, so we
+ * continue the wait from emit_log_hook.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include <unistd.h>
+
+#include "access/xact.h"
+#include "miscadmin.h"
+#include "pgstat.h"
+#include "replication/syncrep.h"
+#include "storage/latch.h"
+#include "storage/proc.h"
+#include "tcop/utility.h"
+#include "utils/guc_tables.h"
+#if PG_VERSION_NUM >= 140000
+#include "utils/wait_event.h"
+#define SINCE_14(argument) argument,
+#else
+#define SINCE_14(argument)
+#endif
+
+#if PG_VERSION_NUM >= 190000
+#define LOG_LEVEL log_min_messages[MyBackendType]
+#else
+#define LOG_LEVEL log_min_messages
+#endif
+
+PG_MODULE_MAGIC;
+
+PGDLLEXPORT void _PG_init(void);
+
+static emit_log_hook_type prev_log_hook;
+static ProcessUtility_hook_type prev_utility_hook;
+static bool active = true;
+static int	saved_log_level;	/* 0 unless we have changed LOG_LEVEL */
+
+static void
+hold_commit(ErrorData *edata)
+{
+	if (edata->elevel != WARNING || edata->funcname == NULL ||
+		strcmp(edata->funcname, "SyncRepWaitForLSN") != 0)
+	{
+		if (prev_log_hook)
+			prev_log_hook(edata);
+		return;
+	}
+
+	/* Whoever takes us off the queue changes the state and sets the latch. */
+	for (ResetLatch(MyLatch); MyProc->syncRepState == SYNC_REP_WAITING; ResetLatch(MyLatch))
+	{
+		int			events = WaitLatch(MyLatch, WL_LATCH_SET | WL_POSTMASTER_DEATH,
+									   -1, WAIT_EVENT_SYNC_REP);
+
+		/* The cleanup of an ordinary exit would make the commit visible. */
+		if (events & WL_POSTMASTER_DEATH)
+			_exit(2);
+	}
+
+	/* The warning is no longer true, and a repeated cancel came too late. */
+	edata->output_to_client = false;
+	edata->output_to_server = false;
+	QueryCancelPending = false;
+}
+
+/* The hook sees only messages that are logged, so log warnings for a while. */
+static void
+begin_commit(void)
+{
+	if (LOG_LEVEL > WARNING || LOG_LEVEL == LOG)
+	{
+		saved_log_level = LOG_LEVEL;
+		LOG_LEVEL = WARNING;
+	}
+}
+
+/* The final events precede the reset of settings made with SET LOCAL. */
+static void
+on_transaction(XactEvent event, void *arg)
+{
+	if (event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE)
+		begin_commit();
+	else if (saved_log_level != 0)
+	{
+		LOG_LEVEL = saved_log_level;
+		saved_log_level = 0;
+	}
+}
+
+/* Finishing a prepared transaction waits without any transaction event. */
+static void
+on_utility(PlannedStmt *pstmt, const char *query, SINCE_14(bool read_only)
+		   ProcessUtilityContext context, ParamListInfo params,
+		   QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
+{
+	if (IsA(pstmt->utilityStmt, TransactionStmt))
+	{
+		TransactionStmtKind kind = ((TransactionStmt *) pstmt->utilityStmt)->kind;
+
+		if (kind == TRANS_STMT_COMMIT_PREPARED || kind == TRANS_STMT_ROLLBACK_PREPARED)
+			begin_commit();
+	}
+	prev_utility_hook(pstmt, query, SINCE_14(read_only) context, params, env, dest, qc);
+}
+
+/*
+ * pghad appends this module to the user's shared_preload_libraries on the
+ * command line.  Give the parameter back to the configuration files.  Every
+ * reload would otherwise report a pending restart, and whoever copies the
+ * value would make a server depend on this build of the module.
+ */
+static void
+restore_preload_list(void)
+{
+	const char *name = "shared_preload_libraries";
+	char	   *list = pstrdup(shared_preload_libraries_string);
+	char	   *last = strrchr(list, ',');
+#if PG_VERSION_NUM >= 160000
+	int			count;
+	struct config_generic **parameters = get_guc_variables(&count);
+#else
+	int			count = GetNumConfigOptions();
+	struct config_generic **parameters = get_guc_variables();
+#endif
+
+	if (last == NULL)
+		last = list;
+	if (strstr(last, "pghad_hold") == NULL)
+		return;
+	*last = '\0';
+	for (int i = 0; i < count; i++)
+	{
+		struct config_generic *p = parameters[i];
+
+		if (strcmp(p->name, name) != 0 || p->source != PGC_S_ARGV)
+			continue;
+		SetConfigOption(name, list, PGC_POSTMASTER, PGC_S_ARGV);
+		/* Not PGC_S_DEFAULT: guc.c keeps the other parameters in a list. */
+		p->source = p->reset_source = list[0] ? PGC_S_FILE : PGC_S_DYNAMIC_DEFAULT;
+	}
+}
+
+void
+_PG_init(void)
+{
+	if (!process_shared_preload_libraries_in_progress)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("pghad_hold must be loaded via shared_preload_libraries")));
+
+	DefineCustomBoolVariable("pghad_hold.active",
+							 "Shows that canceled commits keep waiting for standbys.",
+							 NULL, &active, true, PGC_INTERNAL, 0, NULL, NULL, NULL);
+	restore_preload_list();
+
+	prev_log_hook = emit_log_hook;
+	emit_log_hook = hold_commit;
+	prev_utility_hook = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	ProcessUtility_hook = on_utility;
+	RegisterXactCallback(on_transaction, NULL);
+}
