@@ -31,6 +31,7 @@ var manualParts = []struct {
 	}},
 	{"package", (*operator).followPackageUpgrade, []string{
 		"install.md: Upgrading pghad", "upgrading-from-prerelease.md: After the upgrade",
+		"upgrading-from-prerelease.md: After a major upgrade or a restore",
 		"install.md: Customizing the systemd unit", "procedures.md: Uninstalling",
 	}},
 	{"routine", (*operator).followRoutine, []string{"operations.md: Routine operations", "operations.md: Troubleshooting"}},
@@ -159,6 +160,14 @@ func (o *operator) followPackageUpgrade() {
 	o.installBundles(db1, o.run(db1, "pghad bundle", "NODE", db3.name))
 	o.verifyLedger()
 	o.run(db1, "pghad check")
+
+	o = o.in("upgrading-from-prerelease.md: After a major upgrade or a restore")
+	version := "/" + o.must(db1, "cat", dataDir+"/PG_VERSION") + "/"
+	o.run(o.primary(), "pg_amcheck", "/18/", version)
+	replica := o.nodes[slices.IndexFunc(o.nodes, func(n *node) bool { return n != o.primary() })]
+	o.run(db1, "pghad reinit", "NODE", replica.name)
+	o.awaitHealthy()
+	o.run(replica, "pg_amcheck", "/18/", version, " --install-missing", "")
 
 	o = o.in("procedures.md: Uninstalling")
 	if o.primary() != db3 {
