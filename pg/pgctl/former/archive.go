@@ -73,7 +73,7 @@ func (n moveState) controlFile() string {
 
 // unarchived returns the files of retained data that remain to be archived.
 func (n moveState) unarchived() []string {
-	if n.Phase != kept {
+	if _, err := os.Stat(n.walDir()); n.Phase != kept || errors.Is(err, fs.ErrNotExist) { // An operator may have deleted it.
 		return nil
 	}
 	status, files := filepath.Join(n.walDir(), "archive_status"), slices.Clone(n.Unarchived)

@@ -61,6 +61,9 @@ func TestArchive(t *testing.T) {
 	require.NoError(t, err)
 	require.Zero(t, left)
 	require.Equal(t, first+" "+second, shell("ls archive"))
+	shell("rm -r wal/*former-0")
+	_, err = archive()
+	require.NoError(t, err, "deleting the archived files must not make them pending again")
 }
 
 func TestWALVolume(t *testing.T) {
