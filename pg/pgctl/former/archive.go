@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/conf"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
@@ -23,6 +24,12 @@ import (
 // findUnarchived returns the files that a stopped primary has not archived, up to the segment that
 // contains the end position.
 func findUnarchived(dataDir string, end pg.LSN) ([]string, error) {
+	// Data that was not archived has no place in the archive. In a disaster recovery it is an empty
+	// cluster, whose files have the same names as those of the lost one.
+	settings, _ := host.ReadIfExists(filepath.Join(dataDir, conf.ManagedFile)) // Damaged data may have been archived.
+	if strings.Contains(settings, conf.Setting{Name: "archive_mode", Value: "off"}.String()) {
+		return nil, nil
+	}
 	dir := filepath.Join(dataDir, "pg_wal")
 	files, err := datadir.Waiting(dataDir)
 	files = slices.DeleteFunc(files, func(name string) bool {

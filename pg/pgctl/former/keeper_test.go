@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/former"
+	"github.com/pghad/pghad/pg/pgctl/internal/conf"
 	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
@@ -64,6 +65,16 @@ func TestArchive(t *testing.T) {
 	shell("rm -r wal/*former-0")
 	_, err = archive()
 	require.NoError(t, err, "deleting the archived files must not make them pending again")
+}
+
+func TestDataWithoutArchivingStaysOut(t *testing.T) {
+	t.Parallel()
+	keeper, _, shell := newKeeper(t)
+	shell(`echo "archive_mode = 'off'" >data/` + conf.ManagedFile)
+	require.NoError(t, keeper.SetAsidePrimary(former.Data{}, 0))
+	left, err := keeper.Unarchived()
+	require.NoError(t, err)
+	require.Empty(t, left)
 }
 
 func TestWALVolume(t *testing.T) {
