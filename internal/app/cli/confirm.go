@@ -42,7 +42,7 @@ func (a *app) confirm(ctx context.Context, question string) error {
 
 // confirmOrDiscard is like confirm if a refusal discards long work. It accepts only yes and no.
 func (a *app) confirmOrDiscard(ctx context.Context, question string) error {
-	return a.ask(ctx, question+" Type yes to continue, or no to discard the result: ", func(answer string) bool { return answer == "no" })
+	return a.ask(ctx, question+" Type no to discard the result. Type yes to continue: ", func(answer string) bool { return answer == "no" })
 }
 
 // ask repeats a prompt until the answer is yes or a refusal, or the input ends.
