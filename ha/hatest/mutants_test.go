@@ -48,12 +48,11 @@ var mutantSlots = make(chan struct{}, 2)
 // TestPatchesApply verifies that every mutant patch applies to the current source.
 func TestPatchesApply(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "mutants")
 	for _, patch := range mutantPatches(t) {
 		m, err := mutant.Read(patch)
 		require.NoError(t, err)
 		_, err = m.Overlay(t.TempDir(), moduleRoot)
-		require.NoError(t, err)
+		assert.NoError(t, err)
 	}
 }
 
