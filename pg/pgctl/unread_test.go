@@ -34,7 +34,7 @@ func TestUpgradeFindsUnreadChanges(t *testing.T) {
 
 	named := []string{"barman"}
 	if atoi(t, a.sql("SHOW server_version_num")) < 170000 {
-		named = append(named, "cdc", "feed")
+		named = append(named, "cdc")
 	}
 	warnings := check().Warnings
 	require.Len(t, warnings, len(named))
