@@ -59,7 +59,7 @@ services:
   # Uses the HAProxy example, with its addresses changed to those of these nodes.
   haproxy:
     image: haproxy:3.2
-    command: ["sh", "-c", "sed 's/10[.]0[.]0[.]/10.213.77./; s/127.0.0.1:7000/*:7000/' /haproxy.cfg >/tmp/haproxy.cfg && exec haproxy -f /tmp/haproxy.cfg"]
+    command: ["sh", "-c", "sed '/check-ssl/d; s/10[.]0[.]0[.]/10.213.77./; s/127.0.0.1:7000/*:7000/' /haproxy.cfg >/tmp/haproxy.cfg && exec haproxy -f /tmp/haproxy.cfg"]
     volumes: ["../haproxy/haproxy.cfg:/haproxy.cfg:ro"]
     ports: ["127.0.0.1:5000:5000", "127.0.0.1:5001:5001", "127.0.0.1:7000:7000"]
     networks: {default: {ipv4_address: 10.213.77.3}}

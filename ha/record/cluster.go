@@ -1,6 +1,7 @@
 package record
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
@@ -65,6 +66,9 @@ type Cluster struct {
 	// ReplacementLock is held by a primary that has stopped for an upgrade or a restore. The agents
 	// start no failover meanwhile. It is advisory, because an election only makes the replacement void.
 	ReplacementLock Lock
+
+	// Departed names the primary that has left pghad, or is "". Errs then has an entry too.
+	Departed string
 
 	Initialize Rec[string]
 	Timeline   Rec[pg.Timeline]
@@ -208,7 +212,7 @@ func (c *parser) add(kv dcs.KV) error {
 	case "failover_state":
 		return decodeInto(c.cache, &c.Failover, kv)
 	case "current_promoting_host":
-		return decodeInto(c.cache, &c.Promoting, kv)
+		return c.addPromoting(kv)
 	case "status":
 		return c.ignoreCorrupt(kv.Key, decodeInto(c.cache, &c.Status, kv))
 	case "config":
@@ -239,6 +243,26 @@ func (c *parser) add(kv dcs.KV) error {
 		}
 	}
 	return nil
+}
+
+func (c *parser) addPromoting(kv dcs.KV) error {
+	var mark struct {
+		Departed string `json:"departed"`
+	}
+	err := decodeInto(c.cache, &c.Promoting, kv)
+	if !errors.Is(err, ErrNewer) || json.Unmarshal(kv.Value, &mark) != nil || mark.Departed == "" {
+		return err
+	}
+	c.Departed = mark.Departed
+	return departedError(c.Departed)
+}
+
+// departedError is the error for the mark of a departure. It matches ErrNewer, as in earlier versions.
+type departedError string
+
+func (departedError) Unwrap() error { return ErrNewer }
+func (e departedError) Error() string {
+	return "the primary " + string(e) + " has left pghad and continues as a plain server; run pghad reset on the other nodes"
 }
 
 func (c *parser) addSwitchover(name string, kv dcs.KV) {

@@ -7,6 +7,7 @@
 package priority
 
 import (
+	"os"
 	"runtime"
 	"syscall"
 
@@ -25,10 +26,14 @@ func Lower(pid int) {
 	}
 }
 
-// Reset takes a raised priority away from a program that has just been started.
+// Reset takes a raised priority, and the protection from the OOM killer, away from a program that has
+// just been started.
 func Reset(pid int) {
 	if own, ok := niceOf(0); ok && own < 0 {
 		renice(pid, 0)
+	}
+	if score := os.Getenv("PG_OOM_ADJUST_VALUE"); score != "" {
+		_ = os.WriteFile(procfs.Path(pid, "oom_score_adj"), []byte(score), 0) // the process may have exited
 	}
 }
 

@@ -9,9 +9,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/pg/pgctl/internal/process"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // Archive configures WAL archiving. Only a primary with client access open archives WAL. A server
@@ -170,9 +173,13 @@ func (a *archiver) resendArchive(timeline pg.Timeline, history pg.History) error
 	}
 	if unsent.Gap.To > 0 {
 		unsent.Gap.Found = a.clock.Now()
-		a.log.Error("WAL archive has a gap", "problem", unsent.Gap.String())
+		_, hadGap, _ := a.gapFile().Read() // Write reports a damaged directory.
+		a.log.Error("WAL archive may have a gap", "problem", unsent.Gap.String())
 		if err := a.gapFile().Write(unsent.Gap); err != nil {
 			return fmt.Errorf("could not queue pre-promotion WAL for archiving: %w", err)
+		}
+		if !hadGap { // The warning must outlast an earlier gap.
+			a.tasks.Go(func() { a.dismissGap(unsent.Gap, pg.Lineage{Timeline: timeline, History: history}, unsent.SegmentSize) })
 		}
 	}
 	if err := datadir.SendAgain(a.cfg.account, a.cfg.DataDir, unsent.Files); err != nil {
@@ -180,6 +187,28 @@ func (a *archiver) resendArchive(timeline pg.Timeline, history pg.History) error
 	}
 	a.log.Info("re-archiving WAL from before the promotion", "files", len(unsent.Files))
 	return nil
+}
+
+// dismissGap withdraws the warning about a gap if the archive has all of its segments. The former
+// primary may have archived them after it last published its position.
+func (a *archiver) dismissGap(gap datadir.Gap, lineage pg.Lineage, size uint64) {
+	const dir = "pg_wal/" + host.BesidePrefix + "gap" // archiveQueue may be fetching a file too
+	command := a.archiving.Load().RestoreCommand
+	if command == "" || a.cfg.account.MakeDir(a.dataPath(dir), 0o700) != nil {
+		return
+	}
+	defer os.Remove(a.dataPath(dir)) //nolint:errcheck // an empty directory is harmless
+	for at := gap.From; at < gap.To; at += pg.LSN(size) {
+		name := wal.Geometry{Segment: size}.FileName(lineage.Owner(at+pg.LSN(size)-1), at)
+		ctx, cancel := timectx.With(a.lifetime, a.clock, process.FileCommandTimeout, "restore command for "+name)
+		segment, err := a.restoreFile(ctx, command, name, dir)
+		if cancel(); err != nil || uint64(len(segment)) != size {
+			return
+		}
+	}
+	if current, _, err := a.gapFile().Read(); err == nil && current.To == gap.To && a.gapFile().Remove() == nil {
+		a.log.Info("the WAL archive has no gap after all")
+	}
 }
 
 func (a *archiver) gapFile() host.StateFile[datadir.Gap] {

@@ -40,6 +40,8 @@ type Config struct {
 	// SocketDir is the directory of the server's Unix socket. The full socket path is limited to
 	// 107 bytes. Default: StateDir.
 	SocketDir string
+	// ExtraSocketDirs lists existing directories in which the server creates further sockets for clients.
+	ExtraSocketDirs []string
 	// ListenHost is listen_addresses: one host or a comma-separated list. Default: localhost.
 	ListenHost string
 	// Port is the server's TCP port, which is also part of the socket name. Default: 5432.
@@ -84,6 +86,9 @@ type Config struct {
 	// Parameters holds postgresql.conf settings by name. Managed parameters are rejected; see
 	// Managed.
 	Parameters map[string]string
+	// Defaults holds parameters, by their lowercase names, that apply unless Parameters, postgresql.conf
+	// or ALTER SYSTEM sets them.
+	Defaults map[string]string
 	// HBA holds the pg_hba.conf lines for clients, which apply while client access is open. If it
 	// is empty, no client can connect.
 	HBA []string
@@ -255,7 +260,7 @@ func (cfg Config) complete() (Config, error) {
 	if err := cfg.Rejoin.complete(); err != nil {
 		return cfg, err
 	}
-	if err := conf.CheckParameters(cfg.Parameters); err != nil {
+	if err := errors.Join(conf.CheckParameters(cfg.Parameters), conf.CheckParameters(cfg.Defaults)); err != nil {
 		return cfg, err
 	}
 	return cfg, process.CheckVisibility(cfg.account)
@@ -403,6 +408,7 @@ func (cfg *Config) files(archiveCommand string) conf.Config {
 		User: cfg.account, Superuser: cfg.Superuser, MonitorUser: cfg.MonitorUser, ReplicationUser: cfg.ReplicationUser, WitnessUser: cfg.WitnessUser,
 		Database: cfg.Database, Passfile: cfg.passfile(), TLS: cfg.tls(), RequireTLS: cfg.RequireSSL, Ident: cfg.Ident, ArchiveCommand: archiveCommand, ArchiveTimeout: cfg.Archive.Timeout,
 		ConnectTimeout: cfg.ConnectTimeout, StreamTimeout: cfg.StreamTimeout, Logger: cfg.Logger,
+		ExtraSocketDirs: cfg.ExtraSocketDirs, Defaults: cfg.Defaults,
 	}
 }
 

@@ -200,7 +200,7 @@ func Check(config Config) error {
 	if err := errors.Join(errData, errLinked); err != nil {
 		return fmt.Errorf("data directory layout does not support re-cloning: %w", err)
 	}
-	if len(c.cfg.Parameters) == 0 {
+	if c.cfg.Parameters = overlay(c.cfg.Defaults, c.cfg.Parameters); len(c.cfg.Parameters) == 0 {
 		return nil
 	}
 	return withTempDir("test parameters", func(dir string) error {

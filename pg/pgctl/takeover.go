@@ -151,6 +151,18 @@ func (f *bootstrapper) dropFormerSlot(name string) {
 	}
 }
 
+// Standalone returns the postgresql.conf, pg_hba.conf and pg_ident.conf, by name, with which the server
+// would keep its settings and its archive without a controller. Commits then wait for no standby. The
+// overrides replace any setting, such as hba_file. Standalone makes no changes.
+func Standalone(config Config, overrides map[string]string) (map[string]string, error) {
+	cfg, err := config.complete()
+	if err != nil {
+		return nil, err
+	}
+	files := conf.Files{Config: cfg.files(cfg.Archive.Command), Parameters: cfg.Parameters, HBA: cfg.HBA}
+	return files.Standalone(overrides)
+}
+
 // GiveBack undoes TakeOver so that the previous agent can manage the server again. It restores the
 // original pg_hba.conf, pg_ident.conf and postgresql.conf, reloads a running server, and deletes
 // the controller's state files. Commits do not wait for any standby until the other agent

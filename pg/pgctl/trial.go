@@ -127,7 +127,8 @@ func withoutCustom(parameters map[string]string) map[string]string {
 }
 
 func overlay(settings, overrides map[string]string) map[string]string {
-	merged := maps.Clone(settings)
+	merged := map[string]string{}
+	maps.Copy(merged, settings)
 	maps.Copy(merged, overrides)
 	return merged
 }

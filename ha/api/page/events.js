@@ -63,7 +63,9 @@ function summarize(group) {
   const direction = `${group.from ? ` from ${group.from}` : ""}${group.to ? ` to ${group.to}` : ""}`;
   // A node sees a failure only once it is detected, so clients have waited longer than the node can measure.
   const seconds = `${((group.ended - group.begun) / 1000).toFixed(1)} s`;
-  const waited = !group.begun || !group.ended ? "" : group.planned ? `unavailable for ${seconds}` : `recovered ${seconds} after the failure was detected`;
+  // Likewise, another node sees no drain or shutdown, so a switchover is measured from its first event.
+  const total = `${((group.ended - group.started) / 1000).toFixed(1)} s`;
+  const waited = !group.begun || !group.ended ? "" : group.planned ? `took ${total}` : `recovered ${seconds} after the failure was detected`;
   if (group.failed) return [`switchover failed${waited && `, ${waited}`}${group.ended ? `; ${group.from || "the old primary"} remains the primary` : ""}`, "bad"];
   if (!group.ended) return group.planned ? [`${what}${direction} …`, "plain"] : [`no primary is accepting connections${group.from ? ` (last primary: ${group.from})` : ""}`, "bad"];
   if (group.from === group.to) return [`${group.to} stopped accepting connections${waited && `: ${waited}`}`, "warn"];
@@ -99,7 +101,7 @@ export function addEvent(list, event) {
       return;
     }
     const details = element("details");
-    current = { summary: element("summary"), steps: element("ol") };
+    current = { summary: element("summary"), steps: element("ol"), started: Date.parse(event.at) };
     details.append(current.summary, current.steps);
     current.item = line(list, event.at, "plain", details);
     if (planned && event.type === "switchover" && Date.parse(event.at) - Date.parse(planned.event.at) < groupWindow) { // an immediate switchover

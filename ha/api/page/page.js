@@ -29,14 +29,20 @@ function severity(code) {
   return code === "standby" || code === "switching" ? "warn" : "bad";
 }
 
+const runbooks = "https://github.com/pghad/pghad/blob/main/docs/runbooks.md";
+
 function showVerdict(why) {
   const warnings = [...(why.health?.warnings || []), ...(why.coded_problems || why.problems || [])]
-    .map((w) => (w.code ? `${w.text} (${w.code})` : w));
+    .map((w) => (w.code ? [w.text, " (", element("a", w.code, { href: `${runbooks}#${w.code}`, rel: "noreferrer" }), ")"] : w));
   const level = severity(why.verdict.code);
   $("verdict").dataset.state = level === "good" && warnings.length ? "warn" : level;
   $("sentence").textContent = why.verdict.text;
   const details = [...(why.verdict.details || []), ...warnings];
-  $("details").replaceChildren(...details.map((text) => element("li", text)));
+  $("details").replaceChildren(...details.map((parts) => {
+    const item = element("li");
+    item.append(...[parts].flat());
+    return item;
+  }));
 }
 
 function notesOf(member, info) {
@@ -63,7 +69,7 @@ function row(member, info) {
   const role = member.role === "leader" ? "primary" : member.role.replaceAll("_", " ");
   const shown = element("td", undefined, { "data-label": "Role" });
   shown.append(element("span", role, { class: "badge", "data-role": role }));
-  const lag = typeof member.lag === "number" ? size(member.lag) : role === "primary" ? "" : String(member.lag ?? "");
+  const lag = typeof member.lag === "number" ? size(Math.max(member.lag, Number(member.replay_lag) || 0)) : role === "primary" ? "" : String(member.lag ?? "");
   line.append(
     name, shown, element("td", member.state || (info && info.state) || "", { "data-label": "State" }),
     element("td", member.timeline || "", { "data-label": "Timeline" }), element("td", lag, { "data-label": "Lag" }), notesOf(member, info),

@@ -111,7 +111,7 @@ password.`,
 					a.sayf("warning: the URL has no password, because a witness does not store it; run the command on a database server")
 				} else if c.cfg.Initdb.Role() == "" {
 					a.sayf("warning: the URL has no user, password or database, because initdb.database is not set on this node; "+
-						"add them, or, if pghad init created the cluster, run pghad bundle %s and join that bundle here", cmp.Or(c.cfg.Node, "NODE"))
+						"add them, or, if pghad init created an empty cluster, run pghad bundle %s and join that bundle here", cmp.Or(c.cfg.Node, "NODE"))
 				}
 			}
 			if note != "" {

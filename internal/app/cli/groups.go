@@ -11,7 +11,7 @@ var groups = []struct {
 	id, title string
 	commands  []string
 }{
-	{"begin", "Create a cluster:", []string{"init", "join", "bundle", "reset"}},
+	{"begin", "Create or end a cluster:", []string{"init", "join", "bundle", "reset", "leave"}},
 	{"look", "Inspect a cluster:", []string{"list", "topology", "why", "history", "report"}},
 	{"connect", "Connect to a cluster:", []string{"dsn", "pgbouncer", "psql"}},
 	{"work", "Operate a cluster:", []string{"edit-config", "maintenance", "pause", "reinit", "reload", "restart", "resume", "rotate", "switchover", "upgrade"}},

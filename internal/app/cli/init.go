@@ -52,6 +52,8 @@ func (a *app) place(f placeFlags) (setup.Place, error) {
 // initFlags holds the flags of init.
 type initFlags struct {
 	placeFlags
+	existingFlags
+	locale                            string
 	cluster, store, database, bundles string
 	nodes, witnesses, zones, clients  []string
 	ssh                               bool
@@ -63,7 +65,7 @@ func (a *app) initCluster() *cobra.Command {
 	flags := initFlags{storeFiles: map[string]*string{}}
 	cmd := &cobra.Command{
 		Use:   "init",
-		Short: "Create a new cluster with this host as its first node",
+		Short: "Create a cluster, empty or from the server on this host",
 		Long: `init generates everything that a new cluster needs: a certificate authority (CA), a
 certificate for each node, passwords, and a configuration file. It starts this node
 and writes a join bundle, NODE.bundle, for each other node. Copy each bundle to its
@@ -73,6 +75,11 @@ that itself, and also applies --data-dir and --bin-dir to the other database ser
 
 The cluster is created with one application database and a role that owns it.
 pghad dsn prints the connection string.
+
+With --existing, the cluster is instead created from the server that is running on this
+host; --data-dir selects one of several. init checks all hosts, shows what will change,
+and prompts. PostgreSQL restarts once. If the command fails or is interrupted, the
+database keeps running, and the same command continues.
 
 With only two database servers, add a small third host with --witness. It stores only
 WAL and needs no PostgreSQL. With --zones, every commit is stored in two zones, and a
@@ -84,6 +91,7 @@ pghad bundle needs it to add nodes and renew certificates; running nodes do not.
 Repeating a successful init with the same arguments changes nothing.
 To start over after a mistake, run pghad reset.`,
 		Example: "  sudo pghad init --ssh --cluster orders --nodes n1=10.0.0.11,n2=10.0.0.12,n3=10.0.0.13\n" +
+			"  sudo pghad init --existing --ssh --cluster orders --nodes n1=10.0.0.11,n2=10.0.0.12,n3=10.0.0.13\n" +
 			"  sudo pghad init --cluster orders --nodes db1=10.0.0.11,db2=10.1.0.11 --witness w=10.2.0.11 \\\n" +
 			"      --zones db1=east,db2=west,w=third",
 		Args: cobra.NoArgs,
@@ -100,6 +108,8 @@ To start over after a mistake, run pghad reset.`,
 	set.StringSliceVar(&flags.zones, "zones", nil, "`ZONES` of all nodes, such as n1=east,n2=west,w=third")
 	set.StringVar(&flags.store, "store", "", "`STORE` for the cluster state: embedded (etcd run by the nodes), http://HOST:2379 (etcd), zookeeper://HOST:2181, consul, s3://BUCKET or dynamodb://TABLE (default embedded)")
 	set.StringVar(&flags.database, "database", "", "`NAME` of the initial database and its owner; defaults to the cluster name, or app if that name is reserved")
+	set.StringVar(&flags.locale, "locale", "", "`LOCALE` of the new cluster, which must be installed on every database server (default C.UTF-8)")
+	flags.addExisting(cmd)
 	set.StringSliceVar(&flags.clients, "clients", nil, "`NETWORKS` that applications connect from, such as 10.0.0.0/24; defaults to each node's own networks")
 	set.StringVar(&flags.bundles, "bundles", ".", "`DIRECTORY` for the join bundles")
 	set.StringVar(&flags.storeUser, "store-username", "", "user `NAME` for a store that requires authentication")
@@ -179,6 +189,9 @@ func (a *app) plan(ctx context.Context, flags initFlags) (cluster setup.Cluster,
 }
 
 func (a *app) runInit(ctx context.Context, flags initFlags) error {
+	if !flags.existing && flags.existingFlags != (existingFlags{yes: flags.yes}) {
+		return &usageError{errors.New("--check, --server-ca and --replace-certificate require --existing")}
+	}
 	cluster, err := a.plan(ctx, flags)
 	if err != nil {
 		return err
@@ -200,13 +213,15 @@ func (a *app) runInit(ctx context.Context, flags initFlags) error {
 	if err != nil {
 		return err
 	}
-	options := setup.Options{Place: place, Database: flags.database, StoreFiles: files, Now: time.Now()}
+	options := setup.Options{Place: place, Database: flags.database, Locale: flags.locale, StoreFiles: files, Now: time.Now()}
 	if flags.ssh {
 		if err := a.checkSSH(ctx, place, flags.bundles, cluster.Nodes, self.Name); err != nil {
 			return err
 		}
 	}
 	switch {
+	case flags.existing:
+		return a.initExisting(ctx, cluster, self, options, flags)
 	case !setup.Completed(cluster, options):
 		return a.createCluster(ctx, cluster, options, flags)
 	case flags.ssh:
@@ -216,11 +231,9 @@ func (a *app) runInit(ctx context.Context, flags initFlags) error {
 	return nil
 }
 
-// joinOthers installs the bundles that remain in their directory, so that a repeated init continues
-// after a failure. The cluster can become healthy only after the last one.
-func (a *app) joinOthers(ctx context.Context, cluster setup.Cluster, place setup.Place, flags initFlags, self setup.Node) error {
-	var nodes []setup.Node
-	var commands []string
+// remainingJoins returns the nodes whose bundles remain in their directory, and the commands that
+// install them, so that a repeated init continues after a failure.
+func remainingJoins(cluster setup.Cluster, place setup.Place, flags initFlags, self setup.Node) (nodes []setup.Node, commands []string) {
 	for _, node := range cluster.Nodes {
 		path, options := bundlePath(flags.bundles, node.Name), ""
 		if _, err := osuser.Access(path, os.Lstat); node == self || errors.Is(err, fs.ErrNotExist) {
@@ -234,6 +247,12 @@ func (a *app) joinOthers(ctx context.Context, cluster setup.Cluster, place setup
 		}
 		nodes, commands = append(nodes, node), append(commands, joinCommand(node, path, self.Name, options))
 	}
+	return nodes, commands
+}
+
+// joinOthers installs the remaining bundles. The cluster can become healthy only after the last one.
+func (a *app) joinOthers(ctx context.Context, cluster setup.Cluster, place setup.Place, flags initFlags, self setup.Node) error {
+	nodes, commands := remainingJoins(cluster, place, flags, self)
 	if err := a.installBundles(ctx, nodes, commands, nil); err != nil {
 		return err
 	}
@@ -254,7 +273,7 @@ func (a *app) createCluster(ctx context.Context, cluster setup.Cluster, options 
 		return setupError(err)
 	}
 	others := slices.DeleteFunc(slices.Clone(cluster.Nodes), func(n setup.Node) bool { return n == self })
-	bundles, removeBundles, err := a.writeInitialBundles(ctx, place, flags.bundles, others)
+	bundles, removeBundles, err := a.writeInitialBundles(ctx, place, flags.bundles, others, nil)
 	if err != nil {
 		undo()
 		return err
@@ -285,8 +304,9 @@ func (a *app) createCluster(ctx context.Context, cluster setup.Cluster, options 
 	return a.awaitCluster(ctx, defaultStartTimeout, place, cluster, self.Name)
 }
 
-// writeInitialBundles writes the bundles of a new cluster; see writeBundles.
-func (a *app) writeInitialBundles(ctx context.Context, place setup.Place, dir string, nodes []setup.Node) (paths []string, undo func(), err error) {
+// writeInitialBundles writes the bundles of a new cluster; see writeBundles. The needs argument is nil
+// for an empty cluster.
+func (a *app) writeInitialBundles(ctx context.Context, place setup.Place, dir string, nodes []setup.Node, needs func(setup.Node) setup.Needs) (paths []string, undo func(), err error) {
 	issuer, err := setup.OpenIssuer(place)
 	if err != nil {
 		return nil, nil, setupError(err)
@@ -296,7 +316,9 @@ func (a *app) writeInitialBundles(ctx context.Context, place setup.Place, dir st
 		return nil, nil, setupError(err)
 	}
 	for i := range bundles {
-		bundles[i].Initial = true
+		if bundles[i].Initial = true; needs != nil {
+			bundles[i].Needs = needs(nodes[i])
+		}
 	}
 	return a.writeBundles(dir, bundles)
 }
@@ -349,6 +371,11 @@ func (a *app) prepareNode(ctx context.Context, place setup.Place, member bool) e
 	if change != "" {
 		a.sayf("%s", change)
 	}
+	return a.checkNode(ctx, place, member)
+}
+
+// checkNode runs pghad check as the node's user.
+func (a *app) checkNode(ctx context.Context, place setup.Place, member bool) error {
 	program, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("could not locate the pghad binary: %w", err)

@@ -1,10 +1,12 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -66,6 +68,11 @@ func (a *app) runJoin(ctx context.Context, flags placeFlags, path string, timeou
 	if err != nil {
 		return err
 	}
+	if _, err := os.Lstat(place.File); err != nil {
+		if err := a.prepareHost(ctx, &place, bundle.Needs); err != nil {
+			return err
+		}
+	}
 	done, err := setup.Join(bundle, place)
 	if err != nil {
 		return setupError(err)
@@ -83,10 +90,29 @@ func (a *app) runJoin(ctx context.Context, flags placeFlags, path string, timeou
 			return err
 		}
 	}
-	if err := a.startNode(ctx, place); err != nil {
+	if err := a.startNode(ctx, place); err != nil || bundle.Needs.Converting() { // The first node waits for all others.
 		return err
 	}
 	return a.awaitCluster(ctx, timeout, place, bundle.Cluster, node)
+}
+
+// prepareHost checks the host of a new node. During a conversion, it also creates the node's directories.
+func (a *app) prepareHost(ctx context.Context, place *setup.Place, needs setup.Needs) error {
+	if size := needs.Space[needs.DataDir]; size > 0 {
+		place.DataDir, place.BinDir = filepath.Clean(cmp.Or(place.DataDir, needs.DataDir)), cmp.Or(place.BinDir, needs.BinDir)
+		delete(needs.Space, needs.DataDir)
+		needs.DataDir, needs.BinDir, needs.Space[place.DataDir] = place.DataDir, place.BinDir, size
+	}
+	if err := place.CheckNeeds(ctx, needs); err != nil {
+		return refusal(err)
+	} else if needs.Major == 0 {
+		return nil
+	}
+	renamed, err := place.MakeRoom(ctx, needs)
+	if renamed != "" {
+		a.sayf("stopped the unused server in %s, and renamed its directory to %s", needs.DataDir, renamed)
+	}
+	return err
 }
 
 // readBundle reads a join bundle from a file, or from standard input if path is "-".

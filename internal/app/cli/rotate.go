@@ -163,12 +163,16 @@ func (a *app) runRound(ctx context.Context, flags bundleFlags, r round) error {
 	if err := checkBundlePaths(flags.dir, issuer.Cluster.Nodes); err != nil {
 		return err
 	}
+	awaitNodes := func() error { return a.awaitNodes(ctx, place, nodes) }
+	if issuer.Expired(time.Now()) { // The store cannot be read, and only the new certificates can repair the cluster.
+		awaitNodes = func() error { return nil }
+	}
 	if flags.ssh {
 		if err := a.checkSSH(ctx, place, flags.dir, nodes, issuer.Node()); err != nil {
 			return err
 		}
 		// A bundle can restart a store member, which a cluster with another failure may not survive.
-		if err := a.awaitNodes(ctx, place, nodes); err != nil {
+		if err := awaitNodes(); err != nil {
 			return &outcomeError{code: ExitRefused, err: fmt.Errorf("%w; repair it, or omit --ssh", err)}
 		}
 	}
@@ -183,7 +187,7 @@ func (a *app) runRound(ctx context.Context, flags bundleFlags, r round) error {
 	commands := joinCommands(issuer.Cluster.Nodes, paths, issuer.Node())
 	if !flags.ssh {
 		err = a.print("Install the bundles one node at a time, with the primary last. These commands also delete them:\n" + indented(commands))
-	} else if err = a.installBundles(ctx, issuer.Cluster.Nodes, commands, func() error { return a.awaitNodes(ctx, place, nodes) }); err == nil {
+	} else if err = a.installBundles(ctx, issuer.Cluster.Nodes, commands, awaitNodes); err == nil {
 		a.sayf("rotate %s has finished on all nodes", r.name)
 		if r.name == passwords {
 			next = "Give the new passwords in " + place.Dir() + " to the tools that use the API or the replication role."

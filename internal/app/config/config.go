@@ -105,6 +105,9 @@ type Postgres struct {
 	Log            string // empty for the default log file
 	Commands       Commands
 
+	Defaults        map[string]string // see FittedDefaults
+	ExtraSocketDirs []string
+
 	MonitorUser      string // optional
 	SelfCheckTimeout time.Duration
 	ProtectCommits   bool

@@ -355,6 +355,11 @@ func postgresKeys() []Key {
 			Doc:   "PostgreSQL parameters, as in postgresql.conf; parameters that pghad manages are rejected, lc_messages is always C, and wal_sender_timeout and wal_receiver_timeout are limited to 4/5 of timing.election_timeout",
 		},
 		{
+			Name: "postgres.defaults", scope: local, witness: ignored, pgctl: "Defaults",
+			field: func(c *Config) any { return &c.Postgres.Defaults },
+			Doc:   "PostgreSQL parameters for this host's size, which pghad init and pghad join write; postgres.parameters and PostgreSQL's own files take precedence",
+		},
+		{
 			Name: "postgres.hba", scope: bundled, witness: ignored, pgctl: "HBA", Cluster: true, Live: true, split: "\n",
 			field: func(c *Config) any { return &c.Postgres.HBA },
 			Doc:   "pg_hba.conf entries for your clients; if there are none, only pghad can connect",
@@ -482,6 +487,11 @@ func serverKeys() []Key {
 			Name: "postgres.socket_dir", scope: local, pgctl: "SocketDir", Note: "<state_dir>/socket",
 			field: func(c *Config) any { return &c.Postgres.SocketDir },
 			Doc:   "directory for PostgreSQL's Unix socket; psql uses /var/run/postgresql by default",
+		},
+		{
+			Name: "postgres.extra_socket_dirs", scope: bundled, witness: ignored, pgctl: "ExtraSocketDirs",
+			field: func(c *Config) any { return &c.Postgres.ExtraSocketDirs },
+			Doc:   "further directories with a Unix socket for clients",
 		},
 		{
 			Name: "postgres.listen", scope: local, pgctl: "ListenHost", Note: "postgres.connect_address", allowString: true,

@@ -50,6 +50,13 @@ func Check(ctx context.Context, cfg *config.Config, logger *slog.Logger) ([]conf
 	}
 	warnings = slices.Concat(warnings, seen.warnings, bootstrapWarnings(cfg, seen, debianConfigurations), guardWarnings(cfg), watchdogWarnings(cfg, watchdogClass), passwordFileWarnings(cfg), apiWarnings(ctx, cfg, at.host),
 		certificateWarnings(cfg, serverCertificate(cfg, at, seen.binDir, logger)), privilegeWarnings(cfg, controllerConfig(cfg, at, seen.binDir, logger), seen.witness))
+	warnings = append(warnings, adoptionWarnings(cfg, at, seen)...)
+	if running, is := errors.AsType[*config.Error](checkStopped(cfg)); is { // The operator stops it after the check.
+		warnings = append(warnings, running.Problems...)
+	}
+	if err := checkArchivePrograms(ctx, cfg); err != nil {
+		return warnings, err
+	}
 	more, err := checkViability(ctx, cfg, at, seen, logger)
 	warnings = append(warnings, more...)
 	if err != nil {

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -16,19 +17,26 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// checkExisting rejects the setting "bootstrap_from: existing" while the server to adopt is still
-// running. This node holds no write lease for that server and would stop it immediately.
+// willAdopt reports whether the node has yet to create its cluster from an existing server.
+func willAdopt(cfg *config.Config) bool {
+	return cfg.Bootstrap && cfg.BootstrapFrom == config.FromExisting && !local.HasState(cfg)
+}
+
+// checkExisting verifies that the configuration of the server to adopt is readable.
 func checkExisting(cfg *config.Config) error {
-	if !cfg.Bootstrap || cfg.BootstrapFrom != config.FromExisting {
-		return nil
-	}
-	if file := cfg.Existing.ConfigFile; file != "" {
+	if file := cfg.Existing.ConfigFile; file != "" && willAdopt(cfg) {
 		if err := unix.Access(file, unix.R_OK); err != nil {
 			return cfg.Problem("existing.config_file", fmt.Sprintf("%s: %v; specify the server's current postgresql.conf", file, err))
 		}
 	}
-	if local.HasState(cfg) || cfg.Existing.Patroni != "" {
-		return nil // pghad already manages the server, or will stop it; see checkTakeOver.
+	return nil
+}
+
+// checkStopped rejects the setting "bootstrap_from: existing" while the server to adopt is still
+// running. This node holds no write lease for that server and would stop it immediately.
+func checkStopped(cfg *config.Config) error {
+	if !willAdopt(cfg) || cfg.Existing.Patroni != "" || hasMark(cfg, local.HoldFile) {
+		return nil // See checkTakeOver and awaitHandover.
 	}
 	if runs, err := serverRunning(cfg); err != nil {
 		return err
@@ -56,7 +64,11 @@ func checkBootstrap(cfg *config.Config, at address, seen storeView, logger *slog
 		return cfg.Problem(key, fmt.Sprintf("existing requires PostgreSQL data, but there is none in %s; "+
 			"set postgres.data_dir to the server's data directory, or set bootstrap_from: initdb", dir))
 	case hasData && cfg.BootstrapFrom == config.FromExisting && cfg.Existing.Patroni == "":
-		if err := pgctl.CheckExisting(controllerConfig(cfg, at, "", logger), adoptionConfig(cfg)); err != nil {
+		check := pgctl.CheckExisting
+		if runs, _ := serverRunning(cfg); runs { // Only pghad check gets here, before the downtime.
+			check = pgctl.CheckTakeOver
+		}
+		if err := check(controllerConfig(cfg, at, "", logger), adoptionConfig(cfg)); err != nil {
 			return cfg.Problem(key, config.InKeys(err.Error()))
 		}
 	case !hasData && cfg.BootstrapFrom == config.FromInitdb && cfg.Postgres.Replication.Encrypted() && cfg.Postgres.Parameters["ssl"] == "":
@@ -85,6 +97,23 @@ func bootstrapWarnings(cfg *config.Config, seen storeView, configurations string
 		}
 	}
 	return []config.Problem{cfg.Remark(key, "is not set, and "+dir+" has no postgresql.conf, so the server's settings would be lost; set it to the server's current postgresql.conf")}
+}
+
+// adoptionWarnings lists what a hand-written configuration changes for the clients of an existing
+// server. pghad init --existing and pghad migrate have their own reports.
+func adoptionWarnings(cfg *config.Config, at address, seen storeView) (warnings []config.Problem) {
+	if !willAdopt(cfg) || seen.created || cfg.Existing.Patroni != "" || hasMark(cfg, local.ReleaseFile) {
+		return nil
+	}
+	preview, _ := pgctl.PreviewTakeOver(controllerConfig(cfg, at, "", nil), adoptionConfig(cfg)) // checkBootstrap reports the error
+	for _, name := range []string{"listen_addresses", "port", "unix_socket_directories", "synchronous_commit"} {
+		before := cmp.Or(preview.Altered[name], preview.Files[name], map[string]string{"listen_addresses": "localhost"}[name])
+		if before != "" && before != preview.After[name] {
+			warnings = append(warnings, cfg.Remark("bootstrap_from", fmt.Sprintf("%s changes from %q to %q", name, before, preview.After[name])))
+		}
+	}
+	return append(warnings, cfg.Remark("postgres.replication.user", "if the server already has a role named "+cfg.Postgres.Replication.User+
+		", pghad replaces its password; choose an unused name in that case"))
 }
 
 // debianConfigurations matches the postgresql.conf files on Debian and Ubuntu.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strconv"
@@ -25,6 +26,7 @@ import (
 	"github.com/pghad/pghad/internal/app/replace"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/reaper"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -67,6 +69,9 @@ func Run(ctx context.Context, base *config.Config, opts Options) error {
 	if err := checkHost(base); err != nil {
 		return err
 	}
+	if err := checkStopped(base); err != nil {
+		return err
+	}
 	var (
 		at       address
 		warnings []config.Problem
@@ -84,6 +89,9 @@ func Run(ctx context.Context, base *config.Config, opts Options) error {
 	}
 	lost := startLostWatch(ctx, base, own, logger)
 	defer lost.close() // stops the member after the node has released its locks
+	if err := awaitHandover(ctx, base, store, logger); err != nil {
+		return unlessCanceled(ctx, err)
+	}
 	grace := replace.StartClaimGrace(ctx, base, store)
 	defer grace.Stop()
 	return lost.supervise(ctx, at, func(ctx context.Context, again bool) (err error) {
@@ -165,7 +173,7 @@ func (a *agent) runOnce(ctx context.Context, base *config.Config, run *replace.R
 			warnings = append(warnings, cfg.Remark("postgres.replication.sslmode", config.InKeys(err.Error())))
 		}
 	}
-	for _, warning := range slices.Concat(warnings, seen.warnings, bootstrapWarnings(cfg, seen, debianConfigurations), guardWarnings(cfg), watchdogWarnings(cfg, watchdogClass), passwordFileWarnings(cfg), joinWarnings(cfg, seen), apiWarnings(ctx, cfg, at.host)) {
+	for _, warning := range slices.Concat(warnings, seen.warnings, bootstrapWarnings(cfg, seen, debianConfigurations), adoptionWarnings(cfg, at, seen), guardWarnings(cfg), watchdogWarnings(cfg, watchdogClass), passwordFileWarnings(cfg), joinWarnings(cfg, seen), apiWarnings(ctx, cfg, at.host)) {
 		logger.WarnContext(ctx, "configuration warning", "remark", warning.String())
 	}
 	var peerAPI *peerAPI
@@ -289,6 +297,14 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 		"api", cmp.Or(peerAPI.address(), "none"))
 	changes.hooks = hooks
 	loopbacks := &loopbackWatch{cfg: cfg, at: at, store: store, logger: logger}
+	if hasMark(cfg, local.ReleaseFile) { // After a fallback, the cluster may exist, and no bootstrap would do this.
+		if err := server.TakeOver(ctx, adoptionConfig(cfg)); err != nil {
+			return fmt.Errorf("node %s: %w", cfg.Node, err)
+		}
+		if err := durable.Remove(filepath.Join(cfg.Postgres.StateDir, local.ReleaseFile)); err != nil {
+			return err
+		}
+	}
 	if start.takesOver { // This comes last, because clients cannot write from here until the node becomes the leader.
 		logger.InfoContext(ctx, "restarting PostgreSQL to take it over from Patroni", "patroni", cfg.Existing.Patroni)
 		if err := server.TakeOver(ctx, adoptionConfig(cfg)); err != nil {
@@ -396,6 +412,8 @@ func controllerConfig(cfg *config.Config, at address, binDir string, logger *slo
 		SSLKey:              p.Replication.SSLKey,
 		RequireSSL:          p.Replication.Encrypted(),
 		Parameters:          p.Parameters,
+		Defaults:            p.FittedDefaults(),
+		ExtraSocketDirs:     p.ExtraSocketDirs,
 		HBA:                 p.HBA,
 		Ident:               p.Ident,
 		MonitorUser:         p.MonitorUser,

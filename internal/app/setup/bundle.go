@@ -56,6 +56,12 @@ type Bundle struct {
 	Initial bool `json:"initial,omitempty"`
 	// SetsZone is true if the node's zone in Cluster replaces the one in its configuration file.
 	SetsZone bool `json:"sets_zone,omitempty"`
+	// Sized is true if a new node gets memory and WAL settings for its host.
+	Sized bool `json:"sized,omitempty"`
+	// Needs is what the host of a new node must provide.
+	Needs Needs `json:"needs,omitzero"`
+
+	existing Existing // only on the first node
 }
 
 // Encode returns the content of the bundle's file.

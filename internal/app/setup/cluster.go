@@ -29,6 +29,15 @@ type Cluster struct {
 	// Witnesses and Zones refer to current and former nodes by name.
 	Witnesses []string          `json:"witnesses,omitempty"`
 	Zones     map[string]string `json:"zones,omitempty"`
+	Inherited Inherited         `json:"inherited,omitzero"`
+}
+
+// Inherited holds the settings of a converted server that replace the defaults of every node.
+type Inherited struct {
+	ListenOnAll bool   `json:"listen_on_all,omitempty"`
+	SocketDir   string `json:"socket_dir,omitempty"`
+	// VerifyCA is true if the server's own certificate does not name the node's address.
+	VerifyCA bool `json:"verify_ca,omitempty"`
 }
 
 // Node is a node's name and the address at which other nodes and clients reach it.
@@ -140,6 +149,9 @@ func redact(text string) string {
 	}
 	return text
 }
+
+// Check returns the error that New would return for the cluster.
+func (c *Cluster) Check(first Node) error { return new(*c).complete(first) }
 
 // complete validates the cluster and chooses the members of an embedded etcd: the first node and
 // as many others as possible.

@@ -2,6 +2,7 @@ package setup
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"net"
 	"regexp"
@@ -28,7 +29,7 @@ witness:
   enabled: true # this node stores only WAL and runs no PostgreSQL server
 {{- end}}
 {{- if .Bootstrap}}
-bootstrap: true # this node creates the cluster and the application database
+bootstrap: true # this node creates the cluster{{if not .Existing.Listen}} and the application database{{end}}
 {{- end}}
 
 dcs:
@@ -77,25 +78,30 @@ postgres:
   bin_dir: {{q .BinDir}}
 {{- end}}
 {{- if .SocketDir}}
-  socket_dir: {{.SocketDir}}
+  socket_dir: {{q .SocketDir}}
 {{- end}}
 {{- end}}
   connect_address: {{q .Node.Address}}
-{{- if .ListenOnAll}}
+{{- if .Existing.Listen}}
+  listen: {{list .Existing.Listen}}
+{{- else if or .ListenOnAll .Cluster.Inherited.ListenOnAll}}
   listen: '*'
 {{- else if not (or .Loopback .Witness)}}
   listen: [{{q .Node.Address}}, 127.0.0.1] # pg_cron and other local clients connect to localhost
 {{- end}}
   parameters:
     ssl: on
-    ssl_cert_file: {{q (.File "node.crt")}}
-    ssl_key_file: {{q (.File "node.key")}}
+    ssl_cert_file: {{q (or .Existing.CertFile (.File "node.crt"))}}
+    ssl_key_file: {{q (or .Existing.KeyFile (.File "node.key"))}}
+{{- if or .Cluster.Inherited.SocketDir (.Has "server-ca.crt")}}
+    ssl_ca_file: {{q (.File "ca.crt")}} # only the nodes' certificates can log in
+{{- end}}
   replication:
 {{- if .Has "replication-password"}}
     password_file: {{q (.File "replication-password")}}
 {{- end}}
-    sslmode: verify-full
-    sslrootcert: {{q (.File "ca.crt")}}
+    sslmode: {{if .Cluster.Inherited.VerifyCA}}verify-ca{{else}}verify-full{{end}}
+    sslrootcert: {{if .Has "server-ca.crt"}}{{q (.File "server-roots.crt")}}{{else}}{{q (.File "ca.crt")}}{{end}}
     sslcert: {{q (.File "node.crt")}}
     sslkey: {{q (.File "node.key")}}
 {{- if not (or .Witness (.Sets "postgres.hba"))}}
@@ -125,6 +131,7 @@ type templateData struct {
 	Cluster   *Cluster
 	Node      Node
 	Bootstrap bool
+	Existing  Existing
 	place     Place
 	files     map[string]string
 	settings  []config.Setting // added to the output of the template
@@ -156,7 +163,9 @@ func (p templateData) Sets(key string) bool { return hasSetting(p.settings, key)
 func (p templateData) Loopback() bool { return net.ParseIP(p.Node.Address).IsLoopback() }
 
 // SocketDir returns psql's default socket directory, or an empty string to use pghad's own.
-func (p templateData) SocketDir() string { return p.place.socketDir() }
+func (p templateData) SocketDir() string {
+	return cmp.Or(p.Cluster.Inherited.SocketDir, p.place.socketDir())
+}
 
 // ListenOnAll reports whether the servers must listen on all addresses. That is the case if the
 // node's address is a host name, which may resolve to a loopback address locally.

@@ -142,7 +142,7 @@ func (p Place) stopDebianServer(ctx context.Context, configDir, socketDir, port 
 	servers := debianServers(configDir)
 	if len(servers) != 1 || !p.isEmptyServer(ctx, socketDir, port) {
 		return false, fmt.Errorf("a PostgreSQL server that may contain user data is already running on port %s; to create the cluster from its data, "+
-			"see \"Bootstrapping a cluster\" in docs/configuration.md; otherwise change its port or stop it (on Debian: %s)",
+			"run pghad init --existing on this host; otherwise change its port or stop it (on Debian: %s)",
 			port, "systemctl disable --now postgresql && systemctl stop 'postgresql@*'")
 	}
 	postmaster := readPID(socket + ".lock") // The server removes this file before it exits.

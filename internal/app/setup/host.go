@@ -70,43 +70,53 @@ func (b Bundle) CreateOwner(ctx context.Context) (created bool, err error) {
 	return true, nil
 }
 
+const agentUnit = "pghad.service"
+
 // systemdDir exists if the host was booted with systemd.
 const systemdDir = "/run/systemd/system"
 
 // Managed reports whether the node can be run by the packaged systemd unit.
 func (p Place) Managed(ctx context.Context) bool {
 	_, err := os.Stat(systemdDir)
-	return err == nil && p.File == DefaultFile && p.Run(ctx, false, io.Discard, "systemctl", "cat", "pghad.service") == nil
+	return err == nil && p.File == DefaultFile && p.Systemctl(ctx, "cat", agentUnit) == nil
 }
 
 // ServiceUser returns the user as whom the packaged systemd unit runs the node. It returns "" if the
 // unit names no user or does not apply.
 func (p Place) ServiceUser(ctx context.Context) string {
-	var name strings.Builder
-	if !p.Managed(ctx) || p.Run(ctx, false, &name, "systemctl", "show", "--property=User", "--value", "pghad.service") != nil {
+	if !p.Managed(ctx) {
 		return ""
 	}
-	return strings.TrimSpace(name.String())
+	return p.Property(ctx, agentUnit, "User")
+}
+
+// Property returns a property of a systemd unit, or "" if it is unknown.
+func (p Place) Property(ctx context.Context, unit, name string) string {
+	var value strings.Builder
+	_ = p.Run(ctx, false, &value, "systemctl", "show", "--property="+name, "--value", unit) // A failure prints no value.
+	return strings.TrimSpace(value.String())
+}
+
+// Systemctl runs systemctl as root.
+func (p Place) Systemctl(ctx context.Context, args ...string) error {
+	if err := p.Run(ctx, false, io.Discard, "systemctl", args...); err != nil {
+		return fmt.Errorf("systemctl %s: %w", strings.Join(args, " "), err)
+	}
+	return nil
 }
 
 // Start enables and starts the systemd unit. It does not wait, because the unit becomes ready only
 // once the cluster exists.
 func (p Place) Start(ctx context.Context) error {
-	if err := p.Run(ctx, false, io.Discard, "systemctl", "enable", "pghad.service"); err != nil {
-		return fmt.Errorf("systemctl enable pghad: %w", err)
+	if err := p.Systemctl(ctx, "enable", agentUnit); err != nil {
+		return err
 	}
-	if err := p.Run(ctx, false, io.Discard, "systemctl", "start", "--no-block", "pghad.service"); err != nil {
-		return fmt.Errorf("systemctl start pghad: %w", err)
-	}
-	return nil
+	return p.Systemctl(ctx, "start", "--no-block", agentUnit)
 }
 
 // Stop stops and disables the systemd unit.
 func (p Place) Stop(ctx context.Context) error {
-	if err := p.Run(ctx, false, io.Discard, "systemctl", "disable", "--now", "pghad.service"); err != nil {
-		return fmt.Errorf("systemctl disable --now pghad: %w", err)
-	}
-	return nil
+	return p.Systemctl(ctx, "disable", "--now", agentUnit)
 }
 
 // Reload makes the agent reload its files. It returns false if the agent is not running.

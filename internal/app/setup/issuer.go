@@ -42,8 +42,11 @@ func OpenIssuer(place Place) (*Issuer, error) {
 	}
 	i := &Issuer{place: place, cfg: cfg, shared: Bundle{
 		Format: formatComplete, Files: map[string]string{}, Modified: map[string]time.Time{},
-		Settings: cfg.SharedSettings(), PrivateConfig: info.Mode().Perm()&0o004 == 0,
+		Settings: cfg.SharedSettings(), PrivateConfig: info.Mode().Perm()&0o004 == 0, Sized: len(cfg.Postgres.Defaults) > 0,
 	}}
+	if cfg.Initdb.Locale != "C" {
+		i.shared.Needs.Locales = []string{cfg.Initdb.Locale}
+	}
 	for name := range nodeFiles {
 		content, modified, err := place.read(name)
 		if err != nil {
@@ -101,6 +104,7 @@ func describe(cfg *config.Config) Cluster {
 		host, _ := cfg.Postgres.Reached()
 		c.Nodes = append(c.Nodes, Node{cfg.Node, host})
 	}
+	c.Inherited.VerifyCA = cfg.Postgres.Replication.SSLMode == "verify-ca"
 	c.SetWitness(cfg.Node, cfg.Witness.Enabled)
 	c.SetZone(cfg.Node, cfg.Zone)
 	return c
@@ -113,6 +117,12 @@ func (i *Issuer) Node() string { return i.cfg.Node }
 func (i *Issuer) ReplacingCA() bool {
 	_, replaced := splitAuthorities(i.shared.Files[caFile])
 	return replaced != ""
+}
+
+// Expired reports whether the local node's certificate has expired.
+func (i *Issuer) Expired(now time.Time) bool {
+	own, err := readCertificate(i.shared.Files[certFile])
+	return err == nil && now.After(own.NotAfter)
 }
 
 // Save stores the cluster description next to the CA key.

@@ -97,13 +97,23 @@ func (b Bundle) update(place Place) (done Joined, err error) {
 		}
 		done.Installed = append(done.Installed, name)
 	}
-	if err := b.updateZone(place, cfg, &done); err != nil {
+	if err := errors.Join(place.updateRoots(), b.updateZone(place, cfg, &done)); err != nil {
 		return done, err
 	}
 	if err := b.updateSettings(place, cfg, &done); err != nil {
 		return done, err
 	}
 	return done, place.removeServerSecrets(&done)
+}
+
+// updateRoots rebuilds serverRootsFile, if the node has one.
+func (p Place) updateRoots() error {
+	own, _, errOwn := p.read(caFile)
+	other, _, err := p.read(serverCAFile)
+	if err := errors.Join(errOwn, err); err != nil || other == "" {
+		return err
+	}
+	return p.replace(p.rootsFile(own, other))
 }
 
 // updateZone applies the zone from pghad bundle --zone, unless the node has a newer bundle.

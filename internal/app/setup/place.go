@@ -195,3 +195,31 @@ func WritePrivate(path string, content []byte, env []string) error {
 	p := Place{Owner: Owner{uid: uid, gid: owner["SUDO_GID"], other: sudo && osuser.Privileged()}}
 	return p.replace(fileSpec{path: path, content: string(content), mode: 0o600})
 }
+
+// WriteSystemFile creates or replaces a file that belongs to root and that everyone can read.
+func (p Place) WriteSystemFile(path, content string) error {
+	return p.replace(fileSpec{path: path, content: content, mode: 0o644, root: true})
+}
+
+// WriteServerFile creates or replaces a file that belongs to the node's user.
+func (p Place) WriteServerFile(path, content string, mode fs.FileMode) error {
+	return within(path, func() error { return p.write(fileSpec{path: path, content: content, mode: mode}) })
+}
+
+// Rename renames a file within its directory, unless it is missing.
+func Rename(path, to string) error {
+	return within(path, func() error {
+		if err := os.Rename(path, to); errors.Is(err, fs.ErrNotExist) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		return durable.SyncDir(filepath.Dir(path))
+	})
+}
+
+// within runs work, which must not follow a link at path, with the rights for the directory of path.
+func within(path string, work func() error) error {
+	_, err := osuser.Access(filepath.Dir(path), func(string) (bool, error) { return true, work() })
+	return err
+}

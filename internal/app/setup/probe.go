@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -52,6 +53,9 @@ type server struct {
 func (s server) trusts(ca *x509.Certificate) bool {
 	return slices.ContainsFunc(s.trusted, func(subject []byte) bool { return bytes.Equal(subject, ca.RawSubject) })
 }
+
+// ownCertificate reports whether the server has kept a certificate that pghad does not rotate.
+func (s server) ownCertificate() bool { return !certs.FromInit(s.cert) }
 
 // probe performs a TLS handshake with a server and sends no data.
 func (p Place) probe(ctx context.Context, at endpoint) (found server, err error) {
@@ -99,7 +103,7 @@ func (p Place) AwaitLoaded(ctx context.Context) error {
 	}
 	host, _ := cfg.Postgres.Reached()
 	var endpoints []endpoint
-	if cfg.Postgres.Parameters["ssl_cert_file"] == p.path(certFile) && cfg.Postgres.Parameters["ssl_ca_file"] == "" {
+	if ca := cfg.Postgres.Parameters["ssl_ca_file"]; ca == p.path(caFile) || ca == "" && cfg.Postgres.Parameters["ssl_cert_file"] == p.path(certFile) {
 		endpoints = endpointsOf(cfg, Node{cfg.Node, host}, false)
 	}
 	client, err := url.Parse(cfg.DCS.Embedded.Listen)
@@ -135,7 +139,7 @@ func (p Place) awaitEndpoint(ctx context.Context, at endpoint) error {
 		case at.postgres && errors.Is(err, syscall.ECONNREFUSED):
 			return nil // PostgreSQL loads the files when it starts.
 		case err != nil:
-		case found.cert.Equal(cert) && len(found.trusted) == len(authorities) && found.trusts(authorities[0]):
+		case (found.cert.Equal(cert) || found.ownCertificate()) && len(found.trusted) == len(authorities) && found.trusts(authorities[0]):
 			return nil
 		default:
 			err = fmt.Errorf("the server at %s still uses the previous certificates", at.address)

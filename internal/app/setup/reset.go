@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/osuser"
 )
@@ -24,6 +25,9 @@ func (p Place) Paths(cfg *config.Config) []string {
 	data := cmp.Or(cfg.Postgres.DataDir, cfg.Witness.Dir)
 	paths, _ := filepath.Glob(data + ".former-*[0-9]") // An invalid pattern matches nothing.
 	paths = slices.DeleteFunc(append(paths, data, cfg.DCS.Embedded.DataDir), func(path string) bool { return filepath.Dir(path) == cfg.Postgres.StateDir })
+	if Held(cfg) {
+		paths = slices.DeleteFunc(paths, func(path string) bool { return path == data })
+	}
 	paths = append(paths, cfg.Postgres.StateDir)
 	if _, err := os.Stat(p.path(caFile)); err == nil {
 		paths = append(paths, p.Dir())
@@ -34,11 +38,17 @@ func (p Place) Paths(cfg *config.Config) []string {
 	})
 }
 
+// Held reports whether the node's data still belongs to another service, because a conversion is pending.
+func Held(cfg *config.Config) bool {
+	_, err := os.Lstat(filepath.Join(cfg.Postgres.StateDir, local.HoldFile))
+	return err == nil
+}
+
 // Reset renames the files and directories of a stopped node, so that the host can create or join
 // another cluster. It deletes nothing, and returns the suffix of the new names.
 func (p Place) Reset(cfg *config.Config, now time.Time) (suffix string, err error) {
 	for _, file := range []string{filepath.Join(cfg.Postgres.StateDir, "lock"), filepath.Join(cmp.Or(cfg.Postgres.DataDir, cfg.Witness.Dir), "postmaster.pid")} {
-		if pid, _ := runningProcess(file); pid != 0 {
+		if pid, _ := runningProcess(file); pid != 0 && !Held(cfg) {
 			return "", fmt.Errorf("process %d from %s %w; stop pghad and PostgreSQL first", pid, file, ErrRunning)
 		}
 	}

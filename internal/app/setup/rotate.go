@@ -110,7 +110,7 @@ func (i *Issuer) FinishCA(ctx context.Context, now time.Time) ([]Bundle, error) 
 	if own.CheckSignatureFrom(signer.Cert) != nil {
 		return nil, fmt.Errorf(pending+"; %w", i.cfg.Node, ErrNotReady)
 	}
-	if err := i.checkNodes(ctx, func(s server) bool { return s.cert.CheckSignatureFrom(signer.Cert) == nil }, pending); err != nil {
+	if err := i.checkNodes(ctx, func(s server) bool { return s.ownCertificate() || s.cert.CheckSignatureFrom(signer.Cert) == nil }, pending); err != nil {
 		return nil, err
 	}
 	_, key, err := encode(signer.Pair)

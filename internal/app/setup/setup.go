@@ -2,6 +2,7 @@ package setup
 
 import (
 	"cmp"
+	"context"
 	"crypto/rand"
 	"encoding/json"
 	"fmt"
@@ -9,10 +10,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/procfs"
 )
 
 // These are the files in a node's directory that the code refers to by name.
@@ -23,11 +27,19 @@ const (
 	replicationPassword = "replication-password"
 	apiPassword         = "api-password"
 	databasePassword    = "database-password" // for the application role
+	// serverCAFile holds the issuer of a converted server's own certificate. Only connections to
+	// PostgreSQL trust it, through serverRootsFile, which combines it with caFile.
+	serverCAFile    = "server-ca.crt"
+	serverRootsFile = "server-roots.crt"
 )
+
+// defaultLocale handles case in all scripts. It sorts by code point, so an update of the operating
+// system does not change the order.
+const defaultLocale = "C.UTF-8"
 
 // nodeFiles lists the files in a node's directory. The value is true if the file is private.
 var nodeFiles = map[string]bool{
-	caFile: false, certFile: false, keyFile: true, replicationPassword: true, apiPassword: true, databasePassword: true,
+	caFile: false, certFile: false, keyFile: true, replicationPassword: true, apiPassword: true, databasePassword: true, serverCAFile: false,
 	"store-ca.crt": false, "store.crt": false, "store.key": true, "store-password": true, // for an external store
 }
 
@@ -44,7 +56,17 @@ type Options struct {
 	Place      Place
 	Database   string            // the application database; the default is the cluster name
 	StoreFiles map[string]string // contents of store-ca.crt, store.crt, store.key and store-password
+	Locale     string
+	Existing   *Existing // nil for an empty cluster
 	Now        time.Time
+}
+
+// Existing describes the running server from which the first node creates the cluster.
+type Existing struct {
+	Listen            []string
+	CertFile, KeyFile string // empty to use the node's certificate
+	ServerCA          string // the issuer of CertFile, in PEM format
+	Settings          []config.Setting
 }
 
 // New writes the files for the first node of a new cluster, which is the node whose address belongs
@@ -80,14 +102,22 @@ func New(cluster Cluster, opts Options) (self Node, undo func(), err error) {
 	if err != nil {
 		return self, nil, err
 	}
-	own := Bundle{Cluster: cluster, Node: self.Name, Files: files, Settings: []config.Setting{
-		{Key: "initdb.database", Value: database}, {Key: "postgres.protect_commits", Value: "true"},
+	own := Bundle{Cluster: cluster, Node: self.Name, Files: files, Sized: true, Settings: []config.Setting{
+		{Key: "initdb.database", Value: database}, {Key: "initdb.locale", Value: cmp.Or(opts.Locale, defaultLocale)},
 	}}
+	if existing := opts.Existing; existing != nil {
+		// Access rules and archive commands can contain passwords.
+		own.existing, own.Settings, own.Sized, own.PrivateConfig = *existing, slices.Clone(existing.Settings), false, true
+		if delete(files, databasePassword); existing.ServerCA != "" {
+			files[serverCAFile] = existing.ServerCA
+		}
+	}
+	own.Settings = append(own.Settings, config.Setting{Key: "postgres.protect_commits", Value: "true"})
 	specs, err := opts.Place.files(own, true)
 	if err != nil {
 		return self, nil, err
 	}
-	if err := opts.Place.checkUnused(cluster.Name, time.Time{}); err != nil {
+	if err := opts.Place.checkUnused(cluster.Name, time.Time{}); err != nil && opts.Existing == nil { // See CheckConvertible.
 		return self, nil, err
 	}
 	undo, err = opts.Place.create(slices.Insert(specs, len(specs)-1, opts.Place.authorityFile(authorityKey, key), plan))
@@ -130,7 +160,10 @@ func (p Place) files(b Bundle, bootstrap bool) ([]fileSpec, error) {
 	for _, name := range slices.Sorted(maps.Keys(b.Files)) {
 		specs = append(specs, p.nodeFile(b, name))
 	}
-	text, err := templateData{&b.Cluster, node, bootstrap, p, b.Files, p.settings(b)}.write()
+	if b.Files[serverCAFile] != "" {
+		specs = append(specs, p.rootsFile(b.Files[caFile], b.Files[serverCAFile]))
+	}
+	text, err := templateData{&b.Cluster, node, bootstrap, b.existing, p, b.Files, slices.Concat(p.settings(b), p.sizeSettings(b))}.write()
 	file := fileSpec{path: p.File, content: text, mode: 0o644, root: true}
 	if b.PrivateConfig {
 		file.mode = 0o640
@@ -144,6 +177,28 @@ func (p Place) settings(b Bundle) []config.Setting {
 		return b.Settings
 	}
 	return append(slices.Clone(b.Settings), config.Setting{Key: "initdb.password_file", Value: p.path(databasePassword)})
+}
+
+// sizeSettings returns postgres.defaults for this host. A node with another configuration file may
+// share its host with others, so it keeps PostgreSQL's small defaults.
+func (p Place) sizeSettings(b Bundle) (settings []config.Setting) {
+	memory := procfs.Memory(os.DirFS("/"))
+	if !b.Sized || p.File != DefaultFile || b.Cluster.IsWitness(b.Node) || memory == 0 {
+		return nil
+	}
+	if limit, err := strconv.ParseUint(p.Property(context.Background(), agentUnit, "MemoryMax"), 10, 64); err == nil {
+		memory = min(memory, limit)
+	}
+	_, disk, _ := durable.Space(existingParent(p.dataDir(b.Cluster.Name))) // An unknown size gives the smallest value.
+	defaults := config.SizeDefaults(memory, disk)
+	for _, name := range slices.Sorted(maps.Keys(defaults)) {
+		settings = append(settings, config.Setting{Key: "postgres.defaults", Entry: name, Value: defaults[name]})
+	}
+	return settings
+}
+
+func (p Place) rootsFile(own, other string) fileSpec {
+	return fileSpec{path: p.path(serverRootsFile), content: strings.TrimSpace(own) + "\n" + other, mode: 0o644}
 }
 
 func hasSetting(settings []config.Setting, key string) bool {

@@ -112,13 +112,14 @@ func (h *HAProxy) fill(example string) string {
 	for line := range strings.Lines(example) {
 		fields := strings.Fields(line)
 		switch {
+		case strings.Contains(line, "check-ssl"):
+			if h.CAFile != "" {
+				config.WriteString(strings.Replace(line, "/etc/pghad/ca.crt", h.CAFile, 1))
+			}
 		case len(fields) < 2 || fields[0] != "server" || !strings.HasPrefix(fields[1], "db"):
 			line = strings.ReplaceAll(line, "*:5000", h.address())
 			config.WriteString(strings.ReplaceAll(line, "*:5001", "127.0.0.1:"+strconv.Itoa(h.Replica)))
 		case fields[1] == "db1": // use this line as the template for all nodes
-			if h.CAFile != "" {
-				line = strings.TrimSuffix(line, "\n") + " check-ssl verify required ca-file " + h.CAFile + "\n"
-			}
 			for _, node := range h.servers.Nodes {
 				config.WriteString(strings.NewReplacer(
 					"db1 10.0.0.11:5432", node.Name+" "+node.Address(), "port 8008", "port "+strconv.Itoa(h.apiPorts[node.Name]),

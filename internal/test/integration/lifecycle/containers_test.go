@@ -83,9 +83,7 @@ func newImage(t *testing.T, release string) *image {
 	i.current, i.release = dir+"/current", release
 	require.NoError(t, shell(t.Context(), `cd "$1"; CGO_ENABLED=0 go build -o "$2/" ./cmd/pghad ./cmd/pghad-guard`, repository, i.current))
 	if release != "" && !filepath.IsAbs(release) {
-		i.release = dir + "/release"
-		require.NoError(t, shell(t.Context(), `mkdir "$3"; git -C "$1" archive "$2" | tar -xC "$3"; cd "$3"
-			CGO_ENABLED=0 go build -buildvcs=false -o ./ ./cmd/pghad ./cmd/pghad-guard`, repository, release, i.release))
+		i.release = buildRelease(t, dir+"/release", release)
 	}
 	// Debian's PostgreSQL binaries are replaced because their minor release can be too new for the
 	// pg_upgrade in the cache. Debian's default cluster remains, and starts at boot.
@@ -96,6 +94,14 @@ func newImage(t *testing.T, release string) *image {
 		i.root, repository, i.current, tablespaceDir, i.cache, strconv.Itoa(firstMajor)))
 	require.NoError(t, os.WriteFile(i.root+"/etc/pgbackrest.conf", []byte(pgBackRestConfig), 0o644))
 	return i
+}
+
+// buildRelease builds the binaries of a commit in dir, and returns dir.
+func buildRelease(t *testing.T, dir, commit string) string {
+	t.Helper()
+	require.NoError(t, shell(t.Context(), `mkdir -p "$3"; git -C "$1" archive "$2" | tar -xC "$3"; cd "$3"
+		CGO_ENABLED=0 go build -buildvcs=false -o ./ ./cmd/pghad ./cmd/pghad-guard`, repository, commit, dir))
+	return dir
 }
 
 // pgBackRestConfig uses a repository that is mounted on all hosts.

@@ -154,7 +154,7 @@ func TestPage(t *testing.T) {
 	keys("\ue004") // Tab, from Cancel to the action
 	keys("\ue007")
 	b.await("Primary: b")
-	b.await("switchover from a to b, unavailable for")
+	b.await("switchover from a to b, took")
 	b.await("Close")
 	b.picture("switchover")
 	keys("\ue007") // Enter: the focus is on Close

@@ -48,6 +48,9 @@ type Config struct {
 	RequireTLS      bool       // require TLS from other servers, and a client certificate if TLS.Cert is set
 	Ident           []string   // user-supplied pg_ident.conf lines
 
+	ExtraSocketDirs []string
+	Defaults        map[string]string // see pgctl.Config.Defaults
+
 	ArchiveCommand string        // "" if archiving is disabled
 	ArchiveTimeout time.Duration // the default of archive_timeout, or zero
 	ConnectTimeout time.Duration
@@ -108,9 +111,7 @@ func (c *Files) conf(s State, user string) string {
 	var b strings.Builder
 	b.WriteString(GeneratedBy + " and rewritten on every change. Edit " + MainFile + " or the parameters in pghad's configuration instead.\n\n")
 	b.WriteString("# Parameters from pghad's configuration.\n")
-	for _, name := range slices.Sorted(maps.Keys(c.Parameters)) {
-		b.WriteString(Setting{name, c.Parameters[name]}.String())
-	}
+	b.WriteString(Lines(c.defaults()) + Lines(c.Parameters))
 	b.WriteString("\n" + managedMark)
 	for _, line := range slices.Concat(c.logicalSettings(s, user), c.managed(s, userChoices(user)), c.override(user), c.requiredSettings(user), c.caSetting(user)) {
 		b.WriteString(line.String())
@@ -132,7 +133,7 @@ func (c *Files) managed(s State, chosen map[string]bool) []Setting {
 		{"ident_file", c.dataPath(IdentFile)},
 		{"listen_addresses", listen},
 		{"port", strconv.Itoa(c.Port)},
-		{"unix_socket_directories", c.SocketDir},
+		{"unix_socket_directories", strings.Join(append([]string{c.SocketDir}, c.ExtraSocketDirs...), ",")},
 		{"cluster_name", c.Name},
 		{"hot_standby", "on"},
 		{"wal_log_hints", "on"},

@@ -68,6 +68,10 @@ func (c *Files) Former(configFile string) (Expanded, error) {
 	if err != nil || c.ArchiveCommand != "" {
 		return expanded, err
 	}
+	auto, err := host.ReadIfExists(c.dataPath(AutoFile))
+	if err != nil || isOff(cmp.Or(settingsIn(expanded.Text + auto)["archive_mode"], "off")) {
+		return expanded, err
+	}
 	for _, path := range append([]string{c.dataPath(AutoFile)}, expanded.Files...) {
 		text, err := host.ReadIfExists(path)
 		if err != nil {

@@ -1,6 +1,7 @@
 package conf
 
 import (
+	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -57,4 +58,20 @@ func userChoices(text string) map[string]bool {
 		}
 	}
 	return chosen
+}
+
+// initdbValues are values that initdb writes into postgresql.conf, so they are not the user's choice.
+var initdbValues = map[string]string{"shared_buffers": "128MB", "max_wal_size": "1GB"}
+
+// defaults returns the entries of Config.Defaults that the user has not set in another way.
+func (c *Files) defaults() map[string]string {
+	if len(c.Defaults) == 0 {
+		return nil
+	}
+	user, _ := ReadExpanded(c.dataPath(MainFile)) // The server reports an unreadable file.
+	own, defaults := settingsIn(user.Text), maps.Clone(c.Defaults)
+	maps.DeleteFunc(defaults, func(name, _ string) bool {
+		return c.userSets(name) || own[name] != "" && own[name] != initdbValues[name]
+	})
+	return defaults
 }

@@ -91,8 +91,9 @@ func Waiting(dataDir string) (files []string, err error) {
 
 // ArchiveBacklog lists the WAL that a new primary must archive on behalf of the former primary.
 type ArchiveBacklog struct {
-	Files []string // complete segments and history files of the ancestor timelines
-	Gap   Gap
+	Files       []string // complete segments and history files of the ancestor timelines
+	Gap         Gap
+	SegmentSize uint64
 }
 
 // Gap is a range of WAL that is not known to be archived and is not on the new primary. If the
@@ -146,6 +147,7 @@ func FindArchiveBacklog(directory string, lineage pg.Lineage, unarchivedFrom pg.
 	}
 	found.Files = append(found.Files, segments...)
 	if unarchivedFrom > 0 && size > 0 {
+		found.SegmentSize = size
 		found.Gap = gapIn(ends, unarchivedFrom, lineage.Begin(lineage.Timeline), pg.LSN(size))
 	}
 	return found, nil

@@ -1,0 +1,302 @@
+package cli
+
+import (
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/convert"
+	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/osuser"
+	"github.com/pghad/pghad/internal/timectx"
+)
+
+// existingFlags holds the flags of init that concern an existing server.
+type existingFlags struct {
+	existing, check, yes, replaceCertificate bool
+	serverCA                                 string
+}
+
+func (f *existingFlags) addExisting(cmd *cobra.Command) {
+	set := cmd.Flags()
+	set.BoolVar(&f.existing, "existing", false, "create the cluster from the PostgreSQL server that is running on this host")
+	set.BoolVar(&f.check, "check", false, "with --existing, only check the hosts and show what would change")
+	set.BoolVarP(&f.yes, "yes", "y", false, "with --existing, do not prompt for confirmation")
+	set.StringVar(&f.serverCA, "server-ca", "", "with --existing, the `FILE` with the CA of the server's certificate, if init does not find it")
+	set.BoolVar(&f.replaceCertificate, "replace-certificate", false, "with --existing, replace the server's certificate with one from pghad")
+	cmd.MarkFlagsMutuallyExclusive("existing", "database")
+	cmd.MarkFlagsMutuallyExclusive("existing", "locale")
+	cmd.MarkFlagsMutuallyExclusive("server-ca", "replace-certificate")
+}
+
+// conversion is one run of init --existing.
+type conversion struct {
+	*app
+	flags   initFlags
+	options setup.Options
+	request convert.Request
+	journal *convert.Journal
+	others  []setup.Node
+}
+
+func refusal(err error) error {
+	return &outcomeError{code: ExitRefused, err: fmt.Errorf("%w\nnothing was changed", err)}
+}
+
+// loadJournal returns the journal of a host on which a handover can run.
+func loadJournal(ctx context.Context, place setup.Place) (*convert.Journal, error) {
+	if !osuser.Privileged() || !place.Managed(ctx) {
+		return nil, &usageError{errors.New("this command requires sudo, pghad's systemd unit and the configuration file " + setup.DefaultFile)}
+	}
+	return convert.Load(place)
+}
+
+// initExisting converts the running server, or continues an earlier conversion.
+func (a *app) initExisting(ctx context.Context, cluster setup.Cluster, self setup.Node, options setup.Options, flags initFlags) (err error) {
+	c := &conversion{app: a, flags: flags, options: options, request: convert.Request{Cluster: cluster, Self: self, ReplaceCertificate: flags.replaceCertificate}}
+	c.others = slices.DeleteFunc(slices.Clone(cluster.Nodes), func(n setup.Node) bool { return n == self })
+	if flags.serverCA != "" {
+		c.request.ServerCA, err = setup.ReadStoreFile("server-ca.crt", flags.serverCA)
+	}
+	if err := errors.Join(err, cluster.Check(self)); err != nil {
+		return setupError(err)
+	}
+	if c.journal, err = loadJournal(ctx, options.Place); err != nil {
+		return err
+	}
+	j, arguments := c.journal, convert.Digest(cluster)
+	switch {
+	case j.Departing():
+		return refusal(errors.New("this host has left a cluster; see \"Leaving pghad\" in docs/existing.md"))
+	case j.Phase != "" && j.Phase != convert.Configuring && j.Arguments != arguments:
+		return refusal(errors.New("this host was set up with other arguments; repeat those, or run pghad reset on all hosts"))
+	case j.Converting() && !flags.check:
+		err = c.handOver(ctx)
+	case j.Phase == "" || j.Phase == convert.Configuring || j.Phase == convert.Waiting:
+		j.Arguments = arguments
+		err = c.run(ctx)
+	}
+	if err != nil || flags.check || j.Phase == convert.Waiting {
+		return err
+	}
+	if err := c.await(ctx, c.missingReplicas); err != nil {
+		return fmt.Errorf("%w; PostgreSQL runs under pghad; see pghad why, and repeat this command", err)
+	}
+	if err := a.awaitNodes(ctx, options.Place, cluster.Nodes); err != nil {
+		return err
+	}
+	return a.print(fmt.Sprintf("All nodes of cluster %s are running. Clients that know only this host do not follow a failover; see docs/applications.md.\n"+
+		"Back up %s/authority to a safe place. It is needed to add nodes and renew certificates.\n", cluster.Name, options.Place.Dir()))
+}
+
+// run performs the steps up to the handover.
+func (c *conversion) run(ctx context.Context) error {
+	if err := c.checkCanConfirm(c.flags.yes || c.flags.check); err != nil {
+		return err
+	}
+	plan, err := c.inspect(ctx)
+	if err != nil {
+		return refusal(err)
+	}
+	report := "These things change:\n" + indented(plan.Changes)
+	if len(plan.Notes) > 0 {
+		report += "Also note:\n" + indented(plan.Notes)
+	}
+	if err := c.print(clusterstate.Printable(report)); err != nil || c.flags.check {
+		return err
+	}
+	if !c.flags.yes {
+		if err := c.confirm(ctx, "Convert this server?"); err != nil {
+			return err
+		}
+	}
+	if c.journal.Phase != convert.Waiting {
+		if err := c.configure(ctx, plan); err != nil {
+			return errors.Join(err, c.journal.Discard())
+		}
+	}
+	if ready, err := c.formStore(ctx); err != nil {
+		return fmt.Errorf("%w; PostgreSQL still runs under %s; repeat this command to continue", err, c.journal.Service.Unit)
+	} else if !ready {
+		return nil
+	}
+	c.journal.Failure = ""
+	if err := c.journal.Save(convert.Waiting); err != nil {
+		return err
+	}
+	return c.handOver(ctx)
+}
+
+// inspect checks the server and the hosts that have not joined yet.
+func (c *conversion) inspect(ctx context.Context) (*convert.Plan, error) {
+	j := c.journal
+	if j.Phase == "" {
+		if _, err := os.Lstat(c.options.Place.File); err == nil {
+			return nil, fmt.Errorf("%s already exists, so this host is a node of a cluster", c.options.Place.File)
+		}
+	}
+	plan, err := j.Inspect(ctx, c.request)
+	if err != nil {
+		return nil, err
+	}
+	settings := convert.Digest(j.DataDir, plan.Existing, plan.Cluster.Inherited)
+	if j.Phase == convert.Waiting && j.Settings != settings {
+		return nil, errors.New("the server's addresses, access rules or settings have changed since the nodes were configured; " +
+			"run pghad reset on all hosts, which leaves this server alone, and repeat this command")
+	}
+	if j.Settings = settings; j.Phase == "" {
+		err = errors.Join(c.options.Place.CheckConvertible(ctx, plan.Needs(c.request.Self)), checkBundlePaths(c.flags.bundles, c.others))
+	}
+	if !c.flags.ssh {
+		plan.Notes = append(plan.Notes, "Without --ssh, the other hosts are checked only when they join.")
+	}
+	for _, node := range c.others {
+		if !c.flags.ssh || j.Phase == convert.Waiting { // pghad join repeats the check.
+			break
+		}
+		needs, _ := json.Marshal(plan.Needs(node)) //nolint:errchkjson // only strings and numbers
+		c.sayf("checking %s", node.Name)
+		if failed := c.runAsCaller(ctx, "ssh -qt "+node.Address+" sudo pghad check-host "+base64.StdEncoding.EncodeToString(needs), c.Err); failed != nil {
+			err = errors.Join(err, fmt.Errorf("the host of %s is not ready (%w); see its messages above", node.Name, failed))
+		}
+	}
+	return plan, err
+}
+
+// configure writes this node's files and the bundles.
+func (c *conversion) configure(ctx context.Context, plan *convert.Plan) error {
+	j, options := c.journal, c.options
+	options.Existing, options.Place.DataDir, options.Place.BinDir = &plan.Existing, j.DataDir, j.BinDir
+	place := options.Place
+	if j.Phase == convert.Configuring { // An interrupted run may have left some files.
+		for _, node := range c.others {
+			_ = osuser.AsRoot(func() error { return os.Remove(bundlePath(c.flags.bundles, node.Name)) }) // writeBundles reports a remaining file.
+		}
+		if err := place.Discard(); err != nil {
+			return err
+		}
+	}
+	if err := errors.Join(j.Save(convert.Configuring), place.MakeDirs(j.StateDir, j.DataDir+".etcd"), j.Hold()); err != nil {
+		return setupError(err)
+	}
+	if _, _, err := setup.New(plan.Cluster, options); err != nil {
+		return setupError(err)
+	}
+	if err := c.checkNode(ctx, place, plan.Cluster.Store.Type == config.StoreEmbedded); err != nil {
+		return err
+	}
+	if _, _, err := c.writeInitialBundles(ctx, place, c.flags.bundles, c.others, plan.Needs); err != nil {
+		return err
+	}
+	c.warnAboutZones(plan.Cluster, plan.Cluster.Layout())
+	return j.Save(convert.Waiting)
+}
+
+// formStore starts the agents. It returns false if the operator has yet to install bundles.
+func (c *conversion) formStore(ctx context.Context) (ready bool, err error) {
+	place := c.options.Place
+	if err := c.startNode(ctx, place); err != nil {
+		return false, err
+	}
+	nodes, commands := remainingJoins(c.request.Cluster, place, initFlags{bundles: c.flags.bundles}, c.request.Self)
+	missing := func(now record.Cluster) (pending []string) {
+		for _, node := range c.others {
+			if _, present := now.Member(node.Name); !present {
+				pending = append(pending, "pghad is not running on "+node.Name)
+			}
+		}
+		return pending
+	}
+	if c.flags.ssh {
+		if err := c.installBundles(ctx, nodes, commands, nil); err != nil {
+			return false, err
+		}
+	} else if now, _ := c.nodeRecords(ctx, place); len(nodes) > 0 && len(missing(now)) > 0 { // The store may not exist yet.
+		return false, c.print("PostgreSQL has not been touched yet. Join the other nodes, and then repeat this command:\n" + indented(commands))
+	}
+	return true, c.await(ctx, missing)
+}
+
+func (c *conversion) handOver(ctx context.Context) error {
+	j := c.journal
+	c.sayf("writing a checkpoint, and restarting PostgreSQL under pghad")
+	if err := j.Detach(ctx); err != nil {
+		return &outcomeError{code: ExitUnknown, err: err}
+	}
+	if j.Phase == convert.Waiting {
+		return fmt.Errorf("could not hand over the server: %s; it is back under %s; repeat this command to try again", j.Failure, j.Service.Unit)
+	}
+	c.sayf("PostgreSQL runs under pghad; clients can write while the replicas are cloned")
+	return nil
+}
+
+// missingReplicas describes the nodes that do not stream yet, until commits wait for a replica.
+func (c *conversion) missingReplicas(now record.Cluster) (pending []string) {
+	for _, node := range c.others {
+		switch info, _ := now.Member(node.Name); {
+		case info.Progress != nil:
+			pending = append(pending, node.Name+": "+clusterstate.ProgressText(*info.Progress))
+		case info.State != "streaming" && now.Leader.Holder != node.Name:
+			pending = append(pending, node.Name+" is not streaming yet: "+info.Why)
+		}
+	}
+	if recorded := now.Quorum.Value; len(pending) == 0 && len(c.others) > 0 && recorded.K == 0 && recorded.Mode != quorum.ModeAsync {
+		return []string{"the replicas are catching up"}
+	}
+	return pending
+}
+
+// await reports what is pending until nothing is. It fails if no new status appears for a while.
+func (c *conversion) await(ctx context.Context, pending func(record.Cluster) []string) error {
+	for seen, changed := map[string]bool{}, time.Now(); ; {
+		now, err := c.nodeRecords(ctx, c.options.Place)
+		status := strings.Join(pending(now), "; ")
+		if err != nil {
+			status = err.Error()
+		}
+		switch {
+		case status == "":
+			return nil
+		case !seen[status]:
+			seen[status], changed = true, time.Now()
+			c.sayf("waiting: %s", status)
+		case time.Since(changed) > defaultStartTimeout:
+			return fmt.Errorf("no progress for %s: %s", defaultStartTimeout, status)
+		}
+		if timectx.Pause(ctx, time.Second) != nil {
+			return stopReason(ctx)
+		}
+	}
+}
+
+// checkHost returns the hidden command that init --existing runs on the other hosts.
+func (a *app) checkHost() *cobra.Command {
+	return &cobra.Command{
+		Use: "check-host NEEDS", Short: "Check that this host can replace an existing server (internal)", Hidden: true, Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var needs setup.Needs
+			if err := json.NewDecoder(base64.NewDecoder(base64.StdEncoding, strings.NewReader(args[0]))).Decode(&needs); err != nil {
+				return fmt.Errorf("invalid argument: %w", err)
+			}
+			a.begun = true
+			place, err := a.defaultPlace()
+			if err != nil && needs.Major != 0 { // The host of a witness may lack the user postgres.
+				return err
+			}
+			place.File = setup.DefaultFile
+			return place.CheckNeeds(cmd.Context(), needs)
+		},
+	}
+}

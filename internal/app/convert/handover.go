@@ -1,0 +1,203 @@
+package convert
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"regexp"
+	"syscall"
+	"time"
+
+	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pg/pgctl"
+)
+
+const (
+	// stopTimeout limits the shutdown, which follows two checkpoints. By default, it waits up to a minute
+	// for a standby that does not respond.
+	stopTimeout = 90 * time.Second
+	// startTimeout limits the time until the server accepts writes under pghad.
+	startTimeout = 30 * time.Second
+
+	mainFile, autoFile, managedFile = "postgresql.conf", "postgresql.auto.conf", "pghad.conf"
+	hbaFile, identFile              = "pg_hba.conf", "pg_ident.conf"
+	// originalsDir is the subdirectory of the state directory with the copies of rewrittenFiles.
+	originalsDir = "before-pghad"
+)
+
+// rewrittenFiles lists the files in the data directory that the agent creates or changes.
+var rewrittenFiles = []string{mainFile, autoFile, hbaFile, identFile, managedFile, "standby.signal"}
+
+// Hold keeps the agent away from the server, from the agent's next start.
+func (j *Journal) Hold() error {
+	return durable.WriteFile(filepath.Join(j.StateDir, local.HoldFile), nil)
+}
+
+// copyFiles makes the named files in one directory equal to those in another, where they may be missing.
+func copyFiles(to, from string, names []string) error {
+	for _, name := range names {
+		text, err := os.ReadFile(filepath.Join(from, name)) //nolint:gosec // the server's own files
+		if errors.Is(err, fs.ErrNotExist) {
+			err = durable.Remove(filepath.Join(to, name))
+		} else if err == nil {
+			err = durable.WriteFile(filepath.Join(to, name), text)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// prepareStop does the slow work while clients continue. The second checkpoint writes what they have
+// changed during the first.
+func (j *Journal) prepareStop(ctx context.Context) error {
+	conn, err := connect(ctx, j.DataDir, superuser)
+	if err != nil {
+		return err
+	}
+	defer conn.Close(ctx) //nolint:errcheck // the server is about to stop
+	if _, err := conn.Exec(ctx, "SET statement_timeout = 0; CHECKPOINT; CHECKPOINT").ReadAll(); err != nil {
+		return fmt.Errorf("could not run a checkpoint: %w", err)
+	}
+	originals := filepath.Join(j.StateDir, originalsDir)
+	return errors.Join(os.MkdirAll(originals, 0o700), durable.SyncDir(j.StateDir), copyFiles(originals, j.DataDir, rewrittenFiles))
+}
+
+// hostSetting matches the settings that each node has in its own file. After ALTER SYSTEM, they would
+// take precedence, also on the replicas.
+var hostSetting = regexp.MustCompile(`(?mi)^\s*ssl(_(cert|key|ca|crl)_(file|dir))?[ =].*\n?`)
+
+func (j *Journal) stopOldService(ctx context.Context) error {
+	if pid, _ := pgctl.Running(j.DataDir); pid == 0 { // After a power failure, only the old service can recover the data.
+		return errors.New("the handover was interrupted while PostgreSQL was stopping")
+	}
+	if err := j.place.DisableService(ctx, j.Service); err != nil {
+		return err
+	}
+	bounded, cancel := context.WithTimeout(ctx, stopTimeout)
+	defer cancel()
+	err := j.place.StopService(bounded, j.Service, j.DataDir)
+	if errors.Is(bounded.Err(), context.DeadlineExceeded) { // Crash recovery ends the downtime sooner.
+		return errors.Join(fmt.Errorf("PostgreSQL did not shut down within %s", stopTimeout), setup.StopServer(ctx, j.DataDir, syscall.SIGQUIT))
+	}
+	if text, _ := os.ReadFile(filepath.Join(j.DataDir, autoFile)); err == nil && hostSetting.Match(text) { // The file is optional.
+		return durable.WriteFile(filepath.Join(j.DataDir, autoFile), hostSetting.ReplaceAll(text, nil))
+	}
+	return err
+}
+
+// startUnderAgent releases the agent, and stops it again unless the server soon accepts writes.
+func (j *Journal) startUnderAgent(ctx context.Context) (Phase, error) {
+	failure := setup.Rename(filepath.Join(j.StateDir, local.HoldFile), filepath.Join(j.StateDir, local.ReleaseFile))
+	if failure == nil {
+		failure = j.withStore(ctx, func(cfg *config.Config, store dcs.Store) error { return awaitWrites(ctx, cfg, store) })
+	}
+	if failure != nil && !j.replicaMayHaveJoined() {
+		if err := j.place.Systemctl(ctx, "stop", "pghad.service"); err != nil {
+			return "", err
+		}
+		if !j.replicaMayHaveJoined() { // Now that the agent has stopped, the result cannot change.
+			return j.orFail(failure, "", reverting), errors.Join(j.Hold(), setup.StopServer(ctx, j.DataDir, syscall.SIGINT))
+		}
+	}
+	return Managed, j.place.Systemctl(ctx, "start", "--no-block", "pghad.service")
+}
+
+var synchronous = regexp.MustCompile(`(?m)^synchronous_standby_names = '[^']`)
+
+// replicaMayHaveJoined reports whether another node might be elected without this one, in which case the
+// old service would be a second primary. The leader makes commits wait for a replica before it records
+// that, so its own file is proof even while the store is unavailable.
+func (j *Journal) replicaMayHaveJoined() bool {
+	text, err := os.ReadFile(filepath.Join(j.DataDir, managedFile))
+	return synchronous.Match(text) || err != nil && !errors.Is(err, fs.ErrNotExist)
+}
+
+func (j *Journal) withStore(ctx context.Context, use func(*config.Config, dcs.Store) error) error {
+	cfg, err := config.Load(config.Options{File: j.place.File})
+	if err != nil {
+		return err
+	}
+	store, err := stores.Open(ctx, cfg, slog.New(slog.DiscardHandler))
+	if err != nil {
+		return err
+	}
+	defer store.Close() //nolint:errcheck // the result no longer depends on the store
+	return use(cfg, store)
+}
+
+// retry repeats a check until it succeeds, and returns its last error after startTimeout.
+func retry(ctx context.Context, check func() error) error {
+	for deadline := time.Now().Add(startTimeout); ; {
+		if err := check(); err == nil || time.Now().After(deadline) || timectx.Pause(ctx, pollInterval) != nil {
+			return err
+		}
+	}
+}
+
+func awaitWrites(ctx context.Context, cfg *config.Config, store dcs.Store) error {
+	return retry(ctx, func() error {
+		records, err := local.ReadRecords(ctx, cfg, store)
+		if err != nil {
+			return fmt.Errorf("could not read the store: %w", err)
+		}
+		// After a reboot, the records may be out of date.
+		if pid, _ := pgctl.Running(cfg.Postgres.DataDir); pid != 0 && daemon.NewReading(cfg, records).Judge().Code == clusterstate.Accepting {
+			return nil
+		}
+		own, _ := records.Member(cfg.Node)
+		return fmt.Errorf("PostgreSQL did not accept writes under pghad within %s (status: %q); see journalctl -u pghad", startTimeout, own.Why)
+	})
+}
+
+// revert returns the server to its old service. The cluster's records may remain, and the next attempt
+// continues with them, because no election is possible without this node.
+func (j *Journal) revert(ctx context.Context) error {
+	if pid, err := pgctl.Running(j.DataDir); err != nil {
+		return err
+	} else if pid == 0 {
+		if err := errors.Join(copyFiles(j.DataDir, filepath.Join(j.StateDir, originalsDir), rewrittenFiles), j.dropSlots()); err != nil {
+			return err
+		}
+	}
+	if err := j.startService(ctx); err != nil {
+		return err
+	}
+	return j.place.Start(ctx) // The other nodes need its store member.
+}
+
+// startService starts the server under its own service, and verifies that it is a primary.
+func (j *Journal) startService(ctx context.Context) error {
+	if err := j.place.StartService(ctx, j.Service); err != nil {
+		return err
+	}
+	return retry(ctx, func() error {
+		if lines := readPIDFile(j.DataDir); lines == nil || lines[statusLine] != "ready" {
+			return errors.New("PostgreSQL does not accept connections yet; see systemctl status " + j.Service.Unit)
+		}
+		return nil
+	})
+}
+
+// dropSlots removes pghad's slots from a stopped server. As in PostgreSQL, a rename drops a slot, and the
+// next start deletes the directory.
+func (j *Journal) dropSlots() (err error) {
+	for _, slot := range j.Slots {
+		dir := filepath.Join(j.DataDir, "pg_replslot", slot)
+		err = errors.Join(err, os.RemoveAll(dir+".tmp"), setup.Rename(dir, dir+".tmp"))
+	}
+	return err
+}

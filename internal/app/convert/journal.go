@@ -1,0 +1,217 @@
+// Package convert moves a running server from its systemd service to pghad (pghad init --existing),
+// and back (pghad leave).
+//
+// The command inspects the server and prepares everything while clients continue. The handover itself
+// runs in a systemd unit, so that it outlives the terminal and resumes after a crash or a reboot. A
+// Journal records its phase, and every phase can be repeated.
+package convert
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/osuser"
+	"github.com/pghad/pghad/internal/timectx"
+)
+
+// Phase is the state of a handover. Journal.step has the transitions.
+type Phase string
+
+// These are the phases of a conversion, and then those of a departure.
+const (
+	Configuring Phase = "configuring" // the node's files may be incomplete, and none has left the host
+	Waiting     Phase = "waiting"     // the old service runs the server
+	stopping    Phase = "stopping"
+	starting    Phase = "starting"
+	reverting   Phase = "reverting"
+	Managed     Phase = "managed" // pghad runs the server
+
+	prepared  Phase = "prepared"
+	recording Phase = "recording" // the store may have recorded the departure
+	leaving   Phase = "leaving"
+	Left      Phase = "left"
+)
+
+// Journal is the state of the last handover on this host. It contains no secrets. Its JSON is stored.
+type Journal struct {
+	Phase    Phase         `json:"phase"`
+	Failure  string        `json:"failure,omitempty"`  // why the handover was undone
+	Retrying string        `json:"retrying,omitempty"` // why the current phase is being repeated
+	Service  setup.Service `json:"service"`
+	DataDir  string        `json:"data_dir"`
+	StateDir string        `json:"state_dir"`
+
+	// These fields belong to a conversion.
+	Arguments string `json:"arguments,omitempty"` // the Digest of the command's arguments
+	Settings  string `json:"settings,omitempty"`  // the Digest of what the nodes' files took from the server
+	Role      string `json:"role,omitempty"`      // the replication role, which remains after a fallback
+	BinDir    string `json:"bin_dir,omitempty"`
+
+	// These fields belong to a departure.
+	Primary     quorum.Member `json:"primary,omitzero"`
+	Maintenance bool          `json:"maintenance,omitempty"` // the operator had turned it on
+	Port        string        `json:"port,omitempty"`
+	Slots       []string      `json:"slots,omitempty"` // pghad's replication slots; also for a fallback
+
+	place setup.Place
+}
+
+const (
+	unit         = "pghad-handover.service"
+	pollInterval = 100 * time.Millisecond
+)
+
+func (j *Journal) path() string { return filepath.Join(j.place.Dir(), "handover.json") }
+
+// Load reads the journal. Its Phase is empty if there is none.
+func Load(place setup.Place) (*Journal, error) {
+	j := &Journal{place: place}
+	if osuser.Exposed(j.path()) { // Root writes and starts the units that the file describes.
+		return nil, fmt.Errorf("the user %s can change %s; give its directory to root", place.Owner.Name, j.path())
+	}
+	text, err := os.ReadFile(j.path())
+	if errors.Is(err, fs.ErrNotExist) {
+		return j, nil
+	} else if err == nil {
+		err = json.Unmarshal(text, j)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("could not read %s: %w", j.path(), err)
+	}
+	return j, nil
+}
+
+// Save stores the journal with a new phase.
+func (j *Journal) Save(phase Phase) error {
+	j.Phase = phase
+	text, err := json.MarshalIndent(j, "", "  ")
+	if err != nil {
+		return fmt.Errorf("could not encode %s: %w", j.path(), err)
+	}
+	return j.place.WriteSystemFile(j.path(), string(text))
+}
+
+// Discard removes the journal and the node's files in the phase Configuring.
+func (j *Journal) Discard() error {
+	if err := j.place.Discard(); err != nil {
+		return err
+	}
+	return osuser.AsRoot(func() error { return os.Remove(j.path()) })
+}
+
+// Converting reports whether a handover to pghad is in progress.
+func (j *Journal) Converting() bool {
+	return j.Phase == stopping || j.Phase == starting || j.Phase == reverting
+}
+
+// Departing reports whether a departure is in progress or complete.
+func (j *Journal) Departing() bool {
+	return j.Phase == recording || j.Phase == leaving || j.Phase == Left
+}
+
+func (j *Journal) settled() bool {
+	return j.Phase == Managed || j.Phase == Left || j.Phase == Waiting && j.Failure != ""
+}
+
+var errUnfinished = errors.New("the handover continues in the background; see journalctl -u " + unit + ", and repeat this command")
+
+// Detach starts the unit that calls Run, and waits for its result, which replaces j.
+func (j *Journal) Detach(ctx context.Context) error {
+	const retryTimeout = 30 * time.Second
+	program, err := os.Executable()
+	if err != nil {
+		return fmt.Errorf("could not locate the pghad binary: %w", err)
+	}
+	if err := errors.Join(j.place.WriteSystemFile(filepath.Join(setup.UnitDir, unit), fmt.Sprintf(`[Unit]
+Description=Handover of PostgreSQL to or from pghad
+StartLimitIntervalSec=0
+
+[Service]
+ExecStart=%q handover
+Restart=on-failure
+RestartSec=1
+
+[Install]
+WantedBy=multi-user.target
+`, program)), j.place.Systemctl(ctx, "daemon-reload"), j.place.Systemctl(ctx, "start", unit)); err != nil {
+		return err
+	}
+	for began := time.Now(); ; {
+		if err := timectx.Pause(ctx, 5*pollInterval); err != nil {
+			return fmt.Errorf("interrupted; %w", errUnfinished)
+		}
+		state := j.place.Property(ctx, unit, "ActiveState")
+		now, err := Load(j.place)
+		if err != nil {
+			return err
+		}
+		switch *j = *now; {
+		case state == "inactive" && j.settled():
+			return nil
+		case state == "inactive":
+			return fmt.Errorf("%s was stopped in the phase %s; repeat this command", unit, j.Phase)
+		case time.Since(began) > retryTimeout && (j.Retrying != "" || state == "activating"):
+			return fmt.Errorf("the phase %s has failed: %s; %w", j.Phase, j.Retrying, errUnfinished)
+		}
+	}
+}
+
+// Run performs the remaining phases. After an error, systemd calls it again.
+func (j *Journal) Run(ctx context.Context) error {
+	if err := j.place.Systemctl(ctx, "enable", "--no-reload", unit); err != nil {
+		return err
+	}
+	for j.Phase != "" && !j.settled() {
+		next, err := j.step(ctx)
+		if j.Retrying = ""; err != nil {
+			next, j.Retrying = j.Phase, err.Error()
+		}
+		if ctx.Err() != nil { // A step that a shutdown has interrupted proves nothing.
+			return ctx.Err()
+		}
+		if err := errors.Join(err, j.Save(next)); err != nil {
+			return err
+		}
+	}
+	if err := j.place.Systemctl(ctx, "disable", "--no-reload", unit); err != nil {
+		return nil //nolint:nilerr // at the next boot, the unit finds nothing to do and tries again
+	}
+	return osuser.AsRoot(func() error { return os.Remove(filepath.Join(setup.UnitDir, unit)) })
+}
+
+// step performs the current phase and returns the next one.
+func (j *Journal) step(ctx context.Context) (Phase, error) {
+	switch j.Phase {
+	case Waiting:
+		return j.orFail(j.prepareStop(ctx), stopping, Waiting), nil
+	case stopping:
+		return j.orFail(j.stopOldService(ctx), starting, reverting), nil
+	case starting:
+		return j.startUnderAgent(ctx)
+	case reverting:
+		return Waiting, j.revert(ctx)
+	case prepared, recording:
+		return j.recordDeparture(ctx)
+	case leaving:
+		return Left, j.startStandalone(ctx)
+	default:
+		return "", fmt.Errorf("unexpected phase %q in %s", j.Phase, j.path())
+	}
+}
+
+// orFail returns next, or else notes the error and returns fallback.
+func (j *Journal) orFail(err error, next, fallback Phase) Phase {
+	if err == nil {
+		return next
+	}
+	j.Failure = err.Error()
+	return fallback
+}

@@ -1,0 +1,257 @@
+package convert
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/certs"
+	"github.com/pghad/pghad/pg/pgctl"
+)
+
+// Request holds the arguments of a conversion.
+type Request struct {
+	Cluster            setup.Cluster
+	Self               setup.Node
+	ServerCA           string // in PEM format; optional
+	ReplaceCertificate bool
+}
+
+// Plan describes the conversion of a running server.
+type Plan struct {
+	Request
+	Existing       setup.Existing
+	Changes, Notes []string // sentences for the operator
+
+	server
+	needs      setup.Needs
+	parameters map[string]string // postgres.parameters
+	problems   []error
+}
+
+// Digest returns a hash of values that contain no pointers. It is too short to confirm a guessed secret.
+func Digest(values ...any) string {
+	return fmt.Sprintf("%.3x", sha256.Sum256(fmt.Append(nil, values...)))
+}
+
+func (p *Plan) changef(format string, args ...any) {
+	p.Changes = append(p.Changes, fmt.Sprintf(format, args...))
+}
+func (p *Plan) notef(format string, args ...any) {
+	p.Notes = append(p.Notes, fmt.Sprintf(format, args...))
+}
+func (p *Plan) refusef(format string, args ...any) {
+	p.problems = append(p.problems, fmt.Errorf(format, args...))
+}
+
+func (p *Plan) set(key, value string) {
+	if value != "" {
+		p.Existing.Settings = append(p.Existing.Settings, config.Setting{Key: key, Value: value})
+	}
+}
+
+func (p *Plan) setList(key string, list []string) {
+	if len(list) > 0 {
+		p.Existing.Settings = append(p.Existing.Settings, config.Setting{Key: key, List: list})
+	}
+}
+
+func (p *Plan) number(name string) int {
+	value, _ := strconv.Atoi(p.Settings[name]) // The server has formatted the value.
+	return value
+}
+
+// splitList splits the value of a parameter such as listen_addresses.
+func splitList(text string) (items []string) {
+	for item := range strings.SplitSeq(text, ",") {
+		if item = strings.Trim(item, ` "`); item != "" {
+			items = append(items, item)
+		}
+	}
+	return items
+}
+
+// Inspect plans the conversion of the running server, and completes the journal without saving it. It
+// changes nothing, and returns all obstacles at once.
+func (j *Journal) Inspect(ctx context.Context, request Request) (_ *Plan, err error) {
+	p := &Plan{Request: request, parameters: map[string]string{}}
+	if j.DataDir, err = findServer(cmp.Or(j.place.DataDir, j.DataDir)); err != nil {
+		return nil, err
+	}
+	if err := query(ctx, j.DataDir, superuser, serverQuery, &p.server); err != nil {
+		return nil, err
+	}
+	if j.Service, err = findService(ctx, j.place, p.Cluster.Name, p.server); err != nil {
+		return nil, err
+	}
+	if p.Standby {
+		return nil, errors.New("this server is a standby; run the command on its primary")
+	}
+	var nodes []string
+	for _, node := range p.Cluster.Nodes {
+		nodes = append(nodes, node.Name)
+	}
+	j.StateDir, j.Slots = j.DataDir+".pghad", slotsOf(nodes)
+	if j.Role == "" || j.Phase == Configuring {
+		j.Role = p.chooseRole()
+	}
+	p.changef("PostgreSQL %d in %s restarts once, as node %s. %s is disabled, also at boot.", p.number("server_version_num")/10000, j.DataDir, p.Self.Name, j.Service.Unit)
+	p.changef("The server reads its settings from %s and %s, and its standard error goes to %s/postgresql.log.", j.place.File, filepath.Join(j.DataDir, mainFile), j.StateDir)
+	p.changef("The roles %s and %s are created. Once a replica has joined, commits wait for a replica.", j.Role, certs.WitnessName)
+	p.set("postgres.replication.user", j.Role)
+	p.planAddresses()
+	p.planReplication(nodes)
+	p.planCertificate()
+	err = errors.Join(p.planAccess(), p.planParameters(), p.findNeeds(ctx, j))
+	return p, errors.Join(append(p.problems, err)...)
+}
+
+// chooseRole returns an unused name, because pghad sets the password of its replication role.
+func (p *Plan) chooseRole() string {
+	if _, taken := p.Passwords[certs.WitnessName]; taken {
+		p.refusef("pghad reserves the role name %s; rename or drop that role", certs.WitnessName)
+	}
+	for name := "pghad_replicator"; ; name += "_" {
+		if _, taken := p.Passwords[name]; !taken {
+			return name
+		}
+	}
+}
+
+func (p *Plan) planAddresses() {
+	listen, wildcard := splitList(p.Settings["listen_addresses"]), "0.0.0.0"
+	if strings.Contains(p.Self.Address, ":") {
+		wildcard = "::"
+	}
+	p.Cluster.Inherited.ListenOnAll = slices.Contains(listen, "*") || slices.Contains(listen, wildcard)
+	if !p.Cluster.Inherited.ListenOnAll && !slices.Contains(listen, p.Self.Address) {
+		listen = append(listen, p.Self.Address)
+		p.changef("listen_addresses also includes %s, for the other nodes.", p.Self.Address)
+	}
+	sockets := splitList(p.Settings["unix_socket_directories"])
+	if len(sockets) == 0 || !filepath.IsAbs(sockets[0]) {
+		p.refusef("unix_socket_directories must start with an absolute path; change it, and restart the server")
+		return
+	}
+	p.Existing.Listen, p.Cluster.Inherited.SocketDir = listen, sockets[0]
+	p.set("postgres.port", p.Settings["port"])
+	p.setList("postgres.extra_socket_dirs", sockets[1:])
+}
+
+func (p *Plan) planReplication(nodes []string) {
+	for _, sender := range p.Senders {
+		// Its acknowledgments could count for a node that does not have the commits.
+		if name, _, _ := strings.Cut(strings.ToLower(sender.Name), "."); slices.Contains(nodes, name) {
+			p.refusef("the standby at %s has the application_name %q, which belongs to node %s; rename one of them", sender.Address, sender.Name, name)
+		}
+		p.notef("%q at %s keeps streaming from this host. pghad does not manage it, and commits do not wait for it.", sender.Name, sender.Address)
+	}
+	consumers := max(len(p.Senders), len(p.Slots))
+	for _, slot := range slices.Sorted(maps.Keys(p.Slots)) {
+		if strings.HasPrefix(slot, record.SlotPrefix) {
+			p.refusef("the replication slot %s has a name that pghad reserves; replace or drop it", slot)
+		}
+		p.notef("The replication slot %s remains on this host. For failovers, see postgres.slots and docs/logical.md.", slot)
+	}
+	const pghadDefault = 16
+	needed := max(5, consumers+2*len(nodes)) // A clone uses two walsenders.
+	if needed > pghadDefault {
+		p.parameters["max_replication_slots"] = strconv.Itoa(max(needed, p.number("max_replication_slots")))
+	}
+	if consumers > 0 { // A standby stops replaying if its primary raises this parameter.
+		if p.parameters["max_wal_senders"] = p.Settings["max_wal_senders"]; p.number("max_wal_senders") < needed {
+			p.refusef("max_wal_senders must be at least %d; raise it on the existing standbys first, and then on this server", needed)
+		}
+	}
+}
+
+// archiveCommand returns the command that is in effect, or "".
+func (p *Plan) archiveCommand() string {
+	if p.Settings["archive_mode"] == "off" {
+		return ""
+	}
+	return p.Settings["archive_command"]
+}
+
+var (
+	// unlisted matches the parameters whose change has no visible effect or has its own sentence.
+	unlisted = regexp.MustCompile(`^(data_directory|hba_file|ident_file|listen_addresses|port|unix_socket_directories|primary_\w+|recovery_target\w*|pghad\.\w+|\w+_command)$`)
+	// unsafeCommit matches a role's or database's setting that gives up durability.
+	unsafeCommit = regexp.MustCompile(`(?i)^synchronous_commit=(off|false|no|0|local|remote_write)$`)
+)
+
+// planParameters keeps the server's parameters where pghad allows that, and lists the other ones.
+func (p *Plan) planParameters() error {
+	existing, dataDir := pgctl.Existing{ConfigFile: p.Settings["config_file"]}, p.Settings["data_directory"]
+	p.set("bootstrap_from", config.FromExisting)
+	if existing.ConfigFile != filepath.Join(dataDir, mainFile) {
+		p.set("existing.config_file", existing.ConfigFile)
+	}
+	p.set("postgres.archive.command", p.archiveCommand())
+	p.set("backup.restore_command", p.Settings["restore_command"])
+	p.checkSettings()
+	preview := func() (pgctl.TakeOverPreview, error) {
+		return pgctl.PreviewTakeOver(pgctl.Config{
+			DataDir: dataDir, Name: p.Self.Name, Parameters: p.parameters, Archive: pgctl.Archive{Command: p.archiveCommand()}, StreamTimeout: 8 * time.Second,
+		}, existing)
+	}
+	first, err := preview()
+	if err != nil {
+		return err
+	}
+	before := maps.Clone(first.Files)
+	maps.Copy(before, first.Altered)
+	maps.Copy(before, p.CommandLine)
+	for name, value := range before { // The command line is lost, and pghad's defaults override included files.
+		_, chosen := p.parameters[name]
+		if chosen || first.After[name] == value || name == "stats_temp_directory" || hostSetting.MatchString(name+"=") {
+			continue
+		}
+		p.parameters[name] = value
+		if kept, _ := preview(); kept.After[name] != value || pgctl.CheckSettings(pgctl.Settings{Parameters: p.parameters}) != nil {
+			delete(p.parameters, name)
+		}
+	}
+	final, err := preview()
+	for _, name := range slices.Sorted(maps.Keys(final.After)) {
+		if old, now := cmp.Or(before[name], p.Settings[name]), final.After[name]; old != now && p.Settings[name] != now && !unlisted.MatchString(name) {
+			p.changef("%s changes from %q to %q.", name, old, now)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(p.parameters)) {
+		p.Existing.Settings = append(p.Existing.Settings, config.Setting{Key: "postgres.parameters", Entry: name, Value: p.parameters[name]})
+	}
+	return err
+}
+
+func (p *Plan) checkSettings() {
+	for _, problem := range p.Errors {
+		p.refusef("the server might not restart, because of %s", problem)
+	}
+	if len(p.Pending) > 0 {
+		p.changef("The restart also applies your pending changes of %s, unless they are addresses or paths.", strings.Join(p.Pending, ", "))
+	}
+	switch {
+	case p.Settings["archive_mode"] != "off" && p.Settings["archive_library"] != "":
+		p.refusef("pghad cannot keep a former primary from archiving with archive_library; use archive_command instead")
+	case p.ArchiveFails:
+		p.refusef("WAL archiving is failing or behind, and the shutdown would wait for it; see pg_stat_archiver")
+	case p.archiveCommand() != "":
+		p.notef("After a failover, another host runs archive_command, so it must reach the same archive from there. For pghad restore, see docs/backup.md.")
+	}
+	if slices.ContainsFunc(p.RoleSettings, unsafeCommit.MatchString) {
+		p.notef("A role or database lowers synchronous_commit (see \\drds in psql). A failover can lose its latest commits.")
+	}
+}

@@ -1,0 +1,188 @@
+package convert
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/procfs"
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl"
+)
+
+// superuser is the name of the role and of the database that every node of pghad init uses.
+const superuser = "postgres"
+
+// These are indexes of lines in postmaster.pid.
+const pidLine, dataLine, portLine, socketLine, statusLine = 0, 1, 3, 4, 7
+
+// readPIDFile returns the lines of postmaster.pid, or nil unless a server is running.
+func readPIDFile(dataDir string) []string {
+	text, _ := os.ReadFile(filepath.Join(dataDir, "postmaster.pid")) //nolint:gosec // a missing file has no lines
+	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
+	// A process with another group exists, but cannot be inspected.
+	if pid, err := pgctl.Running(dataDir); pid == 0 && err == nil || len(lines) <= statusLine {
+		return nil
+	}
+	return lines
+}
+
+// findServer returns the data directory of the only running server, or verifies the given one.
+func findServer(dataDir string) (string, error) {
+	var found []string
+	for _, process := range procfs.All() {
+		dir, err := os.Readlink(procfs.Path(process.PID, "cwd")) // It fails for the processes of other users.
+		if lines := readPIDFile(dir); err == nil && lines != nil && lines[pidLine] == strconv.Itoa(process.PID) {
+			found = append(found, lines[dataLine])
+		}
+	}
+	switch lines := readPIDFile(dataDir); {
+	case dataDir != "" && lines != nil:
+		return lines[dataLine], nil
+	case len(found) == 0:
+		return "", errors.New("found no PostgreSQL server that runs as the user postgres; start it, or omit --existing to create an empty cluster")
+	case dataDir != "" || len(found) > 1:
+		return "", fmt.Errorf("select one of the running servers with --data-dir: %s", strings.Join(found, ", "))
+	}
+	return found[0], nil
+}
+
+func connect(ctx context.Context, dataDir, database string) (*pgconn.PgConn, error) {
+	lines := readPIDFile(dataDir)
+	if lines == nil {
+		return nil, errors.New("PostgreSQL is not running in " + dataDir)
+	}
+	conn, err := pgconn.Connect(ctx, fmt.Sprintf("host=%s port=%s user=%s dbname=%s passfile=%s connect_timeout=30 search_path=pg_catalog statement_timeout=5min",
+		pg.QuoteConninfo(lines[socketLine]), lines[portLine], superuser, pg.QuoteConninfo(database), pg.QuoteConninfo(os.Getenv("HOME")+"/.pgpass")))
+	if err != nil {
+		return nil, fmt.Errorf("%w; make sure that sudo -u postgres psql works without a password prompt", err)
+	}
+	return conn, nil
+}
+
+// query decodes the JSON value that a statement returns.
+func query(ctx context.Context, dataDir, database, statement string, result any) error {
+	conn, err := connect(ctx, dataDir, database)
+	if err != nil {
+		return err
+	}
+	defer conn.Close(ctx) //nolint:errcheck // nothing was written
+	results, err := conn.Exec(ctx, statement).ReadAll()
+	if err == nil {
+		err = json.Unmarshal(results[0].Rows[0][0], result)
+	}
+	if err != nil {
+		return fmt.Errorf("could not inspect the database %s: %w", database, err)
+	}
+	return nil
+}
+
+// server is the result of serverQuery.
+type server struct {
+	Settings, CommandLine, Paths map[string]string
+	Standby, ArchiveFails        bool
+	Buffers                      uint64
+	Space                        map[string]uint64
+	Passwords                    map[string]bool // by role
+	Senders                      []struct{ Name, Address string }
+	Slots                        map[string]string // the plugin, or "" for a physical slot
+
+	Databases, Locales, Errors, Pending, RoleSettings []string
+}
+
+const serverQuery = `SELECT json_build_object('standby', pg_is_in_recovery(), 'buffers', pg_size_bytes(current_setting('shared_buffers')),
+ 'settings', (SELECT json_object_agg(lower(name), current_setting(name)) FROM pg_settings),
+ 'commandLine', (SELECT json_object_agg(lower(name), current_setting(name)) FROM pg_settings WHERE source = 'command line'),
+ 'paths', (SELECT json_object_agg(name, setting) FROM pg_config),
+ 'archiveFails', (SELECT count(*) > 0 FROM pg_ls_archive_statusdir(), pg_stat_archiver WHERE name LIKE '%.ready' AND current_setting('archive_mode') <> 'off'
+  AND (name = last_failed_wal || '.ready' OR modification < now() - interval '30 s')),
+ 'space', (SELECT json_object_agg(path, size) FROM (SELECT coalesce(substring(pg_tablespace_location(oid), '^/.*'), current_setting('data_directory')),
+  sum(pg_tablespace_size(oid)) FROM pg_tablespace GROUP BY 1) t(path, size)),
+ 'passwords', (SELECT json_object_agg(rolname, rolpassword IS NOT NULL) FROM pg_authid),
+ 'senders', (SELECT json_agg(json_build_object('name', application_name, 'address', coalesce(host(client_addr), 'this host'))) FROM pg_stat_replication),
+ 'slots', (SELECT json_object_agg(slot_name, coalesce(plugin, '')) FROM pg_replication_slots WHERE NOT temporary),
+ 'databases', ARRAY(SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2),
+ 'locales', ARRAY(SELECT unnest(ARRAY[datcollate, datctype]::text[]) FROM pg_database UNION SELECT setting FROM pg_settings WHERE name LIKE 'lc\_%'),
+ 'errors', ARRAY(SELECT format('%s, line %s: %s', sourcefile, sourceline, error) FROM pg_file_settings f WHERE error IS NOT NULL
+   AND NOT EXISTS (SELECT FROM pg_settings s WHERE s.name = f.name AND pending_restart)
+  UNION ALL SELECT format('pg_hba.conf, line %s: %s', line_number, error) FROM pg_hba_file_rules WHERE type IS NULL),
+ 'pending', ARRAY(SELECT name FROM pg_settings WHERE pending_restart),
+ 'roleSettings', ARRAY(SELECT DISTINCT unnest(setconfig) FROM pg_db_role_setting))`
+
+// database is the result of databaseQuery.
+type database struct{ Extensions, Libraries, Collations []string }
+
+const databaseQuery = `SELECT json_build_object('extensions', ARRAY(SELECT extname FROM pg_extension),
+ 'libraries', ARRAY(SELECT DISTINCT probin FROM pg_proc WHERE prolang = 13 AND probin IS NOT NULL AND oid >= 16384),
+ 'collations', ARRAY(SELECT collcollate FROM pg_collation WHERE collprovider = 'c' AND oid IN (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass)
+  UNION SELECT datcollate FROM pg_database))`
+
+var (
+	managers    = regexp.MustCompile(`(?i)patroni|pgautofailover|pg_autoctl|repmgr|pacemaker|stolon|pgconsul|pghad-guard`)
+	serviceUnit = regexp.MustCompile(`(?m)^\d+:(?:name=systemd)?:.*/([^/\n]+\.service)$`)
+)
+
+// findService returns the service that can start the server again. It fails if another program manages
+// the server, because that program would restart it or promote a standby.
+func findService(ctx context.Context, place setup.Place, cluster string, s server) (setup.Service, error) {
+	dataDir, file := s.Settings["data_directory"], s.Settings["config_file"]
+	pid, err := pgctl.Running(dataDir)
+	process, unreadable := procfs.Read(pid)
+	if err := errors.Join(err, unreadable); err != nil {
+		return setup.Service{}, err
+	}
+	parent, _ := procfs.Read(process.Parent)             // Other users' processes may be hidden.
+	groups, _ := os.ReadFile(procfs.Path(pid, "cgroup")) // The process exists.
+	text, _ := os.ReadFile(file)                         //nolint:gosec // the preview reports an error
+	unit := ""
+	if match := serviceUnit.FindSubmatch(groups); match != nil {
+		unit = string(match[1])
+	}
+	evidence := unit + parent.Name + s.Settings["shared_preload_libraries"]
+	if strings.Contains(string(text), "overwritten by Patroni") || s.CommandLine["cluster_name"] != "" && s.CommandLine["wal_log_hints"] != "" {
+		evidence = "Patroni"
+	}
+	manager := managers.FindString(evidence)
+	if manager == "" && process.Parent != 1 {
+		manager = fmt.Sprintf("the process %d (%s)", process.Parent, parent.Name)
+	}
+	if manager != "" {
+		return setup.Service{}, fmt.Errorf("%s manages this server; see docs/migration.md", manager)
+	}
+	service := setup.Service{Unit: unit}
+	switch name, debian := strings.CutPrefix(filepath.Dir(file), setup.DebianConfigDir+"/"); {
+	case debian && strings.Count(name, "/") == 1:
+		service = setup.DebianService(name)
+	case strings.Contains(unit, "postgres") || unit != "" && place.Property(ctx, unit, "MainPID") == strconv.Itoa(pid):
+	default: // The server was started by hand.
+		service = setup.NewService(cluster, slices.Concat([]string{s.Paths["BINDIR"] + "/postgres"}, procfs.Arguments(pid)[1:], []string{"-D", dataDir, "--config-file=" + file})...)
+	}
+	service.Enabled = place.Property(ctx, service.Unit, "UnitFileState") == "enabled"
+	return service, nil
+}
+
+// ordinaryVariable matches the variables that systemd, the shell, PostgreSQL's tools and pghad set.
+var ordinaryVariable = regexp.MustCompile(`^(PATH|HOME|USER|LOGNAME|SHELL|SHLVL|_|(OLD)?PWD|LANG\w*|LC_\w+|INVOCATION_ID|JOURNAL_STREAM|NOTIFY_SOCKET|PIDFILE|` +
+	`(SYSTEMD|WATCHDOG|MEMORY_PRESSURE|PG|PGHAD)_\w+|\w+_DIRECTORY|PG(DATA|PORT|SYSCONFDIR|LOCALEDIR|APPNAME)|GO[A-Z]+)$`)
+
+// serviceVariables returns the variables that an operator has set for a server, as NAME='VALUE'.
+func serviceVariables(dataDir string) (variables []string) {
+	pid, _ := pgctl.Running(dataDir) // The callers have checked that.
+	text, _ := os.ReadFile(procfs.Path(pid, "environ"))
+	for entry := range strings.SplitSeq(string(text), "\x00") {
+		if name, value, valid := strings.Cut(entry, "="); valid && !ordinaryVariable.MatchString(name) {
+			variables = append(variables, name+"='"+strings.ReplaceAll(value, "'", "''")+"'")
+		}
+	}
+	return variables
+}

@@ -1,0 +1,145 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/osuser"
+	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pg/pgctl"
+)
+
+// These directories hold local systemd units, and the configuration of Debian's servers.
+const (
+	UnitDir         = "/etc/systemd/system"
+	DebianConfigDir = "/etc/postgresql"
+)
+
+// Service is a systemd unit that runs PostgreSQL without pghad. Its JSON is stored.
+type Service struct {
+	Unit    string `json:"unit"`
+	Enabled bool   `json:"enabled"`
+	// DebianDir is the server's directory in DebianConfigDir, and Mode is the content of its start.conf.
+	DebianDir string `json:"debian_dir,omitempty"`
+	Mode      string `json:"mode,omitempty"`
+	// Files holds the unit files that must be written before the service can start, by path.
+	Files map[string]string `json:"files,omitempty"`
+}
+
+// DebianService returns the service of the server VERSION/NAME.
+func DebianService(server string) Service {
+	dir := filepath.Join(DebianConfigDir, server)
+	return Service{Unit: debianUnit(server), DebianDir: dir, Mode: lastMatch(startMode, dir+"/start.conf", "auto")}
+}
+
+// DebianServices returns Debian's services for a data directory, and the others that have the port.
+func DebianServices(dataDir, port string) (own, samePort []Service) {
+	data, _ := os.Stat(dataDir) // SameFile is false for a missing file.
+	for _, server := range debianServers(DebianConfigDir) {
+		file := filepath.Join(DebianConfigDir, server, "postgresql.conf")
+		dir, _ := pgctl.DataDirOf(file) // Such a server cannot start either.
+		if found, _ := os.Stat(dir); dir == dataDir || os.SameFile(found, data) {
+			own = append(own, DebianService(server))
+		} else if lastMatch(portSetting, file, "5432") == port {
+			samePort = append(samePort, DebianService(server))
+		}
+	}
+	return own, samePort
+}
+
+// NewService returns a service that runs the given command line, for a server that has none.
+func NewService(cluster string, command ...string) Service {
+	escape := strings.NewReplacer("%", "%%", "$", "$$")
+	unit, line := "postgresql-"+cluster+".service", fmt.Sprintf("%q", command)
+	return Service{Unit: unit, Files: map[string]string{filepath.Join(UnitDir, unit): `[Unit]
+Description=PostgreSQL server ` + cluster + `
+Wants=network-online.target
+After=network-online.target
+
+[Service]
+User=postgres
+ExecStart=` + escape.Replace(line[1:len(line)-1]) + `
+ExecReload=/bin/sh -c 'kill -HUP ${MAINPID}'
+KillMode=mixed
+KillSignal=SIGINT
+TimeoutStopSec=1h
+
+[Install]
+WantedBy=multi-user.target
+`}}
+}
+
+func (s Service) condition() string { return filepath.Join(UnitDir, s.Unit+".d", "pghad.conf") }
+
+var startModeLine = regexp.MustCompile(`(?m)^\s*[a-z].*\n?`)
+
+// SetStartMode changes the start.conf of a Debian server.
+func (p Place) SetStartMode(s Service, mode string) error {
+	if s.DebianDir == "" {
+		return nil
+	}
+	comments, _ := readFile(s.DebianDir + "/start.conf") // The file is optional.
+	return p.WriteServerFile(s.DebianDir+"/start.conf", strings.TrimSpace(startModeLine.ReplaceAllString(comments, "")+"\n"+mode)+"\n", 0o644)
+}
+
+// DisableService keeps a service from starting, at boot or by hand, because it could start a second
+// primary. A running server is not affected.
+func (p Place) DisableService(ctx context.Context, s Service) error {
+	condition := "# pghad runs this server.\n[Unit]\nConditionPathExists=!" + p.File + "\n"
+	if err := errors.Join(p.SetStartMode(s, "disabled"), p.WriteSystemFile(s.condition(), condition)); err != nil {
+		return err
+	}
+	if p.Property(ctx, s.Unit, "UnitFileState") == "enabled" {
+		return p.Systemctl(ctx, "disable", s.Unit)
+	}
+	return p.Systemctl(ctx, "daemon-reload")
+}
+
+// StartService undoes DisableService and starts the service.
+func (p Place) StartService(ctx context.Context, s Service) error {
+	err := p.SetStartMode(s, s.Mode)
+	if _, missing := os.Lstat(s.condition()); missing == nil {
+		err = errors.Join(err, osuser.AsRoot(func() error { return durable.Remove(s.condition()) }))
+	}
+	for path, content := range s.Files {
+		err = errors.Join(err, p.WriteSystemFile(path, content))
+	}
+	if s.Enabled {
+		err = errors.Join(err, p.Systemctl(ctx, "enable", "--no-reload", s.Unit))
+	}
+	return errors.Join(err, p.Systemctl(ctx, "daemon-reload"), p.Systemctl(ctx, "start", s.Unit))
+}
+
+// StopService stops a service and the server on a data directory, which may have been started by hand.
+func (p Place) StopService(ctx context.Context, s Service, dataDir string) error {
+	if p.Property(ctx, s.Unit, "ActiveState") != "inactive" {
+		if err := p.Systemctl(ctx, "stop", s.Unit); err != nil {
+			return err
+		}
+	}
+	return StopServer(ctx, dataDir, syscall.SIGINT)
+}
+
+// StopServer signals the server on a data directory, if there is one, and waits until it has exited.
+func StopServer(ctx context.Context, dataDir string, signal syscall.Signal) error {
+	for signaled := 0; ; {
+		pid, err := pgctl.Running(dataDir)
+		if err != nil || pid == 0 {
+			return err
+		}
+		if pid != signaled {
+			signaled, _ = pid, syscall.Kill(pid, signal) // The loop checks the result.
+		}
+		if err := timectx.Pause(ctx, 20*time.Millisecond); err != nil {
+			return fmt.Errorf("PostgreSQL has not shut down: %w", err)
+		}
+	}
+}
