@@ -253,6 +253,8 @@ func (r Reading) stalledSince(streaming []quorum.Member) string {
 func (r Reading) withoutLeader(reason error) Verdict {
 	state := r.Failover.Value
 	switch {
+	case r.Departed != "":
+		return Verdict{Code: Unreadable, Text: "This cluster has ended: its primary " + r.Departed + " has left pghad."}
 	case len(r.Errs) > 0:
 		return Verdict{
 			Code: Unreadable, Text: "Write status unknown: some records in the store are unreadable.",

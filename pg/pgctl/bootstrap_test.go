@@ -198,7 +198,7 @@ func TestAdoptRejectsExistingArchiveCommand(t *testing.T) {
 	base := filepath.Join(a.cfg.DataDir, "postgresql.conf")
 	text, err := os.ReadFile(base)
 	require.NoError(t, err)
-	a.place(base, string(text)+"archive_command = 'scp %p elsewhere'\n")
+	a.place(base, string(text)+"archive_mode = on\narchive_command = 'scp %p elsewhere'\n")
 	requireFault(t, a.Adopt(a.ctx(), pgctl.Existing{}), pg.ErrUnsupported, base)
 	require.NoError(t, a.Close())
 	a.cfg.Archive.Command = "true"

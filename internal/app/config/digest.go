@@ -16,6 +16,11 @@ import (
 func (c *Config) Digests() map[string]string {
 	defaults := &loader{keys: Keys(), config: &Config{}}
 	defaults.defaults()
+	// Such nodes trust a further CA for servers, because one of them has kept its own certificate.
+	if ca := c.Postgres.Parameters["ssl_ca_file"]; ca != "" && ca == c.API.TLS.CAFile && ca != c.Postgres.Replication.SSLRootCert {
+		c = c.clone()
+		c.Postgres.Parameters = mergeFold(c.Postgres.Parameters, map[string]string{"ssl_cert_file": "", "ssl_key_file": ""})
+	}
 	digests := map[string]string{}
 	for _, key := range defaults.keys {
 		value := reflect.ValueOf(key.field(c)).Elem().Interface()

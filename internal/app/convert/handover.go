@@ -101,29 +101,45 @@ func (j *Journal) stopOldService(ctx context.Context) error {
 
 // startUnderAgent releases the agent, and stops it again unless the server soon accepts writes.
 func (j *Journal) startUnderAgent(ctx context.Context) (Phase, error) {
-	failure := setup.Rename(filepath.Join(j.StateDir, local.HoldFile), filepath.Join(j.StateDir, local.ReleaseFile))
+	if err := setup.Rename(filepath.Join(j.StateDir, local.HoldFile), filepath.Join(j.StateDir, local.ReleaseFile)); err != nil {
+		return "", err
+	}
+	failure := j.place.Systemctl(ctx, "start", "--no-block", agentUnit)
 	if failure == nil {
 		failure = j.withStore(ctx, func(cfg *config.Config, store dcs.Store) error { return awaitWrites(ctx, cfg, store) })
 	}
-	if failure != nil && !j.replicaMayHaveJoined() {
-		if err := j.place.Systemctl(ctx, "stop", "pghad.service"); err != nil {
-			return "", err
-		}
-		if !j.replicaMayHaveJoined() { // Now that the agent has stopped, the result cannot change.
-			return j.orFail(failure, "", reverting), errors.Join(j.Hold(), setup.StopServer(ctx, j.DataDir, syscall.SIGINT))
-		}
+	if failure == nil {
+		return Managed, nil
 	}
-	return Managed, j.place.Systemctl(ctx, "start", "--no-block", "pghad.service")
+	if err := j.checkAlone(ctx); err != nil {
+		return "", errors.Join(failure, err)
+	}
+	// A held agent adds no replica, so the second check is final. The store may need the agent's member.
+	if err := errors.Join(j.Hold(), j.place.Systemctl(ctx, "stop", agentUnit), j.place.Systemctl(ctx, "start", "--no-block", agentUnit)); err != nil {
+		return "", err
+	}
+	if err := retry(ctx, func() error { return j.checkAlone(ctx) }); err != nil {
+		return "", errors.Join(failure, err)
+	}
+	return j.orFail(failure, "", reverting), setup.StopServer(ctx, j.DataDir, syscall.SIGINT)
 }
 
 var synchronous = regexp.MustCompile(`(?m)^synchronous_standby_names = '[^']`)
 
-// replicaMayHaveJoined reports whether another node might be elected without this one, in which case the
-// old service would be a second primary. The leader makes commits wait for a replica before it records
-// that, so its own file is proof even while the store is unavailable.
-func (j *Journal) replicaMayHaveJoined() bool {
-	text, err := os.ReadFile(filepath.Join(j.DataDir, managedFile))
-	return synchronous.Match(text) || err != nil && !errors.Is(err, fs.ErrNotExist)
+// checkAlone returns an error if another node might be elected without this one, because the old service
+// would then be a second primary.
+func (j *Journal) checkAlone(ctx context.Context) error {
+	// The leader makes commits wait for a replica before it records that, and strict mode never undoes it.
+	if text, err := os.ReadFile(filepath.Join(j.DataDir, managedFile)); errors.Is(err, fs.ErrNotExist) || err == nil && !synchronous.Match(text) {
+		return nil
+	}
+	return j.withStore(ctx, func(cfg *config.Config, store dcs.Store) error {
+		now, err := local.ReadFromAnyEndpoint(ctx, cfg, store)
+		if recorded := now.Quorum.Value; err != nil || recorded.Primary.Node != cfg.Node || len(recorded.Members) > 0 {
+			return errors.Join(errors.New("a replica may have joined, so the server stays under pghad; see pghad why"), err)
+		}
+		return nil
+	})
 }
 
 func (j *Journal) withStore(ctx context.Context, use func(*config.Config, dcs.Store) error) error {
@@ -173,10 +189,7 @@ func (j *Journal) revert(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := j.startService(ctx); err != nil {
-		return err
-	}
-	return j.place.Start(ctx) // The other nodes need its store member.
+	return j.startService(ctx)
 }
 
 // startService starts the server under its own service, and verifies that it is a primary.

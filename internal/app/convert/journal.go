@@ -66,6 +66,7 @@ type Journal struct {
 
 const (
 	unit         = "pghad-handover.service"
+	agentUnit    = "pghad.service"
 	pollInterval = 100 * time.Millisecond
 )
 

@@ -255,6 +255,13 @@ func TestExistingInterrupted(t *testing.T) {
 	o.awaitHealthy()
 	o.verifyRows(db1)
 
+	// The result is an ordinary cluster.
+	db4 := o.installHost("db4", 14)
+	o.typeLine(db1, "sudo pghad bundle --ssh db4=10.0.0.14")
+	o.nodes = o.hosts
+	o.awaitHealthy()
+	o.check(o.expect(db4, "SHOW random_page_cost", "1.5"))
+
 	o.must(db1, "systemd-run", "pghad", "leave", "--yes")
 	killWhen(phase("leaving"))
 	settled()
@@ -312,7 +319,7 @@ func TestLeave(t *testing.T) {
 	o.in("install.md: Creating a cluster").run(db1, "pghad init --ssh --cluster")
 	o.startLedger(db1, db2, db3)
 	o.check(o.expect(db3, "SELECT current_setting('shared_buffers') || ('É' ILIKE 'é')", "256MBtrue"))
-	o.pghad(db1, "edit-config --wait --set postgres.parameters.max_wal_size=333MB")
+	o.pghad(db1, "edit-config --yes --wait --set postgres.parameters.max_wal_size=333MB")
 	o.equal("-900", o.must(db1, "systemctl", "show", "--value", "--property=OOMScoreAdjust", "pghad"))
 
 	release := buildRelease(t, t.TempDir(), "d38a32e7")

@@ -31,14 +31,15 @@ var sudoCommands = []string{
 	"rebuild-records --yes", "forget --yes", "store members", "store repair --yes", "store snapshot store.db", "store restore --yes store.db",
 	"restore --yes --latest", "restore --yes --undo", "restore --yes --finish", "upgrade --check", "upgrade --yes --to 18", "restore --yes --immediate",
 	"upgrade --yes", "upgrade --yes --undo",
-	"migrate --from-patroni /etc/patroni.yml", "migrate --undo", "rotate passwords --bundles 1", "rotate certificates --bundles 2",
+	"migrate --from-patroni /etc/patroni.yml", "migrate --undo", "leave --yes", "rotate passwords --bundles 1", "rotate certificates --bundles 2",
 	"rotate ca --bundles 3", "rotate all --ssh --bundles 4", "bundle db1", "join --timeout 5s db1.bundle",
 }
 
 // sudoSetupCommands lists the commands that remove the node and create it again.
 var sudoSetupCommands = []string{
 	"reset --yes", "join --timeout 1s /root/db1.bundle" + decoyOptions,
-	"reset --yes", "init --cluster other --nodes db1=10.0.0.11,x=10.0.0.31,y=10.0.0.32" + decoyOptions,
+	"reset --yes", "init --existing --check --cluster other --nodes db1=10.0.0.11,x=10.0.0.31,y=10.0.0.32" + decoyOptions,
+	"init --cluster other --nodes db1=10.0.0.11,x=10.0.0.31,y=10.0.0.32" + decoyOptions,
 }
 
 // plantings are scripts that replace parts of the decoy directories with links to /private.

@@ -1,0 +1,32 @@
+package admin_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/ha/admin"
+	"github.com/pghad/pghad/ha/hatest"
+	"github.com/pghad/pghad/ha/record"
+)
+
+func TestRecordDeparture(t *testing.T) {
+	t.Parallel()
+	f := hatest.NewFixture(hatest.FixtureConfig{})
+	defer f.Close()
+	store, before := f.Store.Client("operator"), f.Records().Quorum.Value
+	operator, err := admin.NewOperator(admin.OperatorConfig{Store: store, Keys: f.Keys, Clock: f.Clock})
+	require.NoError(t, err)
+	require.ErrorIs(t, operator.RecordDeparture(t.Context(), before.Primary), admin.ErrRefused, "maintenance mode is off")
+	_, err = store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{{Key: f.Keys.Maintenance(), Value: []byte(record.MaintenanceOn)}}})
+	require.NoError(t, err)
+	require.ErrorIs(t, operator.RecordDeparture(t.Context(), before.Members[0]), admin.ErrRefused)
+	for range 2 {
+		require.NoError(t, operator.RecordDeparture(t.Context(), before.Primary))
+	}
+	after := f.Records()
+	require.Equal(t, "a", after.Departed)
+	require.Empty(t, after.Quorum.Value.Members)
+	require.ErrorIs(t, after.Errs[0], record.ErrNewer)
+}
