@@ -57,6 +57,7 @@ postgres:
   #state_dir: /var/lib/postgresql/orders.pghad
   #bin_dir: /usr/lib/postgresql/15/bin
   #socket_dir: /var/lib/postgresql/orders.pghad/socket
+  #extra_socket_dirs: [/tmp]
   #listen: [10.0.0.11, localhost]  # or '*'; the default is connect_address
   #connect_address: 10.0.0.11 # advertised to other nodes and clients
   #port: 5432
@@ -74,6 +75,8 @@ postgres:
     #sslrootcert: /etc/pghad/nodes-ca.pem
     #sslcert: /etc/pghad/node.pem   # also makes this node require client certificates
     #sslkey: /etc/pghad/node.key
+
+  #defaults: {effective_cache_size: 3GB}  # for this host only; every other source takes precedence
 
   # PostgreSQL parameters, as in postgresql.conf.
   parameters:
@@ -101,6 +104,7 @@ postgres:
   #monitor_user: monitor      # non-superuser role for status queries
   #self_check_timeout: 2s     # timeout for the test write on the primary
   #protect_commits: false      # true keeps a canceled commit waiting until it is replicated
+  #warm_replicas: false       # true makes the replicas load the primary's buffers
   #member_slots_ttl: 168h     # by default, the slot of a departed node is kept indefinitely
   #slots:                     # permanent replication slots
     #barman: physical
@@ -164,6 +168,7 @@ api:
   #nosync: false              # if true, commits never wait for this node
   #failover_priority: 1       # breaks ties in elections; 0 prevents promotion
   #noloadbalance: false       # if true, health checks for reads fail on this node
+  #nowarm: false              # if true, this node loads the primary's buffers only before a switchover
   #clonefrom: false           # if true, other nodes may clone this one
   #replicatefrom: b           # stream from node b; a cascading replica is never promoted
   #free: {rack: r12}          # custom tags

@@ -97,6 +97,8 @@ type NodeConfig struct {
 	Warnings func() []string
 	// CodedWarnings is like Warnings, for warnings that have a code.
 	CodedWarnings func() []pg.Warning
+	// Warmth optionally returns the value of record.Member.Warm. It is called often and must not block.
+	Warmth func() *int
 	// Policy can veto actions that the node would take automatically.
 	Policy Policy
 

@@ -216,6 +216,9 @@ func (n *Node) publishView(v observation) publish.View {
 		Progress: cmp.Or(n.copying, n.recovery), Preserved: n.follower.preservedReason(),
 		Fitness: n.fitnessRecord(), CannotFollow: n.access.CannotFollow(),
 	}
+	if n.cfg.Warmth != nil && !n.leader.active() {
+		own.Warm = n.cfg.Warmth()
+	}
 	suspicion := n.promises.suspicion()
 	own.Missing, own.Unreachable, own.Reaches = suspicion.Missing, suspicion.Unreachable, suspicion.Reaches
 	own.SetAddress(n.cfg.Host, n.cfg.Port)

@@ -29,6 +29,10 @@ contents:
     dst: /usr/lib/systemd/system/pghad.service
   - src: pghad-pgbouncer.service
     dst: /usr/lib/systemd/system/pghad-pgbouncer.service
+  - src: pghad-proxy.service
+    dst: /usr/lib/systemd/system/pghad-proxy.service
+  - src: doc/examples/pgbouncer/restart.conf
+    dst: /usr/lib/systemd/system/pgbouncer.service.d/pghad-restart.conf
   - src: needrestart.conf
     dst: /etc/needrestart/conf.d/pghad.conf
     type: config|noreplace

@@ -255,6 +255,9 @@ type Member struct {
 	Witnesses bool `json:"witnesses,omitempty"`
 	// ProtectsCommits is the server's pg.Status.ProtectsCommits.
 	ProtectsCommits bool `json:"protects_commits,omitempty"`
+	// Warm is the percentage of the primary's shared buffers that a replica has loaded, or nil if warming
+	// is off.
+	Warm *int `json:"warm_percent,omitempty"`
 	// ManualFailover is true if the node demands that only an operator replaces the primary.
 	ManualFailover bool `json:"manual_failover,omitempty"`
 	// Level identifies the node's later capabilities. From level 1, it survives an interrupted

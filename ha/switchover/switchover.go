@@ -77,6 +77,7 @@ type Candidate struct {
 	// MissingSlots is the comma-separated list of the primary's failover slots that the candidate
 	// has not synchronized.
 	MissingSlots string
+	Cold         bool // it is still loading the primary's shared buffers
 }
 
 // fault returns the reason why a node cannot be the target regardless of its lag, or "".
@@ -304,6 +305,10 @@ func decidePreparing(v View) Plan {
 	case !v.Request.AbandonSlots:
 		return Plan{Action: Fail, Why: lacks + "; a slot is synchronized only while its consumer is running; " +
 			"start the consumers and retry, or give up the slots with pghad switchover --abandon-slots"}
+	}
+	// A cold cache never fails a switchover, so most of the time remains for the checkpoint.
+	if why == "" && target.Cold && v.Elapsed < v.Prepare/3 {
+		why = target.Member.Node + " is warming its shared buffers"
 	}
 	if why == "" && !v.Prepared && v.Elapsed > v.Prepare {
 		why = "the checkpoint has not finished"

@@ -1,16 +1,25 @@
 package pgctl
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
 	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
 )
 
 var _ pg.TransactionReporter = (*Controller)(nil)
+
+// Connect opens a superuser session on a database, or on Config.Database if the name is empty. The
+// session ignores the settings of roles and databases, and its commits do not wait for standbys.
+func (c *Controller) Connect(ctx context.Context, database string) (*pgconn.PgConn, error) {
+	return c.sessions.dial(ctx, c.cfg.Superuser, cmp.Or(database, c.cfg.Database), client.SettingsOf(c.cfg.version, true))
+}
 
 // oldestTransactionQuery returns the age of the oldest client transaction in microseconds, or no
 // row if there is none.

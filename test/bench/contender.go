@@ -16,6 +16,7 @@ const (
 	sectionRoutes   = "routes"
 	sectionWitness  = "witness"
 	sectionLarge    = "large"
+	sectionCache    = "cache"
 )
 
 // A profile groups comparable configurations.
@@ -55,6 +56,8 @@ func contenders(section string) []contender {
 	switch section {
 	case sectionWitness:
 		return layouts()
+	case sectionCache:
+		return cacheContenders()
 	case sectionLarge:
 		return largeContenders()
 	}

@@ -6,6 +6,7 @@
 //	go run ./test/bench          # measures downtime and idle resource usage
 //	go run ./test/bench -routes  # measures the client routes
 //	go run ./test/bench -witness # measures clusters with a witness and zones
+//	go run ./test/bench -cache   # measures the throughput with and without warm replicas
 //	go run ./test/bench -large   # measures a large database under load
 //	go run ./test/bench -resume  # continues after an interruption
 //	go run ./test/bench -systems pghad,patroni -scenarios lose-host -out docs
@@ -70,7 +71,7 @@ const pages = "docs"
 func parse(args []string, stderr io.Writer) (options, error) {
 	o := options{section: sectionDowntime}
 	var systems, plays string
-	var routes, witness, large bool
+	var routes, witness, large, cache bool
 	var size int
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	flags.SetOutput(stderr)
@@ -81,6 +82,8 @@ func parse(args []string, stderr io.Writer) (options, error) {
 		", and the scenarios "+strings.Join(scenarioNames(sectionWitness), ", "))
 	flags.BoolVar(&large, "large", false, "measure a large database under load; the systems are then "+strings.Join(systemNames(contenders(sectionLarge)), ", ")+
 		", and the scenarios "+strings.Join(scenarioNames(sectionLarge), ", "))
+	flags.BoolVar(&cache, "cache", false, "measure the throughput after a promotion; the systems are then "+strings.Join(systemNames(contenders(sectionCache)), ", ")+
+		", and the scenarios "+strings.Join(scenarioNames(sectionCache), ", "))
 	flags.IntVar(&size, "size", 0, fmt.Sprintf("size of the table for -large, in MiB, a third of which is dirty; the default is %d, and a smaller size is a trial", fullSize))
 	flags.BoolVar(&o.resume, "resume", false, "keep the runs that the output directory already has, and add only the missing ones")
 	flags.IntVar(&o.repeats, "repeats", 0, fmt.Sprintf("number of runs of each scenario; the default is %d for pghad and %d for the other systems and with -large", ownRuns, peerRuns))
@@ -108,14 +111,16 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	switch {
 	case o.repeats < 0 || o.waits < 0:
 		return o, errors.New("-repeats and -waits must not be negative")
-	case routes && witness, routes && large, witness && large:
-		return o, errors.New("only one of -routes, -witness and -large can be used")
+	case routes && witness, routes && large, witness && large, cache && (routes || witness || large):
+		return o, errors.New("only one of -routes, -witness, -cache and -large can be used")
 	case size != 0 && !large:
 		return o, errors.New("-size requires -large")
 	case size != 0 && mebibytes(size) < minSize:
 		return o, fmt.Errorf("-size must be at least %d", minSize)
 	case large:
 		o.section, o.size = sectionLarge, cmp.Or(mebibytes(size), fullSize)
+	case cache:
+		o.section = sectionCache
 	case routes:
 		o.section = sectionRoutes
 	case witness:

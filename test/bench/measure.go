@@ -198,6 +198,9 @@ func (b *bench) runOnce(ctx context.Context, c *cluster, s scenario, every time.
 		}
 	}
 	timeout := c.size.timeout() + b.rest
+	if b.section == sectionCache {
+		timeout = largeTimeout
+	}
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("scenario timed out after %s", timeout))
 	defer cancel()
 	result.At = time.Since(b.began)

@@ -27,6 +27,7 @@ func page(r *results) string {
 	r.writeDowntime(&text)
 	r.writeRoutes(&text)
 	writeDrivers(&text)
+	r.writeCache(&text)
 	r.writeWitness(&text)
 	r.writeLarge(&text)
 	text.heading("## Upgrades and restores")
@@ -52,8 +53,9 @@ func writeDrivers(text *report) {
 	text.WriteString(driverTable + "\n")
 	text.paragraphf("This table comes from `make prove PART=drivers`, whose [script](../scripts/drivers) has the versions. " +
 		`Each value is the longest time in seconds between two commits of one client, which uses its [recipe](drivers.md) and
-		pauses for 100 ms between transactions. All clients run at once, on the same machine as the three nodes, with the default
-		timing. The dead host is the first in the connection string, which is the slowest case.`)
+		pauses for 100 ms between transactions. Through the proxy, it uses the default settings instead, with full
+		verification of the server. The proxy's clients run at once, and then all others, on the same machine as the three nodes,
+		with the default timing. The dead host is the first in the connection string, which is the slowest case.`)
 }
 
 // quiet is the share of CPU time that other processes may use before the report shows a warning.
@@ -166,6 +168,7 @@ func (r *results) writeRoutes(text *report) {
 			for _, route := range [][2]string{
 				{routes.GoHelper, "`pgxha.Write`"},
 				{routes.GoPool, "`pgxha.Follow`"},
+				{routes.Proxy, "`pghad proxy`"},
 				{routes.PgBouncer, "Driven PgBouncer"},
 				{routes.DSN, "`pghad dsn`"},
 				{routes.HAProxy, "HAProxy"},
@@ -196,7 +199,7 @@ func (r *results) writeRoutes(text *report) {
 		"[examples/haproxy](../examples/haproxy).")
 	text.heading("## Failed requests by route")
 	text.paragraphf("These are numbers of requests in the same runs, counted until every client has committed again.")
-	table(func(c routes.Count) float64 { return float64(c.Failed) }, func(n float64) string { return strconv.FormatFloat(n, 'f', -1, 64) })
+	table(func(c routes.Count) float64 { return float64(c.Failed) }, number)
 }
 
 func (r *results) writeWitness(text *report) {
@@ -330,8 +333,7 @@ func (r *results) writeParts(text *report) {
 	for i, host := range hosts {
 		text.paragraphf("Host %d: %s.", i+1, host)
 	}
-	text.paragraphf("To measure again, run `make bench`, `make bench ARGS=-routes`, `make bench ARGS=-witness` and " +
-		"`make bench ARGS=-large` as root on an idle host. See [Contributing](../CONTRIBUTING.md#benchmarks).")
+	text.paragraphf("To measure again, see [Contributing](../CONTRIBUTING.md#benchmarks).")
 }
 
 // coverage describes the systems and scenarios that a part has runs of.

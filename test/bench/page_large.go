@@ -40,7 +40,7 @@ func (r *results) writeLarge(text *report) {
 			text.paragraphf("**These figures come from a trial with %d MiB, not from the full size of %d MiB.**", size, fullSize)
 		}
 		r.writeLargeFigures(text)
-		r.writeLargeGoals(text)
+		r.writeLargeRatios(text)
 		r.writeChecks(text, sectionLarge)
 		r.writeLargeState(text)
 	}
@@ -73,22 +73,19 @@ func (r *results) writeLargeFigures(text *report) {
 	}
 }
 
-// writeLargeGoals compares pghad's medians with its goals and with the steps by hand.
-func (r *results) writeLargeGoals(text *report) {
+// writeLargeRatios compares pghad's medians with the steps by hand.
+func (r *results) writeLargeRatios(text *report) {
 	var rows [][]string
-	if own := r.large(ours, hostScenario, outage); len(own) > 0 {
-		rows = append(rows, []string{"Downtime when the primary's host dies", seconds(own.median()) + " s", "2.5 s"})
-	}
-	addRatio := func(title, scenario string, figure, reference func(measured) float64, goal string) {
+	addRatio := func(title, scenario string, figure, reference func(measured) float64) {
 		own, other := r.large(ours, scenario, figure), r.large(byHand, scenario, reference)
 		if len(own) > 0 && len(other) > 0 && other.median() > 0 {
-			rows = append(rows, []string{title, fmt.Sprintf("%.2f s / %.2f s = **%.2f**", own.median(), other.median(), own.median()/other.median()), goal})
+			rows = append(rows, []string{title, fmt.Sprintf("%.2f s / %.2f s = **%.2f**", own.median(), other.median(), own.median()/other.median())})
 		}
 	}
-	addRatio("Downtime of a switchover, relative to the steps by hand", switchoverScenario, outage, outage, "1.5")
-	addRatio("Rejoin, relative to crash recovery and `pg_rewind` by hand", hostScenario, rejoin, repairByHand, "1.3")
-	addRatio("Rejoin, relative to the whole rejoin by hand, which includes the standby's replay", hostScenario, rejoin, rejoin, "None")
-	text.table([]string{"pghad", "Medians", "Goal (at most)"}, rows)
+	addRatio("Downtime of a switchover, relative to the steps by hand", switchoverScenario, outage, outage)
+	addRatio("Rejoin, relative to crash recovery and `pg_rewind` by hand", hostScenario, rejoin, repairByHand)
+	addRatio("Rejoin, relative to the whole rejoin by hand, which includes the standby's replay", hostScenario, rejoin, rejoin)
+	text.table([]string{"pghad", "Medians"}, rows)
 	text.paragraphf("pghad's rejoin has two more steps than crash recovery and `pg_rewind`, and each reads the WAL since the last checkpoint " +
 		"again: a dry run, which checks that the rewound data will be able to start, and the standby's replay.")
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -26,15 +27,18 @@ var tunedTiming = ha.Timing{
 
 // layout describes a pghad cluster.
 type layout struct {
-	nodes  []string
-	zones  map[string]string
-	timing ha.Timing // zero for the default timing
+	nodes   []string
+	zones   map[string]string
+	buffers string    // overrides shared_buffers
+	timing  ha.Timing // zero for the default timing
 }
 
 func (l layout) make(at place) (system, error) {
+	settings := at.size.parameters()
+	settings["shared_buffers"] = cmp.Or(l.buffers, settings["shared_buffers"])
 	nodes, err := testbed.NewCluster(testbed.ClusterConfig{
 		Binary: at.pghad, Dir: at.dir, Net: at.network, Init: true, Store: &testbed.Store{Kind: testbed.StoreEmbedded},
-		Names: l.nodes, Witnesses: []string{witnessName}, Zones: l.zones, Timing: l.timing, Parameters: at.size.parameters(),
+		Names: l.nodes, Witnesses: []string{witnessName}, Zones: l.zones, Timing: l.timing, Parameters: settings,
 	})
 	return &pghad{machines: newMachines(at.dir, l.nodes), place: at, layout: l, cluster: nodes}, err
 }

@@ -1,13 +1,13 @@
 package main
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/pghad/pghad/internal/test/routes"
@@ -68,45 +68,40 @@ func withHeadlines(readme string, r *results) string {
 
 // headlines returns the README's table and its caption.
 func headlines(r *results) string {
-	const direct = "Reconnects at once"
 	var text report
 	var rows [][]string
-	fewest := map[string]int{}
-	for _, row := range []struct{ product, system, client, route, section string }{
-		{ours, "pghad", direct, "", sectionDowntime},
-		{ours, "pghad", "Go with `pgxha`", routes.GoPool, sectionDowntime},
-		{ours, "pghad", "PgBouncer, driven by pghad", routes.PgBouncer, sectionDowntime},
-		{ours, "pghad", "URL from `pghad dsn`", routes.DSN, sectionDowntime},
-		{productPatroni, "patroni", direct, "", sectionDowntime},
-		{productPatroni, "patroni", "HAProxy", routes.HAProxy, sectionDowntime},
-		{ours, "pghad", direct, "", sectionLarge},
-		{productPatroni, "patroni", direct, "", sectionLarge},
+	var runs []int
+	for _, row := range []struct{ product, system, client, route string }{
+		{ours, "pghad", "Any driver, through `pghad proxy`", routes.Proxy},
+		{ours, "pghad", "Go with `pgxha`", routes.GoPool},
+		{ours, "pghad", "PgBouncer, driven by pghad", routes.PgBouncer},
+		{ours, "pghad", "HAProxy", routes.HAProxy},
+		{productPatroni, "patroni", "HAProxy", routes.HAProxy},
 	} {
-		cells := []string{"Small", row.product, row.client}
-		if row.section == sectionLarge {
-			cells[0] = "Large"
-		}
+		cells := []string{row.product, row.client}
 		for _, scenario := range []string{hostScenario, switchoverScenario} {
-			values := seriesOf(r.runs(row.section, row.system, scenario), outage)
-			if row.route != "" {
-				values = seriesOf(r.counts(row.system, scenario, row.route), routeOutage)
+			values, cell := seriesOf(r.counts(row.system, scenario, row.route), routeOutage), notMeasured
+			if len(values) > 0 {
+				cell = fmt.Sprintf("%.1f s", values.median())
 			}
-			if len(values) == 0 {
-				cells = append(cells, notMeasured)
-				continue
-			}
-			if n := fewest[row.product]; n == 0 || len(values) < n {
-				fewest[row.product] = len(values)
-			}
-			cells = append(cells, fmt.Sprintf("%.1f s", values.median()))
+			cells, runs = append(cells, cell), append(runs, len(values))
 		}
 		rows = append(rows, cells)
 	}
-	text.table([]string{"Database", "System", "Client", "Primary's host dies", "Switchover"}, rows)
-	text.paragraphf("Each value is the median time without a commit, over at least %d runs for pghad and %d for Patroni, with three "+
-		"nodes on one machine, synchronous replication and the default timing. The large database has %d MiB, a third of it in dirty buffers. "+
-		"The figures describe Go clients that use pgx, and "+
-		"the first of them to commit again. A single client with a direct connection [waits longer](docs/benchmarks.md#drivers). [Benchmarks](docs/benchmarks.md) has the method and all results.",
-		fewest[ours], fewest[productPatroni], cmp.Or(r.largeSize(), fullSize))
+	text.table([]string{"System", "Route", "Primary's host dies", "Switchover"}, rows)
+	source := "one run of the benchmark, on one machine"
+	if parts := slices.DeleteFunc(slices.Clone(r.Parts), func(p *part) bool { return !p.hasHeadlines() }); len(parts) != 1 {
+		source = "[separate runs](docs/benchmarks.md#measurements) of the benchmark"
+	}
+	text.paragraphf("Each value is the median time without a commit in at least %d events, for %d pgx clients and three nodes with "+
+		"synchronous replication and the default timing. The figures come from %s. [Benchmarks](docs/benchmarks.md) has the method, "+
+		"other drivers and a large database.", slices.Min(runs), routes.Clients, source)
 	return text.String()
+}
+
+// hasHeadlines reports whether the README's table uses a run of this invocation.
+func (p *part) hasHeadlines() bool {
+	return p.Section == sectionRoutes && slices.ContainsFunc(p.Runs, func(m measured) bool {
+		return slices.Contains([]string{"pghad", "patroni"}, m.System) && slices.Contains([]string{hostScenario, switchoverScenario}, m.Scenario)
+	})
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -73,3 +74,6 @@ func duration(d time.Duration) string {
 	}
 	return fmt.Sprintf("%g s", d.Seconds())
 }
+
+// number formats a count, or a median of counts.
+func number(n float64) string { return strconv.FormatFloat(n, 'f', -1, 64) }

@@ -52,6 +52,7 @@ type measured struct {
 
 	Idle          *cost          `json:"idle,omitempty"`
 	Large         *largeRun      `json:"large,omitempty"`
+	Cache         *cacheRun      `json:"cache,omitempty"`
 	Routes        []routes.Count `json:"routes,omitempty"`
 	Rates         []commitRates  `json:"rates,omitempty"`
 	WitnessMemory int64          `json:"witness_memory,omitempty"` // peak RSS of the witness's processes, in bytes
@@ -185,6 +186,9 @@ func (m measured) String() string {
 		if m.Large.Rewind > 0 {
 			addf("crash recovery %d ms, pg_rewind %d ms", m.Large.Recovery.Milliseconds(), m.Large.Rewind.Milliseconds())
 		}
+	}
+	if m.Cache != nil {
+		addf("%d slow seconds; 99%% of commits within %s", m.Cache.Slow, m.Cache.P99)
 	}
 	if m.Idle != nil {
 		addf("%d MiB and %.2f%% of a core per node", m.Idle.NodeMemory>>20, 100*m.Idle.NodeCPU)

@@ -44,6 +44,18 @@ func (p *patroni) restartAll(ctx context.Context, leader string) error {
 // routeEvent causes an event on the primary. If it returns no error, the caller must call repair.
 type routeEvent func(c *cluster, ctx context.Context, leader string) (repair func() error, err error)
 
+func (c *cluster) killHost(ctx context.Context, leader string) (func() error, error) {
+	heal, err := c.network.Cut(ctx, testbed.Cut{From: []string{leader}})
+	if err != nil {
+		return nil, err
+	}
+	return heal, c.system.killNode(ctx, leader) // awaitReady restarts the node
+}
+
+func (c *cluster) requestSwitchover(ctx context.Context, leader string) (func() error, error) {
+	return func() error { return nil }, c.system.switchover(ctx, leader)
+}
+
 // routeScenarios returns the events during which the routes of a contender are measured. The tuned
 // profile gets only the events that the README shows.
 func routeScenarios(c contender) []scenario {
@@ -52,16 +64,8 @@ func routeScenarios(c contender) []scenario {
 	}
 	nothing := func() error { return nil }
 	all := []scenario{
-		routeScenario(hostScenario, "Primary's host dies", func(c *cluster, ctx context.Context, leader string) (func() error, error) {
-			heal, err := c.network.Cut(ctx, testbed.Cut{From: []string{leader}})
-			if err != nil {
-				return nil, err
-			}
-			return heal, c.system.killNode(ctx, leader) // awaitReady restarts the node
-		}),
-		routeScenario(switchoverScenario, "Switchover", func(c *cluster, ctx context.Context, leader string) (func() error, error) {
-			return nothing, c.system.switchover(ctx, leader)
-		}),
+		routeScenario(hostScenario, "Primary's host dies", (*cluster).killHost),
+		routeScenario(switchoverScenario, "Switchover", (*cluster).requestSwitchover),
 	}
 	if c.profile != profileDefault {
 		return all

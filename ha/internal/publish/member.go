@@ -9,6 +9,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/role"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/leasing"
 	"github.com/pghad/pghad/pg"
 )
@@ -114,6 +115,7 @@ func (v View) awaited(next record.Member) string {
 		{"maintenance", before.Maintenance != next.Maintenance},
 		{"promised term", before.Pledge != next.Pledge},
 		{"synchronized slots", !slices.Equal(before.SyncedSlots, next.SyncedSlots)},
+		{"warm buffers", clusterstate.Cold(before) != clusterstate.Cold(next)},
 		{"upstream", before.Follows != next.Follows},
 		{"evidence", before.Fitness != nil && next.Fitness != nil &&
 			(before.Fitness.Recent != next.Fitness.Recent || !slices.Equal(before.Fitness.Unopened, next.Fitness.Unopened))},

@@ -99,9 +99,10 @@ func (u *storeURL) Set(text string) error {
 
 // client is a command's connection to the store.
 type client struct {
-	cfg   *config.Config
-	store dcs.Store
-	json  bool // write the result as JSON or YAML
+	cfg     *config.Config
+	options config.Options // the sources of cfg
+	store   dcs.Store
+	json    bool // write the result as JSON or YAML
 }
 
 // open loads the configuration and creates a client without connecting yet. The caller must close
@@ -132,7 +133,7 @@ func (a *app) openFor(ctx context.Context, flags clientFlags, useAPI bool) (*cli
 	if err != nil {
 		return nil, err
 	}
-	return &client{cfg: cfg, store: store, json: flags.output != "table"}, nil
+	return &client{cfg: cfg, options: options, store: store, json: flags.output != "table"}, nil
 }
 
 // openOperator is like open, and also returns an Operator for commands that change the cluster.

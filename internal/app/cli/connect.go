@@ -34,9 +34,9 @@ func (f *connectFlags) add(cmd *cobra.Command) {
 
 func (a *app) dsn() *cobra.Command {
 	var (
-		flags             connectFlags
-		asAddress, pooled bool
-		driver            string
+		flags                      connectFlags
+		asAddress, pooled, proxied bool
+		driver                     string
 	)
 	cmd := &cobra.Command{
 		Use:   "dsn",
@@ -45,14 +45,17 @@ func (a *app) dsn() *cobra.Command {
 are down. It sets target_session_attrs, so the client finds the primary even after a
 failover, and connect_timeout, so the client skips hosts that are down.
 
+With --proxy, the string instead names pghad proxy on the application's host.
+
 Specify --driver, because each driver has its own settings for detecting that the host
 of an open connection has lost power:
 
   libpq, psycopg      TCP keepalives and a TCP user timeout; also for psql
   sqlalchemy, django  the same, in a URL for create_engine or dj-database-url
   pgx, ent, sqlx      none, because the Go package pgxha sets the socket options
-  asyncpg, jdbc       a URL; these need PgBouncer or the settings in docs/drivers.md
-  node-postgres       a URL; implies --pgbouncer, unless --node selects one server
+  asyncpg, jdbc       a URL; these need --proxy, or the settings in docs/drivers.md
+  node-postgres       a URL; implies --pgbouncer without --proxy or --node
+  lib/pq              implies --proxy without --pgbouncer or --node
   subscription        the CONNECTION string of a subscription to this cluster
 
 Without --driver, the string has only the settings that both libpq and pgx accept, and
@@ -69,14 +72,15 @@ password.`,
 		RunE: a.command(func(cmd *cobra.Command) error {
 			driver := cmp.Or(driverAliases[driver], driver)
 			format, known := drivers[driver]
-			pooled := pooled || driver == driverNode && flags.node == ""
+			pooled := pooled || driver == driverNode && flags.node == "" && !proxied
+			proxied := proxied || driver == driverPq && flags.node == "" && !pooled
 			switch {
 			case !known && cmd.Flags().Changed("driver"):
 				names := slices.AppendSeq(slices.Collect(maps.Keys(drivers)), maps.Keys(driverAliases))
 				slices.Sort(names)
 				return &usageError{fmt.Errorf("invalid --driver %q: expected one of %s", driver, strings.Join(names, ", "))}
-			case pooled && (flags.node != "" || flags.role != "primary" || driver == driverSubscription):
-				return &usageError{errors.New("a connection through PgBouncer cannot be combined with --node, --role or --driver subscription")}
+			case (pooled || proxied) && (flags.node != "" || flags.role != "primary" || driver == driverSubscription):
+				return &usageError{errors.New("a connection through the proxy or PgBouncer cannot be combined with --node, --role or --driver subscription")}
 			}
 			c, servers, err := a.findServers(cmd.Context(), flags)
 			if err != nil {
@@ -84,8 +88,10 @@ password.`,
 			}
 			note := format.note
 			switch {
-			case c.json && (known || pooled):
-				return &usageError{errors.New("--driver and --pgbouncer cannot be used with JSON output")}
+			case c.json && (known || pooled || proxied):
+				return &usageError{errors.New("--driver, --proxy and --pgbouncer cannot be used with JSON output")}
+			case proxied:
+				servers, note = servers.throughProxy(), "this string needs pghad proxy on the application's host; see docs/applications.md#the-proxy"
 			case pooled:
 				servers, note = localPgBouncer(), "this string needs PgBouncer on the application's host; see docs/applications.md#pgbouncer"
 			case !known && a.terminal():
@@ -124,6 +130,8 @@ password.`,
 	cmd.Flags().BoolVar(&asAddress, "url", false, "print a URL, including the user and password if this node has them")
 	cmd.Flags().StringVar(&driver, "driver", "", "use the format and the settings of `DRIVER`")
 	cmd.Flags().BoolVar(&pooled, "pgbouncer", false, "connect through PgBouncer on the application's host")
+	cmd.Flags().BoolVar(&proxied, "proxy", false, "connect through pghad proxy on the application's host")
+	cmd.MarkFlagsMutuallyExclusive("proxy", "pgbouncer")
 	return cmd
 }
 
@@ -141,6 +149,7 @@ type servers struct {
 	omitted []string // the nodes whose address is unknown
 	driver  string   // the value of --driver
 	pooled  bool     // the server is a PgBouncer
+	proxied bool     // the server is pghad proxy
 }
 
 // findServers reads the records and selects the servers that match the flags. If the store is

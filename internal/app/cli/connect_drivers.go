@@ -1,14 +1,17 @@
 package cli
 
 import (
+	"crypto/x509"
 	"fmt"
 	"net"
 	"net/url"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -21,11 +24,12 @@ const (
 	driverSQLAlchemy = "sqlalchemy"
 	driverDjango     = "django"
 	driverNode       = "node-postgres"
+	driverPq         = "lib/pq"
 	// driverSubscription is for CREATE SUBSCRIPTION.
 	driverSubscription = "subscription"
 )
 
-var driverAliases = map[string]string{"psycopg": driverLibpq, "ent": driverPgx, "sqlx": driverPgx}
+var driverAliases = map[string]string{"psql": driverLibpq, "psycopg": driverLibpq, "ent": driverPgx, "sqlx": driverPgx}
 
 var drivers = map[string]struct {
 	onlyURL bool
@@ -34,9 +38,10 @@ var drivers = map[string]struct {
 	driverLibpq:        {},
 	driverSQLAlchemy:   {onlyURL: true},
 	driverDjango:       {onlyURL: true},
+	driverPq:           {false, "lib/pq cannot detect a dead host"},
 	driverNode:         {true, "node-postgres cannot detect a dead host"},
 	driverAsyncpg:      {true, "asyncpg detects a dead host only with the connect function in docs/drivers.md"},
-	driverJDBC:         {true, "JDBC cannot detect a dead host and then hangs; use --pgbouncer, or the kernel settings in docs/drivers.md"},
+	driverJDBC:         {true, "JDBC cannot detect a dead host and then hangs; use --proxy, or the kernel settings in docs/drivers.md"},
 	driverPgx:          {false, "pgx has no connection parameter that detects a dead host; pass the pool's configuration to Follow in github.com/pghad/pghad/pgxha"},
 	driverSubscription: {false, "add dbname, user and password, and create the subscription WITH (failover = true)"},
 }
@@ -44,6 +49,17 @@ var drivers = map[string]struct {
 // localPgBouncer returns the address in examples/pgbouncer/pgbouncer.ini.
 func localPgBouncer() servers {
 	return servers{Hosts: []string{"127.0.0.1"}, Ports: []int{6432}, pooled: true}
+}
+
+// throughProxy replaces the servers with the proxy's default address. Only certificates from pghad are known
+// to have that name.
+func (s servers) throughProxy() servers {
+	s.Hosts, s.Ports, s.omitted, s.proxied = []string{proxyHost}, []int{proxyPort}, nil, true
+	roots, _ := os.ReadFile(s.SSLRootCert) // There is none without TLS.
+	if slices.ContainsFunc(certs.Parse(roots), func(ca *x509.Certificate) bool { return !certs.FromInit(ca) }) {
+		s.SSLMode = "verify-ca"
+	}
+	return s
 }
 
 // connectTimeout is the client's timeout per node, in seconds. It is needed because a host that is
@@ -56,7 +72,7 @@ func (s servers) parameters(escape func(string) string) []string {
 	if s.pooled {
 		// There is no timeout, because PgBouncer holds clients during a failover. Before version 1.24,
 		// it does not support named prepared statements by default.
-		unprepared := map[string][]string{driverJDBC: {"prepareThreshold=0"}, driverPgx: {"default_query_exec_mode=cache_describe"}}
+		unprepared := map[string][]string{driverJDBC: {"prepareThreshold=0"}, driverPgx: {"default_query_exec_mode=cache_describe"}, driverPq: {"binary_parameters=yes"}}
 		return append(unprepared[s.driver], "sslmode=disable")
 	}
 	timeout := strconv.Itoa(connectTimeout)
@@ -64,7 +80,7 @@ func (s servers) parameters(escape func(string) string) []string {
 	switch s.driver {
 	case driverAsyncpg:
 		list = list[:1] // asyncpg would send connect_timeout to the server.
-	case driverNode:
+	case driverNode, driverPq:
 		list = nil
 	case driverLibpq, driverSQLAlchemy, driverDjango:
 		// Keepalives cover a client that waits for a result, and the user timeout covers one whose
@@ -76,6 +92,15 @@ func (s servers) parameters(escape func(string) string) []string {
 	case driverJDBC:
 		target := map[string]string{"read-write": "primary", "standby": "secondary", "any": "any"}[s.Session]
 		list = []string{"targetServerType=" + target, "connectTimeout=" + timeout, "tcpKeepAlive=true"}
+	}
+	if s.proxied { // The proxy finds the primary, and holds clients during a failover.
+		list = nil
+	}
+	switch {
+	case s.driver == driverPq && s.SSLMode == "":
+		list = append(list, "sslmode=disable") // Its default is require.
+	case s.driver == driverNode && s.SSLMode == "verify-ca":
+		list = append(list, "uselibpqcompat=true") // It would otherwise verify the name too.
 	}
 	if s.SSLMode != "" {
 		list = append(list, "sslmode="+s.SSLMode, "sslrootcert="+escape(s.SSLRootCert))

@@ -119,6 +119,7 @@ type nodeRun struct {
 	nodes   []record.Host  // replicas first
 	send    func(ctx context.Context, peer ha.Peer, method, path string, body, into any) error
 	begun   time.Time
+	stops   map[string]*plannedStop // of an immediate restart
 }
 
 // onNodes returns a command function that selects the nodes, asks for confirmation, and calls the
@@ -164,7 +165,12 @@ func (a *app) onNodes(flags *nodeFlags, work func(context.Context, *nodeRun) err
 			return err
 		}
 		defer asker.Close()
-		r.send = asker.Ask
+		r.send, r.stops = asker.Ask, map[string]*plannedStop{}
+		for _, node := range r.nodes {
+			if cmd.Name() == "restart" && !flags.cancel && flags.at == "" {
+				r.stops[node.Name] = a.announceStop(ctx, c, node.Name)
+			}
+		}
 		if cmd.Name() != "reload" && !flags.yes && !flags.cancel {
 			if err := a.confirm(ctx, r.question(cmd.Name(), records.Leader.Holder, flags.at)); err != nil {
 				return err

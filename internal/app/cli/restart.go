@@ -13,6 +13,8 @@ import (
 
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/timectx"
 )
 
 func (a *app) restart() *cobra.Command {
@@ -37,6 +39,10 @@ pghad list shows scheduled restarts, and --cancel cancels them.`,
 			return r.scheduleRestarts(ctx, &flags)
 		}
 		return r.each(ctx, "restart", nil, func(node record.Host) error {
+			if node.Name == r.records.Leader.Holder && len(r.nodes) > 1 {
+				r.awaitWarm(ctx)
+			}
+			defer r.stops[node.Name].watch(ctx)()
 			return r.ask(ctx, node, "/restart", map[string]any{"restart_pending": flags.pending})
 		})
 	})
@@ -53,6 +59,21 @@ pghad list shows scheduled restarts, and --cancel cancels them.`,
 	cmd.Flags().StringVar(&flags.at, "at", "", "schedule the restart for `TIME`, such as 2026-05-01T03:00:00Z (RFC 3339) or 03:00 (next occurrence in local time)")
 	cmd.Flags().BoolVar(&flags.cancel, "cancel", false, "cancel scheduled restarts")
 	return cmd
+}
+
+// awaitWarm gives the restarted replicas a minute to load the primary's buffers, which its restart discards.
+// One warm replica is enough.
+func (r *nodeRun) awaitWarm(ctx context.Context) {
+	for second := range 60 {
+		now, _ := r.client.records(ctx) // The restart does not depend on this.
+		warming := slices.DeleteFunc(now.Members, func(h record.Host) bool { return h.Value.Warm == nil })
+		if len(warming) == 0 || slices.ContainsFunc(warming, func(h record.Host) bool { return !clusterstate.Cold(h.Value) }) || timectx.Pause(ctx, time.Second) != nil {
+			return
+		}
+		if second == 0 {
+			r.app.sayf("%6.1fs  waiting for a replica to warm its shared buffers; writes continue", time.Since(r.begun).Seconds())
+		}
+	}
 }
 
 // normalizeAt validates --at and converts it to RFC 3339 for the REST API.

@@ -138,6 +138,7 @@ func runOnlineRestore(ctx context.Context, a *app, flags replaceFlags, cfg *conf
 	} else if err != nil {
 		return err
 	}
+	defer a.announceStop(ctx, o.cluster, "").watch(ctx)()
 	order.MaxPause = record.Duration(flags.maxPause)
 	if err := o.execute(ctx, replace.RestorePath, order); err != nil {
 		return err

@@ -170,6 +170,7 @@ func (a *app) runDemoteCluster(ctx context.Context, flags standbyFlags, hosts []
 		return err
 	}
 	defer c.close()
+	stop := a.announceStop(ctx, c, "")
 	if !flags.yes {
 		a.sayf("%s will stop accepting writes. If the other cluster has its own primary, data that only %[1]s has will be discarded.", c.cfg.Cluster)
 		if err := a.confirm(ctx, "Demote it to a standby cluster?"); err != nil {
@@ -186,6 +187,7 @@ func (a *app) runDemoteCluster(ctx context.Context, flags standbyFlags, hosts []
 			return err
 		}
 	}
+	defer stop.watch(ctx)()
 	if err := o.DemoteClusterWith(ctx, admin.DemotionRequest{By: a.by(), AllowDataLoss: flags.allowLoss}); err != nil {
 		return c.words(ctx, err)
 	}

@@ -169,12 +169,18 @@ func (a *app) runSwitchover(ctx context.Context, flags switchoverFlags) error {
 		req.Prepare, req.Timeout = max(w.limit-handOver, w.limit/2), w.limit
 	}
 	a.announce(c, preview, req, w.limit)
+	stop := &plannedStop{}
+	if req.At.IsZero() && !preview.Standby {
+		stop = a.announceStop(ctx, c, preview.From)
+	}
 	if !flags.yes {
 		if err := a.confirm(ctx, "Switch over?"); err != nil {
 			return err
 		}
 	}
 	req.From, req.By = preview.From, a.by()
+	w.aborted = stop.watch(ctx)
+	defer w.aborted()
 	return w.run(ctx, req)
 }
 
@@ -306,17 +312,18 @@ const (
 // switchoverOutcome is the output of switchover -o json. The JSON format is stable: fields may be
 // added but are never renamed or removed.
 type switchoverOutcome struct {
-	ID       string  `json:"id"`
-	Outcome  string  `json:"outcome"`
-	Phase    string  `json:"phase"` // last observed
-	From     string  `json:"from"`
-	Target   string  `json:"target"`
-	Leader   string  `json:"leader"` // last observed
-	Term     uint64  `json:"term"`
-	Timeline uint64  `json:"timeline"`
-	Reason   string  `json:"reason"`
-	Seconds  float64 `json:"seconds"`
-	Due      string  `json:"due,omitempty"` // RFC 3339; set for a scheduled switchover
+	ID       string   `json:"id"`
+	Outcome  string   `json:"outcome"`
+	Phase    string   `json:"phase"` // last observed
+	From     string   `json:"from"`
+	Target   string   `json:"target"`
+	Leader   string   `json:"leader"` // last observed
+	Term     uint64   `json:"term"`
+	Timeline uint64   `json:"timeline"`
+	Reason   string   `json:"reason"`
+	Seconds  float64  `json:"seconds"`
+	Due      string   `json:"due,omitempty"`     // RFC 3339; set for a scheduled switchover
+	Aborted  []string `json:"aborted,omitempty"` // the long transactions just before the stop
 }
 
 // switchoverWait requests a switchover and waits for it to finish.
@@ -328,6 +335,7 @@ type switchoverWait struct {
 	begun    time.Time
 	id       string
 	due      string // the scheduled time; "" means immediately
+	aborted  func() []string
 
 	steps    atomic.Uint64 // counts the reports of a long operation
 	lastLine string        // the last line, without the progress of such an operation
@@ -463,14 +471,14 @@ func (w *switchoverWait) abandon(ctx context.Context, cause error, seen admin.Sw
 
 // end prints the result and returns an error that carries the exit code.
 func (w *switchoverWait) end(r admin.SwitchoverResult, outcome string, code int, err error) error {
-	took := time.Since(w.begun)
+	took, aborted := time.Since(w.begun), w.aborted()
 	if err != nil {
 		err = &outcomeError{code: code, err: err}
 	}
 	if w.client.json {
 		printed := w.app.printJSON(switchoverOutcome{
 			ID: w.id, Outcome: outcome, Phase: string(r.Phase), From: r.From, Target: r.Target, Leader: r.Leader,
-			Term: r.Term, Timeline: uint64(r.Timeline), Reason: r.Reason, Seconds: took.Seconds(), Due: w.due,
+			Term: r.Term, Timeline: uint64(r.Timeline), Reason: r.Reason, Seconds: took.Seconds(), Due: w.due, Aborted: aborted,
 		})
 		return errors.Join(err, printed)
 	}

@@ -103,6 +103,7 @@ func runOnlineUpgrade(ctx context.Context, a *app, flags replaceFlags, order rep
 	}
 	pause := time.Duration(plan.Pause)
 	a.sayf("The rehearsal succeeded. Expect clients to wait for about %.0f s.", pause.Seconds())
+	stop := a.announceStop(ctx, o.cluster, "")
 	switch {
 	case pause > flags.maxPause:
 		return &outcomeError{code: ExitRefused, err: fmt.Errorf("the pause would exceed %s; raise --max-pause, and the timeouts of the clients, such as PgBouncer's query_wait_timeout", flags.maxPause)}
@@ -115,6 +116,7 @@ func runOnlineUpgrade(ctx context.Context, a *app, flags replaceFlags, order rep
 		}
 	}
 	order.Term = plan.Term
+	defer stop.watch(ctx)()
 	if err := o.execute(ctx, replace.UpgradePath, order); err != nil {
 		return err
 	}

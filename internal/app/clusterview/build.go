@@ -297,9 +297,9 @@ func buildNode(reading clusterstate.Reading, name string, verdict clusterstate.V
 		Progress:        info.Progress,
 		Restart:         info.ScheduledRestart,
 		Pending:         append([]string{}, info.Pending...),
-		ProtectsCommits: info.ProtectsCommits,
-		ServerVersion:   info.Server,
-		Version:         info.Version,
+		ProtectsCommits: info.ProtectsCommits, Warm: info.Warm,
+		ServerVersion: info.Server,
+		Version:       info.Version,
 	}
 	if present {
 		n.Role, n.State = cmp.Or(info.Role, "unknown"), cmp.Or(info.State, "unknown")

@@ -73,6 +73,9 @@ func writeHead(text *strings.Builder, v View) {
 			line("failover", "warning (%s): fast failover is off, so a failover waits for up to timing.ttl", warn.SlowFailover)
 		}
 	}
+	if warm := warmLine(v.Nodes); warm != "" {
+		line("warm", "%s of the primary's shared buffers", warm)
+	}
 	if v.Election != nil {
 		line("election", "%s", electionLine(v.Election))
 	}
@@ -88,6 +91,16 @@ func writeHead(text *strings.Builder, v View) {
 	for _, slot := range v.LogicalSlots {
 		line("logical slot", "%s %s", slot.Name, slotFate(slot))
 	}
+}
+
+func warmLine(nodes []Node) string {
+	var parts []string
+	for _, n := range nodes {
+		if n.Warm != nil {
+			parts = append(parts, fmt.Sprintf("%s has %d%%", n.Name, *n.Warm))
+		}
+	}
+	return strings.Join(parts, ", ")
 }
 
 // protectionLine states whether the running servers protect canceled commits. It returns "" if none runs.

@@ -235,6 +235,8 @@ type Node struct {
 	// Tags holds the node's remaining tags by name. Values are strings or true.
 	Tags    map[string]any `json:"tags"`
 	Pending []string       `json:"pending_restart"`
+	// Warm is the percentage of the primary's shared buffers that a replica has, or nil if warming is off.
+	Warm *int `json:"warm_percent,omitempty"`
 	// ProtectsCommits is true if the node's running server keeps canceled commits waiting.
 	ProtectsCommits bool `json:"protects_commits,omitempty"`
 	// Progress is the progress of a running clone, rewind or recovery, or null.

@@ -111,6 +111,7 @@ type Postgres struct {
 	MonitorUser      string // optional
 	SelfCheckTimeout time.Duration
 	ProtectCommits   bool
+	WarmReplicas     bool
 	MemberSlotsTTL   time.Duration // 0 keeps the slots indefinitely
 	Slots            map[string]string
 	Archive          Archive
@@ -216,6 +217,7 @@ type Tags struct {
 	FailoverPriority int
 	NoLoadBalance    bool
 	CloneFrom        bool
+	NoWarm           bool
 	ReplicateFrom    string // empty to stream from the primary
 	Free             map[string]string
 }

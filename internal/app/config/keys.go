@@ -423,6 +423,11 @@ func managementKeys() []Key {
 			Doc:   "keep a canceled commit waiting until it is replicated, from the next start of PostgreSQL; pghad init turns this on",
 		},
 		{
+			Name: "postgres.warm_replicas", scope: bundled, witness: ignored, Cluster: true, Live: true, Default: "false",
+			field: func(c *Config) any { return &c.Postgres.WarmReplicas },
+			Doc:   "makes the replicas load the primary's shared buffers, so that they are fast right after a promotion; creates the extensions pg_buffercache and pg_prewarm",
+		},
+		{
 			Name: "postgres.member_slots_ttl", scope: bundled, pgctl: "MemberSlotsTTL", Cluster: true, Note: "no limit",
 			field: func(c *Config) any { return &c.Postgres.MemberSlotsTTL },
 			Doc:   "how long to keep the replication slot of a node that has left the cluster",
@@ -698,6 +703,11 @@ func tagKeys() []Key {
 			Name: "tags.noloadbalance", scope: local, Live: true, Default: "false",
 			field: func(c *Config) any { return &c.Tags.NoLoadBalance },
 			Doc:   "excludes this node from the health checks for read traffic",
+		},
+		{
+			Name: "tags.nowarm", scope: local, witness: ignored, Live: true, Default: "false",
+			field: func(c *Config) any { return &c.Tags.NoWarm },
+			Doc:   "limits postgres.warm_replicas to the moment before a switchover to this node, for a replica that serves different reads",
 		},
 		{
 			Name: "tags.clonefrom", scope: local, witness: rejected, Live: true, Default: "false",

@@ -32,7 +32,7 @@ func TestProblems(t *testing.T) {
 		{"key in the wrong section", minimal + "ttl: 10s\n", nil, "FILE:9:1: ttl: unknown key; did you mean timing.ttl?"},
 		{
 			"unknown key", minimal + "tags:\n  frobnicate: 1\n", nil,
-			"FILE:10:3: tags.frobnicate: unknown key; put custom tags in tags.free, as in {rack: r12}; the built-in tags are nofailover, nosync, failover_priority, noloadbalance, clonefrom, replicatefrom, free",
+			"FILE:10:3: tags.frobnicate: unknown key; put custom tags in tags.free, as in {rack: r12}; the built-in tags are nofailover, nosync, failover_priority, noloadbalance, nowarm, clonefrom, replicatefrom, free",
 		},
 		{"prefix of a key", minimal + "api: {user: x, listen: \"127.0.0.1:1\"}\n", nil, "FILE:9:7: api.user: unknown key; did you mean username?"},
 		{"tab", minimal + "tags:\n\tnosync: true\n", nil, "FILE:10:1: invalid YAML: found a tab; indent with spaces"},

@@ -238,9 +238,11 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 		return certificatesOf(now, serverCertificate(now, at, start.binDir, logger))
 	})
 	warnings := watchWarnings(changes.current.Load, controller, store, certificates, logger)
+	warmer := newWarmer(changes, server, logger)
 	node, collector, err := metrics.NewNode(ha.NodeConfig{
 		DrainingClients: peerAPI.drainingClients,
 		AfterDrain:      run.AfterDrain,
+		Warmth:          warmer.Percent,
 
 		Namespace:     cfg.Namespace,
 		Cluster:       cfg.Cluster,
@@ -280,7 +282,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	hooks := newHooks(cfg, stores.Announcer(cfg, at.host, at.port, peerAPI.address(), logger), logger)
 	cluster := &clusterWatch{cfg: cfg, store: store, node: node, logger: logger}
 	attached := replace.Node{
-		Node: node, Config: changes.current.Load,
+		Node: node, Config: changes.current.Load, Recount: warmer.Recount,
 		NeedsOtherBinaries: func(now record.Cluster) bool { return needsOtherBinaries(cfg, now, start.binDir) },
 	}
 	if peerAPI != nil {
@@ -288,7 +290,8 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	}
 	running := run.Attach(attached)
 	err = peerAPI.serve(ctx, node, hooks.withPooler,
-		changes.withAdmin(node), withMetrics(logger, collector, certificates.ends, cluster), withExplain(cfg.Namespace, cluster), opts.Extensions.addRoutes, run.AddRoutes)
+		changes.withAdmin(node), withMetrics(logger, collector, certificates.ends, cluster), withExplain(cfg.Namespace, cluster), opts.Extensions.addRoutes, run.AddRoutes,
+		withServerRoutes(ctx, warmer, hasData))
 	if err != nil {
 		return err
 	}
@@ -321,6 +324,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 		func(ctx context.Context) { watch.run(ctx, node, &addressBook{cfg: cfg}) },
 		warnings.run,
 		cluster.run,
+		warmer.Run,
 		func(ctx context.Context) { systemd.run(ctx, node) },
 		func(ctx context.Context) { changes.run(ctx, opts.Hangups) },
 		func(ctx context.Context) {

@@ -221,7 +221,7 @@ func (d *Driver) resume(ctx context.Context, paused []row) {
 		listed := d.console.note(err)
 		stuck := map[string][]row{}
 		for _, server := range servers {
-			if server["close_needed"] == "1" && server["link"] != "" { // RELOAD has marked them
+			if isStuck(server) {
 				stuck[server["database"]] = append(stuck[server["database"]], server)
 			}
 		}
@@ -253,29 +253,6 @@ func (d *Driver) resume(ctx context.Context, paused []row) {
 	}
 }
 
-// disconnect disconnects the clients of the given server connections.
-func (d *Driver) disconnect(ctx context.Context, database string, servers []row) error {
-	clients, err := d.console.show(ctx, "CLIENTS", "database")
-	if err != nil {
-		return err
-	}
-	d.metrics.disconnects.Add(float64(len(servers)))
-	for _, client := range clients {
-		if !slices.ContainsFunc(servers, func(server row) bool { return server["link"] == client["ptr"] }) {
-			continue
-		}
-		if client["id"] == "" { // PgBouncer 1.24 added this column together with KILL_CLIENT
-			d.Logger.WarnContext(ctx, "disconnecting all clients because some are stuck on the former primary; PgBouncer 1.24 or later would keep the others",
-				"database", database, "stuck", len(servers))
-			_, err := d.console.run(ctx, "KILL "+pg.QuoteIdentifier(database))
-			return err
-		}
-		d.console.try(ctx, "KILL_CLIENT "+client["id"])
-	}
-	d.Logger.WarnContext(ctx, "disconnected clients that were stuck on the former primary", "database", database, "clients", len(servers))
-	return nil
-}
-
 // checkSettings warns once about settings that make clients fail during a switchover.
 func (d *Driver) checkSettings(ctx context.Context) error {
 	if d.checked {
@@ -286,6 +263,9 @@ func (d *Driver) checkSettings(ctx context.Context) error {
 		number, _ := strconv.ParseFloat(value, 64)
 		var advice string
 		switch {
+		case key == "query_timeout" && value == evictionTimeout: // The driver was killed in expireQueries.
+			d.console.try(ctx, "RELOAD")
+			continue
 		case key == "pool_mode" && value == "session":
 			advice = "sessions are terminated at every switchover; set it to transaction"
 		case key == "server_login_retry" && number > 1:

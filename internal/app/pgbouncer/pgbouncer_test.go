@@ -18,11 +18,13 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/app/pgbouncer"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
+	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/watch"
 )
 
@@ -251,6 +253,29 @@ func testDriver(t *testing.T, f *fixture) {
 	f.report(f.b, watch.Open)
 	f.awaitMetric(`primary_info{address="` + f.b.Address())
 	require.NoError(t, <-f.send(f.connect(f.Conn), "SELECT 1"))
+}
+
+// TestCancelDuringFailover covers a cancel request that is stuck on the former primary too.
+func TestCancelDuringFailover(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, "postgres")
+	console, stuck := f.connect(f.Console), f.connect(f.Conn)
+	require.NoError(t, <-f.send(stuck, "BEGIN"))
+	f.a.Cut()
+	commit := f.send(stuck, "COMMIT")
+	request, err := (&pgproto3.CancelRequest{ProcessID: stuck.PID(), SecretKey: stuck.SecretKey()}).Encode(nil)
+	require.NoError(t, err)
+	canceler, err := net.Dial(stuck.Conn().RemoteAddr().Network(), stuck.Conn().RemoteAddr().String())
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = canceler.Close() })
+	_, err = canceler.Write(request)
+	require.NoError(t, err)
+	require.NoError(t, timectx.Pause(t.Context(), time.Second)) // No failover is faster.
+
+	f.report(f.b, watch.Open)
+	require.ErrorAs(t, <-commit, new(*pgconn.PgError))
+	require.NoError(t, <-f.send(f.connect(f.Conn), "SELECT pg_sleep(1.5)"), "query_timeout must be restored")
+	require.NoError(t, <-f.send(console, "SHOW VERSION"))
 }
 
 // TestInterruptedReload interrupts the driver after it has written the file and before it reloads

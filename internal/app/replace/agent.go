@@ -60,6 +60,8 @@ type Node struct {
 	Peers  *api.Client           // nil without a REST API
 	// NeedsOtherBinaries reports whether the node has no data and cannot clone the cluster's version.
 	NeedsOtherBinaries func(record.Cluster) bool
+	// Recount continues the statistics job after each promotion, and skips what an upgrade has analyzed.
+	Recount func(context.Context)
 }
 
 // Run serves the requests for an online upgrade or restore during one run of the node. It accepts at

@@ -5,10 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"net/http"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -29,31 +27,24 @@ const (
 // AddRoutes adds the endpoints, unless the embedding program uses their paths.
 func (o *Run) AddRoutes(cfg *api.HandlerConfig) error {
 	routes := map[string]http.Handler{
-		"GET " + UpgradePath: jsonRoute(o.lifetime, func(ctx context.Context, r *http.Request) (any, error) {
+		"GET " + UpgradePath: local.JSONRoute(o.lifetime, func(ctx context.Context, r *http.Request) (any, error) {
 			return o.readiness(ctx, r.URL.Query().Get("to"))
 		}),
 		"POST " + UpgradePath: orderRoute(o, o.upgrade),
 		"POST " + RestorePath: orderRoute(o, o.restore),
 	}
-	for pattern := range cfg.Routes {
-		_, path, _ := strings.Cut(pattern, " ")
-		maps.DeleteFunc(routes, func(own string, _ http.Handler) bool { return strings.HasSuffix(own, " "+path) })
-	}
-	maps.Copy(routes, cfg.Routes)
-	cfg.Routes = routes
+	local.AddRoutes(cfg, routes)
 	return nil
 }
 
-var errBadRequest = errors.New("invalid request")
-
 // orderRoute returns a handler that decodes an order and executes one at a time.
 func orderRoute[T any](o *Run, execute func(context.Context, T) (any, error)) http.Handler {
-	return jsonRoute(o.lifetime, func(ctx context.Context, r *http.Request) (any, error) {
+	return local.JSONRoute(o.lifetime, func(ctx context.Context, r *http.Request) (any, error) {
 		var order T
 		body := json.NewDecoder(http.MaxBytesReader(nil, r.Body, 4<<10))
 		body.DisallowUnknownFields()
 		if err := body.Decode(&order); err != nil {
-			return nil, fmt.Errorf("%w: %w", errBadRequest, err)
+			return nil, fmt.Errorf("%w: %w", local.ErrBadRequest, err)
 		}
 		if !o.busy.TryLock() {
 			return nil, refused("request", "the agent is busy with another upgrade or restore")
@@ -65,34 +56,6 @@ func orderRoute[T any](o *Run, execute func(context.Context, T) (any, error)) ht
 		}
 		return execute(ctx, order)
 	})
-}
-
-// jsonRoute returns a handler without a time limit. Its context is canceled when the client
-// disconnects or the lifetime ends.
-func jsonRoute(lifetime context.Context, serve func(context.Context, *http.Request) (any, error)) http.Handler {
-	return http.NewCrossOriginProtection().Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		control := http.NewResponseController(w)
-		_ = errors.Join(control.SetReadDeadline(time.Time{}), control.SetWriteDeadline(time.Time{})) // api.Server supports both
-		ctx, cancel := context.WithCancel(r.Context())
-		defer cancel()
-		defer context.AfterFunc(lifetime, cancel)()
-		result, err := serve(ctx, r)
-		status, outcome := http.StatusOK, "refused"
-		switch {
-		case errors.Is(err, errBadRequest):
-			status = http.StatusBadRequest
-		case errors.Is(err, admin.ErrRefused):
-			status = http.StatusPreconditionFailed
-		case err != nil:
-			status, outcome = http.StatusInternalServerError, "failed"
-		}
-		if err != nil {
-			result = map[string]string{"error": err.Error(), "outcome": outcome}
-		}
-		w.Header().Set("Content-Type", "application/json")
-		w.WriteHeader(status)
-		_, _ = w.Write(record.Encode(result)) // fails only if the client has disconnected
-	}))
 }
 
 // openReplacer locks the node for a request.

@@ -61,7 +61,10 @@ func (u *upgrader) stoppedSteps() []step {
 func (o *Run) Background(ctx context.Context, cfg *config.Config) {
 	var tasks sync.WaitGroup
 	tasks.Go(func() { o.online.unlockWhenLed(ctx, o.node.Node) })
-	tasks.Go(func() { o.collectStatistics(ctx, cfg, o.node.Node) })
+	tasks.Go(func() {
+		o.collectStatistics(ctx, cfg, o.node.Node)
+		o.node.Recount(ctx)
+	})
 	tasks.Go(func() { o.archiveRetired(ctx) })
 	tasks.Go(func() { o.sweepStaging(ctx, cfg) })
 	replacementWatch{cfg: cfg, store: o.store, logger: o.Logger, node: o.node}.run(ctx, o.StopNode)

@@ -78,7 +78,7 @@ func (o *Run) readiness(ctx context.Context, version string) (r Readiness, _ err
 	to, err := strconv.Atoi(cmp.Or(version, "0"))
 	switch {
 	case err != nil || to < 0:
-		return r, fmt.Errorf(`%w: "to" must be a major version, such as 18`, errBadRequest)
+		return r, fmt.Errorf(`%w: "to" must be a major version, such as 18`, local.ErrBadRequest)
 	case to == 0 || cfg.Witness.Enabled:
 		return r, nil
 	}
@@ -138,7 +138,7 @@ func (o *Run) upgrade(ctx context.Context, order UpgradeOrder) (any, error) {
 	case order.Checkpoint != 0:
 		return struct{}{}, major.Restartpoint(ctx, majorConfig(o.node.Config()), order.Checkpoint, maxReplayStall)
 	case order.To <= 0 || order.MaxPause < 0:
-		return nil, fmt.Errorf(`%w: "to" must be a major version, such as 18, and "max_pause" must be positive`, errBadRequest)
+		return nil, fmt.Errorf(`%w: "to" must be a major version, such as 18, and "max_pause" must be positive`, local.ErrBadRequest)
 	case order.Term == 0:
 		return o.rehearseUpgrade(ctx, order)
 	}

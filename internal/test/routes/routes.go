@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -34,6 +35,7 @@ const (
 	DSN       = "dsn"
 	HAProxy   = "HAProxy"
 	PgBouncer = "driven PgBouncer"
+	Proxy     = "pghad proxy"
 	GoPool    = "Go pool"
 	GoHelper  = "Go helper"
 )
@@ -90,6 +92,9 @@ func (s *Set) AddAll(ctx context.Context, dir, binary string, c *testbed.Cluster
 	if err := s.addHAProxy(ctx, dir, app.target, c.APIPorts(), app.caFile); err != nil {
 		return err
 	}
+	if err := s.addProxy(ctx, dir, binary, app); err != nil {
+		return err
+	}
 	pooler, err := testbed.NewPgBouncer(testbed.PgBouncerConfig{
 		Dir: filepath.Join(dir, "route-pgbouncer"), User: app.target.User, Password: app.target.Password, Database: app.target.Database,
 		CAFile: app.caFile, Binary: binary, Agents: app.agents,
@@ -109,6 +114,19 @@ func (s *Set) AddAll(ctx context.Context, dir, binary string, c *testbed.Cluster
 	}
 	s.Routes = append(s.Routes, Route{GoPool, app.pgx, app.agents}, Route{GoHelper, app.pgx, app.agents})
 	return nil
+}
+
+func (s *Set) addProxy(ctx context.Context, dir, binary string, app access) error {
+	proxy, err := testbed.NewAppProxy(binary, filepath.Join(dir, "route-proxy"), app.agents, app.caFile)
+	if err != nil {
+		return err
+	}
+	conn := "host=" + strings.Replace(proxy.Address, ":", " port=", 1) + login(app.target)
+	if app.caFile != "" {
+		conn += " sslmode=verify-full sslrootcert=" + app.caFile
+	}
+	s.stops, s.Routes = append(s.stops, proxy.Kill), append(s.Routes, Route{Name: Proxy, Conn: conn})
+	return proxy.Start(ctx)
 }
 
 // Close stops the servers of the routes.

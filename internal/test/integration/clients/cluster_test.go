@@ -285,3 +285,13 @@ func (c *cluster) cut(cut testbed.Cut) (heal func()) {
 	require.NoError(c.tb, err)
 	return func() { require.NoError(c.tb, undo()) }
 }
+
+// caFile returns a link to the CA's certificate. A process whose arguments name a node's directory would
+// be killed or frozen with that node.
+func (c *cluster) caFile() string {
+	link := filepath.Join(c.dir, "ca.crt")
+	if err := os.Link(filepath.Join(c.dir, "n1", "pghad", "ca.crt"), link); !errors.Is(err, os.ErrExist) {
+		require.NoError(c.tb, err)
+	}
+	return link
+}

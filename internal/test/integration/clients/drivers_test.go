@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/test/prove"
@@ -33,6 +34,8 @@ CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN PERFORM pg_sl
 CREATE TRIGGER slow AFTER INSERT ON items FOR EACH ROW WHEN (NEW.n = 2) EXECUTE FUNCTION slow()`
 )
 
+var driverNames = []string{"jdbc", "psycopg", "sqlalchemy", "django", "asyncpg", "node-postgres", "ent", "sqlx", "lib/pq"}
+
 // writer is a process that runs a recipe of docs/drivers.md.
 type writer struct {
 	name string
@@ -44,7 +47,7 @@ type writer struct {
 	failures     []string
 }
 
-// TestDrivers runs every recipe, directly and through PgBouncer. Each must work without an error on a
+// TestDrivers runs every driver on each of its routes. Each must work without an error on a
 // healthy cluster, and commit again while the old primary's host is still dead. The test prints the
 // table for docs/benchmarks.md.
 func TestDrivers(t *testing.T) {
@@ -54,48 +57,76 @@ func TestDrivers(t *testing.T) {
 	_, observer := c.follow(1, slog.DiscardHandler)
 	_, err := observer.Exec(t.Context(), itemsSQL)
 	require.NoError(t, err)
-	first := c.awaitHealthy() // The URLs list this host first, which is the slowest case.
-	writers := c.startWriters()
-	unprotected := c.startWriter(nil, "jdbc", "direct", c.directURL("jdbc"))
-	all := append(slices.Clone(writers), unprotected)
-	c.awaitCommits(all)
-	for _, w := range all {
+	proxied := c.startProxy()
+	var writers []*writer
+	for _, driver := range driverNames {
+		writers = append(writers, c.startWriter(nil, driver, "proxy", proxied(driver)))
+	}
+	table := []string{"| Driver | Route | Switchover | Dead host | Dead host, worst | Frozen host |", "|---|---|---|---|---|---|"}
+	table = append(table, c.measureWriters(observer, writers, true, func(time.Time) {})...)
+
+	writers = c.startWriters()
+	unprotected := c.startWriter(nil, "jdbc", "direct", c.verifiedURL("jdbc"))
+	c.awaitCommits([]*writer{unprotected})
+	require.Empty(t, unprotected.errors())
+	var control string
+	table = append(table, c.measureWriters(observer, writers, false, func(start time.Time) {
+		_ = timectx.Pause(t.Context(), time.Minute-time.Since(start))
+		control = fmt.Sprintf("Without the kernel settings, a direct JDBC client waited for %.0f s of the %.0f s that it was observed.",
+			unprotected.longestWait(start).Seconds(), time.Since(start).Seconds())
+		unprotected.stop()
+	})...)
+	load, _ := os.ReadFile("/proc/loadavg")
+	pooler, err := exec.Command(testbed.Need(t, "pgbouncer", "scripts/install-deps test"), "--version").Output()
+	require.NoError(t, err)
+	report := fmt.Sprintf("%s\n\nMedians of %d events, measured on %s with %s on %d CPUs at a load average of %s.\n%s\n",
+		strings.Join(table, "\n"), *repeats, time.Now().Format(time.DateOnly), strings.Split(string(pooler), "\n")[0], runtime.NumCPU(),
+		strings.Fields(string(load))[1], control)
+	t.Logf("seconds without a commit:\n%s", report)
+	require.NoError(t, os.WriteFile(filepath.Join(writersDir, "drivers.txt"), []byte(report), 0o600))
+}
+
+// measureWriters repeats each event on the primary, verifies the writers' rows, and returns their lines of
+// the table. It calls whileDead during the first failure.
+func (c *cluster) measureWriters(observer *pgxpool.Pool, writers []*writer, freeze bool, whileDead func(since time.Time)) (table []string) {
+	t, primary := c.tb, c.awaitHealthy() // The URLs list this host first, which is the slowest case.
+	c.awaitCommits(writers)
+	for _, w := range writers {
 		require.Empty(t, w.errors(), w.name)
 	}
-
-	dead, planned := map[*writer][]float64{}, map[*writer][]float64{}
-	measure := func(results map[*writer][]float64, cause func()) {
+	dead, frozen, planned := map[*writer][]float64{}, map[*writer][]float64{}, map[*writer][]float64{}
+	measure := func(results map[*writer][]float64, cause func()) time.Time {
+		c.awaitSettled()
+		c.awaitCommits(writers)
 		start := time.Now()
 		cause()
 		c.awaitCommits(writers)
 		for _, w := range writers {
 			results[w] = append(results[w], w.longestWait(start).Seconds())
 		}
+		return start
 	}
-	var control string
 	for round := range *repeats {
+		if freeze {
+			measure(frozen, func() { require.NoError(t, c.machine(primary).Freeze()) })
+			require.NoError(t, c.machine(primary).Thaw())
+			c.awaitSettled()
+			primary = c.awaitHealthy()
+		}
 		var heal func()
-		start := time.Now()
-		measure(dead, func() {
-			heal = c.cut(testbed.Cut{From: []string{first}})
-			require.NoError(t, c.machine(first).Kill(t.Context()))
+		start := measure(dead, func() {
+			heal = c.cut(testbed.Cut{From: []string{primary}})
+			require.NoError(t, c.machine(primary).Kill(t.Context()))
 		})
 		if round == 0 {
-			_ = timectx.Pause(t.Context(), time.Minute-time.Since(start))
-			control = fmt.Sprintf("Without the kernel settings, a direct JDBC client waited for %.0f s of the %.0f s that it was observed.",
-				unprotected.longestWait(start).Seconds(), time.Since(start).Seconds())
-			unprotected.stop()
+			whileDead(start)
 		}
 		heal()
-		c.start(first)
+		c.start(primary)
 		c.awaitHealthy()
-		c.awaitCommits(writers)
-		measure(planned, func() { c.must(first, "switchover", "--yes", "--to", first) })
-		require.Equal(t, first, c.awaitHealthy())
-		c.awaitCommits(writers)
+		measure(planned, func() { c.must(primary, "switchover", "--yes", "--to", primary) })
+		require.Equal(t, primary, c.awaitHealthy())
 	}
-
-	table := []string{"| Driver | Route | Switchover | Dead host | Dead host, worst |", "|---|---|---|---|---|"}
 	for _, w := range writers {
 		w.stop()
 		var missing, duplicated int
@@ -107,16 +138,14 @@ func TestDrivers(t *testing.T) {
 		if strings.HasSuffix(w.name, "pgxha") {
 			require.Empty(t, w.errors(), w.name)
 		}
-		table = append(table, fmt.Sprintf("| %s | %.1f | %.1f | %.1f |", w.name, median(planned[w]), median(dead[w]), slices.Max(dead[w])))
+		last := "–"
+		if freeze {
+			last = fmt.Sprintf("%.1f", median(frozen[w]))
+		}
+		table = append(table, fmt.Sprintf("| %s | %.1f | %.1f | %.1f | %s |", w.name, median(planned[w]), median(dead[w]), slices.Max(dead[w]), last))
 	}
-	load, _ := os.ReadFile("/proc/loadavg")
-	pooler, err := exec.Command(testbed.Need(t, "pgbouncer", "scripts/install-deps test"), "--version").Output()
-	require.NoError(t, err)
-	report := fmt.Sprintf("%s\n\nMedians of %d events, measured on %s with %s on %d CPUs at a load average of %s.\n%s\n",
-		strings.Join(table, "\n"), *repeats, time.Now().Format(time.DateOnly), strings.Split(string(pooler), "\n")[0], runtime.NumCPU(),
-		strings.Fields(string(load))[1], control)
-	t.Logf("seconds without a commit:\n%s", report)
-	require.NoError(t, os.WriteFile(filepath.Join(writersDir, "drivers.txt"), []byte(report), 0o600))
+	t.Log(strings.Join(table, "\n"))
+	return table
 }
 
 // startWriters starts each recipe on each route that can detect a dead host.
@@ -126,27 +155,27 @@ func (c *cluster) startWriters() (writers []*writer) {
 	tuned, err := c.net.Host(c.tb.Context(), "app")
 	require.NoError(c.tb, err)
 	require.NoError(c.tb, tuned.Do(exec.Command("sh", "-e", filepath.Join(writersDir, "kernel.sh")).Run))
-	for _, driver := range []string{"jdbc", "psycopg", "sqlalchemy", "django", "asyncpg", "node-postgres", "ent", "sqlx"} {
+	for _, driver := range driverNames {
 		url := c.must("n1", "dsn", "--url", "--driver", driver, "--pgbouncer")
 		writers = append(writers, c.startWriter(nil, driver, "PgBouncer", strings.Replace(url, ":6432/", fmt.Sprintf(":%d/", pooler.Port), 1)))
 		switch driver {
 		case "jdbc":
-			writers = append(writers, c.startWriter(tuned, driver, "direct, with the kernel settings", c.directURL(driver)))
-		case "node-postgres":
-			w := c.startWriter(nil, driver, "one node", c.directURL(driver, "--node", c.awaitHealthy()))
+			writers = append(writers, c.startWriter(tuned, driver, "direct, with the kernel settings", c.verifiedURL(driver)))
+		case "node-postgres", "lib/pq":
+			w := c.startWriter(nil, driver, "one node", c.verifiedURL(driver, "--node", c.awaitHealthy()))
 			w.stop()
 			require.Empty(c.tb, w.errors())
 		case "ent", "sqlx":
-			writers = append(writers, c.startWriter(nil, driver, "pgxha", c.directURL(driver)))
+			writers = append(writers, c.startWriter(nil, driver, "pgxha", c.verifiedURL(driver)))
 		default:
-			writers = append(writers, c.startWriter(nil, driver, "direct", c.directURL(driver)))
+			writers = append(writers, c.startWriter(nil, driver, "direct", c.verifiedURL(driver)))
 		}
 	}
 	return writers
 }
 
-// directURL returns the URL with which a driver connects to the nodes.
-func (c *cluster) directURL(driver string, flags ...string) string {
+// verifiedURL returns a driver's URL, which must verify the server.
+func (c *cluster) verifiedURL(driver string, flags ...string) string {
 	url := c.must("n1", append([]string{"dsn", "--url", "--driver", driver}, flags...)...)
 	require.Contains(c.tb, url, "sslmode=verify-full")
 	return url
@@ -161,7 +190,7 @@ func (c *cluster) startWriter(host *testbed.Host, driver, route, url string) *wr
 		program = []string{"java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", "./*:.", "Writer"}
 	case "node-postgres":
 		program = []string{"node", "writer.js"}
-	case "ent", "sqlx":
+	case "ent", "sqlx", "lib/pq":
 		program = []string{"./writer"}
 	}
 	w := &writer{name: driver + " | " + route}

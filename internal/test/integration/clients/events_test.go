@@ -340,12 +340,9 @@ COMMIT;
 func (c *cluster) startPgBouncer() string {
 	login, err := pgx.ParseConfig(c.url)
 	require.NoError(c.tb, err)
-	// A process whose arguments name a node's directory would be killed or frozen with that node.
-	ca := filepath.Join(c.dir, "ca.crt")
-	require.NoError(c.tb, os.Link(filepath.Join(c.dir, "n1", "pghad", "ca.crt"), ca))
 	cfg := testbed.PgBouncerConfig{
 		Dir: filepath.Join(c.dir, "pgbouncer"), User: login.User, Password: login.Password, Database: login.Database,
-		CAFile: ca, Binary: c.binary,
+		CAFile: c.caFile(), Binary: c.binary,
 	}
 	for _, node := range nodes {
 		cfg.Agents = append(cfg.Agents, c.agent(node))

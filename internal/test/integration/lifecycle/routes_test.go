@@ -74,3 +74,38 @@ func (o *operator) startPgBouncer(n *node) (direct, pooled string) {
 	o.check(err)
 	return regexp.MustCompile(`sslrootcert=[^&]*`).ReplaceAllString(direct, "sslrootcert="+url.QueryEscape(cfg.CAFile)), p.Conn
 }
+
+// TestApplicationHost sets up the proxy and PgBouncer under systemd, as in docs/applications.md. Both
+// must come back after a crash, and reach the primary that has taken over meanwhile.
+func TestApplicationHost(t *testing.T) {
+	prove.Only(t, "manual")
+	o := newOperator(t)
+	db1, db2, _ := o.createCluster()
+	app := o.installHost("app", 20)
+	commands := documentedCommands(t, "docs/applications.md", "## The proxy")
+	require.LessOrEqual(t, len(commands), 3)
+	for _, line := range commands {
+		o.typeLine(app, line)
+	}
+	o.check(shell(t.Context(), `mkdir "$1"; cd "$1"; cp /usr/sbin/pgbouncer /lib/systemd/system/pgbouncer.service .
+		ldd pgbouncer | grep -oE '/\S*(event|cares)\S*' | xargs -I% cp % .`, app.path("/root/pgbouncer")))
+	o.must(app, "sh", "-ec", `cd /root/pgbouncer; mv pgbouncer /usr/sbin; mv *.service /lib/systemd/system; mv * /usr/lib
+		mkdir /etc/pgbouncer; cd /etc/pgbouncer; cp /etc/pghad/ca.crt /usr/share/doc/pghad/examples/pgbouncer/pgbouncer.ini .
+		echo "\"orders\" \"$0\"" >userlist.txt; sed 's/$/ --database orders/' /etc/default/pghad-proxy >/etc/default/pghad-pgbouncer
+		systemctl enable --now pghad-pgbouncer; systemctl restart pgbouncer`, o.dsn().Password)
+	reach := func(primary *node) {
+		for _, route := range []string{"--proxy", "--pgbouncer"} {
+			url, _, err := o.output(db1, "pghad", "dsn", "--url", "--driver", "psql", route)
+			o.check(err)
+			o.until("the route "+route, func() error {
+				_, err := o.try(app, asAdmin("psql '"+url+"' -Atc 'SHOW cluster_name' | grep -x "+primary.name)...)
+				return err
+			})
+		}
+	}
+	reach(db1)
+	o.must(app, "systemctl", "kill", "--signal=STOP", "pgbouncer", "pghad-proxy")
+	o.pghad(db1, "switchover --yes --to db2")
+	o.must(app, "systemctl", "kill", "--signal=KILL", "pgbouncer", "pghad-proxy")
+	reach(db2)
+}

@@ -13,6 +13,7 @@ import (
 	entsql "entgo.io/ent/dialect/sql"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jmoiron/sqlx"
+	_ "github.com/lib/pq"
 
 	"writer/ent"
 
@@ -30,9 +31,11 @@ func must[T any](value T, err error) T {
 
 func main() {
 	ctx, driver, name, url := context.Background(), os.Args[1], os.Args[2], os.Args[3]
-	pooled := strings.Contains(name, "PgBouncer")
+	plain := !strings.HasSuffix(name, "pgxha")
 	db := &pgxha.DB{DB: must(sql.Open("pgx", url))}
-	if !pooled {
+	if driver == "lib/pq" {
+		db.DB = must(openPq(url))
+	} else if !plain {
 		config := must(pgxpool.ParseConfig(url))
 		cluster := must(pgxha.Follow(config, pgxha.Config{}))
 		db = cluster.OpenDB(must(pgxpool.NewWithConfig(ctx, config)))
@@ -52,11 +55,11 @@ func main() {
 		}
 		var err error
 		switch {
-		case driver == "ent" && pooled:
+		case driver == "ent" && plain:
 			err = withEnt(client)
 		case driver == "ent":
 			_, err = writeEnt(ctx, db, withEnt)
-		case pooled:
+		case plain:
 			err = withSqlx(x)
 		default:
 			_, err = writeSqlx(ctx, db, x, withSqlx)

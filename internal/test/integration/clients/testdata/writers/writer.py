@@ -5,13 +5,26 @@ import itertools
 import os
 import runpy
 import sys
+from importlib import import_module
+from typing import Any
 
 driver, name, url = sys.argv[1:]
-recipe = runpy.run_path(f"recipe_{driver}.py", {"url": url})
 INSERT = "INSERT INTO items (writer, n) VALUES (%s, %s)"
 
 
+def defaults() -> dict[str, Any]:
+    """Returns what the recipe would define, but with the default settings."""
+    if driver == "asyncpg":
+        return {"create_pool": lambda: import_module("asyncpg").create_pool(url)}
+    if driver == "django":
+        return {"DATABASES": {"default": import_module("dj_database_url").parse(url)}}
+    if driver == "sqlalchemy":
+        return {"engine": import_module("sqlalchemy").create_engine(url)}
+    return {"pool": import_module("psycopg_pool").ConnectionPool(url, open=True)}
+
+
 async def main() -> None:
+    recipe = defaults() if name.endswith("proxy") else runpy.run_path(f"recipe_{driver}.py", {"url": url})
     if driver == "asyncpg":
         pool = await recipe["create_pool"]()
     elif driver == "django":

@@ -1,0 +1,51 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+	"strconv"
+
+	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/ha/api"
+	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/warm"
+)
+
+// newWarmer returns the node's Warmer. On a witness, it stays off.
+func newWarmer(changes *settings, server bootstrapController, logger *slog.Logger) *warm.Warmer {
+	w := &warm.Warmer{
+		Server: server.Connect, Logger: logger, Status: func() ha.NodeStatus { return changes.status() },
+		Settings: func() (on, onDemand bool) {
+			cfg := changes.current.Load()
+			return cfg.Postgres.WarmReplicas && !cfg.Witness.Enabled, cfg.Tags.NoWarm || !cfg.Tags.MayWin()
+		},
+		Ask: func(context.Context, ha.Peer, string, string, any, any) error {
+			return errors.New("the REST API is not configured")
+		},
+	}
+	if changes.peerAPI != nil {
+		w.Ask = changes.peerAPI.client.Ask
+	}
+	return w
+}
+
+// withServerRoutes adds the endpoints that query the local server.
+func withServerRoutes(lifetime context.Context, w *warm.Warmer, hasData bool) func(*api.HandlerConfig) error {
+	return func(cfg *api.HandlerConfig) error {
+		if !hasData {
+			return nil
+		}
+		local.AddRoutes(cfg, map[string]http.Handler{
+			"GET " + TransactionsPath: local.JSONRoute(lifetime, func(ctx context.Context, _ *http.Request) (any, error) {
+				return longTransactions(ctx, w.Server)
+			}),
+			"GET " + warm.Path: local.JSONRoute(lifetime, func(ctx context.Context, r *http.Request) (any, error) {
+				page, _ := strconv.Atoi(r.URL.Query().Get("page")) // The default is the first page.
+				return w.Buffers(ctx, page)
+			}),
+		})
+		return nil
+	}
+}

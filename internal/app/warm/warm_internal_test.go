@@ -1,0 +1,79 @@
+package warm
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/test/testbed"
+)
+
+func TestSubtract(t *testing.T) {
+	t.Parallel()
+	at := func(number, mask uint64) chunk { return chunk{chunkNumber: number, blockMask: mask} }
+	missing, total := subtract([]chunk{at(9, 0b111), at(2, 0b11), at(1, 0b1), at(0, 0b11)}, []chunk{at(9, 0b1010), at(2, 0b11)}, 7)
+	require.Equal(t, []chunk{at(1, 0b1), at(9, 0b101)}, missing)
+	require.Equal(t, 6, total, "the least used chunk does not fit")
+}
+
+func startServer(t *testing.T) (_ *testbed.PostgresServer, _ local.Server, query func(sql string) [][]string) {
+	t.Helper()
+	s := testbed.StartPostgres(t, map[string]string{"autovacuum": "on", "autovacuum_naptime": "1h"})
+	server := local.Server(func(ctx context.Context, database string) (*pgconn.PgConn, error) {
+		return pgconn.Connect(ctx, fmt.Sprintf("postgres://%s:%s@%s/%s?application_name=pghad", s.Superuser, s.Password, s.Address(), database))
+	})
+	return s, server, func(sql string) [][]string {
+		rows, err := server.Query(t.Context(), "", sql)
+		require.NoError(t, err)
+		return rows
+	}
+}
+
+func TestLoadSkipsChangedRelations(t *testing.T) {
+	t.Parallel()
+	s, server, query := startServer(t)
+	query(createBuffercache + ";" + createPrewarm)
+	for _, name := range []string{"dropped", "locked", "shortened", "intact"} {
+		query("CREATE TABLE " + name + " WITH (fillfactor = 10) AS SELECT generate_series(1, 100) AS id, repeat('x', 500)")
+	}
+	wanted, err := listBuffers(t.Context(), server)
+	require.NoError(t, err)
+	query("DROP TABLE dropped; DELETE FROM shortened WHERE id > 30")
+	query("VACUUM shortened")
+	require.NoError(t, s.Stop())
+	require.NoError(t, s.Start(t.Context()))
+	holder, err := server(t.Context(), "")
+	require.NoError(t, err)
+	defer holder.Close(t.Context()) //nolint:errcheck // cleanup
+	require.NoError(t, holder.Exec(t.Context(), "BEGIN; LOCK locked").Close())
+
+	missing, total := subtract(wanted, nil, maxChunks)
+	l := loader{Warmer: &Warmer{Server: server, Status: func() ha.NodeStatus { return ha.NodeStatus{} }}, total: total, missing: total}
+	require.NoError(t, l.load(t.Context(), "", missing))
+	require.Equal(t, [][]string{{"intact", "100"}, {"shortened", "30"}}, query(`SELECT relname, count(*) FROM pghad_warm.pg_buffercache
+JOIN pg_class USING (relfilenode) WHERE oid >= 16384 AND relkind = 'r' AND relforknumber = 0 GROUP BY 1 ORDER BY 1`))
+	require.InDelta(t, 75, l.percent.Load(), 2, "the locked table does not count as warm")
+}
+
+func TestRecountYields(t *testing.T) {
+	t.Parallel()
+	_, server, query := startServer(t)
+	query(`CREATE FUNCTION slow(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 1; END';
+CREATE TABLE t AS SELECT 1 AS id; CREATE INDEX ON t (slow(id));
+CREATE OR REPLACE FUNCTION slow(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(3600); END'`)
+	since, done := time.Now().Add(-coldTimeout), make(chan error, 1)
+	go func() { done <- recount(t.Context(), server, since) }()
+	require.Eventually(t, func() bool {
+		return len(query("SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep'")) > 0
+	}, time.Minute, 20*time.Millisecond)
+	query("SET lock_timeout = '1min'; DROP FUNCTION slow CASCADE")
+	require.Error(t, <-done)
+	require.NoError(t, recount(t.Context(), server, since))
+	require.Len(t, query("SELECT FROM pg_stats WHERE tablename = 't'"), 1)
+}
