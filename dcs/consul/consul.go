@@ -24,6 +24,7 @@ import (
 	"github.com/benbjohnson/clock"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/internal/recovery"
 	"github.com/pghad/pghad/dcs/internal/web"
 	"github.com/pghad/pghad/dcs/object"
 	"github.com/pghad/pghad/internal/timectx"
@@ -77,6 +78,7 @@ func Open(cfg Config) (*Store, error) {
 	if cfg.Clock == nil {
 		cfg.Clock = clock.New()
 	}
+	cfg.Token = recovery.KeepLast(cfg.Token)
 	k := &key{client: client, cfg: cfg, name: name, path: "/v1/kv/" + (&url.URL{Path: name}).EscapedPath()}
 	store, err := object.Open(object.Config{Object: k, Name: "key " + name + " in Consul", MaxSize: maxSize, Compress: true, Clock: cfg.Clock})
 	if err != nil {
@@ -125,7 +127,8 @@ type kvPair struct {
 func version(index uint64) object.Version { return object.Version(strconv.FormatUint(index, 10)) }
 
 // Read implements object.Object.
-func (k *key) Read(ctx context.Context) (object.Version, []byte, error) {
+func (k *key) Read(ctx context.Context) (_ object.Version, _ []byte, err error) {
+	defer k.client.Observe("read")(&err)
 	now, content, _, err := k.get(ctx, url.Values{})
 	return now, content, err
 }
@@ -145,7 +148,7 @@ func (k *key) get(ctx context.Context, query url.Values) (now object.Version, co
 	}
 	var all []kvPair
 	if err := json.Unmarshal(answer.Body, &all); err != nil || len(all) != 1 {
-		return "", nil, "", fmt.Errorf("%w: the server does not appear to be Consul: %.100q", dcs.ErrUnavailable, answer.Body)
+		return "", nil, "", answer.Unrecognized("Consul")
 	}
 	if content, err = base64.StdEncoding.DecodeString(all[0].Value); err != nil {
 		return "", nil, "", fmt.Errorf("%w: decode value: %w", dcs.ErrUnavailable, err)
@@ -173,7 +176,8 @@ func (k *key) Wait(ctx context.Context, known object.Version) (object.Version, [
 }
 
 // Replace implements object.Object. It uses a transaction, because that returns the new version.
-func (k *key) Replace(ctx context.Context, old object.Version, content []byte) (object.Version, error) {
+func (k *key) Replace(ctx context.Context, old object.Version, content []byte) (_ object.Version, err error) {
+	defer k.client.Observe("write")(&err)
 	index, err := strconv.ParseUint(cmp.Or(string(old), "0"), 10, 64) // 0 means that the key must not exist
 	if err != nil {
 		return "", fmt.Errorf("%w: version %q", dcs.ErrInvalid, old)
@@ -201,7 +205,7 @@ func (k *key) Replace(ctx context.Context, old object.Version, content []byte) (
 		} `json:"Results"`
 	}
 	if err := json.Unmarshal(answer.Body, &written); err != nil || len(written.Results) != 1 {
-		return "", nil //nolint:nilerr // the write succeeded, and a read will return its version
+		return "", answer.Unrecognized("Consul")
 	}
 	return version(written.Results[0].KV.ModifyIndex), nil
 }

@@ -63,7 +63,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if cfg.Clock == nil {
 		cfg.Clock = clock.New()
 	}
-	client, err := web.New(web.Config{Endpoints: []string{cfg.Endpoint}, TLS: cfg.TLS, CurrentRoots: cfg.CurrentRoots})
+	client, err := web.New(signer.Servers(cfg.Endpoint, cfg.TLS, cfg.CurrentRoots))
 	if err != nil {
 		return nil, fmt.Errorf("dynamodb: %w", err)
 	}
@@ -138,10 +138,17 @@ func (i *item) do(ctx context.Context, operation string, input, output any) erro
 	if answer.Status != http.StatusOK {
 		return refusal(answer)
 	}
-	if output != nil {
-		if err := json.Unmarshal(answer.Body, output); err != nil {
-			return fmt.Errorf("%w: the server does not appear to be DynamoDB: %.100q", dcs.ErrUnavailable, answer.Body)
-		}
+	// An absent item and a successful write both have no data, so a gateway's page must not pass for them.
+	var fields map[string]json.RawMessage
+	err = json.Unmarshal(answer.Body, &fields)
+	if err == nil && output != nil {
+		err = json.Unmarshal(answer.Body, output)
+	}
+	for _, known := range []string{"Item", "Attributes", "ConsumedCapacity", "Table", "TableDescription"} {
+		delete(fields, known)
+	}
+	if err != nil || len(fields) > 0 && answer.Header.Get("X-Amzn-Requestid") == "" {
+		return answer.Unrecognized("DynamoDB")
 	}
 	return nil
 }
@@ -178,14 +185,15 @@ type binary struct {
 }
 
 // Read implements object.Object.
-func (i *item) Read(ctx context.Context) (object.Version, []byte, error) {
+func (i *item) Read(ctx context.Context) (_ object.Version, _ []byte, err error) {
+	defer i.client.Observe("read")(&err)
 	var found struct {
 		Item *struct {
 			Version text   `json:"version"`
 			State   binary `json:"state"`
 		} `json:"Item"`
 	}
-	err := i.do(ctx, "GetItem", map[string]any{"TableName": i.cfg.Table, "Key": map[string]any{"name": text{i.cfg.Key}}, "ConsistentRead": true}, &found)
+	err = i.do(ctx, "GetItem", map[string]any{"TableName": i.cfg.Table, "Key": map[string]any{"name": text{i.cfg.Key}}, "ConsistentRead": true}, &found)
 	if err != nil && strings.Contains(err.Error(), "ResourceNotFoundException") {
 		return "", nil, fmt.Errorf("%w: table %s does not exist in %s; create it with `pghad store create-table`", dcs.ErrUnavailable, i.cfg.Table, i.signer.Region)
 	}
@@ -196,7 +204,8 @@ func (i *item) Read(ctx context.Context) (object.Version, []byte, error) {
 }
 
 // Replace implements object.Object.
-func (i *item) Replace(ctx context.Context, old object.Version, content []byte) (object.Version, error) {
+func (i *item) Replace(ctx context.Context, old object.Version, content []byte) (_ object.Version, err error) {
+	defer i.client.Observe("write")(&err)
 	version := rand.Text()
 	input := map[string]any{
 		"TableName": i.cfg.Table, "Item": map[string]any{"name": text{i.cfg.Key}, "version": text{version}, "state": binary{content}},
@@ -205,7 +214,7 @@ func (i *item) Replace(ctx context.Context, old object.Version, content []byte) 
 	if old != "" {
 		input["ConditionExpression"], input["ExpressionAttributeValues"] = "version = :old", map[string]any{":old": text{string(old)}}
 	}
-	err := i.do(ctx, "PutItem", input, nil)
+	err = i.do(ctx, "PutItem", input, nil)
 	if errors.Is(err, errCondition) {
 		return "", fmt.Errorf("the item was modified concurrently: %w", dcs.ErrConflict)
 	}

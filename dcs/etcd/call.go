@@ -14,9 +14,13 @@ import (
 	"github.com/pghad/pghad/dcs/internal/outcome"
 )
 
+// healthCall names the calls that may fail on a healthy connection.
+const healthCall = "health"
+
 // call describes an operation for error messages.
 type call struct {
 	name, object string
+	step         string // distinguishes the requests of one operation, which can fail independently
 	read         bool
 	// limits describes the request size and the configured limits. It is called when a server
 	// rejects the request as invalid.
@@ -35,14 +39,18 @@ func (s *Store) do(ctx context.Context, c call, rpc func(context.Context) error)
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
 
+	member, finish := s.route.current(), s.rule.Begin(s.clock, c.name+c.step)
 	sent, again, err := s.attempt(inner, rpc)
 	if again {
 		sent, _, err = s.attempt(inner, rpc)
 	}
-	if err == nil {
-		return nil
+	if err != nil {
+		err = c.translate(ctx, s.ctx, sent, err)
 	}
-	return c.translate(ctx, s.ctx, sent, err)
+	if c.name != healthCall && finish(err) {
+		s.startOver(member)
+	}
+	return err
 }
 
 // attempt sends the call once. It reports whether the request was written to a connection, and

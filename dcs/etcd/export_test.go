@@ -15,5 +15,5 @@ var ToEtcd = toEtcd
 // ReturnToFirst routes the next call to the first member.
 func ReturnToFirst(s *Store) { s.route.prefer(s.route.known[0], s.clock.Now(), 0) }
 
-// Member returns the address of the member that receives the store's calls.
-func Member(s *Store) string { return s.route.current() }
+// MemberInUse returns the address of the member that receives the store's calls.
+func MemberInUse(s *Store) string { return s.route.current() }

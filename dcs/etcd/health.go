@@ -126,7 +126,7 @@ func memberWarnings(endpoint string, statuses *pb.StatusResponse) (warnings []dc
 // hasFirstRevision reports whether revision 1 is still readable, which means that etcd was never
 // compacted. It returns false if the user lacks read permission.
 func (s *Store) hasFirstRevision(ctx context.Context, prefix string) bool {
-	err := s.do(ctx, call{name: "health", object: prefix, read: true}, func(ctx context.Context) error {
+	err := s.do(ctx, call{name: healthCall, object: prefix, read: true}, func(ctx context.Context) error {
 		_, err := s.kv.Range(ctx, &pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(prefix)), Revision: 1, Limit: 1, Serializable: true})
 		return err
 	})

@@ -98,6 +98,12 @@ func (l *login) refused(t token, err error) bool {
 	return true
 }
 
+func (l *login) forget() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.known = false
+}
+
 func (l *login) current() (t token, known bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -8,6 +8,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -192,4 +193,26 @@ func tokensExpire(t *testing.T, server *testbed.EtcdServer) {
 	kv, readErr := open(t, etcd.Config{Endpoints: server.Endpoints(), Username: "node", Password: "another"}).Get(ctx, "/ours/k")
 	require.NoError(t, readErr)
 	require.Equal(t, map[bool]string{true: "4", false: "3"}[err == nil], string(kv.Value))
+}
+
+// TestLoginAfterRestore verifies that the store discards a token for whose Raft index etcd would wait.
+func TestLoginAfterRestore(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	server, backup := testbed.StartEtcd(t), filepath.Join(t.TempDir(), "backup")
+	enableAuth(t, server)
+	require.NoError(t, errors.Join(server.Stop(), server.CopyData(backup), server.Start(t.Context())))
+	var s dcs.Store
+	for range 2 {
+		s = open(t, etcd.Config{Endpoints: server.Endpoints(), Username: "node", Password: "word"})
+		for range 50 {
+			_, err := dcs.Put(t.Context(), s, "/ours/k", nil)
+			require.NoError(t, err)
+		}
+	}
+	require.NoError(t, errors.Join(server.Stop(), server.ReplaceData(backup), server.Start(t.Context())))
+	require.NoError(t, testbed.Until(within(t, testTimeout), time.Millisecond, "a new login", func(context.Context) error {
+		_, err := s.List(within(t, 2*time.Second), "/ours/")
+		return err
+	}))
 }

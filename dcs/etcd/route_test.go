@@ -165,7 +165,7 @@ func TestWatchesSwitchMember(t *testing.T) {
 	await(t, updates, func(u dcs.Update) bool { return u.Err == nil })
 	require.Eventually(t, func() bool { return first.watched.Load() > 0 }, testTimeout, time.Millisecond)
 	quiet.Store(true)
-	for from := etcd.Member(s); etcd.Member(s) == from; { // a timeout on the second member would switch back
+	for from := etcd.MemberInUse(s); etcd.MemberInUse(s) == from; { // a timeout on the second member would switch back
 		_, _ = s.Get(within(t, 200*time.Millisecond), "/k")
 	}
 	await(t, updates, func(u dcs.Update) bool {

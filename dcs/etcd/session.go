@@ -164,6 +164,7 @@ func (s *session) readAnything(ctx context.Context, c call) (proof, error) {
 
 // keepAlive sends one renewal.
 func (s *session) keepAlive(ctx context.Context, c call) (response *pb.LeaseKeepAliveResponse, err error) {
+	c.step = "keep-alive"
 	err = s.store.do(ctx, c, func(ctx context.Context) error {
 		response, err = s.keepAliveOnce(ctx)
 		return err

@@ -26,6 +26,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/internal/outcome"
+	"github.com/pghad/pghad/dcs/internal/recovery"
 )
 
 const (
@@ -91,6 +92,8 @@ type Store struct {
 	client *clientv3.Client
 	login  *login
 	route  *route
+	rule   recovery.Rule
+	dialer recovery.Dialer
 
 	maxBytes, maxOps int
 
@@ -143,7 +146,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		DialKeepAliveTime:    pingInterval,
 		DialKeepAliveTimeout: pingTimeout,
 		Logger:               zap.NewNop(),
-		DialOptions:          cfg.dialOptions(s.maxBytes),
+		DialOptions:          cfg.dialOptions(s.maxBytes, &s.dialer),
 	})
 	if err != nil {
 		return nil, fmt.Errorf("could not create etcd client for %s: %w: %w", strings.Join(cfg.Endpoints, ", "), dcs.ErrInvalid, err)
@@ -204,7 +207,7 @@ func (c Config) validate() error {
 // window is the HTTP/2 flow control window in bytes.
 const window = 1 << 20
 
-func (c Config) dialOptions(maxBytes int) []grpc.DialOption {
+func (c Config) dialOptions(maxBytes int, dialer *recovery.Dialer) []grpc.DialOption {
 	options := []grpc.DialOption{
 		grpc.WithDisableRetry(),
 		// Ignore the service config from etcd's client, which would select that client's balancer.
@@ -230,11 +233,14 @@ func (c Config) dialOptions(maxBytes int) []grpc.DialOption {
 			grpc.MaxCallRecvMsgSize(math.MaxInt32),
 		),
 	}
+	if c.connectsDirectly() {
+		options = append(options, grpc.WithContextDialer(dialer.Dial))
+	}
 	if c.NoProxy {
 		options = append(options, grpc.WithNoProxy())
 	}
 	if c.CurrentRoots != nil {
-		options = append(options, grpc.WithTransportCredentials(newFreshRoots(c.TLS, c.CurrentRoots)))
+		options = append(options, grpc.WithTransportCredentials(newFreshRoots(c.TLS, recovery.KeepLast(c.CurrentRoots))))
 	}
 	return options
 }

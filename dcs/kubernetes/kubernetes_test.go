@@ -145,7 +145,7 @@ func TestErrorClassification(t *testing.T) {
 			return false
 		}
 		w.WriteHeader(http.StatusNotFound)
-		_, _ = io.WriteString(w, errorBody(`configmaps \"orders\" not found`, "NotFound"))
+		_, _ = io.WriteString(w, `{"kind":"Status","reason":"NotFound","details":{"name":"orders","kind":"configmaps"}}`)
 		return true
 	}, map[string]storetest.Refusal{
 		"expired token": storetest.Refuse(http.StatusUnauthorized, errorBody("Unauthorized", "Unauthorized"), dcs.ErrDenied, "Unauthorized"),

@@ -16,6 +16,7 @@ import (
 	"github.com/benbjohnson/clock"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/internal/recovery"
 	"github.com/pghad/pghad/dcs/internal/web"
 	"github.com/pghad/pghad/dcs/object"
 )
@@ -49,6 +50,7 @@ func Open(cfg Config) (*Store, error) {
 	if cfg.Name == "" {
 		return nil, fmt.Errorf("kubernetes: Name is required: %w", dcs.ErrInvalid)
 	}
+	cfg.Access.Token = recovery.KeepLast(cfg.Access.Token)
 	client, err := cfg.Access.client()
 	if err != nil {
 		return nil, err
@@ -112,19 +114,20 @@ func (r resource) found() (object.Version, []byte) {
 
 // Read implements object.Object. A GET without a resource version is served by a quorum read from
 // etcd, not from the API server's cache.
-func (m *configMap) Read(ctx context.Context) (object.Version, []byte, error) {
+func (m *configMap) Read(ctx context.Context) (_ object.Version, _ []byte, err error) {
+	defer m.client.Observe("read")(&err)
 	answer, err := m.client.Do(ctx, m.cfg.Access.request(http.MethodGet, m.path+"/"+url.PathEscape(m.cfg.Name), "", nil))
 	switch {
 	case err != nil:
 		return "", nil, err
-	case answer.Status == http.StatusNotFound:
+	case isAbsent(answer):
 		return "", nil, nil
 	case answer.Status != http.StatusOK:
 		return "", nil, refusal(answer)
 	}
 	var r resource
 	if err := json.Unmarshal(answer.Body, &r); err != nil || r.Metadata.ResourceVersion == "" {
-		return "", nil, fmt.Errorf("%w: the server does not appear to be a Kubernetes API server: %.100q", dcs.ErrUnavailable, answer.Body)
+		return "", nil, answer.Unrecognized("a Kubernetes API server")
 	}
 	version, content := r.found()
 	return version, content, nil
@@ -132,7 +135,8 @@ func (m *configMap) Read(ctx context.Context) (object.Version, []byte, error) {
 
 // Replace implements object.Object. It creates the ConfigMap, or patches it with a precondition on
 // its version.
-func (m *configMap) Replace(ctx context.Context, old object.Version, content []byte) (object.Version, error) {
+func (m *configMap) Replace(ctx context.Context, old object.Version, content []byte) (_ object.Version, err error) {
+	defer m.client.Observe("write")(&err)
 	method, path, kind := http.MethodPatch, m.path+"/"+url.PathEscape(m.cfg.Name), "application/merge-patch+json"
 	r := resource{Metadata: metadata{ResourceVersion: string(old)}, Data: map[string]string{field: string(content)}}
 	if old == "" {
@@ -147,22 +151,32 @@ func (m *configMap) Replace(ctx context.Context, old object.Version, content []b
 	switch {
 	case err != nil:
 		return "", err
-	case answer.Status == http.StatusConflict, answer.Status == http.StatusNotFound && old != "":
+	case answer.Status == http.StatusConflict, isAbsent(answer) && old != "":
 		return "", fmt.Errorf("the ConfigMap was modified after version %s: %w", old, dcs.ErrConflict)
 	case answer.Status != http.StatusOK && answer.Status != http.StatusCreated:
 		return "", refusal(answer)
 	}
 	var written resource
-	if err := json.Unmarshal(answer.Body, &written); err != nil {
-		return "", nil //nolint:nilerr // the write succeeded, and a read will return its version
+	if err := json.Unmarshal(answer.Body, &written); err != nil || written.Metadata.ResourceVersion == "" {
+		return "", answer.Unrecognized("a Kubernetes API server")
 	}
 	version, _ := written.found()
 	return version, nil
 }
 
+// isAbsent reports whether the API server itself has answered that a named object does not exist.
+func isAbsent(answer web.Answer) bool {
+	var status struct {
+		Reason  string   `json:"reason"`
+		Details metadata `json:"details"`
+	}
+	return answer.Status == http.StatusNotFound && json.Unmarshal(answer.Body, &status) == nil && status.Reason == "NotFound" && status.Details.Name != ""
+}
+
 // refusal returns the error for a request that the API server rejected.
 func refusal(answer web.Answer) error {
 	var status resource
+	answer.FromService = isAbsent(answer)
 	if json.Unmarshal(answer.Body, &status) == nil && status.Message != "" {
 		answer.Body = []byte(status.Message)
 		answer.NothingDone = status.Reason == "TooManyRequests" // rate limits are checked before a request is processed

@@ -125,3 +125,6 @@ func (cl *client) Close() error {
 	}
 	return nil
 }
+
+// InMemory tells agent.Inspect that the records may describe servers that do not exist.
+func (*client) InMemory() {}

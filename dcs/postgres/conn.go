@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -13,6 +15,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/internal/outcome"
+	"github.com/pghad/pghad/dcs/internal/recovery"
 	"github.com/pghad/pghad/internal/leasing"
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -54,6 +57,8 @@ func (s *Store) openPools() (err error) {
 		cfg = s.cfg.Pool.Config()
 	} else if cfg, err = pgxpool.ParseConfig(s.cfg.ConnString); err != nil {
 		return err
+	} else {
+		cfg.BeforeConnect = rereadCredentials(s.cfg.ConnString)
 	}
 	cfg.MaxConns, cfg.MinConns, cfg.MinIdleConns = poolSize, 0, 0
 	cfg.PingTimeout = cmp.Or(cfg.PingTimeout, defaultPingTimeout)
@@ -79,6 +84,19 @@ func (s *Store) openPools() (err error) {
 		s.pool.Close()
 	}
 	return err
+}
+
+// rereadCredentials returns a hook that loads the password file and the certificates for each connection.
+func rereadCredentials(connString string) func(context.Context, *pgx.ConnConfig) error {
+	parse := recovery.KeepLast(func() (*pgconn.Config, error) { return pgconn.ParseConfig(connString) })
+	return func(_ context.Context, cfg *pgx.ConnConfig) error {
+		// A changed environment or service file must not move the store to another server.
+		sameServer := func(a, b *pgconn.FallbackConfig) bool { return a.Host == b.Host && a.Port == b.Port }
+		if now, err := parse(); err == nil && now.Host == cfg.Host && slices.EqualFunc(now.Fallbacks, cfg.Fallbacks, sameServer) {
+			cfg.Password, cfg.TLSConfig, cfg.Fallbacks = cmp.Or(now.Password, cfg.Password), now.TLSConfig, now.Fallbacks
+		}
+		return nil
+	}
 }
 
 // call describes a method call for its error messages.
@@ -156,8 +174,10 @@ func (s *Store) attempt(ctx context.Context, pool *pgxpool.Pool, run func(*pgx.C
 		return true, err
 	}
 	s.connectErr.Store(nil)
-	conn := pooled.Conn()
-	err = run(conn)
+	conn, finish := pooled.Conn(), s.rule.Begin(s.cfg.Clock, strconv.FormatBool(pool == s.renewalPool))
+	if err = run(conn); finish(err) {
+		pool.Reset() // The other connections probably share the fault.
+	}
 	switch {
 	case conn.IsClosed():
 		// Remove the connection from the pool. Otherwise it would occupy its slot for up to 15 s

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/internal/recovery"
 )
 
 // Config configures a Store. Exactly one of Pool and ConnString is required.
@@ -65,6 +66,7 @@ type Store struct {
 	// take their snapshot; see contendedBatches. Only sendWrites uses it.
 	lockFirst int
 
+	rule    recovery.Rule
 	owned   ownedKeys
 	watches watchSet
 	expiry  expiryState

@@ -51,7 +51,7 @@ func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.URL.Query().Has("versioning"):
 		_, _ = fmt.Fprintf(w, "<VersioningConfiguration>%s</VersioningConfiguration>", b.versioning)
 	case r.Method == http.MethodGet && b.etags[path] == "":
-		w.WriteHeader(http.StatusNotFound)
+		http.Error(w, "<Error><Code>NoSuchKey</Code></Error>", http.StatusNotFound)
 	case r.Method == http.MethodGet:
 		w.Header().Set("ETag", b.etags[path])
 		_, _ = w.Write(b.objects[path])
@@ -183,7 +183,7 @@ func TestRenewedCredentials(t *testing.T) {
 			w.WriteHeader(http.StatusForbidden)
 			return
 		}
-		w.WriteHeader(http.StatusNotFound)
+		http.Error(w, "<Error><Code>NoSuchKey</Code></Error>", http.StatusNotFound)
 	}))
 	defer server.Close()
 	s, err := s3.Open(t.Context(), s3.Config{Bucket: "pghad", Key: "k", Endpoint: server.URL})

@@ -63,7 +63,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	default:
 		endpoint, bucket = "https://"+cfg.Bucket+"."+aws.Host("s3", signer.Region), ""
 	}
-	servers := web.Config{Endpoints: []string{endpoint}, TLS: cfg.TLS, CurrentRoots: cfg.CurrentRoots}
+	servers := signer.Servers(endpoint, cfg.TLS, cfg.CurrentRoots)
 	client, err := web.New(servers)
 	if err != nil {
 		return nil, fmt.Errorf("s3: %w", err)
@@ -98,23 +98,25 @@ func (f *file) do(ctx context.Context, method string, header http.Header, body [
 }
 
 // Read implements object.Object.
-func (f *file) Read(ctx context.Context) (object.Version, []byte, error) {
+func (f *file) Read(ctx context.Context) (_ object.Version, _ []byte, err error) {
+	defer f.client.Observe("read")(&err)
 	answer, err := f.do(ctx, http.MethodGet, nil, nil)
 	switch {
 	case err != nil:
 		return "", nil, err
-	case answer.Status == http.StatusNotFound && !strings.Contains(string(answer.Body), "NoSuchBucket"):
+	case isAbsent(answer):
 		return "", nil, nil
 	case answer.Status != http.StatusOK:
 		return "", nil, refusal(answer)
 	case answer.Header.Get("ETag") == "":
-		return "", nil, fmt.Errorf("%w: the server does not appear to be S3: %.100q", dcs.ErrUnavailable, answer.Body)
+		return "", nil, answer.Unrecognized("S3")
 	}
 	return object.Version(answer.Header.Get("ETag")), answer.Body, nil
 }
 
 // Replace implements object.Object.
-func (f *file) Replace(ctx context.Context, old object.Version, content []byte) (object.Version, error) {
+func (f *file) Replace(ctx context.Context, old object.Version, content []byte) (_ object.Version, err error) {
+	defer f.client.Observe("write")(&err)
 	header := http.Header{"If-None-Match": {"*"}}
 	if old != "" {
 		header = http.Header{"If-Match": {string(old)}}
@@ -123,15 +125,19 @@ func (f *file) Replace(ctx context.Context, old object.Version, content []byte) 
 	switch {
 	case err != nil:
 		return "", err
-	case answer.Status == http.StatusPreconditionFailed, answer.Status == http.StatusConflict,
-		answer.Status == http.StatusNotFound && old != "" && !strings.Contains(string(answer.Body), "NoSuchBucket"):
+	case answer.Status == http.StatusPreconditionFailed, answer.Status == http.StatusConflict, old != "" && isAbsent(answer):
 		return "", fmt.Errorf("the object was modified concurrently: %w", dcs.ErrConflict)
 	case answer.Status != http.StatusOK:
 		return "", refusal(answer)
 	case answer.Header.Get("ETag") == "":
-		return "", fmt.Errorf("%w: the server does not appear to be S3: %.100q", dcs.ErrAmbiguous, answer.Body)
+		return "", answer.Unrecognized("S3")
 	}
 	return object.Version(answer.Header.Get("ETag")), nil
+}
+
+// isAbsent reports whether S3 itself has answered that the object does not exist.
+func isAbsent(answer web.Answer) bool {
+	return answer.Status == http.StatusNotFound && strings.Contains(string(answer.Body), "NoSuchKey")
 }
 
 // refusal returns the error for a rejected request. S3 uses status 400 for expired credentials.
@@ -141,7 +147,7 @@ func refusal(answer web.Answer) error {
 		Message string `xml:"Message"`
 	}
 	if xml.Unmarshal(answer.Body, &parsed) == nil && parsed.Code != "" {
-		answer.Body = []byte(parsed.Code + ": " + parsed.Message)
+		answer.Body, answer.FromService = []byte(parsed.Code+": "+parsed.Message), true
 	}
 	switch parsed.Code {
 	case "ExpiredToken", "InvalidToken", "TokenRefreshRequired":

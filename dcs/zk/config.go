@@ -9,13 +9,13 @@ import (
 	"net"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/benbjohnson/clock"
 	"github.com/go-zookeeper/zk"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/internal/recovery"
 )
 
 // DefaultDialTimeout is the default timeout for one connection attempt to one member. It is short
@@ -99,7 +99,10 @@ func (c *Config) complete() error {
 }
 
 func (c *Config) defaults() {
-	c.CurrentPassword = c.lastPassword()
+	if password := c.Password; c.CurrentPassword == nil {
+		c.CurrentPassword = func() (string, error) { return password, nil }
+	}
+	c.CurrentPassword, c.CurrentRoots = recovery.KeepLast(c.CurrentPassword), recovery.KeepLast(c.CurrentRoots)
 	if c.ACL == nil {
 		c.ACL = zk.WorldACL(zk.PermAll)
 		if c.Username != "" {
@@ -117,25 +120,6 @@ func (c *Config) defaults() {
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
-	}
-}
-
-// lastPassword wraps CurrentPassword so that it falls back to the last known password on error.
-func (c *Config) lastPassword() func() (string, error) {
-	ask, password := c.CurrentPassword, c.Password
-	if ask == nil {
-		return func() (string, error) { return password, nil }
-	}
-	var last atomic.Pointer[string]
-	return func() (string, error) {
-		password, err := ask()
-		if err == nil {
-			last.Store(&password)
-		}
-		if known := last.Load(); known != nil {
-			return *known, nil
-		}
-		return "", err
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -30,13 +31,14 @@ type target struct {
 type hosts struct {
 	cfg *Config
 
-	mu      sync.Mutex
-	last    target
-	served  bool      // the last target connected successfully
-	dialed  time.Time // when the last target was returned
-	queue   []target  // remaining targets in this round
-	rounds  int       // rounds since the last successful connection
-	lastErr error     // error of the last attempt
+	mu        sync.Mutex
+	last      target
+	abandoned target    // tried last, because calls have failed on it
+	served    bool      // the last target connected successfully
+	dialed    time.Time // when the last target was returned
+	queue     []target  // remaining targets in this round
+	rounds    int       // rounds since the last successful connection
+	lastErr   error     // error of the last attempt
 }
 
 // next returns the next target after any backoff.
@@ -106,6 +108,9 @@ func (h *hosts) resolve(ctx context.Context) error {
 	rand.Shuffle(len(found), func(i, j int) { found[i], found[j] = found[j], found[i] }) //nolint:gosec // not security-sensitive
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	if i := slices.Index(found, h.abandoned); i >= 0 {
+		found = append(slices.Delete(found, i, i+1), h.abandoned)
+	}
 	h.rounds++
 	h.queue = found
 	if len(found) == 0 {
@@ -119,6 +124,14 @@ func (h *hosts) connected() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.served, h.queue, h.rounds, h.lastErr = true, nil, 0, nil
+}
+
+// abandon makes the last target the last choice, and returns it.
+func (h *hosts) abandon() target {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.served, h.abandoned = false, h.last
+	return h.last
 }
 
 // failed records the error of a connection attempt.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
+	"github.com/pghad/pghad/dcs/internal/recovery"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -26,6 +27,7 @@ type link struct {
 	cfg   *Config
 	keep  bool // keep the session across connections
 	hosts hosts
+	rule  recovery.Rule
 	conn  *zk.Conn
 	// mirror caches the znodes that are being watched.
 	mirror *mirror
@@ -51,11 +53,11 @@ type link struct {
 }
 
 // newLink starts connecting, and requests the given session timeout.
-func newLink(cfg *Config, timeout time.Duration, keep bool) (*link, error) {
+func newLink(cfg *Config, timeout time.Duration, keep bool, abandoned target) (*link, error) {
 	l := &link{
 		cfg:     cfg,
 		keep:    keep,
-		hosts:   hosts{cfg: cfg},
+		hosts:   hosts{cfg: cfg, abandoned: abandoned},
 		done:    make(chan struct{}),
 		changed: make(chan struct{}),
 	}
@@ -436,7 +438,7 @@ func do[T any](ctx context.Context, l *link, f func(*zk.Conn) (T, error)) (T, er
 	if err := l.begin(); err != nil {
 		return none, err
 	}
-	answered := make(chan result, 1)
+	answered, finish := make(chan result, 1), l.rule.Begin(l.cfg.Clock, fmt.Sprintf("%T", none)) // Each kind has its own type.
 	go func() {
 		defer l.leave()
 		value, err := f(l.conn)
@@ -449,10 +451,23 @@ func do[T any](ctx context.Context, l *link, f func(*zk.Conn) (T, error)) (T, er
 		}
 		answered <- result{value, err}
 	}()
+	r := result{err: errNoAnswer}
 	select {
-	case r := <-answered:
-		return r.value, r.err
+	case r = <-answered:
 	case <-ctx.Done():
-		return none, errNoAnswer
+	}
+	if finish(classify(r.err)) {
+		l.startOver()
+	}
+	return r.value, r.err
+}
+
+// startOver applies the rule of package recovery. A session continues on the next connection.
+func (l *link) startOver() {
+	l.hosts.abandon()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.wire != nil {
+		l.wire.end()
 	}
 }

@@ -129,3 +129,19 @@ func TestCARotation(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, session.ID(), kv.Session, "the key must still belong to the original session")
 }
+
+func TestTwoUsersShareTheRoot(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	server := testbed.StartStore(t, testbed.StoreConfig{Kind: testbed.StoreZooKeeper})
+	for _, user := range []string{"first", "second"} {
+		server.Username, server.Password = user, "secret"
+		s, err := server.Open(t.Context())
+		require.NoError(t, err)
+		t.Cleanup(func() { require.NoError(t, s.Close()) })
+		session, err := s.NewSession(t.Context(), 10*time.Second)
+		require.NoError(t, err)
+		_, err = dcs.Create(t.Context(), s, "/"+user+"/cluster/leader", nil, session.ID())
+		require.NoError(t, errors.Join(err, session.Renew(t.Context()), session.Close(t.Context())))
+	}
+}

@@ -81,12 +81,22 @@ func (s *Store) NewSession(ctx context.Context, ttl time.Duration) (dcs.Session,
 // begin creates the session's marker znode. If local sessions are enabled, this also upgrades the
 // session to a global one that the leader tracks.
 func (s *session) begin(ctx context.Context) error {
-	if err := s.store.makeFolder(ctx, s.link, s.store.tree.path(sessionsFolder)); err != nil {
+	create := func(path string) error {
+		_, err := do(ctx, s.link, func(conn *zk.Conn) (string, error) {
+			return conn.Create(path, []byte{}, zk.FlagEphemeral, s.store.cfg.ACL)
+		})
 		return err
 	}
-	_, err := do(ctx, s.link, func(conn *zk.Conn) (string, error) {
-		return conn.Create(s.node, []byte{}, zk.FlagEphemeral, s.store.cfg.ACL)
-	})
+	folder := s.store.tree.path(sessionsFolder)
+	err := s.store.makeFolder(ctx, s.link, folder)
+	if err == nil {
+		err = create(s.node)
+	}
+	// The folder has the ACL of its first user. No other client reads the marker, so it can be anywhere.
+	if errors.Is(err, zk.ErrNoAuth) {
+		s.node = folder + "-" + string(s.ID())
+		return create(s.node)
+	}
 	return err
 }
 

@@ -71,7 +71,11 @@ func (s *Store) addLink(timeout time.Duration, keep bool) (*link, error) {
 	if s.closed {
 		return nil, errLinkEnded
 	}
-	l, err := newLink(&s.cfg, timeout, keep)
+	var abandoned target
+	if !keep && s.current != nil {
+		abandoned = s.current.hosts.abandon()
+	}
+	l, err := newLink(&s.cfg, timeout, keep, abandoned)
 	if err != nil {
 		return nil, err
 	}

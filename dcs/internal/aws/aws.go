@@ -5,6 +5,8 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -12,11 +14,16 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
-	"github.com/aws/aws-sdk-go-v2/aws/signer/v4"
+	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	"github.com/aws/aws-sdk-go-v2/config"
+	"github.com/benbjohnson/clock"
+
+	"github.com/pghad/pghad/dcs/internal/web"
+	"github.com/pghad/pghad/internal/timectx"
 )
 
 // Signer signs requests with credentials from the SDK's default chain: the environment, the shared
@@ -26,6 +33,8 @@ type Signer struct {
 	Region string
 	load   func(context.Context) (aws.Config, error)
 	signer *v4.Signer
+
+	last atomic.Pointer[aws.Credentials]
 
 	mu          sync.Mutex
 	credentials aws.CredentialsProvider
@@ -80,11 +89,54 @@ func (s *Signer) provider(ctx context.Context) aws.CredentialsProvider {
 	return s.credentials
 }
 
+// refreshWait limits the wait for new credentials while the old ones are valid. The SDK continues in the
+// background.
+const refreshWait = 100 * time.Millisecond
+
+// retrieve returns the current credentials, or else the last ones until they expire.
+func (s *Signer) retrieve(ctx context.Context) (aws.Credentials, error) {
+	provider, last := s.provider(ctx), s.last.Load()
+	valid := last != nil && !last.Expired()
+	if valid {
+		var cancel context.CancelFunc
+		ctx, cancel = timectx.With(ctx, clock.New(), refreshWait, "refreshing the AWS credentials")
+		defer cancel()
+	}
+	credentials, err := provider.Retrieve(ctx)
+	if err == nil {
+		s.last.Store(&credentials)
+	} else if valid {
+		return *last, nil
+	}
+	return credentials, err
+}
+
+// Servers returns the configuration of a client that uses this signer. Unless the caller names CAs, it
+// trusts AWS_CA_BUNDLE in addition to the system's. It ignores AWS_ENDPOINT_URL: that may be set for a
+// backup tool, and a node on another store could become a second primary.
+func (s *Signer) Servers(endpoint string, security *tls.Config, roots func() (*x509.CertPool, error)) web.Config {
+	if path := os.Getenv("AWS_CA_BUNDLE"); path != "" && roots == nil && (security == nil || security.RootCAs == nil) {
+		roots = func() (*x509.CertPool, error) {
+			bundle, errBundle := os.ReadFile(path) //nolint:gosec // the user configures the path
+			pool, err := x509.SystemCertPool()
+			if err == nil {
+				pool.AppendCertsFromPEM(bundle)
+			}
+			return pool, errors.Join(errBundle, err)
+		}
+	}
+	return web.Config{Endpoints: []string{endpoint}, TLS: security, CurrentRoots: roots, ForgetLogin: func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.files = "outdated"
+	}}
+}
+
 // Sign returns a function for web.Request.Sign that signs a request with the given body for the
 // named AWS service.
 func (s *Signer) Sign(service string, body []byte) func(*http.Request) error {
 	return func(r *http.Request) error {
-		credentials, err := s.provider(r.Context()).Retrieve(r.Context())
+		credentials, err := s.retrieve(r.Context())
 		if err != nil {
 			return withoutCredentials(err)
 		}

@@ -4,6 +4,7 @@ package web
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -19,7 +20,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/benbjohnson/clock"
+
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/internal/recovery"
+	"github.com/pghad/pghad/internal/timectx"
 )
 
 const (
@@ -37,13 +42,18 @@ type Config struct {
 	TLS       *tls.Config // nil means the system defaults
 	// CurrentRoots, if set, supplies the CA certificates for each new connection.
 	CurrentRoots func() (*x509.CertPool, error)
+	// ForgetLogin, if set, is called when the client starts over.
+	ForgetLogin func()
 }
 
 // Client sends requests to the servers. It is safe for concurrent use.
 type Client struct {
 	endpoints []string
 	at        atomic.Uint32 // index of the current endpoint
-	transport *http.Transport
+	transport atomic.Pointer[http.Transport]
+	cfg       Config
+	rule      recovery.Rule
+	dialer    recovery.Dialer
 }
 
 // New validates cfg and returns a Client.
@@ -51,7 +61,8 @@ func New(cfg Config) (*Client, error) {
 	if len(cfg.Endpoints) == 0 {
 		return nil, fmt.Errorf("at least one endpoint is required: %w", dcs.ErrInvalid)
 	}
-	c := &Client{}
+	cfg.CurrentRoots = recovery.KeepLast(cfg.CurrentRoots)
+	c := &Client{cfg: cfg}
 	for _, endpoint := range cfg.Endpoints {
 		u, err := url.Parse(endpoint)
 		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
@@ -59,31 +70,75 @@ func New(cfg Config) (*Client, error) {
 		}
 		c.endpoints = append(c.endpoints, strings.TrimRight(endpoint, "/"))
 	}
-	dialer := &net.Dialer{Timeout: dialTimeout}
-	c.transport = &http.Transport{
-		Proxy: http.ProxyFromEnvironment, DialContext: dialer.DialContext, ForceAttemptHTTP2: true,
+	c.transport.Store(c.newTransport())
+	return c, nil
+}
+
+func (c *Client) newTransport() *http.Transport {
+	limit := func(ctx context.Context) (context.Context, context.CancelFunc) {
+		return timectx.With(ctx, clock.New(), dialTimeout, "connecting")
+	}
+	t := &http.Transport{
+		Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true,
+		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+			ctx, cancel := limit(ctx)
+			defer cancel()
+			return c.dialer.Dial(ctx, address)
+		},
+		TLSClientConfig:     cmp.Or(c.cfg.TLS.Clone(), &tls.Config{MinVersion: tls.VersionTLS12}),
 		TLSHandshakeTimeout: dialTimeout, IdleConnTimeout: time.Minute, MaxIdleConnsPerHost: 4,
 		// All requests share one HTTP/2 connection, even after earlier ones have timed out, so a
 		// dead connection must be detected within a lease.
 		HTTP2: &http.HTTP2Config{SendPingTimeout: 3 * time.Second, PingTimeout: 3 * time.Second},
 	}
-	if cfg.TLS != nil || cfg.CurrentRoots != nil {
-		c.transport.TLSClientConfig = cfg.TLS.Clone()
-		if c.transport.TLSClientConfig == nil {
-			c.transport.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS12}
+	if c.cfg.CurrentRoots == nil {
+		return t
+	}
+	// Behind a proxy, the transport does not call DialTLSContext for the server.
+	var err error
+	if t.TLSClientConfig.RootCAs, err = c.cfg.CurrentRoots(); err != nil {
+		t.TLSClientConfig.RootCAs = x509.NewCertPool() // nil would select the system's CAs
+	}
+	t.DialTLSContext = func(ctx context.Context, _, address string) (_ net.Conn, err error) {
+		security := t.TLSClientConfig.Clone()
+		security.ServerName = cmp.Or(security.ServerName, (&url.URL{Host: address}).Hostname())
+		if security.RootCAs, err = c.cfg.CurrentRoots(); err != nil {
+			return nil, fmt.Errorf("could not load the CA certificates: %w", err)
+		}
+		ctx, cancel := limit(ctx)
+		defer cancel()
+		conn, err := c.dialer.Dial(ctx, address)
+		if err != nil {
+			return nil, err
+		}
+		secure := tls.Client(conn, security)
+		if err := secure.HandshakeContext(ctx); err != nil {
+			_ = conn.Close()
+			return nil, err
+		}
+		return secure, nil
+	}
+	return t
+}
+
+// Observe applies the rule of package recovery to a call. The caller defers the returned function with the
+// address of its error, because only the caller knows whether a response is the service's own.
+func (c *Client) Observe(kind string) func(*error) {
+	at, finish := c.at.Load(), c.rule.Begin(clock.New(), kind)
+	return func(err *error) {
+		if !finish(*err) {
+			return
+		}
+		if c.cfg.ForgetLogin != nil {
+			c.cfg.ForgetLogin()
+		}
+		c.at.CompareAndSwap(at, at+1) // unless Open has already moved on
+		old := c.dialer.Abandon()
+		c.transport.Store(c.newTransport())
+		for _, conn := range old { // This also moves the watches.
+			_ = conn.Close()
 		}
 	}
-	if cfg.CurrentRoots != nil {
-		c.transport.DialTLSContext = func(ctx context.Context, network, address string) (net.Conn, error) {
-			security := c.transport.TLSClientConfig.Clone()
-			var err error
-			if security.RootCAs, err = cfg.CurrentRoots(); err != nil {
-				return nil, fmt.Errorf("load CA certificates: %w", err)
-			}
-			return (&tls.Dialer{NetDialer: dialer, Config: security}).DialContext(ctx, network, address)
-		}
-	}
-	return c, nil
 }
 
 // Answer is an HTTP response.
@@ -95,6 +150,9 @@ type Answer struct {
 	// only for requests that were not processed. The caller sets the field based on the response
 	// body, because gateways use the same status codes.
 	NothingDone bool
+	// FromService indicates that the caller has recognized the body. Any other 404 comes from a gateway
+	// without a backend.
+	FromService bool
 
 	writes bool // the request was a write
 }
@@ -150,7 +208,7 @@ func (c *Client) Open(ctx context.Context, r Request) (response *http.Response, 
 	if err != nil {
 		return nil, nil, fmt.Errorf("%w: %w", dcs.ErrUnavailable, err)
 	}
-	response, err = c.transport.RoundTrip(request)
+	response, err = c.transport.Load().RoundTrip(request)
 	if err != nil {
 		c.at.CompareAndSwap(at, at+1) // try the next endpoint next time
 		kind := dcs.ErrUnavailable
@@ -171,7 +229,7 @@ func cause(ctx context.Context, err error) error {
 }
 
 // Close closes idle connections.
-func (c *Client) Close() { c.transport.CloseIdleConnections() }
+func (c *Client) Close() { c.transport.Load().CloseIdleConnections() }
 
 // statusClientClosedRequest is returned by nginx and MinIO when the client disconnects, possibly
 // after the request was applied.
@@ -194,11 +252,22 @@ func (a Answer) Refusal() error {
 	return fmt.Errorf("%w: status %d: %s", kind, a.Status, text)
 }
 
+// Unrecognized returns the error for a successful status with a body that is not the service's.
+func (a Answer) Unrecognized(service string) error {
+	kind := dcs.ErrUnavailable
+	if a.writes {
+		kind = dcs.ErrAmbiguous
+	}
+	return fmt.Errorf("%w: the server does not appear to be %s: %.100q", kind, service, a.Body)
+}
+
 // transient reports whether the same request may succeed later.
 func (a Answer) transient() bool {
 	switch a.Status {
 	case http.StatusRequestTimeout, http.StatusTooEarly, http.StatusTooManyRequests, statusClientClosedRequest:
 		return true
+	case http.StatusNotFound:
+		return !a.FromService
 	}
 	return a.Status >= http.StatusInternalServerError
 }

@@ -71,7 +71,7 @@ func TestRefusal(t *testing.T) {
 	t.Parallel()
 	for status, transient := range map[int]bool{
 		http.StatusBadRequest: false, http.StatusUnauthorized: false, http.StatusForbidden: false, http.StatusRequestTimeout: true,
-		http.StatusTooManyRequests: true, 499: true, http.StatusInternalServerError: true, http.StatusBadGateway: true,
+		http.StatusTooManyRequests: true, 499: true, http.StatusNotFound: true, http.StatusInternalServerError: true, http.StatusBadGateway: true,
 		http.StatusServiceUnavailable: true, http.StatusGatewayTimeout: true,
 	} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

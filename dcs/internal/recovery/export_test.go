@@ -1,0 +1,4 @@
+package recovery
+
+// Lookup exposes the resolver to tests.
+var Lookup = &lookup
