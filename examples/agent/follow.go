@@ -92,7 +92,7 @@ func (a *Agent) plan(ctx context.Context, v observation, term record.Term, up pg
 	local := a.memory.State()
 	view := rejoin.View{
 		HasData: v.data == role.DataPresent && !local.Creating, Expected: term.Timeline, NoRewind: "this agent always re-clones",
-		Recorded: v.records.Quorum.Value.InD(a.self()), ElectionOpen: v.records.Failover.Value.Open(), Spared: a.mayDiscard(v.records, term),
+		Recorded: v.records.Quorum.Value.InD(a.self()), ElectionOpen: v.records.Failover.Value.Open(), Asks: true, Spared: a.mayDiscard(v.records, term),
 	}
 	if a.streamRestarts >= maxStreamRestarts {
 		view.NoStream = fmt.Sprintf("could not stream from %s after %d attempts; the required WAL may have been removed", up.Address(), a.streamRestarts)

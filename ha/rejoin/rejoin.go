@@ -66,6 +66,8 @@ type View struct {
 	Checkpointed pg.Timeline // the timeline in the primary's control file
 	Recorded     bool        // this incarnation is a recorded node, so its copy may be needed
 	Spared       bool        // the primary has confirmed that enough other members have caught up
+	// Asks is true if the caller carries out the action Ask. Otherwise that plan explains how to do so.
+	Asks bool
 	// Beside is true if the primary has answered that this copy is needed, and that k cannot be
 	// reached without this node's acknowledgments.
 	Beside       bool
@@ -154,6 +156,9 @@ func (v View) needed() Plan {
 	}
 	plan := Plan{Ask, why + "; keeping this node's data until enough other members have caught up with the primary"}
 	switch {
+	case !v.Beside && !v.Asks:
+		plan.Why += "; if all members have diverged, this wait ends only if the program publishes leadership.NewQuestion in Member.Rejoin, " +
+			"answers with leadership.Spares, and sets View.Spared; see docs/upgrading-from-prerelease.md#go-programs"
 	case !v.Beside:
 	case v.NoBeside != "":
 		plan.Why += "; no other node can acknowledge commits in its place, and cloning alongside the data is not possible: " + v.NoBeside

@@ -15,7 +15,7 @@ func former(at pg.LSN) rejoin.View {
 	return rejoin.View{
 		HasData: true, Own: pg.Position{Timeline: 3, LSN: at},
 		Remote:   pg.Lineage{Timeline: 4, History: pg.History{{Timeline: 1, At: 0x1000}, {Timeline: 3, At: 0x5000148}}},
-		Expected: 4, Checkpointed: 4, Recorded: true,
+		Expected: 4, Checkpointed: 4, Recorded: true, Asks: true,
 	}
 }
 
@@ -77,4 +77,12 @@ func TestForeseen(t *testing.T) {
 	}
 	_, known = rejoin.Foreseen(standby, 3, end)
 	require.False(t, known, "no new timeline")
+}
+
+func TestProgramThatNeverAsksLearnsHow(t *testing.T) {
+	view := former(0x5000149)
+	require.NotContains(t, rejoin.Decide(view).Why, "leadership.Spares")
+	view.Asks = false
+	require.Equal(t, rejoin.Ask, rejoin.Decide(view).Action)
+	require.Contains(t, rejoin.Decide(view).Why, "leadership.Spares")
 }

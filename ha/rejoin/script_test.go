@@ -30,6 +30,7 @@ func TestScripts(t *testing.T) {
 		t.Helper()
 		s := &story{
 			view: rejoin.View{
+				Asks:    true,
 				HasData: true, Remote: pg.Lineage{Timeline: 4, History: pg.History{{Timeline: 3, At: 0x148}}},
 				Expected: 4, Checkpointed: 4, Recorded: true,
 			},

@@ -94,6 +94,7 @@ func (s *State) decide(v View, remote pg.Lineage) (rejoin.Plan, error) {
 	view := rejoin.View{
 		HasData: v.Data == role.DataPresent, Remote: remote, Expected: v.Timeline, Checkpointed: v.Remote.CheckpointTimeline,
 		Recorded: v.Recorded, NoRewind: s.NoRewind, ElectionOpen: v.ElectionOpen, Spared: v.MayDiscard, Beside: v.Beside, NoBeside: s.Copies.Beside.Reason(v.Now),
+		Asks: true,
 	}
 	if v.Witness {
 		view.NoRewind = "the witness has WAL that is not part of the primary's history"
