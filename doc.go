@@ -6,7 +6,8 @@
 //
 // To manage PostgreSQL servers:
 //
-//   - [github.com/pghad/pghad/agent] runs the complete daemon inside your own program.
+//   - [github.com/pghad/pghad/agent] runs the complete daemon inside your own program, and inspects
+//     clusters. [github.com/pghad/pghad/ha/view] defines the results.
 //   - [github.com/pghad/pghad/ha] has five pieces that each work on their own (Locker,
 //     QuorumTracker, Elector, SwitchoverCoordinator and PostgresController), and Node, the control
 //     loop that combines them.
@@ -38,6 +39,7 @@
 //   - [github.com/pghad/pghad/dcs/memory] is an in-memory store that works with a mock clock.
 //   - [github.com/pghad/pghad/ha/hatest] provides a cluster fixture, and simulates agents under
 //     faults.
+//   - [github.com/pghad/pghad/agent/agenttest] runs a real cluster for an application's tests.
 //
 // # Low-level packages
 //

@@ -7,7 +7,15 @@
 // custom store or a wrapper for the PostgreSQL controller.
 //
 // Use [Main] if the agent is the whole program, and [Run] if the program has its own command line.
-// [Inspect] and [Clusters] report the state of clusters without running a node.
+//
+// # Fleet tools
+//
+// [Open] opens the store of a configuration file, [Clusters] lists the clusters in it, and [Inspect] and
+// [WaitHealthy] report their state. None of them needs a running node in the program. To test such a tool
+// without a network, use a Fixture of ha/hatest:
+//
+//	f := hatest.NewFixture(hatest.FixtureConfig{})
+//	target := agent.Target{Store: f.Store.Client("tool"), Cluster: "fixture", Clock: f.Clock}
 //
 // # Child processes
 //

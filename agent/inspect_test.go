@@ -1,12 +1,19 @@
 package agent
 
 import (
+	"context"
+	"errors"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/memory"
+	"github.com/pghad/pghad/ha/hatest"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/ha/view"
 )
 
 func TestClustersAndInspectErrors(t *testing.T) {
@@ -39,4 +46,34 @@ func TestClustersAndInspectErrors(t *testing.T) {
 	require.ErrorIs(t, err, dcs.ErrClosed)
 	_, _, err = Inspect(ctx, Target{Store: store, Cluster: "b"})
 	require.ErrorIs(t, err, dcs.ErrClosed)
+}
+
+func TestWaitHealthy(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := hatest.NewFixture(hatest.FixtureConfig{})
+		defer f.Close()
+		target := Target{Store: f.Store.Client("tool"), Cluster: "fixture", Clock: f.Clock}
+		_, err := dcs.Put(t.Context(), target.Store, f.Keys.Maintenance(), []byte(record.MaintenanceOn))
+		require.NoError(t, err)
+		var result View
+		go func() { result, err = WaitHealthy(t.Context(), target) }()
+		f.Advance(time.Minute)
+		require.Zero(t, result)
+		_, errEnd := target.Store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{{Key: f.Keys.Maintenance(), Delete: true}}})
+		f.Advance(2 * time.Second)
+		require.NoError(t, errors.Join(errEnd, err))
+		require.Equal(t, view.Accepting, result.Verdict.Code)
+		require.Empty(t, append(result.Health.Warnings, result.CodedProblems...))
+
+		f.Crash("c")
+		f.Advance(time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		result, err = WaitHealthy(ctx, target)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.Equal(t, "node_down", result.Health.Warnings[0].Code)
+		_, err = WaitHealthy(t.Context(), Target{})
+		require.ErrorIs(t, err, ErrConfig)
+	})
 }

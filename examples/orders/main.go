@@ -17,6 +17,8 @@ import (
 	"github.com/pghad/pghad/pgxha"
 )
 
+const schema = "CREATE TABLE IF NOT EXISTS orders (id bigserial PRIMARY KEY, item text)"
+
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	err := run(ctx, os.Getenv("DATABASE_URL"), os.Stdout)
@@ -47,7 +49,7 @@ func run(ctx context.Context, url string, out io.Writer) error {
 	defer pool.Close()
 
 	// Ordinary queries use the pool as usual.
-	if _, err := pool.Exec(ctx, "CREATE TABLE IF NOT EXISTS orders (id bigserial PRIMARY KEY, item text)"); err != nil {
+	if _, err := pool.Exec(ctx, schema); err != nil {
 		return err
 	}
 	for ctx.Err() == nil {

@@ -40,8 +40,8 @@ type FixtureConfig struct {
 type Fixture struct {
 	Clock   *clock.Mock
 	Store   *memory.Cluster
-	Servers *pgtest.Cluster // for injecting faults and running client sessions
-	Keys    record.Keys
+	Servers *pgtest.Cluster   // for injecting faults and running client sessions
+	Keys    record.Keys       // of the cluster "fixture" in the namespace "service"
 	Office  leadership.Office // the leadership of the initial primary
 
 	nodes []*FixtureNode
@@ -138,14 +138,21 @@ func (f *Fixture) bootstrap(ctx context.Context, primary *FixtureNode, recorded 
 
 // publish writes the records that a node's agent would publish.
 func (f *Fixture) publish(ctx context.Context, n *FixtureNode, isPrimary bool) {
-	member := record.Member{Format: record.Format, Incarnation: fixtureIncarnation}
+	member := record.Member{Format: record.Format, Incarnation: fixtureIncarnation, Role: "replica", State: "streaming"}
+	if isPrimary {
+		member.Role, member.State = "primary", "running"
+	}
 	member.SetAddress(n.Name, fixturePort)
 	session := orPanic(n.Locker.Session(ctx))
 	ops := []dcs.Op{{Key: f.Keys.Member(n.Name), Value: record.Encode(member), Session: session}}
 	if isPrimary {
 		status := orPanic(n.Postgres.Status(ctx))
+		report := record.Status{Format: record.Format, Term: 1, Leader: n.Name, Flushed: status.Flushed, Gate: "open", Nodes: map[string]record.NodeStatus{}}
+		for _, replica := range f.nodes[1:] {
+			report.Nodes[replica.Name] = record.NodeStatus{Stream: "streaming"}
+		}
 		ops = append(ops,
-			dcs.Op{Key: f.Keys.Status(), Value: record.Encode(record.Status{Format: record.Format, Term: 1, Leader: n.Name, Flushed: status.Flushed})},
+			dcs.Op{Key: f.Keys.Status(), Value: record.Encode(report)},
 			dcs.Op{Key: f.Keys.ReplicsInfo(), Value: record.Encode(record.ReplicsInfo{Format: record.Format, Senders: status.Senders})})
 	} else {
 		n.MemberLock = orPanic(n.Locker.TryAcquire(ctx, f.Keys.QuorumMember(n.Name), []byte(n.Member.String())))

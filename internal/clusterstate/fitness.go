@@ -74,17 +74,17 @@ func (r Reading) checkLeaderFitness(h *Health, leader string, available map[stri
 		return
 	}
 	if problem := info.Fitness.ConfigProblem; problem != "" {
-		h.warnf(warn.Unfit, "leader %s may not survive a reload or restart: %s", leader, problem)
+		warnf(h, warn.Unfit, "leader %s may not survive a reload or restart: %s", leader, problem)
 	}
 	if problem := info.Fitness.DatabaseProblem; problem != "" {
-		h.warnf(warn.Unfit, "leader %s is faulty: %s; repair it, or run pghad switchover", leader, problem)
+		warnf(h, warn.Unfit, "leader %s is faulty: %s; repair it, or run pghad switchover", leader, problem)
 		h.Tolerated = 0
 		return
 	}
 	for _, database := range info.Fitness.Unopened {
 		for _, replica := range available {
 			if replica.Fitness != nil && slices.Contains(replica.Fitness.Unopened, database) {
-				h.warnf(warn.Unfit, "database %q cannot be opened on leader %s or on its replicas; see the PostgreSQL log", database, leader)
+				warnf(h, warn.Unfit, "database %q cannot be opened on leader %s or on its replicas; see the PostgreSQL log", database, leader)
 				return
 			}
 		}
@@ -106,7 +106,7 @@ func (r Reading) compareParameters(h *Health, leader string, available map[strin
 		ours, theirs := info.Fitness.Parameters, replica.Fitness.Parameters
 		if names := slices.Concat(changedParameters(ours, theirs), changedParameters(theirs, ours)); len(names) > 0 {
 			slices.Sort(names)
-			h.warnf(warn.ConfigDiffers, "the PostgreSQL configuration files of %s and %s differ in %s; the cluster will behave differently after a failover",
+			warnf(h, warn.ConfigDiffers, "the PostgreSQL configuration files of %s and %s differ in %s; the cluster will behave differently after a failover",
 				leader, node, strings.Join(slices.Compact(names), ", "))
 		}
 	}

@@ -13,19 +13,6 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Health describes the fault tolerance of a cluster. The JSON format is stable.
-type Health struct {
-	// Healthy is true if the cluster resumes writes automatically after the loss of any one host.
-	Healthy bool `json:"healthy"`
-	// Tolerated is the number of arbitrary hosts that can be lost at the same time.
-	Tolerated int `json:"tolerated_failures"`
-	// SurvivesZone is true if the cluster keeps every commit and resumes writes automatically after
-	// the loss of any one zone. It is nil if no node has a zone.
-	SurvivesZone *bool `json:"survives_zone,omitempty"`
-	// Warnings has at least one entry if Healthy is false. A healthy cluster can have warnings too.
-	Warnings []pg.Warning `json:"warnings"`
-}
-
 // These entries of record.ConfigState.Settings hold a value instead of a hash.
 const (
 	SettingStrict   = "strict"   // "true" or "false"
@@ -57,7 +44,7 @@ func settingsOf(m record.Member) map[string]string {
 	return m.Config.Settings
 }
 
-func (h *Health) warnf(code warn.Code, format string, args ...any) {
+func warnf(h *Health, code warn.Code, format string, args ...any) {
 	h.Warnings = append(h.Warnings, code.Newf(format, args...))
 }
 
@@ -67,7 +54,7 @@ func (r Reading) Health() Health {
 	h := Health{Warnings: []pg.Warning{}}
 	leader := r.workingLeader()
 	if leader == "" {
-		h.warnf(warn.NoWrites, "no leader is known to accept writes")
+		warnf(&h, warn.NoWrites, "no leader is known to accept writes")
 	}
 	streaming, available := r.availableReplicas(&h, leader)
 	if leader != "" {
@@ -85,10 +72,10 @@ func (r Reading) Health() Health {
 	r.compareParameters(&h, leader, available)
 	r.checkLogical(&h)
 	if leader, _ := r.Member(r.Leader.Holder); leader.ArchiveProblem != "" {
-		h.warnf(warn.Archive, "%s cannot archive WAL: %s; check the PostgreSQL log on that node", r.Leader.Holder, leader.ArchiveProblem)
+		warnf(&h, warn.Archive, "%s cannot archive WAL: %s; check the PostgreSQL log on that node", r.Leader.Holder, leader.ArchiveProblem)
 	}
 	for _, stray := range r.Strays {
-		h.warnf(warn.Stray, "%s", stray)
+		warnf(&h, warn.Stray, "%s", stray)
 	}
 	h.Healthy = h.Tolerated > 0
 	return h
@@ -104,14 +91,14 @@ func (r Reading) availableReplicas(h *Health, leader string) (streaming, availab
 		direct := info.Follows == "" || info.Follows == leader // The leader cannot observe a cascading replica.
 		switch {
 		case !present:
-			h.warnf(warn.NodeDown, "node %s is down; check its host and its log, and start pghad there", name)
+			warnf(h, warn.NodeDown, "node %s is down; check its host and its log, and start pghad there", name)
 		case info.Preserved != "":
-			h.warnf(warn.Preserved, "%s", r.describePreserved(name, info.Preserved))
+			warnf(h, warn.Preserved, "%s", r.describePreserved(name, info.Preserved))
 		case leader == "" || name == leader || info.Witness && info.NoSync: // such a witness receives no WAL
 		case !mayBeStreaming(info) || r.ProbeError(name) != "" || direct && !r.Follows() && report.Nodes[name].Stream != stateStreaming:
-			h.warnf(warn.NodeDown, "node %s is not streaming, or is still catching up", name)
+			warnf(h, warn.NodeDown, "node %s is not streaming, or is still catching up", name)
 		case r.lackOfEvidence(name, leader) != "":
-			h.warnf(warn.Unfit, "node %s cannot be relied on in a failover: %s", name, r.lackOfEvidence(name, leader))
+			warnf(h, warn.Unfit, "node %s cannot be relied on in a failover: %s", name, r.lackOfEvidence(name, leader))
 			streaming[name] = info
 		default:
 			streaming[name] = info
@@ -175,16 +162,16 @@ func (r Reading) replicationTolerance(h *Health, leader string, available map[st
 	}
 	switch {
 	case tolerated == 0 && (synchronous || voters == 0):
-		h.warnf(warn.Standbys, "too few standbys are available for writes to continue if the leader fails; start or add a node")
+		warnf(h, warn.Standbys, "too few standbys are available for writes to continue if the leader fails; start or add a node")
 	case candidates == 0:
-		h.warnf(warn.Candidates, "no available replica may be promoted; check tags.nofailover and tags.failover_priority")
+		warnf(h, warn.Candidates, "no available replica may be promoted; check tags.nofailover and tags.failover_priority")
 	}
 	if r.Maintenance.On() {
-		h.warnf(warn.Maintenance, "maintenance mode disables failover; to end it, run pghad maintenance disable")
+		warnf(h, warn.Maintenance, "maintenance mode disables failover; to end it, run pghad maintenance disable")
 		return 0
 	}
 	if !r.Stale.IsZero() {
-		h.warnf(warn.StoreMemberDown, "the store is unavailable, so failover is not possible")
+		warnf(h, warn.StoreMemberDown, "the store is unavailable, so failover is not possible")
 		return 0
 	}
 	return min(tolerated, candidates)
@@ -193,7 +180,7 @@ func (r Reading) replicationTolerance(h *Health, leader string, available map[st
 // storeTolerance returns the number of members of the embedded etcd that can fail.
 func (r Reading) storeTolerance(h *Health) int {
 	if r.Store.Err != nil {
-		h.warnf(warn.StoreMemberDown, "%v", r.Store.Err)
+		warnf(h, warn.StoreMemberDown, "%v", r.Store.Err)
 		return 0
 	}
 	voters, responding := 0, 0
@@ -205,9 +192,9 @@ func (r Reading) storeTolerance(h *Health) int {
 		}
 		switch {
 		case !m.Responds:
-			h.warnf(warn.StoreMemberDown, "the store member on %s is not responding; check that pghad is running there, and see its log", m.Node)
+			warnf(h, warn.StoreMemberDown, "the store member on %s is not responding; check that pghad is running there, and see its log", m.Node)
 		case !m.Votes:
-			h.warnf(warn.StoreMemberDown, "the store member of %s is still catching up and does not vote", m.Node)
+			warnf(h, warn.StoreMemberDown, "the store member of %s is still catching up and does not vote", m.Node)
 		default:
 			responding++
 		}
@@ -217,10 +204,10 @@ func (r Reading) storeTolerance(h *Health) int {
 	without := slices.DeleteFunc(slices.Clone(nodes), func(name string) bool { return slices.Contains(members, name) })
 	switch tolerates := (len(r.Store.Members) - 1) / 2; {
 	case len(without) > 0 && tolerates < (min(len(nodes), 7)-1)/2:
-		h.warnf(warn.StoreMembers, "the store has only %d members for %d nodes; to add one, run pghad bundle NODE and pghad join for %s",
+		warnf(h, warn.StoreMembers, "the store has only %d members for %d nodes; to add one, run pghad bundle NODE and pghad join for %s",
 			len(r.Store.Members), len(nodes), strings.Join(without, " and "))
 	case tolerates == 0:
-		h.warnf(warn.StoreMembers, "the store needs three members to survive the loss of one, but has %d; add a node with pghad bundle", len(r.Store.Members))
+		warnf(h, warn.StoreMembers, "the store needs three members to survive the loss of one, but has %d; add a node with pghad bundle", len(r.Store.Members))
 	}
 	return max(responding-voters/2-1, 0)
 }
@@ -238,7 +225,7 @@ func (r Reading) relaxedNodes() (names []string) {
 // compareSettings warns about strict being off, and about each setting that differs between nodes.
 func (r Reading) compareSettings(h *Health) {
 	if relaxed := r.relaxedNodes(); len(relaxed) > 0 && r.Quorum.Value.Mode != quorum.ModeAsync {
-		h.warnf(warn.StrictOff, "strict is off on %s, so a primary without standbys acknowledges commits that have no second copy; "+
+		warnf(h, warn.StrictOff, "strict is off on %s, so a primary without standbys acknowledges commits that have no second copy; "+
 			"to turn it on, run pghad edit-config --set strict=true", strings.Join(relaxed, ", "))
 	}
 	nodes := slices.DeleteFunc(slices.Clone(r.Members), func(h record.Host) bool { return settingsOf(h.Value) == nil })
@@ -269,6 +256,6 @@ func (r Reading) compareSettings(h *Health) {
 		if unset := groups[""]; len(unset) > 0 {
 			text += ", but is not set on " + strings.Join(unset, ", ")
 		}
-		h.warnf(warn.ConfigDiffers, "%s %s; the cluster will behave differently after a failover", key, text)
+		warnf(h, warn.ConfigDiffers, "%s %s; the cluster will behave differently after a failover", key, text)
 	}
 }

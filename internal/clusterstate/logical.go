@@ -12,22 +12,6 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// LogicalSlot describes what a failover would do to the consumer of a logical replication slot. The
-// JSON format is stable.
-type LogicalSlot struct {
-	Name     string `json:"name"`
-	Database string `json:"database"`
-	Active   bool   `json:"active"` // a consumer is connected
-	// Survives is true if the consumer could continue on any running candidate, without having
-	// received a change that is lost and without skipping one.
-	Survives bool `json:"survives_failover"`
-	// Risk is a code for the reason why Survives is false, and Why explains it. Both are "" otherwise.
-	Risk string `json:"risk"`
-	Why  string `json:"why"`
-
-	remedy string
-}
-
 // These are the values of LogicalSlot.Risk.
 const (
 	riskUnknown    = "unknown"
@@ -46,7 +30,7 @@ func LogicalSlots(now record.Cluster) []LogicalSlot {
 	for _, slot := range report.Logical.Slots {
 		s := LogicalSlot{Name: slot.Name, Database: slot.Database, Active: slot.Active}
 		if current {
-			s.Risk, s.Why, s.remedy = slotRisk(now, report.Logical, slot)
+			s.Risk, s.Why, s.Remedy = slotRisk(now, report.Logical, slot)
 		} else { // a new primary may lack the slot
 			s.Active, s.Risk, s.Why = false, riskUnknown, "no current primary has reported it"
 		}
@@ -100,7 +84,7 @@ const lostSlotsWarning = 24 * time.Hour
 func (r Reading) checkLogical(h *Health) {
 	for _, slot := range LogicalSlots(r.Cluster) {
 		if !slot.Survives && slot.Risk != riskUnknown {
-			h.warnf(warn.LogicalSlot, "logical slot %s would not survive a failover: %s; %s", slot.Name, slot.Why, slot.remedy)
+			warnf(h, warn.LogicalSlot, "logical slot %s would not survive a failover: %s; %s", slot.Name, slot.Why, slot.Remedy)
 		}
 	}
 	report, current := LeaderReport(r.Cluster)
@@ -108,24 +92,24 @@ func (r Reading) checkLogical(h *Health) {
 	switch stalled := logical.Inactive; {
 	case !current || len(stalled) == 0 || len(logical.ValidFailoverSlots()) == 0:
 	case slices.Contains(stalled, pg.QuorumSlot):
-		h.warnf(warn.ConsumersStalled, "consumers of failover slots are stalled: the agent of %s is not advancing slot %s; if this lasts, see that node's problems",
+		warnf(h, warn.ConsumersStalled, "consumers of failover slots are stalled: the agent of %s is not advancing slot %s; if this lasts, see that node's problems",
 			report.Leader, pg.QuorumSlot)
 	default:
-		h.warnf(warn.ConsumersStalled, "consumers of failover slots are stalled: synchronized_standby_slots on %s lists %s, which no standby is using; "+
+		warnf(h, warn.ConsumersStalled, "consumers of failover slots are stalled: synchronized_standby_slots on %s lists %s, which no standby is using; "+
 			"remove that setting, so that pghad manages it", report.Leader, strings.Join(stalled, ", "))
 	}
 	for _, s := range logical.Subscriptions {
 		const risk = "subscription %s in database %s confirms changes before they are replicated, so a failover can lose them"
 		switch {
 		case !s.Waits:
-			h.warnf(warn.Subscription, risk+"; in that database, run: ALTER SUBSCRIPTION %s SET (synchronous_commit = on)", s.Name, s.Database, quoteIdentifier(s.Name))
+			warnf(h, warn.Subscription, risk+"; in that database, run: ALTER SUBSCRIPTION %s SET (synchronous_commit = on)", s.Name, s.Database, quoteIdentifier(s.Name))
 		case r.Quorum.Value.K == 0:
-			h.warnf(warn.Subscription, risk+": commits wait for no standby", s.Name, s.Database)
+			warnf(h, warn.Subscription, risk+": commits wait for no standby", s.Name, s.Database)
 		}
 	}
 	for _, term := range r.History.Value {
 		if at, err := time.Parse(time.RFC3339, term.At); term.LostSlots != "" && err == nil && r.At.Sub(at) < lostSlotsWarning {
-			h.warnf(warn.LogicalSlotsLost, "logical slots were lost when %s became the primary at %s: %s; their consumers must copy the data again, even if they have created new slots",
+			warnf(h, warn.LogicalSlotsLost, "logical slots were lost when %s became the primary at %s: %s; their consumers must copy the data again, even if they have created new slots",
 				term.Primary, term.At, term.LostSlots)
 		}
 	}

@@ -4,10 +4,11 @@ import (
 	"fmt"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/ha/view"
 )
 
 // StandbyCluster is the Verdict code of a standby cluster.
-const StandbyCluster = "standby"
+const StandbyCluster = view.Standby
 
 // StandbyClusterVerdict returns the verdict for a standby cluster, which is read-only by design.
 func StandbyClusterVerdict(now record.Cluster) Verdict {

@@ -25,9 +25,9 @@ func refusingVerdict(primary, reason string) Verdict {
 func (r Reading) checkWraparound(h *Health) {
 	leader, _ := r.Member(r.Leader.Holder)
 	if report, current := LeaderReport(r.Cluster); current && report.WritesRefused != "" {
-		h.warnf(warn.Wraparound, "%s refuses writes: %s; %s", r.Leader.Holder, report.WritesRefused, wraparoundRemedy)
+		warnf(h, warn.Wraparound, "%s refuses writes: %s; %s", r.Leader.Holder, report.WritesRefused, wraparoundRemedy)
 	} else if leader.Wraparound != "" {
-		h.warnf(warn.Wraparound, "%s is approaching wraparound: %s, and writes fail at about 2.1 billion; %s", r.Leader.Holder, leader.Wraparound, wraparoundRemedy)
+		warnf(h, warn.Wraparound, "%s is approaching wraparound: %s, and writes fail at about 2.1 billion; %s", r.Leader.Holder, leader.Wraparound, wraparoundRemedy)
 	}
 }
 
@@ -37,7 +37,7 @@ func (r Reading) checkReplay(h *Health, available map[string]record.Member) {
 		replica := available[name]
 		votes := r.Quorum.Value.InD(quorum.Member{Node: name, Incarnation: replica.Incarnation})
 		if replica.ReplayBehind && (votes || !replica.NoFailover) {
-			h.warnf(warn.ReplayLag, "node %s has not replayed %d MB of the WAL that it has received, which would delay a failover; "+
+			warnf(h, warn.ReplayLag, "node %s has not replayed %d MB of the WAL that it has received, which would delay a failover; "+
 				"check it for paused replay, conflicting queries and a slow disk", name, megabytes(lagBytes(replica.Received, replica.Replayed)))
 		}
 	}

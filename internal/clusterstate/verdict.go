@@ -11,35 +11,33 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/switchover"
+	"github.com/pghad/pghad/ha/view"
 )
 
-// Verdict summarizes whether clients can write. Text is the headline, and Details explain what the
-// cluster is waiting for and what the operator should know. The JSON format is stable.
-type Verdict struct {
-	Code string `json:"code"`
-	Text string `json:"text"`
-	// Since is when this state began (RFC 3339), or "" if unknown.
-	Since   string   `json:"since"`
-	Details []string `json:"details"`
-}
+// These results are public.
+type (
+	Verdict     = view.Verdict
+	Health      = view.Health
+	LogicalSlot = view.LogicalSlot
+)
 
-// Verdict codes.
+// Verdict codes; see package view.
 const (
-	Accepting   = "accepting"   // the leader accepts connections
-	Stalled     = "stalled"     // commits block because too few quorum members are streaming
-	Full        = "full"        // the leader's disk is full, so writes that need space fail
-	Refusing    = "refusing"    // the leader refuses writes because of a limit that every node has
-	Unreachable = "unreachable" // the leader's server is unreachable from its replicas or its agent
-	Closed      = "closed"      // the leader does not accept connections yet
-	Unreported  = "unreported"  // it is not known whether the leader accepts connections
-	Switching   = "switching"   // the leader is stopping for a switchover, or has handed over
-	Won         = "won"         // an election has a winner that is not the leader yet
-	Electing    = "electing"    // an election is waiting for votes
-	Leaderless  = "nobody"      // there is no leader and no election in progress
-	Restored    = "restored"    // the store is stale: nodes have seen newer records
-	Disagree    = "disagree"    // the records contradict each other
-	Unreadable  = "unreadable"  // some records cannot be decoded
-	Missing     = "missing"     // the cluster does not exist
+	Accepting   = view.Accepting
+	Stalled     = view.Stalled
+	Full        = view.Full
+	Refusing    = view.Refusing
+	Unreachable = view.Unreachable
+	Closed      = view.Closed
+	Unreported  = view.Unreported
+	Switching   = view.Switching
+	Won         = view.Won
+	Electing    = view.Electing
+	Leaderless  = view.Leaderless
+	Restored    = view.Restored
+	Disagree    = view.Disagree
+	Unreadable  = view.Unreadable
+	Missing     = view.Missing
 )
 
 // recovery is the record.Progress.How value of a server in crash recovery.

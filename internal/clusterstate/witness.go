@@ -103,7 +103,7 @@ func (r Reading) checkWitness(h *Health, available map[string]record.Member, wri
 	recorded := r.Quorum.Value.Config
 	for _, m := range recorded.Members {
 		if info, _ := r.Member(m.Node); m.IsWitness() && info.NoRoom {
-			h.warnf(warn.WitnessFull, "witness %s has no room for more WAL and does not acknowledge commits; %s", m.Node, r.fullWitnessRemedy())
+			warnf(h, warn.WitnessFull, "witness %s has no room for more WAL and does not acknowledge commits; %s", m.Node, r.fullWitnessRemedy())
 		}
 	}
 	replicas := slices.DeleteFunc(slices.Clone(recorded.Members), quorum.Member.IsWitness)
@@ -114,13 +114,13 @@ func (r Reading) checkWitness(h *Health, available map[string]record.Member, wri
 		for _, witness := range recorded.Members {
 			info, up := available[witness.Node]
 			if from, needed := neededBy(r.Cluster, replica); needed && up && witness.IsWitness() && info.OldestWAL <= from {
-				h.warnf(warn.AtRisk, "data is at risk: %s has the only current data directory; witness %s keeps %d MB of WAL for %s, "+
+				warnf(h, warn.AtRisk, "data is at risk: %s has the only current data directory; witness %s keeps %d MB of WAL for %s, "+
 					"which counts as a second copy only if %[4]s returns with its data", recorded.Primary.Node, witness.Node, megabytes(info.XlogLSN-min(info.XlogLSN, uint64(from))), replica.Node)
 				return
 			}
 		}
 	}
-	h.warnf(warn.AtRisk, "data is at risk: new commits have only one copy, on %s, because no replica can use the WAL of a witness; "+
+	warnf(h, warn.AtRisk, "data is at risk: new commits have only one copy, on %s, because no replica can use the WAL of a witness; "+
 		"they are protected again once a replica is streaming", recorded.Primary.Node)
 }
 

@@ -49,7 +49,7 @@ func (r Reading) checkZones(h *Health, available map[string]record.Member, hasLe
 		problem = r.zoneProblem(layout, available)
 	}
 	if problem != "" {
-		h.warnf(warn.Zones, "%s", problem)
+		warnf(h, warn.Zones, "%s", problem)
 	}
 	survives := problem == "" && h.Tolerated > 0
 	h.SurvivesZone = &survives

@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/warn"
@@ -36,7 +37,8 @@ func Read(ctx context.Context, store dcs.Store, namespace, cluster string) (View
 func Build(namespace, cluster string, reading clusterstate.Reading) View {
 	reading.Cluster = withConfigKeys(reading.Cluster)
 	records := reading.Cluster
-	v := View{
+	v := View{unverified: reading.Probes.Inconclusive(), shortNames: clusterstate.ShortNames(records)}
+	v.View = view.View{
 		Namespace:    namespace,
 		Cluster:      cluster,
 		SystemID:     records.Initialize.Value,
@@ -51,8 +53,6 @@ func Build(namespace, cluster string, reading clusterstate.Reading) View {
 		LogicalSlots: clusterstate.LogicalSlots(records),
 		Verdict:      reading.Judge(),
 		Health:       reading.Health(),
-		unverified:   reading.Probes.Inconclusive(),
-		shortNames:   clusterstate.ShortNames(records),
 	}
 	v.Problems, v.CodedProblems = problems(records, reading.Problems...)
 	if term, err := clusterstate.CurrentTerm(records); err == nil {
@@ -225,7 +225,7 @@ func buildSwitchover(records record.Cluster) *Switchover {
 		Next:   request.Next,
 		Reason: request.Reason,
 	}
-	s.outdated = phase == record.SwitchoverFailed && termBeganAfter(records.History.Value, request)
+	s.Outdated = phase == record.SwitchoverFailed && termBeganAfter(records.History.Value, request)
 	if !request.Due.IsZero() {
 		s.Due = request.Due.UTC().Format(time.RFC3339)
 		s.Tolerance = clusterstate.SwitchoverTolerance(request).String()

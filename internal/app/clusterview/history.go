@@ -58,28 +58,6 @@ type HistoryLoss struct {
 	Discarded bool `json:"discarded,omitempty"`
 }
 
-// Report describes how the winner of an election was chosen.
-type Report struct {
-	Opened  string   `json:"opened"`
-	Manager string   `json:"manager"` // the node that started the election
-	Cause   string   `json:"cause"`   // an election.Code
-	Why     string   `json:"why"`
-	Choice  string   `json:"choice"` // an election.Code
-	Because string   `json:"because"`
-	Needed  int      `json:"votes_needed"`
-	By      string   `json:"by"` // the operator who forced the result
-	Ballots []Ballot `json:"ballots"`
-}
-
-// Ballot is the election result for one node.
-type Ballot struct {
-	Node     string      `json:"node"`
-	Timeline pg.Timeline `json:"timeline"`
-	LSN      pg.LSN      `json:"lsn"`
-	Priority int         `json:"priority"`
-	Verdict  string      `json:"verdict"` // an election.Verdict
-}
-
 // BuildHistory creates a History from the records.
 func BuildHistory(namespace, cluster string, records record.Cluster) History {
 	history := History{Namespace: namespace, Cluster: cluster, Terms: []HistoryTerm{}}

@@ -24,6 +24,6 @@ func TestFailedSwitchoverBecomesOutdated(t *testing.T) {
 	} {
 		var records record.Cluster
 		records.SwitchoverState.Value, records.Switchover.Value, records.History.Value = record.SwitchoverFailed, tt.request, record.History{tt.last}
-		require.Equal(t, tt.want, buildSwitchover(records).outdated, tt)
+		require.Equal(t, tt.want, buildSwitchover(records).Outdated, tt)
 	}
 }

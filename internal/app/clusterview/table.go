@@ -79,7 +79,7 @@ func writeHead(text *strings.Builder, v View) {
 	if v.Election != nil {
 		line("election", "%s", electionLine(v.Election))
 	}
-	if v.Switchover != nil && !v.Switchover.outdated {
+	if v.Switchover != nil && !v.Switchover.Outdated {
 		line("switchover", "%s", switchoverLine(v.Switchover))
 	}
 	if v.Maintenance != nil {
@@ -164,7 +164,7 @@ func zonesLine(survives bool) string {
 }
 
 func quorumLine(q *Quorum) string {
-	text := fmt.Sprintf("commits wait for %s (%s mode)", clusterstate.WaitsFor(q.config()), q.Mode)
+	text := fmt.Sprintf("commits wait for %s (%s mode)", clusterstate.WaitsFor(quorumConfig(q)), q.Mode)
 	if q.Tracker != "" {
 		text += "; changes: " + q.Tracker
 	}
@@ -172,7 +172,7 @@ func quorumLine(q *Quorum) string {
 }
 
 func electionLine(e *Election) string {
-	text := e.status()
+	text := electionStatus(e)
 	if e.Reason != "" {
 		text += " (" + e.Reason + ")"
 	}
@@ -185,8 +185,8 @@ func electionLine(e *Election) string {
 	return text
 }
 
-// status describes the phase of the election and names its winner.
-func (e *Election) status() string {
+// electionStatus describes the phase of the election and names its winner.
+func electionStatus(e *Election) string {
 	switch record.Phase(e.Phase) {
 	case record.PhaseFencing:
 		return "collecting votes"
@@ -199,7 +199,7 @@ func (e *Election) status() string {
 }
 
 func switchoverLine(s *Switchover) string {
-	text := fmt.Sprintf("%s, from %s to %s", s.Phase, s.from(), cmp.Or(cmp.Or(s.Target, s.To), "the best candidate"))
+	text := fmt.Sprintf("%s, from %s to %s", s.Phase, switchoverFrom(s), cmp.Or(cmp.Or(s.Target, s.To), "the best candidate"))
 	if s.Due != "" {
 		text += ", at " + s.Due
 	}
@@ -219,7 +219,7 @@ func switchoverLine(s *Switchover) string {
 }
 
 // from describes the node that gives up the leadership in the switchover.
-func (s *Switchover) from() string { return clusterstate.SwitchoverFrom(s.From, s.Due != "") }
+func switchoverFrom(s *Switchover) string { return clusterstate.SwitchoverFrom(s.From, s.Due != "") }
 
 func maintenanceLine(m *Maintenance) string {
 	if m.Leaving {
@@ -235,7 +235,7 @@ func maintenanceLine(m *Maintenance) string {
 	return text
 }
 
-func (q *Quorum) config() quorum.Config {
+func quorumConfig(q *Quorum) quorum.Config {
 	c := quorum.Config{Primary: quorum.Member(q.Primary), K: q.K}
 	for _, m := range q.Members {
 		c.Members = append(c.Members, quorum.Member(m))

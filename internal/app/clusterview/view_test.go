@@ -17,6 +17,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/memory"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/clusterstate"
 )
@@ -189,7 +190,7 @@ func TestReadErrors(t *testing.T) {
 
 func TestNode(t *testing.T) {
 	t.Parallel()
-	view := clusterview.View{Nodes: []clusterview.Node{{Name: "a"}, {Name: "b", Leader: true}}}
+	view := clusterview.View{View: view.View{Nodes: []clusterview.Node{{Name: "a"}, {Name: "b", Leader: true}}}}
 	node, ok := view.Node("b")
 	require.True(t, ok)
 	require.True(t, node.Leader)

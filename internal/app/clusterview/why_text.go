@@ -110,7 +110,7 @@ func writeQuorumDetail(text *strings.Builder, e Explanation) {
 	}
 	rows := [][]string{
 		{"record", fmt.Sprintf("%s mode, version %d, nodes %s", q.Mode, q.Version, strings.Join(d, ", "))},
-		{"commits", fmt.Sprintf("wait for %s; stored on %s (%s)", count(q.K, "standby"), clusterstate.Copies(q.config()), copiesOf)},
+		{"commits", fmt.Sprintf("wait for %s; stored on %s (%s)", count(q.K, "standby"), clusterstate.Copies(quorumConfig(&q.Quorum)), copiesOf)},
 		{"elections", fmt.Sprintf("require %s (%s - %s + 1), or only the vote of %s", count(q.Votes, "vote"), count(q.Nodes, "node"), copiesOf, q.Primary.Node)},
 	}
 	if e.Term != nil {
@@ -138,7 +138,7 @@ func count(n int, what string) string {
 
 func writeElectionDetail(text *strings.Builder, e Explanation) {
 	a := e.Election
-	title := fmt.Sprintf("election %d: %s", a.ID, a.status())
+	title := fmt.Sprintf("election %d: %s", a.ID, electionStatus(&a.Election))
 	if a.Manager != "" {
 		title += ", started by " + a.Manager
 	}
@@ -194,7 +194,7 @@ func writeSwitchover(text *strings.Builder, s *Switchover) {
 		return
 	}
 	heading(text, "switchover: "+s.Phase)
-	rows := [][]string{{"requested", fmt.Sprintf("from %s to %s", s.from(), cmp.Or(s.To, "the best candidate"))}}
+	rows := [][]string{{"requested", fmt.Sprintf("from %s to %s", switchoverFrom(s), cmp.Or(s.To, "the best candidate"))}}
 	if s.By != "" {
 		rows[0][1] += ", by " + s.By
 	}

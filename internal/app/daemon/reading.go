@@ -26,7 +26,7 @@ func NewReading(cfg *config.Config, records record.Cluster) clusterstate.Reading
 // Inspect is like NewReading, but also checks the store's servers and the local disks.
 func Inspect(ctx context.Context, cfg *config.Config, store dcs.Store, records record.Cluster) clusterstate.Reading {
 	reading := NewReading(cfg, records)
-	reading.Store, reading.Abandoned = InspectEmbeddedStore(ctx, cfg, records), isAbandoned(ctx, cfg, store)
+	reading.Store, reading.Abandoned = inspectMembers(ctx, cfg, store, records), isAbandoned(ctx, cfg, store)
 	reading.Problems = storeProblems(ctx, cfg, store, reading.Store != nil)
 	own, _ := records.Member(cfg.Node)
 	if full := FullDisk(cfg); full != "" && !own.NoRoom {

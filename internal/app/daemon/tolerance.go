@@ -54,6 +54,25 @@ func InspectEmbeddedStore(ctx context.Context, cfg *config.Config, records recor
 	return embeddedStore(member.Members(ctx, cfg))
 }
 
+// inspectMembers is like InspectEmbeddedStore, but uses the given client if cfg does not describe the store.
+// It returns nil if that client cannot list the members either.
+func inspectMembers(ctx context.Context, cfg *config.Config, store dcs.Store, records record.Cluster) *clusterstate.EmbeddedStore {
+	client, isEtcd := store.(*etcd.Store)
+	if len(cfg.DCS.Endpoints) > 0 {
+		return InspectEmbeddedStore(ctx, cfg, records)
+	} else if !isEtcd || !UsesEmbeddedStore(cfg, records) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*cfg.Timing.Request)
+	defer cancel()
+	members, err := client.Members(ctx)
+	found := &clusterstate.EmbeddedStore{Err: err}
+	for _, m := range members {
+		found.Members = append(found.Members, clusterstate.StoreMember{Node: cmp.Or(m.Name, "a new node"), Votes: m.Votes, Responds: m.Responds})
+	}
+	return found
+}
+
 func embeddedStore(members []member.Info, err error) *clusterstate.EmbeddedStore {
 	if err != nil {
 		return &clusterstate.EmbeddedStore{Err: fmt.Errorf("%w; %s", err, member.RecoveryHint)}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -14,7 +15,7 @@ import (
 func TestLockTracker(t *testing.T) {
 	t.Parallel()
 	const none = -1
-	a, b := clusterview.View{Leader: "a", Term: 1}, clusterview.View{Leader: "b", Term: 2}
+	a, b := clusterview.View{View: view.View{Leader: "a", Term: 1}}, clusterview.View{View: view.View{Leader: "b", Term: 2}}
 	down := errors.New("no answer")
 	type observation struct {
 		view clusterview.View
@@ -30,10 +31,10 @@ func TestLockTracker(t *testing.T) {
 		"no leader at first":            {observations: []observation{{}, {}, {view: a}, {view: a}, {view: a}}, since: 2},
 		"stale lock expires":            {observations: []observation{{view: a}, {view: a}, {}, {view: a}, {view: a}, {view: a}}, since: 3},
 		"a store error resets the time": {observations: []observation{{view: a}, {err: down}, {view: a}, {view: a}, {view: a}}, since: 2},
-		"lock held without a term":      {observations: []observation{{view: clusterview.View{Leader: "a"}}, {view: a}, {view: a}, {view: a}}, since: 1},
+		"lock held without a term":      {observations: []observation{{view: clusterview.View{View: view.View{Leader: "a"}}}, {view: a}, {view: a}, {view: a}}, since: 1},
 		"another node":                  {observations: []observation{{view: a}, {view: b}}, moved: true, since: none},
 		"another node after a while":    {observations: []observation{{}, {err: down}, {view: b}}, moved: true, since: none},
-		"another node without a term":   {observations: []observation{{view: clusterview.View{Leader: "b"}}}, moved: true, since: none},
+		"another node without a term":   {observations: []observation{{view: clusterview.View{View: view.View{Leader: "b"}}}}, moved: true, since: none},
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/test/workload"
 )
@@ -14,11 +15,11 @@ import (
 func TestPicture(t *testing.T) {
 	t.Parallel()
 	p := picture{
-		View: clusterview.View{
+		View: clusterview.View{View: view.View{
 			Leader: "b", Term: 2, Timeline: 2,
 			Quorum: &clusterview.Quorum{K: 1, Members: []clusterview.Member{{Node: "a"}, {Node: "c"}}},
 			Nodes:  []clusterview.Node{{Name: "a", Quorum: "member"}, {Name: "b", Quorum: "primary"}, {Name: "c", Quorum: "member", Why: "rewinds"}},
-		},
+		}},
 		Looks: []workload.Look{
 			{Node: "a", Err: "refused"},
 			{Node: "b", Primary: true, LSN: 5000, Counted: 1},

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/test/workload"
 )
@@ -27,7 +28,7 @@ func TestRoute(t *testing.T) {
 			t.Parallel()
 			r := route{first: test.leaders[0]}
 			for i, leader := range test.leaders {
-				require.Equal(t, test.targets[i], r.next(clusterview.View{Leader: leader}, names), "step %d", i+1)
+				require.Equal(t, test.targets[i], r.next(clusterview.View{View: view.View{Leader: leader}}, names), "step %d", i+1)
 			}
 		})
 	}

@@ -1,6 +1,7 @@
 package testbed
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -12,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -82,6 +84,9 @@ type ClusterConfig struct {
 	// Net, if set, gives each node its own host, named after the node and using the standard ports
 	// of PostgreSQL and pghad. Otherwise all nodes use free ports on loopback.
 	Net *Net
+	// OwnAddresses gives each node its own loopback address for PostgreSQL and the standard API port. It
+	// requires a nil Net.
+	OwnAddresses bool
 	// Service runs each PostgreSQL server through Debian's service tools (postgresql-common), with
 	// its configuration outside the data directory. The first node takes over a server that those
 	// tools created.
@@ -116,12 +121,13 @@ type Cluster struct {
 
 // clusterNode is one node of a Cluster.
 type clusterNode struct {
-	name    string
-	dir     string
-	host    *Host
-	port    int // PostgreSQL port
-	api     int // agent API port
-	witness bool
+	name     string
+	dir      string
+	host     *Host
+	loopback string // see ClusterConfig.OwnAddresses
+	port     int    // PostgreSQL port
+	api      int    // agent API port
+	witness  bool
 	// Client and peer ports of the node's embedded etcd member.
 	client, peer int
 
@@ -131,12 +137,14 @@ type clusterNode struct {
 	fifoWriter *os.File // write end of the FIFO that blocks a hung agent, or nil
 }
 
-func (n *clusterNode) config() string { return filepath.Join(n.dir, "pghad.yaml") }
-func (n *clusterNode) data() string   { return filepath.Join(n.dir, "data") }
-func (n *clusterNode) state() string  { return filepath.Join(n.dir, "state") }
-func (n *clusterNode) socket() string { return filepath.Join(n.dir, "run") }
-func (n *clusterNode) log() string    { return filepath.Join(n.dir, "pghad.log") }
-func (n *clusterNode) server() string { return filepath.Join(n.dir, "postgres.log") }
+func (n *clusterNode) address() string    { return cmp.Or(n.loopback, n.host.Address()) }
+func (n *clusterNode) at(port int) string { return net.JoinHostPort(n.address(), strconv.Itoa(port)) }
+func (n *clusterNode) config() string     { return filepath.Join(n.dir, "pghad.yaml") }
+func (n *clusterNode) data() string       { return filepath.Join(n.dir, "data") }
+func (n *clusterNode) state() string      { return filepath.Join(n.dir, "state") }
+func (n *clusterNode) socket() string     { return filepath.Join(n.dir, "run") }
+func (n *clusterNode) log() string        { return filepath.Join(n.dir, "pghad.log") }
+func (n *clusterNode) server() string     { return filepath.Join(n.dir, "postgres.log") }
 
 const (
 	clusterName     = "demo"
@@ -177,9 +185,13 @@ func NewCluster(cfg ClusterConfig) (*Cluster, error) {
 		if err != nil {
 			return nil, err
 		}
+		var loopback string
+		if cfg.OwnAddresses { // The port is reserved, so no other cluster has this address.
+			loopback, ports[1] = fmt.Sprintf("127.%d.%d.1", ports[1]>>8, ports[1]&0xff), agentPort
+		}
 		c.nodes = append(c.nodes, &clusterNode{
 			name: name, dir: filepath.Join(cfg.Dir, name), host: host, port: ports[0], api: ports[1], client: ports[2], peer: ports[3],
-			binary: cfg.Binary, witness: slices.Contains(cfg.Witnesses, name),
+			loopback: loopback, binary: cfg.Binary, witness: slices.Contains(cfg.Witnesses, name),
 		})
 	}
 	if c.keys, err = record.NewKeys("service", clusterName); err != nil {
@@ -241,7 +253,7 @@ func (c *Cluster) settings(node *clusterNode, first bool) yaml.MapSlice {
 			{Key: "data_dir", Value: node.data()},
 			{Key: "state_dir", Value: node.state()},
 			{Key: "socket_dir", Value: node.socket()},
-			{Key: "listen", Value: node.host.Address()},
+			{Key: "listen", Value: node.address()},
 			{Key: "port", Value: node.port},
 			{Key: "log", Value: node.server()},
 			{Key: "replication", Value: yaml.MapSlice{
@@ -293,7 +305,7 @@ func clientRule(node *clusterNode) string {
 // apiSection returns the api section of a node's configuration. pghad requires a password if other
 // hosts can reach the API.
 func (c *Cluster) apiSection(node *clusterNode) yaml.MapSlice {
-	section := yaml.MapSlice{{Key: "listen", Value: node.host.at(node.api)}}
+	section := yaml.MapSlice{{Key: "listen", Value: node.at(node.api)}}
 	if node.host != nil {
 		section = append(section, yaml.MapItem{Key: "username", Value: agentUser}, yaml.MapItem{Key: "password", Value: c.api})
 	}
@@ -374,7 +386,7 @@ func (c *Cluster) databaseNodes() []*clusterNode {
 // Addresses returns the host:port of every PostgreSQL server.
 func (c *Cluster) Addresses() (addresses []string) {
 	for _, node := range c.databaseNodes() {
-		addresses = append(addresses, node.host.at(node.port))
+		addresses = append(addresses, node.at(node.port))
 	}
 	return addresses
 }
@@ -403,7 +415,7 @@ func (c *Cluster) DialAt(ctx context.Context, name, address string) (net.Conn, e
 func (c *Cluster) Target() workload.Target {
 	target := workload.Target{User: clientRole, Password: c.password, Database: "postgres"}
 	for _, node := range c.databaseNodes() {
-		target.Nodes = append(target.Nodes, workload.Node{Name: node.name, Host: node.host.Address(), Port: node.port})
+		target.Nodes = append(target.Nodes, workload.Node{Name: node.name, Host: node.address(), Port: node.port})
 	}
 	return target
 }
@@ -415,6 +427,17 @@ func (c *Cluster) APIPorts() map[string]int {
 		ports[node.name] = node.api
 	}
 	return ports
+}
+
+// AgentURL returns the URL of a node's REST API, or "" if there is no such node.
+func (c *Cluster) AgentURL(name string) string {
+	node, err := c.node(name)
+	if err != nil {
+		return ""
+	} else if c.cfg.Init {
+		return "https://" + node.at(node.api)
+	}
+	return "http://" + node.at(node.api)
 }
 
 func (c *Cluster) node(name string) (*clusterNode, error) {
@@ -911,7 +934,7 @@ func (c *Cluster) Twin(ctx context.Context, primary string) (*PostgresServer, er
 	if err != nil {
 		return nil, fmt.Errorf("create twin: %w", err)
 	}
-	if err := twin.CopyFrom(ctx, node.host.Address(), node.port, replicationRole, c.replication); err != nil {
+	if err := twin.CopyFrom(ctx, node.address(), node.port, replicationRole, c.replication); err != nil {
 		return nil, fmt.Errorf("create twin of %s: %w", primary, err)
 	}
 	if err := twin.Start(ctx); err != nil {

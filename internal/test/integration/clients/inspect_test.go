@@ -3,8 +3,10 @@ package clients_test
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"reflect"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -30,6 +32,23 @@ func TestInspect(t *testing.T) {
 			if !reflect.DeepEqual(want, got) {
 				return fmt.Errorf("pghad %s printed %v, but Inspect returned %v", command, want, got)
 			}
+		}
+		return nil
+	})
+
+	// Without the file, the store's own client must find the members.
+	target, err := agent.Open(t.Context(), c.file("n2"))
+	require.NoError(t, err)
+	defer target.Store.Close() //nolint:errcheck // cleanup
+	target.File = ""
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+	defer cancel()
+	_, err = agent.WaitHealthy(ctx, target)
+	require.NoError(t, err)
+	require.NoError(t, c.machine("n3").Kill(ctx))
+	c.await("a warning about the member", func(ctx context.Context) error {
+		if view, _, err := agent.Inspect(ctx, target); !strings.Contains(fmt.Sprint(view.Health.Warnings), "store member on n3") {
+			return errors.Join(fmt.Errorf("%v", view.Health), err)
 		}
 		return nil
 	})

@@ -186,7 +186,7 @@ func TestExistingInterrupted(t *testing.T) {
 	prove.Only(t, "existing")
 	o := newOperator(t)
 	db1, _, db3 := o.installHost("db1", 11), o.installHost("db2", 12), o.installHost("db3", 13)
-	o.script(db1, existingSQL+`psql -c "ALTER SYSTEM SET listen_addresses = '*'"; echo 'host all all 10.0.0.0/24 md5' >>/etc/postgresql/15/main/pg_hba.conf`)
+	o.script(db1, existingSQL+`psql -c "ALTER SYSTEM SET listen_addresses = '*'"; echo 'host all orders 10.0.0.0/24 md5' >>/etc/postgresql/15/main/pg_hba.conf`)
 	o.must(db1, "systemctl", "restart", defaultUnit)
 	o.startOldClient()
 	convert := o.convertCommand() + " --yes"

@@ -21,6 +21,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
@@ -213,7 +214,7 @@ func (c *initCluster) listedData(node string) (data clusterview.Data, err error)
 	if err != nil {
 		return data, err
 	}
-	err = json.Unmarshal([]byte(output), &clusterview.View{Data: &data})
+	err = json.Unmarshal([]byte(output), &clusterview.View{View: view.View{Data: &data}})
 	return data, err
 }
 
