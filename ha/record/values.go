@@ -287,6 +287,9 @@ type Member struct {
 	Sampled      time.Time `json:"sampled"`
 }
 
+// Cold reports whether a replica is being warmed, and lacks more than a tenth of the primary's buffers.
+func (m Member) Cold() bool { return m.Warm != nil && *m.Warm < 90 }
+
 // PatroniVersion is the Patroni version whose tools can read the records and the REST API.
 const PatroniVersion = "4.1.4"
 

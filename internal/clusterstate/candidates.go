@@ -17,7 +17,7 @@ func Candidates(now record.Cluster, primary pg.Status) []switchover.Candidate {
 		if info, ok := now.Member(m.Node); ok && info.Incarnation == m.Incarnation {
 			c.Unknown, c.NoSessions, c.Unfit = false, info.NoSessions, Unfit(now, m.Node) != ""
 			c.Priority, c.NoFailover, c.BelowFloor = info.Priority, info.NoFailover, info.Floor != nil
-			c.Cold = Cold(info)
+			c.Cold = info.Cold()
 			c.MissingSlots = strings.Join(primary.Logical.Lacking(info.SyncedSlots), ", ")
 		}
 		for _, s := range primary.Senders {
@@ -39,6 +39,3 @@ func lagBytes(end, have pg.LSN) uint64 {
 	}
 	return uint64(end - have)
 }
-
-// Cold reports whether a replica is being warmed, and lacks more than a tenth of the primary's buffers.
-func Cold(m record.Member) bool { return m.Warm != nil && *m.Warm < 90 }

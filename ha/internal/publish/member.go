@@ -9,7 +9,6 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/role"
-	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/leasing"
 	"github.com/pghad/pghad/pg"
 )
@@ -115,7 +114,7 @@ func (v View) awaited(next record.Member) string {
 		{"maintenance", before.Maintenance != next.Maintenance},
 		{"promised term", before.Pledge != next.Pledge},
 		{"synchronized slots", !slices.Equal(before.SyncedSlots, next.SyncedSlots)},
-		{"warm buffers", clusterstate.Cold(before) != clusterstate.Cold(next)},
+		{"warm buffers", before.Cold() != next.Cold()},
 		{"upstream", before.Follows != next.Follows},
 		{"evidence", before.Fitness != nil && next.Fitness != nil &&
 			(before.Fitness.Recent != next.Fitness.Recent || !slices.Equal(before.Fitness.Unopened, next.Fitness.Unopened))},

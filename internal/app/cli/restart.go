@@ -13,7 +13,6 @@ import (
 
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -67,7 +66,7 @@ func (r *nodeRun) awaitWarm(ctx context.Context) {
 	for second := range 60 {
 		now, _ := r.client.records(ctx) // The restart does not depend on this.
 		warming := slices.DeleteFunc(now.Members, func(h record.Host) bool { return h.Value.Warm == nil })
-		if len(warming) == 0 || slices.ContainsFunc(warming, func(h record.Host) bool { return !clusterstate.Cold(h.Value) }) || timectx.Pause(ctx, time.Second) != nil {
+		if len(warming) == 0 || slices.ContainsFunc(warming, func(h record.Host) bool { return !h.Value.Cold() }) || timectx.Pause(ctx, time.Second) != nil {
 			return
 		}
 		if second == 0 {

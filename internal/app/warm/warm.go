@@ -109,9 +109,11 @@ func (w *Warmer) pass(ctx context.Context, now situation) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
-		for timectx.Pause(ctx, pollInterval/10) == nil && w.situation() == now {
+		for timectx.Pause(ctx, pollInterval/10) == nil {
+			if w.situation() != now {
+				cancel()
+			}
 		}
-		cancel()
 	}()
 	missing, total, err := w.findMissing(ctx, now.primary)
 	if err != nil {
