@@ -89,15 +89,21 @@ func (f *follower) replicaState(v observation) follow.Replica {
 // node has won the election.
 func (f *follower) elect(ctx context.Context, v observation, urgent bool) (won *Office, pause time.Duration, err error) {
 	state, local := v.records.Failover.Value, f.memory.State()
+	// A primary that resigned because it was cut off from its members abstains for longer than
+	// an election takes to start and to wait for a missing vote. Otherwise it would win with its
+	// unreplicated WAL and stall again. The node stops abstaining when it follows a later term.
+	abstention := 2 * (f.cfg.Timing.ElectionTimeout + f.cfg.Timing.TTL)
+	followsLaterTerm := local.Pledge > local.Office.Term
 	view := follow.Leaderless{
-		Replica: f.replicaState(v), LeaderSuspected: v.records.Leader.Held(),
-		// A primary that resigned because it was cut off from its members abstains for longer than
-		// an election takes to start and to wait for a missing vote. Otherwise it would win with its
-		// unreplicated WAL and stall again. The node stops abstaining when it follows a later term.
-		WasIsolated: f.cfg.Clock.Since(f.isolatedAt) < 2*(f.cfg.Timing.ElectionTimeout+f.cfg.Timing.TTL) && local.Pledge <= local.Office.Term,
-		Promised:    f.promiseLeft(), Data: v.data == role.DataPresent || local.BelowFloor(), Aside: f.oldData(v.server.Ended() && v.disk.Kept, 0),
-		Own: state.Winner == f.self(), CanWait: urgent && f.othersCanAck(v.records),
-		Chosen: clusterstate.ChosenByOperator(v.records) == f.self() && !local.Copying,
+		Replica:         f.replicaState(v),
+		LeaderSuspected: v.records.Leader.Held(),
+		WasIsolated:     f.cfg.Clock.Since(f.isolatedAt) < abstention && !followsLaterTerm,
+		Promised:        f.promiseLeft(),
+		Data:            v.data == role.DataPresent || local.BelowFloor(),
+		Aside:           f.oldData(v.server.Ended() && v.disk.Kept, 0),
+		Own:             state.Winner == f.self(),
+		CanWait:         urgent && f.othersCanAck(v.records),
+		Chosen:          clusterstate.ChosenByOperator(v.records) == f.self() && !local.Copying,
 	}
 	if view.Own || state.Phase == record.PhaseWon {
 		view.Winner = state.Winner.Node
@@ -221,18 +227,39 @@ func (f *follower) follow(ctx context.Context, v observation, urgent bool) (time
 func (f *follower) view(v observation, term followedTerm, to follow.Target) follow.View {
 	local, state, published := f.memory.State(), v.records.Failover.Value, v.records.Status.Value
 	before, known := v.records.History.Value.Find(f.server.following.Term)
+	unfinishedCopy := local.Copying && v.data == role.DataIncomplete
+	cleanlyStopped := v.server.Ended() && v.disk.Clean
+	mayBeMember := !f.settings.NoSync && !f.settings.cascades()
 	view := follow.View{
-		Replica: f.replicaState(v), Now: f.cfg.Clock.Now(), Timing: f.cfg.Timing, Data: v.data,
+		Replica: f.replicaState(v),
+		Now:     f.cfg.Clock.Now(),
+		Timing:  f.cfg.Timing,
+		Data:    v.data,
 		// The old data is recognized by its clean shutdown, which a copy never has before it has run.
-		Untouched: local.Copying && v.data == role.DataIncomplete && v.server.Ended() && v.disk.Clean,
-		Aside:     f.oldData(v.server.Ended() && v.disk.Kept, term.ID), CloneRequested: f.cloneRequested(v.records), MinRecoveryPoint: local.Floor, DivergedTimeline: local.Strayed,
-		Crashed: local.Crashed, Ahead: local.Ahead, GivenUp: safeguard.GivenUp(local, v.records),
-		Term: term.ID, Leader: term.Primary, Timeline: term.Timeline, SameTimeline: known && before.Timeline == term.Timeline,
-		Promoted: term.SwitchAt != 0, Barred: local.Bars(term.ID, term.election.Nonce),
-		UpstreamNode: to.Node, Upstream: to.Upstream,
-		Recorded: v.recorded().InD(f.self()), Counts: !f.settings.Relaxed && !f.settings.NoSync && !f.settings.cascades(),
-		CommitsWait: f.commitsWait(v.records), ElectionOpen: state.Open(),
-		Offers: f.cloneSources(v.records, term), Published: pg.Position{Timeline: term.Timeline},
+		Untouched:        unfinishedCopy && cleanlyStopped,
+		Aside:            f.oldData(v.server.Ended() && v.disk.Kept, term.ID),
+		CloneRequested:   f.cloneRequested(v.records),
+		MinRecoveryPoint: local.Floor,
+		DivergedTimeline: local.Strayed,
+		Crashed:          local.Crashed,
+		Ahead:            local.Ahead,
+		GivenUp:          safeguard.GivenUp(local, v.records),
+
+		Term:         term.ID,
+		Leader:       term.Primary,
+		Timeline:     term.Timeline,
+		SameTimeline: known && before.Timeline == term.Timeline,
+		Promoted:     term.SwitchAt != 0,
+		Barred:       local.Bars(term.ID, term.election.Nonce),
+		UpstreamNode: to.Node,
+		Upstream:     to.Upstream,
+
+		Recorded:     v.recorded().InD(f.self()),
+		Counts:       mayBeMember && !f.settings.Relaxed,
+		CommitsWait:  f.commitsWait(v.records),
+		ElectionOpen: state.Open(),
+		Offers:       f.cloneSources(v.records, term),
+		Published:    pg.Position{Timeline: term.Timeline},
 	}
 	if local.Creating {
 		view.Data = role.DataIncomplete

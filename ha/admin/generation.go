@@ -154,16 +154,22 @@ func (o *Operator) ReplaceData(ctx context.Context, r Replacement) (record.Gener
 	return made, err
 }
 
+// otherRunningNodes returns the sorted names of the other nodes whose agent or server is running.
+func otherRunningNodes(now record.Cluster, node string) []string {
+	names := slices.Clone(now.Alive)
+	for _, h := range now.Members {
+		names = append(names, h.Name)
+	}
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == node })
+}
+
 // notReplaceable explains why the data cannot be replaced now and what to do, or returns "".
 func notReplaceable(now record.Cluster, r Replacement) string {
 	state, recorded, node := now.Failover.Value, now.Quorum.Value, r.Member.Node
-	var others []string
-	for _, h := range now.Members {
-		if h.Name != node {
-			others = append(others, h.Name)
-		}
-	}
-	others = slices.Compact(slices.Sorted(slices.Values(append(others, slices.DeleteFunc(slices.Clone(now.Alive), func(n string) bool { return n == node })...))))
+	others, isUpgrade := otherRunningNodes(now, node), r.Cause == record.GenerationUpgraded
+	anotherHasWon := state.Phase == record.PhaseWon && state.Winner != r.Before
+	keptWritable := cmp.Or(now.Maintenance.Master.Value, recorded.Primary.Node)
 	switch {
 	case len(now.Errs) > 0:
 		return "some records are unreadable: " + now.Errs[0].Error()
@@ -175,12 +181,12 @@ func notReplaceable(now record.Cluster, r Replacement) string {
 		return now.Leader.Holder + " is the leader; stop pghad there first"
 	case now.Leader.Held():
 		return "this node's leader lock has not expired yet"
-	case r.Cause == record.GenerationUpgraded && state.Phase == record.PhaseWon && state.Winner != r.Before:
+	case isUpgrade && anotherHasWon:
 		return state.Winner.Node + " is about to become the leader"
-	case r.Cause != record.GenerationUpgraded && len(others) > 0:
+	case !isUpgrade && len(others) > 0:
 		return "stop pghad on all other nodes first: " + strings.Join(others, ", ")
-	case now.Maintenance.On() && cmp.Or(now.Maintenance.Master.Value, recorded.Primary.Node) != node:
-		return fmt.Sprintf("maintenance mode is on and keeps PostgreSQL on %s writable; turn it off first", cmp.Or(now.Maintenance.Master.Value, recorded.Primary.Node))
+	case now.Maintenance.On() && keptWritable != node:
+		return fmt.Sprintf("maintenance mode is on and keeps PostgreSQL on %s writable; turn it off first", keptWritable)
 	}
 	return ""
 }

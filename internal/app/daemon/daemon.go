@@ -239,34 +239,14 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	})
 	warnings := watchWarnings(changes.current.Load, controller, store, certificates, logger)
 	warmer := newWarmer(changes, server, logger)
-	node, collector, err := metrics.NewNode(ha.NodeConfig{
-		DrainingClients: peerAPI.drainingClients,
-		AfterDrain:      run.AfterDrain,
-		Warmth:          warmer.Percent,
-
-		Namespace:     cfg.Namespace,
-		Cluster:       cfg.Cluster,
-		Name:          cfg.Node,
-		Store:         store,
-		Postgres:      wrapped,
-		Disk:          disk,
-		Peers:         peerAPI.peers(),
-		Host:          at.host,
-		Port:          at.port,
-		APIURL:        peerAPI.address(),
-		Place:         local.Place(cfg),
-		Timing:        cfg.Timing.HA(),
-		Mode:          quorum.Mode(cfg.Mode),
-		Bootstrap:     cfg.Bootstrap,
-		Existing:      cfg.BootstrapFrom == config.FromExisting,
-		Standby:       cfg.BootstrapFrom == config.FromStandby,
-		Version:       opts.Version,
-		CodedWarnings: func() []pg.Warning { return append(warnings.current(), run.Warnings()...) },
-		Logger:        logger,
-		Events:        opts.Extensions.events(changes.notifyRecord, peerAPI.publishStatus),
-		Effects:       start.grace.DelayElections(systemd.effects()),
-		Policy:        opts.Extensions.policy(run.Policy(ctx, cfg)),
-	})
+	parts := a.nodeConfig(cfg, peerAPI)
+	parts.Postgres, parts.Disk = wrapped, disk
+	parts.AfterDrain, parts.Warmth = run.AfterDrain, warmer.Percent
+	parts.CodedWarnings = func() []pg.Warning { return append(warnings.current(), run.Warnings()...) }
+	parts.Events = opts.Extensions.events(changes.notifyRecord, peerAPI.publishStatus)
+	parts.Effects = start.grace.DelayElections(systemd.effects())
+	parts.Policy = opts.Extensions.policy(run.Policy(ctx, cfg))
+	node, collector, err := metrics.NewNode(parts)
 	if err == nil {
 		err = node.Reconfigure(nodeSettings(cfg, nil))
 	}
@@ -300,20 +280,9 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 		"api", cmp.Or(peerAPI.address(), "none"))
 	changes.hooks = hooks
 	loopbacks := &loopbackWatch{cfg: cfg, at: at, store: store, logger: logger}
-	if hasMark(cfg, local.ReleaseFile) { // After a fallback, the cluster may exist, and no bootstrap would do this.
-		if err := server.TakeOver(ctx, adoptionConfig(cfg)); err != nil {
-			return fmt.Errorf("node %s: %w", cfg.Node, err)
-		}
-		if err := durable.Remove(filepath.Join(cfg.Postgres.StateDir, local.ReleaseFile)); err != nil {
-			return err
-		}
-	}
-	if start.takesOver { // This comes last, because clients cannot write from here until the node becomes the leader.
-		logger.InfoContext(ctx, "restarting PostgreSQL to take it over from Patroni", "patroni", cfg.Existing.Patroni)
-		if err := server.TakeOver(ctx, adoptionConfig(cfg)); err != nil {
-			return fmt.Errorf("node %s: %w", cfg.Node, err)
-		}
-		found = false
+	// This comes last, because clients cannot write from here until the node becomes the leader.
+	if err := a.takeOver(ctx, start, server); err != nil {
+		return fmt.Errorf("node %s: %w", cfg.Node, err)
 	}
 	if hasData {
 		replace.ResumePrimary(ctx, cfg, store, disk, server.Controller, logger)
@@ -333,19 +302,64 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 			}
 		},
 		func(ctx context.Context) { runTrimmer(ctx, logger) })
+	return a.finishNode(ctx, cfg, controller, !found || start.takesOver, err)
+}
+
+// nodeConfig returns the settings of the node that do not depend on its components.
+func (a *agent) nodeConfig(cfg *config.Config, peerAPI *peerAPI) ha.NodeConfig {
+	return ha.NodeConfig{
+		Namespace:       cfg.Namespace,
+		Cluster:         cfg.Cluster,
+		Name:            cfg.Node,
+		Store:           a.store,
+		Peers:           peerAPI.peers(),
+		DrainingClients: peerAPI.drainingClients,
+		Host:            a.at.host,
+		Port:            a.at.port,
+		APIURL:          peerAPI.address(),
+		Place:           local.Place(cfg),
+		Timing:          cfg.Timing.HA(),
+		Mode:            quorum.Mode(cfg.Mode),
+		Bootstrap:       cfg.Bootstrap,
+		Existing:        cfg.BootstrapFrom == config.FromExisting,
+		Standby:         cfg.BootstrapFrom == config.FromStandby,
+		Version:         a.Version,
+		Logger:          a.Logger,
+	}
+}
+
+// takeOver adopts a server that Patroni or its previous service has run, if there is one.
+func (a *agent) takeOver(ctx context.Context, start startConfig, server bootstrapController) error {
+	cfg := start.config
+	if hasMark(cfg, local.ReleaseFile) { // After a fallback, the cluster may exist, and no bootstrap would do this.
+		if err := server.TakeOver(ctx, adoptionConfig(cfg)); err != nil {
+			return err
+		}
+		return durable.Remove(filepath.Join(cfg.Postgres.StateDir, local.ReleaseFile))
+	}
+	if !start.takesOver {
+		return nil
+	}
+	a.Logger.InfoContext(ctx, "restarting PostgreSQL to take it over from Patroni", "patroni", cfg.Existing.Patroni)
+	return server.TakeOver(ctx, adoptionConfig(cfg))
+}
+
+// finishNode cleans up after a node that has ended with err.
+func (a *agent) finishNode(ctx context.Context, cfg *config.Config, controller nodeController, startedServer bool, err error) error {
+	_, hasData := controller.(bootstrapController)
 	if runs, unknown := serverRunning(cfg); hasData && unknown == nil && !runs {
 		if err := succession.NoteEnd(context.WithoutCancel(ctx), cfg); err != nil {
-			logger.DebugContext(ctx, "could not record the final WAL position of the data", "error", err)
+			a.Logger.DebugContext(ctx, "could not record the final WAL position of the data", "error", err)
 		}
 	}
 	if err != nil {
 		err = fmt.Errorf("node %s: %w", cfg.Node, err)
-		if !found && !errors.Is(err, replace.ErrReplaced) { // Do not leave a server running that this process started.
+		if startedServer && !errors.Is(err, replace.ErrReplaced) { // Do not leave a server running that this process started.
 			err = errors.Join(err, stopServer(controller))
 		}
 		return err
 	}
-	logger.Info("node stopped", "cluster", cfg.Cluster, "node", cfg.Node)
+	a.Logger.Info("node stopped", "cluster", cfg.Cluster, "node", cfg.Node)
 	return nil
 }
 
