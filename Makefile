@@ -27,13 +27,18 @@ test: ## run the unit tests, a sample of the simulations, and real servers and c
 exhaustive: ## run the cases that make test leaves out, and the race detector
 	@scripts/test --exhaustive
 
-prove: ## run the slow tests (PART=... TIME=3m selects some; PART=--list lists them)
+prove: ## run the slow tests (PART=... selects groups or parts, and TIME=3m shortens them; PART=--list lists them)
 	@scripts/prove $(if $(TIME),--for $(TIME)) $(PART)
 
 bench: ## compare downtime with Patroni and pg_auto_failover, and write docs/benchmarks.md and the README's table (as root; ARGS=...)
+ifeq ($(ARGS),-procedures)
+	@scripts/install-deps test && scripts/install-deps package && scripts/postgres-versions --install 17 18
+	PGHAD_PROVE=1 scripts/go test -v -timeout 0 ./internal/test/integration/clients -run 'Test(Upgrade|Restore)Pause' -large -events 3
+else
 	@scripts/install-deps bench || echo 'bench: continuing without the missing dependencies' >&2
 	@patroni=$$(scripts/patroni) || echo "bench: continuing with the installed Patroni" >&2; \
 	scripts/go run ./test/bench $${patroni:+-patroni "$$patroni"} $(ARGS)
+endif
 
 build: ## build bin/pghad, bin/pghad-guard and, with a C compiler, the PostgreSQL module
 	scripts/go build -o bin/pghad ./cmd/pghad

@@ -17,7 +17,7 @@ import (
 // headers fail.
 func TestMutants(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clients")
+	prove.Only(t, "applications")
 	testbed.NeedPostgres(t)
 	patches, err := filepath.Glob("testdata/mutants/*.patch")
 	require.NoError(t, err)

@@ -1,9 +1,10 @@
-# Every change runs .ci/run and a vulnerability check. The weekly schedule also runs each part of `make prove`.
+# Every change runs .ci/run and a vulnerability check. Weekly and manual runs add each part of `make prove`.
 name: test
 on:
   push:
     branches: [main]
   pull_request:
+  workflow_dispatch:
   schedule:
     - cron: "17 4 * * 1"
 
@@ -19,10 +20,13 @@ jobs:
       - uses: actions/setup-go@v5
         with:
           go-version-file: go.mod
-      - run: .ci/run
+      # Network namespaces need root, and a skipped test fails the run.
+      - run: sudo --preserve-env env "PATH=$PATH" .ci/run
+      - name: Run each short benchmark once
+        run: sudo --preserve-env env "PATH=$PATH" scripts/go test -short -run '^$' -bench . -benchtime 1x ./...
 
   parts:
-    if: github.event_name == 'schedule'
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     outputs:
       names: ${{ steps.list.outputs.names }}
@@ -41,13 +45,15 @@ jobs:
         part: ${{ fromJSON(needs.parts.outputs.names) }}
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # Some tests build earlier releases.
+      - run: chmod o+x "$HOME" # PostgreSQL's user runs binaries from the checkout.
+      - run: sudo apt-get update && sudo apt-get install -y debian-archive-keyring
       - uses: actions/setup-go@v5
         with:
           go-version-file: go.mod
       # Network namespaces and systemd containers need root.
       - run: sudo --preserve-env env "PATH=$PATH" make prove PART=${{ matrix.part }}
-        env:
-          DEBIAN_MIRROR: ${{ vars.DEBIAN_MIRROR }} # see CONTRIBUTING.md
 
   vulnerabilities:
     runs-on: ubuntu-24.04

@@ -3,7 +3,6 @@ package etcd_test
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"net"
 	"os"
 	"os/exec"
@@ -25,6 +24,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/etcd"
+	"github.com/pghad/pghad/internal/test/storetest"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -142,6 +142,8 @@ func serveFake(t *testing.T, f *fakeServer, l net.Listener) *grpc.Server {
 	return server
 }
 
+var requireOnly = storetest.RequireOnly
+
 func open(t *testing.T, cfg etcd.Config) *etcd.Store {
 	t.Helper()
 	s, err := etcd.Open(t.Context(), cfg)
@@ -250,19 +252,7 @@ func TestErrorClassification(t *testing.T) {
 			f := &fakeServer{answer: func(context.Context) error { return tc.answer }}
 			_, endpoint := startFake(t, f)
 			s := open(t, etcd.Config{Endpoints: []string{endpoint}})
-
-			_, err := dcs.Put(t.Context(), s, "/k", nil)
-			requireOnly(t, err, tc.write)
-			require.EqualValues(t, 1, f.calls.Load(), "a write must be sent only once")
-			require.Equal(t, !errors.Is(tc.write, dcs.ErrAmbiguous), dcs.SurelyNotDone(err))
-
-			read := dcs.ErrUnavailable
-			if errors.Is(tc.write, dcs.ErrInvalid) || errors.Is(tc.write, dcs.ErrDenied) {
-				read = tc.write
-			}
-			_, err = s.Get(t.Context(), "/k")
-			requireOnly(t, err, read)
-			require.EqualValues(t, 2, f.calls.Load(), "a read must be sent only once")
+			storetest.RequireClass(t, s, tc.write, f.calls.Load)
 		})
 	}
 }
@@ -303,20 +293,6 @@ func TestErrorHints(t *testing.T) {
 		_, endpoint := startFake(t, f)
 		_, err := dcs.Put(t.Context(), open(t, etcd.Config{Endpoints: []string{endpoint}}), "/k", []byte("v"))
 		require.ErrorContains(t, err, want)
-	}
-}
-
-// requireOnly asserts that err wraps want and no other sentinel of package dcs.
-func requireOnly(t *testing.T, err, want error) {
-	t.Helper()
-	for _, sentinel := range []error{
-		dcs.ErrNotFound, dcs.ErrConflict, dcs.ErrSessionLost, dcs.ErrUnavailable, dcs.ErrDenied, dcs.ErrAmbiguous, dcs.ErrInvalid, dcs.ErrClosed,
-	} {
-		if errors.Is(want, sentinel) {
-			require.ErrorIs(t, err, sentinel)
-		} else {
-			require.NotErrorIs(t, err, sentinel)
-		}
 	}
 }
 
@@ -406,76 +382,6 @@ func TestRenewalUnderDeposedLeader(t *testing.T) {
 	}
 }
 
-// TestInterruptedCall verifies the errors of calls that are interrupted after the server has
-// received them.
-func TestInterruptedCall(t *testing.T) {
-	t.Parallel()
-	for _, tc := range []struct {
-		name      string
-		interrupt func(cancel context.CancelFunc, server *grpc.Server, s *etcd.Store)
-		write     error
-		read      error
-	}{
-		{
-			"context canceled",
-			func(cancel context.CancelFunc, _ *grpc.Server, _ *etcd.Store) { cancel() },
-			dcs.ErrAmbiguous, context.Canceled,
-		},
-		{
-			"connection breaks",
-			func(_ context.CancelFunc, server *grpc.Server, _ *etcd.Store) { go server.Stop() },
-			dcs.ErrAmbiguous, dcs.ErrUnavailable,
-		},
-		{
-			"store is closed",
-			func(_ context.CancelFunc, _ *grpc.Server, s *etcd.Store) { _ = s.Close() },
-			dcs.ErrAmbiguous, dcs.ErrClosed,
-		},
-	} {
-		for _, write := range []bool{true, false} {
-			name := tc.name + " during a read"
-			if write {
-				name = tc.name + " during a write"
-			}
-			t.Run(name, func(t *testing.T) {
-				t.Parallel()
-				received := make(chan struct{})
-				f := &fakeServer{answer: func(ctx context.Context) error {
-					close(received)
-					<-ctx.Done()
-					return ctx.Err()
-				}}
-				server, endpoint := startFake(t, f)
-				s := open(t, etcd.Config{Endpoints: []string{endpoint}})
-				ctx, cancel := context.WithCancel(t.Context())
-				defer cancel()
-				result := make(chan error, 1)
-				go func() {
-					if write {
-						_, err := dcs.Put(ctx, s, "/k", nil)
-						result <- err
-						return
-					}
-					_, err := s.Get(ctx, "/k")
-					result <- err
-				}()
-				<-received
-				tc.interrupt(cancel, server, s)
-				err := <-result
-				switch {
-				case write:
-					requireOnly(t, err, tc.write)
-				case errors.Is(tc.read, context.Canceled):
-					requireOnly(t, err, nil)
-					require.ErrorIs(t, err, context.Canceled)
-				default:
-					requireOnly(t, err, tc.read)
-				}
-			})
-		}
-	}
-}
-
 // TestUnreachableServer verifies that a write that never reached a connection is reported as
 // definitely not applied.
 func TestUnreachableServer(t *testing.T) {
@@ -549,4 +455,18 @@ func TestOpenRejectsInvalidConfig(t *testing.T) {
 	cancel()
 	_, err := etcd.Open(ctx, etcd.Config{Endpoints: []string{"a:1"}})
 	require.ErrorIs(t, err, context.Canceled)
+}
+
+func TestInterruptedCall(t *testing.T) {
+	t.Parallel()
+	storetest.Interrupted(t, func(t *testing.T, received chan<- struct{}) (dcs.Store, func()) {
+		t.Helper()
+		f := &fakeServer{answer: func(ctx context.Context) error {
+			close(received)
+			<-ctx.Done()
+			return ctx.Err()
+		}}
+		server, endpoint := startFake(t, f)
+		return open(t, etcd.Config{Endpoints: []string{endpoint}}), func() { go server.Stop() }
+	})
 }

@@ -203,7 +203,7 @@ func TestConformance(t *testing.T) {
 
 func TestConformanceOfThreeMembers(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "stores")
+	prove.Only(t, "ensembles")
 	for name, binary := range versions {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

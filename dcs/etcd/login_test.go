@@ -116,7 +116,7 @@ func TestLimitedUser(t *testing.T) {
 // a busy host, the tokens can expire before they are used.
 func TestTokensExpire(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "stores")
+	prove.Only(t, "ensembles")
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	require.NoError(t, err)
 	public, err := x509.MarshalPKIXPublicKey(&key.PublicKey)

@@ -25,7 +25,10 @@ func TestKubeconfigIsReread(t *testing.T) {
 	access, err := kubernetes.FromKubeconfig(path, "")
 	require.NoError(t, err)
 	for _, step := range []struct{ server, user, want string }{
-		{"ours", "{", "first"}, {"ours", "token: second", "second"}, {"ours", "", "second"}, {"ours", "tokenFile: missing", "second"},
+		{"ours", "{", "first"},
+		{"ours", "token: second", "second"},
+		{"ours", "", "second"},
+		{"ours", "tokenFile: missing", "second"},
 		{"another", "token: foreign", "second"},
 	} {
 		write(step.server, step.user)

@@ -126,7 +126,7 @@ func (b *backend) Expire(ctx context.Context, id dcs.SessionID) error {
 
 func TestConformance(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "stores")
+	prove.Only(t, "ensembles")
 	server := testbed.StartPostgres(t, map[string]string{"max_connections": strconv.Itoa(400)})
 	dcstest.Run(t, dcstest.Harness[*backend]{
 		New:    func(t *testing.T) *backend { t.Helper(); return newBackend(t, server) },

@@ -21,7 +21,10 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/zk"
+	"github.com/pghad/pghad/internal/test/storetest"
 )
+
+var requireOnly = storetest.RequireOnly
 
 func open(t *testing.T, cfg zk.Config) *zk.Store {
 	t.Helper()
@@ -29,20 +32,6 @@ func open(t *testing.T, cfg zk.Config) *zk.Store {
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
 	return s
-}
-
-// requireOnly asserts that err wraps want and no other sentinel of package dcs.
-func requireOnly(t *testing.T, err, want error) {
-	t.Helper()
-	for _, sentinel := range []error{
-		dcs.ErrNotFound, dcs.ErrConflict, dcs.ErrSessionLost, dcs.ErrUnavailable, dcs.ErrDenied, dcs.ErrAmbiguous, dcs.ErrInvalid, dcs.ErrClosed,
-	} {
-		if errors.Is(want, sentinel) {
-			require.ErrorIs(t, err, sentinel)
-		} else {
-			require.NotErrorIs(t, err, sentinel)
-		}
-	}
 }
 
 // clientErrors lists every error that the client can return, with the dcs error expected for a
@@ -161,19 +150,7 @@ func TestServerErrorClassification(t *testing.T) {
 			t.Parallel()
 			f := &fakeServer{answer: only(opMulti, tc.code)}
 			s := open(t, zk.Config{Servers: []string{startFake(t, f)}})
-
-			_, err := dcs.Put(t.Context(), s, "/a/k", nil)
-			requireOnly(t, err, tc.write)
-			require.EqualValues(t, 1, f.multis.Load(), "a write must be sent only once")
-			require.Equal(t, !errors.Is(tc.write, dcs.ErrAmbiguous), dcs.SurelyNotDone(err))
-
-			read := dcs.ErrUnavailable
-			if errors.Is(tc.write, dcs.ErrInvalid) || errors.Is(tc.write, dcs.ErrDenied) {
-				read = tc.write
-			}
-			_, err = s.Get(t.Context(), "/a/k")
-			requireOnly(t, err, read)
-			require.EqualValues(t, 2, f.multis.Load(), "a read must be sent only once")
+			storetest.RequireClass(t, s, tc.write, f.multis.Load)
 		})
 	}
 }
@@ -213,78 +190,6 @@ func TestCommitRetryLimit(t *testing.T) {
 	_, err = dcs.Put(ctx, s, "/a/k", nil)
 	require.ErrorIs(t, err, context.Canceled)
 	require.LessOrEqual(t, f.multis.Load(), int64(3), "nothing may be sent after cancellation")
-}
-
-// TestInterruptedCall verifies the errors of calls that are interrupted after the server has
-// received them.
-func TestInterruptedCall(t *testing.T) {
-	t.Parallel()
-	for _, tc := range []struct {
-		name      string
-		interrupt func(cancel context.CancelFunc, f *fakeServer, s *zk.Store)
-		write     error
-		read      error
-	}{
-		{
-			"context canceled",
-			func(cancel context.CancelFunc, _ *fakeServer, _ *zk.Store) { cancel() },
-			dcs.ErrAmbiguous, context.Canceled,
-		},
-		{
-			"connection breaks",
-			func(_ context.CancelFunc, f *fakeServer, _ *zk.Store) { f.stop() },
-			dcs.ErrAmbiguous, dcs.ErrUnavailable,
-		},
-		{
-			"store is closed",
-			func(_ context.CancelFunc, _ *fakeServer, s *zk.Store) { _ = s.Close() },
-			dcs.ErrAmbiguous, dcs.ErrClosed,
-		},
-	} {
-		for _, write := range []bool{true, false} {
-			name := tc.name + " during a read"
-			if write {
-				name = tc.name + " during a write"
-			}
-			t.Run(name, func(t *testing.T) {
-				t.Parallel()
-				received := make(chan struct{})
-				f := &fakeServer{}
-				f.answer = func(op int32, body []byte) int32 {
-					if op == opMulti {
-						close(received)
-						return noReply
-					}
-					return only(opMulti, 0)(op, body)
-				}
-				s := open(t, zk.Config{Servers: []string{startFake(t, f)}})
-				ctx, cancel := context.WithCancel(t.Context())
-				defer cancel()
-				result := make(chan error, 1)
-				go func() {
-					if write {
-						_, err := dcs.Put(ctx, s, "/k", nil)
-						result <- err
-						return
-					}
-					_, err := s.Get(ctx, "/k")
-					result <- err
-				}()
-				<-received
-				tc.interrupt(cancel, f, s)
-				err := <-result
-				switch {
-				case write:
-					requireOnly(t, err, tc.write)
-				case errors.Is(tc.read, context.Canceled):
-					requireOnly(t, err, nil)
-					require.ErrorIs(t, err, context.Canceled)
-				default:
-					requireOnly(t, err, tc.read)
-				}
-			})
-		}
-	}
 }
 
 // TestUnreachableServer verifies that a write that never reached the client is reported as
@@ -399,4 +304,19 @@ func TestOpenRejectsInvalidConfig(t *testing.T) {
 	cancel()
 	_, err := zk.Open(ctx, zk.Config{Servers: []string{"a"}})
 	require.ErrorIs(t, err, context.Canceled)
+}
+
+func TestInterruptedCall(t *testing.T) {
+	t.Parallel()
+	storetest.Interrupted(t, func(t *testing.T, received chan<- struct{}) (dcs.Store, func()) {
+		t.Helper()
+		f := &fakeServer{answer: func(op int32, body []byte) int32 {
+			if op == opMulti {
+				close(received)
+				return noReply
+			}
+			return only(opMulti, 0)(op, body)
+		}}
+		return open(t, zk.Config{Servers: []string{startFake(t, f)}}), f.stop
+	})
 }

@@ -119,7 +119,7 @@ func TestConformance(t *testing.T) {
 
 func TestConformanceOfThreeMembers(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "stores")
+	prove.Only(t, "ensembles")
 	e := testbed.StartZooKeeperEnsemble(t, 3, minTimeout)
 	dcstest.Run(t, harness(threeMemberCluster{
 		&cluster{t: t, network: newNetwork(e.Addresses()...), members: e.Members()}, e,

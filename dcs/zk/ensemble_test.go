@@ -23,7 +23,7 @@ import (
 // the follower never gets to report the activity to the leader.
 func TestRenewalSurvivesFollowerLoss(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "stores")
+	prove.Only(t, "ensembles")
 	// With long ticks, followers report to the leader rarely.
 	e := testbed.StartZooKeeperEnsemble(t, 3, "tickTime=1500", "syncLimit=20")
 	leader, others, err := e.Leader(t.Context())
@@ -105,7 +105,7 @@ func sleep(ctx context.Context, d time.Duration) error {
 // and committed a write. It verifies that the old leader returns no stale data when it resumes.
 func TestDeposedLeaderServesNoReads(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "stores")
+	prove.Only(t, "ensembles")
 	// A long session timeout keeps the connections open during the pause.
 	e := testbed.StartZooKeeperEnsemble(t, 3, "minSessionTimeout=60000")
 	leader, others, err := e.Leader(t.Context())
@@ -156,7 +156,7 @@ func putAgain(t *testing.T, s dcs.Store, last *dcs.Revision) (err error) {
 // TestEnsemble injects a series of member failures into one ensemble.
 func TestEnsemble(t *testing.T) { //nolint:tparallel // the subtests share the ensemble
 	t.Parallel()
-	prove.Only(t, "stores")
+	prove.Only(t, "ensembles")
 	e := testbed.StartZooKeeperEnsemble(t, 3)
 	for _, part := range []struct {
 		name string

@@ -84,7 +84,7 @@ func TestPasswordRotation(t *testing.T) {
 // TestCARotation replaces the server's CA while a session is open.
 func TestCARotation(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "stores")
+	prove.Only(t, "ensembles")
 	before, after := testbed.NewAuthority(t, "authority"), testbed.NewAuthority(t, "authority")
 	keys, trust := stores(t, before)
 	server := testbed.StartZooKeeper(t,

@@ -32,22 +32,22 @@ func TestWriteConfig(t *testing.T) {
 		wrote, err := o.WriteConfig(t.Context(), read, configValues("async"), "jo")
 		require.NoError(t, err)
 		require.EqualValues(t, 1, wrote.Version)
-		require.Equal(t, wrote.Nonce, d.records().Config.Value.Nonce)
-		require.Equal(t, "jo", d.records().Config.Value.By)
+		require.Equal(t, wrote.Nonce, d.Records().Config.Value.Nonce)
+		require.Equal(t, "jo", d.Records().Config.Value.By)
 
 		_, err = o.WriteConfig(t.Context(), read, configValues("quorum"), "jim")
 		require.ErrorIs(t, err, dcs.ErrConflict, "the record was read before the first write")
-		require.JSONEq(t, `"async"`, string(d.records().Config.Value.Values["mode"]))
+		require.JSONEq(t, `"async"`, string(d.Records().Config.Value.Values["mode"]))
 
 		// A restored store has an older version than the nodes have applied.
-		d.put(map[string]any{d.keys.Member("b"): record.Member{Format: 1, Config: &record.ConfigState{Version: 7}}})
+		d.Put(map[string]any{d.keys.Member("b"): record.Member{Format: 1, Config: &record.ConfigState{Version: 7}}})
 		read, err = o.Config(t.Context())
 		require.NoError(t, err)
 		wrote, err = o.WriteConfig(t.Context(), read, configValues("quorum"), "jim")
 		require.NoError(t, err)
 		require.EqualValues(t, 8, wrote.Version)
 
-		d.put(map[string]any{d.keys.Config(): `{"format":99}`})
+		d.Put(map[string]any{d.keys.Config(): `{"format":99}`})
 		read, err = o.Config(t.Context())
 		require.NoError(t, err)
 		require.ErrorIs(t, read.Err, record.ErrNewer)
@@ -90,7 +90,7 @@ func TestWriteConfigWithoutReply(t *testing.T) {
 					return storefault.Fault{}
 				}
 				done = true
-				d.put(map[string]any{d.keys.Config(): record.Config{Format: 1, Version: 1, Nonce: "other"}})
+				d.Put(map[string]any{d.keys.Config(): record.Config{Format: 1, Version: 1, Nonce: "other"}})
 				return storefault.Fault{Mute: true}
 			}
 		}, dcs.ErrConflict, false},
@@ -103,7 +103,7 @@ func TestWriteConfigWithoutReply(t *testing.T) {
 				if sent++; sent == 1 {
 					return storefault.Fault{Mute: true}
 				}
-				d.put(map[string]any{d.keys.Config(): record.Config{Format: 1, Version: 2, Nonce: "other"}})
+				d.Put(map[string]any{d.keys.Config(): record.Config{Format: 1, Version: 2, Nonce: "other"}})
 				return storefault.Fault{}
 			}
 		}, dcs.ErrAmbiguous, false},
@@ -120,7 +120,7 @@ func TestWriteConfigWithoutReply(t *testing.T) {
 				wrote, err := o.WriteConfig(t.Context(), read, configValues("async"), "jo")
 				store.SetRule(nil)
 				time.Sleep(2 * time.Minute) // let delayed writes arrive
-				now := d.records().Config.Value
+				now := d.Records().Config.Value
 				require.Equal(t, tt.present, now.Values["mode"] != nil)
 				if tt.is == nil {
 					require.NoError(t, err)
@@ -148,17 +148,17 @@ func TestAwaitConfig(t *testing.T) {
 		go func() {
 			for _, host := range []string{"a", "b"} {
 				time.Sleep(time.Second)
-				d.put(map[string]any{d.keys.Member(host): record.Member{Format: 1, Config: &record.ConfigState{Version: 1}}})
+				d.Put(map[string]any{d.keys.Member(host): record.Member{Format: 1, Config: &record.ConfigState{Version: 1}}})
 			}
 			time.Sleep(time.Second)
-			d.put(map[string]any{d.keys.Member("c"): record.Member{Format: 1, Config: &record.ConfigState{Problem: admin.ConfigProblem(1, "too much")}}})
+			d.Put(map[string]any{d.keys.Member("c"): record.Member{Format: 1, Config: &record.ConfigState{Problem: admin.ConfigProblem(1, "too much")}}})
 		}()
 		view, err := o.AwaitConfig(t.Context(), wrote.Version, func(waiting []string) { waited = append(waited, waiting) })
 		require.NoError(t, err)
 		require.Equal(t, [][]string{{"a", "b", "c"}, {"b", "c"}, {"c"}, nil}, waited)
 		require.Equal(t, "version 1: too much", view.Nodes[2].Problem)
 
-		d.put(map[string]any{d.keys.Config(): record.Config{Format: 1, Version: 3}})
+		d.Put(map[string]any{d.keys.Config(): record.Config{Format: 1, Version: 3}})
 		_, err = o.AwaitConfig(t.Context(), 2, nil)
 		require.ErrorIs(t, err, admin.ErrOvertaken)
 	})

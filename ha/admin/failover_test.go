@@ -38,7 +38,7 @@ func TestOpenElectionWithoutReply(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				d := newFakeCluster(t)
-				d.put(map[string]any{d.keys.Leader(): nil})
+				d.Put(map[string]any{d.keys.Leader(): nil})
 				o, store := d.operator("o")
 				shown, err := o.PreviewFailover(t.Context(), admin.FailoverRequest{})
 				require.NoError(t, err)
@@ -49,7 +49,7 @@ func TestOpenElectionWithoutReply(t *testing.T) {
 					}
 					sent++
 					if state, ok := tt.between[sent]; ok {
-						d.put(map[string]any{d.keys.FailoverState(): state})
+						d.Put(map[string]any{d.keys.FailoverState(): state})
 					}
 					if sent > 1 {
 						return storefault.Fault{}
@@ -60,7 +60,7 @@ func TestOpenElectionWithoutReply(t *testing.T) {
 				require.ErrorIs(t, err, tt.is)
 				if tt.is == nil {
 					require.EqualValues(t, 9, id)
-					require.Equal(t, "jo", d.records().Failover.Value.Manager)
+					require.Equal(t, "jo", d.Records().Failover.Value.Manager)
 				}
 			})
 		})
@@ -79,21 +79,21 @@ func TestFailoverAfterARepair(t *testing.T) {
 		"both are lost":      {lost: []string{"a", "c"}},
 		"one is merely down": {lost: []string{"a"}, waits: true},
 		"one has returned": {lost: []string{"a", "c"}, waits: true, after: func(d *fakeCluster) {
-			d.put(map[string]any{d.keys.Member("c"): record.Member{Format: 1, Incarnation: "1"}})
+			d.Put(map[string]any{d.keys.Member("c"): record.Member{Format: 1, Incarnation: "1"}})
 		}},
 		"the repair is history": {lost: []string{"a", "c"}, waits: true, after: func(d *fakeCluster) {
-			d.put(map[string]any{d.keys.Quorum(): d.records().Quorum.Value})
+			d.Put(map[string]any{d.keys.Quorum(): d.Records().Quorum.Value})
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				d := newFakeCluster(t)
-				require.False(t, clusterstate.HasLostSessions(d.records()))
-				d.put(map[string]any{d.keys.Repair("r"): record.Repair{Format: 1, Node: "b", Lost: c.lost}})
-				require.True(t, clusterstate.LostLeader(d.records()))
-				require.True(t, clusterstate.HasLostSessions(d.records()))
-				d.put(map[string]any{
+				require.False(t, clusterstate.HasLostSessions(d.Records()))
+				d.Put(map[string]any{d.keys.Repair("r"): record.Repair{Format: 1, Node: "b", Lost: c.lost}})
+				require.True(t, clusterstate.LostLeader(d.Records()))
+				require.True(t, clusterstate.HasLostSessions(d.Records()))
+				d.Put(map[string]any{
 					d.keys.Leader(): nil, d.keys.Member("a"): nil, d.keys.Member("c"): nil,
 					d.keys.FailoverState(): record.FailoverState{Format: 1, ID: 9, Nonce: "n", Phase: record.PhaseFencing, Electorate: members},
 					d.keys.Vote(9, "b"):    record.Vote{Format: 1, ID: 9, Nonce: "n", Member: members[1]},
@@ -101,7 +101,7 @@ func TestFailoverAfterARepair(t *testing.T) {
 				if c.after != nil {
 					c.after(d)
 				}
-				require.False(t, clusterstate.HasLostSessions(d.records()))
+				require.False(t, clusterstate.HasLostSessions(d.Records()))
 				o, _ := d.operator("o")
 				began := time.Now()
 				_, err := o.AwaitVotes(t.Context(), 9, time.Minute, nil)
@@ -119,9 +119,9 @@ func TestDepose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newFakeCluster(t)
 		o, _ := d.operator("o")
-		leader := d.records().Leader.Holder
-		for _, m := range d.records().Quorum.Value.Members {
-			d.put(map[string]any{d.keys.Alive(m.Node): m.Node, d.keys.Member(m.Node): record.Member{Format: 1, Incarnation: m.Incarnation}})
+		leader := d.Records().Leader.Holder
+		for _, m := range d.Records().Quorum.Value.Members {
+			d.Put(map[string]any{d.keys.Alive(m.Node): m.Node, d.keys.Member(m.Node): record.Member{Format: 1, Incarnation: m.Incarnation}})
 		}
 		for _, refused := range []admin.FailoverRequest{{}, {Depose: true, Candidate: "b"}} {
 			_, err := o.PreviewFailover(t.Context(), refused)
@@ -136,19 +136,19 @@ func TestDepose(t *testing.T) {
 		outdated := preview(admin.FailoverRequest{Depose: true})
 		require.ErrorIs(t, o.DecideElection(t.Context(), outdated, admin.FailoverRequest{AllowLoss: true}), admin.ErrRefused)
 
-		alone := d.records().Quorum.Value
+		alone := d.Records().Quorum.Value
 		alone.K = 0
-		d.put(map[string]any{d.keys.Quorum(): alone})
+		d.Put(map[string]any{d.keys.Quorum(): alone})
 		_, err := o.OpenElection(t.Context(), outdated, "jo")
 		require.ErrorIs(t, err, dcs.ErrConflict)
 		_, err = o.PreviewFailover(t.Context(), admin.FailoverRequest{Depose: true})
 		require.ErrorIs(t, err, admin.ErrRefused)
-		require.True(t, d.records().Leader.Held())
+		require.True(t, d.Records().Leader.Held())
 
 		_, err = o.OpenElection(t.Context(), preview(admin.FailoverRequest{Depose: true, AllowLoss: true}), "jo")
 		require.NoError(t, err)
-		require.False(t, d.records().Leader.Held())
-		require.Equal(t, "deposed", d.records().Failover.Value.Cause)
+		require.False(t, d.Records().Leader.Held())
+		require.Equal(t, "deposed", d.Records().Failover.Value.Cause)
 	})
 }
 
@@ -158,7 +158,7 @@ func TestFailoverWithoutVote(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := newFakeCluster(t)
-		d.put(map[string]any{
+		d.Put(map[string]any{
 			d.keys.Leader(): nil, d.keys.Member("a"): nil,
 			d.keys.Member("c"):     record.Member{Format: 1, Incarnation: members[2].Incarnation, Role: "replica", Why: "could not read the WAL position"},
 			d.keys.FailoverState(): record.FailoverState{Format: 1, ID: 9, Nonce: "n", Phase: record.PhaseFencing, Electorate: members},
@@ -166,7 +166,7 @@ func TestFailoverWithoutVote(t *testing.T) {
 				Format: 1, ID: 9, Nonce: "n", Member: members[1], Position: pg.Position{Timeline: 3, LSN: 5}, HasPosition: true, MayWin: true,
 			},
 		})
-		verdict := clusterstate.Reading{Cluster: d.records()}.Judge()
+		verdict := clusterstate.Reading{Cluster: d.Records()}.Judge()
 		require.Contains(t, strings.Join(verdict.Details, "\n"), "pghad failover --allow-data-loss --to c")
 
 		o, _ := d.operator("o")
@@ -186,6 +186,6 @@ func TestFailoverWithoutVote(t *testing.T) {
 		shown, err := decide(admin.FailoverRequest{Candidate: "c", AllowLoss: true, WithoutVote: true})
 		require.NoError(t, err)
 		require.Equal(t, members[:1], shown.Override.Missing)
-		require.Equal(t, members[2], clusterstate.ChosenByOperator(d.records()))
+		require.Equal(t, members[2], clusterstate.ChosenByOperator(d.Records()))
 	})
 }

@@ -22,7 +22,7 @@ func stopped(t *testing.T, present ...string) *fakeCluster {
 	for _, node := range present {
 		delete(gone, d.keys.Member(node))
 	}
-	d.put(gone)
+	d.Put(gone)
 	return d
 }
 
@@ -43,11 +43,11 @@ func replacement(cause record.GenerationCause, node string) admin.Replacement {
 func TestReplaceData(t *testing.T) {
 	t.Parallel()
 	d := stopped(t, "b", "c")
-	d.put(map[string]any{d.keys.Maintenance(): string(record.MaintenanceOn), d.keys.MaintenanceMaster(): "a"})
+	d.Put(map[string]any{d.keys.Maintenance(): string(record.MaintenanceOn), d.keys.MaintenanceMaster(): "a"})
 	o := d.newOperator()
 	made, err := o.ReplaceData(t.Context(), replacement(record.GenerationUpgraded, "a"))
 	require.NoError(t, err)
-	now := d.records()
+	now := d.Records()
 	require.Equal(t, made, now.Generation.Value)
 	require.Equal(t, uint64(1), made.Number)
 	require.Equal(t, "7301234567890123456", made.Former)
@@ -68,7 +68,7 @@ func TestReplaceData(t *testing.T) {
 	again, err := o.ReplaceData(t.Context(), replacement(record.GenerationUpgraded, "a"))
 	require.NoError(t, err, "a retry after a lost reply must succeed")
 	require.Equal(t, made, again)
-	require.Equal(t, now.Quorum.Revision, d.records().Quorum.Revision)
+	require.Equal(t, now.Quorum.Revision, d.Records().Quorum.Revision)
 }
 
 // TestReplaceDataRefuses verifies that the data is not replaced if the cluster has continued, or
@@ -96,13 +96,13 @@ func TestReplaceDataRefuses(t *testing.T) {
 			t.Parallel()
 			d := stopped(t, c.present...)
 			if c.change != nil {
-				d.put(c.change(d))
+				d.Put(c.change(d))
 			}
-			before := d.records()
+			before := d.Records()
 			_, err := d.newOperator().ReplaceData(t.Context(), c.with)
 			require.ErrorIs(t, err, admin.ErrRefused)
-			require.Equal(t, before.Quorum, d.records().Quorum)
-			require.Equal(t, before.Initialize, d.records().Initialize)
+			require.Equal(t, before.Quorum, d.Records().Quorum)
+			require.Equal(t, before.Initialize, d.Records().Initialize)
 		})
 	}
 }
@@ -140,14 +140,14 @@ func TestReplaceDataIsVoid(t *testing.T) {
 			t.Parallel()
 			d := stopped(t)
 			if c.change != nil {
-				d.put(c.change(d))
+				d.Put(c.change(d))
 			}
 			r := replacement(record.GenerationRestored, "c")
 			r.LastTerm, r.Promised = c.last, c.promised
 			_, err := d.newOperator().ReplaceData(t.Context(), r)
 			require.Equal(t, c.void, errors.Is(err, admin.ErrOvertaken), err)
 			require.Equal(t, c.void, errors.Is(err, admin.ErrRefused), err)
-			require.Equal(t, c.void, d.records().Quorum.Value.Primary != r.Member)
+			require.Equal(t, c.void, d.Records().Quorum.Value.Primary != r.Member)
 		})
 	}
 }
@@ -168,13 +168,13 @@ func TestReplaceDataIsVoidAfterConflict(t *testing.T) {
 	t.Parallel()
 	d := stopped(t)
 	store := interceptedStore{d.cluster.Client("operator"), sync.OnceFunc(func() {
-		d.put(map[string]any{d.keys.History(): d.records().History.Value.With(record.Term{ID: 9, Primary: "b", Timeline: 5})})
+		d.Put(map[string]any{d.keys.History(): d.Records().History.Value.With(record.Term{ID: 9, Primary: "b", Timeline: 5})})
 	})}
 	o, err := admin.NewOperator(admin.OperatorConfig{Store: store, Keys: d.keys})
 	require.NoError(t, err)
 	_, err = o.ReplaceData(t.Context(), replacement(record.GenerationRestored, "c"))
 	require.ErrorIs(t, err, admin.ErrOvertaken)
-	require.False(t, d.records().Generation.Exists())
+	require.False(t, d.Records().Generation.Exists())
 }
 
 // A replacement that has taken effect is neither void nor applied again after a later one.
@@ -191,7 +191,7 @@ func TestReplaceDataRepeatedLater(t *testing.T) {
 	again, err := o.ReplaceData(t.Context(), first)
 	require.NoError(t, err)
 	require.Equal(t, made, again)
-	require.Equal(t, second.Member, d.records().Quorum.Value.Primary)
+	require.Equal(t, second.Member, d.Records().Quorum.Value.Primary)
 }
 
 func TestAnnounceVoid(t *testing.T) {
@@ -200,17 +200,17 @@ func TestAnnounceVoid(t *testing.T) {
 	o := d.newOperator()
 	require.NoError(t, o.Announce(t.Context(), "a", "restored", "op"))
 	require.NoError(t, o.AnnounceVoid(t.Context(), record.VoidReplacement{Node: "b"}))
-	require.NotNil(t, d.records().Generation.Value.Pending, "the replacement on a is still pending")
+	require.NotNil(t, d.Records().Generation.Value.Pending, "the replacement on a is still pending")
 	require.NoError(t, o.AnnounceVoid(t.Context(), record.VoidReplacement{Node: "a"}))
-	require.Nil(t, d.records().Generation.Value.Pending)
-	require.Equal(t, "a", d.records().Generation.Value.Void.Node)
+	require.Nil(t, d.Records().Generation.Value.Pending)
+	require.Equal(t, "a", d.Records().Generation.Value.Void.Node)
 	require.NoError(t, o.FinishGeneration(t.Context()))
-	require.Equal(t, record.Generation{Format: record.Format}, d.records().Generation.Value)
+	require.Equal(t, record.Generation{Format: record.Format}, d.Records().Generation.Value)
 
 	require.NoError(t, o.AnnounceVoid(t.Context(), record.VoidReplacement{Node: "a"}))
 	_, err := o.ReplaceData(t.Context(), replacement(record.GenerationRestored, "c"))
 	require.NoError(t, err)
-	require.Nil(t, d.records().Generation.Value.Void)
+	require.Nil(t, d.Records().Generation.Value.Void)
 }
 
 func TestFinishGeneration(t *testing.T) {
@@ -219,13 +219,13 @@ func TestFinishGeneration(t *testing.T) {
 	o := d.newOperator()
 	require.ErrorIs(t, o.FinishGeneration(t.Context()), admin.ErrRefused)
 	require.NoError(t, o.Announce(t.Context(), "a", "PostgreSQL 15 becomes 17", "op"))
-	require.Equal(t, "a", d.records().Generation.Value.Pending.Node)
+	require.Equal(t, "a", d.Records().Generation.Value.Pending.Node)
 	_, err := o.ReplaceData(t.Context(), replacement(record.GenerationRestored, "c"))
 	require.NoError(t, err)
-	require.Nil(t, d.records().Generation.Value.Pending)
-	require.True(t, d.records().Generation.Value.Keeps())
+	require.Nil(t, d.Records().Generation.Value.Pending)
+	require.True(t, d.Records().Generation.Value.Keeps())
 	require.NoError(t, o.FinishGeneration(t.Context()))
-	require.False(t, d.records().Generation.Value.Keeps())
+	require.False(t, d.Records().Generation.Value.Keeps())
 }
 
 func TestForgetCluster(t *testing.T) {

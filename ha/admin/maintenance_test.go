@@ -18,22 +18,22 @@ func TestMaintenanceAfterSwitchover(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			d := newFakeCluster(t)
 			o, _ := d.operator("o")
-			d.handOver()
+			d.HandOver()
 			enabled := make(chan error)
 			go func() { enabled <- o.EnableMaintenance(t.Context(), "") }()
 			time.Sleep(time.Second)
-			require.False(t, d.records().Maintenance.On())
+			require.False(t, d.Records().Maintenance.On())
 
 			following := record.Member{Format: 1, Incarnation: "1", Pledge: 9, Upstream: "b"}
 			former := following
 			if !follows {
 				former.Upstream = ""
 			}
-			d.put(map[string]any{d.keys.Member("a"): former, d.keys.Member("c"): following})
+			d.Put(map[string]any{d.keys.Member("a"): former, d.keys.Member("c"): following})
 			time.Sleep(time.Second)
-			require.Equal(t, follows, d.records().Maintenance.On())
+			require.Equal(t, follows, d.Records().Maintenance.On())
 			require.NoError(t, <-enabled)
-			require.True(t, d.records().Maintenance.On())
+			require.True(t, d.Records().Maintenance.On())
 		})
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -20,7 +19,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/switchover"
 	"github.com/pghad/pghad/ha/timing"
-	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/test/records"
 	"github.com/pghad/pghad/internal/test/storefault"
 	"github.com/pghad/pghad/pg"
 )
@@ -28,6 +27,7 @@ import (
 // fakeCluster holds the records of a healthy cluster: a is the leader in term 8 on timeline 4, and
 // b and c stream from it.
 type fakeCluster struct {
+	records.Cluster
 	t       *testing.T
 	cluster *memory.Cluster
 	admin   dcs.Store
@@ -43,58 +43,8 @@ func newFakeCluster(t *testing.T) *fakeCluster {
 	cluster := memory.New(memory.Config{Clock: clock.New()})
 	t.Cleanup(cluster.Close)
 	d := &fakeCluster{t: t, cluster: cluster, admin: cluster.Client("admin"), keys: keys}
-	d.put(map[string]any{
-		keys.Initialize(): "7301234567890123456",
-		keys.Leader():     "a",
-		keys.Quorum(): record.Quorum{
-			Format: 1, Version: 12, Nonce: "q", Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0], Members: members[1:], K: 1},
-		},
-		keys.FailoverState(): record.FailoverState{Format: 1, ID: 8, Nonce: "eight", Phase: record.PhaseTaken, Winner: members[0]},
-		keys.History():       record.History{{ID: 8, Primary: "a", Timeline: 4}},
-		keys.Status():        record.Status{Format: 1, Term: 8, Leader: "a", Flushed: 0x6000000, Gate: "open"},
-		keys.ReplicsInfo(): record.ReplicsInfo{Format: 1, Senders: []pg.Walsender{
-			{Name: "b.1", State: "streaming", Flush: 0x6000000, Replay: 0x5fff000},
-			{Name: "c.1", State: "streaming", Flush: 0x5000000, Replay: 0x5000000},
-		}},
-		keys.Alive("a"):  "a",
-		keys.Member("a"): record.Member{Format: 1, Role: "primary", Incarnation: "1", Priority: 1},
-		keys.Member("b"): record.Member{Format: 1, Role: "replica", Incarnation: "1", Priority: 1, Pledge: 8, Upstream: "a"},
-		keys.Member("c"): record.Member{Format: 1, Role: "replica", Incarnation: "1", Priority: 1, Pledge: 8, Upstream: "a"},
-	})
+	d.Cluster = records.New(t, d.admin, keys)
 	return d
-}
-
-// put writes records in one transaction. A string is written as is, nil deletes the key, and any
-// other value is encoded as JSON.
-func (d *fakeCluster) put(values map[string]any) {
-	d.t.Helper()
-	_, err := d.admin.Commit(context.Background(), txnOf(values))
-	require.NoError(d.t, err)
-}
-
-func txnOf(values map[string]any) dcs.Txn {
-	var txn dcs.Txn
-	for key, value := range values {
-		op := dcs.Op{Key: key}
-		switch v := value.(type) {
-		case nil:
-			op.Delete = true
-		case string:
-			op.Value = []byte(v)
-		default:
-			op.Value = record.Encode(v)
-		}
-		txn.Then = append(txn.Then, op)
-	}
-	slices.SortFunc(txn.Then, func(a, b dcs.Op) int { return len(a.Key) - len(b.Key) })
-	return txn
-}
-
-func (d *fakeCluster) records() record.Cluster {
-	d.t.Helper()
-	now, err := clusterstate.Read(context.Background(), d.admin, d.keys)
-	require.NoError(d.t, err)
-	return now
 }
 
 // operator returns an Operator with its own store connection, into which faults can be injected.
@@ -104,28 +54,6 @@ func (d *fakeCluster) operator(name string) (*admin.Operator, *storefault.Store)
 	o, err := admin.NewOperator(admin.OperatorConfig{Store: store, Keys: d.keys})
 	require.NoError(d.t, err)
 	return o, store
-}
-
-// advance moves the current switchover to the given phase, as the primary would.
-func (d *fakeCluster) advance(phase record.SwitchoverPhase, reason string) {
-	d.t.Helper()
-	now := d.records().Switchover.Value
-	now.Term, now.Target, now.Reason = 8, members[1], reason
-	d.put(map[string]any{d.keys.SwitchoverState(): string(phase), d.keys.SwitchoverMaster(): now})
-}
-
-// handOver makes b the primary of term 9.
-func (d *fakeCluster) handOver() {
-	d.t.Helper()
-	d.put(map[string]any{d.keys.Leader(): nil})
-	config := d.records().Quorum.Value
-	config.Config = config.After(members[1])
-	d.put(map[string]any{
-		d.keys.Leader():        "b",
-		d.keys.Quorum():        config,
-		d.keys.FailoverState(): record.FailoverState{Format: 1, ID: 9, Nonce: "nine", Phase: record.PhaseTaken, Winner: members[1]},
-		d.keys.History():       record.History{{ID: 8, Primary: "a", Timeline: 4}, {ID: 9, Primary: "b", Timeline: 5}},
-	})
 }
 
 // writesSwitchover matches the write that requests or cancels a switchover.
@@ -264,9 +192,9 @@ func TestCheckSwitchover(t *testing.T) {
 			t.Parallel()
 			d := newFakeCluster(t)
 			if tt.change != nil {
-				d.put(tt.change(d))
+				d.Put(tt.change(d))
 			}
-			err := admin.CheckSwitchover(d.records(), tt.to)
+			err := admin.CheckSwitchover(d.Records(), tt.to)
 			if tt.want == "" {
 				require.NoError(t, err)
 				return
@@ -284,8 +212,8 @@ func TestPreviewSwitchover(t *testing.T) {
 	preview, err := o.PreviewSwitchover(t.Context(), admin.SwitchoverRequest{})
 	require.NoError(t, err)
 	require.Equal(t, admin.SwitchoverPreview{From: "a", Term: 8, Timeline: 4, Target: "b", Candidates: []switchover.Candidate{
-		{Member: members[1], Streams: true, ReplayLag: 0x1000, Priority: 1},
-		{Member: members[2], Streams: true, Lag: 0x1000000, ReplayLag: 0x1000000, Priority: 1},
+		{Member: members[1], Streams: true, ReplayLag: 0x100, Priority: 1},
+		{Member: members[2], Streams: true, Lag: 0x1000000, ReplayLag: 0x2000000, Priority: 1},
 	}}, preview)
 	c, ok := preview.Candidate("c")
 	require.True(t, ok)
@@ -307,7 +235,7 @@ func TestPreviewNamesCopies(t *testing.T) {
 	from := func(address string) *record.Progress {
 		return &record.Progress{How: "clone", From: address, Done: 1, Total: 4}
 	}
-	d.put(map[string]any{
+	d.Put(map[string]any{
 		d.keys.Member("a"): record.Member{Format: 1, Role: "primary", Incarnation: "1", ConnURL: "postgres://10.0.0.1:5432/postgres"},
 		d.keys.Member("d"): record.Member{Format: 1, Progress: from("10.0.0.1:5432")},
 		d.keys.Member("e"): record.Member{Format: 1, Progress: from("10.0.0.2:5432")},
@@ -324,7 +252,7 @@ func TestScheduleSwitchover(t *testing.T) {
 		o, _ := d.operator("o")
 		id, err := o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{To: "c", By: "jo"})
 		require.NoError(t, err)
-		now := d.records()
+		now := d.Records()
 		require.Equal(t, record.SwitchoverScheduled, now.SwitchoverState.Value)
 		require.Equal(t, record.Switchover{
 			Format: 1, Hostname: "a", Timeline: 4, Destination: "c", ID: id, By: "jo", At: "2000-01-01T00:00:00Z",
@@ -332,7 +260,7 @@ func TestScheduleSwitchover(t *testing.T) {
 
 		_, err = o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{})
 		require.ErrorIs(t, err, admin.ErrRefused)
-		require.Equal(t, id, d.records().Switchover.Value.ID)
+		require.Equal(t, id, d.Records().Switchover.Value.ID)
 	})
 }
 
@@ -354,12 +282,12 @@ func TestScheduleSwitchoverForATime(t *testing.T) {
 			require.ErrorIs(t, err, admin.ErrRefused)
 			require.EqualError(t, err, tt.want)
 		}
-		require.False(t, d.records().SwitchoverState.Exists(), "nothing was written")
+		require.False(t, d.Records().SwitchoverState.Exists(), "nothing was written")
 
 		at := time.Now().Add(time.Hour).In(time.FixedZone("", 3600))
 		id, err := o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{From: "a", To: "c", By: "jo", At: at})
 		require.NoError(t, err)
-		now := d.records()
+		now := d.Records()
 		require.Equal(t, record.SwitchoverScheduled, now.SwitchoverState.Value)
 		require.Equal(t, record.Switchover{
 			Format: 1, Destination: "c", ID: id, By: "jo", At: "2000-01-01T00:00:00Z",
@@ -370,7 +298,7 @@ func TestScheduleSwitchoverForATime(t *testing.T) {
 		require.EqualError(t, err,
 			"switchover refused: another switchover from the leader at that time to c at 2000-01-01T01:00:00Z is in phase scheduled")
 		require.NoError(t, o.CancelSwitchover(t.Context(), id, "jo"))
-		require.Equal(t, record.SwitchoverFailed, d.records().SwitchoverState.Value)
+		require.Equal(t, record.SwitchoverFailed, d.Records().SwitchoverState.Value)
 	})
 }
 
@@ -400,7 +328,7 @@ func TestScheduleSwitchoverOnce(t *testing.T) {
 		}
 		wait.Wait()
 		require.Len(t, granted, 1)
-		require.Equal(t, granted[0], d.records().Switchover.Value.ID)
+		require.Equal(t, granted[0], d.Records().Switchover.Value.ID)
 	})
 }
 
@@ -414,14 +342,14 @@ func TestScheduleSwitchoverRechecks(t *testing.T) {
 		req    admin.SwitchoverRequest
 		want   string
 	}{
-		{"leader", (*fakeCluster).handOver, admin.SwitchoverRequest{From: "a"}, "switchover refused: the primary is b, not a"},
-		{"leader is gone", func(d *fakeCluster) { d.put(map[string]any{d.keys.Leader(): nil}) }, admin.SwitchoverRequest{}, "switchover refused: no node holds the leader lock"},
-		{"maintenance", func(d *fakeCluster) { d.put(map[string]any{d.keys.Maintenance(): "enable"}) }, admin.SwitchoverRequest{}, "switchover refused: maintenance mode is on"},
+		{"leader", (*fakeCluster).HandOver, admin.SwitchoverRequest{From: "a"}, "switchover refused: the primary is b, not a"},
+		{"leader is gone", func(d *fakeCluster) { d.Put(map[string]any{d.keys.Leader(): nil}) }, admin.SwitchoverRequest{}, "switchover refused: no node holds the leader lock"},
+		{"maintenance", func(d *fakeCluster) { d.Put(map[string]any{d.keys.Maintenance(): "enable"}) }, admin.SwitchoverRequest{}, "switchover refused: maintenance mode is on"},
 		{"scheduled by hand", func(d *fakeCluster) {
-			d.put(map[string]any{d.keys.SwitchoverState(): "scheduled", d.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Destination: "c"}})
+			d.Put(map[string]any{d.keys.SwitchoverState(): "scheduled", d.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Destination: "c"}})
 		}, admin.SwitchoverRequest{}, "switchover refused: another switchover from a to c is in phase scheduled"},
 		{"only the previous switchover's record changes", func(d *fakeCluster) {
-			d.put(map[string]any{d.keys.SwitchoverState(): "", d.keys.SwitchoverMaster(): ""})
+			d.Put(map[string]any{d.keys.SwitchoverState(): "", d.keys.SwitchoverMaster(): ""})
 		}, admin.SwitchoverRequest{}, ""},
 	}
 	for _, tt := range tests {
@@ -502,7 +430,7 @@ func TestScheduleSwitchoverWithoutReply(t *testing.T) {
 				id, err := o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{By: "jo"})
 				store.SetRule(nil)
 				time.Sleep(2 * time.Minute) // let delayed writes arrive
-				now := d.records()
+				now := d.Records()
 				require.Equal(t, tt.present, now.SwitchoverState.Value == record.SwitchoverScheduled)
 				require.ErrorIs(t, err, tt.is)
 				require.NotEmpty(t, id, "the ID must be returned even if the outcome is unknown")
@@ -527,7 +455,7 @@ func TestScheduleSwitchoverOverwritten(t *testing.T) {
 			if sent++; sent == 1 {
 				return storefault.Fault{Mute: true}
 			}
-			d.put(map[string]any{d.keys.SwitchoverState(): "done", d.keys.SwitchoverMaster(): record.Switchover{ID: "other"}})
+			d.Put(map[string]any{d.keys.SwitchoverState(): "done", d.keys.SwitchoverMaster(): record.Switchover{ID: "other"}})
 			return storefault.Fault{}
 		})
 		_, err := o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{})
@@ -576,7 +504,7 @@ func TestCancelSwitchover(t *testing.T) {
 		require.NoError(t, err)
 		require.ErrorIs(t, o.CancelSwitchover(t.Context(), "another", ""), admin.ErrRefused)
 		require.NoError(t, o.CancelSwitchover(t.Context(), id, "jo"))
-		now := d.records()
+		now := d.Records()
 		require.Equal(t, record.SwitchoverFailed, now.SwitchoverState.Value)
 		require.Equal(t, id, now.Switchover.Value.ID)
 		require.Regexp(t, `^canceled before it started, by jo \([0-9a-f]{8}\)$`, now.Switchover.Value.Reason)
@@ -587,7 +515,7 @@ func TestCancelSwitchover(t *testing.T) {
 
 		id, err = o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{})
 		require.NoError(t, err)
-		d.advance(record.SwitchoverPreparing, "")
+		d.Advance(record.SwitchoverPreparing, "")
 		err = o.CancelSwitchover(t.Context(), id, "")
 		require.ErrorIs(t, err, admin.ErrRefused)
 		require.EqualError(t, err, "cancellation refused: the switchover from a to b is already in phase preparing; only the primary can end it")
@@ -624,7 +552,7 @@ func TestCancelSwitchoverRace(t *testing.T) {
 					}
 					begun = true
 					if tt.started {
-						d.advance(record.SwitchoverPreparing, "")
+						d.Advance(record.SwitchoverPreparing, "")
 					}
 					return tt.fault
 				})
@@ -632,10 +560,10 @@ func TestCancelSwitchoverRace(t *testing.T) {
 				time.Sleep(2 * time.Minute)
 				if tt.refused {
 					require.ErrorIs(t, err, admin.ErrRefused)
-					require.Equal(t, record.SwitchoverPreparing, d.records().SwitchoverState.Value)
+					require.Equal(t, record.SwitchoverPreparing, d.Records().SwitchoverState.Value)
 				} else {
 					require.NoError(t, err)
-					require.Equal(t, record.SwitchoverFailed, d.records().SwitchoverState.Value)
+					require.Equal(t, record.SwitchoverFailed, d.Records().SwitchoverState.Value)
 				}
 			})
 		})
@@ -669,14 +597,14 @@ func TestAwaitSwitchover(t *testing.T) {
 		ended := await(t.Context(), o, id)
 		for _, step := range []func(){
 			func() {},
-			func() { d.advance(record.SwitchoverPreparing, "b is far behind") },
-			func() { d.advance(record.SwitchoverStopping, "") },
+			func() { d.Advance(record.SwitchoverPreparing, "b is far behind") },
+			func() { d.Advance(record.SwitchoverStopping, "") },
 			func() {
-				d.advance(record.SwitchoverCommitted, "")
-				d.put(map[string]any{d.keys.Leader(): nil})
+				d.Advance(record.SwitchoverCommitted, "")
+				d.Put(map[string]any{d.keys.Leader(): nil})
 			},
-			d.handOver,
-			func() { d.advance(record.SwitchoverDone, "") },
+			d.HandOver,
+			func() { d.Advance(record.SwitchoverDone, "") },
 		} {
 			synctest.Wait()
 			require.Empty(t, ended, "AwaitSwitchover returned early")
@@ -707,19 +635,19 @@ func TestAwaitSwitchoverThatFails(t *testing.T) {
 		o, _ := d.operator("o")
 		id, err := o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{})
 		require.NoError(t, err)
-		d.advance(record.SwitchoverFailed, "not ready in 10s")
+		d.Advance(record.SwitchoverFailed, "not ready in 10s")
 		got := <-await(t.Context(), o, id)
 		require.NoError(t, got.err)
 		require.True(t, got.result.RolledBack())
 		require.Equal(t, "not ready in 10s", got.result.Reason)
 
-		d.handOver() // by an election
+		d.HandOver() // by an election
 		got = <-await(t.Context(), o, id)
 		require.NoError(t, got.err)
 		require.False(t, got.result.RolledBack())
 		require.Equal(t, "b", got.result.Leader)
 
-		d.put(map[string]any{d.keys.SwitchoverState(): "scheduled", d.keys.SwitchoverMaster(): record.Switchover{ID: "other"}})
+		d.Put(map[string]any{d.keys.SwitchoverState(): "scheduled", d.keys.SwitchoverMaster(): record.Switchover{ID: "other"}})
 		got = <-await(t.Context(), o, id)
 		require.ErrorIs(t, got.err, admin.ErrOvertaken)
 	})
@@ -736,7 +664,7 @@ func TestAwaitSwitchoverTimeout(t *testing.T) {
 		require.NoError(t, err)
 		id, err := o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{})
 		require.NoError(t, err)
-		d.advance(record.SwitchoverPreparing, "")
+		d.Advance(record.SwitchoverPreparing, "")
 		impatient := errors.New("test timeout")
 		ctx, cancel := context.WithTimeoutCause(t.Context(), 20*time.Second, impatient)
 		defer cancel()
@@ -785,37 +713,37 @@ func TestMaintenance(t *testing.T) {
 		const began = "2000-01-01T00:00:00Z"
 		is := func(mode record.MaintenanceMode, since, primary string) {
 			t.Helper()
-			m := d.records().Maintenance
+			m := d.Records().Maintenance
 			require.Equal(t, []string{string(mode), since, primary}, []string{string(m.Mode.Value), m.Since.Value, m.Master.Value})
 		}
 		require.NoError(t, o.DisableMaintenance(t.Context()), "disabling must succeed when already off")
-		require.False(t, d.records().Maintenance.Mode.Exists(), "nothing to write")
+		require.False(t, d.Records().Maintenance.Mode.Exists(), "nothing to write")
 
 		require.NoError(t, o.EnableMaintenance(t.Context(), "jo"))
 		is(record.MaintenanceOn, began, "a")
-		revision := d.records().Maintenance.Mode.Revision
+		revision := d.Records().Maintenance.Mode.Revision
 		time.Sleep(time.Hour)
 		require.NoError(t, o.EnableMaintenance(t.Context(), "jo"))
 		is(record.MaintenanceOn, began, "a")
-		require.Equal(t, revision, d.records().Maintenance.Mode.Revision, "nothing was written")
+		require.Equal(t, revision, d.Records().Maintenance.Mode.Revision, "nothing was written")
 
 		require.NoError(t, o.DisableMaintenance(t.Context()))
 		is(record.MaintenanceLeaving, began, "a")
 		require.NoError(t, o.DisableMaintenance(t.Context()))
-		d.handOver() // a manual promotion
+		d.HandOver() // a manual promotion
 		require.NoError(t, o.EnableMaintenance(t.Context(), "jo"))
 		is(record.MaintenanceOn, began, "a")
 
 		err := o.ForceMaintenanceOff(t.Context())
 		require.ErrorIs(t, err, admin.ErrRefused)
 		require.EqualError(t, err, "force refused: the agent on a is running and can confirm the end of maintenance; to force it, stop the agent and PostgreSQL there first")
-		d.put(map[string]any{d.keys.Member("a"): nil})
+		d.Put(map[string]any{d.keys.Member("a"): nil})
 		err = o.ForceMaintenanceOff(t.Context())
 		require.EqualError(t, err, "force refused: PostgreSQL on a is running; stop it first")
-		d.put(map[string]any{d.keys.Alive("a"): nil})
+		d.Put(map[string]any{d.keys.Alive("a"): nil})
 		require.NoError(t, o.ForceMaintenanceOff(t.Context()))
 		is(record.MaintenanceOff, "", "")
-		require.True(t, d.records().Maintenance.Mode.Exists(), "a record is emptied, not deleted")
+		require.True(t, d.Records().Maintenance.Mode.Exists(), "a record is emptied, not deleted")
 		require.NoError(t, o.ForceMaintenanceOff(t.Context()))
 
 		require.NoError(t, o.EnableMaintenance(t.Context(), "jo"))
@@ -830,15 +758,15 @@ func TestMaintenanceByHand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newFakeCluster(t)
 		o, _ := d.operator("o")
-		d.put(map[string]any{d.keys.Maintenance(): "enable"})
+		d.Put(map[string]any{d.keys.Maintenance(): "enable"})
 		require.NoError(t, o.EnableMaintenance(t.Context(), ""))
-		m := d.records().Maintenance
+		m := d.Records().Maintenance
 		require.Equal(t, "a", m.Master.Value)
 		require.NotZero(t, m.Time())
 
-		d.put(map[string]any{d.keys.MaintenanceMaster(): ""})
+		d.Put(map[string]any{d.keys.MaintenanceMaster(): ""})
 		require.NoError(t, o.DisableMaintenance(t.Context()))
-		require.Equal(t, "a", d.records().Maintenance.Master.Value, "some node must be named to confirm")
+		require.Equal(t, "a", d.Records().Maintenance.Master.Value, "some node must be named to confirm")
 	})
 }
 
@@ -847,7 +775,7 @@ func TestMaintenanceRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newFakeCluster(t)
 		o, _ := d.operator("o")
-		d.put(map[string]any{
+		d.Put(map[string]any{
 			d.keys.Leader():           nil,
 			d.keys.SwitchoverState():  "committed",
 			d.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Target: members[1], Next: 9},
@@ -856,7 +784,7 @@ func TestMaintenanceRefused(t *testing.T) {
 		err := o.EnableMaintenance(t.Context(), "")
 		require.ErrorIs(t, err, admin.ErrRefused)
 		require.EqualError(t, err, "maintenance refused: a switchover from a to b is about to complete; try again afterward")
-		d.put(map[string]any{d.keys.FailoverState(): record.FailoverState{ID: 10, Phase: record.PhaseFencing}})
+		d.Put(map[string]any{d.keys.FailoverState(): record.FailoverState{ID: 10, Phase: record.PhaseFencing}})
 		require.NoError(t, o.EnableMaintenance(t.Context(), ""), "the switchover was superseded by an election")
 
 		empty, err := record.NewKeys("service", "empty")
@@ -899,7 +827,7 @@ func TestMaintenanceWithoutReply(t *testing.T) {
 			return func(c storefault.Call) storefault.Fault {
 				if d.writesMaintenance(c) && changes < 3 {
 					changes++
-					d.put(map[string]any{d.keys.Quorum(): d.records().Quorum.Value})
+					d.Put(map[string]any{d.keys.Quorum(): d.Records().Quorum.Value})
 				}
 				return storefault.Fault{}
 			}
@@ -907,7 +835,7 @@ func TestMaintenanceWithoutReply(t *testing.T) {
 		{"the quorum keeps changing", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
 			return func(c storefault.Call) storefault.Fault {
 				if d.writesMaintenance(c) {
-					d.put(map[string]any{d.keys.Quorum(): d.records().Quorum.Value})
+					d.Put(map[string]any{d.keys.Quorum(): d.Records().Quorum.Value})
 				}
 				return storefault.Fault{}
 			}
@@ -915,7 +843,7 @@ func TestMaintenanceWithoutReply(t *testing.T) {
 		{"the quorum record is deleted", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
 			return func(c storefault.Call) storefault.Fault {
 				if d.writesMaintenance(c) {
-					d.put(map[string]any{d.keys.Quorum(): nil})
+					d.Put(map[string]any{d.keys.Quorum(): nil})
 					return storefault.Fault{Lost: true}
 				}
 				return storefault.Fault{}
@@ -942,7 +870,7 @@ func TestMaintenanceWithoutReply(t *testing.T) {
 				if tt.is == nil {
 					want = record.MaintenanceLeaving // a delayed write must not have enabled it again
 				}
-				require.Equal(t, want, d.records().Maintenance.Mode.Value)
+				require.Equal(t, want, d.Records().Maintenance.Mode.Value)
 			})
 		})
 	}
@@ -970,9 +898,9 @@ func TestAwaitMaintenance(t *testing.T) {
 		d := newFakeCluster(t)
 		o, _ := d.operator("o")
 		say := func(node string, keeps bool) {
-			d.put(map[string]any{d.keys.Member(node): record.Member{Incarnation: "1", Maintenance: keeps, Why: "says " + node}})
+			d.Put(map[string]any{d.keys.Member(node): record.Member{Incarnation: "1", Maintenance: keeps, Why: "says " + node}})
 		}
-		d.put(map[string]any{d.keys.Member("c"): nil, d.keys.Member("x"): record.Member{}})
+		d.Put(map[string]any{d.keys.Member("c"): nil, d.keys.Member("x"): record.Member{}})
 		require.NoError(t, o.EnableMaintenance(t.Context(), ""))
 
 		var reported [][]string
@@ -1011,7 +939,7 @@ func TestAwaitMaintenance(t *testing.T) {
 		}
 		synctest.Wait()
 		require.Empty(t, ended, "the primary has not confirmed yet")
-		d.put(map[string]any{d.keys.Maintenance(): "", d.keys.MaintenanceTS(): "", d.keys.MaintenanceMaster(): ""})
+		d.Put(map[string]any{d.keys.Maintenance(): "", d.keys.MaintenanceTS(): "", d.keys.MaintenanceMaster(): ""})
 		require.NoError(t, <-ended)
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -1044,7 +972,7 @@ func TestSwitchoverAgainstMaintenance(t *testing.T) {
 					require.NoError(t, other.EnableMaintenance(t.Context(), ""))
 				})
 				wait.Wait()
-				now := d.records()
+				now := d.Records()
 				require.True(t, now.Maintenance.On())
 				if scheduled != nil {
 					require.ErrorIs(t, scheduled, admin.ErrRefused)

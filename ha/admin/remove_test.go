@@ -16,7 +16,7 @@ import (
 
 func TestRemoveNode(t *testing.T) {
 	t.Parallel()
-	gone := func(d *fakeCluster) { d.put(map[string]any{d.keys.Member("c"): nil}) }
+	gone := func(d *fakeCluster) { d.Put(map[string]any{d.keys.Member("c"): nil}) }
 	for name, c := range map[string]struct {
 		node    string
 		prepare func(d *fakeCluster)
@@ -26,19 +26,19 @@ func TestRemoveNode(t *testing.T) {
 		"unknown node": {node: "z", prepare: gone, refused: "unknown node z; the nodes are a, b, c"},
 		"already removed": {node: "c", prepare: func(d *fakeCluster) {
 			gone(d)
-			d.put(map[string]any{d.keys.Removed("c"): record.Removal{Format: 1}})
+			d.Put(map[string]any{d.keys.Removed("c"): record.Removal{Format: 1}})
 		}},
 		"rejoined after removal": {node: "c", prepare: func(d *fakeCluster) {
-			d.put(map[string]any{d.keys.Removed("c"): record.Removal{Format: 1}})
+			d.Put(map[string]any{d.keys.Removed("c"): record.Removal{Format: 1}})
 		}, refused: "c is running"},
 		"alive":            {node: "b", prepare: gone, refused: "b is running"},
-		"server alive":     {node: "c", prepare: func(d *fakeCluster) { gone(d); d.put(map[string]any{d.keys.Alive("c"): "c"}) }, refused: "c is running"},
-		"recorded primary": {node: "a", prepare: func(d *fakeCluster) { d.put(map[string]any{d.keys.Member("a"): nil, d.keys.Alive("a"): nil}) }, refused: "a is the recorded primary"},
-		"no leader":        {node: "c", prepare: func(d *fakeCluster) { gone(d); d.put(map[string]any{d.keys.Leader(): nil}) }, refused: "the cluster has no leader"},
+		"server alive":     {node: "c", prepare: func(d *fakeCluster) { gone(d); d.Put(map[string]any{d.keys.Alive("c"): "c"}) }, refused: "c is running"},
+		"recorded primary": {node: "a", prepare: func(d *fakeCluster) { d.Put(map[string]any{d.keys.Member("a"): nil, d.keys.Alive("a"): nil}) }, refused: "a is the recorded primary"},
+		"no leader":        {node: "c", prepare: func(d *fakeCluster) { gone(d); d.Put(map[string]any{d.keys.Leader(): nil}) }, refused: "the cluster has no leader"},
 		"standby cluster": {node: "c", prepare: func(d *fakeCluster) {
 			gone(d)
-			d.put(map[string]any{
-				d.keys.Leader(): nil, d.keys.StandbyLeader(): "a", d.keys.Quorum(): d.records().Quorum.Value.Follow("s", record.Standby{}),
+			d.Put(map[string]any{
+				d.keys.Leader(): nil, d.keys.StandbyLeader(): "a", d.keys.Quorum(): d.Records().Quorum.Value.Follow("s", record.Standby{}),
 				d.keys.Status(): record.Status{Format: 1, Leader: "a", Nodes: map[string]record.NodeStatus{"c": {}}},
 			})
 		}},
@@ -69,7 +69,7 @@ func TestAwaitRemoval(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := newFakeCluster(t)
-		d.put(map[string]any{d.keys.Member("c"): nil})
+		d.Put(map[string]any{d.keys.Member("c"): nil})
 		o, _ := d.operator("operator")
 		ended := make(chan error, 1)
 		var info []string
@@ -77,21 +77,21 @@ func TestAwaitRemoval(t *testing.T) {
 			ended <- o.AwaitRemoval(t.Context(), "c", func(tracker string) { info = append(info, tracker) })
 		}()
 		synctest.Wait()
-		d.put(map[string]any{d.keys.Status(): record.Status{Format: 1, Term: 8, Leader: "a", Tracker: "removing c.1"}})
+		d.Put(map[string]any{d.keys.Status(): record.Status{Format: 1, Term: 8, Leader: "a", Tracker: "removing c.1"}})
 		time.Sleep(2 * time.Second)
-		d.put(map[string]any{d.keys.Quorum(): record.Quorum{
+		d.Put(map[string]any{d.keys.Quorum(): record.Quorum{
 			Format: 1, Version: 13, Nonce: "r", Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0], Members: members[1:2], K: 1},
 		}})
 		require.NoError(t, <-ended)
 		require.Equal(t, []string{"removing c.1"}, info)
 
-		d.put(map[string]any{d.keys.Member("b"): nil})
+		d.Put(map[string]any{d.keys.Member("b"): nil})
 		go func() { ended <- o.AwaitRemoval(t.Context(), "b", nil) }()
 		synctest.Wait()
-		d.put(map[string]any{d.keys.Member("b"): record.Member{Format: 1, Incarnation: "2"}})
+		d.Put(map[string]any{d.keys.Member("b"): record.Member{Format: 1, Incarnation: "2"}})
 		require.ErrorIs(t, <-ended, admin.ErrOvertaken)
 
-		d.put(map[string]any{d.keys.Member("b"): nil})
+		d.Put(map[string]any{d.keys.Member("b"): nil})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		require.ErrorIs(t, o.AwaitRemoval(ctx, "b", nil), context.DeadlineExceeded)

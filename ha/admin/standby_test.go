@@ -18,9 +18,9 @@ func (d *fakeCluster) makeStandby() {
 	member := func(at uint64) record.Member {
 		return record.Member{Format: 1, Role: "replica", State: "streaming", Incarnation: "1", Timeline: 5, XlogLSN: at}
 	}
-	d.put(map[string]any{
+	d.Put(map[string]any{
 		d.keys.Leader(): nil, d.keys.FailoverState(): nil, d.keys.History(): nil,
-		d.keys.Quorum():        d.records().Quorum.Value.Follow("f", record.Standby{By: "a"}),
+		d.keys.Quorum():        d.Records().Quorum.Value.Follow("f", record.Standby{By: "a"}),
 		d.keys.Status():        record.Status{Format: 1, Leader: "b", Downstream: []string{"a", "c"}},
 		d.keys.StandbyLeader(): "b", d.keys.Alive("b"): "b", d.keys.Alive("c"): "c",
 		d.keys.Member("a"): member(100), d.keys.Member("b"): member(90), d.keys.Member("c"): member(100),
@@ -39,7 +39,7 @@ func TestPromoteCluster(t *testing.T) {
 	d.makeStandby()
 	o, _ := d.operator("operator")
 	require.NoError(t, o.PromoteCluster(t.Context(), "me"))
-	now := d.records()
+	now := d.Records()
 	require.Empty(t, now.Errs)
 	require.False(t, now.Follows())
 	require.Equal(t, quorum.Config{Mode: quorum.ModeQuorum, Primary: members[1], Members: []quorum.Member{members[0], members[2]}, K: 1}, now.Quorum.Value.Config)
@@ -52,7 +52,7 @@ func TestPromoteCluster(t *testing.T) {
 	require.True(t, clusterstate.Election(now).Founding, "all running nodes must vote")
 
 	require.NoError(t, o.PromoteCluster(t.Context(), "me"), "a second call must have no effect")
-	require.Equal(t, now.Quorum.Value, d.records().Quorum.Value)
+	require.Equal(t, now.Quorum.Value, d.Records().Quorum.Value)
 }
 
 // TestPromoteClusterWithMissingNodes verifies that nodes that are down or cannot be synchronous
@@ -68,53 +68,53 @@ func TestPromoteClusterWithMissingNodes(t *testing.T) {
 		"a former leader is off": {
 			change: func(d *fakeCluster) {
 				status := record.Status{Format: 1, Leader: "b", Downstream: []string{"a"}, Nodes: map[string]record.NodeStatus{"c": {}}}
-				d.put(map[string]any{d.keys.Alive("c"): nil, d.keys.Member("c"): nil, d.keys.Status(): status})
+				d.Put(map[string]any{d.keys.Alive("c"): nil, d.keys.Member("c"): nil, d.keys.Status(): status})
 			},
 			want: quorum.Config{Mode: quorum.ModeQuorum, Primary: members[1], Members: members[:1], K: 1}, lost: "c",
 		},
 		"a former leader is off, and the leader has caught up with the source": {
 			change: func(d *fakeCluster) {
 				status := record.Status{Format: 1, Leader: "b", Source: &record.Source{Primary: true, Streams: true}}
-				d.put(map[string]any{d.keys.Alive("c"): nil, d.keys.Status(): status})
+				d.Put(map[string]any{d.keys.Alive("c"): nil, d.keys.Status(): status})
 			},
 			want: quorum.Config{Mode: quorum.ModeQuorum, Primary: members[1], Members: members[:1], K: 1},
 		},
 		"the standby leader is down": {
-			change: func(d *fakeCluster) { d.put(map[string]any{d.keys.StandbyLeader(): nil, d.keys.Alive("b"): nil}) },
+			change: func(d *fakeCluster) { d.Put(map[string]any{d.keys.StandbyLeader(): nil, d.keys.Alive("b"): nil}) },
 			want:   quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0], Members: members[2:], K: 1},
 			lost:   "b",
 		},
 		"the standby leader was re-cloned from a node that was behind": {
-			change: func(d *fakeCluster) { d.put(map[string]any{d.keys.Status(): peakOnB("0", 101)}) },
+			change: func(d *fakeCluster) { d.Put(map[string]any{d.keys.Status(): peakOnB("0", 101)}) },
 			want:   quorum.Config{Mode: quorum.ModeQuorum, Primary: members[1], Members: []quorum.Member{members[0], members[2]}, K: 1},
 			lost:   "b",
 		},
 		"it was re-cloned from a node that had everything": {
-			change: func(d *fakeCluster) { d.put(map[string]any{d.keys.Status(): peakOnB("0", 100)}) },
+			change: func(d *fakeCluster) { d.Put(map[string]any{d.keys.Status(): peakOnB("0", 100)}) },
 			want:   quorum.Config{Mode: quorum.ModeQuorum, Primary: members[1], Members: []quorum.Member{members[0], members[2]}, K: 1},
 		},
 		"its own record is older than the peak": {
-			change: func(d *fakeCluster) { d.put(map[string]any{d.keys.Status(): peakOnB("1", 101)}) },
+			change: func(d *fakeCluster) { d.Put(map[string]any{d.keys.Status(): peakOnB("1", 101)}) },
 			want:   quorum.Config{Mode: quorum.ModeQuorum, Primary: members[1], Members: []quorum.Member{members[0], members[2]}, K: 1},
 		},
 		"one is left": {
-			change: func(d *fakeCluster) { d.put(map[string]any{d.keys.Alive("a"): nil, d.keys.Alive("c"): nil}) },
+			change: func(d *fakeCluster) { d.Put(map[string]any{d.keys.Alive("a"): nil, d.keys.Alive("c"): nil}) },
 			want:   quorum.Config{Mode: quorum.ModeQuorum, Primary: members[1]},
 		},
 		"one has no data": {
 			change: func(d *fakeCluster) {
-				d.put(map[string]any{d.keys.Member("a"): record.Member{Format: 1, Role: "uninitialized", Incarnation: "1"}})
+				d.Put(map[string]any{d.keys.Member("a"): record.Member{Format: 1, Role: "uninitialized", Incarnation: "1"}})
 			},
 			want: quorum.Config{Mode: quorum.ModeQuorum, Primary: members[1], Members: members[2:], K: 1},
 		},
 		"none is left": {
 			change: func(d *fakeCluster) {
-				d.put(map[string]any{d.keys.Alive("a"): nil, d.keys.Alive("b"): nil, d.keys.Alive("c"): nil})
+				d.Put(map[string]any{d.keys.Alive("a"): nil, d.keys.Alive("b"): nil, d.keys.Alive("c"): nil})
 			},
 			refused: "no running node has complete data",
 		},
 		"records cannot be read": {
-			change:  func(d *fakeCluster) { d.put(map[string]any{d.keys.History(): "rubbish"}) },
+			change:  func(d *fakeCluster) { d.Put(map[string]any{d.keys.History(): "rubbish"}) },
 			refused: "unreadable",
 		},
 	} {
@@ -127,21 +127,21 @@ func TestPromoteClusterWithMissingNodes(t *testing.T) {
 			err := o.PromoteCluster(t.Context(), "me")
 			if c.lost != "" {
 				require.ErrorIs(t, err, admin.ErrRefused)
-				require.True(t, d.records().Follows())
+				require.True(t, d.Records().Follows())
 				require.NoError(t, o.PromoteClusterWith(t.Context(), admin.PromotionRequest{AllowDataLoss: true}))
-				require.Equal(t, c.lost, d.records().History.Value[0].Loss.Of.Node)
-				require.Equal(t, c.want, d.records().Quorum.Value.Config)
+				require.Equal(t, c.lost, d.Records().History.Value[0].Loss.Of.Node)
+				require.Equal(t, c.want, d.Records().Quorum.Value.Config)
 				return
 			}
 			if c.refused != "" {
 				require.ErrorIs(t, err, admin.ErrRefused)
 				require.ErrorContains(t, err, c.refused)
-				require.True(t, d.records().Follows())
+				require.True(t, d.Records().Follows())
 				return
 			}
 			require.NoError(t, err)
-			require.Nil(t, d.records().History.Value[0].Loss)
-			require.Equal(t, c.want, d.records().Quorum.Value.Config)
+			require.Nil(t, d.Records().History.Value[0].Loss)
+			require.Equal(t, c.want, d.Records().Quorum.Value.Config)
 		})
 	}
 }
@@ -155,7 +155,7 @@ func TestSwitchoverOfStandbyLeader(t *testing.T) {
 	follower := record.Member{Format: 1, Role: "replica", State: "streaming", Incarnation: "1", Timeline: 5, XlogLSN: 90, Follows: "b"}
 	barred := follower
 	barred.NoFailover = true
-	d.put(map[string]any{d.keys.Member("a"): barred, d.keys.Member("c"): follower})
+	d.Put(map[string]any{d.keys.Member("a"): barred, d.keys.Member("c"): follower})
 	o, _ := d.operator("operator")
 	for _, c := range []struct {
 		ask  admin.SwitchoverRequest
@@ -173,7 +173,7 @@ func TestSwitchoverOfStandbyLeader(t *testing.T) {
 
 	id, err := o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{By: "me"})
 	require.NoError(t, err)
-	request := d.records()
+	request := d.Records()
 	require.Equal(t, record.SwitchoverScheduled, request.SwitchoverState.Value)
 	require.Equal(t, "b", request.Switchover.Value.Hostname)
 	require.Equal(t, members[2], request.Switchover.Value.Target)
@@ -181,7 +181,7 @@ func TestSwitchoverOfStandbyLeader(t *testing.T) {
 	require.ErrorContains(t, err, "another switchover")
 
 	require.NoError(t, o.PromoteCluster(t.Context(), "me"))
-	now := d.records()
+	now := d.Records()
 	require.Equal(t, record.SwitchoverFailed, now.SwitchoverState.Value, "the first primary must not run the old switchover")
 	require.Equal(t, id, now.Switchover.Value.ID)
 }
@@ -192,7 +192,7 @@ func TestAwaitSwitchoverOfStandbyLeader(t *testing.T) {
 	for phase, leader := range map[record.SwitchoverPhase]string{record.SwitchoverDone: "c", record.SwitchoverFailed: "b"} {
 		d := newFakeCluster(t)
 		d.makeStandby()
-		d.put(map[string]any{
+		d.Put(map[string]any{
 			d.keys.StandbyLeader(): leader, d.keys.SwitchoverState(): string(phase),
 			d.keys.SwitchoverMaster(): record.Switchover{Format: 1, ID: "1", Hostname: "b", Target: members[2]},
 		})
@@ -209,7 +209,7 @@ func TestDemoteCluster(t *testing.T) {
 	t.Parallel()
 	upgrade := func(d *fakeCluster, nodes ...string) {
 		for _, name := range nodes {
-			d.put(map[string]any{d.keys.Member(name): record.Member{Format: 1, Role: "replica", Incarnation: "1", StandbyClusters: true}})
+			d.Put(map[string]any{d.keys.Member(name): record.Member{Format: 1, Role: "replica", Incarnation: "1", StandbyClusters: true}})
 		}
 	}
 	for name, c := range map[string]struct {
@@ -218,11 +218,11 @@ func TestDemoteCluster(t *testing.T) {
 	}{
 		"healthy":             {prepare: func(d *fakeCluster) { upgrade(d, "a", "b", "c") }},
 		"an older version":    {prepare: func(d *fakeCluster) { upgrade(d, "a", "b") }, refused: "c runs a pghad version that does not support standby clusters; upgrade it first"},
-		"a member is offline": {prepare: func(d *fakeCluster) { upgrade(d, "a", "b"); d.put(map[string]any{d.keys.Member("c"): nil}) }, refused: "c is offline"},
-		"there is no leader":  {prepare: func(d *fakeCluster) { upgrade(d, "a", "b", "c"); d.put(map[string]any{d.keys.Leader(): nil}) }, refused: "there is no leader"},
+		"a member is offline": {prepare: func(d *fakeCluster) { upgrade(d, "a", "b"); d.Put(map[string]any{d.keys.Member("c"): nil}) }, refused: "c is offline"},
+		"there is no leader":  {prepare: func(d *fakeCluster) { upgrade(d, "a", "b", "c"); d.Put(map[string]any{d.keys.Leader(): nil}) }, refused: "there is no leader"},
 		"maintenance": {prepare: func(d *fakeCluster) {
 			upgrade(d, "a", "b", "c")
-			d.put(map[string]any{d.keys.Maintenance(): "enable"})
+			d.Put(map[string]any{d.keys.Maintenance(): "enable"})
 		}, refused: "maintenance mode is on"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -234,14 +234,14 @@ func TestDemoteCluster(t *testing.T) {
 			if c.refused != "" {
 				require.ErrorIs(t, err, admin.ErrRefused)
 				require.ErrorContains(t, err, c.refused)
-				require.False(t, d.records().Demotion.Exists())
+				require.False(t, d.Records().Demotion.Exists())
 				return
 			}
 			require.NoError(t, err)
-			request := d.records().Demotion.Value
+			request := d.Records().Demotion.Value
 			require.True(t, request.Asked())
 			request.Refused = "no server of the other cluster answers" // as written by the leader
-			d.put(map[string]any{d.keys.Demotion(): request})
+			d.Put(map[string]any{d.keys.Demotion(): request})
 			err = o.AwaitDemotion(t.Context())
 			require.ErrorIs(t, err, admin.ErrRefused)
 			require.ErrorContains(t, err, request.Refused)

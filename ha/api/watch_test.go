@@ -173,7 +173,7 @@ func TestDrainingClients(t *testing.T) {
 //nolint:bodyclose // get closes the body
 func TestThousandWatchers(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clients")
+	prove.Only(t, "applications")
 	n := newWatchedNode(t, 0)
 	n.tls.CurvePreferences = []tls.CurveID{tls.X25519} // the cheapest handshake
 	peer := newClient(t, n.credentials)

@@ -1,6 +1,7 @@
 package pgctl_test
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -233,6 +234,35 @@ func TestArchiveOutage(t *testing.T) {
 	_, err = b.Promote(b.ctx(), warrant{}, 3, pg.Position{})
 	require.NoError(t, err)
 	require.NoFileExists(t, gap, "b is its own predecessor")
+}
+
+// TestArchiveGapIsVerified verifies that a new primary withdraws its warning about WAL that it lacks, but
+// that the former primary has archived after its last report.
+func TestArchiveGapIsVerified(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	place := newArchive(t)
+	a := newPrimary(t, "a", place.command)
+	place.awaitArchived(a, a.switchSegment())
+	reported := a.status().Flushed
+	for range 3 {
+		place.awaitArchived(a, a.switchSegment())
+	}
+	release := filepath.Join(string(place), "release")
+	b := newStandby(t, "b", a, place.command, func(cfg *pgctl.Config) {
+		cfg.Archive.RestoreCommand = "until [ -e " + release + " ]; do sleep 0.1; done; cp " + string(place) + "/%f %p"
+	})
+	require.NoError(t, b.EnsureSlots(b.ctx(), []pg.Slot{{Name: pg.ArchiveSlot, Advance: reported}}))
+	require.NoError(t, b.Fence(b.ctx()))
+	_, err := b.Promote(b.ctx(), warrant{}, 2, pg.Position{})
+	require.NoError(t, err)
+	gap := filepath.Join(b.cfg.StateDir, "archive-gap.json")
+	require.FileExists(t, gap)
+	require.NoError(t, os.WriteFile(release, nil, 0o600))
+	require.Eventually(t, func() bool {
+		_, err := os.Stat(gap)
+		return errors.Is(err, os.ErrNotExist)
+	}, time.Minute, 20*time.Millisecond)
 }
 
 // TestArchiveHangs verifies that a hanging archive command does not block a shutdown.

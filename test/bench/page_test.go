@@ -116,7 +116,7 @@ func TestLargePage(t *testing.T) {
 	text := strings.Join(strings.Fields(page(r)), " ")
 	for _, want := range []string{
 		"| Redundant again | **12.00** (6.00–30.00, 3) | **16.00** (8.00–40.00, 3) | – |",
-		"| 2.00 s | 2.5 s |", "| 6.00 s / 4.00 s = **1.50** | 1.5 |", "| 12.00 s / 10.00 s = **1.20** | 1.3 |", "| 12.00 s / 16.00 s = **0.75** |",
+		"| 6.00 s / 4.00 s = **1.50** |", "| 12.00 s / 10.00 s = **1.20** |", "| 12.00 s / 16.00 s = **0.75** |",
 		"| pghad | 3072–3072 | 1025–1029 | 1024–1024 | 2048–2048 |", "`lose-host` on `patroni` failed",
 	} {
 		require.Contains(t, text, want)
@@ -167,8 +167,9 @@ func TestReadmeTable(t *testing.T) {
 	text := updated("before\n" + openMarker + "\nstale\n" + closeMarker + "\nafter\n")
 	require.Equal(t, "before\n"+openMarker+"\n\n"+headlines(recorded())+closeMarker+"\nafter\n", text)
 	require.Equal(t, text, updated(text))
-	require.Contains(t, text, "| Small | pghad | Reconnects at once | 2.5 s | – |\n")
-	require.Contains(t, headlines(recordedLarge()), "| Large | pghad | Reconnects at once | 2.0 s | 6.0 s |\n")
 	require.Contains(t, text, "| pghad | PgBouncer, driven by pghad | 2.2 s | – |\n")
-	require.Contains(t, text, "at least 3 runs for pghad and 3 for Patroni")
+	require.NotContains(t, text, "#measurements")
+	mixed := recorded()
+	mixed.add(&part{Section: sectionRoutes}, measured{System: "patroni", Scenario: switchoverScenario}, true)
+	require.Contains(t, headlines(mixed), "#measurements", "figures from several runs must be marked")
 }

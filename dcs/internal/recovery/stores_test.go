@@ -29,13 +29,13 @@ var faults = map[string]string{
 	"200":     "HTTP/1.1 200 OK\r\nContent-Length: 11\r\n\r\n{\"ok\":true}",
 }
 
-func TestServers(t *testing.T) { //nolint:paralleltest // It replaces the resolver.
+func TestServers(t *testing.T) { // not parallel, because it replaces the resolver
 	prove.OnlyExhaustive(t)
 	testRecovery(t, testbed.StoreEtcd, "silence")
 	testRecovery(t, testbed.StoreZooKeeper, "silence")
 }
 
-func TestObjectStores(t *testing.T) { //nolint:paralleltest // It replaces the resolver.
+func TestObjectStores(t *testing.T) { // not parallel, because it replaces the resolver
 	prove.Only(t, "object-stores")
 	testRecovery(t, testbed.StoreKubernetes, "silence", "503") // The second breaks TLS.
 	for _, kind := range []string{testbed.StoreConsul, testbed.StoreS3, testbed.StoreDynamoDB} {
@@ -130,7 +130,8 @@ func relay(t *testing.T, port string, fault *atomic.Pointer[string]) {
 				_ = client.Close()
 			}
 		}()
-		for buffer, n := make([]byte, 1<<16), 0; err == nil; {
+		for buffer := make([]byte, 1<<16); err == nil; {
+			var n int
 			n, err = client.Read(buffer)
 			if answer := fault.Load(); answer == nil {
 				_, _ = server.Write(buffer[:n])

@@ -60,7 +60,7 @@ Warning: in async mode, a failover may lose acknowledged commits.
 		{"key": "timing.ttl", "before": "", "after": "20s", "live": false},
 		{"key": "mode", "before": "", "after": "async", "live": true}],
 		"nodes": [{"name": "a", "version": 0}, {"name": "b", "version": 0}, {"name": "c", "version": 0}]}`, got.out)
-	held := s.records().Config.Value
+	held := s.Records().Config.Value
 	require.EqualValues(t, 1, held.Version)
 	require.Regexp(t, "^jo@", held.By)
 
@@ -82,17 +82,17 @@ Warning: in async mode, a failover may lose acknowledged commits.
 	} {
 		require.Equal(t, result{2, "", want + "\n"}, s.run(t.Context(), append([]string{"edit-config", "--yes"}, strings.Fields(args)...)...), args)
 	}
-	require.EqualValues(t, 2, s.records().Config.Value.Version, "nothing was written")
+	require.EqualValues(t, 2, s.Records().Config.Value.Version, "nothing was written")
 
 	got = s.runInteractive(t.Context(), "no\n", "edit-config", "--set", "strict=false")
 	require.Equal(t, 1, got.code)
 	require.Contains(t, got.err, "+ strict: false\n")
-	require.EqualValues(t, 2, s.records().Config.Value.Version)
+	require.EqualValues(t, 2, s.Records().Config.Value.Version)
 	got = s.runInteractive(t.Context(), "yes\n", "edit-config", "--set", "strict=false")
 	require.Equal(t, 0, got.code, got.err)
-	require.EqualValues(t, 3, s.records().Config.Value.Version)
+	require.EqualValues(t, 3, s.Records().Config.Value.Version)
 
-	s.put(map[string]any{
+	s.Put(map[string]any{
 		s.keys.Member("a"): record.Member{Format: 1, Config: &record.ConfigState{Version: 3, Pending: []string{"timing.ttl"}}, Pending: []string{"max_connections"}},
 		s.keys.Member("b"): record.Member{Format: 1, Config: &record.ConfigState{Version: 2, Problem: "version 3: it does\nnot fit"}},
 		s.keys.Member("c"): nil,
@@ -108,7 +108,7 @@ timing:
   ttl: 20s
 strict: false
 `, regexp.MustCompile(`at [-0-9T:]+Z by [a-z]+@[^ ]+\.`).ReplaceAllString(got.out, "at TIME by jo@HOST."))
-	s.put(map[string]any{s.keys.Quorum(): record.Quorum{Format: 1, Version: 1, Nonce: "n", Config: quorum.Config{Mode: quorum.ModeAsync, Primary: quorum.Member{Node: "a", Incarnation: "1"}}}})
+	s.Put(map[string]any{s.keys.Quorum(): record.Quorum{Format: 1, Version: 1, Nonce: "n", Config: quorum.Config{Mode: quorum.ModeAsync, Primary: quorum.Member{Node: "a", Incarnation: "1"}}}})
 	file, env := configFile(t)
 	node := pghadEnv(t.Context(), env, append([]string{"show-config", "-c", file}, s.flags...)...)
 	require.Equal(t, 0, node.code, node.err)
@@ -140,7 +140,7 @@ func TestEditConfigReplace(t *testing.T) {
 	require.Equal(t, "- timing.ttl: 20s\n- mode: async\n+ strict: false\n"+
 		"timing.ttl takes effect on each node when pghad restarts.\nThe current mode stays in effect; the mode in a node's file applies only to a new cluster.\n", errs.String())
 
-	s.put(map[string]any{s.keys.Config(): `{"format":1,"version":7,"nonce":"x","changed":"2026-11-20T10:00:00Z","values":{"shiny":1}}`})
+	s.Put(map[string]any{s.keys.Config(): `{"format":1,"version":7,"nonce":"x","changed":"2026-11-20T10:00:00Z","values":{"shiny":1}}`})
 	got = s.run(t.Context(), "edit-config", "--yes", "--set", "strict=true")
 	require.Equal(t, 1, got.code)
 	require.Contains(t, got.err, "cluster-wide configuration, version 7: shiny: unknown key; ")
@@ -150,10 +150,10 @@ func TestEditConfigReplace(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, nil, 0o600))
 	got = s.run(t.Context(), "edit-config", "--yes", "--replace", file)
 	require.Equal(t, 0, got.code, got.err)
-	require.EqualValues(t, 8, s.records().Config.Value.Version)
-	require.Empty(t, s.records().Config.Value.Values)
+	require.EqualValues(t, 8, s.Records().Config.Value.Version)
+	require.Empty(t, s.Records().Config.Value.Values)
 
-	s.put(map[string]any{s.keys.Config(): `{"format":9}`})
+	s.Put(map[string]any{s.keys.Config(): `{"format":9}`})
 	got = s.run(t.Context(), "edit-config", "--yes", "--replace", file)
 	require.Equal(t, 1, got.code)
 	require.Contains(t, got.err, "format 9, but this version supports up to 1; upgrade this node; nothing was changed")
@@ -209,7 +209,7 @@ func TestEditConfigInEditor(t *testing.T) {
 	got = <-done
 	require.Equal(t, 1, got.code)
 	require.Regexp(t, `pghad: the configuration was changed concurrently \(now version 2, by jo@[^;]*\); nothing was written; review it and try again\n$`, got.err)
-	require.NotContains(t, string(s.records().Config.Value.Values["strict"]), "false")
+	require.NotContains(t, string(s.Records().Config.Value.Values["strict"]), "false")
 }
 
 // TestEditConfigWaits verifies that --wait waits for the nodes and names those that have not
@@ -224,14 +224,14 @@ func TestEditConfigWaits(t *testing.T) {
 		return record.Member{Format: 1, Config: &record.ConfigState{Version: version, Problem: problem}}
 	}
 	wait := s.when(func(now record.Cluster) bool { return now.Config.Value.Version == 2 }, func() {
-		s.put(map[string]any{s.keys.Member("a"): state(2, ""), s.keys.Member("b"): state(2, ""), s.keys.Member("c"): state(2, "")})
+		s.Put(map[string]any{s.keys.Member("a"): state(2, ""), s.keys.Member("b"): state(2, ""), s.keys.Member("c"): state(2, "")})
 	})
 	got = s.run(t.Context(), "edit-config", "--yes", "--set", "strict=true", "--wait")
 	wait()
 	require.Equal(t, 0, got.code, got.err)
 	require.Contains(t, got.out, "the cluster-wide configuration is at version 2\n# node a has applied version 2\n")
 	wait = s.when(func(now record.Cluster) bool { return now.Config.Value.Version == 3 }, func() {
-		s.put(map[string]any{s.keys.Member("a"): state(3, ""), s.keys.Member("b"): state(2, "version 3: no"), s.keys.Member("c"): state(3, "")})
+		s.Put(map[string]any{s.keys.Member("a"): state(3, ""), s.keys.Member("b"): state(2, "version 3: no"), s.keys.Member("c"): state(3, "")})
 	})
 	got = s.run(t.Context(), "edit-config", "--yes", "--set", "strict=false", "--wait")
 	wait()

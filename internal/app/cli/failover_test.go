@@ -14,11 +14,11 @@ import (
 // elect removes the leader and starts election 9, in which only b has voted.
 func (s *fakeCluster) elect() {
 	members := []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}, {Node: "c", Incarnation: "1"}}
-	s.put(map[string]any{s.keys.Leader(): nil})
-	s.put(map[string]any{
+	s.Put(map[string]any{s.keys.Leader(): nil})
+	s.Put(map[string]any{
 		s.keys.FailoverState(): record.FailoverState{
 			Format: 1, ID: 9, Nonce: "nine", Phase: record.PhaseFencing, Electorate: members, Cause: "no-leader", Reason: "there is no leader",
-			QuorumRevision: uint64(s.records().Quorum.Revision),
+			QuorumRevision: uint64(s.Records().Quorum.Revision),
 		},
 		s.keys.Vote(9, "b"): record.Vote{
 			Format: 1, ID: 9, Nonce: "nine", Member: members[1], Position: pg.Position{Timeline: 4, LSN: 0x5FFF000}, HasPosition: true, MayWin: true,
@@ -52,7 +52,7 @@ func TestFailover(t *testing.T) {
   down       you confirm that these nodes are down and will stay down: a, c
 `)
 		require.Contains(t, got.out, `"outcome": "refused"`)
-		require.Equal(t, record.PhaseFencing, s.records().Failover.Value.Phase, "nothing was decided")
+		require.Equal(t, record.PhaseFencing, s.Records().Failover.Value.Phase, "nothing was decided")
 	})
 	t.Run("data loss  allowed", func(t *testing.T) {
 		t.Parallel()
@@ -60,7 +60,7 @@ func TestFailover(t *testing.T) {
 		s.elect()
 		got := s.run(t.Context(), "failover", "--yes", "--timeout", "300ms", "--allow-data-loss", "--candidate", "b")
 		require.Equal(t, 4, got.code, "no agent is running to take over: %s", got.err)
-		won := s.records().Failover.Value
+		won := s.Records().Failover.Value
 		require.Equal(t, record.PhaseWon, won.Phase)
 		require.Equal(t, "b.1", won.Winner.String())
 		require.Equal(t, uint64(4096), won.Loss.Bytes)
@@ -72,7 +72,7 @@ func TestFailover(t *testing.T) {
 		t.Parallel()
 		s := newFakeCluster(t, server, "takesover")
 		s.elect()
-		got := s.runAndReact(t.Context(), "election 9 is in progress", s.lead, "failover", "--yes")
+		got := s.runAndReact(t.Context(), "election 9 is in progress", s.HandOver, "failover", "--yes")
 		require.Equal(t, 0, got.code, got.err)
 		require.Equal(t, "done: b is the primary (timeline 5)\n", got.out)
 	})
@@ -80,7 +80,7 @@ func TestFailover(t *testing.T) {
 		t.Parallel()
 		s := newFakeCluster(t, server, "unpromoted")
 		s.elect()
-		unpromoted := func() { s.leadIn(record.Term{ID: 9, Primary: "b", Timeline: 5, Parent: 4}) }
+		unpromoted := func() { s.HandOverWith(record.Term{ID: 9, Primary: "b", Timeline: 5, Parent: 4}) }
 		got := s.runAndReact(t.Context(), "election 9 is in progress", unpromoted, "failover", "--yes", "--timeout", "3s")
 		require.Equal(t, 4, got.code, got.err)
 		require.Contains(t, got.err, "b is the leader, but its promotion has not finished")
@@ -88,9 +88,9 @@ func TestFailover(t *testing.T) {
 	t.Run("no recorded data is left", func(t *testing.T) {
 		t.Parallel()
 		s := newFakeCluster(t, server, "noneleft")
-		s.put(map[string]any{s.keys.Leader(): nil})
+		s.Put(map[string]any{s.keys.Leader(): nil})
 		for name, lsn := range map[string]uint64{"a": 0x5000000, "b": 0x5001000, "c": 0x4000000} {
-			s.put(map[string]any{s.keys.Member(name): record.Member{
+			s.Put(map[string]any{s.keys.Member(name): record.Member{
 				Format: 1, Role: "replica", State: "running", Incarnation: "2", Timeline: 4, XlogLSN: lsn, Pledge: 8,
 			}})
 		}
@@ -102,11 +102,11 @@ func TestFailover(t *testing.T) {
   candidate  b at 0/5001000 on timeline 4; it has no valid vote, and its data will replace the recorded data
   data loss  16 MB of WAL up to 0/6000000 on timeline 4, the last known position of a
 `)
-		require.Equal(t, "a.1", s.records().Quorum.Value.Primary.String(), "nothing was decided")
+		require.Equal(t, "a.1", s.Records().Quorum.Value.Primary.String(), "nothing was decided")
 
 		got = s.run(t.Context(), "failover", "--yes", "--timeout", "300ms", "--allow-data-loss", "--to", "c")
 		require.Equal(t, 4, got.code, "no agent is running to take over: %s", got.err)
-		now := s.records()
+		now := s.Records()
 		require.Equal(t, quorum.Config{Mode: quorum.ModeQuorum, Primary: quorum.Member{Node: "c", Incarnation: "2"}}, now.Quorum.Value.Config)
 		require.EqualValues(t, 13, now.Quorum.Value.Version)
 		term, ok := now.History.Value.Find(9)
@@ -117,11 +117,11 @@ func TestFailover(t *testing.T) {
 	t.Run("no election is open, and nobody votes", func(t *testing.T) {
 		t.Parallel()
 		s := newFakeCluster(t, server, "nobodyvotes")
-		s.put(map[string]any{s.keys.Leader(): nil})
+		s.Put(map[string]any{s.keys.Leader(): nil})
 		got := s.run(t.Context(), "failover", "--yes", "--timeout", "300ms", "--allow-data-loss")
 		require.Equal(t, 1, got.code, got.err)
 		require.Contains(t, got.err, "no node can be promoted: no voter has a data directory with a valid WAL position")
-		opened := s.records().Failover.Value
+		opened := s.Records().Failover.Value
 		require.Equal(t, record.PhaseFencing, opened.Phase)
 		require.Equal(t, "operator", opened.Cause)
 	})

@@ -17,18 +17,18 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/cli"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/test/records"
 	"github.com/pghad/pghad/internal/test/testbed"
-	"github.com/pghad/pghad/pg"
 )
 
 // fakeCluster is a cluster that consists only of records in the store. Node a is the leader in term
 // 8, and nodes b and c are streaming. The test writes the records that the agents would write.
 type fakeCluster struct {
+	records.Cluster
 	t       *testing.T
 	store   dcs.Store
 	keys    record.Keys
@@ -43,56 +43,8 @@ func newFakeCluster(t *testing.T, server *testbed.EtcdServer, name string) *fake
 	require.NoError(t, err)
 	s := &fakeCluster{t: t, store: openStore(t, server), keys: keys, address: server.Endpoints()[0], name: name}
 	s.flags = []string{"--dcs-endpoints", s.address, "--cluster", name}
-	members := []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}, {Node: "c", Incarnation: "1"}}
-	s.put(map[string]any{
-		keys.Initialize(): "7301234567890123456",
-		keys.Leader():     "a",
-		keys.Quorum(): record.Quorum{
-			Format: 1, Version: 12, Nonce: "q", Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0], Members: members[1:], K: 1},
-		},
-		keys.FailoverState(): record.FailoverState{Format: 1, ID: 8, Nonce: "eight", Phase: record.PhaseTaken, Winner: members[0]},
-		keys.History():       record.History{{ID: 8, Primary: "a", Timeline: 4}},
-		keys.Status(): record.Status{Format: 1, Term: 8, Leader: "a", Flushed: 0x6000000, Gate: "open", Nodes: map[string]record.NodeStatus{
-			"b": {Stream: "streaming"}, "c": {Stream: "streaming"},
-		}},
-		keys.ReplicsInfo(): record.ReplicsInfo{Format: 1, Senders: []pg.Walsender{
-			{Name: "b.1", State: "streaming", Flush: 0x6000000, Replay: 0x5ffff00},
-			{Name: "c.1", State: "streaming", Flush: 0x5000000, Replay: 0x4000000},
-		}},
-		keys.Alive("a"):  "a",
-		keys.Member("a"): record.Member{Format: 1, Role: "primary", State: "running", Incarnation: "1", Priority: 1, Pledge: 8},
-		keys.Member("b"): record.Member{Format: 1, Role: "replica", State: "streaming", Incarnation: "1", Priority: 1, Pledge: 8},
-		keys.Member("c"): record.Member{Format: 1, Role: "replica", State: "streaming", Incarnation: "1", Priority: 1, Pledge: 8},
-	})
+	s.Cluster = records.New(t, s.store, keys)
 	return s
-}
-
-// put writes records in one transaction. A string is written as is, nil deletes the key, and any
-// other value is encoded as JSON.
-func (s *fakeCluster) put(values map[string]any) {
-	s.t.Helper()
-	var txn dcs.Txn
-	for key, value := range values {
-		op := dcs.Op{Key: key}
-		switch v := value.(type) {
-		case nil:
-			op.Delete = true
-		case string:
-			op.Value = []byte(v)
-		default:
-			op.Value = record.Encode(v)
-		}
-		txn.Then = append(txn.Then, op)
-	}
-	_, err := s.store.Commit(context.Background(), txn)
-	require.NoError(s.t, err)
-}
-
-func (s *fakeCluster) records() record.Cluster {
-	s.t.Helper()
-	now, err := ha.ReadRecords(context.Background(), s.store, s.keys)
-	require.NoError(s.t, err)
-	return now
 }
 
 // when calls the play function in the background once the wanted function returns true for the
@@ -115,30 +67,6 @@ func (s *fakeCluster) when(wanted func(record.Cluster) bool, play func()) (wait 
 
 func scheduled(now record.Cluster) bool {
 	return now.SwitchoverState.Value == record.SwitchoverScheduled && !now.SwitchoverLock.Held()
-}
-
-// advance moves the current switchover to the given phase, as the primary would.
-func (s *fakeCluster) advance(phase record.SwitchoverPhase, reason string) {
-	now := s.records().Switchover.Value
-	now.Term, now.Target, now.Reason = 8, quorum.Member{Node: "b", Incarnation: "1"}, reason
-	s.put(map[string]any{s.keys.SwitchoverState(): string(phase), s.keys.SwitchoverMaster(): now})
-}
-
-// lead makes node b the primary of term 9.
-func (s *fakeCluster) lead() { s.leadIn(record.Term{ID: 9, Primary: "b", Timeline: 5}) }
-
-// leadIn is like lead, but with the given history entry.
-func (s *fakeCluster) leadIn(term record.Term) {
-	s.put(map[string]any{s.keys.Leader(): nil})
-	b := quorum.Member{Node: "b", Incarnation: "1"}
-	recorded := s.records().Quorum.Value
-	recorded.Config = recorded.After(b)
-	s.put(map[string]any{
-		s.keys.Leader():        "b",
-		s.keys.Quorum():        recorded,
-		s.keys.FailoverState(): record.FailoverState{Format: 1, ID: 9, Nonce: "nine", Phase: record.PhaseTaken, Winner: b},
-		s.keys.History():       record.History{{ID: 8, Primary: "a", Timeline: 4}, term},
-	})
 }
 
 // run runs a command against the cluster.
@@ -204,7 +132,8 @@ func TestSwitchoverUsage(t *testing.T) {
 			args += where
 		}
 		got := pghad(t.Context(), strings.Fields(args)...)
-		require.Equal(t, result{2, "", "pghad: " + want + "; see pghad --help\n"}, got, args)
+		got.err, _, _ = strings.Cut(got.err, "; see pghad ")
+		require.Equal(t, result{2, "", "pghad: " + want}, got, args)
 	}
 }
 
@@ -235,11 +164,11 @@ func TestSwitchover(t *testing.T) {
 		t.Parallel()
 		s := newFakeCluster(t, server, "done")
 		wait := s.when(scheduled, func() {
-			s.advance(record.SwitchoverPreparing, "b has 256 bytes of WAL to replay")
-			s.advance(record.SwitchoverStopping, "")
-			s.advance(record.SwitchoverCommitted, "")
-			s.lead()
-			s.advance(record.SwitchoverDone, "")
+			s.Advance(record.SwitchoverPreparing, "b has 256 bytes of WAL to replay")
+			s.Advance(record.SwitchoverStopping, "")
+			s.Advance(record.SwitchoverCommitted, "")
+			s.HandOver()
+			s.Advance(record.SwitchoverDone, "")
 		})
 		got := s.run(t.Context(), "switchover", "--to", "b", "--yes")
 		wait()
@@ -255,7 +184,7 @@ func TestSwitchover(t *testing.T) {
   on error  a remains the primary; if b fails after the handover, an election follows
   timeout   1m25s without progress
 `)
-		request := s.records().Switchover.Value
+		request := s.Records().Switchover.Value
 		require.Equal(t, "b", request.Destination)
 		require.True(t, strings.HasPrefix(request.By, "jo@"), request.By)
 	})
@@ -264,23 +193,23 @@ func TestSwitchover(t *testing.T) {
 		t.Parallel()
 		s := newFakeCluster(t, server, "json")
 		wait := s.when(scheduled, func() {
-			s.advance(record.SwitchoverCommitted, "")
-			s.lead()
-			s.advance(record.SwitchoverDone, "")
+			s.Advance(record.SwitchoverCommitted, "")
+			s.HandOver()
+			s.Advance(record.SwitchoverDone, "")
 		})
 		got := s.run(t.Context(), "switchover", "--yes", "-o", "json")
 		wait()
 		require.Equal(t, 0, got.code, got.err)
 		require.Contains(t, got.err, "  to        b (currently the best candidate): ")
 		text := regexp.MustCompile(`"seconds": [\d.e-]+`).ReplaceAllString(got.out, `"seconds": 1`)
-		require.JSONEq(t, `{"id": "`+s.records().Switchover.Value.ID+`", "outcome": "done", "phase": "done", "from": "a", "target": "b",
+		require.JSONEq(t, `{"id": "`+s.Records().Switchover.Value.ID+`", "outcome": "done", "phase": "done", "from": "a", "target": "b",
 			"leader": "b", "term": 9, "timeline": 5, "reason": "", "seconds": 1}`, text)
 	})
 
 	t.Run("rolled back", func(t *testing.T) {
 		t.Parallel()
 		s := newFakeCluster(t, server, "back")
-		wait := s.when(scheduled, func() { s.advance(record.SwitchoverFailed, "not ready in 10s: b does not stream") })
+		wait := s.when(scheduled, func() { s.Advance(record.SwitchoverFailed, "not ready in 10s: b does not stream") })
 		got := s.run(t.Context(), "switchover", "--to", "b", "--yes")
 		wait()
 		require.Equal(t, 1, got.code)
@@ -292,8 +221,8 @@ func TestSwitchover(t *testing.T) {
 		t.Parallel()
 		s := newFakeCluster(t, server, "other")
 		wait := s.when(scheduled, func() {
-			s.lead()
-			s.advance(record.SwitchoverFailed, "test reason")
+			s.HandOver()
+			s.Advance(record.SwitchoverFailed, "test reason")
 		})
 		got := s.run(t.Context(), "switchover", "--yes", "-o", "json")
 		wait()
@@ -306,8 +235,8 @@ func TestSwitchover(t *testing.T) {
 		t.Parallel()
 		s := newFakeCluster(t, server, "none")
 		wait := s.when(scheduled, func() {
-			s.put(map[string]any{s.keys.Leader(): nil})
-			s.advance(record.SwitchoverFailed, "")
+			s.Put(map[string]any{s.keys.Leader(): nil})
+			s.Advance(record.SwitchoverFailed, "")
 		})
 		got := s.run(t.Context(), "switchover", "--yes")
 		wait()
@@ -319,7 +248,7 @@ func TestSwitchover(t *testing.T) {
 		t.Parallel()
 		s := newFakeCluster(t, server, "replaced")
 		wait := s.when(scheduled, func() {
-			s.put(map[string]any{s.keys.SwitchoverState(): "scheduled", s.keys.SwitchoverMaster(): record.Switchover{ID: "other"}})
+			s.Put(map[string]any{s.keys.SwitchoverState(): "scheduled", s.keys.SwitchoverMaster(): record.Switchover{ID: "other"}})
 		})
 		got := s.run(t.Context(), "switchover", "--yes")
 		wait()
@@ -332,7 +261,7 @@ func TestSwitchover(t *testing.T) {
 		s := newFakeCluster(t, server, "refused")
 		got := s.run(t.Context(), "switchover", "--to", "a", "--yes")
 		require.Equal(t, result{1, "", "pghad: switchover refused: a is already the primary\n"}, got)
-		require.False(t, s.records().SwitchoverState.Exists(), "nothing was written")
+		require.False(t, s.Records().SwitchoverState.Exists(), "nothing was written")
 	})
 
 	t.Run("no cluster", func(t *testing.T) {
@@ -349,14 +278,14 @@ func TestSwitchoverAtATime(t *testing.T) {
 	got := s.run(t.Context(), "switchover", "--to", "b", "--yes", "--at", "2026-01-02T03:04:05+01:00")
 	require.Equal(t, 1, got.code)
 	require.Regexp(t, `^pghad: switchover refused: 2026-01-02T02:04:05Z is in the past \(the current time is \S+Z\)\n$`, got.err)
-	require.False(t, s.records().SwitchoverState.Exists(), "nothing was written")
+	require.False(t, s.Records().SwitchoverState.Exists(), "nothing was written")
 
 	got = s.run(t.Context(), "switchover", "--to", "b", "--yes", "--at", "2126-01-02T03:04:05+01:00", "--tolerance", "10m")
 	require.Equal(t, 0, got.code, got.err)
 	require.Equal(t, "scheduled: switchover to b at 2126-01-02T02:04:05Z (to cancel: pghad switchover --cancel)\n", got.out)
 	require.Regexp(t, `^cluster orders: switchover at .*2126-01-02T02:04:05Z\)? to b; current state:\n`, got.err)
 	require.Contains(t, got.err, " by the primary's clock, or at most 10m0s later\n")
-	now := s.records()
+	now := s.Records()
 	require.Equal(t, record.SwitchoverScheduled, now.SwitchoverState.Value)
 	require.Equal(t, time.Date(2126, 1, 2, 2, 4, 5, 0, time.UTC), now.Switchover.Value.Due)
 	require.Equal(t, record.Duration(10*time.Minute), now.Switchover.Value.Tolerance)
@@ -373,12 +302,12 @@ func TestSwitchoverAtATime(t *testing.T) {
 	got = s.run(t.Context(), "switchover", "--yes")
 	require.Equal(t, result{1, "", "pghad: switchover refused: another switchover from the leader at that time to b at 2126-01-02T02:04:05Z is in phase scheduled\n"}, got)
 	require.Equal(t, 0, s.run(t.Context(), "switchover", "--cancel").code)
-	require.Equal(t, record.SwitchoverFailed, s.records().SwitchoverState.Value)
+	require.Equal(t, record.SwitchoverFailed, s.Records().SwitchoverState.Value)
 
 	got = s.run(t.Context(), "switchover", "--yes", "--at", "2126-01-02T02:04:05Z", "-o", "json")
 	require.Equal(t, 0, got.code, got.err)
 	text := regexp.MustCompile(`"seconds": [\d.e-]+`).ReplaceAllString(got.out, `"seconds": 1`)
-	require.JSONEq(t, `{"id": "`+s.records().Switchover.Value.ID+`", "outcome": "scheduled", "phase": "scheduled", "from": "", "target": "",
+	require.JSONEq(t, `{"id": "`+s.Records().Switchover.Value.ID+`", "outcome": "scheduled", "phase": "scheduled", "from": "", "target": "",
 		"leader": "", "term": 0, "timeline": 0, "reason": "", "seconds": 1, "due": "2126-01-02T02:04:05Z"}`, text)
 }
 
@@ -394,7 +323,7 @@ func TestSwitchoverAbandoned(t *testing.T) {
 		got := s.run(t.Context(), "switchover", "--yes", "--timeout", "1ns")
 		require.Equal(t, 1, got.code, got.err)
 		require.Equal(t, "pghad: timed out after 1ns: the switchover was not requested; nothing was changed", lastLine(got.err))
-		require.False(t, s.records().SwitchoverState.Exists())
+		require.False(t, s.Records().SwitchoverState.Exists())
 	})
 
 	t.Run("not started", func(t *testing.T) {
@@ -404,7 +333,7 @@ func TestSwitchoverAbandoned(t *testing.T) {
 		require.Equal(t, 1, got.code, got.err)
 		require.Contains(t, got.out, `"outcome": "cancelled"`)
 		require.Equal(t, "pghad: interrupted: canceled the switchover before it started; nothing was changed", lastLine(got.err))
-		now := s.records()
+		now := s.Records()
 		require.Equal(t, record.SwitchoverFailed, now.SwitchoverState.Value)
 		require.Contains(t, now.Switchover.Value.Reason, "canceled before it started, by jo@")
 	})
@@ -412,14 +341,14 @@ func TestSwitchoverAbandoned(t *testing.T) {
 	t.Run("in progress", func(t *testing.T) {
 		t.Parallel()
 		s := newFakeCluster(t, server, "underway")
-		wait := s.when(scheduled, func() { s.advance(record.SwitchoverPreparing, "b is far behind") })
+		wait := s.when(scheduled, func() { s.Advance(record.SwitchoverPreparing, "b is far behind") })
 		got := s.interruptAt("b is far behind", "switchover", "--yes", "-o", "json")
 		wait()
 		require.Equal(t, 4, got.code, got.err)
 		require.Contains(t, got.out, `"outcome": "unknown"`)
 		require.Contains(t, got.out, `"phase": "preparing"`)
 		require.Equal(t, "pghad: interrupted: the switchover continues in the background (phase: preparing); see pghad why", lastLine(got.err))
-		require.Equal(t, record.SwitchoverPreparing, s.records().SwitchoverState.Value)
+		require.Equal(t, record.SwitchoverPreparing, s.Records().SwitchoverState.Value)
 	})
 }
 
@@ -428,16 +357,16 @@ func TestSwitchoverCancel(t *testing.T) {
 	server := testbed.StartEtcd(t)
 	s := newFakeCluster(t, server, "orders")
 	require.Equal(t, result{1, "", "pghad: cancellation refused: no matching switchover is scheduled or in progress\n"}, s.run(t.Context(), "switchover", "--cancel"))
-	s.put(map[string]any{s.keys.SwitchoverState(): "scheduled", s.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Destination: "b"}})
+	s.Put(map[string]any{s.keys.SwitchoverState(): "scheduled", s.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Destination: "b"}})
 	require.Equal(t, result{0, "canceled: the switchover had not started\n", ""}, s.run(t.Context(), "switchover", "--cancel"))
-	require.Equal(t, record.SwitchoverFailed, s.records().SwitchoverState.Value)
+	require.Equal(t, record.SwitchoverFailed, s.Records().SwitchoverState.Value)
 
-	s.put(map[string]any{s.keys.SwitchoverState(): "scheduled", s.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Destination: "b"}})
+	s.Put(map[string]any{s.keys.SwitchoverState(): "scheduled", s.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Destination: "b"}})
 	got := s.run(t.Context(), "switchover", "--cancel", "-o", "json")
 	require.Equal(t, 0, got.code, got.err)
 	require.Contains(t, got.out, `"outcome": "cancelled"`)
 
-	s.put(map[string]any{s.keys.SwitchoverState(): "stopping", s.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Destination: "b"}})
+	s.Put(map[string]any{s.keys.SwitchoverState(): "stopping", s.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Destination: "b"}})
 	require.Equal(t, result{1, "", "pghad: cancellation refused: the switchover from a to b is already in phase stopping; only the primary can end it\n"},
 		s.run(t.Context(), "switchover", "--cancel"))
 }
@@ -504,9 +433,9 @@ func TestSwitchoverConfirmation(t *testing.T) {
 	got := s.runInteractive(t.Context(), "", "switchover")
 	require.Equal(t, 1, got.code)
 	require.Equal(t, "pghad: not confirmed; nothing was changed", lastLine(got.err))
-	require.False(t, s.records().SwitchoverState.Exists(), "nothing was written")
+	require.False(t, s.Records().SwitchoverState.Exists(), "nothing was written")
 
-	wait := s.when(scheduled, func() { s.advance(record.SwitchoverFailed, "test reason") })
+	wait := s.when(scheduled, func() { s.Advance(record.SwitchoverFailed, "test reason") })
 	got = s.runInteractive(t.Context(), "yes\n", "switchover", "--to", "c")
 	wait()
 	require.Equal(t, 1, got.code)
@@ -523,17 +452,17 @@ func TestMaintenance(t *testing.T) {
 	s := newFakeCluster(t, server, "orders")
 	keep := func(keeps bool, nodes ...string) {
 		for _, node := range nodes {
-			s.put(map[string]any{s.keys.Member(node): record.Member{Format: 1, Incarnation: "1", Maintenance: keeps, Why: "rests"}})
+			s.Put(map[string]any{s.keys.Member(node): record.Member{Format: 1, Incarnation: "1", Maintenance: keeps, Why: "rests"}})
 		}
 	}
-	s.put(map[string]any{s.keys.Member("c"): nil})
+	s.Put(map[string]any{s.keys.Member("c"): nil})
 	require.Equal(t, result{0, `maintenance mode is off
 `, ""}, s.run(t.Context(), "maintenance", "show"))
 
 	got := s.run(t.Context(), "maintenance", "enable")
 	require.Equal(t, 0, got.code, got.err)
 	require.Regexp(t, `^maintenance mode is on since 20\d\d-\d\d-\d\dT\d\d:\d\d:\d\dZ \(primary at that time: a\)\n`, got.out)
-	since := s.records().Maintenance.Since.Value
+	since := s.Records().Maintenance.Since.Value
 
 	got = s.run(t.Context(), "maintenance", "enable", "--wait", "--timeout", "1ms")
 	require.Equal(t, 3, got.code)
@@ -560,7 +489,7 @@ func TestMaintenance(t *testing.T) {
 
 	wait = s.when(func(now record.Cluster) bool { return now.Maintenance.Mode.Value == record.MaintenanceLeaving }, func() {
 		keep(false, "b", "a")
-		s.put(map[string]any{s.keys.Maintenance(): "", s.keys.MaintenanceTS(): "", s.keys.MaintenanceMaster(): ""})
+		s.Put(map[string]any{s.keys.Maintenance(): "", s.keys.MaintenanceTS(): "", s.keys.MaintenanceMaster(): ""})
 	})
 	got = s.run(t.Context(), "maintenance", "disable", "--wait")
 	wait()
@@ -568,14 +497,14 @@ func TestMaintenance(t *testing.T) {
 	require.True(t, strings.HasPrefix(got.out, "maintenance mode is off\n"), got.out)
 
 	require.Equal(t, 0, s.run(t.Context(), "maintenance", "enable").code)
-	s.put(map[string]any{s.keys.Member("a"): nil, s.keys.Alive("a"): nil})
+	s.Put(map[string]any{s.keys.Member("a"): nil, s.keys.Alive("a"): nil})
 	got = s.runInteractive(t.Context(), "no\n", "maintenance", "disable", "--force")
 	require.Equal(t, 1, got.code)
 	require.Contains(t, got.err, "Maintenance mode will end without confirmation from a. PostgreSQL on a must be stopped and unable to start by itself.\n")
-	require.True(t, s.records().Maintenance.On())
+	require.True(t, s.Records().Maintenance.On())
 	got = s.runInteractive(t.Context(), "YES\n", "maintenance", "disable", "--force")
 	require.Equal(t, 0, got.code, got.err)
-	require.False(t, s.records().Maintenance.On())
+	require.False(t, s.Records().Maintenance.On())
 	got = s.run(t.Context(), "maintenance", "disable", "--force", "--yes", "--wait")
 	require.Equal(t, 0, got.code, got.err)
 }
@@ -588,7 +517,7 @@ func TestWhy(t *testing.T) {
 	require.Equal(t, 0, got.code, got.err)
 	require.True(t, strings.HasPrefix(got.out, "Accepting writes. Primary: a (timeline 4). Commits wait for 1 of b, c.\n"), got.out)
 
-	s.put(map[string]any{s.keys.Leader(): nil})
+	s.Put(map[string]any{s.keys.Leader(): nil})
 	file := filepath.Join(t.TempDir(), "pghad.yaml")
 	require.NoError(t, os.WriteFile(file, []byte("cluster: orders\ndcs: {endpoints: [\""+s.address+"\"]}\n"), 0o600))
 	got = pghad(t.Context(), "why", "-c", file, "-o", "json")

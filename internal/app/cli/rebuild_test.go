@@ -16,9 +16,9 @@ func TestRebuildRecords(t *testing.T) {
 	t.Run("cluster has a leader", func(t *testing.T) {
 		t.Parallel()
 		s := newFakeCluster(t, server, "rebuildnot")
-		now := s.records()
+		now := s.Records()
 		said := record.Member{Format: 1, Incarnation: "1", Remembers: &record.Remembered{SystemID: "7301234567890123456", Quorum: now.Quorum.Value}}
-		s.put(map[string]any{s.keys.Member("b"): said})
+		s.Put(map[string]any{s.keys.Member("b"): said})
 		got := s.run(t.Context(), "rebuild-records", "--yes")
 		require.Equal(t, 1, got.code)
 		require.Equal(t, "pghad: rebuild refused: cannot rebuild the records while a holds the leader lock\n", got.err)
@@ -26,19 +26,19 @@ func TestRebuildRecords(t *testing.T) {
 	t.Run("an emptied store", func(t *testing.T) {
 		t.Parallel()
 		s := newFakeCluster(t, server, "rebuilt")
-		now := s.records()
+		now := s.Records()
 		kept := &record.Remembered{SystemID: now.Initialize.Value, Term: 8, TermNonce: "eight", Quorum: now.Quorum.Value, History: now.History.Value}
 		keys := s.keys
-		s.put(map[string]any{
+		s.Put(map[string]any{
 			keys.Leader(): nil, keys.Initialize(): nil, keys.Quorum(): nil, keys.FailoverState(): nil, keys.History(): nil,
 			keys.Member("b"): record.Member{Format: 1, Incarnation: "1", Timeline: 4, Pledge: 8, Remembers: kept},
 		})
 		got := s.run(t.Context(), "rebuild-records", "--yes")
 		require.Equal(t, 1, got.code)
 		require.Contains(t, got.err, "1 of quorum a.1 + ANY 1 (b.1, c.1) reported, 3 required; start the agents on a, c")
-		require.False(t, s.records().Quorum.Exists(), "nothing was written")
+		require.False(t, s.Records().Quorum.Exists(), "nothing was written")
 
-		s.put(map[string]any{keys.Member("c"): record.Member{Format: 1, Incarnation: "1", Timeline: 4, Pledge: 8, Remembers: kept}})
+		s.Put(map[string]any{keys.Member("c"): record.Member{Format: 1, Incarnation: "1", Timeline: 4, Pledge: 8, Remembers: kept}})
 		got = s.run(t.Context(), "rebuild-records", "--yes", "--without", "a")
 		require.Equal(t, 0, got.code, got.err)
 		require.Equal(t, "records rebuilt: quorum version 1013, term 1009\n", got.out)
@@ -50,6 +50,6 @@ func TestRebuildRecords(t *testing.T) {
   source     cached records of b, c
   no report  a
 `)
-		require.Empty(t, s.records().Errs)
+		require.Empty(t, s.Records().Errs)
 	})
 }

@@ -21,13 +21,13 @@ func TestRemove(t *testing.T) {
 	}
 
 	require.Equal(t, result{1, "", "pghad: removal refused: c is running and would rejoin automatically; stop and disable pghad on it first, or retry after timing.ttl if it has just failed\n"}, remove("c"))
-	s.put(map[string]any{s.keys.Member("c"): nil})
+	s.Put(map[string]any{s.keys.Member("c"): nil})
 	got := remove("c", "--timeout", "300ms")
 	require.Equal(t, result{3, "", "pghad: timed out after 300ms; the request remains in effect, but c is still in the quorum; the primary reports: nothing\n"}, got)
 
 	wait := s.when(func(now record.Cluster) bool { return len(now.Removed()) == 1 }, func() {
 		members := []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}}
-		s.put(map[string]any{s.keys.Quorum(): record.Quorum{
+		s.Put(map[string]any{s.keys.Quorum(): record.Quorum{
 			Format: 1, Version: 13, Nonce: "r", Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0], Members: members[1:], K: 1},
 		}})
 	})
@@ -39,7 +39,7 @@ func TestRemove(t *testing.T) {
 	require.JSONEq(t, `{"node": "c", "removed": true}`, got.out)
 
 	// The last member cannot leave the quorum until another replica is streaming.
-	s.put(map[string]any{s.keys.Member("b"): nil, s.keys.Alive("b"): nil})
+	s.Put(map[string]any{s.keys.Member("b"): nil, s.keys.Alive("b"): nil})
 	got = remove("b", "-o", "json")
 	require.Equal(t, 0, got.code, got.err)
 	require.JSONEq(t, `{"node": "b", "removed": true, "pending": true}`, got.out)
@@ -59,9 +59,9 @@ func TestRemoveWithItsMember(t *testing.T) {
 		}
 		return map[string]any{s.keys.Quorum(): record.Quorum{Format: 1, Version: version, Nonce: "r", Config: set}}
 	}
-	s.put(quorumOf(13, "b", "etcd3"))
+	s.Put(quorumOf(13, "b", "etcd3"))
 	require.NoError(t, members[2].Stop())
-	wait := s.when(func(now record.Cluster) bool { return len(now.Removed()) == 1 }, func() { s.put(quorumOf(14, "b")) })
+	wait := s.when(func(now record.Cluster) bool { return len(now.Removed()) == 1 }, func() { s.Put(quorumOf(14, "b")) })
 	got := s.run(t.Context(), "remove", "--yes", "etcd3")
 	wait()
 	require.Equal(t, result{0, "etcd3 was removed from the quorum; the other nodes will drop their replication slots for it\n", ""}, got)
@@ -81,7 +81,7 @@ func TestRemoveNextToAWitness(t *testing.T) {
 	t.Parallel()
 	s := newFakeCluster(t, testbed.StartEtcd(t), "orders")
 	members := []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}, {Node: "c", Incarnation: quorum.WitnessIncarnation("1")}}
-	s.put(map[string]any{
+	s.Put(map[string]any{
 		s.keys.Quorum():    record.Quorum{Version: 12}.Next("r", quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0], Members: members[1:], K: 1}),
 		s.keys.Member("c"): record.Member{Format: 1, Incarnation: members[2].Incarnation, Witness: true},
 		s.keys.Member("b"): nil, s.keys.Alive("b"): nil,

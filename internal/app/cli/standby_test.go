@@ -27,9 +27,9 @@ func TestPromoteClusterOutcome(t *testing.T) {
 		t.Run(tt.outcome, func(t *testing.T) {
 			t.Parallel()
 			s := newFakeCluster(t, server, tt.outcome)
-			s.put(map[string]any{s.keys.History(): record.History{{ID: 8, Primary: "a", Timeline: 4, Cause: record.CausePromoted}}})
+			s.Put(map[string]any{s.keys.History(): record.History{{ID: 8, Primary: "a", Timeline: 4, Cause: record.CausePromoted}}})
 			s.elect()
-			got := s.runAndReact(t.Context(), "election 9", func() { s.leadIn(tt.term) },
+			got := s.runAndReact(t.Context(), "election 9", func() { s.HandOverWith(tt.term) },
 				"promote-cluster", "--yes", "--timeout", tt.timeout, "-o", "json")
 			require.Equal(t, tt.code, got.code, got.err)
 			require.Contains(t, got.out, `"outcome": "`+tt.outcome+`"`)

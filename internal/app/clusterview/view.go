@@ -16,7 +16,7 @@ type View struct {
 	shortNames *strings.Replacer
 }
 
-// The parts of a view are public.
+//nolint:revive // Package view documents these types.
 type (
 	Quorum         = view.Quorum
 	Member         = view.Member

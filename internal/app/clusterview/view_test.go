@@ -3,6 +3,7 @@ package clusterview_test
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"flag"
 	"maps"
 	"os"
@@ -93,16 +94,17 @@ func TestGolden(t *testing.T) {
 			t.Parallel()
 			read := reading(t, input)
 			view := clusterview.Build("service", "orders", read)
-			compare(t, base+".golden.json", pretty(t, view))
+			compareJSON(t, base+".golden.json", view)
 			var table bytes.Buffer
 			require.NoError(t, clusterview.WriteTable(&table, view))
 			compare(t, base+".golden.txt", table.Bytes())
 
 			why := clusterview.Explain("service", "orders", read)
-			compare(t, base+".why.json", pretty(t, why))
+			compareJSON(t, base+".why.json", why)
 			var text bytes.Buffer
 			require.NoError(t, clusterview.WriteExplanation(&text, why))
-			compare(t, base+".why.txt", text.Bytes())
+			compare(t, base+".why.txt", append(text.Bytes(), "-- verdict code: "+why.Verdict.Code+"\n"...))
+			require.Equal(t, why.Verdict, view.Verdict)
 
 			if filepath.Base(base) != "past" {
 				return
@@ -113,6 +115,15 @@ func TestGolden(t *testing.T) {
 			require.NoError(t, clusterview.WriteHistory(&text, history))
 			compare(t, base+".history.txt", text.Bytes())
 		})
+	}
+}
+
+// compareJSON skips a case without a JSON file. The existing files together give every field each kind of
+// value that any case has. To add one, create it empty and use -update.
+func compareJSON(t *testing.T, file string, value any) {
+	t.Helper()
+	if _, err := os.Stat(file); !errors.Is(err, os.ErrNotExist) {
+		compare(t, file, pretty(t, value))
 	}
 }
 

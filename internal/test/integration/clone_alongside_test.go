@@ -95,7 +95,7 @@ func (c *cluster) hasRetainedData(name string) bool {
 // second time, the new data reaches its minimum recovery point and the old data is discarded.
 func TestCloneAlongsideOldData(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	for _, how := range []rejoin.Action{rejoin.Beside, rejoin.Rewind} {
 		t.Run(string(how), func(t *testing.T) {
 			t.Parallel()

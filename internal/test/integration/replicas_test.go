@@ -68,7 +68,7 @@ func (c *cluster) awaitSlot(node, name string, there bool) {
 // switches to a surviving node when its source fails. Permanent slots survive a failover.
 func TestCascadingReplicaAndPermanentSlots(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := newCluster(t, "a", "b", "c", "d")
 	slots, err := ha.ParseSlots(map[string]string{"receiver": "physical", "changes": "logical postgres test_decoding"})
 	require.NoError(t, err)

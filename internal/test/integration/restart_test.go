@@ -45,7 +45,7 @@ func (c *cluster) occupySlot(primary, standby string) (leave func()) {
 // must be restarted, but the second only after the first is back.
 func TestRestartsOneAtATime(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := newCluster(t, "a", "b", "c")
 	var rebuilt rebuilds
 	rebuilt.watch(c, "b", "c")

@@ -17,7 +17,7 @@ import (
 // new replication mode in either direction, and that commits continue.
 func TestChangeModeAtRuntime(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := newCluster(t, "a", "b", "c")
 	updates := make(chan ha.ConfigInfo, 100)
 	c.events["b"] = ha.Events{Config: func(info ha.ConfigInfo) { updates <- info }}

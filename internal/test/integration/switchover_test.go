@@ -66,7 +66,7 @@ func (c *cluster) schedule(to string) {
 
 func TestSwitchoversInARow(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := newCluster(t, "a", "b", "c")
 	var rebuilt rebuilds
 	rebuilt.watch(c, "a", "b", "c")

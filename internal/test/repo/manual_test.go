@@ -91,7 +91,7 @@ func TestLinks(t *testing.T) {
 // TestSectionsInMessages verifies the sections of the manual to which messages refer.
 func TestSectionsInMessages(t *testing.T) {
 	t.Parallel()
-	reference, count := regexp.MustCompile(`"([A-Z][^"\\\n]+)\\?" in (docs/[\w-]+\.md)`), 0
+	reference, count := regexp.MustCompile(`"([A-Z][^"\\\n]+)\\?" in /usr/share/doc/pghad/(docs/[\w-]+\.md)`), 0
 	for _, path := range glob(t, "internal/app/*/*.go") {
 		for _, match := range reference.FindAllStringSubmatch(readText(t, path), -1) {
 			count++

@@ -3,9 +3,7 @@ package testbed
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -19,26 +17,13 @@ func (c *Cluster) initNodes() error {
 	if c.cfg.Net == nil || c.cfg.Store.Kind != StoreEmbedded || c.cfg.Service || c.cfg.Follows != nil {
 		return errors.New("ClusterConfig.Init requires Net and the embedded store, and supports neither Service nor Follows")
 	}
-	for i, node := range c.nodes {
-		if err := errors.Join(c.account.MakeDir(node.dir), c.account.MakeDir(node.socket())); err != nil {
-			return err
-		}
-		args := []string{"join", node.name + ".bundle"}
-		if i == 0 {
-			args = c.initArguments()
-		}
-		if args = append(args, "-c", node.config(), "--data-dir", node.data()); !node.witness {
-			args = append(args, "--bin-dir", c.cfg.BinDir)
-		}
-		cmd := exec.Command(c.cfg.Binary, args...) //nolint:gosec // the caller's program
-		var output strings.Builder
-		cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = c.cfg.Dir, AgentEnv(), &output, &output
-		if err := node.host.Do(cmd.Run); err != nil {
-			return fmt.Errorf("pghad %s on %s: %w: %s", args[0], node.name, err, &output)
-		}
+	site := Site{Dir: c.cfg.Dir, Binary: c.cfg.Binary, Account: c.account, Net: c.cfg.Net}
+	binDir := func(string) string { return c.cfg.BinDir }
+	if err := site.Init(Layout{Cluster: clusterName, Names: c.cfg.Names, Witnesses: c.cfg.Witnesses, Zones: c.cfg.Zones, BinDir: binDir}); err != nil {
+		return err
 	}
 	for _, node := range c.nodes {
-		if err := c.amend(node); err != nil {
+		if err := errors.Join(c.account.MakeDir(node.socket()), c.amend(node)); err != nil {
 			return fmt.Errorf("could not change the configuration of %s: %w", node.name, err)
 		}
 	}
@@ -59,26 +44,6 @@ func (c *Cluster) CAFile() string {
 		return ""
 	}
 	return filepath.Join(c.nodes[0].dir, "pghad", "ca.crt")
-}
-
-// initArguments returns the command line of `pghad init` for the cluster's layout.
-func (c *Cluster) initArguments() []string {
-	lists := map[string][]string{}
-	for _, node := range c.nodes {
-		flag := "--nodes"
-		if node.witness {
-			flag = "--witness"
-		}
-		lists[flag] = append(lists[flag], node.name+"="+node.host.Address())
-		if zone := c.cfg.Zones[node.name]; zone != "" {
-			lists["--zones"] = append(lists["--zones"], node.name+"="+zone)
-		}
-	}
-	args := []string{"init", "--cluster", clusterName}
-	for _, flag := range slices.Sorted(maps.Keys(lists)) {
-		args = append(args, flag, strings.Join(lists[flag], ","))
-	}
-	return args
 }
 
 // amend adds the cluster's directories, parameters, client rule, mode and timing to a generated

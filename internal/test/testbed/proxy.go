@@ -8,6 +8,7 @@ import (
 	"net"
 	"runtime/pprof"
 	"sync"
+	"sync/atomic"
 )
 
 // Proxy is a TCP proxy that can block traffic in both directions or drop only the server's replies.
@@ -30,7 +31,8 @@ type Proxy struct {
 // proxied is one connection through a Proxy.
 type proxied struct {
 	client, server net.Conn
-	lossy          bool // data from the server has been dropped; guarded by Proxy.mu
+	halfOpen       atomic.Bool // see Proxy.Forget
+	lossy          bool        // data from the server has been dropped; guarded by Proxy.mu
 }
 
 // NewProxy listens on a free loopback port and forwards connections to target, a host:port. The
@@ -76,6 +78,17 @@ func (p *Proxy) DropAnswers(dropped func()) {
 	defer p.mu.Unlock()
 	p.begin()
 	p.mute, p.late, p.dropped = true, true, dropped
+}
+
+// Forget drops the open connections like a restarted firewall: a client sees its connection close, while
+// the server receives nothing more.
+func (p *Proxy) Forget() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for c := range p.pairs {
+		c.halfOpen.Store(true)
+		_ = c.client.Close()
+	}
 }
 
 // begin starts a fault. The caller must hold mu.
@@ -162,7 +175,13 @@ func (p *Proxy) serve(client net.Conn) {
 
 // carry copies data in one direction until that side closes, and then closes both sides.
 func (p *Proxy) carry(c *proxied, to, from net.Conn, inspect func([]byte) int, toServer bool) {
-	defer c.close()
+	defer func() {
+		if !c.halfOpen.Load() {
+			c.close()
+		} else if !toServer {
+			_, _ = io.Copy(io.Discard, from) // until the server gives up
+		}
+	}()
 	buffer := make([]byte, 32<<10)
 	for {
 		n, err := from.Read(buffer)
@@ -179,7 +198,7 @@ func (p *Proxy) carry(c *proxied, to, from net.Conn, inspect func([]byte) int, t
 			}
 		}
 		if err != nil {
-			if !errors.Is(err, io.EOF) {
+			if !errors.Is(err, io.EOF) && !c.halfOpen.Load() {
 				c.reset()
 			}
 			return

@@ -48,7 +48,7 @@ func TestZooKeeperServerReportsStartupFailure(t *testing.T) {
 
 func TestZooKeeperEnsembleLosesItsLeader(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "stores")
+	prove.Only(t, "ensembles")
 	e := testbed.StartZooKeeperEnsemble(t, 3)
 	require.Len(t, e.Addresses(), 3)
 	leader, others, err := e.Leader(t.Context())

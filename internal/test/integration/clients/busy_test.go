@@ -78,11 +78,11 @@ func (c *busyCluster) addVolumes(node string) {
 	if *plain {
 		return
 	}
-	dir := filepath.Join(c.dir, node)
+	dir := filepath.Join(c.Dir, node)
 	c.tool("mkdir", dir+"/volume")
 	require.NoError(c.t, exec.Command("mount", "-t", "tmpfs", "tmpfs", dir+"/volume").Run())
 	c.t.Cleanup(func() {
-		require.NoError(c.t, errors.Join(c.machine(node).Kill(context.WithoutCancel(c.t.Context())), exec.Command("umount", "--lazy", dir+"/volume").Run()))
+		require.NoError(c.t, errors.Join(c.Machine(node).Kill(context.WithoutCancel(c.t.Context())), exec.Command("umount", "--lazy", dir+"/volume").Run()))
 	})
 	const relocate = `from=$(echo $0); mv $from $1; ln -s $1 $from`
 	c.tool("sh", "-ec", relocate, dir+"/data/pg_wal", dir+"/volume/wal")
@@ -92,8 +92,8 @@ func (c *busyCluster) addVolumes(node string) {
 }
 
 func (c *busyCluster) startPublisher(feed string) {
-	dir := filepath.Join(c.dir, "publisher")
-	require.NoError(c.t, c.account.MakeDir(dir))
+	dir := filepath.Join(c.Dir, "publisher")
+	require.NoError(c.t, c.Account.MakeDir(dir))
 	c.tool("sh", "-ec", `cd $0; $1/initdb -N data; $1/pg_ctl -D data -l log -o "-k $0 -h '' -F --wal_level=logical" start; $1/createdb -h $0 orders`,
 		dir, installation(c.t, newMajor)+"/bin")
 	c.query(dir, feed, "CREATE TABLE log (id int)", "CREATE PUBLICATION feed FOR ALL TABLES")
@@ -141,7 +141,7 @@ func (c *busyCluster) requireIntact() {
 	c.sql("TRUNCATE writing") // waits for the worker's transaction
 	if assert.Equal(c.t, "t", c.sql("SELECT subenabled FROM pg_subscription"), "the subscription must be enabled") {
 		for _, table := range []string{"feed", "log"} {
-			c.awaitValue(primary, digest(table), c.query(filepath.Join(c.dir, "publisher"), digest(table)))
+			c.awaitValue(primary, digest(table), c.query(filepath.Join(c.Dir, "publisher"), digest(table)))
 		}
 	}
 	c.awaitReplay()
@@ -151,9 +151,9 @@ func (c *busyCluster) requireIntact() {
 	}
 	for _, node := range nodes {
 		assert.Equal(c.t, c.query(primary, digests...), c.query(c.socketDir(node), digests...), "the rows of %s", node)
-		out, err := c.account.Command(installation(c.t, newMajor)+"/bin/pg_amcheck", "--heapallindexed", "-h", c.socketDir(node), "orders").CombinedOutput()
+		out, err := c.Account.Command(installation(c.t, newMajor)+"/bin/pg_amcheck", "--heapallindexed", "-h", c.socketDir(node), "orders").CombinedOutput()
 		assert.NoError(c.t, err, "pg_amcheck on %s: %s", node, out)
-		if dir := filepath.Join(c.dir, node); !*plain {
+		if dir := filepath.Join(c.Dir, node); !*plain {
 			want := dir + "/volume/wal"
 			if !c.layout.inPlace {
 				want += "\n" + dir + "/space"
@@ -172,8 +172,8 @@ func (c *busyCluster) branch(backup string) branch {
 	c.t.Helper()
 	if backup == "" {
 		c.backUp()
-		backup = filepath.Join(c.dir, "archive", rand.Text())
-		c.tool("cp", "-al", filepath.Join(c.dir, "archive", "base"), backup)
+		backup = filepath.Join(c.Dir, "archive", rand.Text())
+		c.tool("cp", "-al", filepath.Join(c.Dir, "archive", "base"), backup)
 	}
 	return branch{c.tool("cat", backup+"/PG_VERSION"), backup, c.sql("SELECT ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int")}
 }
@@ -182,7 +182,7 @@ func (c *busyCluster) branch(backup string) branch {
 func (c *busyCluster) requireRecoverable(b branch, acknowledged []int64) {
 	c.t.Helper()
 	require.NotEmpty(c.t, acknowledged)
-	dir, bin := filepath.Join(c.dir, "archive", "recovery"), filepath.Join(c.dir, "n1", b.major, "bin")
+	dir, bin := filepath.Join(c.Dir, "archive", "recovery"), filepath.Join(c.Dir, "n1", b.major, "bin")
 	c.tool("sh", "-ec", `cp -a $1 $0; cd $0; touch recovery.signal; echo 'local all all trust' >pg_hba.conf; : >postgresql.auto.conf
  printf '%s\n' "restore_command = '$3'" "recovery_target_timeline = $4" hot_standby=off max_worker_processes=0 allow_in_place_tablespaces=on >postgresql.conf
  $2/pg_ctl -D . -l log -o "-k $0 -h '' -F" start || { cat log; false; }
@@ -198,7 +198,7 @@ func (c *busyCluster) requireRecoverable(b branch, acknowledged []int64) {
 func (c *cluster) awaitOldWAL() {
 	c.tb.Helper()
 	c.await("the old WAL to be archived", func(context.Context) error {
-		if text := c.must("n1", "list"); strings.Contains(text, "unarchived_wal") {
+		if text := c.Must("n1", "list"); strings.Contains(text, "unarchived_wal") {
 			return errors.New(text)
 		}
 		return nil
@@ -225,7 +225,7 @@ func (c *busyCluster) event(perform func(*traffic.Traffic)) error {
 	after := c.branch(backup)
 	pause, failures := clients.Stop()
 	c.t.Logf("from PostgreSQL %s to %s with a pause of %.1f s", before.major, after.major, pause.Seconds())
-	c.must(c.awaitSettled().Leader, "check", "--archive")
+	c.Must(c.awaitSettled().Leader, "check", "--archive")
 	c.requireIntact()
 	c.requireRecoverable(before, clients.Acknowledged(time.Time{}, switched))
 	c.requireRecoverable(after, clients.Acknowledged(switched, time.Now()))
@@ -235,7 +235,7 @@ func (c *busyCluster) event(perform func(*traffic.Traffic)) error {
 // finish runs --finish, and waits until no old data is left on any volume.
 func (c *cluster) finish(options ...string) {
 	c.tb.Helper()
-	c.must("n1", append([]string{"upgrade", "--finish", "--yes"}, options...)...)
+	c.Must("n1", append([]string{"upgrade", "--finish", "--yes"}, options...)...)
 	current := c.tool("cat", "data/PG_VERSION")
 	c.await("the old data to be deleted", func(context.Context) error {
 		const script = `find ../n? -name '*former-*' -o -name '*.made*' -o -name '*.seed' -o -name 'PG_1*' ! -name "PG_$0_*" 2>/dev/null | head -n 5`

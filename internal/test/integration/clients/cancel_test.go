@@ -55,7 +55,7 @@ func (c *cluster) requireProtection(want bool) {
 
 // TestCanceledCommitsSurvive cuts the primary off from its standbys, with and without the module.
 func TestCanceledCommitsSurvive(t *testing.T) {
-	prove.Only(t, "clients")
+	prove.Only(t, "applications")
 	c := startCluster(t)
 	failover := func() {
 		primary := c.awaitHealthy()
@@ -72,11 +72,11 @@ func TestCanceledCommitsSurvive(t *testing.T) {
 	}
 	for i, protected := range []bool{true, false, true} {
 		if i > 0 {
-			c.must("n1", "edit-config", "--yes", "--set", fmt.Sprint("postgres.protect_commits=", protected))
-			c.must("n1", "restart", "--yes")
+			c.Must("n1", "edit-config", "--yes", "--set", fmt.Sprint("postgres.protect_commits=", protected))
+			c.Must("n1", "restart", "--yes")
 		}
 		c.requireProtection(protected)
-		stdout, stderr, err := c.output("n1", "check")
+		stdout, stderr, err := c.Output("n1", "check")
 		require.NoError(t, err)
 		require.Equal(t, !protected, strings.Contains(stdout+stderr, "postgres.protect_commits"))
 		if err := c.withImpatient(failover); protected {
@@ -86,36 +86,36 @@ func TestCanceledCommitsSurvive(t *testing.T) {
 			t.Log(err)
 		}
 		var history clusterview.History
-		require.NoError(t, json.Unmarshal([]byte(c.must("n1", "history", "-o", "json")), &history))
+		require.NoError(t, json.Unmarshal([]byte(c.Must("n1", "history", "-o", "json")), &history))
 		require.Equal(t, !protected, history.Terms[len(history.Terms)-1].Unprotected)
 	}
 }
 
 func TestSwitchoversUnderCancels(t *testing.T) {
-	prove.Only(t, "clients")
+	prove.Only(t, "applications")
 	c := startCluster(t)
 	c.requireProtection(true)
 	require.NoError(t, c.withImpatient(func() {
 		for range 20 {
-			c.must(c.awaitHealthy(), "switchover", "--yes")
+			c.Must(c.awaitHealthy(), "switchover", "--yes")
 			c.awaitValue(c.socketDir(c.awaitHealthy()), "SELECT max(at) > '"+time.Now().Format(time.RFC3339Nano)+"' FROM impatient", "t")
 		}
 	}))
 	for _, node := range nodes {
-		require.NotContains(t, c.tool("cat", filepath.Join(c.dir, node, "data.pghad", "postgresql.log")), "immediate shutdown")
+		require.NotContains(t, c.tool("cat", filepath.Join(c.Dir, node, "data.pghad", "postgresql.log")), "immediate shutdown")
 	}
 }
 
 // TestWaitingCommitsFillEverySlot takes the standbys away, and keeps their members of the store.
 func TestWaitingCommitsFillEverySlot(t *testing.T) {
-	prove.Only(t, "clients")
+	prove.Only(t, "applications")
 	c := startCluster(t)
 	c.requireProtection(true)
 	c.sql("CREATE TABLE waiting ()", "ALTER ROLE orders SUPERUSER")
 	fill := func() (primary string, acknowledged func() (int, int)) {
 		primary = c.awaitSettled().Leader
 		for _, node := range replicasOf(primary) {
-			c.tool("sh", "-ec", `cd $0; echo invalid >>postgresql.conf; kill -INT $(head -n 1 postmaster.pid)`, filepath.Join(c.dir, node, "data"))
+			c.tool("sh", "-ec", `cd $0; echo invalid >>postgresql.conf; kill -INT $(head -n 1 postmaster.pid)`, filepath.Join(c.Dir, node, "data"))
 		}
 		c.awaitValue(c.socketDir(primary), "SELECT count(*) FROM pg_stat_replication", "0")
 		var commits sync.WaitGroup
@@ -125,7 +125,7 @@ func TestWaitingCommitsFillEverySlot(t *testing.T) {
 			if err != nil {
 				require.ErrorContains(t, err, "53300")
 				c.await("pghad why to explain the wait", func(context.Context) error {
-					if out, err := c.run(primary, "why"); !strings.Contains(fmt.Sprint(out, err), "strict=false") || !strings.Contains(fmt.Sprint(out, err), "canceled") {
+					if out, err := c.Run(primary, "why"); !strings.Contains(fmt.Sprint(out, err), "strict=false") || !strings.Contains(fmt.Sprint(out, err), "canceled") {
 						return errors.Join(errors.New(out), err)
 					}
 					return nil
@@ -145,18 +145,18 @@ func TestWaitingCommitsFillEverySlot(t *testing.T) {
 	}
 	primary, acknowledged := fill()
 	began := time.Now()
-	c.stop(primary)
+	c.Stop(primary)
 	t.Logf("the agent stopped after %.0f s", time.Since(began).Seconds())
 	successes, _ := acknowledged()
 	require.Zero(t, successes)
 	for _, node := range replicasOf(primary) {
-		c.tool("sed", "-i", "/^invalid$/d", filepath.Join(c.dir, node, "data", "postgresql.conf"))
+		c.tool("sed", "-i", "/^invalid$/d", filepath.Join(c.Dir, node, "data", "postgresql.conf"))
 	}
-	c.start(primary)
+	c.Start(primary)
 	c.awaitHealthy()
 
 	primary, acknowledged = fill()
-	c.must(primary, "edit-config", "--yes", "--set", "strict=false")
+	c.Must(primary, "edit-config", "--yes", "--set", "strict=false")
 	successes, count := acknowledged()
 	require.Equal(t, count, successes)
 }

@@ -2,7 +2,6 @@
 package clients_test
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"database/sql"
@@ -14,9 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -38,6 +35,7 @@ var nodes = []string{"n1", "n2", "n3"}
 
 var (
 	logs   = flag.String("logs", "", "a `directory` that receives the logs of the agents")
+	large  = flag.Bool("large", false, "also measure the pauses of large upgrades and restores")
 	binary = flag.String("pghad", "", "test this `program` instead of building pghad")
 )
 
@@ -59,16 +57,13 @@ func TestMain(m *testing.M) {
 
 // cluster is a cluster from pghad init, with each node in its own network namespace.
 type cluster struct {
-	tb      testing.TB
-	dir     string
-	binary  string
-	binDir  string // of PostgreSQL
-	account testbed.Account
-	net     *testbed.Net
-	hosts   map[string]*testbed.Host
-	url     string // for pgx, with the application's credentials
-	api     *http.Client
-	pooler  string // set by startTraffic
+	*testbed.Site
+	tb     testing.TB
+	binDir string // of PostgreSQL
+	hosts  map[string]*testbed.Host
+	url    string // for pgx, with the application's credentials
+	api    *http.Client
+	pooler string // set by startTraffic
 }
 
 // layout describes how a cluster differs from the default.
@@ -91,59 +86,37 @@ func startCluster(tb testing.TB) *cluster {
 
 func startLayout(tb testing.TB, l layout) *cluster {
 	tb.Helper()
-	c := &cluster{tb: tb, binDir: testbed.NeedPostgres(tb), dir: testbed.Dir(tb), net: testbed.StartNet(tb), hosts: map[string]*testbed.Host{}}
+	site := testbed.Site{Dir: testbed.Dir(tb), Binary: cmp.Or(l.binary, *binary), Net: testbed.StartNet(tb)}
 	if l.xfs {
-		c.mountXFS()
+		mountXFS(tb, site.Dir)
 	}
-	var err error
-	if c.binary = cmp.Or(l.binary, *binary); c.binary == "" {
-		c.binary, err = testbed.Build(tb.Context(), c.dir, "pghad")
-		require.NoError(tb, err)
-	}
-	c.account, err = testbed.ServerAccount()
-	require.NoError(tb, err)
-	var list []string
-	for _, node := range nodes {
-		c.hosts[node], err = c.net.Host(tb.Context(), node)
-		require.NoError(tb, err)
-		require.NoError(tb, c.account.MakeDir(filepath.Join(c.dir, node)))
-		list = append(list, node+"="+c.hosts[node].Address())
-	}
+	c := &cluster{Site: testbed.StartSite(tb, site), tb: tb, binDir: testbed.NeedPostgres(tb), hosts: map[string]*testbed.Host{}}
 	tb.Cleanup(func() {
-		require.NoError(tb, testbed.Machine{Dir: c.dir}.Kill(context.WithoutCancel(tb.Context())))
-		for _, node := range nodes {
-			if *logs != "" {
-				const script = `mkdir -p "$0"; cd "$1"; cp $2.log "$0"; cp $2/data.pghad/postgresql.log "$0/$2-postgresql.log"`
-				_ = exec.Command("sh", "-c", script, filepath.Join(*logs, tb.Name()), c.dir, node).Run() // a witness has no server
-			} else if tb.Failed() {
-				tb.Logf("log of %s:\n%s", node, testbed.Tail(filepath.Join(c.dir, node+".log")))
-			}
+		if *logs != "" {
+			const script = `mkdir -p "$0"; cd "$1"; for n in n?; do cp $n.log "$0"; cp $n/data.pghad/postgresql.log "$0/$n-postgresql.log"; done`
+			_ = exec.Command("sh", "-c", script, filepath.Join(*logs, tb.Name()), c.Dir).Run() // a witness has no server
 		}
 	})
-	servers, create := len(nodes), []string{"init", "--cluster", "orders"}
+	servers, plan := len(nodes), testbed.Layout{Cluster: "orders", Names: nodes}
 	if l.witness {
 		servers--
-		create = append(create, "--witness", list[servers])
+		plan.Witnesses = nodes[servers:]
 	}
-	for i, node := range nodes {
-		args := []string{"join", node + ".bundle"}
-		if i == 0 {
-			args = append(create, "--nodes", strings.Join(list[:servers], ",")) //nolint:gocritic // used once
-		}
-		if l.major != 0 && i < servers {
+	if l.major != 0 {
+		plan.BinDir = func(node string) string {
 			c.install(l.major, node)
-			args = append(args, "--bin-dir", filepath.Join(c.dir, node, "{major}", "bin"))
+			return filepath.Join(c.Dir, node, "{major}", "bin")
 		}
-		c.must(node, append(args, "--data-dir", filepath.Join(c.dir, node, "data"))...)
-		if l.archive {
+	}
+	require.NoError(tb, c.Init(plan))
+	for _, node := range nodes {
+		if c.hosts[node], _ = c.Net.HostOf(node); l.archive { // Init has created the host.
 			c.addArchiving(node, l)
 		}
 	}
-	for _, node := range nodes {
-		c.start(node)
-	}
+	c.Start(nodes...)
 	c.await("all nodes to publish their addresses", func(context.Context) (err error) {
-		if c.url, err = c.run("n1", "dsn", "--url", "--driver", "pgx"); err == nil && strings.Count(c.url, ":5432") < servers {
+		if c.url, err = c.Run("n1", "dsn", "--url", "--driver", "pgx"); err == nil && strings.Count(c.url, ":5432") < servers {
 			err = errors.New("a node is missing")
 		}
 		return err
@@ -158,47 +131,6 @@ func startLayout(tb testing.TB, l layout) *cluster {
 	}
 	c.stanza(l, "stanza-create")
 	return c
-}
-
-func (c *cluster) file(node string) string { return filepath.Join(c.dir, node, "pghad.yaml") }
-
-func (c *cluster) machine(node string) testbed.Machine {
-	return testbed.Machine{Dir: filepath.Join(c.dir, node)}
-}
-
-// run runs a pghad command on a node's host and returns its standard output.
-func (c *cluster) run(node string, args ...string) (string, error) {
-	stdout, _, err := c.output(node, args...)
-	return stdout, err
-}
-
-func (c *cluster) output(node string, args ...string) (stdout, stderr string, _ error) {
-	cmd := exec.Command(c.binary, slices.Concat(args[:1], []string{"-c", c.file(node)}, args[1:])...)
-	var out, errs bytes.Buffer
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = c.dir, testbed.AgentEnv(), &out, &errs
-	if err := c.hosts[node].Do(cmd.Run); err != nil {
-		return "", "", fmt.Errorf("pghad %s on %s: %w: %s%s", args[0], node, err, &out, &errs)
-	}
-	return strings.TrimSpace(out.String()), errs.String(), nil
-}
-
-func (c *cluster) must(node string, args ...string) string {
-	c.tb.Helper()
-	out, err := c.run(node, args...)
-	require.NoError(c.tb, err)
-	return out
-}
-
-// start starts a node's agent.
-func (c *cluster) start(node string) {
-	c.tb.Helper()
-	log, err := os.OpenFile(filepath.Join(c.dir, node+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	require.NoError(c.tb, err)
-	defer func() { _ = log.Close() }()
-	cmd := c.account.Command(c.binary, "run", "-c", c.file(node))
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = filepath.Join(c.dir, node), testbed.AgentEnv(), log, log
-	_, err = c.hosts[node].StartChild(cmd, syscall.SIGKILL)
-	require.NoError(c.tb, err)
 }
 
 func (c *cluster) await(what string, try func(context.Context) error) {
@@ -281,7 +213,7 @@ func beginSQLFunc(ctx context.Context, db *sql.DB, fn func(*sql.Tx) error) error
 // cut applies a network partition and returns the function that heals it.
 func (c *cluster) cut(cut testbed.Cut) (heal func()) {
 	c.tb.Helper()
-	undo, err := c.net.Cut(c.tb.Context(), cut)
+	undo, err := c.Net.Cut(c.tb.Context(), cut)
 	require.NoError(c.tb, err)
 	return func() { require.NoError(c.tb, undo()) }
 }
@@ -289,8 +221,8 @@ func (c *cluster) cut(cut testbed.Cut) (heal func()) {
 // caFile returns a link to the CA's certificate. A process whose arguments name a node's directory would
 // be killed or frozen with that node.
 func (c *cluster) caFile() string {
-	link := filepath.Join(c.dir, "ca.crt")
-	if err := os.Link(filepath.Join(c.dir, "n1", "pghad", "ca.crt"), link); !errors.Is(err, os.ErrExist) {
+	link := filepath.Join(c.Dir, "ca.crt")
+	if err := os.Link(filepath.Join(c.Dir, "n1", "pghad", "ca.crt"), link); !errors.Is(err, os.ErrExist) {
 		require.NoError(c.tb, err)
 	}
 	return link

@@ -108,23 +108,23 @@ func (c *cluster) measureWriters(observer *pgxpool.Pool, writers []*writer, free
 	}
 	for round := range *repeats {
 		if freeze {
-			measure(frozen, func() { require.NoError(t, c.machine(primary).Freeze()) })
-			require.NoError(t, c.machine(primary).Thaw())
+			measure(frozen, func() { require.NoError(t, c.Machine(primary).Freeze()) })
+			require.NoError(t, c.Machine(primary).Thaw())
 			c.awaitSettled()
 			primary = c.awaitHealthy()
 		}
 		var heal func()
 		start := measure(dead, func() {
 			heal = c.cut(testbed.Cut{From: []string{primary}})
-			require.NoError(t, c.machine(primary).Kill(t.Context()))
+			require.NoError(t, c.Machine(primary).Kill(t.Context()))
 		})
 		if round == 0 {
 			whileDead(start)
 		}
 		heal()
-		c.start(primary)
+		c.Start(primary)
 		c.awaitHealthy()
-		measure(planned, func() { c.must(primary, "switchover", "--yes", "--to", primary) })
+		measure(planned, func() { c.Must(primary, "switchover", "--yes", "--to", primary) })
 		require.Equal(t, primary, c.awaitHealthy())
 	}
 	for _, w := range writers {
@@ -152,11 +152,11 @@ func (c *cluster) measureWriters(observer *pgxpool.Pool, writers []*writer, free
 func (c *cluster) startWriters() (writers []*writer) {
 	pooler, err := pgx.ParseConfig(c.startPgBouncer())
 	require.NoError(c.tb, err)
-	tuned, err := c.net.Host(c.tb.Context(), "app")
+	tuned, err := c.Net.Host(c.tb.Context(), "app")
 	require.NoError(c.tb, err)
 	require.NoError(c.tb, tuned.Do(exec.Command("sh", "-e", filepath.Join(writersDir, "kernel.sh")).Run))
 	for _, driver := range driverNames {
-		url := c.must("n1", "dsn", "--url", "--driver", driver, "--pgbouncer")
+		url := c.Must("n1", "dsn", "--url", "--driver", driver, "--pgbouncer")
 		writers = append(writers, c.startWriter(nil, driver, "PgBouncer", strings.Replace(url, ":6432/", fmt.Sprintf(":%d/", pooler.Port), 1)))
 		switch driver {
 		case "jdbc":
@@ -176,7 +176,7 @@ func (c *cluster) startWriters() (writers []*writer) {
 
 // verifiedURL returns a driver's URL, which must verify the server.
 func (c *cluster) verifiedURL(driver string, flags ...string) string {
-	url := c.must("n1", append([]string{"dsn", "--url", "--driver", driver}, flags...)...)
+	url := c.Must("n1", append([]string{"dsn", "--url", "--driver", driver}, flags...)...)
 	require.Contains(c.tb, url, "sslmode=verify-full")
 	return url
 }

@@ -22,12 +22,12 @@ import (
 // recommended settings end the wait, that the default string does not, and that pghad dsn continues
 // to list the host.
 func TestDeadHost(t *testing.T) {
-	prove.Only(t, "clients")
+	prove.Only(t, "applications")
 	c := startCluster(t)
 	primary := c.awaitHealthy()
 	const query = "SELECT pg_sleep(3600)"
 	psql := func(flags ...string) func() error {
-		url := c.must("n2", append([]string{"dsn", "--url"}, flags...)...)
+		url := c.Must("n2", append([]string{"dsn", "--url"}, flags...)...)
 		return exec.CommandContext(t.Context(), filepath.Join(c.binDir, "psql"), "-Xc", query, url).Run
 	}
 	// This pool cannot reach any agent, so it depends on its socket options.
@@ -81,8 +81,8 @@ func TestDeadHost(t *testing.T) {
 		survivor = nodes[1]
 	}
 	c.await("the dead host to be listed last", func(context.Context) error {
-		dsn, err := c.run(survivor, "dsn")
-		if list, _ := c.run(survivor, "list"); err == nil && (!strings.Contains(list, "offline") || !strings.Contains(dsn, ","+c.hosts[primary].Address()+" port=")) {
+		dsn, err := c.Run(survivor, "dsn")
+		if list, _ := c.Run(survivor, "list"); err == nil && (!strings.Contains(list, "offline") || !strings.Contains(dsn, ","+c.hosts[primary].Address()+" port=")) {
 			err = errors.New(dsn + "\n" + list)
 		}
 		return err

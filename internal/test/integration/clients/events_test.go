@@ -48,20 +48,20 @@ type event struct {
 
 var events = []event{
 	{"switchover", true, func(c *cluster, primary string) func() {
-		c.must(primary, "switchover", "--yes")
+		c.Must(primary, "switchover", "--yes")
 		return func() {}
 	}},
 	{"rolling restart", true, func(c *cluster, primary string) func() {
-		c.must(primary, "restart", "--yes")
+		c.Must(primary, "restart", "--yes")
 		return func() {}
 	}},
 	{"host killed", false, func(c *cluster, primary string) func() {
-		require.NoError(c.tb, c.machine(primary).Kill(c.tb.Context()))
-		return func() { c.start(primary) }
+		require.NoError(c.tb, c.Machine(primary).Kill(c.tb.Context()))
+		return func() { c.Start(primary) }
 	}},
 	{"host frozen", false, func(c *cluster, primary string) func() {
-		require.NoError(c.tb, c.machine(primary).Freeze())
-		return func() { require.NoError(c.tb, c.machine(primary).Thaw()) }
+		require.NoError(c.tb, c.Machine(primary).Freeze())
+		return func() { require.NoError(c.tb, c.Machine(primary).Thaw()) }
 	}},
 	{"host cut off", false, func(c *cluster, primary string) func() {
 		// The replies are lost first, so that some transactions commit without the client's knowledge.
@@ -138,7 +138,7 @@ func (r *results) takeFailures() map[string][]error {
 // events must fail no request, and failures of a host at most the one request that each connection
 // has in flight. Write and Read must never fail.
 func TestEvents(t *testing.T) {
-	prove.Only(t, "clients")
+	prove.Only(t, "applications")
 	require.Positive(t, *repeats, "invalid value for -events")
 	c, ctx := startCluster(t), t.Context()
 	_, observer := c.follow(1, slog.DiscardHandler)
@@ -241,7 +241,7 @@ func (c *cluster) waits(observer *pgxpool.Pool, client string, since time.Time) 
 func (c *cluster) startClients(r *results) (stop func()) {
 	running, cancel := context.WithCancel(c.tb.Context())
 	var workers sync.WaitGroup
-	url, script := c.startPgBouncer(), filepath.Join(c.dir, "script.sql")
+	url, script := c.startPgBouncer(), filepath.Join(c.Dir, "script.sql")
 	start := func(request func(ctx context.Context, worker int)) {
 		for worker := range connections {
 			workers.Go(func() {
@@ -341,8 +341,8 @@ func (c *cluster) startPgBouncer() string {
 	login, err := pgx.ParseConfig(c.url)
 	require.NoError(c.tb, err)
 	cfg := testbed.PgBouncerConfig{
-		Dir: filepath.Join(c.dir, "pgbouncer"), User: login.User, Password: login.Password, Database: login.Database,
-		CAFile: c.caFile(), Binary: c.binary,
+		Dir: filepath.Join(c.Dir, "pgbouncer"), User: login.User, Password: login.Password, Database: login.Database,
+		CAFile: c.caFile(), Binary: c.Binary,
 	}
 	for _, node := range nodes {
 		cfg.Agents = append(cfg.Agents, c.agent(node))

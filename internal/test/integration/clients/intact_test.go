@@ -23,7 +23,7 @@ func (c *cluster) requireReuse() {
 	c.tb.Helper()
 	var files []string
 	for _, node := range replicasOf(c.awaitSettled().Leader) {
-		files = append(files, filepath.Join(c.dir, node, "data", c.sql("SELECT pg_relation_filepath('ticks')")))
+		files = append(files, filepath.Join(c.Dir, node, "data", c.sql("SELECT pg_relation_filepath('ticks')")))
 	}
 	require.NotEmpty(c.tb, c.tool("find", append(files, "-links", "2")...))
 }
@@ -33,7 +33,7 @@ func (c *busyCluster) upgradeOnline() {
 	var clients *traffic.Traffic
 	require.NoError(c.t, c.event(func(running *traffic.Traffic) {
 		clients = running
-		c.must("n2", upgradeCommand...)
+		c.Must("n2", upgradeCommand...)
 	}))
 	clients.RequireRows(time.Now())
 	c.requireVersion(newMajor)
@@ -47,7 +47,7 @@ func (c *busyCluster) undo() {
 	_ = c.event(func(*traffic.Traffic) { // Requests fail while no agent runs.
 		keeper := c.awaitSettled().Data.Keeper
 		c.stopAll()
-		c.must(keeper, "upgrade", "--undo", "--yes")
+		c.Must(keeper, "upgrade", "--undo", "--yes")
 		c.startAll(keeper)
 		c.sql("DROP SUBSCRIPTION feed", "TRUNCATE feed, log")
 		c.subscribe(true)
@@ -74,10 +74,10 @@ func TestUpgradeAfterUndo(t *testing.T) {
 	c := startBusy(t, layout{major: 15})
 	_ = c.event(func(*traffic.Traffic) { // An offline upgrade disconnects the clients.
 		primary := c.awaitSettled().Leader
-		c.must(primary, "maintenance", "enable", "--wait")
-		c.stop(primary)
-		c.must(primary, "upgrade", "--yes")
-		c.start(primary)
+		c.Must(primary, "maintenance", "enable", "--wait")
+		c.Stop(primary)
+		c.Must(primary, "upgrade", "--yes")
+		c.Start(primary)
 	})
 	c.requireReuse()
 	for range 8 {
@@ -102,7 +102,7 @@ func TestUpgradeDetectsWrites(t *testing.T) {
 	c := startBusy(t, layout{major: 17, inPlace: true})
 	upgradeWithWrite := func(step string, options ...string) (primary string, _ error) {
 		primary = c.awaitSettled().Leader
-		file, err := os.OpenFile(filepath.Join(c.dir, primary, "data", c.sql("SELECT pg_relation_filepath('ticks')")), os.O_WRONLY, 0)
+		file, err := os.OpenFile(filepath.Join(c.Dir, primary, "data", c.sql("SELECT pg_relation_filepath('ticks')")), os.O_WRONLY, 0)
 		require.NoError(t, err)
 		wait := c.runUntil(primary, step, "n2", append(upgradeCommand, options...)...)
 		_, err = file.WriteAt([]byte{0}, 3) // The high byte of the page's LSN is already zero.
@@ -118,7 +118,7 @@ func TestUpgradeDetectsWrites(t *testing.T) {
 	}
 	_, _ = clients.Stop() // The failover may fail requests.
 	clients.RequireDurable()
-	c.must(c.awaitSettled().Leader, "check", "--archive")
+	c.Must(c.awaitSettled().Leader, "check", "--archive")
 	c.requireIntact()
 	c.requireRecoverable(c.branch(old.backup), clients.Acknowledged(time.Time{}, time.Now()))
 
@@ -126,7 +126,7 @@ func TestUpgradeDetectsWrites(t *testing.T) {
 	require.NoError(t, err)
 	c.requireIntact()
 	for _, node := range replicasOf(primary) {
-		require.Empty(t, c.tool("find", filepath.Join(c.dir, node, "data", "base"), "-type", "f", "-links", "2"))
+		require.Empty(t, c.tool("find", filepath.Join(c.Dir, node, "data", "base"), "-type", "f", "-links", "2"))
 	}
 }
 
@@ -146,15 +146,15 @@ func TestUpgradeChecksEveryNode(t *testing.T) {
 	replica := replicasOf(c.awaitSettled().Leader)[0]
 	refuse := func(code int, pattern string) string {
 		t.Helper()
-		_, err := c.run("n1", upgradeCommand...)
+		_, err := c.Run("n1", upgradeCommand...)
 		c.requireExit(code, err)
 		require.Regexp(t, pattern, err.Error())
 		return err.Error()
 	}
 	c.query(c.socketDir(replica), "ALTER SYSTEM SET vacuum_defer_cleanup_age = 0")
 	refuse(1, "on "+replica+".*vacuum_defer_cleanup_age")
-	c.tool("touch", filepath.Join(c.dir, replica, "fuzzystrmatch.so")) // hides the real library
-	c.query(c.socketDir(replica), "ALTER SYSTEM RESET vacuum_defer_cleanup_age", "ALTER SYSTEM SET dynamic_library_path = '"+filepath.Join(c.dir, replica)+":$libdir'")
+	c.tool("touch", filepath.Join(c.Dir, replica, "fuzzystrmatch.so")) // hides the real library
+	c.query(c.socketDir(replica), "ALTER SYSTEM RESET vacuum_defer_cleanup_age", "ALTER SYSTEM SET dynamic_library_path = '"+filepath.Join(c.Dir, replica)+":$libdir'")
 	c.sql("CREATE FUNCTION sound(text) RETURNS text AS 'fuzzystrmatch', 'soundex' LANGUAGE C")
 	refuse(1, "on "+replica+".*fuzzystrmatch")
 	c.query(c.socketDir(replica), "ALTER SYSTEM RESET dynamic_library_path")
@@ -163,11 +163,11 @@ func TestUpgradeChecksEveryNode(t *testing.T) {
 	c.subscribe(true) // The copy fails on the existing rows.
 	c.sql(advice(t, refuse(3, "subscription feed"), "DROP"))
 
-	c.tool("chmod", "u-w", filepath.Join(c.dir, "archive"))
-	c.must("n1", upgradeCommand...)
-	_, err := c.run("n2", "upgrade", "--finish", "--yes")
+	c.tool("chmod", "u-w", filepath.Join(c.Dir, "archive"))
+	c.Must("n1", upgradeCommand...)
+	_, err := c.Run("n2", "upgrade", "--finish", "--yes")
 	c.requireExit(1, err)
-	require.Contains(t, c.must("n2", "list"), "unarchived_wal")
+	require.Contains(t, c.Must("n2", "list"), "unarchived_wal")
 	c.finish("--allow-data-loss")
 	c.awaitOldWAL()
 }
@@ -183,13 +183,13 @@ func TestUpgradeOfEarlierRelease(t *testing.T) {
 			clients, old := c.startTraffic(), c.branch("")
 			_, err := clients.Stop()
 			require.NoError(t, err)
-			c.must("n1", upgradeCommand...)
+			c.Must("n1", upgradeCommand...)
 			first := c.awaitSettled().Data.Keeper
 			c.stopAll()
-			c.binary, err = testbed.Build(t.Context(), c.dir, "pghad")
+			c.Binary, err = testbed.Build(t.Context(), c.Dir, "pghad")
 			require.NoError(t, err)
 			if action == "undo" {
-				c.must(first, "upgrade", "--undo", "--yes")
+				c.Must(first, "upgrade", "--undo", "--yes")
 			}
 			c.startAll(first)
 			c.finish()
@@ -237,12 +237,12 @@ func TestRestoreKeepsEverything(t *testing.T) {
 			target, primary := time.Now(), c.awaitSettled().Leader
 			clients.AwaitWrites()
 			for _, node := range nodes { // The primary does not get to complete its last segment.
-				require.NoError(t, c.machine(node).Freeze())
+				require.NoError(t, c.Machine(node).Freeze())
 			}
 			for _, node := range nodes {
-				require.NoError(t, c.machine(node).Kill(t.Context()))
+				require.NoError(t, c.Machine(node).Kill(t.Context()))
 			}
-			_, output, err := c.output(primary, append(restoreTo(target), "--yes")...)
+			_, output, err := c.Output(primary, append(restoreTo(target), "--yes")...)
 			require.NoError(t, err)
 			c.startAll(primary)
 			repair(c, output)

@@ -31,7 +31,7 @@ type route struct {
 // TestPause compares the wait on each route in a switchover with the duration of a bare switchover,
 // which is the wait of a single client that reconnects and retries at once. No request may fail.
 func TestPause(t *testing.T) {
-	prove.Only(t, "clients")
+	prove.Only(t, "applications")
 	const insert = "INSERT INTO visits DEFAULT VALUES"
 	c := startCluster(t)
 	followed, pool := c.follow(connections, slog.DiscardHandler)
@@ -96,7 +96,7 @@ func (c *cluster) switchOver(r route) []float64 {
 		})
 	}
 	require.NoError(c.tb, timectx.Pause(running, warmUp))
-	c.must(primary, "switchover", "--yes")
+	c.Must(primary, "switchover", "--yes")
 	stop()
 	workers.Wait()
 	assert.NoError(c.tb, errors.Join(errs...), r.name)

@@ -1,6 +1,7 @@
 package clients_test
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -11,7 +12,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -27,24 +27,24 @@ import (
 // installation returns the directory in which scripts/postgres-versions installs a major version.
 func installation(tb testing.TB, major int) string {
 	tb.Helper()
-	dir, err := filepath.Abs(fmt.Sprint("../../../../.cache/postgres/", major))
+	dir, err := filepath.Abs(fmt.Sprint(cmp.Or(os.Getenv("POSTGRES_CACHE"), "../../../../.cache/postgres"), "/", major))
 	require.NoError(tb, err)
-	require.DirExists(tb, dir, "run scripts/postgres-versions --install %d", major)
+	testbed.Need(tb, dir+"/bin/postgres", fmt.Sprint("scripts/postgres-versions --install ", major))
 	return dir
 }
 
 // install makes a major version available to nodes.
 func (c *cluster) install(major int, nodes ...string) {
 	for _, node := range nodes {
-		require.NoError(c.tb, os.Symlink(installation(c.tb, major), filepath.Join(c.dir, node, strconv.Itoa(major))))
+		require.NoError(c.tb, os.Symlink(installation(c.tb, major), filepath.Join(c.Dir, node, strconv.Itoa(major))))
 	}
 }
 
 // tool runs a program as PostgreSQL's user.
 func (c *cluster) tool(program string, args ...string) string {
 	c.tb.Helper()
-	cmd := c.account.Command(program, args...)
-	cmd.Dir = filepath.Join(c.dir, "n1")
+	cmd := c.Account.Command(program, args...)
+	cmd.Dir = filepath.Join(c.Dir, "n1")
 	out, err := cmd.CombinedOutput()
 	require.NoError(c.tb, err, "%s", out)
 	return strings.TrimSpace(string(out))
@@ -57,7 +57,7 @@ func (c *cluster) sql(statements ...string) string {
 	for _, statement := range statements {
 		args = append(args, "-c", statement)
 	}
-	return c.must("n1", args...)
+	return c.Must("n1", args...)
 }
 
 // addBallast adds a table of about the given size.
@@ -78,7 +78,7 @@ func (c *cluster) startTraffic() *traffic.Traffic {
 func (c *cluster) awaitSettled() (view clusterview.View) {
 	c.tb.Helper()
 	c.await("a healthy cluster", func(context.Context) error {
-		text, err := c.run("n1", "list", "-o", "json")
+		text, err := c.Run("n1", "list", "-o", "json")
 		view = clusterview.View{}
 		if err = errors.Join(err, json.Unmarshal([]byte(text), &view)); err == nil && (!view.Health.Healthy || view.Data != nil && view.Data.Pending != "") {
 			err = fmt.Errorf("%+v, %+v", view.Health, view.Data)
@@ -100,11 +100,11 @@ func (c *cluster) requireExit(code int, err error) {
 // function waits for the command.
 func (c *cluster) runUntil(node, text, on string, args ...string) (wait func() error) {
 	c.tb.Helper()
-	log := filepath.Join(c.dir, node+".log")
+	log := filepath.Join(c.Dir, node+".log")
 	before, err := os.ReadFile(log)
 	require.NoError(c.tb, err)
 	result := make(chan error, 1)
-	go func() { _, err := c.run(on, args...); result <- err }()
+	go func() { _, err := c.Run(on, args...); result <- err }()
 	ctx, cancel := context.WithTimeout(c.tb.Context(), waitTimeout)
 	defer cancel()
 	require.NoError(c.tb, testbed.Until(ctx, 10*time.Millisecond, node+" to log "+text, func(context.Context) error {
@@ -121,10 +121,10 @@ func (c *cluster) runUntil(node, text, on string, args ...string) (wait func() e
 
 // killHost kills a host, which then answers no packets, and returns the function that boots it.
 func (c *cluster) killHost(node string) (boot func()) {
-	require.NoError(c.tb, c.machine(node).Freeze())
+	require.NoError(c.tb, c.Machine(node).Freeze())
 	heal := c.cut(testbed.Cut{From: []string{node}})
-	require.NoError(c.tb, c.machine(node).Kill(c.tb.Context()))
-	return func() { heal(); c.start(node) }
+	require.NoError(c.tb, c.Machine(node).Kill(c.tb.Context()))
+	return func() { heal(); c.Start(node) }
 }
 
 // replicasOf returns the other nodes.
@@ -134,48 +134,46 @@ func replicasOf(primary string) []string {
 
 // socketDir returns the directory of a node's Unix socket.
 func (c *cluster) socketDir(node string) string {
-	pidFile, err := os.ReadFile(filepath.Join(c.dir, node, "data", "postmaster.pid"))
+	pidFile, err := os.ReadFile(filepath.Join(c.Dir, node, "data", "postmaster.pid"))
 	require.NoError(c.tb, err)
 	return strings.Split(string(pidFile), "\n")[4]
 }
 
-// mountXFS mounts a new file system on the cluster's directory.
-func (c *cluster) mountXFS() {
-	out, err := exec.Command("sh", "-ec", `truncate -s 8G $0/image; mkfs.xfs -q $0/image; mount -o loop $0/image $0`, c.dir).CombinedOutput()
-	require.NoError(c.tb, err, "%s", out)
-	c.tb.Cleanup(func() { require.NoError(c.tb, exec.Command("umount", "--lazy", c.dir).Run()) })
+// mountXFS mounts a new file system on a directory.
+func mountXFS(tb testing.TB, dir string) {
+	tb.Helper()
+	out, err := exec.Command("sh", "-ec", `truncate -s 8G $0/image; mkfs.xfs -q $0/image; mount -o loop $0/image $0`, dir).CombinedOutput()
+	require.NoError(tb, err, "%s", out)
+	tb.Cleanup(func() { require.NoError(tb, exec.Command("umount", "--lazy", dir).Run()) })
 }
 
 // addArchiving adds the settings for archiving, restores and clones to a node's configuration.
 func (c *cluster) addArchiving(node string, l layout) {
-	dir, own := filepath.Join(c.dir, "archive"), filepath.Join(c.dir, node)
+	dir, own := filepath.Join(c.Dir, "archive"), filepath.Join(c.Dir, node)
 	if node == nodes[0] {
-		require.NoError(c.tb, c.account.MakeDir(dir))
+		require.NoError(c.tb, c.Account.MakeDir(dir))
 	}
-	text, err := os.ReadFile(c.file(node))
-	require.NoError(c.tb, err)
 	// The nodes share a host, so each has its own location for a tablespace.
 	const restore = `cp -a DIR/base/. $0; if [ -d OWN/space ]; then cd $0/pg_tblspc; t=$(ls); mv $t/* OWN/space; rmdir $t; ln -s OWN/space $t; fi`
 	archive := "cmp -s %p DIR/%f || { test ! -e DIR/%f && cp %p DIR/%f.$$ && mv DIR/%f.$$ DIR/%f; }"
 	if l.pgBackRest {
 		archive = c.pgBackRest(own+"/data") + " archive-push %p"
 	}
-	settings := fmt.Sprintf("\nbackup: {command: [/bin/sh, -ec, %q, '{dir}'], restore_command: %q}\npostgres:\n  archive: {command: %q}\n",
-		restore, c.restoreCommand(l, own+"/data"), archive)
+	expand := strings.NewReplacer("DIR", dir, "OWN", own).Replace
+	commands := testbed.Archiving{Archive: expand(archive), Restore: c.restoreCommand(l, own+"/data"), Backup: expand(restore)}
 	if l.cloneCommand {
 		const clone = `from=$(readlink OWN/../n?/data/pg_tblspc/* | sed 's|.*|-T &=OWN/space/new|'); %s/bin/pg_basebackup -c fast -D $0 -d "$1" $from
  if [ -d OWN/space/new ]; then mv OWN/space/new/* OWN/space; rmdir OWN/space/new; ln -sfn OWN/space $0/pg_tblspc/*; fi`
-		settings += fmt.Sprintf("  clone_command: [/bin/sh, -ec, %q, '{dir}', '{conninfo}']\n", fmt.Sprintf(clone, installation(c.tb, newMajor)))
+		commands.Clone = fmt.Sprintf(expand(clone), installation(c.tb, newMajor))
 	}
-	settings = strings.NewReplacer("DIR", dir, "OWN", own).Replace(settings)
-	require.NoError(c.tb, os.WriteFile(c.file(node), []byte(strings.Replace(string(text), "\npostgres:\n", settings, 1)), 0o644))
+	c.AddArchiving(node, commands)
 }
 
 func (c *cluster) restoreCommand(l layout, dataDir string) string {
 	if l.pgBackRest {
 		return c.pgBackRest(dataDir) + " archive-get %f %p"
 	}
-	return "cp " + filepath.Join(c.dir, "archive") + "/%f %p"
+	return "cp " + filepath.Join(c.Dir, "archive") + "/%f %p"
 }
 
 // pgBackRest returns the start of a pgBackRest command for a data directory.
@@ -184,7 +182,7 @@ func (c *cluster) pgBackRest(dataDir string) string {
 	require.NoError(c.tb, err)
 	require.FileExists(c.tb, program, "run scripts/unpack-debian sid .cache/pgbackrest pgbackrest")
 	file := filepath.Join(filepath.Dir(dataDir), "pgbackrest.conf")
-	settings := fmt.Sprintf("[global]\nrepo1-path=%s/archive\nlock-path=%[1]s/archive\nlog-level-file=off\ncompress-type=lz4\n[orders]\npg1-path=%s\n", c.dir, dataDir)
+	settings := fmt.Sprintf("[global]\nrepo1-path=%s/archive\nlock-path=%[1]s/archive\nlog-level-file=off\ncompress-type=lz4\n[orders]\npg1-path=%s\n", c.Dir, dataDir)
 	require.NoError(c.tb, os.WriteFile(file, []byte(settings), 0o644))
 	return program + " --config=" + file + " --stanza=orders"
 }
@@ -193,7 +191,7 @@ func (c *cluster) pgBackRest(dataDir string) string {
 func (c *cluster) stanza(l layout, command string) {
 	if l.pgBackRest {
 		primary := c.awaitSettled().Leader
-		c.tool("sh", "-c", c.pgBackRest(filepath.Join(c.dir, primary, "data"))+" --pg1-socket-path="+c.socketDir(primary)+" "+command)
+		c.tool("sh", "-c", c.pgBackRest(filepath.Join(c.Dir, primary, "data"))+" --pg1-socket-path="+c.socketDir(primary)+" "+command)
 	}
 }
 
@@ -217,37 +215,19 @@ func (c *cluster) awaitValue(socketDir, query, want string) {
 	})
 }
 
-// stop stops agents as systemd would.
-func (c *cluster) stop(nodes ...string) {
-	c.tb.Helper()
-	var agents []int
-	for _, node := range nodes {
-		pid, err := strconv.Atoi(c.tool("cat", filepath.Join(c.dir, node, "data.pghad", "agent.pid")))
-		require.NoError(c.tb, err)
-		require.NoError(c.tb, syscall.Kill(pid, syscall.SIGTERM))
-		agents = append(agents, pid)
-	}
-	c.await("the agents to exit", func(context.Context) error {
-		if slices.ContainsFunc(agents, func(pid int) bool { return syscall.Kill(pid, 0) == nil }) {
-			return errors.New("still running")
-		}
-		return nil
-	})
-}
-
 // stopAll stops the cluster, the primary last.
 func (c *cluster) stopAll() {
 	c.tb.Helper()
 	primary := c.awaitSettled().Leader
-	c.stop(replicasOf(primary)...)
-	c.stop(primary)
+	c.Stop(replicasOf(primary)...)
+	c.Stop(primary)
 }
 
 // startAll starts a stopped cluster, beginning with the given node.
 func (c *cluster) startAll(first string) {
 	c.tb.Helper()
 	for _, node := range append([]string{first}, replicasOf(first)...) {
-		c.start(node)
+		c.Start(node)
 	}
 	c.awaitHealthy() // The records may be from before the stop.
 	c.awaitSettled()

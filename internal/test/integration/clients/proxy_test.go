@@ -20,7 +20,7 @@ import (
 
 // startProxy starts pghad proxy, and returns a function that returns its URL for a driver.
 func (c *cluster) startProxy() func(driver string) string {
-	p, err := testbed.NewAppProxy(c.binary, filepath.Join(c.dir, "proxy"), []string{c.agent("n1"), c.agent("n2")}, c.caFile())
+	p, err := testbed.NewAppProxy(c.Binary, filepath.Join(c.Dir, "proxy"), []string{c.agent("n1"), c.agent("n2")}, c.caFile())
 	require.NoError(c.tb, err)
 	c.tb.Cleanup(func() {
 		if c.tb.Failed() {
@@ -74,7 +74,7 @@ func TestProxySessions(t *testing.T) {
 		return one
 	}
 	listener := features()
-	require.NoError(t, c.machine(c.awaitHealthy()).Freeze())
+	require.NoError(t, c.Machine(c.awaitHealthy()).Freeze())
 	features()
 	limited, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
@@ -102,21 +102,21 @@ func BenchmarkProxy(b *testing.B) {
 				rates[i] = append(rates[i], pgbench("-n -T 2 "+load, url))
 			}
 		}
-		line := load
+		line := []string{load}
 		for i, name := range names {
-			line += fmt.Sprintf(" | %s: %.0f (%.2f)", name, median(rates[i]), median(rates[i])/median(rates[0]))
+			line = append(line, fmt.Sprintf("%s: %.0f (%.2f)", name, median(rates[i]), median(rates[i])/median(rates[0])))
 		}
 		b.Log(line)
 	}
 
-	c.must("n1", "edit-config", "--yes", "--wait", "--pg", "max_connections=1100")
-	c.must("n1", "restart", "--yes")
+	c.Must("n1", "edit-config", "--yes", "--wait", "--pg", "max_connections=1100")
+	c.Must("n1", "restart", "--yes")
 	for _, count := range []int{0, 1000} {
 		url := proxied("pgx")
 		for range count { // The large value fills the buffers of both directions.
 			require.NoError(b, connect(b, url).QueryRow(b.Context(), "SELECT $1::text", strings.Repeat("x", 64<<10)).Scan(nil))
 		}
-		used, err := testbed.Machine{Dir: filepath.Join(c.dir, "proxy")}.Usage()
+		used, err := testbed.Machine{Dir: filepath.Join(c.Dir, "proxy")}.Usage()
 		require.NoError(b, err)
 		b.Logf("peak RSS with %d connections: %d MiB", count, used.PeakRSS>>20)
 	}

@@ -27,7 +27,7 @@ func (c *cluster) backUp() {
  -c "\! mkdir -m 700 $1; tar -C $2 -h --exclude='pgsql_tmp*' --exclude='postmaster.*' --exclude='pg_wal/*' --exclude='pg_replslot/*' -c . | tar -C $1 -x" \
  -c "\o $1/backup_label" -c "SELECT labelfile FROM pg_backup_stop()"`
 	primary := c.awaitSettled().Leader
-	c.tool("sh", "-ec", script, c.binDir, filepath.Join(c.dir, "archive", "base"), filepath.Join(c.dir, primary, "data"), c.socketDir(primary))
+	c.tool("sh", "-ec", script, c.binDir, filepath.Join(c.Dir, "archive", "base"), filepath.Join(c.Dir, primary, "data"), c.socketDir(primary))
 }
 
 func restoreTo(target time.Time) []string {
@@ -40,20 +40,23 @@ func (c *cluster) restore() float64 {
 	clients, target := c.startTraffic(), time.Now()
 	clients.AwaitWrites()
 	began := time.Now()
-	c.must(c.awaitSettled().Leader, append(restoreTo(target), "--yes")...)
+	c.Must(c.awaitSettled().Leader, append(restoreTo(target), "--yes")...)
 	pause, failures := clients.Stop()
 	require.NoError(c.tb, failures)
 	clients.RequireRows(target)
 	require.Zero(c.tb, clients.Count("at BETWEEN $1 AND $2", target, began))
 	require.Equal(c.tb, "off t", c.sql("SELECT format('%s %s', current_setting('default_transaction_read_only'), current_setting('max_worker_processes') <> '0')"))
-	c.must(c.awaitSettled().Leader, "check", "--archive")
+	c.Must(c.awaitSettled().Leader, "check", "--archive")
 	return pause.Seconds()
 }
 
-// TestRestorePause compares the wait of the clients for two sizes of the backup.
+// TestRestorePause verifies that no query fails, and prints the wait of the clients.
 func TestRestorePause(t *testing.T) {
 	prove.Only(t, "procedures")
 	for _, megabytes := range []int{0, 1 << 10} {
+		if !*large && megabytes > 0 {
+			continue
+		}
 		t.Run(fmt.Sprint(megabytes, "MB"), func(t *testing.T) {
 			c := startLayout(t, layout{archive: true})
 			c.addBallast(megabytes)
@@ -80,7 +83,7 @@ func (c *cluster) awaitPrompt(node string, target time.Time) (p prompt) {
 	c.tb.Helper()
 	ctx, cancel := context.WithTimeout(c.tb.Context(), waitTimeout)
 	c.tb.Cleanup(cancel)
-	p.Cmd = exec.CommandContext(ctx, "script", "-qec", "exec "+c.binary+" "+strings.Join(restoreTo(target), " ")+" -c "+c.file(node), os.DevNull)
+	p.Cmd = exec.CommandContext(ctx, "script", "-qec", "exec "+c.Binary+" "+strings.Join(restoreTo(target), " ")+" -c "+c.File(node), os.DevNull)
 	p.Env = testbed.AgentEnv()
 	output, err := p.StdoutPipe()
 	require.NoError(c.tb, err)
@@ -102,13 +105,13 @@ func TestRestoreChangesNothingUntilConfirmed(t *testing.T) {
 	c.backUp()
 	clients, target := c.startTraffic(), time.Now()
 	c.sql("DROP TABLE dropped")
-	_, err := c.run("n2", append(restoreTo(target), "--yes")...)
+	_, err := c.Run("n2", append(restoreTo(target), "--yes")...)
 	c.requireExit(1, err)
-	_, err = c.run("n1", "restore", "--latest", "--yes")
+	_, err = c.Run("n1", "restore", "--latest", "--yes")
 	c.requireExit(1, err)
 
 	glob := func(pattern string) []string {
-		found, err := filepath.Glob(filepath.Join(c.dir, pattern))
+		found, err := filepath.Glob(filepath.Join(c.Dir, pattern))
 		require.NoError(t, err)
 		return found
 	}
@@ -118,7 +121,7 @@ func TestRestoreChangesNothingUntilConfirmed(t *testing.T) {
 		func(p prompt) {
 			require.NoError(t, exec.Command("pkill", "-KILL", "-P", fmt.Sprint(p.Process.Pid)).Run())
 		},
-		func(p prompt) { c.must("n1", "switchover", "--yes"); c.requireExit(1, p.Wait()) },
+		func(p prompt) { c.Must("n1", "switchover", "--yes"); c.requireExit(1, p.Wait()) },
 	} {
 		histories := glob("archive/*.history")
 		p := c.awaitPrompt("n1", target)

@@ -57,7 +57,7 @@ func (c *cluster) requireVersion(major int) {
 func (c *cluster) upgrade() (pause, predicted float64) {
 	c.tb.Helper()
 	clients := c.startTraffic()
-	_, progress, err := c.output(replicasOf(c.awaitSettled().Leader)[0], append(upgradeCommand, "--max-pause", "55s")...)
+	_, progress, err := c.Output(replicasOf(c.awaitSettled().Leader)[0], append(upgradeCommand, "--max-pause", "55s")...)
 	require.NoError(c.tb, err)
 	longest, failures := clients.Stop()
 	require.NoError(c.tb, failures)
@@ -83,8 +83,8 @@ func (c *cluster) upgrade() (pause, predicted float64) {
 // floor returns the seconds for a shutdown, pg_upgrade --link, a start and a commit on a copy of the
 // primary's tables.
 func (c *cluster) floor() float64 {
-	dir := filepath.Join(c.dir, "floor")
-	require.NoError(c.tb, c.account.MakeDir(dir))
+	dir := filepath.Join(c.Dir, "floor")
+	require.NoError(c.tb, c.Account.MakeDir(dir))
 	defer func() { require.NoError(c.tb, os.RemoveAll(dir)); syscall.Sync() }()
 	oldBin, newBin := installation(c.tb, oldMajor)+"/bin/", installation(c.tb, newMajor)+"/bin/"
 	script := func(text string) {
@@ -100,8 +100,13 @@ func (c *cluster) floor() float64 {
 	return ended - began
 }
 
-// TestUpgradePause compares the wait of the clients with the prediction, and with the same upgrade
-// by hand.
+func TestSmallUpgrade(t *testing.T) {
+	prove.OnlyExhaustive(t)
+	startOld(t, layout{}, 1).upgrade()
+}
+
+// TestUpgradePause verifies that no query fails. It prints the wait of the clients, its prediction, and the
+// time for the same upgrade by hand.
 func TestUpgradePause(t *testing.T) {
 	prove.Only(t, "procedures")
 	for _, size := range []struct {
@@ -109,6 +114,9 @@ func TestUpgradePause(t *testing.T) {
 		layout          layout
 		tables, ballast int
 	}{{name: "small", tables: 10}, {name: "witness", layout: layout{witness: true, xfs: true}, tables: 10}, {name: "tables", tables: 2000}, {name: "5GB", tables: 10, ballast: 5 << 10}} {
+		if !*large && (size.tables > 10 || size.ballast > 0) {
+			continue
+		}
 		t.Run(size.name, func(t *testing.T) {
 			var pauses, floors, predictions []float64
 			for i := range *repeats {
@@ -140,17 +148,17 @@ func TestUpgradeRefusals(t *testing.T) {
 	before, clients := c.sql(started), c.startTraffic()
 	refuse := func(mention string, options ...string) {
 		t.Helper()
-		_, err := c.run("n3", append(upgradeCommand, options...)...)
+		_, err := c.Run("n3", append(upgradeCommand, options...)...)
 		c.requireExit(1, err)
 		require.ErrorContains(t, err, mention)
 	}
 	refuse("--allow-single-copy")
 	refuse("17", "--to", "17")
 	refuse("--max-pause", "--allow-single-copy", "--max-pause", "1s")
-	c.must("n1", "maintenance", "enable", "--wait")
+	c.Must("n1", "maintenance", "enable", "--wait")
 	refuse("maintenance")
-	c.must("n1", "maintenance", "disable", "--wait")
-	require.NoError(t, os.Remove(filepath.Join(c.dir, "n2", "18")))
+	c.Must("n1", "maintenance", "disable", "--wait")
+	require.NoError(t, os.Remove(filepath.Join(c.Dir, "n2", "18")))
 	refuse("on n2", "--allow-single-copy")
 	c.install(newMajor, "n2")
 
@@ -160,17 +168,17 @@ func TestUpgradeRefusals(t *testing.T) {
 
 	// The replica preloads a library that only the old version can load.
 	c.tool(c.binDir+"/psql", "-h", c.socketDir("n2"), "-c", "ALTER SYSTEM SET shared_preload_libraries = '"+installation(t, oldMajor)+"/lib/auto_explain'")
-	c.must("n2", "restart", "--yes", "n2")
+	c.Must("n2", "restart", "--yes", "n2")
 	c.awaitValue(c.socketDir("n1"), "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'", "2")
 	refuse("auto_explain", "--allow-single-copy")
 	c.tool(c.binDir+"/psql", "-h", c.socketDir("n2"), "-c", "ALTER SYSTEM RESET shared_preload_libraries")
-	c.must("n2", "restart", "--yes", "n2")
+	c.Must("n2", "restart", "--yes", "n2")
 	c.awaitSettled()
 	require.Equal(t, before, c.sql(started))
 
 	// Without a module for the new version, the upgrade only warns.
-	require.NoError(t, os.Rename(filepath.Join(c.dir, "modules", "17", "pghad_hold.so"), filepath.Join(c.dir, "modules", "18", "pghad_hold.so")))
-	_, progress, err := c.output("n3", append(upgradeCommand, "--allow-single-copy")...)
+	require.NoError(t, os.Rename(filepath.Join(c.Dir, "modules", "17", "pghad_hold.so"), filepath.Join(c.Dir, "modules", "18", "pghad_hold.so")))
+	_, progress, err := c.Output("n3", append(upgradeCommand, "--allow-single-copy")...)
 	require.NoError(t, err)
 	require.Regexp(t, "on n2, .*pghad_hold", progress)
 	c.requireProtection(false)
@@ -192,7 +200,7 @@ func TestUpgradeRollsBack(t *testing.T) {
 		clients, signaled := c.startTraffic(), 0
 		wait := c.runUntil("n1", fault.step, "n2", append(upgradeCommand, "--max-pause", "35s")...)
 		for _, p := range procfs.All() {
-			if p.Name == "pg_upgrade" && strings.Contains(strings.Join(procfs.Arguments(p.PID), " "), c.dir) && syscall.Kill(p.PID, fault.signal) == nil {
+			if p.Name == "pg_upgrade" && strings.Contains(strings.Join(procfs.Arguments(p.PID), " "), c.Dir) && syscall.Kill(p.PID, fault.signal) == nil {
 				signaled++
 			}
 		}
@@ -243,16 +251,16 @@ func TestUpgradeLosesOnlyCopy(t *testing.T) {
 	require.Error(t, wait())
 	for _, node := range replicasOf("n1") {
 		c.await(node+" to retire its data", func(context.Context) error {
-			_, err := os.Stat(filepath.Join(c.dir, node, "data.pghad", "undo.json"))
+			_, err := os.Stat(filepath.Join(c.Dir, node, "data.pghad", "undo.json"))
 			return err
 		})
 	}
 	for _, node := range replicasOf("n1") {
-		require.NoError(t, c.machine(node).Kill(t.Context()))
+		require.NoError(t, c.Machine(node).Kill(t.Context()))
 	}
-	c.must("n2", "upgrade", "--undo", "--yes")
-	c.start("n2")
-	c.start("n3")
+	c.Must("n2", "upgrade", "--undo", "--yes")
+	c.Start("n2")
+	c.Start("n3")
 	_, _ = clients.Stop() // Requests fail while no agent runs.
 	clients.RequireRows(time.Now())
 }
@@ -286,15 +294,15 @@ func TestUpgradeLosesReplica(t *testing.T) {
 func TestUpgradeWithSubscriber(t *testing.T) {
 	prove.Only(t, "procedures")
 	c := startOld(t, layout{}, 1)
-	c.must("n1", "edit-config", "--yes", "--pg", "wal_level=logical")
-	c.must("n1", "restart", "--yes")
+	c.Must("n1", "edit-config", "--yes", "--pg", "wal_level=logical")
+	c.Must("n1", "restart", "--yes")
 	c.awaitSettled()
 	c.sql("ALTER ROLE orders REPLICATION", "SET ROLE orders", traffic.Table, "CREATE PUBLICATION traffic FOR TABLE traffic")
 	t.Setenv("PGHAD_POSTGRES_BIN", installation(t, newMajor)+"/bin")
-	t.Setenv("HOME", c.dir) // libpq looks for a client certificate there
+	t.Setenv("HOME", c.Dir) // libpq looks for a client certificate there
 	subscriber := testbed.StartPostgres(t, nil)
 	for _, statement := range []string{
-		traffic.Table, "CREATE SUBSCRIPTION traffic CONNECTION $$" + c.must("n1", "dsn", "--url", "--driver", "libpq") + "$$ PUBLICATION traffic WITH (failover, copy_data = false)",
+		traffic.Table, "CREATE SUBSCRIPTION traffic CONNECTION $$" + c.Must("n1", "dsn", "--url", "--driver", "libpq") + "$$ PUBLICATION traffic WITH (failover, copy_data = false)",
 	} {
 		_, err := subscriber.Query(t.Context(), statement)
 		require.NoError(t, err)

@@ -27,12 +27,12 @@ CREATE FUNCTION pg_prewarm(regclass, text, text, int8, int8) RETURNS int8 LANGUA
 	require.NoError(t, err)
 	require.NoError(t, session.QueryRow(t.Context(), "SELECT pg_relation_filenode('hot')::int").Scan(&file))
 	query := func(node, database, sql string) string {
-		return c.must(node, "psql", "--node", node, "--", "-d", database, "-Atc", sql)
+		return c.Must(node, "psql", "--node", node, "--", "-d", database, "-Atc", sql)
 	}
 	query("n1", "postgres", "CREATE EXTENSION pg_buffercache")
 	query("n1", "postgres", "CHECKPOINT")
 	query("n1", "postgres", "SET synchronous_commit = remote_apply; CREATE TABLE later ()")
-	c.must("n1", "restart", "--yes", "n2")
+	c.Must("n1", "restart", "--yes", "n2")
 	c.awaitHealthy()
 	cached := fmt.Sprintf("SELECT count(*) >= 900 FROM pg_buffercache WHERE relfilenode = %d", file)
 	require.Equal(t, "f", query("n2", "postgres", cached))
@@ -40,14 +40,14 @@ CREATE FUNCTION pg_prewarm(regclass, text, text, int8, int8) RETURNS int8 LANGUA
 
 	_, err = session.Exec(t.Context(), "BEGIN; SELECT pg_sleep(2), 'confidential'")
 	require.NoError(t, err)
-	c.must("n1", "edit-config", "--yes", "--wait", "--set", "postgres.warm_replicas=true")
+	c.Must("n1", "edit-config", "--yes", "--wait", "--set", "postgres.warm_replicas=true")
 	c.await("n2 to publish its warmth", func(context.Context) error {
-		if view := c.must("n1", "list", "-o", "json"); strings.Count(view, `"warm`) < 2 {
+		if view := c.Must("n1", "list", "-o", "json"); strings.Count(view, `"warm`) < 2 {
 			return fmt.Errorf("not in %s", view)
 		}
 		return nil
 	})
-	_, warnings, err := c.output("n1", "switchover", "--yes", "--to", "n2")
+	_, warnings, err := c.Output("n1", "switchover", "--yes", "--to", "n2")
 	require.NoError(t, err)
 	require.Equal(t, "t", query("n2", "postgres", cached))
 	require.Equal(t, 2, strings.Count(warnings, fmt.Sprintf("pid %d,", session.PgConn().PID())), warnings)

@@ -163,6 +163,8 @@ func TestExistingServer(t *testing.T) {
 	for _, step := range []string{"ca", "all", "ca --finish"} {
 		o.typeLine(db1, "sudo pghad rotate "+step+" --ssh")
 	}
+	o.restoreConverted()
+	healthy()
 	o.installPostgres(lastMajor)
 	o.typeLine(db1, "sudo pghad upgrade --to 18")
 	o.pgBackRest("stanza-upgrade")
@@ -179,6 +181,23 @@ func TestExistingServer(t *testing.T) {
 	oldClients()
 	o.must(db1, "systemctl", "is-active", "postgresql@18-orders")
 	o.equal("0|on|", o.script(db1, `psql -Atc "SELECT count(*), current_setting('restart_after_crash'), current_setting('synchronous_standby_names') FROM pg_replication_slots"`))
+}
+
+// restoreConverted restores from the backup that was taken before the conversion.
+func (o *operator) restoreConverted() {
+	_, settings, _ := strings.Cut(o.sections["backup.md: Backups with pgBackRest"].files[2], "\nbackup:")
+	for _, n := range o.nodes {
+		o.editFile(n, "\npostgres:\n", "\nbackup:"+settings+"postgres:\n")
+	}
+	primary := o.primary()
+	o.pghad(primary, "reload")
+	o.client.paused(func() {
+		target := time.Now().UTC().Format(time.RFC3339Nano)
+		o.script(primary, "psql orders -c 'DROP TABLE ledger'")
+		o.typeLine(primary, "sudo pghad restore --yes --time "+target)
+	})
+	o.verifyRows(primary)
+	o.typeLine(primary, "sudo pghad restore --finish --yes")
 }
 
 // TestExistingInterrupted lets a conversion fail at each step. The database must serve after each.

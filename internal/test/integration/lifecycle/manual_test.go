@@ -81,6 +81,7 @@ func (o *operator) followInstallation() {
 	db1, db2, db3 := o.createCluster()
 	o = o.in("install.md: Installing the package")
 	o.contains(o.run(db1, "sha256sum"), ".deb: OK")
+	o.must(db1, "test", "-s", "/usr/share/doc/pghad/docs/runbooks.md")
 	for _, page := range []string{"man pghad", "man pghad-switchover", "man pghad.yaml"} {
 		o.contains(o.run(db1, page), strings.ToUpper(strings.TrimPrefix(page, "man "))+"(")
 	}
@@ -459,21 +460,24 @@ func (o *operator) enableArchiving(settings string) {
 	}
 }
 
-// restoreToTime restores the cluster to a point in time, first online and then offline, and undoes
-// that.
+// restoreToTime restores the cluster online to a time that is too early, then offline to a later
+// one, and undoes both.
 func (o *operator) restoreToTime() {
 	o = o.in("backup.md: Point-in-time recovery")
 	// pgBackRest records the end of a backup in seconds, and the target must be later.
 	o.sql(o.primary(), "SELECT pg_sleep(2)")
-	var target string
-	var atTarget rows
-	o.client.paused(func() {
-		target, atTarget = time.Now().UTC().Format("2006-01-02 15:04:05.000000+00"), maps.Clone(o.client.rows)
-	})
-	o.awaitWrite()
+	point := func() (target string, atTarget rows) {
+		o.client.paused(func() {
+			target, atTarget = time.Now().UTC().Format("2006-01-02 15:04:05.000000+00"), maps.Clone(o.client.rows)
+		})
+		o.awaitWrite()
+		return target, atTarget
+	}
+	early, atEarly := point()
+	target, atTarget := point()
 	marked := o.markOldData()
-	o.run(o.primary(), "--time", "2026-05-04 13:59:00+02", target)
-	latest := o.client.discardOld(marked, atTarget)
+	o.run(o.primary(), "--time", "2026-05-04 13:59:00+02", early)
+	latest := o.client.discardOld(marked, atEarly)
 	o.verifyLedger()
 	o = o.in("procedures.md: Offline restores and undo")
 	for _, command := range []string{"--time", "--undo"} {

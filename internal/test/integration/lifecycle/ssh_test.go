@@ -60,3 +60,18 @@ func TestSSH(t *testing.T) {
 	o.verifyCertificates()
 	o.verifyLedger()
 }
+
+// TestRotateExpiredCertificates renews the certificates of a cluster that they have stopped.
+func TestRotateExpiredCertificates(t *testing.T) {
+	prove.Only(t, "manual")
+	o := newOperator(t)
+	db1, _, _ := o.createCluster()
+	o.stop(o.primaryLast()...)
+	for _, n := range o.nodes {
+		o.check(shell(t.Context(), `expired=$(openssl x509 -in "$1" -CA "$2/ca.crt" -CAkey "$2"/authority/*.key -days 0); echo "$expired" >"$1"`,
+			n.path("/etc/pghad/node.crt"), db1.path("/etc/pghad")))
+		o.must(n, "systemctl", "start", "--no-block", "pghad")
+	}
+	o.typeLine(db1, "! sudo pghad list && sudo pghad rotate certificates --ssh")
+	o.verifyLedger()
+}

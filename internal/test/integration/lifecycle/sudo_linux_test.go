@@ -90,7 +90,7 @@ func TestSudoDistrustsPostgres(t *testing.T) {
 	programs := 0
 	run := func(dir int, command string) {
 		output, _ := o.try(db1, "sh", "-c", fmt.Sprintf("mkdir -p /root/%d; cd /root/%[1]d; : >/var/lib/postgresql/ran; pghad %s 2>&1; true", dir, command))
-		require.NotContains(t, output, "see pghad --help", command)
+		require.NotRegexp(t, `see pghad [a-z -]*--help`, output, command)
 		ran := o.must(db1, "cat", "/var/lib/postgresql/ran")
 		if programs += strings.Count(ran, "postgres postgres"); strings.Contains(ran, "root") {
 			problems = append(problems, fmt.Errorf("pghad %s ran a program of postgres as root", command))

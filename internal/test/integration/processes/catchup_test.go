@@ -16,7 +16,7 @@ import (
 // only if the archive lacks the WAL.
 func TestReplicaOutlivesItsSlot(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "guides")
+	prove.Only(t, "procedures")
 	c := startAs(t, testbed.ClusterConfig{}, "etcd", 3)
 	archive := filepath.Join(testbed.Dir(t), "wal")
 	require.NoError(t, c.makeDir(archive))

@@ -64,7 +64,7 @@ func (c delayedCluster) lastReplayed() string {
 // further. Replay resumes only when the delay is removed.
 func TestDelaySurvivesElection(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := startDelayed(t, true)
 	before := c.lastReplayed()
 	c.awaitWrites()
@@ -92,7 +92,7 @@ func TestDelaySurvivesElection(t *testing.T) {
 // the only replica left.
 func TestDelayYieldsToWaitingCommits(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := startDelayed(t, false)
 	require.NoError(t, c.KillNode("a"))
 	require.Equal(t, "b", c.awaitLeader("a"))
@@ -110,7 +110,7 @@ func TestDelayYieldsToWaitingCommits(t *testing.T) {
 // commits depend on this replica. It is then canceled, without a restart.
 func TestLongQuerySurvivesBrokenStream(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := delayedCluster{start(t, "etcd", 3)}
 	c.configure("shared_buffers: ", "max_standby_streaming_delay: -1\n    max_standby_archive_delay: -1\n    shared_buffers: ")
 	c.superuser("a", "CREATE TABLE report AS SELECT generate_series(1, 1000); GRANT SELECT ON report TO PUBLIC")

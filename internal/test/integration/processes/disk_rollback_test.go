@@ -18,7 +18,7 @@ import (
 // primary, so the replica must not be elected.
 func TestDiskRolledBack(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, "etcd", 3)
 	config, err := c.ConfigFile("c")
 	require.NoError(t, err)

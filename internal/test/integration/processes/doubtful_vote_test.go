@@ -20,7 +20,7 @@ import (
 // whose disks are intact.
 func TestPowerFailureLosesRecentWAL(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, "etcd", 3)
 	c.awaitWrites()
 	restore := c.snapshot("a")
@@ -58,7 +58,7 @@ func (c *cluster) snapshot(name string) (restore func()) {
 // the election needs the vote of a second node.
 func TestKilledPrimaryWaitsForSecondNode(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, "etcd", 3)
 	for _, name := range c.Names() {
 		require.NoError(t, c.KillNode(name))
@@ -83,7 +83,7 @@ func TestKilledPrimaryWaitsForSecondNode(t *testing.T) {
 // command reports the possible data loss.
 func TestAllDisksRolledBack(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, "etcd", 3)
 	require.NoError(t, c.writers.Stop())
 	c.writers = nil
@@ -122,7 +122,7 @@ func TestAllDisksRolledBack(t *testing.T) {
 // lost, so that nothing identifies the data as the recorded incarnation.
 func TestStateOfTheOnlyNodeIsLost(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, "etcd", 1)
 	c.awaitWrites()
 	require.NoError(t, c.KillNode("a"))

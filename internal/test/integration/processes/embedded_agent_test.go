@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -36,33 +37,32 @@ func TestEmbeddedAgent(t *testing.T) {
 	require.Contains(t, before, "127.77.48.1", "n1 must be the primary")
 
 	require.NoError(t, os.WriteFile(freeze, nil, 0o600))
-	require.NoError(t, c.agents["n1"].Process.Kill())
-	_ = c.agents["n1"].Wait() // reports the signal
+	require.Error(t, c.Signal(syscall.SIGKILL, "n1"))
 	c.until("the guard to stop the old primary", func() error {
-		pid, err := pgctl.Running(c.data("n1"))
+		pid, err := pgctl.Running(c.Data("n1"))
 		if err == nil && pid != 0 {
 			err = fmt.Errorf("process %d is still running", pid)
 		}
 		return err
 	})
 	c.until("the policy to block the failover", func() error {
-		why, err := c.run("n2", "why")
+		why, err := c.Run("n2", "why")
 		if !strings.Contains(why+fmt.Sprint(err), "change freeze") {
 			return errors.Join(err, errors.New(why))
 		}
 		return nil
 	})
-	_, err = c.query(address)
+	_, err = c.Run("n1", psql(address)...)
 	require.Error(t, err, "there must be no primary during the freeze")
 
 	require.NoError(t, os.Remove(freeze))
 	c.await("SELECT count(*) FROM t", "2")
 	c.sql("INSERT INTO t VALUES (3)")
 	require.NotEqual(t, before, c.sql(address))
-	pid, err := pgctl.Running(c.data("n1"))
+	pid, err := pgctl.Running(c.Data("n1"))
 	require.NoError(t, err)
 	require.Zero(t, pid, "the old primary must not be running")
 
-	c.agent = c.binary // pghad can take the place of an embedded agent
+	c.Agent = c.Binary // pghad can take the place of an embedded agent
 	c.startAll("n1")
 }

@@ -81,7 +81,7 @@ func (p proxy) awaitReplica() {
 // after a switchover and after a node failure, and routes reads to replicas.
 func TestHAProxy(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, "etcd", 3)
 	p := proxy{HAProxy: testbed.StartHAProxy(t, c.Cluster), c: c}
 	first := p.await("a")

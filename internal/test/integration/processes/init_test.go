@@ -1,61 +1,75 @@
 package processes_test
 
 import (
-	"bytes"
+	"context"
+	"encoding/json"
 	"fmt"
-	"os/exec"
-	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
-// site simulates a few hosts that have only the binaries installed. Each host is a directory and a
-// loopback address.
-type site struct {
-	t       *testing.T
-	dir     string
-	binary  string
-	account testbed.Account
-}
-
-func (s site) file(node string) string { return filepath.Join(s.dir, node, "pghad.yaml") }
-
-// run runs a pghad command on a host, as an administrator would.
-func (s site) run(node string, args ...string) (string, error) {
-	args = append([]string{args[0], "-c", s.file(node)}, args[1:]...)
-	cmd := exec.Command(s.binary, args...)
-	if args[0] == "psql" { // sudo -u postgres
-		cmd = s.account.Command(s.binary, args...)
-	}
-	cmd.Dir, cmd.Env = s.dir, testbed.AgentEnv()
-	var out, errs bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &errs
-	if err := cmd.Run(); err != nil {
-		return "", fmt.Errorf("%s on %s: %w: %s", args[0], node, err, errs.String())
-	}
-	return strings.TrimSpace(out.String()), nil
-}
-
-func (s site) must(node string, args ...string) string {
-	s.t.Helper()
-	out, err := s.run(node, args...)
-	require.NoError(s.t, err)
-	return out
-}
-
-// start starts a node with the command that `pghad init` and `pghad join` print.
-func (s site) start(node string) *exec.Cmd {
-	s.t.Helper()
-	cmd := s.account.Command(s.binary, "run", "-c", s.file(node))
-	cmd.Env = testbed.AgentEnv()
-	require.NoError(s.t, cmd.Start())
-	return cmd
-}
-
 // pollInterval is the interval for polling conditions that cannot be watched.
 const pollInterval = 200 * time.Millisecond
+
+var initNodes = []string{"n1", "n2", "n3"}
+
+// site is a cluster from `pghad init` on loopback addresses. Node n1 starts as the primary.
+type site struct {
+	*testbed.Site
+	t *testing.T
+}
+
+// newSite configures the nodes without starting them.
+func newSite(t *testing.T, subnet string) site {
+	t.Helper()
+	testbed.NeedPostgres(t)
+	slots <- struct{}{}
+	t.Cleanup(func() { <-slots })
+	s := site{testbed.StartSite(t, testbed.Site{Dir: testbed.Dir(t), Binary: program(t), Subnet: subnet}), t}
+	require.NoError(t, s.Init(testbed.Layout{Cluster: "orders", Names: initNodes}))
+	return s
+}
+
+func (s site) until(what string, check func() error) {
+	s.t.Helper()
+	ctx, cancel := context.WithTimeout(s.t.Context(), 2*waitTimeout)
+	defer cancel()
+	require.NoError(s.t, testbed.Until(ctx, 2*pollInterval, what, func(context.Context) error { return check() }))
+}
+
+// repeat runs a command until it succeeds.
+func (s site) repeat(host string, args ...string) {
+	s.t.Helper()
+	s.until(fmt.Sprint(args), func() error {
+		_, err := s.Run(host, args...)
+		return err
+	})
+}
+
+// awaitList waits until the output of `pghad list` on a host is as expected.
+func (s site) awaitList(host, what string, good func(view.View) bool) {
+	s.t.Helper()
+	s.until(what, func() error {
+		var listed view.View
+		out, err := s.Run(host, "list", "-o", "json")
+		if err == nil && (json.Unmarshal([]byte(out), &listed) != nil || !good(listed)) {
+			err = fmt.Errorf("unexpected state: %s", out)
+		}
+		return err
+	})
+}
+
+// psql returns the command that runs a statement on the primary.
+func psql(statement string) []string {
+	return []string{"psql", "--", "-U", "postgres", "-d", "postgres", "-XqAtc", statement}
+}
+
+func (s site) sql(statement string) string {
+	s.t.Helper()
+	return s.Must("n1", psql(statement)...)
+}

@@ -18,7 +18,7 @@ import (
 // resume when a replacement node has joined.
 func TestFailoverWithDataLoss(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, "etcd", 3)
 	require.NoError(t, c.writers.Stop()) // b then has all commits, although pghad cannot know that
 	c.writers = nil

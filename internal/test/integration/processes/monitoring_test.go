@@ -152,7 +152,7 @@ var inactiveAlerts = map[string]string{
 // which case its metrics must exist.
 func TestPrometheus(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, "etcd", 3)
 	p := startPrometheus(c)
 	p.await("count(patroni_version) == 3", "all nodes are scraped")

@@ -16,7 +16,7 @@ import (
 // TestMoveToAnotherStore follows the procedure in docs/store.md while clients write.
 func TestMoveToAnotherStore(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := startAs(t, testbed.ClusterConfig{}, testbed.StoreEtcd, 3)
 	_, err := c.Command(c.waitCtx(), "edit-config", "--set", "postgres.parameters.work_mem=8MB", "--yes", "--wait")
 	require.NoError(t, err)

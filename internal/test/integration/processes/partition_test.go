@@ -37,7 +37,7 @@ func (p *partition) cut(cuts ...testbed.Cut) (heal func()) {
 // writes, because its synchronous standbys promise not to vote for a new leader.
 func TestPrimaryCutOffFromStore(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	for _, kind := range kinds {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
@@ -58,7 +58,7 @@ func TestPrimaryCutOffFromStore(t *testing.T) {
 // store but no quorum member, and that the old primary rejoins as a replica.
 func TestPrimaryCutOffFromPeers(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := startPartition(t, "etcd")
 	heal := c.cut(testbed.Cut{From: []string{"a"}, To: []string{"b", "c"}})
 	leader := c.awaitLeader("a")
@@ -73,7 +73,7 @@ func TestPrimaryCutOffFromPeers(t *testing.T) {
 // as a replica.
 func TestPrimaryCutOff(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	for _, kind := range []string{"etcd", "embedded"} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()

@@ -22,7 +22,7 @@ import (
 // cluster must recover automatically, with every acknowledged row.
 func TestPowerFailureOfAll(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, "etcd", 3)
 	for _, name := range c.Names() {
 		require.NoError(t, c.KillNode(name))

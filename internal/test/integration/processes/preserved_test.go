@@ -19,7 +19,7 @@ import (
 // that lost WAL. The cluster continues with the data of a standby, and no acknowledged row is lost.
 func TestDamagedPrimaryStartedByHand(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, testbed.StoreEmbedded, 3)
 	run := func(command string, args ...string) string {
 		t.Helper()

@@ -15,7 +15,7 @@ import (
 // its diverged changes are discarded.
 func TestPromotedByHand(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, "etcd", 3)
 	require.NoError(t, c.KillAgent("b"))
 	c.superuser("b", "SELECT pg_promote()")

@@ -37,7 +37,7 @@ func (c *cluster) awaitRebuilt(nth int) {
 // the stale store, and the cluster must continue once the primary has rebuilt the records.
 func TestStoreRestoredAndEmptied(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, "etcd", 3)
 	store := c.store.Members()[0]
 	backup := filepath.Join(t.TempDir(), "backup")

@@ -16,7 +16,7 @@ import (
 // its old data, reports the failure, and retries until the clone succeeds.
 func TestReinitFails(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	broken := filepath.Join(testbed.Dir(t), "broken")
 	programs, err := testbed.PostgresBinDir()
 	require.NoError(t, err)

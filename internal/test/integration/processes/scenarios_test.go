@@ -18,7 +18,7 @@ var kinds = []string{"etcd", "zookeeper"}
 // and that the failover completes when the store returns.
 func TestStoreAndPrimaryLost(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	for _, kind := range kinds {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
@@ -40,7 +40,7 @@ func TestStoreAndPrimaryLost(t *testing.T) {
 // TestStoreLost (scenario 19) verifies that a store outage has no effect while the replicas are up.
 func TestStoreLost(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	for _, kind := range kinds {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
@@ -61,7 +61,7 @@ func TestStoreLost(t *testing.T) {
 // expired and no standby has promised to refrain from voting.
 func TestStoreAndReplicasLost(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, "etcd", 3)
 	require.NoError(t, c.store.Kill())
 	require.NoError(t, c.KillNode("b"))
@@ -102,7 +102,7 @@ func TestPrimaryLost(t *testing.T) {
 // accepts commits once another node acknowledges them.
 func TestPrimaryLostOfTwo(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, "etcd", 2)
 	require.NoError(t, c.KillNode("a"))
 	c.awaitRecords("b to become the leader", func(r record.Cluster) bool { return r.Leader.Holder == "b" })
@@ -116,7 +116,7 @@ func TestPrimaryLostOfTwo(t *testing.T) {
 // restarted agent must complete the promotion.
 func TestAgentOfTheWinnerKilled(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, "etcd", 3)
 	require.NoError(t, c.KillNode("a"))
 	var winner string
@@ -138,7 +138,7 @@ func TestAgentOfTheWinnerKilled(t *testing.T) {
 // and resume when they return.
 func TestAllReplicasLost(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, "etcd", 3)
 	require.NoError(t, c.KillNode("b"))
 	c.awaitRecords("the quorum without b", func(r record.Cluster) bool { return len(r.Quorum.Value.Members) == 1 })
@@ -157,7 +157,7 @@ func TestAllReplicasLost(t *testing.T) {
 // returns, and that its server keeps running.
 func TestAgentOfAReplicaKilled(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, "etcd", 3)
 	require.NoError(t, c.KillAgent("b"))
 	c.awaitRecords("the quorum without b", func(r record.Cluster) bool { return len(r.Quorum.Value.Members) == 1 })
@@ -171,7 +171,7 @@ func TestAgentOfAReplicaKilled(t *testing.T) {
 // and that the winner replays all its WAL.
 func TestReplayPaused(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, "etcd", 3)
 	c.superuser("b", "SELECT pg_wal_replay_pause()")
 	c.superuser("c", "SELECT pg_wal_replay_pause()")
@@ -189,7 +189,7 @@ func TestReplayPaused(t *testing.T) {
 // phase of a switchover, and restarts it before or after its lease expires.
 func TestSwitchoverKill9(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	for _, tc := range []struct {
 		phase  record.SwitchoverPhase
 		victim string
@@ -231,7 +231,7 @@ func TestSwitchoverKill9(t *testing.T) {
 // Another node takes over, and the target rejoins as a replica.
 func TestTargetLostAfterTheCommitPoint(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, "etcd", 3)
 	wait := c.command("switchover", "--to", "b", "--yes")
 	defer wait()
@@ -250,7 +250,7 @@ func TestTargetLostAfterTheCommitPoint(t *testing.T) {
 // primary.
 func TestCascade(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, "etcd", 4)
 	c.cascade("d", "b")
 	c.awaitUpstream("d", "b")

@@ -13,7 +13,7 @@ import (
 // outside the data directory. The cluster starts from a server that those tools created.
 // Switchover, failover and rejoin must work as they do when pghad runs the servers itself.
 func TestDebianService(t *testing.T) {
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	testbed.Need(t, "pg_ctlcluster", "apt-get install postgresql-common")
 	t.Parallel()
 	c := startAs(t, testbed.ClusterConfig{Service: true}, testbed.StoreEtcd, 3)

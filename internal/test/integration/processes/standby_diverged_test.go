@@ -18,7 +18,7 @@ import (
 // the former primary, which was down during the demotion.
 func TestDivergedSite(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, "etcd", 3)
 	site := startStandby(c, "d", "e")
 	out, err := site.Command(site.waitCtx(), "promote-cluster", "--yes")

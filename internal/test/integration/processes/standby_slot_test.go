@@ -45,7 +45,7 @@ func (c *cluster) resetTraces() {
 // the problem. If the WAL has been removed, it re-clones.
 func TestStandbyClusterSlot(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, "etcd", 2)
 	site := startStandby(c, "d", "e")
 	site.configure("standby_cluster.slot=site_b")

@@ -16,7 +16,7 @@ import (
 // server may be stopped, promoted or re-cloned.
 func TestStandbySwitchover(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, "etcd", 2)
 	c.configure("postgres.slots={site_b: physical}")
 	site := startStandby(c, "d", "e", "f")

@@ -88,7 +88,7 @@ func (c *cluster) demote(source *cluster) {
 // follows its source through a switchover and a failover. After promotion it must have every row.
 func TestStandbyCluster(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := start(t, "etcd", 3)
 	site := startStandby(c, "d", "e", "f")
 	leader := site.awaitFollowing(3)
@@ -176,7 +176,7 @@ func TestSitesSwapRoles(t *testing.T) {
 // swaps them back. The witness must then acknowledge commits on its own, and no row may be lost.
 func TestSitesWithWitnessesSwapRoles(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := startAs(t, testbed.ClusterConfig{Timing: testbed.TolerantTiming(), Witnesses: []string{"c"}}, "etcd", 3)
 	site := startStandby(c, "d", "e", "w")
 	swap := func(from, to *cluster) (primary string) {

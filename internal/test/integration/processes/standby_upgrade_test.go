@@ -36,7 +36,7 @@ func (c *cluster) withoutStandby(name string) {
 // cluster neither starts its server nor changes records, even if it is the only running node.
 func TestOldNodeInStandbyCluster(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	before := testbed.BuildRelease(t, released[0])
 	after := program(t)
 	c := start(t, "etcd", 2)

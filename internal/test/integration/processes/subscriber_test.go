@@ -20,7 +20,7 @@ import (
 // intact data and must become the leader again without an operator.
 func TestSubscriberWasAhead(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c := startAs(t, testbed.ClusterConfig{Parameters: map[string]string{"wal_level": "logical"}}, "etcd", 3)
 	require.NoError(t, c.writers.Stop())
 	c.writers = nil

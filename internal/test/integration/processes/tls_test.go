@@ -14,7 +14,7 @@ import (
 // require client certificates. The replication role must be rejected without TLS or without a
 // certificate.
 func TestReplicationTLS(t *testing.T) {
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	t.Parallel()
 	c := startAs(t, testbed.ClusterConfig{TLS: true}, testbed.StoreEtcd, 3)
 	streams, err := c.Query(c.waitCtx(), "a", "SELECT count(*) FILTER (WHERE ssl) FROM pg_stat_replication JOIN pg_stat_ssl USING (pid) WHERE state = 'streaming'")

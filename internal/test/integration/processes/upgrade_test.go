@@ -20,7 +20,7 @@ var released = []string{"d5be1ef", "6b01107", "a6dac857", "0c4a4dee", "d38a32e7"
 // rewound.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	for _, commit := range released {
 		t.Run(commit, func(t *testing.T) {
 			t.Parallel()

@@ -33,7 +33,7 @@ type witnessed struct {
 // unless the history reports the loss and the old primary preserves them.
 func TestWitnessDiskFaults(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	for name, tc := range map[string]struct {
 		prepare, fault func(*witnessed)
 		intact         bool // the witness keeps all WAL that it has acknowledged, so no election reports a loss

@@ -110,7 +110,7 @@ func receivedBy(t *testing.T, endpoint string) map[string]int {
 // and do not poll the records.
 func TestIdleRequestsToEtcd(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "stores")
+	prove.Only(t, "ensembles")
 	const renewals = 10 // per node
 	store := testbed.StartStore(t, testbed.StoreConfig{})
 	c, _ := start(t, store, testbed.ClusterConfig{Timing: idleTiming})

@@ -103,7 +103,7 @@ func (b *onCluster) Restore(ctx context.Context) error {
 // primary is killed repeatedly.
 func TestLocksSurviveFailover(t *testing.T) {
 	t.Parallel()
-	prove.Only(t, "clusters")
+	prove.Only(t, "faults")
 	c, primary := start(t, nil, testbed.ClusterConfig{})
 	_, err := c.Query(t.Context(), primary, "GRANT CREATE ON SCHEMA public TO "+c.Target().User)
 	require.NoError(t, err)
