@@ -21,29 +21,12 @@ body:
       description: The commands or events that led to the problem, with timestamps.
     validations:
       required: true
-  - type: input
-    id: version
+  - type: textarea
+    id: report
     attributes:
-      label: Version
-      description: The output of `pghad version`, and the versions of PostgreSQL and the store.
-      placeholder: pghad v0.1.0 (go1.26.0, linux/amd64), PostgreSQL 17.2, etcd 3.5
+      label: Report
+      description: >-
+        Run `sudo pghad report` on each affected node, read the archives, and attach them. They have the versions, state,
+        configuration and logs. For the library, give its version instead.
     validations:
       required: true
-  - type: textarea
-    id: cluster
-    attributes:
-      label: Cluster state
-      description: The output of `pghad list`, `pghad why` and `pghad history`.
-      render: text
-  - type: textarea
-    id: logs
-    attributes:
-      label: Log
-      description: The output of `journalctl -u pghad` on each node, around the time of the problem.
-      render: text
-  - type: textarea
-    id: configuration
-    attributes:
-      label: Configuration
-      description: The output of `pghad show-config` on one node. Passwords are redacted.
-      render: yaml

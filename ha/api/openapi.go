@@ -8,8 +8,8 @@ import (
 //go:embed openapi.json
 var openAPI []byte
 
-// OpenAPI returns the OpenAPI 3.1 description of all endpoints that a Handler can serve. It is also
-// available at GET /openapi.json.
+// OpenAPI returns the OpenAPI 3.1 description of all endpoints that a Handler can serve, and of
+// those that the complete agent adds, with the tag "daemon". It is also available at GET /openapi.json.
 func OpenAPI() []byte { return append([]byte(nil), openAPI...) }
 
 func serveOpenAPI(w http.ResponseWriter, _ *http.Request) {

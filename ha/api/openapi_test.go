@@ -44,6 +44,7 @@ type response struct {
 type description struct {
 	Paths map[string]map[string]struct {
 		ID        string              `json:"operationId"`
+		Tags      []string            `json:"tags"`
 		Responses map[string]response `json:"responses"`
 		Body      *struct {
 			Content content `json:"content"`
@@ -157,6 +158,9 @@ func TestOpenAPI(t *testing.T) {
 	ids := map[string]bool{}
 	for _, path := range slices.Sorted(maps.Keys(file.Paths)) {
 		for method, operation := range file.Paths[path] {
+			if slices.Contains(operation.Tags, "daemon") { // Package daemon checks those.
+				continue
+			}
 			described = append(described, method+" "+path)
 			require.False(t, ids[operation.ID], "duplicate operationId %s", operation.ID)
 			ids[operation.ID] = true

@@ -14,7 +14,7 @@ import (
 	"github.com/pghad/pghad/ha/view"
 )
 
-// These results are public.
+//nolint:revive // Package view documents these types.
 type (
 	Verdict     = view.Verdict
 	Health      = view.Health
@@ -629,7 +629,7 @@ func (r Reading) noDataHint() []string {
 		return nil
 	}
 	if absent := slices.DeleteFunc(Absent(r.Cluster), func(a Absence) bool { return IsWitness(r.Cluster, a.Node) }); len(absent) > 0 {
-		return []string{"No running node has data, but " + absent[0].Node + " is down and may have some. Start the nodes that are down. For the loss of all data, see docs/backup.md."}
+		return []string{"No running node has data, but " + absent[0].Node + " is down and may have some. Start the nodes that are down. For the loss of all data, see /usr/share/doc/pghad/docs/backup.md."}
 	}
 	return []string{"No running node has data. If all data is lost, stop pghad on every node, run pghad restore --latest on one of them, and start pghad again."}
 }

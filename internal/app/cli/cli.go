@@ -26,6 +26,7 @@ type Streams struct {
 func Run(ctx context.Context, args []string, streams Streams) int {
 	app := &app{Streams: streams, defaultFile: defaultConfigFile}
 	root := app.root()
+	refuseUnknownTopics(root)
 	if slices.Equal(args, []string{"-V"}) { // like PostgreSQL's binaries
 		args = []string{"--version"}
 	}
@@ -35,7 +36,7 @@ func Run(ctx context.Context, args []string, streams Streams) int {
 	root.SetErr(streams.Err)
 	command, err := root.ExecuteContextC(ctx)
 	if err != nil && !app.begun {
-		err = &usageError{suggestCommand(err)} // an error from cobra: unknown command, flag or argument
+		err = asUsageError(err)
 	}
 	report(streams.Err, err)
 	app.printFailure(command, err)
@@ -103,7 +104,8 @@ error, 3 failed or unreachable, 4 outcome unknown.`,
 		a.proxy(), a.leave(), a.handover(), a.checkHost(),
 		patronictlAlias(a.maintenanceEnable(), "pause"), patronictlAlias(a.maintenanceDisable(), "resume"), a.version(), configHelp())
 	group(root)
-	addPatronictlSyntax(root)
+	a.addPatronictlSyntax(root)
+	root.SetFlagErrorFunc(explainFlagError)
 	return root
 }
 

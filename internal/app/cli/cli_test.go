@@ -42,7 +42,7 @@ func TestUsage(t *testing.T) {
 		want result
 	}{
 		{"unknown command", "frobnicate", nil, result{2, "", "pghad: unknown command \"frobnicate\" for \"pghad\"; see pghad --help\n"}},
-		{"unknown flag", "run --fast", nil, result{2, "", "pghad: unknown flag: --fast; see pghad --help\n"}},
+		{"unknown flag", "run --fast", nil, result{2, "", "pghad: unknown flag: --fast; see pghad run --help\n"}},
 		{"too many arguments", "version now", nil, result{2, "", "pghad: unknown command \"now\" for \"pghad version\"; see pghad --help\n"}},
 		{"invalid output format", "list -o toml --cluster x --dcs-endpoints http://x:1", nil, result{2, "", "pghad: invalid --output \"toml\": expected table, json or yaml; see pghad --help\n"}},
 		{"no such file", "run -c /nowhere/pghad.yaml", nil, result{2, "", "/nowhere/pghad.yaml: no such file\n"}},
@@ -80,7 +80,7 @@ func TestUsage(t *testing.T) {
 		},
 		{"no HAProxy to stop", "demo --script stop-haproxy", nil, result{2, "", "pghad: --script stop-haproxy requires --haproxy; see pghad --help\n"}},
 		{"empty flag value", "switchover --at= --yes", nil, result{2, "", "pghad: --at must not be empty; provide a value or omit the flag; see pghad --help\n"}},
-		{"invalid duration", "restart --yes --timeout soon", nil, result{2, "", "pghad: invalid argument \"soon\" for \"--timeout\" flag: invalid duration \"soon\"; use a value like 90s or 5m; see pghad --help\n"}},
+		{"invalid duration", "restart --yes --timeout soon", nil, result{2, "", "pghad: invalid argument \"soon\" for \"--timeout\" flag: invalid duration \"soon\"; use a value like 90s or 5m; see pghad restart --help\n"}},
 		{"cluster without a name", "init --nodes n1=127.0.0.1", nil, result{2, "", "pghad: --cluster is required; see pghad --help\n"}},
 		{"cluster without nodes", "init --cluster x", nil, result{2, "", "pghad: --nodes is required; see pghad --help\n"}},
 		{"no bundle", "join", nil, result{2, "", "pghad: join requires one argument: the bundle file, such as n2.bundle; see pghad --help\n"}},

@@ -53,7 +53,8 @@ of an open connection has lost power:
   libpq, psycopg      TCP keepalives and a TCP user timeout; also for psql
   sqlalchemy, django  the same, in a URL for create_engine or dj-database-url
   pgx, ent, sqlx      none, because the Go package pgxha sets the socket options
-  asyncpg, jdbc       a URL; these need --proxy, or the settings in docs/drivers.md
+  asyncpg, jdbc       a URL; these need --proxy, or the settings in
+                      /usr/share/doc/pghad/docs/drivers.md
   node-postgres       a URL; implies --pgbouncer without --proxy or --node
   lib/pq              implies --proxy without --pgbouncer or --node
   subscription        the CONNECTION string of a subscription to this cluster
@@ -91,9 +92,9 @@ password.`,
 			case c.json && (known || pooled || proxied):
 				return &usageError{errors.New("--driver, --proxy and --pgbouncer cannot be used with JSON output")}
 			case proxied:
-				servers, note = servers.throughProxy(), "this string needs pghad proxy on the application's host; see docs/applications.md#the-proxy"
+				servers, note = servers.throughProxy(), "this string needs pghad proxy on the application's host; see /usr/share/doc/pghad/docs/applications.md#the-proxy"
 			case pooled:
-				servers, note = localPgBouncer(), "this string needs PgBouncer on the application's host; see docs/applications.md#pgbouncer"
+				servers, note = localPgBouncer(), "this string needs PgBouncer on the application's host; see /usr/share/doc/pghad/docs/applications.md#pgbouncer"
 			case !known && a.terminal():
 				note = "without --driver, a connection can hang if its host loses power; for psql, add --driver libpq"
 			}

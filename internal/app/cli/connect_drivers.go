@@ -40,8 +40,8 @@ var drivers = map[string]struct {
 	driverDjango:       {onlyURL: true},
 	driverPq:           {false, "lib/pq cannot detect a dead host"},
 	driverNode:         {true, "node-postgres cannot detect a dead host"},
-	driverAsyncpg:      {true, "asyncpg detects a dead host only with the connect function in docs/drivers.md"},
-	driverJDBC:         {true, "JDBC cannot detect a dead host and then hangs; use --proxy, or the kernel settings in docs/drivers.md"},
+	driverAsyncpg:      {true, "asyncpg detects a dead host only with the connect function in /usr/share/doc/pghad/docs/drivers.md"},
+	driverJDBC:         {true, "JDBC cannot detect a dead host and then hangs; use --proxy, or the kernel settings in /usr/share/doc/pghad/docs/drivers.md"},
 	driverPgx:          {false, "pgx has no connection parameter that detects a dead host; pass the pool's configuration to Follow in github.com/pghad/pghad/pgxha"},
 	driverSubscription: {false, "add dbname, user and password, and create the subscription WITH (failover = true)"},
 }

@@ -1,6 +1,7 @@
 package cli_test
 
 import (
+	"errors"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -28,14 +29,8 @@ var (
 // TestCommandsInDocs verifies that every command and flag mentioned in the documentation exists.
 func TestCommandsInDocs(t *testing.T) {
 	t.Parallel()
-	var pages []string
-	for _, pattern := range []string{"*.md", "docs/*.md", "examples/*/*.md"} {
-		found, err := filepath.Glob("../../../" + pattern)
-		require.NoError(t, err)
-		pages = append(pages, found...)
-	}
 	root, seen := commands(), 0
-	for _, page := range pages {
+	for _, page := range pages(t) {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
 		blocks := codeBlock.FindAllString(string(text), -1)
@@ -64,6 +59,63 @@ func TestCommandsInDocs(t *testing.T) {
 	require.Greater(t, seen, 100, "too few commands found in the documentation")
 }
 
+func pages(t *testing.T) (pages []string) {
+	t.Helper()
+	for _, pattern := range []string{"*.md", "docs/*.md", "examples/*/*.md"} {
+		found, err := filepath.Glob("../../../" + pattern)
+		require.NoError(t, err)
+		pages = append(pages, found...)
+	}
+	return pages
+}
+
+var (
+	// commandLine matches the arguments of a complete command: one in a code block, or inline after sudo.
+	commandLine = regexp.MustCompile(`(?m)(?:^ *(?:\$ )?|&& |\| |\$\(|sudo (?:-u \w+ )?)pghad ((?:'[^'\n]*'|"[^"\n]*"|[^\n'"|&;<>)` + "`" + `])+)`)
+	shellWord   = regexp.MustCompile(`(?:'[^']*'|"[^"]*"|\S)+`)
+)
+
+// parseCommand checks a command line with the real command tree, without running it.
+func parseCommand(line string) error {
+	words := shellWord.FindAllString(line, -1)
+	for i, word := range words {
+		words[i] = strings.NewReplacer(`'`, "", `"`, "").Replace(word)
+	}
+	cmd, rest, err := commands().Find(words)
+	if err != nil {
+		return err
+	}
+	cmd.InitDefaultHelpFlag()
+	if err := cmd.ParseFlags(rest); err != nil {
+		return err
+	}
+	return errors.Join(cmd.ValidateArgs(cmd.Flags().Args()), cmd.ValidateRequiredFlags(), cmd.ValidateFlagGroups())
+}
+
+// TestCommandLinesParse verifies the values, arguments and required flags of every documented command line.
+func TestCommandLinesParse(t *testing.T) {
+	t.Parallel()
+	for _, wrong := range []string{"init --nodes a=10.0.0.1", "upgrade --to x", "join", "dsn --proxy --pgbouncer", "proxy"} {
+		require.Error(t, parseCommand(wrong), wrong)
+	}
+	seen := 0
+	for _, page := range pages(t) {
+		text, err := os.ReadFile(page)
+		require.NoError(t, err)
+		code := codeBlock.FindAllString(strings.ReplaceAll(string(text), "\\\n", ""), -1)
+		code = append(code, inlineCode.FindAllString(strings.ReplaceAll(codeBlock.ReplaceAllString(string(text), ""), "\n", " "), -1)...)
+		for _, line := range commandLine.FindAllStringSubmatch(comment.ReplaceAllString(strings.Join(code, "\n"), ""), -1) {
+			if isSynopsis := regexp.MustCompile(`\[flags\]|\[OPTION|COMMAND`).MatchString(line[1]); isSynopsis {
+				continue
+			}
+			if seen++; parseCommand(line[1]) != nil {
+				t.Errorf("%s: pghad %s: %v", page, line[1], parseCommand(line[1]))
+			}
+		}
+	}
+	require.Greater(t, seen, 150, "too few command lines found in the documentation")
+}
+
 func commands() *cobra.Command {
 	root := cli.Command()
 	root.InitDefaultCompletionCmd()
@@ -77,7 +129,11 @@ func TestCommandsInMessages(t *testing.T) {
 	t.Parallel()
 	root, seen := commands(), 0
 	named := regexp.MustCompile(`pghad ([a-z][a-z-]*)((?: (?:--)?[a-z][a-z-]*)*)`)
+	installed := regexp.MustCompile(`/usr/share/doc/pghad/(\S+\.md)`)
 	look := func(path, text string) {
+		for _, page := range installed.FindAllStringSubmatch(text, -1) {
+			require.FileExists(t, "../../../"+page[1], path)
+		}
 		for _, found := range named.FindAllStringSubmatch(text, -1) {
 			cmd, _, err := root.Find(found[1:2])
 			if err != nil || !cmd.HasParent() {

@@ -121,6 +121,9 @@ To start over after a mistake, run pghad reset.`,
 	} {
 		flags.storeFiles[file.name] = set.String(file.flag, "", file.help)
 	}
+	if !a.terminal() {
+		requireFlags(cmd, "cluster", "nodes")
+	}
 	return cmd
 }
 
@@ -412,7 +415,7 @@ func (a *app) startNode(ctx context.Context, place setup.Place) error {
 	}
 	a.sayf("enabled and started pghad.service")
 	if place.Run(ctx, false, io.Discard, "systemctl", "is-active", "--quiet", "firewalld.service") == nil {
-		a.sayf("note: firewalld is running; the other nodes must reach the TCP ports 5432, 8008, 2379 and 2380 (see docs/install.md)")
+		a.sayf("note: firewalld is running; the other nodes must reach the TCP ports 5432, 8008, 2379 and 2380 (see /usr/share/doc/pghad/docs/install.md)")
 	}
 	return nil
 }

@@ -79,7 +79,7 @@ func (a *app) initExisting(ctx context.Context, cluster setup.Cluster, self setu
 	j, arguments := c.journal, convert.Digest(cluster)
 	switch {
 	case j.Departing():
-		return refusal(errors.New("this host has left a cluster; see \"Leaving pghad\" in docs/existing.md"))
+		return refusal(errors.New("this host has left a cluster; see \"Leaving pghad\" in /usr/share/doc/pghad/docs/existing.md"))
 	case j.Phase != "" && j.Phase != convert.Configuring && j.Arguments != arguments:
 		return refusal(errors.New("this host was set up with other arguments; repeat those, or run pghad reset on all hosts"))
 	case j.Converting() && !flags.check:
@@ -97,7 +97,7 @@ func (a *app) initExisting(ctx context.Context, cluster setup.Cluster, self setu
 	if err := a.awaitNodes(ctx, options.Place, cluster.Nodes); err != nil {
 		return err
 	}
-	return a.print(fmt.Sprintf("All nodes of cluster %s are running. Clients that know only this host do not follow a failover; see docs/applications.md.\n"+
+	return a.print(fmt.Sprintf("All nodes of cluster %s are running. Clients that know only this host do not follow a failover; see /usr/share/doc/pghad/docs/applications.md.\n"+
 		"Back up %s/authority to a safe place. It is needed to add nodes and renew certificates.\n", cluster.Name, options.Place.Dir()))
 }
 

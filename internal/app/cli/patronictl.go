@@ -31,9 +31,9 @@ var (
 
 // addPatronictlSyntax makes a command and its subcommands accept patronictl's syntax: the cluster
 // name as an argument, and patronictl's flag names.
-func addPatronictlSyntax(cmd *cobra.Command) {
+func (a *app) addPatronictlSyntax(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
-		addPatronictlSyntax(sub)
+		a.addPatronictlSyntax(sub)
 	}
 	if names := patronictlFlags[cmd.Name()]; names != nil {
 		cmd.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
@@ -52,11 +52,14 @@ func addPatronictlSyntax(cmd *cobra.Command) {
 	cmd.PreRunE = func(_ *cobra.Command, args []string) error {
 		switch {
 		case len(args) == 0 || cluster.Value.String() == args[0]:
-			return nil
+			return a.checkClusterName(cmd, false)
 		case cluster.Changed:
 			return fmt.Errorf("%w: %s in --cluster and %s as an argument of %s; use a flag to specify a node", errManyClusters, cluster.Value, args[0], cmd.Name())
 		}
-		return cmd.Flags().Set("cluster", args[0])
+		if err := cmd.Flags().Set("cluster", args[0]); err != nil {
+			return err
+		}
+		return a.checkClusterName(cmd, true)
 	}
 }
 

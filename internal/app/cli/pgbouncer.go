@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -50,6 +49,7 @@ PgBouncer versions before 1.24 can only disconnect all clients of a database.`,
 	f.StringArrayVar(&flags.databases, "database", nil, "database `NAME` or '*' for all, or NAME=SETTINGS with PgBouncer settings such as 'orders=pool_size=20'; can be repeated")
 	f.StringVar(&flags.console, "console", "host=/var/run/postgresql port=6432 user=pgbouncer", "connection `STRING` for PgBouncer's admin console")
 	f.StringVar(&flags.file, "file", "/var/lib/pghad-pgbouncer/databases.ini", "`FILE` that pgbouncer.ini includes")
+	requireFlags(cmd, "database")
 	return cmd
 }
 
@@ -84,9 +84,6 @@ func (a *app) drivePgBouncer(ctx context.Context, flags pgbouncerFlags) error {
 }
 
 func (f pgbouncerFlags) driverConfig() (cfg pgbouncer.Config, err error) {
-	if len(f.databases) == 0 {
-		return cfg, errors.New("--database is required")
-	}
 	for _, text := range f.databases {
 		db, err := pgbouncer.ParseDatabase(text)
 		if err != nil {

@@ -188,7 +188,7 @@ and pghad join.`,
 			}
 			if cfg.Witness.Enabled && !daemon.DatabaseServerResponds(ctx, cfg) {
 				return &outcomeError{code: ExitRefused, err: errors.New("this node is a witness, and no database server is running; a witness has no data files to recover the cluster from; " +
-					`start pghad on a database server and run this command there; if all of them are permanently lost, see "Only the witness survives" in docs/store.md`)}
+					`start pghad on a database server and run this command there; if all of them are permanently lost, see "Only the witness survives" in /usr/share/doc/pghad/docs/store.md`)}
 			}
 			keeps, err := member.RepairKeepsData(ctx, cfg)
 			if err != nil {

@@ -29,6 +29,7 @@ type watcherFlags struct {
 func (f *watcherFlags) add(cmd *cobra.Command) {
 	set := cmd.Flags()
 	set.StringSliceVar(&f.agents, "agents", nil, "comma-separated `URLS` of the REST API of one or more nodes; the others are discovered")
+	requireFlags(cmd, "agents")
 	set.StringVar(&f.metrics, "metrics-listen", "", "serve Prometheus metrics without authentication at this `HOST:PORT`")
 	set.StringVar(&f.caFile, "ca-file", "", "`FILE` with the cluster's CA certificate; defaults to the system's certificates")
 	set.StringVar(&f.certFile, "cert-file", "", "client certificate `FILE`, if the nodes set api.tls.client_certificates")

@@ -162,7 +162,7 @@ func (l *loader) fromFile(name string) {
 
 // noBreakSpace matches a non-breaking space where YAML expects whitespace: in the indentation, or
 // after a key or a dash.
-var noBreakSpace = regexp.MustCompile(`^(\s*|\s*-|[^#"']*:)\x{00a0}`)
+var noBreakSpace = regexp.MustCompile(`^(\s*|\s*-|[^#"']*: *|\s*[\w.]+)\x{00a0}`)
 
 // fileProblem describes a file error without repeating the path.
 func fileProblem(err error) string {

@@ -171,6 +171,9 @@ func notClusterWide(name string) string {
 			return "unknown key; did you mean " + wide + "?"
 		}
 	}
+	if parameter := strings.TrimPrefix(name, "postgres."); strings.Contains(parameter, "_") && !strings.Contains(parameter, ".") {
+		return "unknown key; for a PostgreSQL parameter, use postgres.parameters." + parameter
+	}
 	return "unknown key; the cluster-wide keys are " + strings.Join(names, ", ")
 }
 

@@ -82,7 +82,7 @@ func (p *Plan) planAccess() error {
 			return field == "cert" || field == "clientcert=1" || strings.HasPrefix(field, "clientcert=verify")
 		}) {
 			p.refusef("the rule %q uses client certificates, but only the nodes' certificates can log in to a cluster from pghad init; "+
-				"see \"Bootstrapping a cluster\" in docs/configuration.md", strings.Join(rule, " "))
+				"see \"Bootstrapping a cluster\" in /usr/share/doc/pghad/docs/configuration.md", strings.Join(rule, " "))
 		}
 	}
 	// These rules are for pghad psql. The first matching rule decides, so they name only the nodes.

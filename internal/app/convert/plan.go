@@ -49,9 +49,11 @@ func Digest(values ...any) string {
 func (p *Plan) changef(format string, args ...any) {
 	p.Changes = append(p.Changes, fmt.Sprintf(format, args...))
 }
+
 func (p *Plan) notef(format string, args ...any) {
 	p.Notes = append(p.Notes, fmt.Sprintf(format, args...))
 }
+
 func (p *Plan) refusef(format string, args ...any) {
 	p.problems = append(p.problems, fmt.Errorf(format, args...))
 }
@@ -163,7 +165,7 @@ func (p *Plan) planReplication(nodes []string) {
 		if strings.HasPrefix(slot, record.SlotPrefix) {
 			p.refusef("the replication slot %s has a name that pghad reserves; replace or drop it", slot)
 		}
-		p.notef("The replication slot %s remains on this host. For failovers, see postgres.slots and docs/logical.md.", slot)
+		p.notef("The replication slot %s remains on this host. For failovers, see postgres.slots and /usr/share/doc/pghad/docs/logical.md.", slot)
 	}
 	const pghadDefault = 16
 	needed := max(5, consumers+2*len(nodes)) // A clone uses two walsenders.
@@ -249,7 +251,7 @@ func (p *Plan) checkSettings() {
 	case p.ArchiveFails:
 		p.refusef("WAL archiving is failing or behind, and the shutdown would wait for it; see pg_stat_archiver")
 	case p.archiveCommand() != "":
-		p.notef("After a failover, another host runs archive_command, so it must reach the same archive from there. For pghad restore, see docs/backup.md.")
+		p.notef("After a failover, another host runs archive_command, so it must reach the same archive from there. For pghad restore, see /usr/share/doc/pghad/docs/backup.md.")
 	}
 	if slices.ContainsFunc(p.RoleSettings, unsafeCommit.MatchString) {
 		p.notef("A role or database lowers synchronous_commit (see \\drds in psql). A failover can lose its latest commits.")

@@ -157,7 +157,7 @@ func findService(ctx context.Context, place setup.Place, cluster string, s serve
 		manager = fmt.Sprintf("the process %d (%s)", process.Parent, parent.Name)
 	}
 	if manager != "" {
-		return setup.Service{}, fmt.Errorf("%s manages this server; see docs/migration.md", manager)
+		return setup.Service{}, fmt.Errorf("%s manages this server; see /usr/share/doc/pghad/docs/migration.md", manager)
 	}
 	service := setup.Service{Unit: unit}
 	switch name, debian := strings.CutPrefix(filepath.Dir(file), setup.DebianConfigDir+"/"); {

@@ -28,7 +28,7 @@ func PasswordWarnings(ctx context.Context, cfg *config.Config) ([]string, error)
 		return nil, err
 	}
 	return []string{fmt.Sprintf("role %s does not have the password in %s, so the URL from pghad dsn does not work; "+
-		`see "The application's password" in docs/credentials.md`, role, file)}, nil
+		`see "The application's password" in /usr/share/doc/pghad/docs/credentials.md`, role, file)}, nil
 }
 
 // watchPassword returns the fetch function of a warningSource. The check starts processes, so it is

@@ -66,9 +66,9 @@ func CheckArchive(ctx context.Context, cfg *config.Config) (segment string, _ er
 	case cfg.Witness.Enabled:
 		return "", cfg.Problem("witness.enabled", "is set, and a witness archives nothing; run the command on the primary")
 	case cfg.Postgres.Archive.Command == "":
-		return "", cfg.Problem("postgres.archive.command", "is not set, so no WAL is archived; see docs/backup.md")
+		return "", cfg.Problem("postgres.archive.command", "is not set, so no WAL is archived; see /usr/share/doc/pghad/docs/backup.md")
 	case cfg.Backup.RestoreCommand == "":
-		return "", cfg.Problem("backup.restore_command", "is not set, so the archive cannot be read; see docs/backup.md")
+		return "", cfg.Problem("backup.restore_command", "is not set, so the archive cannot be read; see /usr/share/doc/pghad/docs/backup.md")
 	}
 	return pgctl.CheckArchive(ctx, localServer(cfg))
 }

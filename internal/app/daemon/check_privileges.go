@@ -28,7 +28,7 @@ func witnessUser(cfg *config.Config) string {
 
 // privilegeWarnings reports credentials that open more than they need to.
 func privilegeWarnings(cfg *config.Config, server pgctl.Config, hasWitness bool) (warnings []config.Problem) {
-	const procedure = `see "Restricting an existing witness" in docs/upgrading-from-prerelease.md`
+	const procedure = `see "Restricting an existing witness" in /usr/share/doc/pghad/docs/upgrading-from-prerelease.md`
 	r := cfg.Postgres.Replication
 	if (hasWitness || cfg.Witness.Enabled) && slices.ContainsFunc(certificatesIn(r.SSLRootCert), certs.PredatesWitnessName) {
 		warnings = append(warnings, cfg.Remark("postgres.replication.sslrootcert", "contains a CA from a version of pghad whose witness certificates log in as the superuser; "+

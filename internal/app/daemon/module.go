@@ -37,7 +37,7 @@ func protectionWarnings(ctx context.Context, cfg *config.Config, store dcs.Store
 	if !cfg.Postgres.ProtectCommits {
 		remedy = "run sudo pghad edit-config --set postgres.protect_commits=true, and then sudo pghad restart"
 	} else if err := pgctl.CheckCommitModule(ctx, localServer(cfg)); err != nil {
-		remedy = err.Error() + `; see "Canceled commits" in docs/exceptions.md`
+		remedy = err.Error() + `; see "Canceled commits" in /usr/share/doc/pghad/docs/exceptions.md`
 	} else if own.Server == 0 {
 		return nil
 	}

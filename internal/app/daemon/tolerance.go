@@ -99,7 +99,7 @@ func toleranceWarnings(ctx context.Context, cfg *config.Config, store dcs.Store)
 	reading := NewReading(cfg, records)
 	reading.Store, reading.Abandoned = InspectEmbeddedStore(ctx, cfg, records), isAbandoned(ctx, cfg, store)
 	for _, warning := range reading.Health().Warnings {
-		warnings = append(warnings, cfg.Remark("", warning.Text))
+		warnings = append(warnings, cfg.Remark("", warning.Text+" ("+warning.Code+")"))
 	}
 	return warnings
 }

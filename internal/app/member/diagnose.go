@@ -104,7 +104,7 @@ func advise(cfg *config.Config, states map[string]peerState) string {
 	case lost > tolerated:
 		return "too few members have data to form a majority, so run pghad store repair on " + running[0]
 	case lost+unreachable > tolerated:
-		return `check the hosts and the network; for hosts that will not return, see "Lost majority" in docs/runbooks.md`
+		return `check the hosts and the network; for hosts that will not return, see "Lost majority" in /usr/share/doc/pghad/docs/runbooks.md`
 	}
 	return RecoveryHint
 }

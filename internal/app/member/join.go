@@ -133,7 +133,7 @@ func tryBootstrapOrJoin(ctx context.Context, cfg *config.Config, settings *embed
 		return strings.Join(unreachable, ", ") + " to respond, in case the store's data is there; " + describeStates(peerStates), nil
 	case len(disagreeing) > 0:
 		return strings.Join(disagreeing, ", ") + " to create the store, because the member lists differ; " +
-			`compare dcs.embedded.members on the nodes, or see "Embedded etcd" in docs/store.md`, nil
+			`compare dcs.embedded.members on the nodes, or see "Embedded etcd" in /usr/share/doc/pghad/docs/store.md`, nil
 	case first != cfg.Node && peerStates[first].identity != own:
 		return "all members to confirm that no store exists yet", identity.set(peerStates[first].identity)
 	case len(uninformed) > 0:

@@ -161,7 +161,7 @@ func (c *converter) replicationMode() {
 	switch {
 	case strings.EqualFold(mode.text(), "quorum"):
 		c.set("mode", "quorum", mode)
-		c.report("pghad derives the number of standbys that a commit waits for from the number of nodes; see docs/topologies.md",
+		c.report("pghad derives the number of standbys that a commit waits for from the number of nodes; see /usr/share/doc/pghad/docs/topologies.md",
 			orDefault(count, "synchronous_node_count"))
 	case c.boolean(mode):
 		c.set("mode", "sync", mode)

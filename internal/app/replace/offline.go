@@ -242,7 +242,7 @@ func primaryNotStopped(primary string, members []string, running map[string]bool
 	for _, node := range members {
 		if runs, reached := running[node]; node != primary && (runs || !reached) {
 			return fmt.Sprintf("could not verify that the cluster has stopped: the last primary, %s, is unreachable, and %s is running or unreachable too; %s, "+
-				`or, for hosts that will not return, see "Lost majority" in docs/runbooks.md`, primary, node, stopRemedy)
+				`or, for hosts that will not return, see "Lost majority" in /usr/share/doc/pghad/docs/runbooks.md`, primary, node, stopRemedy)
 		}
 	}
 	return ""

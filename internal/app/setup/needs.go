@@ -151,7 +151,7 @@ func checkSpace(n Needs, found *problems) {
 
 // existingParent returns dir, or else the closest directory above it that exists.
 func existingParent(dir string) string {
-	if _, err := os.Stat(dir); err != nil && dir != filepath.Dir(dir) {
+	if _, err := os.Stat(dir); err != nil && dir != filepath.Dir(dir) { //nolint:gosec // the operator names the directory
 		return existingParent(filepath.Dir(dir))
 	}
 	return dir

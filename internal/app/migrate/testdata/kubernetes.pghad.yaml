@@ -35,7 +35,7 @@ strict: false
 # bootstrap.dcs: holds only the initial settings; later changes made with patronictl edit-config could not be read (open /pgdata/data/patroni.dynamic.json: no such file or directory); run this command on the node, as root
 # namespace (default): pghad keeps its records under /pghad/carts/ instead; allow the store's user to access that prefix, and update tools that read the store, such as vip-manager or confd
 # kubernetes: pghad uses the pod's service account and namespace unless you set dcs.kubeconfig, needs its own RBAC rules, and sets the label role to primary or replica; it does not manage Endpoints, so update your Services as in examples/kubernetes
-# synchronous_node_count (default): pghad derives the number of standbys that a commit waits for from the number of nodes; see docs/topologies.md
+# synchronous_node_count (default): pghad derives the number of standbys that a commit waits for from the number of nodes; see /usr/share/doc/pghad/docs/topologies.md
 # bootstrap.dcs.maximum_lag_on_failover: was raised to 1, which is the lowest limit that pghad accepts
 # ttl (default): pghad uses its own timing, with which it replaces a failed primary within 10 s; see timing in pghad help config
 # failsafe_mode (default): is off in Patroni, but a primary keeps accepting writes during a store outage if it can reach enough replicas
