@@ -24,17 +24,21 @@ func TestUpgrade(t *testing.T) {
 	for _, commit := range released {
 		t.Run(commit, func(t *testing.T) {
 			t.Parallel()
-			upgradeFrom(t, testbed.BuildRelease(t, commit), commit != released[0])
+			before := testbed.BuildRelease(t, commit)
+			t.Run("etcd", func(t *testing.T) { upgradeFrom(t, before, "etcd", commit != released[0]) })
+			if commit == released[len(released)-1] {
+				t.Run("zookeeper", func(t *testing.T) { upgradeFrom(t, before, "zookeeper", true) })
+			}
 		})
 	}
 }
 
 // upgradeFrom runs the upgrade test from the given binary. readsPause is false for the first
 // release, which cannot read the pause flag that is written for Patroni's tools.
-func upgradeFrom(t *testing.T, before string, readsPause bool) {
+func upgradeFrom(t *testing.T, before, store string, readsPause bool) {
 	t.Helper()
 	after := program(t)
-	c := startWith(t, before, nil, "etcd", 3)
+	c := startWith(t, before, nil, store, 3)
 	change := func(name, binary string) {
 		t.Helper()
 		t.Logf("%s runs %s", name, binary)
