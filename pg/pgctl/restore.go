@@ -107,6 +107,9 @@ func (f *bootstrapper) copyBackup(ctx context.Context, backup Backup) error {
 	if err := f.checkTargetAfterBackup(backup); err != nil {
 		return err
 	}
+	if err := f.files.DropForeignTLS(); err != nil {
+		return err
+	}
 	if backup.WALDir != "" {
 		if err := f.swap.MoveWAL(f.cfg.DataDir, backup.WALDir, backup.WALDir); err != nil {
 			return err

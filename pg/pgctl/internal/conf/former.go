@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"github.com/pghad/pghad/pg"
@@ -179,4 +180,21 @@ func settingsIn(text string) map[string]string {
 // merges reports whether KeepFormer replaces postgresql.conf with the expanded configuration.
 func (c *Files) merges(expanded Expanded) bool {
 	return expanded.Leaves(c.DataDir) || expanded.Value("stats_temp_directory") != ""
+}
+
+// tlsFile matches the lines that name a server's TLS files.
+var tlsFile = regexp.MustCompile(`(?mi)^\s*ssl(_(cert|key|ca|crl)_(file|dir))?[ =].*\n?`)
+
+// DropForeignTLS removes the TLS files from the postgresql.auto.conf of a backup that was taken without
+// a controller. They would override this node's own certificate, and exist only on the original host.
+func (c *Files) DropForeignTLS() error {
+	if managed, err := host.Exists(c.dataPath(ManagedFile)); err != nil || managed || c.Parameters["ssl_cert_file"] == "" {
+		return err
+	}
+	text, _, err := c.readUser(AutoFile)
+	if err != nil || !tlsFile.MatchString(text) {
+		return err
+	}
+	c.Logger.Warn("removed the TLS settings of the original server from postgresql.auto.conf")
+	return c.User.WriteFile(c.dataPath(AutoFile), []byte(tlsFile.ReplaceAllString(text, "")))
 }
