@@ -234,6 +234,7 @@ func (r *results) writeCache(text *report) {
 	text.paragraphf("%d clients offer %d requests a second through `pgxha`. Each request reads %d random rows of a 1 GB table, and one in ten also "+
 		"updates a row. Every node has %s of `shared_buffers`, and may read %d times and %d MB a second from the shared disk. Both replicas restart "+
 		"with empty caches, as after a reboot, %s before each event. In a slow second, some requests succeed, but fewer than 90%% of the earlier "+
-		"rate. Each latency covers %[7]s, either of a cluster at rest or between the reboot and the event.",
+		"rate. Each latency covers %[7]s, either of a cluster at rest or between the reboot and the event. "+
+		"Compare the ranges: on a shared disk, the latency varies widely between runs.",
 		cacheClients, cacheRate, rowsPerRead, cacheBuffers, diskReads, diskBytes/1_000_000, duration(cacheWindow))
 }

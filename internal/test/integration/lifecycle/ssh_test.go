@@ -68,7 +68,8 @@ func TestRotateExpiredCertificates(t *testing.T) {
 	db1, _, _ := o.createCluster()
 	o.stop(o.primaryLast()...)
 	for _, n := range o.nodes {
-		o.check(shell(t.Context(), `expired=$(openssl x509 -in "$1" -CA "$2/ca.crt" -CAkey "$2"/authority/*.key -days 0); echo "$expired" >"$1"`,
+		o.check(shell(t.Context(), `expired=$(openssl x509 -x509toreq -in "$1" -key "${1%crt}key" -copy_extensions copy |
+			openssl x509 -req -copy_extensions copy -CA "$2/ca.crt" -CAkey "$2"/authority/*.key -days 0); echo "$expired" >"$1"`,
 			n.path("/etc/pghad/node.crt"), db1.path("/etc/pghad")))
 		o.must(n, "systemctl", "start", "--no-block", "pghad")
 	}
