@@ -580,15 +580,14 @@ func contextCancelledMidCall(t *testing.T, e *env) {
 		name := strconv.Itoa(i)
 		_, err := dcs.Create(ctx, s, e.key(name), nil, "")
 		wg.Wait()
-		switch {
-		case err == nil:
-			e.get(t, s, name)
-		case dcs.SurelyNotDone(err):
-			e.absent(t, s, name)
-		default:
+		if err != nil && !dcs.SurelyNotDone(err) {
 			require.ErrorIs(t, err, dcs.ErrAmbiguous)
 			unknown++
+			continue
 		}
+		// After many writes without an answer, the client may be reconnecting.
+		_, exists := e.awaitGet(t, s, name)
+		require.Equal(t, err == nil, exists, "whether key %s exists after a write that returned %v", name, err)
 	}
 	t.Logf("%d of 60 outcomes were unknown", unknown)
 }
