@@ -66,6 +66,6 @@ type LogicalSlot struct {
 	// ahead_of_quorum, not_synchronized.
 	Risk string `json:"risk"`
 	Why  string `json:"why"`
-	// Remedy is what the operator can do about the risk.
+	// Remedy describes how the operator can remove the risk.
 	Remedy string `json:"-"`
 }

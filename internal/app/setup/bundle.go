@@ -58,7 +58,7 @@ type Bundle struct {
 	SetsZone bool `json:"sets_zone,omitempty"`
 	// Sized is true if a new node gets memory and WAL settings for its host.
 	Sized bool `json:"sized,omitempty"`
-	// Needs is what the host of a new node must provide.
+	// Needs lists the requirements for the host of a new node.
 	Needs Needs `json:"needs,omitzero"`
 
 	existing Existing // only on the first node
