@@ -11,6 +11,9 @@ on:
 permissions:
   contents: read
 
+env:
+  DEBIAN_MIRROR: ${{ vars.DEBIAN_MIRROR }} # Set this repository variable: Ubuntu has no Debian source.
+
 jobs:
   test:
     runs-on: ubuntu-24.04
