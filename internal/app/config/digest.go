@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"strings"
 )
 
@@ -30,11 +31,23 @@ func (c *Config) Digests() map[string]string {
 		}
 		for _, dir := range []string{c.Postgres.DataDir, strings.TrimSuffix(c.file, filepath.Ext(c.file)), filepath.Dir(c.DCS.TLS.CertFile)} {
 			if len(dir) > 1 {
-				text = strings.ReplaceAll(text, dir, "")
+				text = withoutPath(text, dir)
 			}
 		}
 		sum := sha256.Sum256([]byte(c.Cluster + "\x00" + key.Name + "\x00" + text))
 		digests[key.Name] = hex.EncodeToString(sum[:2])
 	}
 	return digests
+}
+
+// withoutPath removes a path from text, except where it is only a part of a longer path. Otherwise
+// the directory /srv/a would change the command /srv/archive on one node but not on the others.
+func withoutPath(text, path string) string {
+	longer := regexp.MustCompile(`(/[[:alnum:]]+)?` + regexp.QuoteMeta(strings.ToValidUTF8(path, "?")) + `[[:alnum:]]*`)
+	return longer.ReplaceAllStringFunc(text, func(match string) string {
+		if match == path {
+			return ""
+		}
+		return match
+	})
 }

@@ -23,4 +23,8 @@ func TestDigests(t *testing.T) {
 	require.Regexp(t, "^[0-9a-f]{4}$", one["postgres.archive.command"])
 	require.Equal(t, one, digests("/two", archive+"/two"))
 	require.NotEqual(t, one, digests("/one", archive+"/two"))
+	require.Equal(t, digests("/one", archive+"/one/wal -D/one"), digests("/two", archive+"/two/wal -D/two"))
+	for _, shared := range []string{"/onetime/wal", "/backup/one/wal"} {
+		require.Equal(t, digests("/one", archive+shared), digests("/two", archive+shared), shared)
+	}
 }
