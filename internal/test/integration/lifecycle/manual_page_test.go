@@ -16,7 +16,7 @@ import (
 var manualPages = []string{"install.md", "operations.md", "backup.md", "upgrade.md", "procedures.md", "upgrading-from-prerelease.md"}
 
 // manualRunbooks lists the sections of docs/runbooks.md whose commands TestManual also runs.
-var manualRunbooks = []string{"Lost majority", "If a lost host returns", "`preserved`"}
+var manualRunbooks = []string{"Lost majority", "If a lost host returns", "`preserved`", "`unreadable_record`"}
 
 // notRun gives the reason for each command in those pages that TestManual does not run.
 var notRun = map[string]string{

@@ -34,7 +34,9 @@ var manualParts = []struct {
 		"upgrading-from-prerelease.md: After a major upgrade or a restore",
 		"install.md: Customizing the systemd unit", "procedures.md: Uninstalling",
 	}},
-	{"routine", (*operator).followRoutine, []string{"operations.md: Routine operations", "operations.md: Troubleshooting"}},
+	{"routine", (*operator).followRoutine, []string{
+		"operations.md: Routine operations", "operations.md: Troubleshooting", "runbooks.md: `unreadable_record`",
+	}},
 	{"nodes", (*operator).followNodeChanges, []string{"operations.md: Managing nodes"}},
 	{"majority", (*operator).followMajorityLoss, []string{
 		"runbooks.md: Lost majority", "runbooks.md: If a lost host returns",
@@ -235,6 +237,19 @@ func (o *operator) followRoutine() {
 	for _, file := range []string{"api-password", "replication-password", "database-password"} {
 		require.NotContains(o.t, report, o.secret(db1, file))
 	}
+
+	o = o.in("runbooks.md: `unreadable_record`")
+	for _, value := range []string{"corrupt", ""} {
+		o.run(db1, "etcdctl", "KEY", "/service/orders/maintenance", "VALUE", value)
+		o.until("the problems to match the record", func() error {
+			view, err := o.list(db2)
+			if warned := slices.ContainsFunc(view.CodedProblems, func(w pg.Warning) bool { return w.Code == "unreadable_record" }); warned != (value != "") {
+				return errors.Join(err, fmt.Errorf("the problems are %v", view.CodedProblems))
+			}
+			return err
+		})
+	}
+	o.verifyLedger()
 }
 
 func (o *operator) followNodeChanges() {
