@@ -40,9 +40,31 @@ func Descends(later, earlier record.Remembered) bool {
 	if term, known := earlier.History.Find(committed.Term); known && len(history) > 0 && term.ID >= history[0].ID && !hasTerm(history, term) {
 		return false
 	}
+	return accountsFor(history, committed)
+}
+
+// accountsFor reports whether the terms after a committed position kept it or knowingly gave it up.
+func accountsFor(history record.History, committed record.Committed) bool {
 	term, dropped := Dropping(history, committed)
 	unknown := term.Cause == record.CauseReplaced && term.Covers == pg.Position{} // recorded by an earlier release
-	return !dropped || unknown || Covers(term, committed.Position)
+	if !dropped || unknown || Covers(term, committed.Position) {
+		return true
+	}
+	committed.Term = term.ID
+	return chosenDataHas(history, term, committed.Position) && accountsFor(history, committed)
+}
+
+// chosenDataHas reports whether choice is an operator's choice of one node's data, and whether that
+// data contained a position. Such an entry has no start, because the node can still catch up. Only
+// the node's election, which is the next entry, shows where its WAL ended.
+func chosenDataHas(history record.History, choice record.Term, p pg.Position) bool {
+	i := slices.IndexFunc(history, func(t record.Term) bool { return t.ID > choice.ID })
+	if choice.Cause != record.CauseOperator || choice.Parent != 0 || i < 0 || history[i].Primary != choice.Primary {
+		return false
+	}
+	// A later timeline is not enough, because it may have branched off before the position.
+	start := Start(history[i])
+	return start.Timeline == p.Timeline && start.LSN >= p.LSN
 }
 
 // Related reports whether two sets of records may belong to the same cluster. It normally compares

@@ -1,0 +1,41 @@
+package clusterstate_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/pg"
+)
+
+// TestDescendsFromChosenData judges a former primary with unpublished commits, after an operator has
+// chosen the data of a node outside the quorum.
+func TestDescendsFromChosenData(t *testing.T) {
+	t.Parallel()
+	first := record.Term{ID: 1, Primary: "a", Timeline: 1, Cause: record.CauseCreated}
+	former := record.Remembered{History: record.History{first}}
+	former.Committed.Term, former.Committed.Position = 1, pg.Position{Timeline: 1, LSN: 500}
+	choice := record.Term{
+		ID: 2, Primary: "b", Timeline: 1, Cause: record.CauseOperator, Loss: &record.Loss{}, Covers: pg.Position{Timeline: 1, LSN: 100},
+	}
+	elected := func(id uint64, node string, parent pg.Timeline, at pg.LSN) record.Term {
+		return record.Term{ID: id, Primary: node, Timeline: pg.Timeline(id) + 10, Parent: parent, Begins: at, Cause: record.CauseFailover}
+	}
+	for _, tt := range []struct {
+		name  string
+		later record.History
+		want  bool
+	}{
+		{"not elected yet", nil, false},
+		{"elected with the commits", record.History{elected(3, "b", 1, 500)}, true},
+		{"elected without them", record.History{elected(3, "b", 1, 499)}, false},
+		{"elected on another timeline", record.History{elected(3, "b", 2, 900)}, false},
+		{"another node elected", record.History{elected(3, "c", 1, 900)}, false},
+		{"a later term lacks them", record.History{elected(3, "b", 1, 500), elected(4, "c", 1, 200)}, false},
+	} {
+		later := record.Remembered{History: append(record.History{first, choice}, tt.later...)}
+		require.Equal(t, tt.want, clusterstate.Descends(later, former), tt.name)
+	}
+}
