@@ -505,7 +505,8 @@ func (k *Keeper) DeleteTablespaceVersion(version int) error {
 // directories that it has in its tablespaces.
 func (k *Keeper) DeleteUnused() error {
 	var dirs []string
-	if version, err := datadir.Major(k.cfg.DataDir); err == nil {
+	// Without the version, the directory could be that of another server which shares the location.
+	if version := datadir.RestoredMajor(k.cfg.DataDir); version != "" {
 		dirs, _ = filepath.Glob(filepath.Join(datadir.EscapeGlob(k.cfg.DataDir), "pg_tblspc", "*", "PG_"+version+"_*")) // the pattern is valid
 	}
 	for _, dir := range dirs {

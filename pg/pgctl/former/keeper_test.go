@@ -100,3 +100,21 @@ func TestWorkingDirectoriesAreNotData(t *testing.T) {
 	_, err := keeper.Inspect()
 	require.ErrorIs(t, err, pg.ErrNoData)
 }
+
+// A backup tool refuses a tablespace that contains the remains of an earlier attempt. The location
+// may also hold another server's files, which must stay.
+func TestDeleteUnusedPartialRestore(t *testing.T) {
+	t.Parallel()
+	const manifest = `printf '[backup:db]\ndb-id=1\ndb-version="15"\n' >data/backup.manifest`
+	for script, left := range map[string]string{
+		"true":                            "PG_14_1",
+		"rm data/PG_VERSION; " + manifest: "PG_14_1",
+		": >data/PG_VERSION; " + manifest: "PG_14_1",
+		"rm data/PG_VERSION":              "PG_14_1 PG_15_1",
+	} {
+		keeper, _, shell := newKeeper(t)
+		shell("mkdir -p data/pg_tblspc space/PG_14_1/5 space/PG_15_1/5; ln -s ../../space data/pg_tblspc/16384; " + script)
+		require.NoError(t, keeper.DeleteUnused(), script)
+		require.Equal(t, left, shell("ls data; ls space"), script)
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"github.com/pghad/pghad/pg"
@@ -32,3 +33,19 @@ func Major(dataDir string) (string, error) {
 }
 
 const notDataRemedy = "set Config.DataDir to the data directory, or move the existing files elsewhere"
+
+var manifestVersion = regexp.MustCompile(`(?m)^db-version="(\d+)"$`)
+
+// RestoredMajor returns the major version of a backup that may be only partly restored, or "" if the
+// version is unknown. pgBackRest copies the smallest files last, including PG_VERSION, but it saves
+// its manifest before it copies any file.
+func RestoredMajor(dataDir string) string {
+	if version, _ := Major(dataDir); version != "" {
+		return version
+	}
+	manifest, _ := os.ReadFile(filepath.Join(dataDir, "backup.manifest")) //nolint:gosec // the path is in a configured directory
+	if found := manifestVersion.FindSubmatch(manifest); found != nil {
+		return string(found[1])
+	}
+	return ""
+}
