@@ -94,8 +94,7 @@ func headlines(r *results) string {
 		source = "[separate runs](docs/benchmarks.md#measurements) of the benchmark"
 	}
 	text.paragraphf("Each value is the median time without a commit in at least %d events, for %d pgx clients and three nodes with "+
-		"synchronous replication and the default timing. The figures come from %s. When a host dies, the clients of all routes "+
-		"log in at once on the nodes' CPUs; [fewer clients](docs/benchmarks.md#drivers) wait less. [Benchmarks](docs/benchmarks.md) has the method, "+
+		"synchronous replication and the default timing. The figures come from %s. [Benchmarks](docs/benchmarks.md) has the method, "+
 		"other drivers and a large database.", slices.Min(runs), routes.Clients, source)
 	return text.String()
 }

@@ -85,8 +85,9 @@ func (c *cluster) routed() routed {
 	return r
 }
 
-// routeScenario returns a scenario that measures all routes of a cluster. They share one event,
-// except in a switchover, which is so short that the other routes' logins would dominate it.
+// routeScenario returns a scenario that measures all routes of a cluster. For the README's figures,
+// each route gets its own event, because the logins of the other routes would delay its clients.
+// Otherwise the routes share one event, which saves time.
 func routeScenario(name, title string, event routeEvent) scenario {
 	return scenario{name: name, title: title, long: true, measure: func(c *cluster, ctx context.Context, _ *bench, result *measured) error {
 		if c.routes == nil {
@@ -98,7 +99,7 @@ func routeScenario(name, title string, event routeEvent) scenario {
 		all := c.routes.Routes
 		defer func() { c.routes.Routes = all }()
 		together := len(all)
-		if name == switchoverScenario {
+		if c.profile == profileDefault && (name == hostScenario || name == switchoverScenario) {
 			together = 1
 		}
 		for some := range slices.Chunk(all, together) {
