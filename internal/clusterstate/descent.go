@@ -54,9 +54,9 @@ func accountsFor(history record.History, committed record.Committed) bool {
 	return chosenDataHas(history, term, committed.Position) && accountsFor(history, committed)
 }
 
-// chosenDataHas reports whether choice is an operator's choice of one node's data, and whether that
-// data contained a position. Such an entry has no start, because the node can still catch up. Only
-// the node's election, which is the next entry, shows where its WAL ended.
+// chosenDataHas reports whether an operator chose one node's data in the given history entry, and
+// that data contained p. The entry has no start position, because the node can still catch up. The
+// next entry records the node's election, and shows where its WAL ended.
 func chosenDataHas(history record.History, choice record.Term, p pg.Position) bool {
 	i := slices.IndexFunc(history, func(t record.Term) bool { return t.ID > choice.ID })
 	if choice.Cause != record.CauseOperator || choice.Parent != 0 || i < 0 || history[i].Primary != choice.Primary {

@@ -505,7 +505,7 @@ func (k *Keeper) DeleteTablespaceVersion(version int) error {
 // directories that it has in its tablespaces.
 func (k *Keeper) DeleteUnused() error {
 	var dirs []string
-	// Without the version, the directory could be that of another server which shares the location.
+	// Delete only the backup's version, because another server may share a tablespace's location.
 	if version := datadir.RestoredMajor(k.cfg.DataDir); version != "" {
 		dirs, _ = filepath.Glob(filepath.Join(datadir.EscapeGlob(k.cfg.DataDir), "pg_tblspc", "*", "PG_"+version+"_*")) // the pattern is valid
 	}
