@@ -81,6 +81,9 @@ func (p *promoter) recyclesMuchWAL(at pg.LSN) bool {
 // copies every file in its source's pg_wal, and recycled files would be most of what it copies.
 func (p *promoter) scheduleCheckpoint(deleteWAL bool) {
 	p.checkpoints.Start(p.lifetime, func(ctx context.Context) {
+		if err := p.removeStaleLinks(ctx); err != nil && ctx.Err() == nil {
+			p.log.Warn("could not check pg_tblspc for links of tablespaces that do not exist", "error", err.Error())
+		}
 		if timectx.Sleep(ctx, p.clock, cleanupDelay/2) != nil {
 			return
 		}

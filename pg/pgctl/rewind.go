@@ -281,7 +281,7 @@ func (r *rewinder) checkRewindable(ctx context.Context, source pg.Upstream, seen
 			return errors.Join(err, r.notRewindable(source, fmt.Errorf("tablespace %s at %s does not exist on this node", space.Name, space.Location)))
 		}
 	}
-	return nil
+	return r.checkLinks(ctx, s, source)
 }
 
 // checkReadable returns an error if the source cannot read one of the files, for example because

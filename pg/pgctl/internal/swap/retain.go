@@ -276,8 +276,9 @@ func (r *Replacement) copyParts(ctx context.Context, parts []part) error {
 		}
 		return host.CopyPrefix(to, from, mode, -1)
 	}
-	for _, p := range parts {
-		if p.Nested {
+	for i, p := range parts {
+		// Crash recovery can leave two links to one tablespace location.
+		if p.Nested || slices.ContainsFunc(parts[:i], func(q part) bool { return q.To == p.To }) {
 			continue
 		}
 		err := r.makeDestination(p.To)
