@@ -378,14 +378,20 @@ func (c Cluster) PublishedBy(m quorum.Member) pg.Position {
 	if info, ok := c.Member(m.Node); ok && info.Incarnation == m.Incarnation {
 		published = pg.Position{Timeline: info.Timeline, LSN: pg.LSN(info.XlogLSN)}
 	}
-	status, history, leader := c.Status.Value, c.History.Value, m.Node
-	if n := len(history); n > 1 && history[n-1].Cause == CauseSwitchover && history[n-1].Primary == m.Node && history[n-2].ID == status.Term {
-		leader = history[n-2].Primary
-	}
-	if term, ok := history.Find(status.Term); ok && status.Leader == leader && term.Primary == leader {
-		if led := (pg.Position{Timeline: term.Timeline, LSN: status.Flushed}); led.Compare(published) > 0 {
-			published = led
+	status, history := c.Status.Value, c.History.Value
+	include := func(term Term, p pg.Position) {
+		n := len(history)
+		handedOver := n > 1 && history[n-1].Cause == CauseSwitchover && history[n-1].Primary == m.Node && history[n-2].ID == term.ID
+		if (term.Primary == m.Node || handedOver) && p.Compare(published) > 0 {
+			published = p
 		}
+	}
+	if term, ok := history.Find(status.Term); ok && status.Leader == term.Primary {
+		include(term, pg.Position{Timeline: term.Timeline, LSN: status.Flushed})
+	}
+	// Rebuilt records have only the committed position. Without it, any lag would count as zero.
+	if term, ok := history.Find(status.Committed.Term); ok {
+		include(term, status.Committed.Position)
 	}
 	return published
 }

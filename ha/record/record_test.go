@@ -216,6 +216,16 @@ func TestPublishedByOutlivesSession(t *testing.T) {
 	require.Equal(t, pg.Position{Timeline: 3, LSN: 0x5000}, cluster.PublishedBy(b))
 }
 
+func TestPublishedByInRebuiltRecords(t *testing.T) {
+	t.Parallel()
+	committed := pg.Position{Timeline: 3, LSN: 0x5000}
+	cluster := record.Cluster{}
+	cluster.Status.Value = record.Status{Committed: record.Committed{Term: 7, Position: committed}}
+	cluster.History.Value = record.History{{ID: 7, Primary: "a", Timeline: 3}}
+	require.Equal(t, committed, cluster.PublishedBy(quorum.Member{Node: "a", Incarnation: "1"}))
+	require.Zero(t, cluster.PublishedBy(quorum.Member{Node: "b", Incarnation: "1"}))
+}
+
 func TestElectionIsOpenUntilTaken(t *testing.T) {
 	t.Parallel()
 	for phase, open := range map[record.Phase]bool{"": false, record.PhaseFencing: true, record.PhaseWon: true, record.PhaseTaken: false} {
