@@ -48,17 +48,18 @@ const (
 // recovers runs the healed cluster until it is healthy, and reports whether it became so. If the
 // cluster is blocked, an operator intervenes and the time limit starts again.
 func (s *simulation) recovers(healthy func() bool) bool {
-	previous, interventions := "", 0
+	previous, resolved := "", []string(nil)
 	for left := s.recoveryTimeout(); left > 0; {
 		if s.world.RunUntil(min(left, checkBlockedEvery), healthy) {
 			return true
 		}
 		left -= checkBlockedEvery
 		reason, resolve := s.blocked()
-		intervenes := reason != "" && reason == previous && interventions < maxInterventions
+		intervenes := reason != "" && reason == previous && len(resolved) < maxInterventions
 		// A lease that cannot outlast a lost renewal is not stable on a lossy network (see
-		// docs/failover-details.md), and its expiry could undo an intervention.
-		if !s.plan.retriesRenewals() && (intervenes || left < s.recoveryTimeout()/2) {
+		// docs/failover-details.md), and its expiry could undo an intervention. Several lost renewals
+		// in a row can end any lease, so the loss also ends when an intervention must be repeated.
+		if !s.plan.retriesRenewals() && (intervenes || left < s.recoveryTimeout()/2) || intervenes && slices.Contains(resolved, reason) {
 			s.world.Calm()
 		}
 		if intervenes {
@@ -66,11 +67,11 @@ func (s *simulation) recovers(healthy func() bool) bool {
 			s.world.Reach(markUnblocked)
 			resolve(s)
 			s.world.Settle()
-			left, reason, interventions = s.recoveryTimeout(), "", interventions+1
+			left, reason, resolved = s.recoveryTimeout(), "", append(resolved, reason)
 		}
 		previous = reason
 	}
-	s.violatef(ruleLiveness, "%s after the end of all trouble and %d interventions: %s", s.recoveryTimeout(), interventions, s.healthProblem())
+	s.violatef(ruleLiveness, "%s after the end of all trouble and %d interventions: %s", s.recoveryTimeout(), len(resolved), s.healthProblem())
 	return false
 }
 
