@@ -28,6 +28,7 @@ type environment struct {
 	held      map[string]int         // number of faults that keep each agent down
 	leader    string                 // last known leader
 	destroyed map[quorum.Member]bool // incarnations whose data was destroyed
+	stateless []string               // nodes that have lost their state but not their data
 }
 
 // records reads the cluster's records and remembers the leader.
@@ -107,6 +108,30 @@ func (f *environment) supervise(ctx context.Context) {
 				}
 			}
 			f.mu.Unlock()
+		}
+	}
+}
+
+// recloneStateless acts as the operator until ctx is done. A node that has lost its state preserves
+// data that the primary lacks, because it cannot know whether that data was committed. Any other
+// node that waits for an operator makes the run fail.
+func (f *environment) recloneStateless(ctx context.Context) {
+	for ; ctx.Err() == nil; pause(ctx, time.Second) {
+		f.mu.Lock()
+		stateless := slices.Clone(f.stateless)
+		f.mu.Unlock()
+		if len(stateless) == 0 {
+			continue
+		}
+		records, _ := f.records(ctx) // the store may be unavailable
+		for _, name := range stateless {
+			if info, _ := records.Member(name); info.Preserved == "" {
+				continue
+			}
+			f.logf("%s has lost its state and preserves its data; running pghad reinit", name)
+			if _, err := f.cluster.Command(ctx, "reinit", name, "--yes", "--timeout", recoveryLimit.String()); err != nil && ctx.Err() == nil {
+				f.logf("%v", err)
+			}
 		}
 	}
 }

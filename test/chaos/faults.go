@@ -337,6 +337,11 @@ func loseDisk(data bool) func(*environment, context.Context, []string) (undo, er
 		if err := f.destroy(ctx, args[0]); err != nil {
 			return nil, err
 		}
+		if !data {
+			f.mu.Lock()
+			f.stateless = append(f.stateless, args[0])
+			f.mu.Unlock()
+		}
 		return f.down(args[0], func(name string) error {
 			return errors.Join(f.cluster.KillNode(name), f.cluster.LoseDisk(name, data))
 		})

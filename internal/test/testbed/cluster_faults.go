@@ -124,7 +124,7 @@ func (c *Cluster) StartDuplicate(name string) (stop func() error, err error) {
 		return nil, err
 	}
 	dir := filepath.Join(c.cfg.Dir, name+"-namesake")
-	second := &clusterNode{name: node.name, dir: dir, host: host, port: ports[0], api: ports[1]}
+	second := &clusterNode{name: node.name, dir: dir, host: host, port: ports[0], api: ports[1], binary: c.cfg.Binary}
 	alone := &Cluster{cfg: c.cfg, account: c.account, nodes: []*clusterNode{second}, password: c.password, replication: c.replication, api: c.api}
 	stop = func() error { return errors.Join(alone.Kill(), RemoveAll(dir)) }
 	err = alone.prepare(second, false)
