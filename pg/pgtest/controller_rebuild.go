@@ -119,9 +119,10 @@ func (k *Controller) awaitPlan(ctx context.Context, source pg.Upstream) (common 
 	}
 }
 
-// lagging reports whether a promoted server's control file still names the old timeline.
+// lagging reports whether a server's control file still names an earlier timeline, as it does until
+// a primary's next checkpoint or a standby's next restartpoint.
 func (k *Controller) lagging(p *process) bool {
-	return p.phase == phasePrimary && p.s.disk.control.Timeline != p.timeline && !k.c.without(RuleLateCheckpoint)
+	return p.s.disk.control.Timeline != p.current() && !k.c.without(RuleLateCheckpoint)
 }
 
 // planRewind finds the last checkpoint before the fork point. Like pg_rewind, it trusts control
