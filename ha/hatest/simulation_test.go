@@ -27,7 +27,7 @@ import (
 
 var (
 	first = flag.Uint64("first", 1, "first seed of TestSimulation, TestStandbyCluster and TestCopies")
-	seeds = flag.Int("seeds", prove.Size(3, 8), "number of seeds of TestSimulation, TestStandbyCluster and TestCopies")
+	seeds = flag.Int("seeds", prove.Size(2, 8), "number of seeds of TestSimulation, TestStandbyCluster and TestCopies")
 	spend = flag.Duration("spend", 0, "TestSimulation: continue after -seeds until this much CPU time is used")
 	trace = flag.Bool("trace", false, "print the hash of each seed's trace")
 	save  = flag.String("save", "", "directory for the plan, minimized plan and transcript of each failure")

@@ -129,6 +129,7 @@ func (n *node) requireComparison(primary *node, f pg.Fingerprint, want error) {
 
 func TestCompareWALAcrossAFailover(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", keepWAL)
 	a.sql("INSERT INTO t VALUES (1)")
 	beforeClone := a.fingerprint(a.status().Held())

@@ -151,6 +151,7 @@ func TestStalePidFile(t *testing.T) {
 // processes.
 func TestImmediateStopOfAFrozenServer(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	backend, err := a.connect("client")
 	require.NoError(t, err)
@@ -193,6 +194,7 @@ func TestStopInterruptsOperation(t *testing.T) {
 
 func TestInterruptedFastStop(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 	receiver := atoi(t, b.sql("SELECT pid FROM pg_stat_activity WHERE backend_type = 'walreceiver'"))

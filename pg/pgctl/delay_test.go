@@ -156,6 +156,7 @@ func TestRewindDelayedStandby(t *testing.T) {
 // others.
 func TestNoDelayCancelsQueries(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	for name, changes := range map[string][]string{
 		"snapshot": {"DELETE FROM t", "VACUUM t"},
 		"lock":     {"TRUNCATE t"},

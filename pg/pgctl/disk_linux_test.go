@@ -101,6 +101,7 @@ func TestDiskFullFault(t *testing.T) {
 // work. Only one session may hang, rather than one for each check.
 func TestSelfCheckOfAFrozenDisk(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	var disk string
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
 		disk = filepath.Join(filepath.Dir(cfg.DataDir), "disk")

@@ -188,6 +188,7 @@ func TestConnectionFaults(t *testing.T) {
 // cloned.
 func TestCloneRejectsOtherMajorVersion(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a, b := newPrimary(t, "a"), newNode(t, "b")
 	programs := a.cfg.BinDir
 	for _, version := range []string{"13.1", "18.99"} { // a newer client uses settings that an older server rejects

@@ -68,6 +68,7 @@ func TestFenceWhileStreaming(t *testing.T) {
 // walreceiver.
 func TestFenceWithReplayPaused(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 	b.sql("SELECT pg_wal_replay_pause()")
@@ -88,6 +89,7 @@ func TestFenceWithReplayPaused(t *testing.T) {
 // connecting does not appear in pg_stat_wal_receiver, but its connection can still succeed.
 func TestFenceWhileReceiverConnects(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 

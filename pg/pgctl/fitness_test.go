@@ -36,6 +36,7 @@ func (n *node) awaitUnopened(suspect string, want ...string) {
 
 func TestFitnessOfConfigurationFiles(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	path := filepath.Join(a.cfg.DataDir, "postgresql.conf")
 	original, err := os.ReadFile(path)

@@ -218,6 +218,7 @@ func TestGuardedPrimary(t *testing.T) {
 // never extends it.
 func TestShortenDeadline(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	for name, known := range map[string]time.Duration{"later": time.Hour, "sooner": 2 * time.Second} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

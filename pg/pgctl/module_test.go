@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/procfs"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -132,6 +133,7 @@ func TestCommitModuleHoldsCommits(t *testing.T) {
 // TestCommitModuleWithoutSlots fills even the superusers' slots with waiting commits.
 func TestCommitModuleWithoutSlots(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", withModule(t))
 	a.requireSync("absent")
 	require.NoError(t, a.Close())
@@ -156,6 +158,7 @@ func TestCommitModuleWithoutSlots(t *testing.T) {
 
 func TestCommitModuleKeepsTheUsersLibraries(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", withModule(t))
 	for _, step := range []struct{ change, want string }{
 		{"COPY (SELECT 'shared_preload_libraries = auto_explain') TO PROGRAM 'tee extra.conf; echo include extra.conf >>postgresql.conf'", "auto_explain"},
@@ -180,6 +183,7 @@ func TestCommitModuleKeepsTheUsersLibraries(t *testing.T) {
 // TestCommitModuleIsOptional also shows that the other tests would notice a missing protection.
 func TestCommitModuleIsOptional(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	broken := filepath.Join(testbed.Dir(t), "pghad_hold.so")
 	require.NoError(t, os.WriteFile(broken, []byte("not a library"), 0o644))
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) {

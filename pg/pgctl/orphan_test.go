@@ -317,6 +317,7 @@ func TestTakeOverStoppingServer(t *testing.T) {
 // previous agent was killed.
 func TestTakeOverDuringPromotion(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 	a.crash()

@@ -142,6 +142,7 @@ func TestCorruptUnfinishedMarker(t *testing.T) {
 // missing streams that WAL again.
 func TestStandbyWithoutItsLastWAL(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 	for i, damage := range []string{"zeros", "truncated", "missing", "all missing"} {

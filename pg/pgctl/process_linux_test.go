@@ -135,6 +135,7 @@ func (n *node) startManually(program string) int {
 // 13 to 15, which some systemd units use.
 func TestServerCalledPostmaster(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	program := filepath.Join(filepath.Dir(a.cfg.DataDir), "postmaster")

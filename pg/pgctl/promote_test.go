@@ -126,6 +126,7 @@ func TestPromoteRechecksWriteLease(t *testing.T) {
 // other node could be promoted.
 func TestPromotionWithAStuckSession(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a, func(cfg *pgctl.Config) { cfg.PromoteTimeout = 2 * time.Second })
 	client, err := b.connect("client")
@@ -144,6 +145,7 @@ func TestPromotionWithAStuckSession(t *testing.T) {
 // follow a timeline that does not exist.
 func TestLeftOverPlaceholderIsRemoved(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 	note := filepath.Join(b.cfg.StateDir, "placeholders.json")

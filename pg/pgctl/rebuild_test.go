@@ -104,6 +104,7 @@ func TestRewindWithoutTheNeededWAL(t *testing.T) {
 
 func TestIncompleteCopyIsRefused(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a, b := diverge(t)
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	// Simulate an agent that died in the middle of a rewind.

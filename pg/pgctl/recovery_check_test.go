@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -16,6 +17,7 @@ import (
 // damage.
 func TestRecoveryEnd(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	const sector, page, segment = 512, 8192, 16 << 20
 	a := newPrimary(t, "a", fullSegments)
 	b := newStandby(t, "b", a)

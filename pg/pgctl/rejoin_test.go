@@ -22,6 +22,7 @@ func failingClone(cfg *pgctl.Config) { cfg.CloneCommand = []string{"false"} }
 
 func TestTooManyClonesFail(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	for _, then := range []pgctl.RejoinThen{pgctl.RejoinAlert, pgctl.RejoinClone, pgctl.RejoinHold} {
 		t.Run(string(then), func(t *testing.T) {

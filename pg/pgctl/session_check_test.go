@@ -67,6 +67,7 @@ func TestFailoverUnderCatalogLock(t *testing.T) {
 // TestRefusedSessionsAreNoticed verifies that an older session does not hide the failure of new ones.
 func TestRefusedSessionsAreNoticed(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	a.sql("ALTER ROLE client SUPERUSER")
 	b := newStandby(t, "b", a)

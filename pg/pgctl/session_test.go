@@ -44,6 +44,7 @@ func TestSessionsIgnoreUserSettings(t *testing.T) {
 // reported as alive.
 func TestStatusWithConnectionsExhausted(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
 		cfg.MonitorUser = "watch"
 		cfg.Parameters["max_connections"] = "10"

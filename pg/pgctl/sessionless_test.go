@@ -47,6 +47,7 @@ func overflowSubtransactions(primary *node, standbys ...*node) (commit func()) {
 
 func TestFailoverWithoutSessions(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	a.sql("ALTER ROLE client SUPERUSER")
 	b := newStandby(t, "b", a)

@@ -48,7 +48,7 @@ func TestFixedSequence(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, newDirectories(t), 0)
 	c.create()
-	for _, kind := range []string{"configure", "switch-over", "rotate-certificates", "add-node", "remove-node"} {
+	for _, kind := range prove.Size([]string{"switch-over"}, []string{"configure", "switch-over", "rotate-certificates", "add-node", "remove-node"}) {
 		c.perform(kind)
 	}
 	c.survive(c.primary())
