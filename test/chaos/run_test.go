@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/ha/hatest"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
@@ -50,6 +51,31 @@ func TestShortMix(t *testing.T) {
 	for _, name := range []string{"report.html", "plan", "transcript.log", "ledger.jsonl", "logs/a-pghad.log", "logs/c-postgres.log"} {
 		require.FileExists(t, filepath.Join(dir, name))
 	}
+}
+
+// TestLostStateAndNamesake verifies that a duplicate node starts, and that a primary that loses its
+// state after it has diverged is re-cloned.
+func TestLostStateAndNamesake(t *testing.T) {
+	prove.Only(t, "programs")
+	if !testbed.Isolated() {
+		testbed.Skipf(t, "network namespaces, which require root")
+	}
+	plan, err := hatest.ParsePlan(`nodes 3
+clients 2 every=50ms
+length 30s
+servers slowdown=1 retry=200ms
+timing ttl=5s renew=1s margin=1.5s observe=500ms request=1s removal=2s election=5s silence=1s
+guard
+at 2s namesake replica1 for 4s
+at 12s isolate leader for 10s
+at 12.5s lose-state leader for 12s`)
+	require.NoError(t, err)
+	found, dir := runChaos(t, options{plan: &plan})
+	require.True(t, found.safe(), "%s: %v", found.Verdict, found.Why)
+	require.Positive(t, found.Injections["namesake"])
+	transcript, err := os.ReadFile(filepath.Join(dir, "transcript.log"))
+	require.NoError(t, err)
+	require.Contains(t, string(transcript), "has lost its state and preserves its data")
 }
 
 // TestSabotageIsFound verifies that the checker detects deliberate violations.
