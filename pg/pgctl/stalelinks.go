@@ -12,9 +12,9 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
 )
 
-// A stale link is a symlink in pg_tblspc whose tablespace does not exist. PostgreSQL leaves one after
-// an aborted CREATE TABLESPACE, and when it replays DROP TABLESPACE for a location that is not empty.
-// The latter happens in crash recovery if a later tablespace has the same location.
+// A stale link is a symlink in pg_tblspc whose tablespace does not exist. PostgreSQL leaves one
+// after an aborted CREATE TABLESPACE, and when it replays DROP TABLESPACE for a location that is
+// not empty. The latter happens in crash recovery if a later tablespace has the same location.
 
 // removeStaleLinks removes the stale links of a primary, but not the files that they lead to. They
 // would prevent rewinds from this server, and pg_basebackup fails on two links to one location.
@@ -55,7 +55,8 @@ func (p *promoter) removeStaleLinks(ctx context.Context) error {
 
 // checkLinks rejects a rewind that a stale link on either server would damage.
 func (r *rewinder) checkLinks(ctx context.Context, s *client.Session, source pg.Upstream) error {
-	// pg_rewind deletes the files below a link that the source lacks, even if another link leads to them.
+	// pg_rewind deletes the files below a link that the source lacks, even if another link leads
+	// to them.
 	sites, err := r.swap.LinkedSites()
 	if err != nil {
 		return err
