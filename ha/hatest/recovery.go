@@ -58,7 +58,7 @@ func (s *simulation) recovers(healthy func() bool) bool {
 		intervenes := reason != "" && reason == previous && len(resolved) < maxInterventions
 		// A lease that cannot outlast a lost renewal is not stable on a lossy network (see
 		// docs/failover-details.md), and its expiry could undo an intervention. Several lost renewals
-		// in a row can end any lease, so the loss also ends when an intervention must be repeated.
+		// in a row can end any lease, so packet loss also stops when an intervention is repeated.
 		if !s.plan.retriesRenewals() && (intervenes || left < s.recoveryTimeout()/2) || intervenes && slices.Contains(resolved, reason) {
 			s.world.Calm()
 		}

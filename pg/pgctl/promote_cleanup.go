@@ -75,7 +75,8 @@ func (p *promoter) recyclesMuchWAL(at pg.LSN) bool {
 }
 
 // scheduleCheckpoint runs a checkpoint in the background, because no other server can rewind from a
-// promoted one until its first checkpoint completes.
+// promoted one until its first checkpoint completes. Stale tablespace links also prevent a rewind,
+// so it removes them first.
 //
 // If deleteWAL is true, the checkpoint deletes the old WAL files instead of recycling them. pg_rewind
 // copies every file in its source's pg_wal, and recycled files would be most of what it copies.
