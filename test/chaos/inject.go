@@ -32,6 +32,10 @@ type injection struct {
 	begun time.Duration
 	ended time.Duration
 	err   error // why the injection failed
+
+	// isImpossible is set if the injection failed even in a repaired cluster. That is a bug in the
+	// test, which must not pass for the effect of a busy host.
+	isImpossible bool
 }
 
 // injectAll runs the plan and reverts the faults that are still active at its end.
@@ -146,6 +150,7 @@ func (r *runner) injectMissed(ctx context.Context) {
 			})
 		}
 		all.Wait()
+		again[0].isImpossible = again[0].err != nil && ctx.Err() == nil
 	}
 }
 

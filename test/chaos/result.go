@@ -315,6 +315,11 @@ func (r *result) evaluate(run *runner, report workload.Report, seen []outage, pa
 	for _, line := range panics {
 		add(verdictBroken, "an agent crashed: %s", line)
 	}
+	for _, in := range run.injections {
+		if in.isImpossible {
+			add(string(workload.VerdictError), "could not inject %s into the repaired cluster: %v", in, in.err)
+		}
+	}
 	if r.Registers.Verdict == registersUnknown {
 		add(verdictSlow, "the linearizability check timed out")
 	}

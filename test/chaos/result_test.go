@@ -98,6 +98,9 @@ func TestEvaluate(t *testing.T) {
 	require.Equal(t, verdictIncomplete, judge(r, result{}, workload.Report{}).Verdict)
 	r.recovered = recoveryLimit + 1
 	require.Equal(t, verdictSlow, judge(r, result{}, workload.Report{}).Verdict)
+	require.True(t, judge(r, result{}, workload.Report{}).safe())
+	r.injections = []*injection{{err: errors.New("no target"), isImpossible: true}}
+	require.False(t, judge(r, result{}, workload.Report{}).safe(), "a slow run must not hide an impossible fault")
 	r.recovered = -1
 	require.Equal(t, verdictStuck, judge(r, result{}, workload.Report{}).Verdict)
 

@@ -78,6 +78,22 @@ at 12.5s lose-state leader for 12s`)
 	require.Contains(t, string(transcript), "has lost its state and preserves its data")
 }
 
+// TestImpossibleFault verifies that a fault that can never be injected fails the run, even with
+// -untimed. A primary has no WAL receiver.
+func TestImpossibleFault(t *testing.T) {
+	prove.Only(t, "programs")
+	plan, err := hatest.ParsePlan(`nodes 3
+clients 2 every=50ms
+length 3s
+servers slowdown=1 retry=200ms
+timing ttl=5s renew=1s margin=1.5s observe=500ms request=1s removal=2s election=5s silence=1s
+at 1s kill-process leader receiver`)
+	require.NoError(t, err)
+	found, _ := runChaos(t, options{plan: &plan})
+	require.Equal(t, string(workload.VerdictError), found.Verdict, found.Why)
+	require.Contains(t, found.Why[0], "could not inject kill-process")
+}
+
 // TestSabotageIsFound verifies that the checker detects deliberate violations.
 func TestSabotageIsFound(t *testing.T) {
 	prove.Only(t, "programs")
