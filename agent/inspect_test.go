@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -57,12 +56,19 @@ func TestWaitHealthy(t *testing.T) {
 		_, err := dcs.Put(t.Context(), target.Store, f.Keys.Maintenance(), []byte(record.MaintenanceOn))
 		require.NoError(t, err)
 		var result View
-		go func() { result, err = WaitHealthy(t.Context(), target) }()
+		returned := make(chan error, 1)
+		go func() {
+			var err error
+			result, err = WaitHealthy(t.Context(), target)
+			returned <- err
+		}()
 		f.Advance(time.Minute)
-		require.Zero(t, result)
-		_, errEnd := target.Store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{{Key: f.Keys.Maintenance(), Delete: true}}})
+		require.Empty(t, returned)
+		_, err = target.Store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{{Key: f.Keys.Maintenance(), Delete: true}}})
+		require.NoError(t, err)
 		f.Advance(2 * time.Second)
-		require.NoError(t, errors.Join(errEnd, err))
+		require.Len(t, returned, 1)
+		require.NoError(t, <-returned)
 		require.Equal(t, view.Accepting, result.Verdict.Code)
 		require.Empty(t, append(result.Health.Warnings, result.CodedProblems...))
 
