@@ -33,8 +33,8 @@ type injection struct {
 	ended time.Duration
 	err   error // why the injection failed
 
-	// isImpossible is set if the injection failed even in a repaired cluster. That is a bug in the
-	// test, which must not pass for the effect of a busy host.
+	// isImpossible is set if the injection failed even in a repaired cluster. It fails the run
+	// even with -untimed, because a broken fault would otherwise go unnoticed.
 	isImpossible bool
 }
 
