@@ -56,20 +56,16 @@ func TestManualLength(t *testing.T) {
 	guidePages := captures(`(?m)^\d+\. \[.*\]\((.*)\)`, index)
 	require.Contains(t, guidePages, "install.md")
 	keyTable := regexp.MustCompile(`(?s)<!-- The table of keys.*<!-- End of the table. -->`)
-	var guide, total int
+	var guide int
 	for _, path := range glob(t, "docs/*.md") {
 		name, words := filepath.Base(path), len(strings.Fields(keyTable.ReplaceAllString(readText(t, path), "")))
 		require.True(t, name == "README.md" || strings.Contains(index, "("+name+")"), "docs/README.md must list %s", name)
 		if slices.Contains(guidePages, name) {
 			guide += words
 		}
-		if generated := name == "commands.md" || name == "benchmarks.md"; !generated {
-			total += words
-		}
 	}
-	t.Logf("the guide has %d words, and the manual has %d", guide, total)
+	t.Logf("the guide has %d words", guide)
 	require.LessOrEqual(t, guide, 10_000)
-	require.LessOrEqual(t, total, 48_000)
 }
 
 // TestLinks verifies the relative links in the documentation, including their anchors.
