@@ -53,10 +53,10 @@ type View struct {
 	Problems []string `json:"problems"`
 	// CodedProblems has the same entries as Problems, with their codes.
 	// These are the codes of [Health.Warnings], and api_unreachable, app_password, archive_gap,
-	// certificate, collation, config_rejected, controller_incomplete, discarded_data, disk_space,
-	// duplicate_node, no_sessions, prepared_transaction, reclone_failed, replication_access,
-	// slot_inactive, slot_lost, slots_exhausted, slow_failover, store, unarchived_wal, unguarded,
-	// unreadable_record, other.
+	// archive_timelines, certificate, collation, config_rejected, controller_incomplete,
+	// discarded_data, disk_space, duplicate_node, no_sessions, prepared_transaction, reclone_failed,
+	// replication_access, slot_inactive, slot_lost, slots_exhausted, slow_failover, store,
+	// unarchived_wal, unguarded, unreadable_record, other.
 	CodedProblems []pg.Warning `json:"coded_problems"`
 }
 

@@ -42,6 +42,7 @@ const (
 	APIUnreachable       Code = "api_unreachable"
 	AppPassword          Code = "app_password"
 	ArchiveGap           Code = "archive_gap"
+	ArchiveTimelines     Code = "archive_timelines"
 	Certificate          Code = "certificate"
 	Collation            Code = "collation"
 	ConfigRejected       Code = "config_rejected"

@@ -9,11 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
 	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
@@ -192,17 +190,12 @@ func (a *archiver) resendArchive(timeline pg.Timeline, history pg.History) error
 // dismissGap withdraws the warning about a gap if the archive has all of its segments. The former
 // primary may have archived them after it last published its position.
 func (a *archiver) dismissGap(gap datadir.Gap, lineage pg.Lineage, size uint64) {
-	const dir = "pg_wal/" + host.BesidePrefix + "gap" // archiveQueue may be fetching a file too
-	command := a.archiving.Load().RestoreCommand
-	if command == "" || a.cfg.account.MakeDir(a.dataPath(dir), 0o700) != nil {
+	if a.archiving.Load().RestoreCommand == "" {
 		return
 	}
-	defer os.Remove(a.dataPath(dir)) //nolint:errcheck // an empty directory is harmless
 	for at := gap.From; at < gap.To; at += pg.LSN(size) {
 		name := wal.Geometry{Segment: size}.FileName(lineage.Owner(at+pg.LSN(size)-1), at)
-		ctx, cancel := timectx.With(a.lifetime, a.clock, process.FileCommandTimeout, "restore command for "+name)
-		segment, err := a.restoreFile(ctx, command, name, dir)
-		if cancel(); err != nil || uint64(len(segment)) != size {
+		if segment, err := a.peekArchive(a.lifetime, name); err != nil || uint64(len(segment)) != size {
 			return
 		}
 	}

@@ -1,11 +1,9 @@
 package pgctl
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"time"
 
@@ -14,6 +12,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
+	"github.com/pghad/pghad/pg/pgctl/internal/walarchive"
 )
 
 // archiveQueue monitors the files that a primary has not archived yet.
@@ -97,11 +96,17 @@ func (q *archiveQueue) check(ctx context.Context, timeline pg.Timeline) (failure
 	// earlier timelines.
 	inherited := func(name string) bool { return name < timeline.Hex() }
 	others := slices.DeleteFunc(waiting, func(name string) bool { return name == failed || !inherited(name) })
+	readable := q.archiving.Load().RestoreCommand != ""
 	switch {
-	case !inherited(failed): // a readable copy does not show that the command has done all of its work
-		err = errDeclined
-	case q.archiving.Load().RestoreCommand != "":
-		err = q.skipIdentical(ctx, failed, others)
+	case !inherited(failed):
+		// A readable copy does not show that the command has done all of its work, so the file stays.
+		if readable && errors.Is(q.compareArchived(ctx, failed, identical), errArchiveDiffers) {
+			return fmt.Sprintf("the archive already has a file named %s with different content; "+
+				"either a copy was interrupted, or another primary has used timeline %d", failed, timeline), nil
+		}
+		err = walarchive.ErrDeclined
+	case readable:
+		err = q.skipArchived(ctx, failed, others)
 	default:
 		err = q.skipRefused(ctx, session, timeline, failed, others)
 	}
@@ -114,38 +119,23 @@ func (q *archiveQueue) check(ctx context.Context, timeline pg.Timeline) (failure
 	return "", session.Exec(ctx, "SELECT pg_reload_conf()") // wakes the archiver
 }
 
-var errArchiveDiffers = errors.New("the archived file has different content")
-
-// skipIdentical removes the files from the queue that the archive has with the same content. It
-// returns an error if the failed file is not one of them.
-func (q *archiveQueue) skipIdentical(ctx context.Context, failed string, others []string) error {
-	if err := q.compare(ctx, failed); err != nil {
+// skipArchived removes the inherited files from the queue that the archive does not need. It returns an
+// error if the failed file is not one of them.
+func (q *archiveQueue) skipArchived(ctx context.Context, failed string, others []string) error {
+	if err := q.compareArchived(ctx, failed, walarchive.Serves); err != nil {
 		return err
 	}
-	identical := []string{failed}
+	archived := []string{failed}
 	for _, name := range others {
-		if q.compare(ctx, name) == nil { // PostgreSQL tries the remaining files itself
-			identical = append(identical, name)
+		if q.compareArchived(ctx, name, walarchive.Serves) == nil { // PostgreSQL tries the remaining files itself
+			archived = append(archived, name)
 		}
 	}
-	q.log.Info("skipping WAL files that are already in the archive", "files", len(identical))
-	return q.markArchived(identical...)
+	q.log.Info("skipping WAL files that are already in the archive", "files", len(archived))
+	return q.markArchived(archived...)
 }
 
-// compare returns nil if the archive has an identical copy of a file in pg_wal.
-func (q *archiveQueue) compare(ctx context.Context, name string) error {
-	archived, err := q.readArchive(ctx, name)
-	if err != nil {
-		return err
-	}
-	local, err := os.ReadFile(q.dataPath("pg_wal", name))
-	if err == nil && !bytes.Equal(local, archived) {
-		return errArchiveDiffers
-	}
-	return err
-}
-
-// skipRefused is the equivalent of skipIdentical for an archive that cannot be read. The command's
+// skipRefused is the equivalent of skipArchived for an archive that cannot be read. The command's
 // exit status does not distinguish an existing file from an outage, so the files are skipped only if
 // they are refused in two successive passes, the second of which archives nothing, and the archive
 // accepts a new segment before and after each pass.
@@ -161,7 +151,7 @@ func (q *archiveQueue) skipRefused(ctx context.Context, session *client.Session,
 		var again []string
 		for _, name := range refused {
 			switch err := q.archive(ctx, name); {
-			case errors.Is(err, errDeclined):
+			case errors.Is(err, walarchive.ErrDeclined):
 				again = append(again, name)
 			// PostgreSQL does not get past the failed file, so it cannot run the command for another
 			// file at the same time as this function. That ends if the failure was transient.
@@ -209,7 +199,7 @@ func switchWAL(ctx context.Context, session *client.Session) (string, error) {
 func (q *archiveQueue) archive(ctx context.Context, name string) error {
 	ctx, cancel := timectx.With(ctx, q.clock, process.FileCommandTimeout, "archive command for "+name)
 	defer cancel()
-	if err := q.runFileCommand(ctx, q.archiver.archiveCommand(), name, "pg_wal/"+name); err != nil {
+	if err := q.shell().Run(ctx, q.archiver.archiveCommand(), name, "pg_wal/"+name); err != nil {
 		return fmt.Errorf("could not archive %s: %w", name, err)
 	}
 	return q.markArchived(name)

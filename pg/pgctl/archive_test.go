@@ -99,9 +99,6 @@ func TestArchive(t *testing.T) {
 	require.Equal(t, before, place.files(t), "nothing may be archived while client access is closed")
 	require.NoError(t, b.OpenGate(b.ctx()))
 	place.awaitArchived(b, second, "00000004.history", ".partial")
-	for _, name := range place.files(t) {
-		require.NotContains(t, []string{"00000002.history", "00000003.history"}, name, "placeholder history files must not be archived")
-	}
 	place.awaitArchived(b, b.switchSegment())
 }
 

@@ -19,8 +19,13 @@ type Backup struct {
 	// The command must produce a base backup or the data of a server that was shut down.
 	Command []string
 	// RestoreCommand is the restore_command, with %f and %p. If it is empty, recovery uses only the
-	// WAL that Command restored.
+	// WAL that Command restored, and FallbackWALDirs.
+	//
+	// A failure of the command counts as a missing file only if the archive returns another file at that
+	// time. Otherwise Restore retries for a minute, and then fails with pg.ErrRestoreCommand.
 	RestoreCommand string
+	// FallbackWALDirs lists directories that are searched, in order, for a file that the archive lacks.
+	FallbackWALDirs []string `json:"-"`
 	// Target is the kind of recovery target: time, lsn, name, xid or immediate. By default, recovery
 	// continues to the end of the archive.
 	Target string
@@ -137,14 +142,11 @@ func parseTime(text string) (time.Time, error) {
 	return time.Time{}, errors.New("want a date, a time and a zone, such as '2026-05-04 13:59:00+02'")
 }
 
-// settings returns the PostgreSQL settings for recovery to a timeline.
-func (b Backup) settings(timeline pg.Timeline) []conf.Setting {
-	inclusive, command := "on", b.RestoreCommand
+// settings returns the PostgreSQL settings for recovery to a timeline with a restore_command.
+func (b Backup) settings(timeline pg.Timeline, command string) []conf.Setting {
+	inclusive := "on"
 	if b.Exclusive {
 		inclusive = "off"
-	}
-	if command == "" {
-		command = "false" // PostgreSQL requires a command
 	}
 	settings := []conf.Setting{
 		{Name: "restore_command", Value: command},

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -100,15 +101,15 @@ func TestRestoreCommandFails(t *testing.T) {
 	place.awaitArchived(a, a.switchSegment())
 	bare := []string{"sh", "-c", `cp -a "$0/." "$1" && rm "$1"/pg_wal/0*`, backup, "{dir}"}
 
-	b := newNode(t, "b")
+	b := newNode(t, "b", pgctl.LimitRestore(2, 0, time.Millisecond))
 	from := pgctl.Backup{Command: bare}
 	requireFault(t, b.Restore(b.ctx(), from), pg.ErrRestoreCommand, b.cfg.DataDir)
 	mark := filepath.Join(b.cfg.DataDir, "mark")
 	b.place(mark, "")
 	for command, want := range map[string]string{
-		"echo 'Permission denied (publickey)' >&2; false": "recovery: Permission denied (publickey) (FATAL",
+		"echo 'Permission denied (publickey)' >&2; false": "Permission denied (publickey)",
 		"/none/fetch %f": "/none/fetch",
-		"false":          "recovery: FATAL",
+		"false":          "exit status 1",
 	} {
 		from.RestoreCommand = command
 		err := b.Restore(b.ctx(), from)

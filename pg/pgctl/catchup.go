@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 	"github.com/pghad/pghad/pg/pgctl/internal/wal"
+	"github.com/pghad/pghad/pg/pgctl/internal/walarchive"
 )
 
 // walFetcher fills the gap between the local WAL and the oldest WAL of an upstream from the archive.
@@ -290,12 +291,12 @@ func (g *walGap) restore(ctx context.Context, name string) ([]byte, error) {
 			Remedy: "set Config.Archive.RestoreCommand so that the WAL can be read from the archive",
 		}
 	}
-	data, err := g.readArchive(ctx, name)
+	data, err := g.readArchive(ctx, name, "pg_wal")
 	// The exit status does not distinguish a missing file from a dropped connection, and giving up
 	// costs a re-clone.
 	for _, pause := range []time.Duration{200 * time.Millisecond, time.Second} {
-		if errors.Is(err, errDeclined) && timectx.Sleep(ctx, g.clock, pause) == nil {
-			data, err = g.readArchive(ctx, name)
+		if errors.Is(err, walarchive.ErrDeclined) && timectx.Sleep(ctx, g.clock, pause) == nil {
+			data, err = g.readArchive(ctx, name, "pg_wal")
 		}
 	}
 	if size := g.upstream.geometry.Segment; err == nil && uint64(len(data)) != size {

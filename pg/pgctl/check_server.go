@@ -12,7 +12,8 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // This file has the checks that use a running server while another controller manages it.
@@ -72,20 +73,63 @@ func CheckArchive(ctx context.Context, config Config) (segment string, err error
 		if err := c.archiveQueue.awaitArchived(ctx, session, segment, row[3]); err != nil {
 			return err
 		}
-		// The directory is separate, because the agent may be fetching a file too.
-		dir := fmt.Sprintf("pg_wal/%scheck-%d", host.BesidePrefix, os.Getpid())
-		if err := c.cfg.account.MakeDir(c.dataPath(dir), 0o700); err != nil {
-			return err
-		}
-		defer os.Remove(c.dataPath(dir)) //nolint:errcheck // an empty directory is harmless
-		archived, err := c.restoreFile(ctx, config.Archive.RestoreCommand, segment, dir)
-		if err == nil && !bytes.Equal(archived, local) {
-			return fmt.Errorf("the restore command returned other content for %s than was archived; "+
-				"check that both commands use the same archive, and that no other cluster writes to it", segment)
-		}
-		return err
+		return c.fetchBack(ctx, segment, local)
 	})
 	return segment, err
+}
+
+// checkRetryTime is how long a check retries a request that the archive does not answer.
+const checkRetryTime = 5 * time.Second
+
+// fetchBack verifies that the archive has a segment that was just archived, with the given content.
+func (c *Controller) fetchBack(ctx context.Context, segment string, content []byte) error {
+	const remedy = "check that both commands use the same archive, and that no other cluster writes to it"
+	geometry := wal.Geometry{Segment: uint64(len(content))}
+	timeline, end, _ := datadir.SegmentEnd(segment, geometry.Segment)
+	previous := geometry.FileName(timeline, end-pg.LSN(2*geometry.Segment))
+	reader := c.newArchiveReader(c.cfg.Archive.RestoreCommand, []string{previous, wal.HistoryName(timeline)})
+	reader.RetryTime = checkRetryTime
+	archived, err := reader.Read(ctx, segment)
+	switch {
+	case err != nil:
+		return c.archiveFault(err, "check the archive and the restore command")
+	case archived == nil:
+		return c.archiveFault(fmt.Errorf("the archive command succeeded for %s, but the archive does not have that file", segment), remedy)
+	case !bytes.Equal(archived, content):
+		return fmt.Errorf("the restore command returned other content for %s than was archived; %s", segment, remedy)
+	}
+	return nil
+}
+
+// RepairArchiveTimelines ensures that PostgreSQL's default recovery follows the archive up to the
+// running local primary. The segment argument is the result of CheckArchive. It archives the history
+// files that the archive lacks and returns their timelines, and fails if the archive has a later one.
+//
+// The primary's controller does the same in the background after each start or promotion.
+func RepairArchiveTimelines(ctx context.Context, config Config, segment string) (added []pg.Timeline, _ error) {
+	c, err := config.forCheck()
+	if err != nil {
+		return nil, err
+	}
+	defer c.end()
+	timeline, _, valid := datadir.SegmentEnd(segment, 1)
+	if !valid {
+		return nil, fmt.Errorf("invalid WAL segment name %q", segment)
+	}
+	timelines, err := c.timelines.timelines(timeline)
+	if err != nil {
+		return nil, err
+	}
+	reader := c.newArchiveReader(config.Archive.RestoreCommand, []string{segment})
+	reader.RetryTime = checkRetryTime
+	if added, err = c.timelines.complete(ctx, timelines, reader); err != nil {
+		return added, err
+	}
+	later, err := reader.Read(ctx, wal.HistoryName(timeline+1))
+	if later != nil {
+		return added, fmt.Errorf(`%w; see "archive_timelines" in /usr/share/doc/pghad/docs/runbooks.md`, laterTimelineError(timeline))
+	}
+	return added, err
 }
 
 // notReadyError explains why a check cannot run.
@@ -99,7 +143,7 @@ func (notReadyError) Unwrap() error   { return errors.ErrUnsupported }
 func (q *archiveQueue) awaitArchived(ctx context.Context, session *client.Session, segment, since string) error {
 	const interval = 200 * time.Millisecond
 	for {
-		if waiting, err := host.Exists(q.dataPath("pg_wal", "archive_status", segment+".ready")); err != nil || !waiting {
+		if waiting, err := datadir.IsWaiting(q.cfg.DataDir, segment); err != nil || !waiting {
 			return err
 		}
 		// PostgreSQL retries a file twice, at intervals of a second.

@@ -202,6 +202,8 @@ type Config struct {
 	account host.User    // resolved User
 	effects host.Effects // converted from Effects
 	version int          // version of BinDir, as server_version_num
+
+	restoreLimits restoreLimits
 }
 
 // maxSocketPath is the maximum length of a Unix socket path in struct sockaddr_un, excluding the

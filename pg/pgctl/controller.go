@@ -47,6 +47,7 @@ type Controller struct {
 	server       *server
 	sessions     *sessions
 	archiveQueue *archiveQueue
+	timelines    *timelineKeeper
 	files        *conf.Files
 	data         *data
 	swap         *swap.Replacement
@@ -89,6 +90,7 @@ func assemble(cfg Config, lock *os.File) *Controller {
 		superuser: newPersistentSession(cfg.Superuser), monitor: newPersistentSession(cfg.MonitorUser), maintenance: newPersistentSession(cfg.Superuser),
 	}
 	c.archiveQueue = &archiveQueue{base: b, archiver: c.archiver, sessions: c.sessions}
+	c.timelines = &timelineKeeper{base: b, archiver: c.archiver}
 	c.files = &conf.Files{Config: cfg.files(c.archiver.archiveCommand()), Parameters: cfg.Parameters, HBA: cfg.HBA, SyncSlots: cfg.SyncSlots}
 	c.data = &data{base: b}
 	c.swap = swap.New(swap.Config{DataDir: cfg.DataDir, StateDir: cfg.StateDir, User: cfg.account, Logger: cfg.Logger}, c.files)
@@ -99,7 +101,7 @@ func assemble(cfg Config, lock *os.File) *Controller {
 	c.credentials = &credentials{base: b}
 	c.peers = &peers{base: b, credentials: c.credentials}
 	c.role = &replicationRole{base: b, settings: c.settings, server: c.server, sessions: c.sessions, credentials: c.credentials, peers: c.peers}
-	c.slots = newSlotKeeper(b, c.archiver, c.server, c.sessions)
+	c.slots = newSlotKeeper(b, c.archiver, c.timelines, c.server, c.sessions)
 	c.consumers = &consumerKeeper{base: b, settings: c.settings, config: c.config, server: c.server, sessions: c.sessions, slots: &c.slots.keeper}
 	c.conflicts = &conflicts{base: b, sessions: c.sessions}
 	c.gate = &gate{base: b, settings: c.settings, config: c.config, server: c.server, sessions: c.sessions}
@@ -133,10 +135,11 @@ func assemble(cfg Config, lock *os.File) *Controller {
 	}
 	c.selfChecks = &selfChecks{base: b, server: c.server, sessions: c.sessions}
 	c.observer = &observer{
-		base: b, settings: c.settings, config: c.config, archiver: c.archiver, archiveQueue: c.archiveQueue, server: c.server, sessions: c.sessions, selfChecks: c.selfChecks,
+		base: b, settings: c.settings, config: c.config, archiver: c.archiver, archiveQueue: c.archiveQueue, timelines: c.timelines,
+		server: c.server, sessions: c.sessions, selfChecks: c.selfChecks,
 	}
 	c.fitness = &fitnessChecks{base: b, server: c.server, config: c.config, gate: c.gate, tested: map[string]int{}, unopened: map[string]string{}}
-	c.server.background = []*backgroundTask{&c.promoter.checkpoints, &c.slots.logical.work, &c.consumers.work, &c.archiveQueue.work}
+	c.server.background = []*backgroundTask{&c.promoter.checkpoints, &c.slots.logical.work, &c.consumers.work, &c.archiveQueue.work, &c.timelines.work}
 	return c
 }
 
@@ -301,6 +304,7 @@ func (c *Controller) Close() error {
 	c.slots.logical.work.End()
 	c.consumers.work.End()
 	c.archiveQueue.work.End()
+	c.timelines.work.End()
 	c.tasks.Wait()
 	return errors.Join(c.server.runner.Close(), process.Unlock(c.lock))
 }

@@ -94,11 +94,14 @@
 //
 // A standby marks the WAL that it receives as already archived. After a promotion, the controller
 // therefore queues the remaining WAL from before the promotion, and the history files of the
-// ancestor timelines, for archiving again. Placeholder history files are never archived. If the
-// command refuses a file because the archive already has it, the controller skips that file.
+// ancestor timelines, for archiving again. If the command refuses a file because the archive already
+// has it, the controller skips that file. Once the primary's own history file is archived, the
+// controller adds a placeholder for each skipped timeline ID, because PostgreSQL's search for the
+// latest timeline ends at the first missing file.
 //
-// The server never has a restore_command, except during Restore. CatchUp and Clone fetch archived
-// WAL themselves, and check that it leads to the upstream's WAL before the server can replay it.
+// The server never has a restore_command, except during Restore, when the controller answers its
+// requests. CatchUp and Clone fetch archived WAL themselves, and check that it leads to the
+// upstream's WAL before the server can replay it.
 //
 // # Bootstrap
 //

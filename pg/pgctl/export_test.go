@@ -2,6 +2,7 @@ package pgctl
 
 import (
 	"context"
+	"time"
 
 	"github.com/pghad/pghad/pg"
 )
@@ -36,4 +37,11 @@ func (c *Controller) RunProgram(ctx context.Context, input, program string, args
 // WriteDataFile writes a file in the data directory as the server's user.
 func (c *Controller) WriteDataFile(name string, content []byte) error {
 	return c.cfg.account.WriteFile(c.dataPath(name), content)
+}
+
+// LimitRestore shortens the searches, the timeout and the retries of a restore. Zero selects the default.
+func LimitRestore(lookahead uint16, timeout, retryTime time.Duration) func(*Config) {
+	return func(cfg *Config) {
+		cfg.restoreLimits = restoreLimits{lookahead: lookahead, timeout: timeout, retryTime: retryTime}
+	}
 }

@@ -169,14 +169,9 @@ func (p *promoter) requirePosition(ctx context.Context, held pg.Position) error 
 	return err
 }
 
-// placeholderLSN is lower than any real LSN, because initdb skips the first segment so that zero
-// can mean "none".
-const placeholderLSN pg.LSN = 1
-
 // reserve creates the placeholder history files that make PostgreSQL choose the requested timeline
 // ID (next), and reports whether it created any. PostgreSQL probes for history files with
-// consecutive IDs above its own timeline and chooses the first unused ID. Each placeholder claims
-// to have branched off at the very beginning of the WAL, so no server tries to follow it.
+// consecutive IDs above its own timeline and chooses the first unused ID.
 func (p *promoter) reserve(held pg.Position, next pg.Timeline) (bool, error) {
 	directory := p.dataPath("pg_wal")
 	var missing []string
@@ -200,7 +195,7 @@ func (p *promoter) reserve(held pg.Position, next pg.Timeline) (bool, error) {
 	if err := p.data.placeholderFile().Write(placeholders{Next: next, Files: missing}); err != nil {
 		return false, err
 	}
-	content := pg.History{{Timeline: held.Timeline, At: placeholderLSN, Reason: wal.PlaceholderReason}}.String()
+	content := wal.Placeholder(held.Timeline)
 	for _, name := range missing {
 		if err := p.cfg.account.WriteFile(filepath.Join(directory, name), []byte(content)); err != nil {
 			return true, err

@@ -6,14 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/pghad/pghad/internal/timectx"
@@ -25,6 +22,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 	"github.com/pghad/pghad/pg/pgctl/internal/swap"
 	"github.com/pghad/pghad/pg/pgctl/internal/wal"
+	"github.com/pghad/pghad/pg/pgctl/internal/walarchive"
 )
 
 // recoverySignal makes a server start in archive recovery. PostgreSQL removes it when recovery ends.
@@ -149,11 +147,19 @@ func (f *bootstrapper) recover(ctx context.Context, backup Backup) error {
 	if err != nil {
 		return err
 	}
+	source, err := f.newRecoverySource(backup, base)
+	if err != nil {
+		return err
+	}
 	backup.reportf("searching the archive for timelines")
 	requested, _ := pg.ParseTimeline(backup.Timeline) // zero unless it is a number
 	archive, err := wal.OpenArchive(base, requested, wal.Source{
-		Fetch:   func(name string) ([]byte, error) { return f.fetch(ctx, backup.RestoreCommand, name, "pg_wal") },
-		Missing: func(names []string) ([]string, error) { return f.findMissing(ctx, backup, names) },
+		Lookahead: f.cfg.restoreLimits.lookahead,
+		Fetch:     func(name string) ([]byte, error) { return source.read(ctx, name) },
+		Missing: func(names []string) ([]string, error) {
+			defer f.reportPeriodically(ctx, backup, func() string { return fmt.Sprintf("searching the archive for %d files", len(names)) })()
+			return source.missing(ctx, names)
+		},
 	})
 	if err != nil {
 		return err
@@ -162,17 +168,11 @@ func (f *bootstrapper) recover(ctx context.Context, backup Backup) error {
 	if err != nil {
 		return err
 	}
-	// PostgreSQL gives the new timeline the first ID above the target timeline that has no history
-	// file. Write placeholder history files for the skipped IDs, so that the new ID is higher than
-	// every ID already in use.
-	placeholder := pg.History{{Timeline: timeline, At: placeholderLSN, Reason: wal.PlaceholderReason}}.String()
-	for _, skipped := range archive.Skipped(timeline) {
-		if err := f.cfg.account.WriteFile(f.dataPath("pg_wal", wal.HistoryName(skipped)), []byte(placeholder)); err != nil {
-			return err
-		}
+	if err := f.occupyTimelines(archive, timeline); err != nil {
+		return err
 	}
 	backup.reportf("recovering along timeline %d", timeline)
-	end, err := f.runRecovery(ctx, backup, timeline)
+	end, err := f.runRecovery(ctx, backup, timeline, source)
 	if err != nil {
 		return err
 	}
@@ -193,6 +193,22 @@ func (f *bootstrapper) recover(ctx context.Context, backup Backup) error {
 		"last_commit", cmp.Or(end.lastCommit, "none"), "new_timeline", uint32(end.newTimeline))
 	backup.reportf("recovery stopped at LSN %s on timeline %d (%s); last replayed commit: %s",
 		end.position.LSN, end.position.Timeline, end.reason, cmp.Or(end.lastCommit, "none"))
+	return nil
+}
+
+// occupyTimelines writes a history file for each ID from the target timeline to the newest one in the
+// archive. PostgreSQL gives the new timeline the first ID above the target that has no history file,
+// and that ID must be higher than every ID in use.
+//
+// A real history file is kept as it is, because it may not be archived yet, and the next primary
+// archives what it finds in pg_wal.
+func (f *bootstrapper) occupyTimelines(archive *wal.Archive, target pg.Timeline) error {
+	for timeline := target + 1; timeline <= archive.Newest(); timeline++ {
+		content := cmp.Or(archive.HistoryFile(timeline), wal.Placeholder(target))
+		if err := f.cfg.account.WriteFile(f.dataPath("pg_wal", wal.HistoryName(timeline)), []byte(content)); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
@@ -226,66 +242,6 @@ func chooseTimeline(archive *wal.Archive, base wal.Backup, backup Backup) (pg.Ti
 	return archive.Locate(target)
 }
 
-// fetch returns a WAL or history file the way recovery finds it: through the restore command, or
-// else in pg_wal. It returns nil if the file does not exist. The command writes to dir.
-func (f *bootstrapper) fetch(ctx context.Context, command, name, dir string) ([]byte, error) {
-	if command != "" {
-		if data, err := f.restoreFile(ctx, command, name, dir); !errors.Is(err, errDeclined) {
-			return data, err
-		}
-	}
-	data, err := os.ReadFile(f.dataPath("pg_wal", name))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	return data, err
-}
-
-// concurrentFetches stays below the ten unauthenticated connections that sshd accepts by default. A
-// rejected connection would look like a missing file.
-const concurrentFetches = 8
-
-// findMissing returns the files that fetch does not find. It runs several restore commands at once,
-// because each of them may take seconds to connect to the archive.
-func (f *bootstrapper) findMissing(ctx context.Context, backup Backup, names []string) ([]string, error) {
-	command := backup.RestoreCommand
-	if command != "" && !strings.HasSuffix(names[0], ".history") {
-		// In asynchronous mode, pgBackRest's requests for segments share one queue and evict each other.
-		command = "export PGBACKREST_ARCHIVE_ASYNC=n\n" + command
-	}
-	defer f.removeScratch() //nolint:errcheck // the next start of the server removes it too
-	if err := f.cfg.account.MakeDir(f.dataPath(scratchDir), 0o700); err != nil {
-		return nil, err
-	}
-	var (
-		next    atomic.Int64
-		workers sync.WaitGroup
-		errs    [concurrentFetches]error
-		missing [concurrentFetches][]string
-	)
-	defer f.reportPeriodically(ctx, backup, func() string {
-		return fmt.Sprintf("searching the archive: requested %d of %d files", min(int(next.Load()), len(names)), len(names))
-	})()
-	for worker := range concurrentFetches {
-		dir := filepath.Join(scratchDir, strconv.Itoa(worker))
-		errs[worker] = f.cfg.account.MakeDir(f.dataPath(dir), 0o700)
-		workers.Go(func() {
-			for errs[worker] == nil {
-				i := int(next.Add(1)) - 1
-				if i >= len(names) {
-					return
-				}
-				var data []byte
-				if data, errs[worker] = f.fetch(ctx, command, names[i], dir); len(data) == 0 {
-					missing[worker] = append(missing[worker], names[i])
-				}
-			}
-		})
-	}
-	workers.Wait()
-	return slices.Concat(missing[:]...), cmp.Or(errs[:]...)
-}
-
 // recoveryEnd describes where recovery stopped.
 type recoveryEnd struct {
 	position    pg.Position
@@ -312,12 +268,17 @@ func lastMatch(pattern *regexp.Regexp, log string) string {
 
 // runRecovery runs recovery on a server that only the controller can reach, creates the roles, and
 // shuts the server down.
-func (f *bootstrapper) runRecovery(ctx context.Context, backup Backup, timeline pg.Timeline) (end recoveryEnd, err error) {
+func (f *bootstrapper) runRecovery(ctx context.Context, backup Backup, timeline pg.Timeline, source *recoverySource) (end recoveryEnd, err error) {
 	user, err := f.files.KeepUserFile()
 	if err != nil {
 		return end, err
 	}
-	settings := f.files.RecoveryConf(f.settings.current(), user, backup.settings(timeline))
+	relay, err := walarchive.StartRelay(ctx, f.cfg.account, f.cfg.StateDir, source.fetch)
+	if err != nil {
+		return end, err
+	}
+	defer relay.Close() //nolint:errcheck // the next relay replaces pipes that remain
+	settings := f.files.RecoveryConf(f.settings.current(), user, backup.settings(timeline, relay.Command()))
 	if err := f.cfg.account.WriteFile(f.dataPath(conf.ManagedFile), []byte(settings)); err != nil {
 		return end, err
 	}
@@ -331,7 +292,7 @@ func (f *bootstrapper) runRecovery(ctx context.Context, backup Backup, timeline 
 		}
 	}()
 	if err := f.awaitRecovered(ctx, server, backup); err != nil {
-		return end, err
+		return end, cmp.Or(relay.Err(), err)
 	}
 	end.lastRecord = lastMatch(redoDone, f.server.messages(server))
 	session, err := f.sessions.connect(ctx)
@@ -392,7 +353,7 @@ func (f *bootstrapper) awaitRecovered(ctx context.Context, server *postmaster, b
 			if at := lastMatch(lastCommit, log); at != "" {
 				message += "; the last commit that recovery found was at " + at
 			}
-			return cmp.Or(diagnose.MissingWAL(f.cfg.DataDir, backup.RestoreCommand, message, log), f.server.exitError(server))
+			return cmp.Or(diagnose.MissingWAL(f.cfg.DataDir, backup.RestoreCommand, message), f.server.exitError(server))
 		default:
 		}
 		if err := timectx.Sleep(ctx, f.clock, 4*f.cfg.Poll); err != nil {

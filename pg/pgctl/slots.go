@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/pghad/pghad/internal/warn"
@@ -17,15 +18,16 @@ import (
 // slotKeeper maintains the replication slots that the cluster requests.
 type slotKeeper struct {
 	*base
-	archiver *archiver
-	server   *server
-	sessions *sessions
-	keeper   slots.Manager
-	logical  logicalSlots
+	archiver  *archiver
+	timelines *timelineKeeper
+	server    *server
+	sessions  *sessions
+	keeper    slots.Manager
+	logical   logicalSlots
 }
 
-func newSlotKeeper(b *base, archiver *archiver, server *server, sessions *sessions) *slotKeeper {
-	return &slotKeeper{base: b, archiver: archiver, server: server, sessions: sessions, keeper: slots.Manager{
+func newSlotKeeper(b *base, archiver *archiver, timelines *timelineKeeper, server *server, sessions *sessions) *slotKeeper {
+	return &slotKeeper{base: b, archiver: archiver, timelines: timelines, server: server, sessions: sessions, keeper: slots.Manager{
 		Log: b.log, Clock: b.clock, Effects: b.cfg.effects, TTL: b.cfg.MemberSlotsTTL, Stream: sessions.stream,
 		StateFile: host.NewStateFile[slots.Requested](b.cfg.account, b.statePath("slots.json")),
 	}}
@@ -58,7 +60,7 @@ func (k *slotKeeper) warnings(ctx context.Context) (warnings []pg.Warning, _ err
 			return nil
 		}
 		archive, err := archiveWarnings(k.cfg.DataDir, k.clock.Now(), found.Segment, k.archiver.gapFile())
-		warnings = append(archive, warnings...)
+		warnings = slices.Concat(archive, k.timelines.warnings(), warnings)
 		return err
 	})
 }

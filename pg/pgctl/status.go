@@ -30,6 +30,7 @@ type observer struct {
 	config         *configuration
 	archiver       *archiver
 	archiveQueue   *archiveQueue
+	timelines      *timelineKeeper
 	server         *server
 	sessions       *sessions
 	selfChecks     *selfChecks
@@ -246,6 +247,7 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 		status.Timeline, err = datadir.ParseHexTimeline(row.File[:min(8, len(row.File))])
 		status.Lineage = datadir.LineageOf(o.dataPath("pg_wal"), status.Timeline)
 		status.ArchiveProblem = o.archiveQueue.observe(status.Timeline)
+		o.timelines.observe(o.server.running(), status.Timeline)
 		if _, exists := status.SlotsFrom[pg.ArchiveSlot]; exists {
 			if from := o.archiver.noteUnarchived(row.Segment, status.Flushed); from > 0 {
 				status.SlotsFrom[pg.ArchiveSlot] = from

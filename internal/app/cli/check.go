@@ -33,8 +33,10 @@ error is an unreachable store, the exit code is 3.
 
 With --archive, check instead tests the WAL archive, on the primary's host. It completes
 a segment, waits until PostgreSQL has archived it, fetches it with
-backup.restore_command, and compares the two. The exit code is 1 if this server cannot
-archive yet, and 3 if the test fails.`,
+backup.restore_command, and compares the two. It then verifies that the archive has a
+history file for every timeline ID up to the primary's and none for the next, and
+archives those that are missing. The exit code is 1 if this server cannot archive yet,
+and 3 if the test fails.`,
 		Example: "  pghad check\n  pghad check --archive",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
@@ -61,7 +63,7 @@ archive yet, and 3 if the test fails.`,
 		}),
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", "", fileHelp)
-	cmd.Flags().BoolVar(&archive, "archive", false, "archive a WAL segment, fetch it back and compare the two")
+	cmd.Flags().BoolVar(&archive, "archive", false, "archive a WAL segment, fetch it back, and check the timelines in the archive")
 	addDuration(cmd.Flags(), &timeout, "timeout", time.Minute, "maximum `DURATION` of the test with --archive")
 	return cmd
 }
@@ -76,5 +78,15 @@ func (a *app) checkArchive(ctx context.Context, cfg *config.Config, timeout time
 	if err != nil {
 		return err
 	}
-	return a.print("WAL segment " + segment + " was archived, fetched back and found identical\n")
+	if err := a.print("WAL segment " + segment + " was archived, fetched back and found identical\n"); err != nil {
+		return err
+	}
+	added, err := daemon.RepairArchiveTimelines(ctx, cfg, segment)
+	for _, timeline := range added {
+		fmt.Fprintf(a.Out, "archived the missing history file of timeline %d\n", timeline)
+	}
+	if err != nil {
+		return err
+	}
+	return a.print("the history files in the archive lead to the primary's timeline\n")
 }

@@ -17,6 +17,7 @@ import (
 type targetFlags struct {
 	time, lsn, name, xid, timeline string
 	exclusive, immediate, latest   bool
+	withoutArchive                 bool
 }
 
 func (a *app) restore() *cobra.Command {
@@ -30,7 +31,7 @@ func (a *app) restore() *cobra.Command {
 		Long: `restore replaces the data of the cluster with a backup that is recovered to a target.
 The settings backup.command and backup.restore_command specify where the backup and the
 WAL archive are. Recovery follows the timeline that contains the target, and fails if it
-cannot reach the target.
+cannot reach the target. It also fails if the archive does not answer for a minute.
 
 Run it on the primary's host. It recovers into a separate directory while clients
 continue, lets you inspect the result, and prompts. Nothing changes before you confirm.
@@ -63,7 +64,7 @@ restore, with pghad stopped on every node.`,
 			if flags.maxPause <= 0 {
 				return &usageError{errors.New("--max-pause must be positive")}
 			}
-			return runRestore(cmd.Context(), a, flags, backup)
+			return runRestore(cmd.Context(), a, flags, replace.RestoreRequest{Backup: backup, WithoutArchive: target.withoutArchive})
 		}),
 	}
 	flags.add(cmd, "the first restore")
@@ -76,6 +77,7 @@ restore, with pghad stopped on every node.`,
 	cmd.Flags().BoolVar(&target.latest, "latest", false, "recover to the end of the WAL archive")
 	cmd.Flags().BoolVar(&target.exclusive, "exclusive", false, "stop just before the target instead of just after it")
 	cmd.Flags().StringVar(&target.timeline, "timeline", "", "`TIMELINE` to recover: latest, current or a number (default: the one that contains the target)")
+	cmd.Flags().BoolVar(&target.withoutArchive, "without-archive", false, "ignore the WAL archive, and use only the WAL in the backup and on this node")
 	return cmd
 }
 
@@ -110,12 +112,12 @@ func (f targetFlags) backup(now time.Time) (pgctl.Backup, error) {
 	return backup, nil
 }
 
-func runRestore(ctx context.Context, a *app, flags replaceFlags, backup pgctl.Backup) error {
+func runRestore(ctx context.Context, a *app, flags replaceFlags, request replace.RestoreRequest) error {
 	if err := a.checkCanConfirm(flags.yes); err != nil {
 		return err
 	}
 	return a.replaceData(ctx, flags, restoreLog, func(cfg *config.Config, options replace.Replacing) error {
-		request := replace.RestoreRequest{Replacing: options, Backup: backup}
+		request.Replacing = options
 		if replace.RestoresOnline(cfg) {
 			return runOnlineRestore(ctx, a, flags, cfg, request)
 		}

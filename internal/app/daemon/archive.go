@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -71,6 +72,16 @@ func CheckArchive(ctx context.Context, cfg *config.Config) (segment string, _ er
 		return "", cfg.Problem("backup.restore_command", "is not set, so the archive cannot be read; see /usr/share/doc/pghad/docs/backup.md")
 	}
 	return pgctl.CheckArchive(ctx, localServer(cfg))
+}
+
+// RepairArchiveTimelines continues CheckArchive; see pgctl.RepairArchiveTimelines.
+func RepairArchiveTimelines(ctx context.Context, cfg *config.Config, segment string) ([]pg.Timeline, error) {
+	return pgctl.RepairArchiveTimelines(ctx, localServer(cfg), segment)
+}
+
+// SurveyArchive compares the archive with a WAL position; see pgctl.SurveyArchive.
+func SurveyArchive(ctx context.Context, cfg *config.Config, position pg.Position) (pgctl.ArchiveSurvey, error) {
+	return pgctl.SurveyArchive(ctx, localServer(cfg), position)
 }
 
 // localServer returns the controller configuration for a check that contacts no other node.

@@ -23,6 +23,9 @@ type RestoreRequest struct {
 	// Backup specifies the recovery target. The backup and restore commands come from the
 	// configuration.
 	Backup pgctl.Backup
+	// WithoutArchive ignores the restore command, so that recovery uses only the WAL in the backup and
+	// on this node.
+	WithoutArchive bool
 }
 
 // backupFrom completes the recovery target with the configured commands.
@@ -33,6 +36,10 @@ func (r RestoreRequest) backupFrom(cfg *config.Config) (pgctl.Backup, error) {
 	}
 	backup.Command, backup.RestoreCommand, backup.Progress = FillTarget(cfg.Backup.Command, backup.Target, backup.Value), cfg.Backup.RestoreCommand, r.Say
 	backup.DisableSubscriptions = true
+	if r.WithoutArchive {
+		backup.RestoreCommand = ""
+		r.Say("warning: the WAL archive is ignored, so commits that only the archive has will not be recovered")
+	}
 	return backup, nil
 }
 

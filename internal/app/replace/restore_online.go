@@ -165,7 +165,7 @@ func (s *staging) recover(ctx context.Context, backup pgctl.Backup, operator Rep
 	if backup.RestoreCommand != "" {
 		backup.RestoreCommand = "export PGBACKREST_PG1_PATH=\"$(pwd)\"\n" + backup.RestoreCommand
 	}
-	if backup.RestoreCommand, err = s.node.WithLocalWAL(backup.RestoreCommand, filepath.Join(s.cfg.Postgres.DataDir, "pg_wal")); err != nil {
+	if backup.FallbackWALDirs, err = s.node.LocalWALDirs(filepath.Join(s.cfg.Postgres.DataDir, "pg_wal")); err != nil {
 		return err
 	}
 	var declined error

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/admin"
@@ -444,7 +443,7 @@ func (n *Node) place(ctx context.Context, w Work) error {
 		return n.keeper.Configure()
 	}
 	backup := *w.Backup
-	if backup.RestoreCommand, err = n.WithLocalWAL(backup.RestoreCommand, ""); err != nil {
+	if backup.FallbackWALDirs, err = n.LocalWALDirs(""); err != nil {
 		return err
 	}
 	if backup.WALDir, err = n.keeper.WALVolume(); err != nil {
@@ -456,23 +455,22 @@ func (n *Node) place(ctx context.Context, w Work) error {
 	return n.keeper.Configure()
 }
 
-// WithLocalWAL returns a restore_command that falls back to the WAL directories of retired data,
-// because their newest segments were not archived. If the node has a running server, current is its
-// WAL directory, which comes last.
-func (n *Node) WithLocalWAL(command, current string) (string, error) {
+// LocalWALDirs returns the WAL directories of retired data, which a restore needs because their newest
+// segments were not archived. If the node has a running server, current is its WAL directory, which
+// comes last.
+func (n *Node) LocalWALDirs(current string) (directories []string, _ error) {
 	kept, err := n.keeper.List()
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	version, _ := major.Version(n.cfg.Postgres.DataDir)
 	if current == "" && len(kept) > 0 {
 		version = kept[len(kept)-1].Major
 	}
-	var directories []string
 	for _, d := range kept { // Oldest first: a later restore has at most a copy of the same segment.
 		wal, err := n.keeper.WAL(d.Number)
 		if err != nil {
-			return "", err
+			return nil, err
 		}
 		if d.Major == version {
 			directories = append(directories, wal)
@@ -481,24 +479,7 @@ func (n *Node) WithLocalWAL(command, current string) (string, error) {
 	if current != "" {
 		directories = append(directories, current)
 	}
-	return withLocalWAL(command, directories), nil
-}
-
-// withLocalWAL returns a restore_command that falls back to the given directories. An exit status
-// above 125 is passed on, since it tells PostgreSQL to abort recovery.
-func withLocalWAL(command string, directories []string) string {
-	if len(directories) == 0 {
-		return command
-	}
-	quoted := make([]string, len(directories))
-	for i, dir := range directories {
-		quoted[i] = "'" + strings.NewReplacer("'", `'\''`, "%", "%%").Replace(dir) + "'"
-	}
-	local := "for d in " + strings.Join(quoted, " ") + `; do [ -f "$d"/%f ] && exec cp "$d"/%f %p; done; exit 1`
-	if command == "" {
-		return local
-	}
-	return "(" + command + "\n); r=$?; [ $r -eq 0 ] || [ $r -gt 125 ] && exit $r; " + local
+	return directories, nil
 }
 
 // describe completes r with the system identifier, version and timeline of the new data.

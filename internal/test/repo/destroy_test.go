@@ -42,13 +42,14 @@ var unchecked = map[string]struct{ calls, reason string }{
 	"examples/store":          {"Rename:1", "the example's own file"},
 
 	// These packages implement the destructive methods; their callers perform the check.
-	"pg":                         {"Clone:1 CloneBeside:1 GiveUp:1 Rewind:1 RewindBeside:1 TakeBack:1", "Trace only forwards the calls"},
-	"pg/pgctl":                   {"Clone:1 RemoveAll:6 Rename:8 Rewind:1", "Rewind and Clone, also of a witness; scratch directories; saved diverged WAL; fetched WAL"},
-	"pg/pgctl/former":            {"DeleteTablespaceVersion:1 MoveContent:1 RemoveAll:5 RemoveContent:2 Rename:2", "former.Keeper"},
-	"pg/pgctl/internal/host":     {"RemoveAll:2 RemoveContent:1 Rename:3", "file operations"},
-	"pg/pgctl/internal/swap":     {"MoveContent:4 RemoveAll:8 RemoveContent:2 Rename:8", "the directory swap of a clone; the merge of a rewound outline; Retain; the move of new WAL to its volume"},
-	"pg/pgctl/major":             {"RemoveAll:4", "the scratch, log, seed and target directories of an upgrade"},
-	"pg/pgctl/internal/walstore": {"Rename:3", "the segments of a witness that pg.Witness.KeepWAL has released"},
+	"pg":                           {"Clone:1 CloneBeside:1 GiveUp:1 Rewind:1 RewindBeside:1 TakeBack:1", "Trace only forwards the calls"},
+	"pg/pgctl":                     {"Clone:1 RemoveAll:6 Rename:8 Rewind:1", "Rewind and Clone, also of a witness; scratch directories; saved diverged WAL; fetched WAL"},
+	"pg/pgctl/former":              {"DeleteTablespaceVersion:1 MoveContent:1 RemoveAll:5 RemoveContent:2 Rename:2", "former.Keeper"},
+	"pg/pgctl/internal/host":       {"RemoveAll:2 RemoveContent:1 Rename:3", "file operations"},
+	"pg/pgctl/internal/swap":       {"MoveContent:4 RemoveAll:8 RemoveContent:2 Rename:8", "the directory swap of a clone; the merge of a rewound outline; Retain; the move of new WAL to its volume"},
+	"pg/pgctl/major":               {"RemoveAll:4", "the scratch, log, seed and target directories of an upgrade"},
+	"pg/pgctl/internal/walarchive": {"RemoveAll:1", "the scratch directory of one request"},
+	"pg/pgctl/internal/walstore":   {"Rename:3", "the segments of a witness that pg.Witness.KeepWAL has released"},
 }
 
 // TestDestructiveCallsAreChecked fails when code can destroy data without asking package safeguard.

@@ -1,7 +1,6 @@
 package former
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +15,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
+	"github.com/pghad/pghad/pg/pgctl/internal/walarchive"
 )
 
 // A primary that stops archives nothing, and normally its successor archives the rest of its WAL. Data
@@ -149,7 +149,7 @@ func (k *Keeper) archiveData(ctx context.Context, n moveState, command, restoreC
 		path, fetched := filepath.Join(view, "pg_wal", name), filepath.Join(view, "RECOVERYXLOG")
 		// Many commands refuse a file that the archive already has.
 		if err := run(command, name, path); err != nil {
-			if errors.Join(host.RemoveIfExists(fetched), run(restoreCommand, name, fetched)) != nil || !sameContent(path, fetched) {
+			if errors.Join(host.RemoveIfExists(fetched), run(restoreCommand, name, fetched)) != nil || !serves(name, fetched, path) {
 				return fmt.Errorf("could not archive %s: %w", filepath.Join(n.walDir(), name), err)
 			}
 		}
@@ -160,8 +160,9 @@ func (k *Keeper) archiveData(ctx context.Context, n moveState, command, restoreC
 	return nil
 }
 
-func sameContent(a, b string) bool {
-	first, errFirst := os.ReadFile(a)   //nolint:gosec // a WAL file
-	second, errSecond := os.ReadFile(b) //nolint:gosec // a WAL file
-	return errFirst == nil && errSecond == nil && bytes.Equal(first, second)
+// serves applies walarchive.Serves to two files.
+func serves(name, archivedPath, localPath string) bool {
+	archived, errArchived := os.ReadFile(archivedPath) //nolint:gosec // a WAL file
+	local, errLocal := os.ReadFile(localPath)          //nolint:gosec // a WAL file
+	return errArchived == nil && errLocal == nil && walarchive.Serves(name, archived, local)
 }

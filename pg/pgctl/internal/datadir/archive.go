@@ -70,6 +70,16 @@ func MarkArchived(user host.User, dataDir, name string) error {
 	return host.RemoveIfExists(mark + ".ready")
 }
 
+// IsWaiting reports whether a file is waiting for the archive command.
+func IsWaiting(dataDir, name string) (bool, error) {
+	return host.Exists(filepath.Join(dataDir, archiveStatus, name+".ready"))
+}
+
+// IsArchived reports whether a file is marked as archived.
+func IsArchived(dataDir, name string) (bool, error) {
+	return host.Exists(filepath.Join(dataDir, archiveStatus, name+".done"))
+}
+
 const archiveStatus = "pg_wal/archive_status"
 
 // Waiting returns the sorted names of the files that are waiting for the archive command.

@@ -131,10 +131,9 @@ var missingWALPatterns = []Pattern{
 	{text: "from archive: "}, // the command was not found or was killed by a signal
 }
 
-// MissingWAL returns an error if archive recovery failed because restore_command could not provide
-// WAL. The error includes the command's last line of output from the log. MissingWAL returns nil
-// for any other failure.
-func MissingWAL(dir, command, message, log string) error {
+// MissingWAL returns an error if the final message of a server shows that its archive recovery lacked
+// WAL, and nil for any other failure. The command argument is the restore command.
+func MissingWAL(dir, command, message string) error {
 	if _, missing := Find(message, missingWALPatterns); !missing {
 		return nil
 	}
@@ -142,26 +141,13 @@ func MissingWAL(dir, command, message, log string) error {
 		Kind: pg.ErrRestoreCommand, Path: dir,
 		Remedy: "fix the command or the archive; recovery will be retried on the restored data, or with a new restore if you empty the directory",
 	}
-	commandOutput := ""
-	for line := range strings.Lines(log) {
-		if text := strings.TrimSpace(line); text != "" && !strings.HasPrefix(line, "\t") && !serverLogLine.MatchString(line) {
-			commandOutput = text
-		}
-	}
-	switch {
-	case command == "":
+	if command == "" {
 		message = "restore_command is not set: " + message
 		fault.Remedy = "set a restore_command that fetches WAL from the archive, or make the backup restore command include all required WAL"
-	case commandOutput != "":
-		message = commandOutput + " (" + message + ")"
 	}
 	fault.Err = errors.New(message)
 	return fault
 }
-
-// serverLogLine matches a log line that was written by the server rather than by a command that the
-// server runs.
-var serverLogLine = regexp.MustCompile(`\b(DEBUG[1-5]?|INFO|NOTICE|WARNING|LOG|ERROR|FATAL|PANIC|DETAIL|HINT|CONTEXT|STATEMENT|QUERY|LOCATION|BACKTRACE):  `)
 
 // harmlessPatterns match routine messages that a server logs early during startup.
 var harmlessPatterns = []Pattern{

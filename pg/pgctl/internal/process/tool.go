@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -30,6 +32,9 @@ type Tool struct {
 	Line func(string)
 	// Started, if set, is called with the PID.
 	Started func(pid int)
+	// LeavesProcesses lets a successful tool leave background processes that keep its output open, as
+	// archive tools do to prefetch WAL. It cannot be combined with Line.
+	LeavesProcesses bool
 }
 
 // ToolError is the error for a program that exited unsuccessfully.
@@ -102,6 +107,14 @@ func (p Programs) Execute(ctx context.Context, t Tool) (string, error) {
 	}
 	output := &tail{line: t.Line}
 	cmd.Stdout, cmd.Stderr = output, output
+	var spool *os.File
+	if t.LeavesProcesses {
+		spool = newSpool()
+	}
+	if spool != nil { // Wait would wait until every process has closed a pipe.
+		defer spool.Close() //nolint:errcheck // the file has no name
+		cmd.Stdout, cmd.Stderr = spool, spool
+	}
 	if err := context.Cause(ctx); err != nil {
 		return "", fmt.Errorf("could not run %s: %w", name, err)
 	}
@@ -119,6 +132,9 @@ func (p Programs) Execute(ctx context.Context, t Tool) (string, error) {
 	if !stop() || err != nil {
 		killGroup(cmd.Process.Pid) // no descendant may keep writing
 	}
+	if spool != nil {
+		_, _ = io.Copy(output, io.NewSectionReader(spool, 0, math.MaxInt64)) // the output is only for messages
+	}
 	if errors.Is(err, exec.ErrWaitDelay) {
 		err = nil // The tool succeeded, but a descendant or a busy host kept its output open.
 	}
@@ -129,6 +145,17 @@ func (p Programs) Execute(ctx context.Context, t Tool) (string, error) {
 		return output.String(), &ToolError{tool: name, Output: output.String(), err: err}
 	}
 	return output.String(), nil
+}
+
+// newSpool returns an unnamed temporary file for the output of a tool, or nil if there is no room
+// for one. A pipe then serves too, although it is slower.
+func newSpool() *os.File {
+	file, err := os.CreateTemp("", "pghad-output-")
+	if err != nil {
+		return nil
+	}
+	_ = os.Remove(file.Name()) // a file that remains does no harm
+	return file
 }
 
 // inheritedLock is the file descriptor on which a tool inherits the controller's lock.

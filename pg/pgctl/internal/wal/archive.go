@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -29,6 +30,8 @@ type Source struct {
 	// Missing returns those of the given files that do not exist. A search requests many such files,
 	// and Missing is faster than a call of Fetch for each of them.
 	Missing func(names []string) ([]string, error)
+	// Lookahead, if not zero, replaces the limits of the searches for timelines and segments.
+	Lookahead uint16
 }
 
 // Archive is the set of timelines that recovery of a backup can see.
@@ -38,8 +41,8 @@ type Archive struct {
 	missing map[string]bool // files that are known not to exist
 	// paths has an entry for the backup's timeline and for each later timeline with a history file.
 	paths map[pg.Timeline]path
-	// used contains the timeline ID of every history file, including placeholders.
-	used map[pg.Timeline]bool
+	// used maps the backup's timeline to "", and each later one to its history file, including placeholders.
+	used map[pg.Timeline]string
 }
 
 // A span is the part of a timeline that a descendant inherits.
@@ -112,11 +115,11 @@ func OpenArchive(backup Backup, known pg.Timeline, source Source) (*Archive, err
 	base := backup.Checkpoint.Timeline
 	a := &Archive{
 		backup: backup, source: source, missing: map[string]bool{},
-		paths: map[pg.Timeline]path{base: newPath(base, nil)}, used: map[pg.Timeline]bool{base: true},
+		paths: map[pg.Timeline]path{base: newPath(base, nil)}, used: map[pg.Timeline]string{base: ""},
 	}
 	for searched := base; ; {
 		var batch []pg.Timeline
-		for searched < math.MaxUint32 && uint64(searched) < uint64(a.Newest())+timelineSearch {
+		for searched < math.MaxUint32 && uint64(searched) < uint64(a.Newest())+uint64(cmp.Or(source.Lookahead, timelineSearch)) {
 			searched++
 			batch = append(batch, searched)
 		}
@@ -169,7 +172,8 @@ func (a *Archive) readHistory(timeline pg.Timeline) error {
 	if err != nil || len(text) == 0 {
 		return err
 	}
-	if a.used[timeline] = true; IsPlaceholder(string(text)) {
+	a.used[timeline] = string(text)
+	if IsPlaceholder(string(text)) {
 		return nil
 	}
 	history, err := pg.ParseHistory(string(text))
@@ -206,16 +210,9 @@ func (a *Archive) Newest() pg.Timeline { return slices.Max(slices.Collect(maps.K
 // Latest returns the highest ID of a real timeline, ignoring placeholders.
 func (a *Archive) Latest() pg.Timeline { return slices.Max(slices.Collect(maps.Keys(a.paths))) }
 
-// Skipped returns the timeline IDs that have no history file and lie between the given timeline and
-// [Archive.Newest].
-func (a *Archive) Skipped(above pg.Timeline) (skipped []pg.Timeline) {
-	for timeline := above + 1; timeline < a.Newest(); timeline++ {
-		if !a.used[timeline] {
-			skipped = append(skipped, timeline)
-		}
-	}
-	return skipped
-}
+// HistoryFile returns the content of the history file of a timeline after the backup's, or "" if
+// there is none.
+func (a *Archive) HistoryFile(timeline pg.Timeline) string { return a.used[timeline] }
 
 // Reachable returns the timelines to which the backup can be recovered, newest first.
 func (a *Archive) Reachable() (timelines []pg.Timeline) {
@@ -262,11 +259,12 @@ func (a *Archive) reader(p path) *Reader {
 
 // ContinuesAfter returns the position of a record on the given timeline at or after the end
 // argument, or zero if it finds none. If recovery without a target stopped at that end position,
-// such a record proves that the archive has a gap or that the restore command failed.
+// such a record proves that the archive has a gap.
 func (a *Archive) ContinuesAfter(timeline pg.Timeline, end pg.LSN) (pg.LSN, error) {
 	p, size := a.paths[timeline], pg.LSN(a.backup.Geometry.Segment)
+	lookahead := pg.LSN(cmp.Or(a.source.Lookahead, segmentSearch))
 	var names []string
-	for i := range pg.LSN(segmentSearch + 1) {
+	for i := range lookahead + 1 {
 		segment := (end/size + i) * size
 		for _, s := range p.spansIn(segment, size) {
 			names = append(names, a.backup.Geometry.FileName(s.timeline, segment))
@@ -279,7 +277,7 @@ func (a *Archive) ContinuesAfter(timeline pg.Timeline, end pg.LSN) (pg.LSN, erro
 	if record, found, err := reader.read(uint64(end)); err != nil || found {
 		return record.Start, err
 	}
-	for i := range pg.LSN(segmentSearch) {
+	for i := range lookahead {
 		if record, found, err := reader.First((end/size + 1 + i) * size); err != nil || found {
 			return record.Start, err
 		}

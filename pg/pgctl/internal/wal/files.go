@@ -126,6 +126,12 @@ func HistoryName(timeline pg.Timeline) string { return timeline.Hex() + ".histor
 // timeline ID.
 const PlaceholderReason = "reserved by pghad, not a timeline"
 
+// Placeholder returns the content of a placeholder history file. It claims to have branched off its
+// parent before any WAL, because initdb skips the first segment, so no server tries to follow it.
+func Placeholder(parent pg.Timeline) string {
+	return pg.History{{Timeline: parent, At: 1, Reason: PlaceholderReason}}.String()
+}
+
 // IsPlaceholder reports whether the content of a history file only reserves a timeline ID.
 func IsPlaceholder(history string) bool {
 	return strings.Contains(history, PlaceholderReason) && !strings.Contains(strings.TrimSpace(history), "\n")

@@ -1,0 +1,53 @@
+package pgctl
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
+)
+
+// ArchiveSurvey describes what a WAL archive has beyond a position.
+type ArchiveSurvey struct {
+	// Used is the highest timeline ID in the archive, and at least the position's timeline.
+	Used pg.Timeline
+	// Latest is the newest timeline with WAL that follows the position or replaces it. It is zero if
+	// the archive has no such WAL.
+	Latest pg.Timeline
+}
+
+// SurveyArchive compares the archive with the end of a server's WAL, which is the position argument.
+// It runs Archive.RestoreCommand on this host, whose data must belong to the same cluster, and needs
+// no running server. It fails unless the archive has demonstrably answered.
+func SurveyArchive(ctx context.Context, config Config, position pg.Position) (survey ArchiveSurvey, _ error) {
+	c, err := config.forCheck()
+	if err != nil {
+		return survey, err
+	}
+	defer c.end()
+	local, err := datadir.ReadBackup(c.cfg.DataDir)
+	if err != nil {
+		return survey, fmt.Errorf("could not identify the database system: %w", err)
+	}
+	reader := c.newArchiveReader(config.Archive.RestoreCommand, filesNear(local.Geometry, position, position.LSN))
+	reader.RetryTime = checkRetryTime
+	archive, err := wal.OpenArchive(wal.Backup{Checkpoint: position, Geometry: local.Geometry, System: local.System}, 0, wal.Source{
+		Fetch:   func(name string) ([]byte, error) { return reader.Read(ctx, name) },
+		Missing: func(names []string) ([]string, error) { return reader.Missing(ctx, names) },
+	})
+	if err != nil {
+		return survey, err
+	}
+	survey.Used = archive.Newest()
+	if archive.Latest() > position.Timeline {
+		survey.Latest = archive.Latest()
+		return survey, nil
+	}
+	next, err := archive.ContinuesAfter(position.Timeline, position.LSN)
+	if next != 0 {
+		survey.Latest = position.Timeline
+	}
+	return survey, err
+}

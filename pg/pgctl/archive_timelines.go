@@ -1,0 +1,199 @@
+package pgctl
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/internal/warn"
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
+	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
+	"github.com/pghad/pghad/pg/pgctl/internal/walarchive"
+)
+
+// timelineKeeper ensures that PostgreSQL's default recovery finds the primary's timeline in the
+// archive; see walarchive.Timelines. It works in the background, once for each primary, so that no
+// promotion waits for the archive and each primary completes what its predecessor has left.
+type timelineKeeper struct {
+	*base
+	archiver *archiver
+	work     backgroundTask // runs keep; ends with the server
+
+	// The following fields are protected by mu.
+	started timelineTask
+	problem error
+}
+
+// timelineTask identifies the circumstances for which the work was started.
+type timelineTask struct {
+	server   *postmaster
+	timeline pg.Timeline
+	archive  Archive
+}
+
+const (
+	// timelinePollInterval is the interval between checks of the local archive status.
+	timelinePollInterval = 250 * time.Millisecond
+	// The pause after a failure doubles from firstTimelineRetry up to one of the two limits. The
+	// longer limit applies without a restore command, when a refused file probably exists already.
+	firstTimelineRetry, maxTimelineRetry, maxTimelineOffer = 2 * time.Second, 30 * time.Second, time.Hour
+)
+
+// observe starts the work for a primary, unless that has already happened.
+func (k *timelineKeeper) observe(server *postmaster, timeline pg.Timeline) {
+	task := timelineTask{server: server, timeline: timeline, archive: *k.archiving.Load()}
+	k.mu.Lock()
+	changed := k.started != task
+	k.started = task
+	k.mu.Unlock()
+	if changed {
+		k.work.Start(k.lifetime, func(ctx context.Context) { k.run(ctx, task) })
+	}
+}
+
+func (k *timelineKeeper) run(ctx context.Context, task timelineTask) {
+	k.setProblem(nil)
+	if task.archive.Command == "" || k.keep(ctx, task) == nil {
+		return
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.started == task { // The work was canceled for a shutdown, which may yet be abandoned.
+		k.started = timelineTask{}
+	}
+}
+
+func (k *timelineKeeper) setProblem(problem error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.problem = problem
+}
+
+// warnings returns a warning if default recovery may not reach the primary's timeline.
+func (k *timelineKeeper) warnings() []pg.Warning {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.problem == nil {
+		return nil
+	}
+	return warn.ArchiveTimelines.Each(k.problem.Error())
+}
+
+// keep returns nil once the archive is in order. It fails only if ctx is canceled.
+func (k *timelineKeeper) keep(ctx context.Context, task timelineTask) error {
+	if err := k.awaitOwnHistory(ctx, task.timeline); err != nil {
+		return err
+	}
+	if task.archive.RestoreCommand == "" {
+		return k.offer(ctx, task.timeline)
+	}
+	for pause := firstTimelineRetry; ; pause = min(2*pause, maxTimelineRetry) {
+		problem := k.repair(ctx, task.timeline)
+		if problem == nil {
+			k.setProblem(nil)
+			return nil
+		}
+		if err := timectx.Sleep(ctx, k.clock, pause); err != nil {
+			return err
+		}
+		if pause > firstTimelineRetry { // A single failure is not worth a warning.
+			k.setProblem(problem)
+		}
+	}
+}
+
+// awaitOwnHistory waits until the server may archive, and has archived the history file of its timeline.
+func (k *timelineKeeper) awaitOwnHistory(ctx context.Context, timeline pg.Timeline) error {
+	for {
+		permitted, _ := host.Exists(k.archiver.archivePermit()) // an error is retried
+		waiting, err := datadir.IsWaiting(k.cfg.DataDir, wal.HistoryName(timeline))
+		if permitted && !waiting && err == nil {
+			return nil
+		}
+		if err := timectx.Sleep(ctx, k.clock, timelinePollInterval); err != nil {
+			return err
+		}
+	}
+}
+
+// timelines returns the history files of a primary.
+func (k *timelineKeeper) timelines(timeline pg.Timeline) (walarchive.Timelines, error) {
+	lineage, err := datadir.ReadLineage(k.dataPath("pg_wal"), timeline)
+	return walarchive.Timelines{Shell: k.shell(), Command: k.archiver.archiveCommand(), Clock: k.clock, Lineage: lineage}, err
+}
+
+// skipped returns the timeline IDs whose history files PostgreSQL does not archive by itself. None are
+// needed if archiving began after the promotion, because the archive then has no earlier backup.
+func (k *timelineKeeper) skipped(timeline pg.Timeline) (walarchive.Timelines, []pg.Timeline, error) {
+	timelines, err := k.timelines(timeline)
+	if err != nil {
+		return timelines, nil, err
+	}
+	archived, err := datadir.IsArchived(k.cfg.DataDir, wal.HistoryName(timeline))
+	if err != nil || !archived {
+		return timelines, nil, err
+	}
+	return timelines, timelines.Skipped(), nil
+}
+
+// repair fills the gaps below the primary's timeline, and returns any problem that remains.
+func (k *timelineKeeper) repair(ctx context.Context, timeline pg.Timeline) error {
+	timelines, skipped, err := k.skipped(timeline)
+	if err != nil {
+		return err
+	}
+	if len(skipped) > 0 {
+		reader := k.newArchiveReader(k.archiving.Load().RestoreCommand, []string{wal.HistoryName(timeline)})
+		if _, err := k.complete(ctx, timelines, reader); err != nil {
+			return err
+		}
+	}
+	// Only a file that is returned proves anything here, so a failure needs no evidence.
+	if _, err := k.peekArchive(ctx, wal.HistoryName(timeline+1)); err != nil || !k.readsOwnArchive(ctx, timeline) {
+		return context.Cause(ctx)
+	}
+	return laterTimelineError(timeline)
+}
+
+func (k *timelineKeeper) complete(ctx context.Context, timelines walarchive.Timelines, reader *walarchive.Reader) ([]pg.Timeline, error) {
+	added, err := timelines.Complete(ctx, reader)
+	if len(added) > 0 {
+		k.log.Info("archived the missing timeline history files", "files", len(added))
+	}
+	if err != nil {
+		return added, fmt.Errorf("could not ensure that the WAL archive has a history file for each timeline up to %d, "+
+			"so recovery without pghad may stop early: %w", timelines.Lineage.Timeline, err)
+	}
+	return added, nil
+}
+
+// readsOwnArchive reports whether the restore command may be reading this cluster's archive. In a
+// cluster that was created from a backup, it can still point at the archive of the original.
+func (k *timelineKeeper) readsOwnArchive(ctx context.Context, timeline pg.Timeline) bool {
+	return timeline == 1 || k.compareArchived(ctx, wal.HistoryName(timeline), identical) == nil
+}
+
+func laterTimelineError(timeline pg.Timeline) error {
+	return fmt.Errorf("the WAL archive has timeline %d, but the primary is on timeline %d, so recovery would not follow the primary by default",
+		timeline+1, timeline)
+}
+
+// offer archives the skipped history files without a restore command.
+func (k *timelineKeeper) offer(ctx context.Context, timeline pg.Timeline) error {
+	timelines, remaining, err := k.skipped(timeline)
+	for pause := firstTimelineRetry; ; pause = min(2*pause, maxTimelineOffer) {
+		if err != nil {
+			timelines, remaining, err = k.skipped(timeline)
+		}
+		remaining = timelines.Offer(ctx, remaining)
+		if err == nil && len(remaining) == 0 {
+			return nil
+		}
+		if err := timectx.Sleep(ctx, k.clock, pause); err != nil {
+			return err
+		}
+	}
+}

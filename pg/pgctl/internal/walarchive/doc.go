@@ -1,0 +1,7 @@
+// Package walarchive accesses a WAL archive through the user's archive and restore commands.
+//
+// A restore command cannot list the archive, and it reports a missing file in the same way as an
+// outage. A [Shell] runs a command once and draws no conclusion from its failure. Code that needs to
+// know that a file does not exist must use a [Reader], which requires evidence. A [Relay] extends that
+// rule to the requests of a server in recovery.
+package walarchive
