@@ -32,6 +32,27 @@ type FailoverRequest struct {
 	// clone was interrupted. Its data then replaces all other copies; see FailoverPreview.Unrecorded.
 	// Set it only after waiting for the votes, because a vote may make that loss unnecessary.
 	WithoutVote bool
+	// AboveTimeline makes the winner take a timeline ID above this one. Set it to the highest ID in the
+	// WAL archive, because the missing nodes may have used IDs that the records do not show.
+	AboveTimeline pg.Timeline
+	// SkipTimelines makes the winner skip 16 timeline IDs instead, for an archive that cannot be read.
+	SkipTimelines bool
+}
+
+// reserveTimelines adds the request's lower bound for the winner's timeline to a transaction. The
+// bound goes into the timeline record, above which the winner of any release chooses its ID, also in a
+// later election.
+func (req FailoverRequest) reserveTimelines(txn *dcs.Txn, now record.Cluster, winner pg.Position) {
+	recorded := max(now.History.Value.Newest(), now.Timeline.Value, winner.Timeline)
+	bound := req.AboveTimeline
+	if req.SkipTimelines {
+		bound = max(bound, recorded+clusterstate.TimelineGap)
+	}
+	if bound <= recorded {
+		return
+	}
+	txn.If = append(txn.If, now.Timeline.Guard(now.Keys.Timeline()))
+	txn.Then = append(txn.Then, dcs.Op{Key: now.Keys.Timeline(), Value: []byte(bound.String())})
 }
 
 // FailoverPreview is the state of an election as shown to an operator. A decision based on it
@@ -226,7 +247,7 @@ func (o *Operator) DecideElection(ctx context.Context, shown FailoverPreview, re
 		return fmt.Errorf("failover %w: promoting %s may lose acknowledged commits, and data loss was not allowed", ErrRefused, shown.Override.Winner.Node)
 	}
 	if shown.Unrecorded {
-		return o.replace(ctx, shown, cmp.Or(req.By, defaultRequester))
+		return o.replace(ctx, shown, req)
 	}
 	now, keys := shown.now, o.cfg.Keys
 	by := cmp.Or(req.By, defaultRequester)
@@ -238,6 +259,7 @@ func (o *Operator) DecideElection(ctx context.Context, shown FailoverPreview, re
 		If:   electionGuards(now, keys),
 		Then: []dcs.Op{{Key: keys.FailoverState(), Value: record.Encode(state)}},
 	}
+	req.reserveTimelines(&txn, now, shown.Override.Position)
 	for _, v := range now.Votes {
 		if v.ID == state.ID && v.Nonce == state.Nonce {
 			txn.If = append(txn.If, dcs.Guard{Key: v.Key, Revision: v.Revision})

@@ -189,3 +189,57 @@ func TestFailoverWithoutVote(t *testing.T) {
 		require.Equal(t, members[2], clusterstate.ChosenByOperator(d.Records()))
 	})
 }
+
+// TestForcedFailoverAvoidsTimelines verifies the timeline ID above which the winner chooses its own.
+func TestForcedFailoverAvoidsTimelines(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		req      admin.FailoverRequest
+		repaired bool
+		skipped  pg.Timeline
+	}{
+		"no archive":                  {},
+		"the archive is behind":       {req: admin.FailoverRequest{AboveTimeline: 1}},
+		"the archive is ahead":        {req: admin.FailoverRequest{AboveTimeline: 44}, skipped: 40},
+		"the archive is unreachable":  {req: admin.FailoverRequest{SkipTimelines: true}, skipped: 16},
+		"the candidate has no vote":   {req: admin.FailoverRequest{AboveTimeline: 44, Candidate: "c", WithoutVote: true}, skipped: 40},
+		"the store was repaired":      {repaired: true, skipped: 16},
+		"repaired, and the gaps meet": {req: admin.FailoverRequest{SkipTimelines: true}, repaired: true, skipped: 16},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				d := newFakeCluster(t)
+				d.Put(map[string]any{
+					d.keys.Leader(): nil, d.keys.Member("a"): nil,
+					d.keys.Member("c"):     record.Member{Format: 1, Incarnation: members[2].Incarnation, Role: "replica"},
+					d.keys.FailoverState(): record.FailoverState{Format: 1, ID: 9, Nonce: "n", Phase: record.PhaseFencing, Electorate: members},
+					d.keys.Vote(9, "b"): record.Vote{
+						Format: 1, ID: 9, Nonce: "n", Member: members[1], Position: pg.Position{Timeline: 4, LSN: 5}, HasPosition: true, MayWin: true,
+					},
+				})
+				require.Equal(t, pg.Timeline(4), clusterstate.UsedTimeline(d.Records()))
+				if c.repaired {
+					d.Put(map[string]any{d.keys.Repair("r"): record.Repair{Format: 1, Node: "b", Lost: []string{"a"}}})
+				}
+				o, _ := d.operator("o")
+				c.req.AllowLoss = true
+				shown, err := o.PreviewFailover(t.Context(), c.req)
+				require.NoError(t, err)
+				require.NoError(t, o.DecideElection(t.Context(), shown, c.req))
+				require.Equal(t, 4+c.skipped, clusterstate.UsedTimeline(d.Records()))
+			})
+		})
+	}
+}
+
+// TestRepairSkipsTimelinesOnce verifies that only the first term after a repair skips timeline IDs.
+func TestRepairSkipsTimelinesOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := newFakeCluster(t)
+		d.Put(map[string]any{d.keys.Repair("r"): record.Repair{Format: 1, Node: "b", Lost: []string{"a"}}})
+		d.Put(map[string]any{d.keys.History(): d.Records().History.Value.With(record.Term{ID: 20, Primary: "b", Timeline: 21})})
+		require.Equal(t, pg.Timeline(21), clusterstate.UsedTimeline(d.Records()))
+	})
+}

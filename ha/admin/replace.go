@@ -44,7 +44,8 @@ func nonVoter(now record.Cluster, candidate string, known map[quorum.Member]pg.P
 // replace records the winner from the preview as the primary and as the only copy of the data. That
 // node's vote alone decides the next election, and the other nodes rejoin as its replicas. The new
 // history entry records the data loss; no node is the leader in the entry's term.
-func (o *Operator) replace(ctx context.Context, shown FailoverPreview, by string) error {
+func (o *Operator) replace(ctx context.Context, shown FailoverPreview, req FailoverRequest) error {
+	by := cmp.Or(req.By, defaultRequester)
 	nonce, err := injected.Nonce(o.cfg.Rand)
 	if err != nil {
 		return err
@@ -72,6 +73,7 @@ func (o *Operator) replace(ctx context.Context, shown FailoverPreview, by string
 			{Key: keys.History(), Value: record.Encode(now.Began(term))},
 		},
 	}
+	req.reserveTimelines(&txn, now, shown.Override.Position)
 	err = o.commit(ctx, write{
 		what: "record the replacement data", previewed: true,
 		plan: func(record.Cluster) (dcs.Txn, error) { return txn, nil },

@@ -17,10 +17,6 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// timelineGap is the number of timelines that a standby cluster skips when it is promoted. The
-// source cluster may keep running and use the next numbers for its own promotions.
-const timelineGap = 16
-
 // PromoteCluster is like PromoteClusterWith, but never allows data loss.
 func (o *Operator) PromoteCluster(ctx context.Context, by string) error {
 	return o.PromoteClusterWith(ctx, PromotionRequest{By: by})
@@ -126,7 +122,7 @@ func (o *Operator) promotionTxn(now record.Cluster, nonce string, req PromotionR
 		Format: record.Format, ID: id, Nonce: nonce, Phase: record.PhaseTaken, Electorate: first.D(), Winner: first.Primary,
 		Reason: "standby cluster promoted by " + req.By,
 	}
-	term := record.Term{ID: id, Primary: first.Primary.Node, Timeline: newest + timelineGap, At: o.now(), Cause: record.CausePromoted}
+	term := record.Term{ID: id, Primary: first.Primary.Node, Timeline: newest + clusterstate.TimelineGap, At: o.now(), Cause: record.CausePromoted}
 	term.Origin = record.Origin(now.History.Value, now.Quorum.Value)
 	if ahead := clusterstate.MayHoldMore(now, first); len(ahead) > 0 {
 		if !req.AllowDataLoss {

@@ -188,6 +188,7 @@ func (h *Handler) elect(ctx context.Context, o command, body switchoverBody) (co
 			return commandResult{}, refused(http.StatusPreconditionFailed, "%s lacks commits that %s may have acknowledged (%s); set allow_data_loss: true to accept the loss and to confirm that every node that has not voted is down",
 				preview.Override.Winner.Node, preview.Override.Of.Node, lossText(preview.Loss()))
 		}
+		ask.SkipTimelines = preview.Override.Lossy // This handler cannot read the WAL archive.
 		if err := operator.DecideElection(ctx, preview, ask); err != nil {
 			return commandResult{}, err
 		}

@@ -46,6 +46,11 @@ the command shows what would be lost: whose commits, how many bytes of WAL (if k
 and which nodes are missing. It promotes the node only if you specify
 --allow-data-loss and confirm.
 
+Before such a forced failover, the command searches the WAL archive with this host's
+backup.restore_command. It reports if the archive has WAL that the node lacks, and the
+node takes a timeline that the archive does not have. If the search fails, the command
+says so and continues, and the node skips 16 timeline IDs.
+
 --to accepts any running node with a complete data directory, even one that cannot
 vote, for example after all hosts were reverted to a snapshot or the node lost its
 state_dir.
@@ -89,6 +94,8 @@ type failoverOutcome struct {
 	Unknown  bool     `json:"loss_unknown"`
 	Missing  []string `json:"missing"`
 	Reason   string   `json:"reason"`
+	// Archive is set for a forced failover: none, not-ahead, ahead or unchecked.
+	Archive string `json:"archive,omitempty"`
 }
 
 // failoverRun holds the state of one failover command.
@@ -101,7 +108,8 @@ type failoverRun struct {
 	limit    time.Duration
 	begun    time.Time
 	shown    admin.FailoverPreview
-	deposed  string // the leader that this command has deposed, or ""
+	deposed  string        // the leader that this command has deposed, or ""
+	archive  *archiveCheck // nil unless a forced failover has found an archive
 }
 
 func (a *app) runFailover(ctx context.Context, flags failoverFlags) error {
@@ -218,6 +226,16 @@ func listText(names []string) string {
 
 // decide shows the votes and the potential data loss, and names the winner after confirmation.
 func (f *failoverRun) decide(ctx context.Context) error {
+	if o := f.shown.Override; o.Lossy && (f.archive == nil || f.archive.position != o.Position) {
+		f.archive = f.checkArchive(ctx, o.Position)
+		if f.archive != nil && f.electionWasReplaced(ctx) { // A slow archive must not void the decision each time.
+			f.request.WithoutVote = false // The candidate gets its time to vote again.
+			return f.run(ctx)
+		}
+	}
+	if f.shown.Override.Lossy && f.archive != nil {
+		f.archive.avoidTimelines(&f.request)
+	}
 	f.announce()
 	switch {
 	case f.shown.Undecided != nil:
@@ -237,6 +255,12 @@ func (f *failoverRun) decide(ctx context.Context) error {
 		return f.words(ctx, err)
 	}
 	return f.await(ctx)
+}
+
+// electionWasReplaced reports whether the nodes have started another election since the last refresh.
+func (f *failoverRun) electionWasReplaced(ctx context.Context) bool {
+	now, err := f.operator.PreviewFailover(ctx, f.request)
+	return err == nil && now.Open && now.Election != f.shown.Election
 }
 
 func (f *failoverRun) confirm(ctx context.Context, question string) error {
@@ -267,6 +291,9 @@ func (f *failoverRun) announce() {
 		return
 	}
 	f.app.sayf("  data loss  %s", f.lossText())
+	if f.archive != nil {
+		f.app.sayf("  archive    %s", f.archive.describe(o.Winner.Node))
+	}
 	if len(o.Missing) > 0 {
 		f.app.sayf("  down       you confirm that these nodes are down and will stay down: %s", membersText(o.Missing))
 	}
@@ -356,6 +383,9 @@ func (f *failoverRun) end(now record.Cluster, outcome string, code int, err erro
 		for _, m := range loss.Missing {
 			result.Missing = append(result.Missing, m.Node)
 		}
+	}
+	if f.shown.Override.Lossy {
+		result.Archive = f.archive.outcome()
 	}
 	if term, leaderErr := now.InOffice(); leaderErr == nil {
 		result.Term, result.Timeline = term.ID, uint64(term.Timeline)

@@ -49,9 +49,11 @@ func TestFailover(t *testing.T) {
   c          no vote; last known position 0/5000000 on timeline 4
   candidate  b at 0/5FFF000 on timeline 4, with 1 of 2 required votes
   data loss  4096 B of WAL up to 0/6000000 on timeline 4, the last known position of a, plus anything it wrote later
+  archive    could not be checked (this host is not a database server of the cluster); it may have commits that b lacks. To avoid its timelines, the new primary skips 16 timeline IDs
   down       you confirm that these nodes are down and will stay down: a, c
 `)
 		require.Contains(t, got.out, `"outcome": "refused"`)
+		require.Contains(t, got.out, `"archive": "unchecked"`)
 		require.Equal(t, record.PhaseFencing, s.Records().Failover.Value.Phase, "nothing was decided")
 	})
 	t.Run("data loss  allowed", func(t *testing.T) {
@@ -67,6 +69,7 @@ func TestFailover(t *testing.T) {
 		require.Equal(t, "a.1", won.Loss.Of.String())
 		require.Len(t, won.Loss.Missing, 2)
 		require.Contains(t, won.Report.By, "jo@")
+		require.Equal(t, pg.Timeline(4+16), s.Records().Timeline.Value, "the archive could not be checked")
 	})
 	t.Run("a node takes over", func(t *testing.T) {
 		t.Parallel()
