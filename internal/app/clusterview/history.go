@@ -78,8 +78,8 @@ func BuildHistory(namespace, cluster string, records record.Cluster) History {
 		if t.Cause == record.CauseReplaced {
 			cause := replacements[t.ID]
 			term.Replacement = string(cause)
-			// An upgrade discards no data. If the cause is no longer recorded, a timeline above 1
-			// rules out an upgrade, because upgraded data is always on timeline 1.
+			// An upgrade discards no data. If the cause is no longer recorded, only timeline 1
+			// proves an upgrade, because a restore always starts a later one.
 			if cause != record.GenerationUpgraded && (cause != "" || t.Timeline > 1) {
 				term.Loss = &HistoryLoss{Of: records.History.Value[max(i-1, 0)].Primary, Unknown: true, Missing: []string{}, Discarded: true}
 			}

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -247,23 +246,10 @@ func (u *upgrader) prepare(ctx context.Context) error {
 	}
 	server := majorConfig(cfg)
 	server.OldBin, server.NewBin, server.NewDir, server.Copy = v.oldBin, v.newBin, made, u.request.Copy
-	server.MinWAL = unusedWAL(u.records.History.Value)
+	server.Timeline = max(u.records.History.Value.Newest(), u.records.Timeline.Value) + 1
 	server.Progress = func(line string) { u.Say("  " + line) }
 	u.server, err = major.New(ctx, server)
 	return err
-}
-
-// unusedWAL returns a position beyond all WAL that restores and rollbacks have abandoned, or zero if there
-// were none. An upgrade returns to timeline 1, whose files the archive may already have up to there.
-func unusedWAL(history record.History) (highest pg.LSN) {
-	const margin = 16 << 30 // The recorded positions are a few seconds old.
-	if !slices.ContainsFunc(history, func(t record.Term) bool { return t.Cause == record.CauseReplaced }) {
-		return 0
-	}
-	for _, t := range history {
-		highest = max(highest, t.SwitchAt, t.Covers.LSN)
-	}
-	return highest + margin
 }
 
 // majorConfig describes the node's server for package major.

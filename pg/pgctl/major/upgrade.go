@@ -31,8 +31,12 @@ type Config struct {
 	Superuser       string
 	// Copy copies the data files instead of linking them.
 	Copy bool
-	// MinWAL, if set, is a position after which the WAL of the upgraded data starts. That WAL is on
-	// timeline 1, and must not reuse the names of files in the archive.
+	// Timeline is the timeline of the upgraded data, which continues the old server's history. It must be
+	// above every ID that the old server or its archive has used. The default is timeline 1, without a
+	// history, as for pg_upgrade alone.
+	Timeline pg.Timeline
+	// MinWAL, if set, is a position after which the WAL of the upgraded data starts. Without Timeline,
+	// it keeps that WAL from reusing the names of files in the archive.
 	MinWAL pg.LSN
 	// Jobs is the number of processes that pg_upgrade uses. The default is one.
 	Jobs int
@@ -232,9 +236,8 @@ func (u *Upgrade) initialize(ctx context.Context, version int, options ...string
 		return err
 	}
 	_, err = u.execute(ctx, process.Tool{Argv: append([]string{filepath.Join(u.cfg.NewBin, "initdb")}, args...)})
-	if err == nil && u.cfg.MinWAL != 0 { // pg_upgrade never moves the start of the WAL backward.
-		first := u.geometry.FileName(1, u.cfg.MinWAL)
-		_, err = u.execute(ctx, process.Tool{Argv: []string{filepath.Join(u.cfg.NewBin, "pg_resetwal"), "-l", first, u.cfg.NewDir}})
+	if err == nil {
+		err = u.setWALStart(ctx)
 	}
 	if err := errors.Join(err, stopTools(ctx, u.cfg.NewDir)); err != nil {
 		return fmt.Errorf("could not initialize a cluster of the new version: %w", err)
@@ -269,11 +272,18 @@ func (u *Upgrade) Run(ctx context.Context) error {
 	if err := u.recordFiles(ctx); err != nil {
 		return fmt.Errorf("could not list the data files: %w", err)
 	}
+	history, err := u.newHistory()
+	if err != nil {
+		return err
+	}
 	subscriptions, err := u.saveSubscriptions(ctx)
 	if err != nil {
 		return err
 	}
 	if err := u.runWithProgress(ctx); err != nil {
+		return err
+	}
+	if err := u.writeHistory(history); err != nil {
 		return err
 	}
 	return u.restoreSubscriptions(ctx, subscriptions)
