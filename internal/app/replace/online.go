@@ -145,8 +145,10 @@ func (o *onlineReplacement) place(ctx context.Context) (err error) {
 	if *o.work, err = o.node.Proceed(ctx, *o.work); err != nil {
 		return err
 	}
-	_, err = awaitRecords(ctx, o.cfg, o.store) // the last chance to give up on an unavailable store
-	return err
+	if _, err := awaitRecords(ctx, o.cfg, o.store); err != nil { // the last chance to give up on an unavailable store
+		return err
+	}
+	return perform(ctx, o.stages.placed...)
 }
 
 func (o *onlineReplacement) rollBack(ctx context.Context, reason error) error {

@@ -16,6 +16,7 @@ type stages struct {
 	serving []step // Clients continue.
 	drained []step // Clients wait from here on. PostgreSQL is still running.
 	stopped []step // PostgreSQL is shut down. These steps advance the journal to the phase Placing.
+	placed  []step // The new data is in place. This is the last point of rollback.
 }
 
 func perform(ctx context.Context, steps ...step) error {
@@ -42,6 +43,7 @@ func (o *Run) upgradeStages(u *upgrader) stages {
 		},
 		drained: []step{u.stopWrites},
 		stopped: append([]step{u.requestStatistics}, u.stoppedSteps()...),
+		placed:  []step{u.recheckReplicas},
 	}
 }
 

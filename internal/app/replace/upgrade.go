@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/local"
@@ -62,7 +63,10 @@ type upgrader struct {
 	versions versions
 	server   *major.Upgrade
 	work     succession.Work
-	nodes    map[string]Readiness // only in an online upgrade
+
+	// The following fields are set only in an online upgrade.
+	nodes map[string]Readiness
+	peers *api.Client
 
 	// The following fields describe the shutdown.
 	stoppedAt time.Time
@@ -355,14 +359,6 @@ func (u *upgrader) runUpgrade(ctx context.Context) error {
 	}
 	u.Say(fmt.Sprintf("pg_upgrade took %.1f s", time.Since(u.stoppedAt).Seconds()))
 	return nil
-}
-
-// selectKeeper runs after pg_upgrade, so that the replicas have had time to publish their positions.
-func (u *upgrader) selectKeeper(ctx context.Context) (err error) {
-	if len(u.replicas()) > 0 {
-		u.work.Replacement.Keeper, err = u.awaitKeeper(ctx, u.end.LSN, u.stoppedAt.Add(replicaTimeout))
-	}
-	return err
 }
 
 // verifyFiles decides whether the replicas may reuse their files. If they may not, the upgrade continues

@@ -178,7 +178,7 @@ func (o *Run) startUpgrade(ctx context.Context, order UpgradeOrder) error {
 
 // openUpgrader locks the node and prepares an upgrade. The caller must start it or call discard.
 func (o *Run) openUpgrader(ctx context.Context, order UpgradeOrder) (_ *upgrader, err error) {
-	u := &upgrader{request: UpgradeRequest{Check: order.Term == 0, AllowDataLoss: order.AllowDataLoss}}
+	u := &upgrader{request: UpgradeRequest{Check: order.Term == 0, AllowDataLoss: order.AllowDataLoss}, peers: o.node.Peers}
 	if u.replacer, err = o.openReplacer(order.By); err != nil {
 		return nil, err
 	}

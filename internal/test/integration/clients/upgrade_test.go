@@ -279,6 +279,9 @@ func TestUpgradeLosesReplica(t *testing.T) {
 					c.requireExit(3, err)
 					version = oldMajor
 				}
+				if slices.Contains(stepsBefore[:2], step) { // One replica cannot both retain and reuse its files.
+					require.Equal(t, oldMajor, version, "the upgrade took effect without a replica that it needs")
+				}
 				pause, failures := clients.Stop()
 				t.Logf("version %d after a pause of %.1f s; failed requests: %v", version, pause.Seconds(), failures)
 				boot()
