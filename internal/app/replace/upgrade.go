@@ -40,7 +40,7 @@ type UpgradeRequest struct {
 
 // UpgradeReport is what the operator needs to know after an upgrade or a check.
 type UpgradeReport struct {
-	// Warnings describe the slots that the upgrade cannot carry over.
+	// Warnings describe the slots that the upgrade cannot carry over, and include those of pg_upgrade.
 	Warnings []string
 	// Steps are the tasks that remain after the agent has started.
 	Steps []string
@@ -356,6 +356,9 @@ func (u *upgrader) runUpgrade(ctx context.Context) error {
 	u.Say("running pg_upgrade")
 	if err := u.server.Run(ctx); err != nil {
 		return err
+	}
+	for _, warning := range u.server.Warnings() { // The schema may have changed since the rehearsal.
+		u.Say("warning: " + warning)
 	}
 	u.Say(fmt.Sprintf("pg_upgrade took %.1f s", time.Since(u.stoppedAt).Seconds()))
 	return nil

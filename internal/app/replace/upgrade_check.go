@@ -48,6 +48,7 @@ func (u *upgrader) check(ctx context.Context) (report UpgradeReport, err error) 
 	rehearsal, err := u.rehearse(ctx)
 	if err == nil {
 		report.Downtime = predictDowntime(rehearsal, u.request.Copy)
+		report.Warnings = append(report.Warnings, warningsOf(rehearsal)...)
 	}
 	return report, err
 }
@@ -88,6 +89,10 @@ func (u *upgrader) rehearse(ctx context.Context) (major.Rehearsal, error) {
 		return rehearsal, fmt.Errorf("the rehearsal failed: %w", err)
 	}
 	return rehearsal, nil
+}
+
+func warningsOf(r major.Rehearsal) []string {
+	return strings.FieldsFunc(r.Warnings, func(c rune) bool { return c == '\n' })
 }
 
 // checkReplication returns the warnings about slots and subscriptions.

@@ -270,6 +270,10 @@ func (u *upgrader) plan(ctx context.Context) (plan UpgradePlan, err error) {
 	}
 	plan.From, plan.Term = u.versions.from, succession.LastTerm(u.records.History.Value).ID
 	plan.Pause, plan.Steps = record.Duration(downtimeOf(rehearsal).Round(time.Second/10)), extensionSteps(rehearsal.ExtensionUpdates)
+	for _, warning := range warningsOf(rehearsal) { // Their remedies, such as REINDEX, follow the upgrade.
+		plan.Warnings = append(plan.Warnings, warning)
+		plan.Steps = append(plan.Steps, "Review the warning of "+warning)
+	}
 	for _, name := range slices.Sorted(maps.Keys(u.nodes)) {
 		if warning := u.nodes[name].Warning; warning != "" {
 			plan.Warnings = append(plan.Warnings, warning)

@@ -47,7 +47,7 @@ var unchecked = map[string]struct{ calls, reason string }{
 	"pg/pgctl/former":              {"DeleteTablespaceVersion:1 MoveContent:1 RemoveAll:5 RemoveContent:2 Rename:2", "former.Keeper"},
 	"pg/pgctl/internal/host":       {"RemoveAll:2 RemoveContent:1 Rename:3", "file operations"},
 	"pg/pgctl/internal/swap":       {"MoveContent:4 RemoveAll:8 RemoveContent:2 Rename:8", "the directory swap of a clone; the merge of a rewound outline; Retain; the move of new WAL to its volume"},
-	"pg/pgctl/major":               {"RemoveAll:4", "the scratch, log, seed and target directories of an upgrade"},
+	"pg/pgctl/major":               {"RemoveAll:5", "the scratch, log, seed and target directories of an upgrade"},
 	"pg/pgctl/internal/walarchive": {"RemoveAll:1", "the scratch directory of one request"},
 	"pg/pgctl/internal/walstore":   {"Rename:3", "the segments of a witness that pg.Witness.KeepWAL has released"},
 }

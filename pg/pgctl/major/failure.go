@@ -12,18 +12,21 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
-// This file explains a failure of pg_upgrade.
+// This file explains the failures and warnings of pg_upgrade.
 
 // outputDirectory matches the directory in which pg_upgrade writes its logs in PostgreSQL 15 and
 // later.
 var outputDirectory = regexp.MustCompile(`/[^\s"]*pg_upgrade_output\.d/[^/\s]+/(log/)?`)
 
-// keepLogs copies the logs and reports to LogDir, because the caller deletes NewDir after a failure.
+// outputPath returns the parent of every outputDirectory.
+func (u *Upgrade) outputPath() string { return filepath.Join(u.cfg.NewDir, "pg_upgrade_output.d") }
+
+// keepLogs copies the logs and reports to LogDir, because the originals are about to be deleted.
 func (u *Upgrade) keepLogs(output string) error {
 	if err := errors.Join(u.user.RemoveAll(u.cfg.LogDir), u.user.MakeDir(u.cfg.LogDir, 0o700)); err != nil {
 		return err
 	}
-	for _, root := range []string{u.scratch, filepath.Join(u.cfg.NewDir, "pg_upgrade_output.d")} {
+	for _, root := range []string{u.scratch, u.outputPath()} {
 		err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
 			if err != nil || filepath.Ext(path) != ".log" && filepath.Ext(path) != ".txt" {
 				return err
@@ -64,6 +67,48 @@ func failureOf(output string) string {
 		return process.LastLine(strings.ReplaceAll(output, "Failure, exiting", ""))
 	}
 	return strings.Join(parts, " ")
+}
+
+// noteWarnings saves the warnings in the output of a successful pg_upgrade, and keeps its reports.
+func (u *Upgrade) noteWarnings(output string) {
+	u.warnings = warningsOf(output)
+	if len(u.warnings) == 0 || u.cfg.LogDir == "" {
+		return
+	}
+	where := " (the full report is in " + u.cfg.LogDir + " on the primary's host)"
+	if err := u.keepLogs(output); err != nil { // That is no reason to abandon the upgrade.
+		where = " (could not keep the full report: " + err.Error() + ")"
+	}
+	for i := range u.warnings {
+		u.warnings[i] += where
+	}
+}
+
+// stepResult matches the line with which pg_upgrade reports the result of a step.
+var stepResult = regexp.MustCompile(`^(.*?)\s*\b(ok|warning|notice)$`)
+
+// warningsOf returns one line for each step of pg_upgrade that ended with a warning. The line has the
+// paragraph after that step, plus the beginning of any report file that the paragraph names.
+func warningsOf(output string) (warnings []string) {
+	inWarning := false
+	for line := range strings.Lines(output) {
+		line = strings.TrimSpace(line)
+		switch step := stepResult.FindStringSubmatch(line); {
+		case step != nil:
+			inWarning = step[2] == "warning"
+			if inWarning {
+				warnings = append(warnings, "pg_upgrade: "+step[1]+":")
+			}
+		case !inWarning:
+		case line == "": // A paragraph may also start with an empty line.
+			inWarning = strings.HasSuffix(warnings[len(warnings)-1], ":")
+		case filepath.IsAbs(line):
+			warnings[len(warnings)-1] += " " + excerpt(line)
+		default:
+			warnings[len(warnings)-1] += " " + line
+		}
+	}
+	return warnings
 }
 
 var consultedLog = regexp.MustCompile(`"(/[^"]*\.log)"`)

@@ -28,6 +28,8 @@ type Rehearsal struct {
 	DataSize int64
 	// ExtensionUpdates is the expected result of Upgrade.ExtensionUpdates.
 	ExtensionUpdates string
+	// Warnings is the expected result of Upgrade.Warnings, with one warning per line.
+	Warnings string
 }
 
 // Rehearse upgrades a schema-only copy of the running server, starts the result and deletes both.
@@ -87,6 +89,7 @@ func (u *Upgrade) rehearseIn(ctx context.Context, r *rehearsal, version int, par
 		return result, err
 	}
 	result.Upgrade = time.Since(began)
+	result.Warnings = strings.Join(r.warnings, "\n")
 	if result.ExtensionUpdates, err = r.ExtensionUpdates(); err != nil {
 		return result, err
 	}

@@ -40,7 +40,7 @@ type Config struct {
 	MinWAL pg.LSN
 	// Jobs is the number of processes that pg_upgrade uses. The default is one.
 	Jobs int
-	// LogDir, if set, receives the logs and reports of a pg_upgrade that failed.
+	// LogDir, if set, receives the logs and reports of a pg_upgrade that failed or warned.
 	LogDir string
 	// Progress, if set, receives the name of each step of Rehearse, and of pg_upgrade during Run.
 	Progress func(line string)
@@ -60,6 +60,8 @@ type Upgrade struct {
 	slots       []slot                  // as of StopWrites
 	subscribers []string                // the databases whose subscriptions pg_upgrade does not carry over
 	files       map[fileID]relationFile // as of the start of Run
+
+	warnings []string // of the last successful run of pg_upgrade
 }
 
 // Server describes how a server's data was initialized, and what the server needs to start.
@@ -332,6 +334,9 @@ func (u *Upgrade) ExtensionUpdates() (string, error) {
 	return host.ReadIfExists(u.scratchPath("update_extensions.sql"))
 }
 
+// Warnings returns the warnings of pg_upgrade after Check or Run has succeeded.
+func (u *Upgrade) Warnings() []string { return slices.Clone(u.warnings) }
+
 func (u *Upgrade) run(ctx context.Context, line func(string), more ...string) error {
 	if err := u.linkInPlaceTablespaces(); err != nil {
 		return fmt.Errorf("could not prepare the tablespaces: %w", err)
@@ -341,6 +346,7 @@ func (u *Upgrade) run(ctx context.Context, line func(string), more ...string) er
 		"-U", u.of.User, "-s", u.scratch, "-j", strconv.Itoa(max(1, u.cfg.Jobs)),
 		"-o", strings.Join(u.oldOptions(), " "),
 		"-O", "-c config_file=" + u.scratchPath("new.conf"),
+		"--retain", // It would otherwise delete the reports that its warnings name.
 	}
 	if !u.cfg.Copy {
 		argv = append(argv, "--link")
@@ -348,6 +354,10 @@ func (u *Upgrade) run(ctx context.Context, line func(string), more ...string) er
 	output, err := u.execute(ctx, process.Tool{Argv: append(argv, more...), Dir: u.scratch, Line: line})
 	if failed := stopTools(ctx, u.cfg.NewDir); failed != nil {
 		return errors.Join(err, failed)
+	}
+	if err == nil {
+		u.noteWarnings(output)
+		return u.user.RemoveAll(u.outputPath()) // Replicas and backups would copy it.
 	}
 	if _, failed := errors.AsType[*process.ToolError](err); !failed {
 		return err

@@ -189,6 +189,19 @@ func TestUpgradeRefusals(t *testing.T) {
 	c.awaitSettled()
 }
 
+// TestUpgradeWarns verifies that the operator sees the warnings of a pg_upgrade that succeeds.
+func TestUpgradeWarns(t *testing.T) {
+	prove.Only(t, "procedures")
+	c := startOld(t, layout{}, 1)
+	c.sql("CREATE INDEX depends_on_unicode ON t1 (lower(note COLLATE pg_c_utf8))")
+	_, progress, err := c.Output("n2", append(upgradeCommand, "--check")...)
+	require.NoError(t, err)
+	require.Contains(t, progress, "depends_on_unicode")
+	require.Contains(t, c.Must("n2", upgradeCommand...), "depends_on_unicode")
+	require.FileExists(t, filepath.Join(c.Dir, "n1", "data.pghad", "pg_upgrade", "unicode_dependent_rels.txt"))
+	require.NoDirExists(t, filepath.Join(c.Dir, "n1", "data", "pg_upgrade_output.d"))
+}
+
 // TestUpgradeRollsBack kills pg_upgrade at several steps, and then lets it hang.
 func TestUpgradeRollsBack(t *testing.T) {
 	prove.Only(t, "procedures")
