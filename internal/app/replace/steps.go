@@ -68,6 +68,7 @@ func (o *Run) Background(ctx context.Context, cfg *config.Config) {
 		o.node.Recount(ctx)
 	})
 	tasks.Go(func() { o.archiveRetired(ctx) })
+	tasks.Go(func() { o.unregisterOldVersion(ctx, cfg) })
 	tasks.Go(func() { o.sweepStaging(ctx, cfg) })
 	replacementWatch{cfg: cfg, store: o.store, logger: o.Logger, node: o.node}.run(ctx, o.StopNode)
 	tasks.Wait()

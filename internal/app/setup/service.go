@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -42,17 +43,41 @@ func DebianService(server string) Service {
 
 // DebianServices returns Debian's services for a data directory, and the others that have the port.
 func DebianServices(dataDir, port string) (own, samePort []Service) {
-	data, _ := os.Stat(dataDir) // SameFile is false for a missing file.
 	for _, server := range debianServers(DebianConfigDir) {
 		file := filepath.Join(DebianConfigDir, server, "postgresql.conf")
-		dir, _ := pgctl.DataDirOf(file) // Such a server cannot start either.
-		if found, _ := os.Stat(dir); dir == dataDir || os.SameFile(found, data) {
+		if namesDataDir(file, dataDir) {
 			own = append(own, DebianService(server))
 		} else if lastMatch(portSetting, file, "5432") == port {
 			samePort = append(samePort, DebianService(server))
 		}
 	}
 	return own, samePort
+}
+
+// namesDataDir reports whether a configuration file is that of the server in a data directory.
+func namesDataDir(file, dataDir string) bool {
+	dir, _ := pgctl.DataDirOf(file) // Such a server cannot start either.
+	found, _ := os.Stat(dir)        // SameFile is false for a missing file.
+	data, _ := os.Stat(dataDir)
+	return dir == dataDir || os.SameFile(found, data)
+}
+
+// UnregisterOlder renames the postgresql.conf of each server in Debian's configDir that has the given data
+// directory, but an older major version. Purging the package of that version would otherwise delete the
+// directory. The package skips a server without that file, and so does pg_dropcluster.
+func UnregisterOlder(configDir, dataDir string, major int) (renamed []string, _ error) {
+	for _, server := range debianServers(configDir) {
+		file := filepath.Join(configDir, server, "postgresql.conf")
+		version, err := strconv.Atoi(filepath.Dir(server))
+		if err != nil || version >= major || !namesDataDir(file, dataDir) {
+			continue
+		}
+		if err := Rename(file, file+".before-upgrade"); err != nil {
+			return renamed, fmt.Errorf("could not rename %s: %w", file, err)
+		}
+		renamed = append(renamed, file)
+	}
+	return renamed, nil
 }
 
 // NewService returns a service that runs the given command line, for a server that has none.

@@ -169,6 +169,10 @@ func TestExistingServer(t *testing.T) {
 	o.typeLine(db1, "sudo pghad upgrade --to 18")
 	o.pgBackRest("stanza-upgrade")
 	healthy()
+	for _, n := range o.nodes { // The old package's script for a purge must keep the data.
+		o.must(n, "sh", "-ec", `DEBIAN_FRONTEND=noninteractive DPKG_MAINTSCRIPT_PACKAGE=postgresql-15 /var/lib/dpkg/info/postgresql-15.postrm purge
+			test -e "$0/PG_VERSION"`, debianData)
+	}
 	if o.primary() != db1 {
 		o.typeLine(db1, "sudo pghad switchover --to db1")
 	}
