@@ -252,9 +252,8 @@ type recoveryEnd struct {
 }
 
 var (
-	redoDone     = regexp.MustCompile(`redo done at ([0-9A-F]+/[0-9A-F]+)`)
-	restoredFile = regexp.MustCompile(`restored log file "([0-9A-F]{24})"`)
-	lastCommit   = regexp.MustCompile(`last completed transaction was at log time (.+)`)
+	redoDone   = regexp.MustCompile(`redo done at ([0-9A-F]+/[0-9A-F]+)`)
+	lastCommit = regexp.MustCompile(`last completed transaction was at log time (.+)`)
 )
 
 // lastMatch returns the first group of the last match in a log.
@@ -291,7 +290,10 @@ func (f *bootstrapper) runRecovery(ctx context.Context, backup Backup, timeline 
 			err = errors.Join(err, f.server.stop(context.WithoutCancel(ctx), pg.StopImmediate))
 		}
 	}()
-	if err := f.awaitRecovered(ctx, server, backup); err != nil {
+	stopReports := f.reportPeriodically(ctx, backup, func() string { return "replaying WAL " + relay.LastRequest() })
+	err = f.awaitRecovered(ctx, server, backup)
+	stopReports()
+	if err != nil {
 		return end, cmp.Or(relay.Err(), err)
 	}
 	end.lastRecord = lastMatch(redoDone, f.server.messages(server))
@@ -338,9 +340,6 @@ func (f *bootstrapper) runRecovery(ctx context.Context, backup Backup, timeline 
 
 // awaitRecovered waits until the server has become a primary.
 func (f *bootstrapper) awaitRecovered(ctx context.Context, server *postmaster, backup Backup) error {
-	defer f.reportPeriodically(ctx, backup, func() string {
-		return "replaying WAL " + lastMatch(restoredFile, f.server.messages(server))
-	})()
 	for {
 		if err := f.launcher.checkReady(ctx, true); err == nil {
 			return nil

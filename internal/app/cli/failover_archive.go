@@ -67,7 +67,7 @@ func (c *archiveCheck) describe(candidate string) string {
 		return fmt.Sprintf("could not be checked (%v); it may have commits that %s lacks. To avoid its timelines, the new primary skips %d timeline IDs",
 			c.err, candidate, clusterstate.TimelineGap)
 	case c.survey.Latest != 0:
-		return fmt.Sprintf("has WAL that %s lacks, on timeline %d. A restore from the archive would lose less than this failover; "+
+		return fmt.Sprintf("has more WAL than %s, on timeline %d. This failover discards it, so disaster recovery would lose less; "+
 			`see "Disaster recovery" in /usr/share/doc/pghad/docs/backup.md`, candidate, c.survey.Latest)
 	}
 	return "has no WAL that " + candidate + " lacks"

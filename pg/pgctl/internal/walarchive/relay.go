@@ -27,6 +27,7 @@ type Relay struct {
 	cancel            context.CancelFunc
 	done              chan struct{}
 	failure           atomic.Pointer[error]
+	lastRequest       atomic.Value // a string
 }
 
 // FetchFunc copies a file to a path that is relative to the data directory.
@@ -81,6 +82,7 @@ func (r *Relay) serve(ctx context.Context, fetch FetchFunc) {
 	defer close(r.done)
 	for lines := bufio.NewScanner(r.requests); lines.Scan() && lines.Text() != ""; {
 		name, destination, _ := strings.Cut(lines.Text(), " ")
+		r.lastRequest.Store(name)
 		status := 0
 		switch found, err := fetch(ctx, name, destination); {
 		case err != nil:
@@ -91,6 +93,12 @@ func (r *Relay) serve(ctx context.Context, fetch FetchFunc) {
 		}
 		_, _ = fmt.Fprintln(r.replies, status) // The pipe has room, and this process keeps it open.
 	}
+}
+
+// LastRequest returns the name of the file that the server has requested last, or "".
+func (r *Relay) LastRequest() string {
+	name, _ := r.lastRequest.Load().(string)
+	return name
 }
 
 // Err returns the error with which the relay has aborted the recovery, or nil.

@@ -31,6 +31,7 @@ func TestRelay(t *testing.T) {
 
 	require.NoError(t, request(first))
 	require.ErrorIs(t, request(absent), walarchive.ErrDeclined)
+	require.Equal(t, absent, relay.LastRequest())
 	require.NoError(t, relay.Err())
 	requireAbort(request(second))
 	require.ErrorIs(t, relay.Err(), outage)
