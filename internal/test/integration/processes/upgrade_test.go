@@ -13,7 +13,7 @@ import (
 
 // released lists the commits, oldest first, whose clusters and binaries all later versions must
 // remain compatible with.
-var released = []string{"d5be1ef", "6b01107", "65c80fde", "a6dac857", "0c4a4dee", "d38a32e7"}
+var released = []string{"d5be1ef", "6b01107", "65c80fde", "a6dac857", "0c4a4dee", "d38a32e7", "bd004cca"}
 
 // TestUpgrade performs a rolling upgrade of a cluster created by a released version while clients
 // write, and downgrades one node again. No commit may be lost, and no node may be re-cloned or
