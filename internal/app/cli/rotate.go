@@ -208,16 +208,29 @@ func (a *app) addRecordedNodes(ctx context.Context, place setup.Place, cluster *
 		return record.Cluster{}
 	}
 	cluster.Learn(records)
+	for _, name := range addMissingNodes(cluster, records) {
+		a.sayf("%s gets no bundle, because pghad store repair has declared it lost; to replace it, run pghad bundle %[1]s", name)
+	}
+	return records
+}
+
+// addMissingNodes adds the recorded nodes to the description, except for the lost ones that it returns.
+func addMissingNodes(cluster *setup.Cluster, records record.Cluster) (lost []string) {
 	for _, name := range clusterstate.Nodes(records) {
 		if _, err := cluster.Find(name); err == nil {
 			continue
 		}
-		member, _ := records.Member(name)
+		member, running := records.Member(name)
+		// A lost node that has returned or was replaced is a member of the store again, and was found above.
+		if !running && slices.ContainsFunc(records.Repairs, func(r record.Repair) bool { return slices.Contains(r.Lost, name) }) {
+			lost = append(lost, name)
+			continue
+		}
 		if host, _, err := member.Address(); err == nil {
 			cluster.Nodes = append(cluster.Nodes, setup.Node{Name: name, Address: host})
 		} else if node, err := cluster.Known(name); err == nil { // It is down and has no store member.
 			cluster.Nodes = append(cluster.Nodes, node)
 		}
 	}
-	return records
+	return lost
 }
