@@ -10,10 +10,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/replace"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -30,7 +34,7 @@ func (f *replaceFlags) add(cmd *cobra.Command, what string) {
 	flags := cmd.Flags()
 	flags.BoolVarP(&f.yes, "yes", "y", false, "do not ask for confirmation")
 	flags.BoolVar(&f.undo, "undo", false, "return to this node's data from before "+what)
-	flags.BoolVar(&f.finish, "finish", false, "delete the data from before "+what+" on every node")
+	flags.BoolVar(&f.finish, "finish", false, "delete the data from before every unfinished upgrade and restore, on every node")
 	addDuration(flags, &f.maxPause, "max-pause", replace.DefaultMaxPause, "roll back if the new data is not in place after clients have waited this long")
 	cmd.MarkFlagsMutuallyExclusive("undo", "finish")
 }
@@ -92,12 +96,17 @@ func endReplacement(ctx context.Context, a *app, flags replaceFlags, upgrade boo
 			return a.print("done; start pghad on this node first, then on the others\n")
 		})
 	}
+	return a.finishReplacement(ctx, flags)
+}
+
+// finishReplacement implements --finish.
+func (a *app) finishReplacement(ctx context.Context, flags replaceFlags) error {
 	c, o, err := a.openOperator(ctx, flags.clientFlags)
 	if err != nil {
 		return err
 	}
 	defer c.close()
-	records, err := c.records(ctx)
+	records, err := a.awaitReplacement(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -108,19 +117,86 @@ func endReplacement(ctx context.Context, a *app, flags replaceFlags, upgrade boo
 			return &outcomeError{code: ExitRefused, err: fmt.Errorf("%w; see that node's log for the cause, or add --allow-data-loss to delete the WAL", err)}
 		}
 	}
-	if g := records.Generation.Value; (g.Keeps() || flags.allowDataLoss) && !flags.yes {
-		a.sayf("Every node will delete the data that it retains from before %s (%s).", g.At, g.What)
-		if err := a.confirm(ctx, "This cannot be undone. Delete the data?"); err != nil {
-			return err
+	g := records.Generation.Value
+	if g.Keeps() || flags.allowDataLoss && g.Number > 0 {
+		a.sayf("Every node will delete the data that it retains from before:")
+		for _, line := range describeDeletion(g) {
+			a.sayf("  %s", line)
 		}
+		if !flags.yes {
+			if err := a.confirm(ctx, "This cannot be undone. Delete the data?"); err != nil {
+				return err
+			}
+		}
+	}
+	// The operator has not seen what a later replacement retains.
+	if records, err = c.records(ctx); err != nil {
+		return err
+	}
+	if now := records.Generation.Value; now.Nonce != g.Nonce {
+		return &outcomeError{code: ExitRefused, err: fmt.Errorf("the data was replaced in the meantime (%s); nothing was deleted; run the command again", now.What)}
 	}
 	if err := finish(ctx); err != nil {
 		return c.words(ctx, err)
 	}
-	if g := records.Generation.Value; g.Void != nil && !g.Keeps() {
+	if g.Void != nil && !g.Keeps() {
 		return a.print("dismissed the notice of the void data replacement\n")
 	}
 	return a.print("each node deletes its old data in the background; a node that is down does so when it starts\n")
+}
+
+// describeDeletion returns a line for each replacement whose previous data --finish deletes.
+func describeDeletion(newest record.Generation) (lines []string) {
+	for _, g := range append([]record.Generation{newest}, clusterview.UnfinishedBefore(newest)...) {
+		line := fmt.Sprintf("%s (%s)", g.At, g.What)
+		rolledBack := newest.Major < g.Major
+		if g.Cause == record.GenerationUpgraded && !rolledBack {
+			line += "; this upgrade can then no longer be rolled back"
+		}
+		lines = append(lines, line)
+	}
+	return lines
+}
+
+// awaitReplacement returns the records once a restore or undo has had time to take effect. That
+// happens some time after the agents have started, which is the step before --finish.
+func (a *app) awaitReplacement(ctx context.Context, c *client) (record.Cluster, error) {
+	embedded := c.cfg.DCS.Type == config.StoreEmbedded
+	for began, first := time.Now(), true; ; first = false {
+		records, err := c.records(ctx)
+		starting := embedded && !errors.Is(err, dcs.ErrDenied) // The store starts with the agents.
+		if err == nil {
+			starting = replacementExpected(records, embedded)
+		}
+		if !starting {
+			return records, err
+		}
+		if time.Since(began) > defaultStartTimeout {
+			if p := records.Generation.Value.Pending; err == nil && p != nil {
+				err = &outcomeError{code: ExitRefused, err: fmt.Errorf("nothing was deleted, because the cluster is waiting for: %s", clusterstate.DescribePending(*p))}
+			}
+			return records, err
+		}
+		if first {
+			a.sayf("waiting up to %s for the cluster to start", defaultStartTimeout)
+		}
+		if timectx.Pause(ctx, stepPollInterval) != nil {
+			return records, stopReason(ctx)
+		}
+	}
+}
+
+// replacementExpected reports whether a cluster may be about to start on replaced data.
+func replacementExpected(records record.Cluster, embedded bool) bool {
+	g := records.Generation.Value
+	switch {
+	case records.Leader.Held(), records.Follows():
+		return false
+	case g.Pending != nil:
+		return true
+	}
+	// The embedded store was down during the restore, so only the agent can announce it.
+	return embedded && !g.Keeps() && g.Void == nil
 }
 
 // awaitOldWAL waits a little for the running nodes to archive the WAL of their old data.
