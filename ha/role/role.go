@@ -240,11 +240,11 @@ func uninitialized(v View) Plan {
 	case v.Data == DataPresent && v.Bootstrap && v.Existing:
 		return Plan{Bootstrap, "the cluster does not exist yet, and this node may create it from its existing data"}
 	case v.Data == DataPresent && !v.Creating:
-		return Plan{Wait, "the cluster does not exist yet, but the data directory is not empty; set bootstrap: true and bootstrap_from: existing to create the cluster from that data"}
+		return Plan{Wait, "the cluster does not exist yet, but the data directory is not empty; unless another node is restoring a backup, set bootstrap: true and bootstrap_from: existing to create the cluster from that data"}
 	case v.Bootstrap || v.Creating:
 		return Plan{Bootstrap, "the cluster does not exist yet, and this node may create it"}
 	default:
-		return Plan{Wait, "the cluster does not exist yet; set bootstrap: true on the node that should create it"}
+		return Plan{Wait, "the cluster does not exist, and this node may not create it; waiting for another node to bootstrap it or to restore it from a backup"}
 	}
 }
 

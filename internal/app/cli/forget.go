@@ -36,7 +36,8 @@ pghad on every node first. With the embedded store, run forget on every node, be
 each node has its own copy of the store.
 
 The data directories are not changed. To use the data again, delete postgres.state_dir
-and create a new cluster with bootstrap_from: existing.`,
+and create a new cluster with bootstrap_from: existing. A node from pghad init also needs
+the file may-bootstrap in its new state directory.`,
 		Example: "  pghad forget",
 		Args:    cobra.NoArgs,
 		RunE:    a.command(func(cmd *cobra.Command) error { return a.runForget(cmd.Context(), flags, yes) }),
@@ -62,7 +63,7 @@ func (a *app) runForget(ctx context.Context, flags clientFlags, yes bool) error 
 	if err != nil {
 		return err
 	}
-	if c.missing(now) && !now.Config.Exists() {
+	if c.missing(now) && !now.Config.Exists() && !now.Generation.Exists() {
 		return c.missingError()
 	}
 	a.sayf("cluster %s in %s:", c.cfg.Cluster, strings.TrimSuffix(now.Keys.Prefix(), "/"))

@@ -281,7 +281,7 @@ func (a *app) createCluster(ctx context.Context, cluster setup.Cluster, options 
 		undo()
 		return err
 	}
-	if err := a.prepareNode(ctx, place, cluster.Store.Type == config.StoreEmbedded); err != nil {
+	if err := a.prepareFirstNode(ctx, place, cluster.Store.Type == config.StoreEmbedded); err != nil {
 		removeBundles()
 		undo()
 		return err
@@ -357,6 +357,25 @@ func setupError(err error) error {
 		err = fmt.Errorf("%w; run the command as root, for example with sudo", err)
 	}
 	return &outcomeError{code: code, err: err}
+}
+
+// prepareFirstNode is like prepareNode, and also allows the node to create the cluster.
+func (a *app) prepareFirstNode(ctx context.Context, place setup.Place, member bool) error {
+	cfg, err := config.Load(config.Options{File: place.File})
+	if err != nil {
+		return err
+	}
+	// The permit comes first, because the check tries initdb only on a node that may run it.
+	undo, notWritten := setup.WritePermit(cfg.Postgres.StateDir)
+	// The check has the better explanation for an unusable directory.
+	err = a.prepareNode(ctx, place, member)
+	if err == nil && notWritten != nil {
+		err = setupError(notWritten)
+	}
+	if err != nil {
+		undo()
+	}
+	return err
 }
 
 // prepareNode checks that a newly configured node can run. It is called while the node's new files

@@ -132,6 +132,10 @@ func (c *conversion) run(ctx context.Context) error {
 	} else if !ready {
 		return nil
 	}
+	// An earlier release may have configured the node.
+	if _, err := setup.WritePermit(c.journal.StateDir); err != nil {
+		return setupError(err)
+	}
 	c.journal.Failure = ""
 	if err := c.journal.Save(convert.Waiting); err != nil {
 		return err
@@ -192,6 +196,9 @@ func (c *conversion) configure(ctx context.Context, plan *convert.Plan) error {
 		return setupError(err)
 	}
 	if _, _, err := setup.New(plan.Cluster, options); err != nil {
+		return setupError(err)
+	}
+	if _, err := setup.WritePermit(j.StateDir); err != nil {
 		return setupError(err)
 	}
 	if err := c.checkNode(ctx, place, plan.Cluster.Store.Type == config.StoreEmbedded); err != nil {

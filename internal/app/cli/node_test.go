@@ -254,7 +254,7 @@ warning (node_down): node a is down; check its host and its log, and start pghad
 	require.Equal(t, result{1, `cluster      orders
 writes       Cluster not found: the store has no records under /elsewhere/orders/
 health       degraded: the loss of one host can stop writes
-leader       none: the cluster has not been created yet; start a node with bootstrap: true
+leader       none: the cluster has not been created or restored yet
 
 warning (no_writes): no leader is known to accept writes
 `, "pghad: cluster orders does not exist in namespace elsewhere; check the name\n"}, got)

@@ -145,7 +145,7 @@ func why(records record.Cluster, err error) string {
 	case records.Follows():
 		return "this is a standby cluster"
 	case !records.Initialize.Exists() && !records.Quorum.Exists():
-		return "the cluster has not been created yet; start a node with bootstrap: true"
+		return "the cluster has not been created or restored yet"
 	}
 	return err.Error()
 }

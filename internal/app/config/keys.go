@@ -122,7 +122,7 @@ func identityKeys() []Key {
 		},
 		{
 			Name: "bootstrap", scope: local, witness: rejected, Default: "false", field: func(c *Config) any { return &c.Bootstrap },
-			Doc: "allows this node to create the cluster if it does not exist in the store; set it on one node only",
+			Doc: "allows this node to create the cluster if it does not exist in the store; set it on one node only; on a node from pghad init, it works only once",
 		},
 	}
 }

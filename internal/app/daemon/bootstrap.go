@@ -3,10 +3,15 @@ package daemon
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"strings"
 
+	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/replace"
+	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -33,6 +38,30 @@ func (f bootstrapController) Init(ctx context.Context) error {
 		return f.Adopt(ctx, adoptionConfig(f.cfg))
 	}
 	return f.Controller.Init(ctx)
+}
+
+// revokePermit deletes the node's permit to create the cluster as soon as the cluster exists,
+// whichever node has created it.
+func revokePermit(ctx context.Context, cfg *config.Config, store dcs.Store, logger *slog.Logger) {
+	permits := setup.Permits(cfg)
+	if len(permits) == 0 {
+		return
+	}
+	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
+	if err != nil {
+		return // The names were validated at startup.
+	}
+	for update := range store.Watch(ctx, keys.Initialize()) {
+		if update.Err != nil || !record.Parse(keys, update.KVs).Initialize.Exists() {
+			continue
+		}
+		for _, permit := range permits {
+			if err := durable.Remove(permit); err != nil {
+				logger.WarnContext(ctx, "could not delete the permit to create the cluster", "error", err)
+			}
+		}
+		return
+	}
 }
 
 func adoptionConfig(cfg *config.Config) pgctl.Existing {

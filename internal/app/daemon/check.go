@@ -48,7 +48,7 @@ func Check(ctx context.Context, cfg *config.Config, logger *slog.Logger) ([]conf
 	if err := checkBootstrap(cfg, at, seen, logger); err != nil {
 		return nil, err
 	}
-	warnings = slices.Concat(warnings, seen.warnings, bootstrapWarnings(cfg, seen, debianConfigurations), guardWarnings(cfg), watchdogWarnings(cfg, watchdogClass), passwordFileWarnings(cfg), apiWarnings(ctx, cfg, at.host),
+	warnings = slices.Concat(warnings, seen.warnings, permitWarnings(cfg, seen), bootstrapWarnings(cfg, seen, debianConfigurations), guardWarnings(cfg), watchdogWarnings(cfg, watchdogClass), passwordFileWarnings(cfg), apiWarnings(ctx, cfg, at.host),
 		certificateWarnings(cfg, serverCertificate(cfg, at, seen.binDir, logger)), privilegeWarnings(cfg, controllerConfig(cfg, at, seen.binDir, logger), seen.witness))
 	warnings = append(warnings, adoptionWarnings(cfg, at, seen)...)
 	if running, is := errors.AsType[*config.Error](checkStopped(cfg)); is { // The operator stops it after the check.

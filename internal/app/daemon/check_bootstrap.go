@@ -13,13 +13,15 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // willAdopt reports whether the node has yet to create its cluster from an existing server.
 func willAdopt(cfg *config.Config) bool {
-	return cfg.Bootstrap && cfg.BootstrapFrom == config.FromExisting && !local.HasState(cfg)
+	return setup.MayBootstrap(cfg) && cfg.BootstrapFrom == config.FromExisting && !local.HasState(cfg)
 }
 
 // checkExisting verifies that the configuration of the server to adopt is readable.
@@ -50,7 +52,7 @@ func checkStopped(cfg *config.Config) error {
 // checkBootstrap verifies that a bootstrap node can create its cluster: the data directory must
 // match bootstrap_from, and initdb must accept its arguments.
 func checkBootstrap(cfg *config.Config, at address, seen storeView, logger *slog.Logger) error {
-	if !cfg.Bootstrap || seen.created || local.HasState(cfg) {
+	if !setup.MayBootstrap(cfg) || seen.created || local.HasState(cfg) {
 		return nil
 	}
 	const key = "bootstrap_from"
@@ -62,7 +64,7 @@ func checkBootstrap(cfg *config.Config, at address, seen storeView, logger *slog
 			"set bootstrap_from: existing to create the cluster from that data, or choose another postgres.data_dir", dir, cfg.Cluster))
 	case !hasData && cfg.BootstrapFrom == config.FromExisting && errors.Is(err, os.ErrNotExist):
 		return cfg.Problem(key, fmt.Sprintf("existing requires PostgreSQL data, but there is none in %s; "+
-			"set postgres.data_dir to the server's data directory, or set bootstrap_from: initdb", dir))
+			"set postgres.data_dir to the server's data directory; if the cluster has lost its data, set bootstrap: false and "+recoveryHint, dir))
 	case hasData && cfg.BootstrapFrom == config.FromExisting && cfg.Existing.Patroni == "":
 		check := pgctl.CheckExisting
 		if runs, _ := serverRunning(cfg); runs { // Only pghad check gets here, before the downtime.
@@ -79,11 +81,25 @@ func checkBootstrap(cfg *config.Config, at address, seen storeView, logger *slog
 	return nil
 }
 
+const recoveryHint = `see "Disaster recovery" in /usr/share/doc/pghad/docs/backup.md`
+
+// permitWarnings explains why a node with "bootstrap: true" will not create a cluster that is missing
+// or may be missing.
+func permitWarnings(cfg *config.Config, seen storeView) []config.Problem {
+	isMember := member.NodeState(cfg).SystemID != ""
+	if !cfg.Bootstrap || setup.MayBootstrap(cfg) || seen.created || isMember {
+		return nil
+	}
+	return []config.Problem{cfg.Remark("bootstrap", fmt.Sprintf("has no effect, because the files from pghad init create a cluster only once; this node waits until cluster %s exists; "+
+		"if the cluster has lost its data, %s; only for a new cluster, create the file %s as PostgreSQL's user and restart pghad",
+		cfg.Cluster, recoveryHint, setup.PermitFile(cfg.Postgres.StateDir)))}
+}
+
 // bootstrapWarnings warns if adopting an existing server would lose its settings. Debian and Ubuntu
 // keep postgresql.conf outside the data directory.
 func bootstrapWarnings(cfg *config.Config, seen storeView, configurations string) []config.Problem {
 	dir := cfg.Postgres.DataDir
-	if !cfg.Bootstrap || cfg.BootstrapFrom != config.FromExisting || cfg.Existing.ConfigFile != "" || seen.created || local.HasState(cfg) {
+	if !setup.MayBootstrap(cfg) || cfg.BootstrapFrom != config.FromExisting || cfg.Existing.ConfigFile != "" || seen.created || local.HasState(cfg) {
 		return nil
 	}
 	if _, err := os.Stat(filepath.Join(dir, "postgresql.conf")); !errors.Is(err, os.ErrNotExist) {

@@ -13,6 +13,8 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/app/succession"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -65,7 +67,7 @@ func checkViability(ctx context.Context, cfg *config.Config, at address, seen st
 // PostgreSQL to run.
 func checkFreeSpace(cfg *config.Config, seen storeView) error {
 	needed := uint64(minFreeToRun)
-	if cfg.Bootstrap && !seen.created && !holdsData(cfg) {
+	if setup.MayBootstrap(cfg) && !seen.created && !holdsData(cfg) {
 		needed = minFreeToInit
 	}
 	for _, place := range []struct{ key, dir string }{{"postgres.data_dir", cfg.Postgres.DataDir}, {"postgres.state_dir", cfg.Postgres.StateDir}} {
@@ -91,21 +93,24 @@ func checkFreeSpace(cfg *config.Config, seen storeView) error {
 // this node is not allowed to bootstrap one. A standby's data directory is accepted, because the
 // node may be waiting for pghad to adopt its primary.
 func checkOrphan(cfg *config.Config, seen storeView) (warnings []config.Problem, err error) {
-	if seen.err != nil || seen.created || cfg.Bootstrap {
+	if seen.err != nil || seen.created || cfg.Bootstrap { // See also permitWarnings.
 		return nil, nil //nolint:nilerr // the caller reports an unavailable store
+	}
+	if succession.InProgress(cfg) { // The restored data will create the cluster.
+		return nil, nil
 	}
 	_, err = os.Stat(filepath.Join(cfg.Postgres.DataDir, "standby.signal"))
 	if holdsData(cfg) && errors.Is(err, os.ErrNotExist) && !local.HasState(cfg) {
 		return nil, cfg.Problem("bootstrap_from", fmt.Sprintf("%s contains PostgreSQL data, but cluster %s does not exist, so this node would wait indefinitely; "+
 			"set bootstrap: true and bootstrap_from: existing to create the cluster from that data, or empty the directory to clone another node", cfg.Postgres.DataDir, cfg.Cluster))
 	}
-	return []config.Problem{cfg.Remark("bootstrap", "cluster "+cfg.Cluster+" does not exist yet; this node will wait until the node with bootstrap: true has created it")}, nil
+	return []config.Problem{cfg.Remark("bootstrap", "cluster "+cfg.Cluster+" does not exist yet; this node will wait until another node has created or restored it")}, nil
 }
 
 // joinWarnings warns if a new bootstrap node would join an existing cluster instead of creating
 // one. The cause may be an unrelated cluster with the same name.
 func joinWarnings(cfg *config.Config, seen storeView) []config.Problem {
-	if !seen.created || !cfg.Bootstrap || local.HasState(cfg) {
+	if !seen.created || !setup.MayBootstrap(cfg) || local.HasState(cfg) {
 		return nil
 	}
 	led, ignored := "", "bootstrap"

@@ -24,6 +24,7 @@ import (
 	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/app/replace"
+	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/app/succession"
 	"github.com/pghad/pghad/internal/durable"
@@ -173,7 +174,7 @@ func (a *agent) runOnce(ctx context.Context, base *config.Config, run *replace.R
 			warnings = append(warnings, cfg.Remark("postgres.replication.sslmode", config.InKeys(err.Error())))
 		}
 	}
-	for _, warning := range slices.Concat(warnings, seen.warnings, bootstrapWarnings(cfg, seen, debianConfigurations), adoptionWarnings(cfg, at, seen), guardWarnings(cfg), watchdogWarnings(cfg, watchdogClass), passwordFileWarnings(cfg), joinWarnings(cfg, seen), apiWarnings(ctx, cfg, at.host)) {
+	for _, warning := range slices.Concat(warnings, seen.warnings, permitWarnings(cfg, seen), bootstrapWarnings(cfg, seen, debianConfigurations), adoptionWarnings(cfg, at, seen), guardWarnings(cfg), watchdogWarnings(cfg, watchdogClass), passwordFileWarnings(cfg), joinWarnings(cfg, seen), apiWarnings(ctx, cfg, at.host)) {
 		logger.WarnContext(ctx, "configuration warning", "remark", warning.String())
 	}
 	var peerAPI *peerAPI
@@ -244,7 +245,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	parts.AfterDrain, parts.Warmth = run.AfterDrain, warmer.Percent
 	parts.CodedWarnings = func() []pg.Warning { return append(warnings.current(), run.Warnings()...) }
 	parts.Events = opts.Extensions.events(changes.notifyRecord, peerAPI.publishStatus)
-	parts.Effects = start.grace.DelayElections(systemd.effects())
+	parts.Effects = start.grace.DelayElections(run.YieldBootstrap(ctx, cfg, start.grace, systemd.effects()))
 	parts.Policy = opts.Extensions.policy(run.Policy(ctx, cfg))
 	node, collector, err := metrics.NewNode(parts)
 	if err == nil {
@@ -291,6 +292,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 		func(ctx context.Context) { loopbacks.run(ctx, node, run.StopNode) },
 		func(ctx context.Context) { run.Background(ctx, cfg) },
 		func(ctx context.Context) { watch.run(ctx, node, &addressBook{cfg: cfg}) },
+		func(ctx context.Context) { revokePermit(ctx, cfg, store, logger) },
 		warnings.run,
 		cluster.run,
 		warmer.Run,
@@ -320,7 +322,7 @@ func (a *agent) nodeConfig(cfg *config.Config, peerAPI *peerAPI) ha.NodeConfig {
 		Place:           local.Place(cfg),
 		Timing:          cfg.Timing.HA(),
 		Mode:            quorum.Mode(cfg.Mode),
-		Bootstrap:       cfg.Bootstrap,
+		Bootstrap:       setup.MayBootstrap(cfg),
 		Existing:        cfg.BootstrapFrom == config.FromExisting,
 		Standby:         cfg.BootstrapFrom == config.FromStandby,
 		Version:         a.Version,

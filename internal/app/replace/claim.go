@@ -3,6 +3,7 @@ package replace
 import (
 	"context"
 	"log/slog"
+	"strings"
 	"time"
 
 	"github.com/pghad/pghad/dcs"
@@ -10,6 +11,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/succession"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -27,10 +29,10 @@ func claimKey(keys record.Keys) string { return keys.Generation() + "/claim" }
 // claim: the cluster may be accepting commits, so the replacement must become void instead.
 func hasLivePrimary(status ha.NodeStatus) bool { return status.Term != 0 || status.Server.Streams() }
 
-// ClaimGrace delays the first election after the embedded store has regained its majority. All
-// agents reach the store at about the same time, and the vote of the last primary decides an
-// election by itself. Without the delay, that election could make a restore void before the
-// restored node has had a chance to take the claim.
+// ClaimGrace delays the first election or bootstrap after the embedded store has become available.
+// All agents reach the store at about the same time, and the vote of the last primary decides an
+// election by itself. Without the delay, either could make a restore void before the restored node
+// has had a chance to take the claim.
 type ClaimGrace struct {
 	period time.Duration
 	over   chan struct{}
@@ -73,16 +75,21 @@ func (g *ClaimGrace) Stop() {
 	<-g.over
 }
 
+// wait blocks until the grace period is over, but for no longer than its length.
+func (g *ClaimGrace) wait() {
+	select {
+	case <-g.over:
+	case <-time.After(g.period):
+	}
+}
+
 // DelayElections returns hooks that also block the start of an election during the grace period. If
 // the claim is taken in the meantime, the node is stopped, which cancels the election.
 func (g *ClaimGrace) DelayElections(effects ha.Effects) ha.Effects {
 	before := effects.Before
 	effects.Before = func(name string) {
 		if name == "election/open" {
-			select {
-			case <-g.over:
-			case <-time.After(g.period):
-			}
+			g.wait()
 		}
 		before(name)
 	}
@@ -106,16 +113,51 @@ func claimHolder(ctx context.Context, cfg *config.Config, store dcs.Store) strin
 	return ""
 }
 
-// awaitClaimRelease blocks while another node holds the claim lock.
+// restoringNode returns the node whose restore this node must wait for, or an empty string. That is
+// the holder of the claim or, in a store without a cluster, the node that has announced a restore. The
+// announcement outlasts the command, even one that has failed: it shows that the cluster has data
+// elsewhere, so no node may create an empty one.
+func restoringNode(ctx context.Context, cfg *config.Config, store dcs.Store) string {
+	if node := claimHolder(ctx, cfg, store); node != "" {
+		return node
+	}
+	now, err := local.ReadRecords(ctx, cfg, store)
+	pending := now.Generation.Value.Pending
+	if err != nil || now.Initialize.Exists() || pending == nil {
+		return ""
+	}
+	return pending.Node
+}
+
+// YieldBootstrap returns hooks that stop the node instead of letting it create the cluster while a
+// restore is pending. A hand-written configuration cannot tell a disaster from the first start, so
+// only the store can.
+func (o *Run) YieldBootstrap(ctx context.Context, cfg *config.Config, grace *ClaimGrace, effects ha.Effects) ha.Effects {
+	before := effects.Before
+	effects.Before = func(name string) {
+		if name == "bootstrap/init" && cfg.BootstrapFrom != config.FromExisting { // Clients wait for an adoption.
+			grace.wait()
+		}
+		creates := strings.HasPrefix(name, "bootstrap/") || name == "standby/found"
+		if creates && restoringNode(ctx, cfg, o.store) != "" {
+			o.StopNode(ErrReplaced) // cancels the context of the effect
+		}
+		before(name)
+	}
+	return effects
+}
+
+// awaitClaimRelease blocks while restoringNode names a node, unless a restore starts on this node.
 func awaitClaimRelease(ctx context.Context, cfg *config.Config, store dcs.Store, logger *slog.Logger) {
-	node := claimHolder(ctx, cfg, store)
+	node := restoringNode(ctx, cfg, store)
 	if node == "" {
 		return
 	}
-	logger.InfoContext(ctx, "waiting for the restored data of another node to take effect", "node", node)
+	logger.InfoContext(ctx, "waiting for restored data to take effect", "node", node,
+		"hint", "start pghad on that node; if its restore has failed, stop pghad on every node and repeat the restore")
 	local.NotifyWaiting(ctx, logger, "waiting for the restored data of "+node+" to take effect")
 	defer local.FeedWatchdog(ctx, logger)()
-	for node != "" && timectx.Pause(ctx, recordPollInterval) == nil {
-		node = claimHolder(ctx, cfg, store)
+	for node != "" && !succession.InProgress(cfg) && timectx.Pause(ctx, recordPollInterval) == nil {
+		node = restoringNode(ctx, cfg, store)
 	}
 }

@@ -153,8 +153,8 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, opti
 }
 
 // requireStopped returns an error if an agent is known to be running, or if the records belong to
-// another cluster or are stale. It returns nil records if there are none to check: the embedded
-// store stops with the agents, and a disaster may have destroyed the store. That is safe because
+// another cluster or are stale. It returns nil records if the embedded store is unavailable, because
+// it stops with the agents, and accepts a store that a disaster has emptied. That is safe because
 // the agent checks the records before the new data takes effect, and until then the old data is
 // only renamed.
 //
@@ -180,7 +180,7 @@ func (r *replacer) requireStopped(ctx context.Context, work succession.Work) (_ 
 	case len(running) > 0 || now.Leader.Held():
 		return nil, last, refused(what, "pghad is running on "+cmp.Or(strings.Join(running, ", "), now.Leader.Holder)+"; "+stopRemedy)
 	case r.node.MayCreate(now, work):
-		return nil, last, nil
+		return &now, last, nil
 	case now.Quorum.Value.Version == 0:
 		return nil, last, refused(what, "the store has no cluster "+r.cfg.Cluster+"; if the store was lost, move the state directory away on every node and retry")
 	case now.Maintenance.On():
@@ -248,10 +248,11 @@ func primaryNotStopped(primary string, members []string, running map[string]bool
 	return ""
 }
 
-// describeScope tells the operator which commits a restore or undo may discard.
+// describeScope tells the operator what a restore or undo may discard, or cannot bring back.
 func describeScope(last record.Term) string {
 	if last.ID == 0 {
-		return "This node has no records of the cluster, so the operation takes effect only if the store is empty."
+		return "This node has no records of the cluster, so the operation takes effect only if the store is empty. " +
+			"An empty store has lost the cluster-wide configuration: afterward, apply your saved copy with sudo pghad edit-config --replace FILE."
 	}
 	return fmt.Sprintf("The last primary that this node knows of is %s (term %d). The operation is void if the cluster has a later term when pghad starts here.", last.Primary, last.ID)
 }
@@ -272,15 +273,18 @@ func (r *replacer) replace(ctx context.Context, work succession.Work) error {
 	if work, err = r.node.Prepare(work); err != nil {
 		return err
 	}
-	if now == nil {
+	if now == nil || r.node.MayCreate(*now, work) {
 		err = r.node.StartWithoutStore(work)
-	} else if err = r.node.Start(*now, work); err == nil {
-		if err := announce(ctx, r.cfg, r.store, work.Replacement.What, r.By, r.Logger); err != nil {
-			r.Say("warning: pghad list will not show this operation: " + err.Error())
-		}
+	} else {
+		err = r.node.Start(*now, work)
 	}
 	if err != nil {
 		return err
+	}
+	if now != nil { // In an empty store, the announcement also prevents a bootstrap; see restoringNode.
+		if err := announce(ctx, r.cfg, r.store, work.Replacement.What, r.By, r.Logger); err != nil {
+			r.Say("warning: could not announce this operation in the store, so start pghad on this node first: " + err.Error())
+		}
 	}
 	return r.proceed(ctx, work)
 }

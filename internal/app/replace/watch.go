@@ -118,7 +118,9 @@ func (w replacementWatch) update(ctx context.Context) (safeguard.Step, error) {
 		return safeguard.Step{}, err
 	}
 	defer node.Close()
-	if p := now.Generation.Value.Pending; p != nil && p.Node == w.cfg.Node && !succession.InProgress(w.cfg) {
+	p := now.Generation.Value.Pending
+	abandoned := p != nil && p.Node == w.cfg.Node && !succession.InProgress(w.cfg)
+	if abandoned && now.Initialize.Exists() { // Without a cluster, the notice prevents a bootstrap.
 		if err := announce(ctx, w.cfg, w.store, "", "", w.logger); err != nil {
 			return safeguard.Step{}, fmt.Errorf("could not remove the notice of an abandoned data replacement: %w", err)
 		}

@@ -26,11 +26,14 @@ const clockSkew = time.Hour
 // authority is the CA that signs the certificates of a cluster's nodes.
 type authority struct{ certs.Pair }
 
+// authorityName returns the common name of a cluster's CA. It must not change; see createdByInit.
+func authorityName(cluster string) string { return "cluster " + cluster }
+
 // newAuthority creates a CA. For the predecessors, see certs.Predecessors.
 func newAuthority(cluster string, now time.Time, predecessors ...string) (authority, error) {
 	pair, err := certs.Pair{}.Issue(&x509.Certificate{
 		// The subject is unique, because a TLS server identifies the CAs that it trusts by subject.
-		Subject:   pkix.Name{Organization: []string{certs.Organization}, OrganizationalUnit: predecessors, CommonName: "cluster " + cluster, SerialNumber: certs.SerialPrefix + rand.Text()},
+		Subject:   pkix.Name{Organization: []string{certs.Organization}, OrganizationalUnit: predecessors, CommonName: authorityName(cluster), SerialNumber: certs.SerialPrefix + rand.Text()},
 		NotBefore: now.Add(-clockSkew), NotAfter: now.AddDate(authorityYears, 0, 0),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	})

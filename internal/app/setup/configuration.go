@@ -29,7 +29,7 @@ witness:
   enabled: true # this node stores only WAL and runs no PostgreSQL server
 {{- end}}
 {{- if .Bootstrap}}
-bootstrap: true # this node creates the cluster{{if not .Existing.Listen}} and the application database{{end}}
+bootstrap: true # this node creates the cluster{{if not .Existing.Listen}} and the application database{{end}}, but only once
 {{- end}}
 
 dcs:

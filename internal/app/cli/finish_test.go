@@ -1,0 +1,44 @@
+package cli_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/test/testbed"
+)
+
+func TestFinish(t *testing.T) {
+	t.Parallel()
+	server := testbed.StartEtcd(t)
+	restored := record.Generation{Format: record.Format, Number: 3, Nonce: "3", Cause: record.GenerationRestored, What: "third"}
+
+	t.Run("names all unfinished replacements", func(t *testing.T) {
+		t.Parallel()
+		s := newFakeCluster(t, server, "finishall")
+		g := restored
+		g.Previous = &record.Generation{Number: 2, Cause: record.GenerationUpgraded, What: "second"}
+		g.Previous.Previous = &record.Generation{Number: 1, Cause: record.GenerationRestored, What: "first", Finished: "2026-05-04T02:00:00Z"}
+		s.Put(map[string]any{s.keys.Generation(): g})
+		got := s.run(t.Context(), "restore", "--finish", "--yes")
+		require.Equal(t, 0, got.code, got.err)
+		require.Contains(t, got.err, "(third)")
+		require.Contains(t, got.err, "(second)")
+		require.NotContains(t, got.err, "(first)")
+		require.False(t, s.Records().Generation.Value.Keeps())
+	})
+	t.Run("an announcement in an empty store can be forgotten", func(t *testing.T) {
+		t.Parallel()
+		keys, err := record.NewKeys("service", "announced")
+		require.NoError(t, err)
+		s := newFakeCluster(t, server, "other")
+		s.Put(map[string]any{keys.Generation(): record.Generation{Format: record.Format, Pending: &record.PendingReplacement{Node: "b"}}})
+		got := pghad(t.Context(), "forget", "--yes", "--dcs-endpoints", s.address, "--cluster", "announced")
+		require.Equal(t, 0, got.code, got.err)
+		left, err := ha.ReadRecords(t.Context(), s.store, keys)
+		require.NoError(t, err)
+		require.False(t, left.Generation.Exists())
+	})
+}
