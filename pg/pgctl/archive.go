@@ -68,16 +68,19 @@ func (a *archiver) noteUnarchived(segment uint64, flushed pg.LSN) pg.LSN {
 // run. The file contains either archiveOpen or the Unix time at which the permission expires.
 func (a *archiver) archivePermit() string { return a.statePath("archive.permit") }
 
-// archiveCommand returns the archive_command, which checks the permit and then runs the user's
-// command. Literal percent signs are doubled, as archive_command requires. It returns "" if
-// archiving is disabled.
+// archiveCommand returns the archive_command, which checks the working directory and the permit, and
+// then runs the user's command. Literal percent signs are doubled, as archive_command requires. It
+// returns "" if archiving is disabled.
 func (a *archiver) archiveCommand() string {
 	if a.archiving.Load().Command == "" {
 		return ""
 	}
-	permit := strings.ReplaceAll("'"+a.archivePermit()+"'", "%", "%%")
-	return fmt.Sprintf(`p=$(cat %s 2>/dev/null) && { [ "$p" = %s ] || [ "$p" -gt "$(date +%%%%s)" ]; } || exit %d`+"\n%s",
-		permit, archiveOpen, notPermitted, a.archiving.Load().Command)
+	escape := strings.NewReplacer("%", "%%", "'", `'\''`)
+	dataDir, permit := "'"+escape.Replace(a.cfg.DataDir)+"'", "'"+escape.Replace(a.archivePermit())+"'"
+	// A copy of the data inherits this command, and finds the primary's permit on the same host. The
+	// test -ef compares inodes, so the path may contain symbolic links.
+	return fmt.Sprintf(`[ . -ef %s ] && p=$(cat %s 2>/dev/null) && { [ "$p" = %s ] || [ "$p" -gt "$(date +%%%%s)" ]; } || exit %d`+"\n%s",
+		dataDir, permit, archiveOpen, notPermitted, a.archiving.Load().Command)
 }
 
 // permitPrimary writes the permit file that enables archiving, unless the server is a standby or is

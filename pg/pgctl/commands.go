@@ -9,7 +9,8 @@ import (
 // unit. Each is a program and its arguments, and runs as this process's user.
 //
 // The service must start the server on Config.DataDir as Config.User, using either the
-// postgresql.conf in that directory or a file that includes it on its last line. The service must
+// postgresql.conf in that directory or a file that includes it on its last line. It must name the
+// directory itself, with -D, PGDATA or a data_directory in that other file. The service must
 // never start the server on its own, neither at boot nor after an exit (Restart=no). An immediate
 // shutdown signals the processes directly and runs no command.
 type Commands struct {

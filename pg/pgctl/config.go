@@ -409,6 +409,7 @@ func (cfg *Config) files(archiveCommand string) conf.Config {
 		DataDir: cfg.DataDir, SocketDir: cfg.SocketDir, ListenHost: cfg.ListenHost, Port: cfg.Port, Name: cfg.Name, Version: cfg.version,
 		User: cfg.account, Superuser: cfg.Superuser, MonitorUser: cfg.MonitorUser, ReplicationUser: cfg.ReplicationUser, WitnessUser: cfg.WitnessUser,
 		Database: cfg.Database, Passfile: cfg.passfile(), TLS: cfg.tls(), RequireTLS: cfg.RequireSSL, Ident: cfg.Ident, ArchiveCommand: archiveCommand, ArchiveTimeout: cfg.Archive.Timeout,
+		Service:        cfg.Commands != nil,
 		ConnectTimeout: cfg.ConnectTimeout, StreamTimeout: cfg.StreamTimeout, Logger: cfg.Logger,
 		ExtraSocketDirs: cfg.ExtraSocketDirs, Defaults: cfg.Defaults,
 	}

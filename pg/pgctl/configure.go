@@ -136,14 +136,14 @@ func (c *configuration) rejected(ctx context.Context) error {
 	return &pg.FaultError{Kind: pg.ErrParameter, Path: rows[0][0], Err: errors.New(rows[0][1]), Remedy: "correct the setting in that file or in Config.Parameters"}
 }
 
-// showsRevision returns nil if a new session shows the wanted revision, and the upstream and
-// synchronous settings have the values that were written.
+// showsRevision returns nil if a new session shows the wanted revision, the upstream and
+// synchronous settings have the values that were written, and the server uses the managed pg_hba.conf.
 func (c *configuration) showsRevision(ctx context.Context, want conf.State) error {
 	return c.sessions.withProbe(ctx, "check settings", func(p *probe) error {
 		if p.shown != want.Shown() {
 			return fmt.Errorf("a new session shows configuration revision %q instead of %d", p.shown, want.Revision)
 		}
-		row, err := p.Row(ctx, "SELECT current_setting('primary_conninfo'), current_setting('synchronous_standby_names')")
+		row, err := p.Row(ctx, "SELECT current_setting('primary_conninfo'), current_setting('synchronous_standby_names'), current_setting('hba_file')")
 		switch {
 		case err != nil:
 			return err
@@ -151,6 +151,8 @@ func (c *configuration) showsRevision(ctx context.Context, want conf.State) erro
 			return errors.New("a new session shows a different primary_conninfo than was written")
 		case row[1] != want.Sync:
 			return fmt.Errorf("a new session shows synchronous_standby_names %q instead of %q", row[1], want.Sync)
+		case !c.files.IsHBAFile(row[2]): // Client access could not be closed.
+			return fmt.Errorf("the server was started with the access rules in %s instead of %s; stop it, so that it is started with the managed rules", row[2], c.dataPath(conf.HBAFile))
 		}
 		c.settings.confirm(p.shown)
 		return nil

@@ -45,6 +45,10 @@
 // managed settings, including synchronous_standby_names. A copy of the data directory does not
 // start without pghad.conf.
 //
+// The files do not name the data directory, so a server on a copy never opens the node's data. The
+// controller comments out a data_directory in postgresql.conf, and sets a file location only to
+// override an included file or a service. The archive command refuses to run in any other directory.
+//
 // ALTER SYSTEM would take precedence over both files, so every write removes managed parameters and
 // unsafe values (such as fsync = off) from postgresql.auto.conf. If a managed setting is overridden
 // while the server is running, Status reports and logs that, and restores the setting.

@@ -241,7 +241,7 @@ func (l *launcher) launch(ctx context.Context, edit func(*conf.State), warrant p
 		return err
 	}
 	l.log.Info("started PostgreSQL", "pid", server.pid, "standby", warrant == nil)
-	defer l.server.forgetModuleOptions()
+	defer l.server.forgetStartOptions()
 	return l.awaitReady(ctx, server, warrant)
 }
 

@@ -103,13 +103,17 @@ func (p *server) tryModule(ctx context.Context, dir, path string) error {
 
 var preloadOption = regexp.MustCompile(` "--shared_preload_libraries=.*`)
 
-// forgetModuleOptions removes the result of moduleOptions from postmaster.opts. pg_ctl restart would
-// otherwise ignore changes to the user's libraries, and fail once the module is removed.
-func (p *server) forgetModuleOptions() {
+// forgetStartOptions removes the options from postmaster.opts that pg_ctl restart must not repeat.
+// With the result of moduleOptions, it would ignore changes to the user's libraries, and fail once the
+// module is removed. With -D, a restart of a copy of the data would start this data directory.
+func (p *server) forgetStartOptions() {
 	path := p.dataPath("postmaster.opts")
-	if text, _ := host.ReadIfExists(path); preloadOption.MatchString(text) { // PostgreSQL itself never reads the file.
-		if err := os.WriteFile(path, []byte(preloadOption.ReplaceAllString(text, "")), 0o600); err != nil {
-			p.log.Warn("could not update postmaster.opts", "error", err.Error())
-		}
+	text, _ := host.ReadIfExists(path) // PostgreSQL itself never reads the file.
+	kept := strings.Replace(preloadOption.ReplaceAllString(text, ""), ` "-D" "`+p.cfg.DataDir+`"`, "", 1)
+	if kept == text {
+		return
+	}
+	if err := os.WriteFile(path, []byte(kept), 0o600); err != nil {
+		p.log.Warn("could not update postmaster.opts", "error", err.Error())
 	}
 }

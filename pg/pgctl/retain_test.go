@@ -43,7 +43,7 @@ func (n *node) dumpSavedWAL(dir string) string {
 	return string(out)
 }
 
-// queryRetained starts a server on a retained directory as docs/discarded-data.md describes, and
+// queryRetained starts a server on a retained directory with no option but the port, and
 // returns the result of a query. It checks that the server does not depend on the node.
 func (n *node) queryRetained(dir, query string) string {
 	n.tb.Helper()

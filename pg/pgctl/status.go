@@ -225,7 +225,8 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 	status.Senders = row.Senders.sorted()
 	status.Slots, status.SlotsFrom = slices.Sorted(maps.Keys(row.Slots)), row.Slots
 	status.Logical = row.Logical.status()
-	status.Pending = slices.Clone(row.Settings.Pending)
+	// A service's file may spell the path differently than the running server, but no restart moves the data.
+	status.Pending = slices.DeleteFunc(slices.Clone(row.Settings.Pending), func(name string) bool { return name == "data_directory" })
 	status.Overridden = slices.Concat(row.Settings.Overridden, o.config.files.Altered())
 	slices.Sort(status.Overridden)
 	status.Overridden = slices.Compact(status.Overridden)

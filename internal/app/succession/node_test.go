@@ -367,7 +367,8 @@ func TestVoid(t *testing.T) {
 	}
 	settings, err := os.ReadFile(filepath.Join(work.Void.Dir, "pghad.conf"))
 	require.NoError(t, err)
-	require.Contains(t, string(settings), "data_directory = '"+work.Void.Dir+"'", "a server on the restored data must not open the node's data")
+	require.NotContains(t, string(settings), "\ndata_directory", "a server on the restored data must not open the node's data")
+	require.Contains(t, string(settings), "port = '55432'")
 	kept, err := n.Former()
 	require.NoError(t, err)
 	require.Empty(t, kept, "--undo must not return to the void data")

@@ -163,8 +163,23 @@ func (k *Keeper) setAside(d Data, archiveUpTo pg.LSN) error {
 	if err := errors.Join(errLinks, k.disown(), k.user.MakeDir(n.Sites[len(n.Sites)-1].Dir, 0o700)); err != nil {
 		return err
 	}
+	if err := k.detach(n.Data); err != nil {
+		return err
+	}
 	n.Phase = kept
 	return k.moveState(d.Number).Write(n)
+}
+
+// detach keeps a server that is started on retained data from affecting the node.
+func (k *Keeper) detach(d Data) error {
+	change := conf.Detach
+	if d.Shared {
+		change = conf.ForbidStart
+	}
+	if err := change(k.user, d.Dir); err != nil {
+		return fmt.Errorf("could not change the settings in %s: %w", d.Dir, err)
+	}
+	return nil
 }
 
 // relink points the links of data that was moved to dir at the locations of their content.
@@ -340,6 +355,9 @@ func (k *Keeper) MarkShared(number uint64) error {
 		return errors.Join(err, ErrNone)
 	}
 	n.Shared = true
+	if err := k.detach(n.Data); err != nil {
+		return err
+	}
 	return k.moveState(number).Write(n)
 }
 
@@ -411,6 +429,9 @@ func (k *Keeper) moveBack(n moveState) error {
 		if err := k.user.RemoveAll(retainedPath(s, number)); err != nil {
 			return err
 		}
+	}
+	if err := conf.Reattach(k.user, k.cfg.DataDir); err != nil {
+		return fmt.Errorf("could not restore the settings of the retained data: %w", err)
 	}
 	errLinks := k.relink(n, k.cfg.DataDir, func(s swap.Site) string { return s.Target })
 	if err := errors.Join(errLinks, k.disown(), k.swap.DropOwnFiles()); err != nil {

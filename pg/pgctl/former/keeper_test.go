@@ -118,3 +118,17 @@ func TestDeleteUnusedPartialRestore(t *testing.T) {
 		require.Equal(t, left, shell("ls data; ls space"), script)
 	}
 }
+
+// An earlier release has named the data directory in pghad.conf, which the retained data must not keep.
+func TestRetainedDataIsDetached(t *testing.T) {
+	t.Parallel()
+	for _, shared := range []bool{false, true} {
+		keeper, _, shell := newKeeper(t)
+		shell(`printf "port = '5432'\ndata_directory = '$PWD/data'\n" | tee original >data/pghad.conf; touch data/postmaster.pid`)
+		require.NoError(t, keeper.SetAside(former.Data{Shared: shared}))
+		shell("cd data.former-0; test ! -e postmaster.pid; ! grep ^data_directory pghad.conf")
+		require.Equal(t, shared, shell("grep ^include data.former-0/pghad.conf || true") != "")
+		require.NoError(t, keeper.Undo(0))
+		shell("cmp original data/pghad.conf")
+	}
+}

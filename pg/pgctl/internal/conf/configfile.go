@@ -37,6 +37,7 @@ type Config struct {
 	Name       string // cluster_name
 	Version    int    // version of the binaries, as server_version_num
 	User       host.User
+	Service    bool // a service starts the server, possibly with its own configuration file
 
 	Superuser       string
 	MonitorUser     string // "" if there is no monitoring role
@@ -70,6 +71,7 @@ type Files struct {
 	SyncSlots bool
 
 	warnedArchive string   // the ignored archive setting that was last logged
+	warnedDataDir bool     // an included file's data_directory has been logged
 	overrides     []string // the overridden user settings that were last logged
 }
 
@@ -82,6 +84,7 @@ func (c *Files) Write(s State) error {
 		return err
 	}
 	c.warnIgnoredArchiveSetting(user)
+	c.warnIncludedDataDir()
 	if err := c.stripAuto(); err != nil {
 		return err
 	}
@@ -113,7 +116,7 @@ func (c *Files) conf(s State, user string) string {
 	b.WriteString("# Parameters from pghad's configuration.\n")
 	b.WriteString(Lines(c.defaults()) + Lines(c.Parameters))
 	b.WriteString("\n" + managedMark)
-	for _, line := range slices.Concat(c.logicalSettings(s, user), c.managed(s, userChoices(user)), c.override(user), c.requiredSettings(user), c.caSetting(user)) {
+	for _, line := range slices.Concat(c.locationOverrides(), c.logicalSettings(s, user), c.managed(s, userChoices(user)), c.override(user), c.requiredSettings(user), c.caSetting(user)) {
 		b.WriteString(line.String())
 	}
 	return b.String()
@@ -128,9 +131,6 @@ func (c *Files) managed(s State, chosen map[string]bool) []Setting {
 		listen = ""
 	}
 	lines := []Setting{
-		{"data_directory", c.DataDir},
-		{"hba_file", c.dataPath(HBAFile)},
-		{"ident_file", c.dataPath(IdentFile)},
 		{"listen_addresses", listen},
 		{"port", strconv.Itoa(c.Port)},
 		{"unix_socket_directories", strings.Join(append([]string{c.SocketDir}, c.ExtraSocketDirs...), ",")},
@@ -296,7 +296,8 @@ func (c *Files) ident() (string, error) {
 
 // KeepUserFile ensures that postgresql.conf holds the user's configuration and that its last line
 // includes the managed settings. It returns the file's content. The user may have appended to the
-// file, replaced it, or overwritten it with another server's file.
+// file, replaced it, or overwritten it with another server's file. A data_directory in it is
+// commented out, because every copy of the data would inherit it.
 func (c *Files) KeepUserFile() (string, error) {
 	path := c.dataPath(MainFile)
 	old, damaged, err := c.readUser(MainFile)
@@ -307,16 +308,16 @@ func (c *Files) KeepUserFile() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	text := withInclude(old)
+	text, converted := withInclude(commentOut(old, dataDirectory)), withInclude(commentOut(base, dataDirectory))
 	if strings.HasPrefix(old, GeneratedBy) { // earlier versions generated this file and kept the user's in BaseFile
-		text = withInclude(base)
+		text = converted
 	}
 	if text != old || damaged {
 		if err := c.User.WriteFile(path, []byte(text)); err != nil {
 			return "", err
 		}
 	}
-	if base != "" && withInclude(base) == text {
+	if base != "" && converted == text {
 		return text, c.User.RemoveDurably(c.dataPath(BaseFile))
 	}
 	return text, nil

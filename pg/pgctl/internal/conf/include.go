@@ -136,10 +136,10 @@ func (w *Expanded) Value(name string) (value string) {
 	return value
 }
 
-// locationParameters specify file locations that do not apply under pghad. pghad sets the first
-// three itself, and Debian's stats_temp_directory exists only if Debian's scripts create it after
-// each boot.
-var locationParameters = []string{"data_directory", "hba_file", "ident_file", "stats_temp_directory"}
+// locationParameters specify file locations that do not apply under pghad. The first three
+// follow from the data directory, and Debian's stats_temp_directory exists only if Debian's scripts
+// create it after each boot.
+var locationParameters = []string{dataDirectory, "hba_file", "ident_file", "stats_temp_directory"}
 
 // DataDirOf returns the data_directory setting of a configuration file, or "" if it is not set.
 func DataDirOf(configFile string) (string, error) {
@@ -147,7 +147,7 @@ func DataDirOf(configFile string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("could not read configuration file %s: %w", configFile, err)
 	}
-	dir := expanded.Value("data_directory")
+	dir := expanded.Value(dataDirectory)
 	if dir == "" {
 		return "", nil
 	}
@@ -157,10 +157,17 @@ func DataDirOf(configFile string) (string, error) {
 // WithoutLocations returns the configuration with locationParameters and any additionally named
 // settings commented out.
 func WithoutLocations(text string, others ...string) string {
+	return commentOut(text, slices.Concat(locationParameters, others)...)
+}
+
+const disabledPrefix = "# Disabled by pghad: "
+
+// commentOut returns the configuration with the named settings commented out.
+func commentOut(text string, names ...string) string {
 	var b strings.Builder
 	for line := range strings.Lines(text) {
-		if name, _ := SplitSetting(line); slices.Contains(locationParameters, name) || slices.Contains(others, name) {
-			b.WriteString("# Disabled by pghad: ")
+		if name, _ := SplitSetting(line); slices.Contains(names, name) {
+			b.WriteString(disabledPrefix)
 		}
 		b.WriteString(line)
 	}

@@ -67,6 +67,11 @@ func CheckArguments(arguments []string, dataDir string) error {
 	return CheckServiceFile(file, dataDir)
 }
 
+// IsHBAFile reports whether path is the pg_hba.conf that Write generates.
+func (c *Files) IsHBAFile(path string) bool {
+	return path == c.dataPath(HBAFile) || isSameFile(path, c.dataPath(HBAFile))
+}
+
 func isSameFile(a, b string) bool {
 	infoA, errA := os.Stat(a)
 	infoB, errB := os.Stat(b)

@@ -35,8 +35,11 @@ func (c *Files) Standalone(overrides map[string]string) (map[string]string, erro
 		}
 	}
 	add(configured, func(string) bool { return false })
+	for _, location := range c.locations() { // The files may be installed outside the data directory.
+		add(location.String(), func(string) bool { return false })
+	}
 	add(managed, func(name string) bool {
-		return slices.Contains(roleParameters, name) || strings.HasPrefix(name, "recovery_target")
+		return slices.Contains(roleParameters, name) || slices.Contains(locationParameters, name) || strings.HasPrefix(name, "recovery_target")
 	})
 	// Each setting appears once, so that a later edit takes effect.
 	main := WithoutLocations(user.Text, slices.AppendSeq(names, maps.Keys(overrides))...)
