@@ -43,6 +43,7 @@ var manualParts = []struct {
 	}},
 	{"preserved", (*operator).followPreserved, []string{"runbooks.md: `preserved`"}},
 	{"pgbackrest", (*operator).followPgBackRest, []string{"backup.md: Backups with pgBackRest", "backup.md: Point-in-time recovery", "procedures.md: Offline restores and undo"}},
+	{"salvage", (*operator).followSalvage, nil},
 	{"basebackup", (*operator).followBaseBackup, []string{
 		"procedures.md: Backups with pg_basebackup", "backup.md: Disaster recovery", "procedures.md: Deleting a cluster from the store",
 	}},
@@ -518,6 +519,7 @@ func (o *operator) followBaseBackup() {
 	}
 	o.awaitHealthy()
 	o.run(db1, "pg_basebackup")
+	o.testBackup("cp -a")
 	o.destroy(db3)
 	o.enroll(o.installHost("db3", 23)) // The configuration files now list different members.
 	o.verifyLedger()
