@@ -3,6 +3,7 @@ package pgctl
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pghad/pghad/internal/timectx"
@@ -82,7 +83,7 @@ func (k *timelineKeeper) warnings() []pg.Warning {
 	return warn.ArchiveTimelines.Each(k.problem.Error())
 }
 
-// keep returns nil once the archive is in order. It fails only if ctx is canceled.
+// keep returns nil once it has done all that it can. It fails only if ctx is canceled.
 func (k *timelineKeeper) keep(ctx context.Context, task timelineTask) error {
 	if err := k.awaitOwnHistory(ctx, task.timeline); err != nil {
 		return err
@@ -181,15 +182,27 @@ func laterTimelineError(timeline pg.Timeline) error {
 		timeline+1, timeline)
 }
 
-// offer archives the skipped history files without a restore command.
+// offer archives the skipped history files without a restore command. It cannot see what the archive
+// has, and some tools overwrite a history file, as pgBackRest does. It therefore offers only timelines
+// that cannot have been archived, and warns about the first other one.
 func (k *timelineKeeper) offer(ctx context.Context, timeline pg.Timeline) error {
 	timelines, remaining, err := k.skipped(timeline)
-	for pause := firstTimelineRetry; ; pause = min(2*pause, maxTimelineOffer) {
-		if err != nil {
-			timelines, remaining, err = k.skipped(timeline)
+	for err != nil {
+		k.setProblem(fmt.Errorf("could not read the history of timeline %d: %w", timeline, err))
+		if err := timectx.Sleep(ctx, k.clock, maxTimelineRetry); err != nil {
+			return err
 		}
-		remaining = timelines.Offer(ctx, remaining)
-		if err == nil && len(remaining) == 0 {
+		timelines, remaining, err = k.skipped(timeline)
+	}
+	k.setProblem(nil)
+	mayBeArchived := func(t pg.Timeline) bool { return k.cfg.UnusedTimeline == nil || !k.cfg.UnusedTimeline(t) }
+	if i := slices.IndexFunc(remaining, mayBeArchived); i >= 0 {
+		k.setProblem(fmt.Errorf("the WAL archive may lack a history file for the skipped timeline %d, so recovery without pghad may stop early; "+
+			"set a restore command, so that pghad can check and repair the archive", remaining[i]))
+		remaining = remaining[:i] // A placeholder below a gap would be taken for the latest timeline.
+	}
+	for pause := firstTimelineRetry; ; pause = min(2*pause, maxTimelineOffer) {
+		if remaining = timelines.Offer(ctx, remaining); len(remaining) == 0 {
 			return nil
 		}
 		if err := timectx.Sleep(ctx, k.clock, pause); err != nil {

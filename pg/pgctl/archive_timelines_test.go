@@ -88,6 +88,7 @@ func TestDefaultRecoveryCrossesSkippedTimelines(t *testing.T) {
 				place.strict(cfg)
 				if !readable {
 					cfg.Archive.RestoreCommand = ""
+					cfg.UnusedTimeline = func(pg.Timeline) bool { return true }
 				}
 			}
 			a := newPrimary(t, "a", commands)
@@ -117,6 +118,27 @@ func TestDefaultRecoveryCrossesSkippedTimelines(t *testing.T) {
 			require.False(t, b.hasWarning("archive_timelines"))
 		})
 	}
+}
+
+// TestUnreadableArchiveIsNotOverwritten uses a command that overwrites, as pgBackRest does with history files.
+func TestUnreadableArchiveIsNotOverwritten(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	place := newArchive(t)
+	require.NoError(t, os.WriteFile(place.path("00000003.history"), []byte("of a lost primary"), 0o666))
+	require.NoError(t, os.Chmod(place.path("00000003.history"), 0o666))
+	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
+		cfg.Archive.Command = "cp %p " + place.path("%f")
+		cfg.UnusedTimeline = func(timeline pg.Timeline) bool { return timeline != 3 }
+	})
+	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
+	require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}))
+	a.promoteTo(5)
+	place.awaitObserved(a, "00000004.history")
+	require.True(t, a.hasWarning("archive_timelines"))
+	place.awaitObserved(a, a.switchSegment())
+	require.Equal(t, "of a lost primary", place.read(t, "00000003.history"))
+	require.NotContains(t, place.files(t), "00000002.history")
 }
 
 // TestDeposedPrimaryArchivesLate promotes a to timeline 2 and b to timeline 3, both from timeline 1.

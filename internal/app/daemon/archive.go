@@ -8,10 +8,12 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -32,6 +34,32 @@ func archiveOf(cfg *config.Config) pgctl.Archive {
 		archive.Timeout = archiveTimeout
 	}
 	return archive
+}
+
+// isUnusedTimeline implements pgctl.Config.UnusedTimeline with the history that the node has saved.
+func isUnusedTimeline(cfg *config.Config, timeline pg.Timeline) bool {
+	disk, err := ha.FileDisk(cfg.Postgres.StateDir)
+	if err != nil {
+		return false
+	}
+	state, err := disk.Load()
+	return err == nil && neverPromoted(safeguard.Remembered(state).History, timeline)
+}
+
+// neverPromoted reports whether a timeline was reserved for a promotion that did not finish. A primary
+// records its switch point when it starts to serve, and archives nothing before then.
+func neverPromoted(history record.History, timeline pg.Timeline) bool {
+	reserved := false
+	for _, term := range history {
+		if term.Timeline != timeline {
+			continue
+		}
+		if term.Parent == 0 || term.SwitchAt != 0 {
+			return false
+		}
+		reserved = true
+	}
+	return reserved
 }
 
 // updateArchiveMark applies the default of archive_timeout once every node is known to survive an

@@ -8,6 +8,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/pg"
 )
 
 func TestArchiveTimeoutNeedsEveryNode(t *testing.T) {
@@ -28,5 +29,19 @@ func TestArchiveTimeoutNeedsEveryNode(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, []bool{step.want, step.want != before}, []bool{archiveOf(cfg).Timeout > 0, changed}, "step %d", i)
 		before = step.want
+	}
+}
+
+func TestNeverPromoted(t *testing.T) {
+	t.Parallel()
+	history := record.History{
+		{ID: 1, Timeline: 1},
+		{ID: 2, Timeline: 2, Parent: 1},                // The winner failed before its promotion.
+		{ID: 3, Timeline: 3, Parent: 1, SwitchAt: 100}, // It served clients.
+		{ID: 4, Timeline: 4},                           // A restore has cleared its switch point.
+		{ID: 5, Timeline: 21, Parent: 1, SwitchAt: 90}, // Lost nodes may have used the IDs in between.
+	}
+	for timeline, want := range map[pg.Timeline]bool{1: false, 2: true, 3: false, 4: false, 5: false, 21: false} {
+		require.Equal(t, want, neverPromoted(history, timeline), "timeline %d", timeline)
 	}
 }

@@ -441,6 +441,7 @@ func controllerConfig(cfg *config.Config, at address, binDir string, logger *slo
 		StreamTimeout:       cfg.Timing.ElectionTimeout * 4 / 5,
 		MemberSlotsTTL:      p.MemberSlotsTTL,
 		Archive:             archiveOf(cfg),
+		UnusedTimeline:      func(timeline pg.Timeline) bool { return isUnusedTimeline(cfg, timeline) },
 		CommitModule:        commitModule(cfg),
 		CloneCommand:        p.CloneCommand,
 		Rejoin:              pgctl.RejoinPolicy{Attempts: p.Rejoin.Attempts, Within: p.Rejoin.Within, Then: pgctl.RejoinThen(p.Rejoin.Then)},

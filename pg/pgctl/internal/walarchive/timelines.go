@@ -95,9 +95,9 @@ func (t Timelines) Complete(ctx context.Context, archive *Reader) (added []pg.Ti
 	return added, nil
 }
 
-// Offer is the equivalent of Complete for an archive that cannot be read. It relies on the archive
-// command to refuse a file that exists. It returns the timelines that the command has refused, which
-// must be offered again later, because an outage looks the same.
+// Offer is the equivalent of Complete for an archive that cannot be read. The archive must not have
+// a real history file for any of the timelines. Offer returns those that the command has refused. The
+// archive probably has their placeholders, but an outage looks the same, so offer them again later.
 func (t Timelines) Offer(ctx context.Context, timelines []pg.Timeline) (refused []pg.Timeline) {
 	for i, timeline := range timelines {
 		switch err := t.push(ctx, timeline); {
