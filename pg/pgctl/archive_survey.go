@@ -18,6 +18,10 @@ type ArchiveSurvey struct {
 	Latest pg.Timeline
 }
 
+// A survey searches less far ahead than a restore, because the cluster is down while it runs, and each
+// request may open an SSH connection. It still crosses the 16 IDs that an earlier forced failover skips.
+const surveyTimelines, surveySegments = 20, 2
+
 // SurveyArchive compares the archive with the end of a server's WAL, which is the position argument.
 // It runs Archive.RestoreCommand on this host, whose data must belong to the same cluster, and needs
 // no running server. It fails unless the archive has demonstrably answered.
@@ -34,8 +38,10 @@ func SurveyArchive(ctx context.Context, config Config, position pg.Position) (su
 	reader := c.newArchiveReader(config.Archive.RestoreCommand, filesNear(local.Geometry, position, position.LSN))
 	reader.RetryTime = checkRetryTime
 	archive, err := wal.OpenArchive(wal.Backup{Checkpoint: position, Geometry: local.Geometry, System: local.System}, 0, wal.Source{
-		Fetch:   func(name string) ([]byte, error) { return reader.Read(ctx, name) },
-		Missing: func(names []string) ([]string, error) { return reader.Missing(ctx, names) },
+		TimelineSearch: surveyTimelines,
+		SegmentSearch:  surveySegments,
+		Fetch:          func(name string) ([]byte, error) { return reader.Read(ctx, name) },
+		Missing:        func(names []string) ([]string, error) { return reader.Missing(ctx, names) },
 	})
 	if err != nil {
 		return survey, err

@@ -255,9 +255,9 @@ func TestSurveyArchive(t *testing.T) {
 
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}))
-	a.promoteTo(30)
+	a.promoteTo(18)
 	place.awaitObserved(a, a.switchSegment(), "00000002.history")
-	require.Equal(t, pgctl.ArchiveSurvey{Used: 30, Latest: 30}, survey())
+	require.Equal(t, pgctl.ArchiveSurvey{Used: 18, Latest: 18}, survey())
 
 	c.cfg.Archive.RestoreCommand = "false"
 	_, err = pgctl.SurveyArchive(c.ctx(), c.cfg, position)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/pghad/pghad/internal/timectx"
@@ -58,7 +59,7 @@ func CheckArchive(ctx context.Context, config Config) (segment string, err error
 			return err
 		case row[0] == "t":
 			return notReadyError("this node is a replica, and only the primary archives; run the command on the primary")
-		case row[2] != c.archiver.archiveCommand():
+		case !strings.HasSuffix(row[2], "\n"+config.Archive.Command): // Each release has its own checks in front of it.
 			return notReadyError("PostgreSQL does not use the configured archive command yet; run sudo pghad reload")
 		case row[1] == "off":
 			return notReadyError("PostgreSQL must restart before it archives; run sudo pghad restart --pending")

@@ -154,8 +154,9 @@ func (f *bootstrapper) recover(ctx context.Context, backup Backup) error {
 	backup.reportf("searching the archive for timelines")
 	requested, _ := pg.ParseTimeline(backup.Timeline) // zero unless it is a number
 	archive, err := wal.OpenArchive(base, requested, wal.Source{
-		Lookahead: f.cfg.restoreLimits.lookahead,
-		Fetch:     func(name string) ([]byte, error) { return source.read(ctx, name) },
+		TimelineSearch: f.cfg.restoreLimits.lookahead,
+		SegmentSearch:  f.cfg.restoreLimits.lookahead,
+		Fetch:          func(name string) ([]byte, error) { return source.read(ctx, name) },
 		Missing: func(names []string) ([]string, error) {
 			defer f.reportPeriodically(ctx, backup, func() string { return fmt.Sprintf("searching the archive for %d files", len(names)) })()
 			return source.missing(ctx, names)

@@ -21,7 +21,7 @@ const restoreRetryTime = time.Minute
 
 // restoreLimits lets tests shorten a restore. Zero values select the defaults.
 type restoreLimits struct {
-	lookahead          uint16 // see wal.Source
+	lookahead          uint16 // the number of files that each search requests in advance
 	timeout, retryTime time.Duration
 }
 

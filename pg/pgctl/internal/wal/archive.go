@@ -30,8 +30,8 @@ type Source struct {
 	// Missing returns those of the given files that do not exist. A search requests many such files,
 	// and Missing is faster than a call of Fetch for each of them.
 	Missing func(names []string) ([]string, error)
-	// Lookahead, if not zero, replaces the limits of the searches for timelines and segments.
-	Lookahead uint16
+	// TimelineSearch and SegmentSearch, if not zero, replace timelineSearch and segmentSearch.
+	TimelineSearch, SegmentSearch uint16
 }
 
 // Archive is the set of timelines that recovery of a backup can see.
@@ -119,7 +119,7 @@ func OpenArchive(backup Backup, known pg.Timeline, source Source) (*Archive, err
 	}
 	for searched := base; ; {
 		var batch []pg.Timeline
-		for searched < math.MaxUint32 && uint64(searched) < uint64(a.Newest())+uint64(cmp.Or(source.Lookahead, timelineSearch)) {
+		for searched < math.MaxUint32 && uint64(searched) < uint64(a.Newest())+uint64(cmp.Or(source.TimelineSearch, timelineSearch)) {
 			searched++
 			batch = append(batch, searched)
 		}
@@ -262,7 +262,7 @@ func (a *Archive) reader(p path) *Reader {
 // such a record proves that the archive has a gap.
 func (a *Archive) ContinuesAfter(timeline pg.Timeline, end pg.LSN) (pg.LSN, error) {
 	p, size := a.paths[timeline], pg.LSN(a.backup.Geometry.Segment)
-	lookahead := pg.LSN(cmp.Or(a.source.Lookahead, segmentSearch))
+	lookahead := pg.LSN(cmp.Or(a.source.SegmentSearch, segmentSearch))
 	var names []string
 	for i := range lookahead + 1 {
 		segment := (end/size + i) * size
