@@ -22,8 +22,8 @@ type Generation struct {
 	// AwaitReplica keeps a primary in strict mode from opening client access while commits would have
 	// a single copy. It has no effect once the generation is finished.
 	AwaitReplica bool `json:"await_replica,omitempty"`
-	// Pending describes a replacement in progress, or is nil. It is only for display; nodes do not
-	// act on it.
+	// Pending describes a replacement in progress, or is nil. It is for display, except that
+	// pghad does not bootstrap a cluster while it is set.
 	Pending *PendingReplacement `json:"pending,omitempty"`
 	// Void describes the last replacement that became void before it took effect, or is nil. It is
 	// only for display.

@@ -179,6 +179,9 @@ type Data struct {
 	PendingSince string `json:"pending_since"`
 	// Void describes the last replacement that became void instead of taking effect, or is nil.
 	Void *record.VoidReplacement `json:"void"`
+	// Earlier describes the earlier replacements, newest first, whose previous data the nodes retain
+	// too. Finishing the most recent replacement deletes all of it.
+	Earlier []string `json:"earlier,omitempty"`
 
 	Command string `json:"-"` // the command whose --finish deletes the previous data
 }

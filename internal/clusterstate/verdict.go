@@ -263,7 +263,7 @@ func (r Reading) withoutLeader(reason error) Verdict {
 	case !r.Initialize.Exists() && !r.Quorum.Exists():
 		return Verdict{
 			Code: Missing, Text: fmt.Sprintf("Cluster not found: the store has no records under %s.", r.Keys.Prefix()),
-			Details: []string{"Check the namespace and the cluster name. To create the cluster, start a node with bootstrap: true."},
+			Details: []string{"Check the namespace and the cluster name. If the cluster has lost its data, see Disaster recovery in /usr/share/doc/pghad/docs/backup.md. For a new cluster, see Bootstrapping a cluster in configuration.md."},
 		}
 	case r.Leader.Held():
 		return Verdict{Code: Disagree, Text: "Write status unknown: the records in the store are inconsistent.", Details: []string{sentence(reason.Error())}}

@@ -2,6 +2,7 @@ package clusterview
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
@@ -14,6 +15,9 @@ func buildData(records record.Cluster) *Data {
 	}
 	data := &Data{Generation: g.Number, Cause: string(g.Cause), Node: g.Node, What: g.What, At: g.At, Kept: g.Keeps(), Keeper: g.Keeper, Void: g.Void}
 	data.Command = clusterstate.FinishCommand(g)
+	for _, earlier := range UnfinishedBefore(g) {
+		data.Earlier = append(data.Earlier, fmt.Sprintf("%s (at %s)", earlier.What, earlier.At))
+	}
 	if p := g.Pending; p != nil {
 		data.Pending, data.PendingNode, data.PendingSince = p.What, p.Node, p.At
 	}
@@ -53,5 +57,9 @@ func retainedLine(d *Data) string {
 	if d.Keeper != "" {
 		where = " (complete copy on " + d.Keeper + ")"
 	}
-	return fmt.Sprintf("%s (on %s at %s); the previous data is retained%s until you run pghad %s --finish", d.What, d.Node, d.At, where, d.Command)
+	line := fmt.Sprintf("%s (on %s at %s); the previous data is retained%s until you run pghad %s --finish", d.What, d.Node, d.At, where, d.Command)
+	if len(d.Earlier) > 0 {
+		line += ", which also deletes the data needed to undo: " + strings.Join(d.Earlier, ", ")
+	}
+	return line
 }

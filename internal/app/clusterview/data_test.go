@@ -58,3 +58,14 @@ func TestFinishAdviceAfterUndo(t *testing.T) {
 		require.Contains(t, retainedLine(buildData(now)), "pghad "+command+" --finish")
 	}
 }
+
+func TestRetainedLineNamesUnfinishedReplacements(t *testing.T) {
+	t.Parallel()
+	finished := record.Generation{Number: 1, What: "first", Finished: "2026-05-04T02:00:00Z"}
+	upgrade := record.Generation{Number: 2, What: "second", Previous: &finished}
+	var now record.Cluster
+	now.Generation.Value = record.Generation{Number: 3, What: "third", Previous: &upgrade}
+	line := retainedLine(buildData(now))
+	require.Contains(t, line, "second")
+	require.NotContains(t, line, "first")
+}

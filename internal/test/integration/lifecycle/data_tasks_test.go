@@ -287,9 +287,6 @@ func (c *cluster) loseAllData() {
 	}
 	c.client.mayLoseSince(archived)
 	first := c.pickServer()
-	if storeLost { // The store is created on the restored node, before another node can bootstrap a cluster.
-		first = c.servers()[0]
-	}
 	c.complete(first, restoreLines, c.asAnyone("pghad restore --yes --latest"))
 	c.backedUp = false
 	for _, n := range append([]*node{first}, c.others(first)...) {

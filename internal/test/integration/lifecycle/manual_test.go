@@ -547,6 +547,8 @@ func (o *operator) followBaseBackup() {
 	o.run(db1, "store repair")
 	o.verifyLedger()
 	o.run(o.pick(), "--finish")
+	o.run(db1, "show-config")
+	o.run(db1, "edit-config")
 	o.awaitNoOldData()
 
 	o.stop(o.primaryLast()...)
