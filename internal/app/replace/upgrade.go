@@ -250,7 +250,7 @@ func (u *upgrader) prepare(ctx context.Context) error {
 	}
 	server := majorConfig(cfg)
 	server.OldBin, server.NewBin, server.NewDir, server.Copy = v.oldBin, v.newBin, made, u.request.Copy
-	server.Timeline = max(u.records.History.Value.Newest(), u.records.Timeline.Value) + 1
+	server.Timeline = clusterstate.UsedTimeline(u.records) + 1
 	server.Progress = func(line string) { u.Say("  " + line) }
 	u.server, err = major.New(ctx, server)
 	return err

@@ -278,7 +278,7 @@ func TestMajorUpgradeWithLogicalSlots(t *testing.T) {
 	c.upgradeOffline(leader, "--allow-data-loss")
 	requireUnlogged()
 	require.Equal(t, "17", c.version(leader))
-	c.moveTo(c.other(leader)) // pg_upgrade reset the timeline to 1, so this promotion skips timeline IDs
+	c.moveTo(c.other(leader))
 	c.awaitWrites()
 	c.awaitHealthy("")
 }
