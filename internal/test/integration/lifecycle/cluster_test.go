@@ -38,6 +38,9 @@ type site interface {
 	newMachine(address string) (machine, string)
 	// archive returns the directory that contains the WAL archive.
 	archive() string
+	// binDir returns the directory of a major version's binaries on the hosts.
+	binDir(major int) string
+	backupTool
 }
 
 // A machine is a host on which pghad and PostgreSQL are installed.
@@ -51,6 +54,7 @@ type machine interface {
 	// powerOff destroys the host without warning.
 	powerOff(ctx context.Context) error
 	log(ctx context.Context) ([]byte, error)
+	installPostgres(major int) error
 }
 
 // node is a node of the cluster and its current host.
@@ -207,7 +211,7 @@ func asPostgres(command string) []string {
 
 // asAnyone runs a command as root or as the PostgreSQL user, because both must work.
 func (c *cluster) asAnyone(command string) []string {
-	if c.random.IntN(2) == 0 {
+	if _, systemd := c.site.(*containers); !systemd || c.random.IntN(2) == 0 {
 		return strings.Fields(command)
 	}
 	return asPostgres(command)
@@ -378,6 +382,9 @@ func (c *cluster) create() {
 	}
 	c.load(systemd)
 	c.startClient()
+	if c.major >= firstFailoverSlots {
+		c.verifyRows() // The logical slot must be synchronized before the primary changes.
+	}
 
 	// One rolling restart applies the archive settings and upgrades an earlier release.
 	for _, n := range c.primaryLast() {

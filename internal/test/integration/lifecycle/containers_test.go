@@ -137,6 +137,10 @@ func newContainers(t *testing.T, i *image, number int) *containers {
 
 func (s *containers) archive() string { return s.dir + "/backup" }
 
+func (s *containers) binDir(major int) string {
+	return fmt.Sprintf("/usr/lib/postgresql/%d/bin", major)
+}
+
 func (s *containers) newAddress() string {
 	s.hosts++
 	return s.subnet + strconv.Itoa(10+s.hosts)

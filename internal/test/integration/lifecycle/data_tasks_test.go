@@ -36,15 +36,6 @@ func (c *cluster) pgBackRest(arguments string) {
 	c.must(c.primary(), asPostgres("pgbackrest --stanza=orders "+arguments)...)
 }
 
-func (c *cluster) backUp() {
-	kind := "full"
-	if c.backedUp && c.random.IntN(2) == 0 {
-		kind = "incr"
-	}
-	c.pgBackRest("--type=" + kind + " backup")
-	c.backedUp = true
-}
-
 // recoveryTarget marks the current state. It returns the options of `pghad restore` that select
 // this state, and its rows.
 func (c *cluster) recoveryTarget() (options string, saved rows) {
@@ -132,8 +123,9 @@ func (c *cluster) undo() {
 	c.createTablespace()
 	r.node = nil
 	if r.command == "upgrade" {
-		c.pgBackRest("stanza-upgrade")
+		c.site.upgradeArchive(c)
 	}
+	c.takeFullBackup() // The backups of this data may have expired.
 }
 
 // finish deletes the retained data, and verifies that none is left, also in the tablespace.
@@ -160,8 +152,7 @@ func (c *cluster) finish() {
 // installPostgres installs a major version on every database server that lacks it.
 func (c *cluster) installPostgres(major int) {
 	for _, n := range c.servers() {
-		m, _ := n.machine.(*container) // only containers change their version
-		c.check(m.installPostgres(major))
+		c.check(n.installPostgres(major))
 	}
 }
 
@@ -172,12 +163,24 @@ func (c *cluster) prepareUpgrade() *node {
 	c.installPostgres(c.major + 1)
 	primary := c.primary()
 	c.sql(primary, "TRUNCATE scratch; INSERT INTO scratch VALUES (7)")
-	c.must(primary, strings.Fields(fmt.Sprintf("systemd-run --collect --uid=postgres /usr/lib/postgresql/%d/bin/pg_recvlogical "+
-		"-h /var/run/postgresql -d orders -S cdc --start --no-loop -F 1 -s 1 -f /tmp/changes", c.major))...)
+	c.addMilestone("upgrade")
+	c.startConsumer(primary)
 	c.until("the consumer to connect", func() error {
 		return c.expect(primary, "SELECT active FROM pg_replication_slots WHERE slot_name = 'cdc'", "t")
 	})
 	return primary
+}
+
+// startConsumer starts a consumer of the logical slot, which exits when PostgreSQL stops.
+func (c *cluster) startConsumer(primary *node) {
+	consumer := c.site.binDir(c.major) + "/pg_recvlogical -S cdc --start --no-loop -F 1 -s 1 -f - -d"
+	d, ok := c.site.(*directories)
+	if !ok {
+		c.must(primary, append(strings.Fields("systemd-run --collect --uid=postgres "+consumer), "host=/var/run/postgresql dbname=orders")...)
+		return
+	}
+	_, err := d.run(c, consumer+` "$0" >/dev/null 2>&1 &`, primary.conninfo()+" user=postgres dbname=orders")
+	c.check(err)
 }
 
 // stopConsumer stops the consumer of prepareUpgrade, which still runs if PostgreSQL has not stopped.
@@ -187,7 +190,7 @@ func (c *cluster) stopConsumer(n *node) { c.must(n, "sh", "-c", "systemctl stop 
 // attempt is interrupted, and the cluster may stay on the old version.
 func (c *cluster) upgrade(interrupt bool) {
 	primary := c.prepareUpgrade()
-	binDir := fmt.Sprintf(" --bin-dir /usr/lib/postgresql/%d/bin", c.major+1)
+	binDir := " --bin-dir " + c.site.binDir(c.major+1)
 	check := c.asAnyone("pghad upgrade --check" + binDir)
 	if interrupt {
 		c.await(c.interrupt(primary, checkLines, []interruption{ctrlC, hangup, kill}, check))
@@ -221,7 +224,8 @@ func (c *cluster) noteUpgrade(saved rows) {
 	c.major++
 	c.backedUp = false
 	c.awaitHealthy()
-	c.pgBackRest("stanza-upgrade")
+	c.site.upgradeArchive(c)
+	c.takeFullBackup()
 	c.retained.node = c.keeper()
 }
 

@@ -1,6 +1,7 @@
 package lifecycle_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,6 +24,8 @@ type directories struct {
 	account testbed.Account
 	subnet  string
 	hosts   int
+	// versions has a link to each installed version. If it is empty, the hosts use the default binaries.
+	versions string
 }
 
 func newDirectories(t *testing.T) *directories {
@@ -35,11 +38,33 @@ func newDirectories(t *testing.T) *directories {
 	d.binary, err = testbed.Build(t.Context(), d.dir, "pghad")
 	require.NoError(t, err)
 	require.NoError(t, d.account.MakeDir(d.archive()))
+	require.NoError(t, d.account.MakeDir(d.backups()))
 	t.Cleanup(func() { require.NoError(t, testbed.Machine{Dir: d.dir}.Kill(context.WithoutCancel(t.Context()))) })
 	return d
 }
 
 func (d *directories) archive() string { return filepath.Join(d.dir, "archive") }
+
+func (d *directories) binDir(major int) string {
+	if d.versions == "" {
+		return testbed.NeedPostgres(d.t)
+	}
+	return fmt.Sprintf("%s/%d/bin", d.versions, major)
+}
+
+// installPostgres makes a version from scripts/postgres-versions available to all hosts.
+func (d *directories) installPostgres(major int) error {
+	source, err := filepath.Abs(fmt.Sprint(cmp.Or(os.Getenv("POSTGRES_CACHE"), repository+"/.cache/postgres"), "/", major))
+	if err != nil {
+		return err
+	}
+	testbed.Need(d.t, source+"/bin/postgres", fmt.Sprint("scripts/postgres-versions --install ", major))
+	d.versions = d.dir
+	if err := os.Symlink(source, filepath.Dir(d.binDir(major))); !errors.Is(err, os.ErrExist) {
+		return err
+	}
+	return nil
+}
 
 func (d *directories) newMachine(address string) (machine, string) {
 	d.hosts++
@@ -67,6 +92,9 @@ func (m *directory) command(ctx context.Context, args ...string) *exec.Cmd {
 	args = append([]string{args[1], "-c", m.path(configFile)}, args[2:]...)
 	if args[0] == "init" || args[0] == "join" {
 		args = append(args, "--data-dir", m.path("data"))
+		if m.site.versions != "" {
+			args = append(args, "--bin-dir", m.site.versions+"/{major}/bin")
+		}
 	}
 	cmd := exec.CommandContext(ctx, m.site.binary, args...)
 	cmd.Dir, cmd.Env = m.path("/root"), testbed.AgentEnv()
@@ -96,3 +124,5 @@ func (m *directory) stopAgent(context.Context) error {
 func (m *directory) powerOff(ctx context.Context) error { return testbed.Machine{Dir: m.dir}.Kill(ctx) }
 
 func (m *directory) log(context.Context) ([]byte, error) { return os.ReadFile(m.path("log")) }
+
+func (m *directory) installPostgres(major int) error { return m.site.installPostgres(major) }

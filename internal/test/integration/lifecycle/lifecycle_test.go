@@ -1,7 +1,7 @@
 // Package lifecycle_test runs sequences of operator tasks on a cluster created by `pghad init`,
 // while a client writes. The tasks use only documented commands. After each task, the test compares
-// the cluster with a model. The package also tests the installation instructions and the Debian
-// package.
+// the cluster with a model. At the end, it recovers the backups without pghad. The package
+// also tests the installation instructions and the Debian package.
 package lifecycle_test
 
 import (
@@ -48,11 +48,31 @@ func TestFixedSequence(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, newDirectories(t), 0)
 	c.create()
-	for _, kind := range prove.Size([]string{"switch-over"}, []string{"configure", "switch-over", "rotate-certificates", "add-node", "remove-node"}) {
+	for _, kind := range prove.Size([]string{"switch-over"}, []string{"back-up", "configure", "switch-over", "rotate-certificates", "add-node", "remove-node"}) {
 		c.perform(kind)
 	}
 	c.survive(c.primary())
 	c.verifyRows()
+	if prove.Exhaustive() {
+		c.verifyBackups()
+	}
+}
+
+// TestUpgradeSequence changes the primary before and after a major upgrade, which takes a backup. Both
+// versions share one archive.
+func TestUpgradeSequence(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	d := newDirectories(t)
+	d.subnet = "127.77.2."
+	c := newCluster(t, d, 0)
+	c.major, c.oldest, c.newest = lastMajor-1, lastMajor-1, lastMajor-1
+	require.NoError(t, d.installPostgres(c.major))
+	c.create()
+	for _, kind := range []string{"back-up", "switch-over", "upgrade-online", "switch-over"} {
+		c.perform(kind)
+	}
+	c.verifyBackups()
 }
 
 // TestWitnessSequence is like TestFixedSequence, for two database servers and a witness in three
@@ -65,11 +85,12 @@ func TestWitnessSequence(t *testing.T) {
 	c := newCluster(t, d, 0)
 	c.layout = layoutZones
 	c.create()
-	for _, kind := range []string{"configure", "switch-over", "interrupt-batch", "reinit", "reinit-witness", "rotate-passwords", "rotate-certificates", "replace-witness", "add-node", "remove-witness", "add-witness", "remove-node"} {
+	for _, kind := range []string{"back-up", "configure", "switch-over", "interrupt-batch", "reinit", "reinit-witness", "rotate-passwords", "rotate-certificates", "replace-witness", "add-node", "remove-witness", "add-witness", "remove-node"} {
 		c.perform(kind)
 	}
 	c.survive(c.primary())
 	c.verifyRows()
+	c.verifyBackups()
 }
 
 // TestRandomTasks runs random tasks on containers with systemd, and prints how many of each kind
@@ -102,6 +123,7 @@ func TestRandomTasks(t *testing.T) {
 			c.layout = layouts[number%len(layouts)]
 			require.Contains(t, []string{layoutServers, layoutWitness, layoutZones}, c.layout, "invalid value for -layouts")
 			c.create()
+			c.takeFullBackup()
 			perform := func(kind string) {
 				c.perform(kind)
 				mu.Lock()
@@ -117,6 +139,7 @@ func TestRandomTasks(t *testing.T) {
 			if c.rebootDue {
 				perform("reboot")
 			}
+			c.verifyBackups()
 		})
 	}
 }

@@ -16,6 +16,10 @@ const onlineUpgradeLines, onlineRestoreLines = 26, 14
 
 // withoutTablespace drops the tablespace while a function runs.
 func (c *cluster) withoutTablespace(run func()) {
+	if _, systemd := c.site.(*containers); !systemd { // There is none.
+		run()
+		return
+	}
 	c.sql(c.primary(), "ALTER TABLE copied_to_space SET TABLESPACE pg_default")
 	c.sql(c.primary(), "DROP TABLESPACE space")
 	c.backedUp = false
@@ -120,7 +124,7 @@ func (c *cluster) upgradeOnline(interrupt bool) {
 			c.check(c.expect(primary, "SELECT id FROM scratch", "7"))
 		}
 	}
-	if len(c.servers()) > 2 && c.random.IntN(3) > 0 {
+	if _, systemd := c.site.(*containers); len(c.servers()) > 2 && (!systemd || c.random.IntN(3) > 0) {
 		c.withoutTablespace(func() { upgrade("") })
 	} else {
 		upgrade(" --allow-single-copy")
