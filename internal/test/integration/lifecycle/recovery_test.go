@@ -95,7 +95,7 @@ const recoveryScript = `cd "$2"
 	printf '%s\n' "listen_addresses = ''" "unix_socket_directories = '$2'" "hba_file = '$2/plain.hba'" \
 		max_prepared_transactions=10 hot_standby=off fsync=off >postgresql.conf
 	echo 'local all all trust' >plain.hba
-	trap '"$1/pg_ctl" -s -D . -m immediate stop; tail -n 20 recovery.log >&2' EXIT
+	trap '"$1/pg_ctl" -s -D . -m immediate stop || true; tail -n 20 recovery.log >&2' EXIT
 	"$1/pg_ctl" -s -D . -l recovery.log -t 600 start
 	until "$1/pg_isready" -q -h "$2"; do test -e postmaster.pid; sleep 0.1; done
 	"$1/psql" -XAt -h "$2" -U postgres -d orders -c "$3"`
