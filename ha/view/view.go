@@ -181,7 +181,7 @@ type Data struct {
 	Void *record.VoidReplacement `json:"void"`
 	// Earlier describes the earlier replacements, newest first, whose previous data the nodes retain
 	// too. Finishing the most recent replacement deletes all of it.
-	Earlier []string `json:"earlier,omitempty"`
+	Earlier string `json:"earlier,omitempty"`
 
 	Command string `json:"-"` // the command whose --finish deletes the previous data
 }

@@ -112,7 +112,7 @@ type Config struct {
 	// UnusedTimeline reports whether a timeline ID was reserved for a promotion that is known not to have
 	// finished, so that the archive cannot have its history. Without Archive.RestoreCommand, only such IDs
 	// get a placeholder in the archive. Default: no ID is known to be unused.
-	UnusedTimeline func(pg.Timeline) bool
+	UnusedTimeline func(pg.Timeline) bool `json:"-"`
 	// CloneCommand, if set, replaces pg_basebackup for clones. It is a program and its arguments,
 	// such as pgbackrest, barman or wal-g, and runs as User.
 	//

@@ -15,9 +15,11 @@ func buildData(records record.Cluster) *Data {
 	}
 	data := &Data{Generation: g.Number, Cause: string(g.Cause), Node: g.Node, What: g.What, At: g.At, Kept: g.Keeps(), Keeper: g.Keeper, Void: g.Void}
 	data.Command = clusterstate.FinishCommand(g)
-	for _, earlier := range UnfinishedBefore(g) {
-		data.Earlier = append(data.Earlier, fmt.Sprintf("%s (at %s)", earlier.What, earlier.At))
+	var earlier []string
+	for _, unfinished := range UnfinishedBefore(g) {
+		earlier = append(earlier, fmt.Sprintf("%s (at %s)", unfinished.What, unfinished.At))
 	}
+	data.Earlier = strings.Join(earlier, ", ")
 	if p := g.Pending; p != nil {
 		data.Pending, data.PendingNode, data.PendingSince = p.What, p.Node, p.At
 	}
@@ -58,8 +60,8 @@ func retainedLine(d *Data) string {
 		where = " (complete copy on " + d.Keeper + ")"
 	}
 	line := fmt.Sprintf("%s (on %s at %s); the previous data is retained%s until you run pghad %s --finish", d.What, d.Node, d.At, where, d.Command)
-	if len(d.Earlier) > 0 {
-		line += ", which also deletes the data needed to undo: " + strings.Join(d.Earlier, ", ")
+	if d.Earlier != "" {
+		line += ", which also deletes the data needed to undo: " + d.Earlier
 	}
 	return line
 }

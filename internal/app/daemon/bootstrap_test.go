@@ -44,7 +44,7 @@ func TestEveryFieldHasAKey(t *testing.T) {
 		"ConnectTimeout", "StatementTimeout", "ReloadTimeout", "KillAfter", "FencePatience", "YieldPatience", "PromoteTimeout", "SourceTimeout", "Poll",
 		"Guard.WatchdogMargin",
 		"WitnessUser", "Archive.Timeout", // derived from the certificate and the versions of the nodes
-		"Effects", "Clock", "Logger", "ReuseCommand", // supplied by the process
+		"Effects", "Clock", "Logger", "ReuseCommand", "UnusedTimeline", // supplied by the process
 	}
 	var names []string
 	for _, key := range config.Keys() {

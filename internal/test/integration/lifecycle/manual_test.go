@@ -46,6 +46,7 @@ var manualParts = []struct {
 	{"salvage", (*operator).followSalvage, nil},
 	{"basebackup", (*operator).followBaseBackup, []string{
 		"procedures.md: Backups with pg_basebackup", "backup.md: Disaster recovery", "procedures.md: Deleting a cluster from the store",
+		"upgrading-from-prerelease.md: Gaps in the archive's timelines",
 	}},
 	{"disaster", (*operator).followDisaster, []string{"backup.md: Turning on archiving", "procedures.md: Recovery without the configuration"}},
 	{"upgrade", (*operator).followUpgrades, []string{
@@ -163,6 +164,7 @@ func (o *operator) followPackageUpgrade() {
 	o.must(db2, "test", "-s", "/etc/pghad/database-password")
 	o.installBundles(db1, o.run(db1, "pghad bundle", "NODE", db3.name))
 	o.verifyLedger()
+	o.run(db1, "pghad reload")
 	o.run(db1, "pghad check")
 
 	o = o.in("upgrading-from-prerelease.md: After a major upgrade or a restore")
@@ -519,6 +521,7 @@ func (o *operator) followBaseBackup() {
 	}
 	o.awaitHealthy()
 	o.run(db1, "pg_basebackup")
+	o.in("upgrading-from-prerelease.md: Gaps in the archive's timelines").run(o.primary(), "check --archive")
 	o.testBackup("cp -a")
 	o.destroy(db3)
 	o.enroll(o.installHost("db3", 23)) // The configuration files now list different members.
