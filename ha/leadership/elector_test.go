@@ -316,6 +316,29 @@ func TestTakeOverNeedsUnchangedQuorum(t *testing.T) {
 	})
 }
 
+// TestTakeOverRespectsTheTimelineRecord raises that record as a forced failover does. A read is not a
+// snapshot, so the winner may see the decision without it.
+func TestTakeOverRespectsTheTimelineRecord(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b := newBench(t, recordedABC(), map[string]pg.LSN{"b": 0x5000000, "c": 0x5000000})
+		defer b.close()
+		outdated := b.records().Timeline
+		b.write(b.keys.Timeline(), 40)
+		for range 10 {
+			for _, name := range []string{"b", "c"} {
+				now := b.records()
+				now.Timeline = outdated
+				out, _ := b.electors[name].Step(t.Context(), now)
+				require.Nil(t, out.Office)
+			}
+		}
+		require.Equal(t, record.PhaseWon, b.records().Failover.Value.Phase)
+		_, office := b.play("b", "c")
+		require.Equal(t, pg.Timeline(41), office.Timeline)
+	})
+}
+
 // TestManagerThatDiesIsReplaced verifies that another coordinator continues the election with the
 // existing votes.
 func TestManagerThatDiesIsReplaced(t *testing.T) {

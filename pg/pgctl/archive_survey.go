@@ -7,6 +7,7 @@ import (
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/wal"
+	"github.com/pghad/pghad/pg/pgctl/internal/walarchive"
 )
 
 // ArchiveSurvey describes what a WAL archive has beyond a position.
@@ -52,8 +53,29 @@ func SurveyArchive(ctx context.Context, config Config, position pg.Position) (su
 		return survey, nil
 	}
 	next, err := archive.ContinuesAfter(position.Timeline, position.LSN)
+	if err != nil {
+		return survey, err
+	}
 	if next != 0 {
 		survey.Latest = position.Timeline
+		return survey, nil
 	}
-	return survey, err
+	return survey, requireRecentWAL(ctx, reader, local.Geometry, position)
+}
+
+// requireRecentWAL returns an error unless the archive has one of the last segments up to a position.
+// Only then does a missing next segment mark the end of the archive. Otherwise the WAL around the
+// position may have expired, and the archive may continue much later.
+func requireRecentWAL(ctx context.Context, reader *walarchive.Reader, geometry wal.Geometry, position pg.Position) error {
+	const recentSegments = 3
+	var names []string
+	for back := range pg.LSN(recentSegments) {
+		distance := min(back*pg.LSN(geometry.Segment), position.LSN)
+		names = append(names, geometry.FileName(position.Timeline, position.LSN-distance))
+	}
+	missing, err := reader.Missing(ctx, names)
+	if err == nil && len(missing) == len(names) {
+		return fmt.Errorf("the archive has no WAL near %s, which may have expired there", position)
+	}
+	return err
 }

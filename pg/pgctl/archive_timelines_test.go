@@ -253,6 +253,11 @@ func TestSurveyArchive(t *testing.T) {
 	place.awaitArchived(a, a.switchSegment())
 	require.Equal(t, pgctl.ArchiveSurvey{Used: 1, Latest: 1}, survey())
 
+	expired := c.cfg // Only a history file is left to show that the archive answers.
+	expired.Archive.RestoreCommand = "test %f = 00000005.history && echo '1 0/1 first' >%p"
+	_, err = pgctl.SurveyArchive(c.ctx(), expired, pg.Position{Timeline: 5, LSN: position.LSN})
+	require.ErrorContains(t, err, "expired")
+
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}))
 	a.promoteTo(18)

@@ -187,7 +187,7 @@ func (f *bootstrapper) recover(ctx context.Context, backup Backup) error {
 			return err
 		case next != 0:
 			return f.archiveFault(fmt.Errorf("recovery stopped at %s, but the archive continues at %s", end.position.LSN, next),
-				"repair the archive, or accept the loss by specifying an earlier target such as lsn "+cmp.Or(end.lastRecord, "of the last record"))
+				"a segment is missing or damaged; repair the archive, or accept the loss by specifying an earlier target such as lsn "+cmp.Or(end.lastRecord, "of the last record"))
 		}
 	}
 	f.log.Info("recovery finished", "timeline", uint32(end.position.Timeline), "lsn", end.position.LSN.String(), "reason", end.reason,
@@ -291,7 +291,7 @@ func (f *bootstrapper) runRecovery(ctx context.Context, backup Backup, timeline 
 			err = errors.Join(err, f.server.stop(context.WithoutCancel(ctx), pg.StopImmediate))
 		}
 	}()
-	stopReports := f.reportPeriodically(ctx, backup, func() string { return "replaying WAL " + relay.LastRequest() })
+	stopReports := f.reportPeriodically(ctx, backup, func() string { return "recovery has reached WAL file " + relay.LastRequest() })
 	err = f.awaitRecovered(ctx, server, backup)
 	stopReports()
 	if err != nil {

@@ -75,8 +75,11 @@ func (s *recoverySource) unverified(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return err
 	}
-	return s.archiveFault(err, "repair the archive or the restore command, and try again; if the archive never had WAL for this backup, "+
-		"restore without the restore command (pghad restore --without-archive)")
+	remedy := "repair the archive or the restore command, and try again"
+	if !s.archive.HasAnswered() {
+		remedy += "; only if the archive never had WAL for this backup, restore without the restore command (pghad restore --without-archive)"
+	}
+	return s.archiveFault(err, remedy)
 }
 
 // fetch implements walarchive.FetchFunc. It ignores pg_wal, which the server searches by itself.

@@ -3,6 +3,8 @@ package pgctl_test
 import (
 	"os"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -208,6 +210,30 @@ func TestRestoreRejectsAnArchiveWithAGap(t *testing.T) {
 	require.ErrorIs(t, err, pg.ErrRestoreCommand)
 	words := strings.Fields(err.Error())
 	require.Equal(t, "1", f.rows(f.to("lsn", words[len(words)-1])), "the hint names a target that works")
+}
+
+// TestRestoreRejectsADamagedLastSegment damages a page header, and then only the last commit record.
+func TestRestoreRejectsADamagedLastSegment(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	f := newRestoreFixture(t)
+	f.primary.switchSegment()
+	f.primary.sql("INSERT INTO t SELECT 2 FROM generate_series(1, 1000)")
+	end, err := strconv.Atoi(f.primary.sql("SELECT file_offset FROM pg_walfile_name_offset(pg_current_wal_insert_lsn())"))
+	require.NoError(t, err)
+	last := f.primary.sql("SELECT pg_walfile_name(pg_switch_wal())")
+	f.archive.awaitArchived(f.primary, last)
+	require.NoError(t, f.primary.Stop(t.Context(), pg.StopImmediate))
+	intact, err := os.ReadFile(f.archive.path(last))
+	require.NoError(t, err)
+	for _, offset := range []int{2 * 8192, end - 16} {
+		damaged := slices.Clone(intact)
+		damaged[offset] ^= 0xFF
+		require.NoError(t, os.WriteFile(f.archive.path(last), damaged, 0o600))
+		require.ErrorIs(t, f.fail(f.backup), pg.ErrRestoreCommand, "offset %d", offset)
+	}
+	require.NoError(t, os.WriteFile(f.archive.path(last), intact, 0o600))
+	require.Equal(t, "1,2", f.rows(f.backup))
 }
 
 func TestRestoreRejectsATargetBeforeTheBackup(t *testing.T) {

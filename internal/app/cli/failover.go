@@ -297,6 +297,9 @@ func (f *failoverRun) announce() {
 	if len(o.Missing) > 0 {
 		f.app.sayf("  down       you confirm that these nodes are down and will stay down: %s", membersText(o.Missing))
 	}
+	if f.archive != nil {
+		f.app.sayf("  backups    take a new base backup afterward; one that is newer than the WAL of %s cannot be recovered to the new primary", o.Winner.Node)
+	}
 	if f.shown.Unrecorded {
 		f.app.sayf("  afterward  the other nodes are rewound or re-cloned from %s; until then, it has the only copy of new commits", o.Winner.Node)
 		return

@@ -259,7 +259,7 @@ func (a *Archive) reader(p path) *Reader {
 
 // ContinuesAfter returns the position of a record on the given timeline at or after the end
 // argument, or zero if it finds none. If recovery without a target stopped at that end position,
-// such a record proves that the archive has a gap.
+// such a record proves that the archive has a gap or a damaged segment.
 func (a *Archive) ContinuesAfter(timeline pg.Timeline, end pg.LSN) (pg.LSN, error) {
 	p, size := a.paths[timeline], pg.LSN(a.backup.Geometry.Segment)
 	lookahead := pg.LSN(cmp.Or(a.source.SegmentSearch, segmentSearch))
@@ -277,8 +277,8 @@ func (a *Archive) ContinuesAfter(timeline pg.Timeline, end pg.LSN) (pg.LSN, erro
 	if record, found, err := reader.read(uint64(end)); err != nil || found {
 		return record.Start, err
 	}
-	for i := range lookahead {
-		if record, found, err := reader.First((end/size + 1 + i) * size); err != nil || found {
+	for i := range lookahead + 1 {
+		if record, found, err := reader.beyond(end, (end/size+i)*size); err != nil || found {
 			return record.Start, err
 		}
 	}

@@ -115,6 +115,29 @@ func (r *Reader) First(segment pg.LSN) (Record, bool, error) {
 	return r.read(uint64(start))
 }
 
+// beyond returns the first intact record of a segment that follows damaged or missing WAL. The end
+// argument is the position at which the valid WAL ends. No record leads to such a record, so every
+// possible position is tried.
+func (r *Reader) beyond(end, segment pg.LSN) (Record, bool, error) {
+	g := r.Geometry
+	for address := uint64(segment); address < uint64(segment)+g.Segment; address += g.Page {
+		page, err := r.page(address)
+		if err != nil {
+			return Record{}, false, err
+		}
+		for offset := g.headerSize(address); offset+recordInfoAt <= uint64(len(page)); offset += recordAlignment {
+			// The last page of a recycled file can still contain intact records, which link to older WAL.
+			if previous := order.Uint64(page[offset+recordPreviousAt:]); previous < uint64(end) || previous >= address+offset {
+				continue
+			}
+			if record, found, err := r.read(address + offset); err != nil || found {
+				return record, found, err
+			}
+		}
+	}
+	return Record{}, false, nil
+}
+
 // SegmentOfRecord returns the start of the newest segment in which a record starts at or before the
 // given position. If that segment is no longer available, it returns the oldest one that is.
 //

@@ -75,6 +75,9 @@ func (r *Reader) Missing(ctx context.Context, names []string) ([]string, error) 
 	return r.search(ctx, names, r.test)
 }
 
+// HasAnswered reports whether the archive has returned any file.
+func (r *Reader) HasAnswered() bool { return r.known != "" }
+
 // search requests the files, and returns those that are missing.
 func (r *Reader) search(ctx context.Context, names []string, ask request) (missing []string, _ error) {
 	var unknown []string
@@ -186,20 +189,20 @@ func (r *Reader) requireAnswer(ctx context.Context, declined string, failure err
 	if r.known != "" {
 		candidates = []string{r.known}
 	}
-	failure = fmt.Errorf("the restore command has returned no other file: %w", failure)
+	failure = fmt.Errorf("the restore command fails for %s, and has returned no other file: %w", declined, failure)
 	for i, name := range candidates {
 		err := r.test(ctx, name)
 		if err == nil {
 			return nil
 		}
 		if i == 0 && name != declined {
-			failure = fmt.Errorf("the restore command also fails for %s: %w", name, err)
+			failure = fmt.Errorf("the restore command fails for %s, and also for %s, which should exist: %w", declined, name, err)
 		}
 		if !errors.Is(err, ErrDeclined) {
 			break
 		}
 	}
-	return fmt.Errorf("could not verify that the archive lacks %s, because %w", declined, failure)
+	return fmt.Errorf("the archive does not answer: %w", failure)
 }
 
 // statusOfMissingFile returns the command's exit status for a file that is of the same kind as the

@@ -3,6 +3,7 @@ package walarchive
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -53,6 +54,9 @@ func (s Shell) Run(ctx context.Context, command, name, path string) error {
 	// The command does not inherit the controller's lock, because it may leave a prefetching process behind.
 	tool := process.Tool{Argv: process.FileCommand(command, name, path), Dir: s.DataDir, LeavesProcesses: true}
 	_, err := process.Programs{User: s.User}.Execute(ctx, tool)
+	if cause := context.Cause(ctx); err != nil && cause != nil {
+		return fmt.Errorf("the command did not finish: %w", cause)
+	}
 	if status := exitStatus(err); status > 0 && status <= highestOrdinaryStatus {
 		return &declinedError{status: status, cause: err}
 	}
