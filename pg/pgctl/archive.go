@@ -76,7 +76,8 @@ func (a *archiver) archiveCommand() string {
 		return ""
 	}
 	escape := strings.NewReplacer("%", "%%", "'", `'\''`)
-	dataDir, permit := "'"+escape.Replace(a.cfg.DataDir)+"'", "'"+escape.Replace(a.archivePermit())+"'"
+	dataDir := "'" + escape.Replace(a.cfg.DataDir) + "'"
+	permit := "'" + escape.Replace(a.archivePermit()) + "'"
 	// A copy of the data inherits this command, and finds the primary's permit on the same host. The
 	// test -ef compares inodes, so the path may contain symbolic links.
 	return fmt.Sprintf(`[ . -ef %s ] && p=$(cat %s 2>/dev/null) && { [ "$p" = %s ] || [ "$p" -gt "$(date +%%%%s)" ]; } || exit %d`+"\n%s",

@@ -38,7 +38,8 @@ func SurveyArchive(ctx context.Context, config Config, position pg.Position) (su
 	}
 	reader := c.newArchiveReader(config.Archive.RestoreCommand, filesNear(local.Geometry, position, position.LSN))
 	reader.RetryTime = checkRetryTime
-	archive, err := wal.OpenArchive(wal.Backup{Checkpoint: position, Geometry: local.Geometry, System: local.System}, 0, wal.Source{
+	start := wal.Backup{Checkpoint: position, Geometry: local.Geometry, System: local.System}
+	archive, err := wal.OpenArchive(start, 0, wal.Source{
 		TimelineSearch: surveyTimelines,
 		SegmentSearch:  surveySegments,
 		Fetch:          func(name string) ([]byte, error) { return reader.Read(ctx, name) },

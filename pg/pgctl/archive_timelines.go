@@ -202,7 +202,8 @@ func (k *timelineKeeper) offer(ctx context.Context, timeline pg.Timeline) error 
 		remaining = remaining[:i] // A placeholder below a gap would be taken for the latest timeline.
 	}
 	for pause := firstTimelineRetry; ; pause = min(2*pause, maxTimelineOffer) {
-		if remaining = timelines.Offer(ctx, remaining); len(remaining) == 0 {
+		remaining = timelines.Offer(ctx, remaining)
+		if len(remaining) == 0 {
 			return nil
 		}
 		if err := timectx.Sleep(ctx, k.clock, pause); err != nil {

@@ -49,7 +49,7 @@ and which nodes are missing. It promotes the node only if you specify
 Before such a forced failover, the command searches the WAL archive with this host's
 backup.restore_command. It reports if the archive has WAL that the node lacks, and the
 node takes a timeline that the archive does not have. If the search fails, the command
-says so and continues, and the node skips 16 timeline IDs.
+prints a warning and continues, and the node skips 16 timeline IDs.
 
 --to accepts any running node with a complete data directory, even one that cannot
 vote, for example after all hosts were reverted to a snapshot or the node lost its

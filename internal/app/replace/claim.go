@@ -130,8 +130,8 @@ func restoringNode(ctx context.Context, cfg *config.Config, store dcs.Store) str
 }
 
 // YieldBootstrap returns hooks that stop the node instead of letting it create the cluster while a
-// restore is pending. A hand-written configuration cannot tell a disaster from the first start, so
-// only the store can.
+// restore is pending. With a hand-written configuration, only the store distinguishes a disaster
+// from the first start.
 func (o *Run) YieldBootstrap(ctx context.Context, cfg *config.Config, grace *ClaimGrace, effects ha.Effects) ha.Effects {
 	before := effects.Before
 	effects.Before = func(name string) {

@@ -248,7 +248,7 @@ func primaryNotStopped(primary string, members []string, running map[string]bool
 	return ""
 }
 
-// describeScope tells the operator what a restore or undo may discard, or cannot bring back.
+// describeScope describes the commits and settings that a restore or undo may lose.
 func describeScope(last record.Term) string {
 	if last.ID == 0 {
 		return "This node has no records of the cluster, so the operation takes effect only if the store is empty. " +

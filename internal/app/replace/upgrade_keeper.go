@@ -117,7 +117,9 @@ func (u *upgrader) recheckReplicas(ctx context.Context) error {
 // its data. If clients will wait for a replica of the new data, one must also be able to reuse its
 // files, or they would wait for a whole clone.
 func (u *upgrader) awaitKeeper(ctx context.Context, candidates []string, deadline time.Time) (string, error) {
-	query, names, end := u.readPositions, u.replicas(), u.end.LSN
+	names := u.replicas()
+	end := u.end.LSN
+	query := u.readPositions
 	if u.peers != nil {
 		query = u.askPositions
 	}

@@ -149,7 +149,12 @@ func (k *Keeper) archiveData(ctx context.Context, n moveState, command, restoreC
 		path, fetched := filepath.Join(view, "pg_wal", name), filepath.Join(view, "RECOVERYXLOG")
 		// Many commands refuse a file that the archive already has.
 		if err := run(command, name, path); err != nil {
-			if errors.Join(host.RemoveIfExists(fetched), run(restoreCommand, name, fetched)) != nil || !serves(name, fetched, path) {
+			// The copy of the previous file must not be taken for this one.
+			if err := host.RemoveIfExists(fetched); err != nil {
+				return err
+			}
+			archived := run(restoreCommand, name, fetched) == nil && serves(name, fetched, path)
+			if !archived {
 				return fmt.Errorf("could not archive %s: %w", filepath.Join(n.walDir(), name), err)
 			}
 		}

@@ -16,7 +16,7 @@ import (
 
 // This file verifies that the backups work without pghad. It uses only the backup tool and PostgreSQL.
 //
-// The table milestones tells which backups are part of the primary's history. A row is inserted after each
+// The table milestones identifies the backups in the primary's history. A row is inserted after each
 // backup, so the primary has that row only if it descends from the backup. Restores and their undo thus
 // need no model, and no code here knows about timelines.
 

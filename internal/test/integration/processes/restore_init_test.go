@@ -63,7 +63,7 @@ func newInitClusterOf(t *testing.T, subnet, agent string, env ...string) *initCl
 	base.Env = append(testbed.AgentEnv(), "PGPASSWORD="+strings.TrimSpace(string(password)))
 	output, err := base.CombinedOutput()
 	require.NoError(t, err, "%s", output)
-	// A restore cannot tell an empty archive from an unavailable one, so the backup's WAL must be archived.
+	// A restore rejects an empty archive as unavailable, so the backup's WAL must be archived first.
 	c.await("SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'", "0")
 	return c
 }

@@ -17,8 +17,8 @@ import (
 // Relay answers the restore_command of a server in recovery from this process.
 //
 // PostgreSQL takes nearly every failure of that command for a missing file. It then ends recovery, or
-// continues with the abandoned WAL of an older timeline. Through a Relay, it is told that a file is
-// missing only after that was verified. An error, or the exit of this process, aborts the recovery.
+// continues with the abandoned WAL of an older timeline. A Relay reports a file as missing only after
+// verifying that. An error, or the exit of this process, aborts the recovery.
 //
 // The server's command sends each request through one named pipe, and reads its exit status from
 // another.
