@@ -35,9 +35,12 @@ const (
 	Wraparound       Code = "wraparound"
 	ReplayLag        Code = "replay_lag"
 	Unfit            Code = "unfit"
+	CannotStart      Code = "cannot_start"
+	Store            Code = "store"
+	StoreReadOnly    Code = "store_read_only"
 )
 
-// These codes concern one node or the store.
+// These codes concern one node or one record.
 const (
 	APIUnreachable       Code = "api_unreachable"
 	AppPassword          Code = "app_password"
@@ -50,6 +53,7 @@ const (
 	DiscardedData        Code = "discarded_data"
 	DiskSpace            Code = "disk_space"
 	DuplicateNode        Code = "duplicate_node"
+	LateHeartbeats       Code = "late_heartbeats"
 	NoSessions           Code = "no_sessions"
 	PreparedTransaction  Code = "prepared_transaction"
 	RecloneFailed        Code = "reclone_failed"
@@ -58,7 +62,6 @@ const (
 	SlotLost             Code = "slot_lost"
 	SlotsExhausted       Code = "slots_exhausted"
 	SlowFailover         Code = "slow_failover"
-	Store                Code = "store"
 	UnarchivedWAL        Code = "unarchived_wal"
 	Unguarded            Code = "unguarded"
 	UnreadableRecord     Code = "unreadable_record"
@@ -71,6 +74,7 @@ func HealthCodes() []Code {
 		NoWrites, Maintenance, NodeDown, Standbys, Candidates, StoreMemberDown, StoreMembers,
 		StrictOff, ConfigDiffers, Preserved, Stray, LogicalSlot, LogicalSlotsLost, ConsumersStalled,
 		Subscription, Archive, AtRisk, WitnessFull, Zones, Wraparound, ReplayLag, Unfit,
+		CannotStart, Store, StoreReadOnly,
 	}
 }
 
