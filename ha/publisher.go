@@ -214,7 +214,7 @@ func (n *Node) publishView(v observation) publish.View {
 		Rejoin: n.follower.replica.Question, CopyFailed: n.follower.replica.Copies.Reclone.Failed,
 		Upstream: following.Upstream.Host, Follows: following.Node,
 		Progress: cmp.Or(n.copying, n.recovery), Preserved: n.follower.preservedReason(),
-		Fitness: n.fitnessRecord(), CannotFollow: n.access.CannotFollow(),
+		Fitness: n.fitnessRecord(), CannotFollow: n.access.CannotFollow(), ReplayStopped: n.status.ReplayStopped,
 	}
 	if n.cfg.Warmth != nil && !n.leader.active() {
 		own.Warm = n.cfg.Warmth()

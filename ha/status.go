@@ -70,6 +70,8 @@ type NodeStatus struct {
 	// Diverged is true if the node is preserved or a stray, so that its data may differ from the
 	// cluster's. See docs/runbooks.md.
 	Diverged bool
+	// ReplayStopped is as in record.Member.
+	ReplayStopped string
 	// Witness is true if the node stores only WAL, so that its server accepts no clients.
 	Witness bool
 
@@ -129,6 +131,9 @@ func (n *Node) announce(ctx context.Context, plan role.Plan, v observation, why 
 	lease := n.leader.describe(&status)
 	status.Leaving = status.Leaving || n.requests.restarting()
 	status.Diverged = v.stray || n.follower.preservedReason() != ""
+	if !status.Witness {
+		status.ReplayStopped = n.follower.replica.Replay.Observe(n.cfg.Name, v.server, n.cfg.Clock.Now())
+	}
 	before := n.status
 	if full := v.server.DiskFull; full != "" {
 		if status.Why != "" && status.Why != full {
@@ -300,6 +305,7 @@ var (
 	clientsWait   = &problemKind{slog.LevelError, "the primary is not accepting connections", "the primary is accepting connections again"}
 	noLeader      = &problemKind{slog.LevelWarn, "the cluster has no leader", "the cluster has a leader again"}
 	noReplication = &problemKind{slog.LevelWarn, "replication is not running", "replication is running again"}
+	noReplay      = &problemKind{slog.LevelWarn, "WAL replay has stopped", "WAL replay is running again"}
 	stepsFail     = &problemKind{slog.LevelWarn, "this node's reconcile steps are failing", "this node's reconcile steps are succeeding again"}
 )
 
@@ -327,6 +333,8 @@ func (n *Node) noteProblem(ctx context.Context, plan role.Plan, v observation, w
 		kind = noLeader
 	case plan.Action == role.Follow && !v.server.Streams():
 		kind = noReplication
+	case n.status.ReplayStopped != "":
+		kind, why = noReplay, n.status.ReplayStopped
 	case failed != nil:
 		kind = stepsFail
 	case !leads && n.problem.logged == noReplication && !v.server.Streams(),

@@ -126,6 +126,11 @@ type Status struct {
 	// Replayed is the replay position of a standby.
 	Replayed     LSN
 	ReplayPaused bool
+	// LowLimits lists the parameters, such as max_connections, that are lower on a running standby
+	// than the WAL that it has reached requires. The standby then keeps its stream but replays
+	// nothing, and exits if replay is resumed (rule C29 in package pgtest). Its next start raises
+	// them.
+	LowLimits []string
 	// OldestWAL is the start of the WAL that a Witness keeps. It is zero on other servers.
 	OldestWAL LSN
 

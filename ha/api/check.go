@@ -119,7 +119,10 @@ func (h Health) evaluate(now time.Time, l limits) checkResults {
 		running: alive && !h.Witness, // load balancers use /health too
 		live:    !h.Hangs || h.Maintenance,
 	}
-	standby := a.running && s.Role == pg.RoleStandby && s.GateOpen && !s.NoSessions && !h.Hangs && !h.Leaving && !h.Diverged
+	acceptsReads := s.Role == pg.RoleStandby && s.GateOpen && !s.NoSessions
+	inService := a.running && !h.Hangs && !h.Leaving
+	followsCluster := !h.Diverged && !h.ReplayStopped
+	standby := acceptsReads && inService && followsCluster
 	lag, known := h.lag(now, false)
 	a.standby = standby && h.StandbyLeader && !h.SeenStore.IsZero() && now.Sub(h.SeenStore) < h.TTL
 	a.replica = standby && !a.standby && h.Tags["noloadbalance"] != true && (!l.limited || known && lag <= l.lag) &&

@@ -50,6 +50,9 @@ type Health struct {
 	// Diverged is true if the node's data may differ from the cluster's. It is then not reported as a
 	// replica or as the standby leader.
 	Diverged bool
+	// ReplayStopped is true if the server is a standby whose data no longer changes, because it has
+	// stopped replaying WAL. It is then not reported as a replica or as the standby leader.
+	ReplayStopped bool
 	// Witness is true if the node stores only WAL. It then passes no health check except /liveness.
 	Witness bool
 	// Hangs is true if the agent is stuck and should be restarted.
@@ -93,6 +96,8 @@ func (n nodeHealth) Health() Health {
 		WritableUntil: status.WritableUntil, Admitted: status.Admitted, Leaving: status.Leaving, Diverged: status.Diverged, Hangs: status.Hangs != "",
 		CannotCommit: status.CannotCommit != "", Unobserved: status.Unobserved, Term: status.Term, Witness: status.Witness,
 		Maintenance: status.Local.Maintenance, SeenStore: status.ReadAt, TTL: status.Timing.TTL,
+		ReplayStopped: status.ReplayStopped != "",
+
 		MaxLag: settings.MaxLag, Tags: tagsOf(settings.Tags, settings.NoFailover, settings.NoSync, settings.Priority),
 	}
 	if health.MaxLag == 0 {

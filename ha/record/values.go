@@ -237,6 +237,9 @@ type Member struct {
 	// ReplayBehind is true if a standby's replay is stuck or far behind the WAL that it has received,
 	// unless recovery_min_apply_delay is the cause.
 	ReplayBehind bool `json:"replay_behind,omitempty"`
+	// ReplayStopped is the reason why a standby replays no WAL at all, with the remedy, or "". A delay
+	// from recovery_min_apply_delay does not count. ReplayBehind is then true too, for older versions.
+	ReplayStopped string `json:"replay_stopped,omitempty"`
 	// Fitness is nil if the node's version or its controller does not collect such evidence.
 	Fitness *Fitness `json:"fitness,omitempty"`
 	// CannotFollow lists the other replicas to which this node repeatedly failed to open a

@@ -37,7 +37,8 @@ const (
 
 // Health describes the fault tolerance of a cluster. The JSON format is stable.
 type Health struct {
-	// Healthy is true if the cluster resumes writes automatically after the loss of any one host.
+	// Healthy is true if the cluster resumes writes automatically after the loss of any one host,
+	// and no replica has stopped replaying WAL.
 	Healthy bool `json:"healthy"`
 	// Tolerated is the number of arbitrary hosts that can be lost at the same time.
 	Tolerated int `json:"tolerated_failures"`

@@ -68,6 +68,9 @@ func (r Reading) Health() Health {
 	r.checkZones(&h, available, leader != "")
 	r.checkWraparound(&h)
 	r.checkReplay(&h, streaming)
+	if !r.replicasReplay() { // nothing bounds the WAL that such a node would have to replay in a failover
+		h.Tolerated = 0
+	}
 	r.compareSettings(&h)
 	r.compareParameters(&h, leader, available)
 	r.checkLogical(&h)

@@ -43,6 +43,13 @@ func refusing(r *clusterstate.Reading) {
 
 func replayBehind(r *clusterstate.Reading) { r.Members[2].Value.ReplayBehind = true }
 
+func replayStopped(node int) change {
+	return func(r *clusterstate.Reading) {
+		r.Members[node].Value.ReplayStopped = "paused"
+		r.Members[node].Value.ReplayBehind = true
+	}
+}
+
 func TestRefusingVerdict(t *testing.T) {
 	t.Parallel()
 	r := clusterstate.Reading{Cluster: clusterWithLeader(0)}
@@ -92,6 +99,7 @@ func TestHealth(t *testing.T) {
 			r.Members[2].Value.NoFailover, r.Quorum.Value.K = true, 1
 			r.Quorum.Value.Members = slices.Delete(r.Quorum.Value.Members, 1, 2)
 		}}, 1, ""},
+		"replay has stopped":         {"bcde", []change{replayStopped(2)}, 0, "replay_lag"},
 		"no candidate":               {"bc", []change{noFailover}, 0, "candidates"},
 		"archive command is missing": {"bc", []change{setting("postgres.archive.command", "1a", "1a", "")}, 1, "config_differs"},
 		"node of an old version":     {"bc", []change{setting("postgres.archive.command", "1a", "1a")}, 1, ""},

@@ -1,6 +1,8 @@
 package clusterstate
 
 import (
+	"slices"
+
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/warn"
@@ -31,9 +33,19 @@ func (r Reading) checkWraparound(h *Health) {
 	}
 }
 
-// checkReplay warns about the available replicas whose unreplayed WAL an election would wait for.
+// replicasReplay reports whether no node has stopped replaying WAL.
+func (r Reading) replicasReplay() bool {
+	return !slices.ContainsFunc(r.Members, func(h record.Host) bool { return h.Value.ReplayStopped != "" })
+}
+
+// checkReplay warns about the nodes that have stopped replaying, and about the available replicas
+// whose unreplayed WAL an election would wait for.
 func (r Reading) checkReplay(h *Health, available map[string]record.Member) {
 	for _, name := range Nodes(r.Cluster) {
+		if info, _ := r.Member(name); info.ReplayStopped != "" {
+			warnf(h, warn.ReplayLag, "node %s has stopped replaying WAL: %s", name, info.ReplayStopped)
+			continue
+		}
 		replica := available[name]
 		votes := r.Quorum.Value.InD(quorum.Member{Node: name, Incarnation: replica.Incarnation})
 		if replica.ReplayBehind && (votes || !replica.NoFailover) {

@@ -22,8 +22,7 @@ type ReplayDelay struct {
 func (d *ReplayDelay) holds(server pg.Status) bool {
 	moves := d.replayed > 0 && server.Replayed > d.replayed
 	d.replayed = server.Replayed
-	awaitsWAL := server.Startup == "RecoveryRetrieveRetryInterval" || server.Startup == "RecoveryWalStream"
-	return heldBack(server) || !awaitsWAL && (moves || d.Lifted)
+	return heldBack(server) || !awaitsWAL(server) && (moves || d.Lifted)
 }
 
 // heldBack reports whether a setting is delaying the replay of local WAL.

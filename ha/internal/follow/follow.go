@@ -240,6 +240,7 @@ func (p Plan) String() string {
 type State struct {
 	Stream   Stream
 	Delay    ReplayDelay
+	Replay   Replay
 	Source   Source
 	Copies   Copies
 	Tail     Tail

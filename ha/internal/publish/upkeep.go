@@ -34,6 +34,9 @@ func wraparoundWarning(server pg.Status) string {
 
 // replayBehind returns the value of record.Member.ReplayBehind.
 func (s *State) replayBehind(v View) bool {
+	if v.Own.ReplayStopped != "" {
+		return true
+	}
 	backlog := v.Server.Backlog()
 	if backlog == 0 || v.Delayed || v.Own.Witness {
 		return false

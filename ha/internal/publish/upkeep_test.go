@@ -49,5 +49,7 @@ func TestReplayBehind(t *testing.T) {
 		require.InDelta(t, c.after, after, float64(c.after/3), name)
 		v.Server.Replayed = v.Server.Received
 		require.False(t, s.replayBehind(v), name)
+		v.Own.ReplayStopped = "paused"
+		require.True(t, s.replayBehind(v), name)
 	}
 }
