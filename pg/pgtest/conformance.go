@@ -272,6 +272,13 @@ type Overflower interface {
 	Overflow(node string) error
 }
 
+// Limiter is an optional interface of [Servers]. The recipes that need it are skipped without it.
+type Limiter interface {
+	// SetLimit configures max_prepared_transactions for the next start of a server. It returns
+	// errors.ErrUnsupported for PostgreSQL 13, whose standbys exit instead of pausing.
+	SetLimit(node string, limit int) error
+}
+
 // Clients manages named client sessions.
 type Clients interface {
 	Connect(session, node string, options SessionOptions) error

@@ -355,6 +355,7 @@ func (p *process) fill(status *pg.Status) {
 	if status.Replayed = p.replayed; s.Witness {
 		status.OldestWAL = s.disk.wal.from
 	}
+	status.LowLimits = s.lowLimits()
 	if u := p.startup; u != nil {
 		status.ReplayPaused, status.Startup = u.paused, u.wait(p)
 	}

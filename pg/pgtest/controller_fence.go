@@ -54,15 +54,21 @@ func (k *Controller) awaitFence(ctx context.Context, what string) (fenceState, e
 	var first fenceState
 	for {
 		var last fenceState
-		var unprovable bool
+		var unprovable, lowLimit bool
 		err := k.await(ctx, what, func() bool {
 			last, unprovable = k.s.sampleFence(), k.needsRestartFor(pg.Upstream{})
 			again := last.asleep && (!first.asleep || first.process != last.process || first.replayed != last.replayed)
-			return !k.s.running() || k.s.proc.phase == phasePrimary || last.fenced(first) || again || unprovable
+			lowLimit = k.s.lowLimit && (k.s.running() || k.c.cfg.Version < minVersionLimitPause)
+			isStandby := k.s.running() && k.s.proc.phase != phasePrimary
+			needsRestart := unprovable || lowLimit
+			progressed := last.fenced(first) || again
+			return !isStandby || needsRestart || progressed
 		})
 		switch {
 		case err != nil:
 			return last, err
+		case lowLimit:
+			return last, errLowLimit
 		case unprovable:
 			return last, pg.ErrNoSessions
 		case last.fenced(first):
@@ -92,10 +98,24 @@ func (k *Controller) Fence(ctx context.Context) error {
 		return err
 	}
 	defer done()
-	if err := k.fence(ctx); err != nil {
+	if err := k.fenceRaisingLimit(ctx); err != nil {
 		return fmt.Errorf("fence %s: %w", k.s.Name, err)
 	}
 	return nil
+}
+
+// fenceRaisingLimit restarts the standby for each higher limit in its WAL, because resuming replay
+// would end the server.
+func (k *Controller) fenceRaisingLimit(ctx context.Context) error {
+	for {
+		err := k.fence(ctx)
+		if !errors.Is(err, errLowLimit) {
+			return err
+		}
+		if err := k.restartFenced(ctx); err != nil {
+			return err
+		}
+	}
 }
 
 // awaitFenced names the waits in Fence that are followed by an escalation.
@@ -158,7 +178,7 @@ func (k *Controller) endReceiver(ctx context.Context) error {
 		if p == nil {
 			return pg.ErrNotRunning
 		}
-		if p.startup != nil {
+		if p.startup != nil && !k.s.lowLimit {
 			p.startup.paused = false
 		}
 		if p.receiver != nil {

@@ -213,7 +213,7 @@ func (s *server) takeCopy(p *process, from pg.LSN) {
 	}
 	d.files = other.files
 	d.signal = false
-	d.control = control{State: stateProduction, Checkpoint: from, Timeline: other.control.Timeline}
+	d.control = control{State: stateProduction, Checkpoint: from, Timeline: other.control.Timeline, Limit: other.control.Limit}
 	if i := d.wal.after(from); i < len(d.wal.records) {
 		d.control.Timeline = d.wal.records[i].Timeline
 	}

@@ -160,7 +160,11 @@ func (k *Controller) start(ctx context.Context, edit func(*settings), warrant pg
 	if err != nil {
 		return err
 	}
-	return k.awaitReady(ctx, warrant)
+	err = k.awaitReady(ctx, warrant)
+	if err != nil && locked(k.c, func() bool { return k.s.proc == nil && k.s.lowLimit }) {
+		return k.start(ctx, edit, warrant) // with the limit that the WAL requires
+	}
+	return err
 }
 
 // drain waits for the children of a dead postmaster to exit, and kills them after a timeout.

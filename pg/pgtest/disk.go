@@ -30,6 +30,7 @@ type control struct {
 	// The minimum recovery point. Recovery is consistent and accepts connections from here on.
 	Minimum         pg.LSN
 	MinimumTimeline pg.Timeline
+	Limit           int // the primary's limit, as of the WAL that was last written or replayed
 }
 
 // settings holds the contents of a server's configuration files.

@@ -102,6 +102,9 @@
 //	C28 A standby that starts from a checkpoint taken during a transaction with more than 64
 //	    subtransactions accepts no session, but acknowledges commits and can be promoted
 //	    (Cluster.Overflow).
+//	C29 A standby with a lower limit, such as max_connections, than its WAL requires pauses, and
+//	    exits if it is resumed or promoted. It exits at once on PostgreSQL 13, or if it accepts
+//	    no sessions yet (Cluster.SetLimit).
 //
 // A walreceiver that reaches the end of a timeline waits for the startup process and then resumes
 // on its existing connection, regardless of the current primary_conninfo (see walreceiverfuncs.c).

@@ -236,6 +236,11 @@ func (m *modelServers) Overflow(node string) error {
 	})
 }
 
+// SetLimit implements Limiter.
+func (m *modelServers) SetLimit(node string, limit int) error {
+	return m.asSuperuser(node, func() error { return m.cluster.SetLimit(node, limit) })
+}
+
 // PauseReplay implements Operator.
 func (m *modelServers) PauseReplay(node string) error {
 	return m.asSuperuser(node, func() error {

@@ -89,4 +89,5 @@ func (p *process) becomePrimary() {
 	if p.s.c.without(RuleLateCheckpoint) {
 		p.checkpoint(KindCheckpoint)
 	}
+	p.logLimit()
 }

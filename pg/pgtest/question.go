@@ -55,6 +55,7 @@ var questions = []question{
 		}
 		return "goes on"
 	})},
+	{"low limits of NODE", of(func(s pg.Status) string { return list(s.LowLimits) })},
 	{"source of NODE", (*player).source},
 	{"receiver of NODE", (*player).receiver},
 	{"setting of NODE", (*player).setting},

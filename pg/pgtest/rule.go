@@ -58,5 +58,6 @@ const (
 	RuleConflictHoldsReplay     Rule = "C23"        // a conflicting query can block replay and promotion
 	RuleSessionsGoOn            Rule = "C27"        // a standby's sessions survive its promotion
 	RuleOverflowRefusesSessions Rule = "C28"        // a standby that starts during a subtransaction overflow accepts no session
+	RuleLowLimitStopsReplay     Rule = "C29"        // a standby with a lower limit than the primary's pauses or exits
 	RuleCascadePassesOn         Rule = "C24"        // a standby forwards received WAL before replaying it
 )

@@ -31,6 +31,9 @@ type server struct {
 
 	symptoms []Symptom
 
+	limit    int  // the configured limit; see Cluster.SetLimit
+	lowLimit bool // the current or last run has reached WAL that requires a higher limit
+
 	boots  int    // number of host reboots
 	needed pg.LSN // the last position that was given to KeepWAL
 
@@ -62,6 +65,7 @@ type process struct {
 	phase   phase
 	started time.Time
 	pid     int
+	limit   int    // see Cluster.SetLimit
 	sigstop bool   // see suspended
 	commits uint64 // the number of commit records that clients have inserted
 
@@ -135,6 +139,8 @@ func (s *server) launch() {
 	if s.c.cfg.Now != nil {
 		p.started = s.c.cfg.Now()
 	}
+	p.limit = s.startingLimit()
+	s.lowLimit = false
 	p.postmaster = postmaster{alive: true, read: d.files}
 	p.checkpointer = checkpointer{alive: true}
 	p.sync.defined = !d.files.Sync.Empty() && !s.c.without(RuleSettingFromTheStart)

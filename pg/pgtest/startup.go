@@ -72,6 +72,10 @@ func (u *startup) events(a *eventCollector, p *process) {
 	if p.phase == phaseStarting && u.consistent(p) {
 		a.may(true, processStartup, "consistent", func() { p.phase = phaseStandby })
 	}
+	if p.s.lowLimit {
+		a.may(!u.paused, processStartup, "limit too low", p.exitForLimit)
+		return
+	}
 	if u.paused && (!u.promote || p.s.c.without(RulePromotionEndsPause)) {
 		return // rule X1: while paused, it neither reads WAL nor manages the walreceiver
 	}
@@ -175,6 +179,9 @@ func (u *startup) replay(p *process, upto pg.LSN) {
 	end := u.readable(p, upto)
 	for i := w.after(p.replayed); i < len(w.records) && w.records[i].End <= end; i++ {
 		r := w.records[i]
+		if r.Kind == KindLimit && !u.replayLimit(p, r) {
+			return
+		}
 		if r.Kind == KindCheckpoint || r.Kind == KindShutdown {
 			p.checkpointSeen = r.Start
 		}
@@ -309,4 +316,5 @@ func (p *process) finishCrashRecovery(u *startup) {
 	p.timeline = u.along.Timeline
 	p.phase, p.startup = phasePrimary, nil
 	p.checkpoint(KindCheckpoint)
+	p.logLimit()
 }

@@ -17,6 +17,7 @@ type Server struct {
 	GateOpen   bool // the postmaster's loaded configuration allows client connections
 	Suspended  bool // its processes are paused; see Controller.Suspend
 	NoSessions bool // see pg.Status.NoSessions
+	LowLimit   bool // see pg.Status.LowLimits
 	Generation uint64
 	Signal     bool // standby.signal exists, so the server would restart as a standby
 
@@ -67,6 +68,7 @@ func (s *server) truth() Server {
 	t.Writable, t.GateOpen = p.writable(), p.postmaster.read.GateOpen
 	t.Suspended, t.NoSessions = p.suspended(), p.sessionless()
 	t.Setting, t.Commits, t.Replayed = p.postmaster.read.Sync, p.sync.defined, p.replayed
+	t.LowLimit = s.lowLimit
 	t.Promoting = p.phase == phasePromoting || p.startup != nil && p.startup.promote
 	switch p.phase {
 	case phasePrimary:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/pghad/pghad/pg"
@@ -316,6 +317,7 @@ func operatorVerbs() []verb {
 			}
 			return p.servers.LimitSlots(a[0], n)
 		}},
+		{form: "configure NODE with limit N", do: setLimit},
 		{form: "pause NODE", do: func(_ context.Context, p *player, a []string) error { return p.servers.PauseReplay(a[0]) }},
 		{form: "resume NODE", do: func(_ context.Context, p *player, a []string) error { return p.servers.ResumeReplay(a[0]) }},
 		{form: "hold NODE against NODE", do: func(_ context.Context, p *player, a []string) error { return p.servers.HoldReplay(a[0], a[1]) }},
@@ -324,6 +326,19 @@ func operatorVerbs() []verb {
 		{form: "receive NODE as NAME", do: func(_ context.Context, p *player, a []string) error { return p.servers.Receive(a[0], a[1]) }},
 	}
 	return immediate(v)
+}
+
+func setLimit(_ context.Context, p *player, a []string) error {
+	limit, err := strconv.Atoi(a[1])
+	if err != nil {
+		return err
+	}
+	err = errors.ErrUnsupported
+	if servers, can := p.servers.(Limiter); can {
+		err = servers.SetLimit(a[0], limit)
+	}
+	p.unsupported = errors.Is(err, errors.ErrUnsupported)
+	return err
 }
 
 // size parses a size in KB or MB.

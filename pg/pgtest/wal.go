@@ -19,6 +19,7 @@ const (
 	KindEndOfRecovery Kind = "end of recovery"
 	KindBulk          Kind = "bulk"   // a long record written by Load
 	KindSwitch        Kind = "switch" // written by pg_switch_wal; fills the segment
+	KindLimit         Kind = "limit"  // the primary's new limit; see Cluster.SetLimit
 )
 
 // RecordID is the true identity of a WAL record, which servers cannot see. Records from diverged
@@ -36,6 +37,7 @@ type Record struct {
 	Commits  []string // client-assigned IDs of the committed rows
 
 	snapshot snapshot
+	limit    int // for KindLimit
 }
 
 // Position returns the end of the record.
@@ -60,7 +62,7 @@ func length(kind Kind, commits []string) pg.LSN {
 		return 64 + 8*pg.LSN(h.Sum32()%8)
 	case KindFiller:
 		return 96
-	case KindEndOfRecovery:
+	case KindEndOfRecovery, KindLimit:
 		return 48
 	case KindCheckpoint, KindShutdown:
 		return 120
