@@ -116,10 +116,10 @@ func (c *Files) conf(s State, user string) string {
 	b.WriteString("# Parameters from pghad's configuration.\n")
 	b.WriteString(Lines(c.defaults()) + Lines(c.Parameters))
 	b.WriteString("\n" + managedMark)
-	for _, line := range slices.Concat(c.locationOverrides(), c.logicalSettings(s, user), c.managed(s, userChoices(user)), c.override(user), c.requiredSettings(user), c.caSetting(user)) {
+	for _, line := range slices.Concat(c.locationOverrides(), c.logicalSettings(s, user), c.managed(s, userChoices(user)), c.override(user), c.caSetting(user)) {
 		b.WriteString(line.String())
 	}
-	return b.String()
+	return b.String() + c.raisedLimits(b.String())
 }
 
 // managed returns the settings that the controller manages. The chosen argument lists the
@@ -367,78 +367,9 @@ func (c *Files) slotLimitValue() string {
 	return strconv.FormatUint(slotLimitFor(size), 10) + "MB"
 }
 
-// requiredSettings returns the parameters, such as max_connections, that must be raised on a
-// standby to match the primary's last known values. Otherwise, lowering such a parameter on all
-// servers would prevent a standby from starting while the primary still runs with the higher value.
-// The file argument is the user's configuration.
-func (c *Files) requiredSettings(file string) []Setting {
-	least, raised := c.leastForStandby(), []Setting(nil)
-	for _, r := range datadir.Required {
-		configured, known := c.configured(r.Name, r.Default(c.Version), file)
-		if known && configured < least[r.Name] {
-			raised = append(raised, Setting{r.Name, strconv.Itoa(least[r.Name])})
-		}
-	}
-	return raised
-}
-
-// managedMark is the line that precedes the managed settings. [Files.Lowered] searches for it, so
-// its text must not change.
+// managedMark is the line that precedes the managed settings. The file is read back, so its text must
+// not change.
 const managedMark = "# Managed: these win.\n"
-
-// Lowered returns the parameters that were raised on a standby to match a value that the primary no
-// longer has. The standby's next start lowers them.
-func (c *Files) Lowered() (names []string) {
-	least := c.leastForStandby()
-	if least == nil {
-		return nil
-	}
-	written, errWritten := host.ReadIfExists(c.dataPath(ManagedFile))
-	file, errFile := host.ReadIfExists(c.dataPath(MainFile))
-	if errWritten != nil || errFile != nil {
-		return nil // Write reports the error
-	}
-	_, managed, _ := strings.Cut(written, managedMark)
-	for _, r := range datadir.Required {
-		for line := range strings.Lines(managed) {
-			// Every status check of a standby calls Lowered, so the cheap conditions come first.
-			if !strings.Contains(line, r.Name) {
-				continue
-			}
-			name, text := SplitSetting(line)
-			value, err := strconv.Atoi(text)
-			if err != nil || name != r.Name || value <= least[name] {
-				continue
-			}
-			if configured, known := c.configured(r.Name, r.Default(c.Version), file); known && value > configured {
-				names = append(names, name)
-			}
-		}
-	}
-	return names
-}
-
-// configured returns the configured value of an integer parameter. It returns false if the value is
-// not a plain number.
-func (c *Files) configured(name string, preset int, file string) (value int, known bool) {
-	text := c.wanted(name, file)
-	if limit, ok := boundedParameters[name]; ok && !c.userSets(name) && !userChoices(file)[name] {
-		text = limit.defaultValue
-	}
-	if text == "" {
-		return preset, true
-	}
-	n, err := strconv.Atoi(strings.TrimSpace(text))
-	return n, err == nil
-}
-
-// leastForStandby returns the minimum parameter values for a standby, or nil on a primary.
-func (c *Files) leastForStandby() map[string]int {
-	if standby, err := host.Exists(c.dataPath(datadir.SignalFile)); err != nil || !standby {
-		return nil
-	}
-	return datadir.LeastRequired(c.DataDir)
-}
 
 // RecoveryConf returns the managed settings plus additional settings for a single recovery. The
 // file stays that way until the next Write. The usual empty recovery_target settings are omitted,
@@ -456,7 +387,7 @@ func (c *Files) RecoveryConf(s State, user string, flags []Setting) string {
 	// Recovery needs a slot for each prepared transaction in the WAL. The setting may be missing here,
 	// for example if it was in the cluster-wide configuration of a lost store.
 	const prepared = "max_prepared_transactions"
-	if configured, known := c.configured(prepared, 0, user); known {
+	if configured, known := c.limitsWith(b.String())[prepared]; known {
 		if least := datadir.LeastRequired(c.DataDir)[prepared]; least > configured {
 			b.WriteString(Setting{prepared, strconv.Itoa(least)}.String())
 		}
@@ -471,11 +402,11 @@ func (c *Files) RecoveryConf(s State, user string, flags []Setting) string {
 // removes lines whose value is not allowed, is overridden, or is lower than a standby requires.
 func (c *Files) stripManaged(text string) (stripped string, removed []string) {
 	var b strings.Builder
-	least := c.leastForStandby()
+	least := c.RequiredLimits()
 	for line := range strings.Lines(text) {
 		name, value := SplitSetting(line)
-		number, err := strconv.Atoi(value)
-		tooLow := err == nil && number < least[name]
+		number, isNumber := parseLimit(value)
+		tooLow := isNumber && number < least[name]
 		if managementOf(name) == fixed || slices.Contains(fileParameters, name) || c.disallowed(name, value) || tooLow {
 			removed = append(removed, name)
 		} else {
