@@ -291,6 +291,8 @@ func (f *follower) step(ctx context.Context, v observation, term followedTerm, v
 	switch plan.Action {
 	case follow.Keep:
 		return f.keepFollowing(ctx, v, term)
+	case follow.RaiseLimits:
+		return f.raiseLimits(ctx, v, term)
 	case follow.CatchUp:
 		return 0, f.catchUp(ctx, v, term, plan, view.Holds())
 	case follow.Rewind, follow.Clone, follow.CloneAlongside, follow.RewindAlongside, follow.AskToDiscard:

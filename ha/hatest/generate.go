@@ -23,6 +23,7 @@ func NewPlan(seed uint64) Plan {
 	drawSavepoints(&p, newRand(seed, streamSavepoints))
 	drawSymptoms(&p, newRand(seed, streamSymptoms))
 	drawLargeServers(&p, newRand(seed, streamLarge))
+	drawLimits(&p, newRand(seed, streamLimits))
 	return p
 }
 

@@ -159,6 +159,7 @@ func init() { //nolint:gochecknoinits // avoids an initialization cycle
 		"promote-by-hand": {args: 1, lasts: momentary, impact: unimpaired, begin: onHost((*simulation).promoteByHand)},
 		"load":            {args: 2, lasts: momentary, impact: unimpaired, begin: (*simulation).load},
 		"savepoints":      {args: 1, lasts: momentary, impact: unimpaired, begin: onHost((*simulation).savepoints)},
+		"limit":           {args: 2, lasts: untracked, impact: unimpaired, begin: (*simulation).setLimit},
 		"symptom":         {args: 2, begin: (*simulation).symptom},
 		"large":           {args: 3, lasts: momentary, begin: (*simulation).large},
 		"empty-setting":   {args: 1, lasts: momentary, impact: unimpaired, begin: onHost((*simulation).emptySetting)},

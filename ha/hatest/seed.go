@@ -44,6 +44,7 @@ const (
 	streamLarge       randStream = "large"
 	streamSymptoms    randStream = "symptoms"
 	streamSavepoints  randStream = "savepoints"
+	streamLimits      randStream = "limits"
 	streamZones       randStream = "zones"
 	streamMeddling    randStream = "meddling"
 	streamRelapses    randStream = "relapses"

@@ -8,6 +8,7 @@
 //   - A server that cannot stream from a reachable upstream is restarted with backoff. If the WAL
 //     that it needs was removed, it is compared as described below (stream.go). A delayed standby
 //     is left alone (delay.go).
+//   - A standby whose limits are lower than the primary's is restarted too (stream.go).
 //   - When there is a new leader, the server is simply pointed at it if all of the local WAL is
 //     certain to be part of the leader's history. Otherwise the server is isolated and the
 //     histories are compared. The node then follows, is rewound, or is re-cloned (compare.go and
@@ -159,6 +160,7 @@ const (
 	// Actions for a server that already points at its upstream.
 	StartAgain    Action = "start again"       // the server has exited
 	Restart       Action = "restart"           // the server is not streaming
+	RaiseLimits   Action = "raise the limits"  // restart the streaming server once the cluster can spare it
 	Blocked       Action = "wait and warn"     // the server is not streaming, and a restart would not help
 	DisableDelay  Action = "disable the delay" // replay immediately despite a configured delay
 	RestoreDelay  Action = "restore the delay" // undo DisableDelay

@@ -40,6 +40,7 @@ func (s *State) keep(v View) Plan {
 		stream.work = v.Work
 		stream.resetTimer()
 	}
+	hasLowLimits := len(v.Server.LowLimits) > 0
 	plan := Plan{Action: Keep, Why: v.Why}
 	waits := func(why string) Plan {
 		if plan.Why == "" {
@@ -83,6 +84,10 @@ func (s *State) keep(v View) Plan {
 			return Plan{Action: RestoreDelay}
 		}
 		s.Delay = ReplayDelay{}
+		// The restart replays the WAL that has arrived, so that WAL must have been verified.
+		if hasLowLimits && s.Verified(v.Server) {
+			return Plan{Action: RaiseLimits}
+		}
 		return plan
 	// The WAL receiver was waiting at the end of a timeline when the upstream changed, and
 	// continued on its old connection. It has to be terminated.
@@ -90,7 +95,12 @@ func (s *State) keep(v View) Plan {
 		return Plan{Action: ClearUpstream}
 	case v.Server.Streams():
 		return waits("waiting for the WAL receiver to disconnect from " + v.Server.Receiver.Host)
-	case s.Delay.holds(v.Server):
+	// Paused replay never reconnects, so there is nothing to wait for, and no commit depends on a
+	// server without a stream.
+	case hasLowLimits && stream.Trouble == "":
+		s.Delay = ReplayDelay{}
+		return s.restart(v)
+	case !hasLowLimits && s.Delay.holds(v.Server):
 		return s.late(v)
 	case stream.noteNotStreaming(v.Now) >= stream.timeout(v.Timing):
 		return s.restart(v)
