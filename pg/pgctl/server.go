@@ -19,6 +19,7 @@ import (
 	"github.com/pghad/pghad/internal/priority"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/conf"
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
@@ -216,7 +217,7 @@ func (p *server) recordExit(server *postmaster, reason string) {
 	p.mu.Lock()
 	stopRequested := server.stopRequested
 	p.mu.Unlock()
-	how := p.exitState(stopRequested)
+	how := p.exitState(stopRequested || p.exitedForLimits(server))
 	if how == pg.ProcessCrashed {
 		p.log.Error("PostgreSQL exited unexpectedly", "pid", server.pid, "reason", reason)
 	} else {
@@ -582,6 +583,7 @@ type postmaster struct {
 	sealedWith *string
 	// syncUnverified is true if the last SyncView had no session, and may have missed walsenders.
 	syncUnverified atomic.Bool
+	limits         atomic.Pointer[conf.Limits] // nil if unknown; see noteLimits
 }
 
 func newPostmaster(p process.Process) *postmaster {
