@@ -173,6 +173,7 @@
 //	F39 shutdown fails or hangs      as F36; freeze NODE receiver, part
 //	F40 slot dropped, WAL removed    recycle, load
 //	F41 replay delayed               pause-replay, hold-replay, freeze NODE startup
+//	    limits differ                limit NODE N (in effect from the server's next start)
 //	F42 human error                  manual-stop, promote-by-hand, empty-setting, impostor,
 //	                                 receiver, delete-lock, garbage, spoil, namesake
 //	F43 configuration mismatch       Plan.Own, Next, First, NoFailover, Relaxed

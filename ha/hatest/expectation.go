@@ -37,6 +37,7 @@ import (
 //	quorum +b           b is a quorum member; -b means that it is not
 //	k 1                 the recorded number of required acknowledgments
 //	running 2+          the number of running servers
+//	paused 0            the number of standbys that have stopped replaying for their limit
 //	server a running    a server's process state, such as "stopped" or "crashed"
 //	role a standby      a server's role: "primary", "standby" or "unknown"
 //	streams b a         the node that b streams from, or "nobody"
@@ -124,6 +125,7 @@ var probes = map[string]probe{
 	"quorum":        {comparison: names, got: func(s *simulation, _ string) string { return nodesOf(s.records.Quorum.Value.Members) }},
 	"k":             {comparison: amount, got: func(s *simulation, _ string) string { return strconv.Itoa(s.records.Quorum.Value.K) }},
 	"running":       {comparison: amount, got: func(s *simulation, _ string) string { return strconv.Itoa(s.running()) }},
+	"paused":        {comparison: amount, got: func(s *simulation, _ string) string { return strconv.Itoa(s.pausedForLimit()) }},
 	"server": {of: true, got: func(s *simulation, of string) string {
 		return s.unlessSuspended(of, string(s.servers.cluster.Server(of).Process))
 	}},

@@ -381,7 +381,7 @@ func (s *simulation) healthProblem() string {
 			return fmt.Sprintf("%s is not a quorum member: %v", member, recorded.Config)
 		}
 	}
-	if why := s.quorumProblem(); why != "" {
+	if why := cmp.Or(s.quorumProblem(), s.limitProblem()); why != "" {
 		return why
 	}
 	if phase := s.records.SwitchoverState.Value; phase.Open() {
