@@ -73,6 +73,16 @@ groups:
           runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#store_member_down
           description: Failover is not possible, and the primary accepts writes only while it can reach the other nodes.
 
+      - alert: PghadStoreReadOnly
+        # The embedded etcd normally frees its space before this fires.
+        expr: max by (scope) (pghad_health_warnings{code="store_read_only"}) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.scope }}: the store refuses writes"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#store_read_only
+          description: Failover is not possible. Do not restart pghad on the primary.
+
       - alert: PghadHung
         expr: pghad_hung == 1
         for: 30s
@@ -150,7 +160,7 @@ groups:
 
       - alert: PghadHealth
         # Other alerts cover the excluded codes.
-        expr: max by (scope, code) (pghad_health_warnings{code!~"no_writes|maintenance|node_down|preserved|wraparound|replay_lag"}) > 0
+        expr: max by (scope, code) (pghad_health_warnings{code!~"no_writes|maintenance|node_down|preserved|wraparound|replay_lag|store_read_only"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations:

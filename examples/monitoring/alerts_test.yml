@@ -172,6 +172,7 @@ tests:
       - {series: 'pghad_health_warnings{scope="orders",name="b",code="strict_off"}', values: 1x44}
       - {series: 'pghad_health_warnings{scope="orders",name="b",code="node_down"}', values: 1x44}
       - {series: 'pghad_health_warnings{scope="orders",name="b",code="preserved"}', values: 1x44}
+      - {series: 'pghad_health_warnings{scope="orders",name="b",code="store_read_only"}', values: 1x44}
     alert_rule_test:
       - alertname: PghadHealth
         eval_time: 15m
@@ -197,6 +198,14 @@ tests:
               summary: "orders: a node may hold commits that the primary lacks"
               runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#preserved
               description: "The node has stopped replicating. Run `pghad why`, and decide which data to keep."
+      - alertname: PghadStoreReadOnly
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {scope: orders, severity: critical}
+            exp_annotations:
+              summary: "orders: the store refuses writes"
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#store_read_only
+              description: Failover is not possible. Do not restart pghad on the primary.
       - alertname: PghadDiskFull
         eval_time: 10m
         exp_alerts:
