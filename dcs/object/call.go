@@ -18,6 +18,7 @@ type call struct {
 	ctx    context.Context
 	op, on string // operation and target, for error messages
 	writes bool
+	polls  bool // the call is a read by a watch
 	// apply reads or modifies the state. It must leave the state unchanged if it returns an error.
 	// It may be called again with a newer state.
 	apply func(*state) error
@@ -127,7 +128,8 @@ func (s *Store) answer(c *call, err error) {
 }
 
 // worker executes queued calls in batches. Reads and writes have separate workers, so that a read
-// never waits for a write that keeps conflicting. All fields are guarded by Store.mu.
+// never waits for a write that keeps conflicting. The polls of the watches have a third one, because
+// their timeout can be much longer than that of a read. All fields are guarded by Store.mu.
 type worker struct {
 	queue       []*call
 	working     bool
@@ -137,8 +139,11 @@ type worker struct {
 }
 
 func (s *Store) workerOf(c *call) *worker {
-	if c.writes {
+	switch {
+	case c.writes:
 		return &s.writer
+	case c.polls:
+		return &s.poller
 	}
 	return &s.reader
 }

@@ -107,8 +107,8 @@ type Store struct {
 	cancel context.CancelFunc
 	wait   sync.WaitGroup // the workers and the watch goroutines
 
-	mu             sync.Mutex // guards the fields below; never held during a request
-	reader, writer worker
+	mu                     sync.Mutex // guards the fields below; never held during a request
+	reader, writer, poller worker
 
 	lastSeq          uint64 // sequence number of the last request
 	snapshot         snapshot
@@ -143,7 +143,9 @@ func Open(cfg Config) (*Store, error) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &Store{cfg: cfg.defaults(), ctx: ctx, cancel: cancel, wake: make(chan struct{}), observations: map[dcs.SessionID]observation{}}
-	s.reader.serve, s.writer.serve = s.serveReads, s.serveWrites
+	s.reader.serve = s.serveReads
+	s.writer.serve = s.serveWrites
+	s.poller.serve = s.serveReads
 	return s, nil
 }
 

@@ -312,3 +312,30 @@ func TestRenewalJoinsRetry(t *testing.T) {
 		require.EqualValues(t, 3, o.writes.Load())
 	})
 }
+
+// losesFirstRead never answers its first read.
+type losesFirstRead struct {
+	object.Object
+	reads atomic.Int64
+}
+
+func (l *losesFirstRead) Read(ctx context.Context) (object.Version, []byte, error) {
+	if l.reads.Add(1) == 1 {
+		<-ctx.Done()
+		return "", nil, dcs.ErrUnavailable
+	}
+	return l.Object.Read(ctx)
+}
+
+func TestLostPollDelaysNoRead(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := open(t, object.Config{Object: &losesFirstRead{Object: newMemoryObject()}})
+		s.Watch(t.Context(), "/")
+		synctest.Wait()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		_, err := s.List(ctx, "/")
+		require.NoError(t, err)
+	})
+}
