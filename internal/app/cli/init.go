@@ -74,7 +74,8 @@ it contains the node's private key and the cluster's passwords. With --ssh, init
 that itself, and also applies --data-dir and --bin-dir to the other database servers.
 
 The cluster is created with one application database and a role that owns it.
-pghad dsn prints the connection string.
+pghad dsn prints the connection string. init creates one cluster per host, on the
+standard ports. Further clusters on the same hosts need hand-written configurations.
 
 With --existing, the cluster is instead created from the server that is running on this
 host; --data-dir selects one of several. init checks all hosts, shows what will change,
@@ -386,12 +387,18 @@ func (a *app) prepareNode(ctx context.Context, place setup.Place, member bool) e
 	if err != nil {
 		return err
 	}
+	if err := checkAPIPort(ctx, cfg); err != nil { // The server of another cluster is not Debian's.
+		return err
+	}
 	change, err := place.DisableDefaultServer(ctx, cfg.Postgres.Port)
 	if err != nil {
 		return &outcomeError{code: ExitRefused, err: err}
 	}
 	if change != "" {
 		a.sayf("%s", change)
+	}
+	if err := checkServerPort(ctx, cfg); err != nil {
+		return err
 	}
 	return a.checkNode(ctx, place, member)
 }

@@ -132,12 +132,16 @@ func reservedName(name string) bool {
 // password returns a random password that never needs quoting.
 func password() string { return rand.Text() }
 
+// OneClusterPerHost is the hint for an operator who may be trying to add a second cluster.
+const OneClusterPerHost = "pghad init and pghad join set up one cluster per host, on fixed ports, so for a second cluster use other hosts, " +
+	`or see "Several clusters on one host" in /usr/share/doc/pghad/docs/configuration.md`
+
 // checkUnused returns an error if the host has a node's configuration, or data from another
 // cluster. That cluster would otherwise start with the passwords and certificates of the new one.
 // Data that is newer than since is accepted, unless since is zero.
 func (p Place) checkUnused(cluster string, since time.Time) error {
 	if _, err := os.Lstat(p.File); err == nil {
-		return fmt.Errorf("%s %w; nothing was changed; to start over, run pghad reset", p.File, ErrExists)
+		return fmt.Errorf("%s %w; nothing was changed; to start over, run pghad reset; %s", p.File, ErrExists, OneClusterPerHost)
 	}
 	dir := p.dataDir(cluster)
 	for _, path := range []string{dir + "/PG_VERSION", dir + ".etcd/member", dir + ".pghad/state.json", p.witnessDir(cluster) + "/etcd/member"} {
