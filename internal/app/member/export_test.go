@@ -8,3 +8,8 @@ var RequestRepair = requestRepair
 
 // CheckPorts waits for up to PortTimeout until a member's ports are free.
 var CheckPorts = checkPorts
+
+// Quota is the size limit of the members in this package's tests.
+const Quota = 8 << 20
+
+func init() { quota = Quota } //nolint:gochecknoinits // the members of parallel tests read it
