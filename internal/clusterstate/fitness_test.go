@@ -42,7 +42,7 @@ func TestHealthNeedsEvidence(t *testing.T) {
 		"earlier release":      {func(_, b, c *record.Member) { b.Fitness, c.CannotFollow = nil, []string{"b"} }, true, false, ""},
 		"no recent check":      {func(_, b, _ *record.Member) { b.Fitness.Recent = false }, false, false, degraded},
 		"stale record":         {func(a, _, _ *record.Member) { a.StaleRecords = []string{"b"} }, false, false, degraded},
-		"primary's files":      {func(a, _, _ *record.Member) { a.Fitness.ConfigProblem = "why" }, true, false, "unfit"},
+		"primary's files":      {func(a, _, _ *record.Member) { a.Fitness.ConfigProblem = "why" }, false, false, "unfit"},
 		"primary's database":   {func(a, _, _ *record.Member) { a.Fitness.DatabaseProblem = "why" }, false, false, "unfit"},
 		"broken everywhere":    {func(a, b, _ *record.Member) { a.Fitness.Unopened, b.Fitness.Unopened = []string{"x"}, []string{"x"} }, true, false, "unfit"},
 		"blocked commit":       {func(a, _, _ *record.Member) { a.CommitBlocked = true }, false, false, "no_writes"},

@@ -60,11 +60,13 @@ func (r Reading) Health() Health {
 	if leader != "" {
 		h.Tolerated = r.replicationTolerance(&h, leader, available)
 	}
+	r.checkNextStart(&h, leader, available)
 	r.checkLeaderFitness(&h, leader, available)
 	r.checkWitness(&h, streaming, leader != "")
 	if r.Store != nil {
 		h.Tolerated = min(h.Tolerated, r.storeTolerance(&h))
 	}
+	r.checkStore(&h)
 	r.checkZones(&h, available, leader != "")
 	r.checkWraparound(&h)
 	r.checkReplay(&h, streaming)
@@ -212,7 +214,7 @@ func (r Reading) storeTolerance(h *Health) int {
 	case tolerates == 0:
 		warnf(h, warn.StoreMembers, "the store needs three members to survive the loss of one, but has %d; add a node with pghad bundle", len(r.Store.Members))
 	}
-	return max(responding-voters/2-1, 0)
+	return max(responding-r.storeVotersThatCannotStart()-voters/2-1, 0)
 }
 
 // relaxedNodes returns the nodes on which strict is off.

@@ -28,6 +28,9 @@ type Reading struct {
 	Probes Probes
 	// Store is the state of the embedded etcd. It is nil for other stores.
 	Store *EmbeddedStore
+	// StoreWarnings lists the problems that the reader has found in the store. The nodes cannot
+	// publish them, because the store may refuse writes.
+	StoreWarnings []pg.Warning
 	// Problems lists what the reader itself has found, such as a full disk on its host.
 	Problems []pg.Warning
 }

@@ -107,7 +107,8 @@ func problems(records record.Cluster, own ...pg.Warning) (texts []string, coded 
 			if i < len(h.Value.WarningCodes) {
 				code = cmp.Or(warn.Code(h.Value.WarningCodes[i]), code)
 			}
-			if inHealth := code == warn.Archive && h.Name == records.Leader.Holder && h.Value.ArchiveProblem != ""; !inHealth {
+			failsToArchive := code == warn.Archive && h.Name == records.Leader.Holder && h.Value.ArchiveProblem != ""
+			if inHealth := failsToArchive || code == warn.CannotStart; !inHealth {
 				coded = append(coded, code.Newf("%s: %s", h.Name, text))
 			}
 		}

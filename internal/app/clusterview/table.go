@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -28,13 +29,28 @@ func WriteTable(w io.Writer, v View) error {
 	for _, warning := range v.Health.Warnings {
 		writeLine(&text, "warning ", withCode(warning))
 	}
-	for _, problem := range v.CodedProblems {
+	for _, problem := range otherProblems(v.CodedProblems, v.Health.Warnings) {
 		writeLine(&text, "problem ", withCode(problem))
 	}
 	if _, err := io.WriteString(w, clusterstate.Printable(text.String())); err != nil {
 		return fmt.Errorf("could not write the status of cluster %s: %w", v.Cluster, err)
 	}
 	return nil
+}
+
+// otherProblems omits the problems that are also health warnings, as those of the store are.
+func otherProblems(problems, warnings []pg.Warning) []pg.Warning {
+	return slices.DeleteFunc(slices.Clone(problems), func(problem pg.Warning) bool {
+		return slices.ContainsFunc(warnings, func(warning pg.Warning) bool { return warning.Text == problem.Text })
+	})
+}
+
+// describeSlowFailover states that fast failover is off, and names the mode if that is the reason.
+func describeSlowFailover(mode string) string {
+	if quorum.Mode(mode) == quorum.ModeQuorum {
+		return "fast failover is off"
+	}
+	return "fast failover is off in " + mode + " mode"
 }
 
 // withCode prefixes a warning with the code that identifies its runbook.
@@ -70,7 +86,7 @@ func writeHead(text *strings.Builder, v View) {
 		case v.Quorum.Silence != "":
 			line("failover", "starts when the primary has not responded for %s", v.Quorum.Silence)
 		case v.Verdict.Code == clusterstate.Accepting && v.Maintenance == nil && len(v.Nodes) > 1:
-			line("failover", "warning (%s): fast failover is off, so a failover waits for up to timing.ttl", warn.SlowFailover)
+			line("failover", "warning (%s): %s, so a failover waits for up to timing.ttl", warn.SlowFailover, describeSlowFailover(v.Quorum.Mode))
 		}
 	}
 	if warm := warmLine(v.Nodes); warm != "" {

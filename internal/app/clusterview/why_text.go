@@ -9,6 +9,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 )
@@ -45,9 +46,9 @@ func WriteExplanation(w io.Writer, e Explanation) error {
 	for _, warning := range e.Health.Warnings {
 		fmt.Fprintln(&text, "  warning "+oneLine(withCode(warning)))
 	}
-	if len(e.Problems) > 0 {
+	if problems := otherProblems(e.CodedProblems, e.Health.Warnings); len(problems) > 0 {
 		heading(&text, "problems")
-		for _, problem := range e.CodedProblems {
+		for _, problem := range problems {
 			fmt.Fprintln(&text, "  problem "+oneLine(withCode(problem)))
 		}
 	}
@@ -115,6 +116,9 @@ func writeQuorumDetail(text *strings.Builder, e Explanation) {
 	}
 	if e.Term != nil {
 		after := "when the primary's leader lock expires (timing.ttl)"
+		if quorum.Mode(q.Mode) != quorum.ModeQuorum {
+			after += ", because " + describeSlowFailover(q.Mode)
+		}
 		if q.Silence != "" {
 			after = "when the primary has not responded for " + q.Silence + " (timing.silence)"
 		}

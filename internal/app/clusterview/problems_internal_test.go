@@ -1,0 +1,26 @@
+package clusterview
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/warn"
+)
+
+func TestHealthWarningsAreNotRepeated(t *testing.T) {
+	t.Parallel()
+	node := record.Host{Name: "a"}
+	node.Value.Warnings = []string{"invalid file"}
+	node.Value.WarningCodes = []string{string(warn.CannotStart)}
+	_, coded := problems(record.Cluster{Members: []record.Host{node}}, warn.Store.Each("full", "other")...)
+	require.Equal(t, warn.Store.Each("full", "other"), coded, "the JSON output keeps the problems of the store")
+	require.Equal(t, warn.Store.Each("other"), otherProblems(coded, warn.StoreReadOnly.Each("full")))
+}
+
+func TestSlowFailoverNamesTheMode(t *testing.T) {
+	t.Parallel()
+	require.Contains(t, describeSlowFailover("sync"), "sync")
+	require.NotContains(t, describeSlowFailover("quorum"), "quorum")
+}
