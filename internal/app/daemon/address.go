@@ -14,7 +14,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -63,23 +62,6 @@ func awaitNetwork(ctx context.Context, logger *slog.Logger, attempt func() error
 			return err
 		}
 	}
-}
-
-// findAddress determines PostgreSQL's addresses and verifies that it could listen on them. The
-// verification is skipped if a server is already running in the data directory, because the agent
-// will adopt that server, and if the node is a witness whose agent is running and so holds the
-// port.
-func findAddress(ctx context.Context, cfg *config.Config) (at address, warnings []config.Problem, err error) {
-	at, err = addressOf(ctx, cfg)
-	if err != nil {
-		return at, nil, err
-	}
-	warnings = loopbackWarnings(ctx, cfg, at)
-	if runs, err := serverRunning(cfg); err != nil || runs || cfg.Witness.Enabled && local.AgentRunning(cfg) {
-		return at, warnings, err
-	}
-	missing, err := tryToListen(ctx, cfg, at)
-	return at, append(warnings, missing...), err
 }
 
 // addressOf returns the configured address. The default is the local address that this host uses to

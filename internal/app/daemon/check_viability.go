@@ -37,7 +37,6 @@ func checkViability(ctx context.Context, cfg *config.Config, at address, seen st
 	}
 	if !runs {
 		warnings, err = checkOrphan(cfg, seen)
-		warnings = append(warnings, joinWarnings(cfg, seen)...)
 	}
 	if err != nil || seen.primary.IsZero() {
 		return warnings, err

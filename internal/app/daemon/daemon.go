@@ -67,24 +67,22 @@ func Run(ctx context.Context, base *config.Config, opts Options) error {
 		return err
 	}
 	defer release()
-	if err := checkHost(base); err != nil {
-		return err
-	}
-	if err := checkStopped(base); err != nil {
-		return err
-	}
-	var (
-		at       address
-		warnings []config.Problem
-	)
+	host := &inspection{occasion: forStart, cfg: base, store: store, logger: logger, resumes: findsOwnPrimary(base)}
+	var warnings []config.Problem
 	err = awaitNetwork(ctx, logger, func() (err error) {
-		at, warnings, err = findAddress(ctx, base)
+		warnings, err = host.runAtStart(ctx, hostChecks)
 		return err
 	})
 	if err != nil {
 		return unlessCanceled(ctx, err)
 	}
-	own, err := member.Start(ctx, base, logger)
+	at := host.at
+	startMember := member.Start
+	if host.resumes {
+		preferOtherMembers(base, store)
+		startMember = member.StartInBackground
+	}
+	own, err := startMember(ctx, base, logger)
 	if err != nil {
 		return err
 	}
@@ -102,6 +100,7 @@ func Run(ctx context.Context, base *config.Config, opts Options) error {
 			}
 		}
 		a := &agent{Options: opts, at: at, warnings: warnings, store: store, grace: grace, api: &restAPI{store: store, host: at.host, logger: logger}}
+		a.resumes = host.resumes && !again
 		return a.runGenerations(ctx, base)
 	})
 }
@@ -111,10 +110,13 @@ type agent struct {
 	Options
 	at       address
 	warnings []config.Problem
+	resumes  bool // the next run finds the node's primary running; see findsOwnPrimary
 	store    dcs.Store
 	grace    *replace.ClaimGrace
 	api      *restAPI
 	settings *settings // of the current run, once its node exists
+
+	postponed func(context.Context) // runs the checks that the current run has left out; may be nil
 }
 
 // runGenerations runs the node, and starts it again after each replacement of its data.
@@ -150,33 +152,25 @@ func (a *agent) runGenerations(ctx context.Context, base *config.Config) error {
 // runOnce performs the startup checks and runs the node until ctx is canceled or the node's data is
 // replaced (replace.ErrReplaced).
 func (a *agent) runOnce(ctx context.Context, base *config.Config, run *replace.Run) error {
-	at, warnings, store, logger := a.at, a.warnings, a.store, a.Logger
-	start := newStart(ctx, base, store, logger)
+	logger := a.Logger
+	start := newStart(ctx, base, a.store, logger)
 	cfg := start.config
-	running, err := serverRunning(cfg)
+	in := &inspection{occasion: forStart, cfg: cfg, store: a.store, logger: logger, resumes: a.resumes, at: a.at}
+	a.resumes = false
+	warnings, err := in.runAtStart(ctx, nodeChecks)
 	if err != nil {
 		return err
 	}
-	seen, err := checkStore(ctx, cfg, at, store, !running)
-	if err != nil {
-		return err
+	logWarnings(ctx, logger, slices.Concat(a.warnings, warnings))
+	a.postponed = nil
+	if in.resumes {
+		a.postponed = func(ctx context.Context) { logWarnings(ctx, logger, in.runPostponed(ctx)) }
 	}
-	if err := checkBootstrap(cfg, at, seen, logger); err != nil {
-		return err
-	}
-	if start.takesOver, err = checkTakeOver(ctx, cfg, at, seen, logger); err != nil {
-		return err
-	}
-	start.binDir, start.grace = seen.binDir, a.grace
+	seen := in.seen
+	start.takesOver = in.takesOver
+	start.binDir = seen.binDir
+	start.grace = a.grace
 	start.grow = run.PrepareClone(ctx, cfg)
-	if !cfg.Witness.Enabled { // A witness checks its files when it is opened.
-		if err := pgctl.CheckTLS(controllerConfig(cfg, at, seen.binDir, logger), at.host); err != nil {
-			warnings = append(warnings, cfg.Remark("postgres.replication.sslmode", config.InKeys(err.Error())))
-		}
-	}
-	for _, warning := range slices.Concat(warnings, seen.warnings, permitWarnings(cfg, seen), bootstrapWarnings(cfg, seen, debianConfigurations), adoptionWarnings(cfg, at, seen), guardWarnings(cfg), watchdogWarnings(cfg, watchdogClass), passwordFileWarnings(cfg), joinWarnings(cfg, seen), apiWarnings(ctx, cfg, at.host)) {
-		logger.WarnContext(ctx, "configuration warning", "remark", warning.String())
-	}
 	var peerAPI *peerAPI
 	err = awaitNetwork(ctx, logger, func() (err error) {
 		peerAPI, err = a.api.open(ctx, cfg)
@@ -238,10 +232,13 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 		now := changes.current.Load()
 		return certificatesOf(now, serverCertificate(now, at, start.binDir, logger))
 	})
-	warnings := watchWarnings(changes.current.Load, controller, store, certificates, logger)
+	watched := newWatched(start, changes, controller, certificates, a)
+	defer watched.nextStart.close()
+	warnings := watchWarnings(watched, logger)
 	warmer := newWarmer(changes, server, logger)
 	parts := a.nodeConfig(cfg, peerAPI)
 	parts.Postgres, parts.Disk = wrapped, disk
+	parts.Store = watched.writes
 	parts.AfterDrain, parts.Warmth = run.AfterDrain, warmer.Percent
 	parts.CodedWarnings = func() []pg.Warning { return append(warnings.current(), run.Warnings()...) }
 	parts.Events = opts.Extensions.events(changes.notifyRecord, peerAPI.publishStatus)
@@ -261,7 +258,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	changes.cacheInitial(ctx, start.loaded)
 	changes.publish(start.problem)
 	hooks := newHooks(cfg, stores.Announcer(cfg, at.host, at.port, peerAPI.address(), logger), logger)
-	cluster := &clusterWatch{cfg: cfg, store: store, node: node, logger: logger}
+	cluster := &clusterWatch{cfg: cfg, store: store, node: node, logger: logger, storeWarnings: warnings.aboutStore}
 	attached := replace.Node{
 		Node: node, Config: changes.current.Load, Recount: warmer.Recount,
 		NeedsOtherBinaries: func(now record.Cluster) bool { return needsOtherBinaries(cfg, now, start.binDir) },
@@ -272,7 +269,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	running := run.Attach(attached)
 	err = peerAPI.serve(ctx, node, hooks.withPooler,
 		changes.withAdmin(node), withMetrics(logger, collector, certificates.ends, cluster), withExplain(cfg.Namespace, cluster), opts.Extensions.addRoutes, run.AddRoutes,
-		withServerRoutes(ctx, warmer, hasData))
+		withServerRoutes(ctx, warmer, hasData), watched.heartbeats.observe)
 	if err != nil {
 		return err
 	}
@@ -313,7 +310,6 @@ func (a *agent) nodeConfig(cfg *config.Config, peerAPI *peerAPI) ha.NodeConfig {
 		Namespace:       cfg.Namespace,
 		Cluster:         cfg.Cluster,
 		Name:            cfg.Node,
-		Store:           a.store,
 		Peers:           peerAPI.peers(),
 		DrainingClients: peerAPI.drainingClients,
 		Host:            a.at.host,

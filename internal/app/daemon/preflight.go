@@ -28,20 +28,6 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// checkHost runs the checks of the local host. It writes nothing.
-func checkHost(cfg *config.Config) error {
-	checks := []func(*config.Config) error{checkDataDir, checkStateDir, checkLog, checkGuard, checkExisting, checkCommands}
-	if cfg.Witness.Enabled {
-		checks = []func(*config.Config) error{checkStateDir, checkWitnessDir}
-	}
-	for _, check := range checks {
-		if err := check(cfg); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // storeView holds the results of the store checks at startup.
 type storeView struct {
 	warnings []config.Problem // risky settings
@@ -51,13 +37,14 @@ type storeView struct {
 	primary  pg.Upstream      // the zero value if unknown or if it is this node
 	agent    bool             // an agent for this node is running on this host
 	witness  bool             // the cluster has a witness
+	records  record.Cluster   // empty if the store is unavailable
 }
 
 // checkStore runs the startup checks that involve the store. If the try argument is true, it also
 // tests the store operations that locks need, which takes several writes. An agent that finds its
 // server already running skips these tests, because the agent must finish starting before the lease
 // expires.
-func checkStore(ctx context.Context, cfg *config.Config, at address, store dcs.Store, try bool) (seen storeView, err error) {
+func checkStore(ctx context.Context, cfg *config.Config, store dcs.Store, try bool) (seen storeView, err error) {
 	if seen.err, err = checkCluster(ctx, cfg, store); err != nil || seen.err != nil {
 		return seen, err
 	}
@@ -66,6 +53,7 @@ func checkStore(ctx context.Context, cfg *config.Config, at address, store dcs.S
 		seen.err = err
 		return seen, nil //nolint:nilerr // the node retries
 	}
+	seen.records = now
 	seen.created, seen.primary = now.Initialize.Value != "", primaryOf(cfg, now)
 	seen.witness = slices.ContainsFunc(clusterstate.Nodes(now), func(node string) bool { return clusterstate.IsWitness(now, node) })
 	var bucket []config.Problem
@@ -90,9 +78,8 @@ func checkStore(ctx context.Context, cfg *config.Config, at address, store dcs.S
 	if seen.binDir, err = binariesToJoin(cfg, now); err != nil {
 		return seen, err
 	}
-	more, err := checkLoopback(ctx, cfg, at, now)
-	seen.warnings = slices.Concat(seen.warnings, bucket, checkOthers(cfg, now), more)
-	return seen, err
+	seen.warnings = slices.Concat(seen.warnings, bucket, checkOthers(cfg, now))
+	return seen, nil
 }
 
 // checkBucket tests whether an S3 bucket provides the conditional writes that prevent two leaders.
@@ -194,6 +181,9 @@ func checkStateDir(cfg *config.Config) error {
 }
 
 func checkWitnessDir(cfg *config.Config) error {
+	if !cfg.Witness.Enabled {
+		return nil
+	}
 	if filepath.Dir(cfg.Witness.Dir) == cfg.Postgres.StateDir { // which may not exist yet
 		return nil
 	}

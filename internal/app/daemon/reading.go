@@ -27,7 +27,10 @@ func NewReading(cfg *config.Config, records record.Cluster) clusterstate.Reading
 func Inspect(ctx context.Context, cfg *config.Config, store dcs.Store, records record.Cluster) clusterstate.Reading {
 	reading := NewReading(cfg, records)
 	reading.Store, reading.Abandoned = inspectMembers(ctx, cfg, store, records), isAbandoned(ctx, cfg, store)
-	reading.Problems = storeProblems(ctx, cfg, store, reading.Store != nil)
+	embedded := reading.Store != nil
+	reported, _ := storeWarnings(ctx, cfg, store, embedded) // The command's other requests report the error.
+	reading.StoreWarnings = withoutRepeatedRefusal(append(reported, deniedWrites(ctx, cfg, store, records)...))
+	reading.Problems = storeProblems(reading.StoreWarnings, embedded)
 	own, _ := records.Member(cfg.Node)
 	if full := FullDisk(cfg); full != "" && !own.NoRoom {
 		reading.Problems = append(reading.Problems, warn.DiskSpace.Newf("%s", full))
@@ -53,6 +56,7 @@ func isAbandoned(ctx context.Context, cfg *config.Config, store dcs.Store) bool 
 // Outage returns an error if the cluster accepts no writes, or if a node or store member is down.
 func Outage(ctx context.Context, cfg *config.Config, store dcs.Store, records record.Cluster) error {
 	reading := Inspect(ctx, cfg, store, records)
+	reading.StoreWarnings = nil // The servers of an external store are no part of the cluster.
 	reading.Probe(ctx, "", Ping)
 	for _, warning := range reading.Health().Warnings {
 		if warn.IsOutage(warning) {

@@ -13,7 +13,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
@@ -32,7 +34,7 @@ func openStore(t *testing.T, cfg *config.Config) dcs.Store {
 // probeStore runs the store checks of a starting node.
 func probeStore(t *testing.T, cfg *config.Config) (warnings []config.Problem, storeErr string, err error) {
 	t.Helper()
-	seen, err := checkStore(t.Context(), cfg, address{host: "127.0.0.1"}, openStore(t, cfg), true)
+	seen, err := checkStore(t.Context(), cfg, openStore(t, cfg), true)
 	if seen.err != nil {
 		storeErr = seen.err.Error()
 	}
@@ -146,6 +148,14 @@ func TestStoreThatRefusesWrites(t *testing.T) {
 	require.Contains(t, refused, "denied access to this node: ")
 	require.Contains(t, refused, "grant the user read and write access")
 
+	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
+	require.NoError(t, err)
+	here := record.Cluster{Keys: keys, Members: []record.Host{{Name: cfg.Node}}}
+	reader := openStore(t, cfg)
+	require.Empty(t, deniedWrites(t.Context(), cfg, reader, here), "these may not be the agent's credentials")
+	here.Members[0].Value.Place = local.Place(cfg)
+	require.Equal(t, []string{"store_read_only"}, codesOf(deniedWrites(t.Context(), cfg, reader, here)))
+
 	var log testlog.Buffer
 	running, stop := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
@@ -162,6 +172,7 @@ func TestStoreThatRefusesWrites(t *testing.T) {
 	t.Cleanup(func() { require.NoError(t, admin.Close()) })
 	grant(t, admin, clientv3.PermReadWrite)
 	require.Eventually(t, logged("store is available again"), eventTimeout, 10*time.Millisecond)
+	require.Empty(t, deniedWrites(t.Context(), cfg, reader, here))
 	stop()
 	require.NoError(t, <-ended)
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/warn"
+	"github.com/pghad/pghad/pg"
 )
 
 // This file supplies the inputs of clusterstate.Reading.Health and exports its result.
@@ -113,12 +114,17 @@ type clusterWatch struct {
 	logger   *slog.Logger
 	embedded atomic.Pointer[clusterstate.EmbeddedStore]
 	members  []member.Info // the last list that could be read; only run uses it
+
+	storeWarnings func() []pg.Warning // may be nil
 }
 
 // reading returns the records that the node read last. The status must contain records.
 func (w *clusterWatch) reading(status ha.NodeStatus) clusterstate.Reading {
 	now := time.Now()
 	reading := clusterstate.Reading{Cluster: *status.Records, At: now, MaxLag: cmp.Or(status.Settings.MaxLag, leadership.DefaultMaxLag), Store: w.embedded.Load()}
+	if w.storeWarnings != nil {
+		reading.StoreWarnings = w.storeWarnings()
+	}
 	if now.Sub(status.ReadAt) >= status.Timing.TTL {
 		reading.Stale = status.ReadAt
 	}

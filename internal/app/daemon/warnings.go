@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/warn"
@@ -20,8 +20,9 @@ import (
 type warningSource struct {
 	interval time.Duration // also the timeout of a check
 	fetch    func(context.Context) ([]pg.Warning, error)
-	// logOnly keeps the warnings out of the node's record, because they are not about this node.
-	logOnly bool
+	// aboutStore keeps the warnings out of the node's record, which the store may refuse. They reach
+	// the health through warningWatch.aboutStore instead.
+	aboutStore bool
 }
 
 // warningWatch runs the periodic checks. It logs each warning when it appears, and logs a
@@ -39,11 +40,16 @@ func newWarningWatch(logger *slog.Logger, sources ...warningSource) *warningWatc
 }
 
 // current returns the warnings to publish in the node's record.
-func (w *warningWatch) current() (warnings []pg.Warning) {
+func (w *warningWatch) current() []pg.Warning { return w.collect(false) }
+
+// aboutStore returns the value of clusterstate.Reading.StoreWarnings.
+func (w *warningWatch) aboutStore() []pg.Warning { return withoutRepeatedRefusal(w.collect(true)) }
+
+func (w *warningWatch) collect(aboutStore bool) (warnings []pg.Warning) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for i, source := range w.sources {
-		if !source.logOnly {
+		if source.aboutStore == aboutStore {
 			warnings = append(warnings, w.found[i]...)
 		}
 	}
@@ -98,17 +104,56 @@ func sameProblem(w pg.Warning) func(pg.Warning) bool {
 	return func(other pg.Warning) bool { return figure.ReplaceAllString(other.Text, " ") == text }
 }
 
+// watched holds what a node's periodic checks observe.
+type watched struct {
+	settings     *settings
+	controller   nodeController
+	certificates *certificateCheck
+	store        dcs.Store
+	writes       *writeWatch // the same store, for the node
+	heartbeats   *heartbeatWatch
+	nextStart    *startWatch
+}
+
+func newWatched(start startConfig, changes *settings, controller nodeController, certificates *certificateCheck, a *agent) *watched {
+	nextStart := newStartWatch(start.base, changes.current.Load, a.Read, a.Extensions.openStore)
+	nextStart.postponed = a.postponed
+	return &watched{
+		settings:     changes,
+		controller:   controller,
+		certificates: certificates,
+		store:        a.store,
+		writes:       &writeWatch{Store: a.store, now: time.Now},
+		heartbeats:   &heartbeatWatch{ttl: start.config.Timing.TTL, now: time.Now},
+		nextStart:    nextStart,
+	}
+}
+
 // watchWarnings returns the watch with all of a node's checks.
-func watchWarnings(current func() *config.Config, controller nodeController, store dcs.Store, certificates *certificateCheck, logger *slog.Logger) *warningWatch {
-	const often, rarely = 20 * time.Second, time.Minute
+func watchWarnings(w *watched, logger *slog.Logger) *warningWatch {
+	const inMemory, often, rarely = 10 * time.Second, 20 * time.Second, time.Minute
+	current := w.settings.current.Load
 	return newWarningWatch(logger,
-		warningSource{interval: rarely, fetch: certificates.warnings},
-		warningSource{interval: often, fetch: controller.CodedWarnings},
+		warningSource{interval: rarely, fetch: w.certificates.warnings},
+		warningSource{interval: often, fetch: w.controller.CodedWarnings},
 		warningSource{interval: often, fetch: func(context.Context) ([]pg.Warning, error) {
 			return warn.DiskSpace.Each(lowSpaceWarnings(current(), durable.Space)...), nil
 		}},
 		warningSource{interval: often, fetch: watchPassword(current)},
-		warningSource{interval: rarely, logOnly: true, fetch: func(ctx context.Context) ([]pg.Warning, error) {
-			return storeWarnings(ctx, current(), store)
+		warningSource{interval: startCheckInterval, fetch: w.nextStart.warnings},
+		warningSource{interval: inMemory, fetch: w.heartbeats.warnings},
+		warningSource{interval: rarely, aboutStore: true, fetch: w.storeServers},
+		warningSource{interval: inMemory, aboutStore: true, fetch: func(context.Context) ([]pg.Warning, error) {
+			return w.writes.warnings(w.settings.status()), nil
 		}})
+}
+
+// storeServers returns the problems that the store's servers report.
+func (w *watched) storeServers(ctx context.Context) ([]pg.Warning, error) {
+	var records record.Cluster
+	if known := w.settings.status().Records; known != nil {
+		records = *known
+	}
+	cfg := w.settings.current.Load()
+	return storeWarnings(ctx, cfg, w.store, UsesEmbeddedStore(cfg, records))
 }

@@ -23,7 +23,7 @@ func TestWarningWatch(t *testing.T) {
 	)
 	fetch := func(context.Context) ([]pg.Warning, error) { return result, err }
 	watch := newWarningWatch(slog.New(slog.NewTextHandler(&log, nil)),
-		warningSource{interval: time.Hour, fetch: fetch}, warningSource{interval: time.Hour, fetch: fetch, logOnly: true})
+		warningSource{interval: time.Hour, fetch: fetch}, warningSource{interval: time.Hour, fetch: fetch, aboutStore: true})
 	check := func(source int, texts ...string) string {
 		log.Reset()
 		result = warn.SlotInactive.Each(texts...)
@@ -46,4 +46,5 @@ func TestWarningWatch(t *testing.T) {
 
 	require.Contains(t, check(1, "not about this node"), "problem detected")
 	require.Empty(t, watch.current())
+	require.Equal(t, result, watch.aboutStore())
 }

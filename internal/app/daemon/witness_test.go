@@ -23,23 +23,26 @@ func TestCheckWitness(t *testing.T) {
 	require.NoError(t, err)
 	cfg := load(t, "", "PGHAD_POSTGRES_DATA_DIR=", "PGHAD_WITNESS_ENABLED=true", "PGHAD_POSTGRES_STATE_DIR="+testbed.Dir(t),
 		"PGHAD_POSTGRES_LISTEN=127.0.0.1", "PGHAD_POSTGRES_PORT="+strconv.Itoa(ports[0]))
-	at, _, err := findAddress(t.Context(), cfg)
+	in := &inspection{occasion: forCommand, cfg: cfg, logger: quiet}
+	_, err = in.runAll(t.Context(), hostChecks)
 	require.NoError(t, err)
-	require.NoError(t, checkServer(cfg, at, "", quiet))
+	_, err = in.server(t.Context())
+	require.NoError(t, err)
 
 	taken, err := net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(ports[0]))
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, taken.Close()) })
 	var problem *config.Error
-	_, _, err = findAddress(t.Context(), cfg)
+	_, err = in.serverPort(t.Context())
 	require.ErrorAs(t, err, &problem, "another program has the port")
-	witness, err := pgctl.NewWitness(witnessConfig(cfg, at, quiet))
+	witness, err := pgctl.NewWitness(witnessConfig(cfg, in.at, quiet))
 	require.NoError(t, err)
-	_, _, err = findAddress(t.Context(), cfg)
+	_, err = in.serverPort(t.Context())
 	require.NoError(t, err)
 	require.NoError(t, witness.Close())
 
 	require.NoError(t, os.MkdirAll(succession.WitnessDir(cfg), 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(succession.WitnessDir(cfg), "PG_VERSION"), []byte("15\n"), 0o600))
-	require.ErrorAs(t, checkServer(cfg, at, "", quiet), &problem)
+	_, err = in.server(t.Context())
+	require.ErrorAs(t, err, &problem)
 }

@@ -61,6 +61,31 @@ func Start(ctx context.Context, cfg *config.Config, logger *slog.Logger) (*Membe
 	if err := checkPorts(ctx, cfg); err != nil {
 		return nil, err
 	}
+	return startSupervisor(ctx, cfg, logger, func(context.Context) {})
+}
+
+// StartInBackground is like Start for an agent that must not wait for the previous member to release
+// its ports. The member starts as soon as they are free.
+func StartInBackground(ctx context.Context, cfg *config.Config, logger *slog.Logger) (*Member, error) {
+	if cfg.DCS.Type != config.StoreEmbedded {
+		return nil, nil //nolint:nilnil // a nil *Member is valid
+	}
+	return startSupervisor(ctx, cfg, logger, func(ctx context.Context) { awaitPorts(ctx, cfg, logger) })
+}
+
+// awaitPorts returns when the member's ports are free or ctx is done. It logs only the first failure.
+func awaitPorts(ctx context.Context, cfg *config.Config, logger *slog.Logger) {
+	err := checkPorts(ctx, cfg)
+	if err != nil && ctx.Err() == nil {
+		logger.ErrorContext(ctx, "could not start the embedded etcd member; retrying", "error", err)
+	}
+	for err != nil && timectx.Pause(ctx, restartDelay) == nil {
+		err = checkPorts(ctx, cfg)
+	}
+}
+
+// startSupervisor starts a goroutine that calls prepare, and then runs the member.
+func startSupervisor(ctx context.Context, cfg *config.Config, logger *slog.Logger, prepare func(context.Context)) (*Member, error) {
 	program, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("could not find the pghad executable: %w", err)
@@ -75,7 +100,10 @@ func Start(ctx context.Context, cfg *config.Config, logger *slog.Logger) (*Membe
 	}
 	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	m := &Member{program: program, args: args, env: env, dataDir: cfg.DCS.Embedded.DataDir, caFile: cfg.DCS.TLS.CAFile, logger: logger, cancel: cancel, done: make(chan struct{})}
-	go m.supervise(running)
+	go func() {
+		prepare(running)
+		m.supervise(running)
+	}()
 	return m, nil
 }
 

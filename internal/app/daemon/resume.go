@@ -1,0 +1,42 @@
+package daemon
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/etcd"
+	"github.com/pghad/pghad/ha/localstate"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/stores"
+)
+
+// findsOwnPrimary reports whether a previous agent has left its primary running. The guard stops
+// that server unless this agent takes the leader lock back within the rest of the lease, so
+// everything else has to wait. The result only orders the work: the node itself verifies in the
+// store that it is still the leader.
+func findsOwnPrimary(cfg *config.Config) bool {
+	if runs, _ := serverRunning(cfg); !runs { // The checks report an error.
+		return false
+	}
+	if _, err := os.Stat(filepath.Join(cfg.Postgres.DataDir, "standby.signal")); err == nil {
+		return false
+	}
+	hasLed := member.NodeState(cfg).Office != localstate.OfficeMark{}
+	return hasLed && !local.AgentRunning(cfg)
+}
+
+// preferOtherMembers makes the store client use the node's own member last, because the previous
+// agent's member may still be stopping, and the next one takes time to start. The clusterWatch
+// restores the order once the node has read the records.
+func preferOtherMembers(cfg *config.Config, store dcs.Store) {
+	client, isEtcd := store.(*etcd.Store)
+	if !isEtcd || cfg.DCS.Type != config.StoreEmbedded {
+		return
+	}
+	endpoints := stores.EtcdEndpoints(cfg) // The node's own member comes first.
+	client.SetEndpoints(slices.Concat(endpoints[1:], endpoints[:1]))
+}
