@@ -124,6 +124,11 @@ func (a *app) runFailover(ctx context.Context, flags failoverFlags) error {
 	if err := a.checkCanConfirm(flags.yes); err != nil {
 		return err
 	}
+	// The first store member to answer may be the one on the failing primary's host. Unlike the
+	// operator's requests, this read moves on to another member.
+	if _, err := c.records(ctx); err != nil {
+		return err
+	}
 	t := c.cfg.Timing
 	f := &failoverRun{
 		app: a, client: c, operator: o, flags: flags, begun: time.Now(), limit: flags.timeout,
