@@ -215,7 +215,8 @@ func (s *Store) untilPoll(pause time.Duration) time.Duration {
 func (s *Store) poll() error {
 	ctx, cancel := timectx.With(s.ctx, s.cfg.Clock, s.cfg.Timeout, "polling "+s.cfg.Name)
 	defer cancel()
-	if err := s.do(&call{ctx: ctx, op: "read", on: s.cfg.Name, polls: true, apply: func(*state) error { return nil }}); err != nil {
+	read := &call{ctx: ctx, op: "read", on: s.cfg.Name, polls: true, apply: func(*state) error { return nil }}
+	if err := s.do(read); err != nil {
 		return err
 	}
 	s.mu.Lock()

@@ -199,7 +199,9 @@ func (e localEtcd) usage() (size, revision int64, full bool) {
 
 // spaceAlarms omits the alarm CORRUPT, which only an operator may clear.
 func (e localEtcd) spaceAlarms() []*pb.AlarmMember {
-	return slices.DeleteFunc(e.server.Alarms(), func(a *pb.AlarmMember) bool { return a.GetAlarm() != pb.AlarmType_NOSPACE })
+	return slices.DeleteFunc(e.server.Alarms(), func(a *pb.AlarmMember) bool {
+		return a.GetAlarm() != pb.AlarmType_NOSPACE
+	})
 }
 
 func (e localEtcd) members(ctx context.Context) ([]Info, error) { return Members(ctx, e.cfg) }
