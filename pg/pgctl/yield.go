@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"syscall"
 	"time"
@@ -119,7 +120,8 @@ func (y *yieldRun) sample(ctx context.Context, session *client.Session) error {
 		if err != nil {
 			return err
 		}
-		seen := &sender{pid: pid, name: row[1], started: row[3], flush: flush, streams: row[4] == "t", resumes: row[5] == "t"}
+		seen := &sender{pid: pid, name: row[1], started: row[3], flush: flush, streams: row[4] == "t", resumes: row[5] == "t" && y.to != ""}
+		seen.logical = row[6] == "t"
 		for _, old := range before {
 			if old.pid == seen.pid && old.started == seen.started && old.process != nil {
 				seen.process, seen.proven, old.process = old.process, true, nil
@@ -162,11 +164,28 @@ func (y *yieldRun) target() *sender {
 func (y *yieldRun) missing() int {
 	n, target := 0, y.target()
 	for _, s := range y.senders {
-		if s != target && s.streams && (s.flush < y.mark && !s.resumes || !s.proven) {
+		if s != target && s.streams && (y.isBehind(s) && !s.resumes || !s.proven) {
 			n++
 		}
 	}
 	return n
+}
+
+// isBehind reports whether a walsender's client has not kept up with the marker. If no other node
+// takes over, a consumer of logical changes never counts as behind: it may confirm its position only
+// when the shutdown asks for it, and pg_upgrade needs that confirmation.
+func (y *yieldRun) isBehind(s *sender) bool {
+	if s.logical && y.to == "" {
+		return false
+	}
+	return s.flush < y.mark
+}
+
+// hasConsumers reports whether the walsender of a consumer of logical changes is still running.
+func (y *yieldRun) hasConsumers() bool {
+	return slices.ContainsFunc(y.senders, func(s *sender) bool {
+		return s.logical && s.proven && process.IsWalsenderOf(s.pid, y.server.pid)
+	})
 }
 
 // stop performs the shutdown and returns once all server processes have exited. It terminates the
@@ -180,9 +199,10 @@ func (y *yieldRun) stop(ctx context.Context) error {
 	if err := c.server.signalStop(pg.StopFast); err != nil {
 		return err
 	}
-	lagging := func(s *sender) bool { return s != target && (s.resumes || s.streams && s.flush < y.mark) }
+	lagging := func(s *sender) bool { return s != target && (s.resumes || s.streams && y.isBehind(s)) }
 	y.end(lagging, "standby was not caught up before the shutdown")
 	watch := senderWatch{postmaster: y.server.pid, dataDir: c.cfg.DataDir}
+	var consumersSeen time.Time
 	for {
 		timer := c.clock.Timer(c.cfg.YieldPatience / 12)
 		select {
@@ -196,6 +216,15 @@ func (y *yieldRun) stop(ctx context.Context) error {
 		}
 		now := c.clock.Now()
 		blocked := watch.blockedFor(now)
+		// The shutdown checkpoint waits for the consumers. The standbys are not to blame for that, and
+		// would miss the checkpoint if they were disconnected now.
+		if y.hasConsumers() {
+			overdue := blocked >= c.cfg.YieldPatience
+			y.end(func(s *sender) bool { return s.ending || s.logical && overdue }, "consumer is delaying the shutdown")
+			consumersSeen = now
+			continue
+		}
+		blocked = min(blocked, now.Sub(consumersSeen))
 		served := target != nil && !process.IsWalsenderOf(target.pid, y.server.pid)
 		y.end(func(s *sender) bool {
 			switch {
@@ -277,6 +306,7 @@ type sender struct {
 	name    string
 	started string // start time, which detects PID reuse
 	streams bool   // it streams WAL; other walsenders exit with the client sessions
+	logical bool   // it serves a consumer of logical changes
 	resumes bool   // it serves a failover slot, whose consumer gets the remaining changes from the new primary
 	flush   pg.LSN
 	process *process.Handle // nil if the process exited before it could be opened
@@ -296,7 +326,8 @@ func (s *sender) idleFor(now time.Time) time.Duration {
 }
 
 const yieldQuery = `SELECT pid, application_name, coalesce(flush_lsn, '0/0'), extract(epoch FROM backend_start), state IN ('catchup', 'streaming'),
- EXISTS (SELECT FROM pg_replication_slots s WHERE active_pid = pid AND to_jsonb(s) ->> 'failover' = 'true')
+ EXISTS (SELECT FROM pg_replication_slots s WHERE active_pid = pid AND to_jsonb(s) ->> 'failover' = 'true'),
+ EXISTS (SELECT FROM pg_replication_slots WHERE active_pid = pid AND slot_type = 'logical')
  FROM pg_stat_replication WHERE application_name <> '` + pg.QuorumSlot + `'`
 
 func closeSenders(senders []*sender) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"syscall"
@@ -191,6 +192,29 @@ func TestYieldWithoutATarget(t *testing.T) {
 	disk, err := a.OnDisk(a.ctx())
 	require.NoError(t, err)
 	require.True(t, disk.Clean)
+}
+
+// TestYieldWithASlowConsumer verifies that the standbys receive the shutdown checkpoint, which a
+// consumer of logical changes delays until it has confirmed them all.
+func TestYieldWithASlowConsumer(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	a := newPrimary(t, "a", noStreamTimeout, withLogical, func(cfg *pgctl.Config) { cfg.YieldPatience = time.Second })
+	b := newStandby(t, "b", a)
+	a.sql("SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')")
+	program := exec.CommandContext(t.Context(), filepath.Join(a.cfg.BinDir, "pg_recvlogical"), "--start", "--slot=cdc", "--file=-",
+		"--host="+a.cfg.StateDir, "--port="+strconv.Itoa(a.cfg.Port), "--username=postgres", "--dbname=postgres")
+	require.NoError(t, program.Start())
+	t.Cleanup(func() { _ = program.Wait() }) // it was killed
+	a.await("the consumer streams", func() bool {
+		return a.sql("SELECT count(*) FROM pg_stat_replication WHERE application_name = 'pg_recvlogical' AND state = 'streaming'") == "1"
+	})
+	require.NoError(t, program.Process.Signal(syscall.SIGSTOP))
+	a.sql("INSERT INTO t VALUES (1)")
+
+	end, err := a.Yield(a.ctx(), "")
+	require.NoError(t, err)
+	a.requireFlushed(end, b)
 }
 
 // TestWorkFollowsTheCheckpointer verifies that a checkpoint counts as work, and a query does not.
