@@ -82,7 +82,11 @@ witness discards its WAL and receives it again.
 If --timeout expires or you press Ctrl-C, the clone continues; see pghad list.`,
 		Example: "  pghad reinit orders-3",
 		RunE: a.onNodes(&flags, func(ctx context.Context, r *nodeRun) error {
-			return r.each(ctx, "reinit", newReclone(r.records, r.nodes[0]), func(node record.Host) error { return r.reinit(ctx, node, flags) })
+			err := r.each(ctx, "reinit", newReclone(r.records, r.nodes[0]), func(node record.Host) error { return r.reinit(ctx, node, flags) })
+			if err != nil {
+				return err
+			}
+			return r.printDone()
 		}),
 	}
 	flags.addCommon(cmd)
@@ -276,6 +280,10 @@ func (r *nodeRun) each(ctx context.Context, what string, clone *reclone, do func
 			return &outcomeError{code: ExitUnknown, err: fmt.Errorf("%s has not returned to service yet: %w; see pghad list", node.Name, err)}
 		}
 	}
+	return nil
+}
+
+func (r *nodeRun) printDone() error {
 	return r.app.print(fmt.Sprintf("done: %d of %d nodes in %.1fs\n", len(r.nodes), len(r.nodes), time.Since(r.begun).Seconds()))
 }
 

@@ -25,6 +25,10 @@ func (a *app) restart() *cobra.Command {
 restarts the replicas first, waiting for each to resume streaming, and the primary last.
 The primary keeps its role, and writes are typically interrupted for less than a second.
 
+The command then verifies the result. It exits with status 3 if another node has become
+the primary, a logical replication slot was lost, or a replica has stopped replaying WAL,
+and with status 4 if it could not confirm that the replicas are replicating again.
+
 With --at, the command schedules the restart and returns. Each node restarts at that
 time by its own clock, one node at a time, if it still matches --role and --pending.
 pghad list shows scheduled restarts, and --cancel cancels them.`,
@@ -37,13 +41,14 @@ pghad list shows scheduled restarts, and --cancel cancels them.`,
 		case flags.at != "":
 			return r.scheduleRestarts(ctx, &flags)
 		}
-		return r.each(ctx, "restart", nil, func(node record.Host) error {
+		err := r.each(ctx, "restart", nil, func(node record.Host) error {
 			if node.Name == r.records.Leader.Holder && len(r.nodes) > 1 {
 				r.awaitWarm(ctx)
 			}
 			defer r.stops[node.Name].watch(ctx)()
 			return r.ask(ctx, node, "/restart", map[string]any{"restart_pending": flags.pending})
 		})
+		return r.reportRestart(ctx, err)
 	})
 	cmd.RunE = func(cmd *cobra.Command, names []string) error {
 		a.begun = true
