@@ -84,6 +84,10 @@ type NodeConfig struct {
 	// server. The term is still active, and the context is canceled when it ends. The function must
 	// limit its own duration, because the node keeps its locks meanwhile.
 	AfterDrain func(context.Context)
+	// StoreHosts returns the nodes whose agents also run the servers of the store, which is available
+	// while a majority of them is running. A primary uses it to shut down cleanly before the exit of
+	// another node would end its write lease. It is nil for an external store, and must not block.
+	StoreHosts func() []string
 
 	Priority   int
 	NoFailover bool
@@ -217,7 +221,7 @@ func (n *Node) assemble() error {
 	if err != nil {
 		return err
 	}
-	n.observer = &observer{env: e}
+	n.observer = &observer{env: e, halt: &haltCheck{env: e}}
 	n.consumers = &consumerManager{env: e}
 	slots, source := &slotManager{env: e, consumers: n.consumers}, &sourceCluster{env: e}
 	prober, _ := cfg.Peers.(PeerProber)

@@ -2,6 +2,7 @@ package ha
 
 import (
 	"context"
+	"time"
 
 	"github.com/pghad/pghad/ha/internal/drain"
 	"github.com/pghad/pghad/internal/timectx"
@@ -25,6 +26,14 @@ func (n *Node) drainServer(ctx context.Context) {
 	for !d.Step(ctx, n.drainConfig()) && n.serverResponds(ctx) && timectx.Sleep(ctx, n.cfg.Clock, drain.Poll) == nil {
 		n.watchdog.note()
 	}
+}
+
+// stopPrimary performs a planned stop of the leader's server. It falls back to an immediate shutdown
+// if the clean one makes no progress for the given time.
+func (n *Node) stopPrimary(ctx context.Context, limit time.Duration) error {
+	n.leader.activeTerm.plannedStop = true
+	n.observer.halt.sample(ctx)
+	return n.server.stopPrimary(ctx, limit)
 }
 
 // afterDrain calls NodeConfig.AfterDrain on a primary.

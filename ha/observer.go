@@ -27,6 +27,7 @@ type observer struct {
 	*env
 
 	idleCache    idleCache
+	halt         *haltCheck
 	remembered   savedRevisions // revisions of the records that were last saved
 	savedText    string         // the encoded form of savedRecords; see saved
 	savedRecords record.Remembered
@@ -326,7 +327,7 @@ type stateUpdate struct {
 // learn determines what to save from an observation, without writing anything. The leader's data is
 // authoritative, so it is not checked for a manual promotion.
 func (o *observer) learn(v observation, leads bool) stateUpdate {
-	l := stateUpdate{crashed: v.server.Ended() && v.data == role.DataPresent && v.disk.State != "" && !v.disk.Clean && !v.disk.Standby}
+	l := stateUpdate{crashed: v.data == role.DataPresent && needsCrashRecovery(v.server, v.disk)}
 	if !leads {
 		l.timeline, l.diverged = o.diverged(v)
 	}
@@ -365,7 +366,15 @@ func (o *observer) learn(v observation, leads bool) stateUpdate {
 
 // rememberDoubts records on disk that the local data may have lost WAL.
 func (o *observer) rememberDoubts(ctx context.Context, v observation, crashed bool) error {
-	doubt, err := o.doubts.Look(o.memory, v.server, v.disk, v.records.Status.Revision)
+	disk := v.disk
+	if crashed {
+		intact, err := o.halt.isIntact(ctx, v.server)
+		if err != nil {
+			return err
+		}
+		disk.Clean = intact // Like a shutdown checkpoint, verified WAL shows that a reboot has lost nothing.
+	}
+	doubt, err := o.doubts.Look(o.memory, v.server, disk, v.records.Status.Revision)
 	if err == nil && (crashed || o.memory.State().Crashed != pg.Position{}) {
 		err = o.rememberCrash(v.recorded())
 	}
@@ -559,7 +568,9 @@ func (o *observer) rememberCrash(recorded quorum.Config) error {
 		// The crash may have damaged WAL that a standby still has, so the vote is doubtful until
 		// the WAL has been compared. Otherwise, after a restart of the agent, the damaged copy
 		// could win an election with its own vote.
-		if waited {
+		standbyWasAhead := crashed.LSN != 0
+		verified := s.Halted != pg.Position{} && !standbyWasAhead
+		if waited && !verified {
 			s.Doubt = cmp.Or(s.Doubt, "the node crashed as the primary and its WAL has not been verified")
 		}
 	})

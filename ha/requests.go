@@ -48,7 +48,7 @@ var ErrUnfinished = errors.New("operation started but its completion was not con
 
 // Restart restarts this node's PostgreSQL server between two reconcile steps. It returns when the
 // server is running again and, on a primary, accepts connections. A primary keeps the leader lock
-// and is started in the same way as after a crash. If it does not start, another node is elected.
+// while its start makes progress. Otherwise another node is elected, and Restart returns an error.
 // Only one server in a cluster restarts this way at a time; the others wait. The server is drained
 // first; see NodeConfig.DrainTimeout.
 //
@@ -132,6 +132,8 @@ func (n *Node) executeRequest(ctx context.Context, req *operatorRequest, view re
 			n.endRequest(ctx, req, fmt.Errorf("%w: %s", admin.ErrRefused, next.Why))
 		case requests.Unfinished:
 			n.endRequest(ctx, req, fmt.Errorf("%w: %s", ErrUnfinished, next.Why))
+		case requests.Failed:
+			n.endRequest(ctx, req, errors.New(next.Why))
 		case requests.Done:
 			n.endRequest(ctx, req, nil)
 		default:
@@ -159,6 +161,7 @@ func (n *Node) startReclone(ctx context.Context, req *operatorRequest) bool {
 func (n *Node) requestView(v observation, plan role.Plan) requests.View {
 	view := requests.View{
 		Now: n.cfg.Clock.Now(), Timing: n.cfg.Timing, Plan: plan, Why: n.status.Why, StoreErr: v.storeErr, Server: v.server,
+		Leader:     v.records.Leader.Holder,
 		Incomplete: n.memory.State().BelowFloor(), Needed: n.follower.needed(v.records) && !v.server.Ended() && n.follower.preservedReason() == "",
 	}
 	if v.server.Process == pg.ProcessStarting {
@@ -184,7 +187,7 @@ func (n *Node) endRequest(ctx context.Context, req *operatorRequest, outcome err
 	case errors.Is(outcome, admin.ErrRefused):
 		n.cfg.Logger.InfoContext(ctx, "restart of PostgreSQL refused", "reason", outcome)
 	default:
-		n.cfg.Logger.WarnContext(ctx, "PostgreSQL was stopped for a restart but did not come back in time", "error", outcome)
+		n.cfg.Logger.WarnContext(ctx, "restart of PostgreSQL did not end as planned", "error", outcome)
 	}
 	n.requests.end(req, outcome)
 }
@@ -193,14 +196,12 @@ func (n *Node) endRequest(ctx context.Context, req *operatorRequest, outcome err
 func (n *Node) stopForRestart(ctx context.Context, is pg.Role) error {
 	n.cfg.Logger.InfoContext(ctx, "restarting PostgreSQL", "role", string(is))
 	before := n.server.following
-	err := pg.ErrNotStopped
-	if is == pg.RolePrimary { // a standby or a backup tool must not prolong the outage
-		_, err = n.server.yield(ctx, n.cfg.Timing.ElectionTimeout, "")
+	ctx = context.WithoutCancel(ctx) // If the agent exits in the meantime, it needs the same shutdown.
+	stop := n.server.stopWithin
+	if is == pg.RolePrimary {
+		stop = n.stopPrimary
 	}
-	if errors.Is(err, pg.ErrNotStopped) {
-		err = n.server.stopWithin(ctx, n.cfg.Timing.ElectionTimeout)
-	}
-	if err != nil {
+	if err := stop(ctx, n.cfg.Timing.ElectionTimeout); err != nil {
 		return err
 	}
 	n.server.following = before // restart with the same upstream

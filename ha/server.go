@@ -146,6 +146,21 @@ func (s *server) yield(ctx context.Context, limit time.Duration, to string) (end
 	return end, s.stop(ctx, pg.StopFast) // records that no processes are left
 }
 
+// stopPrimary is like stopWithin, but disconnects the replication clients that delay the shutdown.
+// A standby, a backup tool or a consumer of changes must not turn it into an immediate one.
+func (s *server) stopPrimary(ctx context.Context, limit time.Duration) error {
+	err := s.shutDown(ctx, limit, "server/yield", func(ctx context.Context) error {
+		_, err := s.cfg.Postgres.Yield(ctx, "")
+		return err
+	})
+	untouched := errors.Is(err, pg.ErrNotStopped) || errors.Is(err, pg.ErrNotRunning)
+	if err == nil || untouched {
+		return s.stopWithin(ctx, limit)
+	}
+	s.cfg.Logger.WarnContext(ctx, "fast shutdown did not finish; starting an immediate shutdown", "error", err)
+	return s.stop(ctx, pg.StopImmediate)
+}
+
 // startStandby starts the server as a standby of up, or as an isolated standby if up is zero.
 func (s *server) startStandby(ctx context.Context, up pg.Upstream) error {
 	if err := s.starts.wait(s.cfg.Clock.Now()); err != nil {

@@ -22,7 +22,7 @@ import (
 // statusNode returns a node with just enough state to report its status.
 func statusNode(log slog.Handler) *Node {
 	e := &env{
-		cfg: NodeConfig{Name: "a", Wall: time.Now, Logger: slog.New(log)}, memory: &Memory{}, watchdog: newWatchdog(clock.New(), Timing{}.Defaults()),
+		cfg: NodeConfig{Name: "a", Clock: clock.New(), Wall: time.Now, Logger: slog.New(log)}, memory: &Memory{}, watchdog: newWatchdog(clock.New(), Timing{}.Defaults()),
 	}
 	return &Node{
 		env: e, observer: &observer{env: e}, server: &server{env: e}, leader: &leader{env: e}, publisher: &publisher{env: e}, follower: &follower{env: e},

@@ -20,7 +20,8 @@ func (c *Client) askPromise(ctx context.Context, peer ha.Peer, ask ha.PromiseReq
 			return err
 		}
 		q := newWireRequest(ask)
-		body, conn, err := c.post(ctx, where+promisePath, q, !ask.Ended)
+		renewable := !ask.Ended && ask.Leaving == ""
+		body, conn, err := c.post(ctx, where+promisePath, q, renewable)
 		if err == nil {
 			promise, err = readResponse(body, q)
 		}

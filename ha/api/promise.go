@@ -44,6 +44,7 @@ type wireResponse struct {
 	Member  quorum.Member `json:"member"`
 	Given   *bool         `json:"given"` // nil if missing, which makes the response invalid
 	Why     string        `json:"why,omitempty"`
+	Wait    bool          `json:"wait,omitempty"`
 }
 
 // failure is the body of an error response.
@@ -80,7 +81,7 @@ func readRequest(body []byte) (wireRequest, error) {
 func responseTo(q wireRequest, promise ha.Promise) wireResponse {
 	return wireResponse{
 		Format: format, ID: q.ID, Cluster: q.Cluster, Term: q.Term,
-		Member: promise.Member, Given: &promise.Given, Why: promise.Why,
+		Member: promise.Member, Given: &promise.Given, Why: promise.Why, Wait: promise.Wait,
 	}
 }
 
@@ -126,7 +127,7 @@ func readResponse(body []byte, q wireRequest) (ha.Promise, error) {
 	case a.Member != q.Member:
 		return ha.Promise{}, fmt.Errorf("response is from member %q, not %q: %q", a.Member, q.Member, a.Why)
 	}
-	return ha.Promise{Given: *a.Given, Member: a.Member, Why: a.Why}, nil
+	return ha.Promise{Given: *a.Given, Member: a.Member, Why: a.Why, Wait: a.Wait}, nil
 }
 
 // decode parses a versioned JSON object. It checks the format first, because the rules of this

@@ -47,6 +47,7 @@ func (env Env) NodeConfig(cluster string, plan Plan) ha.NodeConfig {
 		Bootstrap: env.Name == "a", Timing: plan.Timing, Mode: plan.Mode,
 		Store: env.Store, Postgres: env.Postgres, Disk: env.Disk, Peers: env.Peers,
 		Clock: env.Clock, Wall: env.Wall, Rand: env.Rand, Logger: env.Logger, Effects: env.Effects,
+		StoreHosts: plan.storeHosts,
 	}
 }
 

@@ -143,7 +143,7 @@
 //	F18 link latency                 slow; Network for all links
 //	F19 limited bandwidth            not modeled; slow-disk delays WAL
 //	F20 connection reset             dcs-reset; disconnect for clients; cut for replication
-//	F21 store member killed          not modeled; looks like a short dcs-down
+//	F21 store member killed          looks like a short dcs-down; Plan.Embedded
 //	F22 store leader dies in a write not modeled directly; Network.Loss and late session expiry
 //	F23 store unavailable            dcs-down, dcs-stall
 //	    store contents lost          dcs-wipe, dcs-restore

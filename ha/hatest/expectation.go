@@ -50,6 +50,8 @@ import (
 //
 //	failovers 1         promotions after the first term
 //	terms 2             terms in the history
+//	recoveries 0        starts of a clone, or of a primary that has not shut down cleanly
+//	losses 0            terms in the history that report a possible loss
 //	rebuilds 0          rewinds and re-clones on all nodes
 //	rewinds a 1         rewinds of a node by its agent
 //	clones a 0          re-clones of a node, excluding its initial clone
@@ -137,13 +139,15 @@ var probes = map[string]probe{
 	"slots":   {comparison: names, of: true, got: func(s *simulation, of string) string { return s.slotsOf(of) }},
 	"says":    {comparison: text, of: true, got: (*simulation).publishedReason},
 
-	"failovers": {comparison: amount, counter: true, got: func(s *simulation, _ string) string { return strconv.Itoa(s.result.Failovers) }},
-	"terms":     {comparison: amount, counter: true, got: func(s *simulation, _ string) string { return strconv.Itoa(len(s.records.History.Value)) }},
-	"rebuilds":  {comparison: amount, counter: true, got: func(s *simulation, _ string) string { return strconv.Itoa(s.oracle.rebuilds) }},
-	"rewinds":   {comparison: amount, counter: true, of: true, got: counted("rewind")},
-	"clones":    {comparison: amount, counter: true, of: true, got: counted("clone")},
-	"starts":    {comparison: amount, counter: true, of: true, got: counted("start")},
-	"acks":      {comparison: amount, counter: true, of: true, got: counted("ack")},
+	"failovers":  {comparison: amount, counter: true, got: func(s *simulation, _ string) string { return strconv.Itoa(s.result.Failovers) }},
+	"terms":      {comparison: amount, counter: true, got: func(s *simulation, _ string) string { return strconv.Itoa(len(s.records.History.Value)) }},
+	"rebuilds":   {comparison: amount, counter: true, got: func(s *simulation, _ string) string { return strconv.Itoa(s.oracle.rebuilds) }},
+	"recoveries": {comparison: amount, counter: true, got: counted("recovery")},
+	"losses":     {comparison: amount, counter: true, got: (*simulation).reportedLosses},
+	"rewinds":    {comparison: amount, counter: true, of: true, got: counted("rewind")},
+	"clones":     {comparison: amount, counter: true, of: true, got: counted("clone")},
+	"starts":     {comparison: amount, counter: true, of: true, got: counted("start")},
+	"acks":       {comparison: amount, counter: true, of: true, got: counted("ack")},
 	"interruptions": {comparison: amount, counter: true, of: true, got: func(s *simulation, of string) string {
 		return strconv.Itoa(s.world.host(of).large.interrupted)
 	}},
@@ -167,6 +171,17 @@ func (s *simulation) slotsOf(node string) string {
 	}
 	slices.Sort(names)
 	return strings.Join(names, ",")
+}
+
+// reportedLosses returns the number of terms that began with a possible loss.
+func (s *simulation) reportedLosses(string) string {
+	losses := 0
+	for _, term := range s.records.History.Value {
+		if term.Loss != nil {
+			losses++
+		}
+	}
+	return strconv.Itoa(losses)
 }
 
 // tally identifies a counter that the oracle maintains for expectations.

@@ -11,3 +11,21 @@ func (s *simulation) stallForElection(i Incident, _ *host) (undo func()) {
 	w.StoreStalledUntil = max(w.StoreStalledUntil, w.Now()+min(i.For, storeElection))
 	return func() {}
 }
+
+// trackEmbeddedStore makes the store unavailable while at most half of the agents are running.
+func (s *simulation) trackEmbeddedStore() {
+	running := 0
+	for _, name := range s.plan.nodeNames() {
+		if s.world.host(name).Alive() {
+			running++
+		}
+	}
+	hasMajority := running > s.plan.Nodes/2
+	switch {
+	case !hasMajority && s.endStoreOutage == nil:
+		s.endStoreOutage = genericFault(s, Incident{Verb: "dcs-down"}, nil)
+	case hasMajority && s.endStoreOutage != nil:
+		s.endStoreOutage()
+		s.endStoreOutage = nil
+	}
+}

@@ -55,6 +55,9 @@ func (o *oracle) checkEffect(a *agent, h *host, effect string) {
 	starts := strings.HasPrefix(effect, "start/launch") || strings.HasPrefix(effect, "promote/signal")
 	if effect == "start/launch" {
 		o.counts[tally{"start", h.name}]++
+		if o.sim.servers.cluster.Server(h.name).Unclean {
+			o.counts[tally{"recovery", ""}]++
+		}
 		delete(o.byHand, h.name)
 		if a.host.name == operatorHost {
 			o.startedByHand = h.name

@@ -63,10 +63,14 @@ func (q *question) message(to string) *simworld.Message {
 		other, _ := a.Own.(*agent)
 		return other.serve
 	}
+	asks := fmt.Sprintf("asks %s for a promise of %s", to, q.ask.For)
+	if q.ask.Leaving != "" {
+		asks = "announces its exit to " + to
+	}
 	return &simworld.Message{
 		To:     to,
 		Key:    fmt.Sprintf("%s %d %s %s %s", to, q.ask.Term, q.ask.Nonce, q.ask.Member, q.ask.For),
-		Asks:   fmt.Sprintf("asks %s for a promise of %s", to, q.ask.For),
+		Asks:   asks,
 		Serves: func(a *simworld.Agent) bool { return serves(a) != nil },
 		Answer: func(a *simworld.Agent) { q.promise, q.err = serves(a)(a.Ctx, q.ask) },
 		Answered: func(m *simworld.Message) {
@@ -92,7 +96,7 @@ func (q *question) hear(m *simworld.Message, refused error) error {
 	q.heard = q.promise
 	w := q.asker.world
 	switch {
-	case q.err != nil || m.Over():
+	case q.err != nil || m.Over() || q.ask.Leaving != "":
 	case !q.promise.Given:
 		w.Reach(markPromiseRefused)
 	default:

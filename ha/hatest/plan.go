@@ -64,6 +64,9 @@ type Plan struct {
 	// Object selects a store that keeps all keys in a single object, where the nodes' clocks
 	// determine when sessions expire.
 	Object bool
+	// Embedded selects a store whose servers run with the agents. It is available only while a majority
+	// of them is running.
+	Embedded bool
 
 	Incidents []Incident
 	Expect    []Expectation // checked in addition to the invariants
@@ -216,6 +219,9 @@ func (p Plan) String() string {
 	if p.Object {
 		b.WriteString("object-store\n")
 	}
+	if p.Embedded {
+		b.WriteString("embedded-store\n")
+	}
 	b.WriteString("\n")
 	for _, i := range p.Incidents {
 		b.WriteString(i.String() + "\n")
@@ -324,6 +330,8 @@ func (p *Plan) parse(line string) error {
 		p.Budget = true
 	case "object-store":
 		p.Object = true
+	case "embedded-store":
+		p.Embedded = true
 	case "at", "on", "from":
 		i, err := parseIncident(line)
 		p.Incidents = append(p.Incidents, i)
@@ -392,6 +400,14 @@ func readTiming(r *simworld.PlanLine) ha.Timing {
 // hasIncident reports whether the plan contains an incident with the given verb.
 func (p Plan) hasIncident(verb string) bool {
 	return slices.ContainsFunc(p.Incidents, func(i Incident) bool { return i.Verb == verb })
+}
+
+// storeHosts implements ha.NodeConfig.StoreHosts.
+func (p Plan) storeHosts() []string {
+	if !p.Embedded {
+		return nil
+	}
+	return p.nodeNames()
 }
 
 // nodeNames returns the names of the nodes: a, b, c and so on.

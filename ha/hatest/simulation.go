@@ -77,7 +77,8 @@ func NodeAgent(plan Plan) Agent {
 			Host: env.Address, Port: env.Port, Place: env.Address, Timing: plan.timingOf(env.Name, env.Life), Mode: plan.Mode, Bootstrap: env.Name == "a", Version: "simulated",
 			Relaxed: own.Relaxed, Zone: own.Zone, Priority: own.Priority, NoFailover: own.NoFailover, MinFailoverInterval: own.MinFailoverInterval,
 			Peers: env.Peers, APIURL: env.APIURL, Clock: env.Clock, Wall: env.Wall, Rand: env.Rand, Logger: env.Logger, Effects: env.Effects, Reader: reader,
-			Events: ha.Events{Config: applyConfig(env.Clock, env.Name, own, func() *ha.Node { return node })},
+			StoreHosts: plan.storeHosts,
+			Events:     ha.Events{Config: applyConfig(env.Clock, env.Name, own, func() *ha.Node { return node })},
 		})
 		if err == nil && own.ManualFailover {
 			err = node.Reconfigure(own)
@@ -178,6 +179,7 @@ type simulation struct {
 	trustedHistory record.History
 	gone           string // the node that was removed after recovery; see Plan.Leaves
 	oracle         oracle
+	endStoreOutage func()     // not nil while an embedded store lacks its majority
 	spans          []*watched // expectations whose interval is in progress
 	result         Result
 }
@@ -220,6 +222,9 @@ func newSimulation(w *world, plan Plan) (*simulation, error) {
 	w.Background = append(w.Background, s.oracle.check, s.watchAll, s.checkProgress, s.pollTenure)
 	if plan.Witness != "" {
 		w.Background = append(w.Background, s.stopOrphanedWitness)
+	}
+	if plan.Embedded {
+		w.Background = append(w.Background, s.trackEmbeddedStore)
 	}
 	s.watchLastCopies()
 	s.Await(incidentsOf(plan.Incidents))

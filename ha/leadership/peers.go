@@ -45,6 +45,9 @@ type PromiseRequest struct {
 	// releases the member from its promises for that term. Older releases refuse it and wait for
 	// their promises to expire.
 	Ended bool `json:"ended,omitempty"`
+	// Leaving reverses the request: the named node tells the primary, which is then also Member, that
+	// it is about to exit. See Promise.Wait. Older releases reject the request.
+	Leaving string `json:"leaving,omitempty"`
 }
 
 // Promise is a member's response to a PromiseRequest.
@@ -52,4 +55,7 @@ type Promise struct {
 	Given  bool          `json:"given"`
 	Member quorum.Member `json:"member"`
 	Why    string        `json:"why,omitempty"` // the reason for a refusal
+	// Wait answers PromiseRequest.Leaving. The node must repeat that request until Wait is false,
+	// because the primary may have to shut down first.
+	Wait bool `json:"wait,omitempty"`
 }

@@ -26,6 +26,7 @@ type Server struct {
 	Replayed  pg.LSN // replay position of a standby
 	OldestWAL pg.LSN // the start of the WAL that the server can send
 	Data      bool   // the data directory is complete
+	Unclean   bool   // the data comes from a primary that has not shut down cleanly
 	Corrupt   bool   // the data is damaged, so the server cannot start
 	Kept      bool   // a previous data directory is retained; see pg.Rebuilder.CloneBeside
 
@@ -60,6 +61,7 @@ func (s *server) truth() Server {
 		Held: pg.Position{Timeline: w.timelineAt(w.durable), LSN: w.durable}, Data: s.disk.complete() == nil,
 		Corrupt: s.disk.damaged, OldestWAL: w.from, Kept: s.disk.kept != nil, Signal: s.disk.signal,
 	}
+	t.Unclean = s.disk.control.State == stateProduction
 	p := s.proc
 	if p == nil {
 		return t

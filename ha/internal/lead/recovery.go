@@ -11,9 +11,11 @@ import (
 // LongReplay is the amount of WAL, in bytes, that takes longer to replay than a failover.
 const LongReplay = 256 << 20
 
-// Recovery describes the crash recovery that a server must complete before it accepts writes.
+// Recovery describes the start of a primary, including the crash recovery that it must complete
+// before it accepts writes.
 type Recovery struct {
 	Runs          bool
+	Planned       bool          // the agent stopped the server on purpose
 	Total         uint64        // bytes of WAL to replay; 0 if unknown
 	Done          uint64        // bytes of WAL replayed so far
 	For           time.Duration // time since the start
@@ -36,6 +38,8 @@ func (r Recovery) String() string {
 	switch {
 	case r.Checkpointing:
 		return "PostgreSQL is writing a checkpoint after crash recovery"
+	case r.Total == 0 && r.Planned:
+		return "PostgreSQL is restarting"
 	case r.Total == 0:
 		return "PostgreSQL is in crash recovery"
 	case !r.Runs:

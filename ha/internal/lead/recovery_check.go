@@ -11,6 +11,8 @@ import (
 type RecoveryCheck struct {
 	Primary  WALEnd
 	Standbys []WALEnd
+	// Halted is the verified end of the WAL if the agent stopped the primary itself, and otherwise zero.
+	Halted pg.Position
 }
 
 // WALEnd is the end of one node's WAL, or the reason why it is unknown.
@@ -31,6 +33,11 @@ func (c *RecoveryCheck) ahead(timeline pg.Timeline) (best WALEnd, found bool) {
 	return best, found
 }
 
+// isIntact reports whether the primary still has exactly the WAL with which its agent stopped it.
+func (c *RecoveryCheck) isIntact() bool {
+	return c.Halted != pg.Position{} && c.Primary.Err == nil && c.Primary.Position == c.Halted
+}
+
 // decide returns the plan in the start argument if the primary still has all the WAL that it wrote
 // on the given timeline. Otherwise the leader resigns, and an election finds the most advanced copy
 // and begins a new timeline.
@@ -48,6 +55,7 @@ func (c *RecoveryCheck) decide(timeline pg.Timeline, start Plan) Plan {
 	// WAL would diverge from the primary, and no timeline switch would reveal the divergence.
 	for _, node := range append([]WALEnd{c.Primary}, c.Standbys...) {
 		switch {
+		case node.Err != nil && c.isIntact(): // No WAL is missing, so no standby can be ahead.
 		case node.Err != nil:
 			return resign("the WAL position of %s is unknown: %v", node.Node, node.Err)
 		case node.Position.Timeline != timeline:
@@ -61,6 +69,9 @@ func (c *RecoveryCheck) decide(timeline pg.Timeline, start Plan) Plan {
 // was in effect, a RecoveryCheck runs first. The why argument is the reason to report for the
 // start.
 func (s *State) startPrimary(v View, why string) Plan {
+	if v.Deserted {
+		return Plan{Action: Wait, Why: "PostgreSQL was shut down, because too few nodes are running to keep the write lease"}
+	}
 	plan := Plan{Action: StartPrimary, Why: why, Setting: v.Quorum.Setting()}
 	// Crash recovery stops at the first invalid record. If WAL is damaged, a restart in place would
 	// drop the commits after that record, and the standbys would then overwrite their copies with

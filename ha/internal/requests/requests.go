@@ -8,6 +8,7 @@
 package requests
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -26,6 +27,7 @@ type Request struct {
 
 	deadline   time.Time // the deadline for completion; zero until started
 	generation uint64    // the generation of the server that was stopped
+	wasPrimary bool      // that server was the primary
 	stopped    bool      // that server has exited
 	work       uint64    // the last View.Work
 }
@@ -40,6 +42,7 @@ type View struct {
 	StoreErr    error
 	Maintenance string // the state of maintenance mode; "" if it is off
 	Switchover  string // the phase of the switchover in progress, or ""
+	Leader      string // the holder of the leader lock, or ""
 	Server      pg.Status
 	Work        uint64 // changes while the server is getting ahead with its startup
 	Incomplete  bool   // the data has not reached its minimum recovery point
@@ -61,6 +64,7 @@ const (
 	Stop       Action = "stop the server"
 	Copy       Action = "re-clone" // once the primary confirms that the old data is not needed
 	Done       Action = "done"
+	Failed     Action = "failed" // the server is running again, but has lost its role
 	Unfinished Action = "unfinished"
 
 	// Actions for a scheduled restart. See Due.
@@ -106,7 +110,9 @@ func (r *Request) Step(v View) Plan {
 
 func (r *Request) restart(v View) Plan {
 	begun, s := !r.deadline.IsZero(), v.Server
-	runs := s.Generation != r.generation && (s.IsStandby() || s.IsPrimary() && s.GateOpen)
+	// A former primary runs as a standby during an election, which it may still win.
+	inService := s.IsPrimary() && s.GateOpen || s.IsStandby() && !r.wasPrimary
+	runs := s.Generation != r.generation && inService
 	why := r.refusal(v)
 	// The end of the shutdown and the work of the startup are progress. Further exits are not.
 	if begun && s.Generation != r.generation && (!r.stopped || v.Work != 0 && v.Work != r.work) {
@@ -115,8 +121,12 @@ func (r *Request) restart(v View) Plan {
 	switch {
 	case begun && runs:
 		return Plan{Done, ""}
+	case begun && r.wasPrimary && v.follows():
+		return Plan{Failed, "the restart ended in a failover; the primary is now " + cmp.Or(v.Leader, "in another cluster")}
 	case begun && v.Now.Before(r.deadline):
 		return Plan{Wait, ""}
+	case begun && s.IsPrimary():
+		return Plan{Unfinished, "PostgreSQL was restarted but does not serve clients yet: " + v.Why}
 	case begun:
 		return Plan{Unfinished, "PostgreSQL was stopped and is not running again yet; the node keeps trying: " + v.Why}
 	case why != "":
@@ -129,6 +139,7 @@ func (r *Request) restart(v View) Plan {
 		return Plan{Wait, "waiting for clients to finish their transactions before the restart"}
 	default:
 		r.deadline, r.generation = v.Now.Add(4*v.Timing.ElectionTimeout), s.Generation
+		r.wasPrimary = s.IsPrimary()
 		return Plan{Stop, ""}
 	}
 }

@@ -82,6 +82,8 @@ func (s *story) line(words []string) (output string, err error) {
 		v.Server.Process, v.Server.Health, v.Why = pg.ProcessStopped, pg.HealthDead, rest
 	case "elects": // the cluster has no leader
 		v.Plan = role.Plan{Action: role.Elect, Why: "there is no leader"}
+	case "leader":
+		v.Leader = rest
 	case "store": // "answers", or an error
 		if v.StoreErr = errors.New(rest); rest == "answers" {
 			v.StoreErr = nil

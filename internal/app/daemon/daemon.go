@@ -312,6 +312,7 @@ func (a *agent) nodeConfig(cfg *config.Config, peerAPI *peerAPI) ha.NodeConfig {
 		Name:            cfg.Node,
 		Peers:           peerAPI.peers(),
 		DrainingClients: peerAPI.drainingClients,
+		StoreHosts:      storeHosts(cfg),
 		Host:            a.at.host,
 		Port:            a.at.port,
 		APIURL:          peerAPI.address(),

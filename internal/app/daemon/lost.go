@@ -232,7 +232,7 @@ func (w *lostWatch) fence(field *string, reason string) {
 	w.logger.Error("stopping this node to prevent a second primary", "reason", reason)
 	w.mustStop = true
 	if w.stopNode != nil {
-		w.stopNode(errors.Join(errFenced, ha.ExitStop.Cause())) // without a switchover in the old store
+		w.stopNode(errors.Join(errFenced, ha.ExitPause.Cause())) // without a switchover in the old store
 	}
 }
 

@@ -98,7 +98,7 @@ func (o *Run) Attach(node Node) context.Context {
 // regardless of on_exit.
 func (o *Run) StopNode(cause error) {
 	if errors.Is(cause, ErrReplaced) {
-		cause = errors.Join(cause, ha.ExitStop.Cause())
+		cause = errors.Join(cause, ha.ExitPause.Cause())
 	}
 	o.cancel(cause)
 }

@@ -1,0 +1,75 @@
+package ha
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"testing"
+
+	"github.com/benbjohnson/clock"
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/pg"
+)
+
+// walOnDisk is a stopped primary whose recovery would end at a fixed position.
+type walOnDisk struct {
+	pg.RecoveryChecker
+
+	end   pg.Position
+	err   error
+	scans int
+}
+
+func (w *walOnDisk) RecoveryEnd(context.Context) (pg.Position, error) {
+	w.scans++
+	return w.end, w.err
+}
+
+// TestHaltCheck verifies that only the agent's own stop of a primary with all of its WAL counts as
+// intact.
+func TestHaltCheck(t *testing.T) {
+	t.Parallel()
+	at := func(lsn pg.LSN) pg.Position { return pg.Position{Timeline: 4, LSN: lsn} }
+	serving := pg.Status{Process: pg.ProcessRunning, Health: pg.HealthAlive, Role: pg.RolePrimary, Timeline: 4, Flushed: 200}
+	silent := pg.Status{Process: pg.ProcessRunning, Health: pg.HealthUnknown}
+	stopping := pg.Status{Process: pg.ProcessStopping, Health: pg.HealthUnknown}
+	stopped := pg.Status{Process: pg.ProcessStopped}
+	crashed := pg.Status{Process: pg.ProcessCrashed}
+	for name, test := range map[string]struct {
+		seen      []pg.Status
+		suspended bool
+		saved     pg.Position
+		wal       walOnDisk
+		intact    bool
+	}{
+		"stopped":                  {seen: []pg.Status{serving, stopping, stopped}, wal: walOnDisk{end: at(300)}, intact: true},
+		"stopped while suspended":  {seen: []pg.Status{serving, silent, stopped}, suspended: true, wal: walOnDisk{end: at(200)}, intact: true},
+		"stopped while unobserved": {seen: []pg.Status{serving, silent, stopped}, wal: walOnDisk{end: at(300)}},
+		"stopped with less WAL":    {seen: []pg.Status{serving, stopped}, wal: walOnDisk{end: at(100)}},
+		"unreadable WAL":           {seen: []pg.Status{serving, stopped}, wal: walOnDisk{end: at(300), err: errors.New("I/O error")}},
+		"crashed":                  {seen: []pg.Status{serving, crashed}, wal: walOnDisk{end: at(300)}},
+		"next agent, same WAL":     {seen: []pg.Status{crashed}, saved: at(300), wal: walOnDisk{end: at(300)}, intact: true},
+		"next agent, less WAL":     {seen: []pg.Status{crashed}, saved: at(300), wal: walOnDisk{end: at(250)}},
+		"next agent, more WAL":     {seen: []pg.Status{crashed}, saved: at(300), wal: walOnDisk{end: at(400)}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			memory, err := OpenMemory(&stateInMemory{LocalState{Halted: test.saved}})
+			require.NoError(t, err)
+			cfg := NodeConfig{Clock: clock.New(), Timing: Timing{}.Defaults(), Logger: slog.New(slog.DiscardHandler)}
+			check := &haltCheck{env: &env{cfg: cfg, memory: memory, optional: capabilities{recoveryChecker: &test.wal}}}
+			for _, server := range test.seen {
+				check.note(server, test.suspended)
+			}
+			for range 2 {
+				intact, err := check.isIntact(t.Context(), test.seen[len(test.seen)-1])
+				require.NoError(t, err)
+				require.Equal(t, test.intact, intact)
+			}
+			require.Equal(t, test.intact, memory.State().Halted != pg.Position{})
+			require.Equal(t, !test.intact && test.saved != pg.Position{}, memory.State().Doubt != "")
+			require.LessOrEqual(t, test.wal.scans, 1)
+		})
+	}
+}
