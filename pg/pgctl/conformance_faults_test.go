@@ -304,6 +304,15 @@ func (s *realServers) Overflow(node string) error {
 	return err
 }
 
+// SetLimit implements pgtest.Limiter.
+func (s *realServers) SetLimit(node string, limit int) error {
+	if s.nodes[node].status().Version < 140000 { // see TestStandbyFollowsRaisedLimits
+		return errors.ErrUnsupported
+	}
+	_, err := s.query(node, fmt.Sprintf("ALTER SYSTEM SET max_prepared_transactions = %d", limit))
+	return err
+}
+
 // PauseReplay implements pgtest.Operator.
 func (s *realServers) PauseReplay(node string) error {
 	if _, err := s.query(node, "SELECT pg_wal_replay_pause()"); err != nil {

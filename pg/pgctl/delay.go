@@ -24,7 +24,8 @@ func (f *fencer) replayAll(ctx context.Context, warrant pg.Warrant) error {
 		}
 		if fenced {
 			f.log.Info("replaying WAL that was delayed by recovery_min_apply_delay", "from", work.last.replayed.String())
-			if err := f.config.change(ctx, func(s *conf.State) { s.NoDelay = true }); err != nil {
+			err := f.config.change(ctx, func(s *conf.State) { s.NoDelay = true })
+			if err != nil && !f.exitedForLimits() { // the next step raises them
 				return err
 			}
 			if sessionless { // only a start shows when such a server has finished replaying

@@ -2,6 +2,7 @@ package pgctl
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
@@ -350,8 +351,15 @@ type fenceRun struct {
 // step takes one sample and acts on it. It reports whether the fence is complete.
 func (f *fenceRun) step(ctx context.Context) (bool, error) {
 	server := f.c.server.running()
+	if server == nil && f.c.exitedForLimits() {
+		return false, f.raiseLimits(ctx)
+	}
 	if server == nil {
 		return false, fmt.Errorf("%w: postmaster has exited", pg.ErrNotRunning)
+	}
+	f.c.launcher.last = server
+	if len(f.c.server.lowLimits(server)) > 0 {
+		return false, f.raiseLimits(ctx)
 	}
 	if f.c.server.isSessionless(ctx, server) {
 		if f.c.server.neverHadOtherUpstream(server, pg.Upstream{}) {
@@ -374,15 +382,15 @@ func (f *fenceRun) step(ctx context.Context) (bool, error) {
 	if !sample.standby {
 		return false, errors.New("server is running as a primary; stop it first")
 	}
-	if fenced, err := f.c.complete(sample); fenced || err != nil {
-		return fenced, err
-	}
 	if sample.replayed != f.last.replayed || sample.received != f.last.received {
 		f.moved = sample.at
 	}
-	f.last = sample
+	f.last = sample // replayAll needs the sample that completes the fence too
+	if fenced, err := f.c.complete(sample); fenced || err != nil {
+		return fenced, err
+	}
 	if sample.paused {
-		return false, f.resume(ctx)
+		return false, f.resume(ctx, sample)
 	}
 	if len(sample.receivers) > 0 && sample.upstreamCleared && (sample.wait == pg.StartupDelays || f.waited() > f.c.cfg.FencePatience) {
 		f.endReceivers(sample.receivers)
@@ -402,12 +410,50 @@ func (f *fenceRun) waited() time.Duration { return f.c.clock.Now().Sub(f.since) 
 
 // resume resumes paused replay. While replay is paused, the startup process does not notice that it
 // must stop the walreceiver.
-func (f *fenceRun) resume(ctx context.Context) error {
-	f.c.log.Info("resuming paused replay to fence the standby")
+//
+// A server that has paused for its limits would exit, which counts as a crash and makes its vote
+// doubtful. Replay is therefore resumed only if that cause is ruled out.
+func (f *fenceRun) resume(ctx context.Context, sample fenceSample) error {
+	// A busy startup process may be replaying the record with the new limits right now.
+	isBetweenRecords := strings.HasPrefix(sample.wait, "Recovery") || isConflict(sample.wait)
+	required := f.c.config.files.RequiredLimits()
+	if !isBetweenRecords || required == nil {
+		return f.escalate(ctx, "replay is paused for an unknown reason")
+	}
 	return f.c.sessions.withProbe(ctx, "resume replay", func(p *probe) error {
+		row, err := p.Row(ctx, "SELECT "+limitsQuery)
+		if err != nil {
+			return err
+		}
+		var limits conf.Limits
+		if err := json.Unmarshal([]byte(row[0]), &limits); err != nil {
+			return fmt.Errorf("could not parse the server's limits: %w", err)
+		}
+		f.c.launcher.last.noteLimits(limits)
+		if len(limits.Below(required)) > 0 {
+			return nil // the next step restarts the server
+		}
+		f.c.log.Info("resuming paused replay to fence the standby")
 		defer f.c.cfg.effects.Begin("resume replay")()
 		return p.Exec(ctx, "SELECT pg_wal_replay_resume()")
 	})
+}
+
+// exitedForLimits reports whether the server has exited, or is about to, because of its limits.
+func (f *fencer) exitedForLimits() bool {
+	return f.launcher.last != nil && f.server.exitedForLimits(f.launcher.last)
+}
+
+// raiseLimits restarts a standby whose limits are too low for its local WAL. The upstream is already
+// cleared, and client access must stay as it is, because a promotion may have closed it.
+func (f *fenceRun) raiseLimits(ctx context.Context) error {
+	f.c.log.Info("restarting PostgreSQL to raise limits to the primary's values", "parameters", f.c.server.lowLimits(f.c.launcher.last))
+	if err := f.c.launcher.stopForRestart(ctx); err != nil {
+		return err
+	}
+	err := f.c.launcher.launch(ctx, func(*conf.State) {}, nil)
+	*f = fenceRun{c: f.c, since: f.c.clock.Now()}
+	return err
 }
 
 // endReceivers terminates walreceivers with a signal, because PostgreSQL does not allow it through

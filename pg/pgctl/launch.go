@@ -34,6 +34,9 @@ type launcher struct {
 	conflicts *conflicts
 	gate      *gate
 	zeroFill  backgroundTask // see scheduleZeroFill
+	// last is the server that was last started or fenced, which may have exited. It is protected by
+	// the operation lock.
+	last *postmaster
 }
 
 // startStandby starts a standby, or points a running standby at the given upstream. The caller must
@@ -236,13 +239,23 @@ func (l *launcher) launch(ctx context.Context, edit func(*conf.State), warrant p
 	if err := checkWarrant(warrant); err != nil {
 		return err
 	}
+	limits := l.config.files.WrittenLimits()
 	server, err := l.server.spawn(ctx, warrant != nil, preload)
 	if err != nil {
 		return err
 	}
+	server.noteLimits(limits)
+	l.last = server
 	l.log.Info("started PostgreSQL", "pid", server.pid, "standby", warrant == nil)
-	defer l.server.forgetStartOptions()
-	return l.awaitReady(ctx, server, warrant)
+	err = l.awaitReady(ctx, server, warrant)
+	l.server.forgetStartOptions()
+	hasExited := err != nil && l.server.running() == nil
+	if low := l.server.lowLimits(server); hasExited && len(low) > 0 {
+		// This ends, because each start has higher limits than the one before.
+		l.log.Info("starting PostgreSQL again with the limits that its WAL requires", "parameters", low)
+		return l.launch(ctx, edit, warrant)
+	}
+	return err
 }
 
 func checkWarrant(warrant pg.Warrant) error {

@@ -1,7 +1,12 @@
 package pgctl_test
 
 import (
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
 	"slices"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -59,4 +64,129 @@ func TestStandbyKeepsRequiredParameters(t *testing.T) {
 	require.NoError(t, b.Reconfigure(b.ctx(), higher))
 	restart(b, true)
 	require.Equal(t, "60", b.sql("SHOW max_connections"))
+}
+
+// restartWith restarts a primary with settings from ALTER SYSTEM, and commits a row in a new table.
+func (n *node) restartWith(table string, settings ...string) {
+	n.tb.Helper()
+	for _, setting := range settings {
+		n.sql("ALTER SYSTEM SET " + setting)
+	}
+	require.NoError(n.tb, n.Stop(n.ctx(), pg.StopFast))
+	require.NoError(n.tb, n.StartPrimary(n.ctx(), warrant{}, pg.SyncSetting{}))
+	n.sql("CREATE TABLE " + table + " AS SELECT 1")
+}
+
+func (n *node) awaitTable(table string) {
+	n.tb.Helper()
+	n.await("the table "+table, func() bool {
+		_, err := n.trySQL("TABLE " + table)
+		return err == nil
+	})
+}
+
+// TestStandbyFollowsRaisedLimits verifies that a standby reports each low limit, or on PostgreSQL 13
+// an exit that is no crash, and that a start raises the limits wherever they were configured.
+func TestStandbyFollowsRaisedLimits(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	a := newPrimary(t, "a")
+	b := newStandby(t, "b", a)
+	version := b.status().Version
+	b.sql("ALTER SYSTEM SET max_worker_processes = '0x9'")
+	included := filepath.Join(b.cfg.DataDir, "included.conf")
+	require.NoError(t, os.WriteFile(included, []byte("max_locks_per_transaction = 10\n"), 0o644))
+	main, err := os.OpenFile(filepath.Join(b.cfg.DataDir, "postgresql.conf"), os.O_WRONLY|os.O_APPEND, 0)
+	require.NoError(t, err)
+	_, err = main.WriteString("max_locks_per_transaction = 500\ninclude 'included.conf'\n")
+	require.NoError(t, err)
+	require.NoError(t, main.Close())
+
+	a.restartWith("raised", "max_connections = 45", "max_worker_processes = 11", "max_wal_senders = 17",
+		"max_prepared_transactions = 3", "max_locks_per_transaction = 170")
+	if version < 140000 {
+		b.await("the exit", func() bool { return b.status().Ended() })
+		require.Equal(t, pg.ProcessStopped, b.status().Process)
+	} else {
+		b.await("the pause", func() bool { return b.status().ReplayPaused })
+		require.Len(t, b.status().LowLimits, 5)
+		require.Subset(t, b.status().Pending, b.status().LowLimits)
+		require.NoError(t, b.Stop(b.ctx(), pg.StopFast))
+	}
+	require.NoError(t, b.StartStandby(b.ctx(), a.up("b")))
+	b.awaitTable("raised")
+	require.Empty(t, b.status().Pending)
+
+	b.sql("SELECT pg_wal_replay_pause()")
+	require.Empty(t, b.status().LowLimits, "an operator's pause has nothing to do with limits")
+}
+
+// TestCrashWhilePausedForLimits verifies that a pause does not excuse a crash.
+func TestCrashWhilePausedForLimits(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	a := newPrimary(t, "a")
+	b := newStandby(t, "b", a)
+	if b.status().Version < 140000 {
+		t.Skip("PostgreSQL 13 does not pause")
+	}
+	a.restartWith("raised", "max_connections = 45")
+	b.await("the pause", func() bool { return len(b.status().LowLimits) > 0 })
+	require.NoError(t, syscall.Kill(b.status().Postgres, syscall.SIGKILL))
+	b.await("the exit", func() bool { return b.status().Ended() })
+	require.Equal(t, pg.ProcessCrashed, b.status().Process)
+}
+
+// TestFenceRaisesLimits verifies that a fence and a promotion get past several changes of the limits in
+// WAL that a standby has not replayed. One change lowers a limit and raises another.
+func TestFenceRaisesLimits(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	for name, c := range map[string]struct{ delayed, adopted, crashed bool }{
+		"paused":  {},
+		"adopted": {adopted: true},
+		"delayed": {delayed: true},
+		"crashed": {crashed: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			a := newPrimary(t, "a")
+			b := newStandby(t, "b", a)
+			// A standby that does not replay never reconnects, so it gets the WAL as files.
+			require.NoError(t, b.Stop(b.ctx(), pg.StopFast))
+			a.sql("CREATE TABLE before AS SELECT 1")
+			a.restartWith("first", "max_connections = 45")
+			a.restartWith("second", "max_connections = 30", "max_prepared_transactions = 3")
+			require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
+			copyWAL(t, a, b)
+			if c.delayed {
+				delay := maps.Clone(b.cfg.Parameters)
+				delay["recovery_min_apply_delay"] = "1h"
+				require.NoError(t, b.Reconfigure(b.ctx(), pgctl.Settings{Parameters: delay}))
+			}
+			require.NoError(t, b.StartStandby(b.ctx(), pg.Upstream{}))
+			if c.adopted {
+				b.await("the end of replay", func() bool { return b.status().ReplayPaused || b.status().Ended() })
+				require.NoError(t, b.Close())
+				b.open()
+			}
+			require.NoError(t, b.Fence(b.ctx()))
+			if c.crashed {
+				require.NoError(t, b.Stop(b.ctx(), pg.StopImmediate))
+				require.NoError(t, b.Fence(b.ctx()))
+			}
+			_, err := b.Promote(b.ctx(), warrant{}, 2, pg.Position{})
+			require.NoError(t, err)
+			require.Equal(t, "1", b.sql("TABLE second"))
+		})
+	}
+}
+
+// copyWAL copies the WAL segments of one stopped server to another.
+func copyWAL(t *testing.T, from, to *node) {
+	t.Helper()
+	segments, err := filepath.Glob(filepath.Join(from.cfg.DataDir, "pg_wal", "0000*"))
+	require.NoError(t, err)
+	arguments := slices.Concat([]string{"-p"}, segments, []string{filepath.Join(to.cfg.DataDir, "pg_wal")})
+	require.NoError(t, exec.CommandContext(t.Context(), "cp", arguments...).Run())
 }

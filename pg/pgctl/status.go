@@ -88,6 +88,10 @@ func (o *observer) status(ctx context.Context) (found pg.Status, _ error) {
 	if status.Process == pg.ProcessStarting {
 		status.Process = pg.ProcessRunning
 	}
+	server.noteLimits(row.Settings.Limits)
+	if row.Paused {
+		status.LowLimits = o.server.lowLimits(server)
+	}
 	return status, o.fill(&status, row)
 }
 
@@ -257,7 +261,7 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 		return err
 	}
 	status.Role = pg.RoleStandby
-	status.Pending = slices.Compact(slices.Sorted(slices.Values(slices.Concat(status.Pending, o.config.files.Lowered()))))
+	status.Pending = slices.Compact(slices.Sorted(slices.Values(slices.Concat(status.Pending, status.LowLimits, o.config.files.Lowered()))))
 	if row.Received != nil {
 		status.Received, status.ReceivedValid = *row.Received, true
 	}
@@ -340,6 +344,7 @@ SELECT json_build_object(
  'logical', ` + logicalQuery + `,
  'settings', CASE WHEN r.loaded IS DISTINCT FROM $1 THEN (SELECT json_build_object('loaded', r.loaded,
    'pending', json_agg(name ORDER BY name) FILTER (WHERE pending_restart),
+   'limits', ` + limitsQuery + `,
    'protects', bool_or(name = 'pghad_hold.active'),
    'overridden', %s) FROM pg_settings) END
 )::text FROM (SELECT pg_is_in_recovery() AS recovery, pg_backend_pid() || ' ' || extract(epoch FROM pg_conf_load_time()) AS loaded) r`
@@ -389,10 +394,11 @@ type statusRow struct {
 
 // settingsRow is the settings part of statusRow.
 type settingsRow struct {
-	Loaded     string   `json:"loaded"` // identifies the session and its last reload
-	Pending    []string `json:"pending"`
-	Overridden []string `json:"overridden"`
-	Protects   bool     `json:"protects"`
+	Loaded     string      `json:"loaded"` // identifies the session and its last reload
+	Pending    []string    `json:"pending"`
+	Overridden []string    `json:"overridden"`
+	Protects   bool        `json:"protects"`
+	Limits     conf.Limits `json:"limits"`
 }
 
 // receiverRow is pg.Receiver with the JSON keys of statusQuery.

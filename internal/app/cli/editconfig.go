@@ -46,8 +46,8 @@ can be set. Without --set, --unset or --replace, it opens $VISUAL or $EDITOR.
 The command validates the new configuration, shows the changes and asks for
 confirmation. Running nodes apply it immediately, with two exceptions: changes to
 timing.* take effect when pghad restarts, and some PostgreSQL parameters require a
-server restart. If you raise max_connections or a similar limit, restart the standbys
-first; if you lower it, restart the primary first. A node that cannot apply the
+server restart. Replicas follow the primary's max_connections and similar limits by
+themselves, in whichever order you restart. A node that cannot apply the
 configuration keeps its current settings; pghad show-config --record shows why.
 
 If someone else changes the configuration in the meantime, nothing is written.`,
