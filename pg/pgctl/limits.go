@@ -15,8 +15,9 @@ const minVersionLimitPause = 140000
 
 // limitsQuery reads the parameters of datadir.Required as one JSON value, which decodes into
 // conf.Limits.
-const limitsQuery = `(SELECT json_object_agg(n, current_setting(n)::int) FROM unnest(ARRAY['max_connections', 'max_worker_processes',
- 'max_wal_senders', 'max_prepared_transactions', 'max_locks_per_transaction']) n)`
+const limitsQuery = `(SELECT json_object_agg(n, current_setting(n)::int) FROM unnest(ARRAY[
+ 'max_connections', 'max_worker_processes', 'max_wal_senders', 'max_prepared_transactions',
+ 'max_locks_per_transaction']) n)`
 
 // noteLimits records the limits of a server. They come from the files when the controller starts the
 // server, and from the server itself as soon as there is a session.

@@ -166,7 +166,10 @@ func TestFenceRaisesLimits(t *testing.T) {
 			}
 			require.NoError(t, b.StartStandby(b.ctx(), pg.Upstream{}))
 			if c.adopted {
-				b.await("the end of replay", func() bool { return b.status().ReplayPaused || b.status().Ended() })
+				b.await("the end of replay", func() bool {
+					_, err := b.trySQL("TABLE second") // on PostgreSQL 13, the start may have raised all limits
+					return err == nil || b.status().ReplayPaused || b.status().Ended()
+				})
 				require.NoError(t, b.Close())
 				b.open()
 			}

@@ -22,7 +22,8 @@ type ReplayDelay struct {
 func (d *ReplayDelay) holds(server pg.Status) bool {
 	moves := d.replayed > 0 && server.Replayed > d.replayed
 	d.replayed = server.Replayed
-	return heldBack(server) || !awaitsWAL(server) && (moves || d.Lifted)
+	isReplaying := !awaitsWAL(server) && (moves || d.Lifted)
+	return heldBack(server) || isReplaying
 }
 
 // heldBack reports whether a setting is delaying the replay of local WAL.

@@ -89,7 +89,8 @@ func (s *story) execute(words []string) (string, error) {
 	case "waits": // set the wait event of the startup process
 		v.Server.Startup = strings.Replace(rest, "for its delay", pg.StartupDelays, 1)
 	case "needs": // the limits that are too low
-		v.Server.LowLimits, v.Server.Startup = words[1:], "RecoveryPause"
+		v.Server.LowLimits = words[1:]
+		v.Server.Startup = "RecoveryPause"
 	case "data":
 		if v.Data = role.DataPresent; !on {
 			v.Data = role.DataNone

@@ -115,7 +115,8 @@ func (c *Files) limitsWith(managed string) Limits {
 
 // limitsIn returns the last value of each limit in a configuration.
 func limitsIn(text string) Limits {
-	settings, limits := settingsIn(text), Limits{}
+	settings := settingsIn(text)
+	limits := Limits{}
 	for _, r := range datadir.Required {
 		if value, ok := parseLimit(settings[r.Name]); ok {
 			limits[r.Name] = value
