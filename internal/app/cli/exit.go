@@ -73,5 +73,5 @@ func report(w io.Writer, err error) {
 		fmt.Fprintln(w, clusterstate.Printable(problem.Error()))
 		return
 	}
-	fmt.Fprintln(w, "pghad: "+clusterstate.Printable(strings.TrimSpace(err.Error())))
+	fmt.Fprintln(w, "pghad: "+clusterstate.Printable(config.InKeys(strings.TrimSpace(err.Error()))))
 }

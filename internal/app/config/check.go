@@ -230,7 +230,9 @@ func (l *loader) checkCommands() {
 func (l *loader) checkSettings() {
 	pg := l.config.Postgres
 	if err := pgctl.CheckSettings(pgctl.Settings{Parameters: pg.Parameters}); err != nil {
-		l.at("postgres.parameters", strings.TrimPrefix(err.Error(), "parameter "))
+		for problem := range strings.SplitSeq(InKeys(err.Error()), "\n") {
+			l.at("postgres.parameters", strings.TrimPrefix(problem, "parameter "))
+		}
 	}
 	for _, lines := range []struct {
 		key  string

@@ -1,6 +1,7 @@
 package conf
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"regexp"
@@ -112,37 +113,56 @@ func mustBeOn(why string) func(string) string {
 
 var parameterName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_$]*(\.[A-Za-z_][A-Za-z0-9_$]*)?$`)
 
-// CheckParameters validates the user's parameters. It performs only the checks that do not depend
-// on the server.
+// CheckParameters validates the user's parameters, and returns all errors. It performs only the checks
+// that do not depend on the server.
 func CheckParameters(parameters map[string]string) error {
+	var errs []error
 	seen := make(map[string]string)
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
-		value := parameters[name]
 		lower := strings.ToLower(name)
-		if !parameterName.MatchString(name) {
-			return fmt.Errorf("invalid PostgreSQL parameter name %q", name)
-		}
 		if other, ok := seen[lower]; ok {
-			return fmt.Errorf("parameters %q and %q are the same setting; remove one", other, name)
+			errs = append(errs, fmt.Errorf("parameters %q and %q are the same setting; remove one", other, name))
+			continue
 		}
 		seen[lower] = name
-		if strings.ContainsRune(value, 0) {
-			return fmt.Errorf("invalid value for parameter %s: must not contain a zero byte", name)
+		errs = append(errs, checkParameter(name, parameters[name]))
+	}
+	return errors.Join(errs...)
+}
+
+func checkParameter(name, value string) error {
+	if !parameterName.MatchString(name) {
+		return fmt.Errorf("invalid PostgreSQL parameter name %q", name)
+	}
+	if strings.ContainsRune(value, 0) {
+		return fmt.Errorf("invalid value for parameter %s: must not contain a zero byte", name)
+	}
+	lower := strings.ToLower(name)
+	switch managementOf(name) {
+	case fixed:
+		if strings.HasPrefix(lower, "archive_") {
+			return fmt.Errorf("parameter %s is managed by pghad, so that a primary that has lost its write lease cannot archive; set Config.Archive instead", name)
 		}
-		switch managementOf(name) {
-		case fixed:
-			if strings.HasPrefix(lower, "archive_") {
-				return fmt.Errorf("parameter %s is managed by pghad, so that a primary that has lost its write lease cannot archive; set Config.Archive instead", name)
-			}
-			return fmt.Errorf("parameter %s is managed by pghad; remove it from the parameters", name)
-		case bounded:
-			if wrong := boundedParameters[lower].check(value); wrong != "" {
-				return fmt.Errorf("parameter %s = %s: %s", name, value, wrong)
-			}
-		case userOwned:
+		if field := replacingFields[lower]; field != "" {
+			return fmt.Errorf("parameter %s is managed by pghad; set %s instead", name, field)
 		}
+		return fmt.Errorf("parameter %s is managed by pghad; remove it from the parameters", name)
+	case bounded:
+		if wrong := boundedParameters[lower].check(value); wrong != "" {
+			return fmt.Errorf("parameter %s = %s: %s", name, value, wrong)
+		}
+	case userOwned:
 	}
 	return nil
+}
+
+// replacingFields names the field that the user sets instead of a fixed parameter.
+var replacingFields = map[string]string{
+	"data_directory":          "Config.DataDir",
+	"listen_addresses":        "Config.ListenHost",
+	"port":                    "Config.Port",
+	"restore_command":         "Config.Archive.RestoreCommand",
+	"unix_socket_directories": "Config.ExtraSocketDirs",
 }
 
 // Setting is one line of postgresql.conf.
