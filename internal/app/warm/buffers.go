@@ -94,6 +94,21 @@ type bufferList struct {
 	mu     sync.Mutex // held while the list is computed
 	chunks []chunk
 	at     time.Time
+	failed map[string]bool // the databases in which the last attempt to create pg_prewarm failed
+}
+
+// installPrewarm creates pg_prewarm in the named databases. It logs only the first of a series of
+// failures, and the other databases can still be warmed. The caller must hold w.list.mu.
+func (w *Warmer) installPrewarm(ctx context.Context, names map[uint64]string) {
+	failed := map[string]bool{}
+	for _, name := range names {
+		_, err := w.Server.Query(ctx, name, createPrewarm)
+		failed[name] = err != nil
+		if failed[name] && !w.list.failed[name] {
+			w.Logger.WarnContext(ctx, "could not create the extension pg_prewarm", "database", name, "error", err)
+		}
+	}
+	w.list.failed = failed
 }
 
 // Buffers returns a page of the primary's list, which is computed at most once per interval. The last page
@@ -115,11 +130,7 @@ func (w *Warmer) Buffers(ctx context.Context, page int) (any, error) {
 		if err := errors.Join(errList, err); err != nil {
 			return nil, err
 		}
-		for _, name := range names {
-			if _, err := w.Server.Query(ctx, name, createPrewarm); err != nil { // The other databases can still be warmed.
-				w.Logger.WarnContext(ctx, "could not create the extension pg_prewarm", "database", name, "error", err)
-			}
-		}
+		w.installPrewarm(ctx, names)
 		list.chunks, list.at = chunks, began
 	}
 	rest := list.chunks[min(max(0, min(page, maxChunks))*pageChunks, len(list.chunks)):]

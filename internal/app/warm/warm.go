@@ -97,7 +97,9 @@ func (w *Warmer) Run(ctx context.Context) {
 			continue
 		}
 		// At first, the replica may not have replayed the creation of the extensions.
-		if backoff = min(2*backoff+pollInterval, interval); backoff == interval {
+		logged := backoff == interval
+		backoff = min(2*backoff+pollInterval, interval)
+		if backoff == interval && !logged {
 			w.Logger.WarnContext(ctx, "could not warm the shared buffers", "error", err)
 		}
 		due = time.Now().Add(backoff)
