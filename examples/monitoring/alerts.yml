@@ -149,6 +149,16 @@ groups:
           summary: "{{ $labels.scope }}: PostgreSQL is restarting repeatedly on {{ $labels.name }}"
           runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#repeated-restarts
 
+      - alert: PghadCommitsUnprotected
+        # Remove this alert for a cluster in which postgres.protect_commits is off on purpose.
+        expr: pghad_canceled_commits_protected == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: {{ $labels.name }} does not protect canceled commits"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#unprotected-commits
+          description: "While it is the primary, a failover can lose commits whose clients have timed out. Run `pghad check` there."
+
       - alert: PghadWarnings
         expr: pghad_warnings > 0
         for: 10m

@@ -275,6 +275,22 @@ tests:
               runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#maintenance
               description: Failover is disabled until you run `pghad maintenance disable`.
 
+  - name: a server restarts without the module
+    interval: 15s
+    input_series:
+      - {series: 'pghad_canceled_commits_protected{scope="orders",name="a"}', values: 1x80}
+      - {series: 'pghad_canceled_commits_protected{scope="orders",name="b"}', values: 1x19 0x60}
+    alert_rule_test:
+      - {alertname: PghadCommitsUnprotected, eval_time: 10m, exp_alerts: []}
+      - alertname: PghadCommitsUnprotected
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {scope: orders, name: b, severity: warning}
+            exp_annotations:
+              summary: "orders: b does not protect canceled commits"
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#unprotected-commits
+              description: "While it is the primary, a failover can lose commits whose clients have timed out. Run `pghad check` there."
+
   - name: PgBouncer is paused briefly and then for long, and later its driver stops
     interval: 15s
     input_series:

@@ -14,16 +14,18 @@ import (
 )
 
 // commitModule returns the value of pgctl.Config.CommitModule. These are the locations that make build,
-// the archive, the packages and PGXS use.
+// the archive and the packages use. A build from PGXS comes first, because it was made for these binaries,
+// which may be a fork of PostgreSQL.
 func commitModule(cfg *config.Config) (paths []string) {
 	const file = "{major}/pghad_hold.so"
 	if !cfg.Postgres.ProtectCommits {
 		return nil
 	}
+	paths = []string{"$libdir/pghad_hold"}
 	if program, err := os.Executable(); err == nil {
-		paths = []string{filepath.Join(filepath.Dir(program), "modules", file), filepath.Join(filepath.Dir(program), "../lib/pghad", file)}
+		paths = append(paths, filepath.Join(filepath.Dir(program), "modules", file), filepath.Join(filepath.Dir(program), "../lib/pghad", file))
 	}
-	return slices.Compact(append(paths, "/usr/lib/pghad/"+file, "$libdir/pghad_hold"))
+	return slices.Compact(append(paths, "/usr/lib/pghad/"+file))
 }
 
 // protectionWarnings explains how to protect canceled commits, if the node's running server does not.
