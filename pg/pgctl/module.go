@@ -31,8 +31,10 @@ func CheckCommitModule(ctx context.Context, config Config) error {
 		return err
 	}
 	defer c.end()
-	_, err = c.server.findModule(ctx)
-	return err
+	return withTempDir("test the module", func(dir string) error {
+		_, err := c.server.findModule(ctx, filepath.Join(dir, "data"))
+		return err
+	})
 }
 
 // moduleOptions returns the command-line options that preload the module after the user's libraries.
@@ -41,7 +43,8 @@ func (p *server) moduleOptions(ctx context.Context) []string {
 	if len(*p.commitModule.Load()) == 0 {
 		return nil
 	}
-	module, err := p.findModule(ctx)
+	// The protection must not depend on a file system that the server does not need, such as /tmp.
+	module, err := p.findModule(ctx, p.statePath("try-module"))
 	libraries := ""
 	if err == nil {
 		libraries, err = p.configuredValue(ctx, "shared_preload_libraries")
@@ -59,12 +62,14 @@ func (p *server) moduleOptions(ctx context.Context) []string {
 }
 
 // findModule returns the first candidate that the binaries can load, quoted for a list of libraries.
-func (p *server) findModule(ctx context.Context) (string, error) {
+// It creates the scratch directory dir and removes it afterward.
+func (p *server) findModule(ctx context.Context, dir string) (string, error) {
 	if p.cfg.Commands != nil {
 		return "", errors.New("a service starts PostgreSQL, so add pghad_hold to shared_preload_libraries yourself")
 	}
 	ctx, cancel := context.WithTimeout(ctx, moduleTimeout)
 	defer cancel()
+	defer os.RemoveAll(dir) //nolint:errcheck // the next call reuses the directory
 	var failure error
 	major := strconv.Itoa(p.cfg.version / 10000)
 	for _, path := range *p.commitModule.Load() {
@@ -72,14 +77,19 @@ func (p *server) findModule(ctx context.Context) (string, error) {
 		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) && filepath.IsAbs(path) {
 			continue
 		}
-		err := withTempDir("test the module", func(dir string) error { return p.tryModule(ctx, filepath.Join(dir, "data"), path) })
+		err := p.tryModule(ctx, dir, path)
 		if err == nil {
 			return pg.QuoteIdentifier(path), nil
 		}
-		failure = cmp.Or(failure, err)
+		if !errors.Is(err, errNotInstalled) {
+			failure = cmp.Or(failure, err)
+		}
 	}
 	return "", fmt.Errorf("could not load the module pghad_hold for PostgreSQL %s: %w", major, cmp.Or(failure, fs.ErrNotExist))
 }
+
+// errNotInstalled indicates a missing candidate whose path only PostgreSQL can resolve.
+var errNotInstalled = errors.New("the module is not installed")
 
 // tryModule loads a module in a scratch postmaster, which then exits because it has nothing to listen on.
 func (p *server) tryModule(ctx context.Context, dir, path string) error {
@@ -89,10 +99,19 @@ func (p *server) tryModule(ctx context.Context, dir, path string) error {
 	if err := makeScratchData(p.cfg.account, dir, p.cfg.DataDir); err != nil {
 		return err
 	}
-	output, err := p.programs.Run(ctx, "", "postgres", "-D", dir, "--config_file="+os.DevNull, "--shared_preload_libraries="+pg.QuoteIdentifier(path),
-		"--listen_addresses=", "--unix_socket_directories=", "--shared_buffers=1MB", "--max_connections=10", "--huge_pages=off")
+	args := []string{
+		"-D", dir, "--config_file=" + os.DevNull, "--shared_preload_libraries=" + pg.QuoteIdentifier(path),
+		"--listen_addresses=", "--unix_socket_directories=", "--shared_buffers=1MB", "--max_connections=10", "--huge_pages=off",
+	}
+	for name, value := range anySegmentSize {
+		args = append(args, "--"+name+"="+value)
+	}
+	output, err := p.programs.Run(ctx, "", "postgres", args...)
 	if strings.Contains(output, "no socket created for listening") {
 		return nil
+	}
+	if strings.Contains(output, `could not access file "`+path+`": No such file`) {
+		return errNotInstalled
 	}
 	if _, message, found := strings.Cut(output, "FATAL:  "); found {
 		message, _, _ = strings.Cut(message, "\n")

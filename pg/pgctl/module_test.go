@@ -1,6 +1,7 @@
 package pgctl_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -26,15 +28,25 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// withModule builds the module, and returns the option that preloads it.
+// downloadingHeaders keeps parallel tests from downloading into the same cache.
+var downloadingHeaders sync.Mutex
+
+// withModule builds the module, and returns the option that preloads it. Only a missing compiler
+// skips the test.
 func withModule(t *testing.T) func(*pgctl.Config) {
 	t.Helper()
 	version, err := pgctl.Version(needPostgres(t))
 	require.NoError(t, err)
+	testbed.Need(t, cmp.Or(os.Getenv("CC"), "cc"), "scripts/install-deps")
 	dir := filepath.Join(testbed.Dir(t), "modules")
 	require.NoError(t, testbed.BuildModules(t.Context(), dir))
-	if _, err := os.Stat(filepath.Join(dir, strconv.Itoa(version/10000))); err != nil {
-		testbed.Skipf(t, "a C compiler and PostgreSQL's headers; run make build")
+	built := filepath.Join(dir, strconv.Itoa(version/10000))
+	if _, err := os.Stat(built); err != nil {
+		downloadingHeaders.Lock()
+		defer downloadingHeaders.Unlock()
+		output, err := exec.CommandContext(t.Context(), "../../scripts/module", dir).CombinedOutput()
+		require.NoError(t, err, "%s", output)
+		require.DirExists(t, built, "%s", output)
 	}
 	return func(cfg *pgctl.Config) {
 		cfg.CommitModule = []string{"/nonexistent/pghad_hold.so", filepath.Join(dir, "{major}", "pghad_hold.so")}
@@ -78,11 +90,16 @@ func (n *node) interrupt(signal syscall.Signal, statements ...string) *waiter {
 	n.await("the commit to wait", func() bool {
 		return n.sql(fmt.Sprint("SELECT wait_event FROM pg_stat_activity WHERE pid = ", pid)) == "SyncRep"
 	})
+	n.signalTwice(pid, signal)
+	return w
+}
+
+// signalTwice returns once a waiting process has reacted to both signals.
+func (n *node) signalTwice(pid int, signal syscall.Signal) {
 	for range 2 {
 		_ = syscall.Kill(pid, signal) // An unprotected backend may have exited.
 		n.await("the backend to sleep", func() bool { stat, err := procfs.Read(pid); return err != nil || stat.State == 'S' })
 	}
-	return w
 }
 
 func TestCommitModuleHoldsCommits(t *testing.T) {
@@ -187,7 +204,7 @@ func TestCommitModuleIsOptional(t *testing.T) {
 	broken := filepath.Join(testbed.Dir(t), "pghad_hold.so")
 	require.NoError(t, os.WriteFile(broken, []byte("not a library"), 0o644))
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
-		cfg.CommitModule, cfg.Parameters = []string{broken, "$libdir/missing"}, map[string]string{"pghad_hold.active": "on"}
+		cfg.CommitModule, cfg.Parameters = []string{"$libdir/missing", broken}, map[string]string{"pghad_hold.active": "on"}
 	})
 	require.False(t, a.status().ProtectsCommits)
 	require.ErrorContains(t, pgctl.CheckCommitModule(a.ctx(), a.cfg), broken)
@@ -195,4 +212,133 @@ func TestCommitModuleIsOptional(t *testing.T) {
 	w := a.interrupt(syscall.SIGINT, "INSERT INTO t VALUES (1)")
 	require.NoError(t, <-w.result)
 	require.EqualValues(t, 1, w.warnings.Load())
+}
+
+func TestCommitModuleExitsWithThePostmaster(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	a := newPrimary(t, "a", withModule(t))
+	a.requireSync("absent")
+	w := a.interrupt(syscall.SIGINT, "INSERT INTO t VALUES (1)")
+	a.crash()
+	require.Error(t, <-w.result)
+	require.Zero(t, w.warnings.Load(), "the backend has left the wait")
+}
+
+// TestCommitModuleDiscardsRepeatedCancels verifies that a cancel for a held commit does not abort the
+// work that follows it.
+func TestCommitModuleDiscardsRepeatedCancels(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	a := newPrimary(t, "a", withModule(t))
+	a.requireSync("absent")
+	w := a.interrupt(syscall.SIGINT, "DO $$ BEGIN INSERT INTO t VALUES (1); COMMIT; PERFORM pg_sleep(0.01); END $$")
+	require.NoError(t, a.SetSync(a.ctx(), pg.SyncSetting{}))
+	require.NoError(t, <-w.result)
+}
+
+// TestCommitModuleMustBePreloaded verifies that a single session cannot appear to be protected.
+func TestCommitModuleMustBePreloaded(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	var cfg pgctl.Config
+	withModule(t)(&cfg)
+	a := newPrimary(t, "a")
+	_, err := a.trySQL("LOAD '" + strings.Replace(cfg.CommitModule[1], "{major}", strconv.Itoa(a.status().Version/10000), 1) + "'")
+	refusal, ok := errors.AsType[*pgconn.PgError](err)
+	require.True(t, ok, err)
+	require.Equal(t, "55000", refusal.Code)
+}
+
+// TestCommitModuleWithAnotherLayout builds a module that reads another field of PGPROC, as it would
+// with the headers of another build of PostgreSQL.
+func TestCommitModuleWithAnotherLayout(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	preload := withModule(t) // also downloads the headers
+	root := testbed.Dir(t)
+	const build = `set -e
+mkdir -p "$0/scripts" "$0/pg/module" "$0/.cache/module"
+cp scripts/module "$0/scripts"
+sed 's/MyProc->syncRepState/MyProc->tempNamespaceId/' pg/module/pghad_hold.c >"$0/pg/module/pghad_hold.c"
+ln -s "$PWD/.cache/postgres" "$0/.cache"
+for dir in .cache/module/*; do mkdir "$0/$dir"; ln -s "$PWD/$dir/debian" "$0/$dir"; done
+"$0/scripts/module" --offline "$0/modules"`
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", build, root)
+	cmd.Dir = "../.."
+	output, err := cmd.CombinedOutput()
+	require.NoError(t, err, "%s", output)
+	a := newPrimary(t, "a", preload, func(cfg *pgctl.Config) {
+		cfg.CommitModule = []string{filepath.Join(root, "modules", "{major}", "pghad_hold.so")}
+	})
+	require.True(t, a.status().ProtectsCommits)
+	a.requireSync("absent")
+	w := a.interrupt(syscall.SIGINT, "INSERT INTO t VALUES (1)")
+	<-w.result // The second cancel may or may not arrive in time.
+	require.EqualValues(t, 1, w.warnings.Load())
+}
+
+// TestCommitModuleHoldsApplyWorkers covers a subscription that commits a prepared transaction right
+// after a reload has turned off the logging of warnings.
+func TestCommitModuleHoldsApplyWorkers(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	for _, initialLevel := range []string{"warning", "error"} {
+		t.Run(initialLevel, func(t *testing.T) {
+			t.Parallel()
+			configure := func(cfg *pgctl.Config) {
+				cfg.Parameters["wal_level"] = "logical"
+				cfg.Parameters["log_min_messages"] = initialLevel
+			}
+			publisher := newPrimary(t, "a", withModule(t), configure)
+			if publisher.status().Version < 150000 {
+				t.Skip("subscriptions apply prepared transactions since PostgreSQL 15")
+			}
+			subscriber := newPrimary(t, "a", withModule(t), configure)
+			publisher.sql("CREATE PUBLICATION p FOR TABLE t")
+			subscriber.sql(fmt.Sprintf("CREATE SUBSCRIPTION s CONNECTION 'host=%s port=%d user=postgres dbname=postgres' PUBLICATION p "+
+				"WITH (two_phase, copy_data = off, synchronous_commit = on)", publisher.cfg.StateDir, publisher.cfg.Port))
+			subscriber.await("two-phase commit", func() bool { return subscriber.sql("SELECT subtwophasestate FROM pg_subscription") == "e" })
+			publisher.sql("BEGIN; INSERT INTO t VALUES (1); PREPARE TRANSACTION 'x'")
+			subscriber.await("the prepared transaction", func() bool { return subscriber.sql("SELECT gid FROM pg_prepared_xacts") != "" })
+			subscriber.sql("ALTER SYSTEM SET log_min_messages = error")
+			subscriber.requireSync("absent")
+			for range 2 { // The worker reloads after it has handled a message.
+				subscriber.sql("SELECT pg_reload_conf()")
+				publisher.sql("SELECT pg_logical_emit_message(true, 'test', '')")
+			}
+			publisher.sql("COMMIT PREPARED 'x'")
+			const waiting = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+			subscriber.await("the commit to wait", func() bool { return subscriber.sql(waiting) != "" })
+			pid := subscriber.sql(waiting)
+			subscriber.signalTwice(atoi(t, pid), syscall.SIGTERM)
+			require.Equal(t, "0", subscriber.sql("SELECT count(*) FROM t"))
+			require.Equal(t, pid, subscriber.sql(waiting))
+		})
+	}
+}
+
+// TestCommitModuleWithLargeSegments also covers the trial start, which needs the same control file.
+func TestCommitModuleWithLargeSegments(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	a := newPrimary(t, "a", withModule(t), func(cfg *pgctl.Config) { cfg.InitArgs = append(fullSegmentArgs(), "--wal-segsize=64") })
+	require.True(t, a.status().ProtectsCommits)
+	require.NoError(t, pgctl.CheckCommitModule(a.ctx(), a.cfg))
+	if a.status().Version < 150000 {
+		return
+	}
+	for _, tc := range unstartableParameters {
+		require.ErrorIs(t, a.Reconfigure(a.ctx(), pgctl.Settings{Parameters: tc.parameters}), pg.ErrParameter, tc.parameters)
+	}
+}
+
+func TestCommitModuleNeedsNoTemporaryDirectory(t *testing.T) {
+	prove.OnlyExhaustive(t)
+	a := newPrimary(t, "a", withModule(t))
+	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
+	t.Setenv("TMPDIR", "/nonexistent")
+	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
+	require.True(t, a.status().ProtectsCommits)
+	require.NoDirExists(t, filepath.Join(a.cfg.StateDir, "try-module"))
 }

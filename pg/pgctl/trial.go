@@ -45,6 +45,10 @@ var isolation = map[string]string{
 // smallMemory holds the settings that keep a trial start from taking the memory of the real server.
 var smallMemory = map[string]string{"shared_buffers": "16MB", "wal_buffers": "-1", "huge_pages": "off"}
 
+// anySegmentSize holds settings that suit every control file. PostgreSQL's defaults are too small for WAL
+// segments of 64 MB and more.
+var anySegmentSize = map[string]string{"min_wal_size": "2GB", "max_wal_size": "2GB"}
+
 // relativeTLSFile matches a complaint about a TLS file that may exist in the real data directory.
 var relativeTLSFile = regexp.MustCompile(`(certificate|key|list|parameters) (file|directory) "[^/]`)
 
@@ -214,7 +218,7 @@ func (t trial) classify(ctx context.Context, settings map[string]string, message
 	maps.DeleteFunc(extensions, func(name, _ string) bool {
 		return !strings.Contains(name, ".") && name != "shared_preload_libraries" && name != "dynamic_library_path"
 	})
-	if _, still, err := t.rehearse(ctx, extensions); still != "" || err != nil {
+	if _, still, err := t.rehearse(ctx, overlay(extensions, anySegmentSize)); still != "" || err != nil {
 		return nil, err
 	}
 	return &startFailure{message, "correct Config.Parameters"}, nil

@@ -43,7 +43,7 @@ var unchecked = map[string]struct{ calls, reason string }{
 
 	// These packages implement the destructive methods; their callers perform the check.
 	"pg":                           {"Clone:1 CloneBeside:1 GiveUp:1 Rewind:1 RewindBeside:1 TakeBack:1", "Trace only forwards the calls"},
-	"pg/pgctl":                     {"Clone:1 RemoveAll:6 Rename:8 Rewind:1", "Rewind and Clone, also of a witness; scratch directories; saved diverged WAL; fetched WAL"},
+	"pg/pgctl":                     {"Clone:1 RemoveAll:7 Rename:8 Rewind:1", "Rewind and Clone, also of a witness; scratch directories; saved diverged WAL; fetched WAL"},
 	"pg/pgctl/former":              {"DeleteTablespaceVersion:1 MoveContent:1 RemoveAll:5 RemoveContent:2 Rename:2", "former.Keeper"},
 	"pg/pgctl/internal/host":       {"RemoveAll:2 RemoveContent:1 Rename:3", "file operations"},
 	"pg/pgctl/internal/swap":       {"MoveContent:4 RemoveAll:8 RemoveContent:2 Rename:8", "the directory swap of a clone; the merge of a rewound outline; Retain; the move of new WAL to its volume"},
