@@ -78,7 +78,7 @@ func (q *archiveQueue) observe(timeline pg.Timeline) string {
 // check tries to unblock the queue if the archive command is failing. It returns a description of the
 // failure if the queue remains blocked.
 func (q *archiveQueue) check(ctx context.Context, timeline pg.Timeline) (failure string, err error) {
-	session, err := q.sessions.connect(ctx)
+	session, err := q.sessions.connectFor(ctx, "archive check")
 	if err != nil {
 		return "", err
 	}

@@ -120,20 +120,32 @@ func (c *configuration) awaitRevision(ctx context.Context, server *postmaster, w
 	}
 }
 
-// rejected returns an error for the first setting that the server could not apply, if any.
+// rejected returns an error with the settings that PostgreSQL refuses, if any.
 func (c *configuration) rejected(ctx context.Context) error {
-	ctx, cancel := c.withStatementTimeout(ctx, "query for rejected settings")
+	ctx, cancel := c.withStatementTimeout(ctx, "check for rejected settings")
 	defer cancel()
-	session, err := c.sessions.connect(ctx)
-	if err != nil {
+	file := c.dataPath(conf.MainFile)
+	complaints, _ := c.parseFiles(ctx, file) // The caller already has an error to report.
+	if len(complaints) == 0 {
 		return nil
 	}
-	defer session.Close()
-	rows, err := session.Rows(ctx, "SELECT sourcefile || ', line ' || sourceline, name || ': ' || error FROM pg_file_settings WHERE error IS NOT NULL AND NOT applied ORDER BY seqno")
-	if err != nil || len(rows) == 0 {
-		return nil
+	return &pg.FaultError{Kind: pg.ErrParameter, Path: file, Err: errors.New(summarize(complaints)), Remedy: "correct the setting in that file or in Config.Parameters"}
+}
+
+// parseFiles has PostgreSQL read the configuration files as it does at a start. It returns the errors
+// if PostgreSQL refuses the files.
+func (c *configuration) parseFiles(ctx context.Context, mainFile string) ([]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
+	defer cancel()
+	output, err := c.programs.Run(ctx, "", "postgres", "-C", "server_version", "-D", c.cfg.DataDir, "--config_file="+mainFile,
+		"--log_destination=stderr", "--log_min_messages=warning", "--log_error_verbosity=default", "--lc_messages=C")
+	if _, refused := errors.AsType[*process.ToolError](err); !refused {
+		return nil, err
 	}
-	return &pg.FaultError{Kind: pg.ErrParameter, Path: rows[0][0], Err: errors.New(rows[0][1]), Remedy: "correct the setting in that file or in Config.Parameters"}
+	if complaints := diagnose.Complaints(output); len(complaints) > 0 {
+		return complaints, nil
+	}
+	return []string{cmp.Or(process.LastLine(output), err.Error())}, nil
 }
 
 // showsRevision returns nil if a new session shows the wanted revision, the upstream and
@@ -228,19 +240,21 @@ func (c *configuration) use(s Settings) error {
 func (c *configuration) invalidHBARules(ctx context.Context) (string, error) {
 	ctx, cancel := c.withStatementTimeout(ctx, "pg_hba.conf check")
 	defer cancel()
-	var rows [][]string
-	err := c.sessions.withProbe(ctx, "check pg_hba.conf", func(p *probe) (err error) {
-		// Some invalid lines have no message in the view; they only lack a type.
-		rows, err = p.Rows(ctx, `SELECT line_number::text, coalesce(error, 'rejected by PostgreSQL; its log has the reason')
-			FROM pg_hba_file_rules WHERE error IS NOT NULL OR type IS NULL ORDER BY line_number`)
+	var rules string
+	err := c.sessions.withProbe(ctx, "check pg_hba.conf", func(p *probe) error {
+		row, err := p.Row(ctx, invalidRulesQuery)
+		if err == nil {
+			rules = row[0]
+		}
 		return err
 	})
-	var wrong []string
-	for _, row := range rows {
-		wrong = append(wrong, "line "+row[0]+": "+row[1])
-	}
-	return strings.Join(wrong, "; "), err
+	return rules, err
 }
+
+// invalidRulesQuery describes the rules for which PostgreSQL refuses pg_hba.conf. Those lack a type, but
+// do not always have a message. A rule with a type and a message, such as hostssl without ssl, is accepted.
+const invalidRulesQuery = `SELECT string_agg('line ' || line_number::text || ': ' || coalesce(error, 'rejected by PostgreSQL; its log has the reason'),
+ '; ' ORDER BY line_number) FROM pg_hba_file_rules() WHERE type IS NULL`
 
 // tryParameters has PostgreSQL validate the names and values of the user's parameters. An invalid
 // parameter would block every later reload and prevent the server from starting.
@@ -283,8 +297,8 @@ func (c *configuration) readParameters(dir string, parameters map[string]string)
 	_, err := c.programs.Run(c.lifetime, "", "postgres", "-D", dir, "-C", "server_version")
 	if failed := (*process.ToolError)(nil); errors.As(err, &failed) {
 		seen := err
-		if line := diagnose.Complaint(failed.Output); line != "" {
-			seen = errors.New(line)
+		if complaints := diagnose.Complaints(failed.Output); len(complaints) > 0 {
+			seen = errors.New(summarize(complaints))
 		}
 		err = &pg.FaultError{Kind: pg.ErrParameter, Path: c.cfg.BinDir, Err: seen, Remedy: "correct Config.Parameters"}
 	}

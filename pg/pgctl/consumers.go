@@ -179,7 +179,7 @@ func (k *consumerKeeper) setTrouble(err error) {
 // must then release the slot. A consumer's walsender that is waiting for an active slot would block the
 // shutdown forever, whereas it exits with an error if the slot is inactive.
 func (k *consumerKeeper) confirm(ctx context.Context) error {
-	session, err := k.sessions.connect(ctx)
+	session, err := k.sessions.connectFor(ctx, "quorum slot")
 	if err != nil {
 		return err
 	}

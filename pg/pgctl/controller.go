@@ -87,7 +87,9 @@ func assemble(cfg Config, lock *os.File) *Controller {
 	c.server = &server{base: b, settings: c.settings, archiver: c.archiver, ended: pg.ProcessStopped, generation: 1, changed: make(chan struct{})}
 	c.sessions = &sessions{
 		base: b, settings: c.settings, server: c.server,
-		superuser: newPersistentSession(cfg.Superuser), monitor: newPersistentSession(cfg.MonitorUser), maintenance: newPersistentSession(cfg.Superuser),
+		superuser:   newPersistentSession(cfg.Superuser, "status"),
+		monitor:     newPersistentSession(cfg.MonitorUser, "monitoring role"),
+		maintenance: newPersistentSession(cfg.Superuser, "maintenance"),
 	}
 	c.archiveQueue = &archiveQueue{base: b, archiver: c.archiver, sessions: c.sessions}
 	c.timelines = &timelineKeeper{base: b, archiver: c.archiver}

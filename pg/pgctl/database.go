@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
@@ -20,15 +19,18 @@ const substituteQuery = `SELECT datname FROM pg_database WHERE datallowconn AND 
 // dialAnyDatabase connects to Config.Database, or to another database if that one does not exist or
 // accepts no connections. The caller should not keep a substitute session, because it would block
 // DROP DATABASE.
-func (s *sessions) dialAnyDatabase(ctx context.Context, user string, settings map[string]string, timeout time.Duration) (*client.Session, error) {
-	conn, refusal := s.dialWithin(ctx, user, s.cfg.Database, settings, timeout)
+func (s *sessions) dialAnyDatabase(ctx context.Context, l login) (*client.Session, error) {
+	conn, refusal := s.dial(ctx, l, s.cfg.Database)
 	if refusal == nil {
 		return &client.Session{Conn: conn}, nil
 	}
 	// Commits that cannot be canceled may fill even the superusers' slots, and only the controller can
 	// release them. A replication connection can run SQL too, and takes a slot of the walsenders.
-	if client.SQLState(refusal) == client.TooManyConnections && user == s.cfg.Superuser && len(*s.commitModule.Load()) > 0 && !s.server.filesShowStandby() {
-		if conn, err := s.dialWithin(ctx, user, s.cfg.Database, overlay(settings, map[string]string{"replication": "database"}), timeout); err == nil {
+	if client.SQLState(refusal) == client.TooManyConnections && l.user == s.cfg.Superuser && s.mayHoldCommits() {
+		replication := l
+		replication.settings = overlay(l.settings, map[string]string{"replication": "database"})
+		conn, err := s.dial(ctx, replication, s.cfg.Database)
+		if err == nil {
 			return &client.Session{Conn: conn, Substitute: true}, nil
 		}
 	}
@@ -43,7 +45,7 @@ func (s *sessions) dialAnyDatabase(ctx context.Context, user string, settings ma
 		database, err = s.findSubstitute(ctx)
 	}
 	if err == nil {
-		conn, err = s.dialWithin(ctx, user, database, settings, timeout)
+		conn, err = s.dial(ctx, l, database)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -52,6 +54,11 @@ func (s *sessions) dialAnyDatabase(ctx context.Context, user string, settings ma
 		return nil, errors.Join(refusal, err)
 	}
 	return &client.Session{Conn: conn, Substitute: true}, nil
+}
+
+// mayHoldCommits reports whether the server may be a primary with Config.CommitModule.
+func (s *sessions) mayHoldCommits() bool {
+	return len(*s.commitModule.Load()) > 0 && !s.server.filesShowStandby()
 }
 
 func (s *sessions) findSubstitute(ctx context.Context) (string, error) {

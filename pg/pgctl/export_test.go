@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 )
 
 // BeginOperation starts an operation that lasts until done is called.
@@ -44,4 +45,27 @@ func LimitRestore(lookahead uint16, timeout, retryTime time.Duration) func(*Conf
 	return func(cfg *Config) {
 		cfg.restoreLimits = restoreLimits{lookahead: lookahead, timeout: timeout, retryTime: retryTime}
 	}
+}
+
+// CheckArchiveQueue runs the check that Status starts while a file is waiting to be archived.
+func (c *Controller) CheckArchiveQueue(ctx context.Context) error {
+	_, err := c.archiveQueue.check(ctx, 1)
+	return err
+}
+
+// RestartSealed restarts a standby with client access closed.
+func (c *Controller) RestartSealed(ctx context.Context) error { return c.launcher.restartSealed(ctx) }
+
+// InterruptScanAt leaves the state of a StoppedPosition call that ran out of time at the given position.
+func (c *Controller) InterruptScanAt(end pg.LSN) (err error) {
+	c.fencer.interrupted.scanner = datadir.ScannerAt(end)
+	c.fencer.interrupted.control, err = datadir.ReadControl(c.cfg.DataDir)
+	return err
+}
+
+// CancelOperation cancels the running operation as Stop does, but leaves the server running.
+func (c *Controller) CancelOperation() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.opLock.cancelOp(errStopRequested)
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -27,6 +28,12 @@ func databasesPerCheck(total int, suspects bool) int {
 	return max(1, total/2)
 }
 
+// The files must still be checked while the test logins have reached their limit.
+const (
+	testLogin     client.Purpose = "test login"
+	fallbackLogin client.Purpose = "configuration check"
+)
+
 // fitnessChecks tests whether the server could serve as the primary. Checks do not overlap, so the
 // fields need no lock.
 type fitnessChecks struct {
@@ -38,7 +45,8 @@ type fitnessChecks struct {
 	round    int               // the number of checks
 	tested   map[string]int    // the round in which each database was last tested
 	unopened map[string]string // see pg.Fitness
-	tried    string            // the changes with which the last successful trial start ran
+	parsed   verdict           // of PostgreSQL on the configuration files
+	tried    verdict           // of a trial start
 }
 
 // fitnessQuery returns a fitnessRow. Reading the files sets pending_restart in this session, which
@@ -49,10 +57,11 @@ type fitnessChecks struct {
 const fitnessQuery = `SELECT json_build_object(
  'started', extract(epoch FROM pg_postmaster_start_time())::float8,
  'tls', current_setting('ssl')::bool,
+ 'file', current_setting('config_file'),
  'settings', (SELECT json_agg(json_build_object('file', sourcefile, 'line', sourceline, 'name', lower(name), 'value', setting, 'error', error,
    'pending', CASE WHEN error IS NOT NULL THEN error LIKE '%without restarting%' OR lower(name) IN (SELECT name FROM pg_show_all_settings() WHERE pending_restart)
      WHEN applied AND starts_with(lower(name), 'ssl') THEN setting <> current_setting(name, true) END)) FROM pg_show_all_file_settings()),
- 'rule', (SELECT 'line ' || line_number::text || ': ' || coalesce(error, 'rejected by PostgreSQL') FROM pg_hba_file_rules() WHERE error IS NOT NULL OR type IS NULL LIMIT 1),
+ 'rules', (` + invalidRulesQuery + `),
  'databases', (SELECT json_object_agg(datname, CASE
    WHEN oid IN (SELECT objid FROM pg_lock_status() WHERE classid = 'pg_database'::regclass AND mode IN ('ShareLock', 'AccessExclusiveLock')) THEN 'locked'
    WHEN NOT pg_is_in_recovery() AND pg_stat_get_db_xact_commit(oid) = 0 THEN 'dormant' ELSE '' END)
@@ -60,11 +69,12 @@ const fitnessQuery = `SELECT json_build_object(
 
 // fitnessRow is the result of fitnessQuery.
 type fitnessRow struct {
-	Started     float64           `json:"started"` // Unix time
-	TLS         bool              `json:"tls"`
-	Settings    []fileSetting     `json:"settings"` // in order of precedence, lowest first
-	InvalidRule string            `json:"rule"`
-	Databases   map[string]string `json:"databases"` // locked, dormant or "", by name
+	Started      float64           `json:"started"` // Unix time
+	TLS          bool              `json:"tls"`
+	Settings     []fileSetting     `json:"settings"` // in order of precedence, lowest first
+	MainFile     string            `json:"file"`
+	InvalidRules string            `json:"rules"`
+	Databases    map[string]string `json:"databases"` // locked, dormant or "", by name
 }
 
 // CheckFitness implements pg.FitnessChecker.
@@ -73,7 +83,7 @@ func (c *Controller) CheckFitness(ctx context.Context, host string, suspects []s
 	// A login costs more than the query, so the first attempt is also the test of its database. The
 	// primary may have lost that database too, so its failure alone proves nothing.
 	f.round++
-	text, err := f.visit(ctx, f.cfg.Database, f.clientSettings(), fitnessQuery)
+	text, err := f.visit(ctx, testLogin, f.cfg.Database, f.clientSettings(), fitnessQuery)
 	if err == nil {
 		f.tested[f.cfg.Database] = f.round
 		delete(f.unopened, f.cfg.Database)
@@ -81,7 +91,7 @@ func (c *Controller) CheckFitness(ctx context.Context, host string, suspects []s
 	}
 	for _, database := range []string{"template1", f.cfg.Database} {
 		if err != nil {
-			text, err = f.visit(ctx, database, client.SettingsOf(f.cfg.version, true), fitnessQuery)
+			text, err = f.visit(ctx, fallbackLogin, database, client.SettingsOf(f.cfg.version, true), fitnessQuery)
 		}
 	}
 	var row fitnessRow
@@ -95,9 +105,11 @@ func (c *Controller) CheckFitness(ctx context.Context, host string, suspects []s
 		return pg.Fitness{}, fmt.Errorf("could not check the server's configuration and databases: %w", err)
 	}
 	found := pg.Fitness{Unopened: maps.Clone(f.unopened), TLS: row.TLS, Parameters: f.parameterHashes(row.Settings)}
-	if err := f.checkConfig(row, host); err != nil {
-		found.ConfigProblem = err.Error()
+	problems, err := f.checkConfig(ctx, row, host)
+	if err != nil {
+		return pg.Fitness{}, fmt.Errorf("could not check the server's configuration: %w", err)
 	}
+	found.ConfigProblem = summarize(problems)
 	return found, nil
 }
 
@@ -118,11 +130,15 @@ func (f *fitnessChecks) testDatabases(ctx context.Context, databases map[string]
 			databases[name] == "locked" || databases[name] == "dormant" && !suspect {
 			continue
 		}
-		_, err := f.visit(ctx, name, f.clientSettings(), "SELECT FROM pg_class LIMIT 1")
+		_, err := f.visit(ctx, testLogin, name, f.clientSettings(), "SELECT FROM pg_class LIMIT 1")
 		if state := client.SQLState(err); ctx.Err() != nil || state == client.TooManyConnections || state == client.CannotConnectNow {
 			return err // not a fault of this database
 		}
 		f.tested[name] = f.round
+		if errors.Is(err, client.ErrOthersHung) { // This database keeps its last result.
+			logins[suspect]++
+			continue
+		}
 		delete(f.unopened, name)
 		if err != nil {
 			f.unopened[name] = err.Error()
@@ -144,8 +160,9 @@ func (f *fitnessChecks) clientSettings() map[string]string {
 }
 
 // visit runs a query in a session of its own. It terminates a backend that hangs, which would otherwise
-// keep a connection slot and block CREATE DATABASE and DROP DATABASE.
-func (f *fitnessChecks) visit(ctx context.Context, database string, settings map[string]string, query string) (string, error) {
+// keep a connection slot and block CREATE DATABASE and DROP DATABASE. That has no effect on a backend that
+// waits for storage, so the limits of the purpose apply too.
+func (f *fitnessChecks) visit(ctx context.Context, purpose client.Purpose, database string, settings map[string]string, query string) (string, error) {
 	server, err := f.server.requireRunning()
 	if err != nil {
 		return "", err
@@ -153,9 +170,9 @@ func (f *fitnessChecks) visit(ctx context.Context, database string, settings map
 	ctx, cancel := timectx.With(ctx, f.clock, f.cfg.ConnectTimeout, "test login")
 	defer cancel()
 	// Those commands wait 5 s for other sessions to end.
-	login := overlay(settings, map[string]string{"user": f.cfg.Superuser, "database": database, "statement_timeout": "4s"})
-	value, pid, err := client.Visit(ctx, f.cfg.socketPath(), login, query)
-	if err == nil || ctx.Err() == nil {
+	parameters := overlay(settings, map[string]string{"user": f.cfg.Superuser, "database": database, "statement_timeout": "4s"})
+	value, pid, err := client.Visit(ctx, f.cfg.socketPath(), purpose, parameters, query)
+	if err == nil || ctx.Err() == nil || errors.Is(err, client.ErrOthersHung) {
 		return value, err
 	}
 	if pid > 0 && pid != server.pid {

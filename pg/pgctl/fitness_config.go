@@ -2,6 +2,7 @@ package pgctl
 
 import (
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -10,7 +11,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/benbjohnson/clock"
 	"golang.org/x/sys/unix"
 
 	"github.com/pghad/pghad/pg"
@@ -36,38 +39,119 @@ var hostParameters = append([]string{"recovery_min_apply_delay", "external_pid_f
 // maxParameterHashes limits the size of a node's record.
 const maxParameterHashes = 200
 
-// checkConfig returns the first problem in the files on disk. A failover rewrites and reloads them, and
-// may restart the server.
-func (f *fitnessChecks) checkConfig(row fitnessRow, host string) error {
+// maxProblemLength limits the size of a node's record.
+const maxProblemLength = 2000
+
+// verdictLifetime is how long a failed check of unchanged settings is not repeated. The cause may be
+// elsewhere, such as a missing library.
+const verdictLifetime = 30 * time.Second
+
+// verdict is the last result of a check that starts processes.
+type verdict struct {
+	inputs   string
+	problems []string
+	at       time.Time
+}
+
+// get returns the problems that check finds. It repeats the check only if the inputs have changed, or
+// if a failure has expired.
+func (v *verdict) get(clk clock.Clock, inputs string, check func() ([]string, error)) ([]string, error) {
+	expired := len(v.problems) > 0 && clk.Since(v.at) >= verdictLifetime
+	if inputs == v.inputs && !expired {
+		return v.problems, nil
+	}
+	problems, err := check()
+	if err == nil {
+		*v = verdict{inputs: inputs, problems: problems, at: clk.Now()}
+	}
+	return problems, err
+}
+
+// summarize joins as many problems as fit into maxProblemLength, and at least one.
+func summarize(problems []string) string {
+	length := 0
+	for i, problem := range problems {
+		length += len(problem)
+		if i > 0 && length > maxProblemLength {
+			return fmt.Sprintf("%s; and %d more", strings.Join(problems[:i], "; "), len(problems)-i)
+		}
+	}
+	return strings.Join(problems, "; ")
+}
+
+// checkConfig returns the problems in the files on disk. A failover rewrites and reloads them, and may
+// restart the server.
+func (f *fitnessChecks) checkConfig(ctx context.Context, row fitnessRow, host string) ([]string, error) {
+	var problems []string
 	for _, dir := range []string{f.cfg.DataDir, f.dataPath("pg_wal"), f.cfg.StateDir} {
 		if err := f.cfg.account.CheckWritable(dir); err != nil {
-			return fmt.Errorf("directory %s is not writable: %w", dir, err)
+			problems = append(problems, fmt.Sprintf("directory %s is not writable: %v", dir, err))
 		}
+	}
+	invalid, err := f.invalidSettings(ctx, row)
+	if err != nil {
+		return nil, err
+	}
+	problems = append(problems, invalid...)
+	if rules := cmp.Or(f.gate.lastRejection(), row.InvalidRules); rules != "" {
+		problems = append(problems, fmt.Sprintf("invalid access rule in %s, %s", conf.HBAFile, rules))
+	}
+	if len(invalid) > 0 { // After a syntax error, the list of settings is incomplete.
+		return problems, nil
 	}
 	parameters := map[string]string{}
 	for _, s := range row.Settings {
-		if s.Error != "" && !s.Pending {
-			return fmt.Errorf("invalid configuration in %s, line %d: %s", cmp.Or(s.File, conf.MainFile), s.Line, strings.TrimPrefix(s.Name+": "+s.Error, ": "))
-		}
 		parameters[s.Name] = s.Value
 	}
-	if rule := cmp.Or(f.gate.lastRejection(), row.InvalidRule); rule != "" {
-		return fmt.Errorf("invalid access rule in %s, %s", conf.HBAFile, rule)
-	}
 	files := conf.Files{Config: f.cfg.files(""), Parameters: parameters}
-	err := files.CheckTLS(host, f.clock.Now())
-	if err == nil {
-		err = f.tryChanges(row, parameters)
+	if err := files.CheckTLS(host, f.clock.Now()); err != nil {
+		return append(problems, withoutRemedy(err)), nil // A trial would find the same files.
 	}
-	if fault, ok := errors.AsType[*pg.FaultError](err); ok {
-		return fault.Err // The remedy assumes that Config.Parameters is the cause.
+	unstartable, err := f.tryChanges(row, parameters)
+	if err != nil && len(problems) == 0 { // Otherwise one of the problems may be the cause.
+		return nil, err
 	}
-	return err
+	return append(problems, unstartable...), nil
 }
 
-// tryChanges runs a trial start if the next start would differ from the last one. A trial is expensive,
-// so a successful one is not repeated.
-func (f *fitnessChecks) tryChanges(row fitnessRow, parameters map[string]string) error {
+// withoutRemedy omits the remedy of a fault, which assumes that Config.Parameters is the cause.
+func withoutRemedy(err error) string {
+	if fault, ok := errors.AsType[*pg.FaultError](err); ok {
+		return fault.Err.Error()
+	}
+	return err.Error()
+}
+
+// invalidSettings returns the errors for which PostgreSQL would refuse its configuration files.
+//
+// An error in pg_file_settings is only a suspicion. A session also looks up the objects that a setting
+// names, such as a text search configuration, and they may exist only in another database.
+func (f *fitnessChecks) invalidSettings(ctx context.Context, row fitnessRow) ([]string, error) {
+	suspects := slices.DeleteFunc(slices.Clone(row.Settings), func(s fileSetting) bool { return s.Error == "" })
+	if len(suspects) == 0 {
+		return nil, nil
+	}
+	return f.parsed.get(f.clock, fmt.Sprint(suspects), func() ([]string, error) {
+		complaints, err := f.config.parseFiles(ctx, row.MainFile)
+		for i, complaint := range complaints {
+			complaints[i] = "invalid configuration" + locate(complaint, suspects) + ": " + complaint
+		}
+		return complaints, err
+	})
+}
+
+// locate returns the position of the setting that a message is about, unless the message has it.
+func locate(complaint string, settings []fileSetting) string {
+	for _, s := range settings {
+		if strings.Contains(strings.ToLower(complaint), `"`+s.Name+`"`) && !strings.Contains(complaint, s.File) {
+			return fmt.Sprintf(" in %s, line %d", s.File, s.Line)
+		}
+	}
+	return ""
+}
+
+// tryChanges runs a trial start if the next start would differ from the last one.
+func (f *fitnessChecks) tryChanges(row fitnessRow, parameters map[string]string) ([]string, error) {
 	var changes strings.Builder
 	for _, s := range row.Settings {
 		if s.Pending {
@@ -87,14 +171,19 @@ func (f *fitnessChecks) tryChanges(row fitnessRow, parameters map[string]string)
 			fmt.Fprintln(&changes, parameters[name], file.Ctim)
 		}
 	}
-	if changes.Len() == 0 || changes.String() == f.tried {
-		return nil
+	if changes.Len() == 0 {
+		return nil, nil
 	}
-	if err := f.config.tryStartIn(f.statePath("try-files"), parameters); err != nil {
-		return err
-	}
-	f.tried = changes.String()
-	return nil
+	// A setting that needs no restart, such as min_wal_size, can also decide whether a start fails.
+	others := maps.Clone(parameters)
+	maps.DeleteFunc(others, func(name, _ string) bool { return conf.IsManaged(name) })
+	return f.tried.get(f.clock, changes.String()+conf.Lines(others), func() ([]string, error) {
+		err := f.config.tryStartIn(f.statePath("try-files"), parameters)
+		if errors.Is(err, pg.ErrParameter) {
+			return []string{withoutRemedy(err)}, nil
+		}
+		return nil, err // A trial that could not run says nothing about the configuration.
+	})
 }
 
 // parameterHashes returns pg.Fitness.Parameters. Values can contain secrets, so the hashes are too

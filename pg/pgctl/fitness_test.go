@@ -52,6 +52,9 @@ func TestFitnessOfConfigurationFiles(t *testing.T) {
 		"work_mem = much":                      true, // the controller's sessions override it
 		"work_men = 1MB":                       true,
 		"work_mem = '":                         true,
+		"default_text_search_config = 'a.b'":   false, // may exist in another database
+		"default_table_access_method = other":  false,
+		"default_tablespace = missing":         false,
 		"include 'missing.conf'":               true,
 		"ssl = on":                             a.status().Version >= 150000,
 		"shared_preload_libraries = 'missing'": a.status().Version >= 150000,
@@ -59,6 +62,10 @@ func TestFitnessOfConfigurationFiles(t *testing.T) {
 		problem := with(line).ConfigProblem
 		require.Equal(t, broken, problem != "", "%s: %s", line, problem)
 	}
+	problem := with("default_text_search_config = 'a.b'\nwork_mem = much\nenable_sort = maybe").ConfigProblem
+	require.Contains(t, problem, "work_mem")
+	require.Contains(t, problem, "enable_sort")
+	require.NotContains(t, problem, "default_text_search_config")
 	require.NotEqual(t, with("TimeZone = 'UTC+1'").Parameters["timezone"], with("TimeZone = 'UTC+2'").Parameters["timezone"])
 	require.NotContains(t, with("").Parameters, "port")
 
@@ -68,10 +75,10 @@ func TestFitnessOfConfigurationFiles(t *testing.T) {
 	require.NoError(t, syscall.Chmod(walDir, 0o700))
 
 	require.NoError(t, a.CloseGate(a.ctx()))
-	require.NoError(t, a.Reconfigure(a.ctx(), pgctl.Settings{Parameters: a.cfg.Parameters, HBA: []string{"hostssl all all all trust"}}))
+	require.NoError(t, a.Reconfigure(a.ctx(), pgctl.Settings{Parameters: a.cfg.Parameters, HBA: []string{"host all all all guess"}}))
 	require.Error(t, a.OpenGate(a.ctx()))
 	require.NotEmpty(t, a.fitness().ConfigProblem, "the rejected rule is no longer in the file")
-	require.NoError(t, a.Reconfigure(a.ctx(), pgctl.Settings{Parameters: a.cfg.Parameters}))
+	require.NoError(t, a.Reconfigure(a.ctx(), pgctl.Settings{Parameters: a.cfg.Parameters, HBA: []string{"hostssl all all all trust"}})) // useless without ssl, but valid
 	require.NoError(t, a.OpenGate(a.ctx()))
 	require.Empty(t, a.fitness().ConfigProblem)
 }

@@ -40,6 +40,10 @@ func (p *peers) dialServer(ctx context.Context, up pg.Upstream, kind string) (*p
 	return p.dialAs(ctx, up, kind, "")
 }
 
+// peerPurposes has the purpose of each kind of connection. Physical connections have none, because a
+// failure detector must never judge a server by an earlier attempt. They take no slot from clients.
+var peerPurposes = map[string]client.Purpose{"": "peer session", "database": "peer identification"}
+
 // dialAs is like dialServer, with an application name unless that is "".
 func (p *peers) dialAs(ctx context.Context, up pg.Upstream, kind, name string) (*pgconn.PgConn, error) {
 	if up.IsZero() {
@@ -58,6 +62,7 @@ func (p *peers) dialAs(ctx context.Context, up pg.Upstream, kind, name string) (
 	if p.noSQL {
 		settings["replication"] = "true"
 	}
+	to.Purpose = peerPurposes[settings["replication"]]
 	if p.witness && p.cfg.hasWitnessCertificate() {
 		to.User = p.cfg.WitnessUser
 	}

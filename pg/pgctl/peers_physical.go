@@ -14,8 +14,8 @@ import (
 // trigger or a locked catalog. SQL remains the first choice, because it gives better diagnoses and
 // does not make the connection look like a standby.
 
-// hungDatabases holds the backoff for each server whose database has not responded. A login that
-// hangs keeps its slot on the server after the client has left, so it must not be repeated often.
+// hungDatabases holds the backoff for each server whose database has not responded, so that not every
+// call waits for the timeout before it falls back.
 type hungDatabases struct {
 	mu      sync.Mutex
 	servers map[string]hungDatabase // by address

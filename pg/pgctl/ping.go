@@ -2,10 +2,13 @@ package pgctl
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"io"
 	"net"
 	"time"
+
+	"github.com/pghad/pghad/pg/pgctl/internal/client"
 )
 
 // sslRequest is the SSLRequest message of the PostgreSQL protocol. Every server answers it with one
@@ -16,7 +19,7 @@ var sslRequest = []byte{0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f}
 // "host:port". It needs no credentials and leaves nothing in the server's log. It does not check
 // whether the server accepts sessions or writes. Use ctx to set a timeout.
 func Ping(ctx context.Context, address string) error {
-	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
+	conn, err := client.Target{Network: "tcp", Address: address, Purpose: "ping"}.Dial(ctx)
 	if err != nil {
 		return fmt.Errorf("could not connect to server: %w", err)
 	}
@@ -34,5 +37,19 @@ func Ping(ctx context.Context, address string) error {
 	case answer[0] != 'S' && answer[0] != 'N' && answer[0] != 'E': // E: the postmaster could not fork a backend
 		return fmt.Errorf("server at %s is not PostgreSQL", address)
 	}
+	if answer[0] == 'S' {
+		finishHandshake(ctx, conn)
+	}
 	return nil
+}
+
+// finishHandshake sets up TLS and ends it in order, because the server logs an error otherwise. The
+// server has already responded, so the result does not matter.
+func finishHandshake(ctx context.Context, conn net.Conn) {
+	encrypted := tls.Client(conn, &tls.Config{InsecureSkipVerify: true}) //nolint:gosec // no data is sent or read
+	if err := encrypted.HandshakeContext(ctx); err != nil {
+		return
+	}
+	_ = encrypted.CloseWrite()
+	_, _ = encrypted.Read(make([]byte, 1)) // Closing with unread data would reset the connection.
 }

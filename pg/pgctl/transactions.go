@@ -17,8 +17,11 @@ var _ pg.TransactionReporter = (*Controller)(nil)
 
 // Connect opens a superuser session on a database, or on Config.Database if the name is empty. The
 // session ignores the settings of roles and databases, and its commits do not wait for standbys.
+//
+// Connect waits while the backends of closed sessions have not exited: two in the same database, or
+// four in all. A caller that retries after a timeout therefore cannot use up the connection slots.
 func (c *Controller) Connect(ctx context.Context, database string) (*pgconn.PgConn, error) {
-	return c.sessions.dial(ctx, c.cfg.Superuser, cmp.Or(database, c.cfg.Database), client.SettingsOf(c.cfg.version, true))
+	return c.sessions.dial(ctx, c.sessions.loginAs(c.cfg.Superuser, "Connect"), cmp.Or(database, c.cfg.Database))
 }
 
 // oldestTransactionQuery returns the age of the oldest client transaction in microseconds, or no

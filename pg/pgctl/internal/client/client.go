@@ -110,6 +110,7 @@ type Address struct {
 	Host, User, Password, Database string
 	Port                           int
 	TLS                            TLS // the zero value disables TLS
+	Purpose                        Purpose
 }
 
 // baseConfig is the shared configuration of connections without TLS. It is cached because parsing
@@ -146,12 +147,11 @@ func Dial(ctx context.Context, to Address, settings map[string]string) (*pgconn.
 	config.RuntimeParams = settings
 	config.BuildContextWatcherHandler = func(conn *pgconn.PgConn) ctxwatch.Handler { return closeOnCancel{conn.Conn()} }
 	var connected atomic.Bool
-	dialNet := config.DialFunc
 	config.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if connected.Load() {
 			return nil, errors.New("cancel requests are disabled")
 		}
-		return dialNet(ctx, network, addr)
+		return Target{Network: network, Address: addr, Database: to.Database, Purpose: to.Purpose}.Dial(ctx)
 	}
 	conn, err := Connect(ctx, config)
 	connected.Store(true)
@@ -229,7 +229,7 @@ var sslRequest = []byte{0, 0, 0, 8, 4, 210, 22, 47}
 // backend answers with one byte without using the rest of the server. A postmaster that is
 // suspended or cannot fork does not answer.
 func Probe(ctx context.Context, path string) error {
-	conn, err := new(net.Dialer).DialContext(ctx, "unix", path)
+	conn, err := Target{Network: "unix", Address: path, Purpose: "fork test"}.Dial(ctx)
 	if err == nil {
 		defer context.AfterFunc(ctx, func() { _ = conn.Close() })() // interrupts the read or write
 		if _, err = conn.Write(sslRequest); err == nil {

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"fmt"
-	"net"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -15,8 +14,8 @@ import (
 //
 // A backend that waits for a lock does not notice a closed connection. Visit therefore returns the
 // backend's PID even with an error, so that the caller can terminate it. The PID is zero if it is unknown.
-func Visit(ctx context.Context, socket string, parameters map[string]string, query string) (value string, pid int, _ error) {
-	conn, err := new(net.Dialer).DialUnix(ctx, "unix", nil, &net.UnixAddr{Net: "unix", Name: socket})
+func Visit(ctx context.Context, socket string, purpose Purpose, parameters map[string]string, query string) (value string, pid int, _ error) {
+	conn, err := Target{Network: "unix", Address: socket, Database: parameters["database"], Purpose: purpose}.Dial(ctx)
 	if err != nil {
 		return "", 0, err
 	}

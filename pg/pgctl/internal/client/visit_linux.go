@@ -8,7 +8,14 @@ import (
 
 // backendPID returns the PID of the backend of a new connection, which PostgreSQL itself reports only
 // after the login. The backend declines an SSLRequest, and the kernel identifies the sender of that reply.
-func backendPID(conn *net.UnixConn) (int, error) {
+func backendPID(connection net.Conn) (int, error) {
+	if counted, ok := connection.(*countedConn); ok {
+		connection = counted.socket
+	}
+	conn, ok := connection.(*net.UnixConn)
+	if !ok {
+		return 0, nil
+	}
 	raw, err := conn.SyscallConn()
 	if err != nil {
 		return 0, err

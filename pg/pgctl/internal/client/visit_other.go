@@ -4,4 +4,4 @@ package client
 
 import "net"
 
-func backendPID(*net.UnixConn) (int, error) { return 0, nil }
+func backendPID(net.Conn) (int, error) { return 0, nil }

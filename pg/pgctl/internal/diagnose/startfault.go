@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"cmp"
 	"errors"
 	"regexp"
 	"strings"
@@ -154,13 +155,17 @@ var harmlessPatterns = []Pattern{
 	{text: "starting PostgreSQL"}, {text: "listening on"}, {text: "skipping missing configuration file"}, {text: "too many background workers"},
 }
 
-// Complaint returns the first log message that describes a configuration problem.
-func Complaint(log string) string {
+// Complaint returns the first of the Complaints, or "".
+func Complaint(log string) string { return cmp.Or(Complaints(log)...) }
+
+// Complaints returns the log messages that describe configuration problems.
+func Complaints(log string) []string {
+	var complaints []string
 	for line := range strings.Lines(log) {
 		_, text, ok := strings.Cut(line, "LOG:  ")
 		if _, harmless := Find(text, harmlessPatterns); ok && !harmless {
-			return strings.TrimSpace(text)
+			complaints = append(complaints, strings.TrimSpace(text))
 		}
 	}
-	return ""
+	return complaints
 }

@@ -1,0 +1,10 @@
+//go:build !linux
+
+package client
+
+import (
+	"net"
+	"time"
+)
+
+func limitRetransmission(*net.TCPConn, time.Duration) error { return nil }
