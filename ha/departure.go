@@ -135,6 +135,16 @@ func (l *leader) storeHosts() []string {
 	return l.cfg.StoreHosts()
 }
 
+// strandsSuccessor reports whether this node is the leader, and a member could take over from it but
+// would lose its write lease when this node exits.
+func (l *leader) strandsSuccessor(v observation) bool {
+	if !l.active() {
+		return false
+	}
+	v.server = l.activeTerm.state.Served // The exit may have interrupted the last status query.
+	return l.activeTerm.departures.StrandsSuccessor(l.departureView(v), l.cfg.Name)
+}
+
 // mustStopForDepartures reports whether the leader must shut down its server now, because nodes
 // that its write lease depends on are waiting to exit.
 func (l *leader) mustStopForDepartures(server pg.Status) bool {

@@ -48,6 +48,9 @@ const (
 // errKept is the cause of a term's end when the server is left running for the next agent.
 var errKept = errors.New("the agent is exiting and leaves PostgreSQL running")
 
+// errOthersExit is the reason for exiting without a switchover.
+var errOthersExit = errors.New("other nodes are exiting too")
+
 // exit shuts the node down after the loop has ended. The watches are still running.
 func (n *Node) exit(ctx context.Context) error {
 	n.applySettings()
@@ -74,6 +77,11 @@ func (n *Node) leaveServer(ctx context.Context) error {
 		n.cfg.Logger.InfoContext(ctx, "exiting; PostgreSQL keeps running and the locks remain until they expire")
 	}
 	n.leader.leaveServer(ctx, errKept, true)
+	return n.abandonLocks(ctx)
+}
+
+// abandonLocks stops renewing the node's locks, which remain until they expire.
+func (n *Node) abandonLocks(ctx context.Context) error {
 	closing, cancel := n.request(ctx, "closing the locker")
 	defer cancel()
 	return n.locker.Abandon(closing)
@@ -85,9 +93,12 @@ func (n *Node) handOverAtExit(ctx context.Context) error {
 	if !n.leader.active() || n.memory.State().Maintenance {
 		return nil
 	}
-	departures := &n.leader.activeTerm.departures
-	if !departures.SuccessorLasts(n.leader.departureView(n.observed), n.cfg.Name) {
+	if n.leader.strandsSuccessor(n.observed) {
 		return errors.New("too few nodes would remain for another primary to keep its write lease")
+	}
+	departures := &n.leader.activeTerm.departures
+	if departures.Waiting() || departures.Deserted() {
+		return errOthersExit
 	}
 	operator, err := n.operator()
 	if err != nil {
@@ -104,7 +115,7 @@ func (n *Node) handOverAtExit(ctx context.Context) error {
 		// The target may be among those nodes, and would then never take over.
 		if departures.Waiting() {
 			n.cancelHandOver(ctx, operator)
-			return errors.New("other nodes are exiting too")
+			return errOthersExit
 		}
 		pause, err := n.step(ctx)
 		if err != nil {
@@ -157,6 +168,13 @@ func (n *Node) shutdown(ctx context.Context, how Exit) error {
 			n.leader.closeTerm(ctx, err)
 		}
 		return err
+	}
+	// The store is about to stop with this agent. A node that won an election in its last moments
+	// would be promoted, only to be stopped when its write lease expires.
+	if how != ExitPause && n.leader.strandsSuccessor(n.observed) {
+		n.leader.closeTerm(ctx, lock.ErrReleased)
+		n.observer.halt.recordAtExit(ctx)
+		return n.abandonLocks(ctx)
 	}
 	if n.leader.active() {
 		n.leader.endTerm(ctx, true, lock.ErrReleased)

@@ -12,6 +12,9 @@ func (s *simulation) stallForElection(i Incident, _ *host) (undo func()) {
 	return func() {}
 }
 
+// memberShutdown is roughly how long a server of an embedded store outlives its node.
+const memberShutdown = 300 * time.Millisecond
+
 // trackEmbeddedStore makes the store unavailable while at most half of the agents are running.
 func (s *simulation) trackEmbeddedStore() {
 	running := 0
@@ -20,7 +23,10 @@ func (s *simulation) trackEmbeddedStore() {
 			running++
 		}
 	}
-	hasMajority := running > s.plan.Nodes/2
+	if running > s.plan.Nodes/2 {
+		s.storeLastsUntil = s.world.Now() + memberShutdown
+	}
+	hasMajority := s.world.Now() < s.storeLastsUntil
 	switch {
 	case !hasMajority && s.endStoreOutage == nil:
 		s.endStoreOutage = genericFault(s, Incident{Verb: "dcs-down"}, nil)

@@ -176,12 +176,13 @@ type simulation struct {
 	// store. This ends the run, because the oracles no longer have a single history to check.
 	forked bool
 	// trustedHistory is the history that the store had when it was last known not to be stale.
-	trustedHistory record.History
-	gone           string // the node that was removed after recovery; see Plan.Leaves
-	oracle         oracle
-	endStoreOutage func()     // not nil while an embedded store lacks its majority
-	spans          []*watched // expectations whose interval is in progress
-	result         Result
+	trustedHistory  record.History
+	gone            string // the node that was removed after recovery; see Plan.Leaves
+	oracle          oracle
+	storeLastsUntil time.Duration // when an embedded store fails, unless a majority of the agents runs
+	endStoreOutage  func()        // not nil while an embedded store lacks its majority
+	spans           []*watched    // expectations whose interval is in progress
+	result          Result
 }
 
 func newSimulation(w *world, plan Plan) (*simulation, error) {

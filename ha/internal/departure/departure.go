@@ -103,16 +103,17 @@ func (l *List) Waiting() bool {
 	return l.anyWaiting()
 }
 
-// SuccessorLasts reports whether a member could keep a write lease if it took over from the given
-// primary, and that primary then exited too.
-func (l *List) SuccessorLasts(v View, primary string) bool {
+// StrandsSuccessor reports whether a member stays that could take over from the given primary, but
+// could not keep its write lease after the exit of that primary.
+func (l *List) StrandsSuccessor(v View, primary string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	v.Streaming = l.staying(v.Streaming)
-	if len(v.Streaming) > 0 {
-		v.Streaming = v.Streaming[1:] // The successor needs the promises of the others.
+	candidates := l.staying(v.Streaming)
+	if len(candidates) == 0 {
+		return false
 	}
-	return l.leaseLasts(v, primary)
+	v.Streaming = candidates[1:] // The successor needs the promises of the others.
+	return !l.leaseLasts(v, primary)
 }
 
 func (l *List) anyWaiting() bool {

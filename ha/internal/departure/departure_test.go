@@ -117,15 +117,15 @@ func TestExitingPrimaryHoldsDepartures(t *testing.T) {
 	require.True(t, list.Waiting())
 }
 
-func TestSuccessorLasts(t *testing.T) {
+func TestStrandsSuccessor(t *testing.T) {
 	t.Parallel()
 	var list departure.List
 	onPromises := cluster("abcde", "abc", "abcde")
 	list.Observe(onPromises, true, false)
-	require.True(t, list.SuccessorLasts(onPromises, "a"))
-	for running, lasts := range map[string]bool{"abc": true, "ab": false} {
+	require.False(t, list.StrandsSuccessor(onPromises, "a"))
+	for running, strands := range map[string]bool{"abc": false, "ab": true, "a": false} {
 		v := cluster("abc", running, "abc")
 		list.Observe(v, true, false)
-		require.Equal(t, lasts, list.SuccessorLasts(v, "a"), running)
+		require.Equal(t, strands, list.StrandsSuccessor(v, "a"), running)
 	}
 }
