@@ -20,8 +20,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// TestPrimaryResumesFirst restarts the primary's agent while its member's port is taken and a startup
-// check fails. The agent must keep its server, report the check, and start the member later.
+// TestPrimaryResumesFirst restarts the primary's agent while its member's port is taken and a
+// startup check fails. The agent must keep its server, report the check, and start the member later.
 func TestPrimaryResumesFirst(t *testing.T) {
 	prove.OnlyExhaustive(t)
 	testbed.NeedPostgres(t)

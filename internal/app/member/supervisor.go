@@ -73,7 +73,7 @@ func StartInBackground(ctx context.Context, cfg *config.Config, logger *slog.Log
 	return startSupervisor(ctx, cfg, logger, func(ctx context.Context) { awaitPorts(ctx, cfg, logger) })
 }
 
-// awaitPorts returns when the member's ports are free or ctx is done. It logs only the first failure.
+// awaitPorts returns when the member's ports are free or ctx is done. It logs only one failure.
 func awaitPorts(ctx context.Context, cfg *config.Config, logger *slog.Logger) {
 	err := checkPorts(ctx, cfg)
 	if err != nil && ctx.Err() == nil {
