@@ -146,7 +146,7 @@ func tlsConfig(cfg *config.Config) (*tls.Config, error) {
 		pair := &certificate{files: files}
 		switch _, err := pair.read(nil); {
 		case errors.Is(err, fs.ErrPermission):
-			return nil, cfg.Problem("dcs.tls.cert_file", fmt.Sprintf("%v; run this command as root or as the user that runs the agent", err))
+			return nil, cfg.Problem("dcs.tls.cert_file", fmt.Sprintf("%v; run this command as root or as the user that runs the agent, who must be able to read the file", err))
 		case err != nil:
 			return nil, cfg.Problem("dcs.tls.cert_file", fmt.Sprintf("%v; cert_file and key_file must contain a PEM certificate and its key", err))
 		}
