@@ -33,18 +33,25 @@ const (
 	diskLimits   = "size=4G,nr_inodes=20000"
 )
 
+// setup describes the cluster that a case needs.
+type setup struct {
+	layout       string
+	instrumented bool // see instrument
+}
+
 // cluster is a cluster from `pghad init`, with the default timing and a running application. It is
 // healthy between two cases.
 type cluster struct {
 	*testbed.Cluster
+	setup
 
-	layout, dir, binDir string
-	witness             string // the witness's name, if there is one
-	account             testbed.Account
-	network             *testbed.Net
-	logins              map[string]*pgconn.Config // the application's login, by server
-	app                 application
-	writers             sync.WaitGroup
+	dir, binDir string
+	witness     string // the witness's name, if there is one
+	account     testbed.Account
+	network     *testbed.Net
+	logins      map[string]*pgconn.Config // the application's login, by server
+	app         application
+	writers     sync.WaitGroup
 }
 
 // start creates and starts the cluster. The caller must cancel ctx and call stop even if it fails.
@@ -105,6 +112,11 @@ func (c *cluster) create(ctx context.Context, binary string) (err error) {
 	}
 	if c.layout == witness {
 		c.witness, cfg.Witnesses = "c", []string{"c"}
+	}
+	if c.instrumented {
+		if err := c.instrument(&cfg); err != nil {
+			return err
+		}
 	}
 	if c.Cluster, err = testbed.NewCluster(cfg); err != nil {
 		return err

@@ -9,24 +9,21 @@
 //  3. Once the condition is removed or its runbook is followed, the cluster heals with every
 //     acknowledged row.
 //
-// The table is in conditions_test.go. CONTRIBUTING.md describes the flags.
+// The table is in conditions_test.go. A second table, in actions_test.go, verifies on the same
+// clusters that planned work does not end like a crash; see TestPlannedActions. CONTRIBUTING.md
+// describes the flags.
 package healthy_test
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"os/exec"
-	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -76,34 +73,8 @@ func TestMain(m *testing.M) {
 
 func TestConditions(t *testing.T) {
 	prove.Only(t, "healthy")
-	testbed.StartNet(t) // skips the test if the host cannot simulate a network
-	r := &runner{t: t, binary: *binaryFlag, binDir: *binDirFlag, setups: make(chan struct{}, 2), killTurn: time.Tick(2 * time.Second)}
-	// The default is not under TMPDIR, which scripts/in-memory removes.
-	r.logs = cmp.Or(*logsFlag, fmt.Sprintf("/tmp/pghad-healthy-logs-%d", os.Getpid()))
-	if r.binDir == "" {
-		r.binDir = testbed.NeedPostgres(t)
-	}
-	r.pending = selectCases(t, majorVersion(t, r.binDir))
-	if r.binary == "" {
-		var err error
-		r.binary, err = testbed.Build(t.Context(), testbed.Dir(t), "pghad", "pghad-guard")
-		require.NoError(t, err)
-	}
-	t.Logf("%d cases; the logs of failed cases go to %s", len(r.pending), r.logs)
-	// Without a cleanup, servers would outlive an interrupted run.
-	ctx, stop := signal.NotifyContext(t.Context(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	r.began = time.Now()
-	var workers sync.WaitGroup
-	for range *clusters {
-		workers.Go(func() {
-			for tc, ok := r.next(ctx, ""); ok; tc, ok = r.next(ctx, "") {
-				r.useCluster(ctx, tc)
-			}
-		})
-	}
-	workers.Wait()
-	t.Log(r.summary())
+	r := newRunner(t)
+	r.run(selectCases(t, majorVersion(t, r.binDir), time.Tick(2*time.Second)))
 }
 
 func majorVersion(t *testing.T, binDir string) (major int) {
@@ -118,13 +89,24 @@ func majorVersion(t *testing.T, binDir string) (major int) {
 type testCase struct {
 	condition
 
-	scope  scope
-	layout string
+	scope    scope
+	layout   string
+	killTurn <-chan time.Time // staggers the failovers of all cases
 }
 
 func (c testCase) id() string { return c.name + "/" + string(c.scope) }
 
-func selectCases(t *testing.T, major int) (cases []testCase) {
+func (c testCase) needs() setup { return setup{layout: c.layout} }
+
+func (c testCase) run(ctx context.Context, t *trial) outcome {
+	t.result = &result{testCase: c}
+	t.result.err = errors.Join(t.run(ctx), ctx.Err())
+	return t.result
+}
+
+func (c testCase) abort(err error) outcome { return &result{testCase: c, err: err} }
+
+func selectCases(t *testing.T, major int, killTurn <-chan time.Time) (cases []job) {
 	t.Helper()
 	layouts, wanted, wantedScopes := strings.Split(*layoutsFlag, ","), strings.Split(*conditionsFlag, ","), strings.Split(*scopesFlag, ",")
 	require.Subset(t, []string{servers, witness}, layouts)
@@ -133,7 +115,7 @@ func selectCases(t *testing.T, major int) (cases []testCase) {
 	for _, layout := range layouts {
 		for _, c := range conditions() {
 			for _, s := range c.scopes {
-				tc := testCase{c, s, layout}
+				tc := testCase{c, s, layout, killTurn}
 				names := []string{c.name, c.origin, tc.id()}
 				known = append(known, names...)
 				switch {
@@ -148,103 +130,7 @@ func selectCases(t *testing.T, major int) (cases []testCase) {
 		}
 	}
 	require.Subset(t, known, wanted)
-	require.NotEmpty(t, cases, "no case matches the flags")
-	if *seed != 0 {
-		rand.New(rand.NewPCG(*seed, 0)).Shuffle(len(cases), func(i, j int) { cases[i], cases[j] = cases[j], cases[i] })
-	}
 	return cases
-}
-
-// runner distributes cases among several clusters. They are idle except during setups and
-// failovers, which it staggers.
-type runner struct {
-	t                    *testing.T
-	binary, binDir, logs string
-	began                time.Time
-	setups               chan struct{} // a semaphore
-	killTurn             <-chan time.Time
-
-	mu      sync.Mutex // guards the following fields
-	pending []testCase
-	results []*result
-}
-
-// next takes the first pending case with the given layout, or with any if layout is empty.
-func (r *runner) next(ctx context.Context, layout string) (testCase, bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	at := slices.IndexFunc(r.pending, func(c testCase) bool { return layout == "" || c.layout == layout })
-	if at < 0 || ctx.Err() != nil || *spend > 0 && time.Since(r.began) > *spend {
-		return testCase{}, false
-	}
-	tc := r.pending[at]
-	r.pending = slices.Delete(r.pending, at, at+1)
-	return tc, true
-}
-
-// useCluster starts a cluster for a case, and runs further cases on it for as long as it heals.
-func (r *runner) useCluster(ctx context.Context, tc testCase) {
-	ctx, cancel := context.WithCancel(ctx)
-	c := &cluster{layout: tc.layout, binDir: r.binDir}
-	defer func() {
-		cancel()
-		if err := c.stop(ctx); err != nil {
-			r.t.Errorf("could not stop a cluster: %v", err)
-		}
-	}()
-	r.setups <- struct{}{}
-	err := c.start(ctx, r.binary)
-	<-r.setups
-	if err != nil {
-		r.report(ctx, c, &result{testCase: tc, err: fmt.Errorf("could not start a cluster: %w", err)})
-		return
-	}
-	var earlier []string
-	for ok := true; ok; tc, ok = r.next(ctx, c.layout) {
-		res := &result{testCase: tc}
-		one := &trial{cluster: c, result: res, killTurn: r.killTurn, healed: time.Now()}
-		one.notef("earlier cases on this cluster: %v", earlier)
-		res.err = errors.Join(one.run(ctx), ctx.Err())
-		r.report(ctx, c, res)
-		if res.err != nil || res.seen.healErr != nil {
-			return
-		}
-		earlier = append(earlier, tc.id())
-	}
-}
-
-func (r *runner) report(ctx context.Context, c *cluster, res *result) {
-	r.mu.Lock()
-	r.results = append(r.results, res)
-	r.mu.Unlock()
-	r.t.Logf("%.500s", strings.Join(strings.Fields(res.String()), " "))
-	if res.failed() {
-		r.t.Fail()
-	}
-	if res.verdict() != passed || *allLogs {
-		dir := filepath.Join(r.logs, fmt.Sprintf("%s-%s-%s", res.name, res.scope, res.layout))
-		if err := c.SaveLogs(ctx, dir, res.String()+"\n\n"+res.transcript); err != nil {
-			r.t.Errorf("could not save the logs: %v", err)
-		}
-	}
-}
-
-func (r *runner) summary() string {
-	count := map[string]int{}
-	var lines []string
-	for _, res := range r.results {
-		count[res.verdict()]++
-		if res.verdict() != passed {
-			var rules []int
-			for _, v := range res.seen.violations(bound) {
-				rules = append(rules, v.rule)
-			}
-			lines = append(lines, fmt.Sprintf("%s: rules %v", res.title(), slices.Compact(rules)))
-		}
-	}
-	slices.Sort(lines)
-	return fmt.Sprintf("%d cases in %s: %d ok, %d slow, %d failed, %d errors; %d not started\n%s", len(r.results), time.Since(r.began).Round(time.Second),
-		count[passed], count[slow], count[violated], count[aborted], len(r.pending), strings.Join(lines, "\n"))
 }
 
 // The verdicts on a case.
@@ -258,15 +144,14 @@ const (
 type result struct {
 	testCase
 
-	healthy    bool
-	warnings   []string
-	sound      bool // a sound candidate and a sound standby were left
-	moved      bool // pghad changed the primary before the kill
-	changed    bool // the symptom did not last, because pghad repaired or stopped the server
-	seen       observation
-	healing    time.Duration
-	transcript string
-	err        error
+	healthy  bool
+	warnings []string
+	sound    bool // a sound candidate and a sound standby were left
+	moved    bool // pghad changed the primary before the kill
+	changed  bool // the symptom did not last, because pghad repaired or stopped the server
+	seen     observation
+	healing  time.Duration
+	err      error
 }
 
 func (r *result) verdict() string {
@@ -281,7 +166,9 @@ func (r *result) verdict() string {
 	return passed
 }
 
-func (r *result) failed() bool { return r.verdict() == violated || r.verdict() == aborted }
+func (r *result) healed() bool { return r.err == nil && r.seen.healErr == nil }
+
+func (r *result) violations() []violation { return r.seen.violations(bound) }
 
 func (r *result) title() string {
 	return fmt.Sprintf("%s %s (%s, %s)", r.verdict(), r.id(), r.origin, r.layout)

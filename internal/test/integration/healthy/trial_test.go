@@ -25,18 +25,18 @@ var errRefused = errors.New("pghad refused the change")
 type trial struct {
 	*cluster
 
-	result   *result
-	where    placement
-	killTurn <-chan time.Time
-	targets  []*node   // where the condition was applied
-	healed   time.Time // when the previous case or the setup ended
-	victim   string
-	removals []func() error
+	result     *result // nil for a planned action
+	transcript string
+	where      placement
+	targets    []*node   // where the condition was applied
+	healed     time.Time // when the previous case or the setup ended
+	victim     string
+	removals   []func() error
 }
 
 // notef adds a line to the transcript that is saved with the logs.
 func (t *trial) notef(format string, args ...any) {
-	t.result.transcript += time.Now().Format("15:04:05.000 ") + fmt.Sprintf(format, args...) + "\n"
+	t.transcript += time.Now().Format("15:04:05.000 ") + fmt.Sprintf(format, args...) + "\n"
 }
 
 // onRemove registers a function that removes a part of the condition.
@@ -122,7 +122,7 @@ func (t *trial) applyCondition(ctx context.Context) (began time.Time, err error)
 
 // losePrimary reads the health, kills the host of the current primary and watches the application.
 func (t *trial) losePrimary(ctx context.Context) error {
-	<-t.killTurn
+	<-t.result.killTurn
 	health, err := t.Health(ctx)
 	if err != nil {
 		return fmt.Errorf("could not read the health: %w", err)
