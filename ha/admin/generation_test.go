@@ -226,6 +226,9 @@ func TestFinishGeneration(t *testing.T) {
 	require.True(t, d.Records().Generation.Value.Keeps())
 	require.NoError(t, o.FinishGeneration(t.Context()))
 	require.False(t, d.Records().Generation.Value.Keeps())
+	require.False(t, d.Records().Generation.Value.DiscardWAL, "unarchived WAL is deleted only on request")
+	require.NoError(t, o.FinishGenerationDiscardingWAL(t.Context()))
+	require.True(t, d.Records().Generation.Value.DiscardWAL)
 }
 
 func TestForgetCluster(t *testing.T) {

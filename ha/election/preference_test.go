@@ -142,3 +142,18 @@ func TestAsyncModeGivesUpOnlyUnreachableWAL(t *testing.T) {
 	v.MaxLag = 3
 	require.Equal(t, voter("a"), election.Choose(v).Winner)
 }
+
+func TestVoterThatCommitsNeedIsNotIgnored(t *testing.T) {
+	t.Parallel()
+	v := electionOfThree(voteAt("a", 9, election.Vote{Unfit: "no sessions"}), voteAt("b", 5, election.Vote{}))
+	v.Recorded.Members = v.Recorded.Members[:1]
+	require.Equal(t, election.CatchUp, election.Choose(v).Action, "a would have to be rewound first")
+}
+
+func TestOverrulePassesOverStoppedVoters(t *testing.T) {
+	t.Parallel()
+	v := electionOfThree(voteAt("a", 9, election.Vote{Stopped: true}), voteAt("b", 5, election.Vote{}))
+	override, err := election.Overrule(v, "", nil)
+	require.NoError(t, err)
+	require.Equal(t, pg.LSN(5), override.Position.LSN)
+}

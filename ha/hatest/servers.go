@@ -121,9 +121,9 @@ func (s *servers) controller(a *agent, name string) *controller {
 	return &controller{Controller: c, agent: a, cluster: s.cluster, servers: s, host: s.world.host(name)}
 }
 
-// controller wraps the model's controller and differs from it in five ways:
+// controller wraps the model's controller and differs from it in these ways:
 //
-//   - Status can hang.
+//   - Status can hang, and SelfCheck can report an overload.
 //   - A paused host answers neither Ping nor TestTransfer.
 //   - CheckStream misses problems during the incident "fail NODE stream/check".
 //   - Stop first yields to the scheduler. It aborts all other operations, so it must wait until the

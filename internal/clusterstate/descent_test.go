@@ -38,4 +38,8 @@ func TestDescendsFromChosenData(t *testing.T) {
 		later := record.Remembered{History: append(record.History{first, choice}, tt.later...)}
 		require.Equal(t, tt.want, clusterstate.Descends(later, former), tt.name)
 	}
+
+	// An election fixes its start position, so a later term of the same node proves nothing about it.
+	later := record.Remembered{History: record.History{first, elected(2, "b", 1, 200), elected(3, "b", 1, 500)}}
+	require.False(t, clusterstate.Descends(later, former))
 }

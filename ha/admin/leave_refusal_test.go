@@ -1,0 +1,41 @@
+package admin_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/ha/admin"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/clusterstate"
+)
+
+func TestDepartureIsRefused(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(now record.Cluster) map[string]any{
+		"a record is unreadable": func(now record.Cluster) map[string]any {
+			return map[string]any{now.Keys.Timeline(): "soon"}
+		},
+		"an election is open": func(now record.Cluster) map[string]any {
+			now.Failover.Value.Phase = record.PhaseFencing
+			return map[string]any{now.Keys.FailoverState(): now.Failover.Value}
+		},
+		"a restore is pending": func(now record.Cluster) map[string]any {
+			generation := record.Generation{Format: record.Format, Pending: &record.PendingReplacement{Node: "a"}}
+			return map[string]any{now.Keys.Generation(): generation}
+		},
+		"the store is stale": func(now record.Cluster) map[string]any {
+			newer := clusterstate.Copy(now)
+			newer.SystemID = now.Initialize.Value
+			newer.Term++
+			b, _ := now.Member("b")
+			b.Remembers = &newer
+			return map[string]any{now.Keys.Member("b"): b}
+		},
+	} {
+		d := newFakeCluster(t)
+		d.Put(map[string]any{d.keys.Maintenance(): string(record.MaintenanceOn)})
+		d.Put(change(d.Records()))
+		require.ErrorIs(t, d.newOperator().RecordDeparture(t.Context(), members[0]), admin.ErrRefused, name)
+	}
+}

@@ -1,0 +1,20 @@
+package hatest
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/pghad/pghad/pg"
+)
+
+// SelfCheck implements ha.Observer. During the incident "fail NODE overload", it fails as it does on
+// a server that has more runnable processes than CPUs. The server keeps serving its clients.
+func (c *controller) SelfCheck(ctx context.Context) error {
+	if err := c.Controller.SelfCheck(ctx); err != nil {
+		return err
+	}
+	if err := c.host.failure("overload"); err != nil {
+		return fmt.Errorf("%w: %w", pg.ErrOverloaded, err)
+	}
+	return nil
+}
