@@ -120,7 +120,8 @@ func (y *yieldRun) sample(ctx context.Context, session *client.Session) error {
 		if err != nil {
 			return err
 		}
-		seen := &sender{pid: pid, name: row[1], started: row[3], flush: flush, streams: row[4] == "t", resumes: row[5] == "t" && y.to != ""}
+		seen := &sender{pid: pid, name: row[1], started: row[3], flush: flush, streams: row[4] == "t"}
+		seen.resumes = row[5] == "t" && y.to != ""
 		seen.logical = row[6] == "t"
 		for _, old := range before {
 			if old.pid == seen.pid && old.started == seen.started && old.process != nil {
@@ -164,7 +165,8 @@ func (y *yieldRun) target() *sender {
 func (y *yieldRun) missing() int {
 	n, target := 0, y.target()
 	for _, s := range y.senders {
-		if s != target && s.streams && (y.isBehind(s) && !s.resumes || !s.proven) {
+		awaited := !s.proven || y.isBehind(s) && !s.resumes
+		if s != target && s.streams && awaited {
 			n++
 		}
 	}
@@ -199,7 +201,10 @@ func (y *yieldRun) stop(ctx context.Context) error {
 	if err := c.server.signalStop(pg.StopFast); err != nil {
 		return err
 	}
-	lagging := func(s *sender) bool { return s != target && (s.resumes || s.streams && y.isBehind(s)) }
+	lagging := func(s *sender) bool {
+		behind := s.streams && y.isBehind(s)
+		return s != target && (s.resumes || behind)
+	}
 	y.end(lagging, "standby was not caught up before the shutdown")
 	watch := senderWatch{postmaster: y.server.pid, dataDir: c.cfg.DataDir}
 	var consumersSeen time.Time

@@ -111,8 +111,9 @@ func (r *Request) Step(v View) Plan {
 func (r *Request) restart(v View) Plan {
 	begun, s := !r.deadline.IsZero(), v.Server
 	// A former primary runs as a standby during an election, which it may still win.
-	inService := s.IsPrimary() && s.GateOpen || s.IsStandby() && !r.wasPrimary
-	runs := s.Generation != r.generation && inService
+	backAsStandby := s.IsStandby() && !r.wasPrimary
+	acceptsWrites := s.IsPrimary() && s.GateOpen
+	runs := s.Generation != r.generation && (acceptsWrites || backAsStandby)
 	why := r.refusal(v)
 	// The end of the shutdown and the work of the startup are progress. Further exits are not.
 	if begun && s.Generation != r.generation && (!r.stopped || v.Work != 0 && v.Work != r.work) {

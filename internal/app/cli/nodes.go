@@ -82,8 +82,8 @@ witness discards its WAL and receives it again.
 If --timeout expires or you press Ctrl-C, the clone continues; see pghad list.`,
 		Example: "  pghad reinit orders-3",
 		RunE: a.onNodes(&flags, func(ctx context.Context, r *nodeRun) error {
-			err := r.each(ctx, "reinit", newReclone(r.records, r.nodes[0]), func(node record.Host) error { return r.reinit(ctx, node, flags) })
-			if err != nil {
+			reinit := func(node record.Host) error { return r.reinit(ctx, node, flags) }
+			if err := r.each(ctx, "reinit", newReclone(r.records, r.nodes[0]), reinit); err != nil {
 				return err
 			}
 			return r.printDone()

@@ -20,7 +20,8 @@ import (
 // reportRestart prints "done" if the cluster works as it did before the restarts. Otherwise it
 // returns an error that names each difference. The failure argument is the error of the restarts.
 func (r *nodeRun) reportRestart(ctx context.Context, failure error) error {
-	if errors.Is(failure, admin.ErrRefused) || ctx.Err() != nil && failure != nil {
+	interrupted := failure != nil && ctx.Err() != nil
+	if interrupted || errors.Is(failure, admin.ErrRefused) {
 		return failure
 	}
 	check := newRestartCheck(r.records, r.names(), r.client.cfg.Timing.HA(), time.Now())
@@ -133,7 +134,8 @@ func (c *restartCheck) isFinished(now time.Time) bool {
 // harm describes what the cluster is known to have lost.
 func (c *restartCheck) harm() []string {
 	var harm []string
-	former, current := c.before.Leader.Holder, c.now.Leader.Holder
+	former := c.before.Leader.Holder
+	current := c.now.Leader.Holder
 	if current != former && current != "" {
 		harm = append(harm, fmt.Sprintf("the primary is now %s instead of %s; see pghad history", current, former))
 	}
@@ -158,7 +160,9 @@ func (c *restartCheck) lostSlots() []string {
 		}
 	}
 	for _, slot := range c.now.Status.Value.Logical.Slots {
-		wasValid := slices.ContainsFunc(c.before.Status.Value.Logical.Slots, func(s pg.LogicalSlot) bool { return s.Name == slot.Name && !s.Invalid })
+		wasValid := slices.ContainsFunc(c.before.Status.Value.Logical.Slots, func(s pg.LogicalSlot) bool {
+			return s.Name == slot.Name && !s.Invalid
+		})
 		if slot.Invalid && wasValid {
 			lost = append(lost, slot.Name)
 		}
