@@ -69,3 +69,8 @@ func (c *Controller) CancelOperation() {
 	defer c.mu.Unlock()
 	c.opLock.cancelOp(errStopRequested)
 }
+
+// RemoveStaleLinks runs the cleanup that follows a promotion.
+func (c *Controller) RemoveStaleLinks(ctx context.Context) error {
+	return c.promoter.removeStaleLinks(ctx)
+}
