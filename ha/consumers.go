@@ -89,12 +89,18 @@ func (k *consumerManager) warnings() []string {
 	return []string{string(k.trouble)}
 }
 
-// lostSlots returns the former primary's logical slots that the promoted server does not have. Only a
-// failover slot is a copy. Any other slot of the same name is left over from an earlier term.
-func lostSlots(records record.Cluster, server pg.Status) []string {
+// lostSlots returns the former primary's logical slots that the promoted server of the given node does
+// not have.
+func lostSlots(records record.Cluster, server pg.Status, node string) []string {
+	wasPrimary := records.Status.Value.Leader == node
 	var lost []string
 	for _, slot := range records.Status.Value.Logical.Slots {
-		kept := slot.Failover && slices.Contains(server.Logical.ValidFailoverSlots(), slot.Name)
+		kept := slices.ContainsFunc(server.Logical.Slots, func(own pg.LogicalSlot) bool {
+			// On another node, only a failover slot is a copy. Any other slot of the same name is left
+			// over from an earlier term.
+			isSame := wasPrimary || slot.Failover && own.Failover
+			return own.Name == slot.Name && isSame && !own.Invalid
+		})
 		if !kept && !slot.Invalid {
 			lost = append(lost, slot.Name)
 		}
