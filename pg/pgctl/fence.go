@@ -477,7 +477,7 @@ func (f *fenceRun) escalate(ctx context.Context, why string) error {
 	// One record can take minutes to replay, such as the copy of a database. A restart would only
 	// replay it again.
 	if still > f.c.cfg.FencePatience && now.Sub(f.sampled) > f.c.cfg.FencePatience {
-		work := f.c.server.work().Recovery
+		work := f.startupWork()
 		if work != f.work {
 			f.moved, still = now, 0
 		}
@@ -492,6 +492,16 @@ func (f *fenceRun) escalate(ctx context.Context, why string) error {
 		return nil
 	}
 	return f.restart(ctx, why)
+}
+
+// startupWork samples the work that brings the server closer to a fenced position. Before the startup
+// process exists, that is the postmaster's, which can take long to allocate memory and load libraries.
+func (f *fenceRun) startupWork() uint64 {
+	work := f.c.server.work()
+	if f.c.server.pidFile().Status == "" {
+		return work.Counter()
+	}
+	return work.Recovery
 }
 
 func (f *fenceRun) restart(ctx context.Context, why string) error {
