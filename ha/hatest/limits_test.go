@@ -24,6 +24,7 @@ func TestStandbyClusterFollowsLimits(t *testing.T) {
 	hosts := slices.Concat(near.hosts, far.hosts)
 	for _, version := range []int{130023, 150018} {
 		t.Run(strconv.Itoa(version), func(t *testing.T) {
+			t.Parallel()
 			cfg := hatest.Config{Seed: 1, Hosts: hosts, Postgres: &pgtest.Config{Version: version}, Agent: siteAgent}
 			hatest.Run(t, cfg, func(w *hatest.World) {
 				require.NoError(t, w.Cluster().SetLimit("b", 1))

@@ -274,7 +274,7 @@ for dir in .cache/module/*; do mkdir "$0/$dir"; ln -s "$PWD/$dir/debian" "$0/$di
 	require.True(t, a.status().ProtectsCommits)
 	a.requireSync("absent")
 	w := a.interrupt(syscall.SIGINT, "INSERT INTO t VALUES (1)")
-	<-w.result // The second cancel may or may not arrive in time.
+	<-w.result //nolint:errcheck // The second cancel may or may not arrive in time.
 	require.EqualValues(t, 1, w.warnings.Load())
 }
 

@@ -20,7 +20,7 @@ func cluster(nodes, running, hosts string) departure.View {
 		LockValid:  true,
 		Quorum:     quorum.Config{Mode: quorum.ModeQuorum, K: 1},
 	}
-	for _, node := range strings.Split(nodes, "") {
+	for node := range strings.SplitSeq(nodes, "") {
 		member := quorum.Member{Node: node}
 		runs := strings.Contains(running, node)
 		if runs {

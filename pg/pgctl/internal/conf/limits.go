@@ -61,10 +61,11 @@ func (c *Files) raisedLimits(managed string) string {
 			required[name] = max(required[name], value)
 		}
 	}
-	var lines string
+	var settings strings.Builder
 	for _, name := range c.limitsWith(managed).Below(required) {
-		lines += Setting{name, strconv.Itoa(required[name])}.String()
+		settings.WriteString(Setting{name, strconv.Itoa(required[name])}.String())
 	}
+	lines := settings.String()
 	if lines == "" {
 		return ""
 	}
@@ -103,14 +104,14 @@ func (c *Files) isShutDown() bool {
 
 // limitsWith returns the limits that the server would have with the given content of the managed file.
 func (c *Files) limitsWith(managed string) Limits {
-	var defaults string
+	var defaults strings.Builder
 	for _, r := range datadir.Required {
-		defaults += Setting{r.Name, strconv.Itoa(r.Default(c.Version))}.String()
+		defaults.WriteString(Setting{r.Name, strconv.Itoa(r.Default(c.Version))}.String())
 	}
 	// The server does not start with a file that cannot be read, and reports the error.
 	user, _ := ReadExpanded(c.dataPath(MainFile))
 	auto, _ := host.ReadIfExists(c.dataPath(AutoFile))
-	return limitsIn(strings.Join([]string{defaults, user.Text, managed, auto}, "\n"))
+	return limitsIn(strings.Join([]string{defaults.String(), user.Text, managed, auto}, "\n"))
 }
 
 // limitsIn returns the last value of each limit in a configuration.
