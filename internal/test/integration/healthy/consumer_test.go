@@ -46,7 +46,7 @@ func consume(ctx context.Context, n *node) error {
 	if err != nil {
 		return err
 	}
-	defer conn.Conn().Close()
+	defer conn.Conn().Close() //nolint:errcheck // the server may have closed the connection
 	// This query fails on a standby, which could decode from the slot on PostgreSQL 16 and later.
 	if err := conn.Exec(ctx, "SELECT pg_current_wal_lsn()").Close(); err != nil {
 		return err

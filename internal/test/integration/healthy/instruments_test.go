@@ -168,11 +168,11 @@ func (t *trial) findPrimary(ctx context.Context) (reign, error) {
 
 // term is an entry in the output of `pghad history`.
 type term struct {
-	ID        int
-	Primary   string
-	Cause     string
-	Loss      map[string]any
-	LostSlots []string `json:"lost_slots"`
+	ID        int            `json:"id"`
+	Primary   string         `json:"primary"`
+	Cause     string         `json:"cause"`
+	Loss      map[string]any `json:"loss"`
+	LostSlots []string       `json:"lost_slots"`
 }
 
 func (c *cluster) history(ctx context.Context) ([]term, error) {
@@ -180,7 +180,9 @@ func (c *cluster) history(ctx context.Context) ([]term, error) {
 	if err != nil {
 		return nil, err
 	}
-	var history struct{ Terms []term }
+	var history struct {
+		Terms []term `json:"terms"`
+	}
 	if err := json.Unmarshal([]byte(out), &history); err != nil {
 		return nil, fmt.Errorf("could not parse the history: %w", err)
 	}

@@ -69,7 +69,7 @@ func (o *operation) shutDownHost(ctx context.Context, name string) error {
 func (o *operation) startAgent(_ context.Context, name string) error {
 	o.logf("starting the agent of %s", name)
 	if reconnect, silent := o.reconnects.LoadAndDelete(name); silent {
-		if err := reconnect.(func() error)(); err != nil {
+		if err := reconnect.(func() error)(); err != nil { //nolint:errcheck // only such functions are stored
 			return err
 		}
 	}

@@ -230,7 +230,7 @@ func (o *operation) inspectHealed(ctx context.Context) (err error) {
 	}
 	o.logf("the states before each start: %q", o.seen.starts)
 	if o.seen.healErr != nil {
-		return nil // the history may be unavailable
+		return nil //nolint:nilerr // the oracle reports that error, and the history may be unavailable
 	}
 	terms, err := o.history(ctx)
 	if err != nil {
