@@ -6,6 +6,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -37,6 +38,7 @@ var manualParts = []struct {
 	{"routine", (*operator).followRoutine, []string{
 		"operations.md: Routine operations", "operations.md: Troubleshooting", "runbooks.md: `unreadable_record`",
 	}},
+	{"stop", (*operator).followClusterStop, []string{"procedures.md: Stopping and starting a cluster"}},
 	{"nodes", (*operator).followNodeChanges, []string{"operations.md: Managing nodes"}},
 	{"majority", (*operator).followMajorityLoss, []string{
 		"runbooks.md: Lost majority", "runbooks.md: If a lost host returns",
@@ -185,6 +187,23 @@ func (o *operator) followPackageUpgrade() {
 	o.run(db1, "pghad remove", "NODE", db3.name)
 	o.destroy(db3)
 	o.verifyLedger()
+}
+
+// followClusterStop stops and starts the whole cluster while the client keeps writing.
+func (o *operator) followClusterStop() {
+	o.createCluster()
+	o = o.in("procedures.md: Stopping and starting a cluster")
+	nodes := o.primaryLast()
+	primary := nodes[len(nodes)-1]
+	directory, err := o.query(primary, "SHOW data_directory")
+	o.check(err)
+	o.runOn(nodes, "systemctl stop")
+	controlData := "/usr/lib/postgresql/" + strconv.Itoa(o.major) + "/bin/pg_controldata"
+	o.contains(o.must(primary, controlData, directory[0]), "shut down")
+
+	o.runOn(append([]*node{primary}, o.others(primary)...), "systemctl start")
+	o.verifyLedger()
+	o.equal(primary.name, o.primary().name)
 }
 
 func (o *operator) followRoutine() {
