@@ -237,7 +237,7 @@ func (o *operator) followRoutine() {
 	o.awaitHealthy()
 	o.run(db2, "systemctl stop")
 	o.awaitWrite()
-	o.start(db2)
+	o.run(db2, "systemctl start")
 	o.awaitHealthy()
 
 	o.run(db1, "maintenance enable")
