@@ -15,7 +15,7 @@ import (
 // This file has both sides of a planned exit of a node that is not the leader. Package departure
 // explains why the primary must know about it.
 
-// announceDeparture tells the primary that this node is about to exit, and waits for its
+// announceDeparture notifies the primary that this node is about to exit, and waits for its
 // permission. The wait ends when the primary does not respond. A primary that does respond limits
 // the wait itself, because it abandons a shutdown that makes no progress.
 func (n *Node) announceDeparture(ctx context.Context) {

@@ -107,7 +107,8 @@ func (n *Node) handOverAtExit(ctx context.Context) error {
 	ctx, cancel := n.whileWorking(ctx, operator.SwitchoverBound(), "switchover before exit")
 	defer cancel()
 	defer context.AfterFunc(ctx, n.notify)()
-	n.leader.exitSwitchover, err = operator.ScheduleSwitchover(ctx, admin.SwitchoverRequest{From: n.cfg.Name, By: "shutdown of " + n.cfg.Name, AbandonSlots: true})
+	request := admin.SwitchoverRequest{From: n.cfg.Name, By: "shutdown of " + n.cfg.Name, AbandonSlots: true}
+	n.leader.exitSwitchover, err = operator.ScheduleSwitchover(ctx, request)
 	if err != nil {
 		return err
 	}

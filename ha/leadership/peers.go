@@ -45,8 +45,8 @@ type PromiseRequest struct {
 	// releases the member from its promises for that term. Older releases refuse it and wait for
 	// their promises to expire.
 	Ended bool `json:"ended,omitempty"`
-	// Leaving reverses the request: the named node tells the primary, which is then also Member, that
-	// it is about to exit. See Promise.Wait. Older releases reject the request.
+	// Leaving is the name of a node that is about to exit. That node sends the request, and both Primary
+	// and Member identify the primary. See Promise.Wait. Older releases reject such a request.
 	Leaving string `json:"leaving,omitempty"`
 }
 

@@ -182,7 +182,7 @@ func (f *fitnessChecks) tryChanges(row fitnessRow, parameters map[string]string)
 		if errors.Is(err, pg.ErrParameter) {
 			return []string{withoutRemedy(err)}, nil
 		}
-		return nil, err // A trial that could not run says nothing about the configuration.
+		return nil, err // The trial could not run, so the configuration may still be valid.
 	})
 }
 

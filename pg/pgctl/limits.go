@@ -37,8 +37,8 @@ func (p *server) lowLimits(server *postmaster) []string {
 	return low
 }
 
-// exitedForLimits reports whether low limits explain the exit of a server, which is then no crash and
-// says nothing about the data. A later version would have paused, so its exit has another cause.
+// exitedForLimits reports whether low limits explain the exit of a server, which then does not count
+// as a crash. A later version would have paused, so its exit has another cause.
 func (p *server) exitedForLimits(server *postmaster) bool {
 	return p.cfg.version < minVersionLimitPause && len(p.lowLimits(server)) > 0
 }

@@ -261,7 +261,8 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 		return err
 	}
 	status.Role = pg.RoleStandby
-	status.Pending = slices.Compact(slices.Sorted(slices.Values(slices.Concat(status.Pending, status.LowLimits, o.config.files.Lowered()))))
+	pendingRestart := slices.Concat(status.Pending, status.LowLimits, o.config.files.Lowered())
+	status.Pending = slices.Compact(slices.Sorted(slices.Values(pendingRestart)))
 	if row.Received != nil {
 		status.Received, status.ReceivedValid = *row.Received, true
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 )
 
-// View is what the primary knows about the cluster.
+// View is the state of the cluster as the primary observes it.
 type View struct {
 	// Sessions has the store session of each running node. It is nil if the store is unavailable.
 	Sessions map[string]dcs.SessionID
@@ -45,7 +45,7 @@ type List struct {
 // departure is the announced exit of one agent.
 type departure struct {
 	permitted bool
-	told      bool          // the node has received the permission
+	delivered bool          // the node has received the permission
 	session   dcs.SessionID // the node's session when it was given the permission
 }
 
@@ -54,14 +54,14 @@ func (l *List) Announce(node string) (wait bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	d := l.leaving[node]
-	if d == nil || d.told { // A permission is valid for one exit.
+	if d == nil || d.delivered { // A permission is valid for one exit.
 		if l.leaving == nil {
 			l.leaving = map[string]*departure{}
 		}
 		l.leaving[node] = &departure{}
 		return true
 	}
-	d.told = d.permitted
+	d.delivered = d.permitted
 	return !d.permitted
 }
 
@@ -129,7 +129,7 @@ func (l *List) anyWaiting() bool {
 // when its next agent is running.
 func (l *List) forgetExited() {
 	for node, d := range l.leaving {
-		if d.told && l.sessions[node] != d.session {
+		if d.delivered && l.sessions[node] != d.session {
 			delete(l.leaving, node)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 const (
 	// heartbeatWindow is the period over which late heartbeats are counted.
 	heartbeatWindow = 30 * time.Second
-	// minLateHeartbeats tells packet loss from a single interruption, such as a restart of an agent.
+	// minLateHeartbeats is high enough to ignore a single interruption, such as an agent restart.
 	minLateHeartbeats = 4
 )
 

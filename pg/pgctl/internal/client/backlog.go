@@ -40,7 +40,7 @@ var (
 	// ErrHung indicates that no connection was attempted, because earlier ones to the same database
 	// have not ended.
 	ErrHung = errors.New("the backends of earlier attempts are still hanging")
-	// ErrOthersHung is like ErrHung, but says nothing about the requested database.
+	// ErrOthersHung is like ErrHung, except that the requested database itself may be healthy.
 	ErrOthersHung = errors.New("too many backends are hanging in other databases")
 )
 
@@ -169,6 +169,7 @@ func (c *countedConn) abandon() {
 // limitSilence makes reads fail once the other host has not responded for about the given time.
 func limitSilence(conn *net.TCPConn, limit time.Duration) {
 	// Both options are only unavailable on a broken connection.
-	_ = conn.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: int(limit.Seconds())})
+	keepAlive := net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: int(limit.Seconds())}
+	_ = conn.SetKeepAliveConfig(keepAlive)
 	_ = limitRetransmission(conn, limit)
 }

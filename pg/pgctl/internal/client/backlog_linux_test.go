@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"os"
 	"runtime"
 	"testing"
 	"time"
@@ -29,6 +30,7 @@ func TestUnreachableHostLeavesTheBacklog(t *testing.T) {
 	prove.OnlyExhaustive(t)
 	runtime.LockOSThread() // The thread ends with the test, and so does its namespace.
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
+		require.NotEqual(t, "true", os.Getenv("CI"), "could not create a network namespace: %v", err)
 		t.Skipf("could not create a network namespace: %v", err)
 	}
 	setLoopback(t, unix.IFF_UP)
