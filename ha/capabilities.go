@@ -10,6 +10,7 @@ import (
 // lacks the interface.
 type capabilities struct {
 	accessKeeper      pg.AccessKeeper
+	archiveFinisher   pg.ArchiveFinisher
 	archiveReader     pg.ArchiveReader
 	besideRewinder    pg.BesideRewinder
 	consumerKeeper    pg.ConsumerKeeper
@@ -33,6 +34,7 @@ type capabilities struct {
 
 func capabilitiesOf(controller pg.Controller) (c capabilities) {
 	c.accessKeeper, _ = pg.As[pg.AccessKeeper](controller)
+	c.archiveFinisher, _ = pg.As[pg.ArchiveFinisher](controller)
 	c.archiveReader, _ = pg.As[pg.ArchiveReader](controller)
 	c.besideRewinder, _ = pg.As[pg.BesideRewinder](controller)
 	c.consumerKeeper, _ = pg.As[pg.ConsumerKeeper](controller)

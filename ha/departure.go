@@ -138,11 +138,17 @@ func (l *leader) storeHosts() []string {
 // strandsSuccessor reports whether this node is the leader, and a member could take over from it but
 // would lose its write lease when this node exits.
 func (l *leader) strandsSuccessor(v observation) bool {
-	if !l.active() {
-		return false
-	}
+	return l.active() && l.activeTerm.departures.StrandsSuccessor(l.viewAtExit(v), l.cfg.Name)
+}
+
+// hasSuccessor reports whether another node can accept writes after the exit of this leader.
+func (l *leader) hasSuccessor(v observation) bool {
+	return l.activeTerm.departures.HasSuccessor(l.viewAtExit(v), l.cfg.Name)
+}
+
+func (l *leader) viewAtExit(v observation) departure.View {
 	v.server = l.activeTerm.state.Served // The exit may have interrupted the last status query.
-	return l.activeTerm.departures.StrandsSuccessor(l.departureView(v), l.cfg.Name)
+	return l.departureView(v)
 }
 
 // mustStopForDepartures reports whether the leader must shut down its server now, because nodes
@@ -164,5 +170,9 @@ func (n *Node) stopForDepartures(ctx context.Context) error {
 	ctx = context.WithoutCancel(ctx) // If this node exits too, it needs the same shutdown.
 	n.leader.revokeWaiver(ctx)
 	n.drainServer(ctx)
-	return n.stopPrimary(ctx, n.cfg.Timing.TTL)
+	if err := n.stopPrimary(ctx, n.cfg.Timing.TTL); err != nil {
+		return err
+	}
+	n.finishArchiving()
+	return nil
 }

@@ -194,10 +194,17 @@ func (n *Node) stopAtExit(ctx context.Context, how Exit) error {
 	}
 	n.drainServer(ctx)
 	n.afterDrain()
-	if n.leader.active() && how != ExitPause {
-		return n.stopPrimary(ctx, n.cfg.Timing.TTL)
+	if !n.leader.active() || how == ExitPause {
+		return n.server.stopWithin(ctx, n.cfg.Timing.TTL)
 	}
-	return n.server.stopWithin(ctx, n.cfg.Timing.TTL)
+	if err := n.stopPrimary(ctx, n.cfg.Timing.TTL); err != nil {
+		return err
+	}
+	// A successor archives the remaining WAL itself, and must not have to wait for the archive.
+	if !n.leader.hasSuccessor(n.observed) {
+		n.finishArchiving()
+	}
+	return nil
 }
 
 func (n *Node) closeLocker(ctx context.Context) error {

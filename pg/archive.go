@@ -20,3 +20,13 @@ type ArchiveReader interface {
 	// ErrDiskFull means that there is no room for the WAL.
 	CatchUp(ctx context.Context, up Upstream) error
 }
+
+// ArchiveFinisher is an optional interface of a Controller. A shutdown does not wait for the WAL
+// archive, because the next primary archives the remaining files. ha.Node uses this interface when
+// there will be no next primary for the time being, as when the whole cluster is stopped.
+type ArchiveFinisher interface {
+	// FinishArchiving archives the complete WAL files of a stopped primary, for as long as the write
+	// lease is valid. It does nothing if the server was not archiving before it stopped. It has a
+	// time limit of its own. After an error, the remaining files are archived after the next start.
+	FinishArchiving(ctx context.Context, lease Warrant) error
+}

@@ -245,3 +245,7 @@ func (o tracedOptional) CheckFitness(ctx context.Context, host string, suspects 
 func (o tracedOptional) SwitchSegment(ctx context.Context) error {
 	return o.traced.begin(ctx, "SwitchSegment")(inner[SegmentSwitcher](o).SwitchSegment(ctx))
 }
+
+func (o tracedOptional) FinishArchiving(ctx context.Context, lease Warrant) error {
+	return o.traced.begin(ctx, "FinishArchiving")(inner[ArchiveFinisher](o).FinishArchiving(ctx, lease))
+}

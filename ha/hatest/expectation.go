@@ -52,6 +52,7 @@ import (
 //	terms 2             terms in the history
 //	recoveries 0        starts of a clone, or of a primary that has not shut down cleanly
 //	losses 0            terms in the history that report a possible loss
+//	final-archives 1    times that a stopped primary archived its remaining WAL
 //	rebuilds 0          rewinds and re-clones on all nodes
 //	rewinds a 1         rewinds of a node by its agent
 //	clones a 0          re-clones of a node, excluding its initial clone
@@ -148,6 +149,9 @@ var probes = map[string]probe{
 	"clones":     {comparison: amount, counter: true, of: true, got: counted("clone")},
 	"starts":     {comparison: amount, counter: true, of: true, got: counted("start")},
 	"acks":       {comparison: amount, counter: true, of: true, got: counted("ack")},
+	"final-archives": {comparison: amount, counter: true, got: func(s *simulation, _ string) string {
+		return strconv.Itoa(s.servers.finishedArchives)
+	}},
 	"interruptions": {comparison: amount, counter: true, of: true, got: func(s *simulation, of string) string {
 		return strconv.Itoa(s.world.host(of).large.interrupted)
 	}},

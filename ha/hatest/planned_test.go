@@ -53,6 +53,7 @@ guard
 embedded-store
 expect at %[4]s running 0
 expect from 15s until %[3]s recoveries 0
+expect final-archives 1+
 expect losses 0
 expect rebuilds 0
 `, seed, len(order), restart+5*time.Second, restart-time.Second)

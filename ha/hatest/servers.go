@@ -33,6 +33,8 @@ type servers struct {
 	cutOff  map[string]int       // hosts whose server is disconnected from the network
 	narrow  map[string]int       // hosts whose links lose large packets
 	lazy    float64              // fraction of events with a long delay
+
+	finishedArchives int // see controller.FinishArchiving
 }
 
 // defaultStreamTimeout is the replication timeout that the daemon configures by default.

@@ -92,13 +92,10 @@ func (q *archiveQueue) check(ctx context.Context, timeline pg.Timeline) (failure
 	if err != nil || !slices.Contains(waiting, failed) {
 		return "", err
 	}
-	// File names start with the timeline. Only a former primary can have archived the files of
-	// earlier timelines.
-	inherited := func(name string) bool { return name < timeline.Hex() }
-	others := slices.DeleteFunc(waiting, func(name string) bool { return name == failed || !inherited(name) })
+	others := slices.DeleteFunc(waiting, func(name string) bool { return name == failed || !isInherited(name, timeline) })
 	readable := q.archiving.Load().RestoreCommand != ""
 	switch {
-	case !inherited(failed):
+	case !isInherited(failed, timeline):
 		// A readable copy does not show that the command has done all of its work, so the file stays.
 		if readable && errors.Is(q.compareArchived(ctx, failed, identical), errArchiveDiffers) {
 			return fmt.Sprintf("the archive already has a file named %s with different content; "+
@@ -118,6 +115,10 @@ func (q *archiveQueue) check(ctx context.Context, timeline pg.Timeline) (failure
 	}
 	return "", session.Exec(ctx, "SELECT pg_reload_conf()") // wakes the archiver
 }
+
+// isInherited reports whether a file belongs to an earlier timeline, so that a former primary may
+// have archived it. File names start with the timeline.
+func isInherited(name string, timeline pg.Timeline) bool { return name < timeline.Hex() }
 
 // skipArchived removes the inherited files from the queue that the archive does not need. It returns an
 // error if the failed file is not one of them.
@@ -197,9 +198,14 @@ func switchWAL(ctx context.Context, session *client.Session) (string, error) {
 
 // archive runs the archive command for a waiting file, subject to the same permit as in PostgreSQL.
 func (q *archiveQueue) archive(ctx context.Context, name string) error {
+	return q.archiveWith(ctx, q.archiver.archiveCommand(), name)
+}
+
+// archiveWith runs a command for a waiting file, and then removes the file from the queue.
+func (q *archiveQueue) archiveWith(ctx context.Context, command, name string) error {
 	ctx, cancel := timectx.With(ctx, q.clock, process.FileCommandTimeout, "archive command for "+name)
 	defer cancel()
-	if err := q.shell().Run(ctx, q.archiver.archiveCommand(), name, "pg_wal/"+name); err != nil {
+	if err := q.shell().Run(ctx, command, name, "pg_wal/"+name); err != nil {
 		return fmt.Errorf("could not archive %s: %w", name, err)
 	}
 	return q.markArchived(name)

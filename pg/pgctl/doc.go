@@ -94,7 +94,8 @@
 // The command runs only while a permit file exists in the state directory. That is the case while
 // the server is a primary with client access open and has not been asked to stop. Under a guard,
 // the permit also expires with the deadline. Without a permit the archiver exits, so that it cannot
-// delay a shutdown, and PostgreSQL restarts it after ten seconds.
+// delay a shutdown, and PostgreSQL restarts it after ten seconds. If no other primary follows, call
+// [Controller.FinishArchiving] after the shutdown.
 //
 // A standby marks the WAL that it receives as already archived. After a promotion, the controller
 // therefore queues the remaining WAL from before the promotion, and the history files of the

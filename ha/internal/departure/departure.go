@@ -116,6 +116,18 @@ func (l *List) StrandsSuccessor(v View, primary string) bool {
 	return !l.leaseLasts(v, primary)
 }
 
+// HasSuccessor reports whether the cluster can be expected to accept writes again after the exit of
+// the given primary.
+func (l *List) HasSuccessor(v View, primary string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.anyWaiting() { // The whole cluster is probably being stopped.
+		return false
+	}
+	// The election needs the store, and the winner needs k standbys.
+	return l.storeLasts(v.StoreHosts(), primary) && len(l.staying(v.Streaming)) > v.Quorum.K
+}
+
 func (l *List) anyWaiting() bool {
 	for _, d := range l.leaving {
 		if !d.permitted {

@@ -129,3 +129,24 @@ func TestStrandsSuccessor(t *testing.T) {
 		require.Equal(t, strands, list.StrandsSuccessor(v, "a"), running)
 	}
 }
+
+func TestHasSuccessor(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		view    departure.View
+		leaving string
+		want    bool
+	}{
+		"all others stay":              {view: cluster("abc", "abc", "abc"), want: true},
+		"the winner has no standby":    {view: cluster("abc", "ab", "")},
+		"the store loses its majority": {view: cluster("abc", "abc", "ab")},
+		"another node is exiting":      {view: cluster("abcde", "abcde", ""), leaving: "e"},
+	} {
+		var list departure.List
+		list.Observe(tc.view, true, false)
+		if tc.leaving != "" {
+			list.Announce(tc.leaving)
+		}
+		require.Equal(t, tc.want, list.HasSuccessor(tc.view, "a"), name)
+	}
+}

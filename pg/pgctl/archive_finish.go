@@ -1,0 +1,94 @@
+package pgctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
+	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/pg/pgctl/internal/walarchive"
+)
+
+var _ pg.ArchiveFinisher = (*Controller)(nil)
+
+const (
+	// finishWindow is the time in which FinishArchiving starts commands.
+	finishWindow = 10 * time.Second
+	// finishTimeout leaves the last command time to exit, because a command that is killed may leave
+	// an incomplete file in the archive.
+	finishTimeout = 2 * finishWindow
+)
+
+// FinishArchiving implements pg.ArchiveFinisher. It starts no archive command after 10 seconds, and
+// returns after at most 20.
+func (c *Controller) FinishArchiving(ctx context.Context, lease pg.Warrant) error {
+	ctx, cancel := timectx.With(ctx, c.clock, finishTimeout, "archiving the remaining WAL")
+	defer cancel()
+	ctx, done, err := c.opLock.begin(ctx, "archive the remaining WAL")
+	if err != nil {
+		return err
+	}
+	defer done()
+	if lease == nil {
+		return fmt.Errorf("%w: none was provided", pg.ErrNoWarrant)
+	}
+	server, err := c.server.adopt()
+	if err != nil {
+		return err
+	}
+	if server != nil { // Its archiver could run the command for the same file.
+		return errors.New("PostgreSQL is still running")
+	}
+	standby, err := host.Exists(c.cfg.signalFile())
+	if err != nil {
+		return err
+	}
+	// The WAL of any other server may not become part of the cluster's history.
+	servedAsPrimary := !standby && c.settings.current().GateOpen
+	if !servedAsPrimary {
+		return nil
+	}
+	return c.archiveQueue.finish(ctx, lease)
+}
+
+// finish archives the waiting files of a stopped primary in order. The shutdown has revoked the
+// permit, so finish checks the write lease itself.
+func (q *archiveQueue) finish(ctx context.Context, lease pg.Warrant) error {
+	command := q.archiving.Load().Command
+	if command == "" {
+		return nil
+	}
+	control, err := datadir.ReadControl(q.cfg.DataDir)
+	if err != nil {
+		return err
+	}
+	waiting, err := datadir.Waiting(q.cfg.DataDir)
+	if err != nil {
+		return err
+	}
+	began := q.clock.Now()
+	var refusal error
+	for i, name := range waiting {
+		if q.clock.Since(began) >= finishWindow {
+			return fmt.Errorf("%d files are still waiting after %s", len(waiting)-i, finishWindow)
+		}
+		if err := checkWarrant(lease); err != nil {
+			return err
+		}
+		err := q.archiveWith(ctx, command, name)
+		if err == nil {
+			continue
+		}
+		// The former primary has probably archived such a file, so it must not hold up the newer ones.
+		probablyArchived := errors.Is(err, walarchive.ErrDeclined) && isInherited(name, control.Timeline)
+		if !probablyArchived {
+			return err
+		}
+		refusal = err
+	}
+	return refusal
+}
