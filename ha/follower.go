@@ -620,7 +620,9 @@ func (f *follower) presetSync(ctx context.Context) {
 func (f *follower) markConsistent() error {
 	return f.cfg.Effects.Run("rejoin/past-floor", func() error {
 		return f.memory.Update(func(s *LocalState) {
-			s.Floor, s.FloorTerm, s.Crashed, s.Ahead = pg.Position{}, 0, pg.Position{}, false
+			s.Floor = pg.Position{}
+			s.FloorTerm = 0
+			forgetReplacedWAL(s)
 			if s.Aside == rejoin.AsideVote {
 				s.Aside, s.Published, s.Committed, s.Unproven = rejoin.AsideGivenUp, pg.Position{}, localstate.Committed{}, false
 			}

@@ -87,7 +87,7 @@ type LocalState struct {
 	Crashed pg.Position `json:"crashed,omitzero"`
 	// Halted is the end of the WAL if the agent itself stopped the primary with an immediate shutdown,
 	// and then found the WAL unbroken through the last position that the server had reported. Such a
-	// stop causes no doubt. Halted is zero after any other crash.
+	// stop causes no doubt. Halted is zero after any other crash, and once the data is replaced.
 	Halted pg.Position `json:"halted,omitzero"`
 
 	// Ahead means that this standby was found to hold WAL that its upstream lacks on the same
