@@ -99,3 +99,34 @@ func TestBrokenPeerConnectionIsReported(t *testing.T) {
 		require.Contains(t, lines[1], "peer connection restored")
 	})
 }
+
+// hungProber is a PeerProber whose probes never return, not even after their timeout.
+type hungProber struct {
+	release <-chan struct{}
+	probes  atomic.Int64
+}
+
+func (p *hungProber) ProbePeer(context.Context, leadership.Peer, string) error {
+	p.probes.Add(1)
+	<-p.release
+	return nil
+}
+
+func TestHungProbesDoNotAccumulate(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		prober := &hungProber{release: ctx.Done()}
+		others := []leadership.Peer{{Name: "b"}, {Name: "c"}}
+		p := &Peers{
+			Prober: prober,
+			Others: func() ([]leadership.Peer, bool) { return others, true },
+			Timing: timing.Timing{}.Defaults(),
+			Clock:  clock.New(),
+			Logger: slog.New(slog.DiscardHandler),
+		}
+		p.Watch(ctx)
+		require.EqualValues(t, len(others), prober.probes.Load())
+	})
+}

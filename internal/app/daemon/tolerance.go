@@ -114,6 +114,7 @@ type clusterWatch struct {
 	logger   *slog.Logger
 	embedded atomic.Pointer[clusterstate.EmbeddedStore]
 	members  []member.Info // the last list that could be read; only run uses it
+	unsaved  bool          // the last attempt to save that list failed
 
 	storeWarnings func() []pg.Warning // may be nil
 }
@@ -188,10 +189,17 @@ func (w *clusterWatch) checkMembers(ctx context.Context, monitor *member.Monitor
 	}
 	w.members = members
 	if !w.hasMember() { // A member saves the list itself.
-		if err := member.Remember(w.cfg, members); err != nil {
-			w.logger.WarnContext(ctx, "could not save the store's member list", "error", err)
-		}
+		w.saveMembers(ctx)
 	}
+}
+
+// saveMembers saves the member list. It logs only the first of several consecutive failures.
+func (w *clusterWatch) saveMembers(ctx context.Context) {
+	err := member.Remember(w.cfg, w.members)
+	if err != nil && !w.unsaved {
+		w.logger.WarnContext(ctx, "could not save the store's member list; retrying", "error", err)
+	}
+	w.unsaved = err != nil
 }
 
 func (w *clusterWatch) descriptions() (tolerated, warnings, zone *prometheus.Desc) {
