@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
@@ -30,6 +30,7 @@ func (r *nodeRun) reportRestart(ctx context.Context, failure error) error {
 	}
 	for !check.isFinished(time.Now()) {
 		if now, err := r.client.records(ctx); err == nil {
+			r.refreshPositions(ctx, &now, check.replicas)
 			check.observe(now, time.Now())
 		}
 		if check.isFinished(time.Now()) || timectx.Pause(ctx, 200*time.Millisecond) != nil {
@@ -48,15 +49,56 @@ func (r *nodeRun) reportRestart(ctx context.Context, failure error) error {
 	return r.printDone()
 }
 
+// refreshPositions replaces the published WAL positions of the primary and of the awaited replicas
+// with those that their agents report now. A cluster with few writes rarely publishes its positions.
+func (r *nodeRun) refreshPositions(ctx context.Context, records *record.Cluster, awaited map[string]time.Time) {
+	for i, node := range records.Members {
+		_, isAwaited := awaited[node.Name]
+		isPrimary := node.Name == records.Status.Value.Leader
+		if !isAwaited && !isPrimary {
+			continue
+		}
+		current, err := r.queryPositions(ctx, node)
+		if err != nil {
+			continue // The published positions are older, but still valid.
+		}
+		if isPrimary {
+			status := &records.Status.Value
+			status.Flushed = max(status.Flushed, pg.LSN(current.Flushed))
+			continue
+		}
+		replica := &records.Members[i].Value
+		replica.Received = pg.LSN(current.Received)
+		replica.Replayed = pg.LSN(current.Replayed)
+	}
+}
+
+// walPositions is the key xlog in the response to GET /patroni.
+type walPositions struct {
+	Flushed  uint64 `json:"location"`
+	Received uint64 `json:"received_location"`
+	Replayed uint64 `json:"replayed_location"`
+}
+
+func (r *nodeRun) queryPositions(ctx context.Context, node record.Host) (walPositions, error) {
+	ctx, cancel := context.WithTimeout(ctx, r.client.cfg.Timing.Request)
+	defer cancel()
+	var response struct {
+		Xlog walPositions `json:"xlog"`
+	}
+	peer := ha.Peer{Name: node.Name, APIURL: node.Value.APIURL}
+	err := r.send(ctx, peer, http.MethodGet, "/patroni", nil, &response)
+	return response.Xlog, err
+}
+
 // restartCheck compares a cluster before and after pghad restart.
 type restartCheck struct {
 	before, now record.Cluster
 	timing      ha.Timing
 	deadline    time.Time
 
-	// staleStatus is the first revision of `status` that the check has read. The primary may have
-	// written it before its restart.
-	staleStatus dcs.Revision
+	// first is the first status that the check has read. It may be from before the primary's restart.
+	first *record.Rec[record.Status]
 	// mark is a position that the primary has flushed since the restarts, or zero until it is known.
 	mark pg.LSN
 	// replicas maps each replica that has not been confirmed to the time since which it has had the
@@ -89,10 +131,11 @@ func (c *restartCheck) extendDeadline(now time.Time) {
 func (c *restartCheck) observe(records record.Cluster, now time.Time) {
 	c.now = records
 	status := records.Status
-	if c.staleStatus == 0 {
-		c.staleStatus = status.Revision
+	if c.first == nil {
+		c.first = &status
 	}
-	isCurrent := status.Revision != c.staleStatus && status.Value.Leader == records.Leader.Holder
+	isNewer := status.Revision != c.first.Revision || status.Value.Flushed > c.first.Value.Flushed
+	isCurrent := isNewer && status.Value.Leader == records.Leader.Holder
 	if c.mark == 0 && isCurrent {
 		c.mark = status.Value.Flushed
 	}

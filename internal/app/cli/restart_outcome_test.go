@@ -1,6 +1,9 @@
 package cli
 
 import (
+	"context"
+	"encoding/json"
+	"fmt"
 	"testing"
 	"time"
 
@@ -9,6 +12,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -62,5 +66,33 @@ func TestRestartCheck(t *testing.T) {
 			require.Equal(t, test.confirmed, check.unconfirmed() == "", check.unconfirmed())
 			require.NotContains(t, check.lostSlots(), "older")
 		})
+	}
+}
+
+// TestRestartCheckOfAQuietCluster verifies that the check does not wait for the records to change.
+func TestRestartCheckOfAQuietCluster(t *testing.T) {
+	t.Parallel()
+	for unreachable, confirmed := range map[string]bool{"": true, "a": false, "b": false} {
+		position := 100
+		run := &nodeRun{client: &client{cfg: &config.Config{}}}
+		run.send = func(_ context.Context, peer ha.Peer, _, _ string, _, into any) error {
+			response := `{"xlog": {"received_location": %d, "replayed_location": %[1]d}}`
+			switch peer.Name {
+			case unreachable:
+				return context.DeadlineExceeded
+			case "a":
+				response = `{"xlog": {"location": %d}}`
+			}
+			return json.Unmarshal(fmt.Appendf(nil, response, position), into)
+		}
+		now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+		check := newRestartCheck(restartedCluster(100), []string{"b"}, ha.Timing{}.Defaults(), now)
+		for range 2 {
+			position++
+			records := restartedCluster(100)
+			run.refreshPositions(t.Context(), &records, check.replicas)
+			check.observe(records, now)
+		}
+		require.Equal(t, confirmed, check.unconfirmed() == "", unreachable)
 	}
 }
