@@ -57,6 +57,7 @@ func (c *cluster) verifyBackups() {
 	c.addMilestone("end")
 	c.verifyArchiving()
 	primary, recoverBackup, current := c.primary(), c.site.recoverer(c), 0
+	var failures []error
 	for _, label := range c.site.labels(c) {
 		found := strings.Fields(c.sql(primary, "SELECT concat_ws(' ', system, major, system = "+systemID+") FROM milestones WHERE name = '"+label+"'"))
 		if len(found) == 0 {
@@ -69,23 +70,34 @@ func (c *cluster) verifyBackups() {
 			current++
 			query = "SELECT concat_ws(' ', (" + query + "), count(*), sum(id)) FROM ledger"
 		}
-		want, began := c.sql(primary, query), time.Now()
-		for {
-			// The last promotion may have left history files to archive. A lasting gap fails every attempt.
-			const grace = 20 * time.Second
-			isLast := time.Since(began) > grace
-			got, err := recoverBackup(label, major, query)
-			if err == nil && got == want {
-				break
-			}
-			if isLast {
-				c.check(errors.Join(fmt.Errorf("backup %s recovers to %q instead of %q", label, got, want), err))
-			}
+		began := time.Now()
+		err = awaitRecovery(c.sql(primary, query), func() (string, error) { return recoverBackup(label, major, query) })
+		if err != nil { // The other backups may fail for other reasons.
+			failures = append(failures, fmt.Errorf("backup %s of PostgreSQL %d: %w", label, major, err))
+			continue
 		}
 		c.t.Logf("seed %d: recovered backup %s of PostgreSQL %d in %.0f s", c.seed, label, major, time.Since(began).Seconds())
 	}
+	c.check(errors.Join(failures...))
 	if current == 0 {
 		c.check(errors.New("no backup of the current version is part of the primary's history"))
+	}
+}
+
+// awaitRecovery repeats a recovery until it has the expected result, because the last promotion may
+// have left history files to archive. A lasting gap fails every attempt.
+func awaitRecovery(want string, attempt func() (string, error)) error {
+	const grace = 20 * time.Second
+	began := time.Now()
+	for {
+		isLast := time.Since(began) > grace
+		got, err := attempt()
+		if err == nil && got == want {
+			return nil
+		}
+		if isLast {
+			return errors.Join(fmt.Errorf("it recovers to %q instead of %q", got, want), err)
+		}
 	}
 }
 
