@@ -146,7 +146,7 @@
 //	F21 store member killed          looks like a short dcs-down; Plan.Embedded
 //	F22 store leader dies in a write not modeled directly; Network.Loss and late session expiry
 //	F23 store unavailable            dcs-down, dcs-stall
-//	    store contents lost          dcs-wipe, dcs-restore
+//	    store contents lost          dcs-wipe, dcs-restore, dcs-repair
 //	F24 stale reads                  Network.Stale, watch-lag (reads are linearizable by contract)
 //	    non-atomic lists             Network.Torn
 //	F25 slow store                   dcs-slow
@@ -162,7 +162,7 @@
 //	    disk read-only               readonly-disk NODE all|data|state
 //	F34 slow disk                    slow-disk; for an fsync error, use kill-backend
 //	    large server                 large NODE startup|replay|checkpoint|shutdown|promotion|copy 3m
-//	F35 corrupt files                lose-history, damage
+//	F35 corrupt files                lose-history, damage, fail NODE read-wal
 //	    corrupt WAL tail, no reboot  damage-wal NODE BYTES server|agent
 //	    broken startup or login      symptom NODE sessions-fail|sessions-hang|no-start|no-open
 //	    after an online upgrade      upgraded (at 0s)
@@ -175,14 +175,14 @@
 //	F41 replay delayed               pause-replay, hold-replay, freeze NODE startup
 //	    limits differ                limit NODE N (in effect from the server's next start)
 //	F42 human error                  manual-stop, promote-by-hand, empty-setting, impostor,
-//	                                 receiver, delete-lock, garbage, spoil, namesake
+//	                                 receiver, delete-lock, garbage, spoil, namesake, stop-namesake
 //	F43 configuration mismatch       Plan.Own, Next, First, NoFailover, Relaxed
 //	                                 (mixed pghad versions are not modeled)
 //	F44 client behavior              cancel, disconnect, freeze-commit, long-lived sessions,
 //	                                 Plan.Careless (lowers synchronous_commit), Plan.Consumer,
 //	                                 savepoints (a restarted standby accepts no sessions)
 //	F45 uncoordinated operators      storm, switchover, schedule, maintenance-on, mode, strict,
-//	                                 failover, depose
+//	                                 failover, failover-above, failover-mode, depose, depart
 //	F46 rare code paths              extreme timing, long latency tails, slow processes
 //	F47 CPU starvation               starve (delays all of an agent's input and output)
 //	F48 stale PID files              not modeled; a killed process may take time to exit

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/internal/test/simworld"
 )
@@ -24,6 +25,15 @@ func (s *simulation) startDuplicate(h *host) (undo func()) {
 	spare.alias = h.name
 	spare.Start()
 	return s.stopDuplicate
+}
+
+// exitDuplicate makes the agent of the duplicate node exit in an orderly way. It is not restarted.
+func (s *simulation) exitDuplicate() (undo func()) {
+	spare := s.world.host(spareHost)
+	if spare == nil || spare.StopAgent(ha.ExitStop.Cause()) == nil {
+		return nil
+	}
+	return func() {}
 }
 
 // stopDuplicate stops the duplicate node and erases its data and state.

@@ -46,6 +46,34 @@ func requestFailover(ctx context.Context, s *simulation, d *console, args []stri
 	return d.failover(ctx, successor(args[0]), args[1] == "lossy", s.isOff)
 }
 
+// failoverAbove implements "failover-above NODE TIMELINE|unknown", a failover that may lose data.
+// The second argument is the highest timeline that the operator has found in the WAL archive.
+func (s *simulation) failoverAbove(i Incident, h *host) (undo func()) {
+	req := admin.FailoverRequest{Candidate: h.name, AllowLoss: true, SkipTimelines: i.Args[1] == "unknown"}
+	if !req.SkipTimelines {
+		timeline, err := strconv.ParseUint(i.Args[1], 10, 32)
+		if err != nil {
+			return nil
+		}
+		req.AboveTimeline = pg.Timeline(timeline)
+	}
+	s.oracle.knowsOfLostTerms = true
+	s.operate(func(ctx context.Context, d *console) error { return d.failoverWith(ctx, req, s.isOff) })
+	return func() {}
+}
+
+// setFailoverMode implements "failover-mode manual|automatic". Simulated agents do not apply this
+// setting, so it takes effect only through the configuration record.
+func setFailoverMode(ctx context.Context, _ *simulation, d *console, args []string) error {
+	return d.configure(ctx, "failover", args[0])
+}
+
+// recordDeparture implements "depart NODE". A departure ends the cluster for good, so a plan can
+// only check that it is refused.
+func recordDeparture(ctx context.Context, s *simulation, d *console, args []string) error {
+	return d.retry(ctx, func(ctx context.Context) error { return d.cmd.RecordDeparture(ctx, s.member(args[0])) })
+}
+
 func deposeLeader(ctx context.Context, _ *simulation, d *console, _ []string) error {
 	req := admin.FailoverRequest{By: d.agent.Name, Depose: true}
 	shown, err := d.cmd.PreviewFailover(ctx, req)

@@ -188,6 +188,10 @@ func init() { //nolint:gochecknoinits // avoids an initialization cycle
 		"depose":            {manual: true, begin: byOperator(deposeLeader)},
 		"cancel-switchover": {manual: true, begin: byOperator(cancelSwitchover)},
 		"failover":          {args: 2, words: true, manual: true, begin: byOperator(requestFailover)},
+		"failover-above":    {args: 2, manual: true, begin: (*simulation).failoverAbove},
+		"failover-mode":     {args: 1, words: true, manual: true, begin: byOperator(setFailoverMode)},
+		"depart":            {args: 1, manual: true, begin: byOperator(recordDeparture)},
+		"dcs-repair":        {args: 1, manual: true, begin: onHost((*simulation).repairStore)},
 		"garbage":           {args: 1, words: true, manual: true, begin: byOperator(writeGarbage)},
 		"storm":             {manual: true, begin: (*simulation).storm},
 		"maintenance-on":    {manual: true, begin: onCluster((*simulation).beginMaintenance)},
@@ -203,6 +207,7 @@ func init() { //nolint:gochecknoinits // avoids an initialization cycle
 		"clonefrom":         {args: 1, words: true, manual: true, begin: byOperator(setCloneSource)},
 		"slot":              {args: 1, words: true, manual: true, begin: byOperator(setSlot)},
 		"namesake":          {args: 1, manual: true, impact: unimpaired, begin: onHost((*simulation).startDuplicate)},
+		"stop-namesake":     {manual: true, begin: onCluster((*simulation).exitDuplicate)},
 		"restart":           {args: 1, manual: true, begin: (*simulation).order},
 		"reinit":            {args: 1, manual: true, begin: (*simulation).order},
 	}

@@ -113,7 +113,12 @@ var errNotOff = errors.New("a missing node is not powered off")
 // failover forces an election. The operator decides it only if all missing nodes are powered off,
 // and permits data loss only if lossy is true.
 func (d *console) failover(ctx context.Context, to string, lossy bool, off func(quorum.Member) bool) error {
-	req := admin.FailoverRequest{Candidate: to, By: d.agent.Name, AllowLoss: lossy}
+	return d.failoverWith(ctx, admin.FailoverRequest{Candidate: to, AllowLoss: lossy}, off)
+}
+
+// failoverWith is like failover, but accepts any request.
+func (d *console) failoverWith(ctx context.Context, req admin.FailoverRequest, off func(quorum.Member) bool) error {
+	req.By = d.agent.Name
 	return d.retry(ctx, func(ctx context.Context) error {
 		shown, err := d.cmd.PreviewFailover(ctx, req)
 		if err != nil {

@@ -102,6 +102,10 @@ type oracle struct {
 	faults        int                      // number of active faults
 	lastFault     time.Duration            // when a fault last started or ended
 	promotedAt    time.Duration            // when the last promotion finished
+
+	// knowsOfLostTerms is true once an operator has indicated that the records may lack terms. Even a
+	// leader under a stale store must then avoid the timelines of those terms.
+	knowsOfLostTerms bool
 }
 
 // staleResume identifies an agent process that resumed leadership although its server had stopped.
@@ -218,6 +222,9 @@ func (o *oracle) becamePrimary(node string) {
 	server := s.servers.cluster.Server(node)
 	t := server.Held.Timeline
 	if o.unelected(node) {
+		if other := o.promoted[t]; o.knowsOfLostTerms && !o.byHand[node] && other != "" && other != node {
+			s.violatef(ruleTimeline, "%s is primary of timeline %d, which %s used in a term that the store has lost", node, t, other)
+		}
 		s.world.Reach("server promoted manually")
 		return
 	}

@@ -18,3 +18,16 @@ func (c *controller) SelfCheck(ctx context.Context) error {
 	}
 	return nil
 }
+
+// RecoveryEnd implements pg.RecoveryChecker. During the incident "fail NODE read-wal", it fails as
+// it does when a WAL file is unreadable.
+func (c *controller) RecoveryEnd(ctx context.Context) (pg.Position, error) {
+	end, err := c.Controller.RecoveryEnd(ctx)
+	if err != nil {
+		return end, err
+	}
+	if err := c.host.failure("read-wal"); err != nil {
+		return pg.Position{}, err
+	}
+	return end, nil
+}
