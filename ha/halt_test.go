@@ -73,3 +73,33 @@ func TestHaltCheck(t *testing.T) {
 		})
 	}
 }
+
+// flushedPrimary is a running primary with a fixed flush position.
+type flushedPrimary struct {
+	PostgresController
+
+	flushed pg.LSN
+}
+
+func (p flushedPrimary) Status(context.Context) (pg.Status, error) {
+	return pg.Status{Process: pg.ProcessRunning, Health: pg.HealthAlive, Role: pg.RolePrimary, Timeline: 4, Flushed: p.flushed}, nil
+}
+
+// TestHaltCheckVerifiesEachStop verifies that each stop is compared with its own last position.
+func TestHaltCheckVerifiesEachStop(t *testing.T) {
+	t.Parallel()
+	memory, err := OpenMemory(&stateInMemory{})
+	require.NoError(t, err)
+	wal := &walOnDisk{end: pg.Position{Timeline: 4, LSN: 300}}
+	cfg := NodeConfig{Clock: clock.New(), Timing: Timing{}.Defaults()}
+	check := &haltCheck{env: &env{cfg: cfg, memory: memory, optional: capabilities{recoveryChecker: wal}}}
+	isIntactAfterStop := func(generation uint64, flushed pg.LSN) bool {
+		check.cfg.Postgres = flushedPrimary{flushed: flushed}
+		check.sample(t.Context())
+		intact, err := check.isIntact(t.Context(), pg.Status{Process: pg.ProcessStopped, Generation: generation})
+		require.NoError(t, err)
+		return intact
+	}
+	require.True(t, isIntactAfterStop(1, 300))
+	require.False(t, isIntactAfterStop(2, 400))
+}

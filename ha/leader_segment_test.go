@@ -20,6 +20,7 @@ func TestMayHaveStandbyAhead(t *testing.T) {
 		"only the former primary is missing": {func(*record.Cluster) {}, false},
 		"a member has no position":           {func(c *record.Cluster) { c.Failover.Value.Report.Ballots[0].Position.LSN = 0 }, true},
 		"a standby is not recorded yet":      {func(c *record.Cluster) { c.QuorumMembers = []quorum.Member{member("d")} }, true},
+		"another incarnation has voted":      {func(c *record.Cluster) { c.Quorum.Value.Members[1].Incarnation = "2" }, true},
 		"the votes are unknown":              {func(c *record.Cluster) { c.Failover.Value.Report = nil }, true},
 		"a switchover needs no votes":        {func(c *record.Cluster) { c.Failover.Value = record.FailoverState{Handover: &record.Handover{}} }, false},
 	} {

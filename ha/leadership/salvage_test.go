@@ -124,3 +124,12 @@ func TestWasProtected(t *testing.T) {
 	now.History.Value[1].SwitchAt = 200
 	require.False(t, wasProtected(now), "a later primary has not published its status")
 }
+
+func TestElectedWinnerIsNotForced(t *testing.T) {
+	t.Parallel()
+	var now record.Cluster
+	now.Failover.Value = record.FailoverState{Phase: record.PhaseWon, Winner: quorum.Member{Node: "b"}, Report: &record.Report{}}
+	require.False(t, isForced(now))
+	now.Failover.Value.Report.By = "operator"
+	require.True(t, isForced(now))
+}
