@@ -103,3 +103,36 @@ func TestHaltCheckVerifiesEachStop(t *testing.T) {
 	require.True(t, isIntactAfterStop(1, 300))
 	require.False(t, isIntactAfterStop(2, 400))
 }
+
+// TestDoubtAfterAHalt follows a primary from the agent's own immediate shutdown through a reboot to its
+// next term.
+func TestDoubtAfterAHalt(t *testing.T) {
+	t.Parallel()
+	end := pg.Position{Timeline: 4, LSN: 300}
+	for name, test := range map[string]struct {
+		standbyHad pg.LSN
+		doubtful   bool
+	}{
+		"the WAL is unchanged":   {},
+		"a standby had more WAL": {standbyHad: 400, doubtful: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			crashed := pg.Position{Timeline: 4, LSN: test.standbyHad}
+			memory, err := OpenMemory(&stateInMemory{LocalState{Incarnation: "1", Boot: "first", Halted: end, Crashed: crashed}})
+			require.NoError(t, err)
+			cfg := NodeConfig{Name: "a", Clock: clock.New(), Timing: Timing{}.Defaults(), Logger: slog.New(slog.DiscardHandler)}
+			e := &env{cfg: cfg, memory: memory, optional: capabilities{recoveryChecker: &walOnDisk{end: end}}}
+			o := &observer{env: e, halt: &haltCheck{env: e}}
+			v := observation{server: pg.Status{Process: pg.ProcessCrashed, Boot: "second"}, disk: pg.OnDisk{State: "in production"}}
+			v.records.Quorum.Value.Primary = e.self()
+			v.records.Quorum.Value.K = 1
+			require.NoError(t, o.rememberDoubts(t.Context(), v, true))
+			require.Equal(t, test.doubtful, memory.State().Doubt != "", memory.State().Doubt)
+
+			l := &leader{env: e, activeTerm: &activeTerm{Office: Office{Lease: newTestLease(t, 1).lease}}}
+			require.NoError(t, l.saveTerm())
+			require.Zero(t, memory.State().Halted, "a later crash could otherwise pass for that stop")
+		})
+	}
+}
