@@ -412,8 +412,9 @@ postgres:
   archive:
     command: pgbackrest --stanza=orders archive-push %p
 `
-	if _, ok := n.machine.(*directory); ok {
-		settings = fmt.Sprintf("\npostgres:\n  archive:\n    command: test ! -f %[1]s/%%f && cp %%p %[1]s/%%f || cmp -s %%p %[1]s/%%f\n", c.site.archive())
+	if d, ok := c.site.(*directories); ok {
+		const command = "mkdir -p %[1]s && test ! -f %[1]s/%%f && cp %%p %[1]s/%%f || cmp -s %%p %[1]s/%%f"
+		settings = fmt.Sprintf("\npostgres:\n  archive:\n    command: "+command+"\n", d.archiveOfServer())
 	}
 	text, err := os.ReadFile(n.path(configFile))
 	c.check(err)

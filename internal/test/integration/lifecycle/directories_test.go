@@ -26,6 +26,8 @@ type directories struct {
 	hosts   int
 	// versions has a link to each installed version. If it is empty, the hosts use the default binaries.
 	versions string
+	// archivePerVersion gives each major version its own archive, as pgBackRest does.
+	archivePerVersion bool
 }
 
 func newDirectories(t *testing.T) *directories {
@@ -44,6 +46,14 @@ func newDirectories(t *testing.T) *directories {
 }
 
 func (d *directories) archive() string { return filepath.Join(d.dir, "archive") }
+
+// archiveOfServer returns the archive's directory for a shell command that runs in a data directory.
+func (d *directories) archiveOfServer() string {
+	if d.archivePerVersion {
+		return d.archive() + "/$(cat PG_VERSION)"
+	}
+	return d.archive()
+}
 
 func (d *directories) binDir(major int) string {
 	if d.versions == "" {

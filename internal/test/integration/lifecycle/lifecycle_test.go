@@ -59,17 +59,33 @@ func TestFixedSequence(t *testing.T) {
 }
 
 // TestUpgradeSequence changes the primary before and after a major upgrade, which takes a backup. Both
-// versions share one archive.
+// versions share one archive, so the new version's timelines must not mislead an older backup.
 func TestUpgradeSequence(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)
 	d := newDirectories(t)
 	d.subnet = "127.77.2."
+	runUpgradeSequence(t, d, "back-up", "switch-over", "upgrade-online", "switch-over")
+}
+
+// TestUpgradeSequenceWithNewArchive covers an archive that lacks the old version's history files. In
+// a shared archive, they would hide a gap in the new version's timelines.
+func TestUpgradeSequenceWithNewArchive(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	d := newDirectories(t)
+	d.subnet = "127.77.3."
+	d.archivePerVersion = true
+	runUpgradeSequence(t, d, "switch-over", "upgrade-online", "switch-over")
+}
+
+func runUpgradeSequence(t *testing.T, d *directories, tasks ...string) {
+	t.Helper()
 	c := newCluster(t, d, 0)
 	c.major, c.oldest, c.newest = lastMajor-1, lastMajor-1, lastMajor-1
 	require.NoError(t, d.installPostgres(c.major))
 	c.create()
-	for _, kind := range []string{"back-up", "switch-over", "upgrade-online", "switch-over"} {
+	for _, kind := range tasks {
 		c.perform(kind)
 	}
 	c.verifyBackups()

@@ -172,7 +172,7 @@ func (d *directories) labels(c *cluster) (labels []string) {
 	return labels
 }
 
-// upgradeArchive does nothing, because all versions share one directory.
+// upgradeArchive does nothing, because the archive command accepts every version.
 func (d *directories) upgradeArchive(*cluster) {}
 
 func (d *directories) recoverer(c *cluster) func(string, int, string) (string, error) {
@@ -181,7 +181,7 @@ func (d *directories) recoverer(c *cluster) func(string, int, string) (string, e
 	return func(label string, major int, query string) (string, error) {
 		restore := `rm -rf "$2"; cp -a "$0" "$2"; touch "$2/recovery.signal"
 			echo "restore_command = 'cp $4/%f %p'" >>"$2/postgresql.auto.conf"; `
-		return d.run(c, restore+recoveryScript, filepath.Join(d.backups(), label), d.binDir(major), filepath.Join(dir, "data"), query, d.archive())
+		return d.run(c, restore+recoveryScript, filepath.Join(d.backups(), label), d.binDir(major), filepath.Join(dir, "data"), query, d.archiveOfServer())
 	}
 }
 
