@@ -171,7 +171,10 @@ func CheckInit(config Config) error {
 		// initdb checks that the directory is empty after it has validated its arguments and before
 		// it writes anything.
 		full := filepath.Join(dir, "full")
-		if err := errors.Join(c.cfg.account.MakeDir(full, 0o700), c.cfg.account.WriteFile(filepath.Join(full, "file"), nil)); err != nil {
+		if err := c.cfg.account.MakeDir(full, 0o700); err != nil {
+			return err
+		}
+		if err := c.cfg.account.WriteFile(filepath.Join(full, "file"), nil); err != nil {
 			return err
 		}
 		_, err := c.programs.Run(c.lifetime, "", "initdb", c.bootstrapper.initArgs(full)...)

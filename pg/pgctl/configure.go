@@ -59,6 +59,14 @@ func (c *configuration) reload(server *postmaster) error {
 	return c.cfg.effects.Run("reload", func() error { return server.Signal(syscall.SIGHUP) })
 }
 
+// rewrite writes the files for unchanged settings again, and reloads them. It does not wait.
+func (c *configuration) rewrite(server *postmaster, s conf.State) error {
+	if err := c.files.Write(s); err != nil {
+		return err
+	}
+	return c.reload(server)
+}
+
 // prepare writes a change to the settings without reloading.
 func (c *configuration) prepare(edit func(*conf.State)) (conf.State, error) {
 	s := c.settings.current()
@@ -110,7 +118,7 @@ func (c *configuration) awaitRevision(ctx context.Context, server *postmaster, w
 		default:
 		}
 		if len(c.files.Altered()) > 0 { // an ALTER SYSTEM since the write may be blocking new sessions
-			if err := errors.Join(c.files.Write(want), c.reload(server)); err != nil {
+			if err := c.rewrite(server, want); err != nil {
 				return fmt.Errorf("repeat configuration reload: %w", err)
 			}
 		}
@@ -352,7 +360,7 @@ func (c *configuration) rewriteInBackground(server *postmaster) {
 		if c.server.running() != server || c.data.checkComplete() != nil {
 			return
 		}
-		if err := errors.Join(c.files.Write(c.settings.current()), c.reload(server)); err != nil {
+		if err := c.rewrite(server, c.settings.current()); err != nil {
 			c.log.Warn("could not rewrite the configuration files", "error", err.Error())
 		}
 	})

@@ -356,7 +356,10 @@ func (p *promoter) finishPromotion(next pg.Timeline, kept pg.Position) (pg.Promo
 	}
 	promotion.GateOpen = p.settings.current().GateOpen
 	if server := p.server.running(); server != nil && promotion.GateOpen && p.archiving.Load().Command != "" {
-		if err := errors.Join(p.archiver.permitPrimary(p.server.serving), p.config.reload(server)); err != nil { // the reload wakes the archiver
+		if err := p.archiver.permitPrimary(p.server.serving); err != nil {
+			return pg.Promotion{}, err
+		}
+		if err := p.config.reload(server); err != nil { // the reload wakes the archiver
 			return pg.Promotion{}, err
 		}
 	}

@@ -65,7 +65,10 @@ func (c *configuration) tryStart(dir, like string, parameters map[string]string)
 		return nil
 	}
 	settings, err := trialSettings(like, parameters)
-	if err := errors.Join(err, makeScratchData(c.cfg.account, dir, like)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := makeScratchData(c.cfg.account, dir, like); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(c.lifetime, trialTimeout)
@@ -83,16 +86,29 @@ func (c *configuration) tryStart(dir, like string, parameters map[string]string)
 
 // makeScratchData creates the files that a postmaster needs until its recovery begins, without an fsync.
 func makeScratchData(account host.User, dir, like string) error {
-	control, errControl := host.ReadIfExists(datadir.ControlPath(like))
+	control, err := host.ReadIfExists(datadir.ControlPath(like))
+	if err != nil {
+		return err
+	}
 	version, err := host.ReadIfExists(filepath.Join(like, "PG_VERSION"))
+	if err != nil {
+		return err
+	}
 	for _, name := range []string{".", "global", "pg_notify", "pg_dynshmem"} {
-		err = errors.Join(err, account.MakeDir(filepath.Join(dir, name), 0o700))
+		if err := account.MakeDir(filepath.Join(dir, name), 0o700); err != nil {
+			return err
+		}
 	}
 	for name, content := range map[string]string{"PG_VERSION": version, "global/pg_control": control, conf.HBAFile: "local all all reject\n"} {
 		path := filepath.Join(dir, name)
-		err = errors.Join(err, os.WriteFile(path, []byte(content), 0o600), account.Own(path))
+		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+			return err
+		}
+		if err := account.Own(path); err != nil {
+			return err
+		}
 	}
-	return errors.Join(errControl, err)
+	return nil
 }
 
 // trialSettings returns the user's settings for a server in dataDir, by name in lower case. It

@@ -130,7 +130,10 @@ func (w *Witness) remove(name string) error {
 		return err
 	}
 	if path != trash {
-		if err := errors.Join(w.remove(witnessNew), w.cfg.account.Rename(path, trash)); err != nil {
+		if err := w.remove(witnessNew); err != nil {
+			return err
+		}
+		if err := w.cfg.account.Rename(path, trash); err != nil {
 			return err
 		}
 	}
@@ -176,7 +179,10 @@ func (w *Witness) Retain(_ context.Context, label string, move bool) (string, er
 	if move {
 		return dir, w.cfg.account.Rename(w.cfg.DataDir, dir)
 	}
-	if err := errors.Join(w.remove(witnessNew), walstore.Link(w.cfg.account, w.path(witnessNew), w.cfg.DataDir)); err != nil {
+	if err := w.remove(witnessNew); err != nil {
+		return "", err
+	}
+	if err := walstore.Link(w.cfg.account, w.path(witnessNew), w.cfg.DataDir); err != nil {
 		return "", err
 	}
 	return dir, w.cfg.account.Rename(w.path(witnessNew), dir)

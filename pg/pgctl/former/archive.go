@@ -131,10 +131,7 @@ func (k *Keeper) archiveData(ctx context.Context, n moveState, command, restoreC
 		return err
 	}
 	defer os.RemoveAll(view) //nolint:errcheck // only temporary files and links
-	if err := errors.Join(
-		k.user.Own(view), k.user.MakeDir(filepath.Join(view, "global"), 0o700),
-		k.user.CopyFile(datadir.ControlPath(view), n.controlFile()), os.Symlink(n.walDir(), filepath.Join(view, "pg_wal")),
-	); err != nil {
+	if err := k.fillView(view, n); err != nil {
 		return err
 	}
 	run := func(command, name, path string) error {
@@ -163,6 +160,20 @@ func (k *Keeper) archiveData(ctx context.Context, n moveState, command, restoreC
 		}
 	}
 	return nil
+}
+
+// fillView gives an empty directory the control file and the WAL of retained data.
+func (k *Keeper) fillView(view string, n moveState) error {
+	if err := k.user.Own(view); err != nil {
+		return err
+	}
+	if err := k.user.MakeDir(filepath.Join(view, "global"), 0o700); err != nil {
+		return err
+	}
+	if err := k.user.CopyFile(datadir.ControlPath(view), n.controlFile()); err != nil {
+		return err
+	}
+	return os.Symlink(n.walDir(), filepath.Join(view, "pg_wal"))
 }
 
 // serves applies walarchive.Serves to two files.

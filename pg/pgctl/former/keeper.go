@@ -159,8 +159,13 @@ func (k *Keeper) setAside(d Data, archiveUpTo pg.LSN) error {
 			return fmt.Errorf("could not retain the data directory: %w", err)
 		}
 	}
-	errLinks := k.relink(n, n.Dir, func(s swap.Site) string { return retainedPath(s, d.Number) })
-	if err := errors.Join(errLinks, k.disown(), k.user.MakeDir(n.Sites[len(n.Sites)-1].Dir, 0o700)); err != nil {
+	if err := k.relink(n, n.Dir, func(s swap.Site) string { return retainedPath(s, d.Number) }); err != nil {
+		return err
+	}
+	if err := k.disown(); err != nil {
+		return err
+	}
+	if err := k.user.MakeDir(n.Sites[len(n.Sites)-1].Dir, 0o700); err != nil {
 		return err
 	}
 	if err := k.detach(n.Data); err != nil {
@@ -216,7 +221,14 @@ func (k *Keeper) begin(d Data, archiveUpTo pg.LSN) (moveState, error) {
 		}
 		n.Unarchived = append(n.Unarchived, files...)
 	}
-	return n, errors.Join(k.swap.SaveOwnFiles(), k.swap.KeepOwnFiles(), k.moveState(d.Number).Write(n))
+	if err := k.swap.SaveOwnFiles(); err != nil {
+		return n, err
+	}
+	if err := k.swap.KeepOwnFiles(); err != nil {
+		return n, err
+	}
+	// The journal comes last, because a retry skips this function once it exists.
+	return n, k.moveState(d.Number).Write(n)
 }
 
 func (k *Keeper) plan(d Data) (moveState, error) {
@@ -300,7 +312,10 @@ func (k *Keeper) Configure() error {
 	if wal.Dir != "" {
 		err = k.swap.MoveWAL(k.cfg.DataDir, wal.Dir, wal.Target)
 	}
-	if err := errors.Join(err, k.swap.RestoreOwnFiles()); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := k.swap.RestoreOwnFiles(); err != nil {
 		return err
 	}
 	return k.swap.DropOwnFiles()
@@ -343,7 +358,10 @@ func (k *Keeper) CanShare(d Data) bool {
 	tablespaces, _ := filepath.Glob(filepath.Join(datadir.EscapeGlob(d.Dir), "pg_tblspc", "*")) // the pattern is valid
 	return !slices.ContainsFunc(append(tablespaces, d.Dir), func(dir string) bool {
 		probe := filepath.Join(dir, swap.InsidePrefix+"probe") // The directory may be a mount point.
-		err := errors.Join(os.WriteFile(probe+".source", []byte{0}, 0o600), host.ShareFile(probe, probe+".source", 0o600))
+		err := os.WriteFile(probe+".source", []byte{0}, 0o600)
+		if err == nil {
+			err = host.ShareFile(probe, probe+".source", 0o600)
+		}
 		return errors.Join(err, host.RemoveIfExists(probe), host.RemoveIfExists(probe+".source")) != nil
 	})
 }
@@ -399,8 +417,11 @@ func (k *Keeper) TakeBack(number uint64) error {
 // Undo is like TakeBack, but first deletes the replacement data, which must never have been used.
 func (k *Keeper) Undo(number uint64) error {
 	n, exists, err := k.moveState(number).Read()
-	if err != nil || !exists {
-		return errors.Join(err, k.swap.DropOwnFiles())
+	if err != nil {
+		return err
+	}
+	if !exists {
+		return k.swap.DropOwnFiles()
 	}
 	if n.Phase == leaving { // there is no replacement yet; any remaining files are old data
 		return k.moveBack(n)
@@ -433,8 +454,13 @@ func (k *Keeper) moveBack(n moveState) error {
 	if err := conf.Reattach(k.user, k.cfg.DataDir); err != nil {
 		return fmt.Errorf("could not restore the settings of the retained data: %w", err)
 	}
-	errLinks := k.relink(n, k.cfg.DataDir, func(s swap.Site) string { return s.Target })
-	if err := errors.Join(errLinks, k.disown(), k.swap.DropOwnFiles()); err != nil {
+	if err := k.relink(n, k.cfg.DataDir, func(s swap.Site) string { return s.Target }); err != nil {
+		return err
+	}
+	if err := k.disown(); err != nil {
+		return err
+	}
+	if err := k.swap.DropOwnFiles(); err != nil {
 		return err
 	}
 	return k.moveState(number).Remove()

@@ -132,3 +132,25 @@ func TestRetainedDataIsDetached(t *testing.T) {
 		shell("cmp original data/pghad.conf")
 	}
 }
+
+func TestOwnFilesSurviveAFailedAttempt(t *testing.T) {
+	t.Parallel()
+	keeper, _, shell := newKeeper(t)
+	shell("echo work_mem=7MB >data/postgresql.conf; mkdir -p state/own.postgresql.conf/obstacle")
+	require.Error(t, keeper.SetAside(former.Data{}))
+	shell("rm -r state/own.postgresql.conf")
+	require.NoError(t, keeper.SetAside(former.Data{}))
+	shell("mkdir data/pg_wal; echo 15 >data/PG_VERSION")
+	require.NoError(t, keeper.Configure())
+	require.Contains(t, shell("cat data/postgresql.conf"), "work_mem=7MB")
+}
+
+func TestUndoWithAnUnreadableJournalDeletesNothing(t *testing.T) {
+	t.Parallel()
+	keeper, dir, shell := newKeeper(t)
+	shell("echo work_mem=7MB >data/postgresql.conf")
+	require.NoError(t, keeper.SetAside(former.Data{}))
+	shell("echo garbage >state/former-0.json")
+	require.Error(t, keeper.Undo(0))
+	require.FileExists(t, dir+"/state/own.postgresql.conf")
+}

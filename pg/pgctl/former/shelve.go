@@ -50,7 +50,13 @@ func (k *Keeper) shelveLinked(s swap.Site, to string) error {
 		return err
 	}
 	temporary := filepath.Join(k.cfg.DataDir, "link.tmp")
-	if err := errors.Join(host.RemoveIfExists(temporary), os.Symlink(to, temporary), k.user.OwnLink(temporary)); err != nil {
+	if err := host.RemoveIfExists(temporary); err != nil {
+		return err
+	}
+	if err := os.Symlink(to, temporary); err != nil {
+		return err
+	}
+	if err := k.user.OwnLink(temporary); err != nil {
 		return err
 	}
 	return k.user.Rename(temporary, filepath.Join(k.cfg.DataDir, s.Link))

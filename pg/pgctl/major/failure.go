@@ -23,7 +23,10 @@ func (u *Upgrade) outputPath() string { return filepath.Join(u.cfg.NewDir, "pg_u
 
 // keepLogs copies the logs and reports to LogDir, because the originals are about to be deleted.
 func (u *Upgrade) keepLogs(output string) error {
-	if err := errors.Join(u.user.RemoveAll(u.cfg.LogDir), u.user.MakeDir(u.cfg.LogDir, 0o700)); err != nil {
+	if err := u.user.RemoveAll(u.cfg.LogDir); err != nil {
+		return err
+	}
+	if err := u.user.MakeDir(u.cfg.LogDir, 0o700); err != nil {
 		return err
 	}
 	for _, root := range []string{u.scratch, u.outputPath()} {

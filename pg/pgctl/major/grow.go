@@ -73,7 +73,10 @@ func Grow(ctx context.Context, conninfo, oldDir, dir string, link bool) error {
 		put = func(to, from string, _ fs.FileMode) error { return os.Link(from, to) }
 	}
 	for _, name := range s.Dirs {
-		if err := errors.Join(os.MkdirAll(filepath.Join(dir, name), dirMode), os.Chmod(filepath.Join(dir, name), dirMode)); err != nil {
+		if err := os.MkdirAll(filepath.Join(dir, name), dirMode); err != nil {
+			return err
+		}
+		if err := os.Chmod(filepath.Join(dir, name), dirMode); err != nil {
 			return err
 		}
 	}

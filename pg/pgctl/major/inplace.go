@@ -15,12 +15,25 @@ import (
 // Before PostgreSQL 19, it looks for both versions of such a tablespace in its working directory.
 func (u *Upgrade) linkInPlaceTablespaces() error {
 	spaces, err := os.ReadDir(filepath.Join(u.cfg.DataDir, "pg_tblspc"))
+	if err != nil {
+		return err
+	}
 	for _, space := range spaces {
-		if name := filepath.Join("pg_tblspc", space.Name()); space.IsDir() {
-			err = errors.Join(err, u.user.MakeDir(u.scratchPath(name), 0o700), u.linkVersion(u.cfg.DataDir, name), u.linkVersion(u.cfg.NewDir, name))
+		if !space.IsDir() {
+			continue
+		}
+		name := filepath.Join("pg_tblspc", space.Name())
+		if err := u.user.MakeDir(u.scratchPath(name), 0o700); err != nil {
+			return err
+		}
+		if err := u.linkVersion(u.cfg.DataDir, name); err != nil {
+			return err
+		}
+		if err := u.linkVersion(u.cfg.NewDir, name); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 func (u *Upgrade) linkVersion(dataDir, tablespace string) error {
@@ -31,5 +44,8 @@ func (u *Upgrade) linkVersion(dataDir, tablespace string) error {
 		return err // pg_upgrade reports a truncated file
 	}
 	name := filepath.Join(tablespace, fmt.Sprintf("PG_%d_%d", version, binary.NativeEndian.Uint32(control[catalogVersionAt:])))
-	return errors.Join(host.RemoveIfExists(u.scratchPath(name)), os.Symlink(filepath.Join(dataDir, name), u.scratchPath(name)))
+	if err := host.RemoveIfExists(u.scratchPath(name)); err != nil {
+		return err
+	}
+	return os.Symlink(filepath.Join(dataDir, name), u.scratchPath(name))
 }

@@ -3,7 +3,6 @@ package major
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -27,12 +26,13 @@ func CheckNode(ctx context.Context, cfg Config, version int, parameters map[stri
 		return err
 	}
 	return u.withRehearsal(ctx, func(r *rehearsal) error {
-		files := &schemaCopy{Upgrade: u, dir: r.cfg.DataDir, onlyUserFiles: true}
-		err := errors.Join(r.initialize(ctx, version, "--no-sync"), files.plan(""))
-		for _, entry := range files.entries {
-			err = cmp.Or(err, files.create(entry))
+		if err := r.initialize(ctx, version, "--no-sync"); err != nil {
+			return err
 		}
-		if err := cmp.Or(err, r.copyConfig(u), r.configureResult(version, parameters)); err != nil {
+		if err := r.copyUserFiles(u); err != nil {
+			return err
+		}
+		if err := r.configureResult(version, parameters); err != nil {
 			return err
 		}
 		inspect(r.cfg.NewDir)
@@ -43,6 +43,21 @@ func CheckNode(ctx context.Context, cfg Config, version int, parameters map[stri
 		r.cfg.Superuser = u.of.User
 		return r.load(ctx, version, libraries)
 	})
+}
+
+// copyUserFiles copies the configuration of the original server, and the other files that a user has
+// put in its data directory.
+func (r *rehearsal) copyUserFiles(original *Upgrade) error {
+	files := &schemaCopy{Upgrade: original, dir: r.cfg.DataDir, onlyUserFiles: true}
+	if err := files.plan(""); err != nil {
+		return err
+	}
+	for _, entry := range files.entries {
+		if err := files.create(entry); err != nil {
+			return err
+		}
+	}
+	return r.copyConfig(original)
 }
 
 // librariesQuery lists the libraries of a database's functions and logical slots, and those that sessions

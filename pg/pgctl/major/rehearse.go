@@ -137,7 +137,13 @@ func (u *Upgrade) rehearsalIn(dir string) (*rehearsal, error) {
 	r.cfg.DataDir, r.cfg.NewDir, r.cfg.SocketDir = filepath.Join(dir, rehearsalOld), filepath.Join(dir, rehearsalNew), r.scratch
 	r.cfg.Copy = false // Copying would write out the sparse files.
 	r.cfg.Progress = nil
-	return r, errors.Join(u.user.MakeDir(r.cfg.DataDir, 0o700), u.user.MakeDir(r.scratch, 0o700), r.writeAccessRules())
+	if err := u.user.MakeDir(r.cfg.DataDir, 0o700); err != nil {
+		return r, err
+	}
+	if err := u.user.MakeDir(r.scratch, 0o700); err != nil {
+		return r, err
+	}
+	return r, r.writeAccessRules()
 }
 
 // isolate keeps the server of a copy apart from clients, the WAL archive and the resources of the
@@ -201,7 +207,13 @@ func (r *rehearsal) copyConfig(original *Upgrade) error {
 // pg_upgrade migrates them.
 func (r *rehearsal) recoverCopy(ctx context.Context, original *Upgrade) (err error) {
 	dir := r.cfg.DataDir
-	if err := errors.Join(r.copyConfig(original), conf.Detach(r.user, dir), r.isolate(dir, r.version)); err != nil {
+	if err := r.copyConfig(original); err != nil {
+		return err
+	}
+	if err := conf.Detach(r.user, dir); err != nil {
+		return err
+	}
+	if err := r.isolate(dir, r.version); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, stopTools(ctx, r.cfg.NewDir)) }()
@@ -227,7 +239,13 @@ func (r *rehearsal) recoverCopy(ctx context.Context, original *Upgrade) (err err
 func (r *rehearsal) configureResult(version int, parameters map[string]string) error {
 	files := r.files(r.cfg.NewDir, version)
 	files.Parameters = parameters
-	return errors.Join(r.ownFiles(r.cfg.NewDir).RestoreOwnFiles(), files.Write(conf.State{}), r.isolate(r.cfg.NewDir, version))
+	if err := r.ownFiles(r.cfg.NewDir).RestoreOwnFiles(); err != nil {
+		return err
+	}
+	if err := files.Write(conf.State{}); err != nil {
+		return err
+	}
+	return r.isolate(r.cfg.NewDir, version)
 }
 
 // start starts a server and waits until it accepts connections. The caller must call stopTools.

@@ -55,7 +55,10 @@ func (u *Upgrade) copySchema(ctx context.Context, dir string) (omitted int64, _ 
 		return 0, err
 	}
 	for _, entry := range c.entries {
-		if err := errors.Join(context.Cause(ctx), c.create(entry)); err != nil {
+		if err := context.Cause(ctx); err != nil {
+			return 0, err
+		}
+		if err := c.create(entry); err != nil {
 			return 0, err
 		}
 	}
@@ -63,7 +66,10 @@ func (u *Upgrade) copySchema(ctx context.Context, dir string) (omitted int64, _ 
 	if err != nil {
 		return 0, fmt.Errorf("could not finish the backup: %w", err)
 	}
-	return c.omitted, errors.Join(c.copyWAL(began[1], began[0], ended[0]), u.user.WriteFile(filepath.Join(dir, "backup_label"), []byte(ended[1])))
+	if err := c.copyWAL(began[1], began[0], ended[0]); err != nil {
+		return 0, err
+	}
+	return c.omitted, u.user.WriteFile(filepath.Join(dir, "backup_label"), []byte(ended[1]))
 }
 
 // schemaCopy holds the state of one call of copySchema.
@@ -196,13 +202,22 @@ func (c *schemaCopy) create(entry copyEntry) error {
 	switch {
 	case filepath.Dir(entry.name) == "pg_tblspc":
 		location := c.dir + "-tablespace-" + filepath.Base(entry.name)
-		return errors.Join(c.user.MakeDir(location, 0o700), os.Symlink(location, to))
+		if err := c.user.MakeDir(location, 0o700); err != nil {
+			return err
+		}
+		return os.Symlink(location, to)
 	case entry.mode == fs.ModeDir:
 		return c.user.MakeDir(to, 0o700)
 	case entry.mode == fs.ModeSymlink:
 		return os.Symlink(from, to)
 	case entry.sparse:
-		return errors.Join(os.WriteFile(to, nil, 0o600), os.Truncate(to, entry.size), c.user.Own(to))
+		if err := os.WriteFile(to, nil, 0o600); err != nil {
+			return err
+		}
+		if err := os.Truncate(to, entry.size); err != nil {
+			return err
+		}
+		return c.user.Own(to)
 	}
 	if err := c.copyFile(entry.name); !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -234,7 +234,10 @@ func (u *Upgrade) initialize(ctx context.Context, version int, options ...string
 	if err := stopTools(ctx, u.cfg.NewDir); err != nil {
 		return err
 	}
-	if err := errors.Join(u.user.RemoveAll(u.cfg.NewDir), u.user.MakeDir(u.cfg.NewDir, 0o700)); err != nil {
+	if err := u.user.RemoveAll(u.cfg.NewDir); err != nil {
+		return err
+	}
+	if err := u.user.MakeDir(u.cfg.NewDir, 0o700); err != nil {
 		return err
 	}
 	_, err = u.execute(ctx, process.Tool{Argv: append([]string{filepath.Join(u.cfg.NewBin, "initdb")}, args...)})

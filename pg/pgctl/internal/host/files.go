@@ -272,8 +272,13 @@ func CopyPrefix(to, from string, mode fs.FileMode, length int64) error {
 	if err != nil {
 		return err
 	}
-	_, err = io.CopyN(created, source, length)
-	return errors.Join(err, created.Truncate(info.Size()), created.Sync(), created.Close())
+	if _, err := io.CopyN(created, source, length); err != nil {
+		return errors.Join(err, created.Close())
+	}
+	if err := created.Truncate(info.Size()); err != nil {
+		return errors.Join(err, created.Close())
+	}
+	return errors.Join(created.Sync(), created.Close())
 }
 
 // MoveContent moves the entries of a directory, one at a time, to another directory on the same
@@ -294,7 +299,11 @@ func (u User) MoveContent(from, to string, keep func(name string) bool) error {
 			}
 		}
 	}
-	return errors.Join(SyncDir(to), SyncDir(from))
+	if err := SyncDir(to); err != nil {
+		return err
+	}
+	// The removal of the entries must not become durable before their new names.
+	return SyncDir(from)
 }
 
 // RemoveContent removes the entries of a directory, except those for which keep returns true.

@@ -88,9 +88,7 @@ func (r *Replacement) moveTree(from, to string) error {
 				err = r.moveTree(source, target)
 			}
 		default:
-			if err = os.Rename(source, target); errors.Is(err, syscall.EXDEV) {
-				err = errors.Join(host.RemoveIfExists(target), host.CopyPrefix(target, source, info.Mode().Perm(), -1), r.User.Own(target))
-			}
+			err = r.moveFile(source, target, info)
 		}
 		if err != nil {
 			return err
@@ -102,14 +100,47 @@ func (r *Replacement) moveTree(from, to string) error {
 	return r.User.RemoveAll(from)
 }
 
+// moveFile renames a file. Between file systems, it copies the file and leaves the original.
+func (r *Replacement) moveFile(from, to string, info fs.FileInfo) error {
+	if err := os.Rename(from, to); !errors.Is(err, syscall.EXDEV) {
+		return err
+	}
+	if err := host.RemoveIfExists(to); err != nil {
+		return err
+	}
+	return r.copyFile(to, from, info)
+}
+
+// copyFile creates a copy that has the permissions and the modification time in info.
+func (r *Replacement) copyFile(to, from string, info fs.FileInfo) error {
+	if err := host.CopyPrefix(to, from, info.Mode().Perm(), -1); err != nil {
+		return err
+	}
+	if err := r.User.Own(to); err != nil {
+		return err
+	}
+	return os.Chtimes(to, info.ModTime(), info.ModTime())
+}
+
 // LinkNewDirs creates the directories of a copy, with the links that lead to them.
 func (r *Replacement) LinkNewDirs(sites []Site) error {
 	dir := sites[0].NewDir()
-	err := errors.Join(r.User.MakeDir(dir, 0o700), r.User.MakeDir(filepath.Join(dir, "pg_tblspc"), 0o700))
+	if err := r.User.MakeDir(dir, 0o700); err != nil {
+		return err
+	}
+	if err := r.User.MakeDir(filepath.Join(dir, "pg_tblspc"), 0o700); err != nil {
+		return err
+	}
 	for _, s := range sites[1:] {
-		if s.From != "" || s.Link == "pg_wal" {
-			err = errors.Join(err, r.User.MakeDir(s.NewDir(), 0o700), r.ReplaceLink(filepath.Join(dir, s.Link), s.NewDir()))
+		if s.From == "" && s.Link != "pg_wal" {
+			continue
+		}
+		if err := r.User.MakeDir(s.NewDir(), 0o700); err != nil {
+			return err
+		}
+		if err := r.ReplaceLink(filepath.Join(dir, s.Link), s.NewDir()); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }

@@ -32,7 +32,10 @@ func (r *Replacement) SaveLogs() {
 		if err := os.RemoveAll(saved); err != nil || !isDir(dir) {
 			return err
 		}
-		return errors.Join(r.User.MakeDir(filepath.Dir(saved), 0o700), r.linkFiles(saved, dir))
+		if err := r.User.MakeDir(filepath.Dir(saved), 0o700); err != nil {
+			return err
+		}
+		return r.linkFiles(saved, dir)
 	})
 }
 
@@ -96,7 +99,7 @@ func (r *Replacement) linkFiles(toDir, fromDir string) error {
 		if copied += uint64(file.Size()); copied > free/logShare { //nolint:gosec // a size is not negative
 			return errors.Join(err, &fs.PathError{Op: "copy to", Path: to, Err: pg.ErrDiskFull})
 		}
-		err = errors.Join(err, host.CopyPrefix(to, from, file.Mode().Perm(), -1), r.User.Own(to), os.Chtimes(to, file.ModTime(), file.ModTime()))
+		err = errors.Join(err, r.copyFile(to, from, file))
 	}
 	return errors.Join(err, host.SyncDir(toDir))
 }

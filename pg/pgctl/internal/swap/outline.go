@@ -186,11 +186,14 @@ func applyPatch(path, patch string, size int64, ranges [][2]int64) error {
 	}
 	buffer := make([]byte, 256<<10)
 	for _, r := range ranges {
-		if _, err = io.CopyBuffer(io.NewOffsetWriter(to, r[0]), io.NewSectionReader(from, r[0], r[1]-r[0]), buffer); err != nil {
-			break
+		if _, err := io.CopyBuffer(io.NewOffsetWriter(to, r[0]), io.NewSectionReader(from, r[0], r[1]-r[0]), buffer); err != nil {
+			return errors.Join(err, to.Close())
 		}
 	}
-	return errors.Join(err, to.Truncate(size), to.Sync(), to.Close())
+	if err := to.Truncate(size); err != nil {
+		return errors.Join(err, to.Close())
+	}
+	return errors.Join(to.Sync(), to.Close())
 }
 
 // duplicateTree copies a directory with the given function, and preserves owners and permissions.

@@ -186,7 +186,16 @@ func (r *Replacement) relink(sites []Site) error {
 // ReplaceLink durably points a symlink at a target.
 func (r *Replacement) ReplaceLink(path, target string) error {
 	return r.User.Effects.Run("link "+filepath.Base(path), func() error {
-		return errors.Join(host.RemoveIfExists(path), os.Symlink(target, path), r.User.OwnLink(path), host.SyncDir(filepath.Dir(path)))
+		if err := host.RemoveIfExists(path); err != nil {
+			return err
+		}
+		if err := os.Symlink(target, path); err != nil {
+			return err
+		}
+		if err := r.User.OwnLink(path); err != nil {
+			return err
+		}
+		return host.SyncDir(filepath.Dir(path))
 	})
 }
 

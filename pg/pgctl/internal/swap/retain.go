@@ -261,7 +261,10 @@ func (r *Replacement) beginRetention(ctx context.Context, label string, move boo
 		return journal, err
 	}
 	if move {
-		if err := errors.Join(r.saveForClone(), r.linksFile().Write(links)); err != nil {
+		if err := r.saveForClone(); err != nil {
+			return journal, err
+		}
+		if err := r.linksFile().Write(links); err != nil {
 			return journal, err
 		}
 	}
@@ -306,7 +309,10 @@ func (r *Replacement) makeDestination(dir string) error {
 	if err := r.User.MakeDir(dir, 0o700); err != nil {
 		return err
 	}
-	return errors.Join(r.User.Own(dir), host.SyncDir(parent))
+	if err := r.User.Own(dir); err != nil {
+		return err
+	}
+	return host.SyncDir(parent)
 }
 
 func syncDirs(root string) error {
