@@ -192,7 +192,13 @@ func (c *conversion) configure(ctx context.Context, plan *convert.Plan) error {
 			return err
 		}
 	}
-	if err := errors.Join(j.Save(convert.Configuring), place.MakeDirs(j.StateDir, j.DataDir+".etcd"), j.Hold()); err != nil {
+	if err := j.Save(convert.Configuring); err != nil {
+		return setupError(err)
+	}
+	if err := place.MakeDirs(j.StateDir, j.DataDir+".etcd"); err != nil {
+		return setupError(err)
+	}
+	if err := j.Hold(); err != nil {
 		return setupError(err)
 	}
 	if _, _, err := setup.New(plan.Cluster, options); err != nil {

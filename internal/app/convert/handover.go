@@ -73,7 +73,13 @@ func (j *Journal) prepareStop(ctx context.Context) error {
 		return fmt.Errorf("could not run a checkpoint: %w", err)
 	}
 	originals := filepath.Join(j.StateDir, originalsDir)
-	return errors.Join(os.MkdirAll(originals, 0o700), durable.SyncDir(j.StateDir), copyFiles(originals, j.DataDir, rewrittenFiles))
+	if err := os.MkdirAll(originals, 0o700); err != nil {
+		return err
+	}
+	if err := durable.SyncDir(j.StateDir); err != nil {
+		return err
+	}
+	return copyFiles(originals, j.DataDir, rewrittenFiles)
 }
 
 // hostSetting matches the settings that each node has in its own file. After ALTER SYSTEM, they would
@@ -115,13 +121,24 @@ func (j *Journal) startUnderAgent(ctx context.Context) (Phase, error) {
 		return "", errors.Join(failure, err)
 	}
 	// A held agent adds no replica, so the second check is final. The store may need the agent's member.
-	if err := errors.Join(j.Hold(), j.place.Systemctl(ctx, "stop", agentUnit), j.place.Systemctl(ctx, "start", "--no-block", agentUnit)); err != nil {
+	if err := j.restartAgentOnHold(ctx); err != nil {
 		return "", err
 	}
 	if err := retry(ctx, func() error { return j.checkAlone(ctx) }); err != nil {
 		return "", errors.Join(failure, err)
 	}
 	return j.orFail(failure, "", reverting), setup.StopServer(ctx, j.DataDir, syscall.SIGINT)
+}
+
+// restartAgentOnHold restarts the agent, which then leaves the server alone.
+func (j *Journal) restartAgentOnHold(ctx context.Context) error {
+	if err := j.Hold(); err != nil {
+		return err
+	}
+	errStop := j.place.Systemctl(ctx, "stop", agentUnit)
+	// A stop that has failed may still have taken effect.
+	errStart := j.place.Systemctl(ctx, "start", "--no-block", agentUnit)
+	return errors.Join(errStop, errStart)
 }
 
 var synchronous = regexp.MustCompile(`(?m)^synchronous_standby_names = '[^']`)
@@ -185,7 +202,10 @@ func (j *Journal) revert(ctx context.Context) error {
 	if pid, err := pgctl.Running(j.DataDir); err != nil {
 		return err
 	} else if pid == 0 {
-		if err := errors.Join(copyFiles(j.DataDir, filepath.Join(j.StateDir, originalsDir), rewrittenFiles), j.dropSlots()); err != nil {
+		if err := copyFiles(j.DataDir, filepath.Join(j.StateDir, originalsDir), rewrittenFiles); err != nil {
+			return err
+		}
+		if err := j.dropSlots(); err != nil {
 			return err
 		}
 	}
@@ -207,10 +227,15 @@ func (j *Journal) startService(ctx context.Context) error {
 
 // dropSlots removes pghad's slots from a stopped server. As in PostgreSQL, a rename drops a slot, and the
 // next start deletes the directory.
-func (j *Journal) dropSlots() (err error) {
+func (j *Journal) dropSlots() error {
 	for _, slot := range j.Slots {
 		dir := filepath.Join(j.DataDir, "pg_replslot", slot)
-		err = errors.Join(err, os.RemoveAll(dir+".tmp"), setup.Rename(dir, dir+".tmp"))
+		if err := os.RemoveAll(dir + ".tmp"); err != nil {
+			return err
+		}
+		if err := setup.Rename(dir, dir+".tmp"); err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }

@@ -124,14 +124,8 @@ func (j *Journal) settled() bool {
 
 var errUnfinished = errors.New("the handover continues in the background; see journalctl -u " + unit + ", and repeat this command")
 
-// Detach starts the unit that calls Run, and waits for its result, which replaces j.
-func (j *Journal) Detach(ctx context.Context) error {
-	const retryTimeout = 30 * time.Second
-	program, err := os.Executable()
-	if err != nil {
-		return fmt.Errorf("could not locate the pghad binary: %w", err)
-	}
-	if err := errors.Join(j.place.WriteSystemFile(filepath.Join(setup.UnitDir, unit), fmt.Sprintf(`[Unit]
+// unitTemplate is the unit that calls Run. Its argument is the path of pghad.
+const unitTemplate = `[Unit]
 Description=Handover of PostgreSQL to or from pghad
 StartLimitIntervalSec=0
 
@@ -142,7 +136,22 @@ RestartSec=1
 
 [Install]
 WantedBy=multi-user.target
-`, program)), j.place.Systemctl(ctx, "daemon-reload"), j.place.Systemctl(ctx, "start", unit)); err != nil {
+`
+
+// Detach starts the unit that calls Run, and waits for its result, which replaces j.
+func (j *Journal) Detach(ctx context.Context) error {
+	const retryTimeout = 30 * time.Second
+	program, err := os.Executable()
+	if err != nil {
+		return fmt.Errorf("could not locate the pghad binary: %w", err)
+	}
+	if err := j.place.WriteSystemFile(filepath.Join(setup.UnitDir, unit), fmt.Sprintf(unitTemplate, program)); err != nil {
+		return err
+	}
+	if err := j.place.Systemctl(ctx, "daemon-reload"); err != nil {
+		return err
+	}
+	if err := j.place.Systemctl(ctx, "start", unit); err != nil {
 		return err
 	}
 	for began := time.Now(); ; {

@@ -139,16 +139,31 @@ func (j *Journal) stageFiles(ctx context.Context, cfg *config.Config, store dcs.
 		j.Service.Files[filepath.Join(setup.UnitDir, j.Service.Unit+".d", "environment.conf")] = "[Service]\nEnvironmentFile=" + j.environmentPath() + "\n"
 	}
 	dir := filepath.Join(j.StateDir, standaloneDir)
-	err = errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o700), durable.SyncDir(j.StateDir))
-	for name, text := range files {
-		err = errors.Join(err, durable.WriteFile(filepath.Join(dir, name), []byte(text)))
+	if err := writeDirectory(dir, files); err != nil {
+		return err
 	}
 	var libraries strings.Builder
-	err = cmp.Or(err, j.place.Run(ctx, true, &libraries, bin+"/postgres", "-C", "shared_preload_libraries", "--config-file="+filepath.Join(dir, mainFile)))
+	err = j.place.Run(ctx, true, &libraries, bin+"/postgres", "-C", "shared_preload_libraries", "--config-file="+filepath.Join(dir, mainFile))
 	if err == nil && strings.Contains(libraries.String(), "pghad_hold") {
 		return errors.New("shared_preload_libraries names pghad_hold, so the server would not start without pghad's files; remove it from that setting")
 	}
 	return err
+}
+
+// writeDirectory replaces a directory with one that has the given files.
+func writeDirectory(dir string, files map[string]string) error {
+	if err := os.RemoveAll(dir); err != nil {
+		return err
+	}
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return err
+	}
+	for name, text := range files {
+		if err := durable.WriteFile(filepath.Join(dir, name), []byte(text)); err != nil {
+			return err
+		}
+	}
+	return durable.SyncDir(filepath.Dir(dir))
 }
 
 const environmentFile = "environment"
@@ -209,7 +224,10 @@ func (j *Journal) startStandalone(ctx context.Context) error {
 		if err := setup.StopServer(ctx, j.DataDir, syscall.SIGINT); err != nil {
 			return err
 		}
-		if err := errors.Join(j.installFiles(), j.dropSlots()); err != nil {
+		if err := j.installFiles(); err != nil {
+			return err
+		}
+		if err := j.dropSlots(); err != nil {
 			return err
 		}
 		// An agent that is started by mistake would stop the server.
@@ -220,25 +238,34 @@ func (j *Journal) startStandalone(ctx context.Context) error {
 	return j.startService(ctx)
 }
 
-func (j *Journal) installFiles() (err error) {
-	retire := func(path string) {
-		if _, missing := os.Lstat(path + LeftSuffix); missing != nil { // Otherwise, path is from an earlier attempt.
-			err = errors.Join(err, setup.Rename(path, path+LeftSuffix))
-		}
+// retire keeps a file under another name, unless an earlier attempt has done so.
+func retire(path string) error {
+	if _, err := os.Lstat(path + LeftSuffix); err == nil {
+		return nil
 	}
+	return setup.Rename(path, path+LeftSuffix)
+}
+
+func (j *Journal) installFiles() error {
 	// After an upgrade, Debian's tools still associate the data with the old version, and would delete it
 	// together with that package.
 	own, samePort := setup.DebianServices(j.DataDir, j.Port)
 	for _, s := range own {
-		retire(filepath.Join(s.DebianDir, mainFile))
+		if err := retire(filepath.Join(s.DebianDir, mainFile)); err != nil {
+			return err
+		}
 	}
 	for _, s := range samePort {
 		if s.Mode == "auto" {
-			err = errors.Join(err, j.place.SetStartMode(s, "manual"))
+			if err := j.place.SetStartMode(s, "manual"); err != nil {
+				return err
+			}
 		}
 	}
 	for _, name := range []string{mainFile, hbaFile, identFile, managedFile} {
-		retire(filepath.Join(j.DataDir, name))
+		if err := retire(filepath.Join(j.DataDir, name)); err != nil {
+			return err
+		}
 	}
 	for _, name := range []string{mainFile, hbaFile, identFile, environmentFile} {
 		text, unreadable := os.ReadFile(filepath.Join(j.StateDir, standaloneDir, name)) //nolint:gosec // see stageFiles
@@ -253,8 +280,12 @@ func (j *Journal) installFiles() (err error) {
 		case name == mainFile: // Debian's psql reads the port from this file.
 			mode = 0o644
 		}
-		retire(path)
-		err = errors.Join(err, j.place.WriteServerFile(path, string(text), mode))
+		if err := retire(path); err != nil {
+			return err
+		}
+		if err := j.place.WriteServerFile(path, string(text), mode); err != nil {
+			return err
+		}
 	}
-	return errors.Join(err, durable.Remove(filepath.Join(j.DataDir, "standby.signal")))
+	return durable.Remove(filepath.Join(j.DataDir, "standby.signal"))
 }

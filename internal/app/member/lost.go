@@ -244,7 +244,10 @@ func (r Report) RenameOldData(cfg *config.Config) error {
 	if !r.HasOldData(cfg) {
 		return nil
 	}
-	return errors.Join(renameData(cfg.DCS.Embedded.DataDir, "removed"), durable.SyncDir(cfg.DCS.Embedded.DataDir))
+	if err := renameData(cfg.DCS.Embedded.DataDir, "removed"); err != nil {
+		return err
+	}
+	return durable.SyncDir(cfg.DCS.Embedded.DataDir)
 }
 
 // NodeState returns the node's saved state, or the zero value if it has none that can be read.

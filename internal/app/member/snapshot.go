@@ -141,7 +141,10 @@ func Restore(ctx context.Context, cfg *config.Config, path string) error {
 	if err != nil {
 		return errors.Join(fmt.Errorf("could not restore the embedded etcd from %s: %w", path, err), os.RemoveAll(making))
 	}
-	if err := errors.Join(os.Rename(making, ready), durable.SyncDir(dir)); err != nil {
+	if err := os.Rename(making, ready); err != nil {
+		return fmt.Errorf("could not restore the embedded etcd: %w", err)
+	}
+	if err := durable.SyncDir(dir); err != nil {
 		return fmt.Errorf("could not restore the embedded etcd: %w", err)
 	}
 	for wantsRestore(cfg) {
@@ -170,13 +173,18 @@ func installRestored(cfg *config.Config) error {
 		if err := renameData(dir, "replaced"); err != nil {
 			return err
 		}
-		if err := errors.Join(os.Rename(from, filepath.Join(dir, "member")), durable.SyncDir(dir)); err != nil {
+		if err := os.Rename(from, filepath.Join(dir, "member")); err != nil {
+			return fmt.Errorf("could not install the restored etcd data: %w", err)
+		}
+		if err := durable.SyncDir(dir); err != nil {
 			return fmt.Errorf("could not install the restored etcd data: %w", err)
 		}
 	}
-	err := errors.Join(os.RemoveAll(filepath.Join(dir, restoredDir)), os.RemoveAll(filepath.Join(dir, repairMark)), os.RemoveAll(filepath.Join(dir, "identity")))
-	if err != nil {
-		return fmt.Errorf("could not install the restored etcd data: %w", err)
+	// restoredDir comes last, because a retry skips this function once it is gone.
+	for _, name := range []string{repairMark, "identity", restoredDir} {
+		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
+			return fmt.Errorf("could not install the restored etcd data: %w", err)
+		}
 	}
 	return nil
 }

@@ -78,7 +78,10 @@ func (s *staging) discard() error {
 	if _, missing := os.Stat(s.server.StateDir); err == nil && missing == nil && !hasTablespaces(s.cfg) { // A tablespace of the cluster may have the same location.
 		err = keeper.DeleteUnused()
 	}
-	if err := errors.Join(err, os.RemoveAll(dir), os.RemoveAll(s.walDir)); err != nil {
+	if err != nil { // Only the links in dir lead a retry to the files in the tablespaces.
+		return err
+	}
+	if err := errors.Join(os.RemoveAll(dir), os.RemoveAll(s.walDir)); err != nil {
 		return err
 	}
 	return os.RemoveAll(s.server.StateDir)

@@ -329,7 +329,9 @@ func (u *upgrader) stopServer(ctx context.Context) error {
 	if _, err := major.Checkpoint(ctx, majorConfig(u.cfg)); err != nil {
 		return err
 	}
-	return errors.Join(u.stopWrites(ctx), u.node.Stop(ctx))
+	err := u.stopWrites(ctx)
+	// The shutdown may have begun despite an error, and must be finished.
+	return errors.Join(err, u.node.Stop(ctx))
 }
 
 func (u *upgrader) stopWrites(ctx context.Context) error {

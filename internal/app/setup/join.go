@@ -97,7 +97,10 @@ func (b Bundle) update(place Place) (done Joined, err error) {
 		}
 		done.Installed = append(done.Installed, name)
 	}
-	if err := errors.Join(place.updateRoots(), b.updateZone(place, cfg, &done)); err != nil {
+	if err := place.updateRoots(); err != nil {
+		return done, err
+	}
+	if err := b.updateZone(place, cfg, &done); err != nil {
 		return done, err
 	}
 	if err := b.updateSettings(place, cfg, &done); err != nil {

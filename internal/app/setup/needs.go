@@ -177,7 +177,10 @@ func hasNoTables(dir string) bool {
 func (p Place) MakeRoom(ctx context.Context, n Needs) (renamed string, err error) {
 	services, _ := DebianServices(n.DataDir, "")
 	for _, s := range services {
-		if err := errors.Join(p.DisableService(ctx, s), p.StopService(ctx, s, n.DataDir)); err != nil {
+		if err := p.DisableService(ctx, s); err != nil {
+			return "", err
+		}
+		if err := p.StopService(ctx, s, n.DataDir); err != nil {
 			return "", err
 		}
 	}
@@ -188,7 +191,7 @@ func (p Place) MakeRoom(ctx context.Context, n Needs) (renamed string, err error
 		renamed = n.DataDir + ".before-pghad"
 		err := Rename(n.DataDir, renamed)
 		if errors.Is(err, unix.EBUSY) || errors.Is(err, unix.EXDEV) { // a mount point, or a layer of an image
-			err = errors.Join(p.MakeDirs(renamed), p.Run(ctx, true, io.Discard, "sh", "-ec", `mv -n "$0"/* "$1"; rmdir "$0" || true`, n.DataDir, renamed))
+			err = p.moveContent(ctx, n.DataDir, renamed)
 		}
 		if err != nil {
 			return "", err
@@ -197,17 +200,33 @@ func (p Place) MakeRoom(ctx context.Context, n Needs) (renamed string, err error
 	return renamed, p.MakeDirs(append(slices.Sorted(maps.Keys(n.Space)), n.DataDir+".pghad", n.DataDir+".etcd")...)
 }
 
+// moveContent is the substitute for renaming a directory that cannot be renamed.
+func (p Place) moveContent(ctx context.Context, from, to string) error {
+	if err := p.MakeDirs(to); err != nil {
+		return err
+	}
+	return p.Run(ctx, true, io.Discard, "sh", "-ec", `mv -n "$0"/* "$1"; rmdir "$0" || true`, from, to)
+}
+
 // MakeDirs creates directories for the node's user, who may be unable to write their parents.
 func (p Place) MakeDirs(dirs ...string) (err error) {
 	for _, dir := range dirs {
 		if existingParent(dir) != dir {
-			err = errors.Join(err, within(dir, func() error {
-				defer unix.Umask(unix.Umask(0o022))
-				return errors.Join(os.MkdirAll(filepath.Dir(dir), 0o755), os.Mkdir(dir, 0o700), os.Lchown(dir, p.Owner.uid, p.Owner.gid)) //nolint:gosec // the user must reach dir
-			}))
+			err = errors.Join(err, within(dir, func() error { return p.makeDir(dir) }))
 		}
 	}
 	return err
+}
+
+func (p Place) makeDir(dir string) error {
+	defer unix.Umask(unix.Umask(0o022))
+	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil { //nolint:gosec // the user must reach dir
+		return err
+	}
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return err
+	}
+	return os.Lchown(dir, p.Owner.uid, p.Owner.gid)
 }
 
 // Discard removes whatever New has written, which is necessary if New was interrupted.

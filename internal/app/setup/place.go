@@ -158,17 +158,24 @@ func (p Place) write(file fileSpec) error {
 		if file.root && file.mode == 0o600 {
 			mode = 0o700
 		}
-		if err := errors.Join(os.MkdirAll(dir, mode), os.Chmod(dir, mode)); err != nil { // Chmod overrides the umask.
+		if err := os.MkdirAll(dir, mode); err != nil {
+			return err
+		}
+		if err := os.Chmod(dir, mode); err != nil { // Chmod overrides the umask.
 			return err
 		}
 	}
 	err := durable.WriteFile(file.path, []byte(file.content), func(out *os.File) error {
+		var err error
 		switch {
 		case !p.Owner.other:
 		case !file.root:
-			return errors.Join(out.Chown(p.Owner.uid, p.Owner.gid), out.Chmod(file.mode))
+			err = out.Chown(p.Owner.uid, p.Owner.gid)
 		case file.mode == 0o640:
-			return errors.Join(out.Chown(-1, p.Owner.gid), out.Chmod(file.mode))
+			err = out.Chown(-1, p.Owner.gid)
+		}
+		if err != nil {
+			return err
 		}
 		return out.Chmod(file.mode)
 	})

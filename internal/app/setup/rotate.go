@@ -84,7 +84,10 @@ func (i *Issuer) NewCA(now time.Time) ([]Bundle, error) {
 		return nil, err
 	}
 	i.keys += key // The current key remains in use until this node trusts the new CA.
-	if err := errors.Join(i.Save(), i.place.replace(i.place.authorityFile(authorityKey, i.keys))); err != nil {
+	if err := i.Save(); err != nil {
+		return nil, err
+	}
+	if err := i.place.replace(i.place.authorityFile(authorityKey, i.keys)); err != nil {
 		return nil, err
 	}
 	return i.updates(map[string]string{caFile: cert + trusted}, now), nil
@@ -120,7 +123,11 @@ func (i *Issuer) FinishCA(ctx context.Context, now time.Time) ([]Bundle, error) 
 	if !strings.Contains(i.retired, replaced) {
 		i.retired += replaced
 	}
-	if err := errors.Join(i.place.replace(i.place.authorityFile(authorityRetired, i.retired)), i.place.replace(i.place.authorityFile(authorityKey, key))); err != nil {
+	if err := i.place.replace(i.place.authorityFile(authorityRetired, i.retired)); err != nil {
+		return nil, err
+	}
+	// This deletes the keys of the replaced CAs, so it comes after they are recorded as retired.
+	if err := i.place.replace(i.place.authorityFile(authorityKey, key)); err != nil {
 		return nil, err
 	}
 	i.shared.Files[caFile], i.shared.Modified[caFile] = remaining, now

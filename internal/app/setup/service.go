@@ -119,6 +119,7 @@ func (p Place) SetStartMode(s Service, mode string) error {
 // primary. A running server is not affected.
 func (p Place) DisableService(ctx context.Context, s Service) error {
 	condition := "# pghad runs this server.\n[Unit]\nConditionPathExists=!" + p.File + "\n"
+	// Each of the two helps without the other.
 	if err := errors.Join(p.SetStartMode(s, "disabled"), p.WriteSystemFile(s.condition(), condition)); err != nil {
 		return err
 	}
@@ -128,7 +129,8 @@ func (p Place) DisableService(ctx context.Context, s Service) error {
 	return p.Systemctl(ctx, "daemon-reload")
 }
 
-// StartService undoes DisableService and starts the service.
+// StartService undoes DisableService and starts the service. It continues after an error, because the
+// database is down until the service runs.
 func (p Place) StartService(ctx context.Context, s Service) error {
 	err := p.SetStartMode(s, s.Mode)
 	if _, missing := os.Lstat(s.condition()); missing == nil {

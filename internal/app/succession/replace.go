@@ -186,7 +186,11 @@ func (n *Node) Clean(ctx context.Context) error {
 	if _, unusable := n.keeper.Inspect(); err != nil || unusable != nil {
 		return nil //nolint:nilerr // no check can have run, or the directory may hold the only usable data
 	}
-	if err := errors.Join(major.Clean(ctx, made), os.RemoveAll(made)); err != nil {
+	err = major.Clean(ctx, made)
+	if err == nil { // Otherwise, a server may still be running in the directory.
+		err = os.RemoveAll(made)
+	}
+	if err != nil {
 		n.logger.WarnContext(ctx, "could not clean up after an interrupted check of an upgrade", "error", err)
 	}
 	return nil
