@@ -88,7 +88,20 @@ func (q *archiveQueue) finish(ctx context.Context, lease pg.Warrant) error {
 		if !probablyArchived {
 			return err
 		}
-		refusal = err
+		if err := q.confirmArchived(ctx, name); err != nil {
+			refusal = fmt.Errorf("the archive command refuses %s, which the former primary may have archived: %w", name, err)
+		}
 	}
 	return refusal
+}
+
+// confirmArchived removes a file from the queue if the archive is found to have it.
+func (q *archiveQueue) confirmArchived(ctx context.Context, name string) error {
+	if q.archiving.Load().RestoreCommand == "" {
+		return errors.New("there is no restore command to verify that")
+	}
+	if err := q.compareArchived(ctx, name, walarchive.Serves); err != nil {
+		return err
+	}
+	return q.markArchived(name)
 }

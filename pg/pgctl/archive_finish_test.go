@@ -1,10 +1,12 @@
 package pgctl_test
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -53,7 +55,11 @@ func TestFinishArchivingAfterARefusal(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)
 	place := newArchive(t)
-	a := newPrimary(t, "a", place.command)
+	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
+		file := string(place) + "/%f"
+		cfg.Archive.Command = "test ! -e " + file + " && cp %p " + file + ".tmp && mv " + file + ".tmp " + file
+		cfg.Archive.RestoreCommand = "cp " + file + " %p"
+	})
 	inherited := a.stopAfterCommit()
 	require.NoError(t, os.WriteFile(filepath.Join(string(place), inherited), nil, 0o600))
 	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
@@ -71,6 +77,12 @@ func TestFinishArchivingAfterARefusal(t *testing.T) {
 	last = a.stopAfterCommit()
 	require.ErrorContains(t, a.FinishArchiving(a.ctx(), warrant{}), inherited)
 	require.Contains(t, place.files(t), last)
+
+	content, err := os.ReadFile(filepath.Join(a.cfg.DataDir, "pg_wal", inherited))
+	require.NoError(t, err)
+	require.NoError(t, os.Remove(filepath.Join(string(place), inherited)))
+	a.place(filepath.Join(string(place), inherited), string(content))
+	require.NoError(t, a.FinishArchiving(a.ctx(), warrant{}), "the archive has the refused file")
 }
 
 func TestFinishArchivingIsBounded(t *testing.T) {
@@ -99,4 +111,33 @@ func TestFinishArchivingIsBounded(t *testing.T) {
 			require.Equal(t, tc.want, place.files(t))
 		})
 	}
+}
+
+func TestPlannedStopWaitsForTheArchiveCommand(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	place := newArchive(t)
+	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
+		cfg.Archive.Command = "touch " + string(place) + "/begun; sleep 600"
+	})
+	a.switchSegment()
+	place.awaitArchived(a, "begun")
+	permit := filepath.Join(a.cfg.StateDir, "archive.permit")
+	ctx, cancel := context.WithCancel(a.ctx())
+	defer cancel()
+	result := make(chan error, 1)
+	go func() {
+		_, err := a.Yield(ctx, "")
+		result <- err
+	}()
+	require.Eventually(t, func() bool {
+		_, err := os.Stat(permit)
+		return err != nil
+	}, time.Minute, time.Millisecond)
+	cancel()
+	require.ErrorIs(t, <-result, pg.ErrNotStopped, "the shutdown must not have begun")
+	require.FileExists(t, permit)
+
+	_, err := a.Yield(a.ctx(), "")
+	require.NoError(t, err, "the wait must end")
 }

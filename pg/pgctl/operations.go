@@ -399,7 +399,8 @@ func (c *Controller) DropSenders(ctx context.Context) error {
 // record and waits for the standbys to flush it. An error up to that point, for example because the
 // target is not streaming, wraps pg.ErrNotStopped and leaves the primary running. The same check
 // identifies the other standbys that are hung or disconnected. Their walsenders are terminated at
-// the start of the shutdown, so that they do not delay it.
+// the start of the shutdown, so that they do not delay it. Without a target, Yield also waits up to 5
+// seconds for a running archive command.
 //
 // The slow part of a shutdown is its checkpoint, so call Checkpoint immediately before Yield.
 func (c *Controller) Yield(ctx context.Context, to string) (pg.Position, error) {

@@ -74,6 +74,9 @@ func isChildOf(pid, _ int) bool { return syscall.Kill(pid, 0) == nil }
 // EndArchiving is not supported on this platform.
 func EndArchiving(int) bool { return false }
 
+// ArchiveCommand returns nil, because a process's children are unknown on this platform.
+func ArchiveCommand(int) []int { return nil }
+
 // AwaitsEvents returns false, because this platform does not show what a process is waiting for.
 func AwaitsEvents(int) bool { return false }
 
