@@ -240,6 +240,9 @@ type Member struct {
 	// ReplayStopped is the reason why a standby replays no WAL at all, with the remedy, or "". A delay
 	// from recovery_min_apply_delay does not count. ReplayBehind is then true too, for older versions.
 	ReplayStopped string `json:"replay_stopped,omitempty"`
+	// ReplayDelayed is true if a standby does not stream yet because of recovery_min_apply_delay.
+	// PostgreSQL connects to its upstream only after it has replayed all local WAL.
+	ReplayDelayed bool `json:"replay_delayed,omitempty"`
 	// Fitness is nil if the node's version or its controller does not collect such evidence.
 	Fitness *Fitness `json:"fitness,omitempty"`
 	// CannotFollow lists the other replicas to which this node repeatedly failed to open a

@@ -10,8 +10,8 @@ import (
 // A node that runs but could not start again is lost at its next restart, whether that is a package
 // upgrade or a reboot. The health counts it as lost already. Elections and the quorum do not.
 
-// startProblem returns the startup check that a node reports as failed, or "".
-func startProblem(info record.Member) string {
+// StartProblem returns the startup check that a node reports as failed, or "".
+func StartProblem(info record.Member) string {
 	i := slices.Index(info.WarningCodes, string(warn.CannotStart))
 	if i < 0 || i >= len(info.Warnings) {
 		return ""
@@ -24,9 +24,9 @@ func startProblem(info record.Member) string {
 func (r Reading) checkNextStart(h *Health, leader string, available map[string]record.Member) {
 	for _, node := range r.Members {
 		info := node.Value
-		cannotStart := startProblem(info) != ""
+		cannotStart := StartProblem(info) != ""
 		if cannotStart {
-			warnf(h, warn.CannotStart, "node %s may not start again: %s", node.Name, startProblem(info))
+			warnf(h, warn.CannotStart, "node %s may not start again: %s", node.Name, StartProblem(info))
 		}
 		// A replica with invalid PostgreSQL files is unfit, and so has not been counted.
 		if node.Name == leader && info.Fitness != nil && info.Fitness.ConfigProblem != "" {
@@ -46,7 +46,7 @@ func (r Reading) checkNextStart(h *Health, leader string, available map[string]r
 func (r Reading) storeVotersThatCannotStart() (count int) {
 	for _, m := range r.Store.Members {
 		info, _ := r.Member(m.Node)
-		if m.Votes && m.Responds && startProblem(info) != "" {
+		if m.Votes && m.Responds && StartProblem(info) != "" {
 			count++
 		}
 	}

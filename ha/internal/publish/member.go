@@ -86,6 +86,7 @@ func (v View) member() record.Member {
 	m.ArchiveProblem, m.OldestWAL, m.NoSessions = server.ArchiveProblem, server.OldestWAL, server.NoSessions
 	m.SessionFailure, m.ProtectsCommits = server.SessionFailure, server.ProtectsCommits
 	if server.IsStandby() {
+		m.ReplayDelayed = server.Delayed() && !server.Streams()
 		m.SyncedSlots = server.Logical.ValidFailoverSlots()
 	}
 	return m

@@ -170,10 +170,8 @@ func (a *app) onNodes(flags *nodeFlags, work func(context.Context, *nodeRun) err
 		}
 		defer asker.Close()
 		r.send, r.stops = asker.Ask, map[string]*plannedStop{}
-		for _, node := range r.nodes {
-			if cmd.Name() == "restart" && !flags.cancel && flags.at == "" {
-				r.stops[node.Name] = a.announceStop(ctx, c, node.Name)
-			}
+		if cmd.Name() == "restart" && !flags.cancel && flags.at == "" {
+			r.announceRestarts(ctx)
 		}
 		if cmd.Name() != "reload" && !flags.yes && !flags.cancel {
 			if err := a.confirm(ctx, r.question(cmd.Name(), records.Leader.Holder, flags.at)); err != nil {
@@ -217,6 +215,9 @@ func chooseNodes(records record.Cluster, names []string, role string, pending bo
 		chosen = append(chosen, node)
 	}
 	for _, name := range names {
+		if slices.Contains(absentNodes(records), name) {
+			return nil, fmt.Errorf("pghad is not running on node %s; nothing was changed", name)
+		}
 		if !slices.Contains(known, name) {
 			return nil, fmt.Errorf("unknown node %q; the nodes are %s", name, strings.Join(known, ", "))
 		}
@@ -225,6 +226,17 @@ func chooseNodes(records record.Cluster, names []string, role string, pending bo
 		return nil, errNoNodes
 	}
 	return chosen, nil
+}
+
+// absentNodes returns the nodes of the cluster whose agents are not running.
+func absentNodes(records record.Cluster) (absent []string) {
+	for name := range records.Status.Value.Nodes {
+		if _, running := records.Member(name); !running {
+			absent = append(absent, name)
+		}
+	}
+	slices.Sort(absent)
+	return absent
 }
 
 // names returns the names of the selected nodes.
@@ -277,6 +289,9 @@ func (r *nodeRun) each(ctx context.Context, what string, clone *reclone, do func
 			return &outcomeError{code: ExitFailed, err: fmt.Errorf("%s: %w", node.Name, err)}
 		}
 		if err != nil {
+			if skipped := r.names()[i+1:]; len(skipped) > 0 {
+				err = fmt.Errorf("%w; skipped: %s", err, strings.Join(skipped, ", "))
+			}
 			return &outcomeError{code: ExitUnknown, err: fmt.Errorf("%s has not returned to service yet: %w; see pghad list", node.Name, err)}
 		}
 	}
@@ -322,8 +337,18 @@ func (c *reclone) outcome(member record.Member) (replaced bool, err error) {
 	return member.Incarnation != c.incarnation || member.Rejoin == "" && member.Floor == nil, nil
 }
 
-// await waits until the named node is a primary that accepts clients or a streaming replica, with
-// new data after a re-clone. It prints the node's progress in the meantime.
+// isInService reports whether a node is a primary that accepts clients, or a working replica. The
+// replaced argument is false while a re-clone has not produced the new data.
+func isInService(records record.Cluster, name string, replaced bool) bool {
+	if records.Leader.Holder == name && records.Status.Value.Gate == "open" {
+		return true
+	}
+	member, _ := records.Member(name)
+	// A delayed replica streams again only after its delay, which may be hours.
+	return replaced && (member.State == "streaming" || member.ReplayDelayed)
+}
+
+// await waits until the named node is in service, and prints its progress in the meantime.
 func (r *nodeRun) await(ctx context.Context, name string, clone *reclone) error {
 	said := ""
 	for {
@@ -334,7 +359,7 @@ func (r *nodeRun) await(ctx context.Context, name string, clone *reclone) error 
 			if err != nil {
 				return err
 			}
-			if records.Leader.Holder == name && records.Status.Value.Gate == "open" || member.State == "streaming" && replaced {
+			if isInService(records, name, replaced) {
 				return nil
 			}
 			now := member.Why

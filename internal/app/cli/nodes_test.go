@@ -92,3 +92,27 @@ func TestRecloneOutcome(t *testing.T) {
 		require.Equal(t, tt.replaced, replaced, "%+v", tt)
 	}
 }
+
+func TestDelayedReplicaIsInService(t *testing.T) {
+	t.Parallel()
+	records := record.Cluster{Members: []record.Host{{Name: "b"}}}
+	require.False(t, isInService(records, "b", true))
+	records.Members[0].Value.ReplayDelayed = true
+	require.True(t, isInService(records, "b", true))
+	require.False(t, isInService(records, "b", false))
+}
+
+func TestRestartWarnings(t *testing.T) {
+	t.Parallel()
+	records := record.Cluster{Members: []record.Host{{Name: "db1"}, {Name: "db2"}}}
+	records.Members[0].Value = record.Member{Warnings: []string{"bad key"}, WarningCodes: []string{"cannot_start"}}
+	records.Status.Value.Nodes = map[string]record.NodeStatus{"db1": {}, "db2": {}, "db3": {}}
+	run := &nodeRun{records: records, nodes: records.Members}
+	warnings := run.restartWarnings()
+	require.Len(t, warnings, 2)
+	require.Contains(t, warnings[0], "db3")
+	require.Contains(t, warnings[1], "bad key")
+
+	_, err := chooseNodes(records, []string{"db3"}, "", false)
+	require.ErrorContains(t, err, "not running")
+}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -63,6 +64,28 @@ pghad list shows scheduled restarts, and --cancel cancels them.`,
 	cmd.Flags().StringVar(&flags.at, "at", "", "schedule the restart for `TIME`, such as 2026-05-01T03:00:00Z (RFC 3339) or 03:00 (next occurrence in local time)")
 	cmd.Flags().BoolVar(&flags.cancel, "cancel", false, "cancel scheduled restarts")
 	return cmd
+}
+
+// announceRestarts prints what the operator should know before confirming.
+func (r *nodeRun) announceRestarts(ctx context.Context) {
+	for _, node := range r.nodes {
+		r.stops[node.Name] = r.app.announceStop(ctx, r.client, node.Name)
+	}
+	for _, warning := range r.restartWarnings() {
+		r.app.sayf("warning: %s", warning)
+	}
+}
+
+func (r *nodeRun) restartWarnings() (warnings []string) {
+	for _, name := range absentNodes(r.records) {
+		warnings = append(warnings, "pghad is not running on "+name+", so that node is left out")
+	}
+	for _, node := range r.nodes {
+		if problem := clusterstate.StartProblem(node.Value); problem != "" {
+			warnings = append(warnings, node.Name+" may not start again: "+problem)
+		}
+	}
+	return warnings
 }
 
 // awaitWarm gives the restarted replicas a minute to load the primary's buffers, which its restart discards.

@@ -46,6 +46,11 @@ func (r *nodeRun) reportRestart(ctx context.Context, failure error) error {
 	if unknown := check.unconfirmed(); unknown != "" {
 		return &outcomeError{code: ExitUnknown, err: fmt.Errorf("PostgreSQL was restarted, but %s; see pghad why", unknown)}
 	}
+	for _, h := range check.now.Members {
+		if h.Value.ReplayDelayed {
+			r.app.sayf("%s resumes streaming after its recovery_min_apply_delay", h.Name)
+		}
+	}
 	return r.printDone()
 }
 
@@ -157,7 +162,7 @@ func (c *restartCheck) observeReplica(name string, now time.Time) {
 	// have published a pause.
 	reportDelay := 2*c.timing.Observe + c.timing.RenewEvery
 	switch since := c.replicas[name]; {
-	case name == c.now.Leader.Holder:
+	case name == c.now.Leader.Holder, replica.ReplayDelayed:
 		delete(c.replicas, name)
 	case !receives || replica.ReplayStopped != "":
 		c.replicas[name] = time.Time{}

@@ -42,6 +42,9 @@ func TestRestartCheck(t *testing.T) {
 		"stale records":    {change: func(c *record.Cluster) { *c = restartedCluster(100) }},
 		"stale replica":    {change: func(c *record.Cluster) { c.Members = restartedCluster(100).Members }},
 		"absent replica":   {change: func(c *record.Cluster) { c.Members = c.Members[:1] }},
+		"delayed replica that cannot stream yet": {confirmed: true, change: func(c *record.Cluster) {
+			c.Members[1].Value = record.Member{State: "running", ReplayDelayed: true}
+		}},
 		"paused replica": {harms: 1, change: func(c *record.Cluster) {
 			c.Members[1].Value.Replayed = 100
 			c.Members[1].Value.ReplayStopped = "paused"
