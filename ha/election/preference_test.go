@@ -157,3 +157,25 @@ func TestOverrulePassesOverStoppedVoters(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, pg.LSN(5), override.Position.LSN)
 }
+
+func TestFormerPrimaryWinsATie(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		change func(former, other *election.Vote)
+		winner string
+	}{
+		"equal":          {func(_, _ *election.Vote) {}, "z"},
+		"less WAL":       {func(former, _ *election.Vote) { former.Position.LSN-- }, "b"},
+		"lower priority": {func(_, other *election.Vote) { other.Priority++ }, "b"},
+		"nofailover":     {func(former, _ *election.Vote) { former.MayWin = false }, "b"},
+		"crashed":        {func(former, _ *election.Vote) { former.Doubt = "crash" }, "b"},
+		"unfit":          {func(former, _ *election.Vote) { former.Unfit = "no sessions" }, "b"},
+	} {
+		former := voteAt("z", 5, election.Vote{})
+		other := voteAt("b", 5, election.Vote{})
+		c.change(&former, &other)
+		view := electionOfThree(former, other, voteAt("c", 1, election.Vote{}))
+		view.Recorded.Primary = former.Member
+		require.Equal(t, voter(c.winner), election.Choose(view).Winner, name)
+	}
+}

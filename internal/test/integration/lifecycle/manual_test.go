@@ -191,7 +191,9 @@ func (o *operator) followPackageUpgrade() {
 
 // followClusterStop stops and starts the whole cluster while the client keeps writing.
 func (o *operator) followClusterStop() {
-	o.createCluster()
+	db1, _, db3 := o.createCluster()
+	o.must(db1, "pghad", "switchover", "--yes", "--to", db3.name) // The first name would win a tie anyway.
+	o.awaitHealthy()
 	o = o.in("procedures.md: Stopping and starting a cluster")
 	nodes := o.primaryLast()
 	primary := nodes[len(nodes)-1]
@@ -201,7 +203,9 @@ func (o *operator) followClusterStop() {
 	controlData := "/usr/lib/postgresql/" + strconv.Itoa(o.major) + "/bin/pg_controldata"
 	o.contains(o.must(primary, controlData, directory[0]), "shut down")
 
-	o.runOn(append([]*node{primary}, o.others(primary)...), "systemctl start")
+	o.runOn([]*node{primary, nodes[1]}, "systemctl start")
+	o.until("a leader", func() error { return o.expect(primary, "SELECT pg_is_in_recovery()", "f") })
+	o.run(nodes[0], "systemctl start")
 	o.verifyLedger()
 	o.equal(primary.name, o.primary().name)
 }
