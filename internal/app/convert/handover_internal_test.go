@@ -24,7 +24,7 @@ func failingSystemctl(t *testing.T) func() []string {
 	}
 }
 
-func TestRestartAgentOnHold(t *testing.T) { //nolint:paralleltest // changes PATH
+func TestRestartAgentOnHold(t *testing.T) {
 	calls := failingSystemctl(t)
 	j := &Journal{StateDir: os.DevNull}
 	require.Error(t, j.restartAgentOnHold(t.Context()))
@@ -35,7 +35,7 @@ func TestRestartAgentOnHold(t *testing.T) { //nolint:paralleltest // changes PAT
 	require.Equal(t, []string{"stop", "start"}, calls())
 }
 
-func TestFailedRevertKeepsTheSlots(t *testing.T) { //nolint:paralleltest // changes PATH
+func TestFailedRevertKeepsTheSlots(t *testing.T) {
 	calls := failingSystemctl(t)
 	j := &Journal{DataDir: t.TempDir(), StateDir: os.DevNull, Slots: []string{"db2"}}
 	slot := filepath.Join(j.DataDir, "pg_replslot", "db2")
