@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
 	"github.com/pghad/pghad/internal/timectx"
@@ -78,6 +79,10 @@ func (q *archiveQueue) finish(ctx context.Context, lease pg.Warrant) error {
 		}
 		if err := checkWarrant(lease); err != nil {
 			return err
+		}
+		// A status file can outlive its segment. PostgreSQL's archiver skips such an orphan too.
+		if _, err := os.Stat(q.dataPath("pg_wal", name)); errors.Is(err, os.ErrNotExist) {
+			continue
 		}
 		err := q.archiveWith(ctx, command, name)
 		if err == nil {

@@ -32,6 +32,7 @@ func TestFinishArchiving(t *testing.T) {
 	require.Error(t, a.FinishArchiving(a.ctx(), warrant{}), "the server is running")
 
 	last := a.stopAfterCommit()
+	a.place(filepath.Join(a.cfg.DataDir, "pg_wal", "archive_status", "000000010000000000000000.ready"), "") // an orphan
 	require.ErrorIs(t, a.FinishArchiving(a.ctx(), nil), pg.ErrNoWarrant)
 	require.ErrorIs(t, a.FinishArchiving(a.ctx(), warrant{errors.New("expired")}), pg.ErrNoWarrant)
 	require.NotContains(t, place.files(t), last)
