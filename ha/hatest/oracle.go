@@ -222,7 +222,9 @@ func (o *oracle) becamePrimary(node string) {
 	server := s.servers.cluster.Server(node)
 	t := server.Held.Timeline
 	if o.unelected(node) {
-		if other := o.promoted[t]; o.knowsOfLostTerms && !o.byHand[node] && other != "" && other != node {
+		other := o.promoted[t]
+		isTaken := other != "" && other != node
+		if isTaken && o.knowsOfLostTerms && !o.byHand[node] {
 			s.violatef(ruleTimeline, "%s is primary of timeline %d, which %s used in a term that the store has lost", node, t, other)
 		}
 		s.world.Reach("server promoted manually")

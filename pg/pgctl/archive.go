@@ -18,7 +18,8 @@ import (
 // Archive configures WAL archiving. Only a primary with client access open archives WAL. A server
 // that is being started, promoted, stopped or fenced does not, because the end of its WAL may not
 // become part of the cluster's history. Under a guard, the permission to archive expires with the
-// deadline, even if the controller has died.
+// deadline, even if the controller has died. See [Controller.FinishArchiving] for the WAL that a
+// shutdown leaves.
 //
 // After a promotion, the preceding WAL is archived again, because the former primary may not have
 // archived all of it.

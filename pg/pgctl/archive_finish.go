@@ -48,7 +48,7 @@ func (c *Controller) FinishArchiving(ctx context.Context, lease pg.Warrant) erro
 	if err != nil {
 		return err
 	}
-	// The WAL of any other server may not become part of the cluster's history.
+	// A server that has not served as the primary might have WAL that the cluster later discards.
 	servedAsPrimary := !standby && c.settings.current().GateOpen
 	if !servedAsPrimary {
 		return nil

@@ -114,31 +114,53 @@ func TestFinishArchivingIsBounded(t *testing.T) {
 	}
 }
 
-func TestPlannedStopWaitsForTheArchiveCommand(t *testing.T) {
-	t.Parallel()
-	prove.OnlyExhaustive(t)
+// newPrimaryWithHungArchive returns a primary whose archive command is running, and its permit file.
+func newPrimaryWithHungArchive(t *testing.T) (_ *node, permit string) {
+	t.Helper()
 	place := newArchive(t)
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
 		cfg.Archive.Command = "touch " + string(place) + "/begun; sleep 600"
 	})
 	a.switchSegment()
 	place.awaitArchived(a, "begun")
-	permit := filepath.Join(a.cfg.StateDir, "archive.permit")
-	ctx, cancel := context.WithCancel(a.ctx())
+	return a, filepath.Join(a.cfg.StateDir, "archive.permit")
+}
+
+// interruptYield cancels a planned stop as soon as it has revoked the permit.
+func (n *node) interruptYield(permit string) error {
+	n.tb.Helper()
+	ctx, cancel := context.WithCancel(n.ctx())
 	defer cancel()
 	result := make(chan error, 1)
 	go func() {
-		_, err := a.Yield(ctx, "")
+		_, err := n.Yield(ctx, "")
 		result <- err
 	}()
-	require.Eventually(t, func() bool {
+	require.Eventually(n.tb, func() bool {
 		_, err := os.Stat(permit)
 		return err != nil
 	}, time.Minute, time.Millisecond)
 	cancel()
-	require.ErrorIs(t, <-result, pg.ErrNotStopped, "the shutdown must not have begun")
+	return <-result
+}
+
+func TestPlannedStopWaitsForTheArchiveCommand(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	a, permit := newPrimaryWithHungArchive(t)
+	require.ErrorIs(t, a.interruptYield(permit), pg.ErrNotStopped, "the shutdown must not have begun")
 	require.FileExists(t, permit)
 
 	_, err := a.Yield(a.ctx(), "")
 	require.NoError(t, err, "the wait must end")
+}
+
+func TestPlannedStopGrantsNoPermitWithoutClientAccess(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	a, permit := newPrimaryWithHungArchive(t)
+	require.NoError(t, a.CloseGate(a.ctx()))
+	require.NotErrorIs(t, a.interruptYield(permit), pg.ErrNotStopped)
+	require.NoFileExists(t, permit)
+	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 }

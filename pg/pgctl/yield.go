@@ -60,6 +60,7 @@ const archiveCommandGrace = 5 * time.Second
 // still serves clients. The shutdown would terminate the command, which may leave an incomplete file
 // in the archive. After an error, the server continues to archive.
 func (y *yielder) awaitArchiveCommand(ctx context.Context, server *postmaster) error {
+	// With client access closed, the error path below must not grant a permit.
 	if y.archiving.Load().Command == "" || !y.server.settings.current().GateOpen {
 		return nil
 	}

@@ -145,6 +145,7 @@ var inactiveAlerts = map[string]string{
 	"PghadWritesRefused": "the cluster is new",
 	"PghadRestarts":      "PostgreSQL starts at the first attempt",
 	"PghadWarnings":      "there are no warnings",
+	"PghadStoreReadOnly": "the store has free space",
 }
 
 // TestPrometheus verifies that a real Prometheus has data for every dashboard panel. Every alert

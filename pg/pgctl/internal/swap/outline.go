@@ -186,7 +186,8 @@ func applyPatch(path, patch string, size int64, ranges [][2]int64) error {
 	}
 	buffer := make([]byte, 256<<10)
 	for _, r := range ranges {
-		if _, err := io.CopyBuffer(io.NewOffsetWriter(to, r[0]), io.NewSectionReader(from, r[0], r[1]-r[0]), buffer); err != nil {
+		section := io.NewSectionReader(from, r[0], r[1]-r[0])
+		if _, err := io.CopyBuffer(io.NewOffsetWriter(to, r[0]), section, buffer); err != nil {
 			return errors.Join(err, to.Close())
 		}
 	}
