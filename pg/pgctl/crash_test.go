@@ -166,10 +166,8 @@ func TestImmediateStopOfAFrozenServer(t *testing.T) {
 	require.Error(t, a.SelfCheck(short), "a new connection must time out")
 
 	require.NoError(t, a.Stop(a.ctx(), pg.StopImmediate))
-	state, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(int(backend.PID())), "stat"))
-	if err == nil {
-		require.Contains(t, string(state), ") Z ", "the backend must have exited")
-	}
+	requireGone(t, int(backend.PID()))
+	requireGone(t, pid)
 	require.Equal(t, pg.HealthDead, a.status().Health)
 }
 

@@ -466,7 +466,7 @@ func TestGuardDiesBeforeFirstContact(t *testing.T) {
 				die()
 			}
 			a.awaitDead()
-			require.False(t, alive(postmaster))
+			requireGone(t, postmaster)
 		})
 	}
 }

@@ -4,12 +4,14 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -238,13 +240,18 @@ func TestOrphanIsStopped(t *testing.T) {
 	}
 }
 
-// requireGone checks that a process has exited, although it may still be a zombie.
+// requireGone checks that a process can no longer run, because it has no address space. Its state
+// would not show that: the kernel reports an exiting process as running until it becomes a zombie,
+// which is after it has released its memory, files and working directory.
 func requireGone(tb testing.TB, pid int) {
 	tb.Helper()
-	state, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))
-	if err == nil {
-		require.Contains(tb, string(state), ") Z ")
+	memory, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "statm"))
+	if errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ESRCH) {
+		return
 	}
+	require.NoError(tb, err)
+	pages, _, _ := strings.Cut(string(memory), " ")
+	require.Equal(tb, "0", pages, "process %d must have exited", pid)
 }
 
 // TestTakeOverStartingServer covers a new agent that finds a server that does not accept

@@ -160,7 +160,7 @@ func TestServerCalledPostmaster(t *testing.T) {
 		a.sql("INSERT INTO t VALUES (1)")
 		require.NoError(t, a.Stop(a.ctx(), pg.StopImmediate))
 		require.Equal(t, pg.HealthDead, a.status().Health)
-		require.False(t, alive(pid))
+		requireGone(t, pid)
 	}
 }
 
