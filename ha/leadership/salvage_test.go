@@ -2,6 +2,7 @@ package leadership
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -77,6 +78,14 @@ func TestSalvageComparesDoubtfulWAL(t *testing.T) {
 		e := &Elector{cfg: ElectorConfig{Memory: memory, Postgres: divergedVoter{}}}
 		require.ErrorIs(t, e.checkSameWAL(t.Context(), pg.Upstream{}, pg.Position{}), tc.want, name)
 	}
+}
+
+func TestSalvageRefusesWALThatItCannotCompare(t *testing.T) {
+	t.Parallel()
+	memory := newMemory(t)
+	require.NoError(t, memory.Update(func(s *localstate.LocalState) { s.Unproven = true }))
+	e := &Elector{cfg: ElectorConfig{Memory: memory, Postgres: struct{ Voter }{}}}
+	require.ErrorIs(t, e.checkSameWAL(t.Context(), pg.Upstream{}, pg.Position{}), errors.ErrUnsupported)
 }
 
 func TestSalvageRestartsTheDeadline(t *testing.T) {

@@ -74,3 +74,23 @@ func (c *Controller) CancelOperation() {
 func (c *Controller) RemoveStaleLinks(ctx context.Context) error {
 	return c.promoter.removeStaleLinks(ctx)
 }
+
+// ResumeReplay runs the step of a fence that has found replay paused with the given wait event.
+func (c *Controller) ResumeReplay(ctx context.Context, waitEvent string) error {
+	return c.newFenceRun().resume(ctx, fenceSample{wait: waitEvent})
+}
+
+// RaiseLimits runs the step of a fence that has found the limits too low.
+func (c *Controller) RaiseLimits(ctx context.Context) error { return c.newFenceRun().raiseLimits(ctx) }
+
+func (c *Controller) newFenceRun() *fenceRun {
+	c.launcher.last = c.server.running()
+	return &fenceRun{c: c.fencer, since: c.clock.Now()}
+}
+
+// LowLimitsWith returns the limits that would be too low if the running server had the given ones.
+func (c *Controller) LowLimitsWith(limits map[string]int) []string {
+	var server postmaster
+	server.noteLimits(limits)
+	return c.server.lowLimits(&server)
+}

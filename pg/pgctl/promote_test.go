@@ -3,6 +3,7 @@ package pgctl_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -229,4 +230,22 @@ func TestPromoteIgnoresUnreachedTimeline(t *testing.T) {
 	d := newStandby(t, "d", c)
 	d.awaitStreaming(c)
 	require.Equal(t, pg.Timeline(4), d.status().Timeline)
+}
+
+// TestSwitchSegment verifies that the first commit of a new primary is not in the segment of its switch
+// point, of which another standby may have more.
+func TestSwitchSegment(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	b := newStandby(t, "b", newPrimary(t, "a"))
+	require.NoError(t, b.Fence(b.ctx()))
+	promotion, err := b.Promote(b.ctx(), warrant{}, 2, pg.Position{})
+	require.NoError(t, err)
+	inLaterSegment := func() bool {
+		const query = "SELECT pg_walfile_name(pg_current_wal_insert_lsn()) > pg_walfile_name('%s'::pg_lsn + 1)"
+		return b.sql(fmt.Sprintf(query, promotion.SwitchAt)) == "t"
+	}
+	require.False(t, inLaterSegment())
+	require.NoError(t, b.SwitchSegment(b.ctx()))
+	require.True(t, inLaterSegment())
 }

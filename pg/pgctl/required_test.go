@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/test/prove"
@@ -183,6 +184,51 @@ func TestFenceRaisesLimits(t *testing.T) {
 			require.Equal(t, "1", b.sql("TABLE second"))
 		})
 	}
+}
+
+// TestFenceResumesOnlyAHarmlessPause verifies that replay stays paused unless the fence can rule out
+// a pause for limits, after which the server would exit.
+func TestFenceResumesOnlyAHarmlessPause(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	b := newStandby(t, "b", newPrimary(t, "a"))
+	b.sql("SELECT pg_wal_replay_pause()")
+	pausedAfter := func(waitEvent string) bool {
+		require.NoError(t, b.ResumeReplay(b.ctx(), waitEvent))
+		return b.sql("SELECT pg_is_wal_replay_paused()") == "t"
+	}
+	require.True(t, pausedAfter(""), "the startup process may be replaying the record with the new limits")
+
+	signal := filepath.Join(b.cfg.DataDir, "standby.signal")
+	require.NoError(t, os.Remove(signal))
+	require.True(t, pausedAfter("RecoveryPause"), "the required limits are unknown")
+
+	b.place(signal, "")
+	require.False(t, pausedAfter("RecoveryPause"))
+}
+
+func TestRaisingLimitsKeepsAccessClosed(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	b := newIsolatedStandby(t, newPrimary(t, "a"))
+	require.NoError(t, b.RestartSealed(b.ctx()))
+	require.NoError(t, b.RaiseLimits(b.ctx()))
+	require.NoError(t, b.Fence(b.ctx()))
+	_, err := b.connect("client")
+	var refusal *pgconn.PgError
+	require.ErrorAs(t, err, &refusal)
+	require.Equal(t, "28000", refusal.Code)
+}
+
+// TestOnlyAStandbyHasLowLimits covers a primary that starts with lower values than its control file has.
+func TestOnlyAStandbyHasLowLimits(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	a := newPrimary(t, "a")
+	b := newStandby(t, "b", a)
+	lowered := map[string]int{"max_connections": 1}
+	require.Contains(t, b.LowLimitsWith(lowered), "max_connections")
+	require.Empty(t, a.LowLimitsWith(lowered))
 }
 
 // copyWAL copies the WAL segments of one stopped server to another.
