@@ -31,7 +31,29 @@ func withRunningServer(ctx context.Context, config Config, check func(*Controlle
 		return fmt.Errorf("could not connect to PostgreSQL on this node: %w", err)
 	}
 	defer session.Close()
+	if err := c.requireOwnServer(ctx, session); err != nil {
+		return err
+	}
 	return check(c, session)
+}
+
+// requireOwnServer returns an error unless the session's server runs on the data directory. While
+// that server is down, another one on the host can take its socket.
+func (c *Controller) requireOwnServer(ctx context.Context, session *client.Session) error {
+	ctx, cancel := c.withStatementTimeout(ctx, "data directory query")
+	defer cancel()
+	row, err := session.Row(ctx, "SHOW data_directory")
+	if err != nil {
+		return fmt.Errorf("could not identify PostgreSQL on this node: %w", err)
+	}
+	own, err := os.Stat(c.cfg.DataDir)
+	if err != nil {
+		return fmt.Errorf("could not identify PostgreSQL on this node: %w", err)
+	}
+	if used, err := os.Stat(row[0]); err != nil || !os.SameFile(own, used) {
+		return fmt.Errorf("%w: socket %s belongs to the server in %s; stop that server", pg.ErrNotRunning, c.cfg.socketPath(), row[0])
+	}
+	return nil
 }
 
 // CheckPassword returns pg.ErrPassword if the running local server has no such role, or has a SCRAM

@@ -72,6 +72,21 @@ func TestPasswordIsNormalized(t *testing.T) {
 	require.ErrorIs(t, pgctl.CheckPassword(a.ctx(), a.cfg, "missing", password), pg.ErrPassword)
 }
 
+// TestChecksIgnoreAnotherServer covers a stopped node whose socket another server has taken.
+func TestChecksIgnoreAnotherServer(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	other := newPrimary(t, "other")
+	a := newPrimary(t, "a")
+	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
+	cfg := a.cfg
+	cfg.SocketDir = other.cfg.StateDir
+	cfg.Port = other.cfg.Port
+	require.ErrorIs(t, pgctl.CheckPassword(a.ctx(), cfg, "missing", ""), pg.ErrNotRunning)
+	_, err := pgctl.CheckArchive(a.ctx(), cfg)
+	require.ErrorIs(t, err, pg.ErrNotRunning)
+}
+
 func TestCheckReplicationRules(t *testing.T) {
 	t.Parallel()
 	cfg := pgctl.Config{HBA: []string{
