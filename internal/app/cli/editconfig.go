@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -299,7 +300,7 @@ func (e *configEdit) write(ctx context.Context, after *config.Record) error {
 			return err
 		}
 	}
-	wrote, err := e.operator.WriteConfig(ctx, e.view, after.Values(), e.app.by())
+	wrote, err := e.writeRecord(ctx, after)
 	if errors.Is(err, dcs.ErrConflict) {
 		return &outcomeError{code: ExitRefused, err: e.conflictError(ctx)}
 	}
@@ -310,6 +311,29 @@ func (e *configEdit) write(ctx context.Context, after *config.Record) error {
 		return e.result(wrote.Version, changes, e.view)
 	}
 	return e.await(ctx, wrote.Version, changes)
+}
+
+// writeRecord writes the record unless someone has changed its values since they were read. The leader
+// also rewrites the record, to create it and to show maintenance mode, but leaves the values as they are.
+func (e *configEdit) writeRecord(ctx context.Context, after *config.Record) (record.Config, error) {
+	wrote, conflict := e.operator.WriteConfig(ctx, e.view, after.Values(), e.app.by())
+	if !errors.Is(conflict, dcs.ErrConflict) {
+		return wrote, conflict
+	}
+	now, err := e.operator.Config(ctx)
+	if err != nil || !hasSameValues(e.view, now) {
+		return wrote, conflict
+	}
+	return e.operator.WriteConfig(ctx, now, after.Values(), e.app.by())
+}
+
+// hasSameValues reports whether two records are known to differ at most in maintenance mode.
+func hasSameValues(a, b admin.ConfigView) bool {
+	if a.Err != nil || b.Err != nil {
+		return false
+	}
+	b.Record.Value.Pause = a.Record.Value.Pause
+	return reflect.DeepEqual(a.Record.Value, b.Record.Value)
 }
 
 // conflictError returns the error for a concurrent change, naming its author if possible.

@@ -212,6 +212,46 @@ func TestEditConfigInEditor(t *testing.T) {
 	require.NotContains(t, string(s.Records().Config.Value.Values["strict"]), "false")
 }
 
+// TestEditConfigWhileTheLeaderWrites verifies that only a change of the values counts as a conflict.
+func TestEditConfigWhileTheLeaderWrites(t *testing.T) {
+	t.Parallel()
+	endpoint := testbed.StartEtcd(t)
+	for name, test := range map[string]struct {
+		written string
+		code    int
+	}{
+		"created":    {written: ""},
+		"paused":     {written: `{"pause":true}`},
+		"patronictl": {written: `{"ttl":60}`, code: 1},
+		"unreadable": {written: `{`, code: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newFakeCluster(t, endpoint, name)
+			dir := t.TempDir()
+			editor := filepath.Join(dir, "editor")
+			const script = "#!/bin/sh\ncd \"$TMPDIR\"; touch open; until [ -e go ]; do sleep 0.01; done; echo 'strict: false' >>\"$1\"\n"
+			require.NoError(t, testbed.WriteExecutable(editor, []byte(script)))
+			env := []string{"EDITOR=" + editor, "PATH=" + os.Getenv("PATH"), "TMPDIR=" + dir}
+			done := make(chan result, 1)
+			go func() { done <- pghadEnv(t.Context(), env, append([]string{"edit-config", "--yes"}, s.flags...)...) }()
+			require.Eventually(t, func() bool {
+				_, err := os.Stat(filepath.Join(dir, "open"))
+				return err == nil
+			}, testTimeout, 10*time.Millisecond)
+			s.Put(map[string]any{s.keys.Config(): test.written})
+			require.True(t, s.Records().Config.Exists())
+			require.NoError(t, os.WriteFile(filepath.Join(dir, "go"), nil, 0o600))
+
+			got := <-done
+			require.Equal(t, test.code, got.code, got.err)
+			now := s.Records().Config.Value
+			require.Equal(t, test.code == 0, now.Values["strict"] != nil)
+			require.Equal(t, name == "paused", now.Pause)
+		})
+	}
+}
+
 // TestEditConfigWaits verifies that --wait waits for the nodes and names those that have not
 // applied the change.
 func TestEditConfigWaits(t *testing.T) {
