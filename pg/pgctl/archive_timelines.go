@@ -16,8 +16,8 @@ import (
 )
 
 // timelineKeeper ensures that PostgreSQL's default recovery finds the primary's timeline in the
-// archive; see walarchive.Timelines. It works in the background, once for each primary, so that no
-// promotion waits for the archive and each primary completes what its predecessor has left.
+// archive; see walarchive.Timelines. It works in the background on each primary, so that no promotion
+// waits for the archive and each primary completes what its predecessor has left.
 type timelineKeeper struct {
 	*base
 	archiver *archiver
@@ -41,10 +41,15 @@ const (
 	// The pause after a failure doubles from firstTimelineRetry up to one of the two limits. The
 	// longer limit applies without a restore command, when a refused file probably exists already.
 	firstTimelineRetry, maxTimelineRetry, maxTimelineOffer = 2 * time.Second, 30 * time.Second, time.Hour
+	// maxLaterTimelinePause limits the pause between the searches for a later timeline.
+	maxLaterTimelinePause = 5 * time.Minute
 )
 
 // observe starts the work for a primary, unless that has already happened.
 func (k *timelineKeeper) observe(server *postmaster, timeline pg.Timeline) {
+	if server == nil { // It has exited since the status query.
+		return
+	}
 	task := timelineTask{server: server, timeline: timeline, archive: *k.archiving.Load()}
 	k.mu.Lock()
 	changed := k.started != task
@@ -91,8 +96,20 @@ func (k *timelineKeeper) keep(ctx context.Context, task timelineTask) error {
 	if task.archive.RestoreCommand == "" {
 		return k.offer(ctx, task.timeline)
 	}
+	for {
+		if err := k.repairUntilSound(ctx, task.timeline); err != nil {
+			return err
+		}
+		if found, err := k.awaitLaterTimeline(ctx, task); !found {
+			return err
+		}
+	}
+}
+
+// repairUntilSound repeats the repair, and reports its problem, until none remains.
+func (k *timelineKeeper) repairUntilSound(ctx context.Context, timeline pg.Timeline) error {
 	for pause := firstTimelineRetry; ; pause = min(2*pause, maxTimelineRetry) {
-		problem := k.repair(ctx, task.timeline)
+		problem := k.repair(ctx, timeline)
 		if problem == nil {
 			k.setProblem(nil)
 			return nil
@@ -102,6 +119,23 @@ func (k *timelineKeeper) keep(ctx context.Context, task timelineTask) error {
 		}
 		if pause > firstTimelineRetry { // A single failure is not worth a warning.
 			k.setProblem(problem)
+		}
+	}
+}
+
+// awaitLaterTimeline waits until the archive has the timeline after the primary's, or the server has
+// exited. A promoted copy can archive that timeline at any time. The operator must learn of it before
+// the next promotion takes the same ID, because pgBackRest would then overwrite the history file.
+func (k *timelineKeeper) awaitLaterTimeline(ctx context.Context, task timelineTask) (found bool, _ error) {
+	for pause := firstTimelineRetry; ; pause = min(2*pause, maxLaterTimelinePause) {
+		if err := timectx.Sleep(ctx, k.clock, pause); err != nil {
+			return false, err
+		}
+		if task.server.hasExited() {
+			return false, nil
+		}
+		if k.hasLaterTimeline(ctx, task.timeline) {
+			return true, nil
 		}
 	}
 }
@@ -152,11 +186,17 @@ func (k *timelineKeeper) repair(ctx context.Context, timeline pg.Timeline) error
 			return err
 		}
 	}
-	// Only a file that is returned proves anything here, so a failure needs no evidence.
-	if _, err := k.peekArchive(ctx, wal.HistoryName(timeline+1)); err != nil || !k.readsOwnArchive(ctx, timeline) {
-		return context.Cause(ctx)
+	if k.hasLaterTimeline(ctx, timeline) {
+		return laterTimelineError(timeline)
 	}
-	return laterTimelineError(timeline)
+	return context.Cause(ctx)
+}
+
+// hasLaterTimeline reports whether the cluster's archive returns the history file of the next timeline.
+// A failure needs no evidence, because the search is repeated.
+func (k *timelineKeeper) hasLaterTimeline(ctx context.Context, timeline pg.Timeline) bool {
+	_, err := k.peekArchive(ctx, wal.HistoryName(timeline+1))
+	return err == nil && k.readsOwnArchive(ctx, timeline)
 }
 
 func (k *timelineKeeper) complete(ctx context.Context, timelines walarchive.Timelines, reader *walarchive.Reader) ([]pg.Timeline, error) {

@@ -1,6 +1,7 @@
 package pgctl_test
 
 import (
+	"context"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -229,6 +230,38 @@ func TestArchiveTimelinesAreChecked(t *testing.T) {
 	require.NoError(t, a.Close())
 	a.open()
 	a.await("the later timeline is reported", func() bool { return a.hasWarning("archive_timelines") })
+}
+
+// TestLaterTimelineAppears covers a promoted copy that archives its timeline after the primary has
+// found the archive in order.
+func TestLaterTimelineAppears(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	place := newArchive(t)
+	a := newPrimary(t, "a", place.strict, func(cfg *pgctl.Config) {
+		cfg.Archive.RestoreCommand += " || { touch " + place.path("%f.missed") + "; false; }"
+	})
+	place.awaitObserved(a, "00000002.history.missed")
+	require.False(t, a.hasWarning("archive_timelines"))
+
+	require.NoError(t, os.WriteFile(place.path("00000002.history"), []byte("1\t0/2\tof a copy\n"), 0o644))
+	a.await("the later timeline is reported", func() bool { return a.hasWarning("archive_timelines") })
+	require.NoError(t, os.Remove(place.path("00000002.history")))
+	a.await("the warning ends", func() bool { return !a.hasWarning("archive_timelines") })
+}
+
+// TestTimelinesWaitForThePermit verifies that a primary leaves the archive alone until it opens client
+// access. Its archive command is denied, which is not a problem of the archive.
+func TestTimelinesWaitForThePermit(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	a := newPrimary(t, "a", newArchive(t).strict)
+	require.NoError(t, a.AwaitOwnHistory(a.ctx(), 1))
+	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
+	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
+	short, cancel := context.WithTimeout(a.ctx(), 100*time.Millisecond)
+	defer cancel()
+	require.ErrorIs(t, a.AwaitOwnHistory(short, 1), context.DeadlineExceeded)
 }
 
 func TestSurveyArchive(t *testing.T) {

@@ -94,3 +94,8 @@ func (c *Controller) LowLimitsWith(limits map[string]int) []string {
 	server.noteLimits(limits)
 	return c.server.lowLimits(&server)
 }
+
+// AwaitOwnHistory waits as the primary does before it checks the timelines in the archive.
+func (c *Controller) AwaitOwnHistory(ctx context.Context, timeline pg.Timeline) error {
+	return c.timelines.awaitOwnHistory(ctx, timeline)
+}

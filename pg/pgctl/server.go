@@ -384,12 +384,10 @@ func (p *server) signalStop(mode pg.StopMode) error {
 		p.endArchiving(server)
 	}
 	err := p.cfg.effects.Run("stop "+string(mode), func() error { return server.Stop(mode) })
-	select {
-	case <-server.gone:
-		return nil // the server has already exited and its handle is closed
-	default:
-		return err
+	if server.hasExited() {
+		return nil // its handle is closed
 	}
+	return err
 }
 
 // archiveStopTimeout is how long an archive command may delay a shutdown.
@@ -588,4 +586,14 @@ type postmaster struct {
 
 func newPostmaster(p process.Process) *postmaster {
 	return &postmaster{Process: p, pid: p.PID(), gone: make(chan struct{}), upstreams: map[string]bool{}}
+}
+
+// hasExited reports whether the controller has registered the server's exit.
+func (m *postmaster) hasExited() bool {
+	select {
+	case <-m.gone:
+		return true
+	default:
+		return false
+	}
 }
