@@ -102,6 +102,15 @@ func TestRestartedNodeCountsAgain(t *testing.T) {
 	require.False(t, mayLeave(t, &list, restarted, "b"), "the first permission was used")
 }
 
+// TestPermissionIsValidForOneExit covers a node that exits again before the primary has seen its new
+// session.
+func TestPermissionIsValidForOneExit(t *testing.T) {
+	t.Parallel()
+	var list departure.List
+	require.True(t, mayLeave(t, &list, cluster("abc", "abc", "abc"), "b"))
+	require.False(t, mayLeave(t, &list, cluster("abc", "ab", "abc"), "b"))
+}
+
 func TestUnannouncedOutageDoesNotStopThePrimary(t *testing.T) {
 	t.Parallel()
 	var list departure.List

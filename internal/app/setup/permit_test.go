@@ -30,6 +30,9 @@ func TestMayBootstrap(t *testing.T) {
 		handWritten := *cfg
 		handWritten.API.TLS.CAFile, handWritten.DCS.TLS.CAFile = "", ""
 		require.True(t, MayBootstrap(&handWritten))
+		unreadable := handWritten
+		unreadable.API.TLS.CAFile = t.TempDir() // Even root cannot read a directory as a file.
+		require.False(t, MayBootstrap(&unreadable), "it may be the CA from init")
 
 		undo, err := WritePermit(cfg.Postgres.StateDir)
 		require.NoError(t, err)
