@@ -88,33 +88,34 @@ func (k *timelineKeeper) warnings() []pg.Warning {
 	return warn.ArchiveTimelines.Each(k.problem.Error())
 }
 
-// keep returns nil once it has done all that it can. It fails only if ctx is canceled.
+// keep returns nil once it has done all that it can. It fails only if ctx is canceled or the server
+// has exited.
 func (k *timelineKeeper) keep(ctx context.Context, task timelineTask) error {
-	if err := k.awaitOwnHistory(ctx, task.timeline); err != nil {
+	if err := k.awaitOwnHistory(ctx, task); err != nil {
 		return err
 	}
 	if task.archive.RestoreCommand == "" {
 		return k.offer(ctx, task.timeline)
 	}
 	for {
-		if err := k.repairUntilSound(ctx, task.timeline); err != nil {
+		if err := k.repairUntilSound(ctx, task); err != nil {
 			return err
 		}
-		if found, err := k.awaitLaterTimeline(ctx, task); !found {
+		if err := k.awaitLaterTimeline(ctx, task); err != nil {
 			return err
 		}
 	}
 }
 
 // repairUntilSound repeats the repair, and reports its problem, until none remains.
-func (k *timelineKeeper) repairUntilSound(ctx context.Context, timeline pg.Timeline) error {
+func (k *timelineKeeper) repairUntilSound(ctx context.Context, task timelineTask) error {
 	for pause := firstTimelineRetry; ; pause = min(2*pause, maxTimelineRetry) {
-		problem := k.repair(ctx, timeline)
+		problem := k.repair(ctx, task.timeline)
 		if problem == nil {
 			k.setProblem(nil)
 			return nil
 		}
-		if err := timectx.Sleep(ctx, k.clock, pause); err != nil {
+		if err := k.sleep(ctx, task, pause); err != nil {
 			return err
 		}
 		if pause > firstTimelineRetry { // A single failure is not worth a warning.
@@ -123,32 +124,41 @@ func (k *timelineKeeper) repairUntilSound(ctx context.Context, timeline pg.Timel
 	}
 }
 
-// awaitLaterTimeline waits until the archive has the timeline after the primary's, or the server has
-// exited. A promoted copy can archive that timeline at any time. The operator must learn of it before
-// the next promotion takes the same ID, because pgBackRest would then overwrite the history file.
-func (k *timelineKeeper) awaitLaterTimeline(ctx context.Context, task timelineTask) (found bool, _ error) {
+// awaitLaterTimeline waits until the archive has the timeline after the primary's. A promoted copy can
+// archive that timeline at any time. The operator must learn of it before the next promotion takes the
+// same ID, because pgBackRest would then overwrite the history file.
+func (k *timelineKeeper) awaitLaterTimeline(ctx context.Context, task timelineTask) error {
 	for pause := firstTimelineRetry; ; pause = min(2*pause, maxLaterTimelinePause) {
-		if err := timectx.Sleep(ctx, k.clock, pause); err != nil {
-			return false, err
-		}
-		if task.server.hasExited() {
-			return false, nil
+		if err := k.sleep(ctx, task, pause); err != nil {
+			return err
 		}
 		if k.hasLaterTimeline(ctx, task.timeline) {
-			return true, nil
+			return nil
 		}
 	}
 }
 
+// sleep pauses the work, and fails if the task's server has exited. Only a stop cancels the work, so it
+// would otherwise outlive a primary that has crashed.
+func (k *timelineKeeper) sleep(ctx context.Context, task timelineTask, pause time.Duration) error {
+	if err := timectx.Sleep(ctx, k.clock, pause); err != nil {
+		return err
+	}
+	if task.server.hasExited() {
+		return pg.ErrNotRunning
+	}
+	return nil
+}
+
 // awaitOwnHistory waits until the server may archive, and has archived the history file of its timeline.
-func (k *timelineKeeper) awaitOwnHistory(ctx context.Context, timeline pg.Timeline) error {
+func (k *timelineKeeper) awaitOwnHistory(ctx context.Context, task timelineTask) error {
 	for {
 		permitted, _ := host.Exists(k.archiver.archivePermit()) // an error is retried
-		waiting, err := datadir.IsWaiting(k.cfg.DataDir, wal.HistoryName(timeline))
+		waiting, err := datadir.IsWaiting(k.cfg.DataDir, wal.HistoryName(task.timeline))
 		if permitted && !waiting && err == nil {
 			return nil
 		}
-		if err := timectx.Sleep(ctx, k.clock, timelinePollInterval); err != nil {
+		if err := k.sleep(ctx, task, timelinePollInterval); err != nil {
 			return err
 		}
 	}

@@ -256,12 +256,15 @@ func TestTimelinesWaitForThePermit(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", newArchive(t).strict)
-	require.NoError(t, a.AwaitOwnHistory(a.ctx(), 1))
+	require.NoError(t, a.OwnHistoryWait(1)(a.ctx()))
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
 	short, cancel := context.WithTimeout(a.ctx(), 100*time.Millisecond)
 	defer cancel()
-	require.ErrorIs(t, a.AwaitOwnHistory(short, 1), context.DeadlineExceeded)
+	wait := a.OwnHistoryWait(1)
+	require.ErrorIs(t, wait(short), context.DeadlineExceeded)
+	a.crash()
+	require.ErrorIs(t, wait(a.ctx()), pg.ErrNotRunning, "the wait must not outlive its server")
 }
 
 func TestSurveyArchive(t *testing.T) {

@@ -95,7 +95,8 @@ func (c *Controller) LowLimitsWith(limits map[string]int) []string {
 	return c.server.lowLimits(&server)
 }
 
-// AwaitOwnHistory waits as the primary does before it checks the timelines in the archive.
-func (c *Controller) AwaitOwnHistory(ctx context.Context, timeline pg.Timeline) error {
-	return c.timelines.awaitOwnHistory(ctx, timeline)
+// OwnHistoryWait returns the wait of the running primary before it checks the timelines in the archive.
+func (c *Controller) OwnHistoryWait(timeline pg.Timeline) func(context.Context) error {
+	task := timelineTask{server: c.server.running(), timeline: timeline}
+	return func(ctx context.Context) error { return c.timelines.awaitOwnHistory(ctx, task) }
 }
