@@ -51,7 +51,8 @@ func (c *Controller) requireOwnServer(ctx context.Context, session *client.Sessi
 		return fmt.Errorf("could not identify PostgreSQL on this node: %w", err)
 	}
 	if used, err := os.Stat(row[0]); err != nil || !os.SameFile(own, used) {
-		return fmt.Errorf("%w: socket %s belongs to the server in %s; stop that server", pg.ErrNotRunning, c.cfg.socketPath(), row[0])
+		return fmt.Errorf("%w: socket %s belongs to a server whose data directory is %s, not %s",
+			pg.ErrNotRunning, c.cfg.socketPath(), row[0], c.cfg.DataDir)
 	}
 	return nil
 }

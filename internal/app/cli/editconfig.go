@@ -316,13 +316,13 @@ func (e *configEdit) write(ctx context.Context, after *config.Record) error {
 // writeRecord writes the record unless someone has changed its values since they were read. The leader
 // also rewrites the record, to create it and to show maintenance mode, but leaves the values as they are.
 func (e *configEdit) writeRecord(ctx context.Context, after *config.Record) (record.Config, error) {
-	wrote, conflict := e.operator.WriteConfig(ctx, e.view, after.Values(), e.app.by())
-	if !errors.Is(conflict, dcs.ErrConflict) {
-		return wrote, conflict
+	wrote, writeErr := e.operator.WriteConfig(ctx, e.view, after.Values(), e.app.by())
+	if !errors.Is(writeErr, dcs.ErrConflict) {
+		return wrote, writeErr
 	}
 	now, err := e.operator.Config(ctx)
 	if err != nil || !hasSameValues(e.view, now) {
-		return wrote, conflict
+		return wrote, writeErr
 	}
 	return e.operator.WriteConfig(ctx, now, after.Values(), e.app.by())
 }
