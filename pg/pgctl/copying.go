@@ -1,11 +1,10 @@
 package pgctl
 
 import (
-	"regexp"
-	"strconv"
 	"sync"
 
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
 )
 
 // These are the kinds of copy, as reported in pg.Copying.How.
@@ -40,22 +39,11 @@ func (p *copyTracker) begin(now pg.Copying) (end func()) {
 	return func() { set(nil) }
 }
 
-// copyProgress matches the progress lines of pg_basebackup and pg_rewind, such as "1234/5678 kB
-// (21%) copied".
-var copyProgress = regexp.MustCompile(`^\s*(\d+)/(\d+) kB \(`)
-
 // line updates the progress from one line of a tool's output.
 func (p *copyTracker) line(text string) {
-	found := copyProgress.FindStringSubmatch(text)
-	if found == nil {
-		return
+	if done, total, found := diagnose.CopyProgress(text); found {
+		p.advance(done, total)
 	}
-	done, errDone := strconv.ParseUint(found[1], 10, 50)
-	total, errTotal := strconv.ParseUint(found[2], 10, 50)
-	if errDone != nil || errTotal != nil {
-		return
-	}
-	p.advance(done<<10, total<<10)
 }
 
 // advance sets the progress in bytes.

@@ -96,12 +96,12 @@ func (r *rewinder) planOutline(plan copyPlan, seen rewindPlan) (map[string]int64
 
 // runOnOutline runs pg_rewind on an outline, and records what it writes.
 func (r *rewinder) runOnOutline(ctx context.Context, plan copyPlan, written swap.Written) error {
-	var total int64
+	var count diagnose.WriteCount
 	err := r.runRewind(ctx, plan.dir(), plan.source, func(line string) {
 		if path, offset, size, found := diagnose.ReceivedChunk(line); found {
 			written.Add(path, offset, size)
-			total += size
 		}
+		count.Line(line)
 		r.copier.copies.line(line)
 	}, "--debug")
 	if err != nil {
@@ -109,8 +109,8 @@ func (r *rewinder) runOnOutline(ctx context.Context, plan copyPlan, written swap
 	}
 	// A write that is missing from the list would silently corrupt the data, so the list must agree
 	// with pg_rewind's own count.
-	if progress, _ := r.copier.copies.current(); total == 0 || uint64(total)>>10 != progress.Done>>10 { //nolint:gosec // the sizes are not negative
-		return r.notRewindable(plan.source, fmt.Errorf("pg_rewind copied %d kB, but its messages account for %d kB", progress.Done>>10, total>>10))
+	if err := count.Check(); err != nil {
+		return r.notRewindable(plan.source, err)
 	}
 	return nil
 }

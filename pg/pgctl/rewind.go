@@ -158,7 +158,7 @@ func (r *rewinder) readPlan(ctx context.Context, source pg.Upstream) (seen diagn
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	err = r.runRewind(ctx, r.cfg.DataDir, source, func(line string) {
-		if copyProgress.MatchString(line) {
+		if _, _, isProgress := diagnose.CopyProgress(line); isProgress {
 			stop(errPlanComplete)
 		}
 		seen.Line(line)

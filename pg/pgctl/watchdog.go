@@ -8,6 +8,7 @@ import (
 
 	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
@@ -30,7 +31,7 @@ func (b *base) runCopyTool(ctx context.Context, tool process.Tool) error {
 	builtin := filepath.Dir(tool.Argv[0]) == filepath.Clean(b.cfg.BinDir)
 	tool.Started = func(started int) { pid.Store(int64(started)) }
 	tool.Line = func(text string) {
-		if builtin && copyProgress.MatchString(text) {
+		if _, _, isProgress := diagnose.CopyProgress(text); builtin && isProgress {
 			// After the last tablespace, pg_basebackup waits for its child, which streams the WAL.
 			found := tablespaceProgress.FindStringSubmatch(text)
 			transferring.Store(found == nil || found[1] != found[2])

@@ -1,7 +1,6 @@
 package diagnose
 
 import (
-	"errors"
 	"regexp"
 	"strconv"
 	"strings"
@@ -21,7 +20,6 @@ var (
 	forkPattern       = regexp.MustCompile(`diverged at WAL location ([0-9A-F]+/[0-9A-F]+) `)
 	checkpointPattern = regexp.MustCompile(`last common checkpoint at ([0-9A-F]+/[0-9A-F]+) on timeline ([0-9]+)`)
 	sizePattern       = regexp.MustCompile(`need to copy (\d+) MB`)
-	chunkPattern      = regexp.MustCompile(`received chunk for file "(.*)", offset (\d+), size (\d+)$`)
 	// A file with the action NONE is listed only if some of its blocks are fetched.
 	fetchedPattern = regexp.MustCompile(`^pg_rewind: (?:debug: )?(.+) \((?:COPY|COPY_TAIL|TRUNCATE|NONE)\)$`)
 )
@@ -47,15 +45,4 @@ func (f *DryRun) Line(text string) {
 	if found := fetchedPattern.FindStringSubmatch(text); found != nil {
 		f.Fetched = append(f.Fetched, found[1])
 	}
-}
-
-// ReceivedChunk parses the debug message in which pg_rewind reports a write to its target.
-func ReceivedChunk(text string) (path string, offset, size int64, ok bool) {
-	found := chunkPattern.FindStringSubmatch(text)
-	if found == nil {
-		return "", 0, 0, false
-	}
-	offset, errOffset := strconv.ParseInt(found[2], 10, 64)
-	size, errSize := strconv.ParseInt(found[3], 10, 64)
-	return found[1], offset, size, errors.Join(errOffset, errSize) == nil
 }
