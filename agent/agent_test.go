@@ -19,7 +19,7 @@ import (
 
 	"github.com/pghad/pghad/dcs/memory"
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 )
@@ -151,7 +151,7 @@ func TestHelpersReplaceMain(t *testing.T) {
 	require.NoError(t, err)
 	missing := filepath.Join(t.TempDir(), "missing")
 	for helper, flag := range map[string]string{"member": "-c", "grow": "--dir"} {
-		output, err := exec.Command(self, member.HelperArgument, helper, flag, missing).CombinedOutput()
+		output, err := exec.Command(self, embedded.HelperArgument, helper, flag, missing).CombinedOutput()
 		require.Error(t, err)
 		require.Contains(t, string(output), "pghad "+helper+": ")
 		require.Contains(t, string(output), missing)

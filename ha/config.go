@@ -20,7 +20,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/rejoin"
-	"github.com/pghad/pghad/internal/injected"
+	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -153,7 +153,7 @@ func NewNode(cfg NodeConfig) (*Node, error) {
 		return nil, fmt.Errorf("node: Reader uses the key prefix %s, but the node uses %s", cfg.Reader.Keys().Prefix(), keys.Prefix())
 	}
 	cfg.Timing = cfg.Timing.Defaults()
-	cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger = injected.Defaults(cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger)
+	cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger = defaults.Defaults(cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger)
 	memory, err := OpenMemory(cfg.Disk)
 	if err != nil {
 		return nil, fmt.Errorf("node: %w", err)

@@ -18,7 +18,7 @@ import (
 	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/injected"
+	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/internal/leasing"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -201,7 +201,7 @@ func (e *env) beginIncarnation(ctx context.Context, term followedTerm, diverged 
 
 // newIncarnation generates an ID for a new incarnation and logs the cause.
 func (e *env) newIncarnation(ctx context.Context, cause error) (string, error) {
-	nonce, err := injected.Nonce(e.cfg.Rand)
+	nonce, err := defaults.Nonce(e.cfg.Rand)
 	if err != nil {
 		return "", err
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
-	"github.com/pghad/pghad/internal/injected"
+	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/internal/leasing"
 	"github.com/pghad/pghad/pg"
 )
@@ -33,7 +33,7 @@ func (l *leader) bootstrap(ctx context.Context, hasData, running bool, disk pg.O
 		return 0, l.initData(ctx)
 	}
 	self, timeline := l.self(), max(1, disk.Timeline)
-	nonce, err := injected.Nonce(l.cfg.Rand)
+	nonce, err := defaults.Nonce(l.cfg.Rand)
 	if err != nil {
 		return 0, err
 	}
@@ -84,7 +84,7 @@ func (l *leader) bootstrap(ctx context.Context, hasData, running bool, disk pg.O
 // adoptData takes over an existing data directory. Unlike initData, it does not mark the data as
 // disposable.
 func (l *leader) adoptData(ctx context.Context) error {
-	nonce, err := injected.Nonce(l.cfg.Rand)
+	nonce, err := defaults.Nonce(l.cfg.Rand)
 	if err != nil {
 		return err
 	}
@@ -108,7 +108,7 @@ func (l *leader) initData(ctx context.Context) error {
 	if why := l.creating.Reason(l.cfg.Clock.Now()); why != "" {
 		return backoffError(why)
 	}
-	nonce, err := injected.Nonce(l.cfg.Rand)
+	nonce, err := defaults.Nonce(l.cfg.Rand)
 	if err != nil {
 		return err
 	}
@@ -142,7 +142,7 @@ func (l *leader) knownRecords() clusterstate.LeaderState {
 
 // repairRecords rewrites the leader's records that were deleted, corrupted or reverted.
 func (l *leader) repairRecords(ctx context.Context, records record.Cluster) error {
-	nonce, err := injected.Nonce(l.cfg.Rand)
+	nonce, err := defaults.Nonce(l.cfg.Rand)
 	if err != nil {
 		return err
 	}
@@ -203,7 +203,7 @@ func (l *leader) rebuildRecords(ctx context.Context, records record.Cluster) err
 	if err != nil {
 		return fmt.Errorf("could not rebuild the records: %w", err)
 	}
-	nonce, err := injected.Nonce(l.cfg.Rand)
+	nonce, err := defaults.Nonce(l.cfg.Rand)
 	if err != nil {
 		return err
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/switchover"
 	"github.com/pghad/pghad/internal/clusterstate"
-	"github.com/pghad/pghad/internal/injected"
+	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -335,11 +335,11 @@ func (l *leader) mayWaive(records record.Cluster, server pg.Status) bool {
 // another node as soon as they suspect this one.
 func (l *leader) waive(ctx context.Context, recorded record.Rec[record.Quorum]) error {
 	term := l.activeTerm
-	nonce, err := injected.Nonce(l.cfg.Rand)
+	nonce, err := defaults.Nonce(l.cfg.Rand)
 	if err != nil {
 		return err
 	}
-	back, err := injected.Nonce(l.cfg.Rand)
+	back, err := defaults.Nonce(l.cfg.Rand)
 	if err != nil || !term.writeLease.Waive(back) {
 		return err
 	}

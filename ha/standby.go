@@ -17,7 +17,7 @@ import (
 	"github.com/pghad/pghad/ha/internal/standby"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/injected"
+	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/internal/leasing"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -237,7 +237,7 @@ func (s *standbyCluster) bootstrap(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		return s.cfg.Timing.Observe, err
 	}
-	nonce, err := injected.Nonce(s.cfg.Rand)
+	nonce, err := defaults.Nonce(s.cfg.Rand)
 	if err != nil {
 		return 0, err
 	}
@@ -334,7 +334,7 @@ func (l *leader) ship(ctx context.Context, system, to string) (pg.Status, pg.Pos
 // recordDemotion converts the records to those of a standby cluster. The shipped argument is the
 // position that the other cluster has confirmed, or zero if the operator has allowed a loss.
 func (l *leader) recordDemotion(ctx context.Context, now record.Cluster, shipped pg.Position) error {
-	nonce, err := injected.Nonce(l.cfg.Rand)
+	nonce, err := defaults.Nonce(l.cfg.Rand)
 	if err != nil {
 		return err
 	}

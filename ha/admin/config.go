@@ -12,7 +12,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/injected"
+	"github.com/pghad/pghad/internal/defaults"
 )
 
 // ConfigView holds the cluster-wide configuration record and the configuration version that each
@@ -79,7 +79,7 @@ func (o *Operator) WriteConfig(ctx context.Context, read ConfigView, values map[
 	if errors.Is(read.Err, record.ErrNewer) {
 		return record.Config{}, fmt.Errorf("%s: %w: %w", what, ErrRefused, read.Err)
 	}
-	nonce, err := injected.Nonce(o.cfg.Rand)
+	nonce, err := defaults.Nonce(o.cfg.Rand)
 	if err != nil {
 		return record.Config{}, fmt.Errorf("%s: %w", what, err)
 	}

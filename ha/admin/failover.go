@@ -13,7 +13,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
-	"github.com/pghad/pghad/internal/injected"
+	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -191,7 +191,7 @@ func (o *Operator) OpenElection(ctx context.Context, shown FailoverPreview, by s
 	if shown.Open {
 		return 0, fmt.Errorf("failover %w: election %d is already in progress", ErrRefused, shown.Election)
 	}
-	nonce, err := injected.Nonce(o.cfg.Rand)
+	nonce, err := defaults.Nonce(o.cfg.Rand)
 	if err != nil {
 		return 0, err
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
-	"github.com/pghad/pghad/internal/injected"
+	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -122,7 +122,7 @@ func (r Replacement) defaultLastTerm(now record.Cluster) record.Term {
 // that this decision is based on.
 func (o *Operator) ReplaceData(ctx context.Context, r Replacement) (record.Generation, error) {
 	var made record.Generation
-	nonce, err := injected.Nonce(o.cfg.Rand)
+	nonce, err := defaults.Nonce(o.cfg.Rand)
 	if err != nil {
 		return made, err
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
-	"github.com/pghad/pghad/internal/injected"
+	"github.com/pghad/pghad/internal/defaults"
 )
 
 // RecordDeparture ends the cluster for good, so that its primary can continue without an agent. No node
@@ -18,7 +18,7 @@ import (
 // It returns ErrRefused unless the given incarnation is the recorded primary and maintenance mode is on,
 // which keeps its server running.
 func (o *Operator) RecordDeparture(ctx context.Context, primary quorum.Member) error {
-	nonce, err := injected.Nonce(o.cfg.Rand)
+	nonce, err := defaults.Nonce(o.cfg.Rand)
 	if err != nil {
 		return err
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/timing"
 	"github.com/pghad/pghad/internal/clusterstate"
-	"github.com/pghad/pghad/internal/injected"
+	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -75,7 +75,7 @@ func NewOperator(cfg OperatorConfig) (*Operator, error) {
 	if err := cfg.Timing.Validate(); err != nil {
 		return nil, fmt.Errorf("operator: %w", err)
 	}
-	cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger = injected.Defaults(cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger)
+	cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger = defaults.Defaults(cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger)
 	return &Operator{cfg: cfg, reader: record.NewReader(cfg.Keys)}, nil
 }
 

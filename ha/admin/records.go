@@ -8,7 +8,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
-	"github.com/pghad/pghad/internal/injected"
+	"github.com/pghad/pghad/internal/defaults"
 )
 
 // RebuildRequest requests new records for a cluster whose store was emptied or restored from a
@@ -65,7 +65,7 @@ func (o *Operator) ProposeRecords(ctx context.Context, req RebuildRequest) (Rebu
 	if err != nil {
 		return RebuildProposal{}, fmt.Errorf("rebuild records: %w", err)
 	}
-	nonce, err := injected.Nonce(o.cfg.Rand)
+	nonce, err := defaults.Nonce(o.cfg.Rand)
 	if err != nil {
 		return RebuildProposal{}, err
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
-	"github.com/pghad/pghad/internal/injected"
+	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -46,7 +46,7 @@ func nonVoter(now record.Cluster, candidate string, known map[quorum.Member]pg.P
 // history entry records the data loss; no node is the leader in the entry's term.
 func (o *Operator) replace(ctx context.Context, shown FailoverPreview, req FailoverRequest) error {
 	by := cmp.Or(req.By, defaultRequester)
-	nonce, err := injected.Nonce(o.cfg.Rand)
+	nonce, err := defaults.Nonce(o.cfg.Rand)
 	if err != nil {
 		return err
 	}

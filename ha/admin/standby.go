@@ -13,7 +13,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
-	"github.com/pghad/pghad/internal/injected"
+	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -37,7 +37,7 @@ type PromotionRequest struct {
 // It returns ErrRefused if no node has data that can be promoted, or if a node that cannot vote may
 // hold more WAL than the voters and the request does not allow data loss.
 func (o *Operator) PromoteClusterWith(ctx context.Context, req PromotionRequest) error {
-	nonce, err := injected.Nonce(o.cfg.Rand)
+	nonce, err := defaults.Nonce(o.cfg.Rand)
 	if err != nil {
 		return fmt.Errorf("promote the cluster: %w", err)
 	}
@@ -217,7 +217,7 @@ type DemotionRequest struct {
 // It returns ErrRefused if there is no leader, if maintenance mode is on, or if a node is offline
 // or runs a version without support for standby clusters.
 func (o *Operator) DemoteClusterWith(ctx context.Context, req DemotionRequest) error {
-	nonce, err := injected.Nonce(o.cfg.Rand)
+	nonce, err := defaults.Nonce(o.cfg.Rand)
 	if err != nil {
 		return fmt.Errorf("demote the cluster: %w", err)
 	}

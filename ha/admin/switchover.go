@@ -16,7 +16,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/switchover"
 	"github.com/pghad/pghad/internal/clusterstate"
-	"github.com/pghad/pghad/internal/injected"
+	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -262,7 +262,7 @@ func (o *Operator) ScheduleSwitchover(ctx context.Context, req SwitchoverRequest
 	if err := o.checkTime(req); err != nil {
 		return "", err
 	}
-	if id, err = injected.Nonce(o.cfg.Rand); err != nil {
+	if id, err = defaults.Nonce(o.cfg.Rand); err != nil {
 		return "", err
 	}
 	err = o.commit(ctx, write{
@@ -324,7 +324,7 @@ func (o *Operator) scheduling(now record.Cluster, req SwitchoverRequest, id stri
 // current switchover. It returns ErrRefused if there is none, or if it is already in progress, in
 // which case only the primary can end it.
 func (o *Operator) CancelSwitchover(ctx context.Context, id, by string) error {
-	nonce, err := injected.Nonce(o.cfg.Rand)
+	nonce, err := defaults.Nonce(o.cfg.Rand)
 	if err != nil {
 		return err
 	}

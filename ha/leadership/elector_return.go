@@ -9,7 +9,7 @@ import (
 	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
-	"github.com/pghad/pghad/internal/injected"
+	"github.com/pghad/pghad/internal/defaults"
 )
 
 // MayReturn returns nil if this node may resume its leadership without an election. The node must
@@ -94,7 +94,7 @@ func (e *Elector) ownNumber(now record.Cluster) (id uint64, nonce string, err er
 	if local.PledgeOwn && (local.Pledge > above || local.Pledge == above && local.Pledge > now.Failover.Value.ID) {
 		return local.Pledge, local.PledgeNonce, nil
 	}
-	nonce, err = injected.Nonce(e.cfg.Rand)
+	nonce, err = defaults.Nonce(e.cfg.Rand)
 	return max(above, local.Pledge) + 1, nonce, err
 }
 
@@ -102,7 +102,7 @@ func (e *Elector) ownNumber(now record.Cluster) (id uint64, nonce string, err er
 // records it. The transaction rewrites `quorum` unchanged, so that a write from the previous term
 // can no longer be applied.
 func (e *Elector) sameTimeline(now record.Cluster, state record.FailoverState, last record.Term) (*Office, dcs.Txn, error) {
-	nonce, err := injected.Nonce(e.cfg.Rand)
+	nonce, err := defaults.Nonce(e.cfg.Rand)
 	if err != nil {
 		return nil, dcs.Txn{}, err
 	}
@@ -133,7 +133,7 @@ func (e *Elector) TakeUp(ctx context.Context, now record.Cluster, mark localstat
 	case local.Pledge != mark.Term:
 		return nil, fmt.Errorf("could not resume term %d: %w: this node has promised term %d", mark.Term, localstate.ErrPledged, local.Pledge)
 	}
-	nonce, err := injected.Nonce(e.cfg.Rand)
+	nonce, err := defaults.Nonce(e.cfg.Rand)
 	if err != nil {
 		return nil, err
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/rejoin"
-	"github.com/pghad/pghad/internal/injected"
+	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -22,7 +22,7 @@ import (
 // received any WAL position that the primary reads afterward. The primary responds with the same ID
 // in record.Status.Spared or Beside.
 func NewQuestion(term uint64, random io.Reader) (string, error) {
-	nonce, err := injected.Nonce(random)
+	nonce, err := defaults.Nonce(random)
 	return questionPrefix(term) + nonce, err
 }
 

@@ -19,7 +19,7 @@ import (
 	"github.com/pghad/pghad/ha/switchover"
 	"github.com/pghad/pghad/ha/timing"
 	"github.com/pghad/pghad/internal/clusterstate"
-	"github.com/pghad/pghad/internal/injected"
+	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/internal/leasing"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -177,7 +177,7 @@ func NewSwitchoverCoordinator(cfg SwitchoverConfig) (*SwitchoverCoordinator, err
 	if err := cfg.Timing.Validate(); err != nil {
 		return nil, fmt.Errorf("switchover: %w", err)
 	}
-	cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger = injected.Defaults(cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger)
+	cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger = defaults.Defaults(cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger)
 	if cfg.OnShutdown == nil {
 		cfg.OnShutdown = func(ctx context.Context) (context.Context, func()) { return ctx, func() {} }
 	}
@@ -582,7 +582,7 @@ type handoverTxn struct {
 // recorded primary, reserves its timeline, and deletes `leader`.
 func (c *SwitchoverCoordinator) successor(seen SwitchoverSeen, asked record.Switchover, end pg.Position) (handoverTxn, error) {
 	now, keys, local := seen.Records, c.cfg.Keys, c.cfg.Memory.State()
-	nonce, err := injected.Nonce(c.cfg.Rand)
+	nonce, err := defaults.Nonce(c.cfg.Rand)
 	if err != nil {
 		return handoverTxn{}, err
 	}
@@ -646,7 +646,7 @@ func (c *SwitchoverCoordinator) Resolve(ctx context.Context, seen SwitchoverSeen
 // no longer be applied.
 func (c *SwitchoverCoordinator) rollBack(ctx context.Context, seen SwitchoverSeen) (*Office, error) {
 	now := seen.Records
-	nonce, err := injected.Nonce(c.cfg.Rand)
+	nonce, err := defaults.Nonce(c.cfg.Rand)
 	if err != nil {
 		return nil, err
 	}

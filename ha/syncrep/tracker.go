@@ -16,7 +16,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/timing"
-	"github.com/pghad/pghad/internal/injected"
+	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -164,7 +164,7 @@ func NewQuorumTracker(cfg QuorumTrackerConfig) (*QuorumTracker, error) {
 	if cfg.Request == 0 {
 		cfg.Request = timing.DefaultRequest
 	}
-	cfg.Clock, _, cfg.Rand, cfg.Logger = injected.Defaults(cfg.Clock, nil, cfg.Rand, cfg.Logger)
+	cfg.Clock, _, cfg.Rand, cfg.Logger = defaults.Defaults(cfg.Clock, nil, cfg.Rand, cfg.Logger)
 	t := &QuorumTracker{cfg: cfg, away: map[quorum.Member]time.Time{}}
 	t.warnIfRelaxed()
 	return t, nil
@@ -421,7 +421,7 @@ func (t *QuorumTracker) noteChange(ctx context.Context, before quorum.Config, st
 // write writes a new version of the record, conditional on the lock and on the last known revision.
 // Once it succeeds, no earlier write can be applied.
 func (t *QuorumTracker) write(ctx context.Context, lock LeaderLock, next quorum.Config) error {
-	nonce, err := injected.Nonce(t.cfg.Rand)
+	nonce, err := defaults.Nonce(t.cfg.Rand)
 	if err != nil {
 		return fmt.Errorf("write quorum: %w", err)
 	}

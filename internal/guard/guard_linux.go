@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pghad/pghad/internal/journal"
+	"github.com/pghad/pghad/internal/asynclog"
 )
 
 // journalLines is the number of log messages buffered while the log is blocked. The disk that holds
@@ -43,7 +43,7 @@ type Guard struct {
 	children chan os.Signal // SIGCHLD
 	signals  chan os.Signal // all other signals
 	quit     chan struct{}  // closed when Run returns
-	log      *journal.Writer
+	log      *asynclog.Writer
 }
 
 // Run guards one server until all its processes have exited. It returns the exit code of the
@@ -63,7 +63,7 @@ func Run(cfg Config) (code int, err error) {
 	}
 	g := &Guard{cfg: cfg, children: make(chan os.Signal, 1), signals: make(chan os.Signal, 8), quit: make(chan struct{})}
 	defer close(g.quit)
-	g.log = journal.New(cfg.Log, journalLines, func(lost int) string { return logLine(strconv.Itoa(lost) + " messages were lost") })
+	g.log = asynclog.New(cfg.Log, journalLines, func(lost int) string { return logLine(strconv.Itoa(lost) + " messages were lost") })
 	defer g.log.Close()
 	if err := lockMemory(); err != nil {
 		g.logMessage("could not lock memory, the guard may be swapped out: " + err.Error())

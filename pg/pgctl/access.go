@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
 	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
 )
 

@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
-	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 	"github.com/pghad/pghad/pg/pgctl/internal/walarchive"
 )
 

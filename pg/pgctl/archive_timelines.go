@@ -6,12 +6,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/host"
+	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
-	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 	"github.com/pghad/pghad/pg/pgctl/internal/walarchive"
 )
 

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
 // RejoinPolicy limits consecutive failed rewinds and clones, because every attempt puts the same

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/conf"
-	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // Backup specifies a base backup and the point to which Controller.Restore recovers it.

@@ -10,11 +10,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
-	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // This file has the checks that use a running server while another controller manages it.

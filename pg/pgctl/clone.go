@@ -9,13 +9,13 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
-	"github.com/pghad/pghad/pg/pgctl/internal/conf"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 	"github.com/pghad/pghad/pg/pgctl/internal/swap"
 )
@@ -28,7 +28,7 @@ type copier struct {
 	launcher   *launcher
 	peers      *peers
 	data       *data
-	swap       *swap.Replacement
+	swap       *swap.Directory
 	attempts   *attemptLimit
 	walSaver   *walSaver
 	walFetcher *walFetcher

@@ -13,9 +13,9 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/conf"
 	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 	"github.com/pghad/pghad/pg/pgctl/internal/swap"
@@ -31,7 +31,7 @@ type configuration struct {
 	server     *server
 	sessions   *sessions
 	data       *data
-	swap       *swap.Replacement
+	swap       *swap.Directory
 	overridden string // the managed settings that Status last found overridden; protected by mu
 }
 

@@ -7,9 +7,9 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/conf"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 	"github.com/pghad/pghad/pg/pgctl/internal/swap"
 )
@@ -50,7 +50,7 @@ type Controller struct {
 	timelines    *timelineKeeper
 	files        *conf.Files
 	data         *data
-	swap         *swap.Replacement
+	swap         *swap.Directory
 	config       *configuration
 	credentials  *credentials
 	peers        *peers

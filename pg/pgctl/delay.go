@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/conf"
 )
 
 // replayAll makes a fenced standby replay all of its local WAL, overriding recovery_min_apply_delay

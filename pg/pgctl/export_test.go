@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 )
 
 // BeginOperation starts an operation that lasts until done is called.

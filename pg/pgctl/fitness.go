@@ -10,9 +10,9 @@ import (
 	"slices"
 	"syscall"
 
+	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 

@@ -16,8 +16,8 @@ import (
 	"github.com/benbjohnson/clock"
 	"golang.org/x/sys/unix"
 
+	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/conf"
 )
 
 // fileSetting is a row of pg_file_settings.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/guard/guardcmd"
-	"github.com/pghad/pghad/pg/pgctl/internal/conf"
+	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 

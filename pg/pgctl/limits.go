@@ -1,8 +1,8 @@
 package pgctl
 
 import (
-	"github.com/pghad/pghad/pg/pgctl/internal/conf"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
+	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/postgres/datadir"
 )
 
 // This file recognizes a standby whose limits are lower than the primary's; see pg.Status.LowLimits.

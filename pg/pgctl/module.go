@@ -13,8 +13,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
 // This file preloads the module in pg/module. Only the command line names it, so that a copy of the data

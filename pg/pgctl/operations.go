@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )

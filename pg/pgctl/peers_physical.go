@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
 )
 
 // This file lets a node follow a server whose database it cannot use, for example because of a login

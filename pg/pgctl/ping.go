@@ -8,7 +8,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
+	"github.com/pghad/pghad/internal/postgres/client"
 )
 
 // sslRequest is the SSLRequest message of the PostgreSQL protocol. Every server answers it with one

@@ -3,7 +3,7 @@ package pgctl
 import (
 	"errors"
 
-	"github.com/pghad/pghad/pg/pgctl/internal/conf"
+	"github.com/pghad/pghad/internal/postgres/conf"
 )
 
 // Settings holds the configuration that can be changed while a controller is running.

@@ -8,8 +8,8 @@ import (
 	"os"
 	"slices"
 
+	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
 )
 
 // A stale link is a symlink in pg_tblspc whose tablespace does not exist. PostgreSQL leaves one

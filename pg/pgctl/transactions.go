@@ -9,8 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
 )
 
 var _ pg.TransactionReporter = (*Controller)(nil)

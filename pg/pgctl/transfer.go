@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
 )
 
 var _ pg.TransferTester = (*Controller)(nil)

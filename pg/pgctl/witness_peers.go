@@ -4,9 +4,9 @@ import (
 	"context"
 	"crypto/tls"
 
+	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
-	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // A witness may not run SQL, because SQL would give it access to tables and to the server's files.

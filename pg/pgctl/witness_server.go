@@ -15,10 +15,10 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/certs"
+	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/walserver"
 	"github.com/pghad/pghad/pg/pgctl/internal/walstore"
 )

@@ -11,10 +11,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	pgclient "github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
-	pgclient "github.com/pghad/pghad/pg/pgctl/internal/client"
 )
 
 func allowPrepared(cfg *pgctl.Config) {

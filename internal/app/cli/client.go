@@ -17,8 +17,8 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/local"
-	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/app/stores"
 )
 
@@ -164,11 +164,11 @@ func (c *client) records(ctx context.Context) (record.Cluster, error) {
 // storeError wraps an error from reading the store with a hint for the operator.
 func (c *client) storeError(ctx context.Context, err error) error {
 	place, look := c.cfg.DCS.Type, "check that it is running and reachable from this host"
-	if endpoints := member.Current(c.cfg).DCS.Endpoints; len(endpoints) > 0 {
+	if endpoints := embedded.Current(c.cfg).DCS.Endpoints; len(endpoints) > 0 {
 		place, look = "the store at "+strings.Join(endpoints, ", "), "check that the store is running and that dcs.endpoints is correct"
 	}
 	if c.cfg.DCS.Type == config.StoreEmbedded {
-		look = member.Diagnose(ctx, c.cfg)
+		look = embedded.Diagnose(ctx, c.cfg)
 	}
 	text := fmt.Sprintf("could not read cluster %s from %s: %s", c.cfg.Cluster, place, reasonOf(err))
 	if !errors.Is(err, dcs.ErrDenied) { // a store that denies access is reachable

@@ -11,7 +11,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
-	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
@@ -106,7 +106,7 @@ func (a *app) forgetEmbedded(ctx context.Context, c *client, flags clientFlags, 
 	if err != nil {
 		return err
 	}
-	members := slices.Sorted(maps.Keys(member.Current(cfg).DCS.Embedded.Members))
+	members := slices.Sorted(maps.Keys(embedded.Current(cfg).DCS.Embedded.Members))
 	if c.json {
 		return a.printJSON(forgetResult{Cluster: cfg.Cluster, Members: members})
 	}

@@ -10,22 +10,22 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/setup"
 )
 
 // refreshMembers updates a cluster description with the current members of the embedded etcd. If
 // the store is unavailable, it uses the members that this node saw last, if any, and returns nil.
-func refreshMembers(ctx context.Context, place setup.Place, cluster *setup.Cluster) []member.Info {
+func refreshMembers(ctx context.Context, place setup.Place, cluster *setup.Cluster) []embedded.Info {
 	cfg, err := config.Load(config.Options{File: place.File, Client: true})
 	if err != nil || cluster.Store.Type != config.StoreEmbedded {
 		return nil // The caller has already loaded the file.
 	}
-	live, err := member.Members(ctx, cfg)
+	live, err := embedded.Members(ctx, cfg)
 	members := live
-	if saved := member.Current(cfg); err != nil && saved != cfg {
+	if saved := embedded.Current(cfg); err != nil && saved != cfg {
 		for _, name := range slices.Sorted(maps.Keys(saved.DCS.Embedded.Members)) {
-			members = append(members, member.Info{Node: name, URL: saved.DCS.Embedded.Members[name]})
+			members = append(members, embedded.Info{Node: name, URL: saved.DCS.Embedded.Members[name]})
 		}
 	}
 	var nodes []setup.Node
@@ -39,12 +39,12 @@ func refreshMembers(ctx context.Context, place setup.Place, cluster *setup.Clust
 }
 
 // checkJoin refuses a new member or a new address if the embedded etcd could not accept it.
-func checkJoin(members []member.Info, cluster setup.Cluster, node setup.Node) error {
-	unchanged := func(m member.Info) bool { return m.Node == node.Name && m.Address() == node.Address }
+func checkJoin(members []embedded.Info, cluster setup.Cluster, node setup.Node) error {
+	unchanged := func(m embedded.Info) bool { return m.Node == node.Name && m.Address() == node.Address }
 	if !slices.Contains(cluster.Store.Members, node.Name) || slices.ContainsFunc(members, unchanged) {
 		return nil
 	}
-	if err := member.CheckJoin(members, node.Name); err != nil {
+	if err := embedded.CheckJoin(members, node.Name); err != nil {
 		return &outcomeError{code: ExitRefused, err: fmt.Errorf("cannot add or move node %s: %w", node.Name, err)}
 	}
 	return nil
@@ -77,11 +77,11 @@ func checkJoined(ctx context.Context, cfg *config.Config, records record.Cluster
 	if cfg.DCS.Type != config.StoreEmbedded {
 		return nil
 	}
-	members, err := member.Members(ctx, cfg)
+	members, err := embedded.Members(ctx, cfg)
 	if err != nil {
 		return err
 	}
-	if !member.IsSurplus(cfg, records, members) && !slices.ContainsFunc(members, func(m member.Info) bool {
+	if !embedded.IsSurplus(cfg, records, members) && !slices.ContainsFunc(members, func(m embedded.Info) bool {
 		return m.Node == cfg.Node && m.URL == cfg.DCS.Embedded.Members[cfg.Node] && m.Votes() && m.Responds()
 	}) {
 		return errors.New("this node is not a voting member of the embedded etcd yet; see pghad store members")

@@ -14,7 +14,7 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
-	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/osuser"
@@ -158,10 +158,10 @@ func (a *app) awaitRemoval(ctx context.Context, c *client, o *admin.Operator, no
 }
 
 // finishRemoval removes the node's member of the embedded etcd, if any, and reports the result.
-func (a *app) finishRemoval(ctx context.Context, c *client, result removed, embedded bool) error {
+func (a *app) finishRemoval(ctx context.Context, c *client, result removed, hasEtcdMember bool) error {
 	node := result.Node
-	if embedded {
-		if err := member.Remove(ctx, c.cfg, node); err != nil && !errors.Is(err, member.ErrNoMember) {
+	if hasEtcdMember {
+		if err := embedded.Remove(ctx, c.cfg, node); err != nil && !errors.Is(err, embedded.ErrNoMember) {
 			return &outcomeError{code: ExitFailed, err: fmt.Errorf("removed %s from the quorum, but not from the embedded etcd: %w; then run pghad remove %[1]s again", node, err)}
 		}
 	}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
-	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -41,8 +41,8 @@ pghad remove removes a node's member.`,
 	return cmd
 }
 
-// embedded loads a configuration and verifies that it uses embedded etcd.
-func embedded(opts config.Options) (*config.Config, error) {
+// embeddedStore loads a configuration and verifies that it uses embedded etcd.
+func embeddedStore(opts config.Options) (*config.Config, error) {
 	cfg, err := config.Load(opts)
 	if err != nil {
 		return nil, err
@@ -61,13 +61,13 @@ func (a *app) storeMembers() *cobra.Command {
 		Example: "  pghad store members",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
-			cfg, err := embedded(config.Options{File: a.configFile(flags.file), Env: a.Env, Client: true})
+			cfg, err := embeddedStore(config.Options{File: a.configFile(flags.file), Env: a.Env, Client: true})
 			if err != nil {
 				return err
 			}
-			all, err := member.Members(cmd.Context(), cfg)
+			all, err := embedded.Members(cmd.Context(), cfg)
 			if err != nil {
-				return fmt.Errorf("%w; %s", err, member.Diagnose(cmd.Context(), cfg))
+				return fmt.Errorf("%w; %s", err, embedded.Diagnose(cmd.Context(), cfg))
 			}
 			if flags.output == "json" {
 				return a.printJSON(all)
@@ -80,7 +80,7 @@ func (a *app) storeMembers() *cobra.Command {
 	return cmd
 }
 
-func memberTable(all []member.Info) string {
+func memberTable(all []embedded.Info) string {
 	var text strings.Builder
 	tw := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(tw, "NODE\tSTATE\tSIZE\tVERSION\tPROBLEM")
@@ -108,7 +108,7 @@ never started has no name; specify its address. A node that is started again rej
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.command(func(cmd *cobra.Command) error {
-				cfg, err := embedded(config.Options{File: a.configFile(file), Env: a.Env, Client: true})
+				cfg, err := embeddedStore(config.Options{File: a.configFile(file), Env: a.Env, Client: true})
 				if err != nil {
 					return err
 				}
@@ -120,10 +120,10 @@ never started has no name; specify its address. A node that is started again rej
 						return err
 					}
 				}
-				switch err := member.Remove(cmd.Context(), cfg, args[0]); {
-				case errors.Is(err, member.ErrNoMember): // pghad remove may already have removed it
+				switch err := embedded.Remove(cmd.Context(), cfg, args[0]); {
+				case errors.Is(err, embedded.ErrNoMember): // pghad remove may already have removed it
 					return a.print("embedded etcd has no member for " + args[0] + "\n")
-				case errors.Is(err, member.ErrNeeded):
+				case errors.Is(err, embedded.ErrNeeded):
 					return &outcomeError{code: ExitRefused, err: err}
 				case err != nil:
 					return err
@@ -171,7 +171,7 @@ and pghad join.`,
 		Example: "  pghad store repair",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
-			cfg, err := embedded(config.Options{File: a.configFile(file), Env: a.Env})
+			cfg, err := embeddedStore(config.Options{File: a.configFile(file), Env: a.Env})
 			if err != nil {
 				return err
 			}
@@ -183,14 +183,14 @@ and pghad join.`,
 			}
 			ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("timed out after %s", timeout))
 			defer cancel()
-			if err := member.NeedsRepair(ctx, cfg); err != nil {
+			if err := embedded.NeedsRepair(ctx, cfg); err != nil {
 				return &outcomeError{code: ExitRefused, err: err}
 			}
 			if cfg.Witness.Enabled && !daemon.DatabaseServerResponds(ctx, cfg) {
 				return &outcomeError{code: ExitRefused, err: errors.New("this node is a witness, and no database server is running; a witness has no data files to recover the cluster from; " +
 					`start pghad on a database server and run this command there; if all of them are permanently lost, see "Only the witness survives" in /usr/share/doc/pghad/docs/store.md`)}
 			}
-			keeps, err := member.RepairKeepsData(ctx, cfg)
+			keeps, err := embedded.RepairKeepsData(ctx, cfg)
 			if err != nil {
 				return err
 			}
@@ -198,7 +198,7 @@ and pghad join.`,
 			if !keeps {
 				question, result = "No running node has etcd data, so an empty store will be created. Is the data of all other members permanently lost?", "created empty on "
 			}
-			lost := member.NotRunning(ctx, cfg)
+			lost := embedded.NotRunning(ctx, cfg)
 			if len(lost) > 0 {
 				a.sayf("these nodes are not running and will be declared lost: %s", listText(lost))
 			}
@@ -209,7 +209,7 @@ and pghad join.`,
 			}
 			ctx, cancel = context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("timed out after %s", timeout))
 			defer cancel()
-			if err := member.Repair(ctx, cfg, lost...); err != nil {
+			if err := embedded.Repair(ctx, cfg, lost...); err != nil {
 				return err
 			}
 			if err := a.awaitLostSessions(ctx, file); err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
@@ -29,13 +29,13 @@ contains no passwords and no PostgreSQL data.`,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.command(func(cmd *cobra.Command) error {
-				cfg, err := embedded(config.Options{File: a.configFile(file), Env: a.Env, Client: true})
+				cfg, err := embeddedStore(config.Options{File: a.configFile(file), Env: a.Env, Client: true})
 				if err != nil {
 					return err
 				}
 				ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("timed out after %s", timeout))
 				defer cancel()
-				found, err := member.Snapshot(ctx, cfg, args[0])
+				found, err := embedded.Snapshot(ctx, cfg, args[0])
 				if err != nil {
 					return err
 				}
@@ -72,20 +72,20 @@ affected, and the nodes use their cached records to detect that the snapshot is 
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.command(func(cmd *cobra.Command) error {
-				cfg, err := embedded(config.Options{File: a.configFile(file), Env: a.Env})
+				cfg, err := embeddedStore(config.Options{File: a.configFile(file), Env: a.Env})
 				if err != nil {
 					return err
 				}
 				if err := a.checkCanConfirm(yes); err != nil {
 					return err
 				}
-				found, err := member.Read(args[0])
+				found, err := embedded.Read(args[0])
 				if err != nil {
 					return err
 				}
 				ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("timed out after %s", timeout))
 				defer cancel()
-				if err := member.NeedsRepair(ctx, cfg); err != nil {
+				if err := embedded.NeedsRepair(ctx, cfg); err != nil {
 					return &outcomeError{code: ExitRefused, err: err}
 				}
 				if !yes {
@@ -94,8 +94,8 @@ affected, and the nodes use their cached records to detect that the snapshot is 
 						return err
 					}
 				}
-				err = member.Restore(ctx, cfg, args[0])
-				if errors.Is(err, member.ErrMajority) {
+				err = embedded.Restore(ctx, cfg, args[0])
+				if errors.Is(err, embedded.ErrMajority) {
 					return &outcomeError{code: ExitRefused, err: err}
 				}
 				if err != nil {

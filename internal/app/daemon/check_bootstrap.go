@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/local"
-	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -86,7 +86,7 @@ const recoveryHint = `see "Disaster recovery" in /usr/share/doc/pghad/docs/backu
 // permitWarnings explains why a node with "bootstrap: true" will not create a cluster that is missing
 // or may be missing.
 func permitWarnings(cfg *config.Config, seen storeView) []config.Problem {
-	isMember := member.NodeState(cfg).SystemID != ""
+	isMember := embedded.NodeState(cfg).SystemID != ""
 	if !cfg.Bootstrap || setup.MayBootstrap(cfg) || seen.created || isMember {
 		return nil
 	}

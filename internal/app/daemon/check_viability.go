@@ -13,8 +13,8 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/app/setup"
-	"github.com/pghad/pghad/internal/app/succession"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -95,7 +95,7 @@ func checkOrphan(cfg *config.Config, seen storeView) (warnings []config.Problem,
 	if seen.err != nil || seen.created || cfg.Bootstrap { // See also permitWarnings.
 		return nil, nil //nolint:nilerr // the caller reports an unavailable store
 	}
-	if succession.InProgress(cfg) { // The restored data will create the cluster.
+	if journal.InProgress(cfg) { // The restored data will create the cluster.
 		return nil, nil
 	}
 	_, err = os.Stat(filepath.Join(cfg.Postgres.DataDir, "standby.signal"))

@@ -21,12 +21,12 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/local"
-	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/app/replace"
+	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/app/stores"
-	"github.com/pghad/pghad/internal/app/succession"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/reaper"
 	"github.com/pghad/pghad/pg"
@@ -77,10 +77,10 @@ func Run(ctx context.Context, base *config.Config, opts Options) error {
 		return unlessCanceled(ctx, err)
 	}
 	at := host.at
-	startMember := member.Start
+	startMember := embedded.Start
 	if host.resumes {
 		preferOtherMembers(base, store)
-		startMember = member.StartInBackground
+		startMember = embedded.StartInBackground
 	}
 	own, err := startMember(ctx, base, logger)
 	if err != nil {
@@ -347,7 +347,7 @@ func (a *agent) takeOver(ctx context.Context, start startConfig, server bootstra
 func (a *agent) finishNode(ctx context.Context, cfg *config.Config, controller nodeController, startedServer bool, err error) error {
 	_, hasData := controller.(bootstrapController)
 	if runs, unknown := serverRunning(cfg); hasData && unknown == nil && !runs {
-		if err := succession.NoteEnd(context.WithoutCancel(ctx), cfg); err != nil {
+		if err := journal.NoteEnd(context.WithoutCancel(ctx), cfg); err != nil {
 			a.Logger.DebugContext(ctx, "could not record the final WAL position of the data", "error", err)
 		}
 	}

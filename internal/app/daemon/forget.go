@@ -6,8 +6,8 @@ import (
 
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/local"
-	"github.com/pghad/pghad/internal/app/member"
 )
 
 // ForgetEmbedded discards this node's copy of the embedded store if the confirm function returns
@@ -20,5 +20,5 @@ func ForgetEmbedded(ctx context.Context, cfg *config.Config, confirm func() erro
 	if err := confirm(); err != nil {
 		return err
 	}
-	return member.Forget(ctx, cfg)
+	return embedded.Forget(ctx, cfg)
 }

@@ -11,7 +11,7 @@ import (
 	"syscall"
 
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/replace"
 )
 
@@ -19,7 +19,7 @@ import (
 // helper instead of main. Because that happens before main, helpers work in every program that
 // embeds the agent, whatever its command line is. Package pgctl does the same for the guard.
 func init() { //nolint:gochecknoinits // a program that had to call a function could forget to
-	if len(os.Args) < 3 || os.Args[1] != member.HelperArgument {
+	if len(os.Args) < 3 || os.Args[1] != embedded.HelperArgument {
 		return
 	}
 	if err := runHelper(Interrupted(), os.Args[2], os.Args[3:]); err != nil {
@@ -38,7 +38,7 @@ func runHelper(ctx context.Context, name string, args []string) error {
 			return err
 		}
 		signal.Ignore(syscall.SIGHUP, syscall.SIGPIPE) // The parent may outlive its terminal.
-		member.TuneProcess()
+		embedded.TuneProcess()
 		return RunMember(ctx, config.Options{File: *file, Env: config.TakeEnvironment()}, os.Stdin, os.Stderr)
 	case "grow":
 		var grow replace.Grow
@@ -54,10 +54,10 @@ func runHelper(ctx context.Context, name string, args []string) error {
 // RunMember runs the node's embedded etcd member until the parent reader reaches end of file. It
 // ignores the cancellation of ctx, because the agent needs the store while it shuts down.
 func RunMember(ctx context.Context, opts config.Options, parent io.Reader, log io.Writer) error {
-	cfg, err := member.LoadConfig(opts)
+	cfg, err := embedded.LoadConfig(opts)
 	if err != nil {
 		return err
 	}
 	logger, _ := NewLogger(log, cfg.Log)
-	return member.Run(context.WithoutCancel(ctx), cfg, parent, logger)
+	return embedded.Run(context.WithoutCancel(ctx), cfg, parent, logger)
 }

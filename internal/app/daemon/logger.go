@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/journal"
+	"github.com/pghad/pghad/internal/asynclog"
 )
 
 // logLines is the number of log lines that are buffered for a slow reader.
@@ -16,7 +16,7 @@ const logLines = 1000
 // LogTo sets Logger and SetLevel to a logger that writes to w in the configured format. The logger
 // drops lines instead of blocking the node. The returned function flushes and closes it.
 func (o *Options) LogTo(w io.Writer, cfg config.Log) (closeLog func()) {
-	log := journal.New(w, logLines, func(lost int) string {
+	log := asynclog.New(w, logLines, func(lost int) string {
 		var line strings.Builder
 		logger, _ := NewLogger(&line, config.Log{Format: cfg.Format})
 		logger.Warn("dropped log lines because the reader of standard error was too slow", "lines", lost)

@@ -17,8 +17,8 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/local"
-	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/timectx"
@@ -84,7 +84,7 @@ type lostWatch struct {
 	done   sync.WaitGroup
 
 	// Only the watch's goroutine uses these fields while it runs.
-	member  *member.Member
+	member  *embedded.Member
 	obeyed  string // the ID of the last repair that has stopped the node
 	unsaved string // the content of refusalFile, if it could not be written
 
@@ -97,7 +97,7 @@ type lostWatch struct {
 
 // startLostWatch takes over a running member, which is nil for an external store. The caller must
 // call close.
-func startLostWatch(ctx context.Context, cfg *config.Config, own *member.Member, logger *slog.Logger) *lostWatch {
+func startLostWatch(ctx context.Context, cfg *config.Config, own *embedded.Member, logger *slog.Logger) *lostWatch {
 	w := &lostWatch{cfg: cfg, logger: logger, member: own}
 	ctx, w.cancel = context.WithCancel(ctx)
 	if own != nil {
@@ -118,14 +118,14 @@ func (w *lostWatch) close() {
 func (w *lostWatch) run(ctx context.Context) {
 	type answer struct {
 		node   string
-		report member.Report
+		report embedded.Report
 		err    error
 	}
-	var monitor member.Monitor
+	var monitor embedded.Monitor
 	defer monitor.Close()
 	due := map[string]time.Time{}
 	for {
-		nodes, known := member.Recorded(w.cfg)
+		nodes, known := embedded.Recorded(w.cfg)
 		if by := w.refusedBy(); known && !slices.Contains(nodes, by) {
 			w.setRefusal(ctx, "") // An operator has removed that member.
 		} else {
@@ -179,8 +179,8 @@ func (w *lostWatch) setRefusal(ctx context.Context, by string) {
 }
 
 // obey acts on a member's report. It returns false if the member must be queried again soon.
-func (w *lostWatch) obey(ctx context.Context, from string, report member.Report) bool {
-	state, old := member.NodeState(w.cfg), report.HasOldData(w.cfg)
+func (w *lostWatch) obey(ctx context.Context, from string, report embedded.Report) bool {
+	state, old := embedded.NodeState(w.cfg), report.HasOldData(w.cfg)
 	// A node that has accepted the repaired records is under their control. A node without records is
 	// a replacement that only has the name of a lost one.
 	repair, lost := safeguard.DeclaredLost(w.cfg.Node, state, report.Repairs)
@@ -201,14 +201,14 @@ func (w *lostWatch) obey(ctx context.Context, from string, report member.Report)
 }
 
 // leaveOldStore restarts the member without its data.
-func (w *lostWatch) leaveOldStore(ctx context.Context, report member.Report) error {
+func (w *lostWatch) leaveOldStore(ctx context.Context, report embedded.Report) error {
 	w.member.Close()
 	w.member = nil
 	if err := report.RenameOldData(w.cfg); err != nil {
 		return err // The member stays stopped, so that the old store cannot use it.
 	}
 	for {
-		own, err := member.Start(ctx, w.cfg, w.logger)
+		own, err := embedded.Start(ctx, w.cfg, w.logger)
 		if err == nil {
 			w.member = own
 			return nil
@@ -309,7 +309,7 @@ func DatabaseServerResponds(ctx context.Context, cfg *config.Config) bool {
 	if err != nil {
 		return false // already validated
 	}
-	for node, running := range member.Probe(ctx, cfg) {
+	for node, running := range embedded.Probe(ctx, cfg) {
 		if running && node != cfg.Node {
 			return true
 		}

@@ -22,7 +22,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/local"
-	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -294,7 +294,7 @@ func checkCluster(ctx context.Context, cfg *config.Config, store dcs.Store) (sto
 	case err != nil:
 		return nil, cfg.Problem("postgres.data_dir", fmt.Sprintf("%v; specify a PostgreSQL data directory or an empty directory", err))
 	case own != recorded:
-		if _, _, err := succession.Upgraded(ctx, cfg); err == nil {
+		if _, _, err := journal.Upgraded(ctx, cfg); err == nil {
 			return nil, nil // The next start records the upgrade.
 		}
 		remedy := "correct the data directory or the cluster name"

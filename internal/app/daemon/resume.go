@@ -9,8 +9,8 @@ import (
 	"github.com/pghad/pghad/dcs/etcd"
 	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/local"
-	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/app/stores"
 )
 
@@ -25,7 +25,7 @@ func findsOwnPrimary(cfg *config.Config) bool {
 	if _, err := os.Stat(filepath.Join(cfg.Postgres.DataDir, "standby.signal")); err == nil {
 		return false
 	}
-	hasLed := member.NodeState(cfg).Office != localstate.OfficeMark{}
+	hasLed := embedded.NodeState(cfg).Office != localstate.OfficeMark{}
 	return hasLed && !local.AgentRunning(cfg)
 }
 

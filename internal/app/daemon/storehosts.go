@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/embedded"
 )
 
 // storeHosts returns ha.NodeConfig.StoreHosts: the nodes that run a member of the embedded store.
@@ -13,5 +13,5 @@ func storeHosts(cfg *config.Config) func() []string {
 	if cfg.DCS.Type != config.StoreEmbedded {
 		return nil
 	}
-	return func() []string { return slices.Sorted(maps.Keys(member.Current(cfg).DCS.Embedded.Members)) }
+	return func() []string { return slices.Sorted(maps.Keys(embedded.Current(cfg).DCS.Embedded.Members)) }
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/pghad/pghad/ha/leadership"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
@@ -52,7 +52,7 @@ func InspectEmbeddedStore(ctx context.Context, cfg *config.Config, records recor
 	if !UsesEmbeddedStore(cfg, records) {
 		return nil
 	}
-	return embeddedStore(member.Members(ctx, cfg))
+	return embeddedStore(embedded.Members(ctx, cfg))
 }
 
 // inspectMembers is like InspectEmbeddedStore, but uses the given client if cfg does not describe the store.
@@ -74,9 +74,9 @@ func inspectMembers(ctx context.Context, cfg *config.Config, store dcs.Store, re
 	return found
 }
 
-func embeddedStore(members []member.Info, err error) *clusterstate.EmbeddedStore {
+func embeddedStore(members []embedded.Info, err error) *clusterstate.EmbeddedStore {
 	if err != nil {
-		return &clusterstate.EmbeddedStore{Err: fmt.Errorf("%w; %s", err, member.RecoveryHint)}
+		return &clusterstate.EmbeddedStore{Err: fmt.Errorf("%w; %s", err, embedded.RecoveryHint)}
 	}
 	store := &clusterstate.EmbeddedStore{}
 	for _, m := range members {
@@ -113,8 +113,8 @@ type clusterWatch struct {
 	node     interface{ Status() ha.NodeStatus }
 	logger   *slog.Logger
 	embedded atomic.Pointer[clusterstate.EmbeddedStore]
-	members  []member.Info // the last list that could be read; only run uses it
-	unsaved  bool          // the last attempt to save that list failed
+	members  []embedded.Info // the last list that could be read; only run uses it
+	unsaved  bool            // the last attempt to save that list failed
 
 	storeWarnings func() []pg.Warning // may be nil
 }
@@ -137,7 +137,7 @@ func (w *clusterWatch) reading(status ha.NodeStatus) clusterstate.Reading {
 
 // run checks the members of the embedded etcd until ctx is canceled.
 func (w *clusterWatch) run(ctx context.Context) {
-	var monitor member.Monitor
+	var monitor embedded.Monitor
 	defer monitor.Close()
 	var endpoints []string
 	for {
@@ -161,7 +161,7 @@ func (w *clusterWatch) run(ctx context.Context) {
 }
 
 func (w *clusterWatch) hasMember() bool {
-	return slices.ContainsFunc(w.members, func(m member.Info) bool { return m.Name() == w.cfg.Node })
+	return slices.ContainsFunc(w.members, func(m embedded.Info) bool { return m.Name() == w.cfg.Node })
 }
 
 // endpoints returns the endpoints of the embedded etcd in order of preference. A node without a
@@ -181,7 +181,7 @@ func (w *clusterWatch) endpoints() []string {
 	return endpoints
 }
 
-func (w *clusterWatch) checkMembers(ctx context.Context, monitor *member.Monitor) {
+func (w *clusterWatch) checkMembers(ctx context.Context, monitor *embedded.Monitor) {
 	members, err := monitor.Members(ctx, w.cfg)
 	w.embedded.Store(embeddedStore(members, err))
 	if err != nil {
@@ -195,7 +195,7 @@ func (w *clusterWatch) checkMembers(ctx context.Context, monitor *member.Monitor
 
 // saveMembers saves the member list. It logs only the first of several consecutive failures.
 func (w *clusterWatch) saveMembers(ctx context.Context) {
-	err := member.Remember(w.cfg, w.members)
+	err := embedded.Remember(w.cfg, w.members)
 	if err != nil && !w.unsaved {
 		w.logger.WarnContext(ctx, "could not save the store's member list; retrying", "error", err)
 	}

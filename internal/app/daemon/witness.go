@@ -8,7 +8,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -54,7 +54,7 @@ func witnessConfig(cfg *config.Config, at address, logger *slog.Logger) pgctl.Wi
 	return pgctl.WitnessConfig{
 		ClientCA:            clientCA,
 		WitnessUser:         witness,
-		Dir:                 succession.WitnessDir(cfg),
+		Dir:                 journal.WitnessDir(cfg),
 		StateDir:            server.StateDir,
 		ListenHost:          server.ListenHost,
 		Port:                server.Port,

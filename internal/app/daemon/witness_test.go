@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -41,8 +41,8 @@ func TestCheckWitness(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, witness.Close())
 
-	require.NoError(t, os.MkdirAll(succession.WitnessDir(cfg), 0o700))
-	require.NoError(t, os.WriteFile(filepath.Join(succession.WitnessDir(cfg), "PG_VERSION"), []byte("15\n"), 0o600))
+	require.NoError(t, os.MkdirAll(journal.WitnessDir(cfg), 0o700))
+	require.NoError(t, os.WriteFile(filepath.Join(journal.WitnessDir(cfg), "PG_VERSION"), []byte("15\n"), 0o600))
 	_, err = in.server(t.Context())
 	require.ErrorAs(t, err, &problem)
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
@@ -31,7 +31,7 @@ func ReadFromAnyEndpoint(ctx context.Context, cfg *config.Config, store dcs.Stor
 	if err != nil {
 		return record.Cluster{}, err
 	}
-	for servers := len(member.Current(cfg).DCS.Endpoints); ; servers-- {
+	for servers := len(embedded.Current(cfg).DCS.Endpoints); ; servers-- {
 		request, cancel := context.WithTimeout(ctx, cfg.Timing.Request)
 		records, err := clusterstate.Read(request, store, keys)
 		unavailable := request.Err() != nil || errors.Is(err, dcs.ErrUnavailable)

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
@@ -21,8 +21,8 @@ func (o *Run) Warnings() []pg.Warning {
 }
 
 // checkRetired updates the result of Warnings. It returns nil if retired data has no WAL to archive.
-func (o *Run) checkRetired() *succession.Node {
-	node, err := succession.New(o.node.Config(), o.Logger, nil)
+func (o *Run) checkRetired() *journal.Node {
+	node, err := journal.New(o.node.Config(), o.Logger, nil)
 	if err != nil {
 		return nil // The controller has failed for the same reason.
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/local"
-	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -157,7 +157,7 @@ func awaitClaimRelease(ctx context.Context, cfg *config.Config, store dcs.Store,
 		"hint", "start pghad on that node; if its restore has failed, stop pghad on every node and repeat the restore")
 	local.NotifyWaiting(ctx, logger, "waiting for the restored data of "+node+" to take effect")
 	defer local.FeedWatchdog(ctx, logger)()
-	for node != "" && !succession.InProgress(cfg) && timectx.Pause(ctx, recordPollInterval) == nil {
+	for node != "" && !journal.InProgress(cfg) && timectx.Pause(ctx, recordPollInterval) == nil {
 		node = restoringNode(ctx, cfg, store)
 	}
 }

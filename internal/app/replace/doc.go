@@ -1,4 +1,4 @@
 // Package replace implements major upgrades and restores: the commands, the REST endpoints, and the
 // agent's part before and after each run of its node. steps.go shows the order of an upgrade. Package
-// succession has the journal and the file operations.
+// journal records their progress and moves the files.
 package replace

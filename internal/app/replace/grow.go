@@ -15,8 +15,8 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/local"
-	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg/pgctl/major"
 )
@@ -54,7 +54,7 @@ func upgradeCloneCommand(ctx context.Context, cfg *config.Config, host Host, sto
 		return nil
 	}
 	return []string{
-		program, member.HelperArgument, "grow", "--old", from.Dir, "--link=" + strconv.FormatBool(from.Link), "--database", cfg.Postgres.Database,
+		program, embedded.HelperArgument, "grow", "--old", from.Dir, "--link=" + strconv.FormatBool(from.Link), "--database", cfg.Postgres.Database,
 		"--reuse-only", "--conninfo", "{conninfo}", "--dir", "{dir}",
 	}
 }

@@ -17,10 +17,10 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/local"
-	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/app/stores"
-	"github.com/pghad/pghad/internal/app/succession"
 )
 
 // Replacing holds the options of every command that replaces the data of a cluster.
@@ -42,7 +42,7 @@ type replacer struct {
 	cfg   *config.Config // includes the cluster-wide settings
 	host  Host
 	store dcs.Store
-	node  *succession.Node
+	node  *journal.Node
 }
 
 // openReplacer locks the local node until close is called.
@@ -55,7 +55,7 @@ func openReplacer(ctx context.Context, cfg *config.Config, options Replacing) (*
 	if r.cfg, r.host, err = options.Locate(ctx, cfg, store); err == nil {
 		r.node, err = openSuccession(r.cfg, r.host, r.Logger)
 	}
-	if errors.Is(err, succession.ErrBusy) {
+	if errors.Is(err, journal.ErrBusy) {
 		err = refused("data replacement", err.Error()+"; wait for the running upgrade or restore, whose log is in "+cfg.Postgres.StateDir+", or stop the agent")
 	}
 	if err != nil {
@@ -77,7 +77,7 @@ func refused(what, why string) error { return fmt.Errorf("%s %w: %s", what, admi
 
 // newWork returns the description of a replacement of this node's data. The details of the new data
 // are filled in later.
-func newWork(cfg *config.Config, node *succession.Node, cause record.GenerationCause, what, by string) (work succession.Work, err error) {
+func newWork(cfg *config.Config, node *journal.Node, cause record.GenerationCause, what, by string) (work journal.Work, err error) {
 	disk, err := ha.FileDisk(cfg.Postgres.StateDir)
 	if err != nil {
 		return work, err
@@ -89,7 +89,7 @@ func newWork(cfg *config.Config, node *succession.Node, cause record.GenerationC
 	if work.Number, err = node.Number(); err != nil {
 		return work, err
 	}
-	work.Phase = succession.Placing
+	work.Phase = journal.Placing
 	work.Replacement = admin.Replacement{
 		Nonce: rand.Text(), Cause: cause, Member: quorum.Member{Node: cfg.Node, Incarnation: strings.ToLower(rand.Text()[:8])},
 		Promised: state.Pledge, What: what, By: by,
@@ -159,7 +159,7 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, opti
 // only renamed.
 //
 // It also returns the last term of the cluster, which has ended; see admin.Replacement.LastTerm.
-func (r *replacer) requireStopped(ctx context.Context, work succession.Work) (_ *record.Cluster, last record.Term, _ error) {
+func (r *replacer) requireStopped(ctx context.Context, work journal.Work) (_ *record.Cluster, last record.Term, _ error) {
 	const what = "data replacement"
 	if local.AgentRunning(r.cfg) {
 		return nil, last, refused(what, "pghad is running on this node; "+stopRemedy)
@@ -186,7 +186,7 @@ func (r *replacer) requireStopped(ctx context.Context, work succession.Work) (_ 
 	case now.Maintenance.On():
 		return nil, last, refused(what, "maintenance mode is on; run sudo pghad maintenance disable, and "+stopRemedy)
 	}
-	return &now, succession.LastTerm(now.History.Value), r.node.Authorize(now)
+	return &now, journal.LastTerm(now.History.Value), r.node.Authorize(now)
 }
 
 const stopRemedy = "stop pghad on every node, the primary last"
@@ -208,8 +208,8 @@ func (r *replacer) lastTermWithoutStore(ctx context.Context) (record.Term, error
 	if last.ID == 0 {
 		return last, nil
 	}
-	members := slices.Sorted(maps.Keys(member.Current(r.cfg).DCS.Embedded.Members))
-	if why := primaryNotStopped(last.Primary, members, member.Probe(ctx, r.cfg)); why != "" {
+	members := slices.Sorted(maps.Keys(embedded.Current(r.cfg).DCS.Embedded.Members))
+	if why := primaryNotStopped(last.Primary, members, embedded.Probe(ctx, r.cfg)); why != "" {
 		return last, refused("data replacement", why)
 	}
 	return last, nil
@@ -221,12 +221,12 @@ func storedLastTerm(cfg *config.Config) (record.Term, error) {
 	if err != nil {
 		return record.Term{}, err
 	}
-	value, err := member.ReadStopped(cfg, keys.History())
+	value, err := embedded.ReadStopped(cfg, keys.History())
 	if err != nil {
 		return record.Term{}, err
 	}
 	history, err := record.Decode[record.History](keys.History(), value)
-	return succession.LastTerm(history), err
+	return journal.LastTerm(history), err
 }
 
 // primaryNotStopped explains why the last primary may still accept commits, or returns "". The
@@ -259,7 +259,7 @@ func describeScope(last record.Term) string {
 
 // replace performs a restore or an undo. It first checks again that the cluster is stopped, because
 // the operator may have taken a long time to answer the prompt.
-func (r *replacer) replace(ctx context.Context, work succession.Work) error {
+func (r *replacer) replace(ctx context.Context, work journal.Work) error {
 	now, last, err := r.requireStopped(ctx, work)
 	if err != nil {
 		return err
@@ -290,13 +290,13 @@ func (r *replacer) replace(ctx context.Context, work succession.Work) error {
 }
 
 // startPlacing journals that the new data is complete.
-func (r *replacer) startPlacing(ctx context.Context, work *succession.Work) error {
+func (r *replacer) startPlacing(ctx context.Context, work *journal.Work) error {
 	now, err := awaitRecords(ctx, r.cfg, r.store)
 	if err != nil {
 		return fmt.Errorf("could not read the records of cluster %s: %w", r.cfg.Cluster, err)
 	}
 	placing := *work
-	placing.Phase = succession.Placing
+	placing.Phase = journal.Placing
 	if err := r.node.Start(now, placing); err != nil {
 		return err
 	}
@@ -305,7 +305,7 @@ func (r *replacer) startPlacing(ctx context.Context, work *succession.Work) erro
 }
 
 // proceed puts the new data in place. After an error, it puts the old data back.
-func (r *replacer) proceed(ctx context.Context, work succession.Work) error {
+func (r *replacer) proceed(ctx context.Context, work journal.Work) error {
 	r.Say("putting the new data in place")
 	_, err := r.node.Proceed(ctx, work)
 	if err == nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/local"
-	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -22,7 +22,7 @@ import (
 // the result, or recovers from a crash.
 type onlineReplacement struct {
 	*replacer
-	work *succession.Work
+	work *journal.Work
 	// maxPause limits the time from the drain until the new data is in place.
 	maxPause time.Duration
 	stages   stages

@@ -15,7 +15,7 @@ import (
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/local"
-	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/app/replace/journal"
 )
 
 // The endpoints of the online upgrade and restore. docs/rest.md describes them.
@@ -62,7 +62,7 @@ func orderRoute[T any](o *Run, execute func(context.Context, T) (any, error)) ht
 func (o *Run) openReplacer(by string) (_ *replacer, err error) {
 	r := &replacer{cfg: o.node.Config(), host: o.host, store: o.store}
 	r.Replacing = Replacing{By: by, Logger: o.Logger, Say: func(step string) { o.step.Store(&step) }}
-	if r.node, err = openSuccession(r.cfg, r.host, r.Logger); errors.Is(err, succession.ErrBusy) {
+	if r.node, err = openSuccession(r.cfg, r.host, r.Logger); errors.Is(err, journal.ErrBusy) {
 		return nil, refused("request", err.Error())
 	}
 	return r, err
@@ -98,7 +98,7 @@ func (o *Run) accept(ctx context.Context, r *onlineReplacement, term uint64) err
 	if why := notPausable(r.cfg.Node, now); why != "" {
 		return refused(commandOf(*r.work), why)
 	}
-	if r.work.Replacement.LastTerm = succession.LastTerm(now.History.Value); r.work.Replacement.LastTerm.ID != term || o.node.Status().Term != term {
+	if r.work.Replacement.LastTerm = journal.LastTerm(now.History.Value); r.work.Replacement.LastTerm.ID != term || o.node.Status().Term != term {
 		return refused(commandOf(*r.work), fmt.Sprintf("term %d has ended; run the command again", term))
 	}
 	if err := r.begin(ctx, now); err != nil {

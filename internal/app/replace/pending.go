@@ -13,7 +13,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/local"
-	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -22,7 +22,7 @@ import (
 type pendingReplacement struct {
 	cfg      *config.Config
 	store    dcs.Store
-	node     *succession.Node
+	node     *journal.Node
 	operator *admin.Operator
 	locker   *lock.Locker // nil until the node tries to take the claim
 	logger   *slog.Logger
@@ -32,7 +32,7 @@ type pendingReplacement struct {
 	first *record.Cluster
 }
 
-func newPendingReplacement(cfg *config.Config, store dcs.Store, node *succession.Node, logger *slog.Logger) (*pendingReplacement, error) {
+func newPendingReplacement(cfg *config.Config, store dcs.Store, node *journal.Node, logger *slog.Logger) (*pendingReplacement, error) {
 	operator, err := operatorOf(cfg, store, logger)
 	return &pendingReplacement{cfg: cfg, store: store, node: node, operator: operator, logger: logger}, err
 }
@@ -42,7 +42,7 @@ func newPendingReplacement(cfg *config.Config, store dcs.Store, node *succession
 // starts the other agents next.
 func (p *pendingReplacement) lockNode(ctx context.Context) error {
 	for waiting := false; ; waiting = true {
-		if err := p.node.Lock(); !errors.Is(err, succession.ErrBusy) {
+		if err := p.node.Lock(); !errors.Is(err, journal.ErrBusy) {
 			return err
 		}
 		if !waiting {
@@ -71,7 +71,7 @@ func (p *pendingReplacement) resume(ctx context.Context, serveIdle func(context.
 	switch {
 	case err != nil:
 		return fmt.Errorf("could not resume the data replacement: %w", err)
-	case begun && work.Phase == succession.Making:
+	case begun && work.Phase == journal.Making:
 		p.logger.WarnContext(ctx, "a data replacement on this node was interrupted; continuing with the old data", "what", work.Replacement.What)
 		if err := p.node.Abandon(ctx, work); err != nil {
 			return fmt.Errorf("could not roll back an interrupted %s: %w", commandOf(work), err)
@@ -86,12 +86,12 @@ func (p *pendingReplacement) resume(ctx context.Context, serveIdle func(context.
 }
 
 // settle blocks until a replacement has taken effect, or until the old data is back in place.
-func (p *pendingReplacement) settle(ctx context.Context, work succession.Work) error {
+func (p *pendingReplacement) settle(ctx context.Context, work journal.Work) error {
 	work, err := p.apply(ctx, work)
 	p.releaseClaim(ctx)
-	if reason, void := errors.AsType[succession.VoidError](err); void {
+	if reason, void := errors.AsType[journal.VoidError](err); void {
 		err = p.cancel(ctx, work, string(reason))
-	} else if err != nil && ctx.Err() == nil && work.Made != "" && work.Phase == succession.Placing {
+	} else if err != nil && ctx.Err() == nil && work.Made != "" && work.Phase == journal.Placing {
 		// The command would have rolled back too. The old data has every commit, and was in use, so unlike
 		// in an offline restore, the failure is no reason to keep the cluster down.
 		p.logger.ErrorContext(ctx, "could not finish an interrupted data replacement; continuing with the old data", "error", errors.Unwrap(err))
@@ -128,11 +128,11 @@ func (p *pendingReplacement) releaseClaim(ctx context.Context) {
 
 // apply puts the new data in place and records it in the store. Meanwhile it holds the lock
 // generation/claim, which keeps the other agents' servers stopped.
-func (p *pendingReplacement) apply(ctx context.Context, work succession.Work) (_ succession.Work, err error) {
+func (p *pendingReplacement) apply(ctx context.Context, work journal.Work) (_ journal.Work, err error) {
 	if work.Void != nil {
-		return work, succession.VoidError(work.Void.Reason)
+		return work, journal.VoidError(work.Void.Reason)
 	}
-	if work.Phase != succession.Ready {
+	if work.Phase != journal.Ready {
 		if work, err = p.place(ctx, work); err != nil {
 			return work, err
 		}
@@ -148,7 +148,7 @@ func (p *pendingReplacement) apply(ctx context.Context, work succession.Work) (_
 			}
 		}
 		err = p.node.Record(ctx, p.operator, func() (record.Cluster, error) { return local.ReadRecords(ctx, p.cfg, p.store) }, work)
-		if reason, void := errors.AsType[succession.VoidError](err); void {
+		if reason, void := errors.AsType[journal.VoidError](err); void {
 			return errors.New(string(reason)) // The next check decides.
 		}
 		return err
@@ -157,7 +157,7 @@ func (p *pendingReplacement) apply(ctx context.Context, work succession.Work) (_
 
 // place puts the new data in place, which can take hours. It checks the records in the meantime,
 // and stops early if the replacement becomes void.
-func (p *pendingReplacement) place(ctx context.Context, work succession.Work) (succession.Work, error) {
+func (p *pendingReplacement) place(ctx context.Context, work journal.Work) (journal.Work, error) {
 	if work.Backup != nil {
 		local.NotifyWaiting(ctx, p.logger, "resuming an interrupted restore")
 		work.Backup.Progress = func(line string) { p.logger.InfoContext(ctx, "restore in progress", "step", line) }
@@ -187,14 +187,14 @@ func (p *pendingReplacement) place(ctx context.Context, work succession.Work) (s
 }
 
 func isVoid(err error) bool {
-	_, void := errors.AsType[succession.VoidError](err)
+	_, void := errors.AsType[journal.VoidError](err)
 	return void
 }
 
-// check reads the records, and returns a succession.VoidError if the replacement is void. Otherwise
+// check reads the records, and returns a journal.VoidError if the replacement is void. Otherwise
 // it takes the claim and announces the replacement. Records that are stale or belong to another
 // cluster prove nothing, so check only returns an error for them.
-func (p *pendingReplacement) check(ctx context.Context, work succession.Work) (record.Cluster, error) {
+func (p *pendingReplacement) check(ctx context.Context, work journal.Work) (record.Cluster, error) {
 	now, reason, err := p.read(ctx, work)
 	if reason != "" {
 		// A read is not a snapshot. It may show only part of this node's own transaction, if an
@@ -207,7 +207,7 @@ func (p *pendingReplacement) check(ctx context.Context, work succession.Work) (r
 	case reason != "" && work.Here: // Only the operator knows where the old data is.
 		return now, errors.New(reason)
 	case reason != "":
-		return now, succession.VoidError(reason)
+		return now, journal.VoidError(reason)
 	}
 	r := work.Replacement
 	if r.Cause != record.GenerationUpgraded {
@@ -223,7 +223,7 @@ func (p *pendingReplacement) check(ctx context.Context, work succession.Work) (r
 }
 
 // read returns the records of the node's cluster and, if the replacement is void, the reason.
-func (p *pendingReplacement) read(ctx context.Context, work succession.Work) (now record.Cluster, reason string, err error) {
+func (p *pendingReplacement) read(ctx context.Context, work journal.Work) (now record.Cluster, reason string, err error) {
 	if now, err = local.ReadRecords(ctx, p.cfg, p.store); err != nil {
 		return now, "", fmt.Errorf("the store is unavailable; with the embedded store, start pghad on the other nodes: %w", err)
 	}
@@ -254,7 +254,7 @@ func voidReason(r admin.Replacement, first, now record.Cluster) string {
 }
 
 // cancel returns the node to its old data and reports that the replacement is void.
-func (p *pendingReplacement) cancel(ctx context.Context, work succession.Work, reason string) error {
+func (p *pendingReplacement) cancel(ctx context.Context, work journal.Work, reason string) error {
 	work, err := p.node.Void(ctx, work, reason)
 	if err != nil {
 		return fmt.Errorf("could not put the old data back after a canceled restore or upgrade (%s): %w", reason, err)
@@ -269,7 +269,7 @@ func (p *pendingReplacement) cancel(ctx context.Context, work succession.Work, r
 
 // retry repeats an attempt until it succeeds, it finds that the replacement is void, or ctx is
 // canceled. It logs each new error once.
-func (p *pendingReplacement) retry(ctx context.Context, work succession.Work, attempt func() error) error {
+func (p *pendingReplacement) retry(ctx context.Context, work journal.Work, attempt func() error) error {
 	for logged := ""; ; {
 		err := attempt()
 		if err == nil || isVoid(err) || ctx.Err() != nil {

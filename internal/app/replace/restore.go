@@ -12,7 +12,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/pg/pgctl"
 	"github.com/pghad/pghad/pg/pgctl/major"
 )
@@ -96,7 +96,7 @@ func Restore(ctx context.Context, cfg *config.Config, request RestoreRequest) er
 		return err
 	}
 	valid := begun && earlier.Void == nil && earlier.Replacement.LastTerm.ID == work.Replacement.LastTerm.ID
-	if valid && earlier.Backup != nil && earlier.Made == "" && earlier.Phase != succession.Ready && sameRecovery(*earlier.Backup, backup) {
+	if valid && earlier.Backup != nil && earlier.Made == "" && earlier.Phase != journal.Ready && sameRecovery(*earlier.Backup, backup) {
 		r.Say("resuming the interrupted restore to " + target)
 		earlier.Backup = &backup
 		return r.proceed(ctx, earlier)

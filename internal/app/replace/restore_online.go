@@ -20,7 +20,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/local"
-	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -51,7 +51,7 @@ const stagedFile = "confirmed.json"
 // timeline the next ID, and publishes it only after the switch. If the cluster has taken that ID in
 // the meantime, the recovered data must never reach the archive.
 func (r stagedRestore) checkTimeline(now record.Cluster) error {
-	if last := succession.LastTerm(now.History.Value); last.Timeline != r.Timeline || now.Generation.Value.Number != r.Generation {
+	if last := journal.LastTerm(now.History.Value); last.Timeline != r.Timeline || now.Generation.Value.Number != r.Generation {
 		return refused("restore", fmt.Sprintf("%s became the primary on timeline %d during the restore; run the command again there", last.Primary, last.Timeline))
 	}
 	return nil
@@ -59,7 +59,7 @@ func (r stagedRestore) checkTimeline(now record.Cluster) error {
 
 // RestoresOnline reports whether a restore on this node would run alongside its agent.
 func RestoresOnline(cfg *config.Config) bool {
-	return local.AgentRunning(cfg) && !succession.InProgress(cfg)
+	return local.AgentRunning(cfg) && !journal.InProgress(cfg)
 }
 
 // notRestorableOnline returns the reason why a restore needs a stopped cluster, or "".
@@ -116,7 +116,7 @@ func StageRestore(ctx context.Context, cfg *config.Config, store dcs.Store, clie
 		return order, err
 	}
 	staged := stagedRestore{
-		Nonce: rand.Text(), Backup: backup, By: request.By, Generation: now.Generation.Value.Number, Timeline: succession.LastTerm(now.History.Value).Timeline,
+		Nonce: rand.Text(), Backup: backup, By: request.By, Generation: now.Generation.Value.Number, Timeline: journal.LastTerm(now.History.Value).Timeline,
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	var monitor sync.WaitGroup
@@ -239,11 +239,11 @@ func (o *Run) switchTo(ctx context.Context, r *replacer, dir string, staged stag
 	if err != nil {
 		return err
 	}
-	work.Phase, work.Made, work.Backup = succession.Making, dir, &staged.Backup
+	work.Phase, work.Made, work.Backup = journal.Making, dir, &staged.Backup
 	r.Say("writing a checkpoint")
 	if _, err := major.Checkpoint(ctx, majorConfig(r.cfg)); err != nil { // The data may be damaged, which is a reason to restore it.
 		o.Logger.WarnContext(ctx, "the shutdown for the restore may be slow", "error", err)
 	}
 	build := func(ctx context.Context) error { return r.startPlacing(ctx, &work) }
-	return o.accept(ctx, &onlineReplacement{replacer: r, work: &work, maxPause: maxPause, stages: stages{stopped: []step{build}}}, succession.LastTerm(now.History.Value).ID)
+	return o.accept(ctx, &onlineReplacement{replacer: r, work: &work, maxPause: maxPause, stages: stages{stopped: []step{build}}}, journal.LastTerm(now.History.Value).ID)
 }

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg/pgctl"
 	"github.com/pghad/pghad/pg/pgctl/former"
@@ -22,7 +22,7 @@ import (
 // has a lock of its own, because the recovery can take hours and the agent must be able to restart.
 type staging struct {
 	cfg    *config.Config
-	node   *succession.Node // not locked
+	node   *journal.Node // not locked
 	server pgctl.Config
 	walDir string // on the WAL volume, or ""
 	lock   *os.File
@@ -35,7 +35,7 @@ func stagingStateDir(cfg *config.Config) string {
 // lockStaging locks the staging directories until close is called.
 func lockStaging(cfg *config.Config, host Host, logger *slog.Logger) (_ *staging, err error) {
 	s := &staging{cfg: cfg}
-	if s.node, err = succession.New(cfg, logger, nil); err != nil {
+	if s.node, err = journal.New(cfg, logger, nil); err != nil {
 		return nil, err
 	}
 	made, err := s.node.NewDir()
@@ -54,7 +54,7 @@ func lockStaging(cfg *config.Config, host Host, logger *slog.Logger) (_ *staging
 		return nil, fmt.Errorf("could not lock the state directory: %w", err)
 	}
 	// Once the agent has journaled the restore, the recovered data belongs to the journal.
-	if syscall.Flock(int(s.lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) != nil || succession.InProgress(cfg) {
+	if syscall.Flock(int(s.lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) != nil || journal.InProgress(cfg) {
 		s.close()
 		return nil, refused("restore", "another restore or an upgrade is in progress on this node")
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/local"
-	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -21,16 +21,16 @@ import (
 var ErrReplaced = errors.New("the data of the cluster was replaced")
 
 // Resume resumes a data replacement that was started on this node, or applies a
-// replacement that another node has made; see package succession. It blocks until a pending
+// replacement that another node has made; see package journal. It blocks until a pending
 // replacement has taken effect or has become void.
 func (a *Agent) Resume(ctx context.Context, cfg *config.Config) error {
 	host, store, logger := a.host, a.store, a.Logger
 	// Nothing is written for a new node until its configuration has been checked.
-	if !local.HasState(cfg) && !succession.InProgress(cfg) {
+	if !local.HasState(cfg) && !journal.InProgress(cfg) {
 		return nil
 	}
 	defer local.FeedWatchdog(ctx, logger)()
-	node, err := succession.New(cfg, logger, controllerOpener(cfg, host, logger))
+	node, err := journal.New(cfg, logger, controllerOpener(cfg, host, logger))
 	if err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func announce(ctx context.Context, cfg *config.Config, store dcs.Store, what, by
 }
 
 // upgradedByHand starts a replacement if an operator has run pg_upgrade on the recorded primary.
-func upgradedByHand(ctx context.Context, cfg *config.Config, store dcs.Store, node *succession.Node) (work succession.Work, is bool, err error) {
+func upgradedByHand(ctx context.Context, cfg *config.Config, store dcs.Store, node *journal.Node) (work journal.Work, is bool, err error) {
 	disk, err := ha.FileDisk(cfg.Postgres.StateDir)
 	if err != nil {
 		return work, false, err
@@ -97,15 +97,15 @@ func upgradedByHand(ctx context.Context, cfg *config.Config, store dcs.Store, no
 
 func describeUpgrade(from, to int) string { return fmt.Sprintf("PostgreSQL %d becomes %d", from, to) }
 
-func commandOf(work succession.Work) string {
+func commandOf(work journal.Work) string {
 	if work.Backup != nil || work.UndoesRestore {
 		return "restore"
 	}
 	return "upgrade"
 }
 
-func openSuccession(cfg *config.Config, host Host, logger *slog.Logger) (*succession.Node, error) {
-	return succession.Open(cfg, logger, controllerOpener(cfg, host, logger))
+func openSuccession(cfg *config.Config, host Host, logger *slog.Logger) (*journal.Node, error) {
+	return journal.Open(cfg, logger, controllerOpener(cfg, host, logger))
 }
 
 func controllerOpener(cfg *config.Config, host Host, logger *slog.Logger) func(major int) (*pgctl.Controller, error) {

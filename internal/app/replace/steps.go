@@ -30,7 +30,7 @@ func perform(ctx context.Context, steps ...step) error {
 
 // upgradeStages returns the steps of an online upgrade that was rehearsed and confirmed.
 //
-// The journal drives what follows, so that it also happens after a crash: succession.Node.Proceed
+// The journal drives what follows, so that it also happens after a crash: journal.Node.Proceed
 // puts the new data in place, Agent.Resume records it in the store, ResumePrimary starts PostgreSQL,
 // and Run.Background does the rest.
 func (o *Run) upgradeStages(u *upgrader) stages {

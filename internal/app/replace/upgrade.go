@@ -16,9 +16,9 @@ import (
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/local"
-	"github.com/pghad/pghad/internal/app/member"
-	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -62,7 +62,7 @@ type upgrader struct {
 	records  record.Cluster
 	versions versions
 	server   *major.Upgrade
-	work     succession.Work
+	work     journal.Work
 
 	// The following fields are set only in an online upgrade.
 	nodes map[string]Readiness
@@ -85,10 +85,10 @@ func Upgrade(ctx context.Context, cfg *config.Config, request UpgradeRequest) (r
 	switch work, begun, err := u.node.Work(); {
 	case err != nil:
 		return report, err
-	case begun && !request.Check && work.Replacement.Cause == record.GenerationUpgraded && work.Phase != succession.Making:
+	case begun && !request.Check && work.Replacement.Cause == record.GenerationUpgraded && work.Phase != journal.Making:
 		u.Say("resuming the interrupted upgrade")
 		return UpgradeReport{Steps: []string{analyzeStep}}, u.proceed(ctx, work)
-	case begun && work.Phase == succession.Making:
+	case begun && work.Phase == journal.Making:
 		return report, refused("upgrade", "an earlier upgrade was interrupted; start pghad with the old binaries to roll it back, and then retry")
 	case begun:
 		return report, refused("upgrade", "an operation is unfinished ("+work.Replacement.What+"); start pghad to complete it")
@@ -135,13 +135,13 @@ const storeTimeout = 30 * time.Second
 // loadRecords reads the cluster's records. This node's agent is stopped, so the embedded store may
 // lack a majority. In that case loadRecords starts the node's etcd member, which the caller must
 // close.
-func (u *upgrader) loadRecords(ctx context.Context) (own *member.Member, err error) {
+func (u *upgrader) loadRecords(ctx context.Context) (own *embedded.Member, err error) {
 	u.records, err = local.ReadRecords(ctx, u.cfg, u.store)
 	if err == nil || u.cfg.DCS.Type != config.StoreEmbedded || local.AgentRunning(u.cfg) {
 		return nil, err
 	}
 	u.Say("starting this node's member of the embedded store")
-	if own, err = member.Start(ctx, u.cfg, u.Logger); err != nil {
+	if own, err = embedded.Start(ctx, u.cfg, u.Logger); err != nil {
 		return nil, err
 	}
 	u.records, err = awaitRecords(ctx, u.cfg, u.store)
@@ -244,7 +244,7 @@ func (u *upgrader) prepare(ctx context.Context) error {
 	if u.work, err = newWork(cfg, u.node, record.GenerationUpgraded, describeUpgrade(v.from, v.to), u.By); err != nil {
 		return err
 	}
-	u.work.Phase, u.work.Made, u.work.Shared = succession.Making, made, !u.request.Copy
+	u.work.Phase, u.work.Made, u.work.Shared = journal.Making, made, !u.request.Copy
 	if primary := u.records.Quorum.Value.Primary; u.work.Replacement.Before != primary {
 		return refused("upgrade", fmt.Sprintf("the recorded primary is %s, but the data here belongs to %s", primary, u.work.Replacement.Before))
 	}

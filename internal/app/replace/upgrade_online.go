@@ -18,7 +18,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/local"
-	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 	"github.com/pghad/pghad/pg/pgctl/major"
@@ -82,7 +82,7 @@ func (o *Run) readiness(ctx context.Context, version string) (r Readiness, _ err
 	case to == 0 || cfg.Witness.Enabled:
 		return r, nil
 	}
-	node, err := succession.New(cfg, o.Logger, nil)
+	node, err := journal.New(cfg, o.Logger, nil)
 	if err != nil {
 		return r, err
 	}
@@ -100,7 +100,7 @@ func (o *Run) readiness(ctx context.Context, version string) (r Readiness, _ err
 
 // checkVersion verifies that this node has the binaries of a major version, and that they start with
 // its configuration and load the libraries of its databases.
-func (o *Run) checkVersion(ctx context.Context, cfg *config.Config, node *succession.Node, to int, warning *string) error {
+func (o *Run) checkVersion(ctx context.Context, cfg *config.Config, node *journal.Node, to int, warning *string) error {
 	switch {
 	case cfg.Postgres.Commands.Used():
 		return errors.New(tiedToVersion)
@@ -268,7 +268,7 @@ func (u *upgrader) plan(ctx context.Context) (plan UpgradePlan, err error) {
 	if err != nil {
 		return plan, err
 	}
-	plan.From, plan.Term = u.versions.from, succession.LastTerm(u.records.History.Value).ID
+	plan.From, plan.Term = u.versions.from, journal.LastTerm(u.records.History.Value).ID
 	plan.Pause, plan.Steps = record.Duration(downtimeOf(rehearsal).Round(time.Second/10)), extensionSteps(rehearsal.ExtensionUpdates)
 	for _, warning := range warningsOf(rehearsal) { // Their remedies, such as REINDEX, follow the upgrade.
 		plan.Warnings = append(plan.Warnings, warning)

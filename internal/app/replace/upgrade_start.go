@@ -15,7 +15,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/local"
-	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -53,7 +53,7 @@ func ResumePrimary(ctx context.Context, cfg *config.Config, store dcs.Store, dis
 		return
 	}
 	// The marker is missing after an upgrade by hand, or if the agent has already failed to start once.
-	justReplaced := succession.LastTerm(safeguard.Remembered(state).History).Cause == record.CauseReplaced
+	justReplaced := journal.LastTerm(safeguard.Remembered(state).History).Cause == record.CauseReplaced
 	if !stopped && !justReplaced { // An ordinary start does not wait for the store.
 		return
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/pghad/pghad/ha/rejoin"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/local"
-	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg/pgctl/major"
@@ -81,7 +81,7 @@ func (w replacementWatch) run(ctx context.Context, end func(error)) {
 			if err == nil && step.Outdated {
 				err = step.Wait
 			}
-			if err != nil && ctx.Err() == nil && err.Error() != logged && !errors.Is(err, succession.ErrBusy) {
+			if err != nil && ctx.Err() == nil && err.Error() != logged && !errors.Is(err, journal.ErrBusy) {
 				logged = err.Error()
 				w.logger.WarnContext(ctx, "could not follow a replacement of the cluster's data", "error", err)
 			}
@@ -110,16 +110,16 @@ func (w replacementWatch) update(ctx context.Context) (safeguard.Step, error) {
 		return safeguard.Step{Wait: err}, nil // The node reports an unavailable store.
 	}
 	// Take the lock only if there is work to do, so that a waiting node does not block commands.
-	if step, err := succession.Peek(w.cfg, now, w.logger); err != nil || step.Wait != nil {
+	if step, err := journal.Peek(w.cfg, now, w.logger); err != nil || step.Wait != nil {
 		return step, err
 	}
-	node, err := succession.Open(w.cfg, w.logger, nil)
+	node, err := journal.Open(w.cfg, w.logger, nil)
 	if err != nil {
 		return safeguard.Step{}, err
 	}
 	defer node.Close()
 	p := now.Generation.Value.Pending
-	abandoned := p != nil && p.Node == w.cfg.Node && !succession.InProgress(w.cfg)
+	abandoned := p != nil && p.Node == w.cfg.Node && !journal.InProgress(w.cfg)
 	if abandoned && now.Initialize.Exists() { // Without a cluster, the notice prevents a bootstrap.
 		if err := announce(ctx, w.cfg, w.store, "", "", w.logger); err != nil {
 			return safeguard.Step{}, fmt.Errorf("could not remove the notice of an abandoned data replacement: %w", err)
@@ -133,7 +133,7 @@ func (w replacementWatch) peek(ctx context.Context) (safeguard.Step, error) {
 	if err != nil {
 		return safeguard.Step{}, err
 	}
-	return succession.Peek(w.cfg, now, w.logger)
+	return journal.Peek(w.cfg, now, w.logger)
 }
 
 // Policy returns a policy that blocks a re-clone of data that predates an upgrade or restore,

@@ -15,7 +15,7 @@ import (
 	"github.com/pghad/pghad/dcs/kubernetes"
 	"github.com/pghad/pghad/dcs/s3"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/embedded"
 )
 
 // openObject opens a store that keeps all of a cluster's records in a single object, which is named
@@ -70,7 +70,7 @@ func consulConfig(cfg *config.Config, credentials storeCredentials, key string) 
 
 // Addresses returns the host:port addresses of the store's servers.
 func Addresses(cfg *config.Config) []string {
-	endpoints := member.Current(cfg).DCS.Endpoints
+	endpoints := embedded.Current(cfg).DCS.Endpoints
 	if len(endpoints) == 0 {
 		switch cfg.DCS.Type {
 		case config.StoreKubernetes:

@@ -20,7 +20,7 @@ import (
 	"github.com/pghad/pghad/dcs/etcd"
 	"github.com/pghad/pghad/dcs/zk"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/member"
+	"github.com/pghad/pghad/internal/app/embedded"
 )
 
 // runsOnNodes reports whether etcd is the embedded one. A node without a member reaches it with
@@ -65,7 +65,7 @@ func Open(ctx context.Context, cfg *config.Config, logger *slog.Logger) (dcs.Sto
 
 // EtcdEndpoints returns the current endpoints of etcd, starting with the node's own member.
 func EtcdEndpoints(cfg *config.Config) []string {
-	endpoints := slices.Clone(member.Current(cfg).DCS.Endpoints)
+	endpoints := slices.Clone(embedded.Current(cfg).DCS.Endpoints)
 	if local := slices.Index(endpoints, cfg.DCS.Embedded.Listen); local > 0 {
 		endpoints[0], endpoints[local] = endpoints[local], endpoints[0]
 	}

@@ -30,22 +30,22 @@ var testPrograms = []string{"./test/...", "./internal/test/testbed/...", "./inte
 // the same function, with the reason why they are safe. Prefer adding the check to adding an entry.
 // If you add an entry, update "Orders" in docs/protocol.md.
 var unchecked = map[string]struct{ calls, reason string }{
-	"internal/app/succession": {"RemoveAll:2 Rename:2 SetAside:1 SetAsidePrimary:1 TakeBack:1", "the empty cluster of a killed upgrade --check; one rename moves a single file; the SetAside and Delete of a witness; Proceed requires the work file that Start writes after the check"},
-	"internal/app/daemon":     {"Rename:1", "a log file"},
-	"internal/app/replace":    {"DeleteUnused:1 RemoveAll:7", "the scratch directory of pg_upgrade --check; the unused copy of an online restore; a directory that was empty when Grow started"},
-	"internal/app/member":     {"RemoveAll:5 Rename:3", "the files of the embedded etcd"},
-	"internal/app/setup":      {"Rename:2", "pghad reset renames the directories of a stopped node, and a conversion one without tables"},
-	"internal/app/convert":    {"RemoveAll:2", "pghad's own replication slots; the prepared configuration of pghad leave"},
-	"internal/app/cli":        {"Undo:1", "removes the configuration files that a failed join has just written"},
-	"internal/durable":        {"Rename:1", "replaces a single file"},
-	"examples/agent":          {"Clone:1", "an example cannot import internal packages; it uses package rejoin"},
-	"examples/store":          {"Rename:1", "the example's own file"},
+	"internal/app/replace/journal": {"RemoveAll:2 Rename:2 SetAside:1 SetAsidePrimary:1 TakeBack:1", "the empty cluster of a killed upgrade --check; one rename moves a single file; the SetAside and Delete of a witness; Proceed requires the work file that Start writes after the check"},
+	"internal/app/daemon":          {"Rename:1", "a log file"},
+	"internal/app/replace":         {"DeleteUnused:1 RemoveAll:7", "the scratch directory of pg_upgrade --check; the unused copy of an online restore; a directory that was empty when Grow started"},
+	"internal/app/embedded":        {"RemoveAll:5 Rename:3", "the files of the embedded etcd"},
+	"internal/app/setup":           {"Rename:2", "pghad reset renames the directories of a stopped node, and a conversion one without tables"},
+	"internal/app/convert":         {"RemoveAll:2", "pghad's own replication slots; the prepared configuration of pghad leave"},
+	"internal/app/cli":             {"Undo:1", "removes the configuration files that a failed join has just written"},
+	"internal/durable":             {"Rename:1", "replaces a single file"},
+	"examples/agent":               {"Clone:1", "an example cannot import internal packages; it uses package rejoin"},
+	"examples/store":               {"Rename:1", "the example's own file"},
 
 	// These packages implement the destructive methods; their callers perform the check.
 	"pg":                           {"Clone:1 CloneBeside:1 GiveUp:1 Rewind:1 RewindBeside:1 TakeBack:1", "Trace only forwards the calls"},
 	"pg/pgctl":                     {"Clone:1 RemoveAll:7 Rename:8 Rewind:1", "Rewind and Clone, also of a witness; scratch directories; saved diverged WAL; fetched WAL"},
 	"pg/pgctl/former":              {"DeleteTablespaceVersion:1 MoveContent:1 RemoveAll:5 RemoveContent:2 Rename:2", "former.Keeper"},
-	"pg/pgctl/internal/host":       {"RemoveAll:2 RemoveContent:1 Rename:3", "file operations"},
+	"internal/postgres/host":       {"RemoveAll:2 RemoveContent:1 Rename:3", "file operations"},
 	"pg/pgctl/internal/swap":       {"MoveContent:4 RemoveAll:8 RemoveContent:2 Rename:8", "the directory swap of a clone; the merge of a rewound outline; Retain; the move of new WAL to its volume"},
 	"pg/pgctl/major":               {"RemoveAll:5", "the scratch, log, seed and target directories of an upgrade"},
 	"pg/pgctl/internal/walarchive": {"RemoveAll:1", "the scratch directory of one request"},

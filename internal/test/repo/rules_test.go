@@ -53,6 +53,11 @@ var rules = []rule{
 		never:       []string{"./dcs/...", "./ha/..."},
 	},
 	{
+		description: "internal/postgres must not depend on the controller, dcs, ha or the commands",
+		from:        []string{"./internal/postgres/..."},
+		never:       []string{"./pg/pgctl/...", "./dcs/...", "./ha/...", "./internal/app/..."},
+	},
+	{
 		description: "package dcs may depend only on the standard library and the clock package",
 		from:        []string{"./dcs"},
 		only:        []string{"std", "./dcs/internal/...", "./internal/timectx", "github.com/benbjohnson/clock"},
@@ -71,7 +76,7 @@ var rules = []rule{
 		description:   "ha must use the store and PostgreSQL through interfaces, and not import their implementations",
 		from:          []string{"./ha/..."},
 		except:        []string{"./ha/hatest/..."},
-		neverDirectly: []string{"./dcs/memory/...", "./dcs/etcd/...", "./dcs/zk/...", "./dcs/dcstest/...", "./pg/pgctl/...", "./pg/pgtest/..."},
+		neverDirectly: []string{"./dcs/memory/...", "./dcs/etcd/...", "./dcs/zk/...", "./dcs/dcstest/...", "./pg/pgctl/...", "./pg/pgtest/...", "./internal/postgres/..."},
 	},
 	{
 		description: "ha may depend only on this module's interface and internal packages, the standard library and the clock package",
@@ -160,7 +165,7 @@ var rules = []rule{
 		from:        []string{"./examples/agent", "./examples/simulation"},
 		only: []string{
 			"std", "./dcs", "./dcs/lock", "./dcs/internal/...", "./pg", "./ha/...",
-			"./internal/clusterstate", "./internal/durable", "./internal/injected", "./internal/leasing", "./internal/safeguard", "./internal/timectx",
+			"./internal/clusterstate", "./internal/durable", "./internal/defaults", "./internal/leasing", "./internal/safeguard", "./internal/timectx",
 			"./internal/warn", "./internal/zones", "github.com/benbjohnson/clock",
 		},
 	},

@@ -12,10 +12,10 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/conf"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
 	"github.com/pghad/pghad/pg/pgctl/internal/swap"
 )
 
@@ -30,7 +30,7 @@ type Config struct {
 type Keeper struct {
 	cfg  Config
 	user host.User
-	swap *swap.Replacement
+	swap *swap.Directory
 }
 
 // Data describes a retained data directory.

@@ -9,10 +9,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/former"
-	"github.com/pghad/pghad/pg/pgctl/internal/conf"
 	"github.com/pghad/pghad/pg/pgctl/major"
 )
 

@@ -8,7 +8,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 

@@ -7,8 +7,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
-	"github.com/pghad/pghad/pg/pgctl/internal/conf"
+	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/postgres/conf"
 )
 
 // CheckNode verifies that the host of a running primary or standby could run the upgraded data. It starts

@@ -12,9 +12,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
-	"github.com/pghad/pghad/pg/pgctl/internal/conf"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 	"github.com/pghad/pghad/pg/pgctl/internal/swap"
 )
@@ -182,7 +182,7 @@ func (r *rehearsal) files(dir string, version int) *conf.Files {
 
 // ownFiles returns the component that carries the node's configuration files and certificates from
 // the old data directory to the new one, as in a real upgrade.
-func (r *rehearsal) ownFiles(dir string) *swap.Replacement {
+func (r *rehearsal) ownFiles(dir string) *swap.Directory {
 	files := r.files(dir, 0)
 	return swap.New(swap.Config{DataDir: dir, StateDir: filepath.Dir(dir), User: r.user, Logger: files.Logger}, files)
 }

@@ -11,11 +11,11 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
-	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
 // carriesSlots is the oldest source version for which pg_upgrade migrates logical replication slots

@@ -12,10 +12,10 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
 // A schema-only copy is a base backup in which the files of the user's tables and indexes are

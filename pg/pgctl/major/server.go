@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 

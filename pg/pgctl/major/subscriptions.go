@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 

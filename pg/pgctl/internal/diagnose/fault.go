@@ -6,8 +6,8 @@ import (
 	"net"
 	"strings"
 
+	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 

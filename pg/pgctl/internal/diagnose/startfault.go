@@ -6,8 +6,8 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 )
 
 // environmentPatterns match the final message of a server that failed to start for a reason

@@ -8,8 +8,8 @@ import (
 	"os"
 	"syscall"
 
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/timectx"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
 // Lock acquires the controller's file lock, which is held until this process and the tools that it

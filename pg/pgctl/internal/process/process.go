@@ -10,8 +10,8 @@ import (
 
 	"github.com/benbjohnson/clock"
 
+	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/timectx"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 )
 
 // Handle refers to a process that is not a child of this process. On Linux 5.10 and later it uses a

@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/host"
 )
 
 // List returns only the postmaster on this platform, where finding its children would require a

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"syscall"
 
+	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 )
 
 // InUse returns the error for a data directory that is in use by a server that the controller must

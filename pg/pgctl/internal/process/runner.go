@@ -10,8 +10,8 @@ import (
 
 	"github.com/benbjohnson/clock"
 
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
 // Runner starts the postmaster as a child process, through user-supplied commands, or under a

@@ -12,10 +12,10 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/priority"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 )
 
 // statusInterval is the interval between status commands. A single failure is tolerated, because

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/guard"
+	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
 // Deadliner is a Runner that automatically stops the server when a deadline passes.

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
 // noProcess is a PID that cannot exist, because Linux never assigns a PID above 4194304.

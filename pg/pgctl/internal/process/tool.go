@@ -17,8 +17,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/priority"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
 // Tool is a program that operates on the data directory while the server is stopped. It is either a

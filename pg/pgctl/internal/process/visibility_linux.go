@@ -9,9 +9,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
 // The kernel reveals a process's executable, working directory and open files only to the same user

@@ -12,9 +12,9 @@ import (
 	"github.com/benbjohnson/clock"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
 // Manager reconciles a server's replication slots with the slots that the cluster requests. It is

@@ -10,7 +10,7 @@ import (
 // on that, so a failure is not an error. The rest of the directory is then renamed like retained
 // data, which frees its path for the next copy and makes Retained report it. The result is
 // false if the directory could not be renamed either.
-func (r *Replacement) dispose(s Site, dir string) bool {
+func (r *Directory) dispose(s Site, dir string) bool {
 	cause := r.User.RemoveAll(dir)
 	if cause == nil {
 		return true

@@ -9,19 +9,19 @@ import (
 	"slices"
 	"syscall"
 
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/internal/postgres/host"
 )
 
 // This file keeps the WAL on its own volume when a tool has created data with a plain pg_wal.
 
 // SaveLinks records the linked directories of data that is about to be moved away, so that the data
 // that replaces it uses the same volumes.
-func (r *Replacement) SaveLinks(data Site, linked []Site) error {
+func (r *Directory) SaveLinks(data Site, linked []Site) error {
 	return r.linksFile().Write(slices.DeleteFunc(slices.Clone(linked), func(s Site) bool { return host.Within(s.Dir, data.Dir) }))
 }
 
 // SavedWALSite returns the WAL directory that SaveLinks has recorded, or the zero value.
-func (r *Replacement) SavedWALSite() (Site, error) {
+func (r *Directory) SavedWALSite() (Site, error) {
 	linked, _, err := r.linksFile().Read()
 	return walSite(linked), err
 }
@@ -35,7 +35,7 @@ func walSite(sites []Site) Site {
 
 // AddWALSite moves the WAL of a finished copy to the node's WAL volume, if there is one, unless the
 // copy already has a link.
-func (r *Replacement) AddWALSite(journal *Journal) error {
+func (r *Directory) AddWALSite(journal *Journal) error {
 	dir := journal.Sites[0].NewDir()
 	if !isDir(filepath.Join(dir, "pg_wal")) {
 		return nil
@@ -54,7 +54,7 @@ func (r *Replacement) AddWALSite(journal *Journal) error {
 
 // MoveWAL moves the WAL of a stopped server to a directory, and makes pg_wal a link with the given
 // target. Repeating the call resumes it.
-func (r *Replacement) MoveWAL(dataDir, to, target string) error {
+func (r *Directory) MoveWAL(dataDir, to, target string) error {
 	link := filepath.Join(dataDir, "pg_wal")
 	from, errFrom := FollowLinks(link)
 	to, errTo := FollowLinks(to)
@@ -70,7 +70,7 @@ func (r *Replacement) MoveWAL(dataDir, to, target string) error {
 }
 
 // moveTree moves the content of a directory, also between file systems, and removes the directory.
-func (r *Replacement) moveTree(from, to string) error {
+func (r *Directory) moveTree(from, to string) error {
 	entries, err := os.ReadDir(from)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -101,7 +101,7 @@ func (r *Replacement) moveTree(from, to string) error {
 }
 
 // moveFile renames a file. Between file systems, it copies the file and leaves the original.
-func (r *Replacement) moveFile(from, to string, info fs.FileInfo) error {
+func (r *Directory) moveFile(from, to string, info fs.FileInfo) error {
 	if err := os.Rename(from, to); !errors.Is(err, syscall.EXDEV) {
 		return err
 	}
@@ -112,7 +112,7 @@ func (r *Replacement) moveFile(from, to string, info fs.FileInfo) error {
 }
 
 // copyFile creates a copy that has the permissions and the modification time in info.
-func (r *Replacement) copyFile(to, from string, info fs.FileInfo) error {
+func (r *Directory) copyFile(to, from string, info fs.FileInfo) error {
 	if err := host.CopyPrefix(to, from, info.Mode().Perm(), -1); err != nil {
 		return err
 	}
@@ -123,7 +123,7 @@ func (r *Replacement) copyFile(to, from string, info fs.FileInfo) error {
 }
 
 // LinkNewDirs creates the directories of a copy, with the links that lead to them.
-func (r *Replacement) LinkNewDirs(sites []Site) error {
+func (r *Directory) LinkNewDirs(sites []Site) error {
 	dir := sites[0].NewDir()
 	if err := r.User.MakeDir(dir, 0o700); err != nil {
 		return err

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
 // logDirs are the usual values of log_directory. Any other directory is preserved as a user file.
@@ -24,7 +24,7 @@ const (
 // SaveLogs saves the log files of the stopped server for RestoreLogs. After an interrupted rewind,
 // it keeps the files that were already saved. A failure is only logged, here and in the other
 // methods for log files, because the node must be able to rejoin regardless.
-func (r *Replacement) SaveLogs() {
+func (r *Directory) SaveLogs() {
 	if _, interrupted, err := ReadUnfinished(r.User, r.StateDir); err != nil || interrupted {
 		return
 	}
@@ -41,7 +41,7 @@ func (r *Replacement) SaveLogs() {
 
 // UnlinkLogs removes the saved log files from the data directory, where pg_rewind would overwrite
 // them in place.
-func (r *Replacement) UnlinkLogs() {
+func (r *Directory) UnlinkLogs() {
 	r.eachLogDir(func(dir, saved string) error {
 		if !isDir(saved) || !isDir(dir) {
 			return nil
@@ -51,7 +51,7 @@ func (r *Replacement) UnlinkLogs() {
 }
 
 // RestoreLogs replaces the source's log files in a copy with those that SaveLogs has saved.
-func (r *Replacement) RestoreLogs() {
+func (r *Directory) RestoreLogs() {
 	r.UnlinkLogs()
 	r.eachLogDir(func(dir, saved string) error {
 		if !isDir(saved) {
@@ -61,7 +61,7 @@ func (r *Replacement) RestoreLogs() {
 	})
 }
 
-func (r *Replacement) eachLogDir(step func(dir, saved string) error) {
+func (r *Directory) eachLogDir(step func(dir, saved string) error) {
 	for _, name := range logDirs {
 		if err := step(r.dataPath(name), filepath.Join(r.StateDir, savedLogs, name)); err != nil {
 			r.Logger.Warn("could not preserve all PostgreSQL log files", "path", r.dataPath(name), "error", err.Error())
@@ -76,7 +76,7 @@ func isDir(path string) bool {
 
 // linkFiles creates hard links to the regular files of a directory. Where that is impossible, it
 // copies as many of the newest files as fit.
-func (r *Replacement) linkFiles(toDir, fromDir string) error {
+func (r *Directory) linkFiles(toDir, fromDir string) error {
 	entries, errList := os.ReadDir(fromDir)
 	errMake := r.User.MakeDir(toDir, 0o700)
 	free, err := host.FreeSpace(toDir)

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
 // An outline is a copy of the data without the content of the relation files. Each of them is a
@@ -44,7 +44,7 @@ func (w Written) Add(path string, offset, size int64) {
 	}
 }
 
-func (r *Replacement) writtenFile() host.StateFile[Written] {
+func (r *Directory) writtenFile() host.StateFile[Written] {
 	file := host.NewStateFile[Written](r.User, r.statePath("rewound.json"))
 	file.Remedy = "the rewind cannot be completed without it; remove the data directory and " + r.JournalFile().Path + ", and the node will be re-cloned"
 	return file
@@ -52,7 +52,7 @@ func (r *Replacement) writtenFile() host.StateFile[Written] {
 
 // Outline fills the new directories with an outline of the data. The server must be stopped. The
 // walSizes argument names the WAL files that pg_rewind will read, with their used sizes.
-func (r *Replacement) Outline(ctx context.Context, sites []Site, walSizes map[string]int64) error {
+func (r *Directory) Outline(ctx context.Context, sites []Site, walSizes map[string]int64) error {
 	defer r.User.Effects.Begin("outline")()
 	links := map[string]string{}
 	for _, s := range sites[1:] {
@@ -98,7 +98,7 @@ func outlineFile(to, from, name string, mode fs.FileMode, walSizes map[string]in
 }
 
 // SealOutline saves what Finish needs to merge a rewound outline, and marks the journal.
-func (r *Replacement) SealOutline(journal *Journal, written Written) error {
+func (r *Directory) SealOutline(journal *Journal, written Written) error {
 	const note = "# pghad has not finished rewinding this directory. Do not remove this file; start pghad instead.\n"
 	if err := r.User.WriteFile(filepath.Join(journal.Sites[0].NewDir(), outlineMarker), []byte(note)); err != nil {
 		return err
@@ -108,7 +108,7 @@ func (r *Replacement) SealOutline(journal *Journal, written Written) error {
 }
 
 // MustBeWhole returns an error if the data directory holds an outline.
-func (r *Replacement) MustBeWhole() error {
+func (r *Directory) MustBeWhole() error {
 	journal, _, err := r.JournalFile().Read()
 	if err == nil && journal.Outline {
 		err = fmt.Errorf("the rewound data has not been merged with the retained data; call TakeBack or GiveUp first: %w", pg.ErrIncompleteCopy)
@@ -118,7 +118,7 @@ func (r *Replacement) MustBeWhole() error {
 
 // mergeOutline turns the outline that has replaced the data, if any, into complete data. It consumes
 // the old relation files. After an interruption it continues with those that are left.
-func (r *Replacement) mergeOutline() error {
+func (r *Directory) mergeOutline() error {
 	journal, _, err := r.JournalFile().Read()
 	if err != nil || !journal.Outline {
 		return err
@@ -142,7 +142,7 @@ func (r *Replacement) mergeOutline() error {
 	return r.JournalFile().Write(journal)
 }
 
-func (r *Replacement) mergeSite(s Site, written Written) error {
+func (r *Directory) mergeSite(s Site, written Written) error {
 	// The walk fails if the old data is missing, for example because its volume is not mounted.
 	err := filepath.WalkDir(s.OldDir(), func(old string, entry fs.DirEntry, err error) error {
 		if err != nil || !entry.Type().IsRegular() {
@@ -199,7 +199,7 @@ func applyPatch(path, patch string, size int64, ranges [][2]int64) error {
 
 // duplicateTree copies a directory with the given function, and preserves owners and permissions.
 // The links argument maps the relative paths of symlinks to new targets.
-func (r *Replacement) duplicateTree(toDir, fromDir string, links map[string]string, copyFile func(to, from string, mode fs.FileMode) error) error {
+func (r *Directory) duplicateTree(toDir, fromDir string, links map[string]string, copyFile func(to, from string, mode fs.FileMode) error) error {
 	return filepath.WalkDir(fromDir, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			return err

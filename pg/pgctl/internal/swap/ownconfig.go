@@ -3,13 +3,13 @@ package swap
 import (
 	"strings"
 
-	"github.com/pghad/pghad/pg/pgctl/internal/conf"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/postgres/host"
 )
 
 // saveForClone is like SaveOwnFiles, but lets the clone keep the source's postgresql.conf if this
 // node's has nothing from the user. That is the case in a data directory from Debian's packages.
-func (r *Replacement) saveForClone() error {
+func (r *Directory) saveForClone() error {
 	if err := r.SaveOwnFiles(); err != nil {
 		return err
 	}

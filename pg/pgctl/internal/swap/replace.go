@@ -11,20 +11,20 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/conf"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// Replacement replaces the data with a copy, in steps that the next controller can roll back or
+// Directory replaces the data with a copy, in steps that the next controller can roll back or
 // complete.
-type Replacement struct {
+type Directory struct {
 	Config
 	files *conf.Files
 }
 
-// Config specifies the directories and the user of a Replacement.
+// Config specifies the directories and the user of a Directory.
 type Config struct {
 	DataDir  string
 	StateDir string
@@ -32,16 +32,16 @@ type Config struct {
 	Logger   *slog.Logger
 }
 
-// New returns a Replacement that uses files to write the configuration.
-func New(cfg Config, files *conf.Files) *Replacement {
-	return &Replacement{Config: cfg, files: files}
+// New returns a Directory that uses files to write the configuration.
+func New(cfg Config, files *conf.Files) *Directory {
+	return &Directory{Config: cfg, files: files}
 }
 
-func (r *Replacement) dataPath(name ...string) string {
+func (r *Directory) dataPath(name ...string) string {
 	return filepath.Join(append([]string{r.DataDir}, name...)...)
 }
 
-func (r *Replacement) statePath(name string) string { return filepath.Join(r.StateDir, name) }
+func (r *Directory) statePath(name string) string { return filepath.Join(r.StateDir, name) }
 
 // Journal records the progress of a clone. Before the Removing phase, the old data is authoritative
 // and an interrupted clone is rolled back. From that phase on, the new data is authoritative.
@@ -68,7 +68,7 @@ const (
 	Removing      = "removing"
 )
 
-func (r *Replacement) JournalFile() host.StateFile[Journal] {
+func (r *Directory) JournalFile() host.StateFile[Journal] {
 	file := host.NewStateFile[Journal](r.User, r.statePath("clone.json"))
 	site := Site{Dir: r.DataDir}
 	file.Remedy = fmt.Sprintf("it recorded which of %s, %s and %s is complete; move these directories and the file elsewhere, and the node will be re-cloned", site.Dir, site.NewDir(), site.OldDir())
@@ -76,14 +76,14 @@ func (r *Replacement) JournalFile() host.StateFile[Journal] {
 }
 
 // Keeps reports whether the data from before a clone is still retained.
-func (r *Replacement) Keeps() (bool, error) {
+func (r *Directory) Keeps() (bool, error) {
 	journal, found, err := r.JournalFile().Read()
 	return err == nil && found && journal.Phase == Keeping, err
 }
 
 // MustKeepNothing returns an error if old data is retained. A new copy must not start in that case,
 // because only the caller knows whether the old data is still needed.
-func (r *Replacement) MustKeepNothing() error {
+func (r *Directory) MustKeepNothing() error {
 	journal, found, err := r.JournalFile().Read()
 	if err == nil && found && journal.Phase == Keeping {
 		err = fmt.Errorf("data from before the last clone is retained in %s; call TakeBack or GiveUp first", r.sitesOf(journal)[0].OldDir())
@@ -92,7 +92,7 @@ func (r *Replacement) MustKeepNothing() error {
 }
 
 // sitesOf returns the directories of a clone. Earlier versions renamed only the data directory.
-func (r *Replacement) sitesOf(journal Journal) []Site {
+func (r *Directory) sitesOf(journal Journal) []Site {
 	if len(journal.Sites) == 0 {
 		return []Site{{Dir: r.DataDir}}
 	}
@@ -100,7 +100,7 @@ func (r *Replacement) sitesOf(journal Journal) []Site {
 }
 
 // Begin checks the preconditions of a clone and writes its journal.
-func (r *Replacement) Begin(source pg.Upstream, sites []Site) (journal Journal, err error) {
+func (r *Directory) Begin(source pg.Upstream, sites []Site) (journal Journal, err error) {
 	for _, s := range sites {
 		for _, dir := range []string{s.NewDir(), s.OldDir()} {
 			if exists, err := host.Exists(dir); err != nil || exists {
@@ -144,7 +144,7 @@ func (r *Replacement) Begin(source pg.Upstream, sites []Site) (journal Journal, 
 }
 
 // Exchange moves the old content aside and moves the copy into place.
-func (r *Replacement) Exchange(journal *Journal) error {
+func (r *Directory) Exchange(journal *Journal) error {
 	if err := r.relink(journal.Sites); err != nil {
 		return err
 	}
@@ -170,7 +170,7 @@ func (r *Replacement) Exchange(journal *Journal) error {
 }
 
 // relink points the symlinks of a finished copy to the final locations of its directories.
-func (r *Replacement) relink(sites []Site) error {
+func (r *Directory) relink(sites []Site) error {
 	for _, s := range sites {
 		path := filepath.Join(sites[0].NewDir(), s.Link)
 		if s.Link == "" || s.From == "" && s.Link != "pg_wal" {
@@ -184,7 +184,7 @@ func (r *Replacement) relink(sites []Site) error {
 }
 
 // ReplaceLink durably points a symlink at a target.
-func (r *Replacement) ReplaceLink(path, target string) error {
+func (r *Directory) ReplaceLink(path, target string) error {
 	return r.User.Effects.Run("link "+filepath.Base(path), func() error {
 		if err := host.RemoveIfExists(path); err != nil {
 			return err
@@ -200,7 +200,7 @@ func (r *Replacement) ReplaceLink(path, target string) error {
 }
 
 // moveOut moves the old content aside.
-func (r *Replacement) moveOut(s Site, hadData bool) error {
+func (r *Directory) moveOut(s Site, hadData bool) error {
 	if s.Inside {
 		if err := r.User.MakeDir(s.OldDir(), 0o700); err != nil {
 			return err
@@ -214,7 +214,7 @@ func (r *Replacement) moveOut(s Site, hadData bool) error {
 }
 
 // moveIn moves the copy into place.
-func (r *Replacement) moveIn(s Site) error {
+func (r *Directory) moveIn(s Site) error {
 	if s.Inside {
 		return r.User.MoveContent(s.NewDir(), s.Dir, IsReserved)
 	}
@@ -223,7 +223,7 @@ func (r *Replacement) moveIn(s Site) error {
 
 // moveBack restores the old content, regardless of where moveOut or an earlier moveBack was
 // interrupted.
-func (r *Replacement) moveBack(s Site, hadData bool) error {
+func (r *Directory) moveBack(s Site, hadData bool) error {
 	exists, err := host.Exists(s.OldDir())
 	switch {
 	case err != nil:
@@ -246,7 +246,7 @@ func (r *Replacement) moveBack(s Site, hadData bool) error {
 
 // Repair rolls back or completes an interrupted clone or Retain. It must be called with the server
 // stopped, before anything else inspects the data directory.
-func (r *Replacement) Repair() error {
+func (r *Directory) Repair() error {
 	if err := r.repairRetention(); err != nil {
 		return err
 	}
@@ -267,7 +267,7 @@ func (r *Replacement) Repair() error {
 // undoSwap restores the old content, regardless of where the swap was interrupted. It first removes
 // any part of the copy that was moved in, so that everything left in a directory belongs to the old
 // content.
-func (r *Replacement) undoSwap(journal Journal) error {
+func (r *Directory) undoSwap(journal Journal) error {
 	sites := r.sitesOf(journal)
 	if journal.Phase == Placing {
 		for _, s := range sites {
@@ -296,7 +296,7 @@ func (r *Replacement) undoSwap(journal Journal) error {
 
 // Finish completes a clone whose data is authoritative. It merges an outline, clears the marker of
 // any interrupted rewind and removes the old data.
-func (r *Replacement) Finish() error {
+func (r *Directory) Finish() error {
 	if err := r.mergeOutline(); err != nil {
 		return err
 	}
@@ -310,7 +310,7 @@ func (r *Replacement) Finish() error {
 }
 
 // removeClone removes the temporary directories of a clone, and then its journal.
-func (r *Replacement) removeClone() error {
+func (r *Directory) removeClone() error {
 	journal, found, err := r.JournalFile().Read()
 	if err != nil || !found {
 		return err
@@ -326,7 +326,7 @@ func (r *Replacement) removeClone() error {
 }
 
 // DataSite returns the Site for the data directory.
-func (r *Replacement) DataSite() (Site, error) {
+func (r *Directory) DataSite() (Site, error) {
 	dir, err := FollowLinks(r.DataDir)
 	if err != nil {
 		return Site{}, fmt.Errorf("data directory %s: %w", r.DataDir, err)
@@ -365,7 +365,7 @@ func needsInside(dir string, mounts []string) (bool, error) {
 
 // LinkedSites returns the directories that symlinks in the data directory point to: the WAL
 // directory and the tablespace locations.
-func (r *Replacement) LinkedSites() ([]Site, error) {
+func (r *Directory) LinkedSites() ([]Site, error) {
 	links, err := filepath.Glob(r.dataPath("pg_tblspc", "*"))
 	if err != nil {
 		return nil, err
@@ -401,7 +401,7 @@ func (r *Replacement) LinkedSites() ([]Site, error) {
 // SitesFor returns the directories that a copy of source will replace, starting with the data
 // directory. A tablespace that already exists locally keeps its local location. Any other
 // tablespace uses the same location as on the source, which must be unused.
-func (r *Replacement) SitesFor(spaces []Tablespace, source pg.Upstream) ([]Site, error) {
+func (r *Directory) SitesFor(spaces []Tablespace, source pg.Upstream) ([]Site, error) {
 	data, err := r.DataSite()
 	if err != nil {
 		return nil, err
@@ -437,7 +437,7 @@ func (r *Replacement) SitesFor(spaces []Tablespace, source pg.Upstream) ([]Site,
 }
 
 // linksToKeep returns the LinkedSites of the data, or those of the data that Retain has moved away.
-func (r *Replacement) linksToKeep() ([]Site, error) {
+func (r *Directory) linksToKeep() ([]Site, error) {
 	empty, errEmpty := host.IsEmptyDir(r.DataDir)
 	moved, errMoved := r.HasOwnFiles()
 	if err := errors.Join(errEmpty, errMoved); err != nil {
@@ -473,7 +473,7 @@ func isUserFile(name string) bool {
 // the data directory before a copy of another server replaces it. After an interrupted copy it
 // keeps the files that were already saved, because the data directory may now contain the source's
 // files.
-func (r *Replacement) SaveOwnFiles() error {
+func (r *Directory) SaveOwnFiles() error {
 	if _, interrupted, err := ReadUnfinished(r.User, r.StateDir); err != nil || interrupted {
 		return err
 	}
@@ -507,7 +507,7 @@ func (r *Replacement) SaveOwnFiles() error {
 
 // RestoreOwnFiles restores the files saved by SaveOwnFiles. A server that had no configuration of
 // its own keeps the source's, because replaying the source's WAL requires the same limits.
-func (r *Replacement) RestoreOwnFiles() error {
+func (r *Directory) RestoreOwnFiles() error {
 	for _, name := range ownFiles {
 		if err := r.User.CopyFile(r.dataPath(name), r.statePath("own."+name)); err != nil {
 			return fmt.Errorf("could not restore %s: %w", name, err)
@@ -534,12 +534,12 @@ func (r *Replacement) RestoreOwnFiles() error {
 
 // KeepOwnFiles makes the next clone restore the files saved by SaveOwnFiles, even if the data
 // directory is empty by then.
-func (r *Replacement) KeepOwnFiles() error {
+func (r *Directory) KeepOwnFiles() error {
 	return r.User.WriteFile(r.statePath("own."+formerDataMarker), nil)
 }
 
 // HasOwnFiles reports whether KeepOwnFiles has been called since the last DropOwnFiles.
-func (r *Replacement) HasOwnFiles() (bool, error) {
+func (r *Directory) HasOwnFiles() (bool, error) {
 	return host.Exists(r.statePath("own." + formerDataMarker))
 }
 
@@ -548,7 +548,7 @@ func (r *Replacement) HasOwnFiles() (bool, error) {
 const formerDataMarker = "former"
 
 // DropOwnFiles removes the files saved by SaveOwnFiles and SaveLogs.
-func (r *Replacement) DropOwnFiles() error {
+func (r *Directory) DropOwnFiles() error {
 	for _, name := range append([]string{formerDataMarker, conf.BaseFile}, ownFiles...) {
 		if err := r.User.RemoveDurably(r.statePath("own." + name)); err != nil {
 			return err
@@ -559,7 +559,7 @@ func (r *Replacement) DropOwnFiles() error {
 
 // copyTree copies a user's file, symlink or directory from one directory to another. It preserves
 // owners and permissions, because PostgreSQL rejects a private key that other users can read.
-func (r *Replacement) copyTree(to, from, name string) error {
+func (r *Directory) copyTree(to, from, name string) error {
 	defer r.User.Effects.Begin("copy " + name)()
 	if err := r.User.MakeDir(to, 0o700); err != nil {
 		return err
@@ -577,7 +577,7 @@ func (r *Replacement) copyTree(to, from, name string) error {
 	return errors.Join(err, host.SyncDir(to))
 }
 
-func (r *Replacement) copyEntry(to, from string, entry fs.DirEntry) error {
+func (r *Directory) copyEntry(to, from string, entry fs.DirEntry) error {
 	info, err := entry.Info()
 	if err != nil {
 		return err

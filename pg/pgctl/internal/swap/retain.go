@@ -11,10 +11,10 @@ import (
 	"regexp"
 	"slices"
 
+	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/conf"
-	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
 // retention is the journal of the last Retain call. Repair completes an unfinished move and removes
@@ -34,7 +34,7 @@ type part struct {
 	Nested bool `json:"nested,omitempty"`
 }
 
-func (r *Replacement) retentionFile() host.StateFile[retention] {
+func (r *Directory) retentionFile() host.StateFile[retention] {
 	file := host.NewStateFile[retention](r.User, r.statePath("retain.json"))
 	file.Remedy = "it recorded whether discarded data was completely moved out of " + r.DataDir + "; check that directory, and remove the file"
 	return file
@@ -42,7 +42,7 @@ func (r *Replacement) retentionFile() host.StateFile[retention] {
 
 // linksFile records the symlinks of a data directory that was moved away, so that the next clone
 // uses the same volumes.
-func (r *Replacement) linksFile() host.StateFile[[]Site] {
+func (r *Directory) linksFile() host.StateFile[[]Site] {
 	return host.NewStateFile[[]Site](r.User, r.statePath("own.links.json"))
 }
 
@@ -66,7 +66,7 @@ func findRetained(dir, label string) (alongside, inside []string) {
 
 // Retained returns the directories that Retain has created, including those for tablespaces and
 // WAL. The second result lists those that are inside the current data.
-func (r *Replacement) Retained() (alongside, inside []string, err error) {
+func (r *Directory) Retained() (alongside, inside []string, err error) {
 	dir, err := FollowLinks(r.DataDir)
 	if err != nil {
 		return nil, nil, err
@@ -81,7 +81,7 @@ func (r *Replacement) Retained() (alongside, inside []string, err error) {
 
 // KeptInside returns the directories with retained, former or void data that are inside the current data,
 // where pg_rewind would delete them.
-func (r *Replacement) KeptInside() ([]string, error) {
+func (r *Directory) KeptInside() ([]string, error) {
 	_, kept, err := r.Retained()
 	if err != nil {
 		return nil, err
@@ -97,7 +97,7 @@ func (r *Replacement) KeptInside() ([]string, error) {
 }
 
 // CanRetain returns pg.ErrDiskFull unless there is room for a second copy of the data.
-func (r *Replacement) CanRetain(ctx context.Context) error {
+func (r *Directory) CanRetain(ctx context.Context) error {
 	parts, err := r.planRetention("")
 	if err != nil {
 		return err
@@ -108,7 +108,7 @@ func (r *Replacement) CanRetain(ctx context.Context) error {
 var labelPattern = regexp.MustCompile(`^[A-Za-z0-9-]+$`)
 
 // Retain implements pg.Retainer. The caller must have stopped the server and called Repair.
-func (r *Replacement) Retain(ctx context.Context, label string, move bool) (string, error) {
+func (r *Directory) Retain(ctx context.Context, label string, move bool) (string, error) {
 	if !labelPattern.MatchString(label) {
 		return "", fmt.Errorf("invalid label %q: must consist of letters, digits and hyphens", label)
 	}
@@ -145,7 +145,7 @@ func (r *Replacement) Retain(ctx context.Context, label string, move bool) (stri
 // dropRedundantCopy removes the copy that the last Retain call made under the same label, if the
 // data has not changed since. That happens when a rewind turns out to be impossible. The original
 // then takes the place of the copy, so that the clone does not need room for a third copy.
-func (r *Replacement) dropRedundantCopy(label string) error {
+func (r *Directory) dropRedundantCopy(label string) error {
 	last, found, err := r.retentionFile().Read()
 	if err != nil || !found || last.Label != label || last.Move {
 		return err
@@ -166,7 +166,7 @@ func (r *Replacement) dropRedundantCopy(label string) error {
 }
 
 // planRetention chooses a location on the same file system for each directory of the data.
-func (r *Replacement) planRetention(label string) ([]part, error) {
+func (r *Directory) planRetention(label string) ([]part, error) {
 	data, err := r.DataSite()
 	if err != nil {
 		return nil, err
@@ -197,7 +197,7 @@ func (r *Replacement) planRetention(label string) ([]part, error) {
 }
 
 // checkRetentionSpace requires the same space for a move as for a copy, because a clone follows.
-func (r *Replacement) checkRetentionSpace(ctx context.Context, parts []part) error {
+func (r *Directory) checkRetentionSpace(ctx context.Context, parts []part) error {
 	var needs []spaceNeed
 	for _, p := range parts {
 		if p.Nested {
@@ -237,7 +237,7 @@ func treeSize(ctx context.Context, dir string) (size uint64, _ error) {
 }
 
 // beginRetention checks the preconditions of Retain and writes its journal.
-func (r *Replacement) beginRetention(ctx context.Context, label string, move bool) (journal retention, err error) {
+func (r *Directory) beginRetention(ctx context.Context, label string, move bool) (journal retention, err error) {
 	if err := r.MustKeepNothing(); err != nil {
 		return journal, err
 	}
@@ -272,7 +272,7 @@ func (r *Replacement) beginRetention(ctx context.Context, label string, move boo
 	return journal, r.retentionFile().Write(journal)
 }
 
-func (r *Replacement) copyParts(ctx context.Context, parts []part) error {
+func (r *Directory) copyParts(ctx context.Context, parts []part) error {
 	copyFile := func(to, from string, mode fs.FileMode) error {
 		if err := context.Cause(ctx); err != nil {
 			return err
@@ -299,7 +299,7 @@ func (r *Replacement) copyParts(ctx context.Context, parts []part) error {
 }
 
 // makeDestination durably creates a directory and, for an insidePath, its parent.
-func (r *Replacement) makeDestination(dir string) error {
+func (r *Directory) makeDestination(dir string) error {
 	parent := filepath.Dir(dir)
 	if filepath.Base(parent) == host.DiscardedDir {
 		if err := r.makeDestination(parent); err != nil {
@@ -326,7 +326,7 @@ func syncDirs(root string) error {
 
 // finishRetention moves the data unless it was copied, and detaches it from this node. Every step
 // can be repeated.
-func (r *Replacement) finishRetention(journal retention) error {
+func (r *Directory) finishRetention(journal retention) error {
 	if journal.Move {
 		if err := r.KeepOwnFiles(); err != nil {
 			return err
@@ -355,7 +355,7 @@ func (r *Replacement) finishRetention(journal retention) error {
 }
 
 // movePart moves the content of a directory, and leaves the directory empty.
-func (r *Replacement) movePart(p part) error {
+func (r *Directory) movePart(p part) error {
 	if p.Nested {
 		return nil
 	}
@@ -376,7 +376,7 @@ func (r *Replacement) movePart(p part) error {
 }
 
 // repairRetention completes an interrupted move, or removes an interrupted copy.
-func (r *Replacement) repairRetention() error {
+func (r *Directory) repairRetention() error {
 	journal, found, err := r.retentionFile().Read()
 	if err != nil || !found || journal.Done {
 		return err

@@ -10,14 +10,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/conf"
 )
 
 // newRetainFixture creates data with an external WAL directory, a tablespace, and a tablespace that
 // is below the data directory. If inside is true, the directories hold earlier retained data, which
 // makes them behave like mount points.
-func newRetainFixture(t *testing.T, inside bool) (r *Replacement, disks string) {
+func newRetainFixture(t *testing.T, inside bool) (r *Directory, disks string) {
 	t.Helper()
 	root, err := filepath.EvalSymlinks(memoryDir(t))
 	require.NoError(t, err)

@@ -12,9 +12,9 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
 // Site is a directory whose content a copy replaces: the data directory, the target of a pg_wal

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/internal/postgres/host"
 )
 
 // crashed is the panic value that simulates a controller crash.
@@ -17,7 +17,7 @@ type crashed struct{}
 
 // crashBefore runs work and aborts it just before side effect number at. It reports whether work
 // got that far.
-func crashBefore(c *Replacement, at int, work func()) (died bool) {
+func crashBefore(c *Directory, at int, work func()) (died bool) {
 	count := 0
 	c.User.Effects = host.Effects{Before: func(string) {
 		if count++; count == at {

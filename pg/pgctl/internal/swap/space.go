@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"syscall"
 
+	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
 // Sizes returns the size of a server's files by tablespace OID. The key "" is the data directory.
@@ -29,7 +29,7 @@ func Sizes(ctx context.Context, s *client.Session) (map[string]uint64, error) {
 }
 
 // Size returns the size of the local data, including its tablespaces and WAL.
-func (r *Replacement) Size(ctx context.Context) (total uint64, _ error) {
+func (r *Directory) Size(ctx context.Context) (total uint64, _ error) {
 	parts, err := r.planRetention("")
 	for _, p := range parts {
 		size, err := treeSize(ctx, p.Dir)
@@ -54,7 +54,7 @@ const cloneWALReserve = 32 << 20
 
 // CheckSpace returns an error if any target file system lacks the space for a copy. The old data
 // continues to use its space until the copy is complete.
-func (r *Replacement) CheckSpace(sites []Site, sizes map[string]uint64) error {
+func (r *Directory) CheckSpace(sites []Site, sizes map[string]uint64) error {
 	needs := make([]spaceNeed, len(sites))
 	for i, to := range sites {
 		needs[i] = spaceNeed{to.NewDir(), sizes[filepath.Base(to.Link)]}
@@ -70,7 +70,7 @@ func (r *Replacement) CheckSpace(sites []Site, sizes map[string]uint64) error {
 
 // CheckOutlineSpace returns an error if there is no room for the WAL and the other files that
 // pg_rewind will write to an outline.
-func (r *Replacement) CheckOutlineSpace(sites []Site, walBytes, otherBytes uint64) error {
+func (r *Directory) CheckOutlineSpace(sites []Site, walBytes, otherBytes uint64) error {
 	const relationSegment = 1 << 30 // the merge needs the extension of one file twice
 	wal := spaceNeed{sites[0].NewDir(), walBytes + cloneWALReserve}
 	other := spaceNeed{sites[0].NewDir(), otherBytes + min(otherBytes, relationSegment)}
@@ -91,7 +91,7 @@ type spaceNeed struct {
 }
 
 // checkNeeds returns pg.ErrDiskFull if a file system cannot satisfy all of its needs together.
-func (r *Replacement) checkNeeds(needs []spaceNeed, purpose string) error {
+func (r *Directory) checkNeeds(needs []spaceNeed, purpose string) error {
 	type usage struct {
 		path         string
 		needed, free uint64

@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/xdg-go/scram"
 
-	"github.com/pghad/pghad/pg/pgctl/internal/client"
+	"github.com/pghad/pghad/internal/postgres/client"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pghad/pghad/pg/pgctl/internal/host"
+	"github.com/pghad/pghad/internal/postgres/host"
 )
 
 // WALDir returns the directory with the WAL files of the store in dir.

@@ -1,0 +1,110 @@
+package embedded
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"net"
+	"slices"
+	"strings"
+	"syscall"
+
+	"go.etcd.io/etcd/client/pkg/v3/transport"
+
+	"github.com/pghad/pghad/internal/app/config"
+)
+
+// RecoveryHint is the advice for an embedded etcd that has no majority for an unknown reason.
+const RecoveryHint = "check that pghad is running on a majority of the nodes, and that they can reach each other"
+
+// Diagnose probes the members of an embedded etcd that has no majority, and describes their states
+// for the operator.
+func Diagnose(ctx context.Context, cfg *config.Config) string {
+	list, saved := readMembership(cfg)
+	cfg = Current(cfg)
+	files := cfg.DCS.TLS
+	security := transport.TLSInfo{CertFile: files.CertFile, KeyFile: files.KeyFile, TrustedCAFile: files.CAFile}
+	states, err := probeMembers(ctx, cfg, security, cfg.DCS.Embedded.Members)
+	if err != nil || len(states) == 0 || ctx.Err() != nil {
+		return RecoveryHint
+	}
+	if saved && list.Peers[cfg.Node] == "" { // This node is not a member, so it has lost no data.
+		delete(states, cfg.Node)
+	}
+	text := describeStates(states) + "; " + advise(cfg, states)
+	if err := checkDisk(cfg.DCS.Embedded.DataDir); err != nil && !states[cfg.Node].reachable {
+		text += "; on " + cfg.Node + ", " + err.Error()
+	}
+	return text
+}
+
+// These are the common results of peerState.String.
+const (
+	isRunning     = "running"
+	isEmpty       = "without data"
+	isStopped     = "not running"
+	isUnreachable = "unreachable"
+)
+
+// String describes the state. The text is the same for each attempt, so that it is logged only once.
+func (s peerState) String() string {
+	failure, isNetwork := errors.AsType[net.Error](s.err)
+	switch {
+	case s.empty:
+		return isEmpty
+	case s.reachable:
+		return isRunning
+	case errors.Is(s.err, syscall.ECONNREFUSED):
+		return isStopped
+	case isNetwork && failure.Timeout(), errors.Is(s.err, syscall.EHOSTUNREACH), errors.Is(s.err, syscall.ENETUNREACH):
+		return isUnreachable
+	}
+	cause := s.err
+	for errors.Unwrap(cause) != nil { // The wrappers contain the local port.
+		cause = errors.Unwrap(cause)
+	}
+	return "rejecting the connection (" + cause.Error() + ")"
+}
+
+// describeStates describes the members, and groups those that are in the same state.
+func describeStates(states map[string]peerState) string {
+	groups := map[string][]string{}
+	for _, node := range slices.Sorted(maps.Keys(states)) {
+		state := states[node].String()
+		groups[state] = append(groups[state], node)
+	}
+	var clauses []string
+	for _, state := range slices.Sorted(maps.Keys(groups)) {
+		clauses = append(clauses, "members "+state+": "+strings.Join(groups[state], ", "))
+	}
+	return strings.Join(clauses, "; ")
+}
+
+// advise returns the next step for the operator. A repair discards the newest records of the other
+// members and can create a second cluster, so advise suggests it only if enough members report that
+// they have lost their data. A member that does not respond may be intact.
+func advise(cfg *config.Config, states map[string]peerState) string {
+	var running []string
+	for _, node := range slices.Sorted(maps.Keys(states)) {
+		if states[node].String() == isRunning {
+			running = append(running, node)
+		}
+	}
+	lost, unreachable := 0, 0
+	for _, state := range states {
+		switch {
+		case state.String() == isUnreachable:
+			unreachable++
+		// An initial member of a new store also has no data until it starts.
+		case state.empty && len(running) > 0 && states[running[0]].store != storeID(cfg, state.identity):
+			lost++
+		}
+	}
+	switch tolerated := (len(states) - 1) / 2; {
+	case lost > tolerated:
+		return "too few members have data to form a majority, so run pghad store repair on " + running[0]
+	case lost+unreachable > tolerated:
+		return `check the hosts and the network; for hosts that will not return, see "Lost majority" in /usr/share/doc/pghad/docs/runbooks.md`
+	}
+	return RecoveryHint
+}

@@ -1,0 +1,139 @@
+package embedded
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"go.etcd.io/etcd/server/v3/etcdserver"
+
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/timectx"
+)
+
+// etcd's own member list is authoritative. The lists in the configuration file only describe the
+// membership at the time when the node joined, so each node saves the current list in
+// membershipFile and uses it to find the other members.
+const membershipFile = "members.json"
+
+// membershipList is the content of membershipFile.
+type membershipList struct {
+	// Configured is the value of dcs.endpoints when the list was saved. If that key has changed
+	// since, the configuration is newer, and the list is ignored.
+	Configured []string          `json:"configured"`
+	Peers      map[string]string `json:"peers"`   // peer URLs by node name
+	Clients    map[string]string `json:"clients"` // client URLs by node name
+}
+
+// membershipPath returns the path of membershipFile, or "" for a configuration without directories.
+// A node that runs no member keeps the file in its state directory.
+func membershipPath(cfg *config.Config) string {
+	dir := cmp.Or(cfg.DCS.Embedded.DataDir, cfg.Postgres.StateDir)
+	if dir == "" {
+		return ""
+	}
+	return filepath.Join(dir, membershipFile)
+}
+
+func readMembership(cfg *config.Config) (list membershipList, valid bool) {
+	data, err := os.ReadFile(membershipPath(cfg))
+	valid = err == nil && json.Unmarshal(data, &list) == nil && len(list.Peers) > 0 && len(list.Clients) == len(list.Peers)
+	return list, valid && slices.Equal(list.Configured, cfg.DCS.Endpoints)
+}
+
+// Current returns a copy of cfg in which dcs.endpoints and dcs.embedded.members list the members
+// that this node saw last. The node's own addresses always come from cfg. Current returns cfg if
+// the node has not saved a member list.
+func Current(cfg *config.Config) *config.Config {
+	list, valid := readMembership(cfg)
+	if !valid {
+		return cfg
+	}
+	if own := cfg.DCS.Embedded; own.Listen != "" {
+		list.Peers[cfg.Node], list.Clients[cfg.Node] = own.Members[cfg.Node], own.Listen
+	}
+	current := *cfg
+	current.DCS.Embedded.Members, current.DCS.Endpoints = list.Peers, slices.Sorted(maps.Values(list.Clients))
+	return &current
+}
+
+// Remember saves the member list for Current, if it has changed. An added member that has never
+// started has no name and is omitted.
+func Remember(cfg *config.Config, members []Info) error {
+	list := membershipList{Configured: cfg.DCS.Endpoints, Peers: map[string]string{}, Clients: map[string]string{}}
+	for _, m := range members {
+		switch {
+		case m.Node == "":
+		case m.clientURL == "": // An initial member has not started yet, so the configuration is current.
+			return nil
+		default:
+			list.Peers[m.Node], list.Clients[m.Node] = m.URL, m.clientURL
+		}
+	}
+	if saved, valid := readMembership(cfg); valid && maps.Equal(saved.Peers, list.Peers) && maps.Equal(saved.Clients, list.Clients) {
+		return nil
+	}
+	data, err := json.Marshal(list)
+	if err == nil {
+		err = durable.WriteFile(membershipPath(cfg), data)
+	}
+	if err != nil {
+		return fmt.Errorf("could not save the member list of the embedded etcd: %w", err)
+	}
+	return nil
+}
+
+// followMembership keeps membershipFile up to date until ctx is canceled. If the node has moved, it
+// also registers the member's new peer URL. Until then, the other members cannot connect to this
+// member, but it can communicate with them over the connections that it opens itself.
+func followMembership(ctx context.Context, cfg *config.Config, server *etcdserver.EtcdServer, logger *slog.Logger) {
+	select {
+	case <-server.ReadyNotify(): // A member that is still replaying its log has an outdated list.
+	case <-ctx.Done():
+		return
+	}
+	logged := ""
+	for {
+		err := updatePeerURL(ctx, cfg, server, logger)
+		if err == nil {
+			err = Remember(cfg, localMembers(server))
+		}
+		if err != nil && err.Error() != logged && ctx.Err() == nil {
+			logged = err.Error()
+			logger.WarnContext(ctx, "could not update the membership of the embedded etcd; retrying", "error", err)
+		}
+		if timectx.AwaitTick(ctx, 2*pollInterval) != nil {
+			return
+		}
+	}
+}
+
+func updatePeerURL(ctx context.Context, cfg *config.Config, server *etcdserver.EtcdServer, logger *slog.Logger) error {
+	own, url := server.Cluster().Member(server.MemberID()), server.Cfg.PeerURLs.StringSlice()
+	if own == nil || slices.Equal(own.PeerURLs, url) {
+		return nil
+	}
+	own.PeerURLs = url
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	if _, err := server.UpdateMember(ctx, *own); err != nil {
+		return fmt.Errorf("could not register the peer URL %s: %w", url[0], err)
+	}
+	logger.InfoContext(ctx, "embedded etcd member has moved to a new address", "peer_url", cfg.DCS.Embedded.Members[cfg.Node])
+	return nil
+}
+
+// localMembers returns the members according to the local server.
+func localMembers(server *etcdserver.EtcdServer) (members []Info) {
+	for _, m := range server.Cluster().Members() {
+		members = append(members, newInfo(m.Name, m.PeerURLs, m.ClientURLs))
+	}
+	return members
+}

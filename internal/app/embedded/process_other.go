@@ -1,0 +1,7 @@
+//go:build !linux
+
+package embedded
+
+import "time"
+
+func setTimerSlack(time.Duration) {}

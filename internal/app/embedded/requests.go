@@ -1,0 +1,72 @@
+package embedded
+
+import (
+	"context"
+	"sync/atomic"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/server/v3/embed"
+	"go.etcd.io/etcd/server/v3/etcdserver"
+	"google.golang.org/grpc"
+)
+
+// startEtcd starts a server that refuses requests once it is stopping or has been removed.
+//
+// etcd keeps serving open connections after it has closed its database, and some of its handlers
+// then panic (etcd issues 21966 and 22189). The process would exit before it has recorded a removal,
+// and the panic would count as a sign of damaged data; see countCrashes.
+func startEtcd(settings *embed.Config) (*embed.Etcd, error) {
+	var gate requestGate
+	// Unlike chained interceptors, these run before etcd's own, which can panic too.
+	settings.GRPCAdditionalServerOptions = []grpc.ServerOption{grpc.UnaryInterceptor(gate.unary), grpc.StreamInterceptor(gate.stream)}
+	server, err := embed.StartEtcd(settings)
+	if err == nil {
+		gate.server.Store(server.Server)
+	}
+	return server, err
+}
+
+// requestGate intercepts the requests to one server.
+type requestGate struct {
+	server atomic.Pointer[etcdserver.EtcdServer] // nil while the server starts
+}
+
+func (g *requestGate) unary(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (response any, err error) {
+	err = g.pass(func() error {
+		response, err = handle(ctx, request)
+		return err
+	})
+	return response, err
+}
+
+func (g *requestGate) stream(service any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
+	return g.pass(func() error { return handle(service, stream) })
+}
+
+// pass runs a request unless the server has ended. It recovers from a panic only if the server ended
+// during the request, because any other panic may indicate damaged data.
+func (g *requestGate) pass(handle func() error) (err error) {
+	if g.ended() {
+		return rpctypes.ErrGRPCStopped
+	}
+	defer func() {
+		if g.ended() && recover() != nil {
+			err = rpctypes.ErrGRPCStopped
+		}
+	}()
+	return handle()
+}
+
+// ended reports whether the server is stopping or has been removed from the cluster.
+func (g *requestGate) ended() bool {
+	server := g.server.Load()
+	if server == nil {
+		return false
+	}
+	select {
+	case <-server.StoppingNotify():
+		return true
+	default:
+		return server.IsIDRemoved(uint64(server.MemberID()))
+	}
+}

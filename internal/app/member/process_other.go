@@ -1,7 +1,0 @@
-//go:build !linux
-
-package member
-
-import "time"
-
-func setTimerSlack(time.Duration) {}

@@ -1,0 +1,49 @@
+package journal
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"time"
+
+	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/ha/record"
+)
+
+// MayCreate reports whether this is a disaster recovery in which the store was lost too: the store
+// has no cluster, and this node has never belonged to one. A node that remembers a cluster must not
+// create another, because an empty store may just be the wrong store.
+func (n *Node) MayCreate(now record.Cluster, w Work) bool {
+	f, err := n.facts(now)
+	return err == nil && w.Replacement.Cause == record.GenerationRestored && f.State.SystemID == "" &&
+		len(now.Errs) == 0 && !now.Initialize.Exists() && !now.Quorum.Exists() && !now.History.Exists()
+}
+
+// Create writes the records of a new cluster that has no leader. [Node.Record] then records the
+// data replacement, as it does for a cluster whose store survived.
+func (n *Node) Create(ctx context.Context, store dcs.Store, keys record.Keys, w Work) error {
+	r, nonce := w.Replacement, rand.Text()
+	recorded := record.Quorum{Format: record.Format, Version: 1, Nonce: nonce, Config: quorum.Config{Mode: quorum.Mode(n.cfg.Mode), Primary: r.Member}}
+	state := record.FailoverState{
+		Format: record.Format, ID: 1, Nonce: nonce, Phase: record.PhaseTaken, Manager: r.Member.Node,
+		Electorate: recorded.D(), Winner: r.Member, Reason: "the cluster was created from a backup",
+	}
+	term := record.Term{ID: 1, Primary: r.Member.Node, Timeline: r.Timeline, At: time.Now().UTC().Format(time.RFC3339), Cause: record.CauseCreated, Origin: nonce}
+	txn := dcs.Txn{Then: []dcs.Op{
+		{Key: keys.Initialize(), Value: []byte(r.SystemID)},
+		{Key: keys.Quorum(), Value: record.Encode(recorded)},
+		{Key: keys.FailoverState(), Value: record.Encode(state)},
+		{Key: keys.History(), Value: record.Encode(record.History{term})},
+	}}
+	for _, op := range txn.Then {
+		txn.If = append(txn.If, dcs.Guard{Key: op.Key, Absent: true})
+	}
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Request)
+	defer cancel()
+	if _, err := store.Commit(ctx, txn); err != nil {
+		return fmt.Errorf("could not create the records of the cluster: %w", err)
+	}
+	n.logger.InfoContext(ctx, "created the cluster from the restored data", "system", r.SystemID)
+	return nil
+}

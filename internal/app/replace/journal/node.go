@@ -1,0 +1,241 @@
+package journal
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/benbjohnson/clock"
+
+	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/ha/localstate"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/procfs"
+	"github.com/pghad/pghad/internal/safeguard"
+	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl"
+	"github.com/pghad/pghad/pg/pgctl/former"
+)
+
+// Files in the state directory.
+const (
+	workFile       = "succession.json"
+	generationFile = "generation.json"
+	lockFile       = "succession.lock"
+)
+
+// ErrBusy indicates that another process holds the lock of the node.
+var ErrBusy = errors.New("another pghad process is replacing the data of this node")
+
+// Node gives access to the data directory and the retired data of the local node.
+type Node struct {
+	cfg    *config.Config
+	data   localData
+	keeper *former.Keeper // nil on a witness, which follows replacements but never makes one
+	logger *slog.Logger
+	open   func(major int) (*pgctl.Controller, error)
+	lock   *os.File
+}
+
+// localData provides the operations for following a data replacement on another node. It is a
+// *former.Keeper, or the WAL of a witness.
+type localData interface {
+	Inspect() (former.Found, error)
+	SetAside(d former.Data) error
+	List() ([]former.Data, error)
+	Delete() error
+}
+
+// Open is New followed by Lock.
+func Open(cfg *config.Config, logger *slog.Logger, open func(major int) (*pgctl.Controller, error)) (*Node, error) {
+	n, err := New(cfg, logger, open)
+	if err != nil {
+		return nil, err
+	}
+	return n, n.Lock()
+}
+
+// New returns a Node that may only be used for reading until Lock has succeeded. The open function
+// creates a controller for the data that is in the data directory at the time of the call. Unless
+// major is 0, it prefers the binaries of that version.
+func New(cfg *config.Config, logger *slog.Logger, open func(major int) (*pgctl.Controller, error)) (*Node, error) {
+	if cfg.Witness.Enabled {
+		return &Node{cfg: cfg, data: witnessWAL{cfg}, logger: logger}, nil
+	}
+	p := cfg.Postgres
+	keeper, err := former.New(former.Config{DataDir: p.DataDir, StateDir: p.StateDir, User: p.OSUser, Logger: logger})
+	if err != nil {
+		return nil, fmt.Errorf("could not inspect retired data: %w", err)
+	}
+	return &Node{cfg: cfg, data: keeper, keeper: keeper, logger: logger, open: open}, nil
+}
+
+// Lock locks the node until Close. It fails with ErrBusy instead of waiting.
+func (n *Node) Lock() error {
+	if err := os.MkdirAll(n.cfg.Postgres.StateDir, 0o755); err != nil { //nolint:gosec // PostgreSQL's user must be able to traverse it
+		return fmt.Errorf("could not create the state directory: %w", err)
+	}
+	lock, err := os.OpenFile(n.path(lockFile), os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return fmt.Errorf("could not lock the state directory: %w", err)
+	}
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
+		return errors.Join(ErrBusy, lock.Close())
+	}
+	n.lock = lock
+	return nil
+}
+
+// Close releases the lock, if the node holds it.
+func (n *Node) Close() { _ = n.lock.Close() }
+
+func (n *Node) path(name string) string { return filepath.Join(n.cfg.Postgres.StateDir, name) }
+
+// Number returns the generation of the node's data, which is 0 before the first replacement.
+func (n *Node) Number() (uint64, error) {
+	marker, _, err := read[safeguard.Marker](n.path(generationFile))
+	return marker.Number, err
+}
+
+// Former describes retired data.
+type Former = former.Data
+
+// Former returns the retired data of the node, newest last.
+func (n *Node) Former() ([]Former, error) {
+	return n.data.List()
+}
+
+// NewDir returns a path alongside the data directory in which new data can be built.
+func (n *Node) NewDir() (string, error) {
+	return n.keeper.NewDir()
+}
+
+// NewWALDir returns a path on the node's WAL volume for the WAL of new data, or "" if it has none.
+func (n *Node) NewWALDir() (string, error) { return n.keeper.NewWALDir() }
+
+// Unarchived returns the WAL files of retired data that the archive needs.
+func (n *Node) Unarchived() ([]string, error) {
+	if n.keeper == nil || n.cfg.Postgres.Archive.Command == "" {
+		return nil, nil
+	}
+	return n.keeper.Unarchived()
+}
+
+// Archive archives the files that Unarchived returns. It needs no lock.
+func (n *Node) Archive(ctx context.Context) error {
+	return n.keeper.Archive(ctx, n.cfg.Postgres.Archive.Command, n.cfg.Backup.RestoreCommand)
+}
+
+// setAside retires the data. Only the last primary archives its remaining WAL, because the WAL of an
+// earlier one may not be part of the cluster's history.
+func (n *Node) setAside(d Former, lastPrimary string, end pg.LSN) error {
+	if lastPrimary == n.cfg.Node && n.keeper != nil {
+		return n.keeper.SetAsidePrimary(d, end)
+	}
+	return n.data.SetAside(d)
+}
+
+// HasReflinks reports whether the file system of the data directory can clone files.
+func (n *Node) HasReflinks() bool { return n.keeper.CanShare(Former{Dir: n.cfg.Postgres.DataDir}) }
+
+// facts collects the inputs for a decision of package safeguard.
+func (n *Node) facts(now record.Cluster) (safeguard.Facts, error) {
+	f := safeguard.Facts{Node: n.cfg.Node, Records: now}
+	disk, err := ha.FileDisk(n.cfg.Postgres.StateDir)
+	if err != nil {
+		return f, err
+	}
+	if f.State, err = disk.Load(); err != nil {
+		return f, err
+	}
+	if f.Marker, f.HasMarker, err = read[safeguard.Marker](n.path(generationFile)); err != nil {
+		return f, err
+	}
+	unarchived, err := n.Unarchived()
+	f.Unarchived = err != nil || len(unarchived) > 0
+	work, _, err := n.Work()
+	f.Replacing = work.Replacement.Member.Incarnation
+	// Unreadable data counts as present.
+	found, unreadable := n.data.Inspect()
+	f.Data = safeguard.Data{Present: !errors.Is(unreadable, pg.ErrNoData) && !errors.Is(unreadable, pg.ErrIncompleteCopy), SystemID: found.SystemID}
+	return f, err
+}
+
+// saveState overwrites the agent's state. The agent must not be running.
+func (n *Node) saveState(state localstate.LocalState) error {
+	disk, err := ha.FileDisk(n.cfg.Postgres.StateDir)
+	if err != nil {
+		return err
+	}
+	return disk.Save(state)
+}
+
+// stopTimeout is how long a fast shutdown may last while its checkpoint makes no progress. A primary
+// also sends its remaining WAL to the standbys, which can take minutes.
+const stopTimeout = 10 * time.Minute
+
+// Stop performs a fast shutdown of PostgreSQL, if it is running, and waits until it has exited.
+func (n *Node) Stop(ctx context.Context) error {
+	if n.cfg.Witness.Enabled {
+		return nil
+	}
+	return n.stop(ctx, n.cfg.Postgres.DataDir)
+}
+
+func (n *Node) stop(ctx context.Context, dir string) error {
+	ctx, cancel := timectx.WhileAdvancing(ctx, clock.New(), stopTimeout, "the shutdown", func() (work uint64) {
+		postmaster, _ := pgctl.Running(dir) // the loop below reports an error
+		for _, p := range procfs.All() {
+			if p.Parent == postmaster && strings.Contains(strings.Join(procfs.Arguments(p.PID), " "), ": checkpointer") {
+				work += procfs.Work(p.PID)
+			}
+		}
+		return work
+	})
+	defer cancel()
+	for signaled := false; ; signaled = true {
+		pid, err := pgctl.Running(dir)
+		if err != nil || pid == 0 {
+			return err
+		}
+		if !signaled {
+			n.logger.InfoContext(ctx, "stopping PostgreSQL", "pid", pid)
+			if err := syscall.Kill(pid, syscall.SIGINT); err != nil {
+				return fmt.Errorf("could not stop PostgreSQL: %w", err)
+			}
+		}
+		if err := timectx.Pause(ctx, 50*time.Millisecond); err != nil {
+			return fmt.Errorf("could not stop PostgreSQL: %w", err)
+		}
+	}
+}
+
+func read[T any](path string) (value T, found bool, err error) {
+	data, err := os.ReadFile(path) //nolint:gosec // a file in the state directory
+	if errors.Is(err, fs.ErrNotExist) {
+		return value, false, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(data, &value)
+	}
+	if err != nil {
+		return value, false, fmt.Errorf("%s: %w", path, err)
+	}
+	return value, true, nil
+}
+
+// write replaces a JSON file atomically and durably.
+func write(path string, value any) error {
+	return durable.WriteFile(path, append(record.Encode(value), '\n'))
+}

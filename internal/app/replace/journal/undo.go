@@ -1,0 +1,99 @@
+package journal
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/safeguard"
+)
+
+// undoFile records which retired data --undo returns to, so that the command needs no store.
+const undoFile = "undo.json"
+
+type undoPoint struct {
+	// Number is the generation of the node's data for which this file was written.
+	Number uint64 `json:"number"`
+	// Back is the generation to return to. It is nil if the node has no such data.
+	Back *uint64 `json:"back,omitempty"`
+	// Undone is true if the node's data is itself the result of --undo.
+	Undone bool `json:"undone,omitempty"`
+	// Restored is true if the node's data is the result of a restore.
+	Restored bool `json:"restored,omitempty"`
+}
+
+// nextUndoPoint determines which data --undo returns to after the node has replaced its data with
+// that of generation g. The last argument is the previous undo point, kept lists the retired data,
+// and old describes the data that is being replaced. Consecutive restores without --finish count as
+// attempts at one recovery, and --undo skips all of them.
+func nextUndoPoint(last undoPoint, kept []Former, old safeguard.Marker, g record.Generation) undoPoint {
+	first := g
+	for first.Cause == record.GenerationRestored && first.Previous != nil && first.Previous.Cause == record.GenerationRestored && first.Previous.Keeps() {
+		first = *first.Previous
+	}
+	attempt := first.Term != g.Term && old.Term >= first.Term
+	switch {
+	case g.Cause == record.GenerationUndone:
+		return undoPoint{Undone: true}
+	case attempt && last.Number == old.Number:
+		return undoPoint{Back: last.Back}
+	case attempt && len(kept) > 0: // An earlier release made the first attempt.
+		return undoPoint{Back: &kept[0].Number}
+	case attempt, first.Previous != nil && old.Term != 0 && old.Term < first.Previous.Term: // The node never had that data.
+		return undoPoint{}
+	}
+	return undoPoint{Back: &old.Number}
+}
+
+// saveUndoPoint updates undoFile. It must be called before the node's generation marker changes
+// from the old value to the next one.
+func (n *Node) saveUndoPoint(old, next safeguard.Marker, g record.Generation) error {
+	last, _, err := read[undoPoint](n.path(undoFile))
+	if err != nil || last.Number == next.Number {
+		return err
+	}
+	kept, err := n.data.List()
+	if err != nil {
+		return err
+	}
+	point := nextUndoPoint(last, kept, old, g)
+	point.Number, point.Restored = next.Number, g.Cause == record.GenerationRestored
+	return write(n.path(undoFile), point)
+}
+
+// Restored reports whether the node's data is known to be the result of a restore.
+func (n *Node) Restored() bool {
+	point, _, err := read[undoPoint](n.path(undoFile))
+	return err == nil && point.Restored
+}
+
+// UndoTarget returns the retired data that --undo returns to. That is the data from before the
+// first restore or, if the upgrade argument is true, the newest data of an older major version.
+func (n *Node) UndoTarget(upgrade bool) (Former, error) {
+	kept, errKept := n.keeper.List()
+	number, errNumber := n.Number()
+	point, found, err := read[undoPoint](n.path(undoFile))
+	if err := errors.Join(errKept, errNumber, err); err != nil {
+		return Former{}, err
+	}
+	if (!found || point.Number != number) && len(kept) > 0 { // An earlier release retired the data.
+		point = undoPoint{Back: &kept[0].Number}
+	}
+	index := slices.IndexFunc(kept, func(d Former) bool { return point.Back != nil && d.Number == *point.Back })
+	if current, err := n.keeper.Inspect(); err == nil && upgrade {
+		for i, d := range kept {
+			if d.Major < current.Major {
+				index = i
+			}
+		}
+	}
+	switch {
+	case index >= 0 && kept[index].Shared:
+		return Former{}, refusal{errors.New("could not undo: the old data of this node shares its files with the upgraded data; run the command on the replica that pghad list names")}
+	case index >= 0:
+		return kept[index], nil
+	case point.Undone:
+		return Former{}, refusal{errors.New("nothing to undo: the cluster already has the data from before the last upgrade or restore")}
+	}
+	return Former{}, refusal{errors.New("could not undo: this node does not retain the data from before the last upgrade or restore")}
+}

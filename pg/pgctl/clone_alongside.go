@@ -1,0 +1,116 @@
+package pgctl
+
+import (
+	"context"
+	"errors"
+
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/swap"
+)
+
+// besideCloner clones another server alongside the existing data, and retains the old data until
+// the caller decides which of the two to keep.
+type besideCloner struct {
+	*base
+	server   *server
+	launcher *launcher
+	data     *data
+	swap     *swap.Directory
+	copier   *copier
+}
+
+func (c *besideCloner) cloneBeside(ctx context.Context, source pg.Upstream) (floor pg.Position, err error) {
+	if err := c.swap.MustKeepNothing(); err != nil {
+		return floor, err
+	}
+	server, err := c.server.adopt()
+	if err != nil {
+		return floor, err
+	}
+	if server != nil {
+		err = c.launcher.requireStandby(ctx)
+	} else {
+		err = c.server.requireUnused(ctx, "stop it first")
+	}
+	if err != nil {
+		return floor, err
+	}
+	// If a server is running, the data directory is in place, so Repair only has to remove the
+	// temporary directories of an earlier clone.
+	if err := c.swap.Repair(); err != nil {
+		return floor, err
+	}
+	if err := c.data.checkNotInterrupted(); err != nil {
+		return floor, err
+	}
+	plan, err := c.copier.plan(ctx, source)
+	if err != nil {
+		return floor, err
+	}
+	if err := c.copier.checkSpace(ctx, plan); err != nil {
+		return floor, err
+	}
+	return c.copier.replace(ctx, plan, func(journal swap.Journal) error {
+		if !journal.HadData {
+			return errors.New("there is no existing data to retain; use a regular clone")
+		}
+		if err := c.stopForCopy(ctx); err != nil {
+			return err
+		}
+		return c.copier.putInPlace(ctx, plan, journal, swap.Keeping)
+	})
+}
+
+// stopForCopy stops the standby whose data is about to be replaced.
+func (c *besideCloner) stopForCopy(ctx context.Context) error {
+	server, err := c.server.adopt()
+	if err != nil {
+		return err
+	}
+	if server == nil {
+		return c.server.drain(ctx)
+	}
+	return c.server.stopWithin(ctx, c.cfg.ReloadTimeout)
+}
+
+func (c *besideCloner) takeBack(ctx context.Context) error {
+	journal, found, err := c.swap.JournalFile().Read()
+	if err != nil || !found {
+		return err
+	}
+	if journal.Phase != swap.Keeping {
+		return c.swap.Repair()
+	}
+	server, err := c.server.adopt()
+	if err != nil {
+		return err
+	}
+	if server != nil {
+		if err := c.server.stop(ctx, pg.StopImmediate); err != nil {
+			return err
+		}
+	}
+	if err := c.server.drain(ctx); err != nil {
+		return err
+	}
+	journal.Phase = swap.Placing
+	if err := c.swap.JournalFile().Write(journal); err != nil {
+		return err
+	}
+	if err := c.swap.Repair(); err != nil {
+		return err
+	}
+	return c.swap.DropOwnFiles()
+}
+
+func (c *besideCloner) giveUp() error {
+	journal, found, err := c.swap.JournalFile().Read()
+	if err == nil && found && journal.Phase == swap.Keeping {
+		journal.Phase = swap.Removing
+		err = c.swap.JournalFile().Write(journal)
+	}
+	if err == nil && found && journal.Phase == swap.Removing {
+		err = c.swap.Finish()
+	}
+	return err
+}

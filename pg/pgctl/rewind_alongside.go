@@ -1,0 +1,170 @@
+package pgctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/wal"
+	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
+	"github.com/pghad/pghad/pg/pgctl/internal/swap"
+)
+
+var _ pg.BesideRewinder = (*Controller)(nil)
+
+// RewindBeside implements pg.BesideRewinder. It runs pg_rewind on an outline of the data, in which
+// the relation files are holes, and GiveUp merges the blocks that pg_rewind wrote into the old
+// files. It needs free space for what pg_rewind copies, which includes the source's pg_wal.
+func (c *Controller) RewindBeside(ctx context.Context, source pg.Upstream) (pg.Position, error) {
+	ctx, done, err := c.opLock.begin(ctx, "rewind alongside existing data")
+	if err != nil {
+		return pg.Position{}, err
+	}
+	defer done()
+	var floor pg.Position
+	err = c.rewinder.afterChecks(ctx, source, func(remote pg.Remote, seen rewindPlan) (err error) {
+		floor, err = c.rewinder.rewindOutline(ctx, source, remote, seen)
+		return err
+	})
+	if err != nil {
+		return pg.Position{}, fmt.Errorf("could not rewind to %s alongside existing data: %w", source.Address(), err)
+	}
+	return floor, nil
+}
+
+// rewindOutline replaces the data with a rewound outline, and retains the data. It returns the end
+// of the outline's WAL.
+func (r *rewinder) rewindOutline(ctx context.Context, source pg.Upstream, remote pg.Remote, seen rewindPlan) (end pg.Position, err error) {
+	if seen.common == (commonWAL{}) {
+		return end, r.notRewindable(source, errors.New("pg_rewind finds no divergence"))
+	}
+	plan := copyPlan{source: source, systemID: remote.SystemID, lineage: remote.Lineage}
+	plan.completeWAL = func(ctx context.Context) (err error) {
+		end, err = r.copier.walFetcher.completeRewind(ctx, source, pg.Position{Timeline: remote.Lineage.Timeline, LSN: remote.Flushed})
+		return err
+	}
+	if plan.sites, err = r.copier.sitesFor(ctx, source); err != nil {
+		return end, err
+	}
+	walSizes, err := r.planOutline(plan, seen)
+	if err != nil {
+		return end, err
+	}
+	written := swap.Written{}
+	_, err = r.copier.build(ctx, plan, func(ctx context.Context, plan copyPlan) error {
+		if err := r.swap.Outline(ctx, plan.sites, walSizes); err != nil {
+			return err
+		}
+		return seen.common.keep(r.cfg.account, plan.dir(), func() error { return r.runOnOutline(ctx, plan, written) })
+	}, func(journal swap.Journal) error {
+		if err := r.swap.SealOutline(&journal, written); err != nil {
+			return err
+		}
+		return r.copier.putInPlace(ctx, plan, journal, swap.Keeping)
+	})
+	return end, err
+}
+
+// planOutline checks the free space, and returns the used sizes of the local WAL files that
+// pg_rewind reads or keeps.
+func (r *rewinder) planOutline(plan copyPlan, seen rewindPlan) (map[string]int64, error) {
+	geometry, redo := seen.common.geometry, seen.common.redo
+	tail, err := datadir.ReadTail(r.dataPath("pg_wal"), func(pg.Lineage) pg.LSN { return redo })
+	if err != nil {
+		return nil, fmt.Errorf("could not read the local WAL after %s: %w", redo, err)
+	}
+	sizes := map[string]int64{}
+	for _, file := range tail.Files {
+		sizes[file.Name] = int64(file.Used) //nolint:gosec // at most the segment size
+	}
+	fetched, both := uint64(0), uint64(0)
+	for _, path := range seen.Fetched {
+		if name, isWAL := strings.CutPrefix(path, "pg_wal/"); isWAL && len(name) == 24 {
+			fetched++
+			if _, local := sizes[name]; local {
+				both++
+			}
+		}
+	}
+	walBytes := (fetched + uint64(len(sizes)) - both) * geometry.Segment
+	return sizes, r.swap.CheckOutlineSpace(plan.sites, walBytes, seen.Size-min(seen.Size, fetched*geometry.Segment))
+}
+
+// runOnOutline runs pg_rewind on an outline, and records what it writes.
+func (r *rewinder) runOnOutline(ctx context.Context, plan copyPlan, written swap.Written) error {
+	var count diagnose.WriteCount
+	err := r.runRewind(ctx, plan.dir(), plan.source, func(line string) {
+		if path, offset, size, found := diagnose.ReceivedChunk(line); found {
+			written.Add(path, offset, size)
+		}
+		count.Line(line)
+		r.copier.copies.line(line)
+	}, "--debug")
+	if err != nil {
+		return err
+	}
+	// A write that is missing from the list would silently corrupt the data, so the list must agree
+	// with pg_rewind's own count.
+	if err := count.Check(); err != nil {
+		return r.notRewindable(plan.source, err)
+	}
+	return nil
+}
+
+// completeRewind adds the WAL that rewound data needs to become consistent, and returns the end of
+// that WAL. The data then no longer depends on the source. The from argument is the source's
+// position before the rewind. pg_rewind may have missed later WAL, or copied it while it was written.
+func (f *walFetcher) completeRewind(ctx context.Context, source pg.Upstream, from pg.Position) (pg.Position, error) {
+	backup, err := datadir.ReadBackup(f.cfg.DataDir)
+	if err != nil {
+		return pg.Position{}, err
+	}
+	needed := max(backup.MinRecovery.LSN, from.LSN)
+	if err := f.awaitFlush(ctx, source, needed); err != nil {
+		return pg.Position{}, err
+	}
+	gap := &walGap{walFetcher: f, up: source, from: from}
+	defer gap.close()
+	if err := gap.open(ctx); err != nil {
+		return pg.Position{}, err
+	}
+	if gap.lineage.Timeline != from.Timeline {
+		return pg.Position{}, fmt.Errorf("the source changed from timeline %d to %d during the rewind", from.Timeline, gap.lineage.Timeline)
+	}
+	// The last record that is needed may start in any earlier segment.
+	start, err := gap.upstream.pageReader(ctx, gap.lineage).SegmentOfRecord(from.LSN - 1)
+	if err != nil {
+		return pg.Position{}, err
+	}
+	if err := gap.fetch(ctx, start, func(r wal.Record) bool { return r.End >= needed }); err != nil {
+		return pg.Position{}, err
+	}
+	if err := gap.install(ctx); err != nil {
+		return pg.Position{}, err
+	}
+	// The old data is given up before recovery starts, so every record of that recovery is checked.
+	end, err := datadir.ScanAll(ctx, f.dataPath("pg_wal"), backup.Geometry, backup.Start.LSN)
+	if err == nil && end < needed {
+		err = fmt.Errorf("%w: recovery needs the WAL from %s to %s, but it ends at %s", pg.ErrRewindImpossible, backup.Start.LSN, needed, end)
+	}
+	return pg.Position{Timeline: from.Timeline, LSN: end}, err
+}
+
+// awaitFlush waits until the source has flushed its WAL up to a position that it has reached.
+func (f *walFetcher) awaitFlush(ctx context.Context, source pg.Upstream, to pg.LSN) error {
+	ctx, cancel := timectx.With(ctx, f.clock, f.cfg.SourceTimeout, "wait for the source to flush its WAL")
+	defer cancel()
+	for {
+		remote, err := f.peers.identifyPatiently(ctx, source)
+		if err != nil || remote.Flushed >= to {
+			return err
+		}
+		if err := timectx.Sleep(ctx, f.clock, 10*f.cfg.Poll); err != nil {
+			return err
+		}
+	}
+}
