@@ -103,7 +103,8 @@ func WaitHealthy(ctx context.Context, target Target) (last View, _ error) {
 			return now, err
 		case err == nil:
 			_, texts := warn.Split(now.Health.Warnings)
-			last, missing = now, errors.New(strings.Join(texts, "; "))
+			last = now
+			missing = errors.New(strings.Join(texts, "; "))
 		case ctx.Err() == nil || missing == nil:
 			missing = err
 		}

@@ -176,7 +176,8 @@ func NewNode(cfg NodeConfig) (*Node, error) {
 
 // assemble creates the parts of the node.
 func (n *Node) assemble() error {
-	e, cfg := n.env, n.cfg
+	e := n.env
+	cfg := n.cfg
 	n.server = &server{env: e, writable: true, promoting: true, supervise: n.superviseStep}
 	promiser := writelease.NewPromiser(cfg.Clock, cfg.Timing.TTL, cfg.Timing.Promise(), e.notify)
 	// A primary may still rely on a promise not to vote that this node gave before it restarted.
@@ -223,7 +224,8 @@ func (n *Node) assemble() error {
 	}
 	n.observer = &observer{env: e, halt: &haltCheck{env: e}}
 	n.consumers = &consumerManager{env: e}
-	slots, source := &slotManager{env: e, consumers: n.consumers}, &sourceCluster{env: e}
+	slots := &slotManager{env: e, consumers: n.consumers}
+	source := &sourceCluster{env: e}
 	prober, _ := cfg.Peers.(PeerProber)
 	n.access = &reach.Access{Keeper: e.optional.accessKeeper, Timing: cfg.Timing, Clock: cfg.Clock, Logger: cfg.Logger}
 	n.peers = &reach.Peers{Prober: prober, Prefix: e.keys.Prefix(), Others: n.observer.otherNodes, Timing: cfg.Timing, Clock: cfg.Clock, Logger: cfg.Logger}
@@ -351,7 +353,10 @@ func (n *Node) applySettings() {
 	s := n.wanted
 	n.mu.Unlock()
 	if n.isWitness() {
-		s.NoFailover, s.Tags.NoLoadBalance, s.Tags.CloneFrom, s.Tags.ReplicateFrom = true, true, false, ""
+		s.NoFailover = true
+		s.Tags.NoLoadBalance = true
+		s.Tags.CloneFrom = false
+		s.Tags.ReplicateFrom = ""
 	}
 	n.settings = s
 	n.elector.Reconfigure(leadership.ElectorSettings{
@@ -395,7 +400,8 @@ func (n *Node) reportConfig(info ConfigInfo) {
 	if n.configReported && info.Record.Revision == n.configRevision {
 		return
 	}
-	n.configReported, n.configRevision = true, info.Record.Revision
+	n.configReported = true
+	n.configRevision = info.Record.Revision
 	n.cfg.Events.Config(info)
 }
 

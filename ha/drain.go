@@ -13,7 +13,8 @@ import (
 // could start an election or a clone. The write lease is still enforced in the background, and the
 // drain ends as soon as the lease does or the server fails.
 func (n *Node) drainServer(ctx context.Context) {
-	status, term := n.status, n.leader.activeTerm
+	status := n.status
+	term := n.leader.activeTerm
 	if !status.Server.GateOpen || !status.Server.IsStandby() && term == nil {
 		return // the server has no clients, or has been handed over
 	}

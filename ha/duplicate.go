@@ -65,7 +65,8 @@ func (d *duplicateDetector) detect(ctx context.Context, v observation, leads boo
 	_, there := records.Member(d.cfg.Name)
 	switch {
 	case taken:
-		d.who, d.free = cmp.Or(h.Value.Place, "another host")+" ("+h.Value.ConnURL+")", time.Time{}
+		d.who = cmp.Or(h.Value.Place, "another host") + " (" + h.Value.ConnURL + ")"
+		d.free = time.Time{}
 		if d.hasSameState(h) {
 			d.copySince = cmp.Or(d.copySince, d.cfg.Clock.Now())
 		}
@@ -73,7 +74,8 @@ func (d *duplicateDetector) detect(ctx context.Context, v observation, leads boo
 	case !there && !d.copySince.IsZero() && d.copy == "" && d.cfg.Clock.Since(d.copySince) <= d.cfg.Timing.TTL+d.cfg.Timing.Request:
 		d.who = ""
 	case !there && d.lostRace: // the other agent has already left again
-		d.who, d.free = "another host", d.cfg.Clock.Now()
+		d.who = "another host"
+		d.free = d.cfg.Clock.Now()
 	case d.memory.State().Origin == "" && slices.ContainsFunc(records.Garbled, func(h record.Host) bool { return h.Name == d.cfg.Name }):
 		// A corrupt record hides its owner. A new agent gives the owner one TTL to rewrite it.
 		d.who = cmp.Or(d.who, "another host")
@@ -128,11 +130,13 @@ func (d *duplicateDetector) detectCopy(ctx context.Context, records record.Clust
 		switch {
 		case h.Name != d.cfg.Name || !d.isOwn(h):
 		case h.Session == leasing.LockerOf(d.locker).InForce():
-			d.published, d.copySince = cmp.Or(d.published, d.cfg.Clock.Now()), time.Time{}
+			d.published = cmp.Or(d.published, d.cfg.Clock.Now())
+			d.copySince = time.Time{}
 		case !d.published.IsZero() && h.Session == d.predecessor:
 			d.copy = h.Session
 		case d.published.IsZero() && h.Session != d.predecessor:
-			if d.predecessor = h.Session; server.Ended() && d.addressResponds(ctx) {
+			d.predecessor = h.Session
+			if server.Ended() && d.addressResponds(ctx) {
 				d.copy = h.Session
 			}
 		}

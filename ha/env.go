@@ -78,7 +78,8 @@ func (e *env) awaitTurn(what string) {
 // once.
 func (e *env) logSaveError(err error) {
 	previous := e.unsaved
-	if e.unsaved = ""; err != nil {
+	e.unsaved = ""
+	if err != nil {
 		e.unsaved = err.Error()
 	}
 	if e.unsaved != "" && e.unsaved != previous {
@@ -272,7 +273,8 @@ func (w *watchdog) check() error {
 func (w *watchdog) wrap(e Effects) Effects {
 	mark := func(name, doing string, tell func(string)) {
 		w.mu.Lock()
-		w.at, w.doing = w.clock.Now(), doing
+		w.at = w.clock.Now()
+		w.doing = doing
 		w.mu.Unlock()
 		if tell != nil {
 			tell(name)
@@ -291,7 +293,8 @@ type lastError string
 // be logged.
 func (e *lastError) note(err error) bool {
 	before := *e
-	if *e = ""; err != nil {
+	*e = ""
+	if err != nil {
 		*e = lastError(err.Error())
 	}
 	return err != nil && *e != before

@@ -39,7 +39,8 @@ func (n *Node) startFitnessCheck(ctx context.Context, v observation) {
 	if !due {
 		return
 	}
-	result, awaited := make(chan fitnessResult, 1), !f.evidence.Record(view.Now).Recent
+	result := make(chan fitnessResult, 1)
+	awaited := !f.evidence.Record(view.Now).Recent
 	f.result = result
 	f.running.Go(func() {
 		found, err := n.optional.fitnessChecker.CheckFitness(ctx, n.cfg.Host, suspects)

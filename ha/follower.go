@@ -218,14 +218,17 @@ func (f *follower) follow(ctx context.Context, v observation, urgent bool) (time
 	}
 	to, why, unknown := f.chooseUpstream(v.records, term, v.server.Streams())
 	view := f.view(v, term, to)
-	view.Why, view.Unknown = why, unknown
+	view.Why = why
+	view.Unknown = unknown
 	view.CanWait = urgent && f.othersCanAck(v.records)
 	return f.step(ctx, v, term, view, f.replica.Step)
 }
 
 // view builds the decision input for following the leader of a term through the given upstream.
 func (f *follower) view(v observation, term followedTerm, to follow.Target) follow.View {
-	local, state, published := f.memory.State(), v.records.Failover.Value, v.records.Status.Value
+	local := f.memory.State()
+	state := v.records.Failover.Value
+	published := v.records.Status.Value
 	before, known := v.records.History.Value.Find(f.server.following.Term)
 	unfinishedCopy := local.Copying && v.data == role.DataIncomplete
 	cleanlyStopped := v.server.Ended() && v.disk.Clean
@@ -271,7 +274,8 @@ func (f *follower) view(v observation, term followedTerm, to follow.Target) foll
 		view.Published.LSN = published.Flushed
 	}
 	if question := f.replica.Question; f.hasAsked(term) && published.Term == term.ID {
-		view.MayDiscard, view.Beside = published.Spared[f.cfg.Name] == question, published.Beside[f.cfg.Name] == question
+		view.MayDiscard = published.Spared[f.cfg.Name] == question
+		view.Beside = published.Beside[f.cfg.Name] == question
 	}
 	if !v.server.Ended() && !v.server.Streams() {
 		view.Work = f.work().Recovery
@@ -541,7 +545,8 @@ func (f *follower) savePromisedTerm(term followedTerm) error {
 // setFollowing records the upstream of the server. It clears the pending request to discard the
 // data, and any rewind failure.
 func (f *follower) setFollowing(to follow.Target) {
-	f.server.following, f.preserved = to, ""
+	f.server.following = to
+	f.preserved = ""
 	f.replica.UpstreamSet()
 }
 
@@ -624,7 +629,10 @@ func (f *follower) markConsistent() error {
 			s.FloorTerm = 0
 			forgetReplacedWAL(s)
 			if s.Aside == rejoin.AsideVote {
-				s.Aside, s.Published, s.Committed, s.Unproven = rejoin.AsideGivenUp, pg.Position{}, localstate.Committed{}, false
+				s.Aside = rejoin.AsideGivenUp
+				s.Published = pg.Position{}
+				s.Committed = localstate.Committed{}
+				s.Unproven = false
 			}
 		})
 	})
@@ -684,9 +692,11 @@ func (f *follower) maintenanceStep(ctx context.Context, v observation, why strin
 	to.Upstream.Name = f.streamName()
 	published, present := v.records.Member(primary)
 	state := follow.Maintenance{PrimaryCrashed: !present || published.State == string(pg.ProcessCrashed), Detached: f.memory.State().Detached}
-	view, why := f.view(v, term, to), f.why
+	view := f.view(v, term, to)
+	why = f.why
 	plan, err := f.plan(ctx, term.system, &view, func(v follow.View) follow.Plan { return f.replica.Watch(v, state) })
-	if f.why = why; err == nil && plan.Action != follow.Keep {
+	f.why = why
+	if err == nil && plan.Action != follow.Keep {
 		_, err = f.execute(ctx, term, plan)
 	}
 	if err == nil && noLeader == nil {
@@ -787,7 +797,8 @@ func (f *follower) restoreReplayDelay(ctx context.Context, up pg.Upstream) error
 // former primary delays the start of its server. On a shared host, the start would slow down the
 // nodes that clients are waiting for.
 func (f *follower) othersCanAck(records record.Cluster) bool {
-	recorded, others := records.Quorum.Value.Config, 0
+	recorded := records.Quorum.Value.Config
+	others := 0
 	for _, m := range recorded.Members {
 		if m != f.self() && slices.Contains(records.Alive, m.Node) {
 			others++
@@ -804,7 +815,8 @@ func (f *follower) needed(records record.Cluster) bool {
 // commitsWait reports whether fewer than k other members are streaming, according to the primary's
 // published status.
 func (f *follower) commitsWait(records record.Cluster) bool {
-	recorded, published := records.Quorum.Value.Config, records.Status.Value
+	recorded := records.Quorum.Value.Config
+	published := records.Status.Value
 	if recorded.K == 0 {
 		return false
 	}
@@ -839,7 +851,8 @@ func (f *follower) chooseUpstream(records record.Cluster, term followedTerm, str
 	view := f.cascadeView(records, term, streams)
 	plan := cascade.Decide(view)
 	if source := &f.replica.Source; source.Usable != plan.Usable {
-		source.Usable, source.Since = plan.Usable, f.cfg.Clock.Now()
+		source.Usable = plan.Usable
+		source.Since = f.cfg.Clock.Now()
 	}
 	if f.cloneRequested(records) {
 		plan = cascade.Plan{Upstream: term.Primary}
@@ -851,7 +864,8 @@ func (f *follower) chooseUpstream(records record.Cluster, term followedTerm, str
 	to.Upstream, err = f.upstreamOf(records, to.Node)
 	if err != nil && view.Current == plan.Upstream && plan.Upstream != term.Primary {
 		// The upstream's agent is down, but its server may still be running.
-		to.Upstream, err = f.server.following.Upstream, nil
+		to.Upstream = f.server.following.Upstream
+		err = nil
 		to.Upstream.Name = f.streamName()
 	}
 	return to, plan.Why, err
@@ -859,7 +873,9 @@ func (f *follower) chooseUpstream(records record.Cluster, term followedTerm, str
 
 // cascadeView builds the input for cascade.Decide.
 func (f *follower) cascadeView(records record.Cluster, term followedTerm, streams bool) cascade.View {
-	now, wanted, source := f.cfg.Clock.Now(), f.settings.Tags.ReplicateFrom, &f.replica.Source
+	now := f.cfg.Clock.Now()
+	wanted := f.settings.Tags.ReplicateFrom
+	source := &f.replica.Source
 	if source.Name != wanted || source.Term != term.ID {
 		*source = follow.Source{Name: wanted, Term: term.ID, Since: now}
 	}
@@ -872,7 +888,8 @@ func (f *follower) cascadeView(records record.Cluster, term followedTerm, stream
 		Usable: source.Usable, Stood: now.Sub(source.Since), Delay: f.cfg.Timing.RemovalDelay,
 	}
 	if f.server.following.Term == term.ID {
-		view.Current, view.Dry = f.server.following.Node, !streams
+		view.Current = f.server.following.Node
+		view.Dry = !streams
 	}
 	if wanted == "" {
 		return view

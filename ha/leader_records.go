@@ -32,7 +32,8 @@ func (l *leader) bootstrap(ctx context.Context, hasData, running bool, disk pg.O
 	case !hasData:
 		return 0, l.initData(ctx)
 	}
-	self, timeline := l.self(), max(1, disk.Timeline)
+	self := l.self()
+	timeline := max(1, disk.Timeline)
 	nonce, err := defaults.Nonce(l.cfg.Rand)
 	if err != nil {
 		return 0, err
@@ -69,7 +70,8 @@ func (l *leader) bootstrap(ctx context.Context, hasData, running bool, disk pg.O
 		return 0, fmt.Errorf("could not create the cluster records: %w", err)
 	}
 	err = l.memory.Update(func(s *LocalState) {
-		s.SystemID, s.Creating = disk.SystemID, false
+		s.SystemID = disk.SystemID
+		s.Creating = false
 		s.Bind(state.ID, state.Nonce)
 	})
 	if err != nil {
@@ -112,7 +114,10 @@ func (l *leader) initData(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := l.memory.Update(func(s *LocalState) { s.Creating, s.Incarnation = true, nonce[:8] }); err != nil {
+	if err := l.memory.Update(func(s *LocalState) {
+		s.Creating = true
+		s.Incarnation = nonce[:8]
+	}); err != nil {
 		return err
 	}
 	if err := l.cfg.Effects.Run("bootstrap/init", func() error { return l.cfg.Postgres.Init(ctx) }); err != nil {

@@ -30,7 +30,8 @@ func (l *leader) serve(ctx context.Context, v observation) (pause time.Duration,
 	if v.server.GateOpen {
 		pause = l.cfg.Timing.Observe
 		l.publisher.releaseMemberLock(ctx) // left over from when it was a standby
-		unsaved, undeleted := l.saveTerm(), l.server.deleteLeftoverData(ctx)
+		unsaved := l.saveTerm()
+		undeleted := l.server.deleteLeftoverData(ctx)
 		// The old data only takes up space. A failure to delete it is reported after the other
 		// decisions, because commits and the standbys depend on those.
 		defer func() { err = errors.Join(err, undeleted) }()
@@ -76,13 +77,15 @@ func (l *leader) serve(ctx context.Context, v observation) (pause time.Duration,
 // status builds the leader's part of the `status` record; the publisher adds the rest. The second
 // result is true if a member's request to discard its data cannot be answered yet.
 func (l *leader) status(records record.Cluster, server pg.Status) (status record.Status, open bool) {
-	term, gate := l.activeTerm, "open"
+	term := l.activeTerm
+	gate := "open"
 	if !server.GateOpen {
 		gate = "closed: " + l.why
 	}
 	status = record.Status{Term: term.Term, Gate: gate, Tracker: term.tracking, Stalled: l.stalled(), CannotCommit: term.cannotCommit}
 	status.WritesRefused, status.CannotCommit = server.WritesRefused, cmp.Or(status.CannotCommit, server.WritesRefused)
-	status.Committed, status.ProtectsCommits = l.observer.committed(records), term.state.Served.ProtectsCommits
+	status.Committed = l.observer.committed(records)
+	status.ProtectsCommits = term.state.Served.ProtectsCommits
 	if len(server.Logical.Slots)+len(server.Logical.Subscriptions) > 0 {
 		status.Logical = server.Logical
 	}
@@ -112,7 +115,8 @@ func (l *leader) quorumSeen(records record.Cluster) QuorumSeen {
 		}
 		replica := Replica{Member: m}
 		if published, ok := records.Member(m.Node); ok && published.Incarnation == m.Incarnation {
-			replica.Priority, replica.NoSync = published.Priority, published.NoSync
+			replica.Priority = published.Priority
+			replica.NoSync = published.NoSync
 		}
 		seen.Replicas = append(seen.Replicas, replica)
 	}
@@ -192,7 +196,8 @@ type widening struct {
 // argument bounds the wait, so that a node that cannot write to its disk does not block commits.
 func (w *widening) hold(rec record.Quorum, missing []string, now time.Time, limit time.Duration) string {
 	if w.version != rec.Version {
-		w.version, w.since = rec.Version, now
+		w.version = rec.Version
+		w.since = now
 	}
 	w.waits = len(missing) > 0 && now.Sub(w.since) < limit
 	if !w.waits {
@@ -249,11 +254,13 @@ func (l *leader) switchOver(ctx context.Context, seen SwitchoverSeen) (done bool
 		l.exitSwitchover = ""
 	}
 	if l.coordinator.Idle(seen.Records) {
-		l.activeTerm.leaving, l.activeTerm.checkpointing = false, false
+		l.activeTerm.leaving = false
+		l.activeTerm.checkpointing = false
 		return false, l.cfg.Timing.Observe, nil
 	}
 	out, err := l.coordinator.Step(ctx, seen)
-	l.activeTerm.leaving, l.activeTerm.checkpointing = out.Leaving, out.Plan.Action == switchover.Checkpoint
+	l.activeTerm.leaving = out.Leaving
+	l.activeTerm.checkpointing = out.Plan.Action == switchover.Checkpoint
 	if err != nil {
 		return true, shortPause, err
 	}

@@ -11,9 +11,11 @@ import (
 // noteSessions determines whether a failover could help a primary that gives the agent no new
 // sessions. During a store outage, the last result stays in effect.
 func (l *leader) noteSessions(v observation) {
-	term, own := l.activeTerm, v.server.SessionFailure
+	term := l.activeTerm
+	own := v.server.SessionFailure
 	if own.IsZero() {
-		term.futile, term.beforeFailure = false, max(term.beforeFailure, v.server.Flushed)
+		term.futile = false
+		term.beforeFailure = max(term.beforeFailure, v.server.Flushed)
 	}
 	if own.IsZero() || v.storeErr != nil {
 		return

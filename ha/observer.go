@@ -81,7 +81,8 @@ func (o *observer) observe(ctx context.Context, idle bool) observation {
 	if err != nil {
 		status = pg.Status{Process: pg.ProcessRunning, Health: pg.HealthUnknown, Role: pg.RoleUnknown, Err: err.Error()}
 	}
-	v.server, v.data = status, role.DataPresent
+	v.server = status
+	v.data = role.DataPresent
 	if v.server.Ended() {
 		v.disk, v.data = o.onDisk(ctx)
 	} else if v.silent() && o.memory.State().Maintenance {
@@ -91,7 +92,8 @@ func (o *observer) observe(ctx context.Context, idle bool) observation {
 	// had just written the quorum record could see the previous version and apply its setting, so
 	// that commits would have fewer copies than the record claims.
 	if kvs, rests := o.cachedRecords(idle, v.server); rests {
-		v.records, v.fromCache = o.cfg.Reader.Parse(kvs), true
+		v.records = o.cfg.Reader.Parse(kvs)
+		v.fromCache = true
 	} else if v.records, v.storeErr = o.read(ctx); v.storeErr != nil {
 		return v
 	}
@@ -138,7 +140,8 @@ func (o *observer) read(ctx context.Context) (record.Cluster, error) {
 	}
 	// The leader lock is exempt, because this node's server may still be running as the primary.
 	leasing.LockerOf(o.locker).ReleaseUnheld(kvs, o.keys.Leader())
-	o.idleCache.read, o.idleCache.currentAt = watched{kvs: kvs}, asked
+	o.idleCache.read = watched{kvs: kvs}
+	o.idleCache.currentAt = asked
 	return o.cfg.Reader.Parse(kvs), nil
 }
 
@@ -170,7 +173,8 @@ func (o *observer) inRecovery(ctx context.Context) bool {
 // acquired the lock in a transaction whose response was lost. The node recognizes the second case
 // by the term's number and nonce, which it chose itself.
 func ownLock(records record.Cluster, local LocalState, name string) (OfficeMark, bool) {
-	leader, state := records.Leader, records.Failover.Value
+	leader := records.Leader
+	state := records.Failover.Value
 	current := OfficeMark{Term: state.ID, Nonce: state.Nonce, Token: leader.Created}
 	if !leader.Held() || leader.Holder != name || state.Winner != local.Member(name) {
 		return current, false // the node may have chosen the number for a term that it handed over
@@ -215,14 +219,16 @@ type watched struct {
 // noteWrite records the node's last write. A watch that has delivered the write is at least that
 // current.
 func (o *observer) noteWrite(rev dcs.Revision, sent time.Time) {
-	o.idleCache.wrote, o.idleCache.at = rev, sent
+	o.idleCache.wrote = rev
+	o.idleCache.at = sent
 }
 
 // cachedRecords returns the cluster's keys from the watch if the node may skip reading them. The
 // idle argument is the result of the last reconcile step.
 func (o *observer) cachedRecords(idle bool, server pg.Status) ([]dcs.KV, bool) {
 	r := &o.idleCache
-	seen, before := r.watched.Load(), r.server
+	seen := r.watched.Load()
+	before := r.server
 	r.server = server.Standing()
 	if !idle || seen == nil || o.woken.Load() || !reflect.DeepEqual(r.server, before) {
 		return nil, false
@@ -352,7 +358,8 @@ func (o *observer) learn(v observation, leads bool) stateUpdate {
 		at = v.disk.Timeline
 	}
 	if lost, why := o.onLostBranch(v.records, at); why != nil && v.data != role.DataNone {
-		l.timeline, l.diverged = max(l.timeline, lost), why
+		l.timeline = max(l.timeline, lost)
+		l.diverged = why
 	}
 	now := v.records
 	l.trusted = true
@@ -403,7 +410,9 @@ func (o *observer) remember(ctx context.Context, records record.Cluster, l state
 		}
 	})
 	if err == nil && l.text != "" {
-		o.remembered, o.savedText, o.savedRecords = l.read, l.text, l.records
+		o.remembered = l.read
+		o.savedText = l.text
+		o.savedRecords = l.records
 	}
 	return err
 }
@@ -425,7 +434,8 @@ func (o *observer) saved() record.Remembered {
 		if err != nil {
 			kept = record.Remembered{}
 		}
-		o.savedText, o.savedRecords = text, kept
+		o.savedText = text
+		o.savedRecords = kept
 	}
 	return o.savedRecords
 }
@@ -472,11 +482,13 @@ func (o *observer) recordsToPublish(staleReason, system string) *record.Remember
 	if err != nil {
 		return nil // the status still reports that the store is stale
 	}
-	kept.Why, kept.Maintenance = why, local.Maintenance
+	kept.Why = why
+	kept.Maintenance = local.Maintenance
 	kept.Committed = cmp.Or(o.served, local.Committed.Record())
 	// The node may have seen a later term than the one in its saved records.
 	if local.SeenTerm > kept.Term {
-		kept.Term, kept.TermNonce = local.SeenTerm, local.SeenTermNonce
+		kept.Term = local.SeenTerm
+		kept.TermNonce = local.SeenTermNonce
 	}
 	return &kept
 }
@@ -561,7 +573,8 @@ func (o *observer) rememberCrash(recorded quorum.Config) error {
 		if !led {
 			return nil
 		}
-		crashed.Timeline, waited = term.Timeline, waited || kept.Quorum.K > 0
+		crashed.Timeline = term.Timeline
+		waited = waited || kept.Quorum.K > 0
 	}
 	return o.memory.Update(func(s *LocalState) {
 		s.Crashed = crashed

@@ -220,7 +220,9 @@ func (n *Node) publishView(v observation) publish.View {
 		own.Warm = n.cfg.Warmth()
 	}
 	suspicion := n.promises.suspicion()
-	own.Missing, own.Unreachable, own.Reaches = suspicion.Missing, suspicion.Unreachable, suspicion.Reaches
+	own.Missing = suspicion.Missing
+	own.Unreachable = suspicion.Unreachable
+	own.Reaches = suspicion.Reaches
 	own.SetAddress(n.cfg.Host, n.cfg.Port)
 	if !local.Restart.At.IsZero() {
 		own.ScheduledRestart = &local.Restart

@@ -65,7 +65,8 @@ func (n *Node) Restart(ctx context.Context, req RestartRequest) error {
 	if n.Status().Server.Role == pg.RolePrimary { // a checkpoint shortens the shutdown
 		n.checkpoints.Add(1)
 		err := n.cfg.Postgres.Checkpoint(ctx)
-		if n.checkpoints.Add(-1); err != nil && ctx.Err() == nil {
+		n.checkpoints.Add(-1)
+		if err != nil && ctx.Err() == nil {
 			n.cfg.Logger.WarnContext(ctx, "checkpoint before restart failed; the shutdown may take longer", "error", err)
 		}
 	}

@@ -87,7 +87,8 @@ func (s *server) stop(ctx context.Context, mode pg.StopMode) error {
 
 // stopped records that no server process is left.
 func (s *server) stopped() {
-	s.writable, s.promoting = false, false
+	s.writable = false
+	s.promoting = false
 	s.stuck.Store(false)
 }
 
@@ -240,7 +241,8 @@ func (s *starts) ended(err error, now time.Time, t Timing) {
 		*s = starts{}
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 	default:
-		if s.failed++; s.failed >= immediateStarts {
+		s.failed++
+		if s.failed >= immediateStarts {
 			// Limit the backoff so that there is at least one attempt during every election.
 			s.next.Grow(err.Error(), now, t.Observe, t.ElectionTimeout/2)
 		}

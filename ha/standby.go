@@ -48,12 +48,14 @@ func (s *standbyCluster) follow(ctx context.Context, v observation) (time.Durati
 	if s.lease != nil && s.lease.Check() != nil {
 		s.resign(ctx)
 	}
-	term, view := noTerm(v.records), s.view(v.records, v.server)
+	term := noTerm(v.records)
+	view := s.view(v.records, v.server)
 	// streamFrom works toward streaming from another node's server or, if the upstream has no node
 	// name, from a server of the source cluster. If the upstream is zero, why or unknown explains that.
 	streamFrom := func(to follow.Target, why string, unknown error) (time.Duration, error) {
 		view := s.follower.view(v, term, to)
-		view.Why, view.Unknown = why, unknown
+		view.Why = why
+		view.Unknown = unknown
 		return s.follower.step(ctx, v, term, view, s.follower.replica.StepStandby)
 	}
 	for {
@@ -61,13 +63,15 @@ func (s *standbyCluster) follow(ctx context.Context, v observation) (time.Durati
 		switch plan.Action {
 		case standby.Take:
 			s.hold(ctx, &s.lease, s.keys.StandbyLeader(), s.cfg.Name)
-			view.Mine, view.Refused = s.lease != nil, s.lease == nil
+			view.Mine = s.lease != nil
+			view.Refused = s.lease == nil
 			if view.Mine {
 				s.cfg.Logger.InfoContext(ctx, "this node is now the standby leader and streams from the source cluster")
 			}
 		case standby.Position:
 			end, err := s.cfg.Postgres.Position(ctx)
-			if view.Looked = true; err == nil {
+			view.Looked = true
+			if err == nil {
 				view.End = &end
 			}
 
@@ -86,9 +90,11 @@ func (s *standbyCluster) follow(ctx context.Context, v observation) (time.Durati
 			return 0, s.endSwitchover(ctx, v.records, record.SwitchoverFailed, plan.Why)
 
 		case standby.Lead:
-			up, least := s.source.choose(ctx, term.system, v.server), time.Duration(0)
+			up := s.source.choose(ctx, term.system, v.server)
+			least := time.Duration(0)
 			if up.IsZero() { // each search can be slow
-				plan.Why, least = s.source.trouble, s.cfg.Timing.Observe
+				plan.Why = s.source.trouble
+				least = s.cfg.Timing.Observe
 			}
 			pause, err := streamFrom(follow.Target{Upstream: up}, plan.Why, nil)
 			pause = max(pause, least)
@@ -107,7 +113,9 @@ func (s *standbyCluster) resign(ctx context.Context) { s.drop(ctx, &s.lease) }
 
 // view builds the decision input for package standby.
 func (s *standbyCluster) view(records record.Cluster, server pg.Status) standby.View {
-	leader, asked, state := records.StandbyLeader, records.Switchover.Value, records.SwitchoverState.Value
+	leader := records.StandbyLeader
+	asked := records.Switchover.Value
+	state := records.SwitchoverState.Value
 	view := standby.View{
 		Now: s.cfg.Clock.Now(), Timing: s.cfg.Timing, Name: s.cfg.Name, Server: server,
 		Holder: leader.Holder, Mine: s.lease != nil && leader.Created == s.lease.Token(),
@@ -153,7 +161,8 @@ func (s *standbyCluster) publish(ctx context.Context, view publish.View) error {
 // positions returns the committed position and the peak that the standby leader publishes. It keeps
 // the values in the last status until it knows better.
 func (s *standbyCluster) positions(ctx context.Context, server pg.Status, last record.Status, source *record.Source) (record.Committed, record.Peak) {
-	committed, peak := last.Committed, last.Peak
+	committed := last.Committed
+	peak := last.Peak
 	fromPrimary := source.Streams && source.Primary && s.follower.replica.Verified(server)
 	if !fromPrimary {
 		s.confirmation = standby.Confirmation{}
@@ -198,7 +207,8 @@ func (s *standbyCluster) handOver(ctx context.Context, now record.Cluster) error
 
 // endSwitchover records the phase with which this node's part of the switchover ends.
 func (s *standbyCluster) endSwitchover(ctx context.Context, now record.Cluster, phase record.SwitchoverPhase, reason string, more ...dcs.Op) error {
-	keys, asked := s.keys, now.Switchover.Value
+	keys := s.keys
+	asked := now.Switchover.Value
 	asked.Reason = reason
 	s.cfg.Logger.InfoContext(ctx, "switchover of the standby leader", "state", string(phase), "from", asked.Hostname, "to", asked.Target.Node, "reason", reason)
 	return s.commit(ctx, "switchover", dcs.Txn{
@@ -241,7 +251,8 @@ func (s *standbyCluster) bootstrap(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
-	keys, none := s.keys, record.Quorum{Config: quorum.Config{Mode: s.cfg.Mode}}
+	keys := s.keys
+	none := record.Quorum{Config: quorum.Config{Mode: s.cfg.Mode}}
 	txn := dcs.Txn{Then: []dcs.Op{
 		{Key: keys.Initialize(), Value: []byte(source.Remote.SystemID)},
 		{Key: keys.Quorum(), Value: record.Encode(none.Follow(nonce, record.Standby{Since: s.cfg.Wall().UTC().Format(time.RFC3339), By: s.cfg.Name}))},
@@ -287,7 +298,8 @@ func (l *leader) demote(ctx context.Context, view standby.Demoting, records reco
 		switch plan.Action {
 		case standby.Search:
 			other, err := l.source.search(ctx, records.Initialize.Value)
-			view.Other, view.OtherErr = &other, err
+			view.Other = &other
+			view.OtherErr = err
 		case standby.Ship:
 			drain(ctx)
 			view.Server, view.End, view.ShipErr = l.ship(ctx, records.Initialize.Value, view.Receiver())
@@ -383,7 +395,8 @@ type sourceCluster struct {
 // While the local server is streaming, choose normally queries only the position of its upstream.
 // It occasionally queries all servers, because another one may have become the primary.
 func (s *sourceCluster) choose(ctx context.Context, system string, own pg.Status) pg.Upstream {
-	now, up := s.cfg.Clock.Now(), s.from.Upstream
+	now := s.cfg.Clock.Now()
+	up := s.from.Upstream
 	listed := slices.Contains(s.servers(), up)
 	streams := listed && own.StreamsFrom(up)
 	searchInterval := reach.AccessEvery * s.cfg.Timing.TTL
@@ -397,7 +410,8 @@ func (s *sourceCluster) choose(ctx context.Context, system string, own pg.Status
 		return up
 	case streams && now.Sub(s.searched) < searchInterval:
 		if remote, err := s.identify(ctx, system, up); err == nil {
-			s.from.Remote, s.asked = remote, now
+			s.from.Remote = remote
+			s.asked = now
 		}
 		return up
 	case listed && now.Sub(s.searched) < s.cfg.Timing.Observe && s.trouble == "":
@@ -406,7 +420,8 @@ func (s *sourceCluster) choose(ctx context.Context, system string, own pg.Status
 		return pg.Upstream{}
 	}
 	found, err := s.search(ctx, system)
-	s.searched, s.trouble = s.cfg.Clock.Now(), ""
+	s.searched = s.cfg.Clock.Now()
+	s.trouble = ""
 	if err != nil {
 		if streams {
 			return up // the stream works even though the queries failed
@@ -418,7 +433,8 @@ func (s *sourceCluster) choose(ctx context.Context, system string, own pg.Status
 		s.cfg.Logger.InfoContext(ctx, "selected a server of the source cluster", "address", found.Upstream.Address(), "primary", !found.Remote.Standby,
 			"timeline", found.Remote.Lineage.Timeline)
 	}
-	s.from, s.asked = found, s.searched
+	s.from = found
+	s.asked = s.searched
 	return found.Upstream
 }
 
@@ -493,17 +509,20 @@ func (s *sourceCluster) confirm(ctx context.Context, system string, limit time.D
 	ctx, cancel := timectx.With(ctx, s.cfg.Clock, limit+recordTime, "confirmation from the other cluster")
 	defer cancel()
 	const pollEvery = 50 * time.Millisecond
-	most, since := pg.LSN(0), map[pg.Upstream]time.Time{}
+	most := pg.LSN(0)
+	since := map[pg.Upstream]time.Time{}
 	for {
 		for _, up := range s.servers() {
 			remote, err := s.identify(ctx, system, up)
 			if err != nil || !remote.Standby || remote.Lineage.Timeline != end.Timeline {
 				continue
 			}
-			if most = max(most, remote.Flushed); remote.Flushed < end.LSN {
+			most = max(most, remote.Flushed)
+			if remote.Flushed < end.LSN {
 				continue
 			}
-			if since[up] = cmp.Or(since[up], s.cfg.Clock.Now()); len(since) > 1 || s.cfg.Clock.Since(since[up]) >= recordTime {
+			since[up] = cmp.Or(since[up], s.cfg.Clock.Now())
+			if len(since) > 1 || s.cfg.Clock.Since(since[up]) >= recordTime {
 				return nil
 			}
 		}

@@ -90,7 +90,8 @@ type NodeStatus struct {
 // concurrent use.
 func (n *Node) Status() NodeStatus {
 	n.mu.Lock()
-	status, lease := n.status, n.writeLease
+	status := n.status
+	lease := n.writeLease
 	n.mu.Unlock()
 	if lease != nil && lease.Check() == nil && !lease.Suspended() {
 		status.WritableUntil = lease.Until()
@@ -168,7 +169,8 @@ func (n *Node) announce(ctx context.Context, plan role.Plan, v observation, why 
 // setStatus replaces the node's status and calls Events.Status.
 func (n *Node) setStatus(status NodeStatus, lease *writelease.Lease) {
 	n.mu.Lock()
-	n.status, n.writeLease = status, lease
+	n.status = status
+	n.writeLease = lease
 	n.mu.Unlock()
 	if n.cfg.Events.Status != nil {
 		n.cfg.Events.Status(n.Status())
@@ -242,7 +244,8 @@ func (n *Node) reportCopy(ctx context.Context, records record.Cluster, server pg
 					"percent", now.Percent(), "left", time.Duration(now.Left).String())
 			}
 			if records, err := n.rereadRecords(ctx); err == nil {
-				v.records, n.copying = records, now
+				v.records = records
+				n.copying = now
 				show(ctx)
 			}
 		}
@@ -259,7 +262,8 @@ func (n *Node) reportCopy(ctx context.Context, records record.Cluster, server pg
 func (n *Node) reportRecovery(ctx context.Context, recovery pg.Copying) {
 	now := n.cfg.Clock.Now()
 	if recovery.Total == 0 {
-		n.recovery, n.recoveryLogged = nil, time.Time{}
+		n.recovery = nil
+		n.recoveryLogged = time.Time{}
 		return
 	}
 	n.recovery = progressOf(recovery, now)
@@ -334,7 +338,8 @@ func (n *Node) noteProblem(ctx context.Context, plan role.Plan, v observation, w
 	case plan.Action == role.Follow && !v.server.Streams():
 		kind = noReplication
 	case n.status.ReplayStopped != "":
-		kind, why = noReplay, n.status.ReplayStopped
+		kind = noReplay
+		why = n.status.ReplayStopped
 	case failed != nil:
 		kind = stepsFail
 	case !leads && n.problem.logged == noReplication && !v.server.Streams(),
@@ -357,9 +362,11 @@ func streamingOf(recorded quorum.Config, senders []pg.Walsender) []quorum.Member
 
 // logProblem updates the current problem, which is nil if there is none, and logs its start or end.
 func (n *Node) logProblem(ctx context.Context, kind *problemKind, leads bool, why string, facts []any) {
-	now, p := n.cfg.Clock.Now(), &n.problem
+	now := n.cfg.Clock.Now()
+	p := &n.problem
 	if kind != p.kind {
-		p.kind, p.since = kind, now
+		p.kind = kind
+		p.since = now
 	}
 	if kind == nil {
 		// Becoming the leader and stepping down are logged separately.
@@ -373,7 +380,8 @@ func (n *Node) logProblem(ctx context.Context, kind *problemKind, leads bool, wh
 	if kind == p.logged || now.Sub(p.since) < 3*n.cfg.Timing.Observe {
 		return
 	}
-	p.logged, p.begun = kind, p.since
+	p.logged = kind
+	p.begun = p.since
 	if why != "" {
 		facts = append(facts, "reason", why)
 	}

@@ -85,7 +85,9 @@ var errElection = errors.New("an election is waiting for this node")
 func (n *Node) superviseStep(ctx context.Context, how string) (_ context.Context, end func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	n.watchdog.excuse(ctx)
-	v, meter, ended := n.observed, stepMeter{how: how, began: n.cfg.Clock.Now()}, make(chan struct{})
+	v := n.observed
+	meter := stepMeter{how: how, began: n.cfg.Clock.Now()}
+	ended := make(chan struct{})
 	if how == stepShutdown {
 		v.server = pg.Status{Process: pg.ProcessStopping, Health: pg.HealthUnknown, Generation: v.server.Generation, Postgres: v.server.Postgres}
 	}
@@ -94,7 +96,8 @@ func (n *Node) superviseStep(ctx context.Context, how string) (_ context.Context
 		for i := 0; ; i++ {
 			pause, stop := timectx.With(ctx, n.cfg.Clock, n.cfg.Timing.Observe, "reporting the "+how)
 			<-pause.Done()
-			if stop(); ctx.Err() != nil {
+			stop()
+			if ctx.Err() != nil {
 				return
 			}
 			if i%logProgress == publishProgress {

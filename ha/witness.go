@@ -56,7 +56,8 @@ func (e *env) keepWAL(ctx context.Context, records record.Cluster) {
 // witnessStep replaces the reconcile step of a witness that must not stream or has to be started.
 // It reports whether it did.
 func (n *Node) witnessStep(ctx context.Context, plan role.Plan, v observation) (done bool, err error) {
-	recorded, following := v.recorded().InD(n.self()), plan.Action == role.Follow || plan.Action == role.FollowCluster
+	recorded := v.recorded().InD(n.self())
+	following := plan.Action == role.Follow || plan.Action == role.FollowCluster
 	if !n.isWitness() ||
 		v.storeErr != nil || // the witness may be a quorum member, for which commits wait
 		!following && plan.Action != role.Keep { // other plans, such as voting, apply as on a replica

@@ -68,7 +68,8 @@ func nextConninfoItem(text string) (item ConninfoItem, rest string, err error) {
 	for i := 0; i < len(rest); i++ {
 		switch c := rest[i]; {
 		case c == '\\':
-			if i++; i < len(rest) {
+			i++
+			if i < len(rest) {
 				value.WriteByte(rest[i])
 			}
 		case quoted && c == '\'', !quoted && strings.IndexByte(conninfoSpace, c) >= 0:
@@ -145,18 +146,22 @@ func parseConninfoURI(text string) (Conninfo, error) {
 func splitHosts(authority string) (hosts, ports string, err error) {
 	var hostList, portList []string
 	for part := range strings.SplitSeq(authority, ",") {
-		host, port := part, ""
+		host := part
+		port := ""
 		if rest, ok := strings.CutPrefix(part, "["); ok {
 			if host, port, ok = strings.Cut(rest, "]"); !ok || port != "" && port[0] != ':' {
 				return "", "", fmt.Errorf("invalid connection URI: an IPv6 address must have the form [address] or [address]:port")
 			}
 			port = strings.TrimPrefix(port, ":")
 		} else if at := strings.LastIndexByte(part, ':'); at >= 0 {
-			host, port = part[:at], part[at+1:]
+			host = part[:at]
+			port = part[at+1:]
 		}
-		hostList, portList = append(hostList, host), append(portList, port)
+		hostList = append(hostList, host)
+		portList = append(portList, port)
 	}
-	hosts, ports = strings.Join(hostList, ","), strings.Join(portList, ",")
+	hosts = strings.Join(hostList, ",")
+	ports = strings.Join(portList, ",")
 	if strings.Trim(ports, ",") == "" {
 		ports = ""
 	}
@@ -199,7 +204,8 @@ func (c Conninfo) Address() string {
 		value, _, _ := strings.Cut(list, ",")
 		return value
 	}
-	host, port := first(c.Get("host")), first(c.Get("port"))
+	host := first(c.Get("host"))
+	port := first(c.Get("port"))
 	if host == "" {
 		host = first(c.Get("hostaddr"))
 	}

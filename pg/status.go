@@ -184,12 +184,22 @@ func (s Status) Held() Position {
 // Standing returns the status without the fields that change constantly in normal operation, such
 // as WAL positions and sample times.
 func (s Status) Standing() Status {
-	s.SampledAt, s.AnsweredAt = time.Time{}, time.Time{}
-	s.Flushed, s.Writes, s.Received, s.Replayed, s.OldestWAL, s.Startup, s.SlotsFrom = 0, 0, 0, 0, 0, "", nil
-	s.XIDAge, s.MultiXactAge, s.WaitingCommit = 0, 0, 0
+	s.SampledAt = time.Time{}
+	s.AnsweredAt = time.Time{}
+	s.Flushed = 0
+	s.Writes = 0
+	s.Received = 0
+	s.Replayed = 0
+	s.OldestWAL = 0
+	s.Startup = ""
+	s.SlotsFrom = nil
+	s.XIDAge = 0
+	s.MultiXactAge = 0
+	s.WaitingCommit = 0
 	s.Senders = slices.Clone(s.Senders)
 	for i := range s.Senders {
-		s.Senders[i].Flush, s.Senders[i].Replay = 0, 0
+		s.Senders[i].Flush = 0
+		s.Senders[i].Replay = 0
 	}
 	return s
 }

@@ -15,7 +15,8 @@ func (w Wrapper) Unwrap() Controller { return w.Controller }
 // controller and continues through each method Unwrap() Controller. Use As instead of a type
 // assertion to find an optional interface.
 func As[T any](controller any) (found T, ok bool) {
-	if found, ok = controller.(T); ok {
+	found, ok = controller.(T)
+	if ok {
 		return found, true
 	}
 	wrapper, wraps := controller.(interface{ Unwrap() Controller })

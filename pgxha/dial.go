@@ -66,7 +66,10 @@ func (d *dialer) connect(ctx context.Context, cfg *pgconn.Config, address string
 		}
 		attempts = append(attempts, &pgconn.FallbackConfig{Host: host, Port: uint16(port), TLSConfig: encryption})
 	}
-	cfg.Host, cfg.Port, cfg.TLSConfig, cfg.Fallbacks = host, uint16(port), attempts[0].TLSConfig, attempts[1:]
+	cfg.Host = host
+	cfg.Port = uint16(port)
+	cfg.TLSConfig = attempts[0].TLSConfig
+	cfg.Fallbacks = attempts[1:]
 	cfg.LookupFunc = func(context.Context, string) ([]string, error) { return []string{host}, nil }
 	d.install(cfg)
 	return nil

@@ -133,7 +133,9 @@ func Follow(pool *pgxpool.Config, cfg Config) (*Cluster, error) {
 	c.stop = sync.OnceFunc(func() { cancel(); c.running.Wait(); watcher.Close() })
 	c.running.Go(func() { c.track(ctx, watcher) })
 
-	pool.BeforeConnect, pool.AfterConnect, pool.PrepareConn = c.beforeConnect, c.afterConnect, c.prepareConn
+	pool.BeforeConnect = c.beforeConnect
+	pool.AfterConnect = c.afterConnect
+	pool.PrepareConn = c.prepareConn
 	pool.ConnConfig.Tracer = c.newPoolTracer(pool.ConnConfig.Tracer)
 	return c, nil
 }

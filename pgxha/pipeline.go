@@ -64,7 +64,8 @@ func (m *markerRow) commitPipelined(ctx context.Context, conn *pgx.Conn) error {
 	frontend.SendSync(&pgproto3.Sync{})
 	row, completed, err := flushCommit(ctx, conn)
 	if err == nil {
-		m.version, m.prepared = row[0], true
+		m.version = row[0]
+		m.prepared = true
 		return nil
 	}
 	code := sqlState(err)

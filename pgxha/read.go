@@ -183,7 +183,8 @@ func (c *Cluster) updateReplicas(ctx context.Context, old []*replica, servers []
 func (c *Cluster) newReplica(ctx context.Context, address string) (*replica, error) {
 	server, retire := context.WithCancel(ctx)
 	cfg := c.base.Copy()
-	cfg.MinConns, cfg.MinIdleConns = 0, 0
+	cfg.MinConns = 0
+	cfg.MinIdleConns = 0
 	cfg.BeforeConnect = func(ctx context.Context, cfg *pgx.ConnConfig) error {
 		if err := c.configure(ctx, cfg); err != nil {
 			return err

@@ -62,11 +62,13 @@ func (r *retrier) wait(ctx context.Context, err error, lost bool) error {
 		// A timeout of the application or of the session also closes the connection.
 		return err
 	default:
-		if r.lost++; r.lost == maxLostAttempts {
+		r.lost++
+		if r.lost == maxLostAttempts {
 			return fmt.Errorf("pgxha: the connection was lost in %d attempts: %w", r.lost, err)
 		}
 	}
-	if r.tries++; !backoff(ctx, r.tries-1) {
+	r.tries++
+	if !backoff(ctx, r.tries-1) {
 		return errors.Join(ctx.Err(), err)
 	}
 	return nil

@@ -41,7 +41,8 @@ func (db *DB) Write(ctx context.Context, options *sql.TxOptions, fn func(*sql.Tx
 	var begin pgx.TxOptions
 	if options != nil {
 		var supported bool
-		if begin.IsoLevel, supported = isolationLevels[options.Isolation]; !supported {
+		begin.IsoLevel, supported = isolationLevels[options.Isolation]
+		if !supported {
 			return "", fmt.Errorf("pgxha: invalid transaction options: PostgreSQL has no isolation level %q", options.Isolation)
 		}
 		if options.ReadOnly {
@@ -119,7 +120,9 @@ func (s *sqlConn) acquire(ctx context.Context) (*stdlib.Conn, error) {
 // Close releases the connection to the pool.
 func (s *sqlConn) Close() error {
 	conn := s.conn
-	if s.conn, s.managed = nil, false; conn == nil {
+	s.conn = nil
+	s.managed = false
+	if conn == nil {
 		return nil
 	}
 	return conn.Close()

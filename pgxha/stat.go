@@ -39,7 +39,8 @@ type counters struct {
 
 // Stat returns the current state and counters. It does not block.
 func (c *Cluster) Stat() Stat {
-	s, n := c.state.Load(), &c.counters
+	s := c.state.Load()
+	n := &c.counters
 	return Stat{
 		Primary: s.view.Primary.Node, Address: s.view.Primary.Address, State: string(cmp.Or(s.view.Primary.State, watch.Closed)),
 		Holding: !s.admits(), Waiting: n.waiting.Load(), Replicas: len(s.replicas), AgentErr: s.view.Err,

@@ -116,7 +116,8 @@ func attemptWrite(ctx context.Context, conn *pgx.Conn, options pgx.TxOptions, fn
 	if tx.Tx, a.err = conn.BeginTx(ctx, options); a.err != nil {
 		return a
 	}
-	switch a.err = fn(&tx); {
+	a.err = fn(&tx)
+	switch {
 	case !conn.IsClosed() && conn.PgConn().TxStatus() == 'I':
 		a.err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, errEndedByFunction)
 	case a.err != nil:

@@ -171,7 +171,8 @@ func refusal(answer web.Answer) error {
 	case "AccessDeniedException", "UnrecognizedClientException", "ExpiredTokenException", "InvalidSignatureException", "MissingAuthenticationTokenException":
 		answer.Status = http.StatusForbidden
 	case "ProvisionedThroughputExceededException", "ThrottlingException", "RequestLimitExceeded", "ResourceNotFoundException":
-		answer.Status, answer.NothingDone = http.StatusServiceUnavailable, true
+		answer.Status = http.StatusServiceUnavailable
+		answer.NothingDone = true
 	}
 	return answer.Refusal()
 }

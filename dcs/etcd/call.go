@@ -39,7 +39,8 @@ func (s *Store) do(ctx context.Context, c call, rpc func(context.Context) error)
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
 
-	member, finish := s.route.current(), s.rule.Begin(s.clock, c.name+c.step)
+	member := s.route.current()
+	finish := s.rule.Begin(s.clock, c.name+c.step)
 	sent, again, err := s.attempt(inner, rpc)
 	if again {
 		sent, _, err = s.attempt(inner, rpc)

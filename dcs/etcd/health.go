@@ -43,7 +43,8 @@ func (s *Store) Health(ctx context.Context, prefix string) ([]dcs.Warning, error
 		return nil, err
 	}
 	endpoints := s.client.Endpoints()
-	statuses, errs := make([]*pb.StatusResponse, len(endpoints)), make([]error, len(endpoints))
+	statuses := make([]*pb.StatusResponse, len(endpoints))
+	errs := make([]error, len(endpoints))
 	var wait sync.WaitGroup
 	for i, endpoint := range endpoints {
 		wait.Go(func() { statuses[i], errs[i] = s.status(ctx, endpoint) })

@@ -113,5 +113,7 @@ func (l *login) current() (t token, known bool) {
 func (l *login) set(t token, accepted string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.known, l.token, l.accepted = true, t, accepted
+	l.known = true
+	l.token = t
+	l.accepted = accepted
 }

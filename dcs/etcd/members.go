@@ -27,7 +27,8 @@ func (s *Store) Members(ctx context.Context) ([]Member, error) {
 	members := make([]Member, len(list.Members))
 	var queries sync.WaitGroup
 	for i, m := range list.Members {
-		if members[i] = (Member{Name: m.Name, Votes: !m.IsLearner}); len(m.ClientURLs) > 0 {
+		members[i] = (Member{Name: m.Name, Votes: !m.IsLearner})
+		if len(m.ClientURLs) > 0 {
 			queries.Go(func() {
 				status, err := s.status(ctx, m.ClientURLs[0])
 				members[i].Responds = err == nil && status.GetLeader() != 0 && status.GetHeader().GetMemberId() == m.ID

@@ -57,7 +57,8 @@ func (r *route) candidates(now time.Time) (members []string, returning bool) {
 	left := r.left
 	switch {
 	case left != "":
-		r.left, r.probed = "", now
+		r.left = ""
+		r.probed = now
 		return slices.DeleteFunc(slices.Clone(r.known), func(address string) bool { return address == left }), false
 	case r.preferFirst && len(r.known) > 1 && r.preferred != r.known[0] && now.Sub(r.probed) >= probeInterval:
 		r.probed = now
@@ -85,7 +86,8 @@ func (r *route) prefer(address string, now time.Time, term uint64) {
 	changed := r.preferred != address
 	r.preferred = address
 	if changed && address == r.known[0] {
-		r.returned, r.returnedIn = now, term
+		r.returned = now
+		r.returnedIn = term
 	}
 	r.mu.Unlock()
 	if changed {

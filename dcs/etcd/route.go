@@ -69,7 +69,8 @@ func (r *route) leave(address string) {
 	i := slices.Index(r.known, address)
 	leaves := len(r.known) > 1 && i >= 0 && r.preferred == address
 	if leaves {
-		r.preferred, r.left = r.known[(i+1)%len(r.known)], address
+		r.preferred = r.known[(i+1)%len(r.known)]
+		r.left = address
 	}
 	r.mu.Unlock()
 	if leaves {

@@ -82,7 +82,8 @@ func (s *session) RenewIf(ctx context.Context, guards []dcs.Guard) error {
 	if err != nil {
 		return err
 	}
-	before, after := renewed.GetHeader().GetRaftTerm(), seen.term
+	before := renewed.GetHeader().GetRaftTerm()
+	after := seen.term
 	switch {
 	case before != after:
 		return fmt.Errorf("%s %s: the etcd leader changed during the renewal (term %d to %d): %w", c.name, c.object, before, after, dcs.ErrUnavailable)
@@ -121,11 +122,13 @@ func (s *session) prove(ctx context.Context, c call, request *pb.TxnRequest) (p 
 	if request == nil {
 		return s.readAnything(ctx, c)
 	}
-	delivered, asked := s.store.compareWatches(request), s.store.clock.Now()
+	delivered := s.store.compareWatches(request)
+	asked := s.store.clock.Now()
 	err = s.store.do(ctx, c, func(ctx context.Context) error {
 		response, err := s.store.kv.Txn(ctx, request)
 		if isDenied(err) && len(delivered) > 0 { // the user may have lost access to the watched keys but not to the locks
-			request.Success, delivered = request.Success[:1], nil
+			request.Success = request.Success[:1]
+			delivered = nil
 			response, err = s.store.kv.Txn(ctx, request)
 		}
 		p = proof{term: response.GetHeader().GetRaftTerm(), holds: response.GetSucceeded()}
@@ -150,7 +153,8 @@ func (s *session) readAnything(ctx context.Context, c call) (proof, error) {
 	err := s.store.do(ctx, c, func(ctx context.Context) error {
 		response, err := s.store.kv.Range(ctx, &pb.RangeRequest{Key: []byte("/"), KeysOnly: true})
 		term = response.GetHeader().GetRaftTerm()
-		if denied = isDenied(err); denied {
+		denied = isDenied(err)
+		if denied {
 			return nil
 		}
 		return err

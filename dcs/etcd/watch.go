@@ -193,7 +193,8 @@ func (w *watch) canceled(response *pb.WatchResponse) error {
 func (w *watch) begin(kvs []dcs.KV, revision int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.state, w.revision = make(map[string]dcs.KV, len(kvs)), revision
+	w.state = make(map[string]dcs.KV, len(kvs))
+	w.revision = revision
 	for _, kv := range kvs {
 		w.state[kv.Key] = kv
 	}

@@ -36,7 +36,8 @@ const accountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
 func InCluster() (Access, error) { return inCluster(accountDir, os.Getenv) }
 
 func inCluster(dir string, env func(string) string) (Access, error) {
-	host, port := env("KUBERNETES_SERVICE_HOST"), env("KUBERNETES_SERVICE_PORT")
+	host := env("KUBERNETES_SERVICE_HOST")
+	port := env("KUBERNETES_SERVICE_PORT")
 	if host == "" || port == "" {
 		return Access{}, errors.New("not running in a pod: KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT are not set; specify a kubeconfig")
 	}

@@ -90,7 +90,8 @@ func (a Access) isAnonymous() bool {
 }
 
 func (a Access) load() (c credentials, err error) {
-	c.pair, c.roots = new(tls.Certificate), a.TLS.RootCAs
+	c.pair = new(tls.Certificate)
+	c.roots = a.TLS.RootCAs
 	if a.TLS.Certificates != nil {
 		c.pair = &a.TLS.Certificates[0]
 	} else if a.TLS.GetClientCertificate != nil {
@@ -133,10 +134,14 @@ func readKubeconfig(path string, context *string) (Access, error) {
 
 func (k *kubeconfig) access(context string, at func(string) string) (Access, error) {
 	a := Access{Namespace: "default", TLS: &tls.Config{MinVersion: tls.VersionTLS12}}
-	cluster, user, known := "", "", false
+	cluster := ""
+	user := ""
+	known := false
 	for _, c := range k.Contexts {
 		if c.Name == context {
-			cluster, user, known = c.Context.Cluster, c.Context.User, true
+			cluster = c.Context.Cluster
+			user = c.Context.User
+			known = true
 			if c.Context.Namespace != "" {
 				a.Namespace = c.Context.Namespace
 			}
@@ -149,7 +154,9 @@ func (k *kubeconfig) access(context string, at func(string) string) (Access, err
 		if c.Name != cluster {
 			continue
 		}
-		a.Server, a.TLS.ServerName, a.TLS.InsecureSkipVerify = c.Cluster.Server, c.Cluster.Name, c.Cluster.Insecure
+		a.Server = c.Cluster.Server
+		a.TLS.ServerName = c.Cluster.Name
+		a.TLS.InsecureSkipVerify = c.Cluster.Insecure
 		if c.Cluster.CA != "" {
 			a.CurrentRoots = fileRoots(at(c.Cluster.CA))
 		}

@@ -140,8 +140,12 @@ func (m *configMap) Replace(ctx context.Context, old object.Version, content []b
 	method, path, kind := http.MethodPatch, m.path+"/"+url.PathEscape(m.cfg.Name), "application/merge-patch+json"
 	r := resource{Metadata: metadata{ResourceVersion: string(old)}, Data: map[string]string{field: string(content)}}
 	if old == "" {
-		method, path, kind = http.MethodPost, m.path, "application/json"
-		r.APIVersion, r.Kind, r.Metadata = "v1", "ConfigMap", metadata{Name: m.cfg.Name, Labels: m.cfg.Labels}
+		method = http.MethodPost
+		path = m.path
+		kind = "application/json"
+		r.APIVersion = "v1"
+		r.Kind = "ConfigMap"
+		r.Metadata = metadata{Name: m.cfg.Name, Labels: m.cfg.Labels}
 	}
 	body, err := json.Marshal(r)
 	if err != nil {

@@ -160,7 +160,8 @@ func (a *acquisition) afterConflict(ctx context.Context, conflict error) (token 
 		}
 		// The key comes from a write that the store reported as rejected. That write may have been
 		// this acquisition's, including its additional operations.
-		a.unknown, a.uncertain = a.unknown+1, true
+		a.unknown = a.unknown + 1
+		a.uncertain = true
 	}
 	if err := a.session.deleteKey(ctx, kv, nil); err != nil {
 		return 0, false, fmt.Errorf("delete leftover key of an earlier lease: %w", err)
@@ -210,7 +211,8 @@ func (a *acquisition) leftover(kv dcs.KV) bool {
 
 // succeed creates the lease. If the session expired in the meantime, it releases the lock instead.
 func (a *acquisition) succeed(ctx context.Context, token dcs.Revision) (*Lease, error) {
-	l, s := a.locker, a.session
+	l := a.locker
+	s := a.session
 	l.mu.Lock()
 	a.unclaim()
 	if a.unknown > 0 {
@@ -259,7 +261,8 @@ func (a *acquisition) releaseLate(ctx context.Context, token dcs.Revision) error
 // fail records any keys that the failed acquisition may have leaked, and returns the error for the
 // caller.
 func (a *acquisition) fail(err error) error {
-	l, s := a.locker, a.session
+	l := a.locker
+	s := a.session
 	l.mu.Lock()
 	defer l.unlock()
 	a.unclaim()

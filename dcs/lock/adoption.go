@@ -129,7 +129,8 @@ func (a *adoption) attempt(ctx context.Context) (kv dcs.KV, again bool, err erro
 	if err != nil || a.moved(kv) {
 		return kv, again, err
 	}
-	a.from, a.refused = kv.Revision, nil
+	a.from = kv.Revision
+	a.refused = nil
 	a.markUncertain()
 	err = a.session.call(ctx, "adopting "+a.key, func(ctx context.Context) error {
 		a.sent = true
@@ -209,7 +210,8 @@ func (a *adoption) isTarget(kv dcs.KV) bool {
 
 // succeed creates the lease and forgets earlier leases on the key.
 func (a *adoption) succeed(ctx context.Context, kv dcs.KV) (*Lease, error) {
-	l, s := a.locker, a.session
+	l := a.locker
+	s := a.session
 	l.mu.Lock()
 	a.unclaim()
 	if s.expireIfDue() <= 0 {
@@ -284,7 +286,8 @@ func (l *Locker) closeIdle(ctx context.Context, idle []*lockerSession) {
 // fail records any keys that the failed adoption may have leaked, and returns the error for the
 // caller.
 func (a *adoption) fail(ctx context.Context, err error) error {
-	l, s := a.locker, a.session
+	l := a.locker
+	s := a.session
 	fenced := errors.Is(err, ErrLockLost) // no delayed write can be applied anymore
 	sure := fenced || errors.Is(err, dcs.ErrSessionLost)
 	var idle []*lockerSession

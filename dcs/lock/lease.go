@@ -113,7 +113,8 @@ func (ls *Lease) Release(ctx context.Context) error {
 // discard abandons a lease that has ended and no longer protects anything. Unlike Release, it does
 // not wait for the store. The session is closed once it has no other leases.
 func (ls *Lease) discard() {
-	l, s := ls.locker, ls.session
+	l := ls.locker
+	s := ls.session
 	l.mu.Lock()
 	defer l.unlock()
 	ls.stopped()

@@ -149,7 +149,8 @@ func NewLocker(cfg LockerConfig) (*Locker, error) {
 		return nil, fmt.Errorf("locker: Store is required: %w", dcs.ErrInvalid)
 	}
 	if cfg.TTL > 0 && cfg.TTL < leasing.DefaultTTL && cfg.RenewEvery == 0 && cfg.Margin == 0 {
-		cfg.RenewEvery, cfg.Margin = cfg.TTL*3/10, cfg.TTL/5
+		cfg.RenewEvery = cfg.TTL * 3 / 10
+		cfg.Margin = cfg.TTL / 5
 	}
 	timing := leasing.Timing{
 		TTL: cfg.TTL, RenewEvery: cfg.RenewEvery, Margin: cfg.Margin,
@@ -250,7 +251,8 @@ func (l *Locker) Acquire(ctx context.Context, key string, value []byte) (*Lease,
 			return nil, fmt.Errorf("acquire %s: %w", key, cause)
 		}
 		lease, err := l.throttledTryAcquire(ctx, key, value)
-		if waits.report(ctx, lease, err); err == nil || permanent(err) {
+		waits.report(ctx, lease, err)
+		if err == nil || permanent(err) {
 			return lease, err
 		}
 		if errors.Is(err, leasing.ErrMissingPrivileges) && !l.authorized.Load() {
@@ -279,7 +281,8 @@ func (l *Locker) Acquire(ctx context.Context, key string, value []byte) (*Lease,
 			if watched && timectx.Sleep(ctx, l.cfg.Clock, pause) != nil {
 				continue
 			}
-			updates, watched = l.cfg.Store.Watch(ctx, key), true
+			updates = l.cfg.Store.Watch(ctx, key)
+			watched = true
 		}
 		// The timer is only a fallback for a watch that misses the release. With many waiters, skip
 		// some retries while the watch shows the lock as held, so that their total rate is bounded.
@@ -325,7 +328,8 @@ func (l *Locker) awaitFree(ctx context.Context, key string, updates <-chan dcs.U
 			if !open {
 				return nil
 			}
-			if *seenHeld = showsKey(u); u.Err == nil && !*seenHeld {
+			*seenHeld = showsKey(u)
+			if u.Err == nil && !*seenHeld {
 				return updates
 			}
 		case <-timer.C:

@@ -70,7 +70,9 @@ func (l *Locker) Observe(ctx context.Context, key string) iter.Seq2[dcs.KV, erro
 			if same := now.Created == last.Created && bytes.Equal(now.Value, last.Value); known && same && !failing {
 				continue
 			}
-			last, known, failing = now, true, false
+			last = now
+			known = true
+			failing = false
 			if !yield(now, nil) {
 				return
 			}

@@ -353,7 +353,8 @@ func (s *lockerSession) check(guards []dcs.Guard, needed int) error {
 		case err != nil:
 			return err
 		default:
-			guards, needed = guards[len(some):], needed-len(some)
+			guards = guards[len(some):]
+			needed = needed - len(some)
 		}
 	}
 	return nil
@@ -392,7 +393,8 @@ func (s *lockerSession) verifyEach(held []*Lease) error {
 		if err != nil && !errors.Is(err, dcs.ErrNotFound) {
 			return err
 		}
-		companion, intact := dcs.Revision(0), err == nil && kv.Created == ls.token && !inOtherSession(kv, s.id)
+		companion := dcs.Revision(0)
+		intact := err == nil && kv.Created == ls.token && !inOtherSession(kv, s.id)
 		if intact {
 			if companion, err = s.restoreCompanion(kv); err != nil {
 				return err
@@ -400,7 +402,8 @@ func (s *lockerSession) verifyEach(held []*Lease) error {
 		}
 		l.mu.Lock()
 		if intact {
-			ls.revision, ls.companion = kv.Revision, companion
+			ls.revision = kv.Revision
+			ls.companion = companion
 		} else {
 			ls.end(ErrLockLost)
 		}
@@ -445,7 +448,8 @@ func (s *lockerSession) sweep(renewed leasing.Instant) {
 	l.mu.Lock()
 	l.stopping = slices.DeleteFunc(l.stopping, (*Lease).over)
 	resume, _ := s.leaks.bounds(s.sweepFrom)
-	leaks, over := slices.Concat(s.leaks[resume:], s.leaks[:resume]), s.over()
+	leaks := slices.Concat(s.leaks[resume:], s.leaks[:resume])
+	over := s.over()
 	l.unlock()
 	outOfTime := func() bool { return l.clocks.Since(renewed) > l.timing.RenewEvery*3/4 }
 	for i, ls := range over {
@@ -472,7 +476,8 @@ func (s *lockerSession) sweep(renewed leasing.Instant) {
 		}
 		if gone && (o.token != 0 || o.refused > 0) {
 			l.mu.Lock()
-			if s.forgetLeak(o); o.refused > 1 {
+			s.forgetLeak(o)
+			if o.refused > 1 {
 				s.suspect(o.key, o.refused-1)
 			}
 			l.unlock()
@@ -703,7 +708,8 @@ func (s *lockerSession) endIfLost(err error, others ...dcs.Op) {
 	for _, ls := range s.leases {
 		ls.gone = true
 	}
-	s.leases, s.leaks = nil, nil
+	s.leases = nil
+	s.leaks = nil
 }
 
 // end ends the session and its leases, unless it has already ended. The caller must hold mu.

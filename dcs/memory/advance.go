@@ -43,7 +43,8 @@ func (c *Cluster) Advance(d time.Duration) {
 func (c *Cluster) nextStep() (step time.Duration, overdue bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	step, now := maxAdvanceStep, c.cfg.Clock.Now()
+	step = maxAdvanceStep
+	now := c.cfg.Clock.Now()
 	for _, s := range c.sessions {
 		step = min(step, max(s.ttl/20, time.Millisecond))
 		remaining := s.deadline.Sub(now)

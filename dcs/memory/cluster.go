@@ -122,7 +122,8 @@ func (c *Cluster) commit(txn dcs.Txn) (dcs.Revision, error) {
 		return 0, nil
 	}
 	c.revision++
-	changed, wrote := make([]string, 0, len(txn.Then)), false
+	changed := make([]string, 0, len(txn.Then))
+	wrote := false
 	for _, op := range txn.Then {
 		if c.apply(op) {
 			changed = append(changed, op.Key)

@@ -43,7 +43,8 @@ func (k *keys) remove(key string) (existed bool) {
 // under returns copies of the keys that start with prefix.
 func (k keys) under(prefix string) []dcs.KV {
 	first, _ := k.find(prefix)
-	last, size := first, 0
+	last := first
+	size := 0
 	for last < len(k) && strings.HasPrefix(k[last].Key, prefix) {
 		size += len(k[last].Value)
 		last++

@@ -152,9 +152,11 @@ func (s *Store) workerOf(c *call) *worker {
 func (s *Store) work(w *worker) {
 	for {
 		s.mu.Lock()
-		w.batch, w.queue = w.queue, nil
+		w.batch = w.queue
+		w.queue = nil
 		if len(w.batch) == 0 || s.ctx.Err() != nil {
-			w.batch, w.working = nil, false
+			w.batch = nil
+			w.working = false
 			s.mu.Unlock()
 			return
 		}
@@ -184,7 +186,8 @@ func (s *Store) serveReads(ctx context.Context, batch []*call) {
 func (s *Store) serveWrites(ctx context.Context, batch []*call) { s.write(ctx, batch, true) }
 
 func (s *Store) write(ctx context.Context, batch []*call, join bool) {
-	base, fresh := s.cached(), false
+	base := s.cached()
+	fresh := false
 	if _, waits := s.cfg.Object.(Waiter); !waits && s.cfg.Clock.Since(base.at) > cacheMaxAge {
 		base.state = nil // almost certainly outdated by now
 	}
@@ -207,13 +210,16 @@ func (s *Store) write(ctx context.Context, batch []*call, join bool) {
 			return
 		}
 		next := base.state.clone()
-		changed, results, failed := s.expire(next), make([]error, len(batch)), false
+		changed := s.expire(next)
+		results := make([]error, len(batch))
+		failed := false
 		for i, c := range batch {
 			results[i] = c.apply(next)
 			if errors.Is(results[i], dcs.ErrConflict) && slices.Contains(uncertain, c) {
 				results[i] = fmt.Errorf("%w: %v", dcs.ErrAmbiguous, results[i]) //nolint:errorlint // the call may conflict with its own earlier attempt
 			}
-			changed, failed = changed || results[i] == nil, failed || results[i] != nil
+			changed = changed || results[i] == nil
+			failed = failed || results[i] != nil
 		}
 		if failed && !fresh {
 			base.state = nil // only fail a call against the current state
@@ -232,7 +238,8 @@ func (s *Store) write(ctx context.Context, batch []*call, join bool) {
 		if !s.markSent(batch) { // a caller just stopped waiting and was told that nothing was sent
 			continue
 		}
-		begun, seq := s.cfg.Clock.Now(), s.nextSeq()
+		begun := s.cfg.Clock.Now()
+		seq := s.nextSeq()
 		version, err := s.cfg.Object.Replace(ctx, base.version, content)
 		took = s.cfg.Clock.Since(begun)
 		if err == nil {
@@ -257,7 +264,8 @@ func (s *Store) write(ctx context.Context, batch []*call, join bool) {
 			uncertain = append(uncertain, batch...)
 		}
 		s.markUnsent(batch)
-		base, fresh = now, true
+		base = now
+		fresh = true
 	}
 }
 
@@ -284,7 +292,8 @@ func (s *Store) resolveOutcome(ctx context.Context, base snapshot, mark string, 
 
 // read fetches the object and updates the cache.
 func (s *Store) read(ctx context.Context) (snapshot, error) {
-	begun, seq := s.cfg.Clock.Now(), s.nextSeq()
+	begun := s.cfg.Clock.Now()
+	seq := s.nextSeq()
 	version, content, err := s.cfg.Object.Read(ctx)
 	if err != nil {
 		s.recordFailure()
@@ -337,7 +346,8 @@ func (s *Store) join(batch *[]*call) bool {
 		return false
 	}
 	*batch = append(slices.Clone(*batch), w.queue...)
-	w.batch, w.queue = *batch, nil
+	w.batch = *batch
+	w.queue = nil
 	return true
 }
 

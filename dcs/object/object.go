@@ -190,7 +190,8 @@ func (s *Store) Health(ctx context.Context, _ string) (warnings []dcs.Warning, e
 			"%s uses %d of %d kB, and writes will fail at the limit; remove any data that does not belong to the cluster", s.cfg.Name, size>>10, s.cfg.MaxSize>>10)})
 	}
 	s.mu.Lock()
-	waitErr, lostWriteAt := s.waitErr, s.lostWriteAt
+	waitErr := s.waitErr
+	lostWriteAt := s.lostWriteAt
 	s.mu.Unlock()
 	if !lostWriteAt.IsZero() && s.cfg.Clock.Since(lostWriteAt) < lostWriteWarningTime {
 		warnings = append(warnings, dcs.Warning{Code: "lost-write", Text: fmt.Sprintf(

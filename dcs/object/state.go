@@ -132,7 +132,8 @@ func (st *state) encode(compress bool, mark string) ([]byte, error) {
 // place.
 func (st *state) clone() *state {
 	copied := *st
-	copied.Keys, copied.Sessions = maps.Clone(st.Keys), maps.Clone(st.Sessions)
+	copied.Keys = maps.Clone(st.Keys)
+	copied.Sessions = maps.Clone(st.Sessions)
 	return &copied
 }
 

@@ -129,7 +129,8 @@ func (s *Store) watchLoop() {
 			s.mu.Unlock()
 			return
 		}
-		calm, busy := s.cfg.Calm, s.cfg.Busy
+		calm := s.cfg.Calm
+		busy := s.cfg.Busy
 		if waits && s.waitErr == nil {
 			calm *= 10 // poll only in case a notification is lost
 			busy = calm
@@ -162,7 +163,8 @@ func (s *Store) watchLoop() {
 			failed = s.backoff(failed)
 			continue
 		}
-		pause, failed = min(2*pause, calm), 0
+		pause = min(2*pause, calm)
+		failed = 0
 	}
 }
 
@@ -191,7 +193,9 @@ func (s *Store) deliverUpdates() (keysChanged, due bool) {
 		// A created or deleted key usually starts a sequence of changes, such as an election. A
 		// changed value usually does not.
 		keysChanged = keysChanged || !slices.EqualFunc(kvs, w.last, func(a, b dcs.KV) bool { return a.Key == b.Key && a.Created == b.Created })
-		w.delivered, w.last, w.asOf = true, slices.Clone(kvs), s.snapshot.asOf
+		w.delivered = true
+		w.last = slices.Clone(kvs)
+		w.asOf = s.snapshot.asOf
 		w.deliver(dcs.Update{KVs: kvs, AsOf: w.asOf})
 	}
 	return keysChanged, due
@@ -279,7 +283,8 @@ func (s *Store) reportError(err error) {
 	defer s.mu.Unlock()
 	for _, w := range s.watches {
 		if w.prefix != "" {
-			w.delivered, w.since = false, s.lastSeq
+			w.delivered = false
+			w.since = s.lastSeq
 			w.deliver(dcs.Update{Err: err})
 		}
 	}

@@ -98,7 +98,8 @@ func (b *batcher[T]) do(ctx context.Context, c call, request T) error {
 func (b *batcher[T]) startQueued() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.busy = len(b.queue) > 0; b.busy {
+	b.busy = len(b.queue) > 0
+	if b.busy {
 		b.store.spawn(b.drain)
 	}
 }
@@ -135,7 +136,8 @@ func (b *batcher[T]) next() (jobs []*job[T]) {
 			deferred = append(deferred, j)
 		}
 	}
-	b.queue, b.busy = deferred, len(jobs) > 0
+	b.queue = deferred
+	b.busy = len(jobs) > 0
 	return jobs
 }
 
@@ -146,13 +148,15 @@ func (b *batcher[T]) run(jobs []*job[T]) error {
 	defer cancel()
 	waiting := len(jobs)
 	leave := func() {
-		if waiting--; waiting == 0 {
+		waiting--
+		if waiting == 0 {
 			cancel()
 		}
 	}
 	b.mu.Lock()
 	for _, j := range jobs {
-		if j.leave = leave; j.abandoned {
+		j.leave = leave
+		if j.abandoned {
 			leave()
 		}
 	}

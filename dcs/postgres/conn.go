@@ -60,10 +60,13 @@ func (s *Store) openPools() (err error) {
 	} else {
 		cfg.BeforeConnect = rereadCredentials(s.cfg.ConnString)
 	}
-	cfg.MaxConns, cfg.MinConns, cfg.MinIdleConns = poolSize, 0, 0
+	cfg.MaxConns = poolSize
+	cfg.MinConns = 0
+	cfg.MinIdleConns = 0
 	cfg.PingTimeout = cmp.Or(cfg.PingTimeout, defaultPingTimeout)
 	cfg.ConnConfig.ConnectTimeout = cmp.Or(cfg.ConnConfig.ConnectTimeout, defaultConnectTimeout)
-	if s.replanMode = cfg.ConnConfig.DefaultQueryExecMode; s.replanMode == pgx.QueryExecModeCacheStatement {
+	s.replanMode = cfg.ConnConfig.DefaultQueryExecMode
+	if s.replanMode == pgx.QueryExecModeCacheStatement {
 		s.replanMode = pgx.QueryExecModeCacheDescribe
 	}
 	onNotice := cfg.ConnConfig.OnNotice
@@ -93,7 +96,9 @@ func rereadCredentials(connString string) func(context.Context, *pgx.ConnConfig)
 		// A changed environment or service file must not move the store to another server.
 		sameServer := func(a, b *pgconn.FallbackConfig) bool { return a.Host == b.Host && a.Port == b.Port }
 		if now, err := parse(); err == nil && now.Host == cfg.Host && slices.EqualFunc(now.Fallbacks, cfg.Fallbacks, sameServer) {
-			cfg.Password, cfg.TLSConfig, cfg.Fallbacks = cmp.Or(now.Password, cfg.Password), now.TLSConfig, now.Fallbacks
+			cfg.Password = cmp.Or(now.Password, cfg.Password)
+			cfg.TLSConfig = now.TLSConfig
+			cfg.Fallbacks = now.Fallbacks
 		}
 		return nil
 	}
@@ -174,7 +179,8 @@ func (s *Store) attempt(ctx context.Context, pool *pgxpool.Pool, run func(*pgx.C
 		return true, err
 	}
 	s.connectErr.Store(nil)
-	conn, finish := pooled.Conn(), s.rule.Begin(s.cfg.Clock, strconv.FormatBool(pool == s.renewalPool))
+	conn := pooled.Conn()
+	finish := s.rule.Begin(s.cfg.Clock, strconv.FormatBool(pool == s.renewalPool))
 	if err = run(conn); finish(err) {
 		pool.Reset() // The other connections probably share the fault.
 	}

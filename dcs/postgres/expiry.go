@@ -58,10 +58,12 @@ func (e *expiryState) observe(rows []sessionRow, sent, answered time.Time) {
 	if len(rows) > 0 {
 		offset, latency := rows[0].now-answered.Sub(e.epoch).Seconds(), answered.Sub(sent).Seconds()
 		restart = restart || math.Abs(offset-e.offset) > clockJumpThreshold+max(latency, e.latency)
-		e.offset, e.latency = offset, latency
+		e.offset = offset
+		e.latency = latency
 	}
 	previous := e.sessions
-	e.sessions, e.connected = make(map[string]observedSession, len(rows)), true
+	e.sessions = make(map[string]observedSession, len(rows))
+	e.connected = true
 	for _, row := range rows {
 		seen, known := previous[row.id]
 		switch {
@@ -82,7 +84,8 @@ func seconds(s float64) time.Duration { return time.Duration(s * float64(time.Se
 func (e *expiryState) reset() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.sessions, e.connected = nil, false
+	e.sessions = nil
+	e.connected = false
 }
 
 // overdue returns the sessions that were observed for their whole TTL without a renewal.
@@ -91,7 +94,8 @@ func (e *expiryState) overdue(now time.Time) (ids []string, renewals []int64) {
 	defer e.mu.Unlock()
 	for id, seen := range e.sessions {
 		if !now.Before(seen.expires) {
-			ids, renewals = append(ids, id), append(renewals, seen.renewals)
+			ids = append(ids, id)
+			renewals = append(renewals, seen.renewals)
 		}
 	}
 	return ids, renewals
@@ -107,7 +111,8 @@ func (e *expiryState) next() (at time.Time, ok bool) {
 			expires = e.retryAt
 		}
 		if !ok || expires.Before(at) {
-			at, ok = expires, true
+			at = expires
+			ok = true
 		}
 	}
 	return at, ok

@@ -91,7 +91,8 @@ func (s *Store) FenceTx(ctx context.Context, tx Querier, lease Lease) error {
 // fence runs the fencing statement by calling the query function, which reports whether the
 // statement returned a row.
 func (s *Store) fence(lease Lease, query func(args ...any) (bool, error)) error {
-	key, token := lease.Key(), lease.Token()
+	key := lease.Key()
+	token := lease.Token()
 	// A failover or restore can bring back the key of a lease that has already ended.
 	if checker, ok := lease.(interface{ Check() error }); ok {
 		if err := checker.Check(); err != nil {

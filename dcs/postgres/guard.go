@@ -35,7 +35,8 @@ func (c *guardColumns) args(more ...any) []any {
 // conflict returns the index of the request that the nth guard (counting from 1) belongs to, and
 // the error to report for that guard.
 func (c *guardColumns) conflict(n int) (request int, err error) {
-	i, problem := n-1, "was modified or deleted"
+	i := n - 1
+	problem := "was modified or deleted"
 	if c.revisions[i] == 0 && c.created[i] == 0 {
 		problem = "already exists"
 	}

@@ -39,7 +39,8 @@ func (o *ownedKeys) addSession(id dcs.SessionID) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.sessions == nil {
-		o.sessions, o.keys = map[dcs.SessionID][]keyRevision{}, map[string]ownedKey{}
+		o.sessions = map[dcs.SessionID][]keyRevision{}
+		o.keys = map[string]ownedKey{}
 	}
 	o.sessions[id] = nil
 }

@@ -78,10 +78,13 @@ func (s *Store) read(ctx context.Context, c call, template readRequest) ([]dcs.K
 
 // sendReads runs all requests in one query.
 func (s *Store) sendReads(ctx context.Context, conn *pgx.Conn, requests []*readRequest, _ func()) error {
-	first, last := make([]string, len(requests)), make([]string, len(requests))
+	first := make([]string, len(requests))
+	last := make([]string, len(requests))
 	isUTF8 := conn.PgConn().ParameterStatus("server_encoding") == "UTF8"
 	for i, r := range requests {
-		first[i], last[i], r.found = r.key, r.key, nil
+		first[i] = r.key
+		last[i] = r.key
+		r.found = nil
 		if r.isPrefix {
 			last[i] = prefixEnd(r.key, isUTF8)
 		}

@@ -116,7 +116,8 @@ func (s *session) RenewIf(ctx context.Context, guards []dcs.Guard) error {
 // deleteResurrected deletes the session's keys that a failover or restore has brought back. Nothing
 // else would release these locks for as long as the session is renewed.
 func (s *session) deleteResurrected(ctx context.Context) error {
-	store, c := s.store, call{op: "repair session", object: string(s.id), writes: true}
+	store := s.store
+	c := call{op: "repair session", object: string(s.id), writes: true}
 	var txn dcs.Txn
 	err := store.do(ctx, store.renewalPool, c, func(ctx context.Context, conn *pgx.Conn, _ func()) error {
 		rows, err := conn.Query(ctx, store.sql.sessionKeys, string(s.id))
@@ -146,7 +147,8 @@ func (s *session) deleteResurrected(ctx context.Context) error {
 // Close implements [dcs.Session]. It immediately deletes the keys that no fenced transaction uses,
 // and waits for the fenced transactions that use the other keys.
 func (s *session) Close(ctx context.Context) error {
-	store, c := s.store, call{op: "close session", object: string(s.id), writes: true}
+	store := s.store
+	c := call{op: "close session", object: string(s.id), writes: true}
 	err := store.retryWhileLocked(ctx, c, func() error {
 		return store.do(ctx, store.pool, c, func(ctx context.Context, conn *pgx.Conn, sent func()) error {
 			remaining, err := store.deleteSessions(ctx, conn, store.lockHead(), string(s.id), sent)

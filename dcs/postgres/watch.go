@@ -84,7 +84,8 @@ func (set *watchSet) remove(prefix string, w *watch) {
 		return // closeAll has already closed the watch
 	}
 	w.close()
-	if set.byPrefix[prefix] = slices.Delete(set.byPrefix[prefix], i, i+1); len(set.byPrefix[prefix]) == 0 {
+	set.byPrefix[prefix] = slices.Delete(set.byPrefix[prefix], i, i+1)
+	if len(set.byPrefix[prefix]) == 0 {
 		delete(set.byPrefix, prefix)
 	}
 	if len(set.byPrefix) == 0 {
@@ -138,7 +139,8 @@ func (s *Store) startPoll() (requests []*readRequest) {
 			requests = append(requests, &readRequest{key: prefix, isPrefix: true})
 		}
 	}
-	if set.polling = len(requests) > 0; !set.polling {
+	set.polling = len(requests) > 0
+	if !set.polling {
 		s.expiry.reset()
 	}
 	return requests
@@ -155,7 +157,8 @@ func (set *watchSet) publish(requests []*readRequest, asOf time.Time, err error)
 				w.current = false
 				w.deliver(dcs.Update{Err: err})
 			case !w.current || !slices.EqualFunc(r.found, w.last, sameWrite):
-				w.current, w.last = true, r.found
+				w.current = true
+				w.last = r.found
 				w.deliver(dcs.Update{KVs: cloneKVs(r.found), AsOf: asOf})
 			}
 		}
@@ -219,7 +222,8 @@ func (s *Store) poll(requests []*readRequest) (took time.Duration, err error) {
 	var asOf time.Time
 	attempts := 0
 	err = s.do(ctx, s.pool, call{op: "watch", object: s.cfg.Tables}, func(ctx context.Context, conn *pgx.Conn, _ func()) error {
-		if attempts++; attempts > 1 {
+		attempts++
+		if attempts > 1 {
 			s.expiry.reset()
 		}
 		asOf = clk.Now()

@@ -86,7 +86,8 @@ func (s *Store) write(ctx context.Context, c call, txn dcs.Txn) (revision dcs.Re
 			if err := s.writes.do(ctx, c, r); err != nil {
 				return err
 			}
-			revision, expiryDue = r.revision, r.expiryDue
+			revision = r.revision
+			expiryDue = r.expiryDue
 			return s.callError(ctx, c, r.err)
 		})
 		return expiryDue, err
@@ -158,7 +159,8 @@ type opColumns struct {
 func (c *opColumns) add(request int, ops []dcs.Op) {
 	for _, op := range ops {
 		if op.Delete {
-			op.Value, c.hasDeletes = nil, true
+			op.Value = nil
+			c.hasDeletes = true
 		} else {
 			c.hasPuts = true
 		}
@@ -216,7 +218,8 @@ func (s *Store) sendWrites(ctx context.Context, conn *pgx.Conn, requests []*writ
 	}
 
 	for _, r := range requests {
-		r.revision, r.expiryDue = dcs.Revision(revision), expiryDue
+		r.revision = dcs.Revision(revision)
+		r.expiryDue = expiryDue
 		if revision == 0 {
 			r.err = errOvertaken
 		}
@@ -248,7 +251,8 @@ func (s *Store) sendWrites(ctx context.Context, conn *pgx.Conn, requests []*writ
 // sendLockWrite tries to commit a Locker's acquisition or release with a specialized statement. It
 // returns false if the transaction has another form or was not applied for any reason.
 func (s *Store) sendLockWrite(ctx context.Context, conn *pgx.Conn, r *writeRequest, sent func()) (applied bool, err error) {
-	guards, ops := r.txn.If, r.txn.Then
+	guards := r.txn.If
+	ops := r.txn.Then
 	if len(guards) == 0 || len(ops) == 0 {
 		return false, nil
 	}
@@ -261,7 +265,8 @@ func (s *Store) sendLockWrite(ctx context.Context, conn *pgx.Conn, r *writeReque
 	creates := func(g dcs.Guard, op dcs.Op) bool { return g.Absent && g.Key == op.Key && op.Session == ops[0].Session }
 	switch g := guards[0]; {
 	case ops[0].Session != "" && slices.EqualFunc(guards, ops, creates):
-		statement, args = s.sql.acquire, []any{columns.keys, columns.values, string(ops[0].Session)}
+		statement = s.sql.acquire
+		args = []any{columns.keys, columns.values, string(ops[0].Session)}
 	case len(guards) == 1 && !columns.hasPuts && g.Revision != 0 && g.Created != 0:
 		session := s.owned.sessionOf(g.Key, g.Revision)
 		statement, args = s.sql.release, []any{columns.keys, g.Key, bigint(g.Revision), bigint(g.Created), string(session)}

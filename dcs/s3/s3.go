@@ -61,7 +61,8 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	case strings.Contains(cfg.Bucket, "."): // Amazon's wildcard certificate does not match bucket names with dots
 		endpoint = "https://" + aws.Host("s3", signer.Region)
 	default:
-		endpoint, bucket = "https://"+cfg.Bucket+"."+aws.Host("s3", signer.Region), ""
+		endpoint = "https://" + cfg.Bucket + "." + aws.Host("s3", signer.Region)
+		bucket = ""
 	}
 	servers := signer.Servers(endpoint, cfg.TLS, cfg.CurrentRoots)
 	client, err := web.New(servers)
@@ -147,7 +148,8 @@ func refusal(answer web.Answer) error {
 		Message string `xml:"Message"`
 	}
 	if xml.Unmarshal(answer.Body, &parsed) == nil && parsed.Code != "" {
-		answer.Body, answer.FromService = []byte(parsed.Code+": "+parsed.Message), true
+		answer.Body = []byte(parsed.Code + ": " + parsed.Message)
+		answer.FromService = true
 	}
 	switch parsed.Code {
 	case "ExpiredToken", "InvalidToken", "TokenRefreshRequired":

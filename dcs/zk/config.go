@@ -127,7 +127,8 @@ func (c *Config) defaults() {
 func withPort(server string) (string, error) {
 	host, port, err := net.SplitHostPort(server)
 	if err != nil {
-		host, port = strings.Trim(server, "[]"), strconv.Itoa(zk.DefaultPort)
+		host = strings.Trim(server, "[]")
+		port = strconv.Itoa(zk.DefaultPort)
 		if strings.Contains(host, ":") && net.ParseIP(host) == nil {
 			return "", fmt.Errorf("invalid ZooKeeper server %q: expected host:port: %w", server, dcs.ErrInvalid)
 		}

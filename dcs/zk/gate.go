@@ -88,7 +88,8 @@ func (g *gate) leaveExclusive() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	close(g.exclusive)
-	g.exclusive, g.empty = nil, nil
+	g.exclusive = nil
+	g.empty = nil
 }
 
 func wait(ctx context.Context, done <-chan struct{}) error {

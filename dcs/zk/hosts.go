@@ -60,7 +60,8 @@ func (h *hosts) next(ctx context.Context) (target, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if !again {
-		h.last, h.queue = h.queue[0], h.queue[1:]
+		h.last = h.queue[0]
+		h.queue = h.queue[1:]
 	}
 	h.dialed = h.cfg.Clock.Now()
 	return h.last, nil
@@ -123,14 +124,18 @@ func (h *hosts) resolve(ctx context.Context) error {
 func (h *hosts) connected() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.served, h.queue, h.rounds, h.lastErr = true, nil, 0, nil
+	h.served = true
+	h.queue = nil
+	h.rounds = 0
+	h.lastErr = nil
 }
 
 // abandon makes the last target the last choice, and returns it.
 func (h *hosts) abandon() target {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.served, h.abandoned = false, h.last
+	h.served = false
+	h.abandoned = h.last
 	return h.last
 }
 

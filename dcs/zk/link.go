@@ -165,9 +165,11 @@ func (l *link) opened(w *wire) {
 		return // the session has expired, which the client will report
 	}
 	l.mu.Lock()
-	first, granted := l.session == 0, l.timeout
+	first := l.session == 0
+	granted := l.timeout
 	if first {
-		l.session, l.timeout = w.session, w.timeout
+		l.session = w.session
+		l.timeout = w.timeout
 	}
 	l.mu.Unlock()
 	if !first && w.timeout < granted {
@@ -293,7 +295,8 @@ func (l *link) end(reason error, graceful bool) {
 	if l.over != nil {
 		return
 	}
-	l.over, l.graceful = reason, graceful
+	l.over = reason
+	l.graceful = graceful
 	l.broadcast()
 	l.cancel()
 }
@@ -312,13 +315,15 @@ func (l *link) reap(events <-chan zk.Event) {
 	defer close(l.done)
 	<-l.ctx.Done()
 	l.mu.Lock()
-	graceful, ready := l.graceful, l.ready != 0
+	graceful := l.graceful
+	ready := l.ready != 0
 	l.mu.Unlock()
 	if graceful && ready {
 		l.awaitCalls(gracefulCloseTimeout)
 	}
 	l.mu.Lock()
-	w, usable := l.wire, l.ready != 0 && l.ready == l.wires && l.calls == 0
+	w := l.wire
+	usable := l.ready != 0 && l.ready == l.wires && l.calls == 0
 	l.mu.Unlock()
 	switch {
 	case w == nil:
@@ -358,7 +363,8 @@ func (l *link) awaitCalls(timeout time.Duration) {
 	}
 	for {
 		l.mu.Lock()
-		calls, changed := l.calls, l.changed
+		calls := l.calls
+		changed := l.changed
 		l.mu.Unlock()
 		if calls == 0 {
 			return
@@ -376,7 +382,9 @@ func (l *link) awaitCalls(timeout time.Duration) {
 func (l *link) await(ctx context.Context, after int) error {
 	for {
 		l.mu.Lock()
-		ready, over, changed := l.ready, l.over, l.changed
+		ready := l.ready
+		over := l.over
+		changed := l.changed
 		l.mu.Unlock()
 		switch {
 		case over != nil:

@@ -68,7 +68,8 @@ func (m *mirror) event(e zk.Event) {
 func (m *mirror) forget() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.nodes, m.folders = nil, nil
+	m.nodes = nil
+	m.folders = nil
 	for signal := range m.followers {
 		select {
 		case signal <- struct{}{}:
@@ -113,7 +114,8 @@ func readThrough[T any](ctx context.Context, m *mirror, all *map[string]*cacheEn
 		}
 		(*all)[path] = mine
 	}
-	value, known := mine.value, mine.read
+	value := mine.value
+	known := mine.read
 	m.mu.Unlock()
 	if known {
 		return value, nil
@@ -130,7 +132,8 @@ func readThrough[T any](ctx context.Context, m *mirror, all *map[string]*cacheEn
 	defer m.mu.Unlock()
 	switch {
 	case err == nil && r.watched:
-		mine.value, mine.read = r.value, true
+		mine.value = r.value
+		mine.read = true
 	case !mine.read && (*all)[path] == mine:
 		delete(*all, path)
 	}

@@ -102,7 +102,8 @@ func (p *planner) guard(g dcs.Guard) {
 }
 
 func (p *planner) write(op dcs.Op) {
-	at, stat := p.store.tree.place(op.Key), p.seen.nodes[op.Key]
+	at := p.store.tree.place(op.Key)
+	stat := p.seen.nodes[op.Key]
 	switch {
 	case op.Delete && stat == nil:
 		p.check(at.folder)

@@ -147,7 +147,8 @@ func (s *Store) currentLink() (*link, time.Duration, error) {
 	}
 	l, err := s.addLink(storeTimeout, false)
 	if err == nil {
-		s.current, s.since = l, s.cfg.Clock.Now()
+		s.current = l
+		s.since = s.cfg.Clock.Now()
 	}
 	return l, 0, err
 }

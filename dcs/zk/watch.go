@@ -124,7 +124,8 @@ func (w *watch) deliverState(kvs []dcs.KV) {
 	if w.seen && slices.EqualFunc(w.last, kvs, sameWrite) {
 		return
 	}
-	w.seen, w.last = true, slices.Clone(kvs)
+	w.seen = true
+	w.last = slices.Clone(kvs)
 	for i := range w.last {
 		w.last[i].Value = nil
 	}
@@ -142,7 +143,8 @@ func (w *watch) reportLoss(err error) {
 	if w.lost {
 		return
 	}
-	w.lost, w.seen = true, false
+	w.lost = true
+	w.seen = false
 	err = fmt.Errorf("watch %s: %w: %s", w.prefix, dcs.ErrUnavailable, err.Error())
 	w.store.cfg.Logger.Warn("store watch disconnected", "prefix", w.prefix, "error", err)
 	w.deliver(dcs.Update{Err: err})

@@ -23,7 +23,9 @@ func previewDeposition(p FailoverPreview, req FailoverRequest) (FailoverPreview,
 		return p, fmt.Errorf("failover %w: the other running nodes cannot elect a primary that is sure to have every commit of %s (commits wait for %s); "+
 			"start the missing nodes, use a switchover, or allow data loss", ErrRefused, leader, clusterstate.WaitsFor(p.Recorded))
 	}
-	p.Open, p.Deposes, p.Undecided = false, leader, errors.New(leader+" is still the leader")
+	p.Open = false
+	p.Deposes = leader
+	p.Undecided = errors.New(leader + " is still the leader")
 	return p, nil
 }
 
@@ -31,7 +33,8 @@ func previewDeposition(p FailoverPreview, req FailoverRequest) (FailoverPreview,
 // lock's companion key alone, so that the nodes vote only after the leader has stopped its server or
 // its session has expired.
 func depose(now record.Cluster, keys record.Keys, state record.FailoverState) dcs.Txn {
-	state.Cause, state.Reason = string(election.CodeDeposed), "an operator deposed "+now.Leader.Holder
+	state.Cause = string(election.CodeDeposed)
+	state.Reason = "an operator deposed " + now.Leader.Holder
 	return dcs.Txn{
 		If: []dcs.Guard{
 			dcs.Held(keys.Leader(), now.Leader.Created),

@@ -99,7 +99,8 @@ func (o *Operator) PreviewFailover(ctx context.Context, req FailoverRequest) (Fa
 }
 
 func previewFailover(now record.Cluster, req FailoverRequest) (FailoverPreview, error) {
-	state, recorded := now.Failover.Value, now.Quorum.Value
+	state := now.Failover.Value
+	recorded := now.Quorum.Value
 	p := FailoverPreview{
 		Open: state.Open(), Election: state.ID, Recorded: recorded.Config, Known: map[quorum.Member]pg.Position{}, now: now, candidate: req.Candidate,
 	}
@@ -195,7 +196,9 @@ func (o *Operator) OpenElection(ctx context.Context, shown FailoverPreview, by s
 	if err != nil {
 		return 0, err
 	}
-	now, keys, by := shown.now, o.cfg.Keys, cmp.Or(by, defaultRequester)
+	now := shown.now
+	keys := o.cfg.Keys
+	by = cmp.Or(by, defaultRequester)
 	state := record.FailoverState{
 		Format: record.Format, ID: max(now.Failover.Value.ID, now.HighestPledge()) + 1, Nonce: nonce, Phase: record.PhaseFencing, Manager: by,
 		Electorate: now.Quorum.Value.D(), QuorumRevision: uint64(now.Quorum.Revision),
@@ -204,7 +207,8 @@ func (o *Operator) OpenElection(ctx context.Context, shown FailoverPreview, by s
 	}
 	guards := electionGuards(now, keys)
 	if clusterstate.ManualFailover(now) { // The coordinator of a replaced election continues with this one.
-		state.Requested, state.Candidate = true, shown.candidate
+		state.Requested = true
+		state.Candidate = shown.candidate
 	} else {
 		guards = append(guards, dcs.Guard{Key: keys.EpochManager(), Absent: true})
 	}
@@ -249,7 +253,8 @@ func (o *Operator) DecideElection(ctx context.Context, shown FailoverPreview, re
 	if shown.Unrecorded {
 		return o.replace(ctx, shown, req)
 	}
-	now, keys := shown.now, o.cfg.Keys
+	now := shown.now
+	keys := o.cfg.Keys
 	by := cmp.Or(req.By, defaultRequester)
 	state := clusterstate.WithWinner(now, election.Plan{
 		Code: election.CodeOperator, Winner: shown.Override.Winner, Why: fmt.Sprintf("%s chose %s", by, shown.Override.Winner.Node),

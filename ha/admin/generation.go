@@ -166,8 +166,11 @@ func otherRunningNodes(now record.Cluster, node string) []string {
 
 // notReplaceable explains why the data cannot be replaced now and what to do, or returns "".
 func notReplaceable(now record.Cluster, r Replacement) string {
-	state, recorded, node := now.Failover.Value, now.Quorum.Value, r.Member.Node
-	others, isUpgrade := otherRunningNodes(now, node), r.Cause == record.GenerationUpgraded
+	state := now.Failover.Value
+	recorded := now.Quorum.Value
+	node := r.Member.Node
+	others := otherRunningNodes(now, node)
+	isUpgrade := r.Cause == record.GenerationUpgraded
 	anotherHasWon := state.Phase == record.PhaseWon && state.Winner != r.Before
 	keptWritable := cmp.Or(now.Maintenance.Master.Value, recorded.Primary.Node)
 	switch {
@@ -194,7 +197,8 @@ func notReplaceable(now record.Cluster, r Replacement) string {
 // replacementTxn builds the transaction that records a data replacement. It also returns the new
 // data generation.
 func replacementTxn(now record.Cluster, r Replacement, nonce, at string) (dcs.Txn, record.Generation) {
-	keys, recorded := now.Keys, now.Quorum.Value
+	keys := now.Keys
+	recorded := now.Quorum.Value
 	// The new data is the only recorded node, so no older copy can vote or win an election.
 	next := recorded.Next(nonce, quorum.Config{Mode: recorded.Mode, Primary: r.Member})
 	state := record.FailoverState{
@@ -236,7 +240,9 @@ func newestGenerations(g record.Generation, n int) *record.Generation {
 	if g.Number == 0 || n == 0 {
 		return nil
 	}
-	if g.Pending, g.Void = nil, nil; g.Previous != nil {
+	g.Pending = nil
+	g.Void = nil
+	if g.Previous != nil {
 		g.Previous = newestGenerations(*g.Previous, n-1)
 	}
 	return &g
@@ -257,11 +263,13 @@ func (o *Operator) AnnounceStep(ctx context.Context, node, what, by, step string
 		case what == "" && (pending == nil || pending.Node != node), now.Generation.Exists() && generation.Format == 0:
 			return dcs.Txn{}, nil
 		case what != "" && pending != nil && pending.Node == node && pending.What == what:
-			if at = pending.At; step == "" || step == pending.Step {
+			at = pending.At
+			if step == "" || step == pending.Step {
 				return dcs.Txn{}, nil
 			}
 		}
-		generation.Format, generation.Pending = record.Format, nil
+		generation.Format = record.Format
+		generation.Pending = nil
 		if what != "" {
 			generation.Pending = &record.PendingReplacement{Node: node, What: what, By: by, At: at, Step: step}
 		}
@@ -285,7 +293,8 @@ func (o *Operator) AnnounceVoid(ctx context.Context, void record.VoidReplacement
 		if generation.Pending != nil && generation.Pending.Node == void.Node {
 			generation.Pending = nil
 		}
-		generation.Format, generation.Void = record.Format, &void
+		generation.Format = record.Format
+		generation.Void = &void
 		return dcs.Txn{
 			If:   []dcs.Guard{now.Generation.Guard(o.cfg.Keys.Generation())},
 			Then: []dcs.Op{{Key: o.cfg.Keys.Generation(), Value: record.Encode(generation)}},
@@ -319,7 +328,8 @@ func (o *Operator) finishGeneration(ctx context.Context, discardWAL bool) error 
 		case clusterstate.Stale(now) != "":
 			return dcs.Txn{}, fmt.Errorf("deleting the previous data %w: %s", ErrRefused, clusterstate.Stale(now))
 		}
-		if generation.Void = nil; generation.Keeps() {
+		generation.Void = nil
+		if generation.Keeps() {
 			generation.Finished = at
 		}
 		generation.DiscardWAL = generation.DiscardWAL || discardWAL

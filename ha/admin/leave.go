@@ -29,7 +29,8 @@ func (o *Operator) RecordDeparture(ctx context.Context, primary quorum.Member) e
 		if why := cannotDepart(now, primary); why != "" {
 			return dcs.Txn{}, fmt.Errorf("departure %w: %s", ErrRefused, why)
 		}
-		keys, recorded := now.Keys, now.Quorum.Value
+		keys := now.Keys
+		recorded := now.Quorum.Value
 		return dcs.Txn{
 			If: []dcs.Guard{
 				now.Quorum.Guard(keys.Quorum()), now.Failover.Guard(keys.FailoverState()),

@@ -135,7 +135,9 @@ func (o *Operator) awaitFollowers(ctx context.Context) {
 }
 
 func (o *Operator) enabling(now record.Cluster, since string) (dcs.Txn, error) {
-	m, keys, state := now.Maintenance, o.cfg.Keys, now.Failover.Value
+	m := now.Maintenance
+	keys := o.cfg.Keys
+	state := now.Failover.Value
 	primary := now.Quorum.Value.Primary.Node
 	switch {
 	case m.Mode.Value == record.MaintenanceOn && m.Since.Value != "" && m.Master.Value != "":
@@ -147,7 +149,8 @@ func (o *Operator) enabling(now record.Cluster, since string) (dcs.Txn, error) {
 			ErrRefused, now.Switchover.Value.Hostname, targetOf(now.Switchover.Value))
 	}
 	if m.On() { // keep the original start time and primary
-		since, primary = cmp.Or(m.Since.Value, since), cmp.Or(m.Master.Value, primary)
+		since = cmp.Or(m.Since.Value, since)
+		primary = cmp.Or(m.Master.Value, primary)
 	}
 	txn := o.writeMaintenance(m, record.MaintenanceOn, since, primary)
 	txn.If = append(txn.If, now.Quorum.Guard(keys.Quorum()), now.SwitchoverState.Guard(keys.SwitchoverState()))

@@ -70,7 +70,8 @@ func notRemovable(now record.Cluster, node string) string {
 //
 // It returns the cause of ctx if ctx is done, or ErrOvertaken if the node has rejoined.
 func (o *Operator) AwaitRemoval(ctx context.Context, node string, progress func(tracker string)) error {
-	back, last := false, ""
+	back := false
+	last := ""
 	err := o.watch(ctx, func(now record.Cluster, err error) bool {
 		if err != nil {
 			return false

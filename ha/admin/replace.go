@@ -50,7 +50,9 @@ func (o *Operator) replace(ctx context.Context, shown FailoverPreview, req Failo
 	if err != nil {
 		return err
 	}
-	now, keys, winner := shown.now, o.cfg.Keys, shown.Override.Winner
+	now := shown.now
+	keys := o.cfg.Keys
+	winner := shown.Override.Winner
 	recorded := now.Quorum.Value
 	next := recorded.Next(nonce, quorum.Config{Mode: recorded.Mode, Primary: winner})
 	state := record.FailoverState{

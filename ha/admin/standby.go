@@ -274,7 +274,8 @@ func (o *Operator) AwaitDemotion(ctx context.Context) error {
 		if err != nil {
 			return false
 		}
-		if refused = now.Demotion.Value.Refused; now.Follows() {
+		refused = now.Demotion.Value.Refused
+		if now.Follows() {
 			refused = ""
 			return true
 		}

@@ -79,7 +79,8 @@ func leaderLock(c record.Cluster) (key string, lock record.Lock) {
 // endOpenSwitchover marks a pending switchover of the standby leader as failed, because a promoted
 // cluster has no standby leader.
 func endOpenSwitchover(c record.Cluster, txn *dcs.Txn) {
-	keys, request := c.Keys, c.Switchover.Value
+	keys := c.Keys
+	request := c.Switchover.Value
 	if !c.SwitchoverState.Value.Open() {
 		return
 	}

@@ -154,7 +154,8 @@ func previewSwitchover(c record.Cluster, req SwitchoverRequest) (SwitchoverPrevi
 	case c.Maintenance.On():
 		return refuse("maintenance mode is on")
 	}
-	p.Term, p.Timeline = term.ID, term.Timeline
+	p.Term = term.ID
+	p.Timeline = term.Timeline
 	recorded := c.Quorum.Value.Config
 	p.Candidates = candidatesOf(c)
 	if why := switchover.Impossible(recorded.Primary, p.Candidates, req.To); why != "" {
@@ -235,7 +236,9 @@ func hasAgent(c record.Cluster, m quorum.Member) bool {
 func candidatesOf(c record.Cluster) []switchover.Candidate {
 	var primary pg.Status
 	if status := c.Status.Value; status.Leader == c.Leader.Holder && status.Term == c.Failover.Value.ID {
-		primary.Flushed, primary.Senders, primary.Logical = status.Flushed, c.Replics.Value.Senders, status.Logical
+		primary.Flushed = status.Flushed
+		primary.Senders = c.Replics.Value.Senders
+		primary.Logical = status.Logical
 	}
 	return clusterstate.Candidates(c, primary)
 }
@@ -352,7 +355,9 @@ func (o *Operator) CancelSwitchover(ctx context.Context, id, by string) error {
 }
 
 func (o *Operator) cancelling(now record.Cluster, id, reason string) (dcs.Txn, error) {
-	state, request, keys := now.SwitchoverState.Value, now.Switchover.Value, o.cfg.Keys
+	state := now.SwitchoverState.Value
+	request := now.Switchover.Value
+	keys := o.cfg.Keys
 	switch {
 	case !state.Open() || (id != "" && request.ID != id):
 		return dcs.Txn{}, fmt.Errorf("cancellation %w: %w", ErrRefused, ErrNoSwitchover)
@@ -360,7 +365,8 @@ func (o *Operator) cancelling(now record.Cluster, id, reason string) (dcs.Txn, e
 		return dcs.Txn{}, fmt.Errorf("cancellation %w: the switchover %s is already in phase %s; only the primary can end it",
 			ErrRefused, describeSwitchover(request), state)
 	}
-	request.Format, request.Reason = record.Format, reason
+	request.Format = record.Format
+	request.Reason = reason
 	return dcs.Txn{
 		If: []dcs.Guard{now.SwitchoverState.Guard(keys.SwitchoverState()), now.Switchover.Guard(keys.SwitchoverMaster())},
 		Then: []dcs.Op{
@@ -431,7 +437,8 @@ func (o *Operator) AwaitSwitchover(ctx context.Context, id string, progress func
 			notify(last)
 			return false
 		}
-		if overtaken = now.Switchover.Value.ID != id; overtaken {
+		overtaken = now.Switchover.Value.ID != id
+		if overtaken {
 			return o.unchanged(ctx, now)
 		}
 		result = switchoverResult(now)
@@ -461,7 +468,8 @@ func switchoverResult(now record.Cluster) SwitchoverResult {
 		Leader: leader.Holder, Standby: now.Follows(),
 	}
 	if term, err := now.InOffice(); err == nil {
-		result.Term, result.Timeline = term.ID, term.Timeline
+		result.Term = term.ID
+		result.Timeline = term.Timeline
 	}
 	return result
 }

@@ -80,7 +80,8 @@ func readLimits(query url.Values) (limits, error) {
 		if err != nil {
 			return limits{}, fmt.Errorf("invalid lag: %w", err)
 		}
-		l.lag, l.limited = lag, true
+		l.lag = lag
+		l.limited = true
 	}
 	switch mode := query.Get("mode"); mode {
 	case "", "apply":
@@ -158,7 +159,8 @@ func (h Health) isPrimary(now time.Time) bool {
 // lag returns a standby's replication lag in bytes, and whether that value is reliable.
 func (h Health) lag(now time.Time, received bool) (behind uint64, known bool) {
 	s := h.Server
-	most, has := max(h.LeaderLSN, s.Replayed), s.Replayed
+	most := max(h.LeaderLSN, s.Replayed)
+	has := s.Replayed
 	if s.ReceivedValid {
 		most = max(most, s.Received)
 		if received {

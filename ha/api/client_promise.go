@@ -162,7 +162,8 @@ func (r *renewalPool) close(since time.Time) {
 				_ = c.Close()
 			}
 		}
-		if r.idle[key] = kept; kept == nil {
+		r.idle[key] = kept
+		if kept == nil {
 			delete(r.idle, key)
 		}
 	}

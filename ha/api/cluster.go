@@ -95,7 +95,8 @@ func (h *Handler) clusterOf(ctx context.Context, name string, records *record.Cl
 	if s := records.Switchover.Value; records.SwitchoverState.Value == record.SwitchoverScheduled && !s.Due.IsZero() {
 		body.Switchover = &scheduledSwitchover{At: s.Due, From: s.Hostname, To: s.Destination}
 	}
-	leader, leaderName := records.Status.Value.Flushed, records.Leader.Holder
+	leader := records.Status.Value.Flushed
+	leaderName := records.Leader.Holder
 	if records.Follows() {
 		leaderName = records.StandbyLeader.Holder
 	}
@@ -106,7 +107,8 @@ func (h *Handler) clusterOf(ctx context.Context, name string, records *record.Cl
 			ScheduledRestart: m.ScheduledRestart, PendingRestart: len(m.Pending) > 0, Tags: tagsOf(m.Tags, m.NoFailover, m.NoSync, m.Priority),
 		}
 		if host, port, err := m.Address(); err == nil && !m.Witness { // clients take every address for a database
-			member.Host, member.Port = host, port
+			member.Host = host
+			member.Port = port
 		}
 		if host.Name == leaderName && body.Verdict.Code == clusterstate.Unreachable {
 			member.State = "unreachable"
@@ -173,7 +175,8 @@ func historyOf(history record.History) [][]any {
 		if len(losses) > 0 {
 			end = append(end, map[string]any{"possible_loss": losses})
 		}
-		ends, losses = append(ends, end), nil
+		ends = append(ends, end)
+		losses = nil
 	}
 	return ends
 }

@@ -66,9 +66,11 @@ func asCommandError(err error, refusal int) *commandError {
 	case errors.Is(err, dcs.ErrAmbiguous):
 		e.outcome = outcomeUnknown
 	case errors.Is(err, admin.ErrRefused):
-		e.status, e.outcome = refusal, outcomeRefused
+		e.status = refusal
+		e.outcome = outcomeRefused
 	case errors.Is(err, dcs.ErrConflict):
-		e.status, e.outcome = http.StatusConflict, outcomeRefused
+		e.status = http.StatusConflict
+		e.outcome = outcomeRefused
 	case dcs.SurelyNotDone(err):
 		e.outcome = outcomeRefused
 	}
@@ -135,7 +137,8 @@ func checkStructure(text []byte) error {
 		}
 		if len(open) > 0 && open[len(open)-1].keys != nil {
 			at := open[len(open)-1]
-			if at.odd = !at.odd; at.odd {
+			at.odd = !at.odd
+			if at.odd {
 				name, _ := token.(string)
 				if at.keys[name] {
 					return refused(http.StatusBadRequest, "invalid JSON: duplicate key %q", name)

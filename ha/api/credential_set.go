@@ -37,7 +37,8 @@ func (m *credentialSet) inheritPassword(before *credentialSet, now time.Time) {
 	case m.password != before.password:
 		m.former, m.until = before.password, now.Add(m.cfg.Overlap)
 	default:
-		m.former, m.until = before.former, before.until
+		m.former = before.former
+		m.until = before.until
 	}
 }
 
@@ -111,7 +112,8 @@ func (c *Credentials) serverTLS(cfg CredentialsConfig, certificate *tls.Certific
 		SessionTicketsDisabled: true,
 	}
 	if cfg.RequireClientCertificates {
-		security.ClientAuth, security.ClientCAs = tls.RequireAndVerifyClientCert, authorities
+		security.ClientAuth = tls.RequireAndVerifyClientCert
+		security.ClientCAs = authorities
 	}
 	return security
 }

@@ -211,7 +211,8 @@ func (c *Credentials) clientTLS(host string) *tls.Config {
 		return security
 	}
 	m := c.current.Load()
-	security.RootCAs, security.Time = m.authorities, c.clock.Now
+	security.RootCAs = m.authorities
+	security.Time = c.clock.Now
 	if m.certificate != nil {
 		// Send the certificate regardless of which CAs the server lists, so that the server reports
 		// why it rejects the certificate.
@@ -308,7 +309,8 @@ func (cfg CredentialsConfig) allows(remote string) bool {
 // secureEqual compares two strings in constant time, without revealing whether their lengths
 // differ.
 func secureEqual(a, b string) bool {
-	x, y := sha256.Sum256([]byte(a)), sha256.Sum256([]byte(b))
+	x := sha256.Sum256([]byte(a))
+	y := sha256.Sum256([]byte(b))
 	return subtle.ConstantTimeCompare(x[:], y[:]) == 1
 }
 
@@ -345,7 +347,8 @@ func (c *Credentials) Refresh() error {
 		c.warn("could not reload, keeping the previous credentials: " + err.Error())
 		return fmt.Errorf("credentials: %w", err)
 	}
-	if m.inheritPassword(before, c.clock.Now()); !m.files.equal(before.files) {
+	m.inheritPassword(before, c.clock.Now())
+	if !m.files.equal(before.files) {
 		c.current.Store(m)
 		c.logger.Info("reloaded changed API credentials")
 	}
@@ -396,7 +399,9 @@ func (c *Credentials) faultOf(m *credentialSet) string {
 	if m.certificate == nil {
 		return ""
 	}
-	now, leaf, name := c.clock.Now(), m.certificate.Leaf, m.cfg.CertFile
+	now := c.clock.Now()
+	leaf := m.certificate.Leaf
+	name := m.cfg.CertFile
 	switch end := leaf.NotAfter.UTC().Format(time.RFC3339); {
 	case now.After(leaf.NotAfter):
 		return fmt.Sprintf("the certificate in %s expired at %s; replace it", name, end)

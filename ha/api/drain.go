@@ -59,7 +59,8 @@ func (h *Handler) DrainingClients() (busy, unconfirmed bool) {
 	current := h.watched.current
 	h.watched.mu.Unlock()
 
-	f, now := &h.followers, h.cfg.Clock.Now()
+	f := &h.followers
+	now := h.cfg.Clock.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, c := range f.confirming {

@@ -50,7 +50,8 @@ func (h *Handler) events(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		text.Reset()
-		if position = next; !h.awaitEvents(ctx, changed) {
+		position = next
+		if !h.awaitEvents(ctx, changed) {
 			text.WriteString(": keepalive\n\n")
 		}
 	}

@@ -118,7 +118,8 @@ func snapshotOf(status ha.NodeStatus) *snapshot {
 		maintenance: r.Maintenance.Mode.Value, roles: make(map[string]string, len(r.Members)), away: status.StoreErr,
 	}
 	for _, m := range r.Members {
-		if s.roles[m.Name] = m.Value.Role; m.Value.Witness {
+		s.roles[m.Name] = m.Value.Role
+		if m.Value.Witness {
 			s.roles[m.Name] = roleWitness
 		}
 	}
@@ -128,9 +129,12 @@ func snapshotOf(status ha.NodeStatus) *snapshot {
 	case err != nil:
 		s.why = err.Error()
 	case info.Leader != s.leader || info.Term != term.ID:
-		s.term, s.why = term, s.leader+" has not reported that it accepts connections yet"
+		s.term = term
+		s.why = s.leader + " has not reported that it accepts connections yet"
 	default:
-		s.term, s.open, s.why = term, info.Gate == "open", info.Gate
+		s.term = term
+		s.open = info.Gate == "open"
+		s.why = info.Gate
 	}
 	return s
 }
@@ -199,7 +203,8 @@ func (f *Feed) changes(before, now *snapshot, at time.Time) []Event {
 		Type: EventLeader, Node: now.leader, Before: before.leader, Term: now.term.ID, Timeline: now.term.Timeline, Text: leaderText(now.leader),
 	})
 	for _, name := range slices.Sorted(maps.Keys(merge(before.roles, now.roles))) {
-		was, is := before.roles[name], now.roles[name]
+		was := before.roles[name]
+		is := now.roles[name]
 		add(was != is, Event{Type: EventRole, Node: name, State: is, Before: was, Text: name + " is " + cmp.Or(is, "offline")})
 	}
 	if before.open && !now.open {
@@ -284,8 +289,11 @@ func (f *Feed) since(position string, now time.Time) (events []Event, next strin
 func (f *Feed) state(position, after string, now time.Time) Event {
 	e := Event{ID: position, Type: EventState, At: now, State: outageBegun, Text: "the cluster records have not been read yet"}
 	if s := f.snapshot; s != nil {
-		e.Node, e.Term, e.Timeline = s.leader, s.term.ID, s.term.Timeline
-		if e.Text = leaderText(s.leader); s.open {
+		e.Node = s.leader
+		e.Term = s.term.ID
+		e.Timeline = s.term.Timeline
+		e.Text = leaderText(s.leader)
+		if s.open {
 			e.State = outageOver
 		} else {
 			e.Text += ", and no primary is accepting connections: " + s.why

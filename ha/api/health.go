@@ -105,7 +105,8 @@ func (n nodeHealth) Health() Health {
 	}
 	if records := status.Records; records != nil {
 		recorded := records.Quorum.Value.Config
-		health.Leader, health.LeaderLSN = records.Leader.Holder, records.Status.Value.Flushed
+		health.Leader = records.Leader.Holder
+		health.LeaderLSN = records.Status.Value.Flushed
 		if records.Follows() {
 			health.Leader = records.StandbyLeader.Holder
 			health.StandbyLeader = health.Leader == status.Name

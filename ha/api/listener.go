@@ -133,7 +133,8 @@ func (l *listener) remove(c *trackedConn) {
 	if c.watcher {
 		c.watcher = false
 		l.watchers--
-		if l.watchersFrom[c.source]--; l.watchersFrom[c.source] == 0 {
+		l.watchersFrom[c.source]--
+		if l.watchersFrom[c.source] == 0 {
 			delete(l.watchersFrom, c.source)
 		}
 	}
@@ -143,7 +144,8 @@ func (l *listener) remove(c *trackedConn) {
 	c.counted = false
 	l.markActive(c)
 	l.all--
-	if l.open[c.source]--; l.open[c.source] == 0 {
+	l.open[c.source]--
+	if l.open[c.source] == 0 {
 		delete(l.open, c.source)
 	}
 }
@@ -195,7 +197,8 @@ func trackIdle(conn net.Conn, state http.ConnState) {
 	}
 	c.listener.mu.Lock()
 	defer c.listener.mu.Unlock()
-	if c.listener.markActive(c); c.counted {
+	c.listener.markActive(c)
+	if c.counted {
 		c.listener.idle = append(c.listener.idle, c)
 	}
 }

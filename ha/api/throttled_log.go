@@ -45,7 +45,8 @@ func (s *throttledLog) warn(ctx context.Context, attributes ...any) {
 		s.every = min(2*s.every, maxLogInterval)
 	}
 	skipped := s.skipped
-	s.lastLogged, s.skipped = now, 0
+	s.lastLogged = now
+	s.skipped = 0
 	s.mu.Unlock()
 	s.logger.WarnContext(ctx, s.message, append(attributes, "others_not_logged", skipped)...) //nolint:sloglint // every caller sets message to a constant
 }

@@ -18,7 +18,8 @@ const pingTimeout = 2 * time.Second
 // verdict determines whether clients can write, from the most recently read records and this node's
 // own state.
 func (h *Handler) verdict(ctx context.Context, records *record.Cluster, read time.Time) clusterstate.Verdict {
-	now, health := h.cfg.Clock.Now(), Health{}
+	now := h.cfg.Clock.Now()
+	health := Health{}
 	if h.cfg.Health != nil {
 		health = h.cfg.Health.Health()
 	}
@@ -27,7 +28,8 @@ func (h *Handler) verdict(ctx context.Context, records *record.Cluster, read tim
 		reading.Stale = read
 	}
 	if health.evaluate(now, limits{}).primary {
-		reading.ServingPrimary, reading.WritesRefused = health.Name, health.Server.WritesRefused
+		reading.ServingPrimary = health.Name
+		reading.WritesRefused = health.Server.WritesRefused
 	}
 	ctx, cancel := timectx.With(ctx, h.cfg.Clock, pingTimeout, "probing the PostgreSQL servers")
 	defer cancel()

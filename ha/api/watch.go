@@ -74,7 +74,8 @@ func (h *Handler) refreshWatch(maxAge time.Duration) *watchResponse {
 
 // watch serves GET /watch.
 func (h *Handler) watch(w http.ResponseWriter, r *http.Request) {
-	id, known := strings.Clone(r.URL.Query().Get("client")), strings.Clone(r.URL.Query().Get("version"))
+	id := strings.Clone(r.URL.Query().Get("client"))
+	known := strings.Clone(r.URL.Query().Get("version"))
 	if id != "" && max(len(id), len(known)) > maxWatchParameter {
 		fail(w, http.StatusBadRequest, fmt.Sprintf("invalid client or version: the maximum length is %d bytes", maxWatchParameter))
 		return
@@ -138,15 +139,19 @@ func reportOf(health Health, records *record.Cluster, address string, now time.T
 	}
 	leaving := health.Leaving
 	// Watchers connect directly to PostgreSQL, and can still read from a primary that cannot commit.
-	health.Leaving, health.PoolerClosed, health.CannotCommit = false, false, false
+	health.Leaving = false
+	health.PoolerClosed = false
+	health.CannotCommit = false
 	checks := health.evaluate(now, limits{})
 	if checks.primary || health.Term == 0 && (checks.replica || checks.standby) {
-		if report.State = watch.Open; leaving {
+		report.State = watch.Open
+		if leaving {
 			report.State = watch.Draining
 		}
 	}
 	if health.Term > 0 {
-		report.Role, report.Term = watch.RolePrimary, health.Term
+		report.Role = watch.RolePrimary
+		report.Term = health.Term
 		if term, ok := records.History.Value.Find(health.Term); ok { // the server's own is unknown during a failed check
 			report.Timeline = uint32(term.Timeline)
 		}

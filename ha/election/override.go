@@ -60,7 +60,8 @@ func Overrule(v View, candidate string, known map[quorum.Member]pg.Position) (Ov
 		Ballots: Ballots(v.Recorded, v.Votes, winner.Member),
 	}
 	if len(counted) < v.Recorded.R() && !byPrimary || doubted || len(v.MissingRequired()) > 0 {
-		o.Lossy, o.Missing = true, missing
+		o.Lossy = true
+		o.Missing = missing
 	}
 	holdings := map[quorum.Member]pg.Position{}
 	for _, vote := range counted {
@@ -125,7 +126,8 @@ func (o *Override) name(recorded quorum.Config, holdings map[quorum.Member]pg.Po
 	for _, m := range recorded.D() {
 		at, ok := holdings[m]
 		if ok && (o.Of == (quorum.Member{}) || at.Compare(o.At) > 0) {
-			o.Of, o.At = m, at
+			o.Of = m
+			o.At = at
 		}
 	}
 	switch {

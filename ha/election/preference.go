@@ -35,7 +35,8 @@ func (v View) chooseSoundest() Plan {
 	limits = slices.Compact(limits)
 	var plan Plan
 	for _, limit := range limits {
-		if plan = v.chooseWithin(limit); v.isPromising(plan) {
+		plan = v.chooseWithin(limit)
+		if v.isPromising(plan) {
 			break
 		}
 	}

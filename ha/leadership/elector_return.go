@@ -90,7 +90,8 @@ func (e *Elector) Return(ctx context.Context, now record.Cluster) (*Office, erro
 // ownNumber returns an ID and nonce for a term without an election. The ID is higher than every
 // known election and promised term. An ID from an earlier attempt is reused if possible.
 func (e *Elector) ownNumber(now record.Cluster) (id uint64, nonce string, err error) {
-	local, above := e.cfg.Memory.State(), max(now.Failover.Value.ID, now.HighestPledge())
+	local := e.cfg.Memory.State()
+	above := max(now.Failover.Value.ID, now.HighestPledge())
 	if local.PledgeOwn && (local.Pledge > above || local.Pledge == above && local.Pledge > now.Failover.Value.ID) {
 		return local.Pledge, local.PledgeNonce, nil
 	}

@@ -80,7 +80,8 @@ func (e *Elector) unfitReason(now record.Cluster) (reason string) {
 	// The restart for the fence may have cured the sessions only briefly, so the record counts too. A
 	// standby that only waits for the end of a transaction is fit, because a promotion ends that.
 	own, _ := now.Member(e.cfg.Name)
-	if reason = cmp.Or(reason, own.SessionFailure.Message); reason != "" || own.NoSessions {
+	reason = cmp.Or(reason, own.SessionFailure.Message)
+	if reason != "" || own.NoSessions {
 		return reason
 	}
 	return clusterstate.Unfit(now, e.cfg.Name)

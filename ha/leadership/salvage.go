@@ -56,13 +56,17 @@ func (e *Elector) salvageWAL(ctx context.Context, now record.Cluster) string {
 	// A standby replays its local WAL before it connects, so replay is progress too.
 	reached := held.LSN + status.Replayed
 	if source != s.source {
-		s.source, s.pointed, s.err, s.reached = source, false, nil, 0
+		s.source = source
+		s.pointed = false
+		s.err = nil
+		s.reached = 0
 	}
 	if !s.pointed || status.IsStandby() && status.Upstream == "" {
 		s.pointed = e.streamFrom(ctx, server, now, source, held)
 	}
 	if reached > s.reached {
-		s.reached, s.moved = reached, e.cfg.Clock.Now()
+		s.reached = reached
+		s.moved = e.cfg.Clock.Now()
 	} else if e.cfg.Clock.Since(s.moved) > e.cfg.Timing.ElectionTimeout/2 {
 		e.cfg.Logger.WarnContext(ctx, "no WAL arrives from a voter that is ahead; continuing without it", "from", source, "position", held.String(), "error", s.err)
 		s.abandoned = append(s.abandoned, source)
@@ -78,7 +82,8 @@ func (s *salvage) chooseSource(now record.Cluster, held pg.Position) (source str
 		runs = runs && node.Incarnation == ballot.Member.Incarnation && slices.Contains(now.Alive, ballot.Member.Node)
 		if runs && ballot.Member != now.Failover.Value.Winner && !slices.Contains(s.abandoned, ballot.Member.Node) &&
 			ballot.Position.Compare(most) > 0 && clusterstate.VoterLineage(now, ballot.Position.Timeline).Contains(held) {
-			source, most = ballot.Member.Node, ballot.Position
+			source = ballot.Member.Node
+			most = ballot.Position
 		}
 	}
 	return source

@@ -74,7 +74,8 @@ func (s *Spares) Answer(v SparesSeen) (spared, beside map[string]string, open bo
 	if s.asked == nil {
 		s.asked = map[string]discardRequest{}
 	}
-	spared, beside = map[string]string{}, map[string]string{}
+	spared = map[string]string{}
+	beside = map[string]string{}
 	for _, host := range v.Records.Members {
 		question := host.Value.Rejoin
 		if question == "" {
@@ -88,7 +89,8 @@ func (s *Spares) Answer(v SparesSeen) (spared, beside map[string]string, open bo
 		case s.isSpared(v, host.Name):
 			spared[host.Name] = question
 		case s.asked[host.Name].beside:
-			beside[host.Name], open = question, true
+			beside[host.Name] = question
+			open = true
 		default:
 			open = true
 		}

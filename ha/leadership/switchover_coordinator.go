@@ -235,7 +235,10 @@ func (c *SwitchoverCoordinator) Step(ctx context.Context, seen SwitchoverSeen) (
 	var err error
 	switch plan.Action {
 	case switchover.Accept:
-		asked.Term, asked.Target, asked.Next, asked.Reason = seen.Office.Term, plan.Target, 0, ""
+		asked.Term = seen.Office.Term
+		asked.Target = plan.Target
+		asked.Next = 0
+		asked.Reason = ""
 		out.Again, err = true, c.write(ctx, seen, "switchover/accept", record.SwitchoverPreparing, asked)
 	case switchover.Fail:
 		asked.Reason = plan.Why
@@ -272,7 +275,8 @@ func (c *SwitchoverCoordinator) draining(ctx context.Context, plan switchover.Pl
 }
 
 func (c *SwitchoverCoordinator) view(seen SwitchoverSeen) switchover.View {
-	now, asked := seen.Records, seen.Records.Switchover.Value
+	now := seen.Records
+	asked := seen.Records.Switchover.Value
 	mark := switchoverMark{phase: now.SwitchoverState.Value, id: asked.ID, term: asked.Term}
 	if mark != c.seen {
 		if mark.phase == record.SwitchoverPreparing {
@@ -285,17 +289,20 @@ func (c *SwitchoverCoordinator) view(seen SwitchoverSeen) switchover.View {
 		if mark.id != c.seen.id || c.seen.phase == record.SwitchoverScheduled {
 			c.began = c.cfg.Clock.Now()
 		}
-		c.seen, c.since = mark, c.cfg.Clock.Now()
+		c.seen = mark
+		c.since = c.cfg.Clock.Now()
 	}
 	if c.job.running() && asked.Timeout == 0 && mark.phase == record.SwitchoverPreparing && c.cfg.Clock.Since(c.since) >= c.cfg.Timing.Observe {
 		if work := c.sample().Checkpoint; work != c.work {
-			c.work, c.since = work, c.cfg.Clock.Now()
+			c.work = work
+			c.since = c.cfg.Clock.Now()
 		}
 	}
 	if seen.Server.Flushed > 0 {
 		c.walRate.note(seen.Server.Flushed, c.cfg.Clock.Now())
 	}
-	elapsed, prepare := c.cfg.Clock.Since(c.since), cmp.Or(time.Duration(asked.Prepare), c.cfg.Timing.ElectionTimeout)
+	elapsed := c.cfg.Clock.Since(c.since)
+	prepare := cmp.Or(time.Duration(asked.Prepare), c.cfg.Timing.ElectionTimeout)
 	if began := c.drain.Began(); !began.IsZero() && mark.phase == record.SwitchoverPreparing {
 		elapsed = min(began.Sub(c.since), prepare) // the drain has its own timeout
 	}
@@ -353,7 +360,8 @@ func (c *SwitchoverCoordinator) write(ctx context.Context, seen SwitchoverSeen, 
 
 // records returns the transaction that advances both switchover records.
 func (c *SwitchoverCoordinator) records(now record.Cluster, phase record.SwitchoverPhase, next record.Switchover) dcs.Txn {
-	state, master := c.cfg.Keys.SwitchoverState(), c.cfg.Keys.SwitchoverMaster()
+	state := c.cfg.Keys.SwitchoverState()
+	master := c.cfg.Keys.SwitchoverMaster()
 	return dcs.Txn{
 		If: []dcs.Guard{now.SwitchoverState.Guard(state), now.Switchover.Guard(master)},
 		Then: []dcs.Op{
@@ -599,7 +607,8 @@ func (c *SwitchoverCoordinator) successor(seen SwitchoverSeen, asked record.Swit
 		Cause: record.CauseSwitchover, Nonce: state.Nonce,
 	}
 	quorumNext := recorded.Next(nonce, recorded.After(asked.Target))
-	asked.Next, asked.Reason = state.ID, ""
+	asked.Next = state.ID
+	asked.Reason = ""
 	txn := c.records(now, record.SwitchoverCommitted, asked)
 	txn.If = append(txn.If, now.Failover.Guard(keys.FailoverState()), now.Quorum.Guard(keys.Quorum()), now.History.Guard(keys.History()))
 	txn.Then = append(txn.Then,
@@ -670,7 +679,8 @@ func (c *SwitchoverCoordinator) rollBack(ctx context.Context, seen SwitchoverSee
 	asked.Reason = "rolled back because the handover could not be written to the store"
 	txn := c.records(now, record.SwitchoverFailed, asked)
 	back := newTermTxn(c.cfg.Keys, now, state, recorded, now.Began(term))
-	txn.If, txn.Then = append(txn.If, back.If...), append(txn.Then, back.Then...)
+	txn.If = append(txn.If, back.If...)
+	txn.Then = append(txn.Then, back.Then...)
 	if err := c.cfg.Effects.Run("switchover/roll-back", func() error { return c.commit(ctx, seen, txn) }); err != nil {
 		return nil, err
 	}

@@ -67,11 +67,14 @@ func (s *LocalState) find(server pg.Status, clean, first bool) (why string) {
 	replaced := s.Copying || s.Aside != "" // by this node, possibly without finishing
 	switch {
 	case first && !replaced && files != "" && s.Files != "" && files != s.Files:
-		why, s.Unproven = "the data files were restored from a copy", true
+		why = "the data files were restored from a copy"
+		s.Unproven = true
 	case boot == "" || boot == s.Boot || ended && clean || !ended && s.Boot == "":
 	default:
 		why = "the host rebooted without a clean shutdown of PostgreSQL"
 	}
-	s.Boot, s.Files, s.Doubt = cmp.Or(boot, s.Boot), cmp.Or(files, s.Files), cmp.Or(why, s.Doubt)
+	s.Boot = cmp.Or(boot, s.Boot)
+	s.Files = cmp.Or(files, s.Files)
+	s.Doubt = cmp.Or(why, s.Doubt)
 	return why
 }

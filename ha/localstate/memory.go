@@ -166,7 +166,9 @@ func (s LocalState) Member(name string) quorum.Member {
 // cluster did not start, the strayed argument is that timeline; otherwise it is 0.
 func (s *LocalState) Begin(incarnation string, strayed pg.Timeline, newest record.FailoverState) {
 	s.Unproven = s.Unproven || s.Incarnation == "" // the data was found without a state
-	s.Incarnation, s.Published, s.Strayed = incarnation, pg.Position{}, max(s.Strayed, strayed)
+	s.Incarnation = incarnation
+	s.Published = pg.Position{}
+	s.Strayed = max(s.Strayed, strayed)
 	if newest.ID > s.Pledge {
 		s.Bind(newest.ID, newest.Nonce)
 	}
@@ -175,15 +177,18 @@ func (s *LocalState) Begin(incarnation string, strayed pg.Timeline, newest recor
 // Learn records the highest term and quorum version in the store. If text is not empty, it also
 // replaces Remembered.
 func (s *LocalState) Learn(name string, now record.Cluster, text string) {
-	state, recorded := now.Failover.Value, now.Quorum.Value
+	state := now.Failover.Value
+	recorded := now.Quorum.Value
 	if text != "" {
 		s.Remembered = text
 	}
 	if state.ID > s.SeenTerm {
-		s.SeenTerm, s.SeenTermNonce = state.ID, state.Nonce
+		s.SeenTerm = state.ID
+		s.SeenTermNonce = state.Nonce
 	}
 	if recorded.Version > s.SeenQuorum {
-		s.SeenQuorum, s.SeenQuorumNonce = recorded.Version, recorded.Nonce
+		s.SeenQuorum = recorded.Version
+		s.SeenQuorumNonce = recorded.Nonce
 	}
 	for _, repair := range now.Repairs {
 		if !slices.Contains(strings.Fields(s.SeenRepairs), repair.ID) {
@@ -193,13 +198,17 @@ func (s *LocalState) Learn(name string, now record.Cluster, text string) {
 	// If this incarnation is recorded, it has created the cluster even if the response was lost, so
 	// its data may no longer be discarded.
 	if s.Creating && recorded.InD(s.Member(name)) {
-		s.Creating, s.SystemID = false, now.Initialize.Value
+		s.Creating = false
+		s.SystemID = now.Initialize.Value
 	}
 }
 
 // Bind sets the promised term to an election in the store.
 func (s *LocalState) Bind(id uint64, nonce string) {
-	s.Pledge, s.PledgeNonce, s.PledgeOwn, s.PledgeAfter = id, nonce, false, 0
+	s.Pledge = id
+	s.PledgeNonce = nonce
+	s.PledgeOwn = false
+	s.PledgeAfter = 0
 }
 
 // BindOwn raises the promised term to an ID that this node chose for a transaction of its own. The
@@ -208,7 +217,10 @@ func (s *LocalState) BindOwn(id uint64, nonce string, after uint64) {
 	if !s.PledgeOwn {
 		after = max(after, s.Pledge)
 	}
-	s.Pledge, s.PledgeNonce, s.PledgeOwn, s.PledgeAfter = id, nonce, true, max(after, s.PledgeAfter)
+	s.Pledge = id
+	s.PledgeNonce = nonce
+	s.PledgeOwn = true
+	s.PledgeAfter = max(after, s.PledgeAfter)
 }
 
 // Bars reports whether the promised term excludes the node from an election in the store. An ID
@@ -280,7 +292,8 @@ func (m *Memory) Update(change func(*LocalState)) error {
 		m.unsure = true
 		return fmt.Errorf("%w: %w", ErrNotSaved, err)
 	}
-	m.state, m.unsure = next, false
+	m.state = next
+	m.unsure = false
 	return nil
 }
 

@@ -120,13 +120,15 @@ func (c *counts) onElection(info ha.ElectionInfo) {
 	switch info.Step {
 	case "opened", "voted":
 		if info.ID != c.election {
-			c.election, c.began = info.ID, c.clock.Now()
+			c.election = info.ID
+			c.began = c.clock.Now()
 		}
 		if info.Step == "opened" {
 			c.elections.Inc()
 		}
 	case "taken":
-		c.won, c.cause = info.ID, string(record.CauseFailover)
+		c.won = info.ID
+		c.cause = string(record.CauseFailover)
 		switch {
 		case info.Report == nil: // a switchover has no votes
 			c.cause = string(record.CauseSwitchover)
@@ -148,7 +150,8 @@ func (c *counts) onGate(info ha.GateInfo) {
 		c.outageSeconds.WithLabelValues(causeRestart).Observe(info.Outage.Seconds())
 	default: // a new cluster or a restarted agent is not an outage
 	}
-	c.cause, c.opened = "", true
+	c.cause = ""
+	c.opened = true
 }
 
 func (c *counts) onSwitchover(info ha.SwitchoverInfo) {
@@ -158,7 +161,8 @@ func (c *counts) onSwitchover(info ha.SwitchoverInfo) {
 }
 
 func (c *counts) onRejoin(info ha.RejoinInfo) {
-	method, result := string(rejoin.Clone), "ok"
+	method := string(rejoin.Clone)
+	result := "ok"
 	switch info.Action {
 	case string(rejoin.Follow):
 		return

@@ -14,7 +14,8 @@ import (
 // the earlier ones.
 func Next(v View) Step {
 	step := v.next()
-	if step.Alarms = alarms(v.Sync); len(step.Alarms) > 0 {
+	step.Alarms = alarms(v.Sync)
+	if len(step.Alarms) > 0 {
 		step.Why += "; alarm: " + strings.Join(step.Alarms, "; ")
 	}
 	return step
@@ -99,7 +100,8 @@ func (v View) changeMode() (Step, bool) {
 // record already makes the claim, an unsafe setting is being repaired, and Next finishes by
 // applying the recorded setting.
 func (v View) claim(goal target) Step {
-	to, p := goal.record, v.Progress
+	to := goal.record
+	p := v.Progress
 	on := func(kind Kind, waits ...string) Step {
 		return Step{Kind: kind, Record: to, Why: goal.why, Waits: waits}
 	}
@@ -111,7 +113,8 @@ func (v View) claim(goal target) Step {
 	}
 	if to.K > 0 && (!p.Proves || !covers(v.Sync.Setting, to)) {
 		step := on(WriteSetting)
-		step.Setting, step.Proves = v.proof(to), true
+		step.Setting = v.proof(to)
+		step.Proves = true
 		return step
 	}
 	if p.Barrier == 0 {
@@ -204,7 +207,8 @@ func (v View) goal() target {
 	now := v.Recorded
 	leaving := v.leaving()
 	staying := v.staying(leaving)
-	left, admissible := len(staying), v.admissible(staying)
+	left := len(staying)
+	admissible := v.admissible(staying)
 	// A witness's WAL is a copy of a commit only while another recorded node can replay it. Without
 	// such a node, no election could have a winner once the primary fails.
 	leaving = v.keepLastReplica(leaving)
@@ -432,7 +436,8 @@ func alarms(view pg.SyncView) []string {
 		if _, err := ParseMember(w.Name); err != nil {
 			continue
 		}
-		if count[w.Name]++; count[w.Name] == 2 {
+		count[w.Name]++
+		if count[w.Name] == 2 {
 			found = append(found, fmt.Sprintf("multiple walsenders are named %s, so none of them counts", w.Name))
 		}
 	}

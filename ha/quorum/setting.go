@@ -133,7 +133,8 @@ func Adopted(view pg.SyncView, from, to pg.SyncSetting) (bool, []string) {
 	}
 	var missing []string
 	for _, w := range view.Senders {
-		was, want := priority(from, w.Name), priority(to, w.Name)
+		was := priority(from, w.Name)
+		want := priority(to, w.Name)
 		switch {
 		case was == 0 && want == 0 && w.Priority == 0:
 			// It was never listed, so it cannot release any commit.

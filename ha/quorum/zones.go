@@ -89,7 +89,8 @@ func (v View) zoneSurplus(staying []Member) (memberRemoval, bool) {
 // addition returns the target that adds a candidate. A member in the primary's zone could let
 // commits stay within that zone while k is still low, so k is raised first if that prevents it.
 func (v View) addition(staying []Member, m Member) target {
-	now, home := v.Recorded, v.Zones[v.Recorded.Primary.Node]
+	now := v.Recorded
+	home := v.Zones[v.Recorded.Primary.Node]
 	if !v.isNear(m) || !now.SpansZones(v.Zones) {
 		return v.with(m)
 	}

@@ -132,7 +132,8 @@ func Parse(keys Keys, kvs []dcs.KV) Cluster { return parse(keys, kvs, nil) }
 
 func parse(keys Keys, kvs []dcs.KV, cache decodeCache) Cluster {
 	c := parser{Cluster: Cluster{Keys: keys}, cache: cache}
-	members, folder := 0, keys.Member("")
+	members := 0
+	folder := keys.Member("")
 	for _, kv := range kvs {
 		if strings.HasPrefix(kv.Key, folder) {
 			members++
@@ -378,7 +379,8 @@ func (c Cluster) PublishedBy(m quorum.Member) pg.Position {
 	if info, ok := c.Member(m.Node); ok && info.Incarnation == m.Incarnation {
 		published = pg.Position{Timeline: info.Timeline, LSN: pg.LSN(info.XlogLSN)}
 	}
-	status, history := c.Status.Value, c.History.Value
+	status := c.Status.Value
+	history := c.History.Value
 	include := func(term Term, p pg.Position) {
 		n := len(history)
 		handedOver := n > 1 && history[n-1].Cause == CauseSwitchover && history[n-1].Primary == m.Node && history[n-2].ID == term.ID
@@ -407,10 +409,12 @@ func (c Cluster) PublishedBy(m quorum.Member) pg.Position {
 func (c Cluster) SeenBy(timeline pg.Timeline, flushed pg.LSN, senders []pg.Walsender) map[string]pg.Position {
 	recorded, lineage, seen := c.Quorum.Value.Config, c.History.Value.Lineage(timeline), map[string]pg.Position{}
 	if flushed == 0 { // the server did not respond
-		senders, flushed = nil, math.MaxUint64
+		senders = nil
+		flushed = math.MaxUint64
 	}
 	end := pg.Position{Timeline: timeline, LSN: flushed}
-	replayed, count := map[string]pg.LSN{}, map[string]int{}
+	replayed := map[string]pg.LSN{}
+	count := map[string]int{}
 	for _, s := range senders {
 		replayed[s.Name] = min(s.Replay, flushed)
 		count[s.Name]++
@@ -441,7 +445,8 @@ func (c Cluster) SeenBy(timeline pg.Timeline, flushed pg.LSN, senders []pg.Walse
 		}
 	}
 	// Even without a standby, no crash takes a primary back to an earlier timeline.
-	start, primary := pg.Position{Timeline: timeline, LSN: lineage.Begin(timeline)}, recorded.Primary
+	start := pg.Position{Timeline: timeline, LSN: lineage.Begin(timeline)}
+	primary := recorded.Primary
 	if primary.Node != "" && start.LSN != 0 && start.Compare(seen[primary.String()]) > 0 {
 		seen[primary.String()] = start
 	}
@@ -483,7 +488,8 @@ func (c Cluster) ValidVotes() []Vote {
 // finished, and that its winner holds the leader lock and is the recorded primary. Otherwise
 // InOffice returns an error that explains why there is no confirmed leader.
 func (c Cluster) InOffice() (Term, error) {
-	state, recorded := c.Failover.Value, c.Quorum.Value
+	state := c.Failover.Value
+	recorded := c.Quorum.Value
 	switch {
 	case !c.Leader.Held():
 		return Term{}, fmt.Errorf("no node holds the leader lock")

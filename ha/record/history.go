@@ -137,7 +137,9 @@ func (h History) Reused(timeline pg.Timeline) History {
 			if start := (pg.Position{Timeline: h[i].Parent, LSN: cmp.Or(h[i].SwitchAt, h[i].Begins)}); start.Compare(h[i].Covers) > 0 {
 				h[i].Covers = start // the term still shows which older WAL the cluster has had
 			}
-			h[i].Parent, h[i].SwitchAt, h[i].Begins = 0, 0, 0
+			h[i].Parent = 0
+			h[i].SwitchAt = 0
+			h[i].Begins = 0
 		}
 	}
 	return h
@@ -190,9 +192,18 @@ func (t *Term) UnmarshalJSON(data []byte) error {
 			return fmt.Errorf("history entry %s, element %d: %w", data, i+1, err)
 		}
 	}
-	t.SwitchAt, t.ID, t.Timeline, t.Loss = pg.LSN(lsn), extra.Term, extra.Timeline, extra.Loss
-	t.Begins, t.Cause, t.Report, t.Origin = pg.LSN(extra.Begins), extra.Cause, extra.Report, extra.Origin
-	t.Nonce, t.Covers, t.LostSlots, t.Protected = extra.Nonce, extra.Covers, extra.LostSlots, extra.Protected
+	t.SwitchAt = pg.LSN(lsn)
+	t.ID = extra.Term
+	t.Timeline = extra.Timeline
+	t.Loss = extra.Loss
+	t.Begins = pg.LSN(extra.Begins)
+	t.Cause = extra.Cause
+	t.Report = extra.Report
+	t.Origin = extra.Origin
+	t.Nonce = extra.Nonce
+	t.Covers = extra.Covers
+	t.LostSlots = extra.LostSlots
+	t.Protected = extra.Protected
 	return nil
 }
 
@@ -266,7 +277,8 @@ func (h History) Unrecorded(data pg.Lineage) string {
 	if !known {
 		return fmt.Sprintf("timeline %d is not in the cluster's history", data.Timeline)
 	}
-	at, recorded := data.Begin(data.Timeline), cmp.Or(term.SwitchAt, term.Begins)
+	at := data.Begin(data.Timeline)
+	recorded := cmp.Or(term.SwitchAt, term.Begins)
 	if at <= reservedAt || recorded == 0 || at == recorded {
 		return ""
 	}

@@ -13,7 +13,12 @@ import (
 // Standing returns the record without the fields that change constantly: positions, progress and
 // the sample time.
 func (m Member) Standing() Member {
-	m.XlogLSN, m.Received, m.Replayed, m.OldestWAL, m.Sampled, m.Progress = 0, 0, 0, 0, time.Time{}, nil
+	m.XlogLSN = 0
+	m.Received = 0
+	m.Replayed = 0
+	m.OldestWAL = 0
+	m.Sampled = time.Time{}
+	m.Progress = nil
 	return m
 }
 
@@ -27,7 +32,9 @@ func (s Status) Standing() Status {
 	}
 	s.Nodes = maps.Clone(s.Nodes)
 	for host, opinion := range s.Nodes {
-		opinion.Lag, opinion.LagTime, opinion.HeldWAL = 0, 0, 0
+		opinion.Lag = 0
+		opinion.LagTime = 0
+		opinion.HeldWAL = 0
 		s.Nodes[host] = opinion
 	}
 	return s
@@ -36,10 +43,12 @@ func (s Status) Standing() Status {
 // Standing returns the record without the fields that change constantly: positions and the sample
 // time.
 func (r ReplicsInfo) Standing() ReplicsInfo {
-	r.Sampled, r.Seen = time.Time{}, nil
+	r.Sampled = time.Time{}
+	r.Seen = nil
 	r.Senders = slices.Clone(r.Senders)
 	for i := range r.Senders {
-		r.Senders[i].Flush, r.Senders[i].Replay = 0, 0
+		r.Senders[i].Flush = 0
+		r.Senders[i].Replay = 0
 	}
 	return r
 }
@@ -69,7 +78,9 @@ func (r *Reader) News(kvs []dcs.KV) News {
 	if s.news != nil {
 		return s.news
 	}
-	members, status, replics := r.keys.Member(""), r.keys.Status(), r.keys.ReplicsInfo()
+	members := r.keys.Member("")
+	status := r.keys.Status()
+	replics := r.keys.ReplicsInfo()
 	news := make(News, len(kvs))
 	for i, kv := range kvs {
 		standing := ""

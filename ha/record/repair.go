@@ -25,7 +25,8 @@ func (c *parser) addRepair(id string, kv dcs.KV) error {
 	if err != nil {
 		return err
 	}
-	repair.ID, repair.Revision = id, kv.Revision
+	repair.ID = id
+	repair.Revision = kv.Revision
 	c.Repairs = append(c.Repairs, repair)
 	slices.SortFunc(c.Repairs, func(a, b Repair) int { return cmp.Compare(a.Revision, b.Revision) })
 	return nil

@@ -144,7 +144,8 @@ func Decide(v View) Plan {
 // clashes reports whether two different promotions used the ID of the local timeline, and the
 // primary descends from the other one. pg_rewind compares only the IDs, so it cannot be used.
 func (v View) clashes() bool {
-	here, there := v.Lineage.Begin(v.Own.Timeline), v.Remote.Begin(v.Own.Timeline)
+	here := v.Lineage.Begin(v.Own.Timeline)
+	there := v.Remote.Begin(v.Own.Timeline)
 	return here != 0 && there != 0 && here != there
 }
 

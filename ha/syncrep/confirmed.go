@@ -39,5 +39,7 @@ type requirements struct {
 func (r *requirements) set(recorded, inForce pg.SyncSetting) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.known, r.recorded, r.inForce = true, recorded, inForce
+	r.known = true
+	r.recorded = recorded
+	r.inForce = inForce
 }

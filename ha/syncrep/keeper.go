@@ -80,7 +80,8 @@ func NewKeeper(cfg KeeperConfig) (*Keeper, error) {
 	for _, name := range append([]string{cfg.Self}, cfg.Standbys...) {
 		m, err := quorum.ParseMember(name)
 		if cfg.PlainNames {
-			m, err = plain(name), nil
+			m = plain(name)
+			err = nil
 		}
 		if err != nil {
 			return nil, fmt.Errorf("quorum keeper: %w; or set PlainNames: %w", err, dcs.ErrInvalid)

@@ -30,7 +30,8 @@ func (s plainNames) SetSync(ctx context.Context, setting pg.SyncSetting) error {
 
 func (s plainNames) SyncView(ctx context.Context) (pg.SyncView, error) {
 	view, err := s.Server.SyncView(ctx)
-	view.Setting.Names, view.Senders = slices.Clone(view.Setting.Names), slices.Clone(view.Senders)
+	view.Setting.Names = slices.Clone(view.Setting.Names)
+	view.Senders = slices.Clone(view.Senders)
 	for i, name := range view.Setting.Names {
 		view.Setting.Names[i] = s.member(name)
 	}

@@ -187,7 +187,8 @@ func (t *QuorumTracker) Forget() { t.progress = quorum.Progress{} }
 // It must not be called concurrently with Step.
 func (t *QuorumTracker) Want(mode quorum.Mode, strict bool) {
 	changed := mode != t.cfg.Mode || strict != t.cfg.Strict
-	t.cfg.Mode, t.cfg.Strict = mode, strict
+	t.cfg.Mode = mode
+	t.cfg.Strict = strict
 	if changed {
 		t.warnIfRelaxed()
 	}
@@ -255,7 +256,8 @@ func (t *QuorumTracker) Step(ctx context.Context, lock LeaderLock, seen QuorumSe
 		return report, fmt.Errorf("the recorded primary is %s, but this is %s: %w", seen.Record.Primary, t.cfg.Self, ErrNotRecordedPrimary)
 	}
 	if guard := lock.Guard(); guard != t.guard {
-		t.guard, t.unsettled = guard, true
+		t.guard = guard
+		t.unsettled = true
 		t.Forget()
 	}
 	// An earlier write with an unknown outcome may still be applied, even if the record looks
@@ -439,7 +441,9 @@ func (t *QuorumTracker) write(ctx context.Context, lock LeaderLock, next quorum.
 		t.unsettled = t.unsettled || !dcs.SurelyNotDone(err)
 		return fmt.Errorf("write quorum version %d: %w", rec.Version, err)
 	}
-	t.seen.Record, t.seen.Revision, t.unsettled = rec, rev, false
+	t.seen.Record = rec
+	t.seen.Revision = rev
+	t.unsettled = false
 	return nil
 }
 
@@ -479,7 +483,8 @@ func (t *QuorumTracker) checkpoint(ctx context.Context, lock LeaderLock) (return
 		defer close(job.done)
 		defer cancel()
 		for range quorum.Checkpoints {
-			if job.err = t.cfg.Postgres.Checkpoint(ctx); job.err != nil {
+			job.err = t.cfg.Postgres.Checkpoint(ctx)
+			if job.err != nil {
 				return
 			}
 		}

@@ -65,7 +65,11 @@ const (
 // RenewEvery is short.
 func (t Timing) Defaults() Timing {
 	l := t.lease().Defaults()
-	t.TTL, t.RenewEvery, t.Margin, t.Request, t.MaxDrift = l.TTL, l.RenewEvery, l.Margin, l.Request, l.MaxDrift
+	t.TTL = l.TTL
+	t.RenewEvery = l.RenewEvery
+	t.Margin = l.Margin
+	t.Request = l.Request
+	t.MaxDrift = l.MaxDrift
 	t.Observe = cmp.Or(t.Observe, DefaultObserve)
 	t.RemovalDelay = cmp.Or(t.RemovalDelay, DefaultRemovalDelay)
 	t.ElectionTimeout = cmp.Or(t.ElectionTimeout, DefaultElectionTimeout)

@@ -16,7 +16,9 @@ func Candidates(now record.Cluster, primary pg.Status) []switchover.Candidate {
 		c := switchover.Candidate{Member: m, Unknown: true}
 		if info, ok := now.Member(m.Node); ok && info.Incarnation == m.Incarnation {
 			c.Unknown, c.NoSessions, c.Unfit = false, info.NoSessions, Unfit(now, m.Node) != ""
-			c.Priority, c.NoFailover, c.BelowFloor = info.Priority, info.NoFailover, info.Floor != nil
+			c.Priority = info.Priority
+			c.NoFailover = info.NoFailover
+			c.BelowFloor = info.Floor != nil
 			c.Cold = info.Cold()
 			c.MissingSlots = strings.Join(primary.Logical.Lacking(info.SyncedSlots), ", ")
 		}

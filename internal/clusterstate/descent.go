@@ -26,7 +26,8 @@ func Copy(now record.Cluster) record.Remembered {
 //
 // Records that are too incomplete to tell are assumed to descend.
 func Descends(later, earlier record.Remembered) bool {
-	committed, history := earlier.Committed, later.History
+	committed := earlier.Committed
+	history := later.History
 	switch {
 	case !Related(later, earlier):
 		return false
@@ -71,7 +72,8 @@ func chosenDataHas(history record.History, choice record.Term, p pg.Position) bo
 // their origins. Releases that predate the origin drop it when they rewrite a record, so any other
 // random or timestamped value that both share is accepted as well.
 func Related(a, b record.Remembered) bool {
-	ours, theirs := record.Origin(a.History, a.Quorum), record.Origin(b.History, b.Quorum)
+	ours := record.Origin(a.History, a.Quorum)
+	theirs := record.Origin(b.History, b.Quorum)
 	return ours == "" || theirs == "" || ours == theirs ||
 		a.TermNonce != "" && a.TermNonce == b.TermNonce || a.Quorum.Nonce != "" && a.Quorum.Nonce == b.Quorum.Nonce ||
 		slices.ContainsFunc(a.History, func(t record.Term) bool { return hasTerm(b.History, t) }) ||

@@ -46,7 +46,8 @@ func Election(now record.Cluster) election.View {
 		view.Founding = now.History.Value[promoted-1].Cause == record.CausePromoted
 	}
 	if view.Founding {
-		view.Required, view.Peak = requiredVoters(now), now.Status.Value.Peak.Position
+		view.Required = requiredVoters(now)
+		view.Peak = now.Status.Value.Peak.Position
 	}
 	if ManualFailover(now) {
 		RequireOperator(&view, state)
@@ -131,7 +132,8 @@ func VoterLineage(now record.Cluster, timeline pg.Timeline) pg.Lineage {
 // WithWinner returns the election record updated with the plan's winner and a report of how the
 // winner was chosen.
 func WithWinner(now record.Cluster, plan election.Plan) record.FailoverState {
-	state, recorded := now.Failover.Value, now.Quorum.Value.Config
+	state := now.Failover.Value
+	recorded := now.Quorum.Value.Config
 	report := &record.Report{
 		Opened: state.Opened, Manager: state.Manager, Cause: state.Cause, Why: state.Reason,
 		Choice: string(plan.Code), Because: plan.Why, Needed: recorded.R(),
@@ -141,7 +143,10 @@ func WithWinner(now record.Cluster, plan election.Plan) record.FailoverState {
 			Member: b.Member, Position: b.Position, Priority: b.Priority, Verdict: string(b.Verdict),
 		})
 	}
-	state.Phase, state.Winner, state.Reason, state.Report = record.PhaseWon, plan.Winner, plan.Why, report
+	state.Phase = record.PhaseWon
+	state.Winner = plan.Winner
+	state.Reason = plan.Why
+	state.Report = report
 	return state
 }
 
@@ -155,10 +160,12 @@ func Deposed(now record.Cluster) bool {
 // CanElectWithoutPrimary reports whether the recorded members with running servers have enough votes
 // for an election, and one of them may win it.
 func CanElectWithoutPrimary(now record.Cluster) bool {
-	voters, eligible := 0, false
+	voters := 0
+	eligible := false
 	for _, m := range now.Quorum.Value.Members {
 		if node, there := now.Member(m.Node); there && node.Incarnation == m.Incarnation && node.Floor == nil && slices.Contains(now.Alive, m.Node) {
-			voters, eligible = voters+1, eligible || !node.NoFailover
+			voters = voters + 1
+			eligible = eligible || !node.NoFailover
 		}
 	}
 	return eligible && voters >= now.Quorum.Value.R()

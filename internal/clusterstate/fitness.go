@@ -103,7 +103,8 @@ func (r Reading) compareParameters(h *Health, leader string, available map[strin
 		if replica.Fitness == nil || replica.Witness || replica.NoFailover {
 			continue
 		}
-		ours, theirs := info.Fitness.Parameters, replica.Fitness.Parameters
+		ours := info.Fitness.Parameters
+		theirs := replica.Fitness.Parameters
 		if names := slices.Concat(changedParameters(ours, theirs), changedParameters(theirs, ours)); len(names) > 0 {
 			slices.Sort(names)
 			warnf(h, warn.ConfigDiffers, "the PostgreSQL configuration files of %s and %s differ in %s; the cluster will behave differently after a failover",

@@ -89,7 +89,8 @@ func (r Reading) Health() Health {
 // availableReplicas returns the replicas that are streaming and whose agents are running, and
 // those among them that a failover can rely on.
 func (r Reading) availableReplicas(h *Health, leader string) (streaming, available map[string]record.Member) {
-	streaming, available = map[string]record.Member{}, map[string]record.Member{}
+	streaming = map[string]record.Member{}
+	available = map[string]record.Member{}
 	report, _ := LeaderReport(r.Cluster)
 	for _, name := range Nodes(r.Cluster) {
 		info, present := r.Member(name)

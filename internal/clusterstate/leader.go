@@ -36,7 +36,8 @@ const (
 // LeaderReport returns the cluster status that the current leader last published. It returns false
 // if the leader has not published one in its term; a former leader's status does not count.
 func LeaderReport(now record.Cluster) (record.Status, bool) {
-	status, leader := now.Status.Value, now.Leader
+	status := now.Status.Value
+	leader := now.Leader
 	if now.Follows() {
 		leader = now.StandbyLeader
 	}

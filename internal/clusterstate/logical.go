@@ -32,7 +32,9 @@ func LogicalSlots(now record.Cluster) []LogicalSlot {
 		if current {
 			s.Risk, s.Why, s.Remedy = slotRisk(now, report.Logical, slot)
 		} else { // a new primary may lack the slot
-			s.Active, s.Risk, s.Why = false, riskUnknown, "no current primary has reported it"
+			s.Active = false
+			s.Risk = riskUnknown
+			s.Why = "no current primary has reported it"
 		}
 		s.Survives = s.Risk == ""
 		slots = append(slots, s)

@@ -66,7 +66,8 @@ func Outdated(now record.Cluster, voters quorum.Config) string {
 		return info.Timeline
 	}
 	byTimeline := func(a, b quorum.Member) int { return cmp.Compare(timeline(a), timeline(b)) }
-	highest, lowest := slices.MaxFunc(voters.D(), byTimeline), slices.MinFunc(voters.D(), byTimeline)
+	highest := slices.MaxFunc(voters.D(), byTimeline)
+	lowest := slices.MinFunc(voters.D(), byTimeline)
 	standby := now.Quorum.Value.Standby
 	if standby == nil || standby.Shipped || timeline(highest) != standby.End.Timeline || timeline(lowest) == timeline(highest) {
 		return ""

@@ -46,7 +46,8 @@ func (r Reading) Election() election.View {
 	// The records do not show when the last vote arrived. Once a timed wait may be over, report the
 	// obstacle that remains after it, if there is one.
 	later := view
-	if later.Quiet = view.Overdue; r.Quorum.Value.Version > 0 && election.Choose(later).Action == election.Wait {
+	later.Quiet = view.Overdue
+	if r.Quorum.Value.Version > 0 && election.Choose(later).Action == election.Wait {
 		return later
 	}
 	return view

@@ -33,10 +33,12 @@ func DescribeVoid(v record.VoidReplacement) string {
 
 // VoidRemedy explains how to order a void data replacement again, and how to clean up.
 func VoidRemedy(v record.VoidReplacement) string {
-	again, command := "run pghad restore on the primary's host", "restore"
+	again := "run pghad restore on the primary's host"
+	command := "restore"
 	switch v.Cause {
 	case record.GenerationUpgraded:
-		again, command = "run pghad upgrade", "upgrade"
+		again = "run pghad upgrade"
+		command = "upgrade"
 	case record.GenerationUndone:
 		again = "stop pghad on every node, the primary last, and repeat the --undo on " + v.Node
 	case record.GenerationRestored:

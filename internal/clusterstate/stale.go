@@ -24,7 +24,9 @@ func NodesAheadOfStore(now record.Cluster) []string {
 // isAhead reports whether a node's cached records have higher numbers than the store. A node still
 // publishes them for a short time after a rebuild.
 func isAhead(r record.Remembered, now record.Cluster) bool {
-	state, recorded, system := now.Failover.Value, now.Quorum.Value, now.Initialize.Value
+	state := now.Failover.Value
+	recorded := now.Quorum.Value
+	system := now.Initialize.Value
 	return (system == "" || r.SystemID == system) && (r.Term > state.ID || r.Term == state.ID && r.TermNonce != state.Nonce ||
 		r.Quorum.Version > recorded.Version || r.Quorum.Version == recorded.Version && r.Quorum.Nonce != recorded.Nonce ||
 		r.History.Forked(now.History.Value) != 0)

@@ -13,7 +13,8 @@ const StandbyCluster = view.Standby
 // StandbyClusterVerdict returns the verdict for a standby cluster, which is read-only by design.
 func StandbyClusterVerdict(now record.Cluster) Verdict {
 	v := Verdict{Code: StandbyCluster, Details: []string{}}
-	leader, source := now.StandbyLeader.Holder, now.Status.Value.Source
+	leader := now.StandbyLeader.Holder
+	source := now.Status.Value.Source
 	const standby = "Standby cluster (read-only). "
 	switch {
 	case leader == "":

@@ -20,7 +20,8 @@ type NodePosition struct {
 func Unrecorded(now record.Cluster) []NodePosition {
 	var found []NodePosition
 	for _, h := range now.Members {
-		info, m := h.Value, quorum.Member{Node: h.Name, Incarnation: h.Value.Incarnation}
+		info := h.Value
+		m := quorum.Member{Node: h.Name, Incarnation: h.Value.Incarnation}
 		complete := info.Incarnation != "" && info.Floor == nil && info.Timeline != 0 && info.Role != "uninitialized" && !info.Witness
 		if complete && !now.Quorum.Value.InD(m) {
 			found = append(found, NodePosition{Member: m, Position: pg.Position{Timeline: info.Timeline, LSN: pg.LSN(info.XlogLSN)}})
@@ -45,7 +46,8 @@ func NonVoters(now record.Cluster) []NodePosition {
 	var found []NodePosition
 	votes := now.ValidVotes()
 	for _, h := range now.Members {
-		info, m := h.Value, quorum.Member{Node: h.Name, Incarnation: h.Value.Incarnation}
+		info := h.Value
+		m := quorum.Member{Node: h.Name, Incarnation: h.Value.Incarnation}
 		voted := slices.ContainsFunc(votes, func(v record.Vote) bool { return v.Member == m && v.HasPosition })
 		if info.Incarnation != "" && info.Role != "uninitialized" && !info.Witness && !voted {
 			found = append(found, NodePosition{Member: m, Position: pg.Position{Timeline: info.Timeline, LSN: pg.LSN(info.XlogLSN)}})
@@ -58,7 +60,8 @@ func NonVoters(now record.Cluster) []NodePosition {
 // ChosenByOperator returns the node whose data an operator has chosen to replace all other copies,
 // until that node has become the leader. Otherwise it returns zero.
 func ChosenByOperator(now record.Cluster) quorum.Member {
-	history, recorded := now.History.Value, now.Quorum.Value
+	history := now.History.Value
+	recorded := now.Quorum.Value
 	if len(history) == 0 || len(recorded.Members) > 0 {
 		return quorum.Member{}
 	}

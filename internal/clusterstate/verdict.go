@@ -91,9 +91,13 @@ func (r Reading) withoutStore() Verdict {
 	}
 	if r.ServingPrimary != "" && r.WritesRefused != "" {
 		refusing := refusingVerdict(r.ServingPrimary, r.WritesRefused)
-		v.Code, v.Since, v.Text, v.Details = refusing.Code, "", refusing.Text, append(refusing.Details, v.Details...)
+		v.Code = refusing.Code
+		v.Since = ""
+		v.Text = refusing.Text
+		v.Details = append(refusing.Details, v.Details...)
 	} else if r.ServingPrimary != "" {
-		v.Code, v.Text = Accepting, fmt.Sprintf("Accepting writes. Primary: %s, which is running without the store.", r.ServingPrimary)
+		v.Code = Accepting
+		v.Text = fmt.Sprintf("Accepting writes. Primary: %s, which is running without the store.", r.ServingPrimary)
 	}
 	return v
 }
@@ -101,7 +105,8 @@ func (r Reading) withoutStore() Verdict {
 // withLeader returns the verdict for a cluster that has a leader.
 func (r Reading) withLeader(term record.Term) Verdict {
 	primaryText := fmt.Sprintf("primary %s (timeline %s)", term.Primary, term.Timeline)
-	recorded, asked := r.Quorum.Value, r.Switchover.Value
+	recorded := r.Quorum.Value
+	asked := r.Switchover.Value
 	report, reported := LeaderReport(r.Cluster)
 	leader, present := r.Member(term.Primary)
 	lost, since := DisconnectedReplicas(r.Cluster)
@@ -198,7 +203,8 @@ func (r Reading) withLeader(term record.Term) Verdict {
 // Replicas whose agents are running need none: they reconnect automatically, for example shortly
 // after a failover.
 func (r Reading) startReplicaHint() []string {
-	present, recorded := 0, r.Quorum.Value
+	present := 0
+	recorded := r.Quorum.Value
 	for _, m := range recorded.Members {
 		if _, runs := r.Member(m.Node); runs {
 			present++

@@ -34,7 +34,8 @@ func NewVoters(now record.Cluster, members []string) Voters {
 // Surplus reports whether a node must run no member, because the other members in its zone already
 // have all the votes that the zone may have. The defaultZone applies until the node has registered.
 func (v Voters) Surplus(node, defaultZone string) bool {
-	zone, layout := cmp.Or(v.zoneOf[node], defaultZone), v.layout
+	zone := cmp.Or(v.zoneOf[node], defaultZone)
+	layout := v.layout
 	if !slices.ContainsFunc(layout, func(n zones.Node) bool { return n.Name == node }) {
 		layout = append(slices.Clone(layout), zones.Node{Name: node, Zone: zone})
 	}

@@ -78,11 +78,13 @@ func (r Reading) zoneProblem(layout zones.Layout, available map[string]record.Me
 // lossOfZone explains why the cluster would stop without the given nodes, or returns "".
 func (r Reading) lossOfZone(lost []string, available map[string]record.Member) string {
 	recorded := r.Quorum.Value.Config
-	left, candidate := 0, false
+	left := 0
+	candidate := false
 	for _, m := range recorded.D() {
 		info, up := available[m.Node]
 		if leads := m == recorded.Primary; !slices.Contains(lost, m.Node) && (leads || up && info.Incarnation == m.Incarnation) {
-			left, candidate = left+1, candidate || leads || !info.NoFailover
+			left = left + 1
+			candidate = candidate || leads || !info.NoFailover
 		}
 	}
 	switch needed := max(recorded.R(), recorded.W()); {

@@ -58,7 +58,8 @@ func (a *alarm) set(at Instant, armed bool) {
 	if armed == a.armed && (!armed || at == a.at) {
 		return
 	}
-	a.at, a.armed = at, armed
+	a.at = at
+	a.armed = armed
 	if !armed {
 		at = Instant{}
 	} else {

@@ -185,7 +185,8 @@ func (g *Guard) checkTimers(now Instant) {
 	next, armed := g.idleDeadline, g.state() == StateIdle && g.agent == nil
 	consider := func(at Instant) {
 		if !armed {
-			next, armed = at, true
+			next = at
+			armed = true
 		}
 		next = next.earlier(at)
 	}
@@ -401,7 +402,8 @@ func (g *Guard) arm(deadline, now Instant) *Error {
 			g.logMessage("watchdog armed")
 		}
 	}
-	g.writable, g.deadline = true, deadline
+	g.writable = true
+	g.deadline = deadline
 	return nil
 }
 

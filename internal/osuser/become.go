@@ -59,7 +59,8 @@ func AsRoot(work func() error) error {
 
 // Exposed reports whether the process has called Become, and that user controls the path.
 func Exposed(path string) bool {
-	ids, controls := switched.Load(), true
+	ids := switched.Load()
+	controls := true
 	if ids == nil {
 		return false
 	}

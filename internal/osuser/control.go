@@ -24,7 +24,9 @@ func (u User) Controls(path string) bool {
 		}
 		path = dir + "/" + path // filepath.Join would resolve ".." without regard to links
 	}
-	at, rest, mayCreate := "/", strings.Split(path, "/"), false
+	at := "/"
+	rest := strings.Split(path, "/")
+	mayCreate := false
 	for links := 0; len(rest) > 0; {
 		next := filepath.Join(at, rest[0])
 		rest = rest[1:]
@@ -40,16 +42,19 @@ func (u User) Controls(path string) bool {
 		if mode&fs.ModeSymlink == 0 {
 			// In a sticky directory such as /tmp, the user can only claim names that are unused.
 			mayCreate = mode&0o002 != 0 || mode&0o020 != 0 && slices.Contains(u.Groups, int(stat.Gid))
-			if at = next; mayCreate && (!mode.IsDir() || mode&fs.ModeSticky == 0) {
+			at = next
+			if mayCreate && (!mode.IsDir() || mode&fs.ModeSticky == 0) {
 				return true
 			}
 			continue
 		}
 		target, err := os.Readlink(next)
-		if links++; err != nil || links > maxLinks {
+		links++
+		if err != nil || links > maxLinks {
 			return true
 		}
-		if rest = append(strings.Split(target, "/"), rest...); filepath.IsAbs(target) {
+		rest = append(strings.Split(target, "/"), rest...)
+		if filepath.IsAbs(target) {
 			at = "/"
 		}
 	}

@@ -48,7 +48,8 @@ type WAL struct {
 // content, as for a replica that has outlived its slot, the timeline histories decide.
 func (w WAL) contains(p pg.Position, proof Proof) bool {
 	remote := w.Upstream.Lineage
-	here, there := w.Lineage.Begin(p.Timeline), remote.Begin(p.Timeline)
+	here := w.Lineage.Begin(p.Timeline)
+	there := remote.Begin(p.Timeline)
 	switch {
 	case proof == Same, proof == Different: // the content was compared
 		return proof == Same
@@ -166,7 +167,8 @@ func (f Facts) discardTail() (ordered bool, err error) {
 
 // termsSince returns the terms that began after the last one whose WAL the node is known to have.
 func (f Facts) termsSince() record.History {
-	history, from := f.Records.History.Value, 0
+	history := f.Records.History.Value
+	from := 0
 	for i, term := range history {
 		if term.ID <= f.State.Committed.Term || term.Cause == record.CauseReplaced {
 			from = i + 1

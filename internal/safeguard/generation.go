@@ -33,8 +33,11 @@ func (m Marker) Joined(g record.Generation) Marker {
 func Reset(state localstate.LocalState, incarnation string, now record.Cluster) localstate.LocalState {
 	kept := Remembered(state)
 	kept.Committed = record.Committed{}
-	kept.SystemID, kept.Quorum, kept.History = now.Initialize.Value, now.Quorum.Value, now.History.Value
-	kept.Term, kept.TermNonce = now.Failover.Value.ID, now.Failover.Value.Nonce
+	kept.SystemID = now.Initialize.Value
+	kept.Quorum = now.Quorum.Value
+	kept.History = now.History.Value
+	kept.Term = now.Failover.Value.ID
+	kept.TermNonce = now.Failover.Value.Nonce
 	next := localstate.LocalState{
 		SystemID: now.Initialize.Value, Incarnation: incarnation, Origin: state.Origin, Boot: state.Boot,
 		Pledge: state.Pledge, PledgeNonce: state.PledgeNonce, PledgeOwn: state.PledgeOwn, PledgeAfter: state.PledgeAfter,
@@ -65,7 +68,8 @@ func Next(f Facts) Step {
 	if err != nil {
 		return Step{Marker: f.Marker, Wait: err}
 	}
-	now, marker := f.Records, f.Marker
+	now := f.Records
+	marker := f.Marker
 	g := LastReplacement(now)
 	// If the marker's term is later than the store's term, the marker was written before the
 	// cluster was re-created.
@@ -98,7 +102,8 @@ func Next(f Facts) Step {
 
 // firstMarker completes a marker that is missing or was written by an earlier release.
 func (f Facts) firstMarker() Marker {
-	now, marker := f.Records, f.Marker
+	now := f.Records
+	marker := f.Marker
 	g := LastReplacement(now)
 	// A node saves a primary's term as its promised term before it follows or clones that primary.
 	// Standby clusters have no primary terms, so their nodes use the last term that they read from
@@ -114,7 +119,8 @@ func (f Facts) firstMarker() Marker {
 	case missed || f.HasMarker && marker.Number < g.Number:
 		marker.Term = g.Term - 1
 	default:
-		marker.Number, marker.Term = max(marker.Number, g.Number), g.Term
+		marker.Number = max(marker.Number, g.Number)
+		marker.Term = g.Term
 	}
 	return marker
 }
@@ -133,7 +139,8 @@ func (f Facts) behind() bool {
 // remains after the records were rebuilt. In that case the result has no number and is not marked
 // as finished.
 func LastReplacement(now record.Cluster) record.Generation {
-	g, history := now.Generation.Value, now.History.Value
+	g := now.Generation.Value
+	history := now.History.Value
 	for _, t := range slices.Backward(history) {
 		switch {
 		case t.Cause != record.CauseReplaced:

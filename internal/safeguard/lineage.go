@@ -51,7 +51,9 @@ func Judge(state localstate.LocalState, kept record.Remembered, now record.Clust
 // read, and "" otherwise. The kept argument is the history that the node last accepted.
 func olderRecords(state localstate.LocalState, kept record.History, now record.Cluster) string {
 	const cause = "it was restored or is another one"
-	election, recorded, history := now.Failover.Value, now.Quorum.Value, now.History.Value
+	election := now.Failover.Value
+	recorded := now.Quorum.Value
+	history := now.History.Value
 	switch {
 	case election.ID < state.SeenTerm || election.ID == state.SeenTerm && election.Nonce != state.SeenTermNonce:
 		return fmt.Sprintf("`failover_state`: the store shows election %d (%s) and this node has seen %d (%s): %s",

@@ -94,7 +94,8 @@ func (c Code) Each(texts ...string) (warnings []pg.Warning) {
 // Split returns the codes and the texts of warnings, in the same order.
 func Split(warnings []pg.Warning) (codes, texts []string) {
 	for _, w := range warnings {
-		codes, texts = append(codes, w.Code), append(texts, w.Text)
+		codes = append(codes, w.Code)
+		texts = append(texts, w.Text)
 	}
 	return codes, texts
 }

@@ -40,7 +40,9 @@ var (
 func (w *Watcher) follow(ctx context.Context, base string, a *agent) {
 	transport := &http.Transport{DialContext: w.cfg.Dial, TLSHandshakeTimeout: 2 * silenceTimeout, TLSClientConfig: w.tlsConfig()}
 	defer transport.CloseIdleConnections()
-	version, backoff, failing := "", minBackoff, false
+	version := ""
+	backoff := minBackoff
+	failing := false
 	endpoint := base + Path + "?"
 	if w.cfg.Drain != nil {
 		endpoint += "client=" + cryptorand.Text() + "&"
@@ -57,7 +59,9 @@ func (w *Watcher) follow(ctx context.Context, base string, a *agent) {
 			if err == nil && report.Cluster != "" && report.Cluster != w.cluster {
 				err = fmt.Errorf("the agent belongs to cluster %q, not %q", report.Cluster, w.cluster)
 			}
-			if a.report, a.err = report, err; err == nil {
+			a.report = report
+			a.err = err
+			if err == nil {
 				a.server = report.Server
 			}
 		})
@@ -69,7 +73,9 @@ func (w *Watcher) follow(ctx context.Context, base string, a *agent) {
 				w.cfg.Drain(draining) // The next poll is the confirmation.
 				cancel()
 			}
-			version, backoff, failing = report.Version, minBackoff, false
+			version = report.Version
+			backoff = minBackoff
+			failing = false
 			continue
 		}
 		if !failing {
@@ -97,7 +103,8 @@ func nextBackoff(previous time.Duration, err error) time.Duration {
 func (w *Watcher) tlsConfig() *tls.Config {
 	cfg := w.cfg.TLS.Clone()
 	if cfg != nil {
-		cfg.ServerName, cfg.NextProtos = "", nil
+		cfg.ServerName = ""
+		cfg.NextProtos = nil
 	}
 	return cfg
 }

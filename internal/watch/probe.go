@@ -66,7 +66,8 @@ func (w *Watcher) candidates() []string {
 // far. The closed argument is true if the agent of the reported primary responds and reports that its
 // server is not open. The caller must hold mu.
 func (w *Watcher) findPrimary(addresses []string, closed bool) Server {
-	current, earlierChecked := w.View().Primary, true
+	current := w.View().Primary
+	earlierChecked := true
 	for _, address := range addresses {
 		p := w.probes[address]
 		if p != nil && p.result == verified {
@@ -106,10 +107,12 @@ func (w *Watcher) findPrimary(addresses []string, closed bool) Server {
 // serverAt describes the server at address as the primary, with the given state.
 func (w *Watcher) serverAt(address string, state State) Server {
 	server := w.reported
-	if server.State = state; address == server.Address {
+	server.State = state
+	if address == server.Address {
 		return server
 	}
-	server.Node, server.Address = "", address
+	server.Node = ""
+	server.Address = address
 	for _, a := range w.agents {
 		if a.server.Address == address {
 			server.Node = a.server.Node
@@ -139,7 +142,10 @@ func (w *Watcher) startProbe(address string, delay time.Duration, assumed probeR
 		}
 		for interval := minProbeInterval; ctx.Err() == nil; interval *= 2 {
 			session, result := w.check(ctx, address)
-			w.update(func() { p.result, p.checked = result, true })
+			w.update(func() {
+				p.result = result
+				p.checked = true
+			})
 			switch result {
 			case verified:
 				monitor(ctx, session)

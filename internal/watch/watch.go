@@ -263,7 +263,8 @@ func (w *Watcher) primary(reports []Report) Server {
 	)
 	for _, r := range reports {
 		if p := r.Primary; p.Address != "" && (p.Term > best.Term || p.Term == best.Term && p.Node == r.Node) {
-			best, own = p, p.Node == r.Node
+			best = p
+			own = p.Node == r.Node
 		}
 	}
 	// A lower term is outdated information, unless it comes from a primary that holds a write
@@ -283,7 +284,8 @@ func (w *Watcher) primary(reports []Report) Server {
 	if reports[i].Primary.Node != primary.Node {
 		primary.State = Closed // the node itself no longer claims to be the primary
 	}
-	switch w.draining = primary.State == Draining; {
+	w.draining = primary.State == Draining
+	switch {
 	case primary.State != Closed:
 		w.keepProbes(nil)
 		return primary

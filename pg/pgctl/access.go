@@ -86,7 +86,8 @@ func (r *replicationRole) repairRole(ctx context.Context, s *client.Session, pro
 	}
 	var found []string
 	for _, f := range problems {
-		found, statements = append(found, f.what), append(statements, f.statement)
+		found = append(found, f.what)
+		statements = append(statements, f.statement)
 	}
 	if r.cfg.UnmanagedRole {
 		return &pg.FaultError{
@@ -135,7 +136,9 @@ type roleProblem struct {
 
 // roleProblems returns the problems with the replication role.
 func (r *replicationRole) roleProblems(ctx context.Context, s *client.Session) ([]roleProblem, error) {
-	role, name, password := pg.QuoteIdentifier(r.cfg.ReplicationUser), client.QuoteLiteral(r.cfg.ReplicationUser), r.credentials.replicationPassword()
+	role := pg.QuoteIdentifier(r.cfg.ReplicationUser)
+	name := client.QuoteLiteral(r.cfg.ReplicationUser)
+	password := r.credentials.replicationPassword()
 	rows, err := s.Rows(ctx, roleQuery+name)
 	if err != nil {
 		return nil, err
@@ -238,7 +241,8 @@ func (r *replicationRole) changePassword(ctx context.Context, password string) e
 // configured database of a new cluster must still be created, the privileges are granted in
 // template1, so that the new database inherits them.
 func (r *replicationRole) createRole(ctx context.Context, fresh bool) error {
-	statements, database := r.roleStatements(), r.cfg.Database
+	statements := r.roleStatements()
+	database := r.cfg.Database
 	if r.cfg.WitnessUser != "" {
 		statements = append(statements, r.witnessStatements()...)
 	}

@@ -46,7 +46,8 @@ func (q *archiveQueue) observe(timeline pg.Timeline) string {
 	if q.archiving.Load().Command == "" {
 		return ""
 	}
-	now, since := q.clock.Now(), datadir.WaitingSince(q.cfg.DataDir)
+	now := q.clock.Now()
+	since := datadir.WaitingSince(q.cfg.DataDir)
 	waiting := !since.IsZero() && now.Sub(since) >= archiveCheckInterval
 	q.mu.Lock()
 	if !waiting {
@@ -63,7 +64,9 @@ func (q *archiveQueue) observe(timeline pg.Timeline) string {
 			}
 			q.mu.Lock()
 			defer q.mu.Unlock()
-			q.busy, q.checked, q.failure = false, q.clock.Now(), failure
+			q.busy = false
+			q.checked = q.clock.Now()
+			q.failure = failure
 		})
 	}
 	switch {

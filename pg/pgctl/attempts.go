@@ -93,12 +93,14 @@ func (c *attemptLimit) attempt(how string) (finish func(ctx context.Context, err
 	before, _, err := c.attemptsFile().Read()
 	if errors.Is(err, host.ErrDamaged) {
 		c.log.Warn("resetting the count of failed rewinds and clones", "error", err.Error())
-		before, err = attempts{}, nil
+		before = attempts{}
+		err = nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	now, policy := c.clock.Now(), c.cfg.Rejoin
+	now := c.clock.Now()
+	policy := c.cfg.Rejoin
 	recent := before.of(how)
 	// Discard timestamps in the future, which were recorded while the clock was ahead and would
 	// otherwise count for too long.
@@ -154,7 +156,8 @@ func (c *attemptLimit) tooMany(how string, before attempts) error {
 	why = before.withLastError(why)
 	remedy := "fix the cause; the next attempt is made once the oldest failure falls outside that period"
 	logged := before.Logged
-	if before.Logged = true; !logged {
+	before.Logged = true
+	if !logged {
 		if err := c.attemptsFile().Write(before); err != nil {
 			return err
 		}

@@ -20,7 +20,8 @@ func (s *backgroundTask) Start(parent context.Context, task func(context.Context
 	defer s.mu.Unlock()
 	ctx, cancel := context.WithCancel(parent)
 	done := make(chan struct{})
-	s.cancel, s.done = cancel, done
+	s.cancel = cancel
+	s.done = done
 	go func() {
 		defer close(done)
 		task(ctx)
@@ -30,8 +31,10 @@ func (s *backgroundTask) Start(parent context.Context, task func(context.Context
 // End cancels the task and waits for it to return.
 func (s *backgroundTask) End() {
 	s.mu.Lock()
-	cancel, done := s.cancel, s.done
-	s.cancel, s.done = nil, nil
+	cancel := s.cancel
+	done := s.done
+	s.cancel = nil
+	s.done = nil
 	s.mu.Unlock()
 	if cancel != nil {
 		cancel()

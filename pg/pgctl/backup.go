@@ -106,7 +106,8 @@ func (b Backup) target() (wal.Target, error) {
 			err = errors.New("want two hexadecimal numbers such as 16/B374D848")
 		}
 	case "name":
-		if target.Name = b.Value; len(b.Value) > longestName {
+		target.Name = b.Value
+		if len(b.Value) > longestName {
 			err = fmt.Errorf("want at most %d bytes", longestName)
 		}
 	case "xid":
@@ -123,12 +124,15 @@ func (b Backup) target() (wal.Target, error) {
 
 func parseTime(text string) (time.Time, error) {
 	text = strings.Join(strings.Fields(text), " ")
-	zones, location := []string{"Z07", "Z0700", "Z07:00", " Z07", " Z0700", " Z07:00"}, time.UTC
+	zones := []string{"Z07", "Z0700", "Z07:00", " Z07", " Z0700", " Z07:00"}
+	location := time.UTC
 	if i := strings.LastIndex(text, " "); i > 0 {
 		// Other abbreviations are ambiguous: PostgreSQL's CET has no daylight saving time, and Go's has.
 		if name := text[i+1:]; name == "UTC" || name == "GMT" || strings.Contains(name, "/") {
 			if named, err := time.LoadLocation(name); err == nil {
-				text, zones, location = text[:i], []string{""}, named
+				text = text[:i]
+				zones = []string{""}
+				location = named
 			}
 		}
 	}

@@ -97,7 +97,8 @@ func candidateBinDirs() ([]string, error) {
 // newestBinDir returns the directory with the newest binaries of a major version, or of any
 // supported version if major is 0. It returns "" if there is none.
 func newestBinDir(dirs []string, major int) string {
-	best, bestVersion := "", 0
+	best := ""
+	bestVersion := 0
 	for _, dir := range dirs {
 		version, err := Version(dir)
 		found := version / 10000
@@ -105,7 +106,8 @@ func newestBinDir(dirs []string, major int) string {
 			version = 1 // last resort, so that Config.complete can report the unsupported version
 		}
 		if err == nil && version > bestVersion && (major == 0 || found == major) && checkBinaries(dir) == nil {
-			best, bestVersion = dir, version
+			best = dir
+			bestVersion = version
 		}
 	}
 	return best

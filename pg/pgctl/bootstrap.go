@@ -50,7 +50,10 @@ func (f *bootstrapper) initdb(ctx context.Context) error {
 	}
 	// Write the managed settings before the first start, so that the control file records the
 	// parameter values that standbys are checked against.
-	if _, err := f.config.prepare(func(s *conf.State) { s.Upstream, s.GateOpen = pg.Upstream{}, false }); err != nil {
+	if _, err := f.config.prepare(func(s *conf.State) {
+		s.Upstream = pg.Upstream{}
+		s.GateOpen = false
+	}); err != nil {
 		return err
 	}
 	if err := f.role.createRole(ctx, true); err != nil {
@@ -139,7 +142,10 @@ func (f *bootstrapper) adoptData(ctx context.Context, existing Existing) error {
 	if err := f.keepFormer(existing); err != nil {
 		return err
 	}
-	if _, err := f.config.prepare(func(s *conf.State) { s.Upstream, s.GateOpen = pg.Upstream{}, false }); err != nil {
+	if _, err := f.config.prepare(func(s *conf.State) {
+		s.Upstream = pg.Upstream{}
+		s.GateOpen = false
+	}); err != nil {
 		return err
 	}
 	if !f.roles {

@@ -163,7 +163,8 @@ func (g *walGap) listMissing(ctx context.Context, from pg.LSN) error {
 		return err
 	}
 	before := g.upstream
-	if g.upstream = w; before != nil {
+	g.upstream = w
+	if before != nil {
 		before.session.Close()
 		if w.remote.SystemID != before.remote.SystemID || w.remote.Lineage.Timeline != before.remote.Lineage.Timeline {
 			return fmt.Errorf("the server at %s was promoted or replaced while WAL was being fetched", g.up.Address())

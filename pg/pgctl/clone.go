@@ -259,7 +259,8 @@ func (c *copier) checkSpace(ctx context.Context, plan copyPlan) error {
 
 // copyBase takes a base backup into the plan's directories.
 func (c *copier) copyBase(ctx context.Context, plan copyPlan) error {
-	dir, source := plan.dir(), plan.source
+	dir := plan.dir()
+	source := plan.source
 	if err := c.cfg.account.MakeDir(dir, 0o700); err != nil {
 		return err
 	}
@@ -411,7 +412,10 @@ func (c *copier) configureCopy() error {
 	if err := c.data.removePlaceholdersIfAny(); err != nil {
 		return err
 	}
-	_, err := c.config.prepare(func(s *conf.State) { s.Upstream, s.GateOpen = pg.Upstream{}, false })
+	_, err := c.config.prepare(func(s *conf.State) {
+		s.Upstream = pg.Upstream{}
+		s.GateOpen = false
+	})
 	return err
 }
 

@@ -113,7 +113,8 @@ func (w *remoteWAL) compareSpan(ctx context.Context, span datadir.Span) (err err
 // sumFiles returns the hash of a span in each WAL file that contains it. The segment of a switch
 // point exists on several timelines, and one of those files may be incomplete.
 func (w *remoteWAL) sumFiles(ctx context.Context, span datadir.Span) (map[string]bool, error) {
-	lineage, offset := w.remote.Lineage, uint64(span.Start)%w.geometry.Segment
+	lineage := w.remote.Lineage
+	offset := uint64(span.Start) % w.geometry.Segment
 	segment := span.Start - pg.LSN(offset)
 	var paths []string
 	for timeline := lineage.Owner(span.End); timeline <= lineage.Owner(segment+pg.LSN(w.geometry.Segment)); timeline++ {

@@ -237,8 +237,11 @@ func (c *configuration) use(s Settings) error {
 		}
 	}
 	c.archiving.Store(s.Archive)
-	c.files.Parameters, c.files.HBA, c.files.SyncSlots = maps.Clone(s.Parameters), slices.Clone(s.HBA), s.SyncSlots
-	c.files.ArchiveCommand, c.files.ArchiveTimeout = c.archiver.archiveCommand(), s.Archive.Timeout
+	c.files.Parameters = maps.Clone(s.Parameters)
+	c.files.HBA = slices.Clone(s.HBA)
+	c.files.SyncSlots = s.SyncSlots
+	c.files.ArchiveCommand = c.archiver.archiveCommand()
+	c.files.ArchiveTimeout = s.Archive.Timeout
 	return nil
 }
 

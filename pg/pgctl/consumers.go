@@ -61,7 +61,8 @@ func (k *consumerKeeper) keep(ctx context.Context, want pg.Consumers) error {
 		if err != nil {
 			return err
 		}
-		standby, supported = row[0] == "t", row[1] == "t"
+		standby = row[0] == "t"
+		supported = row[1] == "t"
 		confirm = !standby && supported && row[2] == "t" && want.Confirmed != nil
 		if standby {
 			err = k.slots.DropUnsynced(ctx, s) // before the worker starts, which would exit and wait 10 s
@@ -148,8 +149,10 @@ func (k *consumerKeeper) checkSynchronization(ctx context.Context) error {
 // task's current problem.
 func (k *consumerKeeper) startConfirming(confirmed func(pg.SyncView) pg.LSN) error {
 	k.mu.Lock()
-	running, trouble := k.confirming, k.trouble
-	k.confirmed, k.confirming = confirmed, true
+	running := k.confirming
+	trouble := k.trouble
+	k.confirmed = confirmed
+	k.confirming = true
 	k.mu.Unlock()
 	if running {
 		return trouble
@@ -164,7 +167,8 @@ func (k *consumerKeeper) startConfirming(confirmed func(pg.SyncView) pg.LSN) err
 		}
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		k.confirming, k.trouble = false, nil
+		k.confirming = false
+		k.trouble = nil
 	})
 	return nil
 }

@@ -205,7 +205,8 @@ func Check(config Config) error {
 	if err := errors.Join(errData, errLinked); err != nil {
 		return fmt.Errorf("data directory layout does not support re-cloning: %w", err)
 	}
-	if c.cfg.Parameters = overlay(c.cfg.Defaults, c.cfg.Parameters); len(c.cfg.Parameters) == 0 {
+	c.cfg.Parameters = overlay(c.cfg.Defaults, c.cfg.Parameters)
+	if len(c.cfg.Parameters) == 0 {
 		return nil
 	}
 	return withTempDir("test parameters", func(dir string) error {
@@ -250,7 +251,8 @@ func CheckUpstream(ctx context.Context, config Config, up pg.Upstream) error {
 		return err
 	}
 	defer c.end()
-	c.credentials.passwords.wanted, c.credentials.passwords.used = c.cfg.ReplicationPassword, c.cfg.ReplicationPassword
+	c.credentials.passwords.wanted = c.cfg.ReplicationPassword
+	c.credentials.passwords.used = c.cfg.ReplicationPassword
 	if err := c.peers.tryRoles(ctx, up, true); err != nil {
 		return err
 	}

@@ -51,6 +51,7 @@ func (p *copyTracker) advance(done, total uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.now != nil {
-		p.now.Done, p.now.Total = done, total
+		p.now.Done = done
+		p.now.Total = total
 	}
 }

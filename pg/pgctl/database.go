@@ -49,7 +49,8 @@ func (s *sessions) dialAnyDatabase(ctx context.Context, l login) (*client.Sessio
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.substitute = database; err != nil {
+	s.substitute = database
+	if err != nil {
 		s.substitute = ""
 		return nil, errors.Join(refusal, err)
 	}

@@ -116,7 +116,8 @@ func (w *walSaver) fill(ctx context.Context, dir string, source pg.Upstream, tai
 	var size uint64
 	var timelines []pg.Timeline
 	for _, file := range tail.Files {
-		size, timelines = size+file.Used, append(timelines, file.Timeline)
+		size = size + file.Used
+		timelines = append(timelines, file.Timeline)
 	}
 	free, err := host.FreeSpace(filepath.Dir(dir))
 	if err != nil {

@@ -137,7 +137,8 @@ func (f *fencer) stoppedPosition(ctx context.Context) (pg.Position, error) {
 	// rewind or clone, which replaces WAL, also changes the control file.
 	scan := &f.interrupted
 	if scan.scanner == nil || scan.control != control {
-		scan.scanner, scan.control = new(datadir.Scanner), control
+		scan.scanner = new(datadir.Scanner)
+		scan.control = control
 	}
 	position, err := durablePosition(ctx, scan.scanner, f.cfg.DataDir)
 	if err == nil || ctx.Err() == nil {
@@ -321,7 +322,8 @@ func (l fenceSample) isolated() bool {
 // position is not used, because it can include a partial record that a restart discards. A node
 // that had reported that position would then appear to have been rolled back.
 func (l fenceSample) position(dataDir string) (pg.Position, error) {
-	directory, end := filepath.Join(dataDir, "pg_wal"), l.replayed
+	directory := filepath.Join(dataDir, "pg_wal")
+	end := l.replayed
 	if l.delayed() {
 		var err error
 		if end, err = datadir.End(directory, l.geometry, l.replayed); err != nil {
@@ -479,9 +481,11 @@ func (f *fenceRun) escalate(ctx context.Context, why string) error {
 	if still > f.c.cfg.FencePatience && now.Sub(f.sampled) > f.c.cfg.FencePatience {
 		work := f.startupWork()
 		if work != f.work {
-			f.moved, still = now, 0
+			f.moved = now
+			still = 0
 		}
-		f.work, f.sampled = work, now
+		f.work = work
+		f.sampled = now
 	}
 	if !f.ended && still > 5*f.c.cfg.FencePatience && f.lastErr == nil {
 		f.ended = true

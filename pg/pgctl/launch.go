@@ -283,7 +283,8 @@ func (l *launcher) awaitReady(ctx context.Context, server *postmaster, warrant p
 			return errors.Join(err, l.server.stop(context.WithoutCancel(ctx), pg.StopImmediate))
 		}
 		if file := l.server.pidFile(); file.PID == server.pid && file.Status == "ready" {
-			if last = l.checkReady(ctx, warrant != nil); last == nil {
+			last = l.checkReady(ctx, warrant != nil)
+			if last == nil {
 				return nil
 			}
 			switch now := l.clock.Now(); {

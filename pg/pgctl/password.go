@@ -94,7 +94,8 @@ func (c *credentials) setPassword(password string) error {
 		p.wanted = p.used
 	}
 	if p.wanted != password {
-		p.before, p.wanted = p.wanted, password
+		p.before = p.wanted
+		p.wanted = password
 	}
 	if password == "" { // a witness that no longer needs one
 		p.before = ""

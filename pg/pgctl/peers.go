@@ -135,7 +135,8 @@ func (p *peers) openReplication(ctx context.Context, up pg.Upstream) (_ *client.
 // reuseReplication is like openReplication, but reuses the connection of the last Identify if it is
 // to the same address and still works. It reports whether the connection is new.
 func (p *peers) reuseReplication(ctx context.Context, up pg.Upstream) (s *client.Session, remote pg.Remote, fresh bool, err error) {
-	if s = p.remote.Take(up.Address()); s != nil {
+	s = p.remote.Take(up.Address())
+	if s != nil {
 		short, cancel := p.withStatementTimeout(ctx, "query on a cached connection")
 		err = identifySystem(short, s, &remote)
 		cancel()
@@ -372,7 +373,8 @@ func (p *peers) checkStream(ctx context.Context, up pg.Upstream, own pg.Position
 	if err != nil {
 		return err
 	}
-	s, remote := w.session, w.remote
+	s := w.session
+	remote := w.remote
 	defer s.Close()
 	ctx, cancel := p.withStatementTimeout(ctx, "check for required WAL")
 	defer cancel()

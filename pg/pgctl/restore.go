@@ -335,7 +335,8 @@ func (f *bootstrapper) runRecovery(ctx context.Context, backup Backup, timeline 
 	}
 	last := history[len(history)-1]
 	end.position = pg.Position{Timeline: pg.Lineage{Timeline: control.Timeline, History: history}.Owner(last.At), LSN: last.At}
-	end.reason, end.newTimeline = strings.Replace(last.Reason, "no recovery target specified", "end of the archive", 1), control.Timeline
+	end.reason = strings.Replace(last.Reason, "no recovery target specified", "end of the archive", 1)
+	end.newTimeline = control.Timeline
 	return end, nil
 }
 
@@ -349,7 +350,8 @@ func (f *bootstrapper) awaitRecovered(ctx context.Context, server *postmaster, b
 		}
 		select {
 		case <-server.gone:
-			message, log := f.server.lastMessage(server), f.server.messages(server)
+			message := f.server.lastMessage(server)
+			log := f.server.messages(server)
 			if at := lastMatch(lastCommit, log); at != "" {
 				message += "; the last commit that recovery found was at " + at
 			}

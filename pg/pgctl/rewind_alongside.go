@@ -72,7 +72,8 @@ func (r *rewinder) rewindOutline(ctx context.Context, source pg.Upstream, remote
 // planOutline checks the free space, and returns the used sizes of the local WAL files that
 // pg_rewind reads or keeps.
 func (r *rewinder) planOutline(plan copyPlan, seen rewindPlan) (map[string]int64, error) {
-	geometry, redo := seen.common.geometry, seen.common.redo
+	geometry := seen.common.geometry
+	redo := seen.common.redo
 	tail, err := datadir.ReadTail(r.dataPath("pg_wal"), func(pg.Lineage) pg.LSN { return redo })
 	if err != nil {
 		return nil, fmt.Errorf("could not read the local WAL after %s: %w", redo, err)
@@ -81,7 +82,8 @@ func (r *rewinder) planOutline(plan copyPlan, seen rewindPlan) (map[string]int64
 	for _, file := range tail.Files {
 		sizes[file.Name] = int64(file.Used) //nolint:gosec // at most the segment size
 	}
-	fetched, both := uint64(0), uint64(0)
+	fetched := uint64(0)
+	both := uint64(0)
 	for _, path := range seen.Fetched {
 		if name, isWAL := strings.CutPrefix(path, "pg_wal/"); isWAL && len(name) == 24 {
 			fetched++

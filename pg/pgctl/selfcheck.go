@@ -63,7 +63,8 @@ func (w *selfWrite) over() bool {
 }
 
 func (s *selfChecks) selfCheck(ctx context.Context) error {
-	err, server := s.awaitCheck(ctx), s.server.running()
+	err := s.awaitCheck(ctx)
+	server := s.server.running()
 	timedOut := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, errStillWriting) ||
 		errors.Is(err, pg.ErrNoSessions) && s.server.sessionFailure(server) == sessionTimeout
 	if timedOut && server != nil && !s.probing.Load() && s.load.Overloaded(server.pid) {
@@ -110,7 +111,8 @@ func (s *selfChecks) checkPostmaster(ctx context.Context) error {
 	s.mu.Lock()
 	known := s.children
 	s.mu.Unlock()
-	children, own := process.Children(server.pid), int(s.backend.Load())
+	children := process.Children(server.pid)
+	own := int(s.backend.Load())
 	isNew := func(pid int) bool { _, found := slices.BinarySearch(known, pid); return !found && pid != own }
 	_, err = os.Stat(s.cfg.socketPath())
 	if err == nil &&
@@ -201,7 +203,8 @@ func (s *selfChecks) writeWithoutXID(p *probe) error {
 func (s *selfChecks) noteRefusal(server *postmaster, message string) {
 	s.mu.Lock()
 	before := s.refusal
-	s.refuser, s.refusal = server, message
+	s.refuser = server
+	s.refusal = message
 	s.mu.Unlock()
 	switch {
 	case message != "" && before == "":

@@ -116,7 +116,8 @@ func (p *server) spawnWith(ctx context.Context, r process.Runner, writable bool,
 		priority.Lower(found.PID())
 	}
 	server := newPostmaster(found)
-	server.log, server.collected = size, collected
+	server.log = size
+	server.collected = collected
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if up := p.settings.wanted.Upstream; !up.IsZero() {
@@ -250,7 +251,9 @@ func (p *server) exitState(stopRequested bool) pg.Process {
 func (p *server) waitChange(ctx context.Context, seen uint64) (uint64, error) {
 	for {
 		p.mu.Lock()
-		generation, changed, closed := p.generation, p.changed, p.closed
+		generation := p.generation
+		changed := p.changed
+		closed := p.closed
 		p.mu.Unlock()
 		if generation != seen {
 			return generation, nil
@@ -513,7 +516,8 @@ func (p *server) awaitGone(ctx context.Context, server *postmaster) error {
 	if server == nil {
 		return nil
 	}
-	ended, late := ctx.Done(), (<-chan time.Time)(nil)
+	ended := ctx.Done()
+	late := (<-chan time.Time)(nil)
 	for {
 		select {
 		case <-server.gone:
@@ -538,7 +542,8 @@ func (p *server) killAll() {
 // exitError explains why a server exited unexpectedly. It reports corruption only if the server's
 // log or an inspection of the data shows it.
 func (p *server) exitError(server *postmaster) error {
-	message, serverLog := p.lastMessage(server), p.messages(server)
+	message := p.lastMessage(server)
+	serverLog := p.messages(server)
 	err := fmt.Errorf("postmaster exited: %s", cmp.Or(message, "no log output"))
 	s, ok := diagnose.Message(message, serverLog)
 	p.needsMessages.Store(!ok || server.diagnostic)

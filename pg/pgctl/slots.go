@@ -82,7 +82,8 @@ func (k *slotKeeper) ensureLogical(slots []pg.Slot) error {
 			err := k.makeLogical(ctx, slots)
 			l.mu.Lock()
 			defer l.mu.Unlock()
-			l.busy, l.err = false, err
+			l.busy = false
+			l.err = err
 		})
 	}
 	return err

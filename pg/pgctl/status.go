@@ -107,7 +107,8 @@ func (o *observer) recovery(status pg.Status) pg.Copying {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.recovering.generation != status.Generation {
-		o.recovering.generation, o.recovering.since = status.Generation, status.SampledAt
+		o.recovering.generation = status.Generation
+		o.recovering.since = status.SampledAt
 	}
 	return pg.Copying{How: "recovery", Since: o.recovering.since, Done: done, Total: total}
 }
@@ -246,7 +247,8 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 		status.Role = pg.RolePrimary
 		status.Flushed, status.Writes = row.Flushed, o.clientWrites.Load()
 		status.WaitingCommit = row.Waiting
-		status.XIDAge, status.MultiXactAge = row.Ages.XID, row.Ages.MultiXact
+		status.XIDAge = row.Ages.XID
+		status.MultiXactAge = row.Ages.MultiXact
 		// The ages cover the time before the first self-check, and multixacts, which it does not use.
 		status.WritesRefused = cmp.Or(o.selfChecks.lastRefusal(o.server.running()), row.Ages.refusal(row.Version))
 		status.Timeline, err = datadir.ParseHexTimeline(row.File[:min(8, len(row.File))])
@@ -264,7 +266,8 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 	pendingRestart := slices.Concat(status.Pending, status.LowLimits, o.config.files.Lowered())
 	status.Pending = slices.Compact(slices.Sorted(slices.Values(pendingRestart)))
 	if row.Received != nil {
-		status.Received, status.ReceivedValid = *row.Received, true
+		status.Received = *row.Received
+		status.ReceivedValid = true
 	}
 	status.Timeline, err = datadir.TimelineOf(o.dataPath("pg_wal"), wal.Geometry{Segment: row.Segment, Page: row.Page}, status.Held().LSN)
 	status.Lineage = datadir.LineageOf(o.dataPath("pg_wal"), status.Timeline)
@@ -299,7 +302,8 @@ func (o *observer) markUnresponsive(status *pg.Status, server *postmaster) {
 	if o.unresponsive.server != server || o.unresponsive.since.IsZero() {
 		o.unresponsive = unresponsive{server, status.SampledAt}
 	}
-	status.Health, status.UnknownSince = pg.HealthUnknown, o.unresponsive.since
+	status.Health = pg.HealthUnknown
+	status.UnknownSince = o.unresponsive.since
 }
 
 // clearUnresponsive records that the server's state is known again.

@@ -37,7 +37,8 @@ func (c *Controller) OldestTransaction(ctx context.Context) (age time.Duration, 
 	var micros int64
 	err = c.sessions.withSuperuser(ctx, func(session *client.Session) error {
 		rows, err := session.Rows(ctx, oldestTransactionQuery)
-		if open = len(rows) > 0; open {
+		open = len(rows) > 0
+		if open {
 			micros, err = strconv.ParseInt(rows[0][0], 10, 64)
 		}
 		return err

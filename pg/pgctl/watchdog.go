@@ -27,7 +27,8 @@ func (b *base) runCopyTool(ctx context.Context, tool process.Tool) error {
 		pid, idle    atomic.Int64
 		transferring atomic.Bool
 	)
-	name, line := filepath.Base(tool.Argv[0]), tool.Line
+	name := filepath.Base(tool.Argv[0])
+	line := tool.Line
 	builtin := filepath.Dir(tool.Argv[0]) == filepath.Clean(b.cfg.BinDir)
 	tool.Started = func(started int) { pid.Store(int64(started)) }
 	tool.Line = func(text string) {

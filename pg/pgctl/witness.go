@@ -91,7 +91,8 @@ func (w *Witness) Close() error {
 	w.operation.Lock()
 	defer w.operation.Unlock()
 	if w.lock != nil {
-		err, w.lock = errors.Join(err, process.Unlock(w.lock)), nil
+		err = errors.Join(err, process.Unlock(w.lock))
+		w.lock = nil
 	}
 	return err
 }
@@ -121,7 +122,8 @@ func (w *Witness) running() *witnessServer {
 func (w *Witness) setServer(server *witnessServer, ended pg.Process) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.server, w.ended = server, ended
+	w.server = server
+	w.ended = ended
 	w.generation++
 	close(w.changed)
 	w.changed = make(chan struct{})
@@ -136,13 +138,15 @@ func (w *Witness) Status(context.Context) (pg.Status, error) {
 		w.operation.Unlock()
 	}
 	w.mu.Lock()
-	server, status := w.server, pg.Status{SampledAt: sampled, Generation: w.generation, Process: w.ended, Health: pg.HealthDead}
+	server := w.server
+	status := pg.Status{SampledAt: sampled, Generation: w.generation, Process: w.ended, Health: pg.HealthDead}
 	sync := w.sync
 	w.mu.Unlock()
 	status.Boot, status.Files = host.Boot(), host.BirthTime(walstore.WALDir(w.cfg.DataDir))
 	if server != nil {
 		server.describe(&status)
-		status.AnsweredAt, status.Sync = w.cfg.Clock.Now(), sync
+		status.AnsweredAt = w.cfg.Clock.Now()
+		status.Sync = sync
 	}
 	return status, nil
 }
@@ -151,7 +155,8 @@ func (w *Witness) Status(context.Context) (pg.Status, error) {
 func (w *Witness) WaitChange(ctx context.Context, seen uint64) (uint64, error) {
 	for {
 		w.mu.Lock()
-		generation, changed := w.generation, w.changed
+		generation := w.generation
+		changed := w.changed
 		w.mu.Unlock()
 		if generation != seen {
 			return generation, nil
@@ -219,7 +224,8 @@ func (w *Witness) Stop(context.Context, pg.StopMode) error {
 
 // stop returns an error if the position could not be saved. The caller holds the operation lock.
 func (w *Witness) stop() error {
-	server, ended := w.running(), pg.ProcessStopped
+	server := w.running()
+	ended := pg.ProcessStopped
 	if server == nil {
 		return nil
 	}

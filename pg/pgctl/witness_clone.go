@@ -94,10 +94,13 @@ func (w *Witness) firstSegment(ctx context.Context, source *remoteWAL) (start pg
 	request := func() (context.Context, context.CancelFunc) {
 		return timectx.With(ctx, w.cfg.Clock, w.cfg.StreamTimeout, "check for available WAL")
 	}
-	lineage, size, end := &source.remote.Lineage, pg.LSN(source.geometry.Segment), source.remote.Flushed
+	lineage := &source.remote.Lineage
+	size := pg.LSN(source.geometry.Segment)
+	end := source.remote.Flushed
 	bounded, cancel := request()
 	lineage.History, err = fetchHistory(bounded, source.session, source.address, lineage.Timeline)
-	if cancel(); err != nil {
+	cancel()
+	if err != nil {
 		return 0, err
 	}
 	loadPage := func(address uint64) ([]byte, error) {

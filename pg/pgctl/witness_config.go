@@ -155,6 +155,7 @@ func CheckWitnessUpstream(ctx context.Context, config WitnessConfig, up pg.Upstr
 	}
 	p := newWitnessPeers(cfg)
 	defer p.remote.Close()
-	p.credentials.passwords.wanted, p.credentials.passwords.used = cfg.ReplicationPassword, cfg.ReplicationPassword
+	p.credentials.passwords.wanted = cfg.ReplicationPassword
+	p.credentials.passwords.used = cfg.ReplicationPassword
 	return p.tryRoles(ctx, up, false)
 }

@@ -42,7 +42,9 @@ func (w *remoteWAL) stream(ctx context.Context, start, end pg.LSN) ([]byte, erro
 	if end > w.remote.Flushed {
 		return nil, nil
 	}
-	lineage, size, from := w.remote.Lineage, pg.LSN(w.geometry.Segment), start-start%maxSendSize
+	lineage := w.remote.Lineage
+	size := pg.LSN(w.geometry.Segment)
+	from := start - start%maxSendSize
 	// The file of the last timeline in a segment also has the WAL of the earlier ones, whose own
 	// files may have been renamed.
 	for timeline := lineage.Owner(start - start%size + size); timeline >= lineage.Owner(end); timeline-- {

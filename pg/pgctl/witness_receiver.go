@@ -95,13 +95,15 @@ func (r *walReceiver) nextTimeline(ctx context.Context) (_ pg.Timeline, err erro
 // contains the WAL of the earlier timelines, whose own files a server that archives renames when it
 // is promoted.
 func (r *walReceiver) segmentTimeline() pg.Timeline {
-	at, size := pg.LSN(r.received.Load()), pg.LSN(r.store.Snapshot().SegmentSize)
+	at := pg.LSN(r.received.Load())
+	size := pg.LSN(r.store.Snapshot().SegmentSize)
 	return r.lineage.Owner(at - at%size + size)
 }
 
 // stream receives the WAL of one timeline. It returns nil when that timeline has ended.
 func (r *walReceiver) stream(timeline pg.Timeline) error {
-	slot, start := "", pg.LSN(r.received.Load())
+	slot := ""
+	start := pg.LSN(r.received.Load())
 	if r.up.Slot != "" {
 		slot = "SLOT " + pg.QuoteIdentifier(r.up.Slot) + " "
 	}
@@ -130,15 +132,18 @@ func (r *walReceiver) copyWAL(timeline pg.Timeline) (err error) {
 	var flushErr error
 	due := make(chan struct{}, 1)
 	flusher.Go(func() {
-		if flushErr = r.flush(due); flushErr != nil {
+		flushErr = r.flush(due)
+		if flushErr != nil {
 			_ = r.session.Conn.Conn().Close() // interrupts receive
 		}
 	})
 	defer func() {
-		if close(due); err != nil {
+		close(due)
+		if err != nil {
 			_ = r.session.Conn.Conn().Close() // interrupts send
 		}
-		if flusher.Wait(); err == nil {
+		flusher.Wait()
+		if err == nil {
 			err = flushErr
 		}
 	}()
@@ -177,7 +182,8 @@ func (r *walReceiver) handle(message *pgproto3.CopyData) (report bool, err error
 		return false, err
 	}
 	end := start + pg.LSN(len(data))
-	if r.received.Store(max(r.received.Load(), uint64(end))); r.until == 0 {
+	r.received.Store(max(r.received.Load(), uint64(end)))
+	if r.until == 0 {
 		return true, nil
 	}
 	if end >= r.until {
@@ -191,14 +197,16 @@ func (r *walReceiver) handle(message *pgproto3.CopyData) (report bool, err error
 // append stores each part of the data under the timeline that wrote it.
 func (r *walReceiver) append(at pg.LSN, data []byte) error {
 	for len(data) > 0 {
-		timeline, part := r.lineage.Owner(at+1), data
+		timeline := r.lineage.Owner(at + 1)
+		part := data
 		if end := r.lineage.End(timeline); end != 0 {
 			part = data[:min(pg.LSN(len(data)), end-at)]
 		}
 		if err := r.store.Append(timeline, at, part); err != nil {
 			return err
 		}
-		at, data = at+pg.LSN(len(part)), data[len(part):]
+		at = at + pg.LSN(len(part))
+		data = data[len(part):]
 	}
 	return nil
 }
@@ -219,7 +227,8 @@ func (r *walReceiver) flush(due <-chan struct{}) error {
 		// upstream's.
 		received := pg.LSN(r.received.Load())
 		flushed, err := r.store.Sync()
-		if flushed = min(flushed, received); r.until != 0 || received == r.start {
+		flushed = min(flushed, received)
+		if r.until != 0 || received == r.start {
 			flushed = 0
 		}
 		if err == nil {

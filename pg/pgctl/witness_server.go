@@ -100,12 +100,14 @@ func (s *witnessServer) stop() error {
 // follow changes the upstream. With the zero value, it returns once no more WAL can be
 // acknowledged.
 func (s *witnessServer) follow(up pg.Upstream) error {
-	if up.NoDelay = false; up == s.upstream() {
+	up.NoDelay = false
+	if up == s.upstream() {
 		return s.store.Err()
 	}
 	s.following.stop()
 	s.mu.Lock()
-	s.up, s.failure = up, nil
+	s.up = up
+	s.failure = nil
 	s.mu.Unlock()
 	if !up.IsZero() {
 		s.following.start(s.receive)
@@ -164,7 +166,8 @@ func (s *witnessServer) connect(ctx context.Context, up pg.Upstream) error {
 func (s *witnessServer) disconnected(ctx context.Context, err error) {
 	s.mu.Lock()
 	before := s.failure
-	s.receiver, s.failure = nil, err
+	s.receiver = nil
+	s.failure = err
 	s.mu.Unlock()
 	if ctx.Err() == nil && (before == nil || before.Error() != err.Error()) {
 		s.w.cfg.Logger.WarnContext(ctx, "the witness is not receiving WAL", "upstream", s.upstream().Address(), "error", err)
@@ -199,14 +202,19 @@ func (s *witnessServer) trim(ctx context.Context) {
 // describe fills in the status of a running witness.
 func (s *witnessServer) describe(status *pg.Status) {
 	now := s.store.Snapshot()
-	status.Process, status.Health, status.Role, status.StartedAt = pg.ProcessRunning, pg.HealthAlive, pg.RoleStandby, s.started
+	status.Process = pg.ProcessRunning
+	status.Health = pg.HealthAlive
+	status.Role = pg.RoleStandby
+	status.StartedAt = s.started
 	status.SystemID, status.Replayed, status.OldestWAL = now.SystemID, now.End, s.store.UsableFrom()
-	status.Received, status.ReceivedValid = s.store.Flushed(), true
+	status.Received = s.store.Flushed()
+	status.ReceivedValid = true
 	status.Timeline = now.Files.Lineage.Owner(status.Held().LSN)
 	status.Lineage = datadir.LineageOf(now.Files.Directory, status.Timeline)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if status.Receiver = s.receiver; !s.up.IsZero() {
+	status.Receiver = s.receiver
+	if !s.up.IsZero() {
 		status.Upstream = fmt.Sprintf("host=%s port=%d application_name=%s", s.up.Host, s.up.Port, s.up.Name)
 	}
 	if errors.Is(s.failure, pg.ErrDiskFull) {

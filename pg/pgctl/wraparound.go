@@ -35,7 +35,8 @@ type idAges struct {
 func (a idAges) refusal(version int) string {
 	xidMargin, multiXactMargin := 3_000_000, 3_000_000
 	if version < 140000 {
-		xidMargin, multiXactMargin = 1_000_000, 100
+		xidMargin = 1_000_000
+		multiXactMargin = 100
 	}
 	switch {
 	case a.XID >= math.MaxInt32-xidMargin:

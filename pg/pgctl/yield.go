@@ -191,7 +191,8 @@ func (y *yieldRun) target() *sender {
 // missing returns the number of other standbys that have not flushed the WAL up to y.mark or whose
 // process handle is not verified yet.
 func (y *yieldRun) missing() int {
-	n, target := 0, y.target()
+	n := 0
+	target := y.target()
 	for _, s := range y.senders {
 		awaited := !s.proven || y.isBehind(s) && !s.resumes
 		if s != target && s.streams && awaited {
@@ -311,7 +312,8 @@ func (w *senderWatch) checkpointerPolls() bool {
 	work := procfs.Work(w.checkpointer)
 	// On a busy host, the checkpointer may not have run at all since the last call.
 	polls := err == nil && w.sleeps != 0 && work == w.work && (sleeps != w.sleeps || !w.since.IsZero())
-	w.sleeps, w.work = sleeps, work
+	w.sleeps = sleeps
+	w.work = work
 	return polls
 }
 
@@ -353,7 +355,8 @@ type sender struct {
 // idleFor returns how long the walsender has read no WAL.
 func (s *sender) idleFor(now time.Time) time.Duration {
 	if read := procfs.Transferred(s.pid); read != s.read || s.readAt.IsZero() {
-		s.read, s.readAt = read, now
+		s.read = read
+		s.readAt = now
 	}
 	return now.Sub(s.readAt)
 }

@@ -58,7 +58,8 @@ func NewSigner(ctx context.Context, region string) (*Signer, error) {
 	if found.Region == "" {
 		return nil, errors.New("no AWS region is configured: set dcs.region or AWS_REGION")
 	}
-	s.Region, s.credentials = found.Region, found.Credentials
+	s.Region = found.Region
+	s.credentials = found.Credentials
 	return s, nil
 }
 
@@ -83,7 +84,8 @@ func (s *Signer) provider(ctx context.Context) aws.CredentialsProvider {
 	defer s.mu.Unlock()
 	if now := sharedFiles(); now != s.files {
 		if found, err := s.load(ctx); err == nil && found.Credentials != nil {
-			s.credentials, s.files = found.Credentials, now
+			s.credentials = found.Credentials
+			s.files = now
 		}
 	}
 	return s.credentials
@@ -95,7 +97,8 @@ const refreshWait = 100 * time.Millisecond
 
 // retrieve returns the current credentials, or else the last ones until they expire.
 func (s *Signer) retrieve(ctx context.Context) (aws.Credentials, error) {
-	provider, last := s.provider(ctx), s.last.Load()
+	provider := s.provider(ctx)
+	last := s.last.Load()
 	valid := last != nil && !last.Expired()
 	if valid {
 		var cancel context.CancelFunc

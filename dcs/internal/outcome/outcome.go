@@ -13,7 +13,8 @@ import (
 // Cause returns the cause of ctx, joined with ctx.Err if necessary so that errors.Is matches both.
 // It returns nil if ctx is not done.
 func Cause(ctx context.Context) error {
-	err, cause := ctx.Err(), context.Cause(ctx)
+	err := ctx.Err()
+	cause := context.Cause(ctx)
 	if err == nil || errors.Is(cause, err) {
 		return cause
 	}
@@ -41,7 +42,8 @@ func NotSent(ctx context.Context, op, object string) error {
 // Keys summarizes a transaction for an error message by the keys that it writes or, if there are
 // none, the keys that it guards.
 func Keys(txn dcs.Txn) string {
-	first, n := "", len(txn.Then)
+	first := ""
+	n := len(txn.Then)
 	if n > 0 {
 		first = txn.Then[0].Key
 	} else if n = len(txn.If); n > 0 {

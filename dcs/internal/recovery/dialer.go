@@ -48,7 +48,8 @@ func (d *Dialer) Dial(ctx context.Context, target string) (net.Conn, error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	var attempts sync.WaitGroup
-	conns, errs := make([]net.Conn, len(addresses)), make([]error, len(addresses))
+	conns := make([]net.Conn, len(addresses))
+	errs := make([]error, len(addresses))
 	for i, address := range addresses {
 		alone, failed := context.WithCancel(ctx)
 		attempts.Go(func() {

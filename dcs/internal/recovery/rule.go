@@ -47,7 +47,8 @@ func (r *Rule) Begin(clk clock.Clock, kind string) (finish func(error) bool) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		s, failing := r.streaks[kind]
-		now, span := clk.Now(), max(s.span, minSpan)
+		now := clk.Now()
+		span := max(s.span, minSpan)
 		if r.streaks == nil {
 			r.streaks = map[string]streak{}
 		}

@@ -124,7 +124,8 @@ func (c *Client) newTransport() *http.Transport {
 // Observe applies the rule of package recovery to a call. The caller defers the returned function with the
 // address of its error, because only the caller knows whether a response is the service's own.
 func (c *Client) Observe(kind string) func(*error) {
-	at, finish := c.at.Load(), c.rule.Begin(clock.New(), kind)
+	at := c.at.Load()
+	finish := c.rule.Begin(clock.New(), kind)
 	return func(err *error) {
 		if !finish(*err) {
 			return

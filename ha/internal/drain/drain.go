@@ -65,8 +65,10 @@ func (d *Drain) Active(now time.Time) bool { return !d.done && now.Before(d.dead
 // Step starts or continues the drain and reports whether the server may be stopped. The caller must
 // publish the notice after the first call.
 func (d *Drain) Step(ctx context.Context, cfg Config) (done bool) {
-	now, timeout := cfg.Clock.Now(), cmp.Or(cfg.Timeout, DefaultTimeout)
-	busy, unconfirmed := false, true
+	now := cfg.Clock.Now()
+	timeout := cmp.Or(cfg.Timeout, DefaultTimeout)
+	busy := false
+	unconfirmed := true
 	if d.began.IsZero() {
 		d.began, d.cutoff = now, now.Add(min(grace, timeout))
 	} else if cfg.Clients != nil {

@@ -26,7 +26,8 @@ func (s *State) refuse(v View, why string) bool {
 	if v.UpstreamNode == v.Leader {
 		return false
 	}
-	s.Source.Refused, s.Source.At = why, v.Now
+	s.Source.Refused = why
+	s.Source.At = v.Now
 	return true
 }
 
@@ -51,7 +52,8 @@ func (s *State) compare(v View) Plan {
 			return plan
 		}
 	}
-	remote, promoted := v.Remote.Lineage, !v.Remote.Standby || v.UpstreamNode != v.Leader
+	remote := v.Remote.Lineage
+	promoted := !v.Remote.Standby || v.UpstreamNode != v.Leader
 	// After a switchover, the switch point of the new timeline is known in advance, and clients are
 	// waiting for a member to stream. The node may therefore follow before the promotion. Any other
 	// action must wait for it.
@@ -100,7 +102,8 @@ func (s *State) decide(v View, remote pg.Lineage) (rejoin.Plan, error) {
 		view.NoRewind = "the witness has WAL that is not part of the primary's history"
 	}
 	if v.Inconsistent { // an inconsistent clone does not count as a copy
-		view.Recorded, view.NoRewind = false, "the copy has not reached its minimum recovery point"
+		view.Recorded = false
+		view.NoRewind = "the copy has not reached its minimum recovery point"
 	}
 	if s.Unusable != "" {
 		view.NoStream = s.Unusable
@@ -112,7 +115,8 @@ func (s *State) decide(v View, remote pg.Lineage) (rejoin.Plan, error) {
 		if v.Isolated.Err != nil {
 			return rejoin.Plan{}, v.Isolated.Err
 		}
-		view.Own, view.Lineage = v.Isolated.Own, v.Isolated.Lineage
+		view.Own = v.Isolated.Own
+		view.Lineage = v.Isolated.Lineage
 	case v.Aside.Source == v.Term:
 		view.Own = v.Holds() // any later WAL was streamed from this same leader
 	default:

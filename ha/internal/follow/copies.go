@@ -57,12 +57,14 @@ func (c *Copies) Reclones(now time.Time, needed bool) bool {
 
 // Request records an operator's request to re-clone.
 func (c *Copies) Request(fromLeader bool) {
-	c.Reclone.Requested, c.Reclone.FromLeader = true, fromLeader
+	c.Reclone.Requested = true
+	c.Reclone.FromLeader = fromLeader
 }
 
 // Refuse cancels a request that has not started.
 func (c *Copies) Refuse() {
-	if c.Reclone.Requested = false; !c.Reclone.Started {
+	c.Reclone.Requested = false
+	if !c.Reclone.Started {
 		c.Reclone = Reclone{}
 	}
 }
@@ -76,7 +78,8 @@ func (c *Copies) StopRetrying() {
 
 // Begin records that a clone is starting. It reports whether an operator requested the clone.
 func (c *Copies) Begin() (requested bool) {
-	if requested = c.Reclone.Requested; requested {
+	requested = c.Reclone.Requested
+	if requested {
 		c.Reclone = Reclone{Started: true, FromLeader: c.Reclone.FromLeader}
 	}
 	return requested

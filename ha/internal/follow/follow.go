@@ -260,7 +260,8 @@ func (s *State) Step(v View) Plan { return v.withArguments(s.step(v)) }
 // withArguments adds the arguments that follow from the view to a plan.
 func (v View) withArguments(plan Plan) Plan {
 	plan.To = cmp.Or(plan.To, v.Target())
-	plan.Isolation, plan.Needed = v.Isolation(), v.Recorded && v.CommitsWait
+	plan.Isolation = v.Isolation()
+	plan.Needed = v.Recorded && v.CommitsWait
 	// The operator may have requested the re-clone because the server does not start. A restart
 	// would also be needed to isolate a standby without sessions.
 	if v.CloneRequested && plan.Action == Isolate && plan.Isolation != NoData && (!v.Server.IsStandby() || !v.Server.SessionFailure.IsZero()) {
@@ -348,7 +349,8 @@ func (v View) Holds() pg.Position {
 
 // reachedConsistency reports whether a copy has flushed WAL up to its minimum recovery point.
 func (v View) reachedConsistency() bool {
-	held, aside := v.Server.Held(), v.Aside
+	held := v.Server.Held()
+	aside := v.Aside
 	aside.Past = true
 	step := rejoin.Settle(aside).Step
 	return v.MinRecoveryPoint != (pg.Position{}) && held.Timeline == v.Timeline && held.Compare(v.MinRecoveryPoint) >= 0 && (step == rejoin.Pass || step == rejoin.Leave)
@@ -398,14 +400,21 @@ func rename(up pg.Upstream, name string) pg.Upstream {
 
 // UpstreamSet records that the server has an upstream. It clears the pending request to discard the
 // data, and any rewind failure.
-func (s *State) UpstreamSet() { s.Question, s.NoRewind = "", "" }
+func (s *State) UpstreamSet() {
+	s.Question = ""
+	s.NoRewind = ""
+}
 
 // DataReplaced clears everything that was known about the previous data directory. The fresh
 // argument is true for a copy whose server has not run yet.
 func (s *State) DataReplaced(fresh bool) {
-	s.Unusable, s.NoRewind, s.Last, s.verified = "", "", pg.Fingerprint{}, nil
+	s.Unusable = ""
+	s.NoRewind = ""
+	s.Last = pg.Fingerprint{}
+	s.verified = nil
 	s.Stream.reset()
-	if s.Copies.fresh = fresh; fresh {
+	s.Copies.fresh = fresh
+	if fresh {
 		s.Copies.Reclone = Reclone{}
 	}
 }

@@ -90,12 +90,14 @@ func Maintain(v Following) Routine {
 	// The received WAL may end in a partial record; see pg.Fencer. If that is the first record of a
 	// timeline, the node's position is still on the previous one.
 	held := v.Server.Held()
-	if held.LSN = min(held.LSN, v.Server.Replayed); r.Eligible && held.Timeline > v.Saved && held.LSN > v.Server.Lineage.Begin(held.Timeline) {
+	held.LSN = min(held.LSN, v.Server.Replayed)
+	if r.Eligible && held.Timeline > v.Saved && held.LSN > v.Server.Lineage.Begin(held.Timeline) {
 		r.Save = held
 	}
 	r.PresetSync = r.Eligible && !v.TakingOver && !v.Server.Sync.Equal(v.Sync)
 	if closed := v.TakingOver && v.K > 1; v.Server.Streams() && !v.Server.NoSessions && closed == v.Server.GateOpen {
-		r.OpenAccess, r.CloseAccess = !closed, closed
+		r.OpenAccess = !closed
+		r.CloseAccess = closed
 	}
 	return r
 }

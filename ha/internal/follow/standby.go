@@ -79,7 +79,8 @@ func (s *State) stepStandby(v View) Plan {
 	case v.upstreamIsBehind(): // its WAL cannot be compared yet, and would overwrite the local WAL
 		return Plan{Action: Wait, Why: fmt.Sprintf("%s has not reached this node's position %s yet", v.Upstream.Address(), v.Holds())}
 	}
-	remote, own := v.Remote, v.Isolated
+	remote := v.Remote
+	own := v.Isolated
 	view := rejoin.View{
 		HasData: true, Remote: remote.Lineage, Expected: remote.Lineage.Timeline, Checkpointed: remote.CheckpointTimeline,
 		NoRewind: s.NoRewind, NoStream: s.Unusable,
@@ -91,7 +92,8 @@ func (s *State) stepStandby(v View) Plan {
 		if own.Err != nil {
 			return Plan{Action: Wait, Err: own.Err}
 		}
-		view.Own, view.Lineage = own.Own, own.Lineage
+		view.Own = own.Own
+		view.Lineage = own.Lineage
 	}
 	plan := s.decideWithStream(v, &view)
 	switch {

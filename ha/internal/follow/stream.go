@@ -161,7 +161,8 @@ func (s *State) StartFailed(err error, now time.Time, t timing.Timing) bool {
 	if !IsDataError(err) {
 		return false
 	}
-	if s.Stream.Restarts++; s.Stream.Restarts < MaxRestarts {
+	s.Stream.Restarts++
+	if s.Stream.Restarts < MaxRestarts {
 		return false
 	}
 	s.Unusable = err.Error()
@@ -210,9 +211,12 @@ func (s *Stream) await(from Target) {
 	if !repointed || !s.repointed {
 		s.downSince = time.Time{}
 	}
-	s.upSince, s.repointed = time.Time{}, repointed
+	s.upSince = time.Time{}
+	s.repointed = repointed
 	if s.from.Upstream.Address() != from.Upstream.Address() {
-		s.Restarts, s.Trouble, s.mustCompare = 0, "", false
+		s.Restarts = 0
+		s.Trouble = ""
+		s.mustCompare = false
 	}
 	s.from = from
 }
@@ -234,7 +238,8 @@ func (s *Stream) noteStreaming(now time.Time, lasting time.Duration) (stable boo
 		s.upSince = now
 	} else if since := s.upSince; now.Sub(since) >= lasting {
 		s.reset()
-		s.upSince, stable = since, true
+		s.upSince = since
+		stable = true
 	}
 	return stable
 }

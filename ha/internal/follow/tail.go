@@ -21,7 +21,8 @@ type Tail struct {
 func (t *Tail) Note(now time.Time, server pg.Status, committed pg.Position) {
 	switch advanced := !t.seen.IsZero() && committed != t.committed; {
 	case advanced || server.Streams() && committed.Covers(server.Held()):
-		t.known, t.length = true, 0
+		t.known = true
+		t.length = 0
 	case t.streamed && server.Streams():
 		t.length += now.Sub(t.seen)
 	}

@@ -104,7 +104,8 @@ func (v View) mayEndInPadding() bool {
 // idClashes reports whether two different promotions used the ID of the local timeline.
 func (v View) idClashes() bool {
 	timeline := v.Holds().Timeline
-	here, there := v.Lineage().Begin(timeline), v.Remote.Lineage.Begin(timeline)
+	here := v.Lineage().Begin(timeline)
+	there := v.Remote.Lineage.Begin(timeline)
 	return here != 0 && there != 0 && here != there
 }
 
@@ -119,7 +120,8 @@ func (v View) Lineage() pg.Lineage {
 // Shared returns the end of the WAL that both servers have according to their timeline histories, or
 // zero if the upstream has not been on the local timeline.
 func (v View) Shared() pg.Position {
-	own, remote := v.Holds(), v.Remote.Lineage
+	own := v.Holds()
+	remote := v.Remote.Lineage
 	switch at := slices.IndexFunc(remote.History, func(s pg.Switch) bool { return s.Timeline == own.Timeline }); {
 	case v.idClashes() || at < 0 && own.Timeline != remote.Timeline:
 		return pg.Position{}

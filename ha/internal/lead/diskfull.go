@@ -20,7 +20,8 @@ type FullDisk struct {
 func (d *FullDisk) note(v View) {
 	switch {
 	case v.Server.DiskFull != "":
-		if d.last = v.Now; d.since.IsZero() {
+		d.last = v.Now
+		if d.since.IsZero() {
 			d.since = v.Now
 		}
 	case v.Now.Sub(d.last) >= v.Timing.TTL:

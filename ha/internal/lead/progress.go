@@ -27,7 +27,8 @@ type blockage struct {
 // on a read-only disk, while the lock is still being renewed. A suspension, a crash recovery and an
 // unobserved primary have their own limits.
 func (s *State) requireProgress(v View, plan Plan) Plan {
-	server, b := v.Server, &s.blocked
+	server := v.Server
+	b := &s.blocked
 	switch {
 	case plan.Action == Resign, plan.Action == Concede, plan.Action == StepDown:
 		return plan

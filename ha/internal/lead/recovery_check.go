@@ -27,7 +27,8 @@ func (c *RecoveryCheck) ahead(timeline pg.Timeline) (best WALEnd, found bool) {
 	best = c.Primary
 	for _, s := range c.Standbys {
 		if c.Primary.Err == nil && s.Err == nil && s.Position.Timeline == timeline && s.Position.Compare(best.Position) > 0 {
-			best, found = s, true
+			best = s
+			found = true
 		}
 	}
 	return best, found

@@ -22,7 +22,9 @@ func MayWaive(recorded quorum.Config, members []Member) string {
 	if recorded.Mode == quorum.ModeAsync || recorded.K < 1 {
 		return "commits do not wait for any standby"
 	}
-	detectors, eligible, streaming := 0, 0, 0
+	detectors := 0
+	eligible := 0
+	streaming := 0
 	for _, m := range members {
 		if m.Suspects {
 			return "a member suspects that the leader has failed"

@@ -50,7 +50,9 @@ func (e *Evidence) Begin(v View) (suspects []string, due bool) {
 	if v.Now.Before(e.next) && v.Server.Generation == e.generation && !slices.ContainsFunc(suspects, isNew) {
 		return nil, false
 	}
-	e.next, e.generation, e.suspects = v.Now.Add(recheckInterval), v.Server.Generation, suspects
+	e.next = v.Now.Add(recheckInterval)
+	e.generation = v.Server.Generation
+	e.suspects = suspects
 	return suspects, true
 }
 
@@ -71,7 +73,8 @@ func (e *Evidence) Complete(v View, found pg.Fitness) {
 		}
 	}
 	if leader, _ := v.Records.Member(v.leader()); next.ConfigProblem == "" && v.leader() != v.Name && leader.Fitness != nil && leader.Fitness.TLS && !found.TLS {
-		next.ConfigProblem, failed = "ssl is off, but the primary's clients may require it", true
+		next.ConfigProblem = "ssl is off, but the primary's clients may require it"
+		failed = true
 	}
 	e.next = v.Now.Add(checkInterval)
 	if failed {
@@ -80,7 +83,8 @@ func (e *Evidence) Complete(v View, found pg.Fitness) {
 	if !failed || next.ConfigProblem != "" || next.DatabaseProblem != "" {
 		e.completed = v.Now
 	}
-	e.last, e.published = found, next
+	e.last = found
+	e.published = next
 }
 
 // Record returns the value of record.Member.Fitness.

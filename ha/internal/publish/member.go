@@ -81,10 +81,18 @@ func (v View) member() record.Member {
 	case server.Health == pg.HealthUnknown:
 		m.State = "unknown"
 	}
-	m.Timeline, m.XlogLSN, m.Received, m.Replayed = held.Timeline, uint64(held.LSN), server.Received, server.Replayed
-	m.Server, m.Pending, m.NoRoom = server.Version, server.Pending, server.DiskFull != ""
-	m.ArchiveProblem, m.OldestWAL, m.NoSessions = server.ArchiveProblem, server.OldestWAL, server.NoSessions
-	m.SessionFailure, m.ProtectsCommits = server.SessionFailure, server.ProtectsCommits
+	m.Timeline = held.Timeline
+	m.XlogLSN = uint64(held.LSN)
+	m.Received = server.Received
+	m.Replayed = server.Replayed
+	m.Server = server.Version
+	m.Pending = server.Pending
+	m.NoRoom = server.DiskFull != ""
+	m.ArchiveProblem = server.ArchiveProblem
+	m.OldestWAL = server.OldestWAL
+	m.NoSessions = server.NoSessions
+	m.SessionFailure = server.SessionFailure
+	m.ProtectsCommits = server.ProtectsCommits
 	if server.IsStandby() {
 		m.ReplayDelayed = server.Delayed() && !server.Streams()
 		m.SyncedSlots = server.Logical.ValidFailoverSlots()

@@ -10,7 +10,8 @@ import (
 // Pause keeps the `pause` field of `config`, which only Patroni's tools read, consistent with
 // maintenance mode. Only the leader calls it.
 func Pause(now record.Cluster) Plan {
-	on, keys := now.ShowsPause(), now.Keys
+	on := now.ShowsPause()
+	keys := now.Keys
 	if now.Config.Exists() && now.Config.Value.Pause == on || now.ConfigErr != nil || now.Config.Value.Patroni != nil {
 		return Plan{} // an unreadable record, or one with Patroni's keys, is reported elsewhere
 	}

@@ -78,7 +78,8 @@ type Plan struct {
 // Written records that a plan was committed.
 func (s *State) Written(p Plan) {
 	if p.member.content != nil {
-		s.member, s.newer = p.member, true
+		s.member = p.member
+		s.newer = true
 	}
 	if p.cluster.content != nil {
 		s.cluster = p.cluster

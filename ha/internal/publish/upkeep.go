@@ -22,9 +22,11 @@ const (
 // wraparoundWarning returns the value of record.Member.Wraparound. The age is rounded down, so that the
 // record rarely changes.
 func wraparoundWarning(server pg.Status) string {
-	kind, age := "transaction", server.XIDAge
+	kind := "transaction"
+	age := server.XIDAge
 	if server.MultiXactAge > age {
-		kind, age = "multixact", server.MultiXactAge
+		kind = "multixact"
+		age = server.MultiXactAge
 	}
 	if age < wraparoundThreshold {
 		return ""

@@ -74,7 +74,9 @@ func (a *Access) Warnings() []string {
 
 // Keep periodically verifies and repairs, on a primary, the role with which other servers connect.
 func (a *Access) Keep(ctx context.Context, server pg.Status) {
-	now, kept, every := a.Clock.Now(), a.kept, AccessEvery*a.Timing.TTL
+	now := a.Clock.Now()
+	kept := a.kept
+	every := AccessEvery * a.Timing.TTL
 	if kept.trouble {
 		every = a.Timing.TTL / 2
 	}
@@ -146,7 +148,8 @@ func (a *Access) try(ctx context.Context) {
 	targets := a.targets
 	a.targets = nil // a following node sets them again in every step
 	a.mu.Unlock()
-	failed, passed := map[string]time.Time{}, map[Target]time.Time{}
+	failed := map[string]time.Time{}
+	passed := map[Target]time.Time{}
 	var warnings, cannotFollow []string
 	for _, target := range targets {
 		interval := replicaTrialInterval * a.Timing.TTL
@@ -178,7 +181,8 @@ func (a *Access) try(ctx context.Context) {
 			warnings = append(warnings, fmt.Sprintf("this node would be unable to follow %s: %s", target.Node, err))
 		}
 	}
-	a.failed, a.passed = failed, passed
+	a.failed = failed
+	a.passed = passed
 	a.report(ctx, &a.trials, warnings)
 	// After the loss of the primary, no replica streams, so none is a target.
 	if slices.ContainsFunc(targets, func(t Target) bool { return !t.Primary }) {

@@ -144,7 +144,8 @@ func (p *Primary) Watch(ctx context.Context) {
 	if t.Silence <= 0 {
 		t.Silence = t.Observe // without heartbeats, only the length of the window is needed
 	}
-	every, window := t.AskEvery(), t.Promise()
+	every := t.AskEvery()
+	window := t.Promise()
 	var failed outage
 	var answered time.Time // when the primary's server last responded
 	for pause := every; p.wait(ctx, pause) == nil; {
@@ -159,7 +160,8 @@ func (p *Primary) Watch(ctx context.Context) {
 		if w.Term == 0 || !late && (!w.Doubted || p.Clock.Since(answered) < t.Observe) {
 			failed = outage{}
 			p.conclude(w.Term, Suspicion{})
-			if pause = t.Observe; heartbeats {
+			pause = t.Observe
+			if heartbeats {
 				pause = max(bound-window/2, every)
 			}
 			continue
@@ -172,13 +174,15 @@ func (p *Primary) Watch(ctx context.Context) {
 		// Late heartbeats alone are no reason for suspicion. Every slow restart of the primary's
 		// agent would otherwise cause a failover, although its server is healthy.
 		if reached, ok := probe(ctx, p.Clock, p.Pinger.Ping, w, timeout, every/2); ok {
-			failed, answered = outage{}, p.Clock.Now()
+			failed = outage{}
+			answered = p.Clock.Now()
 		} else {
 			failed.add(began, p.Clock.Now(), reached, w.Voters)
 		}
 		bound = p.Bound()
 		p.conclude(w.Term, failed.suspicion(p.Clock.Now(), t, heartbeats && bound <= 0))
-		if pause = every; bound > 0 {
+		pause = every
+		if bound > 0 {
 			pause = min(bound, every)
 		}
 	}
@@ -238,7 +242,8 @@ func (o *outage) add(began, ended time.Time, reached []string, voters int) {
 	before := o.reached
 	o.reached = map[string]time.Time{}
 	for _, node := range reached {
-		if o.reached[node] = before[node]; o.reached[node].IsZero() {
+		o.reached[node] = before[node]
+		if o.reached[node].IsZero() {
 			o.reached[node] = began
 		}
 	}

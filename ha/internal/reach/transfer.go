@@ -43,9 +43,12 @@ func (d *Transfer) SetTarget(watched Watched, held pg.Position) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if watched.Term != d.watched.Term || held != d.held {
-		d.since, d.suspicion = d.Clock.Now(), Suspicion{}
+		d.since = d.Clock.Now()
+		d.suspicion = Suspicion{}
 	}
-	if d.watched, d.held = watched, held; d.isStarved() {
+	d.watched = watched
+	d.held = held
+	if d.isStarved() {
 		select {
 		case d.Starved <- struct{}{}:
 		default:
@@ -90,7 +93,8 @@ func (d *Transfer) investigate(ctx context.Context) {
 		d.mu.Lock()
 		w, starved := d.watched, d.isStarved()
 		if !since.Equal(d.since) {
-			failed, since = outage{term: w.Term}, d.since
+			failed = outage{term: w.Term}
+			since = d.since
 		}
 		d.mu.Unlock()
 		if !starved {

@@ -109,7 +109,8 @@ func (r *Request) Step(v View) Plan {
 }
 
 func (r *Request) restart(v View) Plan {
-	begun, s := !r.deadline.IsZero(), v.Server
+	begun := !r.deadline.IsZero()
+	s := v.Server
 	// A former primary runs as a standby during an election, which it may still win.
 	backAsStandby := s.IsStandby() && !r.wasPrimary
 	acceptsWrites := s.IsPrimary() && s.GateOpen
@@ -139,7 +140,8 @@ func (r *Request) restart(v View) Plan {
 	case v.Draining:
 		return Plan{Wait, "waiting for clients to finish their transactions before the restart"}
 	default:
-		r.deadline, r.generation = v.Now.Add(4*v.Timing.ElectionTimeout), s.Generation
+		r.deadline = v.Now.Add(4 * v.Timing.ElectionTimeout)
+		r.generation = s.Generation
 		r.wasPrimary = s.IsPrimary()
 		return Plan{Stop, ""}
 	}
@@ -147,7 +149,8 @@ func (r *Request) restart(v View) Plan {
 
 // refusal returns the reason why the server cannot be restarted now, or "" if it can.
 func (r *Request) refusal(v View) string {
-	s, is := v.Server, "replica"
+	s := v.Server
+	is := "replica"
 	if s.Role == pg.RolePrimary {
 		is = "primary"
 	}

@@ -36,7 +36,8 @@ func (s *ConsumerState) Step(v View) ConsumerPlan {
 	if !v.Server.Logical.FailoverSlots && !now.synchronize && !s.failed && !slices.Contains(v.Server.Slots, pg.QuorumSlot) {
 		return ConsumerPlan{}
 	}
-	plan, interval := ConsumerPlan{Synchronize: now.synchronize, Expedite: v.awaitsSlot()}, v.Every
+	plan := ConsumerPlan{Synchronize: now.synchronize, Expedite: v.awaitsSlot()}
+	interval := v.Every
 	if plan.Expedite && v.switchingOver() {
 		interval = switchoverInterval
 	}

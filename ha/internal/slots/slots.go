@@ -122,7 +122,8 @@ func (v View) nodeSlots() []pg.Slot {
 // advance them. On a standby, physical slots follow the primary's positions and logical slots are
 // dropped.
 func (v View) permanentSlots() []pg.Slot {
-	primary, leader := v.Server.IsPrimary(), v.Records.Status.Value
+	primary := v.Server.IsPrimary()
+	leader := v.Records.Status.Value
 	all := slices.Clone(v.Wanted)
 	for i := range all {
 		all[i].Advance, all[i].Absent = 0, all[i].Logical() && !primary

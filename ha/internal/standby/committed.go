@@ -24,7 +24,8 @@ type sample struct {
 // was streaming from it.
 func (c *Confirmation) Note(server pg.Status, responded time.Time, lease time.Duration) {
 	if server.Receiver.PID != c.receiver { // the source may have failed over since the samples
-		c.receiver, c.samples = server.Receiver.PID, nil
+		c.receiver = server.Receiver.PID
+		c.samples = nil
 	}
 	if n := len(c.samples); n == 0 || responded.After(c.samples[n-1].at) {
 		c.samples = append(c.samples, sample{server.Held(), responded})
@@ -34,6 +35,7 @@ func (c *Confirmation) Note(server pg.Status, responded time.Time, lease time.Du
 	// replaced within about one lease, so WAL counts once its sender has remained a streaming
 	// primary for that long.
 	for len(c.samples) > 0 && responded.Sub(c.samples[0].at) >= lease {
-		c.Position, c.samples = c.samples[0].held, c.samples[1:]
+		c.Position = c.samples[0].held
+		c.samples = c.samples[1:]
 	}
 }

@@ -71,7 +71,9 @@ func (s *State) Demote(v Demoting) Plan {
 	case d.refused != "": // writing the refusal failed
 		return Plan{Refuse, d.refused}
 	case v.Shipped:
-		d.shipped, d.at, d.end = true, v.End, v.Server.Generation
+		d.shipped = true
+		d.at = v.End
+		d.end = v.Server.Generation
 		return Plan{Demote, ""}
 	// A server that has been started since it shipped its WAL may have accepted more commits.
 	case v.Server.Ended() && (d.loses || d.shipped && d.end == v.Server.Generation):

@@ -99,9 +99,11 @@ func (s *State) Step(v View) Plan {
 		s.vacant = v.Now
 	}
 	// The target of a committed switchover has priority over all other nodes.
-	next, patience := "", 2*v.Timing.Observe
+	next := ""
+	patience := 2 * v.Timing.Observe
 	if to := v.Switchover.To.Node; v.Switchover.Committed && v.runs(to) {
-		next, patience = to, v.Timing.ElectionTimeout
+		next = to
+		patience = v.Timing.ElectionTimeout
 	}
 	waits := v.Now.Sub(s.vacant) < patience
 	other := slices.ContainsFunc(v.Peers, Peer.mayLead)

@@ -30,7 +30,8 @@ type handing struct {
 // this node's WAL before it takes over. The other nodes can then follow it immediately, and it does
 // not need WAL that a replication slot in the source cluster has already released.
 func (s *State) switchOver(v View) Plan {
-	asked, to := v.Switchover, v.Switchover.To.Node
+	asked := v.Switchover
+	to := v.Switchover.To.Node
 	if s.handing.id != asked.ID {
 		s.handing = handing{asked.ID, v.Now}
 	}
@@ -69,7 +70,8 @@ func (v View) receives(to quorum.Member) (streams bool, lag pg.LSN) {
 	}
 	for _, sender := range v.Server.Senders {
 		if v.Server.IsStandby() && sender.Name == to.String() {
-			streams, lag = sender.State == "streaming", held-min(held, sender.Flush)
+			streams = sender.State == "streaming"
+			lag = held - min(held, sender.Flush)
 		}
 	}
 	return streams, lag

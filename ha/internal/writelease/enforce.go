@@ -29,7 +29,8 @@ func (w *Lease) Enforce(ctx context.Context, server Server) error {
 	for {
 		left, err := w.Lasts()
 		w.mu.Lock()
-		valid, suspended := w.valid(), w.suspended
+		valid := w.valid()
+		suspended := w.suspended
 		w.mu.Unlock()
 		switch {
 		case w.HasLeft():
@@ -89,7 +90,8 @@ func (w *Lease) resume(ctx context.Context, server Server, valid time.Duration) 
 	}
 	w.suspend(ctx, server, w.brief)
 	w.mu.Lock()
-	if w.suspendedAt = since; w.clocks.Since(since) >= w.timing.TTL {
+	w.suspendedAt = since
+	if w.clocks.Since(since) >= w.timing.TTL {
 		w.end(err)
 	}
 	w.mu.Unlock()

@@ -40,7 +40,8 @@ func (k *Heartbeat) Ask(ctx context.Context, run func(func())) {
 	for k.Enabled() && ctx.Err() == nil {
 		// The network may only be slow. A late response still extends the promise, whereas a timeout
 		// closes the connection, and opening another takes several round trips.
-		pause, timeout := k.Timing.AskEvery(), max(k.Timing.Silence, 2*k.Timing.Request)
+		pause := k.Timing.AskEvery()
+		timeout := max(k.Timing.Silence, 2*k.Timing.Request)
 		left, reclaimDue := k.Lease.ReclaimDue()
 		if reclaimDue && !k.Lease.Suspended() {
 			pause /= 4

@@ -85,7 +85,9 @@ func (w *Lease) Renewed(lease *lock.Lease, recorded quorum.Config, request leade
 	if request.Term != w.request.Term {
 		clear(w.promises)
 	}
-	w.lease, w.request, w.claims = lease, request, []quorum.Config{recorded}
+	w.lease = lease
+	w.request = request
+	w.claims = []quorum.Config{recorded}
 	w.waiver.end() // acquiring the lock rewrote the quorum record
 	w.mu.Unlock()
 	leasing.LeaseOf(lease).OnRenewal(w.Notify)
@@ -130,13 +132,16 @@ func (w *Lease) Lasts() (time.Duration, error) {
 	if w.ended != nil {
 		return 0, w.ended
 	}
-	left, err := w.valid(), w.lease.Check()
+	left := w.valid()
+	err := w.lease.Check()
 	switch {
 	case left > 0:
 	case w.suspended:
-		left, err = w.timing.TTL-w.clocks.Since(w.suspendedAt), errPromisesExpired
+		left = w.timing.TTL - w.clocks.Since(w.suspendedAt)
+		err = errPromisesExpired
 	case w.waiver.on: // Enforce is about to suspend the server
-		left, err = leasing.LeaseOf(w.lease).Remaining(), errPromisesExpired
+		left = leasing.LeaseOf(w.lease).Remaining()
+		err = errPromisesExpired
 	}
 	if left <= 0 {
 		w.end(cmp.Or(err, lock.ErrExpired))
@@ -274,7 +279,8 @@ func (w *Lease) Settled() (quorum.Config, bool) {
 func (w *Lease) Seen(healthy, maintenance bool, peers []leadership.Peer) {
 	w.mu.Lock()
 	changed := w.maintenance != maintenance
-	w.healthy, w.maintenance = healthy, maintenance
+	w.healthy = healthy
+	w.maintenance = maintenance
 	if peers != nil {
 		w.peers = peers
 	}
@@ -407,7 +413,8 @@ func (w *Lease) Deadline() time.Duration {
 	if _, alone := w.byPromises(); left <= 0 || w.maintenance || !alone {
 		return left
 	}
-	lease, t := leasing.LeaseOf(w.lease).Remaining(), w.timing
+	lease := leasing.LeaseOf(w.lease).Remaining()
+	t := w.timing
 	if lease > t.Doubt()-t.Request/4 {
 		return lease
 	}

@@ -61,14 +61,18 @@ func (p *Promiser) Brief() time.Duration { return p.brief }
 func (p *Promiser) Allow(self quorum.Member, term uint64, nonce string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.self, p.term, p.nonce, p.why = self, term, nonce, ""
+	p.self = self
+	p.term = term
+	p.nonce = nonce
+	p.why = ""
 }
 
 // Deny refuses further promises. Existing promises remain in effect.
 func (p *Promiser) Deny(why string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.term, p.why = 0, why
+	p.term = 0
+	p.why = why
 }
 
 // Bound returns the time until all promises have expired.

@@ -128,7 +128,8 @@ func (w *Lease) notifyEnded(ctx context.Context, peers leadership.Peers) {
 	w.mu.Unlock()
 	var wait sync.WaitGroup
 	for _, q := range requests {
-		q.ask.For, q.ask.Ended = 1, true
+		q.ask.For = 1
+		q.ask.Ended = true
 		wait.Go(func() {
 			if _, err := peers.AskPromise(ctx, q.peer, q.ask); err != nil {
 				w.log.DebugContext(ctx, "could not notify a member that the term has ended", "member", q.ask.Member.String(), "error", err)

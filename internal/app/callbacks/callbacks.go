@@ -183,7 +183,8 @@ type progress struct {
 // next returns the action that is due and its command. The action is empty if none is due.
 func (p *progress) next(cfg Config, state State, reloads int) (action string, command []string) {
 	before := *p
-	p.state, p.reloads = state, reloads
+	p.state = state
+	p.reloads = reloads
 	if state == Primary || state == Replica {
 		p.role = state
 	}
@@ -222,9 +223,11 @@ func (r *Runner) PoolerClosed() bool {
 func (r *Runner) syncPooler(ctx context.Context) time.Duration {
 	cfg, state, _, _ := r.snapshot()
 	open := state == Primary
-	action, command := "pooler.close", cfg.PoolerClose
+	action := "pooler.close"
+	command := cfg.PoolerClose
 	if open {
-		action, command = "pooler.open", cfg.PoolerOpen
+		action = "pooler.open"
+		command = cfg.PoolerOpen
 	}
 	if state == Unknown || len(command) == 0 || r.pooler.known && r.pooler.open == open {
 		r.openTried.Store(open)

@@ -40,7 +40,8 @@ func (r *Runner) run(ctx context.Context, timeout time.Duration, action string, 
 	}()
 	output := &tail{}
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...) //nolint:gosec // the command comes from the configuration
-	cmd.Stdout, cmd.Stderr = output, output
+	cmd.Stdout = output
+	cmd.Stderr = output
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = time.Second // A process that left the group may keep the output pipe open.

@@ -34,7 +34,8 @@ func (a *app) nodeRecords(ctx context.Context, place setup.Place) (record.Cluste
 // layout. The records are empty if readErr is not nil.
 func (f topologyFlags) apply(cluster *setup.Cluster, node string, now record.Cluster, readErr error) (zones.Layout, error) {
 	cluster.Learn(now)
-	was, exists := cluster.IsWitness(node), slices.Contains(clusterstate.Nodes(now), node)
+	was := cluster.IsWitness(node)
+	exists := slices.Contains(clusterstate.Nodes(now), node)
 	witness := was
 	if f.witness != nil {
 		witness = *f.witness

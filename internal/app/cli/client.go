@@ -85,10 +85,12 @@ func (u *storeURL) Set(text string) error {
 		for i := range addresses {
 			addresses[i] = scheme + "://" + strings.TrimPrefix(addresses[i], scheme+"://")
 		}
-		f.store, f.endpoints = config.StoreEtcd, strings.Join(addresses, ",")
+		f.store = config.StoreEtcd
+		f.endpoints = strings.Join(addresses, ",")
 		return nil
 	case scheme == config.StoreZooKeeper || scheme == "zk":
-		f.store, f.endpoints = config.StoreZooKeeper, rest
+		f.store = config.StoreZooKeeper
+		f.endpoints = rest
 		if path != "" {
 			f.chroot = "/" + path
 		}
@@ -121,7 +123,8 @@ func (a *app) openFor(ctx context.Context, flags clientFlags, useAPI bool) (*cli
 	}
 	a.yaml = flags.output == "yaml"
 	options := a.clientOptions(flags)
-	options.Client, options.Asks = true, useAPI
+	options.Client = true
+	options.Asks = useAPI
 	cfg, err := config.LoadContext(ctx, options)
 	if err != nil {
 		return nil, err
@@ -163,9 +166,11 @@ func (c *client) records(ctx context.Context) (record.Cluster, error) {
 
 // storeError wraps an error from reading the store with a hint for the operator.
 func (c *client) storeError(ctx context.Context, err error) error {
-	place, look := c.cfg.DCS.Type, "check that it is running and reachable from this host"
+	place := c.cfg.DCS.Type
+	look := "check that it is running and reachable from this host"
 	if endpoints := embedded.Current(c.cfg).DCS.Endpoints; len(endpoints) > 0 {
-		place, look = "the store at "+strings.Join(endpoints, ", "), "check that the store is running and that dcs.endpoints is correct"
+		place = "the store at " + strings.Join(endpoints, ", ")
+		look = "check that the store is running and that dcs.endpoints is correct"
 	}
 	if c.cfg.DCS.Type == config.StoreEmbedded {
 		look = embedded.Diagnose(ctx, c.cfg)

@@ -92,9 +92,11 @@ password.`,
 			case c.json && (known || pooled || proxied):
 				return &usageError{errors.New("--driver, --proxy and --pgbouncer cannot be used with JSON output")}
 			case proxied:
-				servers, note = servers.throughProxy(), "this string needs pghad proxy on the application's host; see /usr/share/doc/pghad/docs/applications.md#the-proxy"
+				servers = servers.throughProxy()
+				note = "this string needs pghad proxy on the application's host; see /usr/share/doc/pghad/docs/applications.md#the-proxy"
 			case pooled:
-				servers, note = localPgBouncer(), "this string needs PgBouncer on the application's host; see /usr/share/doc/pghad/docs/applications.md#pgbouncer"
+				servers = localPgBouncer()
+				note = "this string needs PgBouncer on the application's host; see /usr/share/doc/pghad/docs/applications.md#pgbouncer"
 			case !known && a.terminal():
 				note = "without --driver, a connection can hang if its host loses power; for psql, add --driver libpq"
 			}
@@ -224,7 +226,8 @@ func chooseServers(records record.Cluster, node, session string) (servers, error
 			continue
 		}
 		if host, port, err := (record.Member{ConnURL: records.Status.Value.Nodes[absent.Node].ConnURL}).Address(); err == nil {
-			found.Hosts, found.Ports = append(found.Hosts, host), append(found.Ports, port)
+			found.Hosts = append(found.Hosts, host)
+			found.Ports = append(found.Ports, port)
 		} else {
 			found.omitted = append(found.omitted, absent.Node)
 		}
@@ -255,5 +258,6 @@ func (s *servers) verify(nodes config.Replication) {
 	if err != nil || info.Mode().Perm()&0o004 == 0 || !strings.HasPrefix(nodes.SSLMode, "verify-") {
 		return
 	}
-	s.SSLMode, s.SSLRootCert = nodes.SSLMode, nodes.SSLRootCert
+	s.SSLMode = nodes.SSLMode
+	s.SSLRootCert = nodes.SSLRootCert
 }

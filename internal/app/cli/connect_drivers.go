@@ -54,7 +54,10 @@ func localPgBouncer() servers {
 // throughProxy replaces the servers with the proxy's default address. Only certificates from pghad are known
 // to have that name.
 func (s servers) throughProxy() servers {
-	s.Hosts, s.Ports, s.omitted, s.proxied = []string{proxyHost}, []int{proxyPort}, nil, true
+	s.Hosts = []string{proxyHost}
+	s.Ports = []int{proxyPort}
+	s.omitted = nil
+	s.proxied = true
 	roots, _ := os.ReadFile(s.SSLRootCert) // There is none without TLS.
 	if slices.ContainsFunc(certs.Parse(roots), func(ca *x509.Certificate) bool { return !certs.FromInit(ca) }) {
 		s.SSLMode = "verify-ca"
@@ -127,14 +130,17 @@ func (s servers) url(first config.Initdb) (string, error) {
 	for i, host := range s.Hosts {
 		hosts[i] = net.JoinHostPort(host, strconv.Itoa(s.Ports[i]))
 	}
-	scheme, user, parameters := "postgresql://", "", s.parameters(escapeURL)
+	scheme := "postgresql://"
+	user := ""
+	parameters := s.parameters(escapeURL)
 	if s.driver == driverSQLAlchemy {
 		scheme = "postgresql+psycopg://"
 	}
 	if len(hosts) > 1 && (s.driver == driverSQLAlchemy || s.driver == driverDjango) { // Their parsers allow only one host.
 		hosts, parameters = nil, slices.Insert(parameters, 0, "host="+strings.Join(s.Hosts, ","), "port="+s.portText())
 	}
-	role, password := first.Role(), ""
+	role := first.Role()
+	password := ""
 	if role != "" && first.PasswordFile != "" {
 		secret, err := config.ReadSecretFile(first.PasswordFile)
 		if err != nil {

@@ -38,14 +38,17 @@ func (a *app) openConsole(ctx context.Context, log string) *console {
 	c.lost, c.hangUp = context.WithCancel(context.WithoutCancel(ctx))
 	// A child would inherit an ignored signal, so the signals are caught instead. Catching SIGPIPE
 	// makes a write to a closed pipe fail instead of terminating the process.
-	hangups, brokenPipes := make(chan os.Signal, 1), make(chan os.Signal, 1)
+	hangups := make(chan os.Signal, 1)
+	brokenPipes := make(chan os.Signal, 1)
 	signal.Notify(brokenPipes, syscall.SIGPIPE)
 	if !signal.Ignored(syscall.SIGHUP) { // With nohup, the operator wants the command to continue.
 		signal.Notify(hangups, syscall.SIGHUP)
 	}
-	stdout, stderr := a.Out, a.Err
+	stdout := a.Out
+	stderr := a.Err
 	progress := c.stream(stderr)
-	a.Out, a.Err = c.stream(stdout), progress
+	a.Out = c.stream(stdout)
+	a.Err = progress
 	done := make(chan struct{})
 	var watcher sync.WaitGroup
 	watcher.Go(func() { c.watch(progress, hangups, done) })
@@ -54,13 +57,15 @@ func (a *app) openConsole(ctx context.Context, log string) *console {
 		watcher.Wait()
 		signal.Stop(hangups)
 		signal.Stop(brokenPipes)
-		a.Out, a.Err = stdout, stderr
+		a.Out = stdout
+		a.Err = stderr
 	}
 	return c
 }
 
 func (c *console) watch(progress io.Writer, hangups <-chan os.Signal, done <-chan struct{}) {
-	began, ticker := time.Now(), time.NewTicker(time.Second)
+	began := time.Now()
+	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
 	for {
 		select {
@@ -86,7 +91,8 @@ func (c *console) isQuiet(now time.Time) bool {
 func (c *console) setPrompting(prompting bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.prompting, c.lastSeen = prompting, time.Now()
+	c.prompting = prompting
+	c.lastSeen = time.Now()
 }
 
 // prompt calls ask with a context that is canceled when the terminal is lost.

@@ -99,7 +99,8 @@ func (a *app) runDemo(ctx context.Context, options demo.Options) error {
 	case options.Script == "" && (options.JSON || options.Sabotage != ""):
 		return &usageError{errors.New("--json and --sabotage require --script")}
 	}
-	options.Stdout, options.Stderr = a.Out, a.Err
+	options.Stdout = a.Out
+	options.Stderr = a.Err
 	if terminal, ok := a.In.(*os.File); ok {
 		options.Stdin = terminal
 	}

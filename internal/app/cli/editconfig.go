@@ -257,7 +257,9 @@ func (e *configEdit) edit(ctx context.Context, name string) error {
 	// Ctrl-C also reaches the editor, which may handle it, so do not kill the editor on
 	// cancellation.
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), "sh", "-c", editor+` "$1"`, "sh", name) //nolint:gosec // runs the user's own editor command
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = e.app.In, e.app.Err, e.app.Err
+	cmd.Stdin = e.app.In
+	cmd.Stdout = e.app.Err
+	cmd.Stderr = e.app.Err
 	cmd.Env = config.WithoutSecrets(e.app.Env)
 	if err := osuser.AsRoot(cmd.Run); err != nil {
 		return &outcomeError{code: ExitFailed, err: fmt.Errorf("editor %s failed: %w; nothing was changed", editor, err)}
@@ -399,7 +401,8 @@ func (e *configEdit) await(ctx context.Context, version uint64, changes []config
 	defer cancel()
 	var last []string
 	view, err := e.operator.AwaitConfig(waiting, version, func(names []string) {
-		if last = names; len(names) > 0 {
+		last = names
+		if len(names) > 0 {
 			e.app.sayf("waiting for %s", strings.Join(names, ", "))
 		}
 	})

@@ -149,7 +149,8 @@ func (f *failoverRun) run(ctx context.Context) error {
 	}
 	id := f.shown.Election
 	if !f.shown.Open {
-		if f.deposed = f.shown.Deposes; f.deposed != "" {
+		f.deposed = f.shown.Deposes
+		if f.deposed != "" {
 			f.app.sayf("cluster %s: the primary %s is stopped at once, and its open transactions are aborted", f.client.cfg.Cluster, f.deposed)
 		} else {
 			f.app.sayf("cluster %s has no leader, and no failover is in progress", f.client.cfg.Cluster)
@@ -387,7 +388,10 @@ func (f *failoverRun) await(ctx context.Context) error {
 func (f *failoverRun) end(now record.Cluster, outcome string, code int, err error) error {
 	result := failoverOutcome{Outcome: outcome, Election: f.shown.Election, Leader: now.Leader.Holder, Missing: []string{}}
 	if loss := now.Failover.Value.Loss; loss != nil {
-		result.Lossy, result.Of, result.Bytes, result.Unknown = true, loss.Of.Node, loss.Bytes, loss.Unknown
+		result.Lossy = true
+		result.Of = loss.Of.Node
+		result.Bytes = loss.Bytes
+		result.Unknown = loss.Unknown
 		for _, m := range loss.Missing {
 			result.Missing = append(result.Missing, m.Node)
 		}
@@ -396,7 +400,8 @@ func (f *failoverRun) end(now record.Cluster, outcome string, code int, err erro
 		result.Archive = f.archive.outcome()
 	}
 	if term, leaderErr := now.InOffice(); leaderErr == nil {
-		result.Term, result.Timeline = term.ID, uint64(term.Timeline)
+		result.Term = term.ID
+		result.Timeline = uint64(term.Timeline)
 	}
 	if err != nil {
 		result.Reason = err.Error()

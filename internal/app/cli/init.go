@@ -239,7 +239,8 @@ func (a *app) runInit(ctx context.Context, flags initFlags) error {
 // install them, so that a repeated init continues after a failure.
 func remainingJoins(cluster setup.Cluster, place setup.Place, flags initFlags, self setup.Node) (nodes []setup.Node, commands []string) {
 	for _, node := range cluster.Nodes {
-		path, options := bundlePath(flags.bundles, node.Name), ""
+		path := bundlePath(flags.bundles, node.Name)
+		options := ""
 		if _, err := osuser.Access(path, os.Lstat); node == self || errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -320,7 +321,8 @@ func (a *app) writeInitialBundles(ctx context.Context, place setup.Place, dir st
 		return nil, nil, setupError(err)
 	}
 	for i := range bundles {
-		if bundles[i].Initial = true; needs != nil {
+		bundles[i].Initial = true
+		if needs != nil {
 			bundles[i].Needs = needs(nodes[i])
 		}
 	}

@@ -160,7 +160,8 @@ func (c *conversion) inspect(ctx context.Context) (*convert.Plan, error) {
 		return nil, errors.New("the server's addresses, access rules or settings have changed since the nodes were configured; " +
 			"run pghad reset on all hosts, which leaves this server alone, and repeat this command")
 	}
-	if j.Settings = settings; j.Phase == "" {
+	j.Settings = settings
+	if j.Phase == "" {
 		err = errors.Join(c.options.Place.CheckConvertible(ctx, plan.Needs(c.request.Self)), checkBundlePaths(c.flags.bundles, c.others))
 	}
 	if !c.flags.ssh {
@@ -181,8 +182,11 @@ func (c *conversion) inspect(ctx context.Context) (*convert.Plan, error) {
 
 // configure writes this node's files and the bundles.
 func (c *conversion) configure(ctx context.Context, plan *convert.Plan) error {
-	j, options := c.journal, c.options
-	options.Existing, options.Place.DataDir, options.Place.BinDir = &plan.Existing, j.DataDir, j.BinDir
+	j := c.journal
+	options := c.options
+	options.Existing = &plan.Existing
+	options.Place.DataDir = j.DataDir
+	options.Place.BinDir = j.BinDir
 	place := options.Place
 	if j.Phase == convert.Configuring { // An interrupted run may have left some files.
 		for _, node := range c.others {
@@ -283,7 +287,8 @@ func (c *conversion) await(ctx context.Context, pending func(record.Cluster) []s
 		case status == "":
 			return nil
 		case !seen[status]:
-			seen[status], changed = true, time.Now()
+			seen[status] = true
+			changed = time.Now()
 			c.sayf("waiting: %s", status)
 		case time.Since(changed) > defaultStartTimeout:
 			return fmt.Errorf("no progress for %s: %s", defaultStartTimeout, status)

@@ -77,7 +77,8 @@ func (a *app) runJoin(ctx context.Context, flags placeFlags, path string, timeou
 	if err != nil {
 		return setupError(err)
 	}
-	node, cluster := bundle.Node, bundle.Cluster.Name
+	node := bundle.Node
+	cluster := bundle.Cluster.Name
 	if done.New {
 		if err := a.prepareNode(ctx, place, slices.Contains(bundle.Cluster.Store.Members, node)); err != nil {
 			done.Undo()
@@ -99,7 +100,8 @@ func (a *app) runJoin(ctx context.Context, flags placeFlags, path string, timeou
 // prepareHost checks the host of a new node. During a conversion, it also creates the node's directories.
 func (a *app) prepareHost(ctx context.Context, place *setup.Place, needs setup.Needs) error {
 	if size := needs.Space[needs.DataDir]; size > 0 {
-		place.DataDir, place.BinDir = filepath.Clean(cmp.Or(place.DataDir, needs.DataDir)), cmp.Or(place.BinDir, needs.BinDir)
+		place.DataDir = filepath.Clean(cmp.Or(place.DataDir, needs.DataDir))
+		place.BinDir = cmp.Or(place.BinDir, needs.BinDir)
 		delete(needs.Space, needs.DataDir)
 		needs.DataDir, needs.BinDir, needs.Space[place.DataDir] = place.DataDir, place.BinDir, size
 	}

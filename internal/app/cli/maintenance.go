@@ -251,9 +251,11 @@ func (r *maintenanceRun) print(s admin.MaintenanceState) error {
 		if i == 0 {
 			fmt.Fprintln(tw, "NODE\tAGENT\tCONFIRMED\tWHY")
 		}
-		agent, keeps := "absent", "-"
+		agent := "absent"
+		keeps := "-"
 		if n.Present {
-			agent, keeps = "present", "no"
+			agent = "present"
+			keeps = "no"
 		}
 		if n.Keeps {
 			keeps = "yes"

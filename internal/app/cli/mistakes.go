@@ -46,7 +46,8 @@ func (a *app) checkClusterName(cmd *cobra.Command, isArgument bool) error {
 			err = c.missingError()
 		}
 	}
-	if a.begun = err != nil; err == nil {
+	a.begun = err != nil
+	if err == nil {
 		return nil
 	}
 	hint := "this host's cluster is " + own.Cluster

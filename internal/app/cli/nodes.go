@@ -222,7 +222,8 @@ func chooseNodes(records record.Cluster, names []string, role string, pending bo
 			return nil, fmt.Errorf("unknown node %q; the nodes are %s", name, strings.Join(known, ", "))
 		}
 	}
-	if chosen = append(chosen, last...); len(chosen) == 0 {
+	chosen = append(chosen, last...)
+	if len(chosen) == 0 {
 		return nil, errNoNodes
 	}
 	return chosen, nil
@@ -315,7 +316,8 @@ type reclone struct {
 }
 
 func newReclone(records record.Cluster, node record.Host) *reclone {
-	recorded, self := records.Quorum.Value.Config, quorum.Member{Node: node.Name, Incarnation: node.Value.Incarnation}
+	recorded := records.Quorum.Value.Config
+	self := quorum.Member{Node: node.Name, Incarnation: node.Value.Incarnation}
 	others := slices.DeleteFunc(slices.Clone(recorded.Members), func(m quorum.Member) bool { return m == self || m.IsWitness() })
 	return &reclone{incarnation: self.Incarnation, alongside: recorded.HasWitness() && recorded.InD(self) && !self.IsWitness() && len(others) < recorded.K}
 }

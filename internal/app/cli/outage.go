@@ -28,7 +28,8 @@ type clusterResponse struct {
 // prints nothing if the local node does not respond.
 func (a *app) withoutStore(ctx context.Context, flags clientFlags) {
 	options := a.clientOptions(flags)
-	options.Client, options.Asks = true, true
+	options.Client = true
+	options.Asks = true
 	cfg, err := config.Load(options)
 	if err != nil || cfg.Node == "" {
 		return
@@ -58,7 +59,8 @@ func (a *app) withoutStore(ctx context.Context, flags clientFlags) {
 			continue
 		}
 		if known, answers := ask(ha.Peer{Name: m.Name, APIURL: m.APIURL}); answers {
-			by, status = m.Name, known
+			by = m.Name
+			status = known
 		}
 	}
 	a.sayf("The store is unavailable. Status according to %s:\n  %s", by, strings.Join(append([]string{status.Verdict.Text}, status.Verdict.Details...), "\n  "))

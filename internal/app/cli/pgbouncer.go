@@ -97,6 +97,7 @@ func (f pgbouncerFlags) driverConfig() (cfg pgbouncer.Config, err error) {
 	if cfg.Console, err = pgconn.ParseConfig(f.console); err != nil {
 		return cfg, fmt.Errorf("--console: %w", err)
 	}
-	cfg.Console.Database, cfg.File = "pgbouncer", f.file
+	cfg.Console.Database = "pgbouncer"
+	cfg.File = f.file
 	return cfg, nil
 }

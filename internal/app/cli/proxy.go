@@ -64,7 +64,8 @@ func (a *app) runProxy(ctx context.Context, flags watcherFlags, listen string, s
 		return &usageError{fmt.Errorf("--agents: %w", err)}
 	}
 	defer watcher.Close()
-	server.Cluster, server.Logger = watcher, logging.Logger
+	server.Cluster = watcher
+	server.Logger = logging.Logger
 	stop, err := flags.serveMetrics(ctx, server.Metrics())
 	if err != nil {
 		return err

@@ -97,7 +97,9 @@ func (a *app) runPsql(binDir string, s servers, args []string, more ...string) e
 		program = filepath.Join(dir, program)
 	}
 	cmd := exec.Command(program, args...) //nolint:gosec // runs psql with the user's arguments
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = a.In, a.Out, a.Err
+	cmd.Stdin = a.In
+	cmd.Stdout = a.Out
+	cmd.Stderr = a.Err
 	cmd.Env = append(config.WithoutSecrets(a.Env), "PGHOST="+strings.Join(s.Hosts, ","), "PGPORT="+s.portText(), "PGTARGETSESSIONATTRS="+s.Session)
 	for _, variable := range append(more, "PGCONNECT_TIMEOUT="+strconv.Itoa(connectTimeout)) {
 		if name, _, _ := strings.Cut(variable, "="); !slices.ContainsFunc(a.Env, func(e string) bool { return strings.HasPrefix(e, name+"=") }) {
@@ -172,7 +174,8 @@ func (s servers) bySocket(cfg *config.Config) servers {
 	s.Hosts = slices.Clone(s.Hosts)
 	for i, host := range s.Hosts {
 		if net.JoinHostPort(host, strconv.Itoa(s.Ports[i])) == s.own {
-			s.Hosts[i], s.Ports = cfg.Postgres.SocketDir, slices.Clone(s.Ports)
+			s.Hosts[i] = cfg.Postgres.SocketDir
+			s.Ports = slices.Clone(s.Ports)
 			s.Ports[i] = cfg.Postgres.Port
 		}
 	}

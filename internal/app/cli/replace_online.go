@@ -117,7 +117,9 @@ func (o *onlineCommand) execute(ctx context.Context, path string, order any) err
 
 // replacementOutcome interprets the records after the leader has accepted an order.
 func replacementOutcome(before, now record.Cluster) (step string, done bool, _ error) {
-	g, old, status := now.Generation.Value, before.Generation.Value, now.Status.Value
+	g := now.Generation.Value
+	old := before.Generation.Value
+	status := now.Status.Value
 	term, err := now.InOffice()
 	leads := err == nil && status.Term == term.ID && term.ID > before.Failover.Value.ID
 	switch replaced := g.Number > old.Number; {

@@ -88,7 +88,8 @@ func (f targetFlags) backup(now time.Time) (pgctl.Backup, error) {
 	count := 0
 	for target, value := range map[string]string{"time": f.time, "lsn": f.lsn, "name": f.name, "xid": f.xid} {
 		if value != "" {
-			backup.Target, backup.Value = target, value
+			backup.Target = target
+			backup.Value = value
 			count++
 		}
 	}

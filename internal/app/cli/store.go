@@ -194,9 +194,11 @@ and pghad join.`,
 			if err != nil {
 				return err
 			}
-			question, result := "Embedded etcd will restart using only the data on "+cfg.Node+". Are most other members permanently lost?", "recovered from the data on "
+			question := "Embedded etcd will restart using only the data on " + cfg.Node + ". Are most other members permanently lost?"
+			result := "recovered from the data on "
 			if !keeps {
-				question, result = "No running node has etcd data, so an empty store will be created. Is the data of all other members permanently lost?", "created empty on "
+				question = "No running node has etcd data, so an empty store will be created. Is the data of all other members permanently lost?"
+				result = "created empty on "
 			}
 			lost := embedded.NotRunning(ctx, cfg)
 			if len(lost) > 0 {

@@ -166,7 +166,8 @@ func (a *app) runSwitchover(ctx context.Context, flags switchoverFlags) error {
 		req.Prepare = defaultCatchUpTimeout
 		w.limit = c.cfg.Timing.TTL + defaultCatchUpTimeout + handOver
 	} else {
-		req.Prepare, req.Timeout = max(w.limit-handOver, w.limit/2), w.limit
+		req.Prepare = max(w.limit-handOver, w.limit/2)
+		req.Timeout = w.limit
 	}
 	a.announce(c, preview, req, w.limit)
 	stop := &plannedStop{}
@@ -279,7 +280,8 @@ func leaderText(standby bool) string {
 
 // timeText formats a time in the local time zone and, if that differs, in UTC.
 func timeText(at time.Time) string {
-	here, there := at.Local().Format(time.RFC3339), at.UTC().Format(time.RFC3339)
+	here := at.Local().Format(time.RFC3339)
+	there := at.UTC().Format(time.RFC3339)
 	if here == there {
 		return there
 	}
@@ -411,7 +413,9 @@ func (w *switchoverWait) progress(p admin.SwitchoverProgress) {
 	if text == w.lastLine && (!long || time.Since(w.reported) < stepInterval) {
 		return
 	}
-	if w.lastLine, w.reported = text, time.Now(); long {
+	w.lastLine = text
+	w.reported = time.Now()
+	if long {
 		text += " (" + clusterstate.ProgressText(p.Step) + ")"
 	}
 	w.app.sayf("%6.1fs  %s", time.Since(w.begun).Seconds(), strings.Join(strings.Fields(text), " "))
@@ -471,7 +475,8 @@ func (w *switchoverWait) abandon(ctx context.Context, cause error, seen admin.Sw
 
 // end prints the result and returns an error that carries the exit code.
 func (w *switchoverWait) end(r admin.SwitchoverResult, outcome string, code int, err error) error {
-	took, aborted := time.Since(w.begun), w.aborted()
+	took := time.Since(w.begun)
+	aborted := w.aborted()
 	if err != nil {
 		err = &outcomeError{code: code, err: err}
 	}

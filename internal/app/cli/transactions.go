@@ -84,7 +84,8 @@ func (s *plannedStop) watch(ctx context.Context) (finish func() []string) {
 	})
 	return sync.OnceValue(func() []string {
 		cancel()
-		if poller.Wait(); len(s.last.Long) == 0 || ctx.Err() != nil || running(ctx) {
+		poller.Wait()
+		if len(s.last.Long) == 0 || ctx.Err() != nil || running(ctx) {
 			return nil
 		}
 		for _, text := range s.last.Long {

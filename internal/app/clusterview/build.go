@@ -56,7 +56,8 @@ func Build(namespace, cluster string, reading clusterstate.Reading) View {
 	}
 	v.Problems, v.CodedProblems = problems(records, reading.Problems...)
 	if term, err := clusterstate.CurrentTerm(records); err == nil {
-		v.Term, v.Timeline = term.ID, term.Timeline
+		v.Term = term.ID
+		v.Timeline = term.Timeline
 	} else {
 		v.Why = why(records, err)
 	}
@@ -81,7 +82,8 @@ func withConfigKeys(records record.Cluster) record.Cluster {
 	records.Members = slices.Clone(records.Members)
 	for i := range records.Members {
 		info := &records.Members[i].Value
-		info.Why, info.Warnings = config.InKeys(info.Why), slices.Clone(info.Warnings)
+		info.Why = config.InKeys(info.Why)
+		info.Warnings = slices.Clone(info.Warnings)
 		for k, warning := range info.Warnings {
 			info.Warnings[k] = config.InKeys(warning)
 		}
@@ -209,7 +211,8 @@ func buildElection(records record.Cluster) *Election {
 }
 
 func buildSwitchover(records record.Cluster) *Switchover {
-	phase, request := records.SwitchoverState.Value, records.Switchover.Value
+	phase := records.SwitchoverState.Value
+	request := records.Switchover.Value
 	if phase == record.SwitchoverNone {
 		return nil
 	}
@@ -303,7 +306,8 @@ func buildNode(reading clusterstate.Reading, name string, verdict clusterstate.V
 		Version:       info.Version,
 	}
 	if present {
-		n.Role, n.State = cmp.Or(info.Role, "unknown"), cmp.Or(info.State, "unknown")
+		n.Role = cmp.Or(info.Role, "unknown")
+		n.State = cmp.Or(info.State, "unknown")
 	}
 	if records.Follows() && records.StandbyLeader.Holder == name {
 		n.Role = StandbyLeader
@@ -328,7 +332,8 @@ func buildNode(reading clusterstate.Reading, name string, verdict clusterstate.V
 			if clusterstate.IsWitness(records, name) {
 				server = "the witness"
 			}
-			n.Why, n.Since = server+" is not reachable from this host: "+probeErr, ""
+			n.Why = server + " is not reachable from this host: " + probeErr
+			n.Since = ""
 		}
 	}
 	return n
@@ -336,7 +341,8 @@ func buildNode(reading clusterstate.Reading, name string, verdict clusterstate.V
 
 // isZoneFull reports whether the quorum has as many nodes of a zone as the layout allows.
 func isZoneFull(records record.Cluster, zone string) bool {
-	layout, recorded := clusterstate.Layout(records), records.Quorum.Value
+	layout := clusterstate.Layout(records)
+	recorded := records.Quorum.Value
 	members := slices.DeleteFunc(recorded.D(), func(m quorum.Member) bool { return !slices.Contains(layout.In(zone), m.Node) })
 	return recorded.Mode == quorum.ModeQuorum && !records.Follows() && len(members) >= layout.Limit(zone)
 }

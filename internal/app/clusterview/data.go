@@ -21,7 +21,9 @@ func buildData(records record.Cluster) *Data {
 	}
 	data.Earlier = strings.Join(earlier, ", ")
 	if p := g.Pending; p != nil {
-		data.Pending, data.PendingNode, data.PendingSince = p.What, p.Node, p.At
+		data.Pending = p.What
+		data.PendingNode = p.Node
+		data.PendingSince = p.At
 	}
 	return data
 }

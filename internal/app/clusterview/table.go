@@ -121,10 +121,12 @@ func warmLine(nodes []Node) string {
 
 // protectionLine states whether the running servers protect canceled commits. It returns "" if none runs.
 func protectionLine(nodes []Node) string {
-	running, unprotected := false, []string(nil)
+	running := false
+	unprotected := []string(nil)
 	for _, n := range nodes {
 		if n.Present && n.ServerVersion != 0 && n.Role != Witness {
-			if running = true; !n.ProtectsCommits {
+			running = true
+			if !n.ProtectsCommits {
 				unprotected = append(unprotected, n.Name)
 			}
 		}
@@ -285,7 +287,8 @@ func writeLine(text *strings.Builder, title, content string) {
 	for word := range strings.FieldsSeq(content) {
 		if len(line)+len(rest)+len(word) > lineWidth && strings.TrimSpace(line) != "" && rest == " " {
 			text.WriteString(line + "\n")
-			line, rest = indent[1:], " "
+			line = indent[1:]
+			rest = " "
 		}
 		line += rest + word
 		rest = " "

@@ -82,7 +82,8 @@ func (l *loader) checkAPI() {
 // checkAPIAddresses validates the API addresses as far as possible without DNS lookups. Any other
 // problem is detected when the API starts to listen.
 func (l *loader) checkAPIAddresses() {
-	a, pg := l.config.API, l.config.Postgres
+	a := l.config.API
+	pg := l.config.Postgres
 	if a.Advertise != "" {
 		host, port, sentence := address(a.Advertise)
 		switch {

@@ -100,7 +100,9 @@ func (l *loader) checkChoices() {
 }
 
 func (l *loader) checkPaths() {
-	pg, tls, line := l.config.Postgres, l.config.DCS.TLS, l.config.API
+	pg := l.config.Postgres
+	tls := l.config.DCS.TLS
+	line := l.config.API
 	for _, p := range []struct{ key, path string }{
 		{"dcs.password_file", l.config.DCS.PasswordFile},
 		{"dcs.tls.ca_file", tls.CAFile},
@@ -197,7 +199,8 @@ func (l *loader) checkReplicationTLS() {
 // checkCommands validates postgres.commands. A server that runs as a system service has no guard,
 // so the settings that require the guard are rejected.
 func (l *loader) checkCommands() {
-	commands, guard := l.config.Postgres.Commands, l.config.Guard
+	commands := l.config.Postgres.Commands
+	guard := l.config.Guard
 	if d := commands.Timeout; d <= 0 {
 		l.at("postgres.commands.timeout", fmt.Sprintf("%s is not a valid timeout; use a duration greater than zero", d))
 	}
@@ -340,7 +343,8 @@ func (l *loader) checkInitdb() {
 // checkFirstDatabase rejects database and role names that PostgreSQL or pghad already uses, because
 // they would make the bootstrap fail.
 func (l *loader) checkFirstDatabase() {
-	first, pg := l.config.Initdb, l.config.Postgres
+	first := l.config.Initdb
+	pg := l.config.Postgres
 	if first.Database == "" {
 		for _, key := range []string{"initdb.owner", "initdb.password_file"} {
 			if l.isSet(key) {

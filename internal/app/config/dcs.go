@@ -140,12 +140,15 @@ func storesFor(key string) []string {
 
 func (l *loader) checkEndpoints() {
 	c := l.config.DCS
-	example, validate := "http://10.0.0.1:2379", l.endpoint
+	example := "http://10.0.0.1:2379"
+	validate := l.endpoint
 	if c.Type == StoreZooKeeper {
-		example, validate = "10.0.0.1:2181", zooKeeperEndpoint
+		example = "10.0.0.1:2181"
+		validate = zooKeeperEndpoint
 	}
 	if c.endpointsOptional() {
-		example, validate = "https://10.0.0.1:8501", serviceEndpoint
+		example = "https://10.0.0.1:8501"
+		validate = serviceEndpoint
 	}
 	if c.Type == StoreKubernetes && len(c.Endpoints) > 0 {
 		l.at("dcs.endpoints", "must not be set for kubernetes; the API server is taken from the pod's environment or from dcs.kubeconfig")
@@ -197,7 +200,8 @@ func serviceEndpoint(text string) string {
 func zooKeeperEndpoint(text string) string {
 	host, digits, err := net.SplitHostPort(text)
 	if err != nil {
-		host, digits = strings.Trim(text, "[]"), strconv.Itoa(zooKeeperPort)
+		host = strings.Trim(text, "[]")
+		digits = strconv.Itoa(zooKeeperPort)
 	}
 	port, err := strconv.Atoi(digits)
 	switch {
@@ -263,7 +267,8 @@ func (l *loader) checkEmbedded() {
 // member with a valid client URL.
 func (l *loader) checkMembers() bool {
 	const members, listen = "dcs.embedded.members", "dcs.embedded.listen"
-	c, node := l.config.DCS, l.config.Node
+	c := l.config.DCS
+	node := l.config.Node
 	switch n := len(c.Embedded.Members); {
 	case n == 0:
 		l.at(members, "is required; list the peer URL of each member, for example {db1: https://10.0.0.1:2380, db2: https://10.0.0.2:2380, db3: https://10.0.0.3:2380}")

@@ -19,7 +19,8 @@ func (c *Config) WithRecord(r *Record) (*Config, error) {
 // in. It is used when neither the file nor the cluster-wide configuration sets the mode.
 func (c *Config) WithMode(mode string) *Config {
 	running := c.clone()
-	running.Mode, running.origins["mode"] = mode, origin{variable: "the running cluster"}
+	running.Mode = mode
+	running.origins["mode"] = origin{variable: "the running cluster"}
 	return running
 }
 
@@ -57,7 +58,8 @@ func (l *loader) fromRecord(r *Record) {
 // mergeFold merges two maps. An entry of the second map replaces any entry of the first map that
 // has the same name, ignoring case.
 func mergeFold(under, over map[string]string) map[string]string {
-	merged, replaced := maps.Clone(over), make(map[string]bool, len(over))
+	merged := maps.Clone(over)
+	replaced := make(map[string]bool, len(over))
 	for name := range over {
 		replaced[strings.ToLower(name)] = true
 	}
@@ -83,7 +85,8 @@ func (c *Config) Effective(wanted *Config, fixed ...string) (mixed *Config, keys
 		fixed = append(slices.Clip(fixed), "initdb.password_file")
 	}
 	for _, key := range Keys() {
-		now, then := key.field(c), key.field(mixed)
+		now := key.field(c)
+		then := key.field(mixed)
 		switch {
 		case reflect.DeepEqual(now, then):
 		case key.Name == "dcs.password" && c.DCS.PasswordFile != "" && c.DCS.PasswordFile == wanted.DCS.PasswordFile:
@@ -101,7 +104,8 @@ func (c *Config) Effective(wanted *Config, fixed ...string) (mixed *Config, keys
 		}
 	}
 	l := &loader{opts: wanted.base.opts, keys: Keys(), config: mixed}
-	if l.check(); len(l.problems) > 0 {
+	l.check()
+	if len(l.problems) > 0 {
 		return nil, nil, nil, &Error{Problems: l.problems}
 	}
 	return mixed, keys, pending, nil

@@ -124,7 +124,8 @@ func (k Key) splitText(at origin, text string) value {
 	}
 	v := value{at: at, kind: list}
 	for item := range strings.SplitSeq(text, separator) {
-		if item = strings.TrimSpace(item); item != "" {
+		item = strings.TrimSpace(item)
+		if item != "" {
 			v.items = append(v.items, value{at: at, kind: scalar, text: item})
 		}
 	}

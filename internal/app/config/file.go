@@ -69,11 +69,13 @@ func fromNode(name string, node *yaml.Node) (value, bool) {
 	case node.Kind == yaml.MappingNode:
 		return pairUp(v, children)
 	case node.Kind == yaml.SequenceNode:
-		v.kind, v.items = list, children
+		v.kind = list
+		v.items = children
 	case node.Tag == "!!null":
 		v.kind = null
 	default:
-		v.kind, v.text = scalar, node.Value
+		v.kind = scalar
+		v.text = node.Value
 	}
 	return v, true
 }
@@ -84,7 +86,8 @@ func pairUp(v value, children []value) (value, bool) {
 	v.kind = mapping
 	seen := make(map[string]bool, len(children)/2)
 	for i := 0; i+1 < len(children); i += 2 {
-		key, held := children[i], children[i+1]
+		key := children[i]
+		held := children[i+1]
 		if key.kind != scalar || seen[key.text] || held.kind == null && strings.Contains(key.text, ":") {
 			return v, false
 		}

@@ -84,9 +84,11 @@ func convert(name string, node ast.Node) (value, *Problem) {
 	case *ast.NullNode:
 		v.kind = null
 	case *ast.StringNode:
-		v.kind, v.text = scalar, n.Value
+		v.kind = scalar
+		v.text = n.Value
 	case *ast.LiteralNode:
-		v.kind, v.text = scalar, n.Value.Value
+		v.kind = scalar
+		v.text = n.Value.Value
 	case *ast.IntegerNode, *ast.FloatNode, *ast.BoolNode, *ast.InfinityNode, *ast.NanNode:
 		v.kind, v.text = scalar, node.GetToken().Value // keep the original spelling
 	default:

@@ -278,7 +278,8 @@ func (l *loader) secret(key string, secret *Secret, file *string) {
 	}
 	fileKey := key + "_file"
 	if !secret.IsZero() {
-		direct, viaFile := l.config.origins[key].variable != "", l.config.origins[fileKey].variable != ""
+		direct := l.config.origins[key].variable != ""
+		viaFile := l.config.origins[fileKey].variable != ""
 		switch {
 		case direct == viaFile:
 			l.at(fileKey, "conflicts with "+key+"; set only one of them")

@@ -29,7 +29,8 @@ func (r *Record) Merge(name string, change []byte) (*Record, error) {
 			delete(fields, f.name)
 		case f.kind == mapping && isClusterKey(f.name):
 			f.value = mergeElements(before.value, f.value)
-			if fields[f.name] = f; len(f.fields) == 0 {
+			fields[f.name] = f
+			if len(f.fields) == 0 {
 				delete(fields, f.name)
 			}
 		default:

@@ -80,7 +80,8 @@ func DecodeRecord(stored record.Config) (*Record, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.version, r.nonce = stored.Version, stored.Nonce
+	r.version = stored.Version
+	r.nonce = stored.Nonce
 	return r, nil
 }
 
@@ -226,7 +227,8 @@ func (r *Record) config() *Config {
 
 // Values returns the record in the form in which it is stored.
 func (r *Record) Values() map[string]json.RawMessage {
-	values, c := map[string]json.RawMessage{}, r.config()
+	values := map[string]json.RawMessage{}
+	c := r.config()
 	for _, v := range r.all() {
 		held := v.key.field(c)
 		if d, ok := held.(*time.Duration); ok {
@@ -275,7 +277,8 @@ func (r *Record) With(edits []Edit) (*Record, error) {
 		fields[v.key.Name] = field{name: v.key.Name, at: v.value.at, value: v.value}
 	}
 	var problems []Problem
-	keys, entries := clusterKeys(), entryEdits{}
+	keys := clusterKeys()
+	entries := entryEdits{}
 	for _, edit := range edits {
 		if problem := edit.apply(keys, fields, entries); problem != nil {
 			problems = append(problems, *problem)
@@ -287,10 +290,12 @@ func (r *Record) With(edits []Edit) (*Record, error) {
 	for name, edited := range entries {
 		change := value{kind: mapping}
 		for _, entry := range slices.Sorted(maps.Keys(edited)) {
-			change.at, change.fields = edited[entry].at, append(change.fields, edited[entry])
+			change.at = edited[entry].at
+			change.fields = append(change.fields, edited[entry])
 		}
 		merged := mergeElements(fields[name].value, change)
-		if fields[name] = (field{name: name, at: merged.at, value: merged}); len(merged.fields) == 0 {
+		fields[name] = (field{name: name, at: merged.at, value: merged})
+		if len(merged.fields) == 0 {
 			delete(fields, name)
 		}
 	}
@@ -346,7 +351,8 @@ type Change struct {
 // Changes returns the differences between two records, in the order of [Keys].
 func Changes(from, to *Record) []Change {
 	changes := []Change{}
-	before, after := from.shown(), to.shown()
+	before := from.shown()
+	after := to.shown()
 	names := slices.Concat(from.names(), to.names())
 	slices.SortStableFunc(names, func(a, b shownName) int { return cmp.Or(cmp.Compare(a.order, b.order), cmp.Compare(a.name, b.name)) })
 	for _, n := range slices.Compact(names) {
@@ -378,7 +384,8 @@ func (r *Record) names() []shownName {
 }
 
 func (r *Record) shown() map[string]string {
-	shown, c := map[string]string{}, r.config()
+	shown := map[string]string{}
+	c := r.config()
 	for _, v := range r.all() {
 		if v.value.kind != mapping {
 			shown[v.key.Name], _ = c.show(v.key)

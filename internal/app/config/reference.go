@@ -54,7 +54,9 @@ func WriteTable(w io.Writer) error {
 	var text strings.Builder
 	text.WriteString("| Key | Type | Default | Cluster-wide | Change | Description |\n|---|---|---|---|---|---|\n")
 	for _, key := range Keys() {
-		preset, wide, change := key.Default, "", "restart"
+		preset := key.Default
+		wide := ""
+		change := "restart"
 		switch {
 		case key.Required():
 			preset = "required"

@@ -69,7 +69,9 @@ func AddSettings(text string, settings []Setting) string {
 		if s.Entry != "" {
 			path = append(path, plain(s.Entry))
 		}
-		start, end, indent := 0, len(lines), ""
+		start := 0
+		end := len(lines)
+		indent := ""
 		for ; len(path) > 1; path = path[1:] {
 			header := regexp.MustCompile(`^\x{feff}?` + indent + regexp.QuoteMeta(path[0]) + `:\s*(#.*)?$`)
 			at := slices.IndexFunc(lines[start:end], header.MatchString)
@@ -88,7 +90,8 @@ func AddSettings(text string, settings []Setting) string {
 // lines[start], and the indentation of that content. The outer argument is the indentation of the
 // section's header.
 func sectionEnd(lines []string, start int, outer string) (end int, indent string) {
-	end, indent = start, outer+"  "
+	end = start
+	indent = outer + "  "
 	for i := start; i < len(lines); i++ {
 		content := strings.TrimLeft(lines[i], " ")
 		if strings.TrimSpace(content) == "" || content[0] == '#' {

@@ -35,7 +35,8 @@ func (p Postgres) FittedDefaults() map[string]string {
 	if memory == 0 || buffers<<20 < memory/2 {
 		return p.Defaults
 	}
-	fitted, smaller := maps.Clone(p.Defaults), SizeDefaults(memory, 0)
+	fitted := maps.Clone(p.Defaults)
+	smaller := SizeDefaults(memory, 0)
 	delete(smaller, "max_wal_size")
 	maps.Copy(fitted, smaller)
 	return fitted

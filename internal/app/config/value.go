@@ -91,7 +91,9 @@ func storeSize(target *Size, text string) error {
 	unit := sizeUnits[strings.ToLower(strings.TrimSpace(text[len(digits):]))]
 	n, err := strconv.Atoi(digits)
 	if part, partErr := strconv.ParseFloat(digits, 64); err != nil && partErr == nil && unit > 1 && part >= 0 && part < 1<<20 { // a fraction, such as 1.5GB
-		n, unit, err = int(part*float64(unit)), 1, nil
+		n = int(part * float64(unit))
+		unit = 1
+		err = nil
 	}
 	if err != nil || unit == 0 || n > math.MaxInt/unit {
 		return fmt.Errorf("%q is not a valid size; use a number of bytes, or a number with a unit (kB, MB, GB or TB)", text)
@@ -163,10 +165,12 @@ func colonHint(k kind) string {
 // nearestName returns the element of names that is most similar to the given name, or "" if no
 // element is similar enough.
 func nearestName(name string, names []string) string {
-	best, bestDistance := "", 3
+	best := ""
+	bestDistance := 3
 	for _, candidate := range names {
 		if d := editDistance(strings.ToLower(name), candidate); d < bestDistance && d < len(candidate) {
-			best, bestDistance = candidate, d
+			best = candidate
+			bestDistance = d
 		}
 	}
 	return best

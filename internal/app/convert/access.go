@@ -28,7 +28,8 @@ func readRules(path string, depth int) (rules [][]string, _ error) {
 		return nil, errors.New(path + " includes itself")
 	}
 	resolve := func(name string) string {
-		if name = strings.Trim(name, `"`); filepath.IsAbs(name) {
+		name = strings.Trim(name, `"`)
+		if filepath.IsAbs(name) {
 			return name
 		}
 		return filepath.Join(filepath.Dir(path), name)
@@ -95,7 +96,8 @@ func (p *Plan) planAccess() error {
 		if ip, err := netip.ParseAddr(address); err == nil {
 			address = fmt.Sprintf("%s/%d", ip, ip.BitLen())
 		}
-		lines, hosts = append(lines, "hostssl all postgres "+address+" cert"), append(hosts, node.Address)
+		lines = append(lines, "hostssl all postgres "+address+" cert")
+		hosts = append(hosts, node.Address)
 	}
 	if len(hosts) > 0 {
 		p.changef("With TLS from %s, the role postgres logs in with a node's certificate. The other access rules remain.", strings.Join(hosts, ", "))

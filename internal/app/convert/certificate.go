@@ -61,7 +61,8 @@ func (p *Plan) planCertificate() {
 	for _, issuer := range issuers {
 		p.Existing.ServerCA += string(certs.Encode(issuer))
 	}
-	p.Existing.CertFile, p.Existing.KeyFile = file, p.Settings["ssl_key_file"]
+	p.Existing.CertFile = file
+	p.Existing.KeyFile = p.Settings["ssl_key_file"]
 	p.notef("This server keeps its certificate for %s, which you continue to renew. The other nodes have certificates from pghad. "+
 		"After a failover, clients that verify certificates need /etc/pghad/server-roots.crt, and the nodes' addresses instead of another name.",
 		cmp.Or(strings.Join(leaf.DNSNames, ", "), leaf.Subject.CommonName))
@@ -77,14 +78,17 @@ func (p *Plan) findIssuers(file string, chain []*x509.Certificate) (issuers []*x
 			candidates = append(candidates, p.certificatesIn(name)...)
 		}
 	}
-	roots, options := x509.NewCertPool(), x509.VerifyOptions{Intermediates: x509.NewCertPool()}
+	roots := x509.NewCertPool()
+	options := x509.VerifyOptions{Intermediates: x509.NewCertPool()}
 	for _, cert := range append(candidates, chain[1:]...) {
-		if options.Intermediates.AddCert(cert); slices.Equal(cert.RawSubject, cert.RawIssuer) {
+		options.Intermediates.AddCert(cert)
+		if slices.Equal(cert.RawSubject, cert.RawIssuer) {
 			roots.AddCert(cert)
 		}
 	}
 	chains, err := chain[0].Verify(options)
-	if public = err == nil && len(chains[0]) > 1 && p.ServerCA == ""; !public {
+	public = err == nil && len(chains[0]) > 1 && p.ServerCA == ""
+	if !public {
 		options.Roots = roots
 		if chains, err = chain[0].Verify(options); err != nil {
 			return nil, false, err

@@ -163,7 +163,8 @@ func (j *Journal) Detach(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		switch *j = *now; {
+		*j = *now
+		switch {
 		case state == "inactive" && j.settled():
 			return nil
 		case state == "inactive":
@@ -181,7 +182,8 @@ func (j *Journal) Run(ctx context.Context) error {
 	}
 	for j.Phase != "" && !j.settled() {
 		next, err := j.step(ctx)
-		if j.Retrying = ""; err != nil {
+		j.Retrying = ""
+		if err != nil {
 			next, j.Retrying = j.Phase, err.Error()
 		}
 		if ctx.Err() != nil { // A step that a shutdown has interrupted proves nothing.

@@ -55,7 +55,9 @@ func (j *Journal) PrepareDeparture(ctx context.Context) error {
 		if err := j.checkPrimary(cfg, now); err != nil {
 			return err
 		}
-		j.DataDir, j.StateDir, j.Port = cfg.Postgres.DataDir, cfg.Postgres.StateDir, strconv.Itoa(cfg.Postgres.Port)
+		j.DataDir = cfg.Postgres.DataDir
+		j.StateDir = cfg.Postgres.StateDir
+		j.Port = strconv.Itoa(cfg.Postgres.Port)
 		j.Slots, j.Maintenance, j.Failure = slotsOf(append(clusterstate.Nodes(now), now.Removals...)), now.Maintenance.On(), ""
 		version, err := os.ReadFile(filepath.Join(j.DataDir, "PG_VERSION"))
 		major, invalid := strconv.Atoi(strings.TrimSpace(string(version)))
@@ -64,7 +66,8 @@ func (j *Journal) PrepareDeparture(ctx context.Context) error {
 			return err
 		}
 		j.Service = j.chooseService(ctx, cfg.Cluster, strconv.Itoa(major), bin)
-		j.Service.Enabled, j.Service.Mode = true, "auto"
+		j.Service.Enabled = true
+		j.Service.Mode = "auto"
 		return j.stageFiles(ctx, cfg, store, bin)
 	})
 }
@@ -75,7 +78,8 @@ func (j *Journal) checkPrimary(cfg *config.Config, now record.Cluster) error {
 		return err
 	}
 	state, err := disk.Load()
-	switch j.Primary = state.Member(cfg.Node); {
+	j.Primary = state.Member(cfg.Node)
+	switch {
 	case err != nil || len(now.Errs) > 0:
 		return errors.Join(append(now.Errs, err)...)
 	case now.Quorum.Value.Primary != j.Primary:
@@ -269,7 +273,8 @@ func (j *Journal) installFiles() error {
 	}
 	for _, name := range []string{mainFile, hbaFile, identFile, environmentFile} {
 		text, unreadable := os.ReadFile(filepath.Join(j.StateDir, standaloneDir, name)) //nolint:gosec // see stageFiles
-		path, mode := filepath.Join(j.ConfigDir(), name), os.FileMode(0o640)
+		path := filepath.Join(j.ConfigDir(), name)
+		mode := os.FileMode(0o640)
 		switch {
 		case name == environmentFile && os.IsNotExist(unreadable):
 			continue

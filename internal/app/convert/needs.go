@@ -54,7 +54,8 @@ func (p *Plan) findNeeds(ctx context.Context, j *Journal) error {
 			p.needFile(filepath.Join(p.Paths["SHAREDIR"], "extension", extension+".control"), "the extension "+extension)
 		}
 		p.needLibraries(db.Libraries, "the database "+name)
-		if locales = append(locales, db.Collations...); slices.ContainsFunc(db.Collations, func(locale string) bool { return strings.Contains(locale, "_") }) {
+		locales = append(locales, db.Collations...)
+		if slices.ContainsFunc(db.Collations, func(locale string) bool { return strings.Contains(locale, "_") }) {
 			n.Libc = libc
 		}
 	}
@@ -104,7 +105,8 @@ func (p *Plan) needSetting(ctx context.Context, name, value string) {
 
 func (p *Plan) needLibraries(names []string, purpose string) {
 	for _, name := range names {
-		if name = strings.TrimPrefix(name, "$libdir/"); !filepath.IsAbs(name) {
+		name = strings.TrimPrefix(name, "$libdir/")
+		if !filepath.IsAbs(name) {
 			name = filepath.Join(p.Paths["PKGLIBDIR"], name)
 		}
 		p.needFile(strings.TrimSuffix(name, ".so")+".so", purpose)

@@ -78,7 +78,8 @@ func (p *Plan) number(name string) int {
 // splitList splits the value of a parameter such as listen_addresses.
 func splitList(text string) (items []string) {
 	for item := range strings.SplitSeq(text, ",") {
-		if item = strings.Trim(item, ` "`); item != "" {
+		item = strings.Trim(item, ` "`)
+		if item != "" {
 			items = append(items, item)
 		}
 	}
@@ -133,7 +134,8 @@ func (p *Plan) chooseRole() string {
 }
 
 func (p *Plan) planAddresses() {
-	listen, wildcard := splitList(p.Settings["listen_addresses"]), "0.0.0.0"
+	listen := splitList(p.Settings["listen_addresses"])
+	wildcard := "0.0.0.0"
 	if strings.Contains(p.Self.Address, ":") {
 		wildcard = "::"
 	}
@@ -147,7 +149,8 @@ func (p *Plan) planAddresses() {
 		p.refusef("unix_socket_directories must start with an absolute path; change it, and restart the server")
 		return
 	}
-	p.Existing.Listen, p.Cluster.Inherited.SocketDir = listen, sockets[0]
+	p.Existing.Listen = listen
+	p.Cluster.Inherited.SocketDir = sockets[0]
 	p.set("postgres.port", p.Settings["port"])
 	p.setList("postgres.extra_socket_dirs", sockets[1:])
 }
@@ -196,7 +199,8 @@ var (
 
 // planParameters keeps the server's parameters where pghad allows that, and lists the other ones.
 func (p *Plan) planParameters() error {
-	existing, dataDir := pgctl.Existing{ConfigFile: p.Settings["config_file"]}, p.Settings["data_directory"]
+	existing := pgctl.Existing{ConfigFile: p.Settings["config_file"]}
+	dataDir := p.Settings["data_directory"]
 	p.set("bootstrap_from", config.FromExisting)
 	if existing.ConfigFile != filepath.Join(dataDir, mainFile) {
 		p.set("existing.config_file", existing.ConfigFile)

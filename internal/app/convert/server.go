@@ -135,7 +135,8 @@ var (
 // findService returns the service that can start the server again. It fails if another program manages
 // the server, because that program would restart it or promote a standby.
 func findService(ctx context.Context, place setup.Place, cluster string, s server) (setup.Service, error) {
-	dataDir, file := s.Settings["data_directory"], s.Settings["config_file"]
+	dataDir := s.Settings["data_directory"]
+	file := s.Settings["config_file"]
 	pid, err := pgctl.Running(dataDir)
 	process, unreadable := procfs.Read(pid)
 	if err := errors.Join(err, unreadable); err != nil {

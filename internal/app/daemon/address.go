@@ -45,7 +45,8 @@ const networkRetryInterval = 500 * time.Millisecond
 // networkPendingError, and logs the error whenever it changes. It returns the context's error if
 // ctx is canceled.
 func awaitNetwork(ctx context.Context, logger *slog.Logger, attempt func() error) error {
-	logged, since := "", time.Now()
+	logged := ""
+	since := time.Now()
 	for {
 		err := attempt()
 		if !isNetworkPending(err) {
@@ -169,7 +170,8 @@ func tryToListen(ctx context.Context, cfg *config.Config, at address) (warnings 
 
 // listenOnce binds PostgreSQL's port on one address and releases it again.
 func listenOnce(ctx context.Context, cfg *config.Config, key, host string) error {
-	network, port := "tcp", strconv.Itoa(cfg.Postgres.Port)
+	network := "tcp"
+	port := strconv.Itoa(cfg.Postgres.Port)
 	address := net.JoinHostPort(host, port)
 	switch host {
 	case "*":

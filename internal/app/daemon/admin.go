@@ -26,8 +26,11 @@ func (s *settings) initOperator(store dcs.Store) error {
 // withAdmin adds the endpoints that change the cluster or this node to the REST API.
 func (s *settings) withAdmin(node api.ServerKeeper) func(*api.HandlerConfig) error {
 	return func(served *api.HandlerConfig) error {
-		served.Server, served.ConfigRules, served.Operator = node, s.rules, s.operator
-		served.Reload, served.CheckReload = s.requestReload, s.checkFile
+		served.Server = node
+		served.ConfigRules = s.rules
+		served.Operator = s.operator
+		served.Reload = s.requestReload
+		served.CheckReload = s.checkFile
 		return nil
 	}
 }

@@ -16,7 +16,8 @@ import (
 // prints, as after a recovery onto a new cluster. It returns an error if the local server cannot be
 // asked.
 func PasswordWarnings(ctx context.Context, cfg *config.Config) ([]string, error) {
-	role, file := cfg.Initdb.Role(), cfg.Initdb.PasswordFile
+	role := cfg.Initdb.Role()
+	file := cfg.Initdb.PasswordFile
 	if role == "" || file == "" || cfg.Postgres.DataDir == "" {
 		return nil, nil
 	}

@@ -32,7 +32,8 @@ func (f bootstrapController) Init(ctx context.Context) error {
 		if normal, err := backup.Normalize(); err == nil { // otherwise PostgreSQL may still accept the value
 			backup = normal
 		}
-		backup.Command, backup.RestoreCommand = replace.FillTarget(b.Command, backup.Target, backup.Value), b.RestoreCommand
+		backup.Command = replace.FillTarget(b.Command, backup.Target, backup.Value)
+		backup.RestoreCommand = b.RestoreCommand
 		return f.Restore(ctx, backup)
 	case config.FromExisting:
 		return f.Adopt(ctx, adoptionConfig(f.cfg))

@@ -73,7 +73,9 @@ func (c certificateFile) validity() (begin, end time.Time, ok bool) {
 			continue
 		}
 		if found.NotAfter.After(end) {
-			begin, end, ok = found.NotBefore, found.NotAfter, true
+			begin = found.NotBefore
+			end = found.NotAfter
+			ok = true
 		}
 		if !c.all {
 			break

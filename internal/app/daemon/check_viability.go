@@ -112,7 +112,8 @@ func joinWarnings(cfg *config.Config, seen storeView) []config.Problem {
 	if !seen.created || !setup.MayBootstrap(cfg) || local.HasState(cfg) {
 		return nil
 	}
-	led, ignored := "", "bootstrap"
+	led := ""
+	ignored := "bootstrap"
 	if !seen.primary.IsZero() {
 		led = " with its primary at " + seen.primary.Address()
 	}

@@ -131,7 +131,8 @@ func (a *agent) runGenerations(ctx context.Context, base *config.Config) error {
 		run := replacements.NewRun(ctx)
 		err := a.runOnce(ctx, base, run)
 		if a.settings != nil { // The node may have reloaded its configuration.
-			base, a.settings = a.settings.checked.Load(), nil
+			base = a.settings.checked.Load()
+			a.settings = nil
 		}
 		if again, err := run.Finish(ctx, base, err); !again {
 			return err
@@ -200,7 +201,10 @@ func (a *agent) runOnce(ctx context.Context, base *config.Config, run *replace.R
 
 // runNode creates the local components, which may write to the state directory, and runs the node.
 func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI, watch *storeWatch, run *replace.Run) (err error) {
-	at, store, opts, logger := a.at, a.store, a.Options, a.Logger
+	at := a.at
+	store := a.store
+	opts := a.Options
+	logger := a.Logger
 	found, err := serverRunning(start.base)
 	if err != nil {
 		return err
@@ -226,8 +230,12 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	}
 	systemd := newService(logger, cfg.Timing.HA())
 	changes := newSettings(logger, start)
-	changes.controller, changes.peerAPI, changes.service = controller, peerAPI, systemd
-	changes.read, changes.level, changes.host = opts.Read, opts.SetLevel, at.host
+	changes.controller = controller
+	changes.peerAPI = peerAPI
+	changes.service = systemd
+	changes.read = opts.Read
+	changes.level = opts.SetLevel
+	changes.host = at.host
 	certificates := newCertificateCheck(cfg, func() []certificateFile {
 		now := changes.current.Load()
 		return certificatesOf(now, serverCertificate(now, at, start.binDir, logger))
@@ -237,9 +245,11 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	warnings := watchWarnings(watched, logger)
 	warmer := newWarmer(changes, server, logger)
 	parts := a.nodeConfig(cfg, peerAPI)
-	parts.Postgres, parts.Disk = wrapped, disk
+	parts.Postgres = wrapped
+	parts.Disk = disk
 	parts.Store = watched.writes
-	parts.AfterDrain, parts.Warmth = run.AfterDrain, warmer.Percent
+	parts.AfterDrain = run.AfterDrain
+	parts.Warmth = warmer.Percent
 	parts.CodedWarnings = func() []pg.Warning { return append(warnings.current(), run.Warnings()...) }
 	parts.Events = opts.Extensions.events(changes.notifyRecord, peerAPI.publishStatus)
 	parts.Effects = start.grace.DelayElections(run.YieldBootstrap(ctx, cfg, start.grace, systemd.effects()))

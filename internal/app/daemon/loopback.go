@@ -28,7 +28,8 @@ import (
 // other node causes a warning.
 func checkLoopback(ctx context.Context, cfg *config.Config, at address, now record.Cluster) (warnings []config.Problem, err error) {
 	const key = "postgres.connect_address"
-	inside, primary := loopback(ctx, at.host), now.Quorum.Value.Primary.Node == cfg.Node
+	inside := loopback(ctx, at.host)
+	primary := now.Quorum.Value.Primary.Node == cfg.Node
 	for _, h := range now.Members {
 		host, _, err := h.Value.Address()
 		if err != nil || h.Name == cfg.Node || !isRemote(ctx, h, host) {
@@ -63,7 +64,8 @@ func holdsData(cfg *config.Config) bool {
 // name or address that the node advertises. isRemote returns false if that name cannot be resolved.
 func isRemote(ctx context.Context, h record.Host, host string) bool {
 	if loopback(ctx, host) {
-		machine, mine := nodeHostName(h, ""), local.HostName()
+		machine := nodeHostName(h, "")
+		mine := local.HostName()
 		return machine != "" && machine != mine
 	}
 	found, err := net.DefaultResolver.LookupIPAddr(ctx, host)

@@ -180,7 +180,8 @@ func (w *lostWatch) setRefusal(ctx context.Context, by string) {
 
 // obey acts on a member's report. It returns false if the member must be queried again soon.
 func (w *lostWatch) obey(ctx context.Context, from string, report embedded.Report) bool {
-	state, old := embedded.NodeState(w.cfg), report.HasOldData(w.cfg)
+	state := embedded.NodeState(w.cfg)
+	old := report.HasOldData(w.cfg)
 	// A node that has accepted the repaired records is under their control. A node without records is
 	// a replacement that only has the name of a lost one.
 	repair, lost := safeguard.DeclaredLost(w.cfg.Node, state, report.Repairs)
@@ -261,7 +262,8 @@ func (w *lostWatch) awaitPermission(ctx context.Context, at address, stopNode co
 	defer local.FeedWatchdog(ctx, w.logger)()
 	for notified := ""; ; {
 		w.mu.Lock()
-		reason, mustStop := cmp.Or(w.leaving, w.refusal), w.mustStop
+		reason := cmp.Or(w.leaving, w.refusal)
+		mustStop := w.mustStop
 		w.mustStop = false
 		if reason == "" && !mustStop {
 			w.stopNode = stopNode
@@ -275,7 +277,8 @@ func (w *lostWatch) awaitPermission(ctx context.Context, at address, stopNode co
 		}
 		for mustStop {
 			err := w.stopServer(ctx, at)
-			if mustStop = err != nil; mustStop {
+			mustStop = err != nil
+			if mustStop {
 				w.logger.ErrorContext(ctx, "could not stop PostgreSQL; retrying", "error", err)
 				mustStop = timectx.Pause(ctx, inquiryRetryInterval) == nil
 			}

@@ -54,7 +54,8 @@ func writePIDFile(ctx context.Context, path string, logger *slog.Logger) (remove
 func Hangups() (_ <-chan struct{}, stop func()) {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGHUP)
-	received, end := make(chan struct{}, 1), make(chan struct{})
+	received := make(chan struct{}, 1)
+	end := make(chan struct{})
 	go func() {
 		for {
 			select {

@@ -90,7 +90,9 @@ func (r *restAPI) serveIdle(ctx context.Context, cfg *config.Config) {
 			if now, err := local.ReadRecords(ctx, cfg, r.store); err != nil {
 				status.StoreErr = err.Error()
 			} else {
-				status.Records, status.ReadAt, status.StoreErr = &now, time.Now(), ""
+				status.Records = &now
+				status.ReadAt = time.Now()
+				status.StoreErr = ""
 			}
 			node.status.Store(&status)
 			served.publishStatus(status)

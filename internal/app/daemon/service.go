@@ -75,7 +75,8 @@ func (s *service) run(ctx context.Context, node interface{ Status() ha.NodeStatu
 				messages = append(messages, sd.SdNotifyReady)
 			}
 			if text := statusLine(status); text != lastStatus {
-				messages, lastStatus = append(messages, "STATUS="+text), text
+				messages = append(messages, "STATUS="+text)
+				lastStatus = text
 			}
 			if limit > 0 && s.makesProgress(now, status) {
 				messages = append(messages, sd.SdNotifyWatchdog)

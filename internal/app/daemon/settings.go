@@ -271,7 +271,8 @@ func (s *settings) reload(ctx context.Context) {
 	next := s.latest("file")
 	base, err := s.read()
 	if err == nil {
-		next.base, next.refresh = base, true
+		next.base = base
+		next.refresh = true
 		err = s.apply(ctx, next)
 	}
 	if err != nil {
@@ -348,7 +349,8 @@ func (s *settings) commit(ctx context.Context, next attempt, effective *config.C
 	if s.level != nil {
 		s.level(effective.Log.Level)
 	}
-	s.waiting, s.base = nil, next.base
+	s.waiting = nil
+	s.base = next.base
 	s.checked.Store(s.base)
 	if next.stored.Version != s.cached.Accepted.Version || next.stored.Nonce != s.cached.Accepted.Nonce || s.cached.Refused.Version != 0 {
 		s.saveCache(ctx, cachedConfig{Accepted: next.stored})

@@ -89,7 +89,9 @@ func (s *startConfig) with(stored record.Config) (candidate, error) {
 }
 
 func (s *startConfig) use(next candidate) {
-	s.config, s.cached.Accepted, s.older = next.config, next.stored, s.older[1:]
+	s.config = next.config
+	s.cached.Accepted = next.stored
+	s.older = s.older[1:]
 }
 
 func (s *startConfig) refused(ctx context.Context, logger *slog.Logger, version uint64, why error) {

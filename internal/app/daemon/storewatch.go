@@ -45,7 +45,8 @@ func storeStatus(err error) ha.NodeStatus {
 
 // check logs the node's current store error if a message is due.
 func (w *storeWatch) check(ctx context.Context, now time.Time, status ha.NodeStatus) {
-	problem, kind := cmp.Or(status.StoreErr, status.StoreDenied), storeUnreachable
+	problem := cmp.Or(status.StoreErr, status.StoreDenied)
+	kind := storeUnreachable
 	if status.Unsaved {
 		kind = stateUnsaved
 	} else if problem == status.StoreDenied {
@@ -57,10 +58,13 @@ func (w *storeWatch) check(ctx context.Context, now time.Time, status ha.NodeSta
 		w.logger.InfoContext(ctx, w.kind.ends, "after", now.Sub(w.since).Round(time.Second).String()) //nolint:sloglint // a constant from outageMessages
 		w.since = time.Time{}
 	case w.since.IsZero():
-		w.since, w.loggedAt, w.kind = now, now, kind
+		w.since = now
+		w.loggedAt = now
+		w.kind = kind
 		w.logger.ErrorContext(ctx, kind.begins, "error", problem) //nolint:sloglint // a constant from outageMessages
 	case now.Sub(w.loggedAt) >= storeLogInterval || kind != w.kind:
-		w.loggedAt, w.kind = now, kind
+		w.loggedAt = now
+		w.kind = kind
 		w.logger.ErrorContext(ctx, kind.lasts, "since", now.Sub(w.since).Round(time.Second).String(), "error", problem) //nolint:sloglint // a constant from outageMessages
 	}
 }

@@ -39,7 +39,10 @@ func checkTakeOver(ctx context.Context, cfg *config.Config, at address, seen sto
 		return false, cfg.Problem(key, err.Error())
 	}
 	_, err = os.Stat(filepath.Join(cfg.Postgres.DataDir, "standby.signal"))
-	view.Standby, view.Created, view.Cluster, view.Abandoned = err == nil, seen.created, cfg.Cluster, abandoned
+	view.Standby = err == nil
+	view.Created = seen.created
+	view.Cluster = cfg.Cluster
+	view.Abandoned = abandoned
 	if why := view.Refusal(); why != "" {
 		return false, cfg.Problem(key, why)
 	}

@@ -130,7 +130,8 @@ func (w *clusterWatch) reading(status ha.NodeStatus) clusterstate.Reading {
 		reading.Stale = status.ReadAt
 	}
 	if status.Admitted && status.WritableUntil.After(now) {
-		reading.ServingPrimary, reading.WritesRefused = status.Name, status.Server.WritesRefused
+		reading.ServingPrimary = status.Name
+		reading.WritesRefused = status.Server.WritesRefused
 	}
 	return reading
 }
@@ -168,7 +169,8 @@ func (w *clusterWatch) hasMember() bool {
 // member prefers one in its own zone, so that the loss of another zone interrupts none of its
 // requests.
 func (w *clusterWatch) endpoints() []string {
-	endpoints, status := stores.EtcdEndpoints(w.cfg), w.node.Status()
+	endpoints := stores.EtcdEndpoints(w.cfg)
+	status := w.node.Status()
 	if w.hasMember() || status.Records == nil || status.Settings.Zone == "" {
 		return endpoints
 	}
@@ -224,7 +226,8 @@ func (w *clusterWatch) Collect(out chan<- prometheus.Metric) {
 		return
 	}
 	tolerated, warnings, zone := w.descriptions()
-	health, counts := w.reading(status).Health(), map[string]float64{}
+	health := w.reading(status).Health()
+	counts := map[string]float64{}
 	out <- prometheus.MustNewConstMetric(tolerated, prometheus.GaugeValue, float64(health.Tolerated))
 	if health.SurvivesZone != nil {
 		out <- prometheus.MustNewConstMetric(zone, prometheus.GaugeValue, map[bool]float64{true: 1}[*health.SurvivesZone])

@@ -32,7 +32,10 @@ func longTransactions(ctx context.Context, server local.Server) (found Transacti
 	}
 	found = Transactions{Started: rows[0][0], Long: []string{}}
 	for _, row := range rows[1:] {
-		session, database, command, relation := row[0], row[1], row[2], row[3]
+		session := row[0]
+		database := row[1]
+		command := row[2]
+		relation := row[3]
 		text := "a long transaction " + session
 		if command != "" {
 			if name, err := server.Query(ctx, database, "SELECT "+relation+"::oid::regclass"); err == nil { // Otherwise the OID has to do.

@@ -40,7 +40,8 @@ type mapping struct{ begin, end uintptr }
 // again.
 func cleanMappings(smaps io.Reader, program string) []mapping {
 	var found []mapping
-	at, clean := mapping{}, false
+	at := mapping{}
+	clean := false
 	take := func() {
 		if clean {
 			found = append(found, at)

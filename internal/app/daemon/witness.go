@@ -46,7 +46,8 @@ func witnessConfig(cfg *config.Config, at address, logger *slog.Logger) pgctl.Wi
 	cert, key := witnessCertificate(server.Parameters)
 	clientCA, witness := "", ""
 	if server.RequireSSL && server.SSLCert != "" && cert != "" { // as on a database server
-		clientCA, witness = server.SSLRootCert, server.WitnessUser
+		clientCA = server.SSLRootCert
+		witness = server.WitnessUser
 		if own := server.Parameters["ssl_ca_file"]; len(certificatesIn(own)) > 0 { // It may exist only on the servers.
 			clientCA = own
 		}

@@ -14,7 +14,8 @@ func Run(ctx context.Context, o Options) (Result, error) {
 		return runLive(ctx, o)
 	}
 	result, err := playScript(ctx, o)
-	result.DCS, result.DCSMembers = o.DCS, o.DCSMembers
+	result.DCS = o.DCS
+	result.DCSMembers = o.DCSMembers
 	if printed := result.write(o.Stdout, o.JSON); err == nil {
 		err = printed
 	}

@@ -58,9 +58,11 @@ func etcdConfig(dir, client string) (*embed.Config, error) {
 	config.Name = "demo"
 	config.Dir = filepath.Join(dir, "data")
 	config.ListenClientUrls, config.AdvertiseClientUrls = []url.URL{*clientURL}, []url.URL{*clientURL}
-	config.ListenPeerUrls, config.AdvertisePeerUrls = []url.URL{peerURL}, []url.URL{peerURL}
+	config.ListenPeerUrls = []url.URL{peerURL}
+	config.AdvertisePeerUrls = []url.URL{peerURL}
 	config.InitialCluster = config.InitialClusterFromName(config.Name)
-	config.TickMs, config.ElectionMs = 50, 500
+	config.TickMs = 50
+	config.ElectionMs = 500
 	config.LogLevel = "warn"
 	config.LogOutputs = []string{"stderr"}
 	return config, nil
@@ -73,7 +75,8 @@ func newEmbeddedEtcd(program, dir string) (*testbed.Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	url, folder := fmt.Sprintf("http://127.0.0.1:%d", ports[0]), filepath.Join(dir, "etcd")
+	url := fmt.Sprintf("http://127.0.0.1:%d", ports[0])
+	folder := filepath.Join(dir, "etcd")
 	if err := os.Mkdir(folder, 0o700); err != nil { //nolint:gosec // inside the demo's own directory
 		return nil, fmt.Errorf("could not create the etcd directory: %w", err)
 	}

@@ -76,7 +76,8 @@ func (l *live) begin(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	l.first, l.leader = view.Leader, view.Leader
+	l.first = view.Leader
+	l.leader = view.Leader
 	return l.startWorkload(ctx)
 }
 
@@ -104,7 +105,8 @@ func (l *live) watch(ctx context.Context, o Options) error {
 			return err
 		}
 		defer restore()
-		l.terminal, every = true, redrawInterval
+		l.terminal = true
+		every = redrawInterval
 		go readKeys(ctx, o.Stdin, keys) // runs until the process exits, because a terminal read cannot be canceled
 	}
 	l.events = &events{most: eventLines}
@@ -238,9 +240,11 @@ func (l *live) toggleHAProxy(ctx context.Context) error {
 		l.sayf("HAProxy is not in use; start the demo with --haproxy")
 		return nil
 	}
-	do, says := func(context.Context) error { return l.haproxy.Stop() }, "stopped HAProxy; press h to restart it"
+	do := func(context.Context) error { return l.haproxy.Stop() }
+	says := "stopped HAProxy; press h to restart it"
 	if l.haproxyDown {
-		do, says = l.haproxy.Start, "restarted HAProxy"
+		do = l.haproxy.Start
+		says = "restarted HAProxy"
 	}
 	if err := do(ctx); err != nil {
 		return err
@@ -330,7 +334,8 @@ func (l *live) snapshot(ctx context.Context) picture {
 		l.sayf("writes were interrupted for %s", milliseconds(gap.Length()))
 	}
 	l.gaps = len(gaps)
-	now, counts := time.Now(), l.Ledger.Counts()
+	now := time.Now()
+	counts := l.Ledger.Counts()
 	p := picture{
 		View: view, Stale: stale, Looks: l.looker.Look(ctx), Down: make(map[string]bool), Counts: counts,
 		Open: l.Writers.Gaps().Open(l.Ledger.Now()), Longest: l.Writers.Gaps().Longest(0).Length(),
@@ -338,7 +343,8 @@ func (l *live) snapshot(ctx context.Context) picture {
 	if passed := now.Sub(l.at).Seconds(); passed > 0 {
 		p.Rate = float64(counts.Acknowledged-l.before.Acknowledged) / passed
 	}
-	l.at, l.before = now, counts
+	l.at = now
+	l.before = counts
 	for _, name := range l.cluster.Names() {
 		p.Down[name] = !l.cluster.AgentRuns(name)
 	}

@@ -66,7 +66,8 @@ func (h *lockTracker) observe(view clusterview.View, err error, at time.Duration
 		h.held = false
 		return fmt.Errorf("there is no leader: %s", view.Why)
 	case !h.held:
-		h.held, h.since = true, at
+		h.held = true
+		h.since = at
 	}
 	if at-h.since < h.need {
 		return fmt.Errorf("%s has held the lock for only %s", h.leader, at-h.since)

@@ -104,14 +104,19 @@ func (p picture) head() uint64 {
 
 func (p picture) nodeLine(look workload.Look, head uint64) string {
 	node, _ := p.View.Node(look.Node)
-	role, state, lag := "standby", "waiting", ""
+	role := "standby"
+	state := "waiting"
+	lag := ""
 	switch {
 	case p.Down[look.Node] && look.Err != "":
-		role, state = "-", "killed"
+		role = "-"
+		state = "killed"
 	case look.Err != "":
-		role, state = "-", "no answer"
+		role = "-"
+		state = "no answer"
 	case look.Primary:
-		role, state = "primary", "running"
+		role = "primary"
+		state = "running"
 	case look.Receiving:
 		state = "streaming"
 	}

@@ -301,7 +301,9 @@ func (p *play) evaluate(ctx context.Context, scenario string) (Result, error) {
 	}
 	result.OutageMS = p.Writers.Gaps().Longest(p.fault).Length().Milliseconds()
 	counts := p.Ledger.Counts()
-	result.Acknowledged, result.Failed, result.Unknown = counts.Acknowledged, counts.Failed, counts.Unknown
+	result.Acknowledged = counts.Acknowledged
+	result.Failed = counts.Failed
+	result.Unknown = counts.Unknown
 	if p.noErrors {
 		if err := p.breakUnacknowledged(counts); err != nil {
 			return result, err
@@ -310,7 +312,8 @@ func (p *play) evaluate(ctx context.Context, scenario string) (Result, error) {
 	result.Broken = p.broken
 	report, leaderless, err := p.check(ctx)
 	report.Conflicts = slices.DeleteFunc(report.Conflicts, func(c workload.Conflict) bool { return p.thawed.excuses(p.victim, p.mode, c) })
-	result.Lost, result.TwoWriters = len(report.LostIDs()), len(report.Conflicts)
+	result.Lost = len(report.LostIDs())
+	result.TwoWriters = len(report.Conflicts)
 	if report.Primary != p.victim {
 		result.Promoted = report.Primary
 	}

@@ -87,7 +87,8 @@ func (s *stage) build(ctx context.Context, o Options) error {
 	s.timing = timing.Defaults()
 	names := []string{"a", "b", "c"}
 	if o.Witness {
-		names[2], s.witnesses = "w", []string{"w"}
+		names[2] = "w"
+		s.witnesses = []string{"w"}
 	}
 	s.cluster, err = testbed.NewCluster(testbed.ClusterConfig{
 		Binary: o.Program, Dir: s.dir, Store: s.servers.Store, BinDir: o.BinDir, Timing: timing, Mode: o.Mode,

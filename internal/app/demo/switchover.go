@@ -74,7 +74,8 @@ func (p *play) move(ctx context.Context, before clusterview.View, to string) (Sw
 	if err != nil {
 		return result, err
 	}
-	asked, began := p.Ledger.Now(), time.Now()
+	asked := p.Ledger.Now()
+	began := time.Now()
 	refused := p.runSwitchover(ctx, to)
 	result.TookMS = time.Since(began).Milliseconds()
 	if ctx.Err() != nil {

@@ -163,9 +163,11 @@ func nameUnstarted(members []Info, peers map[string]string) {
 // inspect queries the status of one member.
 func inspect(m *pb.Member, query statusFunc) Info {
 	info := newInfo(m.Name, m.PeerURLs, m.ClientURLs)
-	info.id, info.learner = m.ID, m.IsLearner
+	info.id = m.ID
+	info.learner = m.IsLearner
 	if info.clientURL == "" {
-		info.State, info.Problem = stateNotStarted, "added, but has not joined yet"
+		info.State = stateNotStarted
+		info.Problem = "added, but has not joined yet"
 		return info
 	}
 	status, err := query(info.clientURL)
@@ -176,10 +178,14 @@ func inspect(m *pb.Member, query statusFunc) Info {
 		info.State, info.Problem = stateSilent, rpctypes.ErrorDesc(err)
 		return info
 	}
-	info.State, info.Size, info.Version, info.Problem = stateMember, status.DbSize, status.Version, strings.Join(status.Errors, "; ")
+	info.State = stateMember
+	info.Size = status.DbSize
+	info.Version = status.Version
+	info.Problem = strings.Join(status.Errors, "; ")
 	switch {
 	case m.IsLearner:
-		info.State, info.Problem = stateLearner, cmp.Or(info.Problem, "still catching up, and does not vote yet")
+		info.State = stateLearner
+		info.Problem = cmp.Or(info.Problem, "still catching up, and does not vote yet")
 	case status.Leader == m.ID:
 		info.State = stateLeader
 	}

@@ -42,7 +42,8 @@ type memberSettings struct {
 
 // environment returns the environment of the member process.
 func environment(cfg *config.Config) ([]string, error) {
-	own, files := cfg.DCS.Embedded, cfg.DCS.TLS
+	own := cfg.DCS.Embedded
+	files := cfg.DCS.TLS
 	text, err := json.Marshal(memberSettings{
 		Namespace: cfg.Namespace, Cluster: cfg.Cluster, Node: cfg.Node, Zone: cfg.Zone, Endpoints: cfg.DCS.Endpoints,
 		Members: own.Members, Listen: own.Listen, DataDir: own.DataDir, StateDir: cfg.Postgres.StateDir,

@@ -76,9 +76,11 @@ func bootstrapOrJoin(ctx context.Context, configured *config.Config, settings *e
 			// A member must never start twice with the same ID and empty data.
 			return identity.forget()
 		}
-		level, interval := slog.LevelWarn, pollInterval
+		level := slog.LevelWarn
+		interval := pollInterval
 		if why == roomInZone {
-			level, interval = slog.LevelInfo, zoneCheckInterval
+			level = slog.LevelInfo
+			interval = zoneCheckInterval
 		}
 		if why != logged {
 			logged = why

@@ -45,10 +45,13 @@ func moveLeaderOffPrimary(ctx context.Context, cfg *config.Config, server *etcds
 	)
 	for timectx.AwaitTick(ctx, checkInterval) == nil {
 		if holder := lockHolder(ctx, server, keys.Leader()); holder != primary {
-			primary, held = holder, 0
+			primary = holder
+			held = 0
 		}
-		if held++; primary == "" || held < settleChecks || server.Leader() != server.MemberID() {
-			backoff, retryAt = 0, time.Time{}
+		held++
+		if primary == "" || held < settleChecks || server.Leader() != server.MemberID() {
+			backoff = 0
+			retryAt = time.Time{}
 			continue
 		}
 		if time.Now().Before(retryAt) {

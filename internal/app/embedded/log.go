@@ -27,7 +27,8 @@ var irrelevant = []string{
 // suppresses repetitions.
 func etcdLogger(format string, out zapcore.WriteSyncer) *zap.Logger {
 	settings := zap.NewProductionEncoderConfig()
-	settings.EncodeTime, settings.EncodeDuration = zapcore.ISO8601TimeEncoder, zapcore.StringDurationEncoder
+	settings.EncodeTime = zapcore.ISO8601TimeEncoder
+	settings.EncodeDuration = zapcore.StringDurationEncoder
 	encoder := zapcore.NewConsoleEncoder(settings)
 	if format == "json" {
 		encoder = zapcore.NewJSONEncoder(settings)

@@ -130,7 +130,8 @@ func inquire(ctx context.Context, cfg *config.Config, list membershipList, node 
 		case seen.successor && seen.refuses:
 			return Report{Refused: true}, nil
 		case seen.successor && !seen.trusted: // the replacement of the CA is not finished
-			verified, options.TLS.InsecureSkipVerify = false, true
+			verified = false
+			options.TLS.InsecureSkipVerify = true
 		}
 	}
 	data, _ := os.Stat(filepath.Join(cfg.DCS.Embedded.DataDir, "member")) // nil if there is none

@@ -57,7 +57,8 @@ func Current(cfg *config.Config) *config.Config {
 		return cfg
 	}
 	if own := cfg.DCS.Embedded; own.Listen != "" {
-		list.Peers[cfg.Node], list.Clients[cfg.Node] = own.Members[cfg.Node], own.Listen
+		list.Peers[cfg.Node] = own.Members[cfg.Node]
+		list.Clients[cfg.Node] = own.Listen
 	}
 	current := *cfg
 	current.DCS.Embedded.Members, current.DCS.Endpoints = list.Peers, slices.Sorted(maps.Values(list.Clients))
@@ -74,7 +75,8 @@ func Remember(cfg *config.Config, members []Info) error {
 		case m.clientURL == "": // An initial member has not started yet, so the configuration is current.
 			return nil
 		default:
-			list.Peers[m.Node], list.Clients[m.Node] = m.URL, m.clientURL
+			list.Peers[m.Node] = m.URL
+			list.Clients[m.Node] = m.clientURL
 		}
 	}
 	if saved, valid := readMembership(cfg); valid && maps.Equal(saved.Peers, list.Peers) && maps.Equal(saved.Clients, list.Clients) {
@@ -116,7 +118,8 @@ func followMembership(ctx context.Context, cfg *config.Config, server *etcdserve
 }
 
 func updatePeerURL(ctx context.Context, cfg *config.Config, server *etcdserver.EtcdServer, logger *slog.Logger) error {
-	own, url := server.Cluster().Member(server.MemberID()), server.Cfg.PeerURLs.StringSlice()
+	own := server.Cluster().Member(server.MemberID())
+	url := server.Cfg.PeerURLs.StringSlice()
 	if own == nil || slices.Equal(own.PeerURLs, url) {
 		return nil
 	}

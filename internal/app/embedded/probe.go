@@ -119,7 +119,8 @@ func probePeer(ctx context.Context, client *http.Client, peer string, want empty
 	if err != nil {
 		return peerState{err: err}
 	}
-	want.Identity, want.Members = got.Identity, got.Members
+	want.Identity = got.Identity
+	want.Members = got.Members
 	if status == http.StatusOK && got == want {
 		return peerState{reachable: true, empty: true, identity: got.Identity, members: got.Members}
 	}

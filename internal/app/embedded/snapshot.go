@@ -129,7 +129,8 @@ func Restore(ctx context.Context, cfg *config.Config, path string) error {
 		return err
 	}
 	dir := cfg.DCS.Embedded.DataDir
-	ready, making := filepath.Join(dir, restoredDir), filepath.Join(dir, restoredDir+".new")
+	ready := filepath.Join(dir, restoredDir)
+	making := filepath.Join(dir, restoredDir+".new")
 	if err := errors.Join(os.MkdirAll(dir, 0o700), os.RemoveAll(making), os.RemoveAll(ready)); err != nil {
 		return fmt.Errorf("could not restore the embedded etcd: %w", err)
 	}

@@ -169,7 +169,8 @@ func (m *Member) supervise(ctx context.Context) {
 		}
 		delay := restartDelay
 		if disk := checkDisk(m.dataDir); disk != nil {
-			delay, err = diskRestartDelay, fmt.Errorf("%w; %w", err, disk)
+			delay = diskRestartDelay
+			err = fmt.Errorf("%w; %w", err, disk)
 		}
 		m.logger.ErrorContext(ctx, "embedded etcd member exited; restarting it", "error", err)
 		if timectx.Pause(ctx, delay) != nil {
@@ -214,12 +215,15 @@ func (m *Member) runUntilCAChanges(ctx context.Context) (changed bool, err error
 // runProcess runs the member process until it exits. Canceling ctx stops it.
 func (m *Member) runProcess(ctx context.Context) error {
 	cmd := exec.CommandContext(ctx, m.program, m.args...) //nolint:gosec // the pghad executable
-	cmd.Env, cmd.Stdout, cmd.Stderr = m.env, os.Stderr, os.Stderr
+	cmd.Env = m.env
+	cmd.Stdout = os.Stderr
+	cmd.Stderr = os.Stderr
 	stdin, err := cmd.StdinPipe() // closed when the agent exits
 	if err != nil {
 		return fmt.Errorf("could not create pipe: %w", err)
 	}
-	cmd.Cancel, cmd.WaitDelay = stdin.Close, stopTimeout
+	cmd.Cancel = stdin.Close
+	cmd.WaitDelay = stopTimeout
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("member process: %w", err)
 	}

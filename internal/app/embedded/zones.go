@@ -60,7 +60,8 @@ func surplusMember(ctx context.Context, cfg *config.Config, server *etcdserver.E
 	if server.Leader() != server.MemberID() {
 		return ""
 	}
-	now, names := localRecords(ctx, cfg, server), namesOf(localMembers(server))
+	now := localRecords(ctx, cfg, server)
+	names := namesOf(localMembers(server))
 	voters := clusterstate.NewVoters(now, names)
 	names = slices.DeleteFunc(slices.Clone(names), func(node string) bool { return node == cfg.Node || !voters.Removable(node) })
 	if len(names) > 1 {

@@ -15,7 +15,8 @@ var (
 
 // Programs returns the programs that a shell command runs, as far as it names them literally.
 func Programs(command string) (names []string) {
-	if command = quotedText.ReplaceAllString(command, "?"); ownSearch.MatchString(command) {
+	command = quotedText.ReplaceAllString(command, "?")
+	if ownSearch.MatchString(command) {
 		return nil
 	}
 	for _, match := range commandName.FindAllStringSubmatch(command, -1) {

@@ -36,14 +36,16 @@ func JSONRoute(lifetime context.Context, serve func(context.Context, *http.Reque
 		defer cancel()
 		defer context.AfterFunc(lifetime, cancel)()
 		result, err := serve(ctx, r)
-		status, outcome := http.StatusOK, "refused"
+		status := http.StatusOK
+		outcome := "refused"
 		switch {
 		case errors.Is(err, ErrBadRequest):
 			status = http.StatusBadRequest
 		case errors.Is(err, admin.ErrRefused):
 			status = http.StatusPreconditionFailed
 		case err != nil:
-			status, outcome = http.StatusInternalServerError, "failed"
+			status = http.StatusInternalServerError
+			outcome = "failed"
 		}
 		if err != nil {
 			result = map[string]string{"error": err.Error(), "outcome": outcome}

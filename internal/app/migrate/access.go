@@ -163,9 +163,11 @@ func (c *converter) compareRules(generated []string) {
 		if len(ours) < 5 {
 			continue
 		}
-		kind, database := "host", ours[1]
+		kind := "host"
+		database := ours[1]
 		if ours[0] == "local" {
-			kind, database = "local", "postgres"
+			kind = "local"
+			database = "postgres"
 		}
 		theirs := c.rulesFor(kind, database, ours[2])
 		same := len(theirs) > 0 && theirs[0][0] == ours[0] && (slices.Equal(theirs[0][3:], ours[3:]) || slices.Equal(theirs[0][3:], []string{"peer"}))
@@ -193,7 +195,8 @@ func (c *converter) compareRules(generated []string) {
 func (c *converter) api() {
 	if listen := c.get("restapi.listen"); listen != nil {
 		host, port := cutPort(listen.text())
-		if host = strings.Trim(host, "[]"); host == "" || host == "*" {
+		host = strings.Trim(host, "[]")
+		if host == "" || host == "*" {
 			host = "0.0.0.0"
 		}
 		c.set("api.listen", net.JoinHostPort(host, cmp.Or(port, "8008")), listen)

@@ -156,7 +156,8 @@ func (c *converter) boolean(s *setting) bool {
 
 // replicationMode converts the settings for synchronous replication and failover.
 func (c *converter) replicationMode() {
-	mode, strict := c.get("@.synchronous_mode"), c.get("@.synchronous_mode_strict")
+	mode := c.get("@.synchronous_mode")
+	strict := c.get("@.synchronous_mode_strict")
 	count := c.get("@.synchronous_node_count")
 	switch {
 	case strings.EqualFold(mode.text(), "quorum"):
@@ -325,21 +326,25 @@ func splitCommand(command string) []string {
 	for _, r := range command + " " {
 		switch {
 		case escaped:
-			if escaped = false; quote == '"' && r != '"' && r != '\\' {
+			escaped = false
+			if quote == '"' && r != '"' && r != '\\' {
 				word.WriteByte('\\')
 			}
 			word.WriteRune(r)
 		case r == '\\' && quote != '\'':
-			escaped, inWord = true, true
+			escaped = true
+			inWord = true
 		case quote != 0 && r == quote:
 			quote = 0
 		case quote == 0 && (r == '"' || r == '\''):
-			quote, inWord = r, true
+			quote = r
+			inWord = true
 		case quote != 0 || !strings.ContainsRune(" \t\r\n", r):
 			word.WriteRune(r)
 			inWord = true
 		case inWord:
-			words, inWord = append(words, word.String()), false
+			words = append(words, word.String())
+			inWord = false
 			word.Reset()
 		}
 	}
@@ -352,7 +357,8 @@ func splitCommand(command string) []string {
 // watchdog converts the watchdog settings. By default, Patroni uses the device if it exists,
 // whereas pghad requires a configured device.
 func (c *converter) watchdog() {
-	mode, device := c.get("watchdog.mode"), c.get("watchdog.device")
+	mode := c.get("watchdog.mode")
+	device := c.get("watchdog.device")
 	path := cmp.Or(device.text(), "/dev/watchdog")
 	_, missing := osuser.Access(c.path(path), os.Stat)
 	switch text := strings.ToLower(mode.text()); {
@@ -368,7 +374,8 @@ func (c *converter) watchdog() {
 
 // logging converts the settings of the agent's own log.
 func (c *converter) logging() {
-	level, kind := c.get("log.level"), c.get("log.type")
+	level := c.get("log.level")
+	kind := c.get("log.type")
 	levels := map[string]string{"DEBUG": "debug", "INFO": "info", "WARN": "warn", "WARNING": "warn", "ERROR": "error"}
 	if ours := levels[strings.ToUpper(level.text())]; ours != "" {
 		c.set("log.level", ours, level)

@@ -91,7 +91,8 @@ func (c *converter) parameters() {
 func (c *converter) configuredParameters() map[string]*setting {
 	configured := c.scalars("postgresql.parameters")
 	for _, name := range sortedKeys(commandLine) {
-		s, least := configured[name], commandLine[name]
+		s := configured[name]
+		least := commandLine[name]
 		if n, _ := parseInt(s.text(), nil); least > 0 && n < least || slices.Contains([]string{"listen_addresses", "port", "cluster_name"}, name) {
 			c.report("was not converted, because Patroni ignores this value", s)
 			delete(configured, name)
@@ -205,7 +206,9 @@ func (c *converter) compareParameters(before, after map[string]string, configure
 	maps.Copy(all, after)
 	var defaults []string
 	for _, name := range sortedKeys(all) {
-		old, now, s := before[name], after[name], configured[name]
+		old := before[name]
+		now := after[name]
+		s := configured[name]
 		if _, written := after[name]; !written && s == nil {
 			now = postgresDefaults[name]
 		}
@@ -233,7 +236,8 @@ func (c *converter) compareParameters(before, after map[string]string, configure
 		if s == nil {
 			c.remark("parameter "+name, text)
 		} else {
-			c.Notes, s.handled = append(c.Notes, Note{Keys: []string{s.name}, Text: text}), true
+			c.Notes = append(c.Notes, Note{Keys: []string{s.name}, Text: text})
+			s.handled = true
 		}
 	}
 	if len(defaults) > 0 {

@@ -157,7 +157,8 @@ func (c *converter) add(s *setting) {
 		s.keys = []string{"postgresql", "parameters", name}
 	}
 	if path := joinKeys(s.keys); c.effective[path] == nil {
-		c.effective[path], c.all = s, append(c.all, s)
+		c.effective[path] = s
+		c.all = append(c.all, s)
 		return
 	}
 	c.omit(overridden, s)
@@ -340,7 +341,8 @@ func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys
 func splitList(text string) []string {
 	var items []string
 	for item := range strings.SplitSeq(text, ",") {
-		if item = strings.TrimSpace(item); item != "" {
+		item = strings.TrimSpace(item)
+		if item != "" {
 			items = append(items, item)
 		}
 	}

@@ -211,11 +211,13 @@ func parseInt(text string, units map[string]float64) (int, bool) {
 	}
 	number, err := strconv.ParseFloat(parts[1], 64)
 	if n, errInt := strconv.ParseInt(parts[1], 0, 64); errInt == nil {
-		number, err = float64(n), nil
+		number = float64(n)
+		err = nil
 	}
 	factor, known := units[parts[2]]
 	if parts[2] == "" {
-		factor, known = 1, true
+		factor = 1
+		known = true
 	}
 	return int(math.Round(number * factor)), err == nil && known && math.Abs(number*factor) < math.MaxInt/2
 }
@@ -239,7 +241,8 @@ func Read(path string) ([][]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		if size += len(data); size > input.MaxSize {
+		size += len(data)
+		if size > input.MaxSize {
 			return nil, fmt.Errorf("%s: %w", path, input.ErrSize)
 		}
 		files = append(files, data)

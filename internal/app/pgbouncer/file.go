@@ -54,7 +54,8 @@ func ParseDatabase(text string) (Database, error) {
 func claimFile(path string) (host, port string, err error) {
 	content, err := os.ReadFile(path) //nolint:gosec // the operator's choice
 	if errors.Is(err, os.ErrNotExist) {
-		content, err = []byte(fileHeader), nil
+		content = []byte(fileHeader)
+		err = nil
 	}
 	switch {
 	case err != nil:
@@ -63,7 +64,8 @@ func claimFile(path string) (host, port string, err error) {
 		return "", "", fmt.Errorf("refusing to overwrite %s, which pghad did not create; choose a new file and add %%include for it to pgbouncer.ini", path)
 	}
 	if entry := entryPattern.FindSubmatch(content); entry != nil {
-		host, port = string(entry[1]), string(entry[2])
+		host = string(entry[1])
+		port = string(entry[2])
 	}
 	return host, port, writeFile(path, content)
 }

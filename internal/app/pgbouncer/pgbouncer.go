@@ -80,9 +80,12 @@ func (d *Driver) Run(ctx context.Context, cluster interface{ View() watch.View }
 	for logged, loggedAt := "", time.Now(); ctx.Err() == nil; {
 		view := cluster.View()
 		err := d.reconcile(ctx, view.Primary)
-		switch d.metrics.observe(view, err); {
+		d.metrics.observe(view, err)
+		switch {
 		case err != nil && ctx.Err() == nil && (err.Error() != logged || time.Since(loggedAt) >= reminderInterval):
-			logged, loggedAt, d.checked = err.Error(), time.Now(), false
+			logged = err.Error()
+			loggedAt = time.Now()
+			d.checked = false
 			d.Logger.ErrorContext(ctx, "could not update PgBouncer; retrying", "error", err)
 		case err == nil && logged != "":
 			logged = ""
@@ -98,7 +101,10 @@ func (d *Driver) Run(ctx context.Context, cluster interface{ View() watch.View }
 
 // reconcile performs one pass.
 func (d *Driver) reconcile(ctx context.Context, primary watch.Server) (err error) {
-	defer func() { err, d.console.problems = errors.Join(append(d.console.problems, err)...), nil }()
+	defer func() {
+		err = errors.Join(append(d.console.problems, err)...)
+		d.console.problems = nil
+	}()
 	ctx, cancel := context.WithTimeout(ctx, passTimeout)
 	defer cancel()
 	if primary.State == watch.Open {
@@ -244,7 +250,8 @@ func (d *Driver) resume(ctx context.Context, paused []row) {
 				resumed++
 			}
 		}
-		if paused = waiting; len(paused) == 0 || !d.console.note(timectx.Pause(ctx, settlePoll)) {
+		paused = waiting
+		if len(paused) == 0 || !d.console.note(timectx.Pause(ctx, settlePoll)) {
 			break
 		}
 	}

@@ -25,7 +25,8 @@ var (
 // WatchConfig completes the configuration of the Watcher that is passed to Run. The Watcher then
 // confirms drains, and can find the primary without the agents.
 func (d *Driver) WatchConfig(cfg watch.Config) watch.Config {
-	cfg.Drain, cfg.Login = d.drain, d.login
+	cfg.Drain = d.drain
+	cfg.Login = d.login
 	if d.initialHost == "" {
 		return cfg
 	}
@@ -116,7 +117,8 @@ func chooseLogin(ctx context.Context, c *console, authFile string) (url.Values, 
 // readPasswords returns the plain-text passwords in PgBouncer's auth file, by user.
 func readPasswords(path string) map[string]string {
 	content, _ := os.ReadFile(path) //nolint:gosec // The file is optional, and a failed login is logged.
-	passwords, unquote := map[string]string{}, strings.NewReplacer(`""`, `"`).Replace
+	passwords := map[string]string{}
+	unquote := strings.NewReplacer(`""`, `"`).Replace
 	for _, line := range authLine.FindAllStringSubmatch(string(content), -1) {
 		if !passwordHash.MatchString(line[2]) {
 			passwords[unquote(line[1])] = unquote(line[2])

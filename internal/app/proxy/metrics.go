@@ -14,7 +14,8 @@ import (
 // Metrics returns a handler that serves the metrics in docs/metrics.md.
 func (p *Proxy) Metrics() http.Handler {
 	const prefix = "pghad_proxy_"
-	registry, truth := prometheus.NewRegistry(), map[bool]float64{true: 1}
+	registry := prometheus.NewRegistry()
+	truth := map[bool]float64{true: 1}
 	gauge := func(name, help string, value func() float64) {
 		promauto.With(registry).NewGaugeFunc(prometheus.GaugeOpts{Name: prefix + name, Help: help}, value)
 	}

@@ -125,6 +125,7 @@ func (g *Grow) Run(ctx context.Context, stdout, stderr io.Writer) error {
 	}
 	backup := exec.CommandContext(ctx, filepath.Join(g.binDir, "pg_basebackup"), //nolint:gosec // a PostgreSQL binary
 		"-D", g.dir, "-d", g.conninfo, "-X", "stream", "-c", "fast", "-w", "--progress", "--label", major.CopyLabel)
-	backup.Stdout, backup.Stderr = stdout, stderr
+	backup.Stdout = stdout
+	backup.Stderr = stderr
 	return backup.Run()
 }

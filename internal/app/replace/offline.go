@@ -148,7 +148,9 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, opti
 	if work, err = newWork(r.cfg, r.node, record.GenerationUndone, fmt.Sprintf("returned to the earlier data (PostgreSQL %d)", back.Major), r.By); err != nil {
 		return err
 	}
-	work.Back, work.UndoesRestore, work.Replacement.LastTerm = back.Number, !upgrade, last
+	work.Back = back.Number
+	work.UndoesRestore = !upgrade
+	work.Replacement.LastTerm = last
 	return r.replace(ctx, work)
 }
 

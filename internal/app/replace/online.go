@@ -69,7 +69,8 @@ func (o *onlineReplacement) begin(ctx context.Context, now record.Cluster) (err 
 	}
 	// Even the rollback can hang on a failed disk. The other nodes must then be free to fail over.
 	time.AfterFunc(o.maxPause+2*o.cfg.Timing.TTL, o.unlock)
-	o.deadline, o.drainErr = time.Now().Add(o.maxPause), errors.New("the node left the leadership or entered maintenance mode before the drain")
+	o.deadline = time.Now().Add(o.maxPause)
+	o.drainErr = errors.New("the node left the leadership or entered maintenance mode before the drain")
 	o.Say = func(step string) {
 		o.Logger.Info("data replacement in progress", "step", step)
 		o.step.Store(&step)
@@ -102,7 +103,8 @@ func (o *onlineReplacement) withDeadline(ctx context.Context) (context.Context, 
 func (o *onlineReplacement) afterDrain(ctx context.Context) {
 	ctx, cancel := o.withDeadline(ctx)
 	defer cancel()
-	if o.drainErr = markStoppedForUpgrade(o.cfg); o.drainErr == nil {
+	o.drainErr = markStoppedForUpgrade(o.cfg)
+	if o.drainErr == nil {
 		o.drainErr = perform(ctx, o.stages.drained...)
 	}
 }
@@ -122,7 +124,8 @@ func (o *onlineReplacement) finish(ctx context.Context, stopped error) error {
 	if errors.Is(stopped, ErrReplaced) {
 		err = o.place(limited)
 	}
-	switch o.stopSteps(); {
+	o.stopSteps()
+	switch {
 	case ctx.Err() != nil:
 		err = errors.New("pghad was stopped on " + o.cfg.Node)
 	case err == nil:

@@ -98,7 +98,8 @@ func (o *Run) accept(ctx context.Context, r *onlineReplacement, term uint64) err
 	if why := notPausable(r.cfg.Node, now); why != "" {
 		return refused(commandOf(*r.work), why)
 	}
-	if r.work.Replacement.LastTerm = journal.LastTerm(now.History.Value); r.work.Replacement.LastTerm.ID != term || o.node.Status().Term != term {
+	r.work.Replacement.LastTerm = journal.LastTerm(now.History.Value)
+	if r.work.Replacement.LastTerm.ID != term || o.node.Status().Term != term {
 		return refused(commandOf(*r.work), fmt.Sprintf("term %d has ended; run the command again", term))
 	}
 	if err := r.begin(ctx, now); err != nil {
@@ -118,7 +119,8 @@ const surveyTimeout = 2 * time.Minute
 func survey(ctx context.Context, client *api.Client, now record.Cluster, to int) (_ map[string]Readiness, problems string) {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
-	answers, errs := make([]Readiness, len(now.Members)), make([]error, len(now.Members))
+	answers := make([]Readiness, len(now.Members))
+	errs := make([]error, len(now.Members))
 	var requests sync.WaitGroup
 	for i, m := range now.Members {
 		requests.Go(func() {

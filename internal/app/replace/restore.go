@@ -34,7 +34,9 @@ func (r RestoreRequest) backupFrom(cfg *config.Config) (pgctl.Backup, error) {
 	if len(cfg.Backup.Command) == 0 {
 		return backup, cfg.Problem("backup.command", "is missing; set it to the program and arguments that restore a base backup into {dir}")
 	}
-	backup.Command, backup.RestoreCommand, backup.Progress = FillTarget(cfg.Backup.Command, backup.Target, backup.Value), cfg.Backup.RestoreCommand, r.Say
+	backup.Command = FillTarget(cfg.Backup.Command, backup.Target, backup.Value)
+	backup.RestoreCommand = cfg.Backup.RestoreCommand
+	backup.Progress = r.Say
 	backup.DisableSubscriptions = true
 	if r.WithoutArchive {
 		backup.RestoreCommand = ""

@@ -239,7 +239,9 @@ func (o *Run) switchTo(ctx context.Context, r *replacer, dir string, staged stag
 	if err != nil {
 		return err
 	}
-	work.Phase, work.Made, work.Backup = journal.Making, dir, &staged.Backup
+	work.Phase = journal.Making
+	work.Made = dir
+	work.Backup = &staged.Backup
 	r.Say("writing a checkpoint")
 	if _, err := major.Checkpoint(ctx, majorConfig(r.cfg)); err != nil { // The data may be damaged, which is a reason to restore it.
 		o.Logger.WarnContext(ctx, "the shutdown for the restore may be slow", "error", err)

@@ -49,7 +49,9 @@ func lockStaging(cfg *config.Config, host Host, logger *slog.Logger) (_ *staging
 	binDir, _ := pgctl.ResolveBinDir(cfg.Postgres.BinDir, version) // the controller reports missing binaries
 	s.server = host.Controller(cfg, binDir, logger)
 	s.server.DataDir, s.server.StateDir, s.server.SocketDir = made+".restore", stagingStateDir(cfg), stagingStateDir(cfg)
-	s.server.Guard, s.server.Commands, s.server.Archive = nil, nil, pgctl.Archive{}
+	s.server.Guard = nil
+	s.server.Commands = nil
+	s.server.Archive = pgctl.Archive{}
 	if s.lock, err = os.OpenFile(s.server.StateDir+".lock", os.O_CREATE|os.O_RDWR, 0o600); err != nil {
 		return nil, fmt.Errorf("could not lock the state directory: %w", err)
 	}
@@ -100,7 +102,8 @@ func (a *Agent) sweepStaging(ctx context.Context, cfg *config.Config) {
 			unlocked = 0
 			continue
 		}
-		if unlocked++; unlocked >= 2 {
+		unlocked++
+		if unlocked >= 2 {
 			if err := s.discard(); err != nil && unlocked == 2 {
 				a.Logger.WarnContext(ctx, "could not clean up after a restore", "error", err)
 			}

@@ -24,7 +24,9 @@ var ErrReplaced = errors.New("the data of the cluster was replaced")
 // replacement that another node has made; see package journal. It blocks until a pending
 // replacement has taken effect or has become void.
 func (a *Agent) Resume(ctx context.Context, cfg *config.Config) error {
-	host, store, logger := a.host, a.store, a.Logger
+	host := a.host
+	store := a.store
+	logger := a.Logger
 	// Nothing is written for a new node until its configuration has been checked.
 	if !local.HasState(cfg) && !journal.InProgress(cfg) {
 		return nil

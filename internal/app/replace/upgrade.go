@@ -212,7 +212,8 @@ func chooseVersions(cfg *config.Config, wanted string) (v versions, err error) {
 	if v.new, err = pgctl.Version(v.newBin); err != nil {
 		return v, err
 	}
-	v.from, v.to = old/10000, v.new/10000
+	v.from = old / 10000
+	v.to = v.new / 10000
 	if _, err := os.Stat(filepath.Join(v.newBin, "pg_upgrade")); err != nil {
 		return v, refused("upgrade", fmt.Sprintf("%v; install the server package of PostgreSQL %d", err, v.to))
 	}
@@ -231,25 +232,32 @@ func chooseVersions(cfg *config.Config, wanted string) (v versions, err error) {
 
 // prepare plans the data replacement and inspects the running server.
 func (u *upgrader) prepare(ctx context.Context) error {
-	cfg, v := u.cfg, u.versions
+	cfg := u.cfg
+	v := u.versions
 	made, err := u.node.NewDir()
 	if err != nil {
 		return err
 	}
 	upgraded := u.host.Controller(cfg, "", u.Logger)
-	upgraded.BinDir, upgraded.DataDir = v.newBin, made
+	upgraded.BinDir = v.newBin
+	upgraded.DataDir = made
 	if err := pgctl.Check(upgraded); err != nil {
 		return cfg.Problem("postgres", "PostgreSQL "+strconv.Itoa(v.to)+": "+config.InKeys(err.Error()))
 	}
 	if u.work, err = newWork(cfg, u.node, record.GenerationUpgraded, describeUpgrade(v.from, v.to), u.By); err != nil {
 		return err
 	}
-	u.work.Phase, u.work.Made, u.work.Shared = journal.Making, made, !u.request.Copy
+	u.work.Phase = journal.Making
+	u.work.Made = made
+	u.work.Shared = !u.request.Copy
 	if primary := u.records.Quorum.Value.Primary; u.work.Replacement.Before != primary {
 		return refused("upgrade", fmt.Sprintf("the recorded primary is %s, but the data here belongs to %s", primary, u.work.Replacement.Before))
 	}
 	server := majorConfig(cfg)
-	server.OldBin, server.NewBin, server.NewDir, server.Copy = v.oldBin, v.newBin, made, u.request.Copy
+	server.OldBin = v.oldBin
+	server.NewBin = v.newBin
+	server.NewDir = made
+	server.Copy = u.request.Copy
 	server.Timeline = clusterstate.UsedTimeline(u.records) + 1
 	server.Progress = func(line string) { u.Say("  " + line) }
 	u.server, err = major.New(ctx, server)

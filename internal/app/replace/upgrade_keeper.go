@@ -60,7 +60,8 @@ type walPosition struct {
 func (u *upgrader) askPositions(ctx context.Context, names []string) ([]walPosition, error) {
 	ctx, cancel := context.WithTimeout(ctx, positionTimeout)
 	defer cancel()
-	positions, errs := make([]walPosition, len(names)), make([]error, len(names))
+	positions := make([]walPosition, len(names))
+	errs := make([]error, len(names))
 	var requests sync.WaitGroup
 	for i, name := range names {
 		requests.Go(func() {

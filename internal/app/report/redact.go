@@ -28,7 +28,8 @@ var separators = regexp.MustCompile(`%.|\{\w+\}|["'\\\n]`)
 // Learn adds the secrets of a configuration. Commands and the parameters of extensions count as
 // secrets, because they can contain credentials in any form.
 func (r *Redactor) Learn(cfg *config.Config) {
-	p, c := cfg.Postgres, cfg.Callbacks
+	p := cfg.Postgres
+	c := cfg.Callbacks
 	r.add(cfg.DCS.Password.Reveal(), cfg.API.Password.Reveal(), p.Replication.Password.Reveal())
 	for _, file := range []string{cfg.DCS.PasswordFile, cfg.API.PasswordFile, p.Replication.PasswordFile, cfg.Initdb.PasswordFile} {
 		secret, _ := config.ReadSecretFile(file) // The node cannot have used an unreadable file either.
@@ -48,7 +49,8 @@ func (r *Redactor) Learn(cfg *config.Config) {
 	}
 	for _, text := range texts {
 		for _, fragment := range append(separators.Split(text, -1), text) {
-			if fragment = strings.TrimSpace(fragment); len(fragment) >= minFragment {
+			fragment = strings.TrimSpace(fragment)
+			if len(fragment) >= minFragment {
 				r.add(fragment)
 			}
 		}

@@ -71,7 +71,8 @@ func readEnd(path string) (string, error) {
 func (r *Report) Archive(path string, now time.Time) ([]byte, error) {
 	var out bytes.Buffer
 	compressed := gzip.NewWriter(&out)
-	archive, dir := tar.NewWriter(compressed), strings.TrimSuffix(filepath.Base(path), ".tar.gz")
+	archive := tar.NewWriter(compressed)
+	dir := strings.TrimSuffix(filepath.Base(path), ".tar.gz")
 	for _, f := range r.files {
 		text := r.Clean(f.text)
 		err := archive.WriteHeader(&tar.Header{Name: dir + "/" + f.name, Mode: 0o600, Size: int64(len(text)), ModTime: now.Truncate(time.Second)})

@@ -110,7 +110,8 @@ func (p Place) disableDebianServer(ctx context.Context, configDir, port string) 
 		}
 		units = append(units, "postgresql.service")
 	}
-	if units = append(units, p.redHatUnits(ctx, filepath.Join(configDir, "../systemd/system/multi-user.target.wants"), port)...); len(units) == 0 {
+	units = append(units, p.redHatUnits(ctx, filepath.Join(configDir, "../systemd/system/multi-user.target.wants"), port)...)
+	if len(units) == 0 {
 		return nil, nil
 	}
 	if err := checkPortFree(ctx, port); err != nil { // The server may be running with another socket directory.

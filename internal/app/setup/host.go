@@ -25,8 +25,10 @@ import (
 func (p Place) Run(ctx context.Context, asOwner bool, out io.Writer, name string, args ...string) error {
 	var errs bytes.Buffer
 	cmd := exec.CommandContext(ctx, name, args...) //nolint:gosec // a system program or pghad itself
-	cmd.Env, cmd.Dir = []string{"PATH=" + os.Getenv("PATH"), "LC_ALL=C"}, "/"
-	cmd.Stdout, cmd.Stderr = out, &errs
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "LC_ALL=C"}
+	cmd.Dir = "/"
+	cmd.Stdout = out
+	cmd.Stderr = &errs
 	var err error
 	if asOwner {
 		cmd.SysProcAttr = p.Owner.Attributes()
@@ -153,7 +155,8 @@ func readPID(path string) int {
 // file, provided that it is running and that it has the file open or works in the file's directory.
 // The ID may have been reused otherwise. The result is zero if there is no such process.
 func runningProcess(path string) (pid int, args []string) {
-	if pid = readPID(path); pid == 0 {
+	pid = readPID(path)
+	if pid == 0 {
 		return 0, nil
 	}
 	file, errFile := os.Stat(path)

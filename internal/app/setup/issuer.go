@@ -53,7 +53,8 @@ func OpenIssuer(place Place) (*Issuer, error) {
 			return nil, err
 		}
 		if content != "" {
-			i.shared.Files[name], i.shared.Modified[name] = content, modified
+			i.shared.Files[name] = content
+			i.shared.Modified[name] = modified
 		}
 	}
 	if _, err := readCertificate(i.shared.Files[caFile]); err != nil {
@@ -97,7 +98,8 @@ func describe(cfg *config.Config) Cluster {
 	c := Cluster{Name: cfg.Cluster, Store: Store{Type: d.Type, Endpoints: d.Endpoints, Chroot: d.Chroot, Bucket: d.Bucket, Table: d.Table, Username: d.Username}}
 	for _, name := range slices.Sorted(maps.Keys(d.Embedded.Members)) {
 		if peer, err := url.Parse(d.Embedded.Members[name]); err == nil {
-			c.Nodes, c.Store.Members = append(c.Nodes, Node{name, peer.Hostname()}), append(c.Store.Members, name)
+			c.Nodes = append(c.Nodes, Node{name, peer.Hostname()})
+			c.Store.Members = append(c.Store.Members, name)
 		}
 	}
 	if _, err := c.Find(cfg.Node); err != nil {
@@ -175,7 +177,10 @@ func (i *Issuer) issue(signer authority, nodes []Node, now time.Time) ([]Bundle,
 	var bundles []Bundle
 	for _, node := range nodes {
 		b := i.shared
-		b.Cluster, b.Node, b.Files, b.Modified = i.Cluster, node.Name, maps.Clone(b.Files), maps.Clone(b.Modified)
+		b.Cluster = i.Cluster
+		b.Node = node.Name
+		b.Files = maps.Clone(b.Files)
+		b.Modified = maps.Clone(b.Modified)
 		if i.Cluster.Zones[node.Name] != "" || slices.ContainsFunc(i.Cluster.Nodes, func(n Node) bool { return i.Cluster.IsWitness(n.Name) }) {
 			b.Format = formatTopology
 		}

@@ -215,7 +215,8 @@ func (p Place) editConfig(private bool, edit func(string) string) error {
 	}
 	file := fileSpec{path: path + ".new", content: edit(string(text)), mode: info.Mode().Perm()}
 	if status, ok := info.Sys().(*syscall.Stat_t); ok && file.mode&0o004 == 0 {
-		p.Owner.uid, p.Owner.gid = int(status.Uid), int(status.Gid)
+		p.Owner.uid = int(status.Uid)
+		p.Owner.gid = int(status.Gid)
 	} else {
 		file.root = true
 	}

@@ -52,7 +52,8 @@ func (c *Cluster) Refresh(members []Node) {
 		}
 	}
 	c.Former = former
-	c.Nodes, c.Store.Members = slices.Concat(members, clients), nil
+	c.Nodes = slices.Concat(members, clients)
+	c.Store.Members = nil
 	for _, member := range members {
 		c.Store.Members = append(c.Store.Members, member.Name)
 	}
@@ -172,7 +173,8 @@ func setKey(lines []string, indent, value string, path ...string) []string {
 		return match != nil && match[1] == indent && match[2] == path[0]
 	})
 	if start < 0 {
-		start, lines = len(lines), append(slices.Clone(lines), indent+path[0]+":")
+		start = len(lines)
+		lines = append(slices.Clone(lines), indent+path[0]+":")
 	}
 	end := start + 1
 	for i := end; i < len(lines); i++ {

@@ -100,7 +100,8 @@ func (p Place) CheckConvertible(ctx context.Context, n Needs) error {
 	}
 	for _, port := range []string{"8008", clientPort, peerPort} {
 		listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", net.JoinHostPort(n.Address, port))
-		if found.addf(err != nil && (n.Store || port == "8008"), "port %s is unavailable: %w", port, err); err == nil {
+		found.addf(err != nil && (n.Store || port == "8008"), "port %s is unavailable: %w", port, err)
+		if err == nil {
 			_ = listener.Close()
 		}
 	}

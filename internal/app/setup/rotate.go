@@ -130,7 +130,8 @@ func (i *Issuer) FinishCA(ctx context.Context, now time.Time) ([]Bundle, error) 
 	if err := i.place.replace(i.place.authorityFile(authorityKey, key)); err != nil {
 		return nil, err
 	}
-	i.shared.Files[caFile], i.shared.Modified[caFile] = remaining, now
+	i.shared.Files[caFile] = remaining
+	i.shared.Modified[caFile] = now
 	return i.issue(signer, i.Cluster.Nodes, now)
 }
 

@@ -83,7 +83,8 @@ func UnregisterOlder(configDir, dataDir string, major int) (renamed []string, _ 
 // NewService returns a service that runs the given command line, for a server that has none.
 func NewService(cluster string, command ...string) Service {
 	escape := strings.NewReplacer("%", "%%", "$", "$$")
-	unit, line := "postgresql-"+cluster+".service", fmt.Sprintf("%q", command)
+	unit := "postgresql-" + cluster + ".service"
+	line := fmt.Sprintf("%q", command)
 	return Service{Unit: unit, Files: map[string]string{filepath.Join(UnitDir, unit): `[Unit]
 Description=PostgreSQL server ` + cluster + `
 Wants=network-online.target

@@ -108,7 +108,8 @@ func New(cluster Cluster, opts Options) (self Node, undo func(), err error) {
 	if existing := opts.Existing; existing != nil {
 		// Access rules and archive commands can contain passwords.
 		own.existing, own.Settings, own.Sized, own.PrivateConfig = *existing, slices.Clone(existing.Settings), false, true
-		if delete(files, databasePassword); existing.ServerCA != "" {
+		delete(files, databasePassword)
+		if existing.ServerCA != "" {
 			files[serverCAFile] = existing.ServerCA
 		}
 	}

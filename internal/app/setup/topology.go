@@ -29,7 +29,8 @@ func (c *Cluster) SetZone(node, zone string) {
 	if c.Zones == nil {
 		c.Zones = map[string]string{}
 	}
-	if c.Zones[node] = zone; zone == "" {
+	c.Zones[node] = zone
+	if zone == "" {
 		delete(c.Zones, node)
 	}
 }
@@ -55,7 +56,8 @@ func (c *Cluster) AddWitnesses(witnesses []string) error {
 func (c *Cluster) AssignZones(items []string) error {
 	for _, item := range items {
 		node, zone, _ := strings.Cut(item, "=")
-		node, zone = strings.TrimSpace(node), strings.TrimSpace(zone)
+		node = strings.TrimSpace(node)
+		zone = strings.TrimSpace(zone)
 		if _, err := c.Find(node); err != nil {
 			return fmt.Errorf("invalid --zones: %w", err)
 		}

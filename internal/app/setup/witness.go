@@ -17,7 +17,9 @@ var serverSecrets = []string{databasePassword, replicationPassword}
 
 // forWitness returns the bundle without the secrets and settings that only a database server needs.
 func (b Bundle) forWitness() Bundle {
-	b.Files, b.Modified, b.Needs = maps.Clone(b.Files), maps.Clone(b.Modified), Needs{}
+	b.Files = maps.Clone(b.Files)
+	b.Modified = maps.Clone(b.Modified)
+	b.Needs = Needs{}
 	for _, name := range serverSecrets {
 		delete(b.Files, name)
 		delete(b.Modified, name)

@@ -21,7 +21,8 @@ import (
 // openObject opens a store that keeps all of a cluster's records in a single object, which is named
 // after the cluster.
 func openObject(ctx context.Context, cfg *config.Config, credentials storeCredentials) (dcs.Store, error) {
-	c, name := cfg.DCS, cfg.Namespace+"/"+cfg.Cluster
+	c := cfg.DCS
+	name := cfg.Namespace + "/" + cfg.Cluster
 	calm := cfg.Timing.Renew * 3 / 2 // A renewal also reads the object, so an idle node needs no extra reads.
 	endpoint := ""
 	if len(c.Endpoints) > 0 {
@@ -80,7 +81,8 @@ func Addresses(cfg *config.Config) []string {
 		case config.StoreConsul:
 			endpoints = []string{"http://127.0.0.1:8500"}
 		case config.StoreS3, config.StoreDynamoDB:
-			region, domain := cmp.Or(cfg.DCS.Region, os.Getenv("AWS_REGION"), "us-east-1"), ".amazonaws.com"
+			region := cmp.Or(cfg.DCS.Region, os.Getenv("AWS_REGION"), "us-east-1")
+			domain := ".amazonaws.com"
 			if strings.HasPrefix(region, "cn-") {
 				domain += ".cn"
 			}

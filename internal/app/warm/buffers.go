@@ -70,7 +70,8 @@ func listBuffers(ctx context.Context, server local.Server) (chunks []chunk, _ er
 // databases returns the names of the databases that the chunks belong to, by OID.
 func databases(ctx context.Context, server local.Server, chunks []chunk) (map[uint64]string, error) {
 	rows, err := server.Query(ctx, "", "SELECT oid, datname FROM pg_database")
-	all, names := map[string]string{}, map[uint64]string{}
+	all := map[string]string{}
+	names := map[uint64]string{}
 	for _, row := range rows {
 		all[row[0]] = row[1]
 	}
@@ -131,7 +132,8 @@ func (w *Warmer) Buffers(ctx context.Context, page int) (any, error) {
 			return nil, err
 		}
 		w.installPrewarm(ctx, names)
-		list.chunks, list.at = chunks, began
+		list.chunks = chunks
+		list.at = began
 	}
 	rest := list.chunks[min(max(0, min(page, maxChunks))*pageChunks, len(list.chunks)):]
 	return append([]chunk{}, rest[:min(pageChunks, len(rest))]...), nil

@@ -27,8 +27,10 @@ const (
 func (w *Warmer) Recount(ctx context.Context) {
 	var seen, done uint64
 	for delay := recountDelay; timectx.Pause(ctx, delay) == nil; {
-		status, before := w.Status(), seen
-		if seen = status.Term; seen == 0 || seen != before || seen == done || status.Records == nil || !status.Server.GateOpen {
+		status := w.Status()
+		before := seen
+		seen = status.Term
+		if seen == 0 || seen != before || seen == done || status.Records == nil || !status.Server.GateOpen {
 			delay = recountDelay
 			continue
 		}
@@ -38,7 +40,8 @@ func (w *Warmer) Recount(ctx context.Context) {
 			err = recount(ctx, w.Server, since)
 		}
 		if err == nil {
-			done, delay = seen, recountDelay
+			done = seen
+			delay = recountDelay
 		} else if ctx.Err() == nil {
 			delay = min(2*delay, coldTimeout)
 			w.Logger.InfoContext(ctx, "could not count the dead rows of all tables after the promotion; retrying later", "error", err)
@@ -77,7 +80,8 @@ func recount(ctx context.Context, server local.Server, since time.Time) error {
 		rows, err := local.Query(ctx, monitor, readingQuery)
 		pause := pollInterval / quietSamples
 		if len(rows) > 0 {
-			quiet, pause = 0, pollInterval
+			quiet = 0
+			pause = pollInterval
 		}
 		if err := errors.Join(err, timectx.Pause(ctx, pause)); err != nil {
 			return err

@@ -87,7 +87,8 @@ func (w *Warmer) Run(ctx context.Context) {
 			w.percent.Store(0)
 		}
 		changed := now != last
-		if last = now; now == (situation{}) || !changed && time.Now().Before(due) {
+		last = now
+		if now == (situation{}) || !changed && time.Now().Before(due) {
 			continue
 		}
 		due = time.Now().Add(interval)
@@ -166,7 +167,8 @@ func subtract(wanted, own []chunk, capacity int) (missing []chunk, total int) {
 			break
 		}
 		total += bits.OnesCount64(c[blockMask])
-		if c[blockMask] &^= present[c.position()]; c[blockMask] != 0 {
+		c[blockMask] &^= present[c.position()]
+		if c[blockMask] != 0 {
 			missing = append(missing, c)
 		}
 	}

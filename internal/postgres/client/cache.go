@@ -45,7 +45,8 @@ func (k *Cache) Keep(s *Session, address string, clk clock.Clock) {
 		s.Close()
 		return
 	}
-	k.session, k.address = s, address
+	k.session = s
+	k.address = address
 	k.timer = clk.AfterFunc(idleTimeout, func() {
 		k.mu.Lock()
 		defer k.mu.Unlock()

@@ -25,7 +25,8 @@ func backendPID(connection net.Conn) (int, error) {
 	if _, err := conn.Write(sslRequest); err != nil {
 		return 0, err
 	}
-	reply, control := make([]byte, 1), make([]byte, syscall.CmsgSpace(syscall.SizeofUcred))
+	reply := make([]byte, 1)
+	control := make([]byte, syscall.CmsgSpace(syscall.SizeofUcred))
 	_, size, _, _, err := conn.ReadMsgUnix(reply, control) //nolint:dogsled // only the control message matters
 	if err != nil {
 		return 0, err

@@ -239,7 +239,8 @@ func (c *Files) Conninfo(up pg.Upstream) string {
 // hba returns the content of pg_hba.conf. When client access is closed, the user's rules are
 // omitted, and PostgreSQL rejects connections that match no rule.
 func (c *Files) hba(gateOpen bool) string {
-	superuser, replication := pg.QuoteIdentifier(c.Superuser), pg.QuoteIdentifier(c.ReplicationUser)
+	superuser := pg.QuoteIdentifier(c.Superuser)
+	replication := pg.QuoteIdentifier(c.ReplicationUser)
 	var b strings.Builder
 	b.WriteString(GeneratedBy + " and rewritten on every change.\n\n# The controller.\n")
 	fmt.Fprintf(&b, "local all %s peer map=%s\n", superuser, identMap)
@@ -308,7 +309,8 @@ func (c *Files) KeepUserFile() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	text, converted := withInclude(commentOut(old, dataDirectory)), withInclude(commentOut(base, dataDirectory))
+	text := withInclude(commentOut(old, dataDirectory))
+	converted := withInclude(commentOut(base, dataDirectory))
 	if strings.HasPrefix(old, GeneratedBy) { // earlier versions generated this file and kept the user's in BaseFile
 		text = converted
 	}
@@ -488,7 +490,8 @@ func StateOf(managed string) (next State, complete bool) {
 			next.StandbySlots = value
 		case RevisionParameter:
 			revision, err := strconv.ParseUint(value, 10, 64)
-			next.Revision, complete = revision+1, err == nil
+			next.Revision = revision + 1
+			complete = err == nil
 		}
 	}
 	return next, complete

@@ -52,7 +52,8 @@ func splitRule(line string) []ruleField {
 	const blank = " \t\r"
 	var fields []ruleField
 	for rest := strings.TrimLeft(line, blank); rest != "" && rest[0] != '#'; rest = strings.TrimLeft(rest, blank) {
-		field, more := ruleField{}, true
+		field := ruleField{}
+		more := true
 		for more {
 			var word string
 			word, rest, more = nextWord(strings.TrimLeft(rest, blank))
@@ -89,7 +90,8 @@ func skipAddress(fields []ruleField) ([]ruleField, error) {
 	if len(fields) == 0 {
 		return nil, errors.New("missing address; specify one such as 10.0.0.0/8 or all, followed by the method")
 	}
-	address, rest := fields[0].text(), fields[1:]
+	address := fields[0].text()
+	rest := fields[1:]
 	if len(fields[0]) > 1 {
 		return nil, fmt.Errorf("multiple addresses %s; write one line for each", address)
 	}

@@ -23,7 +23,8 @@ const caParameter = "ssl_ca_file"
 // peerRule returns the connection type and authentication method of the pg_hba.conf rules for the
 // other servers in the cluster.
 func (cfg *Config) peerRule() (kind, method string) {
-	kind, method = "host", "scram-sha-256"
+	kind = "host"
+	method = "scram-sha-256"
 	if cfg.RequireTLS {
 		kind = "hostssl"
 	}

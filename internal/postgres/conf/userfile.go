@@ -69,7 +69,8 @@ func (c *Files) defaults() map[string]string {
 		return nil
 	}
 	user, _ := ReadExpanded(c.dataPath(MainFile)) // The server reports an unreadable file.
-	own, defaults := settingsIn(user.Text), maps.Clone(c.Defaults)
+	own := settingsIn(user.Text)
+	defaults := maps.Clone(c.Defaults)
 	maps.DeleteFunc(defaults, func(name, _ string) bool {
 		return c.userSets(name) || own[name] != "" && own[name] != initdbValues[name]
 	})

@@ -30,7 +30,8 @@ func ReadBackup(dataDir string) (wal.Backup, error) {
 	}
 	// The offset of the WAL page and segment sizes depends on the version. They always follow the
 	// constant floatFormat and the block and segment sizes of relation files.
-	order, sizesAt := binary.NativeEndian, 8
+	order := binary.NativeEndian
+	sizesAt := 8
 	_, rest, _ := bytes.Cut(content, order.AppendUint64(nil, math.Float64bits(floatFormat)))
 	if len(rest) > 0 && CheckpointGrowth(content) > 0 {
 		sizesAt += 4 // PostgreSQL 19 also records the size of SLRU segments here
@@ -50,7 +51,8 @@ func ReadBackup(dataDir string) (wal.Backup, error) {
 	}
 	backup.Start, backup.MinRecovery = backup.Checkpoint, control.MinRecovery()
 	if label := parseLabel(string(text)); label.timeline != 0 {
-		backup.Start, backup.HasEndRecord = pg.Position{Timeline: label.timeline, LSN: label.start}, !label.fromStandby
+		backup.Start = pg.Position{Timeline: label.timeline, LSN: label.start}
+		backup.HasEndRecord = !label.fromStandby
 		if label.checkpoint > backup.Checkpoint.LSN { // some backup tools invalidate the checkpoint in the control file
 			backup.Checkpoint = pg.Position{Timeline: label.timeline, LSN: label.checkpoint}
 		}

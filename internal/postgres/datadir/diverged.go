@@ -58,7 +58,8 @@ func ReadTail(directory string, fork func(pg.Lineage) pg.LSN) (tail Tail, _ erro
 			if tail.End, err = newLineageReader(directory, geometry, lineage, end).fingerprint(); err != nil {
 				return Tail{}, err
 			}
-			if tail.End.Position.LSN = cmp.Or(tail.End.Position.LSN, pg.LSN(last+geometry.Page)); tail.End.Position.LSN <= from {
+			tail.End.Position.LSN = cmp.Or(tail.End.Position.LSN, pg.LSN(last+geometry.Page))
+			if tail.End.Position.LSN <= from {
 				return Tail{}, nil
 			}
 		}

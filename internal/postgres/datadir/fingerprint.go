@@ -182,7 +182,8 @@ func (r *lineageReader) page(address uint64) ([]byte, error) {
 // binary search can skip its unused tail.
 func (r *lineageReader) lastPage(end uint64) (uint64, error) {
 	size := r.geometry.Page
-	low, high := (end-1)/r.geometry.Segment*r.geometry.Segment, (end-1)/size*size+size
+	low := (end - 1) / r.geometry.Segment * r.geometry.Segment
+	high := (end-1)/size*size + size
 	found := uint64(0)
 	for address := high - size; low < high; address = low + (high-low)/size/2*size {
 		page, err := r.page(address)
@@ -190,7 +191,8 @@ func (r *lineageReader) lastPage(end uint64) (uint64, error) {
 			return 0, err
 		}
 		if page != nil {
-			found, low = address, address+size
+			found = address
+			low = address + size
 		} else {
 			high = address
 		}
@@ -230,7 +232,9 @@ func (r *lineageReader) fingerprint() (pg.Fingerprint, error) {
 	if err != nil || record.End == 0 {
 		return pg.Fingerprint{}, err
 	}
-	size, first, last := r.geometry.Segment, uint64(record.Start), uint64(record.DataEnd)
+	size := r.geometry.Segment
+	first := uint64(record.Start)
+	last := uint64(record.DataEnd)
 	segment := first / size * size
 	var spans []Span
 	for start := first - min(contextSize, first-segment); start < last; start = (start/size + 1) * size {
@@ -246,7 +250,8 @@ func (r *lineageReader) fingerprint() (pg.Fingerprint, error) {
 		if err != nil {
 			return pg.Fingerprint{}, err
 		}
-		if span.Optional = true; span.Sum != "" {
+		span.Optional = true
+		if span.Sum != "" {
 			spans = append(spans, span)
 		}
 	}

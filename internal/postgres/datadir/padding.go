@@ -34,7 +34,8 @@ func CompletePadding(directory string, end pg.Position) error {
 	if err != nil || last.End != end.LSN || last.DataEnd == last.End {
 		return err
 	}
-	path, offset := filepath.Join(directory, geometry.FileName(end.Timeline, end.LSN-1)), uint64(last.DataEnd)%geometry.Segment
+	path := filepath.Join(directory, geometry.FileName(end.Timeline, end.LSN-1))
+	offset := uint64(last.DataEnd) % geometry.Segment
 	padding := make([]byte, last.End-last.DataEnd)
 	if err := wal.ReadAt(path, padding, int64(offset)); err != nil || bytes.Count(padding, []byte{0}) == len(padding) { //nolint:gosec // less than the segment size
 		return err

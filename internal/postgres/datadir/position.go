@@ -108,7 +108,8 @@ func (e WALEnd) CrossesSegment() bool {
 // ends at its start. The server must be stopped. Such a record holds no acknowledged commit, because a
 // commit is acknowledged only after all WAL before its end has been flushed.
 func (e WALEnd) DiscardIncompleteRecord(dataDir string) (err error) {
-	directory, start := filepath.Join(dataDir, "pg_wal"), e.Position.LSN
+	directory := filepath.Join(dataDir, "pg_wal")
+	start := e.Position.LSN
 	if uint64(start)%e.geometry.Page == 0 { // the record follows the page header
 		if start, _, err = e.reader.StartOnPage(uint64(start)); err != nil || start == 0 {
 			return err

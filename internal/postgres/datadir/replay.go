@@ -20,7 +20,8 @@ func Recovery(dataDir, reached string) (done, total uint64) {
 	if err != nil {
 		return 0, 0
 	}
-	end, ok := redo+1, true
+	end := redo + 1
+	ok := true
 	if reached != "" {
 		_, end, ok = SegmentEnd(reached, geometry.Segment)
 	}

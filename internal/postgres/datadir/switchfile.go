@@ -57,7 +57,8 @@ func CompleteFirstSegments(dataDir string) (repaired []string, _ error) {
 // that was written may be torn and still have a valid header. It does nothing unless the parent's
 // records are valid up to the switch point.
 func completeSegment(path string, parent wal.Files, start pg.LSN) (bool, error) {
-	own, inherited := make([]byte, parent.Limit-start), make([]byte, parent.Limit-start)
+	own := make([]byte, parent.Limit-start)
+	inherited := make([]byte, parent.Limit-start)
 	errOwn := wal.ReadAt(path, own, 0)
 	switch err := wal.ReadAt(parent.Path(start), inherited, 0); {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, io.EOF):

@@ -124,7 +124,8 @@ func OpenArchive(backup Backup, known pg.Timeline, source Source) (*Archive, err
 			batch = append(batch, searched)
 		}
 		if len(batch) == 0 && known > searched {
-			searched, batch = known, []pg.Timeline{known}
+			searched = known
+			batch = []pg.Timeline{known}
 		}
 		if len(batch) == 0 {
 			return a, nil
@@ -192,7 +193,8 @@ func (a *Archive) readHistory(timeline pg.Timeline) error {
 // hold several major versions, each of which starts with timeline 1, and only segments name their system.
 func (a *Archive) belongsToBackup(p path) (bool, error) {
 	for i := len(p) - 1; i > 0; i-- {
-		first, parent := a.backup.Geometry.FileName(p[i].timeline, p[i].from), a.backup.Geometry.FileName(p[i-1].timeline, p[i].from-1)
+		first := a.backup.Geometry.FileName(p[i].timeline, p[i].from)
+		parent := a.backup.Geometry.FileName(p[i-1].timeline, p[i].from-1)
 		for _, name := range []string{first, parent + ".partial", parent} {
 			if data, err := a.fetch(name); err != nil || len(data) >= SegmentHeaderSize {
 				return err == nil && order.Uint64(data[systemAt:]) == a.backup.System, err
@@ -261,7 +263,8 @@ func (a *Archive) reader(p path) *Reader {
 // argument, or zero if it finds none. If recovery without a target stopped at that end position,
 // such a record proves that the archive has a gap or a damaged segment.
 func (a *Archive) ContinuesAfter(timeline pg.Timeline, end pg.LSN) (pg.LSN, error) {
-	p, size := a.paths[timeline], pg.LSN(a.backup.Geometry.Segment)
+	p := a.paths[timeline]
+	size := pg.LSN(a.backup.Geometry.Segment)
 	lookahead := pg.LSN(cmp.Or(a.source.SegmentSearch, segmentSearch))
 	var names []string
 	for i := range lookahead + 1 {

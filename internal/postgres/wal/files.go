@@ -36,7 +36,8 @@ func (f Files) Reader() *Reader { return f.reader(readAhead) }
 func (f Files) SegmentOfRecord(at pg.LSN) (pg.LSN, error) { return f.reader(0).SegmentOfRecord(at) }
 
 func (f Files) reader(readAhead uint64) *Reader {
-	size, limit := f.Geometry.Page, uint64(f.Limit)
+	size := f.Geometry.Page
+	limit := uint64(f.Limit)
 	return &Reader{Geometry: f.Geometry, lineage: f.Lineage, LoadPage: func(address uint64) ([]byte, error) {
 		if address >= limit {
 			return nil, nil
@@ -55,14 +56,17 @@ func (f Files) reader(readAhead uint64) *Reader {
 // The record is zero if there is none. The intact result is false if the WAL between that record
 // and Limit is not the beginning of another record, which means that it is damaged.
 func (f Files) Last(from pg.LSN) (last Record, intact bool, err error) {
-	r, beyond := f.Reader(), false
+	r := f.Reader()
+	beyond := false
 	_, err = r.ScanFrom(from, f.Limit, func(record Record) bool {
-		if beyond = record.End > f.Limit; !beyond {
+		beyond = record.End > f.Limit
+		if !beyond {
 			last = Record{Start: record.Start, DataEnd: record.DataEnd, End: record.End}
 		}
 		return !beyond
 	})
-	if intact = beyond; err == nil && !intact && last.End != 0 {
+	intact = beyond
+	if err == nil && !intact && last.End != 0 {
 		intact, err = f.EndsInRecord(last)
 	}
 	return last, intact, err
@@ -72,12 +76,16 @@ func (f Files) Last(from pg.LSN) (last Record, intact bool, err error) {
 // one more record. Limit may be any byte. EndsInRecord reads only the first and the last page, so
 // its cost does not depend on the length of that record.
 func (f Files) EndsInRecord(after Record) (bool, error) {
-	r, g, start, limit := f.reader(0), f.Geometry, uint64(after.End), uint64(f.Limit)
+	r := f.reader(0)
+	g := f.Geometry
+	start := uint64(after.End)
+	limit := uint64(f.Limit)
 	const lengthSize = 4
 	if g.dataBefore(limit) < g.dataBefore(start)+lengthSize {
 		return true, nil
 	}
-	first, last := start-start%g.Page, limit-limit%g.Page
+	first := start - start%g.Page
+	last := limit - limit%g.Page
 	if limit < last+g.headerSize(last) {
 		last -= g.Page
 	}

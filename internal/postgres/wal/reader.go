@@ -67,7 +67,9 @@ func (r *Reader) ScanAfter(last Record, visit func(Record) bool) (pg.LSN, error)
 		if err != nil || !found {
 			return from, err
 		}
-		if previous, from = record.Start, record.End; !visit(record) {
+		previous = record.Start
+		from = record.End
+		if !visit(record) {
 			return from, nil
 		}
 	}
@@ -248,7 +250,8 @@ func (r *Reader) page(address uint64) ([]byte, error) {
 // The address alone does not prove that. PostgreSQL recycles the segments of an abandoned timeline
 // under the names of the new timeline, where their pages can have the expected addresses.
 func (r *Reader) belongsToStream(page []byte, address uint64) bool {
-	timeline, owner := PageTimeline(page), r.lineage.Owner(pg.LSN(address+1))
+	timeline := PageTimeline(page)
+	owner := r.lineage.Owner(pg.LSN(address + 1))
 	switch {
 	case r.magic != 0 && order.Uint16(page) != r.magic:
 		return false
@@ -271,13 +274,16 @@ func (r *Reader) load(address uint64) (err error) {
 	if r.LoadPage != nil {
 		data, err = r.LoadPage(address)
 	} else {
-		if address -= address % r.Geometry.Segment; r.loaded && address == r.start {
+		address -= address % r.Geometry.Segment
+		if r.loaded && address == r.start {
 			return nil
 		}
 		data, err = r.Load(pg.LSN(address))
 	}
 	if err == nil {
-		r.start, r.buffer, r.loaded = address, data, r.LoadPage == nil
+		r.start = address
+		r.buffer = data
+		r.loaded = r.LoadPage == nil
 	}
 	return err
 }
@@ -294,7 +300,8 @@ func (r *Reader) readAfter(previous pg.LSN, at uint64) (Record, bool, error) {
 	if page == nil {
 		return r.reject("missing or invalid page", err)
 	}
-	first, start := address+r.Geometry.headerSize(address), at
+	first := address + r.Geometry.headerSize(address)
+	start := at
 	if at == address {
 		start = first
 	}
@@ -350,20 +357,25 @@ type recordData struct {
 
 // nextPage continues on the next page, and reports whether the record has a part there.
 func (d *recordData) nextPage() bool {
-	if d.unread = nil; d.missing == 0 || d.broken {
+	d.unread = nil
+	if d.missing == 0 || d.broken {
 		return false
 	}
-	address, geometry := d.end, d.reader.Geometry
+	address := d.end
+	geometry := d.reader.Geometry
 	page, err := d.reader.page(address)
 	switch {
 	case page == nil:
-		d.reader.missingPage, d.err = address, err
+		d.reader.missingPage = address
+		d.err = err
 	case hasFlag(page, overwriteFlag(page)):
 		d.overwrittenAt = address
 	case remainder(page) == d.missing:
 		header := geometry.headerSize(address)
 		size := min(d.missing, geometry.Page-header)
-		d.unread, d.end, d.missing = page[header:header+size], address+header+size, d.missing-size
+		d.unread = page[header : header+size]
+		d.end = address + header + size
+		d.missing = d.missing - size
 		d.crc = crc32.Update(d.crc, castagnoli, d.unread)
 		return true
 	}
@@ -381,7 +393,9 @@ func (d *recordData) take(n uint64) []byte {
 	field := make([]byte, n)
 	for rest := field; ; {
 		copied := copy(rest, d.unread)
-		if rest, d.unread = rest[copied:], d.unread[copied:]; len(rest) == 0 || !d.nextPage() {
+		rest = rest[copied:]
+		d.unread = d.unread[copied:]
+		if len(rest) == 0 || !d.nextPage() {
 			return field
 		}
 	}
@@ -390,7 +404,8 @@ func (d *recordData) take(n uint64) []byte {
 // skip consumes up to n bytes.
 func (d *recordData) skip(n uint64) {
 	for n > uint64(len(d.unread)) {
-		if n -= uint64(len(d.unread)); !d.nextPage() {
+		n -= uint64(len(d.unread))
+		if !d.nextPage() {
 			return
 		}
 	}

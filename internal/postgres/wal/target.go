@@ -133,7 +133,8 @@ func (a *Archive) findStops(target Target) (stops []stop, err error) {
 				exact := r.Start == target.LSN || previous == target.LSN && uint64(previous)%a.backup.Geometry.Page != 0
 				stops = append(stops, stop{via: timeline, span: s, lsn: r.Start, at: at, exact: exact})
 			}
-			read[s.timeline], previous = r.End, r.End
+			read[s.timeline] = r.End
+			previous = r.End
 			return !stopped
 		})
 		if err != nil {
@@ -170,7 +171,8 @@ func (a *Archive) atTime(stops []stop, target time.Time) (selected []stop, curre
 			return nil, 0, err
 		}
 		if started, ok := record.timelineStart(); found && ok && !started.After(target) {
-			existed[timeline], current = true, timeline
+			existed[timeline] = true
+			current = timeline
 		}
 	}
 	for _, s := range stops {
@@ -216,7 +218,8 @@ func (a *Archive) rewoundBetween(s stop, ancestor pg.Timeline) bool {
 // lack its last segment, which only a descendant timeline archives.
 func (a *Archive) Consistent() pg.Timeline {
 	base := a.backup.Checkpoint.Timeline
-	best, leaves := base, pg.LSN(0)
+	best := base
+	leaves := pg.LSN(0)
 	for _, timeline := range a.Reachable() {
 		if p := a.paths[timeline]; timeline != base && p[p.index(base)].to > leaves {
 			best, leaves = timeline, p[p.index(base)].to

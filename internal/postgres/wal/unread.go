@@ -29,7 +29,8 @@ func HasUnread(files Files, slot Slot) (bool, error) {
 	reader := &Reader{Geometry: files.Geometry, lineage: files.Lineage, Load: func(start pg.LSN) ([]byte, error) {
 		return readIfExists(files.Path(start))
 	}}
-	changed, unread := map[uint32]bool{}, false
+	changed := map[uint32]bool{}
+	unread := false
 	reached, err := reader.Scan(slot.Restart, func(r Record) bool {
 		confirmed := r.Start < slot.Confirmed
 		if done, ok := r.completion(); ok {

@@ -83,7 +83,8 @@ func (n moveState) unarchived() []string {
 	if _, err := os.Stat(n.walDir()); n.Phase != kept || errors.Is(err, fs.ErrNotExist) { // An operator may have deleted it.
 		return nil
 	}
-	status, files := filepath.Join(n.walDir(), "archive_status"), slices.Clone(n.Unarchived)
+	status := filepath.Join(n.walDir(), "archive_status")
+	files := slices.Clone(n.Unarchived)
 	if n.Unarchived == nil { // A primary that was fenced has not shut down cleanly.
 		if control, err := datadir.ReadControlFile(n.controlFile()); err == nil && control.State == datadir.StateShutDown {
 			marks, _ := filepath.Glob(filepath.Join(datadir.EscapeGlob(status), "*.ready")) // the pattern is valid
@@ -143,7 +144,8 @@ func (k *Keeper) archiveData(ctx context.Context, n moveState, command, restoreC
 		return err
 	}
 	for _, name := range files {
-		path, fetched := filepath.Join(view, "pg_wal", name), filepath.Join(view, "RECOVERYXLOG")
+		path := filepath.Join(view, "pg_wal", name)
+		fetched := filepath.Join(view, "RECOVERYXLOG")
 		// Many commands refuse a file that the archive already has.
 		if err := run(command, name, path); err != nil {
 			// The copy of the previous file must not be taken for this one.

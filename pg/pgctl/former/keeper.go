@@ -214,7 +214,8 @@ func (k *Keeper) begin(d Data, archiveUpTo pg.LSN) (moveState, error) {
 	if err != nil {
 		return n, err
 	}
-	if n.Unarchived = []string{}; archiveUpTo != 0 {
+	n.Unarchived = []string{}
+	if archiveUpTo != 0 {
 		files, err := findUnarchived(k.cfg.DataDir, archiveUpTo)
 		if err != nil { // Damaged data is a reason for a restore, and must not prevent it.
 			k.cfg.Logger.Warn("could not find all unarchived WAL of the data being retained", "error", err.Error())

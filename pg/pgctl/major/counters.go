@@ -69,7 +69,8 @@ func parseCounters(output string) (c Counters, err error) {
 			values[name] = strings.TrimSpace(value)
 		}
 	}
-	c.System, c.Clean = values["Database system identifier"], values["Database cluster state"] == "shut down"
+	c.System = values["Database system identifier"]
+	c.Clean = values["Database cluster state"] == "shut down"
 	if c.Checkpoint, err = pg.ParseLSN(values["Latest checkpoint location"]); err != nil {
 		return c, err
 	}

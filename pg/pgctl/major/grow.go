@@ -59,9 +59,11 @@ func Grow(ctx context.Context, conninfo, oldDir, dir string, link bool) error {
 	if err != nil {
 		return err
 	}
-	dirMode, fileMode := fs.FileMode(0o700), fs.FileMode(0o600)
+	dirMode := fs.FileMode(0o700)
+	fileMode := fs.FileMode(0o600)
 	if hasGroupAccess(old) {
-		dirMode, fileMode = 0o750, 0o640
+		dirMode = 0o750
+		fileMode = 0o640
 	}
 	put := func(to, from string, mode fs.FileMode) error {
 		if err := host.ShareFile(to, from, mode); err != nil {

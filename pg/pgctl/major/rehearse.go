@@ -134,7 +134,9 @@ type rehearsal struct{ Upgrade }
 func (u *Upgrade) rehearsalIn(dir string) (*rehearsal, error) {
 	r := &rehearsal{*u}
 	r.scratch = u.scratchPath("r") // The path of a socket is limited to about 100 bytes.
-	r.cfg.DataDir, r.cfg.NewDir, r.cfg.SocketDir = filepath.Join(dir, rehearsalOld), filepath.Join(dir, rehearsalNew), r.scratch
+	r.cfg.DataDir = filepath.Join(dir, rehearsalOld)
+	r.cfg.NewDir = filepath.Join(dir, rehearsalNew)
+	r.cfg.SocketDir = r.scratch
 	r.cfg.Copy = false // Copying would write out the sparse files.
 	r.cfg.Progress = nil
 	if err := u.user.MakeDir(r.cfg.DataDir, 0o700); err != nil {

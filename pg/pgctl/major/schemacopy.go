@@ -36,9 +36,11 @@ func (u *Upgrade) copySchema(ctx context.Context, dir string) (omitted int64, _ 
 	if err := s.Exec(ctx, "BEGIN; SET LOCAL lock_timeout = '1min'; LOCK pg_tablespace IN SHARE MODE"); err != nil {
 		return 0, fmt.Errorf("could not lock pg_tablespace: %w", err)
 	}
-	start, stop := "pg_backup_start('pghad upgrade rehearsal', true)", "pg_backup_stop(false)"
+	start := "pg_backup_start('pghad upgrade rehearsal', true)"
+	stop := "pg_backup_stop(false)"
 	if u.version < 150000 {
-		start, stop = "pg_start_backup('pghad upgrade rehearsal', true, false)", "pg_stop_backup(false, false)"
+		start = "pg_start_backup('pghad upgrade rehearsal', true, false)"
+		stop = "pg_stop_backup(false, false)"
 	}
 	began, err := s.Row(ctx, "SELECT lsn, substr(pg_walfile_name(lsn), 1, 8) FROM "+start+" lsn")
 	if err != nil {
@@ -103,7 +105,8 @@ func (c *schemaCopy) findCatalogs(ctx context.Context, s *client.Session) error 
 	if err != nil {
 		return fmt.Errorf("could not list the databases: %w", err)
 	}
-	c.catalogs, c.closed = map[string]bool{}, map[string]bool{}
+	c.catalogs = map[string]bool{}
+	c.closed = map[string]bool{}
 	for _, database := range databases {
 		if database[2] != "t" {
 			c.closed[database[0]] = true
@@ -198,7 +201,8 @@ func (c *schemaCopy) checkSpace() error {
 }
 
 func (c *schemaCopy) create(entry copyEntry) error {
-	from, to := filepath.Join(c.cfg.DataDir, entry.name), filepath.Join(c.dir, entry.name)
+	from := filepath.Join(c.cfg.DataDir, entry.name)
+	to := filepath.Join(c.dir, entry.name)
 	switch {
 	case filepath.Dir(entry.name) == "pg_tblspc":
 		location := c.dir + "-tablespace-" + filepath.Base(entry.name)

@@ -98,7 +98,8 @@ func Seed(dataDir, oldDir, userName string, ended pg.LSN) error {
 			return err
 		}
 		size, err := appendFile(archive, path)
-		s.Files, s.Sizes = append(s.Files, name), append(s.Sizes, size)
+		s.Files = append(s.Files, name)
+		s.Sizes = append(s.Sizes, size)
 		return err
 	})
 	if err := errors.Join(err, archive.Sync(), archive.Close(), user.Own(archive.Name())); err != nil {

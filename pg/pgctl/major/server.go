@@ -51,7 +51,8 @@ func Restartpoint(ctx context.Context, cfg Config, checkpoint pg.LSN, maxStall t
 		case row[1] == "t":
 			return session.Exec(ctx, "CHECKPOINT")
 		case row[0] != replayed:
-			replayed, advanced = row[0], time.Now()
+			replayed = row[0]
+			advanced = time.Now()
 		case time.Since(advanced) > maxStall:
 			return fmt.Errorf("WAL replay has not advanced for %s; check pg_is_wal_replay_paused(), and end queries that block replay", maxStall)
 		}

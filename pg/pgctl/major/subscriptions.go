@@ -18,7 +18,8 @@ import (
 // only an enabled subscription can be refreshed. This file does what pg_upgrade does for later versions.
 
 func (u *Upgrade) findSubscribers(ctx context.Context, s *client.Session) error {
-	if u.subscribers = nil; u.version >= carriesSlots {
+	u.subscribers = nil
+	if u.version >= carriesSlots {
 		return nil
 	}
 	rows, err := s.Rows(ctx, "SELECT datname FROM pg_database WHERE oid IN (SELECT subdbid FROM pg_subscription)")
@@ -52,7 +53,8 @@ const subscriptionsQuery = `SELECT encode(convert_to(coalesce(string_agg(concat(
 // saveSubscriptions returns the result of subscriptionsQuery for each database. It reads the stopped
 // server, because the positions advance until the shutdown.
 func (u *Upgrade) saveSubscriptions(ctx context.Context) (map[string]string, error) {
-	saved, file := map[string]string{}, u.scratchPath("subscriptions")
+	saved := map[string]string{}
+	file := u.scratchPath("subscriptions")
 	for _, database := range u.subscribers {
 		statements := requireSynchronized + "; COPY (" + subscriptionsQuery + ") TO " + client.QuoteLiteral(file)
 		err := u.runSingleUser(ctx, u.cfg.OldBin, u.cfg.DataDir, u.oldOptions(), database, statements)

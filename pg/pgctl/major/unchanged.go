@@ -51,7 +51,8 @@ func walkData(dataDir string, visit func(name string, info fs.FileInfo) error) e
 			return err
 		}
 		for _, entry := range entries {
-			name, stat := filepath.Join(dirs[0], entry.Name()), os.Lstat
+			name := filepath.Join(dirs[0], entry.Name())
+			stat := os.Lstat
 			if swap.IsReserved(entry.Name()) || filepath.Dir(dirs[0]) == "pg_tblspc" && !strings.HasPrefix(entry.Name(), "PG_"+version+"_") {
 				continue
 			}

@@ -492,7 +492,11 @@ func (n *Node) describe(r admin.Replacement) (admin.Replacement, error) {
 	if err != nil {
 		return r, fmt.Errorf("could not inspect the new data: %w", err)
 	}
-	r.SystemID, r.Major, r.Timeline, r.Parent, r.SwitchAt = disk.SystemID, disk.Major, disk.Timeline, 0, 0
+	r.SystemID = disk.SystemID
+	r.Major = disk.Major
+	r.Timeline = disk.Timeline
+	r.Parent = 0
+	r.SwitchAt = 0
 	if disk.Timeline == 1 {
 		return r, nil
 	}
@@ -503,7 +507,8 @@ func (n *Node) describe(r admin.Replacement) (admin.Replacement, error) {
 	history, err := pg.ParseHistory(string(text))
 	if err == nil && len(history) > 0 {
 		last := history[len(history)-1]
-		r.Parent, r.SwitchAt = last.Timeline, last.At
+		r.Parent = last.Timeline
+		r.SwitchAt = last.At
 	}
 	return r, err
 }

@@ -57,7 +57,8 @@ func (n *Node) saveUndoPoint(old, next safeguard.Marker, g record.Generation) er
 		return err
 	}
 	point := nextUndoPoint(last, kept, old, g)
-	point.Number, point.Restored = next.Number, g.Cause == record.GenerationRestored
+	point.Number = next.Number
+	point.Restored = g.Cause == record.GenerationRestored
 	return write(n.path(undoFile), point)
 }
 

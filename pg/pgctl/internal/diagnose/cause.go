@@ -23,7 +23,8 @@ func Cause(log string) string {
 	if i := slices.IndexFunc(lines, crashReport.MatchString); i >= 0 {
 		report := crashReport.FindStringSubmatch(lines[i])
 		prefix, message, _ := strings.Cut(lines[i], "LOG:")
-		fallback, lines = "LOG:"+message, lines[:i]
+		fallback = "LOG:" + message
+		lines = lines[:i]
 		// If log_line_prefix has the PID in its usual form, only that process's errors are relevant.
 		if pid := "[" + report[1] + report[2] + "]"; prefixPID.MatchString(prefix) {
 			lines = slices.DeleteFunc(lines, func(line string) bool { return !strings.Contains(line, pid) })

@@ -30,7 +30,8 @@ func (f *DryRun) Line(text string) {
 		f.Fork = found[1]
 	}
 	if found := checkpointPattern.FindStringSubmatch(text); found != nil {
-		f.Checkpoint, f.Timeline = found[1], found[2]
+		f.Checkpoint = found[1]
+		f.Timeline = found[2]
 	}
 	if strings.Contains(text, "no rewind required") {
 		f.NotRequired = true

@@ -25,7 +25,9 @@ type LoadMeter struct {
 func (m *LoadMeter) Overloaded(postmaster int) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	before, runnable, stuck := m.blocked, 0, false
+	before := m.blocked
+	runnable := 0
+	stuck := false
 	m.blocked = map[int]uint64{}
 	for _, p := range procfs.All() {
 		switch {

@@ -22,7 +22,8 @@ func (r *childRunner) Start(_ context.Context, o Spec) (Process, error) {
 	cmd.Env = o.Env
 	cmd.Dir = "/"
 	cmd.SysProcAttr = r.cfg.User.Attributes()
-	cmd.Stdout, cmd.Stderr = o.Log, o.Log
+	cmd.Stdout = o.Log
+	cmd.Stderr = o.Log
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("could not start PostgreSQL: %w", err)
 	}

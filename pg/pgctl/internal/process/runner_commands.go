@@ -73,7 +73,8 @@ func (r *commandRunner) Start(ctx context.Context, _ Spec) (Process, error) {
 		return nil, fmt.Errorf("could not start PostgreSQL: %w", err)
 	}
 	r.tasks.Go(func() {
-		if <-lastStart.ended; lastStart.err != nil && r.lifetime.Err() == nil {
+		<-lastStart.ended
+		if lastStart.err != nil && r.lifetime.Err() == nil {
 			r.cfg.Logger.Warn("start command failed after starting PostgreSQL", "error", lastStart.err.Error())
 		}
 	})
@@ -168,14 +169,16 @@ func (r *commandRunner) undo(ended <-chan struct{}) {
 func (r *commandRunner) awaitPostmaster(ctx context.Context) (Process, error) {
 	ctx, cancel := timectx.With(ctx, r.cfg.Clock, r.commands.Timeout, "wait for the postmaster after the start command")
 	defer cancel()
-	lastCheck, failures := r.cfg.Clock.Now(), 0
+	lastCheck := r.cfg.Clock.Now()
+	failures := 0
 	for {
 		if p := r.postmaster(ctx); p != nil {
 			return p, nil
 		}
 		if now := r.cfg.Clock.Now(); len(r.commands.Status) > 0 && now.Sub(lastCheck) >= statusInterval {
 			err := r.Run(ctx, "status", r.commands.Status)
-			lastCheck, failures = now, failures+1
+			lastCheck = now
+			failures = failures + 1
 			if err == nil {
 				failures = 0
 			}
@@ -226,7 +229,8 @@ func (r *commandRunner) Run(ctx context.Context, name string, command []string) 
 	cmd := exec.Command(command[0], command[1:]...) //nolint:gosec // runs the configured command; cancellation kills the whole process group below
 	cmd.Dir = "/"
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	cmd.Stdout, cmd.Stderr = output, output
+	cmd.Stdout = output
+	cmd.Stderr = output
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("%s command: %w", name, err)
 	}

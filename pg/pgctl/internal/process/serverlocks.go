@@ -111,12 +111,14 @@ func (l ServerLocks) read(path string) (lockFile, error) {
 		lock.stale = true
 		return lock, nil //nolint:nilerr // a corrupt file is stale
 	}
-	lock.pidText, lock.rest = strings.TrimSpace(first), rest
+	lock.pidText = strings.TrimSpace(first)
+	lock.rest = rest
 	if errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) {
 		return lock, nil // PostgreSQL detects a dead process itself
 	}
 	data, _, _ := strings.Cut(rest, "\n")
-	if data = strings.TrimSpace(data); filepath.Base(path) == datadir.LockFile || !filepath.IsAbs(data) {
+	data = strings.TrimSpace(data)
+	if filepath.Base(path) == datadir.LockFile || !filepath.IsAbs(data) {
 		data = l.DataDir
 	}
 	is, err := IsServer(pid, data)

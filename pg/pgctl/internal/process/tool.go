@@ -106,14 +106,16 @@ func (p Programs) Execute(ctx context.Context, t Tool) (string, error) {
 		cmd.Stdin = strings.NewReader(t.Stdin)
 	}
 	output := &tail{line: t.Line}
-	cmd.Stdout, cmd.Stderr = output, output
+	cmd.Stdout = output
+	cmd.Stderr = output
 	var spool *os.File
 	if t.LeavesProcesses {
 		spool = newSpool()
 	}
 	if spool != nil { // Wait would wait until every process has closed a pipe.
 		defer spool.Close() //nolint:errcheck // the file has no name
-		cmd.Stdout, cmd.Stderr = spool, spool
+		cmd.Stdout = spool
+		cmd.Stderr = spool
 	}
 	if err := context.Cause(ctx); err != nil {
 		return "", fmt.Errorf("could not run %s: %w", name, err)

@@ -53,7 +53,8 @@ func childrenOf(postmaster int) (children []titled) {
 		title := strings.Join(procfs.Arguments(p.PID), " ") // "postgres: [cluster_name: ]kind [activity]"
 		if at := strings.LastIndex(title, ": "); at >= 0 {
 			kind, activity, _ := strings.Cut(title[at+2:], " ")
-			found.kind, found.Activity = kind, strings.TrimSpace(activity)
+			found.kind = kind
+			found.Activity = strings.TrimSpace(activity)
 		}
 		children = append(children, found)
 	}

@@ -33,7 +33,8 @@ func (l *Losses) Expect(requested []pg.Slot) {
 			continue
 		}
 		if l.primary == nil {
-			l.primary, l.losses = map[string]bool{}, map[string]loss{}
+			l.primary = map[string]bool{}
+			l.losses = map[string]loss{}
 		}
 		l.primary[slot.Name] = true
 		delete(l.losses, slot.Name)

@@ -141,13 +141,15 @@ func (k *Manager) drop(ctx context.Context, s *client.Session, name string) erro
 // been requested for TTL. The timestamps need not be exact, so the state file is rewritten only
 // occasionally.
 func (k *Manager) dropExpired(ctx context.Context, s *client.Session, requested []pg.Slot, existing map[string]row) error {
-	ttl, now := k.TTL, k.Clock.Now()
+	ttl := k.TTL
+	now := k.Clock.Now()
 	if ttl <= 0 {
 		return nil
 	}
 	known, _, err := k.StateFile.Read()
 	if errors.Is(err, host.ErrDamaged) { // restart the TTL of every slot
-		known, err = nil, nil
+		known = nil
+		err = nil
 	}
 	if err != nil {
 		return err
@@ -161,7 +163,8 @@ func (k *Manager) dropExpired(ctx context.Context, s *client.Session, requested 
 			continue
 		}
 		if last, ok := known[slot.Name]; !ok || now.Sub(last) >= ttl/10 || now.Before(last) {
-			known[slot.Name], changed = now, true
+			known[slot.Name] = now
+			changed = true
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(known)) {

@@ -80,7 +80,8 @@ func Confirm(ctx context.Context, clk clock.Clock, conn *pgconn.PgConn, sample f
 	var reader sync.WaitGroup
 	defer reader.Wait()
 	defer cancel(nil)
-	socket, newWAL := conn.Conn(), make(chan struct{}, 1)
+	socket := conn.Conn()
+	newWAL := make(chan struct{}, 1)
 	context.AfterFunc(ctx, func() { _ = socket.Close() }) // interrupts the reader
 	reader.Go(func() {
 		for buffer := make([]byte, 256<<10); ; { // the content is irrelevant

@@ -80,7 +80,8 @@ func (r *Directory) moveTree(from, to string) error {
 	}
 	for _, entry := range entries {
 		info, err := entry.Info()
-		source, target := filepath.Join(from, entry.Name()), filepath.Join(to, entry.Name())
+		source := filepath.Join(from, entry.Name())
+		target := filepath.Join(to, entry.Name())
 		switch {
 		case err != nil, IsReserved(entry.Name()):
 		case entry.IsDir():

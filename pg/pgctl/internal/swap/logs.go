@@ -92,7 +92,8 @@ func (r *Directory) linkFiles(toDir, fromDir string) error {
 	slices.SortFunc(files, func(a, b fs.FileInfo) int { return b.ModTime().Compare(a.ModTime()) })
 	var copied uint64
 	for _, file := range files {
-		to, from := filepath.Join(toDir, file.Name()), filepath.Join(fromDir, file.Name())
+		to := filepath.Join(toDir, file.Name())
+		from := filepath.Join(fromDir, file.Name())
 		if os.Link(from, to) == nil {
 			continue
 		}

@@ -425,7 +425,8 @@ func (r *Directory) SitesFor(spaces []Tablespace, source pg.Upstream) ([]Site, e
 			at = slices.IndexFunc(linked, func(s Site) bool { return s.Dir == dir && s.From == "" })
 		}
 		if at >= 0 {
-			linked[at].Link, linked[at].From = link, location
+			linked[at].Link = link
+			linked[at].From = location
 			continue
 		}
 		if err := checkLocationUnused(dir, space, source); err != nil {

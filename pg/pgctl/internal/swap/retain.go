@@ -74,7 +74,8 @@ func (r *Directory) Retained() (alongside, inside []string, err error) {
 	linked, err := r.LinkedSites()
 	for _, s := range append([]Site{{Dir: dir}}, linked...) {
 		a, i := findRetained(s.Dir, "*")
-		alongside, inside = append(alongside, a...), append(inside, i...)
+		alongside = append(alongside, a...)
+		inside = append(inside, i...)
 	}
 	return alongside, inside, err
 }

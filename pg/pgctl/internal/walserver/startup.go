@@ -163,7 +163,8 @@ func (v *verifiers) conversations(passwords []string) ([]*scram.ServerConversati
 	defer v.mu.Unlock()
 	if !slices.Equal(passwords, v.passwords) {
 		factors := scram.KeyFactors{Salt: rand.Text(), Iters: scramIterations}
-		v.passwords, v.credentials = nil, nil
+		v.passwords = nil
+		v.credentials = nil
 		for _, password := range passwords {
 			user, err := scram.SHA256.NewClient("", password, "")
 			if err != nil { // like libpq, use a password that cannot be normalized as it is

@@ -72,7 +72,8 @@ func (c *session) awaitCopyDone() error {
 func (s *stream) run(ended <-chan error) error {
 	for {
 		now := s.Store.Snapshot()
-		limit, next := now.End, pg.Timeline(0)
+		limit := now.End
+		next := pg.Timeline(0)
 		if s.timeline != now.Position().Timeline {
 			limit = now.Files.Lineage.End(s.timeline)
 			next = now.Files.Lineage.Owner(limit + 1)
@@ -110,7 +111,8 @@ func (s *stream) idle(end pg.LSN) error {
 }
 
 func (s *stream) sendChunk(now walstore.Snapshot, limit pg.LSN) error {
-	files, end := now.Files, min(limit, s.sent-s.sent%chunkSize+chunkSize)
+	files := now.Files
+	end := min(limit, s.sent-s.sent%chunkSize+chunkSize)
 	data := make([]byte, end-s.sent)
 	err := s.verify(now, end)
 	if err == nil {
@@ -121,7 +123,8 @@ func (s *stream) sendChunk(now walstore.Snapshot, limit pg.LSN) error {
 		return &protocolError{dataCorrupted, "the WAL of the witness is damaged: " + err.Error()}
 	}
 	start := s.sent
-	s.sent, s.sentAt = end, time.Now()
+	s.sent = end
+	s.sentAt = time.Now()
 	return s.send(client.WALData(start, limit, s.sentAt, data))
 }
 
@@ -132,7 +135,8 @@ func (s *stream) verify(now walstore.Snapshot, end pg.LSN) (err error) {
 		return nil
 	}
 	const batch = 8 * chunkSize
-	files, from := now.Files, s.verified.End
+	files := now.Files
+	from := s.verified.End
 	visit := func(r wal.Record) bool {
 		s.verified = wal.Record{Start: r.Start, End: r.End}
 		return r.End < min(end+batch, files.Limit)

@@ -29,7 +29,8 @@ func (s *Store) Room() error { return s.RoomUpTo(pg.LSN(s.written.Load()) + s.se
 // RoomUpTo is like Room for all segments up to a position.
 func (s *Store) RoomUpTo(end pg.LSN) error {
 	roundUp := func(at pg.LSN) pg.LSN { return s.segmentOf(at + s.segmentSize() - 1) }
-	total, size := uint64(roundUp(end)-s.Snapshot().Oldest), uint64(roundUp(end)-roundUp(pg.LSN(s.written.Load())))
+	total := uint64(roundUp(end) - s.Snapshot().Oldest)
+	size := uint64(roundUp(end) - roundUp(pg.LSN(s.written.Load())))
 	if limit := s.limit(); limit > 0 && total > max(limit, minSegments*s.geometry.Segment) {
 		return &pg.FaultError{
 			Kind: pg.ErrDiskFull, Path: s.dir, Err: fmt.Errorf("the WAL that other nodes still need has reached the limit of %d MB", limit>>20),

@@ -146,7 +146,8 @@ func Open(user host.User, dir string, limit func() uint64) (*Store, error) {
 			return nil, err
 		}
 	}
-	s.state.Last, s.state.End = last.Start, last.End
+	s.state.Last = last.Start
+	s.state.End = last.End
 	s.setPosition(last.End)
 	return s, nil
 }
@@ -242,7 +243,8 @@ func (s *Store) scan() error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.state.Last, s.state.End = last.Start, last.End
+	s.state.Last = last.Start
+	s.state.End = last.End
 	return nil
 }
 
@@ -282,7 +284,8 @@ func (s *Store) EndStream() error {
 // record, and Open would find it after a crash. The caller holds scanMu.
 func (s *Store) completePadding() error {
 	now := s.Snapshot()
-	if now.Files.Limit = s.Flushed(); now.End == 0 || now.End >= now.Files.Limit {
+	now.Files.Limit = s.Flushed()
+	if now.End == 0 || now.End >= now.Files.Limit {
 		return nil
 	}
 	if pending, err := now.Files.EndsInRecord(now.lastRecord()); pending || err != nil {
@@ -298,7 +301,8 @@ func (s *Store) completePadding() error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.state.Last, s.state.End = next.Start, next.End
+	s.state.Last = next.Start
+	s.state.End = next.End
 	return nil
 }
 
