@@ -18,7 +18,6 @@ import (
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/warn"
@@ -70,7 +69,7 @@ func Inspect(ctx context.Context, target Target) (View, Explanation, error) {
 		}
 		defer store.Close() //nolint:errcheck // the result no longer depends on the store
 	}
-	records, err := local.ReadFromAnyEndpoint(ctx, cfg, store)
+	records, err := stores.ReadFromAnyEndpoint(ctx, cfg, store)
 	if err != nil {
 		return View{}, Explanation{}, fmt.Errorf("could not read cluster %s: %w", cfg.Cluster, err)
 	}

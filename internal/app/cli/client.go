@@ -18,7 +18,6 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/embedded"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/stores"
 )
 
@@ -157,7 +156,7 @@ func (c *client) close() { _ = c.store.Close() } // the result no longer depends
 
 // records reads the cluster's records.
 func (c *client) records(ctx context.Context) (record.Cluster, error) {
-	records, err := local.ReadFromAnyEndpoint(ctx, c.cfg, c.store)
+	records, err := stores.ReadFromAnyEndpoint(ctx, c.cfg, c.store)
 	if err != nil {
 		return records, c.storeError(ctx, err)
 	}

@@ -13,8 +13,8 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/proxy"
+	"github.com/pghad/pghad/internal/app/sdnotify"
 	"github.com/pghad/pghad/internal/watch"
 )
 
@@ -75,7 +75,7 @@ func (a *app) runProxy(ctx context.Context, flags watcherFlags, listen string, s
 	if err != nil {
 		return fmt.Errorf("--listen: %w", err)
 	}
-	local.NotifyWaiting(ctx, logging.Logger, "listening on "+listen)
+	sdnotify.Waiting(ctx, logging.Logger, "listening on "+listen)
 	server.Serve(ctx, listeners...)
 	return nil
 }

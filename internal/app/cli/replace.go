@@ -15,8 +15,8 @@ import (
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/replace"
+	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -64,7 +64,7 @@ func (a *app) replaceData(ctx context.Context, flags replaceFlags, logName strin
 				return nil
 			}
 			confirm := a.confirm
-			if logName == restoreLog && local.AgentRunning(cfg) { // The recovery has finished.
+			if logName == restoreLog && statedir.AgentRunning(cfg) { // The recovery has finished.
 				confirm = a.confirmOrDiscard
 			}
 			return console.prompt(ctx, func(ctx context.Context) error { return confirm(ctx, question) })

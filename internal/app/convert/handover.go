@@ -15,8 +15,8 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/durable"
@@ -42,7 +42,7 @@ var rewrittenFiles = []string{mainFile, autoFile, hbaFile, identFile, managedFil
 
 // Hold keeps the agent away from the server, from the agent's next start.
 func (j *Journal) Hold() error {
-	return durable.WriteFile(filepath.Join(j.StateDir, local.HoldFile), nil)
+	return durable.WriteFile(filepath.Join(j.StateDir, statedir.HoldFile), nil)
 }
 
 // copyFiles makes the named files in one directory equal to those in another, where they may be missing.
@@ -107,7 +107,7 @@ func (j *Journal) stopOldService(ctx context.Context) error {
 
 // startUnderAgent releases the agent, and stops it again unless the server soon accepts writes.
 func (j *Journal) startUnderAgent(ctx context.Context) (Phase, error) {
-	if err := setup.Rename(filepath.Join(j.StateDir, local.HoldFile), filepath.Join(j.StateDir, local.ReleaseFile)); err != nil {
+	if err := setup.Rename(filepath.Join(j.StateDir, statedir.HoldFile), filepath.Join(j.StateDir, statedir.ReleaseFile)); err != nil {
 		return "", err
 	}
 	failure := j.place.Systemctl(ctx, "start", "--no-block", agentUnit)
@@ -151,7 +151,7 @@ func (j *Journal) checkAlone(ctx context.Context) error {
 		return nil
 	}
 	return j.withStore(ctx, func(cfg *config.Config, store dcs.Store) error {
-		now, err := local.ReadFromAnyEndpoint(ctx, cfg, store)
+		now, err := stores.ReadFromAnyEndpoint(ctx, cfg, store)
 		if recorded := now.Quorum.Value; err != nil || recorded.Primary.Node != cfg.Node || len(recorded.Members) > 0 {
 			return errors.Join(errors.New("a replica may have joined, so the server stays under pghad; see pghad why"), err)
 		}
@@ -183,7 +183,7 @@ func retry(ctx context.Context, check func() error) error {
 
 func awaitWrites(ctx context.Context, cfg *config.Config, store dcs.Store) error {
 	return retry(ctx, func() error {
-		records, err := local.ReadRecords(ctx, cfg, store)
+		records, err := stores.ReadRecords(ctx, cfg, store)
 		if err != nil {
 			return fmt.Errorf("could not read the store: %w", err)
 		}

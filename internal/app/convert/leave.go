@@ -17,8 +17,9 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/pg"
@@ -48,7 +49,7 @@ func (j *Journal) ConfigDir() string { return cmp.Or(j.Service.DebianDir, j.Data
 // server is not affected until Depart is called.
 func (j *Journal) PrepareDeparture(ctx context.Context) error {
 	return j.withStore(ctx, func(cfg *config.Config, store dcs.Store) error {
-		now, err := local.ReadFromAnyEndpoint(ctx, cfg, store)
+		now, err := stores.ReadFromAnyEndpoint(ctx, cfg, store)
 		if err != nil {
 			return fmt.Errorf("could not read the store, which must record the departure: %w", err)
 		}
@@ -85,7 +86,7 @@ func (j *Journal) checkPrimary(cfg *config.Config, now record.Cluster) error {
 	case now.Quorum.Value.Primary != j.Primary:
 		return fmt.Errorf("this node is not the primary; run the command on the primary, or first run pghad switchover --to %s", cfg.Node)
 	}
-	if lines := readPIDFile(cfg.Postgres.DataDir); lines == nil || !local.AgentRunning(cfg) {
+	if lines := readPIDFile(cfg.Postgres.DataDir); lines == nil || !statedir.AgentRunning(cfg) {
 		return errors.New("pghad and PostgreSQL must be running on this node; see pghad why")
 	}
 	if _, err := os.Stat(filepath.Join(cfg.Postgres.DataDir, "standby.signal")); err == nil {

@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/app/shell"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -89,8 +89,8 @@ func (p *Plan) needSetting(ctx context.Context, name, value string) {
 	case strings.HasSuffix(name, "_libraries"):
 		p.needLibraries(splitList(value), name)
 	case strings.HasSuffix(name, "_command"):
-		for _, program := range local.Programs(value) {
-			if local.Installed(ctx, program) {
+		for _, program := range shell.Programs(value) {
+			if shell.Installed(ctx, program) {
 				p.needs.Programs[program] = name
 			}
 			for _, file := range backupTools[filepath.Base(program)] {

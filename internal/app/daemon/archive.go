@@ -10,7 +10,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/shell"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/safeguard"
@@ -81,8 +81,8 @@ func updateArchiveMark(cfg *config.Config, status ha.NodeStatus) (changed bool, 
 
 // checkArchivePrograms finds a missing program before a failover makes this node archive.
 func checkArchivePrograms(ctx context.Context, cfg *config.Config) error {
-	for _, program := range local.Programs(cfg.Postgres.Archive.Command) {
-		if !cfg.Witness.Enabled && !local.Installed(ctx, program) {
+	for _, program := range shell.Programs(cfg.Postgres.Archive.Command) {
+		if !cfg.Witness.Enabled && !shell.Installed(ctx, program) {
 			return cfg.Problem("postgres.archive.command", "could not find the program "+program+" on this host; install it, or specify its full path")
 		}
 	}

@@ -13,15 +13,15 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/embedded"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // willAdopt reports whether the node has yet to create its cluster from an existing server.
 func willAdopt(cfg *config.Config) bool {
-	return setup.MayBootstrap(cfg) && cfg.BootstrapFrom == config.FromExisting && !local.HasState(cfg)
+	return setup.MayBootstrap(cfg) && cfg.BootstrapFrom == config.FromExisting && !statedir.HasState(cfg)
 }
 
 // checkExisting verifies that the configuration of the server to adopt is readable.
@@ -37,7 +37,7 @@ func checkExisting(cfg *config.Config) error {
 // checkStopped rejects the setting "bootstrap_from: existing" while the server to adopt is still
 // running. This node holds no write lease for that server and would stop it immediately.
 func checkStopped(cfg *config.Config) error {
-	if !willAdopt(cfg) || cfg.Existing.Patroni != "" || hasMark(cfg, local.HoldFile) {
+	if !willAdopt(cfg) || cfg.Existing.Patroni != "" || hasMark(cfg, statedir.HoldFile) {
 		return nil // See checkTakeOver and awaitHandover.
 	}
 	if runs, err := serverRunning(cfg); err != nil {
@@ -52,7 +52,7 @@ func checkStopped(cfg *config.Config) error {
 // checkBootstrap verifies that a bootstrap node can create its cluster: the data directory must
 // match bootstrap_from, and initdb must accept its arguments.
 func checkBootstrap(cfg *config.Config, at address, seen storeView, logger *slog.Logger) error {
-	if !setup.MayBootstrap(cfg) || seen.created || local.HasState(cfg) {
+	if !setup.MayBootstrap(cfg) || seen.created || statedir.HasState(cfg) {
 		return nil
 	}
 	const key = "bootstrap_from"
@@ -99,7 +99,7 @@ func permitWarnings(cfg *config.Config, seen storeView) []config.Problem {
 // keep postgresql.conf outside the data directory.
 func bootstrapWarnings(cfg *config.Config, seen storeView, configurations string) []config.Problem {
 	dir := cfg.Postgres.DataDir
-	if !setup.MayBootstrap(cfg) || cfg.BootstrapFrom != config.FromExisting || cfg.Existing.ConfigFile != "" || seen.created || local.HasState(cfg) {
+	if !setup.MayBootstrap(cfg) || cfg.BootstrapFrom != config.FromExisting || cfg.Existing.ConfigFile != "" || seen.created || statedir.HasState(cfg) {
 		return nil
 	}
 	if _, err := os.Stat(filepath.Join(dir, "postgresql.conf")); !errors.Is(err, os.ErrNotExist) {
@@ -118,7 +118,7 @@ func bootstrapWarnings(cfg *config.Config, seen storeView, configurations string
 // adoptionWarnings lists what a hand-written configuration changes for the clients of an existing
 // server. pghad init --existing and pghad migrate have their own reports.
 func adoptionWarnings(cfg *config.Config, at address, seen storeView) (warnings []config.Problem) {
-	if !willAdopt(cfg) || seen.created || cfg.Existing.Patroni != "" || hasMark(cfg, local.ReleaseFile) {
+	if !willAdopt(cfg) || seen.created || cfg.Existing.Patroni != "" || hasMark(cfg, statedir.ReleaseFile) {
 		return nil
 	}
 	preview, _ := pgctl.PreviewTakeOver(controllerConfig(cfg, at, "", nil), adoptionConfig(cfg)) // checkBootstrap reports the error

@@ -14,7 +14,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/statedir"
 )
 
 // These checks concern files that a start opens by itself, and that a running node no longer needs.
@@ -43,7 +43,7 @@ func checkOtherDirs(cfg *config.Config) error {
 // checkSavedState verifies that the node's state can be loaded, if it has any.
 func checkSavedState(cfg *config.Config) error {
 	const key = "postgres.state_dir"
-	if !local.HasState(cfg) {
+	if !statedir.HasState(cfg) {
 		return nil
 	}
 	disk, err := ha.FileDisk(cfg.Postgres.StateDir)

@@ -9,7 +9,8 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/memory"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/app/stores"
 )
 
 // TestCheckOthers verifies the warnings about a duplicate node name and mismatched TTLs.
@@ -26,11 +27,11 @@ func TestCheckOthers(t *testing.T) {
 		_, err := store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{{Key: keys.Member(node), Value: record.Encode(member)}}})
 		require.NoError(t, err)
 	}
-	write(cfg.Node, record.Member{Place: local.Place(cfg), TTL: record.Duration(time.Hour)})
+	write(cfg.Node, record.Member{Place: statedir.Place(cfg), TTL: record.Duration(time.Hour)})
 	write("other", record.Member{Place: "db2:/var/lib/pghad", TTL: record.Duration(cfg.Timing.TTL)})
 	write("older", record.Member{})
 	read := func() record.Cluster {
-		now, err := local.ReadRecords(t.Context(), cfg, store)
+		now, err := stores.ReadRecords(t.Context(), cfg, store)
 		require.NoError(t, err)
 		return now
 	}

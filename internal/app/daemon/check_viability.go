@@ -12,9 +12,9 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -99,7 +99,7 @@ func checkOrphan(cfg *config.Config, seen storeView) (warnings []config.Problem,
 		return nil, nil
 	}
 	_, err = os.Stat(filepath.Join(cfg.Postgres.DataDir, "standby.signal"))
-	if holdsData(cfg) && errors.Is(err, os.ErrNotExist) && !local.HasState(cfg) {
+	if holdsData(cfg) && errors.Is(err, os.ErrNotExist) && !statedir.HasState(cfg) {
 		return nil, cfg.Problem("bootstrap_from", fmt.Sprintf("%s contains PostgreSQL data, but cluster %s does not exist, so this node would wait indefinitely; "+
 			"set bootstrap: true and bootstrap_from: existing to create the cluster from that data, or empty the directory to clone another node", cfg.Postgres.DataDir, cfg.Cluster))
 	}
@@ -109,7 +109,7 @@ func checkOrphan(cfg *config.Config, seen storeView) (warnings []config.Problem,
 // joinWarnings warns if a new bootstrap node would join an existing cluster instead of creating
 // one. The cause may be an unrelated cluster with the same name.
 func joinWarnings(cfg *config.Config, seen storeView) []config.Problem {
-	if !seen.created || !setup.MayBootstrap(cfg) || local.HasState(cfg) {
+	if !seen.created || !setup.MayBootstrap(cfg) || statedir.HasState(cfg) {
 		return nil
 	}
 	led := ""

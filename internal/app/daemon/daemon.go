@@ -22,10 +22,10 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/embedded"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/replace"
 	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/reaper"
@@ -326,7 +326,7 @@ func (a *agent) nodeConfig(cfg *config.Config, peerAPI *peerAPI) ha.NodeConfig {
 		Host:            a.at.host,
 		Port:            a.at.port,
 		APIURL:          peerAPI.address(),
-		Place:           local.Place(cfg),
+		Place:           statedir.Place(cfg),
 		Timing:          cfg.Timing.HA(),
 		Mode:            quorum.Mode(cfg.Mode),
 		Bootstrap:       setup.MayBootstrap(cfg),
@@ -340,11 +340,11 @@ func (a *agent) nodeConfig(cfg *config.Config, peerAPI *peerAPI) ha.NodeConfig {
 // takeOver adopts a server that Patroni or its previous service has run, if there is one.
 func (a *agent) takeOver(ctx context.Context, start startConfig, server bootstrapController) error {
 	cfg := start.config
-	if hasMark(cfg, local.ReleaseFile) { // After a fallback, the cluster may exist, and no bootstrap would do this.
+	if hasMark(cfg, statedir.ReleaseFile) { // After a fallback, the cluster may exist, and no bootstrap would do this.
 		if err := server.TakeOver(ctx, adoptionConfig(cfg)); err != nil {
 			return err
 		}
-		return durable.Remove(filepath.Join(cfg.Postgres.StateDir, local.ReleaseFile))
+		return durable.Remove(filepath.Join(cfg.Postgres.StateDir, statedir.ReleaseFile))
 	}
 	if !start.takesOver {
 		return nil

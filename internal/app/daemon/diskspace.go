@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/durable"
 )
 
@@ -30,11 +29,11 @@ func lowSpaceWarnings(cfg *config.Config, space spaceFunc) (warnings []string) {
 	var reported []uint64 // The size identifies a file system well enough to avoid duplicates.
 	for _, dir := range nodeDirs(cfg) {
 		free, size, err := space(dir)
-		if err != nil || free >= local.LowSpace(size) || slices.Contains(reported, size) {
+		if err != nil || free >= durable.LowSpace(size) || slices.Contains(reported, size) {
 			continue
 		}
 		reported = append(reported, size)
-		warnings = append(warnings, fmt.Sprintf("less than %d%% of the disk is free in %s; free up space or enlarge the file system", local.LowSpacePercent, dir))
+		warnings = append(warnings, fmt.Sprintf("less than %d%% of the disk is free in %s; free up space or enlarge the file system", durable.LowSpacePercent, dir))
 	}
 	return warnings
 }

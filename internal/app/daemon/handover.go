@@ -11,7 +11,9 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/sdnotify"
+	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -29,15 +31,15 @@ func awaitHandover(ctx context.Context, cfg *config.Config, store dcs.Store, log
 		status   = "PostgreSQL runs under its previous service; repeat pghad init --existing to continue"
 		interval = 50 * time.Millisecond // Clients are waiting when the file disappears.
 	)
-	if !hasMark(cfg, local.HoldFile) {
+	if !hasMark(cfg, statedir.HoldFile) {
 		return nil
 	}
 	logger.InfoContext(ctx, status)
-	local.NotifyWaiting(ctx, logger, status)
-	defer local.FeedWatchdog(ctx, logger)()
-	for connected := false; hasMark(cfg, local.HoldFile); {
+	sdnotify.Waiting(ctx, logger, status)
+	defer sdnotify.FeedWatchdog(ctx, logger)()
+	for connected := false; hasMark(cfg, statedir.HoldFile); {
 		if !connected { // This keeps the connection attempts out of the downtime.
-			_, err := local.ReadRecords(ctx, cfg, store)
+			_, err := stores.ReadRecords(ctx, cfg, store)
 			connected = err == nil
 		}
 		if err := timectx.Pause(ctx, interval); err != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 )
@@ -87,7 +87,7 @@ func deniedWrites(ctx context.Context, cfg *config.Config, store dcs.Store, reco
 		return nil
 	}
 	own, running := records.Member(cfg.Node)
-	if !running || own.Place != local.Place(cfg) {
+	if !running || own.Place != statedir.Place(cfg) {
 		return nil // The command may have other credentials than the agents, such as read-only ones.
 	}
 	ctx, cancel := context.WithTimeout(ctx, cfg.Timing.Request)

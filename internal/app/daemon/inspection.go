@@ -12,7 +12,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -99,7 +99,7 @@ func (in *inspection) holdsServerPort() (bool, error) {
 		return in.cfg.Postgres.Port == in.running.Postgres.Port, nil
 	}
 	if in.cfg.Witness.Enabled {
-		return local.AgentRunning(in.cfg), nil
+		return statedir.AgentRunning(in.cfg), nil
 	}
 	return serverRunning(in.cfg)
 }
@@ -148,7 +148,7 @@ func (in *inspection) sameData(context.Context) ([]config.Problem, error) {
 	case in.occasion != forHealth:
 	case !in.cfg.Witness.Enabled && !holdsData(in.cfg):
 		return nil, in.cfg.Problem("postgres.data_dir", in.cfg.Postgres.DataDir+" does not contain this node's data"+remedy)
-	case local.HasState(in.running) && !local.HasState(in.cfg):
+	case statedir.HasState(in.running) && !statedir.HasState(in.cfg):
 		return nil, in.cfg.Problem("postgres.state_dir", in.cfg.Postgres.StateDir+" does not contain this node's state"+remedy)
 	}
 	return nil, nil

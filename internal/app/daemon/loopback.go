@@ -16,7 +16,8 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/app/stores"
 )
 
 // checkLoopback detects loopback addresses in a cluster that spans several hosts.
@@ -65,7 +66,7 @@ func holdsData(cfg *config.Config) bool {
 func isRemote(ctx context.Context, h record.Host, host string) bool {
 	if loopback(ctx, host) {
 		machine := nodeHostName(h, "")
-		mine := local.HostName()
+		mine := statedir.HostName()
 		return machine != "" && machine != mine
 	}
 	found, err := net.DefaultResolver.LookupIPAddr(ctx, host)
@@ -131,7 +132,7 @@ func (w *loopbackWatch) check(ctx context.Context, status ha.NodeStatus) error {
 	if status.At.IsZero() || status.StoreErr != "" || now == w.seen {
 		return nil
 	}
-	records, err := local.ReadRecords(ctx, w.cfg, w.store)
+	records, err := stores.ReadRecords(ctx, w.cfg, w.store)
 	if err != nil {
 		return nil //nolint:nilerr // the next check retries
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/statedir"
 )
 
 // hostRecord returns the member record of a node.
@@ -38,7 +38,7 @@ func TestCheckLoopback(t *testing.T) {
 		problem    string
 	}{
 		{name: "alone", host: "127.0.0.1", others: []record.Host{hostRecord("a", absent, "former")}},
-		{name: "same host", host: "127.0.0.1", others: []record.Host{hostRecord("b", "127.0.0.1", local.HostName()), hostRecord("c", "localhost", "")}},
+		{name: "same host", host: "127.0.0.1", others: []record.Host{hostRecord("b", "127.0.0.1", statedir.HostName()), hostRecord("c", "localhost", "")}},
 		{name: "another host", host: "127.0.0.1", others: []record.Host{hostRecord("b", absent, "db2")}, problem: refused},
 		{name: "both advertise loopback", host: "127.0.0.1", others: []record.Host{hostRecord("b", "127.0.0.1", "db2")}, problem: refused},
 		{name: "the primary keeps running", host: "127.0.0.1", others: []record.Host{hostRecord("b", absent, "db2")}, primary: "a", warning: refused},

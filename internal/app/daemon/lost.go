@@ -18,7 +18,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/embedded"
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/sdnotify"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/timectx"
@@ -259,7 +259,7 @@ func (w *lostWatch) supervise(ctx context.Context, at address, run func(ctx cont
 // awaitPermission blocks until the node may run, and registers the function that stops it. It
 // returns false if ctx is canceled first.
 func (w *lostWatch) awaitPermission(ctx context.Context, at address, stopNode context.CancelCauseFunc) bool {
-	defer local.FeedWatchdog(ctx, w.logger)()
+	defer sdnotify.FeedWatchdog(ctx, w.logger)()
 	for notified := ""; ; {
 		w.mu.Lock()
 		reason := cmp.Or(w.leaving, w.refusal)
@@ -273,7 +273,7 @@ func (w *lostWatch) awaitPermission(ctx context.Context, at address, stopNode co
 		w.mu.Unlock()
 		if reason != "" && reason != notified {
 			notified = reason
-			local.NotifyWaiting(ctx, w.logger, reason)
+			sdnotify.Waiting(ctx, w.logger, reason)
 		}
 		for mustStop {
 			err := w.stopServer(ctx, at)

@@ -9,7 +9,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -30,7 +30,7 @@ func commitModule(cfg *config.Config) (paths []string) {
 
 // protectionWarnings explains how to protect canceled commits, if the node's running server does not.
 func protectionWarnings(ctx context.Context, cfg *config.Config, store dcs.Store) []config.Problem {
-	now, _ := local.ReadRecords(ctx, cfg, store) // Check reports an unavailable store.
+	now, _ := stores.ReadRecords(ctx, cfg, store) // Check reports an unavailable store.
 	own, _ := now.Member(cfg.Node)
 	if cfg.Witness.Enabled || cfg.Mode == string(quorum.ModeAsync) || own.ProtectsCommits || !holdsData(cfg) {
 		return nil

@@ -21,8 +21,9 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/replace/journal"
+	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -48,7 +49,7 @@ func checkStore(ctx context.Context, cfg *config.Config, store dcs.Store, try bo
 	if seen.err, err = checkCluster(ctx, cfg, store); err != nil || seen.err != nil {
 		return seen, err
 	}
-	now, err := local.ReadRecords(ctx, cfg, store)
+	now, err := stores.ReadRecords(ctx, cfg, store)
 	if err != nil {
 		seen.err = err
 		return seen, nil //nolint:nilerr // the node retries
@@ -63,7 +64,7 @@ func checkStore(ctx context.Context, cfg *config.Config, store dcs.Store, try bo
 		}
 	}
 	if member, there := now.Member(cfg.Node); there {
-		seen.agent = member.Place == local.Place(cfg)
+		seen.agent = member.Place == statedir.Place(cfg)
 	}
 	written := "" // Write nothing under the cluster's prefix before the cluster exists.
 	if seen.created {
@@ -298,7 +299,7 @@ func checkCluster(ctx context.Context, cfg *config.Config, store dcs.Store) (sto
 			return nil, nil // The next start records the upgrade.
 		}
 		remedy := "correct the data directory or the cluster name"
-		if local.HasState(cfg) {
+		if statedir.HasState(cfg) {
 			remedy += "; to change the major version of PostgreSQL, use pghad upgrade"
 		}
 		return nil, cfg.Problem("postgres.data_dir", fmt.Sprintf(

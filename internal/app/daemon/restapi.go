@@ -12,7 +12,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -87,7 +87,7 @@ func (r *restAPI) serveIdle(ctx context.Context, cfg *config.Config) {
 	reader.Go(func() {
 		for {
 			status := node.Status()
-			if now, err := local.ReadRecords(ctx, cfg, r.store); err != nil {
+			if now, err := stores.ReadRecords(ctx, cfg, r.store); err != nil {
 				status.StoreErr = err.Error()
 			} else {
 				status.Records = &now

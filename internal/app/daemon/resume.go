@@ -10,7 +10,7 @@ import (
 	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/embedded"
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
 )
 
@@ -26,7 +26,7 @@ func findsOwnPrimary(cfg *config.Config) bool {
 		return false
 	}
 	hasLed := embedded.NodeState(cfg).Office != localstate.OfficeMark{}
-	return hasLed && !local.AgentRunning(cfg)
+	return hasLed && !statedir.AgentRunning(cfg)
 }
 
 // preferOtherMembers makes the store client use the node's own member last, because the previous

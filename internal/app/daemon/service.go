@@ -13,7 +13,7 @@ import (
 	sd "github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/sdnotify"
 )
 
 // service reports the node's status to systemd with the sd_notify protocol, for a unit with
@@ -136,7 +136,7 @@ func (s *service) stopsPostgres(now time.Time, status ha.NodeStatus) bool {
 }
 
 func (s *service) notify(ctx context.Context, messages ...string) {
-	local.Notify(ctx, s.logger, messages...)
+	sdnotify.Send(ctx, s.logger, messages...)
 }
 
 // makesProgress reports whether the node's loop is still running. If the loop hangs, for example in

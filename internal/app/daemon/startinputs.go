@@ -9,7 +9,7 @@ import (
 	"syscall"
 
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/shell"
 	"github.com/pghad/pghad/pg/pgctl"
 	"github.com/pghad/pghad/pg/pgctl/major"
 )
@@ -72,7 +72,7 @@ func keyFiles(cfg *config.Config) []string {
 func programFiles(cfg *config.Config) []string {
 	const systemLibraries = "/etc/ld.so.cache"
 	files := []string{systemLibraries, cfg.Guard.Program, pgctl.FindGuard()}
-	named := local.Programs(cfg.Postgres.Archive.Command)
+	named := shell.Programs(cfg.Postgres.Archive.Command)
 	if len(named) > 0 {
 		files = append(files, filepath.SplitList(os.Getenv("PATH"))...)
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
@@ -153,7 +153,7 @@ func TestStoreThatRefusesWrites(t *testing.T) {
 	here := record.Cluster{Keys: keys, Members: []record.Host{{Name: cfg.Node}}}
 	reader := openStore(t, cfg)
 	require.Empty(t, deniedWrites(t.Context(), cfg, reader, here), "these may not be the agent's credentials")
-	here.Members[0].Value.Place = local.Place(cfg)
+	here.Members[0].Value.Place = statedir.Place(cfg)
 	require.Equal(t, []string{"store_read_only"}, codesOf(deniedWrites(t.Context(), cfg, reader, here)))
 
 	var log testlog.Buffer

@@ -13,8 +13,8 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/migrate"
+	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -24,8 +24,8 @@ import (
 // second.
 func checkTakeOver(ctx context.Context, cfg *config.Config, at address, seen storeView, logger *slog.Logger) (bool, error) {
 	const key = "existing.patroni"
-	file, abandoned := cfg.Existing.Patroni, local.HasState(cfg) && startedByPatroni(cfg.Postgres.DataDir)
-	if file == "" || !holdsData(cfg) || local.HasState(cfg) && !abandoned {
+	file, abandoned := cfg.Existing.Patroni, statedir.HasState(cfg) && startedByPatroni(cfg.Postgres.DataDir)
+	if file == "" || !holdsData(cfg) || statedir.HasState(cfg) && !abandoned {
 		return false, nil
 	}
 	if seen.err != nil {
@@ -73,7 +73,7 @@ func GiveBack(ctx context.Context, cfg *config.Config, logger *slog.Logger) (run
 		return false, err
 	}
 	defer store.Close() //nolint:errcheck // the store is no longer needed
-	now, err := local.ReadRecords(ctx, cfg, store)
+	now, err := stores.ReadRecords(ctx, cfg, store)
 	if err != nil {
 		return false, fmt.Errorf("could not read the records of cluster %s: %w", cfg.Cluster, err)
 	}

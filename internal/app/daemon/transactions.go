@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/postgres/client"
 )
 
 // TransactionsPath is the endpoint that returns Transactions.
@@ -25,7 +25,7 @@ FROM pg_stat_activity a LEFT JOIN pg_stat_progress_create_index USING (pid)
 WHERE backend_type = 'client backend' AND application_name <> 'pghad' AND (xact_start < now() - interval '2 s' OR command IS NOT NULL)
 ORDER BY command IS NULL, xact_start LIMIT 20`
 
-func longTransactions(ctx context.Context, server local.Server) (found Transactions, _ error) {
+func longTransactions(ctx context.Context, server client.Server) (found Transactions, _ error) {
 	rows, err := server.Query(ctx, "", "SELECT pg_postmaster_start_time();"+longTransactionsQuery)
 	if err != nil {
 		return found, err

@@ -1,3 +1,2 @@
-// Package local has what the daemon and the commands that replace data both need to know about the
-// node of this host: its state, its view of the store, and its service manager.
+// Package local adds the daemon's own routes to the REST API.
 package local

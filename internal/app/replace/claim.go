@@ -10,8 +10,9 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/replace/journal"
+	"github.com/pghad/pghad/internal/app/sdnotify"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -55,7 +56,7 @@ func StartClaimGrace(ctx context.Context, cfg *config.Config, store dcs.Store) *
 	go func() {
 		defer close(g.over)
 		for began := time.Now(); cfg.DCS.Type == config.StoreEmbedded; {
-			if _, err := local.ReadRecords(ctx, cfg, store); err == nil {
+			if _, err := stores.ReadRecords(ctx, cfg, store); err == nil {
 				if time.Since(began) > availableStoreLatency {
 					_ = timectx.Pause(ctx, g.period) // only fails during a shutdown
 				}
@@ -121,7 +122,7 @@ func restoringNode(ctx context.Context, cfg *config.Config, store dcs.Store) str
 	if node := claimHolder(ctx, cfg, store); node != "" {
 		return node
 	}
-	now, err := local.ReadRecords(ctx, cfg, store)
+	now, err := stores.ReadRecords(ctx, cfg, store)
 	pending := now.Generation.Value.Pending
 	if err != nil || now.Initialize.Exists() || pending == nil {
 		return ""
@@ -155,8 +156,8 @@ func awaitClaimRelease(ctx context.Context, cfg *config.Config, store dcs.Store,
 	}
 	logger.InfoContext(ctx, "waiting for restored data to take effect", "node", node,
 		"hint", "start pghad on that node; if its restore has failed, stop pghad on every node and repeat the restore")
-	local.NotifyWaiting(ctx, logger, "waiting for the restored data of "+node+" to take effect")
-	defer local.FeedWatchdog(ctx, logger)()
+	sdnotify.Waiting(ctx, logger, "waiting for the restored data of "+node+" to take effect")
+	defer sdnotify.FeedWatchdog(ctx, logger)()
 	for node != "" && !journal.InProgress(cfg) && timectx.Pause(ctx, recordPollInterval) == nil {
 		node = restoringNode(ctx, cfg, store)
 	}

@@ -16,7 +16,8 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/embedded"
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg/pgctl/major"
 )
@@ -33,7 +34,7 @@ func (a *Agent) PrepareClone(ctx context.Context, cfg *config.Config) []string {
 // upgradeCloneCommand returns the clone command that builds a copy of an upgraded primary from the node's retired
 // data, or nil if that is not possible.
 func upgradeCloneCommand(ctx context.Context, cfg *config.Config, host Host, store dcs.Store, logger *slog.Logger) []string {
-	if !local.HasState(cfg) {
+	if !statedir.HasState(cfg) {
 		return nil
 	}
 	program, err := os.Executable()
@@ -45,7 +46,7 @@ func upgradeCloneCommand(ctx context.Context, cfg *config.Config, host Host, sto
 		return nil
 	}
 	defer node.Close()
-	now, err := local.ReadRecords(ctx, cfg, store)
+	now, err := stores.ReadRecords(ctx, cfg, store)
 	if err != nil {
 		return nil
 	}
@@ -64,13 +65,13 @@ func upgradeCloneCommand(ctx context.Context, cfg *config.Config, host Host, sto
 // in case that replica has failed.
 func yieldToReuse(ctx context.Context, cfg *config.Config, store dcs.Store) {
 	const limit = 10 * time.Second
-	if cfg.Witness.Enabled || !local.HasState(cfg) {
+	if cfg.Witness.Enabled || !statedir.HasState(cfg) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	for _, noData := major.Version(cfg.Postgres.DataDir); noData != nil; _ = timectx.Pause(ctx, recordPollInterval) {
-		now, err := local.ReadRecords(ctx, cfg, store)
+		now, err := stores.ReadRecords(ctx, cfg, store)
 		if g := now.Generation.Value; err != nil || ctx.Err() != nil || !g.AwaitReplica || !g.Keeps() || now.Quorum.Value.K > 0 {
 			return
 		}

@@ -18,8 +18,8 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/embedded"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/replace/journal"
+	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
 )
 
@@ -163,10 +163,10 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, opti
 // It also returns the last term of the cluster, which has ended; see admin.Replacement.LastTerm.
 func (r *replacer) requireStopped(ctx context.Context, work journal.Work) (_ *record.Cluster, last record.Term, _ error) {
 	const what = "data replacement"
-	if local.AgentRunning(r.cfg) {
+	if statedir.AgentRunning(r.cfg) {
 		return nil, last, refused(what, "pghad is running on this node; "+stopRemedy)
 	}
-	now, err := local.ReadRecords(ctx, r.cfg, r.store)
+	now, err := stores.ReadRecords(ctx, r.cfg, r.store)
 	switch {
 	case err != nil && ctx.Err() == nil && r.cfg.DCS.Type == config.StoreEmbedded:
 		last, err = r.lastTermWithoutStore(ctx)

@@ -12,8 +12,8 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/replace/journal"
+	"github.com/pghad/pghad/internal/app/sdnotify"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -116,8 +116,8 @@ func (o *onlineReplacement) finish(ctx context.Context, stopped error) error {
 	if o.cleanUp != nil {
 		defer o.cleanUp() //nolint:errcheck // only temporary files
 	}
-	defer local.FeedWatchdog(context.WithoutCancel(ctx), o.Logger)()
-	local.NotifyWaiting(ctx, o.Logger, o.work.Replacement.What)
+	defer sdnotify.FeedWatchdog(context.WithoutCancel(ctx), o.Logger)()
+	sdnotify.Waiting(ctx, o.Logger, o.work.Replacement.What)
 	limited, cancel := o.withDeadline(ctx)
 	defer cancel()
 	err := stopped

@@ -16,6 +16,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/replace/journal"
+	"github.com/pghad/pghad/internal/app/stores"
 )
 
 // The endpoints of the online upgrade and restore. docs/rest.md describes them.
@@ -91,7 +92,7 @@ func (o *Run) accept(ctx context.Context, r *onlineReplacement, term uint64) err
 	if err := perform(ctx, r.stages.serving...); err != nil {
 		return err
 	}
-	now, err := local.ReadRecords(ctx, r.cfg, o.store)
+	now, err := stores.ReadRecords(ctx, r.cfg, o.store)
 	if err != nil {
 		return fmt.Errorf("could not read the records of cluster %s: %w", r.cfg.Cluster, err)
 	}

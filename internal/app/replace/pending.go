@@ -12,8 +12,9 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/replace/journal"
+	"github.com/pghad/pghad/internal/app/sdnotify"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -48,7 +49,7 @@ func (p *pendingReplacement) lockNode(ctx context.Context) error {
 		if !waiting {
 			const status = "waiting for a running pghad upgrade or pghad restore to finish"
 			p.logger.InfoContext(ctx, status, "log_directory", p.cfg.Postgres.StateDir)
-			local.NotifyWaiting(ctx, p.logger, status)
+			sdnotify.Waiting(ctx, p.logger, status)
 		}
 		if work, begun, err := p.node.Work(); err == nil && begun && work.Void == nil && !work.Abandoned {
 			_, _ = p.check(ctx, work) // settle repeats the check
@@ -147,7 +148,7 @@ func (p *pendingReplacement) apply(ctx context.Context, work journal.Work) (_ jo
 				return err
 			}
 		}
-		err = p.node.Record(ctx, p.operator, func() (record.Cluster, error) { return local.ReadRecords(ctx, p.cfg, p.store) }, work)
+		err = p.node.Record(ctx, p.operator, func() (record.Cluster, error) { return stores.ReadRecords(ctx, p.cfg, p.store) }, work)
 		if reason, void := errors.AsType[journal.VoidError](err); void {
 			return errors.New(string(reason)) // The next check decides.
 		}
@@ -159,7 +160,7 @@ func (p *pendingReplacement) apply(ctx context.Context, work journal.Work) (_ jo
 // and stops early if the replacement becomes void.
 func (p *pendingReplacement) place(ctx context.Context, work journal.Work) (journal.Work, error) {
 	if work.Backup != nil {
-		local.NotifyWaiting(ctx, p.logger, "resuming an interrupted restore")
+		sdnotify.Waiting(ctx, p.logger, "resuming an interrupted restore")
 		work.Backup.Progress = func(line string) { p.logger.InfoContext(ctx, "restore in progress", "step", line) }
 	}
 	placing, stop := context.WithCancelCause(ctx)
@@ -224,7 +225,7 @@ func (p *pendingReplacement) check(ctx context.Context, work journal.Work) (reco
 
 // read returns the records of the node's cluster and, if the replacement is void, the reason.
 func (p *pendingReplacement) read(ctx context.Context, work journal.Work) (now record.Cluster, reason string, err error) {
-	if now, err = local.ReadRecords(ctx, p.cfg, p.store); err != nil {
+	if now, err = stores.ReadRecords(ctx, p.cfg, p.store); err != nil {
 		return now, "", fmt.Errorf("the store is unavailable; with the embedded store, start pghad on the other nodes: %w", err)
 	}
 	if p.node.MayCreate(now, work) {
@@ -279,7 +280,7 @@ func (p *pendingReplacement) retry(ctx context.Context, work journal.Work, attem
 			logged = text
 			p.logger.WarnContext(ctx, "the data replacement is waiting", "what", work.Replacement.What, "waits", text,
 				"way_back", "stop pghad, and run pghad "+commandOf(work)+" --undo")
-			local.NotifyWaiting(ctx, p.logger, work.Replacement.What+"; waiting: "+text)
+			sdnotify.Waiting(ctx, p.logger, work.Replacement.What+"; waiting: "+text)
 		}
 		if err := timectx.Pause(ctx, recordPollInterval); err != nil {
 			return err

@@ -19,8 +19,9 @@ import (
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/replace/journal"
+	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -59,7 +60,7 @@ func (r stagedRestore) checkTimeline(now record.Cluster) error {
 
 // RestoresOnline reports whether a restore on this node would run alongside its agent.
 func RestoresOnline(cfg *config.Config) bool {
-	return local.AgentRunning(cfg) && !journal.InProgress(cfg)
+	return statedir.AgentRunning(cfg) && !journal.InProgress(cfg)
 }
 
 // notRestorableOnline returns the reason why a restore needs a stopped cluster, or "".
@@ -93,7 +94,7 @@ func StageRestore(ctx context.Context, cfg *config.Config, store dcs.Store, clie
 	if err != nil {
 		return order, err
 	}
-	now, err := local.ReadFromAnyEndpoint(ctx, cfg, store)
+	now, err := stores.ReadFromAnyEndpoint(ctx, cfg, store)
 	if err != nil {
 		return order, refused("restore", fmt.Sprintf("pghad is running on this node, but the store is unavailable (%v); %s", err, stopRemedy))
 	}
@@ -140,11 +141,11 @@ func (r stagedRestore) monitor(ctx context.Context, cfg *config.Config, store dc
 	for {
 		// The copy shares a file system with the primary, which crashes if it cannot write WAL.
 		for _, dir := range []string{cfg.Postgres.DataDir, filepath.Join(cfg.Postgres.DataDir, "pg_wal")} {
-			if free, size, err := durable.Space(dir); err == nil && free < local.LowSpace(size)/2 {
+			if free, size, err := durable.Space(dir); err == nil && free < durable.LowSpace(size)/2 {
 				return fmt.Errorf("the restore was canceled because only %d MB is free in %s", free>>20, dir)
 			}
 		}
-		if now, err := local.ReadRecords(ctx, cfg, store); err == nil && len(now.Errs) == 0 { // The agent checks again.
+		if now, err := stores.ReadRecords(ctx, cfg, store); err == nil && len(now.Errs) == 0 { // The agent checks again.
 			if err := r.checkTimeline(now); err != nil {
 				return err
 			}

@@ -11,8 +11,10 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/replace/journal"
+	"github.com/pghad/pghad/internal/app/sdnotify"
+	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -28,10 +30,10 @@ func (a *Agent) Resume(ctx context.Context, cfg *config.Config) error {
 	store := a.store
 	logger := a.Logger
 	// Nothing is written for a new node until its configuration has been checked.
-	if !local.HasState(cfg) && !journal.InProgress(cfg) {
+	if !statedir.HasState(cfg) && !journal.InProgress(cfg) {
 		return nil
 	}
-	defer local.FeedWatchdog(ctx, logger)()
+	defer sdnotify.FeedWatchdog(ctx, logger)()
 	node, err := journal.New(cfg, logger, controllerOpener(cfg, host, logger))
 	if err != nil {
 		return err
@@ -50,7 +52,7 @@ func (a *Agent) Resume(ctx context.Context, cfg *config.Config) error {
 			return err
 		}
 	}
-	now, err := local.ReadRecords(ctx, cfg, store)
+	now, err := stores.ReadRecords(ctx, cfg, store)
 	if err != nil {
 		logger.DebugContext(ctx, "could not check whether the data of the cluster was replaced", "error", err)
 		return nil // replacementWatch checks again.
@@ -82,7 +84,7 @@ func upgradedByHand(ctx context.Context, cfg *config.Config, store dcs.Store, no
 	if err != nil {
 		return work, false, nil //nolint:nilerr // the node reports the error
 	}
-	now, err := local.ReadRecords(ctx, cfg, store)
+	now, err := stores.ReadRecords(ctx, cfg, store)
 	if err != nil {
 		return work, false, nil //nolint:nilerr // the node reports an unavailable store
 	}

@@ -17,8 +17,9 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/embedded"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/replace/journal"
+	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -136,8 +137,8 @@ const storeTimeout = 30 * time.Second
 // lack a majority. In that case loadRecords starts the node's etcd member, which the caller must
 // close.
 func (u *upgrader) loadRecords(ctx context.Context) (own *embedded.Member, err error) {
-	u.records, err = local.ReadRecords(ctx, u.cfg, u.store)
-	if err == nil || u.cfg.DCS.Type != config.StoreEmbedded || local.AgentRunning(u.cfg) {
+	u.records, err = stores.ReadRecords(ctx, u.cfg, u.store)
+	if err == nil || u.cfg.DCS.Type != config.StoreEmbedded || statedir.AgentRunning(u.cfg) {
 		return nil, err
 	}
 	u.Say("starting this node's member of the embedded store")
@@ -151,7 +152,7 @@ func (u *upgrader) loadRecords(ctx context.Context) (own *embedded.Member, err e
 // awaitRecords reads the cluster's records, and retries for storeTimeout.
 func awaitRecords(ctx context.Context, cfg *config.Config, store dcs.Store) (record.Cluster, error) {
 	for until := time.Now().Add(storeTimeout); ; {
-		now, err := local.ReadRecords(ctx, cfg, store)
+		now, err := stores.ReadRecords(ctx, cfg, store)
 		if err == nil || time.Now().After(until) || timectx.Pause(ctx, recordPollInterval) != nil {
 			return now, err
 		}
@@ -181,7 +182,7 @@ func notUpgradable(cfg *config.Config, now record.Cluster, check bool) string {
 		return ""
 	case now.Maintenance.Mode.Value != record.MaintenanceOn:
 		return "maintenance mode is off, so the cluster would fail over; use --to to upgrade a running cluster, or run sudo pghad maintenance enable --wait, and then stop pghad on this node"
-	case running && self.Place == local.Place(cfg):
+	case running && self.Place == statedir.Place(cfg):
 		return "pghad is running on this node; stop it (PostgreSQL keeps running in maintenance mode)"
 	}
 	return ""
@@ -285,7 +286,7 @@ func (u *upgrader) checkUnread(slots []string) error {
 
 // run stops the server and upgrades its data. It returns the operator's remaining steps.
 func (u *upgrader) run(ctx context.Context) ([]string, error) {
-	now, err := local.ReadRecords(ctx, u.cfg, u.store)
+	now, err := stores.ReadRecords(ctx, u.cfg, u.store)
 	if err == nil {
 		// The cluster may have changed during the rehearsal and the prompt.
 		if why := notUpgradable(u.cfg, now, false); why != "" {

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/pg/pgctl"
 	"github.com/pghad/pghad/pg/pgctl/major"
 )
@@ -103,7 +103,7 @@ func (u *upgrader) checkReplication(ctx context.Context) ([]string, error) {
 		return nil, err
 	case len(replication.Stalled) > 0:
 		remedy := "wait until a replica is streaming"
-		if !local.AgentRunning(u.cfg) {
+		if !statedir.AgentRunning(u.cfg) {
 			remedy = "start pghad here, " + remedy + ", and then stop pghad again"
 		}
 		return nil, refused("upgrade", "the failover slots are waiting for these inactive slots in synchronized_standby_slots: "+strings.Join(replication.Stalled, ", ")+"; "+remedy)

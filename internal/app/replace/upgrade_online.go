@@ -19,6 +19,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/replace/journal"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 	"github.com/pghad/pghad/pg/pgctl/major"
@@ -213,7 +214,7 @@ func (o *Run) checkpointAll(ctx context.Context, u *upgrader) error {
 
 // prepareUpgrade checks the cluster and all of its nodes, and plans the data replacement.
 func (o *Run) prepareUpgrade(ctx context.Context, u *upgrader, order UpgradeOrder) (err error) {
-	if u.records, err = local.ReadRecords(ctx, u.cfg, u.store); err != nil {
+	if u.records, err = stores.ReadRecords(ctx, u.cfg, u.store); err != nil {
 		return fmt.Errorf("could not read the records of cluster %s: %w", u.cfg.Cluster, err)
 	}
 	if why := cmp.Or(notPausable(u.cfg.Node, u.records), notUpgradable(u.cfg, u.records, true)); why != "" {

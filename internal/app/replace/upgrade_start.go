@@ -14,8 +14,9 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/replace/journal"
+	"github.com/pghad/pghad/internal/app/sdnotify"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -57,9 +58,9 @@ func ResumePrimary(ctx context.Context, cfg *config.Config, store dcs.Store, dis
 	if !stopped && !justReplaced { // An ordinary start does not wait for the store.
 		return
 	}
-	read := local.ReadRecords
+	read := stores.ReadRecords
 	if stopped { // The embedded store may still be starting.
-		defer local.FeedWatchdog(ctx, logger)()
+		defer sdnotify.FeedWatchdog(ctx, logger)()
 		read = awaitRecords
 	}
 	now, err := read(ctx, cfg, store)

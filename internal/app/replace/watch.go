@@ -14,8 +14,9 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/rejoin"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/replace/journal"
+	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg/pgctl/major"
@@ -24,7 +25,7 @@ import (
 // isBehind reports whether the node's data predates the last data replacement, so that the next
 // start would retire it.
 func isBehind(ctx context.Context, cfg *config.Config, store dcs.Store, logger *slog.Logger) bool {
-	if !local.HasState(cfg) {
+	if !statedir.HasState(cfg) {
 		return false
 	}
 	step, err := replacementWatch{cfg: cfg, store: store, logger: logger}.peek(ctx)
@@ -99,13 +100,13 @@ func (w replacementWatch) run(ctx context.Context, end func(error)) {
 
 // hasWrongBinaries reports whether the node has no data and cannot clone the new data.
 func (w replacementWatch) hasWrongBinaries(ctx context.Context) bool {
-	now, err := local.ReadRecords(ctx, w.cfg, w.store)
+	now, err := stores.ReadRecords(ctx, w.cfg, w.store)
 	return err == nil && w.node.NeedsOtherBinaries(now)
 }
 
 // update performs the steps that are possible while the node runs.
 func (w replacementWatch) update(ctx context.Context) (safeguard.Step, error) {
-	now, err := local.ReadRecords(ctx, w.cfg, w.store)
+	now, err := stores.ReadRecords(ctx, w.cfg, w.store)
 	if err != nil {
 		return safeguard.Step{Wait: err}, nil // The node reports an unavailable store.
 	}
@@ -129,7 +130,7 @@ func (w replacementWatch) update(ctx context.Context) (safeguard.Step, error) {
 }
 
 func (w replacementWatch) peek(ctx context.Context) (safeguard.Step, error) {
-	now, err := local.ReadRecords(ctx, w.cfg, w.store)
+	now, err := stores.ReadRecords(ctx, w.cfg, w.store)
 	if err != nil {
 		return safeguard.Step{}, err
 	}

@@ -18,7 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/shell"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -119,7 +119,7 @@ func (p Place) checkSoftware(ctx context.Context, n Needs, found *problems) {
 	memory := procfs.Memory(os.DirFS("/"))
 	found.addf(memory < n.Memory, "shared_buffers needs %d MB, but the host has %d MB of memory", n.Memory>>20, memory>>20)
 	for _, name := range slices.Sorted(maps.Keys(n.Programs)) {
-		found.addf(!local.Installed(ctx, name), "the program %s is missing, which %s needs; install it", name, n.Programs[name])
+		found.addf(!shell.Installed(ctx, name), "the program %s is missing, which %s needs; install it", name, n.Programs[name])
 	}
 	bin, _ := pgctl.ResolveBinDir(n.BinDir, n.Major) // Version fails too.
 	if version, err := pgctl.Version(bin); err != nil || version/10000 != n.Major {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/osuser"
 )
@@ -40,7 +40,7 @@ func (p Place) Paths(cfg *config.Config) []string {
 
 // Held reports whether the node's data still belongs to another service, because a conversion is pending.
 func Held(cfg *config.Config) bool {
-	_, err := os.Lstat(filepath.Join(cfg.Postgres.StateDir, local.HoldFile))
+	_, err := os.Lstat(filepath.Join(cfg.Postgres.StateDir, statedir.HoldFile))
 	return err == nil
 }
 

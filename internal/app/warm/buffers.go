@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/postgres/client"
 )
 
 // Path is the endpoint at which the primary serves its list of buffers.
@@ -41,13 +41,13 @@ SELECT reldatabase, reltablespace, relfilenode, relforknumber, relblocknumber / 
 WHERE relfilenode >= 16384 AND relforknumber < 3 AND reldatabase IN (SELECT oid FROM pg_database WHERE datallowconn AND NOT datistemplate)
 GROUP BY 1, 2, 3, 4, 5 ORDER BY sum(usagecount)::real / count(*) DESC LIMIT %d`
 
-func listBuffers(ctx context.Context, server local.Server) (chunks []chunk, _ error) {
+func listBuffers(ctx context.Context, server client.Server) (chunks []chunk, _ error) {
 	conn, err := server(ctx, "")
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close(ctx) //nolint:errcheck // nothing was written
-	view, err := local.Query(ctx, conn, viewQuery)
+	view, err := client.Query(ctx, conn, viewQuery)
 	if len(view) == 0 {
 		return nil, errors.Join(errors.New("the extension pg_buffercache is missing, or its schema does not belong to a superuser"), err)
 	}
@@ -68,7 +68,7 @@ func listBuffers(ctx context.Context, server local.Server) (chunks []chunk, _ er
 }
 
 // databases returns the names of the databases that the chunks belong to, by OID.
-func databases(ctx context.Context, server local.Server, chunks []chunk) (map[uint64]string, error) {
+func databases(ctx context.Context, server client.Server, chunks []chunk) (map[uint64]string, error) {
 	rows, err := server.Query(ctx, "", "SELECT oid, datname FROM pg_database")
 	all := map[string]string{}
 	names := map[uint64]string{}

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -49,7 +49,7 @@ func (l *loader) load(ctx context.Context, database string, chunks []chunk) erro
 		return err
 	}
 	defer conn.Close(ctx) //nolint:errcheck // nothing was written
-	rows, err := local.Query(ctx, conn, functionQuery)
+	rows, err := client.Query(ctx, conn, functionQuery)
 	if len(rows) == 0 {
 		return errors.Join(errors.New("the extension pg_prewarm is missing in the database "+database), err)
 	}
@@ -70,7 +70,7 @@ func (l *loader) load(ctx context.Context, database string, chunks []chunk) erro
 
 func (l *loader) loadFile(ctx context.Context, conn *pgconn.PgConn, function uint32, chunks []chunk) error {
 	fork := map[uint64]string{0: "main", 1: "fsm", 2: "vm"}[chunks[0][forkNumber]]
-	rows, err := local.Query(ctx, conn, fmt.Sprintf(relationQuery, fork, chunks[0][tablespaceOID], chunks[0][fileNumber]))
+	rows, err := client.Query(ctx, conn, fmt.Sprintf(relationQuery, fork, chunks[0][tablespaceOID], chunks[0][fileNumber]))
 	if err != nil {
 		return err
 	} else if len(rows) == 0 {

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -69,7 +69,7 @@ const yieldQuery = `SELECT pg_terminate_backend(a.pid) FROM pg_stat_activity a W
  ELSE a.pid = ANY (pg_blocking_pids(l.pid)) END)`
 
 // recount analyzes one table at a time. It can be repeated after an error, and then skips the finished ones.
-func recount(ctx context.Context, server local.Server, since time.Time) error {
+func recount(ctx context.Context, server client.Server, since time.Time) error {
 	monitor, err := server(ctx, "")
 	if err != nil {
 		return err
@@ -77,7 +77,7 @@ func recount(ctx context.Context, server local.Server, since time.Time) error {
 	defer monitor.Close(ctx) //nolint:errcheck // nothing was written
 	const quietSamples = 20
 	for quiet := 0; quiet < quietSamples && time.Since(since) < coldTimeout; quiet++ {
-		rows, err := local.Query(ctx, monitor, readingQuery)
+		rows, err := client.Query(ctx, monitor, readingQuery)
 		pause := pollInterval / quietSamples
 		if len(rows) > 0 {
 			quiet = 0
@@ -87,7 +87,7 @@ func recount(ctx context.Context, server local.Server, since time.Time) error {
 			return err
 		}
 	}
-	rows, err := local.Query(ctx, monitor, "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND datconnlimit <> -2 AND current_setting('autovacuum')::bool")
+	rows, err := client.Query(ctx, monitor, "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND datconnlimit <> -2 AND current_setting('autovacuum')::bool")
 	for _, row := range rows {
 		if failed := recountDatabase(ctx, server, monitor, row[0], since); failed != nil {
 			err = fmt.Errorf("database %s: %w", row[0], failed)
@@ -96,7 +96,7 @@ func recount(ctx context.Context, server local.Server, since time.Time) error {
 	return err
 }
 
-func recountDatabase(ctx context.Context, server local.Server, monitor *pgconn.PgConn, database string, since time.Time) error {
+func recountDatabase(ctx context.Context, server client.Server, monitor *pgconn.PgConn, database string, since time.Time) error {
 	conn, err := server(ctx, database)
 	if err != nil {
 		return err
@@ -108,14 +108,14 @@ func recountDatabase(ctx context.Context, server local.Server, monitor *pgconn.P
 	yield := fmt.Sprintf(yieldQuery, conn.PID())
 	watcher.Go(func() {
 		for timectx.Pause(working, pollInterval/2) == nil {
-			if _, err := local.Query(ctx, monitor, yield); err != nil {
+			if _, err := client.Query(ctx, monitor, yield); err != nil {
 				stop()
 			}
 		}
 	})
-	tables, err := local.Query(working, conn, fmt.Sprintf(uncountedQuery, since.Unix()))
+	tables, err := client.Query(working, conn, fmt.Sprintf(uncountedQuery, since.Unix()))
 	for _, table := range tables {
-		if _, failed := local.Query(working, conn, "ANALYZE "+table[0]); failed != nil && err == nil {
+		if _, failed := client.Query(working, conn, "ANALYZE "+table[0]); failed != nil && err == nil {
 			err = failed
 		}
 	}

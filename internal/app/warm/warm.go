@@ -17,7 +17,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -28,7 +28,7 @@ const (
 
 // Warmer keeps the buffers of one node warm. All exported fields are required.
 type Warmer struct {
-	Server local.Server
+	Server client.Server
 	Status func() ha.NodeStatus
 	// Settings returns postgres.warm_replicas, and whether the node's tags limit warming to switchovers.
 	Settings func() (on, onDemand bool)

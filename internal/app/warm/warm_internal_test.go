@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -22,10 +22,10 @@ func TestSubtract(t *testing.T) {
 	require.Equal(t, 6, total, "the least used chunk does not fit")
 }
 
-func startServer(t *testing.T) (_ *testbed.PostgresServer, _ local.Server, query func(sql string) [][]string) {
+func startServer(t *testing.T) (_ *testbed.PostgresServer, _ client.Server, query func(sql string) [][]string) {
 	t.Helper()
 	s := testbed.StartPostgres(t, map[string]string{"autovacuum": "on", "autovacuum_naptime": "1h"})
-	server := local.Server(func(ctx context.Context, database string) (*pgconn.PgConn, error) {
+	server := client.Server(func(ctx context.Context, database string) (*pgconn.PgConn, error) {
 		return pgconn.Connect(ctx, fmt.Sprintf("postgres://%s:%s@%s/%s?application_name=pghad", s.Superuser, s.Password, s.Address(), database))
 	})
 	return s, server, func(sql string) [][]string {

@@ -1,4 +1,6 @@
-package local
+// Package statedir names the files of a node's state directory that several packages use, and
+// reports what they indicate about the node's agent.
+package statedir
 
 import (
 	"errors"
@@ -11,15 +13,31 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
+const (
+	// StateFile holds what the node remembers across restarts; see package localstate.
+	StateFile = "state.json"
+	// lockFile is locked by the node's PostgreSQL controller, and contains its process ID.
+	lockFile = "lock"
+)
+
+// These files coordinate the agent with pghad init --existing.
+const (
+	// HoldFile exists while another service runs the server. The agent then runs only its store member.
+	HoldFile = "handover-pending"
+	// ReleaseFile replaces HoldFile when that server has stopped. The agent removes it once it has
+	// taken over the server's configuration files.
+	ReleaseFile = "handover-released"
+)
+
 // HasState reports whether a node has already run with this state directory.
 func HasState(cfg *config.Config) bool {
-	_, err := os.Stat(filepath.Join(cfg.Postgres.StateDir, "state.json"))
+	_, err := os.Stat(filepath.Join(cfg.Postgres.StateDir, StateFile))
 	return err == nil
 }
 
 // AgentRunning reports whether a live process holds the lock of the node's PostgreSQL controller.
 func AgentRunning(cfg *config.Config) bool {
-	path := filepath.Join(cfg.Postgres.StateDir, "lock")
+	path := filepath.Join(cfg.Postgres.StateDir, lockFile)
 	file, err := os.Open(path) //nolint:gosec // a file in the state directory
 	if err != nil {
 		return false
@@ -45,13 +63,4 @@ func HostName() string {
 		return "unknown"
 	}
 	return machine
-}
-
-// LowSpacePercent is the share of a file system that should stay free; see LowSpace.
-const LowSpacePercent = 10
-
-// LowSpace returns the free space below which a file system of the given size is nearly full.
-func LowSpace(size uint64) uint64 {
-	const ample = 20 << 30
-	return min(size/100*LowSpacePercent, ample)
 }

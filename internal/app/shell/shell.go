@@ -1,4 +1,5 @@
-package local
+// Package shell finds the programs that a shell command needs.
+package shell
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package local
+package client
 
 import (
 	"context"
@@ -6,7 +6,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Server opens sessions on the node's server; see pgctl.Controller.Connect.
+// Server opens sessions on a server; see pgctl.Controller.Connect.
 type Server func(ctx context.Context, database string) (*pgconn.PgConn, error)
 
 // Query runs statements in a new session, and returns the rows of all of them.

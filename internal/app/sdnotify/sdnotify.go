@@ -1,4 +1,5 @@
-package local
+// Package sdnotify reports the state of this process to systemd.
+package sdnotify
 
 import (
 	"context"
@@ -11,11 +12,11 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// NotifyWaiting tells systemd that the agent has started, even though the node is not running yet.
+// Waiting tells systemd that the agent has started, even though the node is not running yet.
 // Otherwise "systemctl start" would block while the agent waits for the operator to start the other
 // nodes.
-func NotifyWaiting(ctx context.Context, logger *slog.Logger, status string) {
-	Notify(ctx, logger, sd.SdNotifyReady, "STATUS="+strings.Join(strings.Fields(status), " "))
+func Waiting(ctx context.Context, logger *slog.Logger, status string) {
+	Send(ctx, logger, sd.SdNotifyReady, "STATUS="+strings.Join(strings.Fields(status), " "))
 }
 
 // FeedWatchdog notifies systemd's watchdog until stop is called. It covers the steps of a data
@@ -29,7 +30,7 @@ func FeedWatchdog(ctx context.Context, logger *slog.Logger) (stop func()) {
 	var feeder sync.WaitGroup
 	feeder.Go(func() {
 		for timectx.Pause(ctx, limit/10) == nil {
-			Notify(ctx, logger, sd.SdNotifyWatchdog)
+			Send(ctx, logger, sd.SdNotifyWatchdog)
 		}
 	})
 	return func() {
@@ -38,8 +39,8 @@ func FeedWatchdog(ctx context.Context, logger *slog.Logger) (stop func()) {
 	}
 }
 
-// Notify sends messages to systemd, if it supervises this process.
-func Notify(ctx context.Context, logger *slog.Logger, messages ...string) {
+// Send sends messages to systemd, if it supervises this process.
+func Send(ctx context.Context, logger *slog.Logger, messages ...string) {
 	if len(messages) == 0 {
 		return
 	}

@@ -1,11 +1,11 @@
-package local_test
+package shell_test
 
 import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/internal/app/local"
+	"github.com/pghad/pghad/internal/app/shell"
 )
 
 func TestPrograms(t *testing.T) {
@@ -16,6 +16,6 @@ func TestPrograms(t *testing.T) {
 		"$HOME/archive %p":                                nil,
 		". /etc/profile; archive %p":                      nil,
 	} {
-		require.Equal(t, want, local.Programs(command), command)
+		require.Equal(t, want, shell.Programs(command), command)
 	}
 }
