@@ -29,31 +29,28 @@ const (
 func (c *Controller) FinishArchiving(ctx context.Context, lease pg.Warrant) error {
 	ctx, cancel := timectx.With(ctx, c.clock, finishTimeout, "archiving the remaining WAL")
 	defer cancel()
-	ctx, done, err := c.opLock.begin(ctx, "archive the remaining WAL")
-	if err != nil {
-		return err
-	}
-	defer done()
-	if lease == nil {
-		return fmt.Errorf("%w: none was provided", pg.ErrNoWarrant)
-	}
-	server, err := c.server.adopt()
-	if err != nil {
-		return err
-	}
-	if server != nil { // Its archiver could run the command for the same file.
-		return errors.New("PostgreSQL is still running")
-	}
-	standby, err := host.Exists(c.cfg.signalFile())
-	if err != nil {
-		return err
-	}
-	// A server that has not served as the primary might have WAL that the cluster later discards.
-	servedAsPrimary := !standby && c.settings.current().GateOpen
-	if !servedAsPrimary {
-		return nil
-	}
-	return c.archiveQueue.finish(ctx, lease)
+	return c.opLock.run(ctx, "archive the remaining WAL", func(ctx context.Context) error {
+		if lease == nil {
+			return fmt.Errorf("%w: none was provided", pg.ErrNoWarrant)
+		}
+		server, err := c.server.adopt()
+		if err != nil {
+			return err
+		}
+		if server != nil { // Its archiver could run the command for the same file.
+			return errors.New("PostgreSQL is still running")
+		}
+		standby, err := host.Exists(c.cfg.signalFile())
+		if err != nil {
+			return err
+		}
+		// A server that has not served as the primary might have WAL that the cluster later discards.
+		servedAsPrimary := !standby && c.settings.current().GateOpen
+		if !servedAsPrimary {
+			return nil
+		}
+		return c.archiveQueue.finish(ctx, lease)
+	})
 }
 
 // finish archives the waiting files of a stopped primary in order. The shutdown has revoked the

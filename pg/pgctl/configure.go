@@ -86,16 +86,13 @@ func (c *configuration) prepare(edit func(*conf.State)) (conf.State, error) {
 // the state file or the configuration files. A caller could see the old values, and a later reload
 // or restart would apply the new ones unexpectedly.
 func (c *configuration) finishChange(ctx context.Context) error {
-	ctx, done, err := c.opLock.begin(ctx, "complete pending settings change")
-	if err != nil {
-		return err
-	}
-	defer done()
-	if c.showsRevision(ctx, c.settings.current()) == nil {
-		return nil // the change was merely in progress
-	}
-	c.log.Warn("repeating interrupted settings change")
-	return c.change(ctx, func(*conf.State) {})
+	return c.opLock.run(ctx, "complete pending settings change", func(ctx context.Context) error {
+		if c.showsRevision(ctx, c.settings.current()) == nil {
+			return nil // the change was merely in progress
+		}
+		c.log.Warn("repeating interrupted settings change")
+		return c.change(ctx, func(*conf.State) {})
+	})
 }
 
 // awaitRevision waits until the postmaster has loaded the given configuration. It checks in a new
@@ -370,12 +367,9 @@ func (c *configuration) rewriteInBackground(server *postmaster) {
 }
 
 func (c *configuration) reapply(ctx context.Context) error {
-	ctx, done, err := c.opLock.begin(ctx, "restore managed settings")
-	if err != nil {
-		return err
-	}
-	defer done()
-	return c.change(ctx, func(*conf.State) {})
+	return c.opLock.run(ctx, "restore managed settings", func(ctx context.Context) error {
+		return c.change(ctx, func(*conf.State) {})
+	})
 }
 
 func (c *configuration) setSync(ctx context.Context, value string) error {

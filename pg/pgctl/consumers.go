@@ -38,15 +38,12 @@ func (c *Controller) KeepConsumers(ctx context.Context, consumers pg.Consumers) 
 	if c.cfg.version < conf.SyncedSlotsVersion {
 		return nil
 	}
-	ctx, done, err := c.opLock.begin(ctx, "protect logical replication slots")
-	if err != nil {
-		return err
-	}
-	defer done()
-	if _, err := c.server.requireRunning(); err != nil {
-		return err
-	}
-	return c.consumers.keep(ctx, consumers)
+	return c.opLock.run(ctx, "protect logical replication slots", func(ctx context.Context) error {
+		if _, err := c.server.requireRunning(); err != nil {
+			return err
+		}
+		return c.consumers.keep(ctx, consumers)
+	})
 }
 
 // consumersQuery shows whether the server is a standby, whether it supports failover slots, whether

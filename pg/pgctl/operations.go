@@ -16,30 +16,24 @@ import (
 
 // Init implements pg.Starter. An interrupted initdb is restarted from scratch.
 func (c *Controller) Init(ctx context.Context) error {
-	ctx, done, err := c.opLock.begin(ctx, "initialize data directory")
-	if err != nil {
-		return err
-	}
-	defer done()
-	if err := c.bootstrapper.init(ctx); err != nil {
-		return fmt.Errorf("could not initialize data directory %s: %w", c.cfg.DataDir, err)
-	}
-	return nil
+	return c.opLock.run(ctx, "initialize data directory", func(ctx context.Context) error {
+		if err := c.bootstrapper.init(ctx); err != nil {
+			return fmt.Errorf("could not initialize data directory %s: %w", c.cfg.DataDir, err)
+		}
+		return nil
+	})
 }
 
 // Restore bootstraps a new cluster from a backup. It restores the backup, recovers it to the target
 // on a new timeline, and shuts the server down. Like Init, it runs only on explicit request and
 // fails if the directory is not empty. It is safe to call again after an interruption.
 func (c *Controller) Restore(ctx context.Context, backup Backup) error {
-	ctx, done, err := c.opLock.begin(ctx, "restore backup")
-	if err != nil {
-		return err
-	}
-	defer done()
-	if err := c.bootstrapper.restore(ctx, backup); err != nil {
-		return fmt.Errorf("could not restore backup to %s: %w", c.cfg.DataDir, err)
-	}
-	return nil
+	return c.opLock.run(ctx, "restore backup", func(ctx context.Context) error {
+		if err := c.bootstrapper.restore(ctx, backup); err != nil {
+			return fmt.Errorf("could not restore backup to %s: %w", c.cfg.DataDir, err)
+		}
+		return nil
+	})
 }
 
 // Adopt takes over the data of an existing primary. It keeps the data, appends a line to
@@ -50,15 +44,12 @@ func (c *Controller) Restore(ctx context.Context, backup Backup) error {
 // Afterward, only Config.HBA governs client connections. The previous pg_hba.conf and pg_ident.conf
 // are kept with the suffix .old. Adopt is idempotent and can be retried after a crash.
 func (c *Controller) Adopt(ctx context.Context, existing Existing) error {
-	ctx, done, err := c.opLock.begin(ctx, "take over data")
-	if err != nil {
-		return err
-	}
-	defer done()
-	if err := c.bootstrapper.adoptData(ctx, existing); err != nil {
-		return fmt.Errorf("could not take over data in %s: %w", c.cfg.DataDir, err)
-	}
-	return nil
+	return c.opLock.run(ctx, "take over data", func(ctx context.Context) error {
+		if err := c.bootstrapper.adoptData(ctx, existing); err != nil {
+			return fmt.Errorf("could not take over data in %s: %w", c.cfg.DataDir, err)
+		}
+		return nil
+	})
 }
 
 // TakeOver stops a primary or standby that another agent was managing, and preserves its
@@ -69,45 +60,36 @@ func (c *Controller) Adopt(ctx context.Context, existing Existing) error {
 // and a standby's data is ready for StartStandby. GiveBack undoes TakeOver. TakeOver is idempotent
 // and can be retried after a crash.
 func (c *Controller) TakeOver(ctx context.Context, existing Existing) error {
-	ctx, done, err := c.opLock.begin(ctx, "take over server")
-	if err != nil {
-		return err
-	}
-	defer done()
-	if err := c.bootstrapper.takeOver(ctx, existing); err != nil {
-		return fmt.Errorf("could not take over server in %s: %w", c.cfg.DataDir, err)
-	}
-	return nil
+	return c.opLock.run(ctx, "take over server", func(ctx context.Context) error {
+		if err := c.bootstrapper.takeOver(ctx, existing); err != nil {
+			return fmt.Errorf("could not take over server in %s: %w", c.cfg.DataDir, err)
+		}
+		return nil
+	})
 }
 
 // StartStandby implements pg.Starter. If the server is already running as a standby, StartStandby
 // waits until it accepts the controller's connection and then behaves like Follow. Client access is
 // open, subject to Config.HBA, so that the standby can serve reads.
 func (c *Controller) StartStandby(ctx context.Context, up pg.Upstream) error {
-	ctx, done, err := c.opLock.begin(ctx, "start PostgreSQL as a standby")
-	if err != nil {
-		return err
-	}
-	defer done()
-	if err := c.launcher.startStandby(ctx, up); err != nil {
-		return fmt.Errorf("could not start PostgreSQL as a standby of %s: %w", up.Address(), err)
-	}
-	return nil
+	return c.opLock.run(ctx, "start PostgreSQL as a standby", func(ctx context.Context) error {
+		if err := c.launcher.startStandby(ctx, up); err != nil {
+			return fmt.Errorf("could not start PostgreSQL as a standby of %s: %w", up.Address(), err)
+		}
+		return nil
+	})
 }
 
 // StartPrimary implements pg.Starter. It checks the write lease immediately before it starts the
 // server, and repeatedly until the server accepts the controller's connection. If the lease expires
 // in the meantime, it stops the server in immediate mode.
 func (c *Controller) StartPrimary(ctx context.Context, warrant pg.Warrant, setting pg.SyncSetting) error {
-	ctx, done, err := c.opLock.begin(ctx, "start PostgreSQL as a primary")
-	if err != nil {
-		return err
-	}
-	defer done()
-	if err := c.launcher.startPrimary(ctx, warrant, setting); err != nil {
-		return fmt.Errorf("could not start PostgreSQL as a primary: %w", err)
-	}
-	return nil
+	return c.opLock.run(ctx, "start PostgreSQL as a primary", func(ctx context.Context) error {
+		if err := c.launcher.startPrimary(ctx, warrant, setting); err != nil {
+			return fmt.Errorf("could not start PostgreSQL as a primary: %w", err)
+		}
+		return nil
+	})
 }
 
 // Stop implements pg.Starter.
@@ -245,18 +227,15 @@ func (c *Controller) SelfCheck(ctx context.Context) error {
 // Follow implements pg.Follower. A server that has run with a placeholder history file (see
 // pg.Promoter) is restarted instead of reloaded.
 func (c *Controller) Follow(ctx context.Context, up pg.Upstream) error {
-	ctx, done, err := c.opLock.begin(ctx, "follow")
-	if err != nil {
-		return err
-	}
-	defer done()
-	if _, err := c.server.requireRunning(); err != nil {
-		return fmt.Errorf("could not follow %s: %w", up.Address(), err)
-	}
-	if err := c.launcher.startStandby(ctx, up); err != nil {
-		return fmt.Errorf("could not follow %s: %w", up.Address(), err)
-	}
-	return nil
+	return c.opLock.run(ctx, "follow", func(ctx context.Context) error {
+		if _, err := c.server.requireRunning(); err != nil {
+			return fmt.Errorf("could not follow %s: %w", up.Address(), err)
+		}
+		if err := c.launcher.startStandby(ctx, up); err != nil {
+			return fmt.Errorf("could not follow %s: %w", up.Address(), err)
+		}
+		return nil
+	})
 }
 
 // Identify implements pg.Follower. It needs only one connection, because a walsender that is
@@ -311,15 +290,12 @@ func (c *Controller) CompareWAL(ctx context.Context, up pg.Upstream, f pg.Finger
 // KeepAccess implements pg.AccessKeeper. It repairs the replication role on a primary. With
 // Config.UnmanagedRole, it only reports the problems, in an error of kind pg.ErrReplicationRole.
 func (c *Controller) KeepAccess(ctx context.Context) error {
-	ctx, done, err := c.opLock.begin(ctx, "maintain replication role")
-	if err != nil {
-		return err
-	}
-	defer done()
-	if err := c.role.keepAccess(ctx); err != nil {
-		return fmt.Errorf("could not maintain replication role: %w", err)
-	}
-	return nil
+	return c.opLock.run(ctx, "maintain replication role", func(ctx context.Context) error {
+		if err := c.role.keepAccess(ctx); err != nil {
+			return fmt.Errorf("could not maintain replication role: %w", err)
+		}
+		return nil
+	})
 }
 
 // TryAccess implements pg.AccessKeeper. It opens and closes a replication connection and, if rewind
@@ -335,58 +311,50 @@ func (c *Controller) Ping(ctx context.Context, up pg.Upstream) error {
 
 // Fence implements pg.Fencer.
 func (c *Controller) Fence(ctx context.Context) error {
-	ctx, done, err := c.opLock.begin(ctx, "fence PostgreSQL")
-	if err != nil {
-		return err
-	}
-	defer done()
-	if err := c.fencer.fence(ctx); err != nil {
-		return fmt.Errorf("could not fence PostgreSQL: %w", err)
-	}
-	return nil
+	return c.opLock.run(ctx, "fence PostgreSQL", func(ctx context.Context) error {
+		if err := c.fencer.fence(ctx); err != nil {
+			return fmt.Errorf("could not fence PostgreSQL: %w", err)
+		}
+		return nil
+	})
 }
 
 // Position implements pg.Fencer.
 func (c *Controller) Position(ctx context.Context) (pg.Position, error) {
-	ctx, done, err := c.opLock.begin(ctx, "position")
-	if err != nil {
-		return pg.Position{}, err
-	}
-	defer done()
-	position, err := c.fencer.position(ctx)
-	if err != nil {
-		return pg.Position{}, fmt.Errorf("could not read WAL position: %w", err)
-	}
-	return position, nil
+	return runForResult(ctx, c.opLock, "position", func(ctx context.Context) (pg.Position, error) {
+		position, err := c.fencer.position(ctx)
+		if err != nil {
+			return pg.Position{}, fmt.Errorf("could not read WAL position: %w", err)
+		}
+		return position, nil
+	})
 }
 
 // StoppedPosition implements pg.FileReader.
 func (c *Controller) StoppedPosition(ctx context.Context) (pg.Position, pg.Lineage, error) {
-	ctx, done, err := c.opLock.begin(ctx, "read WAL position from files")
-	if err != nil {
-		return pg.Position{}, pg.Lineage{}, err
-	}
-	defer done()
-	position, err := c.fencer.stoppedPosition(ctx)
-	if err != nil {
-		return pg.Position{}, pg.Lineage{}, fmt.Errorf("could not read the WAL position from the files: %w", err)
-	}
-	lineage, err := datadir.ReadLineage(c.dataPath("pg_wal"), position.Timeline)
+	var position pg.Position
+	var lineage pg.Lineage
+	err := c.opLock.run(ctx, "read WAL position from files", func(ctx context.Context) error {
+		end, err := c.fencer.stoppedPosition(ctx)
+		if err != nil {
+			return fmt.Errorf("could not read the WAL position from the files: %w", err)
+		}
+		position = end
+		lineage, err = datadir.ReadLineage(c.dataPath("pg_wal"), end.Timeline)
+		return err
+	})
 	return position, lineage, err
 }
 
 // Promote implements pg.Promoter.
 func (c *Controller) Promote(ctx context.Context, warrant pg.Warrant, next pg.Timeline, kept pg.Position) (pg.Promotion, error) {
-	ctx, done, err := c.opLock.begin(ctx, "promote PostgreSQL")
-	if err != nil {
-		return pg.Promotion{}, err
-	}
-	defer done()
-	promotion, err := c.promoter.promote(ctx, warrant, next, kept)
-	if err != nil {
-		return pg.Promotion{}, fmt.Errorf("could not promote PostgreSQL to timeline %d: %w", next, err)
-	}
-	return promotion, nil
+	return runForResult(ctx, c.opLock, "promote PostgreSQL", func(ctx context.Context) (pg.Promotion, error) {
+		promotion, err := c.promoter.promote(ctx, warrant, next, kept)
+		if err != nil {
+			return pg.Promotion{}, fmt.Errorf("could not promote PostgreSQL to timeline %d: %w", next, err)
+		}
+		return promotion, nil
+	})
 }
 
 // DropSenders implements pg.Promoter. It terminates only the walsenders that are running when it is
@@ -404,57 +372,45 @@ func (c *Controller) DropSenders(ctx context.Context) error {
 //
 // The slow part of a shutdown is its checkpoint, so call Checkpoint immediately before Yield.
 func (c *Controller) Yield(ctx context.Context, to string) (pg.Position, error) {
-	ctx, done, err := c.opLock.begin(ctx, "yield")
-	if err != nil {
-		return pg.Position{}, err
-	}
-	defer done()
-	end, err := c.yielder.yield(ctx, to)
-	if err != nil {
-		return pg.Position{}, fmt.Errorf("could not shut down for switchover to %s: %w", to, err)
-	}
-	return end, nil
+	return runForResult(ctx, c.opLock, "yield", func(ctx context.Context) (pg.Position, error) {
+		end, err := c.yielder.yield(ctx, to)
+		if err != nil {
+			return pg.Position{}, fmt.Errorf("could not shut down for switchover to %s: %w", to, err)
+		}
+		return end, nil
+	})
 }
 
 // CloseGate implements pg.Gatekeeper.
 func (c *Controller) CloseGate(ctx context.Context) error {
-	ctx, done, err := c.opLock.begin(ctx, "close client access")
-	if err != nil {
-		return err
-	}
-	defer done()
-	if _, err := c.server.requireRunning(); err != nil {
-		return fmt.Errorf("could not close client access: %w", err)
-	}
-	return c.gate.closeGate(ctx)
+	return c.opLock.run(ctx, "close client access", func(ctx context.Context) error {
+		if _, err := c.server.requireRunning(); err != nil {
+			return fmt.Errorf("could not close client access: %w", err)
+		}
+		return c.gate.closeGate(ctx)
+	})
 }
 
 // OpenGate implements pg.Gatekeeper. If PostgreSQL rejects a line of Config.HBA, OpenGate returns
 // an error and client access stays closed.
 func (c *Controller) OpenGate(ctx context.Context) error {
-	ctx, done, err := c.opLock.begin(ctx, "open client access")
-	if err != nil {
-		return err
-	}
-	defer done()
-	if err := c.launcher.restoreListener(ctx); err != nil {
-		return fmt.Errorf("could not open client access: %w", err)
-	}
-	return c.gate.openGate(ctx)
+	return c.opLock.run(ctx, "open client access", func(ctx context.Context) error {
+		if err := c.launcher.restoreListener(ctx); err != nil {
+			return fmt.Errorf("could not open client access: %w", err)
+		}
+		return c.gate.openGate(ctx)
+	})
 }
 
 // SetSync implements pg.SyncSetter. The value persists across restarts of the server and the
 // controller, and across rewinds and clones.
 func (c *Controller) SetSync(ctx context.Context, setting pg.SyncSetting) error {
-	ctx, done, err := c.opLock.begin(ctx, "set synchronous_standby_names")
-	if err != nil {
-		return err
-	}
-	defer done()
-	if err := c.config.setSync(ctx, setting.String()); err != nil {
-		return fmt.Errorf("could not set synchronous_standby_names to %q: %w", setting, err)
-	}
-	return nil
+	return c.opLock.run(ctx, "set synchronous_standby_names", func(ctx context.Context) error {
+		if err := c.config.setSync(ctx, setting.String()); err != nil {
+			return fmt.Errorf("could not set synchronous_standby_names to %q: %w", setting, err)
+		}
+		return nil
+	})
 }
 
 // SyncView implements pg.SyncSetter. It first completes any settings change that was interrupted by
@@ -478,15 +434,12 @@ func (c *Controller) EnsureSlots(ctx context.Context, slots []pg.Slot) error {
 	if len(slots) == 0 {
 		return nil
 	}
-	ctx, done, err := c.opLock.begin(ctx, "maintain replication slots")
-	if err != nil {
-		return err
-	}
-	defer done()
-	if err := c.slots.ensureSlots(ctx, slots); err != nil {
-		return fmt.Errorf("could not maintain replication slots: %w", err)
-	}
-	return nil
+	return c.opLock.run(ctx, "maintain replication slots", func(ctx context.Context) error {
+		if err := c.slots.ensureSlots(ctx, slots); err != nil {
+			return fmt.Errorf("could not maintain replication slots: %w", err)
+		}
+		return nil
+	})
 }
 
 // Warnings returns the texts of CodedWarnings.
@@ -523,22 +476,19 @@ func (c *Controller) Reconfigure(ctx context.Context, s Settings) error {
 	if err := CheckSettings(s); err != nil {
 		return fmt.Errorf("change configuration: %w", err)
 	}
-	ctx, done, err := c.opLock.begin(ctx, "change configuration")
-	if err != nil {
-		return err
-	}
-	defer done()
-	err = c.config.reconfigure(ctx, s)
-	if err == nil {
-		err = c.role.changePassword(ctx, s.ReplicationPassword)
-	}
-	if err != nil {
-		return fmt.Errorf("change configuration: %w", err)
-	}
-	if s.CommitModule != nil {
-		c.commitModule.Store(new(slices.Clone(*s.CommitModule)))
-	}
-	return nil
+	return c.opLock.run(ctx, "change configuration", func(ctx context.Context) error {
+		err := c.config.reconfigure(ctx, s)
+		if err == nil {
+			err = c.role.changePassword(ctx, s.ReplicationPassword)
+		}
+		if err != nil {
+			return fmt.Errorf("change configuration: %w", err)
+		}
+		if s.CommitModule != nil {
+			c.commitModule.Store(new(slices.Clone(*s.CommitModule)))
+		}
+		return nil
+	})
 }
 
 // Rewind implements pg.Rebuilder. The server must have shut down cleanly; if it has not, start it
@@ -546,46 +496,37 @@ func (c *Controller) Reconfigure(ctx context.Context, s Settings) error {
 // itself, because that would finish recovery on the old timeline. Nothing is changed until a dry
 // run has succeeded.
 func (c *Controller) Rewind(ctx context.Context, source pg.Upstream) (pg.Position, error) {
-	ctx, done, err := c.opLock.begin(ctx, "rewind")
-	if err != nil {
-		return pg.Position{}, err
-	}
-	defer done()
-	floor, err := c.rewinder.rewind(ctx, source)
-	if err != nil {
-		return pg.Position{}, fmt.Errorf("could not rewind to %s: %w", source.Address(), err)
-	}
-	return floor, nil
+	return runForResult(ctx, c.opLock, "rewind", func(ctx context.Context) (pg.Position, error) {
+		floor, err := c.rewinder.rewind(ctx, source)
+		if err != nil {
+			return pg.Position{}, fmt.Errorf("could not rewind to %s: %w", source.Address(), err)
+		}
+		return floor, nil
+	})
 }
 
 // Clone implements pg.Rebuilder. The old data stays in place until the copy is complete. If the
 // clone is interrupted before then, the next operation rolls it back.
 func (c *Controller) Clone(ctx context.Context, source pg.Upstream) (pg.Position, error) {
-	ctx, done, err := c.opLock.begin(ctx, "clone")
-	if err != nil {
-		return pg.Position{}, err
-	}
-	defer done()
-	floor, err := c.copier.clone(ctx, source)
-	if err != nil {
-		return pg.Position{}, fmt.Errorf("could not clone %s: %w", source.Address(), err)
-	}
-	return floor, nil
+	return runForResult(ctx, c.opLock, "clone", func(ctx context.Context) (pg.Position, error) {
+		floor, err := c.copier.clone(ctx, source)
+		if err != nil {
+			return pg.Position{}, fmt.Errorf("could not clone %s: %w", source.Address(), err)
+		}
+		return floor, nil
+	})
 }
 
 // CloneBeside implements pg.Rebuilder. The data directory's file system needs enough free space for
 // a second copy of the data, plus a margin. The space is not checked for a CloneCommand.
 func (c *Controller) CloneBeside(ctx context.Context, source pg.Upstream) (pg.Position, error) {
-	ctx, done, err := c.opLock.begin(ctx, "clone alongside existing data")
-	if err != nil {
-		return pg.Position{}, err
-	}
-	defer done()
-	floor, err := c.besideCloner.cloneBeside(ctx, source)
-	if err != nil {
-		return pg.Position{}, fmt.Errorf("could not clone %s alongside existing data: %w", source.Address(), err)
-	}
-	return floor, nil
+	return runForResult(ctx, c.opLock, "clone alongside existing data", func(ctx context.Context) (pg.Position, error) {
+		floor, err := c.besideCloner.cloneBeside(ctx, source)
+		if err != nil {
+			return pg.Position{}, fmt.Errorf("could not clone %s alongside existing data: %w", source.Address(), err)
+		}
+		return floor, nil
+	})
 }
 
 // ReadsArchive implements pg.ArchiveReader.
@@ -594,12 +535,9 @@ func (c *Controller) ReadsArchive() bool { return c.archiving.Load().RestoreComm
 // CatchUp implements pg.ArchiveReader. The file system of pg_wal needs room for all of the missing
 // WAL, because none of it is replayed before all of it has been checked.
 func (c *Controller) CatchUp(ctx context.Context, up pg.Upstream) error {
-	ctx, done, err := c.opLock.begin(ctx, "fetch WAL from the archive")
-	if err != nil {
-		return err
-	}
-	defer done()
-	return c.copier.walFetcher.catchUp(ctx, up)
+	return c.opLock.run(ctx, "fetch WAL from the archive", func(ctx context.Context) error {
+		return c.copier.walFetcher.catchUp(ctx, up)
+	})
 }
 
 // CanRetain implements pg.Retainer. Each file system needs as much free space as the data and the
@@ -620,48 +558,40 @@ func (c *Controller) CanRetain(ctx context.Context) error {
 // directory. pg_rewind would delete it there, so Rewind returns pg.ErrRewindImpossible until an
 // operator has removed it.
 func (c *Controller) Retain(ctx context.Context, label string, move bool) (dir string, err error) {
-	ctx, done, err := c.opLock.begin(ctx, "retain data")
-	if err != nil {
-		return "", err
-	}
-	defer done()
-	err = c.server.requireUnused(ctx, "stop it first")
-	if err == nil {
-		err = c.swap.Repair()
-	}
-	if err == nil {
-		dir, err = c.swap.Retain(ctx, label, move)
-	}
-	if err != nil {
-		return "", fmt.Errorf("could not retain the data: %w", err)
-	}
-	return dir, nil
+	return runForResult(ctx, c.opLock, "retain data", func(ctx context.Context) (string, error) {
+		err := c.server.requireUnused(ctx, "stop it first")
+		if err == nil {
+			err = c.swap.Repair()
+		}
+		var dir string
+		if err == nil {
+			dir, err = c.swap.Retain(ctx, label, move)
+		}
+		if err != nil {
+			return "", fmt.Errorf("could not retain the data: %w", err)
+		}
+		return dir, nil
+	})
 }
 
 // TakeBack implements pg.Rebuilder.
 func (c *Controller) TakeBack(ctx context.Context) error {
-	ctx, done, err := c.opLock.begin(ctx, "restore retained data")
-	if err != nil {
-		return err
-	}
-	defer done()
-	if err := c.besideCloner.takeBack(ctx); err != nil {
-		return fmt.Errorf("could not restore retained data: %w", err)
-	}
-	return nil
+	return c.opLock.run(ctx, "restore retained data", func(ctx context.Context) error {
+		if err := c.besideCloner.takeBack(ctx); err != nil {
+			return fmt.Errorf("could not restore retained data: %w", err)
+		}
+		return nil
+	})
 }
 
 // GiveUp implements pg.Rebuilder.
 func (c *Controller) GiveUp(ctx context.Context) error {
-	_, done, err := c.opLock.begin(ctx, "discard retained data")
-	if err != nil {
-		return err
-	}
-	defer done()
-	if err := c.besideCloner.giveUp(); err != nil {
-		return fmt.Errorf("could not discard retained data: %w", err)
-	}
-	return nil
+	return c.opLock.run(ctx, "discard retained data", func(context.Context) error {
+		if err := c.besideCloner.giveUp(); err != nil {
+			return fmt.Errorf("could not discard retained data: %w", err)
+		}
+		return nil
+	})
 }
 
 // Copying returns the progress of a rewind, clone or CatchUp, or false if there is none. It may be
@@ -674,10 +604,7 @@ func (c *Controller) Copying() (pg.Copying, bool) {
 // ReleaseRejoin resets the count of failed rewinds and clones, so that they are attempted again. It
 // is meant for an operator who has fixed the cause.
 func (c *Controller) ReleaseRejoin(ctx context.Context) error {
-	_, done, err := c.opLock.begin(ctx, "reset failed rewinds and clones")
-	if err != nil {
-		return err
-	}
-	defer done()
-	return c.attempts.attemptsFile().Remove()
+	return c.opLock.run(ctx, "reset failed rewinds and clones", func(context.Context) error {
+		return c.attempts.attemptsFile().Remove()
+	})
 }

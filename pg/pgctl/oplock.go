@@ -21,6 +21,27 @@ type opLock struct {
 	stops    int                     // number of Stop calls in progress
 }
 
+// run performs an operation while it holds the operation lock. The operation's context is canceled
+// with ctx, and also by Stop and Close. The name appears in the error if the lock is not acquired.
+func (t *opLock) run(ctx context.Context, name string, operation func(context.Context) error) error {
+	ctx, done, err := t.begin(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer done()
+	return operation(ctx)
+}
+
+// runForResult is opLock.run for an operation that has a result.
+func runForResult[T any](ctx context.Context, lock *opLock, name string, operation func(context.Context) (T, error)) (T, error) {
+	var result T
+	err := lock.run(ctx, name, func(ctx context.Context) (err error) {
+		result, err = operation(ctx)
+		return err
+	})
+	return result, err
+}
+
 // begin acquires the operation lock. The returned context is canceled with ctx, and also by Stop
 // and Close. The caller must call the returned function to release the lock.
 func (t *opLock) begin(ctx context.Context, what string) (_ context.Context, done func(), err error) {

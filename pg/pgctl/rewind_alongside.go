@@ -20,20 +20,17 @@ var _ pg.BesideRewinder = (*Controller)(nil)
 // the relation files are holes, and GiveUp merges the blocks that pg_rewind wrote into the old
 // files. It needs free space for what pg_rewind copies, which includes the source's pg_wal.
 func (c *Controller) RewindBeside(ctx context.Context, source pg.Upstream) (pg.Position, error) {
-	ctx, done, err := c.opLock.begin(ctx, "rewind alongside existing data")
-	if err != nil {
-		return pg.Position{}, err
-	}
-	defer done()
-	var floor pg.Position
-	err = c.rewinder.afterChecks(ctx, source, func(remote pg.Remote, seen rewindPlan) (err error) {
-		floor, err = c.rewinder.rewindOutline(ctx, source, remote, seen)
-		return err
+	return runForResult(ctx, c.opLock, "rewind alongside existing data", func(ctx context.Context) (pg.Position, error) {
+		var floor pg.Position
+		err := c.rewinder.afterChecks(ctx, source, func(remote pg.Remote, seen rewindPlan) (err error) {
+			floor, err = c.rewinder.rewindOutline(ctx, source, remote, seen)
+			return err
+		})
+		if err != nil {
+			return pg.Position{}, fmt.Errorf("could not rewind to %s alongside existing data: %w", source.Address(), err)
+		}
+		return floor, nil
 	})
-	if err != nil {
-		return pg.Position{}, fmt.Errorf("could not rewind to %s alongside existing data: %w", source.Address(), err)
-	}
-	return floor, nil
 }
 
 // rewindOutline replaces the data with a rewound outline, and retains the data. It returns the end
