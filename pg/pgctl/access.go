@@ -44,7 +44,10 @@ func (r *replicationRole) ensureRole(ctx context.Context, s *client.Session) (er
 	}
 	ctx, cancel := r.withStatementTimeout(ctx, "replication role check")
 	defer cancel()
-	return errors.Join(r.ensureReplicationRole(ctx, s), r.ensureWitnessRole(ctx, s))
+	// The roles are independent, so a problem with one must not prevent the repair of the other.
+	replicationErr := r.ensureReplicationRole(ctx, s)
+	witnessErr := r.ensureWitnessRole(ctx, s)
+	return errors.Join(replicationErr, witnessErr)
 }
 
 // ensureWitnessRole creates or repairs Config.WitnessUser.

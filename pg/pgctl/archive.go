@@ -170,7 +170,8 @@ func (a *archiver) resendArchive(timeline pg.Timeline, history pg.History) error
 	if a.archiving.Load().Command == "" {
 		return nil
 	}
-	unsent, err := datadir.FindArchiveBacklog(a.dataPath("pg_wal"), pg.Lineage{Timeline: timeline, History: history}, a.upstreamUnarchived, a.archiving.Load().Resend)
+	lineage := pg.Lineage{Timeline: timeline, History: history}
+	unsent, err := datadir.FindArchiveBacklog(a.dataPath("pg_wal"), lineage, a.upstreamUnarchived, a.archiving.Load().Resend)
 	if err != nil {
 		return fmt.Errorf("could not queue pre-promotion WAL for archiving: %w", err)
 	}
@@ -182,7 +183,7 @@ func (a *archiver) resendArchive(timeline pg.Timeline, history pg.History) error
 			return fmt.Errorf("could not queue pre-promotion WAL for archiving: %w", err)
 		}
 		if !hadGap { // The warning must outlast an earlier gap.
-			a.tasks.Go(func() { a.dismissGap(unsent.Gap, pg.Lineage{Timeline: timeline, History: history}, unsent.SegmentSize) })
+			a.tasks.Go(func() { a.dismissGap(unsent.Gap, lineage, unsent.SegmentSize) })
 		}
 	}
 	if err := datadir.SendAgain(a.cfg.account, a.cfg.DataDir, unsent.Files); err != nil {
@@ -225,7 +226,8 @@ func (a *archiver) withSlot(asked []pg.Slot) ([]pg.Slot, error) {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		a.upstreamUnarchived = a.unarchived // this server may step down and be promoted again
-		return append(slices.Clone(asked), pg.Slot{Name: pg.ArchiveSlot, Advance: a.unarchived, Absent: a.archiving.Load().Command == ""}), nil
+		slot := pg.Slot{Name: pg.ArchiveSlot, Advance: a.unarchived, Absent: a.archiving.Load().Command == ""}
+		return append(slices.Clone(asked), slot), nil
 	}
 	for _, slot := range asked {
 		if slot.Name == pg.ArchiveSlot {

@@ -53,7 +53,8 @@ func (q *archiveQueue) observe(timeline pg.Timeline) string {
 	if !waiting {
 		q.failure = ""
 	}
-	failure, due := q.failure, waiting && !q.busy && now.Sub(q.checked) >= archiveCheckInterval
+	failure := q.failure
+	due := waiting && !q.busy && now.Sub(q.checked) >= archiveCheckInterval
 	q.busy = q.busy || due
 	q.mu.Unlock()
 	if due {
@@ -145,7 +146,8 @@ func (q *archiveQueue) skipArchived(ctx context.Context, failed string, others [
 // accepts a new segment before and after each pass.
 func (q *archiveQueue) skipRefused(ctx context.Context, session *client.Session, timeline pg.Timeline, failed string, others []string) error {
 	refused := append([]string{failed}, others...)
-	for pass, progressed := 0, false; ; pass++ {
+	progressed := false
+	for pass := 0; ; pass++ {
 		if err := q.archiveNewSegment(ctx, session, timeline); err != nil {
 			return err
 		}
@@ -163,7 +165,8 @@ func (q *archiveQueue) skipRefused(ctx context.Context, session *client.Session,
 				return err
 			}
 		}
-		refused, progressed = again, len(again) < len(refused)
+		progressed = len(again) < len(refused)
+		refused = again
 	}
 	q.log.Warn("the archive command accepts new WAL but refuses files of the former primary; assuming that they are already archived",
 		"files", len(refused), "first", slices.Min(refused), "last", slices.Max(refused), "hint", "configure a restore command so that their content can be verified")

@@ -167,7 +167,12 @@ func (k *timelineKeeper) awaitOwnHistory(ctx context.Context, task timelineTask)
 // timelines returns the history files of a primary.
 func (k *timelineKeeper) timelines(timeline pg.Timeline) (walarchive.Timelines, error) {
 	lineage, err := datadir.ReadLineage(k.dataPath("pg_wal"), timeline)
-	return walarchive.Timelines{Shell: k.shell(), Command: k.archiver.archiveCommand(), Clock: k.clock, Lineage: lineage}, err
+	return walarchive.Timelines{
+		Shell:   k.shell(),
+		Command: k.archiver.archiveCommand(),
+		Clock:   k.clock,
+		Lineage: lineage,
+	}, err
 }
 
 // skipped returns the timeline IDs whose history files PostgreSQL does not archive by itself. None are

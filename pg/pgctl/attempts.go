@@ -148,7 +148,8 @@ func (a *attempts) withLastError(err error) error {
 
 // tooMany applies the policy after the limit has been reached and returns the resulting error.
 func (c *attemptLimit) tooMany(how string, before attempts) error {
-	policy, count := c.cfg.Rejoin, len(*before.of(how))
+	policy := c.cfg.Rejoin
+	count := len(*before.of(how))
 	why := fmt.Errorf("%d attempts failed within %s", count, policy.Within)
 	if before.Held {
 		why = errors.New("attempts are on hold after earlier failures")

@@ -85,7 +85,10 @@ func (b Backup) check() error {
 	default:
 		return fmt.Errorf("invalid recovery target %q: %s", b.Target, wantTarget)
 	}
-	if _, err := pg.ParseTimeline(b.Timeline); err != nil && b.Timeline != "" && b.Timeline != "latest" && b.Timeline != "current" {
+	if b.Timeline == "" || b.Timeline == "latest" || b.Timeline == "current" {
+		return nil
+	}
+	if _, err := pg.ParseTimeline(b.Timeline); err != nil {
 		return fmt.Errorf("invalid timeline %q: want latest, current or a positive number", b.Timeline)
 	}
 	return nil
@@ -112,7 +115,8 @@ func (b Backup) target() (wal.Target, error) {
 		}
 	case "xid":
 		xid, invalid := strconv.ParseUint(b.Value, 0, 64)
-		if target.XID = uint32(xid); invalid != nil || target.XID == 0 { //nolint:gosec // PostgreSQL drops the epoch too
+		target.XID = uint32(xid) //nolint:gosec // PostgreSQL drops the epoch too
+		if invalid != nil || target.XID == 0 {
 			err = errors.New("want a positive transaction ID")
 		}
 	}

@@ -101,11 +101,17 @@ func newestBinDir(dirs []string, major int) string {
 	bestVersion := 0
 	for _, dir := range dirs {
 		version, err := Version(dir)
+		if err != nil {
+			continue
+		}
 		found := version / 10000
+		if major != 0 && found != major {
+			continue
+		}
 		if major == 0 && found > maxVersion {
 			version = 1 // last resort, so that Config.complete can report the unsupported version
 		}
-		if err == nil && version > bestVersion && (major == 0 || found == major) && checkBinaries(dir) == nil {
+		if version > bestVersion && checkBinaries(dir) == nil {
 			best = dir
 			bestVersion = version
 		}

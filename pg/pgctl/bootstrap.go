@@ -188,7 +188,12 @@ func CheckInit(config Config) error {
 		if !ok || strings.Contains(failed.Output, "exists but is not empty") {
 			return nil
 		}
-		return &pg.FaultError{Kind: pg.ErrParameter, Path: c.cfg.BinDir, Err: errors.New(initdbErrorMessage(failed.Output)), Remedy: "correct Config.InitArgs"}
+		return &pg.FaultError{
+			Kind:   pg.ErrParameter,
+			Path:   c.cfg.BinDir,
+			Err:    errors.New(initdbErrorMessage(failed.Output)),
+			Remedy: "correct Config.InitArgs",
+		}
 	})
 }
 

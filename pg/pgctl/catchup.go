@@ -192,7 +192,8 @@ func (g *walGap) fetchAfterLocalWAL(ctx context.Context) error {
 		}
 	}
 	start := g.local[len(g.local)-1].Start
-	return g.fetch(ctx, start-start%pg.LSN(g.upstream.geometry.Segment), func(r wal.Record) bool { return r.End > g.from.LSN })
+	segmentStart := start - start%pg.LSN(g.upstream.geometry.Segment)
+	return g.fetch(ctx, segmentStart, func(r wal.Record) bool { return r.End > g.from.LSN })
 }
 
 // fetch copies segments to scratchDir and checks their records, starting at a record or a segment. It
@@ -208,7 +209,10 @@ func (g *walGap) fetch(ctx context.Context, start pg.LSN, required func(wal.Reco
 	if _, rewinding := g.copies.current(); !rewinding {
 		defer g.copies.begin(pg.Copying{How: copyArchive, From: g.up.Address(), Since: g.clock.Now()})()
 	}
-	reader := &wal.Reader{Geometry: g.upstream.geometry, Load: func(segment pg.LSN) ([]byte, error) { return g.load(ctx, segment) }}
+	reader := &wal.Reader{
+		Geometry: g.upstream.geometry,
+		Load:     func(segment pg.LSN) ([]byte, error) { return g.load(ctx, segment) },
+	}
 	var passed, joined bool
 	end, err := reader.ScanSegment(start, func(r wal.Record) bool {
 		passed = passed || required(r)
@@ -247,9 +251,14 @@ func (g *walGap) load(ctx context.Context, start pg.LSN) (data []byte, err error
 	// Only the timeline that completed a segment has all of it. An ancestor's file for the same
 	// segment continues with abandoned WAL after the switch point.
 	timeline := g.lineage.Owner(end)
-	file := fetchedFile{name: g.upstream.geometry.FileName(timeline, start), archived: len(g.missing) > 0 && g.missing[0] == start}
+	file := fetchedFile{
+		name:     g.upstream.geometry.FileName(timeline, start),
+		archived: len(g.missing) > 0 && g.missing[0] == start,
+	}
 	if file.archived {
-		g.copies.advance(uint64(start+size-min(start, g.from.LSN)), uint64(g.missing[len(g.missing)-1]+size-min(start, g.from.LSN)))
+		origin := min(start, g.from.LSN)
+		missingEnd := g.missing[len(g.missing)-1] + size
+		g.copies.advance(uint64(start+size-origin), uint64(missingEnd-origin))
 		g.missing = g.missing[1:]
 	} else {
 		data, err = g.stream(ctx, timeline, start, end)
@@ -273,7 +282,8 @@ func (g *walGap) load(ctx context.Context, start pg.LSN) (data []byte, err error
 
 // stream reads the flushed part of a segment from the upstream, and pads it as a WAL receiver would.
 func (g *walGap) stream(ctx context.Context, timeline pg.Timeline, start, end pg.LSN) ([]byte, error) {
-	ctx, cancel := timectx.WhileAdvancing(ctx, g.clock, g.cfg.SourceTimeout, "WAL transfer from "+g.up.Address(), g.upstream.session.Streamed.Load)
+	progress := g.upstream.session.Streamed.Load
+	ctx, cancel := timectx.WhileAdvancing(ctx, g.clock, g.cfg.SourceTimeout, "WAL transfer from "+g.up.Address(), progress)
 	defer cancel()
 	flushed, err := g.upstream.session.StreamWAL(ctx, timeline, start, end)
 	if err != nil {

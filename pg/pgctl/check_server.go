@@ -64,10 +64,18 @@ func CheckPassword(ctx context.Context, config Config, role, password string) er
 		ctx, cancel := c.withStatementTimeout(ctx, "password check")
 		defer cancel()
 		rows, err := session.Rows(ctx, "SELECT rolpassword, rolpassword LIKE 'SCRAM%' FROM pg_authid WHERE rolname ="+client.QuoteLiteral(role))
-		if err == nil && (len(rows) == 0 || rows[0][1] == "t" && !client.IsVerifierOf(rows[0][0], password)) {
+		if err != nil {
+			return err
+		}
+		if len(rows) == 0 {
 			return pg.ErrPassword
 		}
-		return err
+		verifier := rows[0][0]
+		isSCRAM := rows[0][1] == "t"
+		if isSCRAM && !client.IsVerifierOf(verifier, password) {
+			return pg.ErrPassword
+		}
+		return nil
 	})
 }
 

@@ -88,7 +88,9 @@ func (c *copier) reuse(ctx context.Context, plan copyPlan) (floor pg.Position, r
 		return c.runCloneTool(ctx, c.expandCommand(c.cfg.ReuseCommand, plan.source, plan.dir()), plan.dir())
 	}
 	if err == nil {
-		floor, err = c.build(ctx, plan, fill, func(journal swap.Journal) error { return c.putInPlace(ctx, plan, journal, swap.Removing) })
+		floor, err = c.build(ctx, plan, fill, func(journal swap.Journal) error {
+			return c.putInPlace(ctx, plan, journal, swap.Removing)
+		})
 	}
 	if err != nil {
 		c.log.Warn("could not reuse the local files; taking a full copy", "error", err.Error())
@@ -370,7 +372,8 @@ func (c *copier) copyHistories(ctx context.Context, plan copyPlan) error {
 // Repair.
 func (c *copier) putInPlace(ctx context.Context, plan copyPlan, journal swap.Journal, end string) error {
 	// The WAL is saved only now, so that it cannot take space that the copy needs.
-	if err := c.walSaver.save(ctx, plan.source, func(own pg.Lineage) pg.LSN { return datadir.Fork(own, plan.lineage) }); err != nil {
+	forkPoint := func(own pg.Lineage) pg.LSN { return datadir.Fork(own, plan.lineage) }
+	if err := c.walSaver.save(ctx, plan.source, forkPoint); err != nil {
 		return err
 	}
 	c.swap.SaveLogs()

@@ -346,7 +346,11 @@ func (cfg *Config) checkPaths() error {
 
 func (cfg *Config) checkNames() error {
 	for name, value := range map[string]string{
-		"Config.Superuser": cfg.Superuser, "Config.Database": cfg.Database, "Config.ReplicationUser": cfg.ReplicationUser, "Config.MonitorUser": cfg.MonitorUser, "WitnessUser": cfg.WitnessUser,
+		"Config.Superuser":       cfg.Superuser,
+		"Config.Database":        cfg.Database,
+		"Config.ReplicationUser": cfg.ReplicationUser,
+		"Config.MonitorUser":     cfg.MonitorUser,
+		"WitnessUser":            cfg.WitnessUser,
 	} {
 		if len(value) > 63 || strings.ContainsAny(value, "\n\r\x00\"") {
 			return fmt.Errorf("invalid %s %q: must be at most 63 bytes, without quotes or line breaks", name, value)
@@ -361,7 +365,9 @@ func (cfg *Config) checkNames() error {
 	if cfg.ReplicationUser == cfg.Superuser {
 		return fmt.Errorf("Config.ReplicationUser %q is the superuser; replication requires a separate role", cfg.ReplicationUser)
 	}
-	if cfg.WitnessUser != "" && (!cfg.RequireSSL || cfg.SSLCert == "" || cfg.WitnessUser == cfg.ReplicationUser || cfg.WitnessUser == cfg.Superuser) {
+	isSeparateRole := cfg.WitnessUser != cfg.ReplicationUser && cfg.WitnessUser != cfg.Superuser
+	usesCertificates := cfg.RequireSSL && cfg.SSLCert != ""
+	if cfg.WitnessUser != "" && (!isSeparateRole || !usesCertificates) {
 		return fmt.Errorf("invalid WitnessUser %q: it must be a separate role, and requires Config.RequireSSL and Config.SSLCert", cfg.WitnessUser)
 	}
 	if cfg.ReplicationPassword == "" && !cfg.hasWitnessCertificate() {
@@ -401,21 +407,47 @@ func (cfg *Config) checkLines() error {
 // runner returns the configuration of the process runner.
 func (cfg *Config) runner() process.Config {
 	return process.Config{
-		DataDir: cfg.DataDir, StateDir: cfg.StateDir, User: cfg.account,
-		Commands: (*process.Commands)(cfg.Commands), Guard: (*process.Guard)(cfg.Guard),
-		Verify: conf.CheckArguments, Poll: cfg.Poll, KillAfter: cfg.KillAfter, Effects: cfg.effects, Clock: cfg.Clock, Logger: cfg.Logger,
+		DataDir:   cfg.DataDir,
+		StateDir:  cfg.StateDir,
+		User:      cfg.account,
+		Commands:  (*process.Commands)(cfg.Commands),
+		Guard:     (*process.Guard)(cfg.Guard),
+		Verify:    conf.CheckArguments,
+		Poll:      cfg.Poll,
+		KillAfter: cfg.KillAfter,
+		Effects:   cfg.effects,
+		Clock:     cfg.Clock,
+		Logger:    cfg.Logger,
 	}
 }
 
 // files returns the settings from which the server's configuration files are generated.
 func (cfg *Config) files(archiveCommand string) conf.Config {
 	return conf.Config{
-		DataDir: cfg.DataDir, SocketDir: cfg.SocketDir, ListenHost: cfg.ListenHost, Port: cfg.Port, Name: cfg.Name, Version: cfg.version,
-		User: cfg.account, Superuser: cfg.Superuser, MonitorUser: cfg.MonitorUser, ReplicationUser: cfg.ReplicationUser, WitnessUser: cfg.WitnessUser,
-		Database: cfg.Database, Passfile: cfg.passfile(), TLS: cfg.tls(), RequireTLS: cfg.RequireSSL, Ident: cfg.Ident, ArchiveCommand: archiveCommand, ArchiveTimeout: cfg.Archive.Timeout,
-		Service:        cfg.Commands != nil,
-		ConnectTimeout: cfg.ConnectTimeout, StreamTimeout: cfg.StreamTimeout, Logger: cfg.Logger,
-		ExtraSocketDirs: cfg.ExtraSocketDirs, Defaults: cfg.Defaults,
+		DataDir:         cfg.DataDir,
+		SocketDir:       cfg.SocketDir,
+		ListenHost:      cfg.ListenHost,
+		Port:            cfg.Port,
+		Name:            cfg.Name,
+		Version:         cfg.version,
+		User:            cfg.account,
+		Superuser:       cfg.Superuser,
+		MonitorUser:     cfg.MonitorUser,
+		ReplicationUser: cfg.ReplicationUser,
+		WitnessUser:     cfg.WitnessUser,
+		Database:        cfg.Database,
+		Passfile:        cfg.passfile(),
+		TLS:             cfg.tls(),
+		RequireTLS:      cfg.RequireSSL,
+		Ident:           cfg.Ident,
+		ArchiveCommand:  archiveCommand,
+		ArchiveTimeout:  cfg.Archive.Timeout,
+		Service:         cfg.Commands != nil,
+		ConnectTimeout:  cfg.ConnectTimeout,
+		StreamTimeout:   cfg.StreamTimeout,
+		Logger:          cfg.Logger,
+		ExtraSocketDirs: cfg.ExtraSocketDirs,
+		Defaults:        cfg.Defaults,
 	}
 }
 

@@ -177,10 +177,16 @@ func (c *configuration) showsRevision(ctx context.Context, want conf.State) erro
 }
 
 func (c *configuration) reconfigure(ctx context.Context, s Settings) error {
-	before := Settings{Parameters: c.files.Parameters, HBA: c.files.HBA, SyncSlots: c.files.SyncSlots, Archive: c.archiving.Load()}
+	before := Settings{
+		Parameters: c.files.Parameters,
+		HBA:        c.files.HBA,
+		SyncSlots:  c.files.SyncSlots,
+		Archive:    c.archiving.Load(),
+	}
 	archive := *cmp.Or(s.Archive, before.Archive)
-	archive.Resend, s.Archive = cmp.Or(archive.Resend, defaultResend), &archive
-	if archive == *before.Archive && maps.Equal(before.Parameters, s.Parameters) && slices.Equal(before.HBA, s.HBA) && before.SyncSlots == s.SyncSlots {
+	archive.Resend = cmp.Or(archive.Resend, defaultResend)
+	s.Archive = &archive
+	if sameServerSettings(before, s) {
 		if c.server.running() == nil || !s.Reload {
 			return nil
 		}
@@ -259,6 +265,15 @@ func (c *configuration) invalidHBARules(ctx context.Context) (string, error) {
 	return rules, err
 }
 
+// sameServerSettings reports whether two settings result in the same configuration files and archive
+// commands. Both must have an Archive.
+func sameServerSettings(a, b Settings) bool {
+	return *a.Archive == *b.Archive &&
+		maps.Equal(a.Parameters, b.Parameters) &&
+		slices.Equal(a.HBA, b.HBA) &&
+		a.SyncSlots == b.SyncSlots
+}
+
 // invalidRulesQuery describes the rules for which PostgreSQL refuses pg_hba.conf. Those lack a type, but
 // do not always have a message. A rule with a type and a message, such as hostssl without ssl, is accepted.
 const invalidRulesQuery = `SELECT string_agg('line ' || line_number::text || ': ' || coalesce(error, 'rejected by PostgreSQL; its log has the reason'),
@@ -277,7 +292,8 @@ func (c *configuration) tryNextStart(parameters map[string]string) error {
 
 // tryStartIn runs a trial of this server's start in a scratch directory, which it then removes.
 func (c *configuration) tryStartIn(dir string, parameters map[string]string) error {
-	return errors.Join(c.tryStart(dir, c.cfg.DataDir, parameters), os.RemoveAll(dir))
+	err := c.tryStart(dir, c.cfg.DataDir, parameters)
+	return errors.Join(err, os.RemoveAll(dir))
 }
 
 func (c *configuration) runTrial(parameters map[string]string, try func(dir string) error) error {
@@ -299,16 +315,17 @@ func (c *configuration) readParameters(dir string, parameters map[string]string)
 	if err := c.cfg.account.MakeDir(dir, 0o700); err != nil {
 		return err
 	}
-	if err := c.cfg.account.WriteFile(filepath.Join(dir, conf.MainFile), []byte(conf.Lines(withoutCustom(parameters)))); err != nil {
+	text := conf.Lines(withoutCustom(parameters))
+	if err := c.cfg.account.WriteFile(filepath.Join(dir, conf.MainFile), []byte(text)); err != nil {
 		return err
 	}
 	_, err := c.programs.Run(c.lifetime, "", "postgres", "-D", dir, "-C", "server_version")
 	if failed := (*process.ToolError)(nil); errors.As(err, &failed) {
-		seen := err
+		cause := err
 		if complaints := diagnose.Complaints(failed.Output); len(complaints) > 0 {
-			seen = errors.New(summarize(complaints))
+			cause = errors.New(summarize(complaints))
 		}
-		err = &pg.FaultError{Kind: pg.ErrParameter, Path: c.cfg.BinDir, Err: seen, Remedy: "correct Config.Parameters"}
+		err = &pg.FaultError{Kind: pg.ErrParameter, Path: c.cfg.BinDir, Err: cause, Remedy: "correct Config.Parameters"}
 	}
 	return errors.Join(err, os.RemoveAll(dir))
 }

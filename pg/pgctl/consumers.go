@@ -60,7 +60,8 @@ func (k *consumerKeeper) keep(ctx context.Context, want pg.Consumers) error {
 		}
 		standby = row[0] == "t"
 		supported = row[1] == "t"
-		confirm = !standby && supported && row[2] == "t" && want.Confirmed != nil
+		hasFailoverSlots := supported && row[2] == "t"
+		confirm = !standby && hasFailoverSlots && want.Confirmed != nil
 		if standby {
 			err = k.slots.DropUnsynced(ctx, s) // before the worker starts, which would exit and wait 10 s
 		}
@@ -209,7 +210,8 @@ func (k *consumerKeeper) confirm(ctx context.Context) error {
 		}
 		k.mu.Lock()
 		position := k.confirmed
-		if samples++; samples > 1 { // the stream has started
+		samples++
+		if samples > 1 { // the stream has started
 			k.trouble = nil
 		}
 		k.mu.Unlock()

@@ -84,64 +84,185 @@ func assemble(cfg Config, lock *os.File) *Controller {
 	c.opLock = &opLock{base: b, sem: make(chan struct{}, 1)}
 	c.settings = &settingsRecord{base: b}
 	c.archiver = &archiver{base: b}
-	c.server = &server{base: b, settings: c.settings, archiver: c.archiver, ended: pg.ProcessStopped, generation: 1, changed: make(chan struct{})}
+	c.server = &server{
+		base:       b,
+		settings:   c.settings,
+		archiver:   c.archiver,
+		ended:      pg.ProcessStopped,
+		generation: 1,
+		changed:    make(chan struct{}),
+	}
 	c.sessions = &sessions{
-		base: b, settings: c.settings, server: c.server,
+		base:        b,
+		settings:    c.settings,
+		server:      c.server,
 		superuser:   newPersistentSession(cfg.Superuser, "status"),
 		monitor:     newPersistentSession(cfg.MonitorUser, "monitoring role"),
 		maintenance: newPersistentSession(cfg.Superuser, "maintenance"),
 	}
 	c.archiveQueue = &archiveQueue{base: b, archiver: c.archiver, sessions: c.sessions}
 	c.timelines = &timelineKeeper{base: b, archiver: c.archiver}
-	c.files = &conf.Files{Config: cfg.files(c.archiver.archiveCommand()), Parameters: cfg.Parameters, HBA: cfg.HBA, SyncSlots: cfg.SyncSlots}
+	c.files = &conf.Files{
+		Config:     cfg.files(c.archiver.archiveCommand()),
+		Parameters: cfg.Parameters,
+		HBA:        cfg.HBA,
+		SyncSlots:  cfg.SyncSlots,
+	}
 	c.data = &data{base: b}
-	c.swap = swap.New(swap.Config{DataDir: cfg.DataDir, StateDir: cfg.StateDir, User: cfg.account, Logger: cfg.Logger}, c.files)
+	c.swap = swap.New(swap.Config{
+		DataDir:  cfg.DataDir,
+		StateDir: cfg.StateDir,
+		User:     cfg.account,
+		Logger:   cfg.Logger,
+	}, c.files)
 	c.config = &configuration{
-		base: b, opLock: c.opLock, settings: c.settings, files: c.files, archiver: c.archiver, server: c.server, sessions: c.sessions,
-		data: c.data, swap: c.swap,
+		base:     b,
+		opLock:   c.opLock,
+		settings: c.settings,
+		files:    c.files,
+		archiver: c.archiver,
+		server:   c.server,
+		sessions: c.sessions,
+		data:     c.data,
+		swap:     c.swap,
 	}
 	c.credentials = &credentials{base: b}
 	c.peers = &peers{base: b, credentials: c.credentials}
-	c.role = &replicationRole{base: b, settings: c.settings, server: c.server, sessions: c.sessions, credentials: c.credentials, peers: c.peers}
+	c.role = &replicationRole{
+		base:        b,
+		settings:    c.settings,
+		server:      c.server,
+		sessions:    c.sessions,
+		credentials: c.credentials,
+		peers:       c.peers,
+	}
 	c.slots = newSlotKeeper(b, c.archiver, c.timelines, c.server, c.sessions)
-	c.consumers = &consumerKeeper{base: b, settings: c.settings, config: c.config, server: c.server, sessions: c.sessions, slots: &c.slots.keeper}
+	c.consumers = &consumerKeeper{
+		base:     b,
+		settings: c.settings,
+		config:   c.config,
+		server:   c.server,
+		sessions: c.sessions,
+		slots:    &c.slots.keeper,
+	}
 	c.conflicts = &conflicts{base: b, sessions: c.sessions}
 	c.gate = &gate{base: b, settings: c.settings, config: c.config, server: c.server, sessions: c.sessions}
 	c.launcher = &launcher{
-		base: b, opLock: c.opLock, settings: c.settings, config: c.config, archiver: c.archiver, server: c.server, sessions: c.sessions,
-		data: c.data, swap: c.swap, conflicts: c.conflicts, gate: c.gate,
+		base:      b,
+		opLock:    c.opLock,
+		settings:  c.settings,
+		config:    c.config,
+		archiver:  c.archiver,
+		server:    c.server,
+		sessions:  c.sessions,
+		data:      c.data,
+		swap:      c.swap,
+		conflicts: c.conflicts,
+		gate:      c.gate,
 	}
 	c.fencer = &fencer{
-		base: b, settings: c.settings, config: c.config, server: c.server, sessions: c.sessions, data: c.data, launcher: c.launcher, gate: c.gate,
+		base:      b,
+		settings:  c.settings,
+		config:    c.config,
+		server:    c.server,
+		sessions:  c.sessions,
+		data:      c.data,
+		launcher:  c.launcher,
+		gate:      c.gate,
 		conflicts: c.conflicts,
 	}
 	c.promoter = &promoter{
-		base: b, opLock: c.opLock, settings: c.settings, config: c.config, archiver: c.archiver, server: c.server, sessions: c.sessions,
-		data: c.data, launcher: c.launcher, gate: c.gate, fencer: c.fencer,
+		base:     b,
+		opLock:   c.opLock,
+		settings: c.settings,
+		config:   c.config,
+		archiver: c.archiver,
+		server:   c.server,
+		sessions: c.sessions,
+		data:     c.data,
+		launcher: c.launcher,
+		gate:     c.gate,
+		fencer:   c.fencer,
 	}
 	c.yielder = &yielder{base: b, server: c.server, sessions: c.sessions}
 	c.attempts = &attemptLimit{base: b}
 	c.copier = &copier{
-		base: b, config: c.config, server: c.server, launcher: c.launcher, peers: c.peers, data: c.data, swap: c.swap, attempts: c.attempts,
+		base:     b,
+		config:   c.config,
+		server:   c.server,
+		launcher: c.launcher,
+		peers:    c.peers,
+		data:     c.data,
+		swap:     c.swap,
+		attempts: c.attempts,
 		walSaver: &walSaver{base: b, data: c.data},
 	}
-	c.copier.walFetcher = &walFetcher{base: b, server: c.server, peers: c.peers, fencer: c.fencer, copies: &c.copier.copies}
-	c.rewinder = &rewinder{
-		base: b, server: c.server, peers: c.peers, data: c.data, swap: c.swap, attempts: c.attempts, copier: c.copier,
-		launcher: c.launcher, fencer: c.fencer,
+	c.copier.walFetcher = &walFetcher{
+		base:   b,
+		server: c.server,
+		peers:  c.peers,
+		fencer: c.fencer,
+		copies: &c.copier.copies,
 	}
-	c.besideCloner = &besideCloner{base: b, server: c.server, launcher: c.launcher, data: c.data, swap: c.swap, copier: c.copier}
+	c.rewinder = &rewinder{
+		base:     b,
+		server:   c.server,
+		peers:    c.peers,
+		data:     c.data,
+		swap:     c.swap,
+		attempts: c.attempts,
+		copier:   c.copier,
+		launcher: c.launcher,
+		fencer:   c.fencer,
+	}
+	c.besideCloner = &besideCloner{
+		base:     b,
+		server:   c.server,
+		launcher: c.launcher,
+		data:     c.data,
+		swap:     c.swap,
+		copier:   c.copier,
+	}
 	c.bootstrapper = &bootstrapper{
-		base: b, settings: c.settings, files: c.files, config: c.config, server: c.server, sessions: c.sessions, launcher: c.launcher, peers: c.peers, role: c.role,
-		data: c.data, swap: c.swap,
+		base:     b,
+		settings: c.settings,
+		files:    c.files,
+		config:   c.config,
+		server:   c.server,
+		sessions: c.sessions,
+		launcher: c.launcher,
+		peers:    c.peers,
+		role:     c.role,
+		data:     c.data,
+		swap:     c.swap,
 	}
 	c.selfChecks = &selfChecks{base: b, server: c.server, sessions: c.sessions}
 	c.observer = &observer{
-		base: b, settings: c.settings, config: c.config, archiver: c.archiver, archiveQueue: c.archiveQueue, timelines: c.timelines,
-		server: c.server, sessions: c.sessions, selfChecks: c.selfChecks,
+		base:         b,
+		settings:     c.settings,
+		config:       c.config,
+		archiver:     c.archiver,
+		archiveQueue: c.archiveQueue,
+		timelines:    c.timelines,
+		server:       c.server,
+		sessions:     c.sessions,
+		selfChecks:   c.selfChecks,
 	}
-	c.fitness = &fitnessChecks{base: b, server: c.server, config: c.config, gate: c.gate, tested: map[string]int{}, unopened: map[string]string{}}
-	c.server.background = []*backgroundTask{&c.promoter.checkpoints, &c.slots.logical.work, &c.consumers.work, &c.archiveQueue.work, &c.timelines.work}
+	c.fitness = &fitnessChecks{
+		base:     b,
+		server:   c.server,
+		config:   c.config,
+		gate:     c.gate,
+		tested:   map[string]int{},
+		unopened: map[string]string{},
+	}
+	c.server.background = []*backgroundTask{
+		&c.promoter.checkpoints,
+		&c.slots.logical.work,
+		&c.consumers.work,
+		&c.archiveQueue.work,
+		&c.timelines.work,
+	}
 	return c
 }
 
@@ -169,7 +290,9 @@ func New(config Config) (*Controller, error) {
 	c := assemble(cfg, lock)
 	c.server.runner = process.New(cfg.runner())
 	if c.settings.wanted, err = c.settings.load(); err == nil {
-		err = errors.Join(c.credentials.setPassword(cfg.ReplicationPassword), c.config.tryParameters(cfg.Parameters))
+		passwordErr := c.credentials.setPassword(cfg.ReplicationPassword)
+		parametersErr := c.config.tryParameters(cfg.Parameters) // does not need the password
+		err = errors.Join(passwordErr, parametersErr)
 	}
 	if err != nil {
 		c.end()

@@ -129,7 +129,12 @@ func (d *data) onDisk() (pg.OnDisk, error) {
 	if err != nil {
 		return pg.OnDisk{}, fmt.Errorf("could not inspect data directory: %w", err)
 	}
-	disk := pg.OnDisk{SystemID: control.SystemID(), State: control.StateName(), Clean: control.Clean(), Timeline: control.Timeline}
+	disk := pg.OnDisk{
+		SystemID: control.SystemID(),
+		State:    control.StateName(),
+		Clean:    control.Clean(),
+		Timeline: control.Timeline,
+	}
 	if disk.Version, err = datadir.Major(d.cfg.DataDir); err != nil {
 		return pg.OnDisk{}, err
 	}
@@ -213,7 +218,9 @@ func (d *data) placeSignal(standby bool) error {
 func (d *data) removePlaceholders() (bool, error) {
 	_, noted, err := d.placeholderFile().Read()
 	if errors.Is(err, host.ErrDamaged) {
-		noted, err = true, nil // the placeholders can be found without the state file
+		// The placeholders can be found without the state file.
+		noted = true
+		err = nil
 	}
 	if err != nil {
 		return false, err

@@ -116,7 +116,7 @@ func (w *walSaver) fill(ctx context.Context, dir string, source pg.Upstream, tai
 	var size uint64
 	var timelines []pg.Timeline
 	for _, file := range tail.Files {
-		size = size + file.Used
+		size += file.Used
 		timelines = append(timelines, file.Timeline)
 	}
 	free, err := host.FreeSpace(filepath.Dir(dir))

@@ -214,7 +214,7 @@ func (f *fencer) sampleFenceOn(ctx context.Context, p *probe, sample *fenceSampl
 		return err
 	}
 	sample.standby = row[0] == "t"
-	sample.upstreamCleared = f.settings.confirm(p.shown) && f.settings.current().Upstream.IsZero() && row[1] == "" && row[2] == ""
+	sample.upstreamCleared = f.showsNoUpstream(p, row[1], row[2])
 	sample.revision = p.shown
 	sample.noDelay = f.settings.current().NoDelay
 	for text := range strings.FieldsSeq(row[3]) {
@@ -241,6 +241,20 @@ func (f *fencer) sampleFenceOn(ctx context.Context, p *probe, sample *fenceSampl
 	sample.geometry.Segment, errs[2] = strconv.ParseUint(row[2], 10, 64)
 	sample.geometry.Page, errs[3] = strconv.ParseUint(row[3], 10, 64)
 	return errors.Join(errs[:]...)
+}
+
+// showsNoUpstream reports whether a probe session proves that the server has no source of new WAL.
+// The other arguments are the session's primary_conninfo and restore_command.
+func (f *fencer) showsNoUpstream(p *probe, conninfo, restoreCommand string) bool {
+	// Only a session that shows the current revision proves that the postmaster has reloaded.
+	if !f.settings.confirm(p.shown) {
+		return false
+	}
+	if !f.settings.current().Upstream.IsZero() {
+		return false
+	}
+	// The values in effect are checked too, because the managed settings can be overridden.
+	return conninfo == "" && restoreCommand == ""
 }
 
 // fenceSample is one observation of a server that is being fenced.
@@ -282,8 +296,12 @@ func (l fenceSample) fenced(before fenceSample) bool {
 // follows reports whether before has counted a sleep of the same process with the same WAL. The
 // revision is compared because the server may have had an upstream in between.
 func (l fenceSample) follows(before fenceSample) bool {
-	return before.asleep() && before.counted != math.MaxUint64 && before.startup == l.startup &&
-		before.revision == l.revision && before.received == l.received && before.replayed == l.replayed
+	sleepCounted := before.asleep() && before.counted != math.MaxUint64 // see wake
+	sameProcess := before.startup == l.startup
+	sameWAL := before.revision == l.revision &&
+		before.received == l.received &&
+		before.replayed == l.replayed
+	return sleepCounted && sameProcess && sameWAL
 }
 
 // wake records the sleep count of a startup process that was observed asleep, and signals the
@@ -313,8 +331,14 @@ func (l fenceSample) asleep() bool { return l.isolated() && l.wait == fenceWait 
 // delayed reports whether the server is fenced and is waiting because of recovery_min_apply_delay.
 func (l fenceSample) delayed() bool { return l.isolated() && l.wait == pg.StartupDelays && !l.noDelay }
 
+// isolated reports whether the server is a standby that receives no more WAL and is free to replay
+// the WAL that it has.
 func (l fenceSample) isolated() bool {
-	return l.standby && l.upstreamCleared && len(l.receivers) == 0 && !l.paused
+	// A walreceiver that started before the upstream was cleared can still receive and acknowledge
+	// WAL.
+	disconnected := l.upstreamCleared && len(l.receivers) == 0
+	// Paused replay can stop short of the end of the local WAL, so its position is not final.
+	return l.standby && disconnected && !l.paused
 }
 
 // position returns the end of the last complete WAL record. On a fenced server that is the replay
@@ -394,7 +418,7 @@ func (f *fenceRun) step(ctx context.Context) (bool, error) {
 	if sample.paused {
 		return false, f.resume(ctx, sample)
 	}
-	if len(sample.receivers) > 0 && sample.upstreamCleared && (sample.wait == pg.StartupDelays || f.waited() > f.c.cfg.FencePatience) {
+	if f.mustEndReceivers(sample) {
 		f.endReceivers(sample.receivers)
 	}
 	if sample.wait == fenceWait {
@@ -406,6 +430,17 @@ func (f *fenceRun) step(ctx context.Context) (bool, error) {
 		}
 	}
 	return false, f.escalate(ctx, "startup process has not become idle")
+}
+
+// mustEndReceivers reports whether the fence should terminate the walreceivers itself, instead of
+// waiting for the startup process to stop them.
+func (f *fenceRun) mustEndReceivers(sample fenceSample) bool {
+	// Until the upstream is cleared, the startup process would request another walreceiver.
+	if len(sample.receivers) == 0 || !sample.upstreamCleared {
+		return false
+	}
+	// The startup process does not stop the walreceiver while it delays a commit.
+	return sample.wait == pg.StartupDelays || f.waited() > f.c.cfg.FencePatience
 }
 
 func (f *fenceRun) waited() time.Duration { return f.c.clock.Now().Sub(f.since) }

@@ -23,7 +23,13 @@ func (b *base) shell() walarchive.Shell {
 
 // newArchiveReader returns a reader that does not retry. The archive should have one of the expected files.
 func (b *base) newArchiveReader(command string, expected []string) *walarchive.Reader {
-	return &walarchive.Reader{Shell: b.shell(), Command: command, Expected: expected, Clock: b.clock, Timeout: process.FileCommandTimeout}
+	return &walarchive.Reader{
+		Shell:    b.shell(),
+		Command:  command,
+		Expected: expected,
+		Clock:    b.clock,
+		Timeout:  process.FileCommandTimeout,
+	}
 }
 
 // readArchive returns the content of a file in the cluster's own archive. The command writes the file

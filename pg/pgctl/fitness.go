@@ -126,12 +126,16 @@ func (f *fitnessChecks) testDatabases(ctx context.Context, databases map[string]
 	for _, name := range slices.SortedFunc(maps.Keys(databases), oldestFirst) {
 		_, failed := f.unopened[name]
 		suspect := failed || slices.Contains(suspects, name)
-		if logins[suspect] == databasesPerCheck(len(databases), suspect) || f.tested[name] == f.round ||
-			databases[name] == "locked" || databases[name] == "dormant" && !suspect {
+		limitReached := logins[suspect] == databasesPerCheck(len(databases), suspect)
+		if limitReached || f.tested[name] == f.round {
+			continue
+		}
+		if databases[name] == "locked" || databases[name] == "dormant" && !suspect { // see fitnessQuery
 			continue
 		}
 		_, err := f.visit(ctx, testLogin, name, f.clientSettings(), "SELECT FROM pg_class LIMIT 1")
-		if state := client.SQLState(err); ctx.Err() != nil || state == client.TooManyConnections || state == client.CannotConnectNow {
+		state := client.SQLState(err)
+		if ctx.Err() != nil || state == client.TooManyConnections || state == client.CannotConnectNow {
 			return err // not a fault of this database
 		}
 		f.tested[name] = f.round

@@ -112,7 +112,9 @@ func (g *gate) endSessions(ctx context.Context, what, query string, wait bool) e
 		}
 		return fmt.Errorf("%s: %w", what, pg.ErrNoSessions)
 	}
-	return g.sessions.withProbe(ctx, what, func(p *probe) error { return g.endSessionsOn(ctx, p.Session, what, query, wait) })
+	return g.sessions.withProbe(ctx, what, func(p *probe) error {
+		return g.endSessionsOn(ctx, p.Session, what, query, wait)
+	})
 }
 
 func (g *gate) endSessionsOn(ctx context.Context, session *client.Session, what, query string, wait bool) error {

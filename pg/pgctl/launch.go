@@ -93,7 +93,10 @@ func (l *launcher) startOrRepoint(ctx context.Context, up pg.Upstream) error {
 // standbyOf returns the change that makes the settings those of a standby of the given upstream.
 func standbyOf(up pg.Upstream) func(*conf.State) {
 	return func(s *conf.State) {
-		s.Upstream, s.GateOpen, s.SkipZeroFill, s.NoRecycle = up, true, !up.IsZero(), false
+		s.Upstream = up
+		s.GateOpen = true
+		s.SkipZeroFill = !up.IsZero()
+		s.NoRecycle = false
 		s.NoDelay = up.NoDelay || up.IsZero() && s.NoDelay
 	}
 }
@@ -173,7 +176,10 @@ func (l *launcher) startPrimary(ctx context.Context, warrant pg.Warrant, setting
 		return err
 	}
 	return l.launch(ctx, func(s *conf.State) {
-		s.Upstream, s.GateOpen, s.SkipZeroFill, s.Sync = pg.Upstream{}, false, false, setting.String()
+		s.Upstream = pg.Upstream{}
+		s.GateOpen = false
+		s.SkipZeroFill = false
+		s.Sync = setting.String()
 		s.NoRecycle = false
 	}, warrant)
 }
@@ -277,7 +283,8 @@ func checkWarrant(warrant pg.Warrant) error {
 func (l *launcher) awaitReady(ctx context.Context, server *postmaster, warrant pg.Warrant) error {
 	var last error
 	var refused time.Time
-	inspect := l.clock.Now().Add(inspectWALAfter)
+	inspectAt := l.clock.Now().Add(inspectWALAfter)
+	inspected := false
 	for {
 		if err := checkWarrant(warrant); err != nil {
 			return errors.Join(err, l.server.stop(context.WithoutCancel(ctx), pg.StopImmediate))
@@ -299,8 +306,9 @@ func (l *launcher) awaitReady(ctx context.Context, server *postmaster, warrant p
 		if warrant == nil && l.server.isSessionless(ctx, server) {
 			return nil
 		}
-		if warrant == nil && last == nil && !inspect.IsZero() && l.clock.Now().After(inspect) {
-			inspect = time.Time{}
+		standbyStillStarting := warrant == nil && last == nil // it has never reported that it is ready
+		if standbyStillStarting && !inspected && l.clock.Now().After(inspectAt) {
+			inspected = true
 			if err := l.stopIfWALIsMissing(ctx); err != nil {
 				return err
 			}

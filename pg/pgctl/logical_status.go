@@ -30,7 +30,8 @@ type logicalRow struct {
 
 func (r logicalRow) status() pg.Logical {
 	status := r.Logical
-	status.StandbySlots = strings.FieldsFunc(strings.ToLower(r.Setting), func(c rune) bool { return strings.ContainsRune(", \t\"", c) })
+	isSeparator := func(c rune) bool { return strings.ContainsRune(", \t\"", c) }
+	status.StandbySlots = strings.FieldsFunc(strings.ToLower(r.Setting), isSeparator)
 	if len(status.StandbySlots) == 0 {
 		status.StandbySlots = nil
 	}

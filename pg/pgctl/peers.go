@@ -58,7 +58,13 @@ func (p *peers) dialAs(ctx context.Context, up pg.Upstream, kind, name string) (
 	if name != "" {
 		settings["application_name"] = name
 	}
-	to := client.Address{Host: up.Host, Port: up.Port, User: p.cfg.ReplicationUser, Database: p.cfg.Database, TLS: p.cfg.tls()}
+	to := client.Address{
+		Host:     up.Host,
+		Port:     up.Port,
+		User:     p.cfg.ReplicationUser,
+		Database: p.cfg.Database,
+		TLS:      p.cfg.tls(),
+	}
 	if p.noSQL {
 		settings["replication"] = "true"
 	}
@@ -184,9 +190,13 @@ func (p *peers) identify(ctx context.Context, up pg.Upstream) (remote pg.Remote,
 // retryTimeouts repeats a query that has timed out, for up to Config.SourceTimeout. The timeouts of
 // connections and queries suit health checks. One slow response must not discard hours of copying.
 func (p *peers) retryTimeouts(ctx context.Context, query func() error) error {
-	for began := p.clock.Now(); ; {
+	start := p.clock.Now()
+	for {
 		err := query()
-		if !errors.Is(err, context.DeadlineExceeded) || p.clock.Since(began) >= p.cfg.SourceTimeout || timectx.Sleep(ctx, p.clock, p.cfg.Poll) != nil {
+		if !errors.Is(err, context.DeadlineExceeded) || p.clock.Since(start) >= p.cfg.SourceTimeout {
+			return err
+		}
+		if timectx.Sleep(ctx, p.clock, p.cfg.Poll) != nil {
 			return err
 		}
 	}
@@ -208,7 +218,7 @@ func fetchHistory(ctx context.Context, s *client.Session, address string, timeli
 	}
 	text, err := historyText(ctx, s, timeline)
 	if client.SQLState(err) == client.UndefinedFile {
-		err = &pg.FaultError{Kind: pg.ErrNoHistory, Path: wal.HistoryName(timeline), Address: address, Err: err, Remedy: diagnose.HistoryRemedy}
+		err = noHistoryFault(address, timeline, err)
 	}
 	if err != nil {
 		return nil, err
@@ -217,6 +227,17 @@ func fetchHistory(ctx context.Context, s *client.Session, address string, timeli
 		return nil, fmt.Errorf("could not parse history of timeline %d: %w", timeline, err)
 	}
 	return history, nil
+}
+
+// noHistoryFault returns the error for a server that lacks the history file of a timeline.
+func noHistoryFault(address string, timeline pg.Timeline, cause error) error {
+	return &pg.FaultError{
+		Kind:    pg.ErrNoHistory,
+		Path:    wal.HistoryName(timeline),
+		Address: address,
+		Err:     cause,
+		Remedy:  diagnose.HistoryRemedy,
+	}
 }
 
 // identifyRole reads the values that IDENTIFY_SYSTEM does not provide.
@@ -420,7 +441,7 @@ func (p *peers) checkHistories(ctx context.Context, s *client.Session, up pg.Ups
 		}
 		_, err = historyText(ctx, s, timeline)
 		if client.SQLState(err) == client.UndefinedFile {
-			return &pg.FaultError{Kind: pg.ErrNoHistory, Path: wal.HistoryName(timeline), Address: up.Address(), Err: err, Remedy: diagnose.HistoryRemedy}
+			return noHistoryFault(up.Address(), timeline, err)
 		}
 		if err != nil {
 			return err

@@ -229,7 +229,8 @@ func (p *promoter) runPromotion(ctx context.Context, next pg.Timeline, kept pg.P
 	ctx, release := p.opLock.untilStop(ctx)
 	defer release()
 	p.log.Info("promoting PostgreSQL", "timeline", uint32(next))
-	wait, cancel := timectx.WhileAdvancing(ctx, p.clock, p.cfg.PromoteTimeout, "promotion", func() uint64 { return p.server.work().Recovery })
+	progress := func() uint64 { return p.server.work().Recovery }
+	wait, cancel := timectx.WhileAdvancing(ctx, p.clock, p.cfg.PromoteTimeout, "promotion", progress)
 	defer cancel()
 	reached, err := p.awaitPromotion(wait)
 	if err != nil {

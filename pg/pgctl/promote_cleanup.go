@@ -39,7 +39,8 @@ func (p *promoter) holdRecycledWAL(after pg.LSN) (release func()) {
 		if !startsAfter(entry, after) {
 			continue
 		}
-		if file, err := os.OpenFile(p.dataPath("pg_wal", entry.Name()), os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0); err == nil {
+		path := p.dataPath("pg_wal", entry.Name())
+		if file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0); err == nil {
 			files = append(files, file)
 		}
 	}

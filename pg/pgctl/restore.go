@@ -74,8 +74,11 @@ func (f *bootstrapper) restore(ctx context.Context, backup Backup) error {
 // canResume reports whether the data directory contains an unfinished recovery of this backup.
 func (f *bootstrapper) canResume(ctx context.Context, backup Backup) (bool, error) {
 	left, found, err := f.data.unfinished()
-	if err != nil || !found || left.Kind != swap.UnfinishedRestore || left.From != backup.source() {
+	if err != nil || !found {
 		return false, err
+	}
+	if left.Kind != swap.UnfinishedRestore || left.From != backup.source() {
+		return false, nil
 	}
 	if err := f.requireIdle(ctx); err != nil {
 		return false, err
@@ -134,7 +137,9 @@ func (f *bootstrapper) checkTargetAfterBackup(backup Backup) error {
 		return err
 	}
 	target, _ := backup.target() // a value that only PostgreSQL can parse is zero
-	if !target.Time.IsZero() && target.Time.Before(base.Time) || target.LSN != 0 && target.LSN < base.Checkpoint.LSN {
+	timeTooEarly := !target.Time.IsZero() && target.Time.Before(base.Time)
+	lsnTooEarly := target.LSN != 0 && target.LSN < base.Checkpoint.LSN
+	if timeTooEarly || lsnTooEarly {
 		return fmt.Errorf("recovery target %s %s is before the backup, which starts at %s (LSN %s); restore an earlier backup",
 			backup.Target, backup.Value, base.Time.Format(timeLayout), base.Checkpoint.LSN)
 	}
@@ -334,7 +339,8 @@ func (f *bootstrapper) runRecovery(ctx context.Context, backup Backup, timeline 
 		return end, cmp.Or(err, fmt.Errorf("the history file of timeline %d is empty", control.Timeline))
 	}
 	last := history[len(history)-1]
-	end.position = pg.Position{Timeline: pg.Lineage{Timeline: control.Timeline, History: history}.Owner(last.At), LSN: last.At}
+	lineage := pg.Lineage{Timeline: control.Timeline, History: history}
+	end.position = pg.Position{Timeline: lineage.Owner(last.At), LSN: last.At}
 	end.reason = strings.Replace(last.Reason, "no recovery target specified", "end of the archive", 1)
 	end.newTimeline = control.Timeline
 	return end, nil
@@ -399,8 +405,11 @@ func directorySize(dir string) (size int64) {
 // runs with settings that differ from those in its files.
 func (f *bootstrapper) endRecovery() error {
 	left, found, err := f.data.unfinished()
-	if err != nil || !found || left.Kind != swap.UnfinishedRestore || f.server.running() == nil {
+	if err != nil || !found {
 		return err
+	}
+	if left.Kind != swap.UnfinishedRestore || f.server.running() == nil {
+		return nil
 	}
 	f.log.Warn("stopping an interrupted recovery")
 	return f.server.stop(f.lifetime, pg.StopImmediate)

@@ -142,7 +142,10 @@ func (r *rewinder) dryRun(ctx context.Context, source pg.Upstream) (diagnose.Dry
 	case err != nil:
 		return seen, err
 	}
-	if err := errors.Join(r.fencer.replayAll(ctx, nil), r.server.stopWithin(ctx, r.cfg.PromoteTimeout)); err != nil {
+	replayErr := r.fencer.replayAll(ctx, nil)
+	// The server was started only for this replay, so it is stopped after a failure too.
+	stopErr := r.server.stopWithin(ctx, r.cfg.PromoteTimeout)
+	if err := errors.Join(replayErr, stopErr); err != nil {
 		return seen, err
 	}
 	return r.readPlan(ctx, source)
@@ -218,7 +221,8 @@ func (r *rewinder) awaitSource(ctx context.Context, source pg.Upstream) (pg.Remo
 // compiling that query takes about twenty times as long as running it. pg_rewind sets a safe search
 // path itself, after the login; see dialPeer.
 func (r *rewinder) runRewind(ctx context.Context, dir string, source pg.Upstream, line func(string), more ...string) error {
-	conninfo := r.peers.sourceConninfo(source, r.cfg.Database) + " options=" + pg.QuoteConninfo(client.Options(withoutSearchPath(client.SettingsOf(r.cfg.version, false))))
+	settings := withoutSearchPath(client.SettingsOf(r.cfg.version, false))
+	conninfo := r.peers.sourceConninfo(source, r.cfg.Database) + " options=" + pg.QuoteConninfo(client.Options(settings))
 	args := append([]string{
 		filepath.Join(r.cfg.BinDir, "pg_rewind"), "-D", dir, "--source-server=" + conninfo,
 		"--no-ensure-shutdown", "--progress",

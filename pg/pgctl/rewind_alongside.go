@@ -41,7 +41,8 @@ func (r *rewinder) rewindOutline(ctx context.Context, source pg.Upstream, remote
 	}
 	plan := copyPlan{source: source, systemID: remote.SystemID, lineage: remote.Lineage}
 	plan.completeWAL = func(ctx context.Context) (err error) {
-		end, err = r.copier.walFetcher.completeRewind(ctx, source, pg.Position{Timeline: remote.Lineage.Timeline, LSN: remote.Flushed})
+		sourceEnd := pg.Position{Timeline: remote.Lineage.Timeline, LSN: remote.Flushed}
+		end, err = r.copier.walFetcher.completeRewind(ctx, source, sourceEnd)
 		return err
 	}
 	if plan.sites, err = r.copier.sitesFor(ctx, source); err != nil {

@@ -21,9 +21,13 @@ const (
 // cannot use a replication connection, and it connects before it changes anything.
 func (r *rewinder) runWithSlot(ctx context.Context, rewind process.Tool) error {
 	const interval = 100 * time.Millisecond
-	for began := r.clock.Now(); ; {
+	start := r.clock.Now()
+	for {
 		err := r.runCopyTool(ctx, rewind)
-		if !diagnose.NoConnectionSlot(err) || r.clock.Since(began) >= connectionSlotWait || timectx.Sleep(ctx, r.clock, interval) != nil {
+		if !diagnose.NoConnectionSlot(err) || r.clock.Since(start) >= connectionSlotWait {
+			return err
+		}
+		if timectx.Sleep(ctx, r.clock, interval) != nil {
 			return err
 		}
 	}

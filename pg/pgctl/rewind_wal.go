@@ -54,7 +54,8 @@ func (c commonWAL) files(dataDir string) (paths []string, _ error) {
 		return nil, fmt.Errorf("could not list the local WAL: %w", err)
 	}
 	for _, entry := range entries {
-		if _, end, isSegment := datadir.SegmentEnd(entry.Name(), c.geometry.Segment); !isSegment || end <= c.redo || end > c.fork {
+		_, end, isSegment := datadir.SegmentEnd(entry.Name(), c.geometry.Segment)
+		if !isSegment || end <= c.redo || end > c.fork {
 			continue
 		}
 		info, err := entry.Info()

@@ -65,12 +65,22 @@ func (w *selfWrite) over() bool {
 func (s *selfChecks) selfCheck(ctx context.Context) error {
 	err := s.awaitCheck(ctx)
 	server := s.server.running()
-	timedOut := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, errStillWriting) ||
-		errors.Is(err, pg.ErrNoSessions) && s.server.sessionFailure(server) == sessionTimeout
-	if timedOut && server != nil && !s.probing.Load() && s.load.Overloaded(server.pid) {
+	if !s.isTimeout(err, server) || server == nil {
+		return err
+	}
+	// A probe of the data directory that is still running points to the disk instead of the load.
+	if !s.probing.Load() && s.load.Overloaded(server.pid) {
 		return fmt.Errorf("%w: %w", pg.ErrOverloaded, err)
 	}
 	return err
+}
+
+// isTimeout reports whether a check failed because the server did not respond in time.
+func (s *selfChecks) isTimeout(err error, server *postmaster) bool {
+	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, errStillWriting) {
+		return true
+	}
+	return errors.Is(err, pg.ErrNoSessions) && s.server.sessionFailure(server) == sessionTimeout
 }
 
 var errStillWriting = errors.New("has not finished")
@@ -112,24 +122,36 @@ func (s *selfChecks) checkPostmaster(ctx context.Context) error {
 	known := s.children
 	s.mu.Unlock()
 	children := process.Children(server.pid)
-	own := int(s.backend.Load())
-	isNew := func(pid int) bool { _, found := slices.BinarySearch(known, pid); return !found && pid != own }
-	_, err = os.Stat(s.cfg.socketPath())
-	if err == nil &&
-		// A postmaster that is suspended, blocked or failing to accept connections is not in its event loop.
-		process.AwaitsEvents(server.pid) &&
-		// A backend that hangs while it starts, for example on a blocked log, remains as a new child.
-		children != nil && !slices.ContainsFunc(children, isNew) {
-		known = children
-	} else if err = client.Probe(ctx, s.cfg.socketPath()); err == nil {
-		known = children
-	} else {
-		known = nil
+	if !s.isPostmasterIdle(server, known, children) {
+		err = client.Probe(ctx, s.cfg.socketPath())
+	}
+	if err != nil {
+		children = nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.children = known
+	s.children = children
 	return err
+}
+
+// isPostmasterIdle reports whether the postmaster is waiting for connections, and has no children
+// except the known ones and the backend of the self-check.
+func (s *selfChecks) isPostmasterIdle(server *postmaster, known, children []int) bool {
+	own := int(s.backend.Load())
+	if _, err := os.Stat(s.cfg.socketPath()); err != nil {
+		return false
+	}
+	// A postmaster that is suspended, blocked or failing to accept connections is not in its event
+	// loop.
+	if !process.AwaitsEvents(server.pid) {
+		return false
+	}
+	// A backend that hangs while it starts, for example on a blocked log, remains as a new child.
+	isNew := func(pid int) bool {
+		_, found := slices.BinarySearch(known, pid)
+		return !found && pid != own
+	}
+	return children != nil && !slices.ContainsFunc(children, isNew)
 }
 
 // selfWrite returns the test write that a self-check should wait for. That is the write in

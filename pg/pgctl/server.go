@@ -241,7 +241,12 @@ func (p *server) exitState(stopRequested bool) pg.Process {
 		return pg.ProcessStopped
 	}
 	control, err := datadir.ReadControl(p.cfg.DataDir)
-	if errors.Is(err, os.ErrNotExist) || err == nil && (control.State == datadir.StateShutDown || control.State == datadir.StateShutDownInRecovery) {
+	switch {
+	case errors.Is(err, os.ErrNotExist):
+		return pg.ProcessStopped
+	case err != nil:
+		return pg.ProcessCrashed
+	case control.State == datadir.StateShutDown, control.State == datadir.StateShutDownInRecovery:
 		return pg.ProcessStopped
 	}
 	return pg.ProcessCrashed
@@ -282,7 +287,13 @@ func (p *server) pidFile() datadir.PidFile {
 
 // releaseLocks clears stale lock files. All server processes must have exited.
 func (p *server) releaseLocks(ctx context.Context) error {
-	locks := process.ServerLocks{DataDir: p.cfg.DataDir, Socket: p.cfg.socketPath(), User: p.cfg.account, Logger: p.log, Pause: p.pause}
+	locks := process.ServerLocks{
+		DataDir: p.cfg.DataDir,
+		Socket:  p.cfg.socketPath(),
+		User:    p.cfg.account,
+		Logger:  p.log,
+		Pause:   p.pause,
+	}
 	return locks.Release(ctx)
 }
 
@@ -517,7 +528,7 @@ func (p *server) awaitGone(ctx context.Context, server *postmaster) error {
 		return nil
 	}
 	ended := ctx.Done()
-	late := (<-chan time.Time)(nil)
+	var late <-chan time.Time
 	for {
 		select {
 		case <-server.gone:
@@ -525,7 +536,8 @@ func (p *server) awaitGone(ctx context.Context, server *postmaster) error {
 		case <-p.lifetime.Done(): // the process is no longer being watched
 			return nil
 		case <-ended:
-			ended, late = nil, p.clock.After(p.cfg.KillAfter) // give the parent a moment to report the exit
+			ended = nil
+			late = p.clock.After(p.cfg.KillAfter) // give the parent a moment to report the exit
 		case <-late:
 			return fmt.Errorf("could not stop PostgreSQL: no process remains, but the exit of postmaster %d has not been reported: %w", server.pid, context.Cause(ctx))
 		}
@@ -560,7 +572,8 @@ func (p *server) exitError(server *postmaster) error {
 	}
 	fault := &pg.FaultError{Kind: s.Kind, Path: p.cfg.DataDir, Err: err, Remedy: s.Remedy}
 	if errors.Is(s.Kind, pg.ErrPortInUse) {
-		fault.Path, fault.Address = "", net.JoinHostPort(p.cfg.ListenHost, strconv.Itoa(p.cfg.Port))
+		fault.Path = ""
+		fault.Address = net.JoinHostPort(p.cfg.ListenHost, strconv.Itoa(p.cfg.Port))
 	}
 	return fault
 }

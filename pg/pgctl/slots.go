@@ -27,10 +27,21 @@ type slotKeeper struct {
 }
 
 func newSlotKeeper(b *base, archiver *archiver, timelines *timelineKeeper, server *server, sessions *sessions) *slotKeeper {
-	return &slotKeeper{base: b, archiver: archiver, timelines: timelines, server: server, sessions: sessions, keeper: slots.Manager{
-		Log: b.log, Clock: b.clock, Effects: b.cfg.effects, TTL: b.cfg.MemberSlotsTTL, Stream: sessions.stream,
-		StateFile: host.NewStateFile[slots.Requested](b.cfg.account, b.statePath("slots.json")),
-	}}
+	return &slotKeeper{
+		base:      b,
+		archiver:  archiver,
+		timelines: timelines,
+		server:    server,
+		sessions:  sessions,
+		keeper: slots.Manager{
+			Log:       b.log,
+			Clock:     b.clock,
+			Effects:   b.cfg.effects,
+			TTL:       b.cfg.MemberSlotsTTL,
+			Stream:    sessions.stream,
+			StateFile: host.NewStateFile[slots.Requested](b.cfg.account, b.statePath("slots.json")),
+		},
+	}
 }
 
 func (k *slotKeeper) ensureSlots(ctx context.Context, asked []pg.Slot) error {

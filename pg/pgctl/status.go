@@ -59,7 +59,8 @@ func (o *observer) status(ctx context.Context) (found pg.Status, _ error) {
 	}
 	defer o.observeSessions(&found, server)
 	row, err := o.queryStatus(ctx)
-	if err != nil && ctx.Err() == nil && o.server.running() == server && o.shouldRetry(err) {
+	failed := err != nil && ctx.Err() == nil // as opposed to canceled by the caller
+	if failed && o.server.running() == server && o.shouldRetry(err) {
 		row, err = o.queryStatus(ctx)
 	}
 	if err != nil {
@@ -228,7 +229,8 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 	}
 	status.Upstream = withoutPassword(row.Conninfo)
 	status.Senders = row.Senders.sorted()
-	status.Slots, status.SlotsFrom = slices.Sorted(maps.Keys(row.Slots)), row.Slots
+	status.Slots = slices.Sorted(maps.Keys(row.Slots))
+	status.SlotsFrom = row.Slots
 	status.Logical = row.Logical.status()
 	// A service's file may spell the path differently than the running server, but no restart moves the data.
 	status.Pending = slices.DeleteFunc(slices.Clone(row.Settings.Pending), func(name string) bool { return name == "data_directory" })
@@ -245,7 +247,8 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 	}
 	if !row.Recovery {
 		status.Role = pg.RolePrimary
-		status.Flushed, status.Writes = row.Flushed, o.clientWrites.Load()
+		status.Flushed = row.Flushed
+		status.Writes = o.clientWrites.Load()
 		status.WaitingCommit = row.Waiting
 		status.XIDAge = row.Ages.XID
 		status.MultiXactAge = row.Ages.MultiXact
@@ -269,7 +272,8 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 		status.Received = *row.Received
 		status.ReceivedValid = true
 	}
-	status.Timeline, err = datadir.TimelineOf(o.dataPath("pg_wal"), wal.Geometry{Segment: row.Segment, Page: row.Page}, status.Held().LSN)
+	geometry := wal.Geometry{Segment: row.Segment, Page: row.Page}
+	status.Timeline, err = datadir.TimelineOf(o.dataPath("pg_wal"), geometry, status.Held().LSN)
 	status.Lineage = datadir.LineageOf(o.dataPath("pg_wal"), status.Timeline)
 	return err
 }

@@ -52,12 +52,18 @@ type TakeOverPreview struct {
 // Unlike CheckTakeOver, it needs no binaries, applies no defaults to config, and treats missing
 // files as empty.
 func PreviewTakeOver(config Config, existing Existing) (TakeOverPreview, error) {
-	config.version, config.Logger = maxVersion*10000, slog.New(slog.DiscardHandler)
+	config.Logger = slog.New(slog.DiscardHandler)
+	config.version = maxVersion * 10000
 	if text, err := datadir.Major(config.DataDir); err == nil {
 		major, _ := strconv.Atoi(text) // CheckTakeOver reports an invalid version
 		config.version = major * 10000
 	}
-	files := conf.Files{Config: config.files(config.Archive.Command), Parameters: config.Parameters, HBA: config.HBA, SyncSlots: config.SyncSlots}
+	files := conf.Files{
+		Config:     config.files(config.Archive.Command),
+		Parameters: config.Parameters,
+		HBA:        config.HBA,
+		SyncSlots:  config.SyncSlots,
+	}
 	var (
 		preview TakeOverPreview
 		hba     string

@@ -81,7 +81,12 @@ func (c *configuration) tryStart(dir, like string, parameters map[string]string)
 	if failure == nil {
 		return err
 	}
-	return &pg.FaultError{Kind: pg.ErrParameter, Path: c.cfg.BinDir, Err: errors.New("PostgreSQL would not start: " + failure.message), Remedy: failure.remedy}
+	return &pg.FaultError{
+		Kind:   pg.ErrParameter,
+		Path:   c.cfg.BinDir,
+		Err:    errors.New("PostgreSQL would not start: " + failure.message),
+		Remedy: failure.remedy,
+	}
 }
 
 // makeScratchData creates the files that a postmaster needs until its recovery begins, without an fsync.
@@ -256,7 +261,8 @@ func (t trial) number(ctx context.Context, settings map[string]string, name stri
 
 // postgres runs the server's binary. If it fails, message is its explanation.
 func (t trial) postgres(ctx context.Context, settings map[string]string, args ...string) (output, message string, err error) {
-	if err := t.programs.User.WriteFile(filepath.Join(t.dir, conf.MainFile), []byte(conf.Lines(overlay(settings, isolation)))); err != nil {
+	content := conf.Lines(overlay(settings, isolation))
+	if err := t.programs.User.WriteFile(filepath.Join(t.dir, conf.MainFile), []byte(content)); err != nil {
 		return "", "", err
 	}
 	output, err = t.programs.Run(ctx, "", "postgres", append([]string{"-D", t.dir}, args...)...)

@@ -33,13 +33,17 @@ func (n memoryNeed) check(root fs.FS) *startFailure {
 		info[name], _ = strconv.ParseInt(strings.TrimSuffix(strings.TrimSpace(rest), " kB"), 10, 64)
 	}
 
-	pageSize, pages := info["Hugepagesize"], info["HugePages_Total"]+read("proc/sys/vm/nr_overcommit_hugepages")
+	pageSize := info["Hugepagesize"]
+	pages := info["HugePages_Total"] + read("proc/sys/vm/nr_overcommit_hugepages")
 	if n.hugePageSize != 0 && n.hugePageSize != pageSize {
 		dir := fmt.Sprintf("sys/kernel/mm/hugepages/hugepages-%dkB/", n.hugePageSize)
-		pageSize, pages = n.hugePageSize, read(dir+"nr_hugepages")+read(dir+"nr_overcommit_hugepages")
+		pageSize = n.hugePageSize
+		pages = read(dir+"nr_hugepages") + read(dir+"nr_overcommit_hugepages")
 	}
-	switch fits := n.size <= pages*pageSize; {
-	case fits && (n.hugePages == "" || strings.EqualFold(n.hugePages, "try") || isOn(n.hugePages)):
+	triesHugePages := n.hugePages == "" || strings.EqualFold(n.hugePages, "try") || isOn(n.hugePages)
+	fits := n.size <= pages*pageSize
+	switch {
+	case triesHugePages && fits:
 		return nil
 	case isOn(n.hugePages):
 		return &startFailure{

@@ -79,7 +79,8 @@ func inspectMaintenance(ctx context.Context, s *client.Session) (found maintenan
 	}
 	rows, err := s.Rows(ctx, collationQuery)
 	for _, row := range rows {
-		found.CollationMismatches = append(found.CollationMismatches, collationMismatch{Database: row[0], Before: row[1], Now: row[2]})
+		mismatch := collationMismatch{Database: row[0], Before: row[1], Now: row[2]}
+		found.CollationMismatches = append(found.CollationMismatches, mismatch)
 	}
 	return found, err
 }
@@ -127,12 +128,13 @@ func (s maintenanceState) Warnings(now time.Time) (warnings []pg.Warning) {
 		warnings = append(warnings, warn.Wraparound.Newf("%d%% of the multixact member space is in use; at its wraparound limit, concurrent row locks and foreign key checks fail. "+
 			"End old transactions, and then run vacuumdb --all --freeze", s.MemberBytes*100/memberSpaceBytes))
 	}
+	cannotDecode := s.Standby && s.Version < minVersionStandbyDecoding
 	for _, slot := range s.Unused {
 		drop := "SELECT pg_catalog.pg_drop_replication_slot('" + slot.Name + "')"
 		switch {
 		case slot.Lost:
 			warnings = append(warnings, warn.SlotLost.Newf("replication slot %s has lost WAL that its consumer had not read; the consumer has missed changes and must resynchronize with a new slot. To drop the slot: %s", slot.Name, drop))
-		case s.Standby && slot.Logical && !slot.Synced && s.Version < minVersionStandbyDecoding:
+		case cannotDecode && slot.Logical && !slot.Synced:
 			warnings = append(warnings, warn.SlotInactive.Newf("logical replication slot %s is left over from when this node was the primary and cannot be used on a replica. It retains %s of WAL and blocks vacuuming of the catalogs. "+
 				"If its consumer no longer needs it, run: %s", slot.Name, approxSize(slot.Kept), drop))
 		case slot.Kept >= retainedWALThreshold:

@@ -39,7 +39,9 @@ func (b *base) runCopyTool(ctx context.Context, tool process.Tool) error {
 		}
 		line(text)
 	}
-	ctx, cancel := timectx.WhileAdvancing(ctx, b.clock, silentWorkFactor*b.cfg.SourceTimeout, name, func() uint64 { return treeWork(int(pid.Load()), procfs.All()) })
+	ctx, cancel := timectx.WhileAdvancing(ctx, b.clock, silentWorkFactor*b.cfg.SourceTimeout, name, func() uint64 {
+		return treeWork(int(pid.Load()), procfs.All())
+	})
 	defer cancel()
 	ctx, cancel = timectx.WhileAdvancing(ctx, b.clock, b.cfg.SourceTimeout, name, func() uint64 {
 		if !transferring.Load() {

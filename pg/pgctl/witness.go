@@ -63,7 +63,9 @@ func NewWitness(config WitnessConfig) (*Witness, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(cfg.account.MakeDir(cfg.StateDir, 0o700), cfg.account.MakeDir(config.Dir, 0o700)); err != nil {
+	stateDirErr := cfg.account.MakeDir(cfg.StateDir, 0o700)
+	walDirErr := cfg.account.MakeDir(config.Dir, 0o700)
+	if err := errors.Join(stateDirErr, walDirErr); err != nil {
 		return nil, err
 	}
 	lock, err := process.Lock(filepath.Join(cfg.StateDir, "lock"), cfg.runner())
@@ -71,8 +73,13 @@ func NewWitness(config WitnessConfig) (*Witness, error) {
 		return nil, fmt.Errorf("state directory %s: %w", cfg.StateDir, err)
 	}
 	w := &Witness{
-		config: config, cfg: cfg, peers: newWitnessPeers(cfg), lock: lock,
-		ended: pg.ProcessStopped, generation: 1, changed: make(chan struct{}),
+		config:     config,
+		cfg:        cfg,
+		peers:      newWitnessPeers(cfg),
+		lock:       lock,
+		ended:      pg.ProcessStopped,
+		generation: 1,
+		changed:    make(chan struct{}),
 	}
 	w.maxSize.Store(config.MaxWALSize)
 	if state, err := walstore.ReadState(cfg.DataDir); err == nil && !state.Clean {
@@ -142,7 +149,8 @@ func (w *Witness) Status(context.Context) (pg.Status, error) {
 	status := pg.Status{SampledAt: sampled, Generation: w.generation, Process: w.ended, Health: pg.HealthDead}
 	sync := w.sync
 	w.mu.Unlock()
-	status.Boot, status.Files = host.Boot(), host.BirthTime(walstore.WALDir(w.cfg.DataDir))
+	status.Boot = host.Boot()
+	status.Files = host.BirthTime(walstore.WALDir(w.cfg.DataDir))
 	if server != nil {
 		server.describe(&status)
 		status.AnsweredAt = w.cfg.Clock.Now()
@@ -183,7 +191,15 @@ func (w *Witness) OnDisk(context.Context) (pg.OnDisk, error) {
 		return pg.OnDisk{}, fmt.Errorf("could not read the WAL of the witness in %s: %w", w.config.Dir, err)
 	}
 	major, _, _ := strings.Cut(state.Version, ".")
-	disk := pg.OnDisk{SystemID: state.SystemID, Version: major, Clean: state.Clean, State: "in archive recovery", Standby: true, Timeline: state.Timeline, Kept: kept}
+	disk := pg.OnDisk{
+		SystemID: state.SystemID,
+		Version:  major,
+		Clean:    state.Clean,
+		State:    "in archive recovery",
+		Standby:  true,
+		Timeline: state.Timeline,
+		Kept:     kept,
+	}
 	if state.Clean {
 		disk.State = "shut down in recovery"
 	}
@@ -225,10 +241,10 @@ func (w *Witness) Stop(context.Context, pg.StopMode) error {
 // stop returns an error if the position could not be saved. The caller holds the operation lock.
 func (w *Witness) stop() error {
 	server := w.running()
-	ended := pg.ProcessStopped
 	if server == nil {
 		return nil
 	}
+	ended := pg.ProcessStopped
 	err := server.stop()
 	if err != nil {
 		ended = pg.ProcessCrashed
@@ -307,7 +323,9 @@ func (w *Witness) TestTransfer(ctx context.Context, up pg.Upstream) error {
 
 // TryAccess implements pg.AccessKeeper. A witness is never rewound, so it tests only replication.
 func (w *Witness) TryAccess(ctx context.Context, up pg.Upstream, _ bool) error {
-	return w.peers.tryAccess(ctx, up, "true", func(ctx context.Context, s *client.Session) error { return identifySystem(ctx, s, new(pg.Remote)) })
+	return w.peers.tryAccess(ctx, up, "true", func(ctx context.Context, s *client.Session) error {
+		return identifySystem(ctx, s, new(pg.Remote))
+	})
 }
 
 // SetSync implements pg.SyncSetter. The setting has no effect, as on any standby.

@@ -80,9 +80,15 @@ func (w *Witness) copyWAL(ctx context.Context, source pg.Upstream) (floor pg.Pos
 		return floor, err
 	}
 	floor = pg.Position{Timeline: remote.remote.Lineage.Timeline, LSN: remote.remote.Flushed}
-	receiver := &walReceiver{peers: w.peers, store: store, up: pg.Upstream{Host: source.Host, Port: source.Port, Name: "pghad copy"}, until: floor.LSN}
-	if err = receiver.run(ctx); errors.Is(err, errCopied) {
-		err = nil
+	receiver := &walReceiver{
+		peers: w.peers,
+		store: store,
+		up:    pg.Upstream{Host: source.Host, Port: source.Port, Name: "pghad copy"},
+		until: floor.LSN,
+	}
+	err = receiver.run(ctx)
+	if errors.Is(err, errCopied) {
+		err = nil // Close reports it if the store has failed.
 	}
 	return floor, errors.Join(err, store.Close())
 }
@@ -106,7 +112,9 @@ func (w *Witness) firstSegment(ctx context.Context, source *remoteWAL) (start pg
 	loadPage := func(address uint64) ([]byte, error) {
 		bounded, cancel := request()
 		defer cancel()
-		page, err := source.stream(bounded, pg.LSN(address), max(min(pg.LSN(address+source.geometry.Page), end), pg.LSN(address)+wal.PageHeaderSize))
+		from := pg.LSN(address)
+		to := min(from+pg.LSN(source.geometry.Page), end)
+		page, err := source.stream(bounded, from, max(to, from+wal.PageHeaderSize))
 		if page == nil {
 			return nil, err
 		}
@@ -128,7 +136,8 @@ func (w *Witness) firstSegment(ctx context.Context, source *remoteWAL) (start pg
 
 // remove deletes a store. The rename makes that atomic, because a partial store would look damaged.
 func (w *Witness) remove(name string) error {
-	path, trash := w.path(name), w.path(witnessNew)
+	path := w.path(name)
+	trash := w.path(witnessNew)
 	if exists, err := host.Exists(path); err != nil || !exists {
 		return err
 	}

@@ -78,10 +78,22 @@ func (w WitnessConfig) complete() (cfg Config, err error) {
 		return cfg, fmt.Errorf("invalid TCP port %d: must be between 1 and 65535", w.Port)
 	}
 	cfg = Config{
-		DataDir: filepath.Join(w.Dir, witnessActive), StateDir: filepath.Clean(w.StateDir), ListenHost: w.ListenHost, Port: w.Port, Database: w.Database,
-		ReplicationUser: w.ReplicationUser, ReplicationPassword: w.ReplicationPassword, SSLMode: w.SSLMode, SSLRootCert: w.SSLRootCert,
-		SSLCert: w.SSLCert, SSLKey: w.SSLKey, StreamTimeout: w.StreamTimeout, Clock: w.Clock, Logger: w.Logger,
-		WitnessUser: w.WitnessUser, RequireSSL: w.ClientCA != "",
+		DataDir:             filepath.Join(w.Dir, witnessActive),
+		StateDir:            filepath.Clean(w.StateDir),
+		ListenHost:          w.ListenHost,
+		Port:                w.Port,
+		Database:            w.Database,
+		ReplicationUser:     w.ReplicationUser,
+		ReplicationPassword: w.ReplicationPassword,
+		SSLMode:             w.SSLMode,
+		SSLRootCert:         w.SSLRootCert,
+		SSLCert:             w.SSLCert,
+		SSLKey:              w.SSLKey,
+		StreamTimeout:       w.StreamTimeout,
+		Clock:               w.Clock,
+		Logger:              w.Logger,
+		WitnessUser:         w.WitnessUser,
+		RequireSSL:          w.ClientCA != "",
 	}
 	cfg.defaults()
 	cfg.Superuser = "" // a witness uses none
@@ -105,11 +117,14 @@ func (w WitnessConfig) checkDir() error {
 	}
 	// These names are removed without asking, so they must belong to a witness.
 	for _, entry := range entries {
-		if dir := filepath.Join(w.Dir, entry.Name()); slices.Contains([]string{witnessActive, witnessNew, witnessPrevious}, entry.Name()) && !walstore.IsStore(dir) {
+		dir := filepath.Join(w.Dir, entry.Name())
+		isReserved := slices.Contains([]string{witnessActive, witnessNew, witnessPrevious}, entry.Name())
+		if isReserved && !walstore.IsStore(dir) {
 			return &pg.FaultError{Kind: pg.ErrNotEmpty, Path: dir, Err: errors.New("it has files that a witness did not write"), Remedy: "give the witness its own directory"}
 		}
 	}
-	if _, err := walstore.ReadState(filepath.Join(w.Dir, witnessActive)); errors.Is(err, pg.ErrUnsupported) || errors.Is(err, pg.ErrPermission) {
+	_, err = walstore.ReadState(filepath.Join(w.Dir, witnessActive))
+	if errors.Is(err, pg.ErrUnsupported) || errors.Is(err, pg.ErrPermission) {
 		return err
 	}
 	return nil
@@ -125,7 +140,8 @@ func (w WitnessConfig) loadTLS(*tls.ClientHelloInfo) (*tls.Config, error) {
 	}
 	config := &tls.Config{Certificates: []tls.Certificate{certificate}, MinVersion: tls.VersionTLS12}
 	if roots, err := os.ReadFile(cmp.Or(w.ClientCA, w.SSLRootCert)); err == nil {
-		config.ClientAuth, config.ClientCAs = tls.RequestClientCert, x509.NewCertPool()
+		config.ClientAuth = tls.RequestClientCert
+		config.ClientCAs = x509.NewCertPool()
 		config.ClientCAs.AppendCertsFromPEM(roots)
 	}
 	return config, nil

@@ -67,7 +67,9 @@ func (r *walReceiver) nextTimeline(ctx context.Context) (_ pg.Timeline, err erro
 	ctx, cancel := r.peers.withStatementTimeout(ctx, "identification of "+r.up.Address())
 	defer cancel()
 	var remote pg.Remote
-	if err := errors.Join(identifySystem(ctx, r.session, &remote), r.store.Scan()); err != nil {
+	identifyErr := identifySystem(ctx, r.session, &remote)
+	scanErr := r.store.Scan() // reads only the local WAL
+	if err := errors.Join(identifyErr, scanErr); err != nil {
 		return 0, err
 	}
 	own := r.store.Snapshot()
@@ -205,7 +207,7 @@ func (r *walReceiver) append(at pg.LSN, data []byte) error {
 		if err := r.store.Append(timeline, at, part); err != nil {
 			return err
 		}
-		at = at + pg.LSN(len(part))
+		at += pg.LSN(len(part))
 		data = data[len(part):]
 	}
 	return nil

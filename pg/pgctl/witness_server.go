@@ -73,8 +73,13 @@ func startWitnessServer(ctx context.Context, w *Witness) (*witnessServer, error)
 	}
 	s := &witnessServer{w: w, store: store, started: w.cfg.Clock.Now()}
 	server := &walserver.Server{
-		Store: store, User: w.cfg.ReplicationUser, Passwords: w.peers.credentials.accepted, TLS: w.config.serverTLS(), Receives: s.receives, Logger: w.cfg.Logger,
-		Certify: w.certify,
+		Store:     store,
+		User:      w.cfg.ReplicationUser,
+		Passwords: w.peers.credentials.accepted,
+		TLS:       w.config.serverTLS(),
+		Receives:  s.receives,
+		Logger:    w.cfg.Logger,
+		Certify:   w.certify,
 	}
 	for name := range strings.SplitSeq(w.cfg.ListenHost, ",") {
 		address := net.JoinHostPort(strings.Trim(name, " *"), strconv.Itoa(w.cfg.Port))
@@ -159,7 +164,8 @@ func (s *witnessServer) connect(ctx context.Context, up pg.Upstream) error {
 			s.failure = nil
 		}
 	}}
-	return errors.Join(r.run(ctx), s.store.EndStream())
+	err := r.run(ctx)
+	return errors.Join(err, s.store.EndStream())
 }
 
 // disconnected records why the stream is down, and logs a reason that is new.
@@ -179,11 +185,17 @@ func (s *witnessServer) disconnected(ctx context.Context, err error) {
 func (s *witnessServer) obstacle() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if errors.Is(s.failure, pg.ErrDiskFull) || errors.Is(s.failure, pg.ErrDiverged) || errors.Is(s.failure, pg.ErrPermission) {
+	if errors.Is(s.failure, pg.ErrDiskFull) ||
+		errors.Is(s.failure, pg.ErrDiverged) ||
+		errors.Is(s.failure, pg.ErrPermission) {
 		return s.failure
 	}
-	if state := client.SQLState(s.failure); s.receiver == nil && (state == client.UndefinedObject || state == client.ObjectInUse || state == client.NotInPrerequisiteState) {
-		return s.failure // the replication slot is missing, in use or invalidated
+	state := client.SQLState(s.failure)
+	slotUnusable := state == client.UndefinedObject || // missing
+		state == client.ObjectInUse ||
+		state == client.NotInPrerequisiteState // invalidated
+	if s.receiver == nil && slotUnusable {
+		return s.failure
 	}
 	return nil
 }
@@ -206,7 +218,9 @@ func (s *witnessServer) describe(status *pg.Status) {
 	status.Health = pg.HealthAlive
 	status.Role = pg.RoleStandby
 	status.StartedAt = s.started
-	status.SystemID, status.Replayed, status.OldestWAL = now.SystemID, now.End, s.store.UsableFrom()
+	status.SystemID = now.SystemID
+	status.Replayed = now.End
+	status.OldestWAL = s.store.UsableFrom()
 	status.Received = s.store.Flushed()
 	status.ReceivedValid = true
 	status.Timeline = now.Files.Lineage.Owner(status.Held().LSN)
@@ -234,7 +248,11 @@ func (w *Witness) certify(user string, chain []*x509.Certificate) (suffices bool
 	if err != nil {
 		return false, err
 	}
-	options := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
+	options := x509.VerifyOptions{
+		Roots:         x509.NewCertPool(),
+		Intermediates: x509.NewCertPool(),
+		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+	}
 	options.Roots.AppendCertsFromPEM(roots)
 	for _, cert := range chain[1:] {
 		options.Intermediates.AddCert(cert)
@@ -245,5 +263,9 @@ func (w *Witness) certify(user string, chain []*x509.Certificate) (suffices bool
 	// Both names can read all WAL on a database server too. A witness without the replication
 	// password could not check it.
 	name := chain[0].Subject.CommonName
-	return name == w.cfg.WitnessUser && user == name || name == certs.ServerName && w.peers.credentials.replicationPassword() == "", nil
+	isWitness := name == w.cfg.WitnessUser && user == name
+	if isWitness {
+		return true, nil
+	}
+	return name == certs.ServerName && w.peers.credentials.replicationPassword() == "", nil
 }

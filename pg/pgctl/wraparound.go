@@ -33,7 +33,8 @@ type idAges struct {
 // refusal describes the limit that a server of the given version has reached, or returns "". See
 // SetTransactionIdLimit and SetMultiXactIdLimit in PostgreSQL.
 func (a idAges) refusal(version int) string {
-	xidMargin, multiXactMargin := 3_000_000, 3_000_000
+	xidMargin := 3_000_000
+	multiXactMargin := 3_000_000
 	if version < 140000 {
 		xidMargin = 1_000_000
 		multiXactMargin = 100

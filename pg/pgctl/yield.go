@@ -100,7 +100,8 @@ func (y *yieldRun) prepareOn(ctx context.Context, session *client.Session) error
 			return fmt.Errorf("could not check standbys: %w", err)
 		}
 		waited := y.c.clock.Now().Sub(begin)
-		targetCaughtUp, missing := y.to == "" || y.target() != nil, y.missing()
+		targetCaughtUp := y.to == "" || y.target() != nil
+		missing := y.missing()
 		switch {
 		case targetCaughtUp && (missing == 0 || waited >= y.c.cfg.YieldPatience):
 			return nil
@@ -153,7 +154,9 @@ func (y *yieldRun) sample(ctx context.Context, session *client.Session) error {
 		seen.logical = row[6] == "t"
 		for _, old := range before {
 			if old.pid == seen.pid && old.started == seen.started && old.process != nil {
-				seen.process, seen.proven, old.process = old.process, true, nil
+				seen.process = old.process
+				seen.proven = true
+				old.process = nil // so that closeSenders leaves the handle open
 			}
 		}
 		if seen.process == nil {
@@ -180,8 +183,12 @@ func (y *yieldRun) follows() bool {
 // target returns a caught-up walsender of the target standby, or nil if there is none. Several
 // walsenders can have the target's name if some are left over from broken connections.
 func (y *yieldRun) target() *sender {
+	if y.to == "" {
+		return nil
+	}
 	for _, s := range y.senders {
-		if y.to != "" && s.name == y.to && s.streams && s.flush >= y.mark && s.proven {
+		caughtUp := s.streams && s.flush >= y.mark
+		if s.name == y.to && caughtUp && s.proven {
 			return s
 		}
 	}
@@ -224,7 +231,8 @@ func (y *yieldRun) hasConsumers() bool {
 // wal_sender_timeout. Such a walsender blocks at the end while it waits for the standby's flush, or
 // even before the shutdown checkpoint if its send buffer is full.
 func (y *yieldRun) stop(ctx context.Context) error {
-	c, target := y.c, y.target()
+	c := y.c
+	target := y.target()
 	c.server.stopBackgroundTasks()
 	c.log.Info("stopping PostgreSQL", "mode", string(pg.StopFast), "pid", y.server.pid, "to", y.to)
 	if err := c.server.signalStop(pg.StopFast); err != nil {
@@ -290,16 +298,26 @@ type senderWatch struct {
 
 // blockedFor returns how long the shutdown has been waiting for the walsenders.
 func (w *senderWatch) blockedFor(now time.Time) time.Duration {
-	control, err := datadir.ReadControl(w.dataDir)
-	blocked := err == nil && (control.Clean() || control.State == datadir.StateInProduction && w.checkpointerPolls())
 	switch {
-	case !blocked:
+	case !w.isBlocked():
 		w.since = time.Time{}
 		return 0
 	case w.since.IsZero():
 		w.since = now
 	}
 	return now.Sub(w.since)
+}
+
+// isBlocked reports whether the shutdown is waiting for the walsenders now.
+func (w *senderWatch) isBlocked() bool {
+	control, err := datadir.ReadControl(w.dataDir)
+	if err != nil {
+		return false
+	}
+	if control.Clean() { // the shutdown checkpoint is written, and remains to be sent
+		return true
+	}
+	return control.State == datadir.StateInProduction && w.checkpointerPolls()
 }
 
 // checkpointerPolls reports whether the checkpointer has woken up since the last call without doing
@@ -310,8 +328,10 @@ func (w *senderWatch) checkpointerPolls() bool {
 	}
 	sleeps, _, err := process.SleepCount(w.checkpointer)
 	work := procfs.Work(w.checkpointer)
+	hasTwoSamples := err == nil && w.sleeps != 0
 	// On a busy host, the checkpointer may not have run at all since the last call.
-	polls := err == nil && w.sleeps != 0 && work == w.work && (sleeps != w.sleeps || !w.since.IsZero())
+	wokeOrWasBlocked := sleeps != w.sleeps || !w.since.IsZero()
+	polls := hasTwoSamples && work == w.work && wokeOrWasBlocked
 	w.sleeps = sleeps
 	w.work = work
 	return polls
