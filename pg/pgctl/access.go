@@ -21,7 +21,7 @@ type replicationRole struct {
 	sessions    *sessions
 	credentials *credentials
 	peers       *peers
-	seen        verifiedPassword // protected by the operation lock
+	verified    verifiedPassword // protected by the operation lock
 }
 
 func (r *replicationRole) keepAccess(ctx context.Context) error {
@@ -109,7 +109,7 @@ func (r *replicationRole) repairRole(ctx context.Context, s *client.Session, pro
 	}
 	row, err := s.Row(ctx, "SELECT coalesce(rolpassword, '') FROM pg_authid WHERE rolname ="+client.QuoteLiteral(r.cfg.ReplicationUser))
 	if err == nil {
-		r.seen = verifiedPassword{row[0], r.credentials.replicationPassword()}
+		r.verified = verifiedPassword{row[0], r.credentials.replicationPassword()}
 	}
 	return err
 }
@@ -162,14 +162,14 @@ func (r *replicationRole) roleProblems(ctx context.Context, s *client.Session) (
 	add(row[3] == "t", "password has expired or is about to", "ALTER ROLE "+role+" VALID UNTIL 'infinity'")
 	add(row[4] == "t", "connection limit is too low", "ALTER ROLE "+role+" CONNECTION LIMIT -1")
 	add(row[5] != "t", "lacks CONNECT on database "+row[0], "GRANT CONNECT ON DATABASE "+row[0]+" TO "+role)
-	seen := verifiedPassword{row[6], password}
-	if r.seen != seen && client.IsVerifierOf(row[6], password) {
-		r.seen = seen
+	verified := verifiedPassword{row[6], password}
+	if r.verified != verified && client.IsVerifierOf(row[6], password) {
+		r.verified = verified
 	}
-	if r.seen != seen {
+	if r.verified != verified {
 		problems = append(problems, roleProblem{
 			what: "password differs from the configured one", statement: "ALTER ROLE " + role + " PASSWORD" + client.PasswordLiteral(password),
-			planned: r.seen.verifier == row[6] && row[6] != "", // the role has the previously configured password
+			planned: r.verified.verifier == row[6] && row[6] != "", // the role has the previously configured password
 		})
 	}
 	missing, err := missingFunctions(ctx, s, name)

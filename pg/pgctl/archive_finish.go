@@ -68,10 +68,10 @@ func (q *archiveQueue) finish(ctx context.Context, lease pg.Warrant) error {
 	if err != nil {
 		return err
 	}
-	began := q.clock.Now()
+	start := q.clock.Now()
 	var refusal error
 	for i, name := range waiting {
-		if q.clock.Since(began) >= finishWindow {
+		if q.clock.Since(start) >= finishWindow {
 			return fmt.Errorf("%d files are still waiting after %s", len(waiting)-i, finishWindow)
 		}
 		if err := checkWarrant(lease); err != nil {

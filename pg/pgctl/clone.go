@@ -36,30 +36,30 @@ type copier struct {
 	cloned     bool        // a clone has succeeded; protected by the operation lock
 }
 
-func (c *copier) clone(ctx context.Context, source pg.Upstream) (floor pg.Position, err error) {
+func (c *copier) clone(ctx context.Context, source pg.Upstream) (minRecovery pg.Position, err error) {
 	if err := c.server.requireUnused(ctx, "stop it first"); err != nil {
-		return floor, err
+		return minRecovery, err
 	}
 	if err := c.swap.Repair(); err != nil {
-		return floor, err
+		return minRecovery, err
 	}
 	if err := c.swap.MustKeepNothing(); err != nil {
-		return floor, err
+		return minRecovery, err
 	}
 	plan, err := c.plan(ctx, source)
 	if err != nil {
-		return floor, err
+		return minRecovery, err
 	}
-	floor, reused := c.reuse(ctx, plan)
+	minRecovery, reused := c.reuse(ctx, plan)
 	if !reused {
 		if err := c.checkSpace(ctx, plan); err != nil {
-			return floor, err
+			return minRecovery, err
 		}
-		floor, err = c.replace(ctx, plan, func(journal swap.Journal) error {
+		minRecovery, err = c.replace(ctx, plan, func(journal swap.Journal) error {
 			return c.putInPlace(ctx, plan, journal, swap.Removing)
 		})
 		if err != nil {
-			return floor, err
+			return minRecovery, err
 		}
 	}
 	c.cloned = true
@@ -67,13 +67,13 @@ func (c *copier) clone(ctx context.Context, source pg.Upstream) (floor pg.Positi
 	if err := c.swap.Finish(); err != nil {
 		c.log.Warn("could not clean up after clone; will retry later", "error", err.Error())
 	}
-	return floor, nil
+	return minRecovery, nil
 }
 
 // reuse tries to build the copy with Config.ReuseCommand, and reports whether it is in place.
-func (c *copier) reuse(ctx context.Context, plan copyPlan) (floor pg.Position, reused bool) {
+func (c *copier) reuse(ctx context.Context, plan copyPlan) (minRecovery pg.Position, reused bool) {
 	if len(c.cfg.ReuseCommand) == 0 || c.cloned {
-		return floor, false
+		return minRecovery, false
 	}
 	var err error
 	if len(c.cfg.CloneCommand) > 0 {
@@ -88,16 +88,16 @@ func (c *copier) reuse(ctx context.Context, plan copyPlan) (floor pg.Position, r
 		return c.runCloneTool(ctx, c.expandCommand(c.cfg.ReuseCommand, plan.source, plan.dir()), plan.dir())
 	}
 	if err == nil {
-		floor, err = c.build(ctx, plan, fill, func(journal swap.Journal) error {
+		minRecovery, err = c.build(ctx, plan, fill, func(journal swap.Journal) error {
 			return c.putInPlace(ctx, plan, journal, swap.Removing)
 		})
 	}
 	if err != nil {
 		c.log.Warn("could not reuse the local files; taking a full copy", "error", err.Error())
-		return floor, false
+		return minRecovery, false
 	}
 	c.log.Info("built the data from local files")
-	return floor, true
+	return minRecovery, true
 }
 
 // copyPlan describes the source and the target directories of a clone.
@@ -163,16 +163,16 @@ func (c *copier) replace(ctx context.Context, plan copyPlan, swapIn func(swap.Jo
 	if err != nil {
 		return pg.Position{}, err
 	}
-	floor, err := c.build(ctx, plan, c.copyBase, swapIn)
-	return floor, errors.Join(err, finish(ctx, err))
+	minRecovery, err := c.build(ctx, plan, c.copyBase, swapIn)
+	return minRecovery, errors.Join(err, finish(ctx, err))
 }
 
 // build calls the fill function to create a copy of the source alongside the data, and then calls
 // the swapIn function to put the copy in place. After an error, the original data is unchanged.
-func (c *copier) build(ctx context.Context, plan copyPlan, fill func(context.Context, copyPlan) error, swapIn func(swap.Journal) error) (floor pg.Position, err error) {
+func (c *copier) build(ctx context.Context, plan copyPlan, fill func(context.Context, copyPlan) error, swapIn func(swap.Journal) error) (minRecovery pg.Position, err error) {
 	journal, err := c.swap.Begin(plan.source, plan.sites)
 	if err != nil {
-		return floor, err
+		return minRecovery, err
 	}
 	defer func() {
 		if err != nil {
@@ -180,21 +180,21 @@ func (c *copier) build(ctx context.Context, plan copyPlan, fill func(context.Con
 		}
 	}()
 	if err := fill(ctx, plan); err != nil {
-		return floor, diagnose.ToolFault(plan.dir(), plan.source.Address(), err)
+		return minRecovery, diagnose.ToolFault(plan.dir(), plan.source.Address(), err)
 	}
 	if err := c.checkCopy(plan); err != nil {
-		return floor, err
+		return minRecovery, err
 	}
 	if err := c.swap.AddWALSite(&journal); err != nil {
-		return floor, err
+		return minRecovery, err
 	}
 	if err := c.copyHistories(ctx, plan); err != nil {
-		return floor, err
+		return minRecovery, err
 	}
-	if floor, err = c.floor(ctx, plan.source); err != nil {
-		return floor, err
+	if minRecovery, err = c.minRecovery(ctx, plan.source); err != nil {
+		return minRecovery, err
 	}
-	return floor, swapIn(journal)
+	return minRecovery, swapIn(journal)
 }
 
 // checkReplaceable returns an error unless the data directory is empty or holds complete or partial
@@ -422,8 +422,8 @@ func (c *copier) configureCopy() error {
 	return err
 }
 
-// floor returns the minimum recovery point, which is the source's WAL position after the copy.
-func (c *copier) floor(ctx context.Context, source pg.Upstream) (pg.Position, error) {
+// minRecovery returns the minimum recovery point, which is the source's WAL position after the copy.
+func (c *copier) minRecovery(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	remote, err := c.peers.identifyPatiently(ctx, source)
 	if err != nil {
 		return pg.Position{}, fmt.Errorf("could not read minimum recovery point: %w", err)

@@ -19,13 +19,13 @@ type besideCloner struct {
 	copier   *copier
 }
 
-func (c *besideCloner) cloneBeside(ctx context.Context, source pg.Upstream) (floor pg.Position, err error) {
+func (c *besideCloner) cloneBeside(ctx context.Context, source pg.Upstream) (minRecovery pg.Position, err error) {
 	if err := c.swap.MustKeepNothing(); err != nil {
-		return floor, err
+		return minRecovery, err
 	}
 	server, err := c.server.adopt()
 	if err != nil {
-		return floor, err
+		return minRecovery, err
 	}
 	if server != nil {
 		err = c.launcher.requireStandby(ctx)
@@ -33,22 +33,22 @@ func (c *besideCloner) cloneBeside(ctx context.Context, source pg.Upstream) (flo
 		err = c.server.requireUnused(ctx, "stop it first")
 	}
 	if err != nil {
-		return floor, err
+		return minRecovery, err
 	}
 	// If a server is running, the data directory is in place, so Repair only has to remove the
 	// temporary directories of an earlier clone.
 	if err := c.swap.Repair(); err != nil {
-		return floor, err
+		return minRecovery, err
 	}
 	if err := c.data.checkNotInterrupted(); err != nil {
-		return floor, err
+		return minRecovery, err
 	}
 	plan, err := c.copier.plan(ctx, source)
 	if err != nil {
-		return floor, err
+		return minRecovery, err
 	}
 	if err := c.copier.checkSpace(ctx, plan); err != nil {
-		return floor, err
+		return minRecovery, err
 	}
 	return c.copier.replace(ctx, plan, func(journal swap.Journal) error {
 		if !journal.HadData {

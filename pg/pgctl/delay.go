@@ -10,11 +10,11 @@ import (
 )
 
 // replayAll makes a fenced standby replay all of its local WAL, overriding recovery_min_apply_delay
-// if necessary. It has no timeout of its own. The write lease (warrant) may be nil.
-func (f *fencer) replayAll(ctx context.Context, warrant pg.Warrant) error {
+// if necessary. It has no timeout of its own. The write lease may be nil.
+func (f *fencer) replayAll(ctx context.Context, lease pg.Warrant) error {
 	work := &fenceRun{c: f, since: f.clock.Now()}
 	for {
-		if err := checkWarrant(warrant); err != nil {
+		if err := checkWarrant(lease); err != nil {
 			return err
 		}
 		fenced, err := work.step(ctx)

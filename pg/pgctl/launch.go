@@ -161,7 +161,7 @@ func (l *launcher) relaunch(ctx context.Context, edit func(*conf.State)) error {
 }
 
 // startPrimary starts a stopped server as a primary. The caller must hold the operation lock.
-func (l *launcher) startPrimary(ctx context.Context, warrant pg.Warrant, setting pg.SyncSetting) error {
+func (l *launcher) startPrimary(ctx context.Context, lease pg.Warrant, setting pg.SyncSetting) error {
 	server, err := l.server.adopt()
 	if err != nil {
 		return err
@@ -169,7 +169,7 @@ func (l *launcher) startPrimary(ctx context.Context, warrant pg.Warrant, setting
 	if server != nil {
 		return errors.New("server is already running; stop it first, or promote it")
 	}
-	if warrant == nil {
+	if lease == nil {
 		return fmt.Errorf("%w: none was provided", pg.ErrNoWarrant)
 	}
 	if err := l.server.requireDeadline(); err != nil {
@@ -181,7 +181,7 @@ func (l *launcher) startPrimary(ctx context.Context, warrant pg.Warrant, setting
 		s.SkipZeroFill = false
 		s.Sync = setting.String()
 		s.NoRecycle = false
-	}, warrant)
+	}, lease)
 }
 
 // requireStandby returns an error if the server is running as a primary.
@@ -199,8 +199,8 @@ func (l *launcher) requireStandby(ctx context.Context) error {
 }
 
 // launch starts the server and returns once it accepts the controller's connection. The server
-// starts as a primary if a write lease (warrant) is given. launch refuses to start incomplete data.
-func (l *launcher) launch(ctx context.Context, edit func(*conf.State), warrant pg.Warrant) error {
+// starts as a primary if a write lease is given. launch refuses to start incomplete data.
+func (l *launcher) launch(ctx context.Context, edit func(*conf.State), lease pg.Warrant) error {
 	if err := l.swap.Repair(); err != nil {
 		return err
 	}
@@ -232,7 +232,7 @@ func (l *launcher) launch(ctx context.Context, edit func(*conf.State), warrant p
 	if err := l.archiver.forbidArchiving(); err != nil {
 		return err
 	}
-	if err := l.data.placeSignal(warrant == nil); err != nil {
+	if err := l.data.placeSignal(lease == nil); err != nil {
 		return err
 	}
 	if _, err := l.config.prepare(func(s *conf.State) { s.Withdrawn = false; edit(s) }); err != nil {
@@ -242,33 +242,33 @@ func (l *launcher) launch(ctx context.Context, edit func(*conf.State), warrant p
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
-	if err := checkWarrant(warrant); err != nil {
+	if err := checkWarrant(lease); err != nil {
 		return err
 	}
 	limits := l.config.files.WrittenLimits()
-	server, err := l.server.spawn(ctx, warrant != nil, preload)
+	server, err := l.server.spawn(ctx, lease != nil, preload)
 	if err != nil {
 		return err
 	}
 	server.noteLimits(limits)
 	l.last = server
-	l.log.Info("started PostgreSQL", "pid", server.pid, "standby", warrant == nil)
-	err = l.awaitReady(ctx, server, warrant)
+	l.log.Info("started PostgreSQL", "pid", server.pid, "standby", lease == nil)
+	err = l.awaitReady(ctx, server, lease)
 	l.server.forgetStartOptions()
 	hasExited := err != nil && l.server.running() == nil
 	if low := l.server.lowLimits(server); hasExited && len(low) > 0 {
 		// This ends, because each start has higher limits than the one before.
 		l.log.Info("starting PostgreSQL again with the limits that its WAL requires", "parameters", low)
-		return l.launch(ctx, edit, warrant)
+		return l.launch(ctx, edit, lease)
 	}
 	return err
 }
 
-func checkWarrant(warrant pg.Warrant) error {
-	if warrant == nil {
+func checkWarrant(lease pg.Warrant) error {
+	if lease == nil {
 		return nil
 	}
-	if err := warrant.Check(); err != nil {
+	if err := lease.Check(); err != nil {
 		if errors.Is(err, pg.ErrNoWarrant) {
 			return err
 		}
@@ -280,17 +280,17 @@ func checkWarrant(warrant pg.Warrant) error {
 // awaitReady waits until the server accepts the controller's connection, or is a consistent standby
 // that accepts none. There is no timeout for recovery. However, if a primary is up and its sessions
 // keep failing, awaitReady fails after ReloadTimeout.
-func (l *launcher) awaitReady(ctx context.Context, server *postmaster, warrant pg.Warrant) error {
+func (l *launcher) awaitReady(ctx context.Context, server *postmaster, lease pg.Warrant) error {
 	var last error
 	var refused time.Time
 	inspectAt := l.clock.Now().Add(inspectWALAfter)
 	inspected := false
 	for {
-		if err := checkWarrant(warrant); err != nil {
+		if err := checkWarrant(lease); err != nil {
 			return errors.Join(err, l.server.stop(context.WithoutCancel(ctx), pg.StopImmediate))
 		}
 		if file := l.server.pidFile(); file.PID == server.pid && file.Status == "ready" {
-			last = l.checkReady(ctx, warrant != nil)
+			last = l.checkReady(ctx, lease != nil)
 			if last == nil {
 				return nil
 			}
@@ -300,13 +300,13 @@ func (l *launcher) awaitReady(ctx context.Context, server *postmaster, warrant p
 			case refused.IsZero():
 				refused = now
 			case now.Sub(refused) >= l.cfg.ReloadTimeout:
-				return l.handleRejection(ctx, last, warrant)
+				return l.handleRejection(ctx, last, lease)
 			}
 		}
-		if warrant == nil && l.server.isSessionless(ctx, server) {
+		if lease == nil && l.server.isSessionless(ctx, server) {
 			return nil
 		}
-		standbyStillStarting := warrant == nil && last == nil // it has never reported that it is ready
+		standbyStillStarting := lease == nil && last == nil // it has never reported that it is ready
 		if standbyStillStarting && !inspected && l.clock.Now().After(inspectAt) {
 			inspected = true
 			if err := l.stopIfWALIsMissing(ctx); err != nil {
@@ -319,7 +319,7 @@ func (l *launcher) awaitReady(ctx context.Context, server *postmaster, warrant p
 		default:
 		}
 		if err := l.pause(ctx); err != nil {
-			if warrant != nil {
+			if lease != nil {
 				// Stop the server, because nothing else would stop it when its write lease expires.
 				err = errors.Join(err, l.server.stop(context.WithoutCancel(ctx), pg.StopImmediate))
 			}
@@ -357,12 +357,12 @@ func isRefusal(err error) bool {
 
 // handleRejection returns the error for a running server that keeps rejecting the controller. It
 // stops a primary, whose state could not be monitored.
-func (l *launcher) handleRejection(ctx context.Context, err error, warrant pg.Warrant) error {
+func (l *launcher) handleRejection(ctx context.Context, err error, lease pg.Warrant) error {
 	if s, ok := diagnose.Find(err.Error(), diagnose.DiskPatterns); ok {
 		err = &pg.FaultError{Kind: s.Kind, Path: l.cfg.DataDir, Err: err, Remedy: s.Remedy}
 	}
 	err = fmt.Errorf("server is running but rejects the controller's connection: %w", err)
-	if warrant != nil {
+	if lease != nil {
 		err = errors.Join(err, l.server.stop(context.WithoutCancel(ctx), pg.StopImmediate))
 	}
 	return err

@@ -497,11 +497,11 @@ func (c *Controller) Reconfigure(ctx context.Context, s Settings) error {
 // run has succeeded.
 func (c *Controller) Rewind(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	return runForResult(ctx, c.opLock, "rewind", func(ctx context.Context) (pg.Position, error) {
-		floor, err := c.rewinder.rewind(ctx, source)
+		minRecovery, err := c.rewinder.rewind(ctx, source)
 		if err != nil {
 			return pg.Position{}, fmt.Errorf("could not rewind to %s: %w", source.Address(), err)
 		}
-		return floor, nil
+		return minRecovery, nil
 	})
 }
 
@@ -509,11 +509,11 @@ func (c *Controller) Rewind(ctx context.Context, source pg.Upstream) (pg.Positio
 // clone is interrupted before then, the next operation rolls it back.
 func (c *Controller) Clone(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	return runForResult(ctx, c.opLock, "clone", func(ctx context.Context) (pg.Position, error) {
-		floor, err := c.copier.clone(ctx, source)
+		minRecovery, err := c.copier.clone(ctx, source)
 		if err != nil {
 			return pg.Position{}, fmt.Errorf("could not clone %s: %w", source.Address(), err)
 		}
-		return floor, nil
+		return minRecovery, nil
 	})
 }
 
@@ -521,11 +521,11 @@ func (c *Controller) Clone(ctx context.Context, source pg.Upstream) (pg.Position
 // a second copy of the data, plus a margin. The space is not checked for a CloneCommand.
 func (c *Controller) CloneBeside(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	return runForResult(ctx, c.opLock, "clone alongside existing data", func(ctx context.Context) (pg.Position, error) {
-		floor, err := c.besideCloner.cloneBeside(ctx, source)
+		minRecovery, err := c.besideCloner.cloneBeside(ctx, source)
 		if err != nil {
 			return pg.Position{}, fmt.Errorf("could not clone %s alongside existing data: %w", source.Address(), err)
 		}
-		return floor, nil
+		return minRecovery, nil
 	})
 }
 

@@ -33,8 +33,8 @@ type promoter struct {
 	checkpoints backgroundTask // runs the checkpoint after a promotion
 }
 
-func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Timeline, kept pg.Position) (pg.Promotion, error) {
-	if warrant == nil {
+func (p *promoter) promote(ctx context.Context, lease pg.Warrant, next pg.Timeline, kept pg.Position) (pg.Promotion, error) {
+	if lease == nil {
 		return pg.Promotion{}, fmt.Errorf("%w: none was provided", pg.ErrNoWarrant)
 	}
 	if _, err := p.server.requireRunning(); err != nil {
@@ -61,7 +61,7 @@ func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Time
 	if _, err := p.fencer.position(ctx); err != nil {
 		return pg.Promotion{}, err
 	}
-	if err := p.fencer.replayAll(ctx, warrant); err != nil {
+	if err := p.fencer.replayAll(ctx, lease); err != nil {
 		return pg.Promotion{}, err
 	}
 	held, err := p.fencer.position(ctx)
@@ -81,12 +81,12 @@ func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Time
 		return pg.Promotion{}, err
 	}
 	defer p.holdRecycledWAL(held.LSN)()
-	if err := checkWarrant(warrant); err != nil {
+	if err := checkWarrant(lease); err != nil {
 		return pg.Promotion{}, err
 	}
 	reserved, err := p.reserve(held, next)
 	if err == nil {
-		err = checkWarrant(warrant)
+		err = checkWarrant(lease)
 	}
 	if err == nil {
 		err = context.Cause(ctx)

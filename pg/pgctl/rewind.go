@@ -37,24 +37,24 @@ type rewindPlan struct {
 	common commonWAL
 }
 
-func (r *rewinder) rewind(ctx context.Context, source pg.Upstream) (floor pg.Position, err error) {
+func (r *rewinder) rewind(ctx context.Context, source pg.Upstream) (minRecovery pg.Position, err error) {
 	if left, found, err := r.data.unfinished(); err != nil {
-		return floor, err
+		return minRecovery, err
 	} else if found && left.Copied && left.From == source.Address() {
 		return r.finishRewind(ctx, source) // only the minimum recovery point is still missing
 	}
 	if inside, err := r.swap.KeptInside(); err != nil {
-		return floor, err
+		return minRecovery, err
 	} else if len(inside) > 0 {
-		return floor, r.notRewindable(source, fmt.Errorf("pg_rewind would delete the retained data in %s", inside[0]))
+		return minRecovery, r.notRewindable(source, fmt.Errorf("pg_rewind would delete the retained data in %s", inside[0]))
 	}
-	err = r.afterChecks(ctx, source, func(_ pg.Remote, seen rewindPlan) (err error) {
-		if err = r.rewindInPlace(ctx, source, seen); err == nil {
-			floor, err = r.finishRewind(ctx, source)
+	err = r.afterChecks(ctx, source, func(_ pg.Remote, preview rewindPlan) (err error) {
+		if err = r.rewindInPlace(ctx, source, preview); err == nil {
+			minRecovery, err = r.finishRewind(ctx, source)
 		}
 		return err
 	})
-	return floor, err
+	return minRecovery, err
 }
 
 // afterChecks checks that the data can be rewound, and then calls the given function with the
@@ -83,22 +83,22 @@ func (r *rewinder) afterChecks(ctx context.Context, source pg.Upstream, rewind f
 	}
 	defer func() { err = errors.Join(err, finish(ctx, err)) }()
 	defer r.copier.copies.begin(pg.Copying{How: copyRewind, From: source.Address(), Since: r.clock.Now()})()
-	var seen rewindPlan
-	if seen.DryRun, err = r.dryRun(ctx, source); err != nil {
+	var preview rewindPlan
+	if preview.DryRun, err = r.dryRun(ctx, source); err != nil {
 		return err
 	}
-	if seen.common, err = r.findCommonWAL(seen.DryRun); err != nil {
+	if preview.common, err = r.findCommonWAL(preview.DryRun); err != nil {
 		return err
 	}
-	if err := r.checkRewindable(ctx, source, seen); err != nil {
+	if err := r.checkRewindable(ctx, source, preview); err != nil {
 		return err
 	}
-	return rewind(remote, seen)
+	return rewind(remote, preview)
 }
 
 // rewindInPlace runs pg_rewind on the data, which cannot be started until finishRewind.
-func (r *rewinder) rewindInPlace(ctx context.Context, source pg.Upstream, seen rewindPlan) error {
-	if fork, err := pg.ParseLSN(seen.Fork); err == nil && !seen.NotRequired {
+func (r *rewinder) rewindInPlace(ctx context.Context, source pg.Upstream, preview rewindPlan) error {
+	if fork, err := pg.ParseLSN(preview.Fork); err == nil && !preview.NotRequired {
 		if err := r.copier.walSaver.save(ctx, source, func(pg.Lineage) pg.LSN { return fork }); err != nil {
 			return err
 		}
@@ -108,7 +108,7 @@ func (r *rewinder) rewindInPlace(ctx context.Context, source pg.Upstream, seen r
 	}
 	r.swap.SaveLogs()
 	progress := swap.Unfinished{Kind: swap.UnfinishedRewind, From: source.Address()}
-	err := seen.common.keep(r.cfg.account, r.cfg.DataDir, func() error {
+	err := preview.common.keep(r.cfg.account, r.cfg.DataDir, func() error {
 		if err := r.data.unfinishedFile().Write(progress); err != nil {
 			return err
 		}
@@ -132,21 +132,21 @@ func (r *rewinder) rewindInPlace(ctx context.Context, source pg.Upstream, seen r
 // delayed standby may have unreplayed WAL past the divergence point and would replay it later. If
 // no rewind appears to be required, dryRun therefore replays all local WAL and checks again.
 func (r *rewinder) dryRun(ctx context.Context, source pg.Upstream) (diagnose.DryRun, error) {
-	seen, err := r.readPlan(ctx, source)
-	if err != nil || !seen.NotRequired {
-		return seen, err
+	preview, err := r.readPlan(ctx, source)
+	if err != nil || !preview.NotRequired {
+		return preview, err
 	}
 	switch err := r.launcher.startStandby(ctx, pg.Upstream{}); {
 	case errors.Is(err, pg.ErrCorrupt): // a retry would fail in the same way
-		return seen, fmt.Errorf("%w: %w", pg.ErrRewindImpossible, err)
+		return preview, fmt.Errorf("%w: %w", pg.ErrRewindImpossible, err)
 	case err != nil:
-		return seen, err
+		return preview, err
 	}
 	replayErr := r.fencer.replayAll(ctx, nil)
 	// The server was started only for this replay, so it is stopped after a failure too.
 	stopErr := r.server.stopWithin(ctx, r.cfg.PromoteTimeout)
 	if err := errors.Join(replayErr, stopErr); err != nil {
-		return seen, err
+		return preview, err
 	}
 	return r.readPlan(ctx, source)
 }
@@ -157,32 +157,32 @@ var errPlanComplete = errors.New("the dry run has reported its plan")
 // readPlan runs pg_rewind --dry-run until the first data arrives. By then, pg_rewind has printed
 // its plan and shown that it may fetch files. The rest of a dry run only downloads and discards the
 // data, and checkReadable finds the files on which that would fail.
-func (r *rewinder) readPlan(ctx context.Context, source pg.Upstream) (seen diagnose.DryRun, err error) {
+func (r *rewinder) readPlan(ctx context.Context, source pg.Upstream) (preview diagnose.DryRun, err error) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	err = r.runRewind(ctx, r.cfg.DataDir, source, func(line string) {
 		if _, _, isProgress := diagnose.CopyProgress(line); isProgress {
 			stop(errPlanComplete)
 		}
-		seen.Line(line)
+		preview.Line(line)
 	}, "--dry-run", "--debug")
 	if errors.Is(err, errPlanComplete) {
 		err = nil
 	}
-	return seen, err
+	return preview, err
 }
 
 // finishRewind reads the minimum recovery point and removes the marker file that prevents the
 // server from starting.
 func (r *rewinder) finishRewind(ctx context.Context, source pg.Upstream) (pg.Position, error) {
-	floor, err := r.copier.floor(ctx, source)
+	minRecovery, err := r.copier.minRecovery(ctx, source)
 	if err != nil {
 		return pg.Position{}, err
 	}
 	if err := r.data.unfinishedFile().Remove(); err != nil {
 		return pg.Position{}, err
 	}
-	return floor, r.swap.DropOwnFiles()
+	return minRecovery, r.swap.DropOwnFiles()
 }
 
 // beginRebuild checks that the data is complete and that no server is using it.
@@ -246,8 +246,8 @@ func (r *rewinder) runRewind(ctx context.Context, dir string, source pg.Upstream
 // checkRewindable rejects a rewind that would succeed but leave data that cannot be started. That
 // happens if recovery would need WAL that exists neither locally nor on the source, or if a
 // tablespace is missing locally. pg_rewind checks neither.
-func (r *rewinder) checkRewindable(ctx context.Context, source pg.Upstream, seen rewindPlan) error {
-	if seen.common == (commonWAL{}) {
+func (r *rewinder) checkRewindable(ctx context.Context, source pg.Upstream, preview rewindPlan) error {
+	if preview.common == (commonWAL{}) {
 		return nil // there is nothing to rewind
 	}
 	s, remote, err := r.peers.openReplication(ctx, source)
@@ -255,12 +255,12 @@ func (r *rewinder) checkRewindable(ctx context.Context, source pg.Upstream, seen
 		return err
 	}
 	defer s.Close()
-	if err := r.checkReadable(ctx, s, source, seen.Fetched); err != nil {
+	if err := r.checkReadable(ctx, s, source, preview.Fetched); err != nil {
 		return err
 	}
 	ctx, cancel := timectx.With(ctx, r.clock, r.cfg.SourceTimeout, "WAL check on "+source.Address())
 	defer cancel()
-	kept, err := seen.common.files(r.cfg.DataDir)
+	kept, err := preview.common.files(r.cfg.DataDir)
 	if err != nil {
 		return err
 	}
@@ -268,8 +268,8 @@ func (r *rewinder) checkRewindable(ctx context.Context, source pg.Upstream, seen
 	for _, path := range kept {
 		local[filepath.Base(path)[8:]] = true
 	}
-	redo := seen.common.redo
-	missing, err := diagnose.FirstMissingWAL(ctx, s, seen.common.geometry, local, redo, remote.Flushed)
+	redo := preview.common.redo
+	missing, err := diagnose.FirstMissingWAL(ctx, s, preview.common.geometry, local, redo, remote.Flushed)
 	if err != nil {
 		return fmt.Errorf("could not list WAL of %s: %w", source.Address(), err)
 	}
@@ -313,6 +313,6 @@ func (r *rewinder) checkReadable(ctx context.Context, s *client.Session, source 
 }
 
 // notRewindable returns the error for a node that must be re-cloned instead of rewound.
-func (r *rewinder) notRewindable(source pg.Upstream, seen error) error {
-	return &pg.FaultError{Kind: pg.ErrRewindImpossible, Path: r.cfg.DataDir, Address: source.Address(), Err: seen, Remedy: "re-clone the node"}
+func (r *rewinder) notRewindable(source pg.Upstream, preview error) error {
+	return &pg.FaultError{Kind: pg.ErrRewindImpossible, Path: r.cfg.DataDir, Address: source.Address(), Err: preview, Remedy: "re-clone the node"}
 }

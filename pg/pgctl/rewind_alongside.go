@@ -21,22 +21,22 @@ var _ pg.BesideRewinder = (*Controller)(nil)
 // files. It needs free space for what pg_rewind copies, which includes the source's pg_wal.
 func (c *Controller) RewindBeside(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	return runForResult(ctx, c.opLock, "rewind alongside existing data", func(ctx context.Context) (pg.Position, error) {
-		var floor pg.Position
-		err := c.rewinder.afterChecks(ctx, source, func(remote pg.Remote, seen rewindPlan) (err error) {
-			floor, err = c.rewinder.rewindOutline(ctx, source, remote, seen)
+		var minRecovery pg.Position
+		err := c.rewinder.afterChecks(ctx, source, func(remote pg.Remote, preview rewindPlan) (err error) {
+			minRecovery, err = c.rewinder.rewindOutline(ctx, source, remote, preview)
 			return err
 		})
 		if err != nil {
 			return pg.Position{}, fmt.Errorf("could not rewind to %s alongside existing data: %w", source.Address(), err)
 		}
-		return floor, nil
+		return minRecovery, nil
 	})
 }
 
 // rewindOutline replaces the data with a rewound outline, and retains the data. It returns the end
 // of the outline's WAL.
-func (r *rewinder) rewindOutline(ctx context.Context, source pg.Upstream, remote pg.Remote, seen rewindPlan) (end pg.Position, err error) {
-	if seen.common == (commonWAL{}) {
+func (r *rewinder) rewindOutline(ctx context.Context, source pg.Upstream, remote pg.Remote, preview rewindPlan) (end pg.Position, err error) {
+	if preview.common == (commonWAL{}) {
 		return end, r.notRewindable(source, errors.New("pg_rewind finds no divergence"))
 	}
 	plan := copyPlan{source: source, systemID: remote.SystemID, lineage: remote.Lineage}
@@ -48,7 +48,7 @@ func (r *rewinder) rewindOutline(ctx context.Context, source pg.Upstream, remote
 	if plan.sites, err = r.copier.sitesFor(ctx, source); err != nil {
 		return end, err
 	}
-	walSizes, err := r.planOutline(plan, seen)
+	walSizes, err := r.planOutline(plan, preview)
 	if err != nil {
 		return end, err
 	}
@@ -57,7 +57,7 @@ func (r *rewinder) rewindOutline(ctx context.Context, source pg.Upstream, remote
 		if err := r.swap.Outline(ctx, plan.sites, walSizes); err != nil {
 			return err
 		}
-		return seen.common.keep(r.cfg.account, plan.dir(), func() error { return r.runOnOutline(ctx, plan, written) })
+		return preview.common.keep(r.cfg.account, plan.dir(), func() error { return r.runOnOutline(ctx, plan, written) })
 	}, func(journal swap.Journal) error {
 		if err := r.swap.SealOutline(&journal, written); err != nil {
 			return err
@@ -69,9 +69,9 @@ func (r *rewinder) rewindOutline(ctx context.Context, source pg.Upstream, remote
 
 // planOutline checks the free space, and returns the used sizes of the local WAL files that
 // pg_rewind reads or keeps.
-func (r *rewinder) planOutline(plan copyPlan, seen rewindPlan) (map[string]int64, error) {
-	geometry := seen.common.geometry
-	redo := seen.common.redo
+func (r *rewinder) planOutline(plan copyPlan, preview rewindPlan) (map[string]int64, error) {
+	geometry := preview.common.geometry
+	redo := preview.common.redo
 	tail, err := datadir.ReadTail(r.dataPath("pg_wal"), func(pg.Lineage) pg.LSN { return redo })
 	if err != nil {
 		return nil, fmt.Errorf("could not read the local WAL after %s: %w", redo, err)
@@ -82,7 +82,7 @@ func (r *rewinder) planOutline(plan copyPlan, seen rewindPlan) (map[string]int64
 	}
 	fetched := uint64(0)
 	both := uint64(0)
-	for _, path := range seen.Fetched {
+	for _, path := range preview.Fetched {
 		if name, isWAL := strings.CutPrefix(path, "pg_wal/"); isWAL && len(name) == 24 {
 			fetched++
 			if _, local := sizes[name]; local {
@@ -91,7 +91,7 @@ func (r *rewinder) planOutline(plan copyPlan, seen rewindPlan) (map[string]int64
 		}
 	}
 	walBytes := (fetched + uint64(len(sizes)) - both) * geometry.Segment
-	return sizes, r.swap.CheckOutlineSpace(plan.sites, walBytes, seen.Size-min(seen.Size, fetched*geometry.Segment))
+	return sizes, r.swap.CheckOutlineSpace(plan.sites, walBytes, preview.Size-min(preview.Size, fetched*geometry.Segment))
 }
 
 // runOnOutline runs pg_rewind on an outline, and records what it writes.

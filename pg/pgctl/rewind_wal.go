@@ -28,13 +28,13 @@ type commonWAL struct {
 
 // findCommonWAL returns the common WAL for the result of a dry run. It is zero if there is nothing to
 // rewind.
-func (r *rewinder) findCommonWAL(seen diagnose.DryRun) (commonWAL, error) {
-	if seen.Checkpoint == "" || seen.Fork == "" {
+func (r *rewinder) findCommonWAL(preview diagnose.DryRun) (commonWAL, error) {
+	if preview.Checkpoint == "" || preview.Fork == "" {
 		return commonWAL{}, nil
 	}
-	fork, errFork := pg.ParseLSN(seen.Fork)
-	checkpoint, errCheckpoint := pg.ParseLSN(seen.Checkpoint)
-	timeline, errTimeline := pg.ParseTimeline(seen.Timeline)
+	fork, errFork := pg.ParseLSN(preview.Fork)
+	checkpoint, errCheckpoint := pg.ParseLSN(preview.Checkpoint)
+	timeline, errTimeline := pg.ParseTimeline(preview.Timeline)
 	if err := errors.Join(errFork, errCheckpoint, errTimeline); err != nil {
 		return commonWAL{}, fmt.Errorf("could not parse the output of pg_rewind: %w", err)
 	}

@@ -22,7 +22,7 @@ func (w *Witness) CloneBeside(ctx context.Context, source pg.Upstream) (pg.Posit
 	return w.clone(ctx, source, true)
 }
 
-func (w *Witness) clone(ctx context.Context, source pg.Upstream, keep bool) (floor pg.Position, err error) {
+func (w *Witness) clone(ctx context.Context, source pg.Upstream, keep bool) (minRecovery pg.Position, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	w.operation.Lock()
@@ -32,42 +32,42 @@ func (w *Witness) clone(ctx context.Context, source pg.Upstream, keep bool) (flo
 	w.mu.Unlock()
 	switch kept, err := host.Exists(w.path(witnessPrevious)); {
 	case err != nil:
-		return floor, err
+		return minRecovery, err
 	case kept:
-		return floor, errors.New("the previous WAL is still retained; restore or discard it first")
+		return minRecovery, errors.New("the previous WAL is still retained; restore or discard it first")
 	case !keep && w.running() != nil:
-		return floor, errors.New("the witness is running; stop it first")
+		return minRecovery, errors.New("the witness is running; stop it first")
 	case !keep:
 		if err := w.remove(witnessActive); err != nil {
-			return floor, err
+			return minRecovery, err
 		}
 	}
-	if floor, err = w.copyWAL(ctx, source); err != nil {
-		return floor, errors.Join(fmt.Errorf("could not copy WAL from %s: %w", source.Address(), err), w.remove(witnessNew))
+	if minRecovery, err = w.copyWAL(ctx, source); err != nil {
+		return minRecovery, errors.Join(fmt.Errorf("could not copy WAL from %s: %w", source.Address(), err), w.remove(witnessNew))
 	}
 	if keep {
 		_ = w.stop() // damaged WAL is retained as it is
 		if err := w.cfg.account.Rename(w.path(witnessActive), w.path(witnessPrevious)); err != nil {
-			return floor, err
+			return minRecovery, err
 		}
 	}
 	w.setServer(nil, pg.ProcessStopped) // an earlier crash concerned the old WAL
-	return floor, w.cfg.account.Rename(w.path(witnessNew), w.path(witnessActive))
+	return minRecovery, w.cfg.account.Rename(w.path(witnessNew), w.path(witnessActive))
 }
 
 // copyWAL creates a new store with the source's WAL up to its current position, which it returns.
-func (w *Witness) copyWAL(ctx context.Context, source pg.Upstream) (floor pg.Position, err error) {
+func (w *Witness) copyWAL(ctx context.Context, source pg.Upstream) (minRecovery pg.Position, err error) {
 	if err := w.remove(witnessNew); err != nil {
-		return floor, err
+		return minRecovery, err
 	}
 	remote, err := w.peers.openWAL(ctx, source)
 	if err != nil {
-		return floor, err
+		return minRecovery, err
 	}
 	defer remote.session.Close()
 	start, err := w.firstSegment(ctx, remote)
 	if err != nil {
-		return floor, err
+		return minRecovery, err
 	}
 	store, err := walstore.Create(w.cfg.account, w.path(witnessNew), walstore.Origin{
 		SystemID: remote.remote.SystemID, Version: remote.session.Conn.ParameterStatus("server_version"),
@@ -77,20 +77,20 @@ func (w *Witness) copyWAL(ctx context.Context, source pg.Upstream) (floor pg.Pos
 		err = store.RoomUpTo(remote.remote.Flushed)
 	}
 	if err != nil {
-		return floor, err
+		return minRecovery, err
 	}
-	floor = pg.Position{Timeline: remote.remote.Lineage.Timeline, LSN: remote.remote.Flushed}
+	minRecovery = pg.Position{Timeline: remote.remote.Lineage.Timeline, LSN: remote.remote.Flushed}
 	receiver := &walReceiver{
 		peers: w.peers,
 		store: store,
 		up:    pg.Upstream{Host: source.Host, Port: source.Port, Name: "pghad copy"},
-		until: floor.LSN,
+		until: minRecovery.LSN,
 	}
 	err = receiver.run(ctx)
 	if errors.Is(err, errCopied) {
 		err = nil // Close reports it if the store has failed.
 	}
-	return floor, errors.Join(err, store.Close())
+	return minRecovery, errors.Join(err, store.Close())
 }
 
 // firstSegment returns the start of the oldest WAL that the other nodes need and the source still

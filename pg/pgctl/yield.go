@@ -66,8 +66,8 @@ func (y *yielder) awaitArchiveCommand(ctx context.Context, server *postmaster) e
 	}
 	archiver := y.server.archiver
 	archiver.forbidArchivingQuickly()
-	began := y.clock.Now()
-	for len(process.ArchiveCommand(server.pid)) > 0 && y.clock.Since(began) < archiveCommandGrace {
+	start := y.clock.Now()
+	for len(process.ArchiveCommand(server.pid)) > 0 && y.clock.Since(start) < archiveCommandGrace {
 		if err := timectx.Sleep(ctx, y.clock, 50*time.Millisecond); err != nil {
 			return errors.Join(err, archiver.permitPrimary(y.server.serving))
 		}
@@ -149,22 +149,22 @@ func (y *yieldRun) sample(ctx context.Context, session *client.Session) error {
 		if err != nil {
 			return err
 		}
-		seen := &sender{pid: pid, name: row[1], started: row[3], flush: flush, streams: row[4] == "t"}
-		seen.resumes = row[5] == "t" && y.to != ""
-		seen.logical = row[6] == "t"
+		current := &sender{pid: pid, name: row[1], started: row[3], flush: flush, streams: row[4] == "t"}
+		current.resumes = row[5] == "t" && y.to != ""
+		current.logical = row[6] == "t"
 		for _, old := range before {
-			if old.pid == seen.pid && old.started == seen.started && old.process != nil {
-				seen.process = old.process
-				seen.proven = true
+			if old.pid == current.pid && old.started == current.started && old.process != nil {
+				current.process = old.process
+				current.proven = true
 				old.process = nil // so that closeSenders leaves the handle open
 			}
 		}
-		if seen.process == nil {
+		if current.process == nil {
 			if process, err := process.Open(pid, y.c.cfg.DataDir); err == nil {
-				seen.process = process
+				current.process = process
 			}
 		}
-		y.senders = append(y.senders, seen)
+		y.senders = append(y.senders, current)
 	}
 	closeSenders(before)
 	return nil
