@@ -117,13 +117,16 @@ func (r *replicationRole) repairRole(ctx context.Context, s *client.Session, pro
 // roleQuery returns the attributes that can make the replication role unusable, as one row if the
 // role exists. A password that expires within an hour is treated as expired. A connection limit of
 // at most max_wal_senders is treated as too low for the standbys.
-const roleQuery = `SELECT quote_ident(current_database()), rolcanlogin, rolreplication, coalesce(rolvaliduntil < now() + interval '1 hour', false),
- rolconnlimit BETWEEN 0 AND current_setting('max_wal_senders')::int, has_database_privilege(r.oid, current_database(), 'CONNECT'),
+const roleQuery = `SELECT quote_ident(current_database()), rolcanlogin, rolreplication,
+ coalesce(rolvaliduntil < now() + interval '1 hour', false),
+ rolconnlimit BETWEEN 0 AND current_setting('max_wal_senders')::int,
+ has_database_privilege(r.oid, current_database(), 'CONNECT'),
  coalesce(rolpassword, '') FROM pg_authid r WHERE rolname =`
 
 // roleSettingsQuery returns the settings from ALTER ROLE ... SET for each database. An empty
 // database name stands for all databases.
-const roleSettingsQuery = `SELECT coalesce((SELECT quote_ident(datname) FROM pg_database d WHERE d.oid = setdatabase), ''),
+const roleSettingsQuery = `SELECT coalesce((SELECT quote_ident(datname) FROM pg_database d
+   WHERE d.oid = setdatabase), ''),
  (SELECT string_agg(split_part(s, '=', 1), ', ') FROM unnest(setconfig) s) FROM pg_db_role_setting
  WHERE setrole = (SELECT oid FROM pg_authid WHERE rolname =`
 

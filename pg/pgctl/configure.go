@@ -276,7 +276,8 @@ func sameServerSettings(a, b Settings) bool {
 
 // invalidRulesQuery describes the rules for which PostgreSQL refuses pg_hba.conf. Those lack a type, but
 // do not always have a message. A rule with a type and a message, such as hostssl without ssl, is accepted.
-const invalidRulesQuery = `SELECT string_agg('line ' || line_number::text || ': ' || coalesce(error, 'rejected by PostgreSQL; its log has the reason'),
+const invalidRulesQuery = `SELECT string_agg('line ' || line_number::text || ': ' ||
+   coalesce(error, 'rejected by PostgreSQL; its log has the reason'),
  '; ' ORDER BY line_number) FROM pg_hba_file_rules() WHERE type IS NULL`
 
 // tryParameters has PostgreSQL validate the names and values of the user's parameters. An invalid

@@ -104,10 +104,12 @@ const cancelConflicts = `WITH startup AS (
   SELECT pid, wait_event_type = 'Lock' AS locks FROM pg_stat_get_activity(NULL) WHERE backend_type = 'startup'),
  clients AS (
   SELECT pid, state, rank() OVER (ORDER BY age(backend_xmin) DESC NULLS LAST) AS rank FROM pg_stat_get_activity(NULL)
-   WHERE backend_type = 'client backend' AND application_name <> 'pghad' AND pid <> pg_backend_pid() AND xact_start IS NOT NULL),
+   WHERE backend_type = 'client backend' AND application_name <> 'pghad'
+     AND pid <> pg_backend_pid() AND xact_start IS NOT NULL),
  lockers AS (
   SELECT held.pid FROM startup JOIN pg_locks wanted USING (pid)
-   JOIN pg_locks held ON (held.locktype, held.database, held.relation) = (wanted.locktype, wanted.database, wanted.relation)
+   JOIN pg_locks held ON (held.locktype, held.database, held.relation)
+     = (wanted.locktype, wanted.database, wanted.relation)
    WHERE NOT wanted.granted AND held.granted)
 SELECT pid, CASE state WHEN 'active' THEN pg_cancel_backend(pid) ELSE pg_terminate_backend(pid) END
  FROM clients WHERE CASE WHEN (SELECT locks FROM startup) THEN pid IN (SELECT pid FROM lockers) ELSE rank = 1 END`

@@ -49,7 +49,8 @@ func (c *Controller) KeepConsumers(ctx context.Context, consumers pg.Consumers) 
 // consumersQuery shows whether the server is a standby, whether it supports failover slots, whether
 // it has any, and the PID of its slot synchronization worker.
 const consumersQuery = `SELECT pg_is_in_recovery(), current_setting('wal_level') = 'logical',
- EXISTS (SELECT FROM pg_replication_slots WHERE failover), (SELECT pid FROM pg_stat_activity WHERE backend_type = 'slotsync worker')`
+ EXISTS (SELECT FROM pg_replication_slots WHERE failover),
+ (SELECT pid FROM pg_stat_activity WHERE backend_type = 'slotsync worker')`
 
 func (k *consumerKeeper) keep(ctx context.Context, want pg.Consumers) error {
 	var standby, supported, confirm bool
@@ -133,7 +134,8 @@ func (k *consumerKeeper) expedite(ctx context.Context, s *client.Session, standb
 func (k *consumerKeeper) checkSynchronization(ctx context.Context) error {
 	var rows [][]string
 	err := k.sessions.with(ctx, &k.sessions.maintenance, func(s *client.Session) (err error) {
-		rows, err = s.Rows(ctx, `SELECT name || ' = ' || setting FROM pg_settings WHERE name = 'wal_level' AND setting <> 'logical'
+		rows, err = s.Rows(ctx, `SELECT name || ' = ' || setting FROM pg_settings
+ WHERE name = 'wal_level' AND setting <> 'logical'
  OR name IN ('hot_standby_feedback', 'sync_replication_slots') AND setting = 'off' AND source <> 'default'`)
 		return err
 	})

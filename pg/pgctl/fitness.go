@@ -58,12 +58,17 @@ const fitnessQuery = `SELECT json_build_object(
  'started', extract(epoch FROM pg_postmaster_start_time())::float8,
  'tls', current_setting('ssl')::bool,
  'file', current_setting('config_file'),
- 'settings', (SELECT json_agg(json_build_object('file', sourcefile, 'line', sourceline, 'name', lower(name), 'value', setting, 'error', error,
-   'pending', CASE WHEN error IS NOT NULL THEN error LIKE '%without restarting%' OR lower(name) IN (SELECT name FROM pg_show_all_settings() WHERE pending_restart)
-     WHEN applied AND starts_with(lower(name), 'ssl') THEN setting <> current_setting(name, true) END)) FROM pg_show_all_file_settings()),
+ 'settings', (SELECT json_agg(json_build_object('file', sourcefile, 'line', sourceline,
+   'name', lower(name), 'value', setting, 'error', error,
+   'pending', CASE WHEN error IS NOT NULL
+       THEN error LIKE '%without restarting%'
+         OR lower(name) IN (SELECT name FROM pg_show_all_settings() WHERE pending_restart)
+     WHEN applied AND starts_with(lower(name), 'ssl') THEN setting <> current_setting(name, true) END))
+   FROM pg_show_all_file_settings()),
  'rules', (` + invalidRulesQuery + `),
  'databases', (SELECT json_object_agg(datname, CASE
-   WHEN oid IN (SELECT objid FROM pg_lock_status() WHERE classid = 'pg_database'::regclass AND mode IN ('ShareLock', 'AccessExclusiveLock')) THEN 'locked'
+   WHEN oid IN (SELECT objid FROM pg_lock_status()
+     WHERE classid = 'pg_database'::regclass AND mode IN ('ShareLock', 'AccessExclusiveLock')) THEN 'locked'
    WHEN NOT pg_is_in_recovery() AND pg_stat_get_db_xact_commit(oid) = 0 THEN 'dormant' ELSE '' END)
   FROM pg_database WHERE datallowconn AND datconnlimit <> -2))`
 

@@ -11,10 +11,12 @@ import (
 // logicalRow. Columns that older versions lack are read through to_jsonb. pg_subscription is shared
 // by all databases.
 const logicalQuery = `json_build_object(
- 'failover_slots', current_setting('wal_level') = 'logical' AND current_setting('synchronized_standby_slots', true) IS NOT NULL,
+ 'failover_slots', current_setting('wal_level') = 'logical'
+   AND current_setting('synchronized_standby_slots', true) IS NOT NULL,
  'setting', current_setting('synchronized_standby_slots', true),
  'connected', (SELECT json_agg(slot_name) FROM pg_replication_slots WHERE slot_type = 'physical' AND active),
- 'slots', (SELECT json_agg(json_build_object('name', slot_name, 'database', database, 'failover', to_jsonb(s) -> 'failover', 'active', active AND NOT r.recovery,
+ 'slots', (SELECT json_agg(json_build_object('name', slot_name, 'database', database,
+    'failover', to_jsonb(s) -> 'failover', 'active', active AND NOT r.recovery,
     'invalid', wal_status = 'lost' OR to_jsonb(s) ->> 'invalidation_reason' IS NOT NULL) ORDER BY slot_name)
    FROM pg_replication_slots s WHERE slot_type = 'logical' AND NOT temporary AND confirmed_flush_lsn IS NOT NULL),
  'subscriptions', (SELECT json_agg(json_build_object('name', subname, 'database', datname,

@@ -83,4 +83,5 @@ func (r *rewinder) checkLinks(ctx context.Context, s *client.Session, source pg.
 }
 
 const staleLinksQuery = `SELECT name FROM pg_ls_dir('pg_tblspc', true, false) AS name
-WHERE CASE WHEN name ~ '^[0-9]+$' AND name NOT IN (SELECT oid::text FROM pg_tablespace) THEN pg_tablespace_location(name::oid) LIKE '/%' END`
+WHERE CASE WHEN name ~ '^[0-9]+$' AND name NOT IN (SELECT oid::text FROM pg_tablespace)
+  THEN pg_tablespace_location(name::oid) LIKE '/%' END`

@@ -344,19 +344,24 @@ SELECT json_build_object(
  'sync', current_setting('synchronous_standby_names'),
  'revision', current_setting('` + conf.RevisionParameter + `', true),
  'started', to_char(pg_postmaster_start_time() AT TIME ZONE 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"'),
- 'startup', CASE WHEN r.recovery THEN (SELECT wait_event FROM pg_stat_get_activity(NULL) WHERE backend_type = 'startup') END,
- 'waiting', CASE WHEN NOT r.recovery THEN (SELECT min(backend_xid::text::bigint) FROM pg_stat_get_activity(NULL) WHERE wait_event = 'SyncRep') END,
- 'receiver', (SELECT json_build_object('state', status, 'host', sender_host, 'port', sender_port, 'slot', slot_name, 'timeline', received_tli, 'pid', pid)
+ 'startup', CASE WHEN r.recovery
+   THEN (SELECT wait_event FROM pg_stat_get_activity(NULL) WHERE backend_type = 'startup') END,
+ 'waiting', CASE WHEN NOT r.recovery
+   THEN (SELECT min(backend_xid::text::bigint) FROM pg_stat_get_activity(NULL) WHERE wait_event = 'SyncRep') END,
+ 'receiver', (SELECT json_build_object('state', status, 'host', sender_host, 'port', sender_port,
+     'slot', slot_name, 'timeline', received_tli, 'pid', pid)
    FROM pg_stat_wal_receiver WHERE status IS DISTINCT FROM 'connecting'),
  'senders', ` + sendersQuery + `,
- 'slots', (SELECT json_object_agg(slot_name, coalesce(restart_lsn, '0/0')) FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary),
+ 'slots', (SELECT json_object_agg(slot_name, coalesce(restart_lsn, '0/0'))
+   FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary),
  'logical', ` + logicalQuery + `,
  'settings', CASE WHEN r.loaded IS DISTINCT FROM $1 THEN (SELECT json_build_object('loaded', r.loaded,
    'pending', json_agg(name ORDER BY name) FILTER (WHERE pending_restart),
    'limits', ` + limitsQuery + `,
    'protects', bool_or(name = 'pghad_hold.active'),
    'overridden', %s) FROM pg_settings) END
-)::text FROM (SELECT pg_is_in_recovery() AS recovery, pg_backend_pid() || ' ' || extract(epoch FROM pg_conf_load_time()) AS loaded) r`
+)::text FROM (SELECT pg_is_in_recovery() AS recovery,
+  pg_backend_pid() || ' ' || extract(epoch FROM pg_conf_load_time()) AS loaded) r`
 
 // plainStatusQuery returns statusQuery for the simple protocol, which a replication connection requires.
 func plainStatusQuery() string {
@@ -422,7 +427,8 @@ type receiverRow struct {
 
 // sendersQuery reads the walsenders as one JSON value, which decodes into senderRows. It excludes
 // the connections that other controllers use only for queries, and the one that holds pg.QuorumSlot.
-const sendersQuery = `(SELECT json_agg(json_build_object('pid', pid, 'name', application_name, 'state', state, 'flush', flush_lsn,
+const sendersQuery = `(SELECT json_agg(json_build_object('pid', pid, 'name', application_name,
+ 'state', state, 'flush', flush_lsn,
  'replay', replay_lsn, 'sync', sync_state, 'priority', sync_priority))
  FROM pg_stat_replication WHERE NOT (application_name = 'pghad' AND state = 'startup') AND application_name <> '` + pg.QuorumSlot + `')`
 

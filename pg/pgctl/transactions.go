@@ -26,8 +26,10 @@ func (c *Controller) Connect(ctx context.Context, database string) (*pgconn.PgCo
 
 // oldestTransactionQuery returns the age of the oldest client transaction in microseconds, or no
 // row if there is none.
-const oldestTransactionQuery = `SELECT (extract(epoch FROM clock_timestamp() - xact_start) * 1e6)::bigint FROM pg_stat_get_activity(NULL)
- WHERE backend_type = 'client backend' AND application_name <> 'pghad' AND xact_start IS NOT NULL ORDER BY xact_start LIMIT 1`
+const oldestTransactionQuery = `SELECT (extract(epoch FROM clock_timestamp() - xact_start) * 1e6)::bigint
+ FROM pg_stat_get_activity(NULL)
+ WHERE backend_type = 'client backend' AND application_name <> 'pghad' AND xact_start IS NOT NULL
+ ORDER BY xact_start LIMIT 1`
 
 // OldestTransaction implements pg.TransactionReporter.
 func (c *Controller) OldestTransaction(ctx context.Context) (age time.Duration, open bool, err error) {

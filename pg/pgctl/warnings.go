@@ -103,17 +103,23 @@ WHERE datallowconn AND datcollversion <> pg_database_collation_actual_version(oi
 // retain is reported with each node instead.
 const nodeSlotPrefix = "pghad_"
 
-const maintenanceQuery = `SELECT json_build_object('standby', r.recovery, 'version', current_setting('server_version_num')::int,
+const maintenanceQuery = `SELECT json_build_object('standby', r.recovery,
+ 'version', current_setting('server_version_num')::int,
  'segment', pg_size_bytes(current_setting('wal_segment_size')),
  'members', (SELECT count(*) * 32 * current_setting('block_size')::int FROM pg_ls_dir('pg_multixact/members')),
- 'slots', json_build_object('used', (SELECT count(*) FROM pg_replication_slots), 'most', current_setting('max_replication_slots')::int),
- 'senders', json_build_object('used', (SELECT count(*) FROM pg_stat_replication), 'most', current_setting('max_wal_senders')::int),
- 'unused', (SELECT json_agg(json_build_object('name', slot_name, 'logical', slot_type = 'logical', 'synced', coalesce(to_jsonb(s) ->> 'synced', 'false') = 'true',
+ 'slots', json_build_object('used', (SELECT count(*) FROM pg_replication_slots),
+   'most', current_setting('max_replication_slots')::int),
+ 'senders', json_build_object('used', (SELECT count(*) FROM pg_stat_replication),
+   'most', current_setting('max_wal_senders')::int),
+ 'unused', (SELECT json_agg(json_build_object('name', slot_name, 'logical', slot_type = 'logical',
+    'synced', coalesce(to_jsonb(s) ->> 'synced', 'false') = 'true',
     'lost', coalesce(wal_status = 'lost', false), 'kept', greatest(0, coalesce(r.at - restart_lsn, 0))) ORDER BY slot_name)
    FROM pg_replication_slots s WHERE NOT active AND NOT temporary AND NOT starts_with(slot_name, '` + nodeSlotPrefix + `')),
- 'prepared', (SELECT json_agg(json_build_object('gid', gid, 'since', prepared) ORDER BY prepared) FROM pg_prepared_xacts))
+ 'prepared', (SELECT json_agg(json_build_object('gid', gid, 'since', prepared) ORDER BY prepared)
+   FROM pg_prepared_xacts))
 FROM (SELECT pg_is_in_recovery() AS recovery,
-  CASE WHEN pg_is_in_recovery() THEN coalesce(pg_last_wal_replay_lsn(), '0/0') ELSE pg_current_wal_flush_lsn() END AS at) r`
+  CASE WHEN pg_is_in_recovery() THEN coalesce(pg_last_wal_replay_lsn(), '0/0')
+    ELSE pg_current_wal_flush_lsn() END AS at) r`
 
 // Warnings returns one message for each problem that an operator should know about.
 func (s maintenanceState) Warnings(now time.Time) (warnings []pg.Warning) {

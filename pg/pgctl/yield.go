@@ -381,7 +381,8 @@ func (s *sender) idleFor(now time.Time) time.Duration {
 	return now.Sub(s.readAt)
 }
 
-const yieldQuery = `SELECT pid, application_name, coalesce(flush_lsn, '0/0'), extract(epoch FROM backend_start), state IN ('catchup', 'streaming'),
+const yieldQuery = `SELECT pid, application_name, coalesce(flush_lsn, '0/0'),
+ extract(epoch FROM backend_start), state IN ('catchup', 'streaming'),
  EXISTS (SELECT FROM pg_replication_slots s WHERE active_pid = pid AND to_jsonb(s) ->> 'failover' = 'true'),
  EXISTS (SELECT FROM pg_replication_slots WHERE active_pid = pid AND slot_type = 'logical')
  FROM pg_stat_replication WHERE application_name <> '` + pg.QuorumSlot + `'`
