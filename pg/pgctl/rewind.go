@@ -314,5 +314,11 @@ func (r *rewinder) checkReadable(ctx context.Context, s *client.Session, source 
 
 // notRewindable returns the error for a node that must be re-cloned instead of rewound.
 func (r *rewinder) notRewindable(source pg.Upstream, preview error) error {
-	return &pg.FaultError{Kind: pg.ErrRewindImpossible, Path: r.cfg.DataDir, Address: source.Address(), Err: preview, Remedy: "re-clone the node"}
+	return &pg.FaultError{
+		Kind:    pg.ErrRewindImpossible,
+		Path:    r.cfg.DataDir,
+		Address: source.Address(),
+		Err:     preview,
+		Remedy:  "re-clone the node",
+	}
 }
