@@ -1,6 +1,7 @@
 package pgctl
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -402,6 +403,16 @@ func (cfg *Config) checkLines() error {
 		}
 	}
 	return nil
+}
+
+// hasWitnessCertificate reports whether the node logs in as Config.WitnessUser. It reads the file
+// each time, so that a new certificate needs no restart.
+func (cfg *Config) hasWitnessCertificate() bool {
+	if cfg.WitnessUser == "" {
+		return false
+	}
+	pair, err := tls.LoadX509KeyPair(cfg.SSLCert, cfg.SSLKey)
+	return err == nil && pair.Leaf != nil && pair.Leaf.Subject.CommonName == cfg.WitnessUser
 }
 
 // runner returns the configuration of the process runner.

@@ -169,6 +169,12 @@
 // the controller. Elsewhere they hold the controller's lock, which blocks the next controller until
 // they exit.
 //
+// # Witnesses
+//
+// [Witness] is the controller of a node that stores only WAL and runs no PostgreSQL server. Create
+// it with [NewWitness], and use it in place of a [Controller]. The other sections describe only
+// Controller.
+//
 // # Responsibilities of the caller
 //
 //   - Use one controller and one StateDir for each data directory. A second controller on the same

@@ -91,6 +91,13 @@ func NewWitness(config WitnessConfig) (*Witness, error) {
 	return w, nil
 }
 
+// newWitnessPeers returns peers that use only the physical replication protocol. A witness may not
+// run SQL, because SQL would give it access to tables and to the server's files.
+func newWitnessPeers(cfg Config) *peers {
+	b := &base{cfg: cfg, clock: cfg.Clock, log: cfg.Logger}
+	return &peers{base: b, credentials: &credentials{base: b}, witness: true, noSQL: true}
+}
+
 // Close stops the witness and releases its resources.
 func (w *Witness) Close() error {
 	err := w.Stop(context.Background(), pg.StopFast)

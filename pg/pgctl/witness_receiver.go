@@ -32,11 +32,6 @@ type walReceiver struct {
 	received atomic.Uint64 // the end of the WAL that this connection has delivered
 }
 
-// maxSendSize is the size of a WAL sender's messages while it catches up. A stream starts at a
-// multiple of it, so that no message spans two segments and is lost because only the second one is
-// missing.
-const maxSendSize = 128 << 10
-
 // errCopied ends the stream of a copy.
 var errCopied = errors.New("the copy is complete")
 
