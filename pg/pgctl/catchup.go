@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/datadir"
-	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -320,7 +320,7 @@ func (g *walGap) restore(ctx context.Context, name string) ([]byte, error) {
 func (g *walGap) checkSpace() error {
 	const spareSegments = 4
 	needed := (uint64(len(g.missing)) + spareSegments) * g.upstream.geometry.Segment
-	free, err := host.FreeSpace(g.dataPath("pg_wal"))
+	free, _, err := durable.Space(g.dataPath("pg_wal"))
 	if err != nil || free >= needed {
 		return err
 	}

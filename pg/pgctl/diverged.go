@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/postgres/wal"
@@ -119,7 +120,7 @@ func (w *walSaver) fill(ctx context.Context, dir string, source pg.Upstream, tai
 		size += file.Used
 		timelines = append(timelines, file.Timeline)
 	}
-	free, err := host.FreeSpace(filepath.Dir(dir))
+	free, _, err := durable.Space(filepath.Dir(dir))
 	if err != nil {
 		return err
 	}

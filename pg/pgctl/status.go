@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/datadir"
@@ -283,7 +284,7 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 // space is unknown.
 func (o *observer) diskFull() string {
 	for _, dir := range []string{o.cfg.DataDir, o.dataPath("pg_wal")} {
-		if free, err := host.FreeSpace(dir); err == nil && free < minFreeSpace {
+		if free, _, err := durable.Space(dir); err == nil && free < minFreeSpace {
 			return fmt.Sprintf("the disk is full: less than %d MB is available to PostgreSQL in %s; free up space on the file system", minFreeSpace>>20, dir)
 		}
 		if host.LacksInodes(dir) {
