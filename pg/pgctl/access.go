@@ -165,11 +165,11 @@ func (r *replicationRole) roleProblems(ctx context.Context, s *client.Session) (
 	add(row[3] == "t", "password has expired or is about to", "ALTER ROLE "+role+" VALID UNTIL 'infinity'")
 	add(row[4] == "t", "connection limit is too low", "ALTER ROLE "+role+" CONNECTION LIMIT -1")
 	add(row[5] != "t", "lacks CONNECT on database "+row[0], "GRANT CONNECT ON DATABASE "+row[0]+" TO "+role)
-	verified := verifiedPassword{row[6], password}
-	if r.verified != verified && client.IsVerifierOf(row[6], password) {
-		r.verified = verified
+	current := verifiedPassword{row[6], password}
+	if r.verified != current && client.IsVerifierOf(row[6], password) {
+		r.verified = current
 	}
-	if r.verified != verified {
+	if r.verified != current {
 		problems = append(problems, roleProblem{
 			what: "password differs from the configured one", statement: "ALTER ROLE " + role + " PASSWORD" + client.PasswordLiteral(password),
 			planned: r.verified.verifier == row[6] && row[6] != "", // the role has the previously configured password

@@ -44,7 +44,8 @@ func (c *Controller) FinishArchiving(ctx context.Context, lease pg.Warrant) erro
 		if err != nil {
 			return err
 		}
-		// A server that has not served as the primary might have WAL that the cluster later discards.
+		// A server that has not served as the primary might have WAL that the cluster later
+		// discards.
 		servedAsPrimary := !standby && c.settings.current().GateOpen
 		if !servedAsPrimary {
 			return nil

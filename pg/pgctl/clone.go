@@ -422,7 +422,7 @@ func (c *copier) configureCopy() error {
 	return err
 }
 
-// minRecovery returns the minimum recovery point, which is the source's WAL position after the copy.
+// minRecovery returns the minimum recovery point: the source's WAL position after the copy.
 func (c *copier) minRecovery(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	remote, err := c.peers.identifyPatiently(ctx, source)
 	if err != nil {

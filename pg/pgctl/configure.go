@@ -265,8 +265,8 @@ func (c *configuration) invalidHBARules(ctx context.Context) (string, error) {
 	return rules, err
 }
 
-// sameServerSettings reports whether two settings result in the same configuration files and archive
-// commands. Both must have an Archive.
+// sameServerSettings reports whether two settings result in the same configuration files and
+// archive commands. Both must have an Archive.
 func sameServerSettings(a, b Settings) bool {
 	return *a.Archive == *b.Archive &&
 		maps.Equal(a.Parameters, b.Parameters) &&

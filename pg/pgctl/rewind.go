@@ -313,12 +313,12 @@ func (r *rewinder) checkReadable(ctx context.Context, s *client.Session, source 
 }
 
 // notRewindable returns the error for a node that must be re-cloned instead of rewound.
-func (r *rewinder) notRewindable(source pg.Upstream, preview error) error {
+func (r *rewinder) notRewindable(source pg.Upstream, cause error) error {
 	return &pg.FaultError{
 		Kind:    pg.ErrRewindImpossible,
 		Path:    r.cfg.DataDir,
 		Address: source.Address(),
-		Err:     preview,
+		Err:     cause,
 		Remedy:  "re-clone the node",
 	}
 }
