@@ -204,18 +204,45 @@ func (n *Node) assemble() error {
 		return err
 	}
 	e.elector, err = leadership.NewElector(leadership.ElectorConfig{
-		Store: cfg.Store, Locker: e.locker, Keys: e.keys, Postgres: cfg.Postgres, Memory: e.memory, Name: cfg.Name,
-		Priority: cfg.Priority, NoFailover: cfg.NoFailover, MaxLag: cfg.MaxLag, Timing: cfg.Timing, Clock: cfg.Clock, Wall: cfg.Wall,
-		Promised: promiser.Bound, MinInterval: cfg.MinFailoverInterval, Delayed: func() bool { return n.server.delayed }, Refuse: cfg.Policy.Failover,
-		Failed:   func() int { return len(n.follower.unopened) },
-		Upstream: e.catchUpSource, Rand: cfg.Rand, Logger: cfg.Logger, OnStep: cfg.Events.Election, Effects: cfg.Effects,
+		Store:       cfg.Store,
+		Locker:      e.locker,
+		Keys:        e.keys,
+		Postgres:    cfg.Postgres,
+		Memory:      e.memory,
+		Name:        cfg.Name,
+		Priority:    cfg.Priority,
+		NoFailover:  cfg.NoFailover,
+		MaxLag:      cfg.MaxLag,
+		Timing:      cfg.Timing,
+		Clock:       cfg.Clock,
+		Wall:        cfg.Wall,
+		Promised:    promiser.Bound,
+		MinInterval: cfg.MinFailoverInterval,
+		Delayed:     func() bool { return n.server.delayed },
+		Refuse:      cfg.Policy.Failover,
+		Failed:      func() int { return len(n.follower.unopened) },
+		Upstream:    e.catchUpSource,
+		Rand:        cfg.Rand,
+		Logger:      cfg.Logger,
+		OnStep:      cfg.Events.Election,
+		Effects:     cfg.Effects,
 	})
 	if err != nil {
 		return err
 	}
 	coordinator, err := leadership.NewSwitchoverCoordinator(leadership.SwitchoverConfig{
-		Store: cfg.Store, Keys: e.keys, Postgres: cfg.Postgres, Memory: e.memory, Name: cfg.Name, Timing: cfg.Timing,
-		Clock: cfg.Clock, Wall: cfg.Wall, Rand: cfg.Rand, Logger: cfg.Logger, OnPhase: cfg.Events.Switchover, Effects: cfg.Effects,
+		Store:           cfg.Store,
+		Keys:            e.keys,
+		Postgres:        cfg.Postgres,
+		Memory:          e.memory,
+		Name:            cfg.Name,
+		Timing:          cfg.Timing,
+		Clock:           cfg.Clock,
+		Wall:            cfg.Wall,
+		Rand:            cfg.Rand,
+		Logger:          cfg.Logger,
+		OnPhase:         cfg.Events.Switchover,
+		Effects:         cfg.Effects,
 		DrainingClients: cfg.DrainingClients,
 		OnShutdown:      func(ctx context.Context) (context.Context, func()) { return n.superviseStep(ctx, stepShutdown) },
 	})
@@ -228,23 +255,55 @@ func (n *Node) assemble() error {
 	source := &sourceCluster{env: e}
 	prober, _ := cfg.Peers.(PeerProber)
 	n.access = &reach.Access{Keeper: e.optional.accessKeeper, Timing: cfg.Timing, Clock: cfg.Clock, Logger: cfg.Logger}
-	n.peers = &reach.Peers{Prober: prober, Prefix: e.keys.Prefix(), Others: n.observer.otherNodes, Timing: cfg.Timing, Clock: cfg.Clock, Logger: cfg.Logger}
+	n.peers = &reach.Peers{
+		Prober: prober,
+		Prefix: e.keys.Prefix(),
+		Others: n.observer.otherNodes,
+		Timing: cfg.Timing,
+		Clock:  cfg.Clock,
+		Logger: cfg.Logger,
+	}
 	n.duplicate = &duplicateDetector{env: e}
 	n.publisher = &publisher{env: e, observer: n.observer, view: n.publishView}
 	n.leader = &leader{
-		env: e, server: n.server, observer: n.observer, publisher: n.publisher, slots: slots, source: source, access: n.access, coordinator: coordinator,
+		env:         e,
+		server:      n.server,
+		observer:    n.observer,
+		publisher:   n.publisher,
+		slots:       slots,
+		source:      source,
+		access:      n.access,
+		coordinator: coordinator,
 	}
 	n.follower = &follower{
-		env: e, server: n.server, publisher: n.publisher, slots: slots, access: n.access, duplicate: n.duplicate, source: source,
-		promiseLeft: promiser.Bound, reportCopy: n.reportCopy, drain: n.drainServer,
+		env:         e,
+		server:      n.server,
+		publisher:   n.publisher,
+		slots:       slots,
+		access:      n.access,
+		duplicate:   n.duplicate,
+		source:      source,
+		promiseLeft: promiser.Bound,
+		reportCopy:  n.reportCopy,
+		drain:       n.drainServer,
 	}
 	n.standby = &standbyCluster{env: e, follower: n.follower, publisher: n.publisher, source: source}
 	n.promises = &promises{env: e, promiser: promiser, detector: &reach.Primary{
-		Pinger: e.optional.pinger, Bound: promiser.Bound, OnChange: e.notify, Promised: make(chan struct{}, 1), Timing: cfg.Timing, Clock: cfg.Clock,
+		Pinger:    e.optional.pinger,
+		Bound:     promiser.Bound,
+		OnChange:  e.notify,
+		Promised:  make(chan struct{}, 1),
+		Timing:    cfg.Timing,
+		Clock:     cfg.Clock,
 		AwaitTurn: e.awaitTurn,
 	}}
 	n.promises.transfer = &reach.Transfer{
-		Tester: e.optional.transferTester, OnChange: e.notify, Starved: make(chan struct{}, 1), Timing: cfg.Timing, Clock: cfg.Clock, AwaitTurn: e.awaitTurn,
+		Tester:    e.optional.transferTester,
+		OnChange:  e.notify,
+		Starved:   make(chan struct{}, 1),
+		Timing:    cfg.Timing,
+		Clock:     cfg.Clock,
+		AwaitTurn: e.awaitTurn,
 	}
 	return nil
 }
@@ -323,8 +382,16 @@ func checkZone(zone string) error {
 // settings returns the node's initial settings.
 func (cfg NodeConfig) settings() Settings {
 	return Settings{
-		MaxLag: cfg.MaxLag, MinFailoverInterval: cfg.MinFailoverInterval, Relaxed: cfg.Relaxed, Priority: cfg.Priority,
-		NoFailover: cfg.NoFailover, NoSync: cfg.NoSync, Tags: cfg.Tags, Zone: cfg.Zone, Exit: cfg.Exit, DrainTimeout: cfg.DrainTimeout,
+		MaxLag:              cfg.MaxLag,
+		MinFailoverInterval: cfg.MinFailoverInterval,
+		Relaxed:             cfg.Relaxed,
+		Priority:            cfg.Priority,
+		NoFailover:          cfg.NoFailover,
+		NoSync:              cfg.NoSync,
+		Tags:                cfg.Tags,
+		Zone:                cfg.Zone,
+		Exit:                cfg.Exit,
+		DrainTimeout:        cfg.DrainTimeout,
 	}
 }
 
@@ -360,7 +427,11 @@ func (n *Node) applySettings() {
 	}
 	n.settings = s
 	n.elector.Reconfigure(leadership.ElectorSettings{
-		Priority: s.Priority, NoFailover: s.NoFailover, MaxLag: s.MaxLag, MinInterval: s.MinFailoverInterval, ManualFailover: s.ManualFailover,
+		Priority:       s.Priority,
+		NoFailover:     s.NoFailover,
+		MaxLag:         s.MaxLag,
+		MinInterval:    s.MinFailoverInterval,
+		ManualFailover: s.ManualFailover,
 	})
 	n.leader.applySettings()
 }

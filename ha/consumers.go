@@ -70,7 +70,10 @@ func (k *consumerManager) leave(ctx context.Context, recorded quorum.Config) {
 	var names []string
 	needed := max(recorded.K, server.Sync.K)
 	for _, m := range recorded.Members {
-		if needed > 0 && quorum.Streams(pg.SyncView{Senders: server.Senders}, m) && slices.Contains(server.Sync.Names, m.String()) {
+		if needed <= 0 || !quorum.Streams(pg.SyncView{Senders: server.Senders}, m) {
+			continue
+		}
+		if slices.Contains(server.Sync.Names, m.String()) {
 			names = append(names, record.SlotName(m.Node))
 		}
 	}

@@ -70,13 +70,12 @@ func (d *duplicateDetector) detect(ctx context.Context, v observation, leads boo
 		if d.hasSameState(h) {
 			d.copySince = cmp.Or(d.copySince, d.cfg.Clock.Now())
 		}
-	// The record has expired within one lease, so it belonged to this node before its address changed.
-	case !there && !d.copySince.IsZero() && d.copy == "" && d.cfg.Clock.Since(d.copySince) <= d.cfg.Timing.TTL+d.cfg.Timing.Request:
+	case !there && d.refusedOwnRecord():
 		d.who = ""
 	case !there && d.lostRace: // the other agent has already left again
 		d.who = "another host"
 		d.free = d.cfg.Clock.Now()
-	case d.memory.State().Origin == "" && slices.ContainsFunc(records.Garbled, func(h record.Host) bool { return h.Name == d.cfg.Name }):
+	case d.memory.State().Origin == "" && d.recordIsCorrupt(records):
 		// A corrupt record hides its owner. A new agent gives the owner one TTL to rewrite it.
 		d.who = cmp.Or(d.who, "another host")
 	}
@@ -84,7 +83,7 @@ func (d *duplicateDetector) detect(ctx context.Context, v observation, leads boo
 	free := d.free
 	abandoned := !free.IsZero() && d.cfg.Clock.Since(free) >= d.cfg.Timing.TTL
 	ends := records.Maintenance.Mode.Value == record.MaintenanceLeaving && records.Quorum.Value.K > 0
-	d.barred = d.memory.State().Maintenance && !records.Quorum.Value.InD(d.self()) && !ends
+	d.barred = d.memory.State().Maintenance && !d.isRecordedIn(records.Quorum.Value.Config) && !ends
 	if leads || abandoned && !d.barred {
 		d.who = ""
 	}
@@ -94,6 +93,24 @@ func (d *duplicateDetector) detect(ctx context.Context, v observation, leads boo
 			d.cfg.Logger.Warn("duplicate node name: another agent is running with this node's name", "problem", idle)
 		}
 	}
+}
+
+// refusedOwnRecord reports whether a record that this agent refused, and that is now gone, was its
+// own. A record with the same saved state that has expired within one lease belonged to this node
+// before its address changed.
+func (d *duplicateDetector) refusedOwnRecord() bool {
+	if d.copySince.IsZero() {
+		return false // no such record was refused
+	}
+	if d.copy != "" {
+		return false // another agent is known to have been running
+	}
+	return d.cfg.Clock.Since(d.copySince) <= d.cfg.Timing.TTL+d.cfg.Timing.Request
+}
+
+// recordIsCorrupt reports whether the member record with this node's name cannot be decoded.
+func (d *duplicateDetector) recordIsCorrupt(records record.Cluster) bool {
+	return slices.ContainsFunc(records.Garbled, func(h record.Host) bool { return h.Name == d.cfg.Name })
 }
 
 // duplicateRecord returns the member record that another agent wrote with this node's name.
@@ -107,9 +124,17 @@ func (d *duplicateDetector) duplicateRecord(records record.Cluster) (record.Host
 
 // isOwn reports whether this agent wrote the member record, possibly before a restart.
 func (d *duplicateDetector) isOwn(h record.Host) bool {
+	if h.Session == leasing.LockerOf(d.locker).InForce() {
+		return true
+	}
+	if !d.hasSameState(h) {
+		return false
+	}
 	// The saved state is not enough, because an agent on a cloned disk has it too and would take
 	// the original's locks. Such an agent has another address, or is recognized by detectCopy.
-	return h.Session == leasing.LockerOf(d.locker).InForce() || d.hasSameState(h) && h.Value.ConnURL == d.connURL() && (d.copy == "" || h.Session != d.copy)
+	sameAddress := h.Value.ConnURL == d.connURL()
+	stillRunning := d.copy != "" && h.Session == d.copy
+	return sameAddress && !stillRunning
 }
 
 // hasSameState reports whether the agent that wrote a member record has this agent's saved state.
@@ -150,7 +175,8 @@ func (d *duplicateDetector) mayBeCopy(records record.Cluster) bool {
 	// A replica that streams while this node's server is stopped suggests that the original is
 	// running. A primary without members has no replica to show that, so its clone always waits.
 	// Otherwise the clone would stop the original.
-	return d.predecessor != "" && recent && (streaming || len(records.Quorum.Value.Members) == 0)
+	originalMayRun := streaming || len(records.Quorum.Value.Members) == 0
+	return d.predecessor != "" && recent && originalMayRun
 }
 
 // addressResponds reports whether a server responds at the address that this node advertises.

@@ -94,11 +94,29 @@ func (e *env) request(ctx context.Context, what string) (context.Context, contex
 
 func (e *env) self() quorum.Member { return e.memory.State().Member(e.cfg.Name) }
 
+// isRecordedIn reports whether this incarnation is one of the recorded nodes, which are the primary
+// and the quorum members.
+func (e *env) isRecordedIn(recorded quorum.Config) bool { return recorded.InD(e.self()) }
+
+// belowMinRecoveryPoint reports whether the data is being copied, or is a copy that has not reached
+// its minimum recovery point. Such data is not known to be consistent.
+func belowMinRecoveryPoint(local LocalState) bool { return local.BelowFloor() }
+
+// promisedLaterTerm reports whether the node has voted in or followed a later term than the last
+// one that it has saved as the leader.
+func promisedLaterTerm(local LocalState) bool { return local.Pledge > local.Office.Term }
+
 // operator returns a client for submitting operator requests, such as a switchover, on behalf of
 // this node.
 func (e *env) operator() (*admin.Operator, error) {
 	return admin.NewOperator(admin.OperatorConfig{
-		Store: e.cfg.Store, Keys: e.keys, Timing: e.cfg.Timing, Clock: e.cfg.Clock, Wall: e.cfg.Wall, Rand: e.cfg.Rand, Logger: e.cfg.Logger,
+		Store:  e.cfg.Store,
+		Keys:   e.keys,
+		Timing: e.cfg.Timing,
+		Clock:  e.cfg.Clock,
+		Wall:   e.cfg.Wall,
+		Rand:   e.cfg.Rand,
+		Logger: e.cfg.Logger,
 	})
 }
 
@@ -132,7 +150,7 @@ func (e *env) streamName() string {
 	name := local.Member(e.cfg.Name).String()
 	// A clone that has not reached its minimum recovery point could acknowledge commits that it
 	// does not have. It therefore uses a name that never appears in synchronous_standby_names.
-	if local.BelowFloor() {
+	if belowMinRecoveryPoint(local) {
 		name += follow.Uncounted
 	}
 	return name
@@ -260,7 +278,11 @@ func (w *watchdog) excuse(ctx context.Context) {
 func (w *watchdog) check() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.step != nil && w.step.Err() == nil || slices.ContainsFunc(unboundedEffects, func(prefix string) bool { return strings.HasPrefix(w.doing, prefix) }) {
+	if w.step != nil && w.step.Err() == nil { // see excuse
+		return nil
+	}
+	inProgress := func(prefix string) bool { return strings.HasPrefix(w.doing, prefix) }
+	if slices.ContainsFunc(unboundedEffects, inProgress) {
 		return nil
 	}
 	if silence := w.clock.Now().Sub(w.at); silence > w.timeout {

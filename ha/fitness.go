@@ -60,7 +60,8 @@ func (n *Node) collectFitness(ctx context.Context, v observation) {
 	result := <-f.result
 	f.result = nil
 	if result.err != nil {
-		if f.failures++; f.failures == 3 { // A single failure is normal when the server stops.
+		f.failures++
+		if f.failures == 3 { // A single failure is normal when the server stops.
 			n.cfg.Logger.WarnContext(ctx, "could not check whether this node can serve as the primary", "error", result.err)
 		}
 		return
@@ -69,7 +70,9 @@ func (n *Node) collectFitness(ctx context.Context, v observation) {
 	before := n.fitnessRecord()
 	f.evidence.Complete(n.fitnessView(v), result.found)
 	after := n.fitnessRecord()
-	switch was, is := cmp.Or(before.ConfigProblem, before.DatabaseProblem), cmp.Or(after.ConfigProblem, after.DatabaseProblem); {
+	was := cmp.Or(before.ConfigProblem, before.DatabaseProblem)
+	is := cmp.Or(after.ConfigProblem, after.DatabaseProblem)
+	switch {
 	case is != "" && was == "":
 		n.cfg.Logger.WarnContext(ctx, "this node is unfit to be the primary", "reason", is)
 	case is == "" && was != "":

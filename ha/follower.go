@@ -75,8 +75,15 @@ func currentTerm(records record.Cluster) (term followedTerm, err error) {
 func (f *follower) replicaState(v observation) follow.Replica {
 	local := f.memory.State()
 	r := follow.Replica{
-		Server: v.server, Disk: v.disk, Current: f.server.following, PromisedTerm: local.Pledge, Inconsistent: local.BelowFloor(),
-		Present: v.data == role.DataPresent, Creating: local.Creating, Election: v.records.Failover.Value.ID, Cascades: f.settings.cascades(),
+		Server:       v.server,
+		Disk:         v.disk,
+		Current:      f.server.following,
+		PromisedTerm: local.Pledge,
+		Inconsistent: belowMinRecoveryPoint(local),
+		Present:      v.data == role.DataPresent,
+		Creating:     local.Creating,
+		Election:     v.records.Failover.Value.ID,
+		Cascades:     f.settings.cascades(),
 	}
 	r.Stateless = local.Incarnation == "" && r.Present && !r.Creating
 	if end := v.records.Failover.Value.Handover; end != nil {
@@ -88,18 +95,18 @@ func (f *follower) replicaState(v observation) follow.Replica {
 // elect is the reconcile step of a node without a working leader. It returns the node's term if the
 // node has won the election.
 func (f *follower) elect(ctx context.Context, v observation, urgent bool) (won *Office, pause time.Duration, err error) {
-	state, local := v.records.Failover.Value, f.memory.State()
+	state := v.records.Failover.Value
+	local := f.memory.State()
 	// A primary that resigned because it was cut off from its members abstains for longer than
 	// an election takes to start and to wait for a missing vote. Otherwise it would win with its
 	// unreplicated WAL and stall again. The node stops abstaining when it follows a later term.
 	abstention := 2 * (f.cfg.Timing.ElectionTimeout + f.cfg.Timing.TTL)
-	followsLaterTerm := local.Pledge > local.Office.Term
 	view := follow.Leaderless{
 		Replica:         f.replicaState(v),
 		LeaderSuspected: v.records.Leader.Held(),
-		WasIsolated:     f.cfg.Clock.Since(f.isolatedAt) < abstention && !followsLaterTerm,
+		WasIsolated:     f.cfg.Clock.Since(f.isolatedAt) < abstention && !promisedLaterTerm(local),
 		Promised:        f.promiseLeft(),
-		Data:            v.data == role.DataPresent || local.BelowFloor(),
+		Data:            v.data == role.DataPresent || belowMinRecoveryPoint(local),
 		Aside:           f.oldData(v.server.Ended() && v.disk.Kept, 0),
 		Own:             state.Winner == f.self(),
 		CanWait:         urgent && f.othersCanAck(v.records),
@@ -143,7 +150,10 @@ func (f *follower) joinElection(ctx context.Context, plan follow.Plan, records r
 		}
 	case follow.StartAlone:
 		if err := f.startStandby(ctx, pg.Upstream{}); err != nil {
-			return nil, 0, errors.Join(err, f.voteWithoutServer(ctx, records), f.leaveElection(ctx))
+			// The node gives up the coordinator role whether or not it was able to vote.
+			voteErr := f.voteWithoutServer(ctx, records)
+			leaveErr := f.leaveElection(ctx)
+			return nil, 0, errors.Join(err, voteErr, leaveErr)
 		}
 	case follow.MarkConsistent:
 		return nil, 0, f.markConsistent()
@@ -179,7 +189,9 @@ func (f *follower) vote(ctx context.Context, records record.Cluster, pause time.
 // noteOpenAccess forgets this node's failures as a winner once a primary accepts connections.
 func (f *follower) noteOpenAccess(v observation) {
 	published := v.records.Status.Value
-	if v.server.IsPrimary() && v.server.GateOpen || published.Gate == "open" && published.Term == v.records.Failover.Value.ID {
+	openHere := v.server.IsPrimary() && v.server.GateOpen
+	openOnLeader := published.Gate == "open" && published.Term == v.records.Failover.Value.ID
+	if openHere || openOnLeader {
 		f.unopened = nil
 	}
 }
@@ -187,7 +199,10 @@ func (f *follower) noteOpenAccess(v observation) {
 // voteWithoutServer lets the Elector vote from the files once the server has failed to start several
 // times. The other nodes may need that vote although this node cannot be promoted.
 func (f *follower) voteWithoutServer(ctx context.Context, records record.Cluster) error {
-	if f.optional.fileReader == nil || f.server.starts.failed < immediateStarts || !slices.Contains(clusterstate.MissingVotes(records), f.self()) {
+	if f.optional.fileReader == nil || f.server.starts.failed < immediateStarts {
+		return nil
+	}
+	if !slices.Contains(clusterstate.MissingVotes(records), f.self()) {
 		return nil
 	}
 	_, _, err := f.vote(ctx, records, 0)
@@ -257,7 +272,7 @@ func (f *follower) view(v observation, term followedTerm, to follow.Target) foll
 		UpstreamNode: to.Node,
 		Upstream:     to.Upstream,
 
-		Recorded:     v.recorded().InD(f.self()),
+		Recorded:     f.isRecordedIn(v.recorded()),
 		Counts:       mayBeMember && !f.settings.Relaxed,
 		CommitsWait:  f.commitsWait(v.records),
 		ElectionOpen: state.Open(),
@@ -282,7 +297,8 @@ func (f *follower) view(v observation, term followedTerm, to follow.Target) foll
 	}
 	view.Checkable = f.optional.streamChecker != nil
 	view.RewindsAlongside = f.optional.besideRewinder != nil
-	view.HasArchive, view.Witness = f.archiveReader() != nil, f.isWitness()
+	view.HasArchive = f.archiveReader() != nil
+	view.Witness = f.isWitness()
 	return view
 }
 
@@ -329,7 +345,8 @@ func (f *follower) plan(ctx context.Context, system string, view *follow.View, d
 		switch plan.Action {
 		case follow.CheckData:
 			_, err := f.cfg.Postgres.OnDisk(ctx)
-			view.DataChecked, view.Deleted = true, errors.Is(err, pg.ErrNoData)
+			view.DataChecked = true
+			view.Deleted = errors.Is(err, pg.ErrNoData)
 		case follow.Isolate:
 			if err := f.isolate(ctx, plan.Isolation); err != nil && !f.dataUnusable(err) {
 				return plan, err
@@ -341,7 +358,8 @@ func (f *follower) plan(ctx context.Context, system string, view *follow.View, d
 		case follow.Identify:
 			view.Remote, view.RemoteErr = f.identify(ctx, system, plan.To)
 		case follow.CheckStream:
-			view.Checked, view.Found = true, f.checkStream(ctx, plan.To.Upstream, view.Holds())
+			view.Found = f.checkStream(ctx, plan.To.Upstream, view.Holds())
+			view.Checked = true
 		case follow.CompareWAL:
 			view.Compared = &follow.Comparison{}
 			view.Compared.Differs, view.Compared.Err = f.compareWAL(ctx, *view, plan.To.Upstream)
@@ -535,7 +553,7 @@ func (f *follower) savePromisedTerm(term followedTerm) error {
 		return f.memory.Update(func(s *LocalState) {
 			s.SystemID = term.system
 			s.Bind(term.ID, term.election.Nonce)
-			if !s.BelowFloor() { // the node's own data has been compared with the primary's
+			if !belowMinRecoveryPoint(*s) { // the node's own data has been compared with the primary's
 				s.Crashed = pg.Position{}
 			}
 		})
@@ -572,7 +590,11 @@ func (f *follower) keepFollowing(ctx context.Context, v observation, term follow
 		f.resetCopyFailures(ctx)
 	}
 	if routine.Eligible {
-		if err := errors.Join(f.savePosition(routine.Save), f.doubts.Dispel(f.memory, v.server.Held(), term.Term, v.records.Status)); err != nil {
+		// These updates are independent: the doubt ends because the standby has caught up, whether or
+		// not its position is saved.
+		saveErr := f.savePosition(routine.Save)
+		doubtErr := f.doubts.Dispel(f.memory, v.server.Held(), term.Term, v.records.Status)
+		if err := errors.Join(saveErr, doubtErr); err != nil {
 			return 0, err
 		}
 		f.publisher.takeMemberLock(ctx)
@@ -598,7 +620,8 @@ func (f *follower) keepFollowing(ctx context.Context, v observation, term follow
 	case routine.CloseAccess:
 		err = f.cfg.Effects.Run("server/close-gate", func() error { return f.cfg.Postgres.CloseGate(ctx) })
 	}
-	f.idle = err == nil && f.why == "" && (f.publisher.memberLock != nil || !routine.Eligible)
+	lacksMemberLock := routine.Eligible && f.publisher.memberLock == nil
+	f.idle = err == nil && f.why == "" && !lacksMemberLock
 	return f.cfg.Timing.Observe, err
 }
 
@@ -642,8 +665,12 @@ func (f *follower) markConsistent() error {
 func (f *follower) targets(records record.Cluster, term followedTerm) []reach.Target {
 	var targets []reach.Target
 	for _, h := range records.Members {
+		if h.Name == f.cfg.Name || !slices.Contains(records.Alive, h.Name) {
+			continue
+		}
 		primary := h.Name == term.Primary
-		if h.Name == f.cfg.Name || !slices.Contains(records.Alive, h.Name) || !primary && (h.Value.State != stateStreaming || h.Value.NoSessions) {
+		healthyReplica := h.Value.State == stateStreaming && !h.Value.NoSessions
+		if !primary && !healthyReplica {
 			continue
 		}
 		if up, err := f.upstreamOf(records, h.Name); err == nil {
@@ -656,7 +683,11 @@ func (f *follower) targets(records record.Cluster, term followedTerm) []reach.Ta
 // serveReads is the reconcile step of a node that can neither follow nor vote. It keeps the
 // standby running.
 func (f *follower) serveReads(ctx context.Context, v observation) (time.Duration, error) {
-	plan := follow.ServeReads(follow.Unattached{Replica: f.replicaState(v), NoStore: v.storeErr != nil, OldData: f.memory.State().Aside == rejoin.AsideVote})
+	plan := follow.ServeReads(follow.Unattached{
+		Replica: f.replicaState(v),
+		NoStore: v.storeErr != nil,
+		OldData: f.memory.State().Aside == rejoin.AsideVote,
+	})
 	switch plan.Action {
 	case follow.NewIncarnation:
 		return 0, f.beginIncarnation(ctx, noTerm(v.records), 0, errors.New(plan.Why))
@@ -675,13 +706,15 @@ func (f *follower) serveReads(ctx context.Context, v observation) (time.Duration
 func (f *follower) maintenanceStep(ctx context.Context, v observation, why string) (time.Duration, error) {
 	f.why = why
 	m := v.records.Maintenance
-	if v.storeErr == nil && m.Mode.Value == record.MaintenanceLeaving && m.Master.Value == f.cfg.Name && !f.mayConfirmForPrimary(v.data, v.recorded()) {
+	askedToConfirm := m.Mode.Value == record.MaintenanceLeaving && m.Master.Value == f.cfg.Name
+	if v.storeErr == nil && askedToConfirm && !f.mayConfirmForPrimary(v.data, v.recorded()) {
 		f.why += "; this node cannot confirm the end of maintenance mode because it has no data, and the primary with its name may be on another host. " +
 			"Make sure that this primary is not running, stop this agent, and run pghad maintenance disable --force"
 	}
 	primary := v.recorded().Primary.Node
-	if v.storeErr != nil || v.staleReason != "" || primary == "" || primary == f.cfg.Name {
-		return f.cfg.Timing.Observe, nil //nolint:nilerr // the observer reports an unavailable store
+	hasOtherPrimary := primary != "" && primary != f.cfg.Name
+	if !v.storeIsCurrent() || !hasOtherPrimary {
+		return f.cfg.Timing.Observe, nil // the observer reports an unavailable store
 	}
 	// Having no leader or no upstream is not an error in maintenance mode.
 	term, noLeader := currentTerm(v.records)
@@ -691,7 +724,10 @@ func (f *follower) maintenanceStep(ctx context.Context, v observation, why strin
 	}
 	to.Upstream.Name = f.streamName()
 	published, present := v.records.Member(primary)
-	state := follow.Maintenance{PrimaryCrashed: !present || published.State == string(pg.ProcessCrashed), Detached: f.memory.State().Detached}
+	state := follow.Maintenance{
+		PrimaryCrashed: !present || published.State == string(pg.ProcessCrashed),
+		Detached:       f.memory.State().Detached,
+	}
 	view := f.view(v, term, to)
 	why = f.why
 	plan, err := f.plan(ctx, term.system, &view, func(v follow.View) follow.Plan { return f.replica.Watch(v, state) })
@@ -761,7 +797,7 @@ func (f *follower) restartForStream(ctx context.Context, up pg.Upstream, needed 
 // reached its minimum recovery point stays stopped. A failed start is retried and counted by a
 // later call of isolate.
 func (f *follower) restartIsolated(ctx context.Context) error {
-	if err := f.server.stopWithin(ctx, f.cfg.Timing.ElectionTimeout); err != nil || f.memory.State().BelowFloor() {
+	if err := f.server.stopWithin(ctx, f.cfg.Timing.ElectionTimeout); err != nil || belowMinRecoveryPoint(f.memory.State()) {
 		return err
 	}
 	if err := f.startStandby(ctx, pg.Upstream{}); err != nil {
@@ -809,7 +845,7 @@ func (f *follower) othersCanAck(records record.Cluster) bool {
 
 // needed reports whether this node is a recorded member and commits are waiting for it.
 func (f *follower) needed(records record.Cluster) bool {
-	return records.Quorum.Value.InD(f.self()) && f.commitsWait(records)
+	return f.isRecordedIn(records.Quorum.Value.Config) && f.commitsWait(records)
 }
 
 // commitsWait reports whether fewer than k other members are streaming, according to the primary's
@@ -832,7 +868,12 @@ func (f *follower) commitsWait(records record.Cluster) bool {
 // streamsInTerm reports whether a node's record shows that it is streaming in the given term, on
 // that term's timeline and with consistent data, and that it accepts connections.
 func streamsInTerm(published record.Member, term followedTerm) bool {
-	return published.State == stateStreaming && published.Pledge == term.ID && published.Timeline == term.Timeline && published.Floor == nil && !published.NoSessions
+	promisedTerm := published.Pledge
+	if promisedTerm != term.ID || published.Timeline != term.Timeline {
+		return false
+	}
+	consistent := published.Floor == nil // a clone has reached its minimum recovery point
+	return published.State == stateStreaming && consistent && !published.NoSessions
 }
 
 // cascades reports whether the node is configured to stream from another standby. Such a node
@@ -883,9 +924,15 @@ func (f *follower) cascadeView(records record.Cluster, term followedTerm, stream
 		source.Refused = ""
 	}
 	view := cascade.View{
-		Self: f.cfg.Name, Source: wanted, Primary: term.Primary, Refused: source.Refused,
-		Recorded: records.Quorum.Value.InD(f.self()), Incomplete: f.memory.State().BelowFloor() || f.memory.State().Creating,
-		Usable: source.Usable, Stood: now.Sub(source.Since), Delay: f.cfg.Timing.RemovalDelay,
+		Self:       f.cfg.Name,
+		Source:     wanted,
+		Primary:    term.Primary,
+		Refused:    source.Refused,
+		Recorded:   f.isRecordedIn(records.Quorum.Value.Config),
+		Incomplete: belowMinRecoveryPoint(f.memory.State()) || f.memory.State().Creating,
+		Usable:     source.Usable,
+		Stood:      now.Sub(source.Since),
+		Delay:      f.cfg.Timing.RemovalDelay,
 	}
 	if f.server.following.Term == term.ID {
 		view.Current = f.server.following.Node

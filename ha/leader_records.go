@@ -39,14 +39,28 @@ func (l *leader) bootstrap(ctx context.Context, hasData, running bool, disk pg.O
 		return 0, err
 	}
 	recorded := quorum.Config{Mode: l.cfg.Mode, Primary: self}
-	term := record.Term{ID: 1, Primary: l.cfg.Name, Timeline: timeline, At: l.cfg.Wall().UTC().Format(time.RFC3339), Cause: record.CauseCreated, Origin: nonce}
-	state := record.FailoverState{
-		Format: record.Format, ID: 1, Nonce: nonce, Phase: record.PhaseTaken, Manager: l.cfg.Name,
-		Electorate: []quorum.Member{self}, Winner: self, Reason: "the cluster was created",
+	term := record.Term{
+		ID:       1,
+		Primary:  l.cfg.Name,
+		Timeline: timeline,
+		At:       l.cfg.Wall().UTC().Format(time.RFC3339),
+		Cause:    record.CauseCreated,
+		Origin:   nonce,
 	}
+	state := record.FailoverState{
+		Format:     record.Format,
+		ID:         1,
+		Nonce:      nonce,
+		Phase:      record.PhaseTaken,
+		Manager:    l.cfg.Name,
+		Electorate: []quorum.Member{self},
+		Winner:     self,
+		Reason:     "the cluster was created",
+	}
+	firstQuorum := record.Quorum{Format: record.Format, Version: 1, Nonce: nonce, Config: recorded}
 	txn := dcs.Txn{Then: []dcs.Op{
 		{Key: l.keys.Initialize(), Value: []byte(disk.SystemID)},
-		{Key: l.keys.Quorum(), Value: record.Encode(record.Quorum{Format: record.Format, Version: 1, Nonce: nonce, Config: recorded})},
+		{Key: l.keys.Quorum(), Value: record.Encode(firstQuorum)},
 		{Key: l.keys.FailoverState(), Value: record.Encode(state)},
 		{Key: l.keys.History(), Value: record.Encode(record.History{term})},
 		{Key: l.keys.Timeline(), Value: []byte(term.Timeline.String())},
@@ -92,7 +106,8 @@ func (l *leader) adoptData(ctx context.Context) error {
 	}
 	err = l.memory.Update(func(s *LocalState) {
 		if s.Incarnation == "" {
-			s.Incarnation, s.Unproven = nonce[:8], true // another node may create the cluster first
+			s.Incarnation = nonce[:8]
+			s.Unproven = true // another node may create the cluster first
 		}
 	})
 	if err != nil {
@@ -142,7 +157,14 @@ func (l *leader) damagedRecords(records record.Cluster) []string {
 func (l *leader) knownRecords() clusterstate.LeaderState {
 	term := l.activeTerm
 	recorded, _ := term.writeLease.Settled()
-	return clusterstate.LeaderState{Self: l.self(), Term: term.Term, Nonce: term.Nonce, Timeline: term.Timeline, Quorum: recorded, Local: l.memory.State()}
+	return clusterstate.LeaderState{
+		Self:     l.self(),
+		Term:     term.Term,
+		Nonce:    term.Nonce,
+		Timeline: term.Timeline,
+		Quorum:   recorded,
+		Local:    l.memory.State(),
+	}
 }
 
 // repairRecords rewrites the leader's records that were deleted, corrupted or reverted.

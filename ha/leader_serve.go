@@ -57,13 +57,14 @@ func (l *leader) serve(ctx context.Context, v observation) (pause time.Duration,
 	if open || busy {
 		pause = min(pause, shortPause)
 	}
-	if err := l.publisher.publishAsLeader(ctx, l.publisher.view(v), status, l.activeTerm.Timeline, l.commitAsLeader); err != nil {
+	view := l.publisher.view(v)
+	if err := l.publisher.publishAsLeader(ctx, view, status, l.activeTerm.Timeline, l.commitAsLeader); err != nil {
 		return pause, err
 	}
 	l.publisher.updatePatroniRecords(ctx, v.records, l.commitAsLeader)
 	l.idle = pause >= l.cfg.Timing.Observe && l.activeTerm.trackerIdle && v.server.DiskFull == ""
 	switch {
-	case v.staleReason != "":
+	case v.storeIsStale():
 	case l.activeTerm.writeLease.Waived() && !v.records.Quorum.Value.Deposable:
 		// The write of the waiver has failed, or a repair has replaced the record. Fast failover stays
 		// off until the waiver has been revoked and written again.
@@ -82,8 +83,14 @@ func (l *leader) status(records record.Cluster, server pg.Status) (status record
 	if !server.GateOpen {
 		gate = "closed: " + l.why
 	}
-	status = record.Status{Term: term.Term, Gate: gate, Tracker: term.tracking, Stalled: l.stalled(), CannotCommit: term.cannotCommit}
-	status.WritesRefused, status.CannotCommit = server.WritesRefused, cmp.Or(status.CannotCommit, server.WritesRefused)
+	status = record.Status{
+		Term:          term.Term,
+		Gate:          gate,
+		Tracker:       term.tracking,
+		Stalled:       l.stalled(),
+		CannotCommit:  cmp.Or(term.cannotCommit, server.WritesRefused),
+		WritesRefused: server.WritesRefused,
+	}
 	status.Committed = l.observer.committed(records)
 	status.ProtectsCommits = term.state.Served.ProtectsCommits
 	if len(server.Logical.Slots)+len(server.Logical.Subscriptions) > 0 {
@@ -108,7 +115,12 @@ func (l *leader) newSpares() leadership.Spares {
 
 // quorumSeen builds the input of the quorum tracker.
 func (l *leader) quorumSeen(records record.Cluster) QuorumSeen {
-	seen := QuorumSeen{Record: records.Quorum.Value, Revision: records.Quorum.Revision, Removed: records.Removed(), Zones: clusterstate.Zones(records)}
+	seen := QuorumSeen{
+		Record:   records.Quorum.Value,
+		Revision: records.Quorum.Revision,
+		Removed:  records.Removed(),
+		Zones:    clusterstate.Zones(records),
+	}
 	for _, m := range records.QuorumMembers {
 		if m == l.self() {
 			continue // this node was a replica until recently
@@ -161,9 +173,17 @@ func (l *leader) track(ctx context.Context, seen QuorumSeen, generation uint64) 
 
 func (l *leader) newTracker() (*QuorumTracker, error) {
 	tracker, err := NewQuorumTracker(QuorumTrackerConfig{
-		Store: l.cfg.Store, Keys: l.keys, Postgres: l.cfg.Postgres, Self: l.self(), Mode: l.settings.Mode, Strict: !l.settings.Relaxed,
-		RemovalDelay: l.cfg.Timing.RemovalDelay, Request: l.cfg.Timing.Request,
-		Clock: l.cfg.Clock, Rand: l.cfg.Rand, Logger: l.cfg.Logger,
+		Store:        l.cfg.Store,
+		Keys:         l.keys,
+		Postgres:     l.cfg.Postgres,
+		Self:         l.self(),
+		Mode:         l.settings.Mode,
+		Strict:       !l.settings.Relaxed,
+		RemovalDelay: l.cfg.Timing.RemovalDelay,
+		Request:      l.cfg.Timing.Request,
+		Clock:        l.cfg.Clock,
+		Rand:         l.cfg.Rand,
+		Logger:       l.cfg.Logger,
 		HoldWidening: func(rec record.Quorum, inForce pg.SyncSetting) string {
 			term := l.activeTerm
 			missing := nodesWithoutRecord(rec, inForce, l.memory.State(), term.others)
@@ -310,7 +330,12 @@ func (l *leader) requestSwitchover(ctx context.Context, to string) error {
 	}
 	ctx, cancel := l.request(ctx, "requesting a switchover")
 	defer cancel()
-	_, err = operator.ScheduleSwitchover(ctx, admin.SwitchoverRequest{From: l.cfg.Name, To: to, By: "full disk on " + l.cfg.Name, AbandonSlots: true})
+	_, err = operator.ScheduleSwitchover(ctx, admin.SwitchoverRequest{
+		From:         l.cfg.Name,
+		To:           to,
+		By:           "full disk on " + l.cfg.Name,
+		AbandonSlots: true,
+	})
 	if err != nil && !errors.Is(err, admin.ErrRefused) {
 		return fmt.Errorf("could not request a switchover: %w", err)
 	}
@@ -333,9 +358,17 @@ func (l *leader) switchoverSeen(records record.Cluster, server pg.Status) Switch
 
 // mayWaive reports whether the cluster is healthy enough to enable fast failover.
 func (l *leader) mayWaive(records record.Cluster, server pg.Status) bool {
-	canSuspend := l.optional.suspender != nil
-	return canSuspend && l.activeTerm.heartbeat.MayWaive() && !l.memory.State().Maintenance && !l.switchoverPending(records) &&
-		lead.MayWaive(records.Quorum.Value.Config, l.members(records, server)) == ""
+	if l.optional.suspender == nil {
+		return false // the server must be suspended if the promises expire
+	}
+	if !l.activeTerm.heartbeat.MayWaive() {
+		return false
+	}
+	if l.memory.State().Maintenance || l.switchoverPending(records) {
+		return false
+	}
+	obstacle := lead.MayWaive(records.Quorum.Value.Config, l.members(records, server))
+	return obstacle == ""
 }
 
 // waive enables fast failover. It waives the lease of the leader lock, which lets the members elect
@@ -367,8 +400,10 @@ func (l *leader) members(records record.Cluster, server pg.Status) []lead.Member
 		published, there := records.Member(m.Node)
 		there = there && published.Incarnation == m.Incarnation
 		members = append(members, lead.Member{
-			Suspects: there && published.Missing == l.activeTerm.Term, FastFailover: there && published.Silence > 0, NoFailover: published.NoFailover,
-			Streams: quorum.Streams(pg.SyncView{Setting: server.Sync, Flush: server.Flushed, Senders: server.Senders}, m),
+			Suspects:     there && published.Missing == l.activeTerm.Term,
+			FastFailover: there && published.Silence > 0,
+			NoFailover:   published.NoFailover,
+			Streams:      quorum.Streams(pg.SyncView{Setting: server.Sync, Flush: server.Flushed, Senders: server.Senders}, m),
 		})
 	}
 	return members

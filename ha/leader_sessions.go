@@ -34,5 +34,8 @@ func (l *leader) noteSessions(v observation) {
 
 // servesUnobserved reports whether this node is the leader and lead.State.ServesUnobserved is true.
 func (l *leader) servesUnobserved(server pg.Status) bool {
-	return l.active() && server.Health == pg.HealthUnknown && l.activeTerm.state.ServesUnobserved(server, l.cfg.Clock.Now(), l.cfg.Timing)
+	if !l.active() || server.Health != pg.HealthUnknown {
+		return false
+	}
+	return l.activeTerm.state.ServesUnobserved(server, l.cfg.Clock.Now(), l.cfg.Timing)
 }

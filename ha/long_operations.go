@@ -34,10 +34,11 @@ func (e *env) whileWorking(ctx context.Context, timeout time.Duration, what stri
 
 // stepMeter measures the progress of one operation of the server.
 type stepMeter struct {
-	how          string // "" if there is no operation
-	began, moved time.Time
-	last         pg.Work
-	bytes        uint64
+	how     string // "" if there is no operation
+	started time.Time
+	moved   time.Time // when the server's counters last changed
+	last    pg.Work
+	bytes   uint64
 }
 
 // measure returns the progress of the named operation, which may be "". It returns nil until the
@@ -45,9 +46,9 @@ type stepMeter struct {
 func (m *stepMeter) measure(e *env, how string) *record.Progress {
 	now := e.cfg.Clock.Now()
 	if how != m.how {
-		*m = stepMeter{how: how, began: now}
+		*m = stepMeter{how: how, started: now}
 	}
-	if how == "" || now.Sub(m.began) < e.cfg.Timing.Observe {
+	if how == "" || now.Sub(m.started) < e.cfg.Timing.Observe {
 		return nil
 	}
 	work := e.work()
@@ -59,7 +60,7 @@ func (m *stepMeter) measure(e *env, how string) *record.Progress {
 	}
 	m.last = work
 	since := func(t time.Time) record.Duration { return record.Duration(now.Sub(t).Truncate(time.Second)) }
-	return &record.Progress{How: how, Done: m.bytes, Elapsed: since(m.began), Stalled: since(m.moved)}
+	return &record.Progress{How: how, Done: m.bytes, Elapsed: since(m.started), Stalled: since(m.moved)}
 }
 
 // backgroundStep returns the operation that the server is performing while the loop continues, or "".
@@ -86,10 +87,15 @@ func (n *Node) superviseStep(ctx context.Context, how string) (_ context.Context
 	ctx, cancel := context.WithCancelCause(ctx)
 	n.watchdog.excuse(ctx)
 	v := n.observed
-	meter := stepMeter{how: how, began: n.cfg.Clock.Now()}
+	meter := stepMeter{how: how, started: n.cfg.Clock.Now()}
 	ended := make(chan struct{})
 	if how == stepShutdown {
-		v.server = pg.Status{Process: pg.ProcessStopping, Health: pg.HealthUnknown, Generation: v.server.Generation, Postgres: v.server.Postgres}
+		v.server = pg.Status{
+			Process:    pg.ProcessStopping,
+			Health:     pg.HealthUnknown,
+			Generation: v.server.Generation,
+			Postgres:   v.server.Postgres,
+		}
 	}
 	go func() {
 		defer close(ended)
@@ -101,10 +107,13 @@ func (n *Node) superviseStep(ctx context.Context, how string) (_ context.Context
 				return
 			}
 			if i%logProgress == publishProgress {
-				n.cfg.Logger.InfoContext(ctx, "waiting for PostgreSQL", "step", how, "elapsed", n.cfg.Clock.Since(meter.began).Round(time.Second).String())
+				n.cfg.Logger.InfoContext(ctx, "waiting for PostgreSQL", "step", how, "elapsed", n.cfg.Clock.Since(meter.started).Round(time.Second).String())
 			}
 			n.copying = meter.measure(n.env, how)
-			if n.reportStep(ctx, v, how) && (n.leader.active() || n.cfg.Clock.Since(meter.began) >= n.cfg.Timing.ElectionTimeout) {
+			if !n.reportStep(ctx, v, how) {
+				continue
+			}
+			if n.leader.active() || n.cfg.Clock.Since(meter.started) >= n.cfg.Timing.ElectionTimeout {
 				cancel(errElection)
 			}
 		}
@@ -122,10 +131,15 @@ func (n *Node) superviseStep(ctx context.Context, how string) (_ context.Context
 func (n *Node) reportStep(ctx context.Context, v observation, how string) (electing bool) {
 	n.announce(ctx, n.plan, v, "waiting for the "+how+" of PostgreSQL")
 	records, err := n.rereadRecords(ctx)
-	// As in housekeep, a stray or a duplicate must not overwrite the record of another node.
-	if v.records = records; err != nil || !n.publisher.ownsRecord(records) || v.stray || n.duplicate.who != "" {
+	if err != nil {
 		return false
 	}
+	// As in housekeep, a stray or a duplicate must not overwrite the record of another node.
+	isOutsider := v.stray || n.duplicate.who != ""
+	if !n.publisher.ownsRecord(records) || isOutsider {
+		return false
+	}
+	v.records = records
 	if err := n.publishMember(ctx, v, true); err != nil {
 		n.cfg.Logger.DebugContext(ctx, "could not publish the member record", "error", err)
 	}

@@ -56,6 +56,13 @@ type observation struct {
 
 func (v observation) recorded() quorum.Config { return v.records.Quorum.Value.Config }
 
+// storeIsStale reports whether the node has read the store, but must not act on its records. That
+// includes the store of a stray.
+func (v observation) storeIsStale() bool { return v.staleReason != "" }
+
+// storeIsCurrent reports whether the store is available and not stale.
+func (v observation) storeIsCurrent() bool { return v.storeErr == nil && !v.storeIsStale() }
+
 // silent reports whether the server may be running, but has not reported its role. That includes a
 // server that is shutting down, because any shutdown can hang, and sessions can still commit during
 // a smart shutdown.
@@ -91,21 +98,27 @@ func (o *observer) observe(ctx context.Context, idle bool) observation {
 	// Only an idle node takes its records from the watch, because a watch can lag. A primary that
 	// had just written the quorum record could see the previous version and apply its setting, so
 	// that commits would have fewer copies than the record claims.
-	if kvs, rests := o.cachedRecords(idle, v.server); rests {
+	if kvs, cached := o.cachedRecords(idle, v.server); cached {
 		v.records = o.cfg.Reader.Parse(kvs)
 		v.fromCache = true
-	} else if v.records, v.storeErr = o.read(ctx); v.storeErr != nil {
+	} else {
+		v.records, v.storeErr = o.read(ctx)
+	}
+	if v.storeErr != nil {
 		return v
 	}
+	refusal := safeguard.JudgeNode(o.cfg.Name, o.memory.State(), o.saved(), v.records)
 	// A stray remains one if the other cluster's store is emptied. It would otherwise rebuild its own
 	// records there.
-	if err := safeguard.JudgeNode(o.cfg.Name, o.memory.State(), o.saved(), v.records); !errors.Is(o.refusal, safeguard.ErrForeign) || !errors.Is(err, safeguard.ErrStale) {
-		o.refusal = err
+	remainsStray := errors.Is(o.refusal, safeguard.ErrForeign) && errors.Is(refusal, safeguard.ErrStale)
+	if !remainsStray {
+		o.refusal = refusal
 	}
 	// The node ignores records that do not continue its own, and not only older ones. It would
 	// otherwise join a cluster that was created from a backup of its data, and be rewound.
 	if o.refusal != nil {
-		v.stray, v.staleReason = errors.Is(o.refusal, safeguard.ErrForeign), o.refusal.Error()
+		v.staleReason = o.refusal.Error()
+		v.stray = errors.Is(o.refusal, safeguard.ErrForeign)
 		v.lost = errors.Is(o.refusal, safeguard.ErrLost)
 		return v
 	}
@@ -115,7 +128,7 @@ func (o *observer) observe(ctx context.Context, idle bool) observation {
 	known := v.records
 	known.Status.Value.Committed = o.committed(known)
 	v.staleReason = clusterstate.Stale(known)
-	v.misled = v.staleReason != ""
+	v.misled = v.storeIsStale()
 	return v
 }
 
@@ -179,8 +192,12 @@ func ownLock(records record.Cluster, local LocalState, name string) (OfficeMark,
 	if !leader.Held() || leader.Holder != name || state.Winner != local.Member(name) {
 		return current, false // the node may have chosen the number for a term that it handed over
 	}
-	made := local.PledgeOwn && state.ID == local.Pledge && state.Nonce == local.PledgeNonce && state.Phase == record.PhaseTaken
-	return current, current == local.Office || made
+	if current == local.Office { // the acquisition is saved
+		return current, true
+	}
+	isPromisedTerm := state.ID == local.Pledge && state.Nonce == local.PledgeNonce
+	choseTerm := isPromisedTerm && local.PledgeOwn
+	return current, choseTerm && state.Phase == record.PhaseTaken
 }
 
 // idleCache lets an idle node observe the cluster without reading the store.
@@ -227,31 +244,37 @@ func (o *observer) noteWrite(rev dcs.Revision, sent time.Time) {
 // idle argument is the result of the last reconcile step.
 func (o *observer) cachedRecords(idle bool, server pg.Status) ([]dcs.KV, bool) {
 	r := &o.idleCache
-	seen := r.watched.Load()
+	latest := r.watched.Load()
 	before := r.server
 	r.server = server.Standing()
-	if !idle || seen == nil || o.woken.Load() || !reflect.DeepEqual(r.server, before) {
+	if !idle || o.woken.Load() {
+		return nil, false
+	}
+	if latest == nil { // the watch has failed or has not delivered anything yet
+		return nil, false
+	}
+	if !reflect.DeepEqual(r.server, before) {
 		return nil, false
 	}
 	wrote := func(kv dcs.KV) bool { return kv.Revision == r.wrote }
 	switch {
 	case r.wrote == 0 || !r.at.After(r.currentAt): // the store was read after the last write
-	case slices.ContainsFunc(seen.kvs, wrote):
+	case slices.ContainsFunc(latest.kvs, wrote):
 		r.currentAt = r.at
 	default:
 		return nil, false // the watch has not delivered this node's own write
 	}
-	if min(o.cfg.Clock.Since(r.currentAt), o.cfg.Clock.Since(seen.asOf)) >= o.cfg.Timing.RenewEvery+o.cfg.Timing.Observe {
+	if min(o.cfg.Clock.Since(r.currentAt), o.cfg.Clock.Since(latest.asOf)) >= o.cfg.Timing.RenewEvery+o.cfg.Timing.Observe {
 		return nil, false
 	}
 	if r.read.news == nil {
 		r.read.news = o.cfg.Reader.News(r.read.kvs)
 	}
-	if !seen.news.Equal(r.read.news) {
+	if !latest.news.Equal(r.read.news) {
 		return nil, false
 	}
-	r.confirmedAt = seen.asOf
-	return seen.kvs, true
+	r.confirmedAt = latest.asOf
+	return latest.kvs, true
 }
 
 // recordsAsOf returns when the records of the last observation were last known to be current. An
@@ -266,12 +289,12 @@ func (o *observer) recordsAsOf() time.Time {
 // otherNodes returns the other nodes according to the watch. It returns false if the store is
 // unavailable or has not been read yet.
 func (o *observer) otherNodes() ([]Peer, bool) {
-	seen := o.idleCache.watched.Load()
-	if seen == nil {
+	latest := o.idleCache.watched.Load()
+	if latest == nil {
 		return nil, false
 	}
 	var peers []Peer
-	for _, h := range o.cfg.Reader.Parse(seen.kvs).Members {
+	for _, h := range o.cfg.Reader.Parse(latest.kvs).Members {
 		if h.Name != o.cfg.Name {
 			peers = append(peers, Peer{Name: h.Name, APIURL: h.Value.APIURL})
 		}
@@ -333,42 +356,61 @@ type stateUpdate struct {
 // learn determines what to save from an observation, without writing anything. The leader's data is
 // authoritative, so it is not checked for a manual promotion.
 func (o *observer) learn(v observation, leads bool) stateUpdate {
-	l := stateUpdate{crashed: v.data == role.DataPresent && needsCrashRecovery(v.server, v.disk)}
+	update := stateUpdate{crashed: v.data == role.DataPresent && needsCrashRecovery(v.server, v.disk)}
 	if !leads {
-		l.timeline, l.diverged = o.diverged(v)
+		update.timeline, update.diverged = o.diverged(v)
 	}
-	if v.staleReason == "" { // a promised term from another cluster would bar the node from its own
-		l.election = v.records.Failover.Value
+	if !v.storeIsStale() { // a promised term from another cluster would bar the node from its own
+		update.election = v.records.Failover.Value
 	}
-	if v.storeErr != nil || v.staleReason != "" || v.fromCache {
-		return l
+	if !v.storeIsCurrent() || v.fromCache {
+		return update
 	}
 	// Data that pghad has never managed may be in the wrong cluster, and must not be bound to it yet.
 	if o.memory.State().Incarnation == "" && v.data == role.DataPresent {
-		return l
+		return update
 	}
 	// After an upgrade, the remembered system identifier proves that this node's data belonged to the
 	// cluster, so it is kept until the data has been retired.
-	if own, now := o.memory.State().SystemID, v.records.Initialize.Value; own != "" && now != "" && own != now && !leads &&
-		own == cmp.Or(v.server.SystemID, v.disk.SystemID) {
-		return l
+	if !leads && o.hasDataOfFormerSystem(v) {
+		return update
 	}
 	at := v.server.Timeline
 	if v.server.Ended() && v.disk.Clean {
 		at = v.disk.Timeline
 	}
 	if lost, why := o.onLostBranch(v.records, at); why != nil && v.data != role.DataNone {
-		l.timeline = max(l.timeline, lost)
-		l.diverged = why
+		update.timeline = max(update.timeline, lost)
+		update.diverged = why
 	}
 	now := v.records
-	l.trusted = true
-	l.read = savedRevisions{now.Failover.Revision, now.Quorum.Revision, now.History.Revision, now.Initialize.Revision, now.Config.Revision}
-	if l.read != o.remembered && len(now.Errs) == 0 && now.Quorum.Value.Version > 0 && now.Initialize.Exists() {
-		l.records = o.recordsToSave(now)
-		l.text = string(record.Encode(l.records))
+	update.trusted = true
+	update.read = savedRevisions{
+		failover:   now.Failover.Revision,
+		quorum:     now.Quorum.Revision,
+		history:    now.History.Revision,
+		initialize: now.Initialize.Revision,
+		config:     now.Config.Revision,
 	}
-	return l
+	changed := update.read != o.remembered
+	complete := len(now.Errs) == 0 && now.Quorum.Value.Version > 0 && now.Initialize.Exists()
+	if changed && complete {
+		update.records = o.recordsToSave(now)
+		update.text = string(record.Encode(update.records))
+	}
+	return update
+}
+
+// hasDataOfFormerSystem reports whether the local data has the system identifier that the node
+// remembers, while the cluster now has another one.
+func (o *observer) hasDataOfFormerSystem(v observation) bool {
+	remembered := o.memory.State().SystemID
+	current := v.records.Initialize.Value
+	if remembered == "" || current == "" {
+		return false
+	}
+	ofData := cmp.Or(v.server.SystemID, v.disk.SystemID)
+	return ofData == remembered && remembered != current
 }
 
 // rememberDoubts records on disk that the local data may have lost WAL.
@@ -392,27 +434,27 @@ func (o *observer) rememberDoubts(ctx context.Context, v observation, crashed bo
 }
 
 // remember saves a stateUpdate, which was derived from the given records, in a single write.
-func (o *observer) remember(ctx context.Context, records record.Cluster, l stateUpdate) (err error) {
+func (o *observer) remember(ctx context.Context, records record.Cluster, update stateUpdate) (err error) {
 	incarnation := ""
-	if l.diverged != nil {
-		if incarnation, err = o.newIncarnation(ctx, l.diverged); err != nil {
+	if update.diverged != nil {
+		if incarnation, err = o.newIncarnation(ctx, update.diverged); err != nil {
 			return err
 		}
-	} else if !l.trusted {
+	} else if !update.trusted {
 		return nil
 	}
 	err = o.memory.Update(func(s *LocalState) {
-		if l.diverged != nil {
-			s.Begin(incarnation, l.timeline, l.election)
+		if update.diverged != nil {
+			s.Begin(incarnation, update.timeline, update.election)
 		}
-		if l.trusted {
-			s.Learn(o.cfg.Name, records, l.text)
+		if update.trusted {
+			s.Learn(o.cfg.Name, records, update.text)
 		}
 	})
-	if err == nil && l.text != "" {
-		o.remembered = l.read
-		o.savedText = l.text
-		o.savedRecords = l.records
+	if err == nil && update.text != "" {
+		o.remembered = update.read
+		o.savedText = update.text
+		o.savedRecords = update.records
 	}
 	return err
 }
@@ -471,8 +513,10 @@ func (o *observer) recordsToSave(records record.Cluster) record.Remembered {
 // recordsToPublish returns this node's saved records while the store is stale, and nil
 // otherwise. The system argument is the value of the `initialize` record.
 func (o *observer) recordsToPublish(staleReason, system string) *record.Remembered {
-	why, local := staleReason, o.memory.State()
-	if why == "" && system == "" && local.SystemID != "" && !local.Creating {
+	local := o.memory.State()
+	belongsToCluster := local.SystemID != "" && !local.Creating
+	why := staleReason
+	if why == "" && system == "" && belongsToCluster {
 		why = "the store has no `initialize` record"
 	}
 	if why == "" || local.Remembered == "" {
@@ -500,19 +544,32 @@ func (o *observer) recordsToPublish(staleReason, system string) *record.Remember
 // known.
 func (o *observer) diverged(v observation) (pg.Timeline, error) {
 	local := o.memory.State()
-	if v.fromCache || v.data != role.DataPresent || local.Creating || local.BelowFloor() {
+	if v.fromCache || v.data != role.DataPresent {
 		return 0, nil
 	}
-	trusted := v.storeErr == nil && v.staleReason == "" && len(v.records.Errs) == 0 && v.records.History.Exists()
-	history, recorded := o.saved().History, o.saved().Quorum.Config
+	if local.Creating || belowMinRecoveryPoint(local) { // the data is not complete yet
+		return 0, nil
+	}
+	saved := o.saved()
+	history := saved.History
+	recorded := saved.Quorum.Config
+	trusted := v.storeIsCurrent() && len(v.records.Errs) == 0 && v.records.History.Exists()
 	if trusted {
-		history, recorded = v.records.History.Value, v.recorded()
+		history = v.records.History.Value
+		recorded = v.recorded()
 	}
 	timeline, why := promotedByHand(v.server, v.disk, history, o.cfg.Name, local)
 	if why == "" && trusted {
-		timeline, why = v.server.Timeline, history.Unrecorded(v.server.Lineage)
+		timeline = v.server.Timeline
+		why = history.Unrecorded(v.server.Lineage)
 	}
-	if why == "" || local.Strayed >= timeline && !recorded.InD(o.self()) {
+	if why == "" {
+		return 0, nil
+	}
+	// An incarnation that is recorded has a vote, so it must be replaced even if this timeline is
+	// known to have diverged.
+	knownToDiverge := local.Strayed >= timeline
+	if knownToDiverge && !o.isRecordedIn(recorded) {
 		return 0, nil
 	}
 	return timeline, fmt.Errorf("local data has diverged from the cluster's history: %s", why)
@@ -523,7 +580,12 @@ func (o *observer) diverged(v observation) (pg.Timeline, error) {
 func (o *observer) hasUnfinishedPromotion() bool {
 	local := o.memory.State()
 	term, led := o.saved().History.Find(local.Office.Term)
-	return led && local.Pledge <= local.Office.Term && term.Parent != 0 && term.SwitchAt == 0
+	if !led || promisedLaterTerm(local) {
+		return false
+	}
+	startsTimeline := term.Parent != 0
+	switchRecorded := term.SwitchAt != 0
+	return startsTimeline && !switchRecorded
 }
 
 // promotedByHand checks whether the server is running as a primary, or was stopped as one, on a
@@ -534,12 +596,13 @@ func (o *observer) hasUnfinishedPromotion() bool {
 // The control file can show an older timeline than the data is on. The file is therefore ignored if
 // the server stopped during the term in which this node was about to promote it.
 func promotedByHand(server pg.Status, disk pg.OnDisk, history record.History, name string, local LocalState) (pg.Timeline, string) {
-	ended := server.Ended() && !disk.Standby && disk.Timeline != 0 && (local.Office.Term == 0 || local.Pledge > local.Office.Term)
+	stoppedAsPrimary := server.Ended() && !disk.Standby && disk.Timeline != 0
+	inOwnTerm := local.Office.Term != 0 && !promisedLaterTerm(local)
 	switch {
 	case len(history) == 0:
 	case server.IsPrimary() && server.Timeline != 0 && !history.Led(name, server.Timeline):
 		return server.Timeline, fmt.Sprintf("the server is a primary on timeline %d, on which this node was never the leader", server.Timeline)
-	case ended && !history.Led(name, disk.Timeline):
+	case stoppedAsPrimary && !inOwnTerm && !history.Led(name, disk.Timeline):
 		return disk.Timeline, fmt.Sprintf("the server stopped as a primary on timeline %d, on which this node was never the leader", disk.Timeline)
 	}
 	return 0, ""
@@ -562,11 +625,12 @@ func (o *observer) onLostBranch(records record.Cluster, at pg.Timeline) (pg.Time
 // server.
 func (o *observer) rememberCrash(recorded quorum.Config) error {
 	local := o.memory.State()
-	if local.BelowFloor() {
+	if belowMinRecoveryPoint(local) {
 		return nil
 	}
 	// The primary may have raised k just before the crash, so the saved record is not enough.
-	crashed, waited := local.Crashed, recorded.K > 0 && recorded.Primary == o.self()
+	waited := recorded.K > 0 && recorded.Primary == o.self()
+	crashed := local.Crashed
 	if crashed == (pg.Position{}) {
 		kept := o.saved()
 		term, led := kept.History.Find(local.Office.Term)

@@ -86,14 +86,20 @@ func (p *publisher) openSession(ctx context.Context) error {
 // ownsRecord reports whether members/<host> belongs to this agent's session.
 func (p *publisher) ownsRecord(records record.Cluster) bool {
 	session := leasing.LockerOf(p.locker).InForce()
-	return slices.ContainsFunc(records.Members, func(h record.Host) bool { return h.Name == p.cfg.Name && h.Session == session })
+	return slices.ContainsFunc(records.Members, func(h record.Host) bool {
+		return h.Name == p.cfg.Name && h.Session == session
+	})
 }
 
 // publishMember writes members/<host> if an update is due.
 func (p *publisher) publishMember(ctx context.Context, view publish.View) error {
 	plan := p.published.Step(view)
 	err := p.write(ctx, plan, p.commit)
-	if !p.claimed && (err == nil && plan.Why != "" || p.ownsRecord(view.Records)) {
+	if p.claimed {
+		return err
+	}
+	written := err == nil && plan.Why != ""
+	if written || p.ownsRecord(view.Records) {
 		p.claimed = true
 		p.updateAliveLock(ctx, view.Server)
 	}
@@ -198,23 +204,51 @@ func (p *publisher) updateSyncLock(ctx context.Context, recorded quorum.Config, 
 // publishView collects the state of all parts of the node as the input for package publish.
 func (n *Node) publishView(v observation) publish.View {
 	codes, warnings := n.warnings()
-	local, following, maintenance := n.memory.State(), n.server.following, n.leader.inMaintenance(v.server)
+	local := n.memory.State()
+	following := n.server.following
+	maintenance := n.leader.inMaintenance(v.server)
 	own := record.Member{
-		APIURL: n.cfg.APIURL, Format: record.Format, Version: n.cfg.Version, Place: n.cfg.Place,
-		TTL: record.Duration(n.cfg.Timing.TTL), Silence: record.Duration(max(n.cfg.Timing.Silence, 0)),
-		ShortHistory: true, StandbyClusters: true, Witnesses: true, Level: clusterstate.Level, Witness: n.isWitness(), Zone: n.settings.Zone,
+		APIURL:          n.cfg.APIURL,
+		Format:          record.Format,
+		Version:         n.cfg.Version,
+		Place:           n.cfg.Place,
+		TTL:             record.Duration(n.cfg.Timing.TTL),
+		Silence:         record.Duration(max(n.cfg.Timing.Silence, 0)),
+		ShortHistory:    true,
+		StandbyClusters: true,
+		Witnesses:       true,
+		Level:           clusterstate.Level,
+		Witness:         n.isWitness(),
+		Zone:            n.settings.Zone,
 
-		Pledge: local.Pledge, Incarnation: local.Incarnation, Origin: local.Origin,
-		SeenQuorum: local.SeenQuorum, SeenQuorumNonce: local.SeenQuorumNonce, Remembers: n.observer.recordsToPublish(v.staleReason, v.records.Initialize.Value),
+		Pledge:          local.Pledge,
+		Incarnation:     local.Incarnation,
+		Origin:          local.Origin,
+		SeenQuorum:      local.SeenQuorum,
+		SeenQuorumNonce: local.SeenQuorumNonce,
+		Remembers:       n.observer.recordsToPublish(v.staleReason, v.records.Initialize.Value),
 
-		Priority: n.settings.Priority, NoFailover: n.settings.barredFromLeading(), NoSync: n.settings.NoSync, Tags: n.settings.Tags, Config: n.configState(),
-		Maintenance: maintenance, Pause: &maintenance, ManualFailover: n.settings.ManualFailover,
+		Priority:       n.settings.Priority,
+		NoFailover:     n.settings.barredFromLeading(),
+		NoSync:         n.settings.NoSync,
+		Tags:           n.settings.Tags,
+		Config:         n.configState(),
+		Maintenance:    maintenance,
+		Pause:          &maintenance,
+		ManualFailover: n.settings.ManualFailover,
 
-		Why: n.status.Why, Warnings: warnings, WarningCodes: codes,
-		Rejoin: n.follower.replica.Question, CopyFailed: n.follower.replica.Copies.Reclone.Failed,
-		Upstream: following.Upstream.Host, Follows: following.Node,
-		Progress: cmp.Or(n.copying, n.recovery), Preserved: n.follower.preservedReason(),
-		Fitness: n.fitnessRecord(), CannotFollow: n.access.CannotFollow(), ReplayStopped: n.status.ReplayStopped,
+		Why:           n.status.Why,
+		Warnings:      warnings,
+		WarningCodes:  codes,
+		Rejoin:        n.follower.replica.Question,
+		CopyFailed:    n.follower.replica.Copies.Reclone.Failed,
+		Upstream:      following.Upstream.Host,
+		Follows:       following.Node,
+		Progress:      cmp.Or(n.copying, n.recovery),
+		Preserved:     n.follower.preservedReason(),
+		Fitness:       n.fitnessRecord(),
+		CannotFollow:  n.access.CannotFollow(),
+		ReplayStopped: n.status.ReplayStopped,
 	}
 	if n.cfg.Warmth != nil && !n.leader.active() {
 		own.Warm = n.cfg.Warmth()
@@ -231,9 +265,19 @@ func (n *Node) publishView(v observation) publish.View {
 		own.Floor = &local.Floor
 	}
 	view := publish.View{
-		Now: n.cfg.Clock.Now(), Wall: n.cfg.Wall(), Timing: n.cfg.Timing, Name: n.cfg.Name, Session: leasing.LockerOf(n.locker).InForce(),
-		Records: v.records, Server: v.server, Data: v.data, Own: own, Leads: n.leader.active(), Slots: n.settings.Slots,
-		Delayed: n.server.delayed, Serves: n.leader.servesUnobserved(v.server),
+		Now:     n.cfg.Clock.Now(),
+		Wall:    n.cfg.Wall(),
+		Timing:  n.cfg.Timing,
+		Name:    n.cfg.Name,
+		Session: leasing.LockerOf(n.locker).InForce(),
+		Records: v.records,
+		Server:  v.server,
+		Data:    v.data,
+		Own:     own,
+		Leads:   n.leader.active(),
+		Slots:   n.settings.Slots,
+		Delayed: n.server.delayed,
+		Serves:  n.leader.servesUnobserved(v.server),
 	}
 	if n.plan.Action == role.Wait && !n.follower.replica.Verified(v.server) {
 		view.Server.Receiver = nil // without usable records, a new connection cannot be verified

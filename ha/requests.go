@@ -70,7 +70,8 @@ func (n *Node) Restart(ctx context.Context, req RestartRequest) error {
 			n.cfg.Logger.WarnContext(ctx, "checkpoint before restart failed; the shutdown may take longer", "error", err)
 		}
 	}
-	return n.requests.submit(ctx, &operatorRequest{Request: requests.Request{Role: req.Role, OlderThan: req.OlderThan, Pending: req.Pending}}, n.notify)
+	conditions := requests.Request{Role: req.Role, OlderThan: req.OlderThan, Pending: req.Pending}
+	return n.requests.submit(ctx, &operatorRequest{Request: conditions}, n.notify)
 }
 
 // CancelRestart cancels the scheduled restart. It returns [ErrNoRestartScheduled] if there is none.
@@ -161,9 +162,15 @@ func (n *Node) startReclone(ctx context.Context, req *operatorRequest) bool {
 // requestView builds the decision input for an operator request.
 func (n *Node) requestView(v observation, plan role.Plan) requests.View {
 	view := requests.View{
-		Now: n.cfg.Clock.Now(), Timing: n.cfg.Timing, Plan: plan, Why: n.status.Why, StoreErr: v.storeErr, Server: v.server,
+		Now:        n.cfg.Clock.Now(),
+		Timing:     n.cfg.Timing,
+		Plan:       plan,
+		Why:        n.status.Why,
+		StoreErr:   v.storeErr,
+		Server:     v.server,
 		Leader:     v.records.Leader.Holder,
-		Incomplete: n.memory.State().BelowFloor(), Needed: n.follower.needed(v.records) && !v.server.Ended() && n.follower.preservedReason() == "",
+		Incomplete: belowMinRecoveryPoint(n.memory.State()),
+		Needed:     n.follower.needed(v.records) && !v.server.Ended() && n.follower.preservedReason() == "",
 	}
 	if v.server.Process == pg.ProcessStarting {
 		view.Work = n.work().Recovery
@@ -243,7 +250,8 @@ func (n *Node) restartWhenDue(ctx context.Context) {
 		n.cfg.Logger.WarnContext(ctx, "dropped scheduled restart because its time has passed", "at", scheduled.At)
 		return
 	}
-	if n.requests.put(&operatorRequest{Request: requests.Request{Role: scheduled.Role, OlderThan: scheduled.OlderThan, Pending: scheduled.Pending}}) == nil {
+	conditions := requests.Request{Role: scheduled.Role, OlderThan: scheduled.OlderThan, Pending: scheduled.Pending}
+	if err := n.requests.put(&operatorRequest{Request: conditions}); err == nil {
 		n.cfg.Logger.InfoContext(ctx, "scheduled restart is due", "at", scheduled.At)
 	}
 }

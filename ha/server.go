@@ -38,15 +38,17 @@ type server struct {
 	supervise func(ctx context.Context, how string) (_ context.Context, end func())
 }
 
-// seen updates the server's state from its status. A stopped server is assumed to keep its replay
+// learn updates the server's state from its status. A stopped server is assumed to keep its replay
 // delay.
-func (s *server) seen(status pg.Status, recorded quorum.Config) {
+func (s *server) learn(status pg.Status, recorded quorum.Config) {
 	s.standbySync = standbySync(recorded, s.cfg.Name)
 	if status.IsStandby() {
 		s.writable = false
 	}
 	if status.Health == pg.HealthAlive {
-		s.delayed = status.Delayed() || s.delayed && status.Role == pg.RoleStandby && status.Backlog() > 0
+		hasBacklog := status.Role == pg.RoleStandby && status.Backlog() > 0
+		stillDelayed := s.delayed && hasBacklog
+		s.delayed = status.Delayed() || stillDelayed
 	}
 }
 
@@ -265,8 +267,14 @@ func (k *slotManager) update(ctx context.Context, records record.Cluster, server
 		return
 	}
 	view := slots.View{
-		Now: k.cfg.Clock.Now(), Every: k.cfg.Timing.RenewEvery, Name: k.cfg.Name, Records: records, Server: server, Wanted: k.settings.Slots,
-		FollowsPrimary: upstream != "" && upstream == records.Leader.Holder, Adopted: k.cfg.Existing,
+		Now:            k.cfg.Clock.Now(),
+		Every:          k.cfg.Timing.RenewEvery,
+		Name:           k.cfg.Name,
+		Records:        records,
+		Server:         server,
+		Wanted:         k.settings.Slots,
+		FollowsPrimary: upstream != "" && upstream == records.Leader.Holder,
+		Adopted:        k.cfg.Existing,
 	}
 	k.consumers.update(ctx, view)
 	plan := k.state.Step(view)

@@ -98,7 +98,9 @@ func (s *standbyCluster) follow(ctx context.Context, v observation) (time.Durati
 			}
 			pause, err := streamFrom(follow.Target{Upstream: up}, plan.Why, nil)
 			pause = max(pause, least)
-			return pause, errors.Join(err, s.publish(ctx, s.publisher.view(v)))
+			// The status is published after a failure too, because it reports why streaming fails.
+			publishErr := s.publish(ctx, s.publisher.view(v))
+			return pause, errors.Join(err, publishErr)
 		case standby.Follow:
 			up, err := s.upstreamOf(v.records, view.Holder)
 			return streamFrom(follow.Target{Node: view.Holder, Upstream: up}, "", err)
@@ -117,10 +119,18 @@ func (s *standbyCluster) view(records record.Cluster, server pg.Status) standby.
 	asked := records.Switchover.Value
 	state := records.SwitchoverState.Value
 	view := standby.View{
-		Now: s.cfg.Clock.Now(), Timing: s.cfg.Timing, Name: s.cfg.Name, Server: server,
-		Holder: leader.Holder, Mine: s.lease != nil && leader.Created == s.lease.Token(),
+		Now:    s.cfg.Clock.Now(),
+		Timing: s.cfg.Timing,
+		Name:   s.cfg.Name,
+		Server: server,
+		Holder: leader.Holder,
+		Mine:   s.lease != nil && leader.Created == s.lease.Token(),
 		Switchover: standby.Switchover{
-			ID: asked.ID, From: asked.Hostname, To: asked.Target, Open: state.Open(), Committed: state == record.SwitchoverCommitted,
+			ID:        asked.ID,
+			From:      asked.Hostname,
+			To:        asked.Target,
+			Open:      state.Open(),
+			Committed: state == record.SwitchoverCommitted,
 		},
 	}
 	switch {
@@ -149,11 +159,17 @@ func (s *standbyCluster) publish(ctx context.Context, view publish.View) error {
 	view.Server.Flushed = holds.LSN // the lag of the other nodes is measured against this position
 	source := s.source.report(view.Server, s.follower.replica.Stream.Trouble)
 	committed, peak := s.positions(ctx, view.Server, view.Records.Status.Value, source)
-	err := s.publisher.publishAsLeader(ctx, view, record.Status{
-		Committed: committed, Peak: peak,
-		Term: view.Records.Failover.Value.ID, Gate: "closed: this is a standby cluster", Source: source,
-		Spared: map[string]string{}, Beside: map[string]string{}, Downstream: downstream(s.cfg.Name, view.Records, view.Server.Senders),
-	}, holds.Timeline, s.commit)
+	status := record.Status{
+		Committed:  committed,
+		Peak:       peak,
+		Term:       view.Records.Failover.Value.ID,
+		Gate:       "closed: this is a standby cluster",
+		Source:     source,
+		Spared:     map[string]string{},
+		Beside:     map[string]string{},
+		Downstream: downstream(s.cfg.Name, view.Records, view.Server.Senders),
+	}
+	err := s.publisher.publishAsLeader(ctx, view, status, holds.Timeline, s.commit)
 	s.publisher.updatePatroniRecords(ctx, view.Records, s.commit)
 	return err
 }
@@ -253,9 +269,10 @@ func (s *standbyCluster) bootstrap(ctx context.Context) (time.Duration, error) {
 	}
 	keys := s.keys
 	none := record.Quorum{Config: quorum.Config{Mode: s.cfg.Mode}}
+	created := record.Standby{Since: s.cfg.Wall().UTC().Format(time.RFC3339), By: s.cfg.Name}
 	txn := dcs.Txn{Then: []dcs.Op{
 		{Key: keys.Initialize(), Value: []byte(source.Remote.SystemID)},
-		{Key: keys.Quorum(), Value: record.Encode(none.Follow(nonce, record.Standby{Since: s.cfg.Wall().UTC().Format(time.RFC3339), By: s.cfg.Name}))},
+		{Key: keys.Quorum(), Value: record.Encode(none.Follow(nonce, created))},
 	}}
 	for _, key := range []string{keys.Initialize(), keys.Quorum(), keys.FailoverState(), keys.History(), keys.Leader()} {
 		txn.If = append(txn.If, dcs.Guard{Key: key, Absent: true})
@@ -284,9 +301,14 @@ var errDemoted = errors.New("the cluster is being demoted to a standby cluster")
 func (l *leader) demotionView(records record.Cluster, server pg.Status) standby.Demoting {
 	asked := records.Demotion.Value
 	return standby.Demoting{
-		ID: asked.ID, AllowDataLoss: asked.AllowDataLoss, Term: l.activeTerm.Term, Leads: l.leads(records.Leader) && records.Quorum.Value.Primary == l.self(),
-		Maintenance: l.memory.State().Maintenance, Switchover: records.SwitchoverState.Value.Open(), Configured: len(l.settings.Source) > 0,
-		Server: server,
+		ID:            asked.ID,
+		AllowDataLoss: asked.AllowDataLoss,
+		Term:          l.activeTerm.Term,
+		Leads:         l.leads(records.Leader) && records.Quorum.Value.Primary == l.self(),
+		Maintenance:   l.memory.State().Maintenance,
+		Switchover:    records.SwitchoverState.Value.Open(),
+		Configured:    len(l.settings.Source) > 0,
+		Server:        server,
 	}
 }
 
@@ -352,8 +374,11 @@ func (l *leader) recordDemotion(ctx context.Context, now record.Cluster, shipped
 	}
 	keys := l.keys
 	next := now.Quorum.Value.Follow(nonce, record.Standby{
-		Since: l.cfg.Wall().UTC().Format(time.RFC3339), By: now.Demotion.Value.By, Origin: record.Origin(now.History.Value, now.Quorum.Value),
-		End: cmp.Or(shipped, l.observer.committed(now).Position), Shipped: shipped != pg.Position{},
+		Since:   l.cfg.Wall().UTC().Format(time.RFC3339),
+		By:      now.Demotion.Value.By,
+		Origin:  record.Origin(now.History.Value, now.Quorum.Value),
+		End:     cmp.Or(shipped, l.observer.committed(now).Position),
+		Shipped: shipped != pg.Position{},
 	})
 	return l.commitAsLeader(ctx, "standby/demote", dcs.Txn{
 		If: []dcs.Guard{
@@ -441,10 +466,11 @@ func (s *sourceCluster) choose(ctx context.Context, system string, own pg.Status
 // report describes the source for the cluster's status. The trouble argument is the reason why
 // streaming fails, or "".
 func (s *sourceCluster) report(own pg.Status, trouble string) *record.Source {
-	remote, holds := s.from.Remote, own.Held().LSN
 	if s.from.Upstream.IsZero() {
 		return &record.Source{Trouble: cmp.Or(s.trouble, trouble)}
 	}
+	remote := s.from.Remote
+	holds := own.Held().LSN
 	return &record.Source{
 		Address: s.from.Upstream.Address(), Primary: !remote.Standby, Timeline: remote.Lineage.Timeline,
 		Streams: own.StreamsFrom(s.from.Upstream) && trouble == "", // a receiver whose slot is missing reconnects repeatedly

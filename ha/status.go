@@ -108,20 +108,38 @@ func (n *Node) Status() NodeStatus {
 func (n *Node) announce(ctx context.Context, plan role.Plan, v observation, why string) {
 	_, warnings := n.warnings()
 	status := NodeStatus{
-		Name: n.cfg.Name, At: n.cfg.Wall(), Plan: string(plan.Action), Because: plan.Why, Why: why,
-		Server: v.server, Local: n.memory.State(), Leader: v.records.Leader.Holder,
-		Recorded: v.recorded(), Version: v.records.Quorum.Value.Version, Election: v.records.Failover.Value,
-		Upstream: n.server.following.Upstream, Member: n.publisher.memberLock != nil, Namesake: n.duplicate.idle,
-		Warnings: warnings, StoreDenied: n.publisher.denied,
-		Cluster: n.cfg.Cluster, AgentVersion: n.cfg.Version, Settings: n.settings, Timing: n.cfg.Timing,
-		Records: n.status.Records, ReadAt: n.status.ReadAt, Witness: n.isWitness(),
+		Name:         n.cfg.Name,
+		At:           n.cfg.Wall(),
+		Plan:         string(plan.Action),
+		Because:      plan.Why,
+		Why:          why,
+		Server:       v.server,
+		Local:        n.memory.State(),
+		Leader:       v.records.Leader.Holder,
+		Recorded:     v.recorded(),
+		Version:      v.records.Quorum.Value.Version,
+		Election:     v.records.Failover.Value,
+		Upstream:     n.server.following.Upstream,
+		Member:       n.publisher.memberLock != nil,
+		Namesake:     n.duplicate.idle,
+		Warnings:     warnings,
+		StoreDenied:  n.publisher.denied,
+		Cluster:      n.cfg.Cluster,
+		AgentVersion: n.cfg.Version,
+		Settings:     n.settings,
+		Timing:       n.cfg.Timing,
+		Records:      n.status.Records,
+		ReadAt:       n.status.ReadAt,
+		Witness:      n.isWitness(),
 	}
-	if v.storeErr == nil && v.staleReason == "" {
+	if v.storeIsCurrent() {
 		records := v.records
-		status.Records, status.ReadAt = &records, n.observer.recordsAsOf()
+		status.Records = &records
+		status.ReadAt = n.observer.recordsAsOf()
 	}
 	if v.storeErr != nil {
-		status.StoreErr, status.Unsaved = v.storeErr.Error(), errors.Is(v.storeErr, localstate.ErrNotSaved)
+		status.StoreErr = v.storeErr.Error()
+		status.Unsaved = errors.Is(v.storeErr, localstate.ErrNotSaved)
 		if errors.Is(v.storeErr, dcs.ErrDenied) {
 			status.StoreDenied = status.StoreErr
 		}
@@ -142,7 +160,9 @@ func (n *Node) announce(ctx context.Context, plan role.Plan, v observation, why 
 		}
 		status.Why = full
 	}
-	switch was, is := before.Server.DiskFull, v.server.DiskFull; {
+	was := before.Server.DiskFull
+	is := v.server.DiskFull
+	switch {
 	case is != "" && was == "":
 		n.cfg.Logger.ErrorContext(ctx, "disk is full; the server cannot write", "reason", is)
 	case is == "" && was != "":
@@ -318,21 +338,24 @@ var (
 // and while rewinds or clones are failing, because those conditions are logged separately.
 func (n *Node) noteProblem(ctx context.Context, plan role.Plan, v observation, why string, failed error) {
 	_, logged := errors.AsType[loggedError](failed)
-	leads, recorded := plan.Action == role.Lead, v.recorded()
+	loggedByFollower := logged || n.follower.replica.Copies.Failed > 0
+	leads := plan.Action == role.Lead
+	recorded := v.recorded()
 	var kind *problemKind
 	var facts []any
 	switch {
 	case leads && !n.leader.active():
 		n.problem = problem{} // stepping down is logged separately
 		return
-	case v.storeErr != nil || v.records.Maintenance.On() || logged || n.follower.replica.Copies.Failed > 0:
+	case v.storeErr != nil || v.records.Maintenance.On() || loggedByFollower:
 		return
 	case leads && v.server.Health == pg.HealthUnknown && !n.leader.restarting():
 		kind = stepsFail // the server's state is unknown
 	case leads && !v.server.GateOpen:
 		kind = clientsWait
 	case leads && len(streamingOf(recorded, v.server.Senders)) < recorded.K:
-		kind, facts = commitsWait, []any{"needed", recorded.K, "streaming", streamingOf(recorded, v.server.Senders), "members", recorded.Members}
+		kind = commitsWait
+		facts = []any{"needed", recorded.K, "streaming", streamingOf(recorded, v.server.Senders), "members", recorded.Members}
 	case plan.Action == role.Elect:
 		kind = noLeader
 	case plan.Action == role.Follow && !v.server.Streams():

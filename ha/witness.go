@@ -56,21 +56,25 @@ func (e *env) keepWAL(ctx context.Context, records record.Cluster) {
 // witnessStep replaces the reconcile step of a witness that must not stream or has to be started.
 // It reports whether it did.
 func (n *Node) witnessStep(ctx context.Context, plan role.Plan, v observation) (done bool, err error) {
-	recorded := v.recorded().InD(n.self())
-	following := plan.Action == role.Follow || plan.Action == role.FollowCluster
-	if !n.isWitness() ||
-		v.storeErr != nil || // the witness may be a quorum member, for which commits wait
-		!following && plan.Action != role.Keep { // other plans, such as voting, apply as on a replica
+	if !n.isWitness() {
+		return false, nil
+	}
+	if v.storeErr != nil { // the witness may be a quorum member, for which commits wait
 		return false, nil //nolint:nilerr // the ordinary step handles a store error
 	}
+	following := plan.Action == role.Follow || plan.Action == role.FollowCluster
+	inMaintenance := plan.Action == role.Keep
+	if !following && !inMaintenance { // other plans, such as voting, apply as on a replica
+		return false, nil
+	}
+	recorded := n.isRecordedIn(v.recorded())
+	hasCompleteWAL := v.data == role.DataPresent && !belowMinRecoveryPoint(n.memory.State())
 	switch outdated := clusterstate.WithoutWitnessSupport(v.records); {
 	case !recorded && n.settings.NoSync: // such a witness must not see the data
 	case !recorded && len(outdated) > 0:
 		n.why = fmt.Sprintf("waiting for an upgrade of pghad on %s, which would mistake a witness for a replica", strings.Join(outdated, ", "))
 	// A witness stops with its agent, and no operator can start it by hand. See follow.State.Watch.
-	case plan.Action == role.Keep && v.server.Ended() &&
-		v.data == role.DataPresent && // there is WAL to serve
-		!n.memory.State().BelowFloor(): // and that WAL is complete
+	case inMaintenance && v.server.Ended() && hasCompleteWAL:
 		if err := n.memory.Update(func(s *LocalState) { s.Detached = true }); err != nil {
 			return true, err
 		}
