@@ -10,24 +10,24 @@ import (
 // on that, so a failure is not an error. The rest of the directory is then renamed like retained
 // data, which frees its path for the next copy and makes Retained report it. The result is
 // false if the directory could not be renamed either.
-func (r *Directory) dispose(s Site, dir string) bool {
-	cause := r.User.RemoveAll(dir)
+func (d *Directory) dispose(s Site, dir string) bool {
+	cause := d.User.RemoveAll(dir)
 	if cause == nil {
 		return true
 	}
 	label := unusedLabel(s.Dir, "undeletable-")
 	to := alongsidePath(s.Dir, label)
-	err := r.User.Rename(dir, to)
+	err := d.User.Rename(dir, to)
 	if err != nil && s.Inside {
 		to = insidePath(s.Dir, label)
-		if err = r.makeDestination(filepath.Dir(to)); err == nil {
-			err = r.User.Rename(dir, to)
+		if err = d.makeDestination(filepath.Dir(to)); err == nil {
+			err = d.User.Rename(dir, to)
 		}
 	}
 	if err != nil {
 		to = dir
 	}
-	r.Logger.Warn("could not delete data that is no longer needed; remove it manually", "path", to, "error", errors.Join(cause, err).Error())
+	d.Logger.Warn("could not delete data that is no longer needed; remove it manually", "path", to, "error", errors.Join(cause, err).Error())
 	return err == nil
 }
 

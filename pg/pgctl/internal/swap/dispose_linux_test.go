@@ -32,7 +32,7 @@ func TestUndeletableOldData(t *testing.T) {
 	t.Parallel()
 	enforcePermissions(t)
 	for _, inside := range []bool{false, true} {
-		r, disks := newRetainFixture(t, false)
+		d, disks := newRetainFixture(t, false)
 		t.Cleanup(func() {
 			require.NoError(t, filepath.WalkDir(disks, func(path string, entry fs.DirEntry, err error) error {
 				if err != nil || !entry.IsDir() {
@@ -44,25 +44,25 @@ func TestUndeletableOldData(t *testing.T) {
 		if inside {
 			require.NoError(t, os.Chmod(disks, 0o500))
 		}
-		site := Site{Dir: r.DataDir, Inside: inside}
+		site := Site{Dir: d.DataDir, Inside: inside}
 		for i, content := range []string{"first", "second"} {
-			journal, err := r.Begin(pg.Upstream{}, []Site{site})
+			journal, err := d.Begin(pg.Upstream{}, []Site{site})
 			require.NoError(t, err)
 			put(t, site.NewDir(), map[string]string{"PG_VERSION": content})
-			require.NoError(t, r.Exchange(&journal))
+			require.NoError(t, d.Exchange(&journal))
 			put(t, site.OldDir(), map[string]string{"locked/file": "kept"})
 			require.NoError(t, os.Chmod(filepath.Join(site.OldDir(), "locked"), 0o500))
 
 			journal.Phase, journal.Outline = Removing, true
-			require.NoError(t, r.JournalFile().Write(journal))
-			require.Error(t, r.Repair(), "a rewind that cannot be merged is not a failed cleanup")
+			require.NoError(t, d.JournalFile().Write(journal))
+			require.Error(t, d.Repair(), "a rewind that cannot be merged is not a failed cleanup")
 			require.FileExists(t, filepath.Join(site.OldDir(), "PG_VERSION"))
 
 			journal.Outline = false
-			require.NoError(t, r.JournalFile().Write(journal))
-			require.NoError(t, r.Repair())
-			require.Equal(t, content, readTree(t, r.DataDir)["PG_VERSION"])
-			alongside, within, err := r.Retained()
+			require.NoError(t, d.JournalFile().Write(journal))
+			require.NoError(t, d.Repair())
+			require.Equal(t, content, readTree(t, d.DataDir)["PG_VERSION"])
+			alongside, within, err := d.Retained()
 			require.NoError(t, err)
 			reported := slices.Concat(alongside, within)
 			require.Len(t, reported, i+1)

@@ -16,13 +16,13 @@ import (
 
 // SaveLinks records the linked directories of data that is about to be moved away, so that the data
 // that replaces it uses the same volumes.
-func (r *Directory) SaveLinks(data Site, linked []Site) error {
-	return r.linksFile().Write(slices.DeleteFunc(slices.Clone(linked), func(s Site) bool { return host.Within(s.Dir, data.Dir) }))
+func (d *Directory) SaveLinks(data Site, linked []Site) error {
+	return d.linksFile().Write(slices.DeleteFunc(slices.Clone(linked), func(s Site) bool { return host.Within(s.Dir, data.Dir) }))
 }
 
 // SavedWALSite returns the WAL directory that SaveLinks has recorded, or the zero value.
-func (r *Directory) SavedWALSite() (Site, error) {
-	linked, _, err := r.linksFile().Read()
+func (d *Directory) SavedWALSite() (Site, error) {
+	linked, _, err := d.linksFile().Read()
 	return walSite(linked), err
 }
 
@@ -35,42 +35,42 @@ func walSite(sites []Site) Site {
 
 // AddWALSite moves the WAL of a finished copy to the node's WAL volume, if there is one, unless the
 // copy already has a link.
-func (r *Directory) AddWALSite(journal *Journal) error {
+func (d *Directory) AddWALSite(journal *Journal) error {
 	dir := journal.Sites[0].NewDir()
 	if !isDir(filepath.Join(dir, "pg_wal")) {
 		return nil
 	}
-	linked, err := r.linksToKeep()
+	linked, err := d.linksToKeep()
 	site := walSite(linked)
 	if err != nil || site.Dir == "" || host.Within(site.Dir, journal.Sites[0].Dir) {
 		return err
 	}
 	journal.Sites = append(journal.Sites, site)
-	if err := r.JournalFile().Write(*journal); err != nil {
+	if err := d.JournalFile().Write(*journal); err != nil {
 		return err
 	}
-	return r.MoveWAL(dir, site.NewDir(), site.NewDir())
+	return d.MoveWAL(dir, site.NewDir(), site.NewDir())
 }
 
 // MoveWAL moves the WAL of a stopped server to a directory, and makes pg_wal a link with the given
 // target. Repeating the call resumes it.
-func (r *Directory) MoveWAL(dataDir, to, target string) error {
+func (d *Directory) MoveWAL(dataDir, to, target string) error {
 	link := filepath.Join(dataDir, "pg_wal")
 	from, errFrom := FollowLinks(link)
 	to, errTo := FollowLinks(to)
-	err := errors.Join(errFrom, errTo, r.User.MakeDir(to, 0o700))
+	err := errors.Join(errFrom, errTo, d.User.MakeDir(to, 0o700))
 	// Any other link has come with a backup, and may lead to the WAL of a running server.
 	if owned := isDir(link) || IsReserved(filepath.Base(from)); err == nil && owned && from != to {
-		err = r.moveTree(from, to)
+		err = d.moveTree(from, to)
 	}
 	if err != nil {
 		return fmt.Errorf("could not move the WAL to %s: %w", to, host.FileFault(to, err))
 	}
-	return r.ReplaceLink(link, target)
+	return d.ReplaceLink(link, target)
 }
 
 // moveTree moves the content of a directory, also between file systems, and removes the directory.
-func (r *Directory) moveTree(from, to string) error {
+func (d *Directory) moveTree(from, to string) error {
 	entries, err := os.ReadDir(from)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -85,11 +85,11 @@ func (r *Directory) moveTree(from, to string) error {
 		switch {
 		case err != nil, IsReserved(entry.Name()):
 		case entry.IsDir():
-			if err = r.User.MakeDir(target, info.Mode().Perm()); err == nil {
-				err = r.moveTree(source, target)
+			if err = d.User.MakeDir(target, info.Mode().Perm()); err == nil {
+				err = d.moveTree(source, target)
 			}
 		default:
-			err = r.moveFile(source, target, info)
+			err = d.moveFile(source, target, info)
 		}
 		if err != nil {
 			return err
@@ -98,48 +98,48 @@ func (r *Directory) moveTree(from, to string) error {
 	if err := errors.Join(host.SyncDir(to), host.SyncDir(filepath.Dir(to))); err != nil {
 		return err
 	}
-	return r.User.RemoveAll(from)
+	return d.User.RemoveAll(from)
 }
 
 // moveFile renames a file. Between file systems, it copies the file and leaves the original.
-func (r *Directory) moveFile(from, to string, info fs.FileInfo) error {
+func (d *Directory) moveFile(from, to string, info fs.FileInfo) error {
 	if err := os.Rename(from, to); !errors.Is(err, syscall.EXDEV) {
 		return err
 	}
 	if err := host.RemoveIfExists(to); err != nil {
 		return err
 	}
-	return r.copyFile(to, from, info)
+	return d.copyFile(to, from, info)
 }
 
 // copyFile creates a copy that has the permissions and the modification time in info.
-func (r *Directory) copyFile(to, from string, info fs.FileInfo) error {
+func (d *Directory) copyFile(to, from string, info fs.FileInfo) error {
 	if err := host.CopyPrefix(to, from, info.Mode().Perm(), -1); err != nil {
 		return err
 	}
-	if err := r.User.Own(to); err != nil {
+	if err := d.User.Own(to); err != nil {
 		return err
 	}
 	return os.Chtimes(to, info.ModTime(), info.ModTime())
 }
 
 // LinkNewDirs creates the directories of a copy, with the links that lead to them.
-func (r *Directory) LinkNewDirs(sites []Site) error {
+func (d *Directory) LinkNewDirs(sites []Site) error {
 	dir := sites[0].NewDir()
-	if err := r.User.MakeDir(dir, 0o700); err != nil {
+	if err := d.User.MakeDir(dir, 0o700); err != nil {
 		return err
 	}
-	if err := r.User.MakeDir(filepath.Join(dir, "pg_tblspc"), 0o700); err != nil {
+	if err := d.User.MakeDir(filepath.Join(dir, "pg_tblspc"), 0o700); err != nil {
 		return err
 	}
 	for _, s := range sites[1:] {
 		if s.From == "" && s.Link != "pg_wal" {
 			continue
 		}
-		if err := r.User.MakeDir(s.NewDir(), 0o700); err != nil {
+		if err := d.User.MakeDir(s.NewDir(), 0o700); err != nil {
 			return err
 		}
-		if err := r.ReplaceLink(filepath.Join(dir, s.Link), s.NewDir()); err != nil {
+		if err := d.ReplaceLink(filepath.Join(dir, s.Link), s.NewDir()); err != nil {
 			return err
 		}
 	}

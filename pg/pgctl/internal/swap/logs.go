@@ -24,47 +24,47 @@ const (
 // SaveLogs saves the log files of the stopped server for RestoreLogs. After an interrupted rewind,
 // it keeps the files that were already saved. A failure is only logged, here and in the other
 // methods for log files, because the node must be able to rejoin regardless.
-func (r *Directory) SaveLogs() {
-	if _, interrupted, err := ReadUnfinished(r.User, r.StateDir); err != nil || interrupted {
+func (d *Directory) SaveLogs() {
+	if _, interrupted, err := ReadUnfinished(d.User, d.StateDir); err != nil || interrupted {
 		return
 	}
-	r.eachLogDir(func(dir, saved string) error {
+	d.eachLogDir(func(dir, saved string) error {
 		if err := os.RemoveAll(saved); err != nil || !isDir(dir) {
 			return err
 		}
-		if err := r.User.MakeDir(filepath.Dir(saved), 0o700); err != nil {
+		if err := d.User.MakeDir(filepath.Dir(saved), 0o700); err != nil {
 			return err
 		}
-		return r.linkFiles(saved, dir)
+		return d.linkFiles(saved, dir)
 	})
 }
 
 // UnlinkLogs removes the saved log files from the data directory, where pg_rewind would overwrite
 // them in place.
-func (r *Directory) UnlinkLogs() {
-	r.eachLogDir(func(dir, saved string) error {
+func (d *Directory) UnlinkLogs() {
+	d.eachLogDir(func(dir, saved string) error {
 		if !isDir(saved) || !isDir(dir) {
 			return nil
 		}
-		return r.User.RemoveContent(dir, IsReserved)
+		return d.User.RemoveContent(dir, IsReserved)
 	})
 }
 
 // RestoreLogs replaces the source's log files in a copy with those that SaveLogs has saved.
-func (r *Directory) RestoreLogs() {
-	r.UnlinkLogs()
-	r.eachLogDir(func(dir, saved string) error {
+func (d *Directory) RestoreLogs() {
+	d.UnlinkLogs()
+	d.eachLogDir(func(dir, saved string) error {
 		if !isDir(saved) {
 			return nil
 		}
-		return r.linkFiles(dir, saved)
+		return d.linkFiles(dir, saved)
 	})
 }
 
-func (r *Directory) eachLogDir(step func(dir, saved string) error) {
+func (d *Directory) eachLogDir(step func(dir, saved string) error) {
 	for _, name := range logDirs {
-		if err := step(r.dataPath(name), filepath.Join(r.StateDir, savedLogs, name)); err != nil {
-			r.Logger.Warn("could not preserve all PostgreSQL log files", "path", r.dataPath(name), "error", err.Error())
+		if err := step(d.dataPath(name), filepath.Join(d.StateDir, savedLogs, name)); err != nil {
+			d.Logger.Warn("could not preserve all PostgreSQL log files", "path", d.dataPath(name), "error", err.Error())
 		}
 	}
 }
@@ -76,9 +76,9 @@ func isDir(path string) bool {
 
 // linkFiles creates hard links to the regular files of a directory. Where that is impossible, it
 // copies as many of the newest files as fit.
-func (r *Directory) linkFiles(toDir, fromDir string) error {
+func (d *Directory) linkFiles(toDir, fromDir string) error {
 	entries, errList := os.ReadDir(fromDir)
-	errMake := r.User.MakeDir(toDir, 0o700)
+	errMake := d.User.MakeDir(toDir, 0o700)
 	free, err := host.FreeSpace(toDir)
 	if err := errors.Join(errList, errMake, err); err != nil {
 		return err
@@ -100,7 +100,7 @@ func (r *Directory) linkFiles(toDir, fromDir string) error {
 		if copied += uint64(file.Size()); copied > free/logShare { //nolint:gosec // a size is not negative
 			return errors.Join(err, &fs.PathError{Op: "copy to", Path: to, Err: pg.ErrDiskFull})
 		}
-		err = errors.Join(err, r.copyFile(to, from, file))
+		err = errors.Join(err, d.copyFile(to, from, file))
 	}
 	return errors.Join(err, host.SyncDir(toDir))
 }

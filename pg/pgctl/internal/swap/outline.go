@@ -44,22 +44,22 @@ func (w Written) Add(path string, offset, size int64) {
 	}
 }
 
-func (r *Directory) writtenFile() host.StateFile[Written] {
-	file := host.NewStateFile[Written](r.User, r.statePath("rewound.json"))
-	file.Remedy = "the rewind cannot be completed without it; remove the data directory and " + r.JournalFile().Path + ", and the node will be re-cloned"
+func (d *Directory) writtenFile() host.StateFile[Written] {
+	file := host.NewStateFile[Written](d.User, d.statePath("rewound.json"))
+	file.Remedy = "the rewind cannot be completed without it; remove the data directory and " + d.JournalFile().Path + ", and the node will be re-cloned"
 	return file
 }
 
 // Outline fills the new directories with an outline of the data. The server must be stopped. The
 // walSizes argument names the WAL files that pg_rewind will read, with their used sizes.
-func (r *Directory) Outline(ctx context.Context, sites []Site, walSizes map[string]int64) error {
-	defer r.User.Effects.Begin("outline")()
+func (d *Directory) Outline(ctx context.Context, sites []Site, walSizes map[string]int64) error {
+	defer d.User.Effects.Begin("outline")()
 	links := map[string]string{}
 	for _, s := range sites[1:] {
 		links[s.Link] = s.NewDir()
 	}
 	for _, s := range sites {
-		err := r.duplicateTree(s.NewDir(), s.Dir, links, func(to, from string, mode fs.FileMode) error {
+		err := d.duplicateTree(s.NewDir(), s.Dir, links, func(to, from string, mode fs.FileMode) error {
 			if err := context.Cause(ctx); err != nil {
 				return err
 			}
@@ -98,18 +98,18 @@ func outlineFile(to, from, name string, mode fs.FileMode, walSizes map[string]in
 }
 
 // SealOutline saves what Finish needs to merge a rewound outline, and marks the journal.
-func (r *Directory) SealOutline(journal *Journal, written Written) error {
+func (d *Directory) SealOutline(journal *Journal, written Written) error {
 	const note = "# pghad has not finished rewinding this directory. Do not remove this file; start pghad instead.\n"
-	if err := r.User.WriteFile(filepath.Join(journal.Sites[0].NewDir(), outlineMarker), []byte(note)); err != nil {
+	if err := d.User.WriteFile(filepath.Join(journal.Sites[0].NewDir(), outlineMarker), []byte(note)); err != nil {
 		return err
 	}
 	journal.Outline = true
-	return r.writtenFile().Write(written)
+	return d.writtenFile().Write(written)
 }
 
 // MustBeWhole returns an error if the data directory holds an outline.
-func (r *Directory) MustBeWhole() error {
-	journal, _, err := r.JournalFile().Read()
+func (d *Directory) MustBeWhole() error {
+	journal, _, err := d.JournalFile().Read()
 	if err == nil && journal.Outline {
 		err = fmt.Errorf("the rewound data has not been merged with the retained data; call TakeBack or GiveUp first: %w", pg.ErrIncompleteCopy)
 	}
@@ -118,31 +118,31 @@ func (r *Directory) MustBeWhole() error {
 
 // mergeOutline turns the outline that has replaced the data, if any, into complete data. It consumes
 // the old relation files. After an interruption it continues with those that are left.
-func (r *Directory) mergeOutline() error {
-	journal, _, err := r.JournalFile().Read()
+func (d *Directory) mergeOutline() error {
+	journal, _, err := d.JournalFile().Read()
 	if err != nil || !journal.Outline {
 		return err
 	}
-	written, found, err := r.writtenFile().Read()
+	written, found, err := d.writtenFile().Read()
 	if err == nil && !found {
-		err = fmt.Errorf("%s is missing: %s", r.writtenFile().Path, r.writtenFile().Remedy)
+		err = fmt.Errorf("%s is missing: %s", d.writtenFile().Path, d.writtenFile().Remedy)
 	}
 	if err != nil {
 		return err
 	}
 	for _, s := range journal.Sites {
-		if err := r.mergeSite(s, written); err != nil {
+		if err := d.mergeSite(s, written); err != nil {
 			return fmt.Errorf("could not merge the rewound data in %s: %w", s.Dir, host.FileFault(s.Dir, err))
 		}
 	}
-	if err := r.User.RemoveDurably(r.dataPath(outlineMarker)); err != nil {
+	if err := d.User.RemoveDurably(d.dataPath(outlineMarker)); err != nil {
 		return err
 	}
 	journal.Outline = false // a server may now create files with the names of the remaining old ones
-	return r.JournalFile().Write(journal)
+	return d.JournalFile().Write(journal)
 }
 
-func (r *Directory) mergeSite(s Site, written Written) error {
+func (d *Directory) mergeSite(s Site, written Written) error {
 	// The walk fails if the old data is missing, for example because its volume is not mounted.
 	err := filepath.WalkDir(s.OldDir(), func(old string, entry fs.DirEntry, err error) error {
 		if err != nil || !entry.Type().IsRegular() {
@@ -161,7 +161,7 @@ func (r *Directory) mergeSite(s Site, written Written) error {
 			return err
 		}
 		if before, err := entry.Info(); err != nil || before.Size() != info.Size() || len(written[name]) > 0 {
-			if err := r.User.Effects.Run("merge "+name, func() error { return applyPatch(old, patch, info.Size(), written[name]) }); err != nil {
+			if err := d.User.Effects.Run("merge "+name, func() error { return applyPatch(old, patch, info.Size(), written[name]) }); err != nil {
 				return err
 			}
 		}
@@ -185,9 +185,9 @@ func applyPatch(path, patch string, size int64, ranges [][2]int64) error {
 		return err
 	}
 	buffer := make([]byte, 256<<10)
-	for _, r := range ranges {
-		section := io.NewSectionReader(from, r[0], r[1]-r[0])
-		if _, err := io.CopyBuffer(io.NewOffsetWriter(to, r[0]), section, buffer); err != nil {
+	for _, span := range ranges {
+		section := io.NewSectionReader(from, span[0], span[1]-span[0])
+		if _, err := io.CopyBuffer(io.NewOffsetWriter(to, span[0]), section, buffer); err != nil {
 			return errors.Join(err, to.Close())
 		}
 	}
@@ -199,7 +199,7 @@ func applyPatch(path, patch string, size int64, ranges [][2]int64) error {
 
 // duplicateTree copies a directory with the given function, and preserves owners and permissions.
 // The links argument maps the relative paths of symlinks to new targets.
-func (r *Directory) duplicateTree(toDir, fromDir string, links map[string]string, copyFile func(to, from string, mode fs.FileMode) error) error {
+func (d *Directory) duplicateTree(toDir, fromDir string, links map[string]string, copyFile func(to, from string, mode fs.FileMode) error) error {
 	return filepath.WalkDir(fromDir, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			return err
@@ -220,7 +220,7 @@ func (r *Directory) duplicateTree(toDir, fromDir string, links map[string]string
 		case links[name] != "":
 			err = os.Symlink(links[name], to)
 		case info.IsDir():
-			return r.User.MakeDir(to, info.Mode().Perm())
+			return d.User.MakeDir(to, info.Mode().Perm())
 		case info.Mode()&fs.ModeSymlink != 0:
 			var target string
 			if target, err = os.Readlink(path); err == nil {
@@ -231,7 +231,7 @@ func (r *Directory) duplicateTree(toDir, fromDir string, links map[string]string
 		default: // skip special files such as sockets
 			return nil
 		}
-		if stat, ok := info.Sys().(*syscall.Stat_t); ok && err == nil && r.User.Change {
+		if stat, ok := info.Sys().(*syscall.Stat_t); ok && err == nil && d.User.Change {
 			err = os.Lchown(to, int(stat.Uid), int(stat.Gid))
 		}
 		return err

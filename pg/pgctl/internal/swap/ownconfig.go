@@ -9,14 +9,14 @@ import (
 
 // saveForClone is like SaveOwnFiles, but lets the clone keep the source's postgresql.conf if this
 // node's has nothing from the user. That is the case in a data directory from Debian's packages.
-func (r *Directory) saveForClone() error {
-	if err := r.SaveOwnFiles(); err != nil {
+func (d *Directory) saveForClone() error {
+	if err := d.SaveOwnFiles(); err != nil {
 		return err
 	}
-	saved := r.statePath("own." + conf.MainFile)
+	saved := d.statePath("own." + conf.MainFile)
 	text, err := host.ReadIfExists(saved)
 	if err != nil || strings.TrimSpace(text) != conf.IncludeLine {
 		return err
 	}
-	return r.User.RemoveDurably(saved)
+	return d.User.RemoveDurably(saved)
 }

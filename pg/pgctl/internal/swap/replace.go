@@ -17,8 +17,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Directory replaces the data with a copy, in steps that the next controller can roll back or
-// complete.
+// Directory represents a server's data directory. Its methods replace the data with a copy, in steps
+// that the next controller can roll back or complete.
 type Directory struct {
 	Config
 	files *conf.Files
@@ -37,11 +37,11 @@ func New(cfg Config, files *conf.Files) *Directory {
 	return &Directory{Config: cfg, files: files}
 }
 
-func (r *Directory) dataPath(name ...string) string {
-	return filepath.Join(append([]string{r.DataDir}, name...)...)
+func (d *Directory) dataPath(name ...string) string {
+	return filepath.Join(append([]string{d.DataDir}, name...)...)
 }
 
-func (r *Directory) statePath(name string) string { return filepath.Join(r.StateDir, name) }
+func (d *Directory) statePath(name string) string { return filepath.Join(d.StateDir, name) }
 
 // Journal records the progress of a clone. Before the Removing phase, the old data is authoritative
 // and an interrupted clone is rolled back. From that phase on, the new data is authoritative.
@@ -68,39 +68,39 @@ const (
 	Removing      = "removing"
 )
 
-func (r *Directory) JournalFile() host.StateFile[Journal] {
-	file := host.NewStateFile[Journal](r.User, r.statePath("clone.json"))
-	site := Site{Dir: r.DataDir}
+func (d *Directory) JournalFile() host.StateFile[Journal] {
+	file := host.NewStateFile[Journal](d.User, d.statePath("clone.json"))
+	site := Site{Dir: d.DataDir}
 	file.Remedy = fmt.Sprintf("it recorded which of %s, %s and %s is complete; move these directories and the file elsewhere, and the node will be re-cloned", site.Dir, site.NewDir(), site.OldDir())
 	return file
 }
 
 // Keeps reports whether the data from before a clone is still retained.
-func (r *Directory) Keeps() (bool, error) {
-	journal, found, err := r.JournalFile().Read()
+func (d *Directory) Keeps() (bool, error) {
+	journal, found, err := d.JournalFile().Read()
 	return err == nil && found && journal.Phase == Keeping, err
 }
 
 // MustKeepNothing returns an error if old data is retained. A new copy must not start in that case,
 // because only the caller knows whether the old data is still needed.
-func (r *Directory) MustKeepNothing() error {
-	journal, found, err := r.JournalFile().Read()
+func (d *Directory) MustKeepNothing() error {
+	journal, found, err := d.JournalFile().Read()
 	if err == nil && found && journal.Phase == Keeping {
-		err = fmt.Errorf("data from before the last clone is retained in %s; call TakeBack or GiveUp first", r.sitesOf(journal)[0].OldDir())
+		err = fmt.Errorf("data from before the last clone is retained in %s; call TakeBack or GiveUp first", d.sitesOf(journal)[0].OldDir())
 	}
 	return err
 }
 
 // sitesOf returns the directories of a clone. Earlier versions renamed only the data directory.
-func (r *Directory) sitesOf(journal Journal) []Site {
+func (d *Directory) sitesOf(journal Journal) []Site {
 	if len(journal.Sites) == 0 {
-		return []Site{{Dir: r.DataDir}}
+		return []Site{{Dir: d.DataDir}}
 	}
 	return journal.Sites
 }
 
 // Begin checks the preconditions of a clone and writes its journal.
-func (r *Directory) Begin(source pg.Upstream, sites []Site) (journal Journal, err error) {
+func (d *Directory) Begin(source pg.Upstream, sites []Site) (journal Journal, err error) {
 	for _, s := range sites {
 		for _, dir := range []string{s.NewDir(), s.OldDir()} {
 			if exists, err := host.Exists(dir); err != nil || exists {
@@ -108,18 +108,18 @@ func (r *Directory) Begin(source pg.Upstream, sites []Site) (journal Journal, er
 			}
 		}
 	}
-	empty, err := host.IsEmptyDir(r.DataDir)
+	empty, err := host.IsEmptyDir(d.DataDir)
 	if err != nil {
 		return journal, err
 	}
-	hasSaved, err := r.HasOwnFiles()
+	hasSaved, err := d.HasOwnFiles()
 	if err != nil {
 		return journal, err
 	}
 	if !empty {
-		err = r.saveForClone()
+		err = d.saveForClone()
 	} else if !hasSaved {
-		err = r.DropOwnFiles()
+		err = d.DropOwnFiles()
 	}
 	if err != nil {
 		return journal, err
@@ -129,40 +129,40 @@ func (r *Directory) Begin(source pg.Upstream, sites []Site) (journal Journal, er
 		return journal, err
 	}
 	journal = Journal{Phase: cloneCopying, From: source.Address(), HadData: exists, Sites: sites}
-	if err := r.JournalFile().Write(journal); err != nil {
+	if err := d.JournalFile().Write(journal); err != nil {
 		return journal, err
 	}
 	for _, s := range sites {
 		if !s.Inside {
 			continue
 		}
-		if err := r.User.TakeDir(s.Dir); err != nil {
-			return journal, errors.Join(err, r.Repair())
+		if err := d.User.TakeDir(s.Dir); err != nil {
+			return journal, errors.Join(err, d.Repair())
 		}
 	}
 	return journal, nil
 }
 
 // Exchange moves the old content aside and moves the copy into place.
-func (r *Directory) Exchange(journal *Journal) error {
-	if err := r.relink(journal.Sites); err != nil {
+func (d *Directory) Exchange(journal *Journal) error {
+	if err := d.relink(journal.Sites); err != nil {
 		return err
 	}
 	journal.Phase = cloneSwapping
-	if err := r.JournalFile().Write(*journal); err != nil {
+	if err := d.JournalFile().Write(*journal); err != nil {
 		return err
 	}
 	for _, s := range journal.Sites {
-		if err := r.moveOut(s, journal.HadData); err != nil {
+		if err := d.moveOut(s, journal.HadData); err != nil {
 			return fmt.Errorf("could not move old data aside: %w", err)
 		}
 	}
 	journal.Phase = Placing
-	if err := r.JournalFile().Write(*journal); err != nil {
+	if err := d.JournalFile().Write(*journal); err != nil {
 		return err
 	}
 	for _, s := range journal.Sites {
-		if err := r.moveIn(s); err != nil {
+		if err := d.moveIn(s); err != nil {
 			return fmt.Errorf("could not move copy into place: %w", err)
 		}
 	}
@@ -170,13 +170,13 @@ func (r *Directory) Exchange(journal *Journal) error {
 }
 
 // relink points the symlinks of a finished copy to the final locations of its directories.
-func (r *Directory) relink(sites []Site) error {
+func (d *Directory) relink(sites []Site) error {
 	for _, s := range sites {
 		path := filepath.Join(sites[0].NewDir(), s.Link)
 		if s.Link == "" || s.From == "" && s.Link != "pg_wal" {
 			continue
 		}
-		if err := r.ReplaceLink(path, s.Target); err != nil {
+		if err := d.ReplaceLink(path, s.Target); err != nil {
 			return fmt.Errorf("could not create symlink to %s: %w", s.Dir, err)
 		}
 	}
@@ -184,15 +184,15 @@ func (r *Directory) relink(sites []Site) error {
 }
 
 // ReplaceLink durably points a symlink at a target.
-func (r *Directory) ReplaceLink(path, target string) error {
-	return r.User.Effects.Run("link "+filepath.Base(path), func() error {
+func (d *Directory) ReplaceLink(path, target string) error {
+	return d.User.Effects.Run("link "+filepath.Base(path), func() error {
 		if err := host.RemoveIfExists(path); err != nil {
 			return err
 		}
 		if err := os.Symlink(target, path); err != nil {
 			return err
 		}
-		if err := r.User.OwnLink(path); err != nil {
+		if err := d.User.OwnLink(path); err != nil {
 			return err
 		}
 		return host.SyncDir(filepath.Dir(path))
@@ -200,86 +200,86 @@ func (r *Directory) ReplaceLink(path, target string) error {
 }
 
 // moveOut moves the old content aside.
-func (r *Directory) moveOut(s Site, hadData bool) error {
+func (d *Directory) moveOut(s Site, hadData bool) error {
 	if s.Inside {
-		if err := r.User.MakeDir(s.OldDir(), 0o700); err != nil {
+		if err := d.User.MakeDir(s.OldDir(), 0o700); err != nil {
 			return err
 		}
-		return r.User.MoveContent(s.Dir, s.OldDir(), IsReserved)
+		return d.User.MoveContent(s.Dir, s.OldDir(), IsReserved)
 	}
 	if !hadData {
 		return nil
 	}
-	return r.User.Rename(s.Dir, s.OldDir())
+	return d.User.Rename(s.Dir, s.OldDir())
 }
 
 // moveIn moves the copy into place.
-func (r *Directory) moveIn(s Site) error {
+func (d *Directory) moveIn(s Site) error {
 	if s.Inside {
-		return r.User.MoveContent(s.NewDir(), s.Dir, IsReserved)
+		return d.User.MoveContent(s.NewDir(), s.Dir, IsReserved)
 	}
-	return r.User.Rename(s.NewDir(), s.Dir)
+	return d.User.Rename(s.NewDir(), s.Dir)
 }
 
 // moveBack restores the old content, regardless of where moveOut or an earlier moveBack was
 // interrupted.
-func (r *Directory) moveBack(s Site, hadData bool) error {
+func (d *Directory) moveBack(s Site, hadData bool) error {
 	exists, err := host.Exists(s.OldDir())
 	switch {
 	case err != nil:
 		return err
 	case s.Inside && exists:
-		return r.User.MoveContent(s.OldDir(), s.Dir, IsReserved)
+		return d.User.MoveContent(s.OldDir(), s.Dir, IsReserved)
 	case s.Inside:
 		return nil
 	case exists || !hadData:
 		// Anything in s.Dir at this point belongs to the copy.
-		if err := r.User.RemoveAll(s.Dir); err != nil {
+		if err := d.User.RemoveAll(s.Dir); err != nil {
 			return err
 		}
 	}
 	if exists {
-		return r.User.Rename(s.OldDir(), s.Dir)
+		return d.User.Rename(s.OldDir(), s.Dir)
 	}
 	return host.SyncDir(filepath.Dir(s.Dir))
 }
 
 // Repair rolls back or completes an interrupted clone or Retain. It must be called with the server
 // stopped, before anything else inspects the data directory.
-func (r *Directory) Repair() error {
-	if err := r.repairRetention(); err != nil {
+func (d *Directory) Repair() error {
+	if err := d.repairRetention(); err != nil {
 		return err
 	}
-	journal, found, err := r.JournalFile().Read()
+	journal, found, err := d.JournalFile().Read()
 	if err != nil || !found || journal.Phase == Keeping {
 		return err
 	}
-	r.Logger.Warn("cleaning up interrupted clone", "phase", journal.Phase, "from", journal.From)
+	d.Logger.Warn("cleaning up interrupted clone", "phase", journal.Phase, "from", journal.From)
 	if journal.Phase == Removing {
-		return r.Finish()
+		return d.Finish()
 	}
-	if err := r.undoSwap(journal); err != nil {
+	if err := d.undoSwap(journal); err != nil {
 		return fmt.Errorf("could not roll back interrupted clone from %s: %w", journal.From, err)
 	}
-	return r.removeClone()
+	return d.removeClone()
 }
 
 // undoSwap restores the old content, regardless of where the swap was interrupted. It first removes
 // any part of the copy that was moved in, so that everything left in a directory belongs to the old
 // content.
-func (r *Directory) undoSwap(journal Journal) error {
-	sites := r.sitesOf(journal)
+func (d *Directory) undoSwap(journal Journal) error {
+	sites := d.sitesOf(journal)
 	if journal.Phase == Placing {
 		for _, s := range sites {
 			if !s.Inside {
 				continue // moveBack removes the whole directory
 			}
-			if err := r.User.RemoveContent(s.Dir, IsReserved); err != nil {
+			if err := d.User.RemoveContent(s.Dir, IsReserved); err != nil {
 				return err
 			}
 		}
 		journal.Phase = cloneSwapping
-		if err := r.JournalFile().Write(journal); err != nil {
+		if err := d.JournalFile().Write(journal); err != nil {
 			return err
 		}
 	}
@@ -287,7 +287,7 @@ func (r *Directory) undoSwap(journal Journal) error {
 		return nil
 	}
 	for _, s := range sites {
-		if err := r.moveBack(s, journal.HadData); err != nil {
+		if err := d.moveBack(s, journal.HadData); err != nil {
 			return err
 		}
 	}
@@ -296,40 +296,40 @@ func (r *Directory) undoSwap(journal Journal) error {
 
 // Finish completes a clone whose data is authoritative. It merges an outline, clears the marker of
 // any interrupted rewind and removes the old data.
-func (r *Directory) Finish() error {
-	if err := r.mergeOutline(); err != nil {
+func (d *Directory) Finish() error {
+	if err := d.mergeOutline(); err != nil {
 		return err
 	}
-	if err := UnfinishedFile(r.User, r.StateDir).Remove(); err != nil {
+	if err := UnfinishedFile(d.User, d.StateDir).Remove(); err != nil {
 		return err
 	}
-	if err := r.DropOwnFiles(); err != nil {
+	if err := d.DropOwnFiles(); err != nil {
 		return err
 	}
-	return r.removeClone()
+	return d.removeClone()
 }
 
 // removeClone removes the temporary directories of a clone, and then its journal.
-func (r *Directory) removeClone() error {
-	journal, found, err := r.JournalFile().Read()
+func (d *Directory) removeClone() error {
+	journal, found, err := d.JournalFile().Read()
 	if err != nil || !found {
 		return err
 	}
-	for _, s := range r.sitesOf(journal) {
-		r.dispose(s, s.NewDir())
-		r.dispose(s, s.OldDir())
+	for _, s := range d.sitesOf(journal) {
+		d.dispose(s, s.NewDir())
+		d.dispose(s, s.OldDir())
 	}
-	if err := host.RemoveIfExists(r.writtenFile().Path); err != nil {
+	if err := host.RemoveIfExists(d.writtenFile().Path); err != nil {
 		return err
 	}
-	return r.JournalFile().Remove()
+	return d.JournalFile().Remove()
 }
 
 // DataSite returns the Site for the data directory.
-func (r *Directory) DataSite() (Site, error) {
-	dir, err := FollowLinks(r.DataDir)
+func (d *Directory) DataSite() (Site, error) {
+	dir, err := FollowLinks(d.DataDir)
 	if err != nil {
-		return Site{}, fmt.Errorf("data directory %s: %w", r.DataDir, err)
+		return Site{}, fmt.Errorf("data directory %s: %w", d.DataDir, err)
 	}
 	mounts, err := host.MountPoints()
 	if err != nil {
@@ -365,13 +365,13 @@ func needsInside(dir string, mounts []string) (bool, error) {
 
 // LinkedSites returns the directories that symlinks in the data directory point to: the WAL
 // directory and the tablespace locations.
-func (r *Directory) LinkedSites() ([]Site, error) {
-	links, err := filepath.Glob(r.dataPath("pg_tblspc", "*"))
+func (d *Directory) LinkedSites() ([]Site, error) {
+	links, err := filepath.Glob(d.dataPath("pg_tblspc", "*"))
 	if err != nil {
 		return nil, err
 	}
 	var found []Site
-	for _, path := range append(links, r.dataPath("pg_wal")) {
+	for _, path := range append(links, d.dataPath("pg_wal")) {
 		target, err := os.Readlink(path)
 		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.EINVAL) {
 			continue
@@ -389,7 +389,7 @@ func (r *Directory) LinkedSites() ([]Site, error) {
 				Remedy: "mount the target volume; if the volume is lost, empty the data directory and the node will be re-cloned",
 			}
 		}
-		link, err := filepath.Rel(r.DataDir, path)
+		link, err := filepath.Rel(d.DataDir, path)
 		if err != nil {
 			return nil, err
 		}
@@ -401,12 +401,12 @@ func (r *Directory) LinkedSites() ([]Site, error) {
 // SitesFor returns the directories that a copy of source will replace, starting with the data
 // directory. A tablespace that already exists locally keeps its local location. Any other
 // tablespace uses the same location as on the source, which must be unused.
-func (r *Directory) SitesFor(spaces []Tablespace, source pg.Upstream) ([]Site, error) {
-	data, err := r.DataSite()
+func (d *Directory) SitesFor(spaces []Tablespace, source pg.Upstream) ([]Site, error) {
+	data, err := d.DataSite()
 	if err != nil {
 		return nil, err
 	}
-	linked, err := r.linksToKeep()
+	linked, err := d.linksToKeep()
 	if err != nil {
 		return nil, err
 	}
@@ -438,16 +438,16 @@ func (r *Directory) SitesFor(spaces []Tablespace, source pg.Upstream) ([]Site, e
 }
 
 // linksToKeep returns the LinkedSites of the data, or those of the data that Retain has moved away.
-func (r *Directory) linksToKeep() ([]Site, error) {
-	empty, errEmpty := host.IsEmptyDir(r.DataDir)
-	moved, errMoved := r.HasOwnFiles()
+func (d *Directory) linksToKeep() ([]Site, error) {
+	empty, errEmpty := host.IsEmptyDir(d.DataDir)
+	moved, errMoved := d.HasOwnFiles()
 	if err := errors.Join(errEmpty, errMoved); err != nil {
 		return nil, err
 	}
 	if !empty || !moved {
-		return r.LinkedSites()
+		return d.LinkedSites()
 	}
-	linked, _, err := r.linksFile().Read()
+	linked, _, err := d.linksFile().Read()
 	return linked, err
 }
 
@@ -474,31 +474,31 @@ func isUserFile(name string) bool {
 // the data directory before a copy of another server replaces it. After an interrupted copy it
 // keeps the files that were already saved, because the data directory may now contain the source's
 // files.
-func (r *Directory) SaveOwnFiles() error {
-	if _, interrupted, err := ReadUnfinished(r.User, r.StateDir); err != nil || interrupted {
+func (d *Directory) SaveOwnFiles() error {
+	if _, interrupted, err := ReadUnfinished(d.User, d.StateDir); err != nil || interrupted {
 		return err
 	}
-	if _, err := r.files.KeepUserFile(); err != nil {
+	if _, err := d.files.KeepUserFile(); err != nil {
 		return err
 	}
 	for _, name := range ownFiles {
-		if err := r.User.RemoveDurably(r.statePath("own." + name)); err != nil {
+		if err := d.User.RemoveDurably(d.statePath("own." + name)); err != nil {
 			return err
 		}
-		if err := r.User.CopyFile(r.statePath("own."+name), r.dataPath(name)); err != nil {
+		if err := d.User.CopyFile(d.statePath("own."+name), d.dataPath(name)); err != nil {
 			return fmt.Errorf("could not save %s: %w", name, err)
 		}
 	}
-	if err := r.User.RemoveAll(r.statePath("own")); err != nil {
+	if err := d.User.RemoveAll(d.statePath("own")); err != nil {
 		return err
 	}
-	entries, err := os.ReadDir(r.DataDir)
+	entries, err := os.ReadDir(d.DataDir)
 	if err != nil {
 		return err
 	}
 	for _, entry := range entries {
 		if isUserFile(entry.Name()) {
-			if err := r.copyTree(r.statePath("own"), r.DataDir, entry.Name()); err != nil {
+			if err := d.copyTree(d.statePath("own"), d.DataDir, entry.Name()); err != nil {
 				return fmt.Errorf("could not save %s: %w", entry.Name(), err)
 			}
 		}
@@ -508,40 +508,40 @@ func (r *Directory) SaveOwnFiles() error {
 
 // RestoreOwnFiles restores the files saved by SaveOwnFiles. A server that had no configuration of
 // its own keeps the source's, because replaying the source's WAL requires the same limits.
-func (r *Directory) RestoreOwnFiles() error {
+func (d *Directory) RestoreOwnFiles() error {
 	for _, name := range ownFiles {
-		if err := r.User.CopyFile(r.dataPath(name), r.statePath("own."+name)); err != nil {
+		if err := d.User.CopyFile(d.dataPath(name), d.statePath("own."+name)); err != nil {
 			return fmt.Errorf("could not restore %s: %w", name, err)
 		}
 	}
-	entries, err := os.ReadDir(r.statePath("own"))
+	entries, err := os.ReadDir(d.statePath("own"))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	for _, entry := range entries {
-		if err := r.User.RemoveAll(r.dataPath(entry.Name())); err != nil {
+		if err := d.User.RemoveAll(d.dataPath(entry.Name())); err != nil {
 			return err
 		}
-		if err := r.copyTree(r.DataDir, r.statePath("own"), entry.Name()); err != nil {
+		if err := d.copyTree(d.DataDir, d.statePath("own"), entry.Name()); err != nil {
 			return fmt.Errorf("could not restore %s: %w", entry.Name(), err)
 		}
 	}
 	// An interrupted copy by an earlier version saved the user's configuration as BaseFile.
-	if exists, err := host.Exists(r.statePath("own." + conf.MainFile)); err != nil || exists {
+	if exists, err := host.Exists(d.statePath("own." + conf.MainFile)); err != nil || exists {
 		return err
 	}
-	return r.User.CopyFile(r.dataPath(conf.MainFile), r.statePath("own."+conf.BaseFile))
+	return d.User.CopyFile(d.dataPath(conf.MainFile), d.statePath("own."+conf.BaseFile))
 }
 
 // KeepOwnFiles makes the next clone restore the files saved by SaveOwnFiles, even if the data
 // directory is empty by then.
-func (r *Directory) KeepOwnFiles() error {
-	return r.User.WriteFile(r.statePath("own."+formerDataMarker), nil)
+func (d *Directory) KeepOwnFiles() error {
+	return d.User.WriteFile(d.statePath("own."+formerDataMarker), nil)
 }
 
 // HasOwnFiles reports whether KeepOwnFiles has been called since the last DropOwnFiles.
-func (r *Directory) HasOwnFiles() (bool, error) {
-	return host.Exists(r.statePath("own." + formerDataMarker))
+func (d *Directory) HasOwnFiles() (bool, error) {
+	return host.Exists(d.statePath("own." + formerDataMarker))
 }
 
 // formerDataMarker names the marker file which indicates that the saved files belong to a data
@@ -549,20 +549,20 @@ func (r *Directory) HasOwnFiles() (bool, error) {
 const formerDataMarker = "former"
 
 // DropOwnFiles removes the files saved by SaveOwnFiles and SaveLogs.
-func (r *Directory) DropOwnFiles() error {
+func (d *Directory) DropOwnFiles() error {
 	for _, name := range append([]string{formerDataMarker, conf.BaseFile}, ownFiles...) {
-		if err := r.User.RemoveDurably(r.statePath("own." + name)); err != nil {
+		if err := d.User.RemoveDurably(d.statePath("own." + name)); err != nil {
 			return err
 		}
 	}
-	return errors.Join(r.linksFile().Remove(), r.User.RemoveAll(r.statePath("own")), os.RemoveAll(r.statePath(savedLogs)))
+	return errors.Join(d.linksFile().Remove(), d.User.RemoveAll(d.statePath("own")), os.RemoveAll(d.statePath(savedLogs)))
 }
 
 // copyTree copies a user's file, symlink or directory from one directory to another. It preserves
 // owners and permissions, because PostgreSQL rejects a private key that other users can read.
-func (r *Directory) copyTree(to, from, name string) error {
-	defer r.User.Effects.Begin("copy " + name)()
-	if err := r.User.MakeDir(to, 0o700); err != nil {
+func (d *Directory) copyTree(to, from, name string) error {
+	defer d.User.Effects.Begin("copy " + name)()
+	if err := d.User.MakeDir(to, 0o700); err != nil {
 		return err
 	}
 	err := filepath.WalkDir(filepath.Join(from, name), func(path string, entry fs.DirEntry, err error) error {
@@ -573,12 +573,12 @@ func (r *Directory) copyTree(to, from, name string) error {
 		if err != nil {
 			return err
 		}
-		return r.copyEntry(filepath.Join(to, relative), path, entry)
+		return d.copyEntry(filepath.Join(to, relative), path, entry)
 	})
 	return errors.Join(err, host.SyncDir(to))
 }
 
-func (r *Directory) copyEntry(to, from string, entry fs.DirEntry) error {
+func (d *Directory) copyEntry(to, from string, entry fs.DirEntry) error {
 	info, err := entry.Info()
 	if err != nil {
 		return err
@@ -594,7 +594,7 @@ func (r *Directory) copyEntry(to, from string, entry fs.DirEntry) error {
 	case !info.Mode().IsRegular():
 		return nil // skip special files such as sockets
 	case info.Size() > maxUserFileSize:
-		r.Logger.Warn("file in the data directory is too large to preserve during a clone; move it elsewhere", "path", from)
+		d.Logger.Warn("file in the data directory is too large to preserve during a clone; move it elsewhere", "path", from)
 		return nil
 	default:
 		err = host.CopyDurably(to, from)
@@ -602,7 +602,7 @@ func (r *Directory) copyEntry(to, from string, entry fs.DirEntry) error {
 	if err != nil {
 		return host.FileFault(to, err)
 	}
-	if stat, ok := info.Sys().(*syscall.Stat_t); ok && r.User.Change {
+	if stat, ok := info.Sys().(*syscall.Stat_t); ok && d.User.Change {
 		if err := os.Lchown(to, int(stat.Uid), int(stat.Gid)); err != nil {
 			return err
 		}

@@ -34,16 +34,16 @@ type part struct {
 	Nested bool `json:"nested,omitempty"`
 }
 
-func (r *Directory) retentionFile() host.StateFile[retention] {
-	file := host.NewStateFile[retention](r.User, r.statePath("retain.json"))
-	file.Remedy = "it recorded whether discarded data was completely moved out of " + r.DataDir + "; check that directory, and remove the file"
+func (d *Directory) retentionFile() host.StateFile[retention] {
+	file := host.NewStateFile[retention](d.User, d.statePath("retain.json"))
+	file.Remedy = "it recorded whether discarded data was completely moved out of " + d.DataDir + "; check that directory, and remove the file"
 	return file
 }
 
 // linksFile records the symlinks of a data directory that was moved away, so that the next clone
 // uses the same volumes.
-func (r *Directory) linksFile() host.StateFile[[]Site] {
-	return host.NewStateFile[[]Site](r.User, r.statePath("own.links.json"))
+func (d *Directory) linksFile() host.StateFile[[]Site] {
+	return host.NewStateFile[[]Site](d.User, d.statePath("own.links.json"))
 }
 
 // alongsidePath returns the preferred location for the retained content of a directory.
@@ -66,12 +66,12 @@ func findRetained(dir, label string) (alongside, inside []string) {
 
 // Retained returns the directories that Retain has created, including those for tablespaces and
 // WAL. The second result lists those that are inside the current data.
-func (r *Directory) Retained() (alongside, inside []string, err error) {
-	dir, err := FollowLinks(r.DataDir)
+func (d *Directory) Retained() (alongside, inside []string, err error) {
+	dir, err := FollowLinks(d.DataDir)
 	if err != nil {
 		return nil, nil, err
 	}
-	linked, err := r.LinkedSites()
+	linked, err := d.LinkedSites()
 	for _, s := range append([]Site{{Dir: dir}}, linked...) {
 		a, i := findRetained(s.Dir, "*")
 		alongside = append(alongside, a...)
@@ -82,13 +82,13 @@ func (r *Directory) Retained() (alongside, inside []string, err error) {
 
 // KeptInside returns the directories with retained, former or void data that are inside the current data,
 // where pg_rewind would delete them.
-func (r *Directory) KeptInside() ([]string, error) {
-	_, kept, err := r.Retained()
+func (d *Directory) KeptInside() ([]string, error) {
+	_, kept, err := d.Retained()
 	if err != nil {
 		return nil, err
 	}
-	linked, err := r.LinkedSites()
-	for _, s := range append([]Site{{Dir: r.DataDir}}, linked...) {
+	linked, err := d.LinkedSites()
+	for _, s := range append([]Site{{Dir: d.DataDir}}, linked...) {
 		for _, prefix := range host.SetAsidePrefixes {
 			found, _ := filepath.Glob(filepath.Join(datadir.EscapeGlob(s.Dir), prefix+"*")) // the pattern is valid
 			kept = append(kept, found...)
@@ -98,27 +98,27 @@ func (r *Directory) KeptInside() ([]string, error) {
 }
 
 // CanRetain returns pg.ErrDiskFull unless there is room for a second copy of the data.
-func (r *Directory) CanRetain(ctx context.Context) error {
-	parts, err := r.planRetention("")
+func (d *Directory) CanRetain(ctx context.Context) error {
+	parts, err := d.planRetention("")
 	if err != nil {
 		return err
 	}
-	return r.checkRetentionSpace(ctx, parts)
+	return d.checkRetentionSpace(ctx, parts)
 }
 
 var labelPattern = regexp.MustCompile(`^[A-Za-z0-9-]+$`)
 
 // Retain implements pg.Retainer. The caller must have stopped the server and called Repair.
-func (r *Directory) Retain(ctx context.Context, label string, move bool) (string, error) {
+func (d *Directory) Retain(ctx context.Context, label string, move bool) (string, error) {
 	if !labelPattern.MatchString(label) {
 		return "", fmt.Errorf("invalid label %q: must consist of letters, digits and hyphens", label)
 	}
 	if move {
-		if err := r.dropRedundantCopy(label); err != nil {
+		if err := d.dropRedundantCopy(label); err != nil {
 			return "", err
 		}
 	}
-	dir, err := FollowLinks(r.DataDir)
+	dir, err := FollowLinks(d.DataDir)
 	if err != nil {
 		return "", err
 	}
@@ -128,16 +128,16 @@ func (r *Directory) Retain(ctx context.Context, label string, move bool) (string
 	if empty, err := host.IsEmptyDir(dir); err != nil || empty {
 		return "", err
 	}
-	journal, err := r.beginRetention(ctx, label, move)
+	journal, err := d.beginRetention(ctx, label, move)
 	if err != nil {
 		return "", err
 	}
 	if !move {
-		if err := r.copyParts(ctx, journal.Parts); err != nil {
-			return "", errors.Join(err, r.repairRetention())
+		if err := d.copyParts(ctx, journal.Parts); err != nil {
+			return "", errors.Join(err, d.repairRetention())
 		}
 	}
-	if err := r.finishRetention(journal); err != nil {
+	if err := d.finishRetention(journal); err != nil {
 		return "", err
 	}
 	return journal.Parts[0].To, nil
@@ -146,33 +146,33 @@ func (r *Directory) Retain(ctx context.Context, label string, move bool) (string
 // dropRedundantCopy removes the copy that the last Retain call made under the same label, if the
 // data has not changed since. That happens when a rewind turns out to be impossible. The original
 // then takes the place of the copy, so that the clone does not need room for a third copy.
-func (r *Directory) dropRedundantCopy(label string) error {
-	last, found, err := r.retentionFile().Read()
+func (d *Directory) dropRedundantCopy(label string) error {
+	last, found, err := d.retentionFile().Read()
 	if err != nil || !found || last.Label != label || last.Move {
 		return err
 	}
-	if _, interrupted, err := ReadUnfinished(r.User, r.StateDir); err != nil || interrupted {
+	if _, interrupted, err := ReadUnfinished(d.User, d.StateDir); err != nil || interrupted {
 		return err
 	}
-	current, errCurrent := os.ReadFile(datadir.ControlPath(r.DataDir))
+	current, errCurrent := os.ReadFile(datadir.ControlPath(d.DataDir))
 	copied, errCopied := os.ReadFile(datadir.ControlPath(last.Parts[0].To))
 	if errCurrent != nil || errCopied != nil || !bytes.Equal(current, copied) {
 		return nil //nolint:nilerr // the copy may be the only complete data
 	}
 	last.Done = false
-	if err := r.retentionFile().Write(last); err != nil {
+	if err := d.retentionFile().Write(last); err != nil {
 		return err
 	}
-	return r.repairRetention()
+	return d.repairRetention()
 }
 
 // planRetention chooses a location on the same file system for each directory of the data.
-func (r *Directory) planRetention(label string) ([]part, error) {
-	data, err := r.DataSite()
+func (d *Directory) planRetention(label string) ([]part, error) {
+	data, err := d.DataSite()
 	if err != nil {
 		return nil, err
 	}
-	linked, err := r.LinkedSites()
+	linked, err := d.LinkedSites()
 	if err != nil {
 		return nil, err
 	}
@@ -198,7 +198,7 @@ func (r *Directory) planRetention(label string) ([]part, error) {
 }
 
 // checkRetentionSpace requires the same space for a move as for a copy, because a clone follows.
-func (r *Directory) checkRetentionSpace(ctx context.Context, parts []part) error {
+func (d *Directory) checkRetentionSpace(ctx context.Context, parts []part) error {
 	var needs []spaceNeed
 	for _, p := range parts {
 		if p.Nested {
@@ -213,7 +213,7 @@ func (r *Directory) checkRetentionSpace(ctx context.Context, parts []part) error
 		}
 		needs = append(needs, spaceNeed{p.Dir, size})
 	}
-	return r.checkNeeds(needs, "a second copy")
+	return d.checkNeeds(needs, "a second copy")
 }
 
 // treeSize returns the size of the files below a directory that a server may be using.
@@ -238,14 +238,14 @@ func treeSize(ctx context.Context, dir string) (size uint64, _ error) {
 }
 
 // beginRetention checks the preconditions of Retain and writes its journal.
-func (r *Directory) beginRetention(ctx context.Context, label string, move bool) (journal retention, err error) {
-	if err := r.MustKeepNothing(); err != nil {
+func (d *Directory) beginRetention(ctx context.Context, label string, move bool) (journal retention, err error) {
+	if err := d.MustKeepNothing(); err != nil {
 		return journal, err
 	}
-	if _, err := datadir.Major(r.DataDir); err != nil {
+	if _, err := datadir.Major(d.DataDir); err != nil {
 		return journal, err
 	}
-	parts, err := r.planRetention(label)
+	parts, err := d.planRetention(label)
 	if err != nil {
 		return journal, err
 	}
@@ -258,22 +258,22 @@ func (r *Directory) beginRetention(ctx context.Context, label string, move bool)
 			links = append(links, p.Site)
 		}
 	}
-	if err := r.checkRetentionSpace(ctx, parts); err != nil {
+	if err := d.checkRetentionSpace(ctx, parts); err != nil {
 		return journal, err
 	}
 	if move {
-		if err := r.saveForClone(); err != nil {
+		if err := d.saveForClone(); err != nil {
 			return journal, err
 		}
-		if err := r.linksFile().Write(links); err != nil {
+		if err := d.linksFile().Write(links); err != nil {
 			return journal, err
 		}
 	}
 	journal = retention{Label: label, Move: move, Parts: parts}
-	return journal, r.retentionFile().Write(journal)
+	return journal, d.retentionFile().Write(journal)
 }
 
-func (r *Directory) copyParts(ctx context.Context, parts []part) error {
+func (d *Directory) copyParts(ctx context.Context, parts []part) error {
 	copyFile := func(to, from string, mode fs.FileMode) error {
 		if err := context.Cause(ctx); err != nil {
 			return err
@@ -285,9 +285,9 @@ func (r *Directory) copyParts(ctx context.Context, parts []part) error {
 		if p.Nested || slices.ContainsFunc(parts[:i], func(q part) bool { return q.To == p.To }) {
 			continue
 		}
-		err := r.makeDestination(p.To)
+		err := d.makeDestination(p.To)
 		if err == nil {
-			err = r.duplicateTree(p.To, p.Dir, nil, copyFile)
+			err = d.duplicateTree(p.To, p.Dir, nil, copyFile)
 		}
 		if err == nil {
 			err = syncDirs(p.To)
@@ -300,17 +300,17 @@ func (r *Directory) copyParts(ctx context.Context, parts []part) error {
 }
 
 // makeDestination durably creates a directory and, for an insidePath, its parent.
-func (r *Directory) makeDestination(dir string) error {
+func (d *Directory) makeDestination(dir string) error {
 	parent := filepath.Dir(dir)
 	if filepath.Base(parent) == host.DiscardedDir {
-		if err := r.makeDestination(parent); err != nil {
+		if err := d.makeDestination(parent); err != nil {
 			return err
 		}
 	}
-	if err := r.User.MakeDir(dir, 0o700); err != nil {
+	if err := d.User.MakeDir(dir, 0o700); err != nil {
 		return err
 	}
-	if err := r.User.Own(dir); err != nil {
+	if err := d.User.Own(dir); err != nil {
 		return err
 	}
 	return host.SyncDir(parent)
@@ -327,71 +327,71 @@ func syncDirs(root string) error {
 
 // finishRetention moves the data unless it was copied, and detaches it from this node. Every step
 // can be repeated.
-func (r *Directory) finishRetention(journal retention) error {
+func (d *Directory) finishRetention(journal retention) error {
 	if journal.Move {
-		if err := r.KeepOwnFiles(); err != nil {
+		if err := d.KeepOwnFiles(); err != nil {
 			return err
 		}
 		for _, p := range journal.Parts {
-			if err := r.movePart(p); err != nil {
+			if err := d.movePart(p); err != nil {
 				return fmt.Errorf("could not move %s to %s: %w", p.Dir, p.To, err)
 			}
 		}
 	}
 	dir := journal.Parts[0].To
 	for _, p := range journal.Parts[1:] {
-		if err := r.ReplaceLink(filepath.Join(dir, p.Link), p.To); err != nil {
+		if err := d.ReplaceLink(filepath.Join(dir, p.Link), p.To); err != nil {
 			return fmt.Errorf("could not create symlink to %s: %w", p.To, err)
 		}
 	}
-	if err := conf.Detach(r.User, dir); err != nil {
+	if err := conf.Detach(d.User, dir); err != nil {
 		return err
 	}
-	r.Logger.Info("retained the data that is about to be discarded", "path", dir)
+	d.Logger.Info("retained the data that is about to be discarded", "path", dir)
 	if journal.Move {
-		return r.retentionFile().Remove()
+		return d.retentionFile().Remove()
 	}
 	journal.Done = true
-	return r.retentionFile().Write(journal)
+	return d.retentionFile().Write(journal)
 }
 
 // movePart moves the content of a directory, and leaves the directory empty.
-func (r *Directory) movePart(p part) error {
+func (d *Directory) movePart(p part) error {
 	if p.Nested {
 		return nil
 	}
 	if p.Inside {
-		if err := r.makeDestination(p.To); err != nil {
+		if err := d.makeDestination(p.To); err != nil {
 			return err
 		}
-		return r.User.MoveContent(p.Dir, p.To, IsReserved)
+		return d.User.MoveContent(p.Dir, p.To, IsReserved)
 	}
 	moved, err := host.Exists(p.To)
 	if err == nil && !moved {
-		err = r.User.Rename(p.Dir, p.To)
+		err = d.User.Rename(p.Dir, p.To)
 	}
 	if err != nil {
 		return err
 	}
-	return r.makeDestination(p.Dir)
+	return d.makeDestination(p.Dir)
 }
 
 // repairRetention completes an interrupted move, or removes an interrupted copy.
-func (r *Directory) repairRetention() error {
-	journal, found, err := r.retentionFile().Read()
+func (d *Directory) repairRetention() error {
+	journal, found, err := d.retentionFile().Read()
 	if err != nil || !found || journal.Done {
 		return err
 	}
 	if journal.Move {
-		return r.finishRetention(journal)
+		return d.finishRetention(journal)
 	}
 	for _, p := range journal.Parts {
-		if !r.dispose(p.Site, p.To) { // Retain would mistake the rest for a complete copy
+		if !d.dispose(p.Site, p.To) { // Retain would mistake the rest for a complete copy
 			return fmt.Errorf("could not remove or rename the incomplete copy of the data in %s", p.To)
 		}
 		if err := host.SyncDir(nearestExisting(p.To)); err != nil {
 			return err
 		}
 	}
-	return r.retentionFile().Remove()
+	return d.retentionFile().Remove()
 }

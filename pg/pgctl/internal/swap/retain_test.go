@@ -17,7 +17,7 @@ import (
 // newRetainFixture creates data with an external WAL directory, a tablespace, and a tablespace that
 // is below the data directory. If inside is true, the directories hold earlier retained data, which
 // makes them behave like mount points.
-func newRetainFixture(t *testing.T, inside bool) (r *Directory, disks string) {
+func newRetainFixture(t *testing.T, inside bool) (d *Directory, disks string) {
 	t.Helper()
 	root, err := filepath.EvalSymlinks(memoryDir(t))
 	require.NoError(t, err)
@@ -48,7 +48,7 @@ func TestInterruptedRetain(t *testing.T) {
 	} {
 		var want map[string]string
 		for at, died := 0, true; died; at++ { // the first round has no crash
-			r, disks := newRetainFixture(t, c.inside)
+			d, disks := newRetainFixture(t, c.inside)
 			tree := func() map[string]string {
 				files := readTree(t, disks)
 				for name, text := range files {
@@ -57,7 +57,7 @@ func TestInterruptedRetain(t *testing.T) {
 				return files
 			}
 			retain := func(move bool) string {
-				dir, err := r.Retain(t.Context(), "order-1", move)
+				dir, err := d.Retain(t.Context(), "order-1", move)
 				require.NoError(t, err)
 				return dir
 			}
@@ -66,10 +66,10 @@ func TestInterruptedRetain(t *testing.T) {
 				retain(false)
 			}
 			before := tree()
-			if died = crashBefore(r, at, func() { retain(c.move) }); at == 0 {
+			if died = crashBefore(d, at, func() { retain(c.move) }); at == 0 {
 				want, died = tree(), true
 			}
-			require.NoError(t, r.Repair())
+			require.NoError(t, d.Repair())
 			require.Contains(t, []map[string]string{original, before, want}, tree(), "%+v, crashed before effect %d", c, at)
 			dir := retain(c.move)
 			require.Equal(t, want, tree(), "%+v, crashed before effect %d", c, at)
@@ -84,7 +84,7 @@ func TestInterruptedRetain(t *testing.T) {
 			left := tree()
 			maps.DeleteFunc(left, func(name, _ string) bool { return strings.Contains(name, "order-1") })
 			require.Equal(t, original, left)
-			sites, err := r.SitesFor(nil, pg.Upstream{})
+			sites, err := d.SitesFor(nil, pg.Upstream{})
 			require.NoError(t, err)
 			require.Equal(t, filepath.Join(disks, "wal"), sites[len(sites)-1].Dir, "a clone must use the same WAL directory")
 		}
@@ -93,25 +93,25 @@ func TestInterruptedRetain(t *testing.T) {
 
 func TestRetainKeepsTheCopyAfterAnInterruptedRewind(t *testing.T) {
 	t.Parallel()
-	r, _ := newRetainFixture(t, false)
-	dir, err := r.Retain(t.Context(), "order", false)
+	d, _ := newRetainFixture(t, false)
+	dir, err := d.Retain(t.Context(), "order", false)
 	require.NoError(t, err)
-	require.NoError(t, UnfinishedFile(r.User, r.StateDir).Write(Unfinished{Kind: UnfinishedRewind}))
-	put(t, r.DataDir, map[string]string{"nested/1": "overwritten"})
-	_, err = r.Retain(t.Context(), "order", true)
+	require.NoError(t, UnfinishedFile(d.User, d.StateDir).Write(Unfinished{Kind: UnfinishedRewind}))
+	put(t, d.DataDir, map[string]string{"nested/1": "overwritten"})
+	_, err = d.Retain(t.Context(), "order", true)
 	require.NoError(t, err)
 	require.Equal(t, "nested", readTree(t, dir)["nested/1"])
 }
 
 func TestRetainRejectsBadDestinations(t *testing.T) {
 	t.Parallel()
-	r, disks := newRetainFixture(t, false)
+	d, disks := newRetainFixture(t, false)
 	put(t, disks, map[string]string{"wal.discarded-order/01": "unrelated"})
 	before := readTree(t, disks)
-	_, err := r.Retain(t.Context(), "order", true)
+	_, err := d.Retain(t.Context(), "order", true)
 	require.ErrorIs(t, err, pg.ErrNotEmpty)
 	for _, label := range []string{"", "a/b", "*"} {
-		_, err := r.Retain(t.Context(), label, true)
+		_, err := d.Retain(t.Context(), label, true)
 		require.ErrorContains(t, err, "invalid label")
 	}
 	require.Equal(t, before, readTree(t, disks))

@@ -29,8 +29,8 @@ func Sizes(ctx context.Context, s *client.Session) (map[string]uint64, error) {
 }
 
 // Size returns the size of the local data, including its tablespaces and WAL.
-func (r *Directory) Size(ctx context.Context) (total uint64, _ error) {
-	parts, err := r.planRetention("")
+func (d *Directory) Size(ctx context.Context) (total uint64, _ error) {
+	parts, err := d.planRetention("")
 	for _, p := range parts {
 		size, err := treeSize(ctx, p.Dir)
 		if err != nil {
@@ -54,7 +54,7 @@ const cloneWALReserve = 32 << 20
 
 // CheckSpace returns an error if any target file system lacks the space for a copy. The old data
 // continues to use its space until the copy is complete.
-func (r *Directory) CheckSpace(sites []Site, sizes map[string]uint64) error {
+func (d *Directory) CheckSpace(sites []Site, sizes map[string]uint64) error {
 	needs := make([]spaceNeed, len(sites))
 	for i, to := range sites {
 		needs[i] = spaceNeed{to.NewDir(), sizes[filepath.Base(to.Link)]}
@@ -65,12 +65,12 @@ func (r *Directory) CheckSpace(sites []Site, sizes map[string]uint64) error {
 			needs[i].bytes = cloneWALReserve
 		}
 	}
-	return r.checkNeeds(needs, "the clone")
+	return d.checkNeeds(needs, "the clone")
 }
 
 // CheckOutlineSpace returns an error if there is no room for the WAL and the other files that
 // pg_rewind will write to an outline.
-func (r *Directory) CheckOutlineSpace(sites []Site, walBytes, otherBytes uint64) error {
+func (d *Directory) CheckOutlineSpace(sites []Site, walBytes, otherBytes uint64) error {
 	const relationSegment = 1 << 30 // the merge needs the extension of one file twice
 	wal := spaceNeed{sites[0].NewDir(), walBytes + cloneWALReserve}
 	other := spaceNeed{sites[0].NewDir(), otherBytes + min(otherBytes, relationSegment)}
@@ -81,7 +81,7 @@ func (r *Directory) CheckOutlineSpace(sites []Site, walBytes, otherBytes uint64)
 			other.bytes = 0 // pg_rewind does not report how much belongs to each tablespace
 		}
 	}
-	return r.checkNeeds([]spaceNeed{wal, other}, "the rewind")
+	return d.checkNeeds([]spaceNeed{wal, other}, "the rewind")
 }
 
 // spaceNeed is the amount of space that will be used at a path, which need not exist yet.
@@ -91,7 +91,7 @@ type spaceNeed struct {
 }
 
 // checkNeeds returns pg.ErrDiskFull if a file system cannot satisfy all of its needs together.
-func (r *Directory) checkNeeds(needs []spaceNeed, purpose string) error {
+func (d *Directory) checkNeeds(needs []spaceNeed, purpose string) error {
 	type usage struct {
 		path         string
 		needed, free uint64
@@ -114,7 +114,7 @@ func (r *Directory) checkNeeds(needs []spaceNeed, purpose string) error {
 		usages[device].needed += need.bytes
 	}
 	for _, on := range usages {
-		r.Logger.Info("checked disk space for clone", "path", on.path, "needed_mb", on.needed>>20, "free_mb", on.free>>20)
+		d.Logger.Info("checked disk space for clone", "path", on.path, "needed_mb", on.needed>>20, "free_mb", on.free>>20)
 		if on.free < on.needed {
 			return &pg.FaultError{
 				Kind: pg.ErrDiskFull, Path: on.path,
