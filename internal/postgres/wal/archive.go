@@ -63,7 +63,8 @@ func newPath(timeline pg.Timeline, history pg.History) path {
 	p := path{{timeline: timeline, to: unbounded}}
 	for i, s := range slices.Backward(history) {
 		if p[0].from == 0 {
-			p[0].from, p[0].rewound = s.At, isRecoveryTarget(s.Reason)
+			p[0].from = s.At
+			p[0].rewound = isRecoveryTarget(s.Reason)
 		}
 		if i == 0 || history[i-1].At < p[0].from {
 			p = slices.Insert(p, 0, span{timeline: s.Timeline, to: p[0].from})
@@ -117,9 +118,10 @@ func OpenArchive(backup Backup, known pg.Timeline, source Source) (*Archive, err
 		backup: backup, source: source, missing: map[string]bool{},
 		paths: map[pg.Timeline]path{base: newPath(base, nil)}, used: map[pg.Timeline]string{base: ""},
 	}
+	lookahead := uint64(cmp.Or(source.TimelineSearch, timelineSearch))
 	for searched := base; ; {
 		var batch []pg.Timeline
-		for searched < math.MaxUint32 && uint64(searched) < uint64(a.Newest())+uint64(cmp.Or(source.TimelineSearch, timelineSearch)) {
+		for searched < math.MaxUint32 && uint64(searched) < uint64(a.Newest())+lookahead {
 			searched++
 			batch = append(batch, searched)
 		}
@@ -235,7 +237,8 @@ func (a *Archive) Branched() bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(newest[newest.index(a.backup.Checkpoint.Timeline)+1:], func(s span) bool { return s.rewound })
+	afterBackup := newest[newest.index(a.backup.Checkpoint.Timeline)+1:]
+	return slices.ContainsFunc(afterBackup, func(s span) bool { return s.rewound })
 }
 
 // reader returns a reader for the WAL of a path.

@@ -106,7 +106,11 @@ func (g Geometry) dataBefore(at uint64) uint64 {
 // preallocated or recycled file has zeros or an older address there. The magic number must be in
 // the range that all supported versions use.
 func IsPage(data []byte, address pg.LSN) bool {
-	return len(data) >= PageHeaderSize && order.Uint16(data)>>8 == 0xD1 && order.Uint64(data[pageAddressAt:]) == uint64(address)
+	if len(data) < PageHeaderSize {
+		return false
+	}
+	hasMagic := order.Uint16(data)>>8 == 0xD1
+	return hasMagic && order.Uint64(data[pageAddressAt:]) == uint64(address)
 }
 
 // PageTimeline returns the timeline on which a page was started. The page of a switch point keeps
@@ -118,8 +122,15 @@ func (g Geometry) isValidPage(page []byte, address uint64) bool {
 	if !IsPage(page, pg.LSN(address)) {
 		return false
 	}
-	first, known := address%g.Segment == 0, 2*overwriteFlag(page)-1
-	return !hasFlag(page, ^known) && hasFlag(page, pageIsFirst) == first && (!first || sizesIn(page) == g)
+	knownFlags := 2*overwriteFlag(page) - 1
+	if hasFlag(page, ^knownFlags) {
+		return false
+	}
+	// Only the first page of a segment has the long header, which contains the sizes.
+	if address%g.Segment != 0 {
+		return !hasFlag(page, pageIsFirst)
+	}
+	return hasFlag(page, pageIsFirst) && sizesIn(page) == g
 }
 
 func hasFlag(page []byte, flag uint16) bool { return order.Uint16(page[pageFlagsAt:])&flag != 0 }

@@ -62,7 +62,9 @@ func (r *Reader) Scan(from pg.LSN, visit func(Record) bool) (pg.LSN, error) {
 // ScanAfter is like Scan from the end of a record, but it also checks that the first record links
 // to that record.
 func (r *Reader) ScanAfter(last Record, visit func(Record) bool) (pg.LSN, error) {
-	for previous, from := last.Start, last.End; ; {
+	previous := last.Start
+	from := last.End
+	for {
 		record, found, err := r.readAfter(previous, uint64(from))
 		if err != nil || !found {
 			return from, err
@@ -189,7 +191,9 @@ func (r *Reader) firstStart(segment pg.LSN) (start pg.LSN, filled bool, err erro
 	}
 	// A switch record consists of only a header. If the segment starts with the rest of one, then
 	// padding follows instead of another record.
-	if offset := uint64(start - segment); start != 0 && offset > SegmentHeaderSize && offset < SegmentHeaderSize+recordHeader {
+	offset := uint64(start - segment)
+	mayFollowSwitch := offset > SegmentHeaderSize && offset < SegmentHeaderSize+recordHeader
+	if start != 0 && mayFollowSwitch {
 		if page, err := r.page(uint64(segment)); page == nil || order.Uint32(page[offset:]) == 0 {
 			return 0, page != nil, err
 		}
@@ -238,7 +242,9 @@ func (r *Reader) page(address uint64) ([]byte, error) {
 	if !r.Geometry.isValidPage(page, address) || !r.belongsToStream(page, address) {
 		return nil, nil
 	}
-	r.magic, r.latestPage, r.latestTimeline = order.Uint16(page), address, PageTimeline(page)
+	r.magic = order.Uint16(page)
+	r.latestPage = address
+	r.latestTimeline = PageTimeline(page)
 	if hasFlag(page, pageIsFirst) {
 		r.SystemID = order.Uint64(page[systemAt:])
 	}
@@ -305,7 +311,10 @@ func (r *Reader) readAfter(previous pg.LSN, at uint64) (Record, bool, error) {
 	if at == address {
 		start = first
 	}
-	if start < first || start%recordAlignment != 0 || start == first && hasFlag(page, pageContinues) {
+	inPageHeader := start < first
+	misaligned := start%recordAlignment != 0
+	inEarlierRecord := start == first && hasFlag(page, pageContinues)
+	if inPageHeader || misaligned || inEarlierRecord {
 		return r.reject("no record starts there", nil)
 	}
 	rest := page[start-address:]
@@ -335,7 +344,8 @@ func (r *Reader) readAfter(previous pg.LSN, at uint64) (Record, bool, error) {
 		return r.reject("checksum mismatch", nil)
 	}
 	end := data.end
-	record.DataEnd, record.End = pg.LSN(end), pg.LSN(align(end))
+	record.DataEnd = pg.LSN(end)
+	record.End = pg.LSN(align(end))
 	if record.manager == managerXLOG && record.info == xlogSwitch { // the rest of the segment is unused
 		record.End = pg.LSN((end + r.Geometry.Segment - 1) / r.Geometry.Segment * r.Geometry.Segment)
 	}

@@ -127,7 +127,9 @@ func (r Record) decodeCompletion() (done completion, flags uint32, arrays cursor
 	const hasInfo = 0x80
 	operation := r.info & operationMask
 	committed := operation == xactCommit || operation == xactCommitPrepared
-	if r.manager != managerTransaction || !committed && operation != xactAbort && operation != xactAbortPrepared {
+	aborted := operation == xactAbort || operation == xactAbortPrepared
+	completes := committed || aborted
+	if r.manager != managerTransaction || !completes {
 		return completion{}, 0, nil, false
 	}
 	c := r.mainData()
@@ -189,7 +191,8 @@ type Checkpoint struct {
 
 func (r Record) checkpoint() (Checkpoint, bool) {
 	c := r.mainData()
-	if r.manager != managerXLOG || r.info != xlogShutdown && r.info != xlogOnline || len(c) < 8+4 {
+	isCheckpoint := r.manager == managerXLOG && (r.info == xlogShutdown || r.info == xlogOnline)
+	if !isCheckpoint || len(c) < 8+4 {
 		return Checkpoint{}, false
 	}
 	redo := pg.Position{LSN: pg.LSN(order.Uint64(c)), Timeline: pg.Timeline(order.Uint32(c[8:]))}

@@ -40,7 +40,8 @@ func (t Target) stopsAt(r Record) (time.Time, bool) {
 	if t.XID != 0 {
 		return done.at, ok && done.xid == t.XID
 	}
-	return done.at, ok && (done.at.After(t.Time) || t.Exclusive && done.at.Equal(t.Time))
+	pastTarget := done.at.After(t.Time) || t.Exclusive && done.at.Equal(t.Time)
+	return done.at, ok && pastTarget
 }
 
 // A stop is a record at which recovery to a target would stop.
@@ -116,7 +117,8 @@ func (a *Archive) findStops(target Target) (stops []stop, err error) {
 	read := map[pg.Timeline]pg.LSN{start.Timeline: start.LSN} // the position up to which each timeline was read
 	for _, timeline := range a.Reachable() {
 		p := a.paths[timeline]
-		if slices.ContainsFunc(stops, func(s stop) bool { return p.contains(pg.Position{Timeline: s.span.timeline, LSN: s.lsn}) }) {
+		onPath := func(s stop) bool { return p.contains(pg.Position{Timeline: s.span.timeline, LSN: s.lsn}) }
+		if slices.ContainsFunc(stops, onPath) {
 			continue
 		}
 		from := start.LSN
@@ -219,10 +221,15 @@ func (a *Archive) rewoundBetween(s stop, ancestor pg.Timeline) bool {
 func (a *Archive) Consistent() pg.Timeline {
 	base := a.backup.Checkpoint.Timeline
 	best := base
-	leaves := pg.LSN(0)
+	latestBranch := pg.LSN(0)
 	for _, timeline := range a.Reachable() {
-		if p := a.paths[timeline]; timeline != base && p[p.index(base)].to > leaves {
-			best, leaves = timeline, p[p.index(base)].to
+		if timeline == base {
+			continue
+		}
+		p := a.paths[timeline]
+		if branch := p[p.index(base)].to; branch > latestBranch {
+			best = timeline
+			latestBranch = branch
 		}
 	}
 	return best

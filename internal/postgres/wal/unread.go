@@ -34,7 +34,9 @@ func HasUnread(files Files, slot Slot) (bool, error) {
 	reached, err := reader.Scan(slot.Restart, func(r Record) bool {
 		confirmed := r.Start < slot.Confirmed
 		if done, ok := r.completion(); ok {
-			unread = !confirmed && done.committed && done.database == slot.Database && (changed[done.xid] || done.compound)
+			committedInDatabase := done.committed && done.database == slot.Database
+			mayHaveChanges := changed[done.xid] || done.compound
+			unread = !confirmed && committedInDatabase && mayHaveChanges
 			delete(changed, done.xid)
 		} else if m, ok := r.message(); ok && m.prefix != selfCheckPrefix {
 			unread = !confirmed && !m.transactional && m.database == slot.Database
@@ -58,7 +60,8 @@ func HasUnread(files Files, slot Slot) (bool, error) {
 // writtenUpTo reports whether the record that starts at the first position extends past the second,
 // and whether its pages have been written that far.
 func (r *Reader) writtenUpTo(from, end pg.LSN) (bool, error) {
-	for address := uint64(from) - uint64(from)%r.Geometry.Page + r.Geometry.Page; address < uint64(end); address += r.Geometry.Page {
+	nextPage := uint64(from) - uint64(from)%r.Geometry.Page + r.Geometry.Page
+	for address := nextPage; address < uint64(end); address += r.Geometry.Page {
 		if page, err := r.page(address); page == nil || remainder(page) <= r.Geometry.Page-r.Geometry.headerSize(address) {
 			return false, err
 		}

@@ -67,13 +67,15 @@ func New(cfg Config) (*Keeper, error) {
 		return nil, err
 	}
 	files := &conf.Files{Config: conf.Config{DataDir: cfg.DataDir, User: user, Logger: cfg.Logger}}
-	return &Keeper{cfg, user, swap.New(swap.Config{DataDir: cfg.DataDir, StateDir: cfg.StateDir, User: user, Logger: cfg.Logger}, files)}, nil
+	directory := swap.New(swap.Config{DataDir: cfg.DataDir, StateDir: cfg.StateDir, User: user, Logger: cfg.Logger}, files)
+	return &Keeper{cfg: cfg, user: user, swap: directory}, nil
 }
 
 const stateFilePrefix = "former-"
 
 func (k *Keeper) moveState(number uint64) host.StateFile[moveState] {
-	return host.NewStateFile[moveState](k.user, filepath.Join(k.cfg.StateDir, stateFilePrefix+strconv.FormatUint(number, 10)+".json"))
+	name := stateFilePrefix + strconv.FormatUint(number, 10) + ".json"
+	return host.NewStateFile[moveState](k.user, filepath.Join(k.cfg.StateDir, name))
 }
 
 // List returns the retained data directories, oldest first.
@@ -357,14 +359,26 @@ func (k *Keeper) NewDir() (string, error) {
 // (copy-on-write file clones).
 func (k *Keeper) CanShare(d Data) bool {
 	tablespaces, _ := filepath.Glob(filepath.Join(datadir.EscapeGlob(d.Dir), "pg_tblspc", "*")) // the pattern is valid
-	return !slices.ContainsFunc(append(tablespaces, d.Dir), func(dir string) bool {
-		probe := filepath.Join(dir, swap.InsidePrefix+"probe") // The directory may be a mount point.
-		err := os.WriteFile(probe+".source", []byte{0}, 0o600)
-		if err == nil {
-			err = host.ShareFile(probe, probe+".source", 0o600)
+	for _, dir := range append(tablespaces, d.Dir) {
+		if tryReflink(dir) != nil {
+			return false
 		}
-		return errors.Join(err, host.RemoveIfExists(probe), host.RemoveIfExists(probe+".source")) != nil
-	})
+	}
+	return true
+}
+
+// tryReflink creates a file and a reflink to it in dir, and removes both.
+func tryReflink(dir string) error {
+	probe := filepath.Join(dir, swap.InsidePrefix+"probe") // The directory may be a mount point.
+	source := probe + ".source"
+	err := os.WriteFile(source, []byte{0}, 0o600)
+	if err == nil {
+		err = host.ShareFile(probe, source, 0o600)
+	}
+	for _, file := range []string{probe, source} {
+		err = errors.Join(err, host.RemoveIfExists(file))
+	}
+	return err
 }
 
 // MarkShared records that newer data is about to share the files of the retained data.

@@ -104,7 +104,8 @@ func requireWAL(ctx context.Context, session *client.Session, dir string) error 
 	if err != nil {
 		return err
 	}
-	missing, err := diagnose.FirstMissingWAL(ctx, session, copied.Geometry, map[string]bool{}, copied.Start.LSN, copied.Start.LSN+1)
+	start := copied.Start.LSN
+	missing, err := diagnose.FirstMissingWAL(ctx, session, copied.Geometry, map[string]bool{}, start, start+1)
 	if missing != "" {
 		return errors.New("the primary no longer has all WAL since the upgrade")
 	}

@@ -95,7 +95,8 @@ func (r *rehearsal) load(ctx context.Context, version int, libraries map[string]
 	}
 	defer s.Close()
 	// As in pg_upgrade, shorter names come first, because a transform needs the library of its language.
-	for _, name := range slices.SortedFunc(maps.Keys(libraries), func(a, b string) int { return cmp.Or(len(a)-len(b), cmp.Compare(a, b)) }) {
+	shorterFirst := func(a, b string) int { return cmp.Or(len(a)-len(b), cmp.Compare(a, b)) }
+	for _, name := range slices.SortedFunc(maps.Keys(libraries), shorterFirst) {
 		if err := s.Exec(ctx, "LOAD "+client.QuoteLiteral(name)); err != nil {
 			return fmt.Errorf("PostgreSQL %d could not load %s for database %s: %w; install the extension for that version", version/10000, name, libraries[name], err)
 		}

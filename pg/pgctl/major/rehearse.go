@@ -84,11 +84,11 @@ func (u *Upgrade) rehearseIn(ctx context.Context, r *rehearsal, version int, par
 	}
 
 	u.report("upgrading the copy")
-	began := time.Now()
+	started := time.Now()
 	if err := r.Run(ctx); err != nil {
 		return result, err
 	}
-	result.Upgrade = time.Since(began)
+	result.Upgrade = time.Since(started)
 	result.Warnings = strings.Join(r.warnings, "\n")
 	if result.ExtensionUpdates, err = r.ExtensionUpdates(); err != nil {
 		return result, err
@@ -98,12 +98,14 @@ func (u *Upgrade) rehearseIn(ctx context.Context, r *rehearsal, version int, par
 	if err := r.configureResult(version, parameters); err != nil {
 		return result, err
 	}
-	began = time.Now()
-	if err := errors.Join(r.start(ctx, r.cfg.NewBin, r.cfg.NewDir), stopTools(ctx, r.cfg.NewDir)); err != nil {
+	started = time.Now()
+	errStart := r.start(ctx, r.cfg.NewBin, r.cfg.NewDir)
+	errStop := stopTools(ctx, r.cfg.NewDir) // A failed start can also leave processes running.
+	if err := errors.Join(errStart, errStop); err != nil {
 		return result, fmt.Errorf("could not start PostgreSQL %d on the upgraded copy: %w; check the configured parameters, and %s and %s in %s",
 			version/10000, err, conf.MainFile, conf.AutoFile, u.cfg.DataDir)
 	}
-	result.Restart = time.Since(began)
+	result.Restart = time.Since(started)
 	return result, nil
 }
 

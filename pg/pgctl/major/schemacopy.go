@@ -147,12 +147,16 @@ func (c *schemaCopy) plan(dir string) error {
 	}
 	for _, file := range files {
 		name := filepath.Join(dir, file.Name())
-		otherVersion := filepath.Dir(dir) == "pg_tblspc" && !strings.HasPrefix(file.Name(), "PG_"+strconv.Itoa(c.version/10000)+"_")
-		if otherVersion || skippedFile.MatchString(file.Name()) || c.onlyUserFiles && serverPath.MatchString(name) {
+		inTablespace := filepath.Dir(dir) == "pg_tblspc"
+		otherVersion := inTablespace && !strings.HasPrefix(file.Name(), "PG_"+strconv.Itoa(c.version/10000)+"_")
+		if otherVersion || skippedFile.MatchString(file.Name()) {
+			continue
+		}
+		ofUser := !serverPath.MatchString(name)
+		if c.onlyUserFiles && !ofUser {
 			continue
 		}
 		info, err := os.Stat(filepath.Join(c.cfg.DataDir, name))
-		ofUser := !serverPath.MatchString(name)
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
 		case ofUser && file.Type() == fs.ModeSymlink:

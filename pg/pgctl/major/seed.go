@@ -133,7 +133,10 @@ func usedSize(path string) (int64, error) {
 	defer file.Close() //nolint:errcheck // read only
 	size, err := file.Seek(0, io.SeekEnd)
 	for header := make([]byte, headerSize); err == nil && size >= pageSize; size -= pageSize {
-		if _, err = file.ReadAt(header, size-pageSize); binary.NativeEndian.Uint64(header) != 0 || binary.NativeEndian.Uint16(header[lowerAt:]) > headerSize {
+		_, err = file.ReadAt(header, size-pageSize)
+		hasLSN := binary.NativeEndian.Uint64(header) != 0
+		hasItems := binary.NativeEndian.Uint16(header[lowerAt:]) > headerSize
+		if hasLSN || hasItems {
 			break
 		}
 	}

@@ -44,7 +44,9 @@ func Restartpoint(ctx context.Context, cfg Config, checkpoint pg.LSN, maxStall t
 	defer session.Close()
 	query := "SELECT pg_last_wal_replay_lsn(), pg_last_wal_replay_lsn() > '" + checkpoint.String() +
 		"' OR current_setting('recovery_min_apply_delay') <> '0'" // A delayed standby never catches up.
-	for replayed, advanced := "", time.Now(); ; {
+	replayed := ""
+	advanced := time.Now()
+	for {
 		switch row, err := session.Row(ctx, query); {
 		case err != nil:
 			return fmt.Errorf("could not read the replay position: %w", err)
@@ -82,8 +84,9 @@ func Analyze(ctx context.Context, cfg Config) error {
 		filepath.Join(cfg.NewBin, "vacuumdb"), "--all", "-w", "-h", cfg.SocketDir, "-p", strconv.Itoa(cfg.Port), "-U", cfg.Superuser,
 		"--maintenance-db=dbname=template1 options='-c statement_timeout=0 -c lock_timeout=0'",
 	}
+	programs := process.Programs{User: user}
 	for _, pass := range passes {
-		if _, err := (process.Programs{User: user}).Execute(ctx, process.Tool{Argv: slices.Concat(vacuumdb, pass)}); err != nil {
+		if _, err := programs.Execute(ctx, process.Tool{Argv: slices.Concat(vacuumdb, pass)}); err != nil {
 			return err
 		}
 	}

@@ -38,6 +38,12 @@ type relationFile struct {
 	modified time.Time
 }
 
+func (f relationFile) equal(other relationFile) bool {
+	return f.name == other.name &&
+		f.size == other.size &&
+		f.modified.Equal(other.modified)
+}
+
 // walkData visits the entries of a data directory, each directory before its content. It follows the
 // links to the WAL and the tablespaces, and omits the files of other versions and of pghad.
 func walkData(dataDir string, visit func(name string, info fs.FileInfo) error) error {
@@ -125,8 +131,8 @@ func (u *Upgrade) CheckUnchanged() error {
 		return fmt.Errorf("could not verify that the data files are unchanged: %w", err)
 	}
 	for id, now := range old {
-		before := u.files[id]
-		if _, shared := linked[id]; !shared || now.name == before.name && now.size == before.size && now.modified.Equal(before.modified) {
+		_, shared := linked[id]
+		if !shared || now.equal(u.files[id]) {
 			continue
 		}
 		err = fmt.Errorf("%s was modified during pg_upgrade, so the replicas cannot reuse their files", now.name)

@@ -325,7 +325,9 @@ func (u *Upgrade) oldOptions() []string {
 
 func (u *Upgrade) runWithProgress(ctx context.Context) error {
 	return u.run(ctx, func(line string) {
-		if step, ok := strings.CutSuffix(strings.TrimSpace(line), " ok"); ok && !strings.HasPrefix(step, "Checking") && !strings.HasPrefix(step, "Setting") {
+		step, finished := strings.CutSuffix(strings.TrimSpace(line), " ok")
+		minor := strings.HasPrefix(step, "Checking") || strings.HasPrefix(step, "Setting")
+		if finished && !minor {
 			u.report(strings.TrimSpace(step))
 		}
 	})

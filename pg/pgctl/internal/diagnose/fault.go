@@ -123,11 +123,17 @@ func DialFault(address string, err error) error {
 	case err == nil:
 		return nil
 	case state == client.InvalidPassword:
-		fault.Kind, fault.Remedy, fault.Err = pg.ErrPassword, passwordRemedy, shorten(err, nil)
+		fault.Kind = pg.ErrPassword
+		fault.Remedy = passwordRemedy
+		fault.Err = shorten(err, nil)
 	case state == client.NotAdmitted:
-		fault.Kind, fault.Remedy, fault.Err = pg.ErrRefused, HBARemedy, shorten(err, nil)
+		fault.Kind = pg.ErrRefused
+		fault.Remedy = HBARemedy
+		fault.Err = shorten(err, nil)
 	case state == "" && (errors.As(err, &operation) || errors.Is(err, context.DeadlineExceeded)):
-		fault.Kind, fault.Remedy, fault.Err = pg.ErrUnreachable, reachRemedy, shorten(err, operation)
+		fault.Kind = pg.ErrUnreachable
+		fault.Remedy = reachRemedy
+		fault.Err = shorten(err, operation)
 	default:
 		return err
 	}
@@ -138,7 +144,9 @@ func DialFault(address string, err error) error {
 // means that the server was unreachable, starting up or shutting down.
 func Unresponsive(err error) error {
 	state := client.SQLState(err)
-	if state != "" && state != client.CannotConnectNow || errors.Is(err, pg.ErrPassword) || errors.Is(err, pg.ErrRefused) {
+	answered := state != "" && state != client.CannotConnectNow
+	loginRejected := errors.Is(err, pg.ErrPassword) || errors.Is(err, pg.ErrRefused)
+	if answered || loginRejected {
 		return nil
 	}
 	return err

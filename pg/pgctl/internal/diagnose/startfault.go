@@ -93,7 +93,11 @@ var missingDataFile = regexp.MustCompile(`"(base|global|pg_(commit_ts|dynshmem|l
 // those files may exist in the real data directory.
 func Trial(message string) (Pattern, bool) {
 	s, known := Find(message, environmentPatterns)
-	if !known || !errors.Is(s.Kind, pg.ErrParameter) || s.Remedy == certificateRemedy && !strings.Contains(message, `"/`) {
+	if !known || !errors.Is(s.Kind, pg.ErrParameter) {
+		return Pattern{}, false
+	}
+	hasAbsolutePath := strings.Contains(message, `"/`)
+	if s.Remedy == certificateRemedy && !hasAbsolutePath {
 		return Pattern{}, false
 	}
 	return s, true

@@ -83,7 +83,8 @@ func isProcessOf(pid int, data os.FileInfo) (bool, error) {
 	if !isServerName(stat.Name) {
 		program, err := readAsUser(pid, owner, "exe", os.Readlink)
 		// The server's user can always read the executable link of a server process.
-		if err != nil && !isGone(err) && !errors.Is(err, errOtherUser) && !errors.Is(err, os.ErrPermission) {
+		notServer := isGone(err) || errors.Is(err, errOtherUser) || errors.Is(err, os.ErrPermission)
+		if err != nil && !notServer {
 			return false, err
 		}
 		if !isServerName(filepath.Base(program)) {
@@ -131,7 +132,8 @@ func memoryInUse(file datadir.PidFile, dataDir string) (bool, error) {
 			continue // the header line
 		}
 		// A creator outside this process's PID namespace is shown as 0.
-		if found == file.Memory && users > 0 && (creator == 0 || creator == file.Server()) {
+		creatorMatches := creator == 0 || creator == file.Server()
+		if found == file.Memory && users > 0 && creatorMatches {
 			elsewhere, err := isNotServerOf(creator, dataDir)
 			return !elsewhere, err
 		}

@@ -217,7 +217,8 @@ func (r *commandRunner) Run(ctx context.Context, name string, command []string) 
 	defer r.cfg.Effects.Begin("command " + name)()
 	// Use a file rather than a pipe, because the server may inherit the command's output and keep
 	// writing to it.
-	output, err := os.OpenFile(filepath.Join(r.cfg.StateDir, CommandLog), os.O_RDWR|os.O_CREATE|os.O_APPEND|syscall.O_NOFOLLOW, 0o600)
+	const flags = os.O_RDWR | os.O_CREATE | os.O_APPEND | syscall.O_NOFOLLOW
+	output, err := os.OpenFile(filepath.Join(r.cfg.StateDir, CommandLog), flags, 0o600)
 	if err != nil {
 		return fmt.Errorf("could not open log for %s command: %w", name, err)
 	}

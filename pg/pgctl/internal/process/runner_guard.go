@@ -153,7 +153,8 @@ func (r *guardRunner) Start(ctx context.Context, o Spec) (Process, error) {
 
 // launch starts a guard in its own session and returns once the guard accepts connections.
 func (r *guardRunner) launch(ctx context.Context) (*exec.Cmd, error) {
-	log, err := os.OpenFile(filepath.Join(r.cfg.StateDir, guardLogName), os.O_RDWR|os.O_CREATE|os.O_APPEND|syscall.O_NOFOLLOW, 0o600)
+	const flags = os.O_RDWR | os.O_CREATE | os.O_APPEND | syscall.O_NOFOLLOW
+	log, err := os.OpenFile(filepath.Join(r.cfg.StateDir, guardLogName), flags, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("could not open log: %w", err)
 	}
@@ -438,7 +439,8 @@ func (r *guardRunner) stopOldGuard(ctx context.Context) error {
 	ctx, cancel := timectx.With(ctx, r.cfg.Clock, guardStartStopTimeout, "wait for the previous guard to exit")
 	defer cancel()
 	for {
-		client, err := r.client, error(nil)
+		var err error
+		client := r.client
 		if client == nil {
 			requestCtx, cancel := timectx.With(ctx, r.cfg.Clock, r.cfg.KillAfter+guardRequestTimeout, "request to the previous guard")
 			client, err = r.dial(requestCtx)
@@ -448,11 +450,12 @@ func (r *guardRunner) stopOldGuard(ctx context.Context) error {
 			return nil
 		}
 		if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-			pid, killErr := guard.Holder(ctx, GuardSocket(r.cfg.StateDir))
-			if killErr == nil {
-				killErr = r.killGuard(pid)
+			var pid int
+			pid, err = guard.Holder(ctx, GuardSocket(r.cfg.StateDir))
+			if err == nil {
+				err = r.killGuard(pid)
 			}
-			if err = killErr; err == nil || errors.Is(err, guard.ErrNoGuard) {
+			if err == nil || errors.Is(err, guard.ErrNoGuard) {
 				continue
 			}
 		}

@@ -107,7 +107,8 @@ func (l ServerLocks) read(path string) (lockFile, error) {
 	}
 	first, rest, _ := strings.Cut(text, "\n")
 	pid, err := strconv.Atoi(strings.TrimSpace(first))
-	if pid = max(pid, -pid); err != nil || pid == 0 { // the PID is negative in single-user mode
+	pid = max(pid, -pid) // the PID is negative in single-user mode
+	if err != nil || pid == 0 {
 		lock.stale = true
 		return lock, nil //nolint:nilerr // a corrupt file is stale
 	}

@@ -211,12 +211,19 @@ func withEnglishMessages(env []string) []string {
 	}
 	env = slices.DeleteFunc(slices.Clone(env), func(entry string) bool {
 		name, _, _ := strings.Cut(entry, "=")
-		return name == "LANGUAGE" || name == "LC_MESSAGES" || name == "LC_ALL" || all != "" && (strings.HasPrefix(name, "LC_") || name == "LANG")
+		if all != "" { // LC_ALL has overridden these variables, and LANG takes its place.
+			return isLocaleVariable(name)
+		}
+		return name == "LANGUAGE" || name == "LC_MESSAGES" || name == "LC_ALL"
 	})
 	if all != "" {
 		env = append(env, "LANG="+all)
 	}
 	return append(env, "LC_MESSAGES=C")
+}
+
+func isLocaleVariable(name string) bool {
+	return strings.HasPrefix(name, "LC_") || name == "LANG" || name == "LANGUAGE"
 }
 
 // withheld matches the variables of libpq and the server, such as PGHOST and PGDATA, and those of
@@ -230,7 +237,8 @@ func environment(user host.User, more ...string) []string {
 	var env []string
 	for _, entry := range os.Environ() {
 		name, _, _ := strings.Cut(entry, "=")
-		if withheld.MatchString(name) || len(more) > 0 && (strings.HasPrefix(name, "LC_") || name == "LANG" || name == "LANGUAGE") {
+		overridden := len(more) > 0 && isLocaleVariable(name)
+		if withheld.MatchString(name) || overridden {
 			continue
 		}
 		env = append(env, entry)

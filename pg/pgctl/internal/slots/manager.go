@@ -52,7 +52,10 @@ func (k *Manager) Ensure(ctx context.Context, session *client.Session, slots []p
 		case slot.Logical():
 			continue
 		default:
-			err = errors.Join(k.ensure(ctx, session, slot, row, found), k.releaseXmin(ctx, slot.Name, row))
+			// A slot that cannot be advanced must not also keep blocking vacuum.
+			errEnsure := k.ensure(ctx, session, slot, row, found)
+			errRelease := k.releaseXmin(ctx, slot.Name, row)
+			err = errors.Join(errEnsure, errRelease)
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("replication slot %s: %w", slot.Name, err))
@@ -65,7 +68,9 @@ func (k *Manager) Ensure(ctx context.Context, session *client.Session, slots []p
 // remove drops a slot that is marked absent, provided that it is inactive, is not synchronized from
 // the primary, and has the requested type.
 func (k *Manager) remove(ctx context.Context, s *client.Session, slot pg.Slot, row row, found bool) error {
-	if !found || row.active || row.synced || row.physical == slot.Logical() {
+	inUse := row.active || row.synced
+	otherType := row.physical == slot.Logical()
+	if !found || inUse || otherType {
 		return nil
 	}
 	k.Log.Warn("dropping unneeded replication slot", "slot", slot.Name)

@@ -37,10 +37,15 @@ func (k *Manager) EnsureQuorumSlot(ctx context.Context, s *client.Session, want 
 		return err
 	}
 	row, found := existing[pg.QuorumSlot]
-	if found && (want == QuorumSlotAbsent || row.lost || want == QuorumSlotIdle && (row.active || row.restartLSN != 0)) {
+	idle := !row.active && row.restartLSN == 0
+	mustRecreate := row.lost || want == QuorumSlotIdle && !idle
+	mustDrop := want == QuorumSlotAbsent || mustRecreate
+	if found && mustDrop {
 		// The walsender of a connection that was just closed may not have exited yet.
 		err = s.Exec(ctx, "SELECT pg_terminate_backend(active_pid, 1000) FROM pg_replication_slots WHERE active AND slot_name = '"+pg.QuorumSlot+"'")
-		found, err = false, errors.Join(err, k.drop(ctx, s, pg.QuorumSlot))
+		// An inactive slot can be dropped even if that has failed, and drop leaves an active one alone.
+		err = errors.Join(err, k.drop(ctx, s, pg.QuorumSlot))
+		found = false
 	}
 	if err == nil && !found && want != QuorumSlotAbsent {
 		// The slot must not reserve WAL. That would set it to the last checkpoint, which the quorum may

@@ -17,7 +17,8 @@ import (
 // SaveLinks records the linked directories of data that is about to be moved away, so that the data
 // that replaces it uses the same volumes.
 func (d *Directory) SaveLinks(data Site, linked []Site) error {
-	return d.linksFile().Write(slices.DeleteFunc(slices.Clone(linked), func(s Site) bool { return host.Within(s.Dir, data.Dir) }))
+	external := slices.DeleteFunc(slices.Clone(linked), func(s Site) bool { return host.Within(s.Dir, data.Dir) })
+	return d.linksFile().Write(external)
 }
 
 // SavedWALSite returns the WAL directory that SaveLinks has recorded, or the zero value.

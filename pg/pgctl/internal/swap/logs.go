@@ -97,7 +97,8 @@ func (d *Directory) linkFiles(toDir, fromDir string) error {
 		if os.Link(from, to) == nil {
 			continue
 		}
-		if copied += uint64(file.Size()); copied > free/logShare { //nolint:gosec // a size is not negative
+		copied += uint64(file.Size()) //nolint:gosec // a size is not negative
+		if copied > free/logShare {
 			return errors.Join(err, &fs.PathError{Op: "copy to", Path: to, Err: pg.ErrDiskFull})
 		}
 		err = errors.Join(err, d.copyFile(to, from, file))

@@ -161,7 +161,8 @@ func (d *Directory) mergeSite(s Site, written Written) error {
 			return err
 		}
 		if before, err := entry.Info(); err != nil || before.Size() != info.Size() || len(written[name]) > 0 {
-			if err := d.User.Effects.Run("merge "+name, func() error { return applyPatch(old, patch, info.Size(), written[name]) }); err != nil {
+			merge := func() error { return applyPatch(old, patch, info.Size(), written[name]) }
+			if err := d.User.Effects.Run("merge "+name, merge); err != nil {
 				return err
 			}
 		}

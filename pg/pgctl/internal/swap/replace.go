@@ -360,7 +360,8 @@ func needsInside(dir string, mounts []string) (bool, error) {
 	const writeAndSearch = 3
 	_, retained := findRetained(dir, "*")
 	parentWritable := syscall.Access(filepath.Dir(dir), writeAndSearch) == nil
-	return slices.Contains(mounts, dir) || own.Dev != parent.Dev || !parentWritable || len(retained) > 0, nil
+	mountPoint := slices.Contains(mounts, dir) || own.Dev != parent.Dev
+	return mountPoint || !parentWritable || len(retained) > 0, nil
 }
 
 // LinkedSites returns the directories that symlinks in the data directory point to: the WAL
@@ -460,7 +461,8 @@ var serverFiles = []string{
 	"PG_VERSION", "base", "global", "pg_commit_ts", "pg_dynshmem", "pg_logical", "pg_multixact", "pg_notify", "pg_replslot", "pg_serial",
 	"pg_snapshots", "pg_stat", "pg_stat_tmp", "pg_subtrans", "pg_tblspc", "pg_twophase", "pg_wal", "pg_xact", "log", "pg_log",
 	"backup_label", "backup_label.old", "tablespace_map", "tablespace_map.old", "backup_manifest", "current_logfiles",
-	"postmaster.pid", "postmaster.opts", "recovery.signal", datadir.SignalFile, conf.MainFile, conf.AutoFile, conf.AutoFile + ".tmp", conf.BaseFile, conf.ManagedFile, conf.HBAFile, conf.IdentFile,
+	"postmaster.pid", "postmaster.opts", "recovery.signal", datadir.SignalFile,
+	conf.MainFile, conf.AutoFile, conf.AutoFile + ".tmp", conf.BaseFile, conf.ManagedFile, conf.HBAFile, conf.IdentFile,
 }
 
 // maxUserFileSize is the size limit, in bytes, for a preserved user file.
@@ -555,7 +557,11 @@ func (d *Directory) DropOwnFiles() error {
 			return err
 		}
 	}
-	return errors.Join(d.linksFile().Remove(), d.User.RemoveAll(d.statePath("own")), os.RemoveAll(d.statePath(savedLogs)))
+	return errors.Join( // These removals are independent of each other.
+		d.linksFile().Remove(),
+		d.User.RemoveAll(d.statePath("own")),
+		os.RemoveAll(d.statePath(savedLogs)),
+	)
 }
 
 // copyTree copies a user's file, symlink or directory from one directory to another. It preserves

@@ -148,8 +148,11 @@ func (d *Directory) Retain(ctx context.Context, label string, move bool) (string
 // then takes the place of the copy, so that the clone does not need room for a third copy.
 func (d *Directory) dropRedundantCopy(label string) error {
 	last, found, err := d.retentionFile().Read()
-	if err != nil || !found || last.Label != label || last.Move {
+	if err != nil || !found {
 		return err
+	}
+	if last.Label != label || last.Move {
+		return nil
 	}
 	if _, interrupted, err := ReadUnfinished(d.User, d.StateDir); err != nil || interrupted {
 		return err

@@ -98,7 +98,8 @@ func (s *Server) serve(ctx context.Context, conn net.Conn) {
 }
 
 func (c *session) use(conn net.Conn) {
-	c.conn, c.backend = conn, pgproto3.NewBackend(conn, conn)
+	c.conn = conn
+	c.backend = pgproto3.NewBackend(conn, conn)
 	c.backend.SetMaxBodyLen(maxMessageSize)
 }
 

@@ -126,7 +126,8 @@ func (c *session) authenticate() (final string, _ error) {
 			return "", &protocolError{protocolViolation, "invalid SCRAM message: " + err.Error()}
 		}
 	}
-	if received, err = c.exchange(&pgproto3.AuthenticationSASLContinue{Data: []byte(challenge)}, pgproto3.AuthTypeSASLContinue); err != nil {
+	received, err = c.exchange(&pgproto3.AuthenticationSASLContinue{Data: []byte(challenge)}, pgproto3.AuthTypeSASLContinue)
+	if err != nil {
 		return "", err
 	}
 	proof, ok := received.(*pgproto3.SASLResponse)

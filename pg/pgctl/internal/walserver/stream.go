@@ -86,7 +86,8 @@ func (s *stream) run(ended <-chan error) error {
 		case next != 0:
 			return s.endTimeline(ended, next, limit)
 		default:
-			pause, err = pollInterval, s.idle(limit)
+			err = s.idle(limit)
+			pause = pollInterval
 		}
 		if err != nil {
 			return err

@@ -3,7 +3,6 @@ package walstore
 import (
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/pghad/pghad/internal/postgres/host"
@@ -15,10 +14,18 @@ func WALDir(dir string) string { return filepath.Join(dir, "pg_wal") }
 // IsStore reports whether a directory contains nothing but the files of a store.
 func IsStore(dir string) bool {
 	entries, err := os.ReadDir(dir)
-	return err == nil && !slices.ContainsFunc(entries, func(entry os.DirEntry) bool {
+	if err != nil {
+		return false
+	}
+	for _, entry := range entries {
 		name := entry.Name()
-		return name != "pg_wal" && name != spareFile && name != nextFile && !strings.Contains(name, stateFile) // including a temporary file
-	})
+		holdsWAL := name == "pg_wal" || name == spareFile || name == nextFile
+		holdsState := strings.Contains(name, stateFile) // including a temporary file
+		if !holdsWAL && !holdsState {
+			return false
+		}
+	}
+	return true
 }
 
 // Link creates a copy of a closed store that shares its files.

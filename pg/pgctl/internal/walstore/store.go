@@ -203,7 +203,8 @@ func (s Snapshot) lastRecord() wal.Record { return wal.Record{Start: s.Last, End
 func (s *Store) Snapshot() Snapshot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return Snapshot{s.state, wal.Files{Directory: WALDir(s.dir), Geometry: s.geometry, Lineage: s.lineage, Limit: s.state.End}}
+	files := wal.Files{Directory: WALDir(s.dir), Geometry: s.geometry, Lineage: s.lineage, Limit: s.state.End}
+	return Snapshot{State: s.state, Files: files}
 }
 
 // UsableFrom returns the lowest position from which a standby can catch up. If the first segment
@@ -260,7 +261,8 @@ func (s *Store) save(change func(*State)) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.state, s.saved = state, state
+	s.state = state
+	s.saved = state
 	return nil
 }
 
@@ -270,7 +272,9 @@ func (s *Store) EndStream() error {
 	err := s.closeSegment()
 	s.scanMu.Lock()
 	defer s.scanMu.Unlock()
-	if err = errors.Join(err, s.scan()); err == nil {
+	// The scan does not depend on closeSegment, because it reads only WAL that has been flushed.
+	err = errors.Join(err, s.scan())
+	if err == nil {
 		err = s.completePadding()
 	}
 	if err == nil {
