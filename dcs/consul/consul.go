@@ -80,7 +80,13 @@ func Open(cfg Config) (*Store, error) {
 	}
 	cfg.Token = recovery.KeepLast(cfg.Token)
 	k := &key{client: client, cfg: cfg, name: name, path: "/v1/kv/" + (&url.URL{Path: name}).EscapedPath()}
-	store, err := object.Open(object.Config{Object: k, Name: "key " + name + " in Consul", MaxSize: maxSize, Compress: true, Clock: cfg.Clock})
+	store, err := object.Open(object.Config{
+		Object:   k,
+		Name:     "key " + name + " in Consul",
+		MaxSize:  maxSize,
+		Compress: true,
+		Clock:    cfg.Clock,
+	})
 	if err != nil {
 		return nil, err
 	}

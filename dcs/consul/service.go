@@ -29,7 +29,8 @@ func Register(ctx context.Context, cfg Config, service Service) error {
 		return err
 	}
 	defer store.Close() //nolint:errcheck // no call is in progress
-	path, body := "/v1/agent/service/deregister/"+url.PathEscape(service.ID), []byte(nil)
+	path := "/v1/agent/service/deregister/" + url.PathEscape(service.ID)
+	var body []byte
 	if len(service.Tags) > 0 {
 		definition := map[string]any{"Name": service.Name, "ID": service.ID, "Address": service.Address, "Port": service.Port, "Tags": service.Tags}
 		if service.Check != "" {
@@ -41,7 +42,8 @@ func Register(ctx context.Context, cfg Config, service Service) error {
 		}
 	}
 	answer, err := store.key.request(ctx, http.MethodPut, path, url.Values{}, body)
-	if err == nil && answer.Status != http.StatusOK && (answer.Status != http.StatusNotFound || len(service.Tags) > 0) {
+	alreadyDeregistered := len(service.Tags) == 0 && answer.Status == http.StatusNotFound
+	if err == nil && answer.Status != http.StatusOK && !alreadyDeregistered {
 		err = answer.Refusal()
 	}
 	if err != nil {

@@ -213,7 +213,8 @@ func (i *item) Replace(ctx context.Context, old object.Version, content []byte) 
 		"ConditionExpression": "attribute_not_exists(version)",
 	}
 	if old != "" {
-		input["ConditionExpression"], input["ExpressionAttributeValues"] = "version = :old", map[string]any{":old": text{string(old)}}
+		input["ConditionExpression"] = "version = :old"
+		input["ExpressionAttributeValues"] = map[string]any{":old": text{string(old)}}
 	}
 	err = i.do(ctx, "PutItem", input, nil)
 	if errors.Is(err, errCondition) {

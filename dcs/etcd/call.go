@@ -82,7 +82,8 @@ func (c call) beforeSending(ctx, store context.Context) error {
 // translate converts a gRPC or etcd error into an error of package dcs.
 func (c call) translate(ctx, store context.Context, sent bool, err error) error {
 	class := classify(err, sent)
-	sentinel, detail := class.sentinel, rpctypes.ErrorDesc(err)
+	sentinel := class.sentinel
+	detail := rpctypes.ErrorDesc(err)
 	if class.hint != "" {
 		detail += "; " + class.hint
 	}
@@ -94,8 +95,9 @@ func (c call) translate(ctx, store context.Context, sent bool, err error) error 
 	}
 	interrupted := errors.Is(sentinel, dcs.ErrAmbiguous) || errors.Is(sentinel, dcs.ErrUnavailable)
 	cause := outcome.Cause(ctx)
+	hadNoEffect := c.read || !sent
 	switch {
-	case interrupted && store.Err() != nil && (c.read || !sent):
+	case interrupted && store.Err() != nil && hadNoEffect:
 		sentinel = dcs.ErrClosed
 	case interrupted && cause != nil && c.read:
 		return fmt.Errorf("%s %s: %w (%s)", c.name, c.object, cause, detail)

@@ -137,6 +137,10 @@ func classify(err error, sent bool) errorClass {
 // from gRPC on either side, which rejects the message before it is handled.
 func tooLarge(err error) bool {
 	s, ok := status.FromError(err)
-	return ok && (s.Message() == rpctypes.ErrorDesc(rpctypes.ErrGRPCRequestTooLarge) ||
-		s.Code() == codes.ResourceExhausted && strings.Contains(s.Message(), "larger than max"))
+	if !ok {
+		return false
+	}
+	fromEtcd := s.Message() == rpctypes.ErrorDesc(rpctypes.ErrGRPCRequestTooLarge)
+	fromGRPC := s.Code() == codes.ResourceExhausted && strings.Contains(s.Message(), "larger than max")
+	return fromEtcd || fromGRPC
 }

@@ -28,9 +28,14 @@ func (s *Store) compareWatches(request *pb.TxnRequest) []snapshot {
 		w.mu.Lock()
 		if w.state != nil && len(request.Success) < s.maxOps {
 			all = append(all, snapshot{w, w.revision, len(w.state)})
-			request.Success = append(request.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{
-				Key: []byte(w.prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(w.prefix)), MinModRevision: w.revision + 1, KeysOnly: true,
-			}}})
+			newerKeys := &pb.RangeRequest{
+				Key:            []byte(w.prefix),
+				RangeEnd:       []byte(clientv3.GetPrefixRangeEnd(w.prefix)),
+				MinModRevision: w.revision + 1,
+				KeysOnly:       true,
+			}
+			op := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: newerKeys}}
+			request.Success = append(request.Success, op)
 		}
 		w.mu.Unlock()
 	}

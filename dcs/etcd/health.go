@@ -128,7 +128,13 @@ func memberWarnings(endpoint string, statuses *pb.StatusResponse) (warnings []dc
 // compacted. It returns false if the user lacks read permission.
 func (s *Store) hasFirstRevision(ctx context.Context, prefix string) bool {
 	err := s.do(ctx, call{name: healthCall, object: prefix, read: true}, func(ctx context.Context) error {
-		_, err := s.kv.Range(ctx, &pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(prefix)), Revision: 1, Limit: 1, Serializable: true})
+		_, err := s.kv.Range(ctx, &pb.RangeRequest{
+			Key:          []byte(prefix),
+			RangeEnd:     []byte(clientv3.GetPrefixRangeEnd(prefix)),
+			Revision:     1,
+			Limit:        1,
+			Serializable: true,
+		})
 		return err
 	})
 	return err == nil

@@ -53,7 +53,8 @@ func (l *login) get(ctx context.Context) (token, error) {
 		password = lastAccepted
 	}
 	response, err := l.auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: l.username, Password: password})
-	if rpctypes.ErrorDesc(err) == rpctypes.ErrorDesc(rpctypes.ErrGRPCAuthFailed) && lastAccepted != "" && lastAccepted != password {
+	rejected := rpctypes.ErrorDesc(err) == rpctypes.ErrorDesc(rpctypes.ErrGRPCAuthFailed)
+	if rejected && lastAccepted != "" && lastAccepted != password {
 		// The password was changed locally but not yet on the server.
 		password = lastAccepted
 		response, err = l.auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: l.username, Password: password})

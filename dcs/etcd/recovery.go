@@ -26,6 +26,8 @@ func (c Config) connectsDirectly() bool {
 			host = u.Host
 		}
 		proxy, err := http.ProxyFromEnvironment(&http.Request{URL: &url.URL{Scheme: "https", Host: host}})
-		return strings.HasPrefix(endpoint, "unix:") || strings.HasPrefix(endpoint, "unixs:") || !c.NoProxy && (proxy != nil || err != nil)
+		usesProxy := !c.NoProxy && (proxy != nil || err != nil)
+		isUnixSocket := strings.HasPrefix(endpoint, "unix:") || strings.HasPrefix(endpoint, "unixs:")
+		return isUnixSocket || usesProxy
 	})
 }

@@ -38,9 +38,14 @@ func (s *Store) reroute(ctx context.Context) {
 		probes.Go(func() {
 			pinned := &route{preferred: address, onSwitch: func() {}}
 			status, err := pb.NewMaintenanceClient(s.client.ActiveConnection()).Status(pinned.with(ctx), &pb.StatusRequest{})
+			if err != nil || status.Leader == 0 || status.IsLearner {
+				return
+			}
 			// If the probed member is not connected, the balancer sent the probe to another member.
-			usable := err == nil && status.Leader != 0 && !status.IsLearner && pinned.current() == address
-			if usable && (!returning || s.route.mayReturn(s.clock.Now(), status.RaftTerm)) {
+			if pinned.current() != address {
+				return
+			}
+			if !returning || s.route.mayReturn(s.clock.Now(), status.RaftTerm) {
 				first.Do(func() { s.route.prefer(address, s.clock.Now(), status.RaftTerm) })
 				cancel()
 			}
@@ -55,12 +60,13 @@ func (r *route) candidates(now time.Time) (members []string, returning bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	left := r.left
+	awayFromFirst := len(r.known) > 1 && r.preferred != r.known[0]
 	switch {
 	case left != "":
 		r.left = ""
 		r.probed = now
 		return slices.DeleteFunc(slices.Clone(r.known), func(address string) bool { return address == left }), false
-	case r.preferFirst && len(r.known) > 1 && r.preferred != r.known[0] && now.Sub(r.probed) >= probeInterval:
+	case r.preferFirst && awayFromFirst && now.Sub(r.probed) >= probeInterval:
 		r.probed = now
 		return r.known[:1], true
 	}

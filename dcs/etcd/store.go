@@ -154,7 +154,9 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	s.client = client
 	s.route = &route{onSwitch: s.restartWatches, preferFirst: cfg.PreferFirst}
 	conn := client.ActiveConnection()
-	s.kv, s.lease, s.watch = pb.NewKVClient(conn), pb.NewLeaseClient(conn), pb.NewWatchClient(conn)
+	s.kv = pb.NewKVClient(conn)
+	s.lease = pb.NewLeaseClient(conn)
+	s.watch = pb.NewWatchClient(conn)
 	s.login.auth = pb.NewAuthClient(conn)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s, nil
@@ -168,7 +170,13 @@ func isEndpoint(text string) bool {
 		return err == nil && host != "" && port != ""
 	}
 	u, err := url.Parse(text)
-	return err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != "" || err == nil && strings.HasPrefix(u.Scheme, "unix")
+	if err != nil {
+		return false
+	}
+	if u.Scheme == "http" || u.Scheme == "https" {
+		return u.Hostname() != ""
+	}
+	return strings.HasPrefix(u.Scheme, "unix")
 }
 
 func (c Config) validate() error {

@@ -57,7 +57,8 @@ func FromKubeconfig(path, context string) (Access, error) {
 	if err != nil {
 		return access, err
 	}
-	server, anonymous := access.Server, access.isAnonymous()
+	server := access.Server
+	anonymous := access.isAnonymous()
 	current := recovery.KeepLast(func() (credentials, error) {
 		now, err := readKubeconfig(path, new(context))
 		if err != nil {
@@ -70,10 +71,19 @@ func FromKubeconfig(path, context string) (Access, error) {
 		return now.load()
 	})
 	_, _ = current() // The first request reports a missing file.
-	access.Token = func() (string, error) { c, err := current(); return c.token, err }
-	access.TLS.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { c, err := current(); return c.pair, err }
+	access.Token = func() (string, error) {
+		c, err := current()
+		return c.token, err
+	}
+	access.TLS.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		c, err := current()
+		return c.pair, err
+	}
 	if access.CurrentRoots != nil || access.TLS.RootCAs != nil {
-		access.CurrentRoots = func() (*x509.CertPool, error) { c, err := current(); return c.roots, err }
+		access.CurrentRoots = func() (*x509.CertPool, error) {
+			c, err := current()
+			return c.roots, err
+		}
 	}
 	return access, nil
 }

@@ -137,7 +137,9 @@ func (m *configMap) Read(ctx context.Context) (_ object.Version, _ []byte, err e
 // its version.
 func (m *configMap) Replace(ctx context.Context, old object.Version, content []byte) (_ object.Version, err error) {
 	defer m.client.Observe("write")(&err)
-	method, path, kind := http.MethodPatch, m.path+"/"+url.PathEscape(m.cfg.Name), "application/merge-patch+json"
+	method := http.MethodPatch
+	path := m.path + "/" + url.PathEscape(m.cfg.Name)
+	kind := "application/merge-patch+json"
 	r := resource{Metadata: metadata{ResourceVersion: string(old)}, Data: map[string]string{field: string(content)}}
 	if old == "" {
 		method = http.MethodPost
@@ -174,7 +176,10 @@ func isAbsent(answer web.Answer) bool {
 		Reason  string   `json:"reason"`
 		Details metadata `json:"details"`
 	}
-	return answer.Status == http.StatusNotFound && json.Unmarshal(answer.Body, &status) == nil && status.Reason == "NotFound" && status.Details.Name != ""
+	if answer.Status != http.StatusNotFound || json.Unmarshal(answer.Body, &status) != nil {
+		return false
+	}
+	return status.Reason == "NotFound" && status.Details.Name != ""
 }
 
 // refusal returns the error for a request that the API server rejected.

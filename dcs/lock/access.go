@@ -66,8 +66,12 @@ func (a lockerAccess) ReleaseUnheld(listed []dcs.KV, except string) {
 		return
 	}
 	for _, kv := range listed {
+		if kv.Session != s.id || kv.Key == except {
+			continue
+		}
 		// An ended lease also counts as a use, because its work may still be running.
-		if kv.Session != s.id || kv.Key == except || len(s.leases.find(kv.Key))+len(s.claims.find(kv.Key))+len(s.leaks.find(kv.Key)) > 0 {
+		uses := len(s.leases.find(kv.Key)) + len(s.claims.find(kv.Key)) + len(s.leaks.find(kv.Key))
+		if uses > 0 {
 			continue
 		}
 		// Callers bind keys of their own to the session. Only a lock has a companion key.

@@ -203,8 +203,13 @@ func (a *adoption) isTarget(kv dcs.KV) bool {
 	l := a.locker
 	l.mu.Lock()
 	defer l.unlock()
-	return kv.Created == a.token || kv.Created > a.token && slices.ContainsFunc(l.sessions, func(s *lockerSession) bool {
-		return s.id == kv.Session && s.adopting(a.key, a.token) && (s != a.session || a.repeated)
+	if kv.Created <= a.token {
+		return kv.Created == a.token
+	}
+	return slices.ContainsFunc(l.sessions, func(s *lockerSession) bool {
+		// In its own session, this adoption must not mistake its own record for an earlier one.
+		recordIsEarlier := s != a.session || a.repeated
+		return s.id == kv.Session && s.adopting(a.key, a.token) && recordIsEarlier
 	})
 }
 
@@ -312,8 +317,10 @@ func (a *adoption) fail(ctx context.Context, err error) error {
 	l.unlock()
 	l.closeIdle(ctx, idle)
 
+	// Once the lock is lost, an unknown outcome matters only for the caller's own operations.
+	outcomeIrrelevant := sure && len(a.with.Then) == 0
 	switch {
-	case a.unknown == 0 || sure && len(a.with.Then) == 0 || errors.Is(err, dcs.ErrAmbiguous):
+	case a.unknown == 0 || outcomeIrrelevant || errors.Is(err, dcs.ErrAmbiguous):
 		return err
 	case fenced:
 		return fmt.Errorf("%w: %w", dcs.ErrAmbiguous, err)

@@ -49,9 +49,10 @@ type waitReporter struct {
 // report processes the result of an acquisition attempt.
 func (w *waitReporter) report(ctx context.Context, lease *Lease, err error) {
 	l := w.locker
+	canceled := err != nil && ctx.Err() != nil
 	var held *HeldError
 	switch taken := errors.As(err, &held); {
-	case permanent(err) || ctx.Err() != nil && err != nil || errors.Is(err, ErrUnhealthy):
+	case permanent(err) || canceled || errors.Is(err, ErrUnhealthy):
 		return
 	case err == nil || taken:
 		if w.unavailable {

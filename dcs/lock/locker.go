@@ -148,7 +148,8 @@ func NewLocker(cfg LockerConfig) (*Locker, error) {
 	if cfg.Store == nil {
 		return nil, fmt.Errorf("locker: Store is required: %w", dcs.ErrInvalid)
 	}
-	if cfg.TTL > 0 && cfg.TTL < leasing.DefaultTTL && cfg.RenewEvery == 0 && cfg.Margin == 0 {
+	shortTTL := cfg.TTL > 0 && cfg.TTL < leasing.DefaultTTL
+	if shortTTL && cfg.RenewEvery == 0 && cfg.Margin == 0 {
 		cfg.RenewEvery = cfg.TTL * 3 / 10
 		cfg.Margin = cfg.TTL / 5
 	}
@@ -173,7 +174,12 @@ func NewLocker(cfg LockerConfig) (*Locker, error) {
 	}
 	closing, cancel := context.WithCancelCause(context.Background())
 	return &Locker{
-		cfg: cfg, timing: timing, clocks: leasing.Clocks{Clock: cfg.Clock, Wall: cfg.Wall}, log: cfg.Logger, closing: closing, close: cancel,
+		cfg:          cfg,
+		timing:       timing,
+		clocks:       leasing.Clocks{Clock: cfg.Clock, Wall: cfg.Wall},
+		log:          cfg.Logger,
+		closing:      closing,
+		close:        cancel,
 		attemptSlots: make(chan struct{}, maxConcurrentAttempts),
 	}, nil
 }
@@ -288,7 +294,11 @@ func (l *Locker) Acquire(ctx context.Context, key string, value []byte) (*Lease,
 		// some retries while the watch shows the lock as held, so that their total rate is bounded.
 		for skipped := int64(0); ; skipped++ {
 			updates = l.awaitFree(ctx, key, updates, pause, &seenHeld)
-			if updates == nil || !seenHeld || ctx.Err() != nil || skipped >= l.acquiring.Load()/maxConcurrentAttempts {
+			stillHeld := updates != nil && seenHeld
+			if !stillHeld || ctx.Err() != nil {
+				break
+			}
+			if maxSkipped := l.acquiring.Load() / maxConcurrentAttempts; skipped >= maxSkipped {
 				break
 			}
 		}

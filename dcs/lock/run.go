@@ -57,7 +57,8 @@ func (l *Locker) Observe(ctx context.Context, key string) iter.Seq2[dcs.KV, erro
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		var last dcs.KV
-		known, failing := false, false
+		known := false
+		failing := false
 		for update := range l.cfg.Store.Watch(ctx, key) {
 			if update.Err != nil {
 				if !failing && !yield(dcs.KV{}, update.Err) {
@@ -96,5 +97,9 @@ func holderIn(kvs []dcs.KV, key string) dcs.KV {
 
 // lost reports whether err means that the lease ended before its work did.
 func lost(err error) bool {
-	return errors.Is(err, ErrExpired) || errors.Is(err, ErrLockLost) || errors.Is(err, ErrUnhealthy) || errors.Is(err, dcs.ErrSessionLost) || errors.Is(err, ErrOverrun)
+	return errors.Is(err, ErrExpired) ||
+		errors.Is(err, ErrLockLost) ||
+		errors.Is(err, ErrUnhealthy) ||
+		errors.Is(err, dcs.ErrSessionLost) ||
+		errors.Is(err, ErrOverrun)
 }

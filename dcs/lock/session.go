@@ -556,7 +556,8 @@ func (s *lockerSession) removeCompanion(key string) (gone bool, err error) {
 func (s *lockerSession) wantedBy(key string, ls *Lease) bool {
 	s.locker.mu.Lock()
 	defer s.locker.unlock()
-	return slices.ContainsFunc(s.leases.find(key), func(other *Lease) bool { return other != ls }) || len(s.claims.find(key)) > 0
+	hasOtherLease := slices.ContainsFunc(s.leases.find(key), func(other *Lease) bool { return other != ls })
+	return hasOtherLease || len(s.claims.find(key)) > 0
 }
 
 // wanted reports whether the key is held, is being acquired or may be adopted again. If so, the
@@ -626,7 +627,9 @@ func (s *lockerSession) forgetAdoptions(key string, token dcs.Revision) {
 // adoption reports whether the leak comes from an adoption of key and token. A zero argument
 // matches any value.
 func (o leak) adoption(key string, token dcs.Revision) bool {
-	return o.adopted != 0 && (key == "" || o.key == key) && (token == 0 || o.adopted == token)
+	keyMatches := key == "" || o.key == key
+	tokenMatches := token == 0 || o.adopted == token
+	return o.adopted != 0 && keyMatches && tokenMatches
 }
 
 // abandonIfLeaky ends the session if it may have leaked keys but has no leases, no acquisitions and
@@ -732,7 +735,10 @@ func (s *lockerSession) end(cause error) {
 // claimFinish reports whether the caller must call finish. It returns true once, when the session
 // has ended and has no unreleased leases or pending adoptions. The caller must hold mu.
 func (s *lockerSession) claimFinish() bool {
-	if !s.ended || s.finishing || len(s.leases) > 0 || s.adopting("", 0) {
+	if !s.ended || s.finishing {
+		return false
+	}
+	if len(s.leases) > 0 || s.adopting("", 0) {
 		return false
 	}
 	s.finishing = true
@@ -801,7 +807,10 @@ func (l *Locker) retry(ctx context.Context, what string, do func(context.Context
 			defer cancel()
 			return do(ctx)
 		}()
-		if err == nil || try == attempts || ctx.Err() != nil || permanent(err) || errors.Is(err, dcs.ErrSessionLost) {
+		if err == nil || try == attempts || ctx.Err() != nil {
+			return err
+		}
+		if permanent(err) || errors.Is(err, dcs.ErrSessionLost) {
 			return err
 		}
 		if timectx.Sleep(ctx, l.cfg.Clock, l.jittered(l.timing.Request/4, what, try)) != nil {

@@ -52,7 +52,8 @@ func (k keys) under(prefix string) []dcs.KV {
 	if first == last {
 		return nil
 	}
-	kvs, values := slices.Clone(k[first:last]), make([]byte, 0, size) // copy all values into one allocation
+	kvs := slices.Clone(k[first:last])
+	values := make([]byte, 0, size) // copy all values into one allocation
 	for n := range kvs {
 		if kvs[n].Value != nil {
 			begin := len(values)

@@ -100,7 +100,9 @@ func (s *Store) abandon(c *call) error {
 	default:
 	}
 	c.abandoned = true
-	if w := s.workerOf(c); !slices.ContainsFunc(w.batch, func(c *call) bool { return !c.abandoned }) && w.cancelBatch != nil {
+	w := s.workerOf(c)
+	batchAwaited := slices.ContainsFunc(w.batch, func(c *call) bool { return !c.abandoned })
+	if !batchAwaited && w.cancelBatch != nil {
 		// Let the request run a little longer. Its response refreshes the cache and speeds up the
 		// next call; without this, no call would ever complete against a slow store.
 		s.cfg.Clock.AfterFunc(abandonGrace, w.cancelBatch)
@@ -243,7 +245,13 @@ func (s *Store) write(ctx context.Context, batch []*call, join bool) {
 		version, err := s.cfg.Object.Replace(ctx, base.version, content)
 		took = s.cfg.Clock.Since(begun)
 		if err == nil {
-			s.updateCache(snapshot{version: cmp.Or(version, unknownVersion), state: next, at: s.cfg.Clock.Now(), asOf: begun, seq: seq})
+			s.updateCache(snapshot{
+				version: cmp.Or(version, unknownVersion),
+				state:   next,
+				at:      s.cfg.Clock.Now(),
+				asOf:    begun,
+				seq:     seq,
+			})
 			s.answerAll(batch, results)
 			return
 		}
@@ -284,7 +292,12 @@ func (s *Store) resolveOutcome(ctx context.Context, base snapshot, mark string, 
 		return snapshot{}, outcomeUnknown, fmt.Errorf("%w: %v; the follow-up read also failed: %v", dcs.ErrAmbiguous, failure, err) //nolint:errorlint // ErrAmbiguous must not wrap other sentinels
 	}
 	status = now.state.findWrite(mark, base.state.Writes)
-	if !conflict && status != outcomeApplied && (status == outcomeUnknown || now.version == base.version) {
+	if conflict || status == outcomeApplied {
+		return now, status, nil
+	}
+	// The write is conditional on the base version, so only a new version rules out a late arrival.
+	mayStillApply := now.version == base.version
+	if status == outcomeUnknown || mayStillApply {
 		return snapshot{}, outcomeUnknown, failure
 	}
 	return now, status, nil

@@ -142,7 +142,13 @@ func Open(cfg Config) (*Store, error) {
 		return nil, errors.New("object store: Object is required")
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	s := &Store{cfg: cfg.defaults(), ctx: ctx, cancel: cancel, wake: make(chan struct{}), observations: map[dcs.SessionID]observation{}}
+	s := &Store{
+		cfg:          cfg.defaults(),
+		ctx:          ctx,
+		cancel:       cancel,
+		wake:         make(chan struct{}),
+		observations: map[dcs.SessionID]observation{},
+	}
 	s.reader.serve = s.serveReads
 	s.writer.serve = s.serveWrites
 	s.poller.serve = s.serveReads

@@ -165,7 +165,10 @@ func (st *state) list(prefix string) []dcs.KV {
 func (st *state) check(guards []dcs.Guard) error {
 	for _, g := range guards {
 		e, exists := st.Keys[g.Key]
-		if exists == g.Absent || g.Revision != 0 && e.Revision != g.Revision || g.Created != 0 && e.Created != g.Created {
+		wrongPresence := exists == g.Absent
+		wrongRevision := g.Revision != 0 && e.Revision != g.Revision
+		wrongCreation := g.Created != 0 && e.Created != g.Created
+		if wrongPresence || wrongRevision || wrongCreation {
 			return fmt.Errorf("key %s: %w", g.Key, dcs.ErrConflict)
 		}
 	}

@@ -192,7 +192,8 @@ func (s *Store) deliverUpdates() (keysChanged, due bool) {
 		}
 		// A created or deleted key usually starts a sequence of changes, such as an election. A
 		// changed value usually does not.
-		keysChanged = keysChanged || !slices.EqualFunc(kvs, w.last, func(a, b dcs.KV) bool { return a.Key == b.Key && a.Created == b.Created })
+		sameKey := func(a, b dcs.KV) bool { return a.Key == b.Key && a.Created == b.Created }
+		keysChanged = keysChanged || !slices.EqualFunc(kvs, w.last, sameKey)
 		w.delivered = true
 		w.last = slices.Clone(kvs)
 		w.asOf = s.snapshot.asOf

@@ -95,7 +95,8 @@ func rereadCredentials(connString string) func(context.Context, *pgx.ConnConfig)
 	return func(_ context.Context, cfg *pgx.ConnConfig) error {
 		// A changed environment or service file must not move the store to another server.
 		sameServer := func(a, b *pgconn.FallbackConfig) bool { return a.Host == b.Host && a.Port == b.Port }
-		if now, err := parse(); err == nil && now.Host == cfg.Host && slices.EqualFunc(now.Fallbacks, cfg.Fallbacks, sameServer) {
+		now, err := parse()
+		if err == nil && now.Host == cfg.Host && slices.EqualFunc(now.Fallbacks, cfg.Fallbacks, sameServer) {
 			cfg.Password = cmp.Or(now.Password, cfg.Password)
 			cfg.TLSConfig = now.TLSConfig
 			cfg.Fallbacks = now.Fallbacks

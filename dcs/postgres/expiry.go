@@ -56,7 +56,8 @@ func (e *expiryState) observe(rows []sessionRow, sent, answered time.Time) {
 	defer e.mu.Unlock()
 	restart := !e.connected
 	if len(rows) > 0 {
-		offset, latency := rows[0].now-answered.Sub(e.epoch).Seconds(), answered.Sub(sent).Seconds()
+		offset := rows[0].now - answered.Sub(e.epoch).Seconds()
+		latency := answered.Sub(sent).Seconds()
 		restart = restart || math.Abs(offset-e.offset) > clockJumpThreshold+max(latency, e.latency)
 		e.offset = offset
 		e.latency = latency

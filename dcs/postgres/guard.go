@@ -74,7 +74,8 @@ func (s *Store) sendChecks(ctx context.Context, conn *pgx.Conn, requests []*chec
 	for i, r := range requests {
 		guards.add(i, r.guards, &s.owned)
 	}
-	if err := conn.QueryRow(ctx, s.sql.check, append([]any{s.replanMode}, guards.args()...)...).Scan(&standby, &failed); err != nil {
+	args := append([]any{s.replanMode}, guards.args()...)
+	if err := conn.QueryRow(ctx, s.sql.check, args...).Scan(&standby, &failed); err != nil {
 		return err
 	}
 	if standby {

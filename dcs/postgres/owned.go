@@ -112,7 +112,8 @@ func (o *ownedKeys) replaced(id dcs.SessionID) (keys []string, revisions []int64
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, write := range o.sessions[id] {
-		keys, revisions = append(keys, write.key), append(revisions, bigint(write.revision))
+		keys = append(keys, write.key)
+		revisions = append(revisions, bigint(write.revision))
 	}
 	return keys, revisions
 }

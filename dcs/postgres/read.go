@@ -100,7 +100,8 @@ func (s *Store) sendReads(ctx context.Context, conn *pgx.Conn, requests []*readR
 			n       int
 			kv      dcs.KV
 		)
-		err := rows.Scan(&standby, &n, &kv.Key, &kv.Value, (*uint64)(&kv.Revision), (*uint64)(&kv.Created), (*string)(&kv.Session))
+		err := rows.Scan(&standby, &n, &kv.Key, &kv.Value,
+			(*uint64)(&kv.Revision), (*uint64)(&kv.Created), (*string)(&kv.Session))
 		switch {
 		case err != nil:
 			return err

@@ -84,9 +84,13 @@ func (s *session) RenewIf(ctx context.Context, guards []dcs.Guard) error {
 	c := call{op: "renew session", object: string(s.id), writes: true}
 	err := s.store.do(ctx, s.store.renewalPool, c, func(ctx context.Context, conn *pgx.Conn, sent func()) error {
 		pipeline := newTransaction()
-		pipeline.Queue(s.store.sql.renew, string(s.id), keys, revisions).QueryRow(func(row pgx.Row) error { return row.Scan(&renewals, &resurrected) })
+		pipeline.Queue(s.store.sql.renew, string(s.id), keys, revisions).QueryRow(func(row pgx.Row) error {
+			return row.Scan(&renewals, &resurrected)
+		})
 		if len(guards) > 0 {
-			pipeline.Queue(s.store.sql.check, columns.args()...).QueryRow(func(row pgx.Row) error { return row.Scan(nil, &failed) })
+			pipeline.Queue(s.store.sql.check, columns.args()...).QueryRow(func(row pgx.Row) error {
+				return row.Scan(nil, &failed)
+			})
 		}
 		sent()
 		return commit(ctx, conn, pipeline)

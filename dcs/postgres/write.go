@@ -131,10 +131,18 @@ func independentWrites() func(*writeRequest) bool {
 	written := map[string]bool{} // false for a key that is only guarded
 	size := 0
 	return func(r *writeRequest) bool {
-		if size > 0 && size+sizeOf(r.txn) > maxSize ||
-			slices.ContainsFunc(r.txn.If, func(g dcs.Guard) bool { return written[g.Key] }) ||
-			slices.ContainsFunc(r.txn.Then, func(op dcs.Op) bool { _, used := written[op.Key]; return used }) {
+		if size > 0 && size+sizeOf(r.txn) > maxSize {
 			return false
+		}
+		for _, g := range r.txn.If {
+			if written[g.Key] {
+				return false
+			}
+		}
+		for _, op := range r.txn.Then {
+			if _, used := written[op.Key]; used {
+				return false
+			}
 		}
 		size += sizeOf(r.txn)
 		for _, g := range r.txn.If {
@@ -263,13 +271,16 @@ func (s *Store) sendLockWrite(ctx context.Context, conn *pgx.Conn, r *writeReque
 	)
 	columns.add(0, ops)
 	creates := func(g dcs.Guard, op dcs.Op) bool { return g.Absent && g.Key == op.Key && op.Session == ops[0].Session }
-	switch g := guards[0]; {
+	g := guards[0]
+	guardsOneLock := len(guards) == 1 && g.Revision != 0 && g.Created != 0
+	switch {
 	case ops[0].Session != "" && slices.EqualFunc(guards, ops, creates):
 		statement = s.sql.acquire
 		args = []any{columns.keys, columns.values, string(ops[0].Session)}
-	case len(guards) == 1 && !columns.hasPuts && g.Revision != 0 && g.Created != 0:
+	case guardsOneLock && !columns.hasPuts:
 		session := s.owned.sessionOf(g.Key, g.Revision)
-		statement, args = s.sql.release, []any{columns.keys, g.Key, bigint(g.Revision), bigint(g.Created), string(session)}
+		statement = s.sql.release
+		args = []any{columns.keys, g.Key, bigint(g.Revision), bigint(g.Created), string(session)}
 	default:
 		return false, nil
 	}

@@ -147,7 +147,8 @@ func (f *file) readSetting(ctx context.Context, setting any) error {
 	switch {
 	case err != nil:
 		return err
-	case answer.Status == http.StatusNotImplemented, answer.Status == http.StatusNotFound && !strings.Contains(string(answer.Body), "NoSuchBucket"):
+	case answer.Status == http.StatusNotImplemented,
+		answer.Status == http.StatusNotFound && !strings.Contains(string(answer.Body), "NoSuchBucket"):
 		return nil // the store does not support this setting
 	case answer.Status != http.StatusOK:
 		return refusal(answer)

@@ -55,7 +55,8 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("s3: %w", err)
 	}
-	endpoint, bucket := cfg.Endpoint, "/"+aws.EscapePath(cfg.Bucket)
+	endpoint := cfg.Endpoint
+	bucket := "/" + aws.EscapePath(cfg.Bucket)
 	switch {
 	case endpoint != "":
 	case strings.Contains(cfg.Bucket, "."): // Amazon's wildcard certificate does not match bucket names with dots
@@ -70,8 +71,20 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		return nil, fmt.Errorf("s3: %w", err)
 	}
 	key := strings.Trim(cfg.Key, "/")
-	f := &file{client: client, servers: servers, signer: signer, bucket: cmp.Or(bucket, "/"), path: bucket + "/" + aws.EscapePath(key)}
-	store, err := object.Open(object.Config{Object: f, Name: "s3://" + cfg.Bucket + "/" + key, Compress: true, Calm: cfg.Calm, Clock: cfg.Clock})
+	f := &file{
+		client:  client,
+		servers: servers,
+		signer:  signer,
+		bucket:  cmp.Or(bucket, "/"),
+		path:    bucket + "/" + aws.EscapePath(key),
+	}
+	store, err := object.Open(object.Config{
+		Object:   f,
+		Name:     "s3://" + cfg.Bucket + "/" + key,
+		Compress: true,
+		Calm:     cfg.Calm,
+		Clock:    cfg.Clock,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +108,8 @@ type file struct {
 }
 
 func (f *file) do(ctx context.Context, method string, header http.Header, body []byte) (web.Answer, error) {
-	return f.client.Do(ctx, web.Request{Method: method, Path: f.path, Header: header, Body: body, Sign: f.signer.Sign("s3", body)})
+	request := web.Request{Method: method, Path: f.path, Header: header, Body: body, Sign: f.signer.Sign("s3", body)}
+	return f.client.Do(ctx, request)
 }
 
 // Read implements object.Object.

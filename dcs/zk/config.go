@@ -102,7 +102,8 @@ func (c *Config) defaults() {
 	if password := c.Password; c.CurrentPassword == nil {
 		c.CurrentPassword = func() (string, error) { return password, nil }
 	}
-	c.CurrentPassword, c.CurrentRoots = recovery.KeepLast(c.CurrentPassword), recovery.KeepLast(c.CurrentRoots)
+	c.CurrentPassword = recovery.KeepLast(c.CurrentPassword)
+	c.CurrentRoots = recovery.KeepLast(c.CurrentRoots)
 	if c.ACL == nil {
 		c.ACL = zk.WorldACL(zk.PermAll)
 		if c.Username != "" {
@@ -133,7 +134,9 @@ func withPort(server string) (string, error) {
 			return "", fmt.Errorf("invalid ZooKeeper server %q: expected host:port: %w", server, dcs.ErrInvalid)
 		}
 	}
-	if n, err := strconv.Atoi(port); err != nil || n < 1 || n > 65535 || host == "" {
+	n, err := strconv.Atoi(port)
+	validPort := err == nil && n >= 1 && n <= 65535
+	if !validPort || host == "" {
 		return "", fmt.Errorf("invalid ZooKeeper server %q: expected host:port: %w", server, dcs.ErrInvalid)
 	}
 	return net.JoinHostPort(host, port), nil

@@ -44,7 +44,8 @@ type hosts struct {
 // next returns the next target after any backoff.
 func (h *hosts) next(ctx context.Context) (target, error) {
 	h.mu.Lock()
-	again, wait := h.served, h.wait()
+	again := h.served
+	wait := h.wait()
 	h.served = false
 	resolve := !again && len(h.queue) == 0
 	h.mu.Unlock()

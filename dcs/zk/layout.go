@@ -115,7 +115,10 @@ func (f folder) keyOf(name string) (string, bool) {
 // folderOf returns the named subfolder, if the name is a valid folder name.
 func (f folder) folderOf(name string) (folder, bool) {
 	segment, err := url.PathUnescape(name)
-	if err != nil || f.depth == maxFolders || dcs.ValidateKey("/"+segment) != nil || strings.Contains(segment, "/") {
+	if err != nil || f.depth == maxFolders {
+		return folder{}, false
+	}
+	if dcs.ValidateKey("/"+segment) != nil || strings.Contains(segment, "/") {
 		return folder{}, false
 	}
 	sub := f.sub(segment)
@@ -159,5 +162,7 @@ func special(r rune) bool { return r == ':' || r == '%' || disallowed(r) }
 // disallowed reports whether ZooKeeper rejects r in a path. ZooKeeper checks UTF-16 code units and
 // rejects surrogates.
 func disallowed(r rune) bool {
-	return r <= 0x1f || r >= 0x7f && r <= 0x9f || r >= 0xd800 && r <= 0xf8ff || r >= 0xfff0
+	control := r <= 0x1f || r >= 0x7f && r <= 0x9f
+	surrogateOrPrivate := r >= 0xd800 && r <= 0xf8ff
+	return control || surrogateOrPrivate || r >= 0xfff0
 }

@@ -122,7 +122,8 @@ func (l *link) dial() (net.Conn, error) {
 		return nil, l.over
 	}
 	l.wires++
-	w.n, l.wire = l.wires, w
+	w.n = l.wires
+	l.wire = w
 	return w, nil
 }
 
@@ -446,7 +447,8 @@ func do[T any](ctx context.Context, l *link, f func(*zk.Conn) (T, error)) (T, er
 	if err := l.begin(); err != nil {
 		return none, err
 	}
-	answered, finish := make(chan result, 1), l.rule.Begin(l.cfg.Clock, fmt.Sprintf("%T", none)) // Each kind has its own type.
+	answered := make(chan result, 1)
+	finish := l.rule.Begin(l.cfg.Clock, fmt.Sprintf("%T", none)) // Each kind has its own type.
 	go func() {
 		defer l.leave()
 		value, err := f(l.conn)

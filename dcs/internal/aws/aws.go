@@ -118,7 +118,8 @@ func (s *Signer) retrieve(ctx context.Context) (aws.Credentials, error) {
 // trusts AWS_CA_BUNDLE in addition to the system's. It ignores AWS_ENDPOINT_URL: that may be set for a
 // backup tool, and a node on another store could become a second primary.
 func (s *Signer) Servers(endpoint string, security *tls.Config, roots func() (*x509.CertPool, error)) web.Config {
-	if path := os.Getenv("AWS_CA_BUNDLE"); path != "" && roots == nil && (security == nil || security.RootCAs == nil) {
+	callerNamesCAs := roots != nil || security != nil && security.RootCAs != nil
+	if path := os.Getenv("AWS_CA_BUNDLE"); path != "" && !callerNamesCAs {
 		roots = func() (*x509.CertPool, error) {
 			bundle, errBundle := os.ReadFile(path) //nolint:gosec // the user configures the path
 			pool, err := x509.SystemCertPool()

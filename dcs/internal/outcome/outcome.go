@@ -43,11 +43,14 @@ func NotSent(ctx context.Context, op, object string) error {
 // none, the keys that it guards.
 func Keys(txn dcs.Txn) string {
 	first := ""
-	n := len(txn.Then)
-	if n > 0 {
+	n := 0
+	switch {
+	case len(txn.Then) > 0:
 		first = txn.Then[0].Key
-	} else if n = len(txn.If); n > 0 {
+		n = len(txn.Then)
+	case len(txn.If) > 0:
 		first = txn.If[0].Key
+		n = len(txn.If)
 	}
 	if n > 1 {
 		return fmt.Sprintf("%s and %d more", first, n-1)

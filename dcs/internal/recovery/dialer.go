@@ -42,7 +42,9 @@ func (d *Dialer) Dial(ctx context.Context, target string) (net.Conn, error) {
 		return nil, err
 	}
 	d.mu.Lock()
-	slices.SortStableFunc(addresses, func(a, b string) int { return slices.Index(d.abandoned, a) - slices.Index(d.abandoned, b) })
+	slices.SortStableFunc(addresses, func(a, b string) int {
+		return slices.Index(d.abandoned, a) - slices.Index(d.abandoned, b)
+	})
 	d.mu.Unlock()
 
 	ctx, stop := context.WithCancel(ctx)
@@ -83,7 +85,9 @@ func (d *Dialer) note(target, address string, conn *net.TCPConn) {
 		d.used = map[string]string{}
 	}
 	isClosed := func(c *net.TCPConn) bool { return c.SetNoDelay(true) != nil } // That is the default.
-	d.used[target], d.open = address, append(slices.DeleteFunc(d.open, isClosed), conn)
+	d.used[target] = address
+	d.open = slices.DeleteFunc(d.open, isClosed)
+	d.open = append(d.open, conn)
 }
 
 // Abandon makes the addresses in use the last choice for new connections. It returns the old connections.
@@ -93,6 +97,9 @@ func (d *Dialer) Abandon() (open []*net.TCPConn) {
 	for _, address := range d.used {
 		d.abandoned = append(slices.DeleteFunc(d.abandoned, func(a string) bool { return a == address }), address)
 	}
-	open, d.open, d.used, d.abandoned = d.open, nil, nil, d.abandoned[max(0, len(d.abandoned)-maxAbandoned):]
+	d.abandoned = d.abandoned[max(0, len(d.abandoned)-maxAbandoned):]
+	d.used = nil
+	open = d.open
+	d.open = nil
 	return open
 }

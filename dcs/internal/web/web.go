@@ -64,14 +64,21 @@ func New(cfg Config) (*Client, error) {
 	cfg.CurrentRoots = recovery.KeepLast(cfg.CurrentRoots)
 	c := &Client{cfg: cfg}
 	for _, endpoint := range cfg.Endpoints {
-		u, err := url.Parse(endpoint)
-		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
+		if !isHTTPURL(endpoint) {
 			return nil, fmt.Errorf("invalid endpoint %q: expected a URL such as https://10.0.0.1:8501: %w", endpoint, dcs.ErrInvalid)
 		}
 		c.endpoints = append(c.endpoints, strings.TrimRight(endpoint, "/"))
 	}
 	c.transport.Store(c.newTransport())
 	return c, nil
+}
+
+func isHTTPURL(text string) bool {
+	u, err := url.Parse(text)
+	if err != nil || u.Host == "" {
+		return false
+	}
+	return u.Scheme == "http" || u.Scheme == "https"
 }
 
 func (c *Client) newTransport() *http.Transport {
@@ -199,7 +206,9 @@ func (c *Client) Open(ctx context.Context, r Request) (response *http.Response, 
 	var sent atomic.Bool
 	trace := &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }}
 	at := c.at.Load()
-	request, err := http.NewRequestWithContext(httptrace.WithClientTrace(ctx, trace), r.Method, c.endpoints[int(at)%len(c.endpoints)]+r.Path, bytes.NewReader(r.Body))
+	endpoint := c.endpoints[int(at)%len(c.endpoints)]
+	traced := httptrace.WithClientTrace(ctx, trace)
+	request, err := http.NewRequestWithContext(traced, r.Method, endpoint+r.Path, bytes.NewReader(r.Body))
 	if err == nil {
 		maps.Copy(request.Header, r.Header)
 		if r.Sign != nil {
