@@ -195,7 +195,8 @@ var secretKeywords = []string{"password", "sslpassword", "scram_client_key", "sc
 
 // Public returns a copy of c without passwords and keys, which is safe to display or log.
 func (c Conninfo) Public() Conninfo {
-	return slices.DeleteFunc(slices.Clone(c), func(item ConninfoItem) bool { return slices.Contains(secretKeywords, item.Keyword) })
+	isSecret := func(item ConninfoItem) bool { return slices.Contains(secretKeywords, item.Keyword) }
+	return slices.DeleteFunc(slices.Clone(c), isSecret)
 }
 
 // Address returns "host:port" for display. If there are several hosts, it uses the first.

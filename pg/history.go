@@ -91,7 +91,11 @@ func (l Lineage) Contains(p Position) bool {
 // timeline and for timelines that are not part of the lineage.
 func (l Lineage) Begin(timeline Timeline) LSN {
 	for i, s := range l.History {
-		if i+1 < len(l.History) && l.History[i+1].Timeline == timeline || i+1 == len(l.History) && l.Timeline == timeline {
+		next := l.Timeline
+		if i+1 < len(l.History) {
+			next = l.History[i+1].Timeline
+		}
+		if next == timeline {
 			return s.At
 		}
 	}

@@ -78,7 +78,9 @@ func ParseSyncSetting(text string) (SyncSetting, error) {
 	}
 	// A leading ANY or FIRST is a keyword only if a count follows, because a standby may be named
 	// "any".
-	if (bare(0, "any") || bare(0, "first")) && len(rest) > 2 && rest[1].isCount() && bare(2, "(") {
+	startsWithMethod := bare(0, "any") || bare(0, "first")
+	countFollows := len(rest) > 2 && rest[1].isCount() && bare(2, "(")
+	if startsWithMethod && countFollows {
 		if bare(0, "any") {
 			setting.Method = SyncAny
 		}
@@ -94,7 +96,10 @@ func ParseSyncSetting(text string) (SyncSetting, error) {
 		rest = rest[2 : len(rest)-1]
 	}
 	for i, token := range rest {
-		if comma := !token.quoted && token.text == ","; comma != (i%2 == 1) || (!token.quoted && strings.ContainsAny(token.text, "()")) {
+		isComma := !token.quoted && token.text == ","
+		isParenthesis := !token.quoted && strings.ContainsAny(token.text, "()")
+		expectComma := i%2 == 1
+		if isComma != expectComma || isParenthesis {
 			return SyncSetting{}, fmt.Errorf("invalid synchronous_standby_names %q: expected a comma-separated list of names", text)
 		}
 		if i%2 == 0 {

@@ -60,7 +60,8 @@ func flushCommit(ctx context.Context, conn *pgx.Conn) (row []string, completed i
 	err = pg.Frontend().Flush()
 
 	var rejected error
-	committed, warned := false, false
+	committed := false
+	warned := false
 	for ready := false; err == nil && !ready; {
 		var message pgproto3.BackendMessage
 		message, err = pg.ReceiveMessage(detached)
@@ -89,7 +90,10 @@ func flushCommit(ctx context.Context, conn *pgx.Conn) (row []string, completed i
 	case warned || !committed:
 		err = errUnconfirmed
 	}
-	if interrupted := !stop(); interrupted || conn.IsClosed() || err != nil && !errors.Is(err, rejected) {
+	interrupted := !stop()
+	// After any failure other than the server's rejection, the commit may still have been applied.
+	outcomeUnknown := err != nil && !errors.Is(err, rejected)
+	if interrupted || conn.IsClosed() || outcomeUnknown {
 		_ = pg.Conn().SetDeadline(time.Now())
 		_ = conn.Close(detached)
 	} else if own != nil {

@@ -108,7 +108,12 @@ func (d *dialer) open(ctx context.Context, network, address string) (*socket, er
 		return nil, err
 	}
 	if tcp, ok := conn.(*net.TCPConn); ok {
-		probes := net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: int(d.timeout.Seconds()) - 1}
+		probes := net.KeepAliveConfig{
+			Enable:   true,
+			Idle:     time.Second,
+			Interval: time.Second,
+			Count:    int(d.timeout.Seconds()) - 1,
+		}
 		_ = tcp.SetKeepAliveConfig(probes) // Some systems do not support all of these settings.
 		setUserTimeout(tcp, d.timeout)
 	}

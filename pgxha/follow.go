@@ -104,7 +104,11 @@ func Follow(pool *pgxpool.Config, cfg Config) (*Cluster, error) {
 	if cfg.HostTimeout != 0 && cfg.HostTimeout < minHostTimeout {
 		return nil, fmt.Errorf("pgxha: invalid HostTimeout %s: the minimum is %s", cfg.HostTimeout, minHostTimeout)
 	}
-	c := &Cluster{log: cmp.Or(cfg.Logger, slog.Default()), hostTimeout: cmp.Or(cfg.HostTimeout, defaultHostTimeout), base: pool.Copy()} //nolint:forbidigo // the documented default
+	c := &Cluster{
+		log:         cmp.Or(cfg.Logger, slog.Default()), //nolint:forbidigo // the documented default
+		hostTimeout: cmp.Or(cfg.HostTimeout, defaultHostTimeout),
+		base:        pool.Copy(),
+	}
 
 	var hosts, servers []string
 	encryption := cfg.AgentTLS
@@ -123,14 +127,24 @@ func Follow(pool *pgxpool.Config, cfg Config) (*Cluster, error) {
 	}
 	c.state.Store(&state{changed: make(chan struct{})})
 	watcher, err := watch.Start(watch.Config{
-		URLs: cfg.Agents, TLS: encryption.Clone(), Dial: pool.ConnConfig.DialFunc, Login: c.login, Servers: servers, Drain: c.drain, Logger: c.log,
+		URLs:    cfg.Agents,
+		TLS:     encryption.Clone(),
+		Dial:    pool.ConnConfig.DialFunc,
+		Login:   c.login,
+		Servers: servers,
+		Drain:   c.drain,
+		Logger:  c.log,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("pgxha: %w", err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	c.lifetime = ctx
-	c.stop = sync.OnceFunc(func() { cancel(); c.running.Wait(); watcher.Close() })
+	c.stop = sync.OnceFunc(func() {
+		cancel()
+		c.running.Wait()
+		watcher.Close()
+	})
 	c.running.Go(func() { c.track(ctx, watcher) })
 
 	pool.BeforeConnect = c.beforeConnect
@@ -155,13 +169,17 @@ func (c *Cluster) track(ctx context.Context, watcher *watch.Watcher) {
 			next.since = time.Now()
 		}
 		retireOld := func() {}
+		was := old.view.Primary
+		addressChanged := was.Address != "" && was.Address != next.view.Primary.Address
 		// An open primary without a node name may be the same server under another host name.
-		if was := old.view.Primary; was.Address != "" && was.Address != next.view.Primary.Address && (was.Node != "" || was.State != watch.Open) {
+		mayBeSameServer := was.Node == "" && was.State == watch.Open
+		if addressChanged && !mayBeSameServer {
 			c.counters.primaryChanges.Add(1)
 			retireOld = retire
 			primary, retire = context.WithCancel(ctx) //nolint:fatcontext // derived from ctx, not nested
 		}
-		next.primary, next.replicas = primary, c.updateReplicas(ctx, old.replicas, next.view.Replicas)
+		next.primary = primary
+		next.replicas = c.updateReplicas(ctx, old.replicas, next.view.Replicas)
 		c.state.Store(next)
 		close(old.changed)
 		retireOld()
@@ -203,14 +221,16 @@ func (c *Cluster) beforeConnect(ctx context.Context, cfg *pgx.ConnConfig) error 
 		if err != nil {
 			return err
 		}
-		d.server, d.epoch = s.primary, s.view.Epoch //nolint:fatcontext // not derived from ctx
+		d.server = s.primary //nolint:fatcontext // not derived from ctx
+		d.epoch = s.view.Epoch
 		if s.unguided {
 			d.server = c.lifetime // The connection may reach a newer primary than the known one.
 			d.install(&cfg.Config)
 			return nil
 		}
 		if deadline.IsZero() || epoch != s.view.Epoch {
-			epoch, deadline = s.view.Epoch, time.Now().Add(c.hostTimeout)
+			epoch = s.view.Epoch
+			deadline = time.Now().Add(c.hostTimeout)
 		}
 		if err = d.connect(ctx, &cfg.Config, s.view.Primary.Address); err == nil {
 			cfg.ConnectTimeout = max(cfg.ConnectTimeout, loginTimeout)

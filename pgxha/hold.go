@@ -28,13 +28,19 @@ const (
 	drainPollInterval = 2 * time.Millisecond
 )
 
+// drainIsStalled reports whether the drain may be waiting for a transaction that needs a second
+// connection; see stallTime.
+func (c *Cluster) drainIsStalled(s *state) bool {
+	return time.Since(s.since) >= stallTime && c.idleInTransaction() >= stallTime
+}
+
 // admit blocks until new work may start, and registers that work in inUse under the given key.
 func (c *Cluster) admit(ctx context.Context, key any) (*state, error) {
-	var began time.Time
+	var heldSince time.Time
 	defer func() {
-		if !began.IsZero() {
+		if !heldSince.IsZero() {
 			c.counters.waiting.Add(-1)
-			c.counters.heldTime.Add(int64(time.Since(began)))
+			c.counters.heldTime.Add(int64(time.Since(heldSince)))
 		}
 	}()
 	for {
@@ -42,15 +48,15 @@ func (c *Cluster) admit(ctx context.Context, key any) (*state, error) {
 		c.inUse.Store(key, time.Now())
 		s := c.state.Load()
 		mayStall := s.view.Primary.State == watch.Draining && time.Since(s.since) < stallWindow
-		if s.admits() || mayStall && time.Since(s.since) >= stallTime && c.idleInTransaction() >= stallTime {
+		if s.admits() || mayStall && c.drainIsStalled(s) {
 			return s, nil
 		}
 		c.inUse.Delete(key)
 		if s.closed {
 			return nil, errClosed
 		}
-		if began.IsZero() {
-			began = time.Now()
+		if heldSince.IsZero() {
+			heldSince = time.Now()
 			c.counters.waiting.Add(1)
 			c.counters.held.Add(1)
 		}

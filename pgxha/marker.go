@@ -93,7 +93,14 @@ func nextMarker(ctx context.Context, conn *pgx.Conn) (*markerRow, error) {
 		if err != nil {
 			return nil, fmt.Errorf("pgxha: could not create a row in pghad.commit_markers: %w", err)
 		}
-		m = &markerRow{marker: marker{id: id}, created: time.Now(), user: sessionUser(conn), role: row[0], currentUser: row[1], version: row[2]}
+		m = &markerRow{
+			marker:      marker{id: id},
+			created:     time.Now(),
+			user:        sessionUser(conn),
+			role:        row[0],
+			currentUser: row[1],
+			version:     row[2],
+		}
 		data[markerKey] = m
 	}
 	m.seq++

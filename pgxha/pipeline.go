@@ -69,7 +69,10 @@ func (m *markerRow) commitPipelined(ctx context.Context, conn *pgx.Conn) error {
 		return nil
 	}
 	code := sqlState(err)
-	if conn.IsClosed() || completed > stepRecord || code != invalidText && code != undefinedStatement && !tableMissing(err) {
+	// A failed condition of the pipeline is reported as invalid text.
+	pipelineUnusable := code == invalidText || code == undefinedStatement || tableMissing(err)
+	reachedCommit := completed > stepRecord
+	if conn.IsClosed() || reachedCommit || !pipelineUnusable {
 		return err
 	}
 	m.version = "" // The cause is likely to recur, and each error would be in the server's log.

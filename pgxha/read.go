@@ -38,7 +38,8 @@ func (t Token) marker() (marker, error) {
 	}
 	id, number, _ := strings.Cut(string(t), ".")
 	seq, err := strconv.ParseInt(number, 10, 64)
-	if err != nil || seq < 1 || id == "" || strings.Trim(id, "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567") != "" {
+	validID := id != "" && strings.Trim(id, "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567") == ""
+	if err != nil || seq < 1 || !validID {
 		return marker{}, fmt.Errorf("pgxha: invalid token %.60q", string(t))
 	}
 	return marker{id: id, seq: seq}, nil
@@ -105,7 +106,8 @@ func (c *Cluster) acquireReplica(ctx context.Context, m marker) *pgxpool.Conn {
 		c.log.DebugContext(ctx, "could not connect to a replica", "error", err)
 		return nil
 	}
-	for start, pause := time.Now(), time.Millisecond; ; pause = min(2*pause, replayWait/5) {
+	start := time.Now()
+	for pause := time.Millisecond; ; pause = min(2*pause, replayWait/5) {
 		found, err := m.visible(ctx, conn.Conn())
 		if found {
 			return conn

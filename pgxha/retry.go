@@ -78,7 +78,10 @@ func (r *retrier) wait(ctx context.Context, err error, lost bool) error {
 // server starts or stops.
 func transient(err error) bool {
 	if code := sqlState(err); code != "" {
-		return strings.HasPrefix(code, "57") || strings.HasPrefix(code, "08") || code == notAuthorized || code == tooManyConnections
+		operatorIntervention := strings.HasPrefix(code, "57")
+		connectionException := strings.HasPrefix(code, "08")
+		loginRefused := code == notAuthorized || code == tooManyConnections
+		return operatorIntervention || connectionException || loginRefused
 	}
 	if _, invalid := errors.AsType[*tls.CertificateVerificationError](err); invalid {
 		return false

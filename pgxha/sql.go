@@ -32,8 +32,12 @@ func (c *Cluster) OpenDB(pool *pgxpool.Pool) *DB {
 
 // isolationLevels maps the levels that PostgreSQL supports.
 var isolationLevels = map[sql.IsolationLevel]pgx.TxIsoLevel{
-	sql.LevelDefault: "", sql.LevelReadUncommitted: pgx.ReadUncommitted, sql.LevelReadCommitted: pgx.ReadCommitted,
-	sql.LevelRepeatableRead: pgx.RepeatableRead, sql.LevelSnapshot: pgx.RepeatableRead, sql.LevelSerializable: pgx.Serializable,
+	sql.LevelDefault:         "",
+	sql.LevelReadUncommitted: pgx.ReadUncommitted,
+	sql.LevelReadCommitted:   pgx.ReadCommitted,
+	sql.LevelRepeatableRead:  pgx.RepeatableRead,
+	sql.LevelSnapshot:        pgx.RepeatableRead,
+	sql.LevelSerializable:    pgx.Serializable,
 }
 
 // Write is [Cluster.Write] for a [sql.Tx]. The options may be nil.

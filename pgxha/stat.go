@@ -42,11 +42,21 @@ func (c *Cluster) Stat() Stat {
 	s := c.state.Load()
 	n := &c.counters
 	return Stat{
-		Primary: s.view.Primary.Node, Address: s.view.Primary.Address, State: string(cmp.Or(s.view.Primary.State, watch.Closed)),
-		Holding: !s.admits(), Waiting: n.waiting.Load(), Replicas: len(s.replicas), AgentErr: s.view.Err,
+		Primary:  s.view.Primary.Node,
+		Address:  s.view.Primary.Address,
+		State:    string(cmp.Or(s.view.Primary.State, watch.Closed)),
+		Holding:  !s.admits(),
+		Waiting:  n.waiting.Load(),
+		Replicas: len(s.replicas),
+		AgentErr: s.view.Err,
 
-		PrimaryChanges: n.primaryChanges.Load(), Held: n.held.Load(), HeldTime: time.Duration(n.heldTime.Load()),
-		Retries: n.retries.Load(), ResolvedCommits: n.resolved.Load(), UnknownOutcomes: n.unknown.Load(),
-		ReplicaReads: n.replicaReads.Load(), PrimaryReads: n.primaryReads.Load(),
+		PrimaryChanges:  n.primaryChanges.Load(),
+		Held:            n.held.Load(),
+		HeldTime:        time.Duration(n.heldTime.Load()),
+		Retries:         n.retries.Load(),
+		ResolvedCommits: n.resolved.Load(),
+		UnknownOutcomes: n.unknown.Load(),
+		ReplicaReads:    n.replicaReads.Load(),
+		PrimaryReads:    n.primaryReads.Load(),
 	}
 }

@@ -21,7 +21,8 @@ func Predecessors(replaced *x509.Certificate) []string {
 // a PEM bundle. The claim is not authenticated.
 func IssuedBySuccessor(cert *x509.Certificate, bundle []byte) bool {
 	for block, rest := pem.Decode(bundle); block != nil; block, rest = pem.Decode(rest) {
-		if ca, err := x509.ParseCertificate(block.Bytes); err == nil && slices.Contains(cert.Issuer.OrganizationalUnit, fingerprint(ca)) {
+		ca, err := x509.ParseCertificate(block.Bytes)
+		if err == nil && slices.Contains(cert.Issuer.OrganizationalUnit, fingerprint(ca)) {
 			return true
 		}
 	}

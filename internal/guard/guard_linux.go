@@ -175,14 +175,15 @@ func (g *Guard) status(now Instant) *Status {
 
 // checkTimers performs the actions that are due and sets the alarm for the next one.
 func (g *Guard) checkTimers(now Instant) {
-	if g.writable && !g.passed && g.server.pid != 0 && g.deadline.Reached(now) {
+	if g.deadlinePending() && g.server.pid != 0 && g.deadline.Reached(now) {
 		g.expire(now)
 	}
 	if g.killScheduled && g.killAt.Reached(now) {
 		g.kill()
 		g.killAt = now.Add(killPause)
 	}
-	next, armed := g.idleDeadline, g.state() == StateIdle && g.agent == nil
+	next := g.idleDeadline
+	armed := g.state() == StateIdle && g.agent == nil
 	consider := func(at Instant) {
 		if !armed {
 			next = at
@@ -190,7 +191,7 @@ func (g *Guard) checkTimers(now Instant) {
 		}
 		next = next.earlier(at)
 	}
-	if g.writable && !g.passed {
+	if g.deadlinePending() {
 		consider(g.deadline)
 	}
 	if g.killScheduled {
@@ -201,6 +202,9 @@ func (g *Guard) checkTimers(now Instant) {
 	}
 	g.alarm.set(next, armed)
 }
+
+// deadlinePending reports whether the server has a deadline that has not been enforced yet.
+func (g *Guard) deadlinePending() bool { return g.writable && !g.passed }
 
 // expire handles the passing of the deadline.
 func (g *Guard) expire(now Instant) {
@@ -228,7 +232,8 @@ func (g *Guard) stop(mode StopMode, now Instant) {
 // scheduleKill gives the remaining server processes KillAfter to exit.
 func (g *Guard) scheduleKill(now Instant) {
 	if !g.killScheduled {
-		g.killScheduled, g.killAt = true, now.Add(g.cfg.KillAfter)
+		g.killScheduled = true
+		g.killAt = now.Add(g.cfg.KillAfter)
 	}
 }
 

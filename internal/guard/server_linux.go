@@ -116,9 +116,11 @@ func becomeSubreaper() error {
 // children are included only until it is reaped, because its PID may be reused afterwards.
 func (s *server) descendants() []int {
 	self := os.Getpid()
+	unreaped := s.pid != 0 && s.exit == ""
 	var pids []int
 	for _, p := range procfs.All() {
-		if p.Alive() && (p.Parent == self || s.pid != 0 && s.exit == "" && p.Parent == s.pid) {
+		isDescendant := p.Parent == self || unreaped && p.Parent == s.pid
+		if p.Alive() && isDescendant {
 			pids = append(pids, p.PID)
 		}
 	}

@@ -33,7 +33,12 @@ func Become(u User) error {
 	if unix.Access(os.TempDir(), unix.W_OK|unix.X_OK) != nil { // It is private to root.
 		err = os.Unsetenv("TMPDIR")
 	}
-	return errors.Join(err, os.Setenv("HOME", u.Home), os.Setenv("USER", u.Name), os.Setenv("LOGNAME", u.Name))
+	return errors.Join( // The variables are independent of each other.
+		err,
+		os.Setenv("HOME", u.Home),
+		os.Setenv("USER", u.Name),
+		os.Setenv("LOGNAME", u.Name),
+	)
 }
 
 // Privileged reports whether root has started this process.

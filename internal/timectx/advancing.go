@@ -41,11 +41,13 @@ func WhileAdvancing(ctx context.Context, clk clock.Clock, d time.Duration, what 
 			deadline.Stop()
 			deadline = AfterFunc(clk, d, what, stalled)
 		}
-		last, next = &now, AfterFunc(clk, d/samples+1, "progress of "+what, sample) // never at the deadline itself
+		last = &now
+		next = AfterFunc(clk, d/samples+1, "progress of "+what, sample) // never at the deadline itself
 	}
 	mu.Lock()
 	defer mu.Unlock()
-	deadline, next = AfterFunc(clk, d, what, stalled), AfterFunc(clk, d/samples+1, "progress of "+what, sample)
+	deadline = AfterFunc(clk, d, what, stalled)
+	next = AfterFunc(clk, d/samples+1, "progress of "+what, sample)
 	return ctx, func() {
 		cancel(context.Canceled)
 		mu.Lock()

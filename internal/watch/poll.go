@@ -38,7 +38,11 @@ var (
 
 // follow polls one agent until ctx is canceled.
 func (w *Watcher) follow(ctx context.Context, base string, a *agent) {
-	transport := &http.Transport{DialContext: w.cfg.Dial, TLSHandshakeTimeout: 2 * silenceTimeout, TLSClientConfig: w.tlsConfig()}
+	transport := &http.Transport{
+		DialContext:         w.cfg.Dial,
+		TLSHandshakeTimeout: 2 * silenceTimeout,
+		TLSClientConfig:     w.tlsConfig(),
+	}
 	defer transport.CloseIdleConnections()
 	version := ""
 	backoff := minBackoff
@@ -82,7 +86,9 @@ func (w *Watcher) follow(ctx context.Context, base string, a *agent) {
 			w.cfg.Logger.WarnContext(ctx, "could not poll agent; retrying", "url", base, "error", err)
 		}
 		transport.CloseIdleConnections()
-		version, backoff, failing = "", nextBackoff(backoff, err), true
+		version = ""
+		backoff = nextBackoff(backoff, err)
+		failing = true
 		sleep(ctx, backoff)
 	}
 }

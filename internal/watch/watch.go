@@ -124,7 +124,14 @@ func Start(cfg Config) (*Watcher, error) {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	cfg.URLs = slices.Clone(cfg.URLs)
-	w := &Watcher{cfg: cfg, encrypted: true, agents: map[string]*agent{}, probes: map[string]*probe{}, reported: Server{State: Closed}, changed: make(chan struct{})}
+	w := &Watcher{
+		cfg:       cfg,
+		encrypted: true,
+		agents:    map[string]*agent{},
+		probes:    map[string]*probe{},
+		reported:  Server{State: Closed},
+		changed:   make(chan struct{}),
+	}
 	for i, text := range cfg.URLs {
 		if !validURL(text) {
 			return nil, fmt.Errorf("invalid agent URL %q: use the form https://10.0.0.11:8008 or http://10.0.0.11:8008", text)
@@ -140,8 +147,12 @@ func Start(cfg Config) (*Watcher, error) {
 
 func validURL(text string) bool {
 	u, err := url.Parse(text)
-	return err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != "" &&
-		u.Scheme+"://"+u.Host == strings.TrimSuffix(text, "/")
+	if err != nil {
+		return false
+	}
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	onlySchemeAndHost := u.Scheme+"://"+u.Host == strings.TrimSuffix(text, "/")
+	return isHTTP && u.Hostname() != "" && onlySchemeAndHost
 }
 
 // Close stops polling and waits for the Watcher's goroutines.
@@ -200,7 +211,8 @@ func (w *Watcher) update(change func()) {
 	}
 	slices.SortFunc(next.Replicas, func(a, b Server) int { return strings.Compare(a.Node, b.Node) })
 	next.Replicas = slices.CompactFunc(next.Replicas, func(a, b Server) bool { return a.Node == b.Node }) // an agent can have two URLs
-	if next.Primary == old.Primary && slices.Equal(next.Replicas, old.Replicas) && fmt.Sprint(next.Err) == fmt.Sprint(old.Err) {
+	sameServers := next.Primary == old.Primary && slices.Equal(next.Replicas, old.Replicas)
+	if sameServers && fmt.Sprint(next.Err) == fmt.Sprint(old.Err) {
 		return
 	}
 	if next.Primary.State == Open && next.Primary != old.Primary {
@@ -240,7 +252,8 @@ func (w *Watcher) discover(reports []Report) {
 		wanted = append(wanted, r.Agents...)
 	}
 	for _, u := range wanted {
-		if w.agents[u] == nil && validURL(u) && (!w.encrypted || strings.HasPrefix(u, "https:")) {
+		dropsEncryption := w.encrypted && !strings.HasPrefix(u, "https:")
+		if w.agents[u] == nil && validURL(u) && !dropsEncryption {
 			ctx, stop := context.WithCancel(w.lifetime)
 			a := &agent{stop: stop, err: errNoResponse}
 			w.agents[u] = a
@@ -262,14 +275,19 @@ func (w *Watcher) primary(reports []Report) Server {
 		own  bool // best is from the primary's own report
 	)
 	for _, r := range reports {
-		if p := r.Primary; p.Address != "" && (p.Term > best.Term || p.Term == best.Term && p.Node == r.Node) {
+		p := r.Primary
+		fromPrimary := p.Node == r.Node
+		better := p.Term > best.Term || p.Term == best.Term && fromPrimary
+		if p.Address != "" && better {
 			best = p
-			own = p.Node == r.Node
+			own = fromPrimary
 		}
 	}
 	// A lower term is outdated information, unless it comes from a primary that holds a write
 	// lease. That happens after the cluster has been re-created.
-	if best.Address != "" && (best.Term >= w.reported.Term || own && best.State == Open) {
+	holdsWriteLease := own && best.State == Open
+	current := best.Term >= w.reported.Term || holdsWriteLease
+	if best.Address != "" && current {
 		if best.Term != w.reported.Term { // a former primary may still accept connections
 			w.draining = false
 			w.keepProbes(nil)
