@@ -25,13 +25,16 @@ const (
 	//   - Plans are cached and use indexes, even if they were created while the tables were small.
 	//     Disabling sequential scans inflates the estimated cost, which would trigger JIT.
 	settingsSQL = `SELECT set_config('statement_timeout', '0', true), set_config('client_min_messages', 'warning', true),
- CASE WHEN current_setting('synchronous_commit') IN ('off', 'local', 'remote_write') THEN set_config('synchronous_commit', 'on', true) END,
+ CASE WHEN current_setting('synchronous_commit') IN ('off', 'local', 'remote_write')
+  THEN set_config('synchronous_commit', 'on', true) END,
  set_config('lock_timeout', '1s', true),
- set_config('plan_cache_mode', 'force_generic_plan', true), set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)`
+ set_config('plan_cache_mode', 'force_generic_plan', true),
+ set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)`
 
 	// A revision is at least the server's time in microseconds. A plain counter would hand out the
 	// same fencing tokens again after a failover or restore has lost its latest increments.
-	nextRevisionSQL = `UPDATE {head} SET revision = greatest(revision + 1, (date_part('epoch', clock_timestamp()) * 1e6)::bigint)
+	nextRevisionSQL = `UPDATE {head}
+ SET revision = greatest(revision + 1, (date_part('epoch', clock_timestamp()) * 1e6)::bigint)
  WHERE format = {format}`
 	expiryDueSQL   = `EXISTS (SELECT FROM {sessions} WHERE ends <= clock_timestamp() OR ends > clock_timestamp() + ttl)`
 	knownFormatSQL = `(SELECT format FROM {head}) = {format}`
@@ -55,11 +58,14 @@ const (
 	//   - fenced finds the requests that would delete a fenced key or move it to another session.
 	//   - applied holds the operations of the remaining requests.
 	writeSQL = `WITH op AS (
- SELECT unnest($7::int[]) AS request, unnest($8::text[]) AS key, unnest($9::bytea[]) AS value, unnest($10::text[]) AS session
+ SELECT unnest($7::int[]) AS request, unnest($8::text[]) AS key,
+  unnest($9::bytea[]) AS value, unnest($10::text[]) AS session
 ), checked AS (
- SELECT guards, lost, lost || ARRAY(SELECT ($6::int[])[unnest(guards)]) AS failed, (SELECT revision FROM {head}) AS revision
+ SELECT guards, lost, lost || ARRAY(SELECT ($6::int[])[unnest(guards)]) AS failed,
+  (SELECT revision FROM {head}) AS revision
  FROM (SELECT ` + failedGuardsSQL + ` AS guards,
-  ARRAY(SELECT request FROM op WHERE session <> '' AND (SELECT renewals >= 0 FROM {sessions} WHERE id = op.session) IS NOT TRUE) AS lost
+  ARRAY(SELECT request FROM op
+   WHERE session <> '' AND (SELECT renewals >= 0 FROM {sessions} WHERE id = op.session) IS NOT TRUE) AS lost
   OFFSET 0) AS found
 ), locked AS (
  ` + nextRevisionSQL + ` AND revision = (SELECT revision FROM checked WHERE NOT $5::int[] <@ failed) RETURNING revision
@@ -73,7 +79,8 @@ const (
 ){deletes}{puts}
 SELECT (SELECT format FROM {head}), coalesce(fenced.revision, 0), guards, lost, fenced.requests,
  ` + expiryDueSQL + `,
- CASE WHEN fenced.revision > 0 AND NOT $5::int[] <@ (fenced.failed || fenced.requests) THEN pg_notify('{channel}', '') END
+ CASE WHEN fenced.revision > 0 AND NOT $5::int[] <@ (fenced.failed || fenced.requests)
+  THEN pg_notify('{channel}', '') END
  FROM checked LEFT JOIN fenced ON true`
 
 	// These parts of writeSQL are omitted when a batch does not need them, which saves their setup.
@@ -92,10 +99,12 @@ SELECT (SELECT format FROM {head}), coalesce(fenced.revision, 0), guards, lost, 
 	// acquireSQL creates the keys $1 with the values $2 in session $3, if none of the keys exists.
 	acquireSQL = `WITH locked AS (
  ` + nextRevisionSQL + ` AND revision = (SELECT revision FROM {head})
- AND NOT EXISTS (SELECT FROM {keys} WHERE key = ANY($1::text[])) AND EXISTS (SELECT FROM {sessions} WHERE id = $3::text AND renewals >= 0)
+ AND NOT EXISTS (SELECT FROM {keys} WHERE key = ANY($1::text[]))
+ AND EXISTS (SELECT FROM {sessions} WHERE id = $3::text AND renewals >= 0)
  RETURNING revision
 ), written AS (
- INSERT INTO {keys} (key, value, revision, created, session) SELECT unnest($1::text[]), unnest($2::bytea[]), revision, revision, $3::text FROM locked
+ INSERT INTO {keys} (key, value, revision, created, session)
+ SELECT unnest($1::text[]), unnest($2::bytea[]), revision, revision, $3::text FROM locked
 )
 SELECT revision, ` + expiryDueSQL + `, pg_notify('{channel}', '') FROM locked`
 
@@ -126,9 +135,11 @@ SELECT false, r.n, k.key, k.value, k.revision, k.created, coalesce(k.session, ''
 	// renewSQL returns the new renewal counter, or zero if the session is lost. It also reports
 	// whether the session has a key that is older than an acknowledged write to that key ($2, $3).
 	renewSQL = `WITH renewed AS (
- UPDATE {sessions} SET renewals = renewals + 1, ends = clock_timestamp() + ttl, spared = false WHERE id = $1 AND renewals >= 0 RETURNING renewals
+ UPDATE {sessions} SET renewals = renewals + 1, ends = clock_timestamp() + ttl, spared = false
+ WHERE id = $1 AND renewals >= 0 RETURNING renewals
 )
-SELECT coalesce((SELECT renewals FROM renewed), 0), EXISTS (SELECT FROM unnest($2::text[], $3::bigint[]) AS w(key, revision)
+SELECT coalesce((SELECT renewals FROM renewed), 0),
+ EXISTS (SELECT FROM unnest($2::text[], $3::bigint[]) AS w(key, revision)
  WHERE (SELECT session = $1 AND revision < w.revision FROM {keys} WHERE key = w.key))`
 
 	// markExpiredSQL expires the sessions that this client observed without a renewal for their
@@ -136,7 +147,8 @@ SELECT coalesce((SELECT renewals FROM renewed), 0), EXISTS (SELECT FROM unnest($
 	// session's keys are deleted, because older clients find expired keys only through it.
 	markExpiredSQL = `UPDATE {sessions} SET renewals = -1, spared = true, ends = '1970-01-01 UTC'
  WHERE ` + knownFormatSQL + ` AND id IN (SELECT id FROM {sessions} WHERE renewals >= 0
-  AND (spared AND ends <= clock_timestamp() OR (id, renewals) IN (SELECT * FROM unnest($1::text[], $2::bigint[]))) FOR UPDATE SKIP LOCKED)`
+  AND (spared AND ends <= clock_timestamp() OR (id, renewals) IN (SELECT * FROM unnest($1::text[], $2::bigint[])))
+  FOR UPDATE SKIP LOCKED)`
 
 	// extendOnceSQL grants one more TTL to an overdue session, because the server may have been
 	// unreachable or its clock may have been set forward. The second condition handles a clock that
@@ -156,17 +168,20 @@ SELECT pg_notify('{channel}', '') FROM deleted LIMIT 1`
 	// deleteSessionsSQL deletes the sessions that have no keys left, and reports whether any remain.
 	deleteSessionsSQL = `WITH doomed AS (` + doomedSessionsSQL + `
 ), deleted AS (
- DELETE FROM {sessions} WHERE id IN (SELECT id FROM doomed d WHERE (SELECT true FROM {keys} WHERE session = d.id LIMIT 1) IS NULL) RETURNING id
+ DELETE FROM {sessions}
+ WHERE id IN (SELECT id FROM doomed d WHERE (SELECT true FROM {keys} WHERE session = d.id LIMIT 1) IS NULL) RETURNING id
 )
 SELECT (SELECT format FROM {head}), (SELECT count(*) FROM doomed) > (SELECT count(*) FROM deleted)`
 
 	// fenceSQL locks the key if it has the given token and session. It limits the transaction's idle
 	// time to the session's TTL, because TCP can take hours to detect a dead client. The advisory
 	// lock only labels the transaction for stalledHoldersSQL, because pg_locks omits row locks.
-	fenceSQL = `SELECT set_config('idle_in_transaction_session_timeout', least(nullif(ms.configured, 0), ms.ttl)::text, true),
+	fenceSQL = `SELECT set_config('idle_in_transaction_session_timeout',
+  least(nullif(ms.configured, 0), ms.ttl)::text, true),
  pg_try_advisory_xact_lock_shared(hashtextextended(s.id, 0))
  FROM {keys} k JOIN {sessions} s ON s.id = k.session,
- LATERAL (SELECT (extract(epoch FROM current_setting('idle_in_transaction_session_timeout')::interval) * 1000)::bigint AS configured,
+ LATERAL (SELECT
+  (extract(epoch FROM current_setting('idle_in_transaction_session_timeout')::interval) * 1000)::bigint AS configured,
   (extract(epoch FROM s.ttl) * 1000)::bigint AS ttl) AS ms
  WHERE k.key = $1 AND k.created = $2 AND $3::text IN ('', k.session) AND s.renewals >= 0 FOR KEY SHARE OF k`
 
@@ -176,13 +191,17 @@ SELECT (SELECT format FROM {head}), (SELECT count(*) FROM doomed) > (SELECT coun
  AND ((classid::bigint << 32) | objid::bigint) IN (SELECT hashtextextended(id, 0) FROM {sessions} WHERE renewals < 0)`
 
 	stalledWritersSQL = grantedLocksSQL + ` AND relation = '{head}'::regclass AND mode = 'RowExclusiveLock'
- AND pid IN (SELECT pid FROM pg_stat_activity WHERE state = 'active' AND wait_event_type = 'Client' AND query_start < now() - interval '5 s')`
+ AND pid IN (SELECT pid FROM pg_stat_activity
+  WHERE state = 'active' AND wait_event_type = 'Client' AND query_start < now() - interval '5 s')`
 
 	// missingGrantsSQL returns the GRANT statements for the privileges that the role lacks.
-	missingGrantsSQL = `SELECT coalesce(string_agg(format('GRANT %s ON %s TO %I;', privileges, name::regclass, current_user), ' ' ORDER BY name), '')
+	missingGrantsSQL = `SELECT coalesce(string_agg(format('GRANT %s ON %s TO %I;', privileges, name::regclass, current_user),
+  ' ' ORDER BY name), '')
  FROM (SELECT name, string_agg(privilege, ', ') AS privileges
-  FROM unnest(ARRAY['{keys}', '{sessions}', '{head}']) AS name, unnest(ARRAY['SELECT', 'INSERT', 'UPDATE', 'DELETE']) AS privilege
-  WHERE NOT has_table_privilege(name, privilege) AND (name <> '{head}' OR privilege IN ('SELECT', 'UPDATE')) GROUP BY name) AS missing`
+  FROM unnest(ARRAY['{keys}', '{sessions}', '{head}']) AS name,
+   unnest(ARRAY['SELECT', 'INSERT', 'UPDATE', 'DELETE']) AS privilege
+  WHERE NOT has_table_privilege(name, privilege) AND (name <> '{head}' OR privilege IN ('SELECT', 'UPDATE'))
+  GROUP BY name) AS missing`
 )
 
 // statements holds the SQL of a store, with its table names filled in.
@@ -233,7 +252,8 @@ func statementsFor(prefix string) statements {
 		newSession:  fill("INSERT INTO {sessions} (id, ttl, renewals, ends, spared) VALUES ($1, $2, 0, clock_timestamp() + $2::interval, false)"),
 		renew:       fill(renewSQL),
 		sessionKeys: fill("SELECT key, revision FROM {keys} WHERE session = $1"),
-		sessions: fill(`SELECT id, renewals, date_part('epoch', ttl), date_part('epoch', ends - clock_timestamp()), date_part('epoch', clock_timestamp())
+		sessions: fill(`SELECT id, renewals, date_part('epoch', ttl),
+ date_part('epoch', ends - clock_timestamp()), date_part('epoch', clock_timestamp())
  FROM {sessions}`),
 
 		markExpired:       fill(markExpiredSQL),

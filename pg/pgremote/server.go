@@ -115,7 +115,8 @@ func (s *Server) SyncView(ctx context.Context) (view pg.SyncView, err error) {
 
 func senders(ctx context.Context, conn *pgx.Conn) ([]pg.Walsender, error) {
 	rows, err := conn.Query(ctx, `SELECT pid, application_name, state, coalesce(flush_lsn, '0/0')::text,
- coalesce(replay_lsn, '0/0')::text, sync_state, sync_priority FROM pg_stat_replication WHERE state IS NOT NULL ORDER BY application_name, pid`)
+ coalesce(replay_lsn, '0/0')::text, sync_state, sync_priority
+ FROM pg_stat_replication WHERE state IS NOT NULL ORDER BY application_name, pid`)
 	if err != nil {
 		return nil, err
 	}

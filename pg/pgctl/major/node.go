@@ -63,11 +63,14 @@ func (r *rehearsal) copyUserFiles(original *Upgrade) error {
 // librariesQuery lists the libraries of a database's functions and logical slots, and those that sessions
 // preload.
 const librariesQuery = `SELECT probin FROM pg_proc WHERE prolang = 13 AND probin IS NOT NULL AND oid >= 16384
- UNION SELECT plugin FROM pg_replication_slots WHERE database = current_database() AND current_setting('server_version_num')::int >= 170000
+ UNION SELECT plugin FROM pg_replication_slots WHERE database = current_database()
+  AND current_setting('server_version_num')::int >= 170000
  UNION SELECT CASE WHEN s LIKE 'local%' AND name NOT LIKE '%/%' THEN '$libdir/plugins/' ELSE '' END || name
  FROM (SELECT unnest(setconfig) FROM pg_db_role_setting
-  UNION (SELECT DISTINCT ON (lower(name)) lower(name) || '=' || setting FROM pg_file_settings ORDER BY lower(name), seqno DESC)) settings(s),
-  regexp_split_to_table(substring(s, '^(?:session|local)_preload_libraries=(.*)'), ',') item, btrim(item, ' "') name WHERE name <> ''`
+  UNION (SELECT DISTINCT ON (lower(name)) lower(name) || '=' || setting
+   FROM pg_file_settings ORDER BY lower(name), seqno DESC)) settings(s),
+  regexp_split_to_table(substring(s, '^(?:session|local)_preload_libraries=(.*)'), ',') item,
+  btrim(item, ' "') name WHERE name <> ''`
 
 // libraries returns the libraries that the running server's databases need, each with one such database.
 func (u *Upgrade) libraries(ctx context.Context) (map[string]string, error) {

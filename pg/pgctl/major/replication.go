@@ -107,7 +107,8 @@ func (u *Upgrade) CheckReplication(ctx context.Context) (found Replication, err 
 }
 
 func stalledSlots(ctx context.Context, s *client.Session) (names []string, _ error) {
-	rows, err := s.Rows(ctx, `SELECT name FROM regexp_split_to_table(lower(current_setting('synchronized_standby_slots')), '[\s,"]+') name
+	rows, err := s.Rows(ctx, `SELECT name
+ FROM regexp_split_to_table(lower(current_setting('synchronized_standby_slots')), '[\s,"]+') name
  WHERE name <> '' AND name NOT IN (SELECT slot_name FROM pg_replication_slots WHERE active)
  AND EXISTS (SELECT FROM pg_replication_slots WHERE failover)`)
 	if err != nil {
@@ -193,8 +194,10 @@ func (u *Upgrade) StopWrites(ctx context.Context, discard bool) error {
 	if u.version >= carriesSlots && (discard || len(unread) == 0) {
 		// pg_upgrade also rejects a slot whose unread transactions contain no changes. A failover slot
 		// waits for the standbys, so the statement needs a timeout.
-		if err := s.Exec(ctx, fmt.Sprintf(`SET statement_timeout = '1min'; SELECT pg_replication_slot_advance(slot_name, '%s') FROM pg_replication_slots
- WHERE slot_type = 'logical' AND NOT temporary AND wal_status <> 'lost' AND confirmed_flush_lsn < '%[1]s'`, end)); err != nil {
+		if err := s.Exec(ctx, fmt.Sprintf(`SET statement_timeout = '1min'; SELECT pg_replication_slot_advance(slot_name, '%s')
+ FROM pg_replication_slots
+ WHERE slot_type = 'logical' AND NOT temporary AND wal_status <> 'lost'
+ AND confirmed_flush_lsn < '%[1]s'`, end)); err != nil {
 			return fmt.Errorf("could not advance the logical slots: %w", err)
 		}
 	}

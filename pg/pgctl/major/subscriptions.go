@@ -34,7 +34,8 @@ func (u *Upgrade) findSubscribers(ctx context.Context, s *client.Session) error 
 
 // requireSynchronized fails for a table that is being copied, which has a position of its own.
 const requireSynchronized = `DO $$ DECLARE r record; BEGIN
- FOR r IN SELECT quote_ident(subname) AS name, srrelid::regclass AS relation FROM pg_subscription s JOIN pg_subscription_rel ON srsubid = s.oid
+ FOR r IN SELECT quote_ident(subname) AS name, srrelid::regclass AS relation
+  FROM pg_subscription s JOIN pg_subscription_rel ON srsubid = s.oid
   WHERE srsubstate NOT IN ('i', 'r') LOOP
   RAISE 'subscription % is still copying table %; wait until it has finished, or run "DROP SUBSCRIPTION %"', r.name, r.relation, r.name;
  END LOOP; END $$`
@@ -42,13 +43,16 @@ const requireSynchronized = `DO $$ DECLARE r record; BEGIN
 // subscriptionsQuery returns the statements that restore a database's subscriptions, in hexadecimal.
 // pg_upgrade preserves the OIDs of tables, but not those of subscriptions.
 const subscriptionsQuery = `SELECT encode(convert_to(coalesce(string_agg(concat(
- (SELECT string_agg(format('INSERT INTO pg_subscription_rel VALUES (%s, %s, %L, %L);', id, srrelid, srsubstate, srsublsn), '')
+ (SELECT string_agg(format('INSERT INTO pg_subscription_rel VALUES (%s, %s, %L, %L);',
+   id, srrelid, srsubstate, srsublsn), '')
   FROM pg_subscription_rel WHERE srsubid = s.oid),
  (SELECT format('SELECT pg_replication_origin_advance(''pg_'' || %s, %L);', id, remote_lsn)
   FROM pg_replication_origin_status WHERE external_id = 'pg_' || s.oid),
- CASE WHEN subenabled THEN format('ALTER SUBSCRIPTION %I ENABLE;', subname) END), ''), ''), getdatabaseencoding()), 'hex')
+ CASE WHEN subenabled THEN format('ALTER SUBSCRIPTION %I ENABLE;', subname) END),
+ ''), ''), getdatabaseencoding()), 'hex')
  FROM pg_subscription s JOIN pg_database d ON d.oid = subdbid AND datname = current_database(),
- format('(SELECT s.oid FROM pg_subscription s JOIN pg_database d ON d.oid = subdbid WHERE datname = current_database() AND subname = %L)', subname) id`
+ format('(SELECT s.oid FROM pg_subscription s JOIN pg_database d ON d.oid = subdbid WHERE datname = current_database() AND subname = %L)',
+  subname) id`
 
 // saveSubscriptions returns the result of subscriptionsQuery for each database. It reads the stopped
 // server, because the positions advance until the shutdown.

@@ -74,7 +74,8 @@ type Server struct {
 }
 
 const serverQuery = `SELECT (SELECT rolname FROM pg_roles WHERE oid = 10), pg_encoding_to_char(encoding),
- coalesce(j->>'datlocprovider', 'c'), datcollate, datctype, coalesce(j->>'datlocale', j->>'daticulocale', ''), coalesce(j->>'daticurules', ''),
+ coalesce(j->>'datlocprovider', 'c'), datcollate, datctype,
+ coalesce(j->>'datlocale', j->>'daticulocale', ''), coalesce(j->>'daticurules', ''),
  current_setting('data_checksums'), (SELECT setting FROM pg_settings WHERE name = 'wal_segment_size'),
  current_setting('shared_preload_libraries'), current_setting('max_locks_per_transaction'), pg_is_in_recovery(),
  current_setting('server_version_num'), current_setting('wal_block_size')
@@ -82,7 +83,8 @@ const serverQuery = `SELECT (SELECT rolname FROM pg_roles WHERE oid = 10), pg_en
 
 // limitsQuery returns the settings that the new server needs in order to load the schema, the
 // logical slots and the subscriptions.
-const limitsQuery = `SELECT name, setting FROM pg_settings WHERE name IN ('shared_preload_libraries', 'max_locks_per_transaction',
+const limitsQuery = `SELECT name, setting FROM pg_settings
+ WHERE name IN ('shared_preload_libraries', 'max_locks_per_transaction',
  'wal_level', 'max_replication_slots', 'max_active_replication_origins')`
 
 // New queries the running server, which must be a primary, and creates a temporary directory for

@@ -45,7 +45,8 @@ func (d *Directory) Size(ctx context.Context) (total uint64, _ error) {
 const sizesQuery = `WITH RECURSIVE found(path, isdir, size) AS (
  SELECT name, stat.isdir, stat.size FROM pg_ls_dir('.', true, false) AS name, pg_stat_file(name, true) AS stat
  UNION ALL
- SELECT path || '/' || name, stat.isdir, stat.size FROM found, pg_ls_dir(path, true, false) AS name, pg_stat_file(path || '/' || name, true) AS stat
+ SELECT path || '/' || name, stat.isdir, stat.size
+ FROM found, pg_ls_dir(path, true, false) AS name, pg_stat_file(path || '/' || name, true) AS stat
  WHERE found.isdir AND path NOT IN ('pg_wal', 'pg_replslot', 'lost+found') AND path NOT LIKE '%pgsql\_tmp%'
 ) SELECT coalesce(substring(path FROM '^pg_tblspc/([0-9]+)/'), ''), sum(size) FROM found WHERE NOT isdir GROUP BY 1`
 
