@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/host"
@@ -194,7 +195,7 @@ func (c *schemaCopy) addFile(name string, size int64) {
 func (c *schemaCopy) checkSpace() error {
 	const reserve = 256 << 20
 	needed := uint64(3*c.copied + reserve) //nolint:gosec // the old catalogs, the new catalogs and their WAL
-	free, err := host.FreeSpace(c.dir)
+	free, _, err := durable.Space(c.dir)
 	if err == nil && free < needed {
 		return &pg.FaultError{
 			Kind: pg.ErrDiskFull, Path: c.cfg.DataDir, Err: fmt.Errorf("the rehearsal needs %d MB, but only %d MB is free", needed>>20, free>>20),

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg"
 )
@@ -79,7 +80,7 @@ func isDir(path string) bool {
 func (d *Directory) linkFiles(toDir, fromDir string) error {
 	entries, errList := os.ReadDir(fromDir)
 	errMake := d.User.MakeDir(toDir, 0o700)
-	free, err := host.FreeSpace(toDir)
+	free, _, err := durable.Space(toDir)
 	if err := errors.Join(errList, errMake, err); err != nil {
 		return err
 	}

@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"syscall"
 
+	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/client"
-	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -104,7 +104,7 @@ func (d *Directory) checkNeeds(needs []spaceNeed, purpose string) error {
 		if err := syscall.Stat(dir, &stat); err != nil {
 			return &fs.PathError{Op: "stat", Path: dir, Err: err}
 		}
-		free, err := host.FreeSpace(dir)
+		free, _, err := durable.Space(dir)
 		if err != nil {
 			return err
 		}

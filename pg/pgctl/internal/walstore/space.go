@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"syscall"
 
+	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg"
@@ -40,9 +41,8 @@ func (s *Store) RoomUpTo(end pg.LSN) error {
 	if spare, err := host.Exists(s.sparePath()); spare && size <= s.geometry.Segment || err != nil {
 		return err
 	}
-	free, errFree := host.FreeSpace(s.dir)
-	capacity, errTotal := host.SizeOfFileSystem(s.dir)
-	if err := errors.Join(errFree, errTotal); err != nil {
+	free, capacity, err := durable.Space(s.dir)
+	if err != nil {
 		return s.damagedIfMissing(err)
 	}
 	if reserve := min(capacity/10, maxReserve); free < reserve+size {
