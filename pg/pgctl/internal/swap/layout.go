@@ -57,17 +57,31 @@ func (d *Directory) AddWALSite(journal *Journal) error {
 // target. Repeating the call resumes it.
 func (d *Directory) MoveWAL(dataDir, to, target string) error {
 	link := filepath.Join(dataDir, "pg_wal")
-	from, errFrom := FollowLinks(link)
-	to, errTo := FollowLinks(to)
-	err := errors.Join(errFrom, errTo, d.User.MakeDir(to, 0o700))
-	// Any other link has come with a backup, and may lead to the WAL of a running server.
-	if owned := isDir(link) || IsReserved(filepath.Base(from)); err == nil && owned && from != to {
-		err = d.moveTree(from, to)
-	}
-	if err != nil {
+	if err := d.moveWALFiles(link, to); err != nil {
 		return fmt.Errorf("could not move the WAL to %s: %w", to, host.FileFault(to, err))
 	}
 	return d.ReplaceLink(link, target)
+}
+
+// moveWALFiles creates a directory and moves the content of pg_wal there, if it belongs to the data.
+func (d *Directory) moveWALFiles(link, to string) error {
+	from, err := FollowLinks(link)
+	if err != nil {
+		return err
+	}
+	to, err = FollowLinks(to)
+	if err != nil {
+		return err
+	}
+	if err := d.User.MakeDir(to, 0o700); err != nil {
+		return err
+	}
+	// Any other link has come with a backup, and may lead to the WAL of a running server.
+	owned := isDir(link) || IsReserved(filepath.Base(from))
+	if !owned || from == to {
+		return nil
+	}
+	return d.moveTree(from, to)
 }
 
 // moveTree moves the content of a directory, also between file systems, and removes the directory.

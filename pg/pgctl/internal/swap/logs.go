@@ -78,10 +78,16 @@ func isDir(path string) bool {
 // linkFiles creates hard links to the regular files of a directory. Where that is impossible, it
 // copies as many of the newest files as fit.
 func (d *Directory) linkFiles(toDir, fromDir string) error {
-	entries, errList := os.ReadDir(fromDir)
-	errMake := d.User.MakeDir(toDir, 0o700)
+	entries, err := os.ReadDir(fromDir)
+	if err != nil {
+		return err
+	}
+	// This must not follow a failure, because UnlinkLogs takes the directory for the saved files.
+	if err := d.User.MakeDir(toDir, 0o700); err != nil {
+		return err
+	}
 	free, _, err := durable.Space(toDir)
-	if err := errors.Join(errList, errMake, err); err != nil {
+	if err != nil {
 		return err
 	}
 	var files []fs.FileInfo
