@@ -177,7 +177,10 @@ func (s seed) fetchFiles(ctx context.Context, conn *pgconn.PgConn, dir string, m
 			return err
 		}
 		_, err = io.CopyN(file, archive, s.Sizes[i])
-		if err := errors.Join(err, file.Chmod(mode), file.Close()); err != nil {
+		if err == nil {
+			err = file.Chmod(mode)
+		}
+		if err := errors.Join(err, file.Close()); err != nil {
 			return fmt.Errorf("could not copy %s: %w", name, err)
 		}
 	}

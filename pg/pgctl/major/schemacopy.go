@@ -262,5 +262,8 @@ func copyUnsynced(user host.User, to, from string) error {
 		return err
 	}
 	_, err = appendFile(target, from)
-	return errors.Join(err, target.Close(), user.Own(to))
+	if err := errors.Join(err, target.Close()); err != nil {
+		return err
+	}
+	return user.Own(to)
 }

@@ -102,7 +102,13 @@ func Seed(dataDir, oldDir, userName string, ended pg.LSN) error {
 		s.Sizes = append(s.Sizes, size)
 		return err
 	})
-	if err := errors.Join(err, archive.Sync(), archive.Close(), user.Own(archive.Name())); err != nil {
+	if err == nil {
+		err = archive.Sync()
+	}
+	if err == nil {
+		err = user.Own(archive.Name())
+	}
+	if err := errors.Join(err, archive.Close()); err != nil {
 		return fmt.Errorf("could not save the files that replicas need: %w", err)
 	}
 	text, err := json.Marshal(s)

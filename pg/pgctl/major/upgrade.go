@@ -112,7 +112,10 @@ func open(ctx context.Context, cfg Config, needsPrimary bool) (*Upgrade, error) 
 // writeAccessRules writes the rules for the servers whose socket is in the scratch directory. Trust
 // authentication is safe because only the server's user can reach that directory.
 func (u *Upgrade) writeAccessRules() error {
-	return errors.Join(u.user.WriteFile(u.scratchPath("pg_hba.conf"), []byte("local all all trust\n")), u.user.WriteFile(u.scratchPath("pg_ident.conf"), nil))
+	if err := u.user.WriteFile(u.scratchPath("pg_hba.conf"), []byte("local all all trust\n")); err != nil {
+		return err
+	}
+	return u.user.WriteFile(u.scratchPath("pg_ident.conf"), nil)
 }
 
 // Close deletes the temporary files of pg_upgrade.
@@ -176,12 +179,18 @@ func (u *Upgrade) inspect(ctx context.Context, needsPrimary bool) error {
 	u.of.Segment, errs[0] = strconv.Atoi(row[8])
 	u.version, errs[1] = strconv.Atoi(row[12])
 	u.geometry.Page, errs[2] = strconv.ParseUint(row[13], 10, 32)
+	if err := errors.Join(errs[:]...); err != nil {
+		return err
+	}
 	u.geometry.Segment = uint64(u.of.Segment) //nolint:gosec // a size
 	rows, err := s.Rows(ctx, limitsQuery)
+	if err != nil {
+		return err
+	}
 	for _, row := range rows {
 		u.limits = append(u.limits, conf.Setting{Name: row[0], Value: row[1]})
 	}
-	return errors.Join(err, errors.Join(errs[:]...), u.findSubscribers(ctx, s))
+	return u.findSubscribers(ctx, s)
 }
 
 // initArgs returns the initdb arguments that make the given PostgreSQL version create data that

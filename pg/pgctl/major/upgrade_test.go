@@ -33,6 +33,14 @@ func TestFailureIncludesLoggedError(t *testing.T) {
 	require.Contains(t, withLoggedError(`Consult the last few lines of "`+log+`"`), "no such function")
 }
 
+func TestAccessRulesStopAtTheFirstFailure(t *testing.T) {
+	t.Parallel()
+	u := &Upgrade{scratch: t.TempDir()}
+	require.NoError(t, os.MkdirAll(u.scratchPath("pg_hba.conf/obstacle"), 0o700))
+	require.Error(t, u.writeAccessRules())
+	require.NoFileExists(t, u.scratchPath("pg_ident.conf"))
+}
+
 func TestWarningsOf(t *testing.T) {
 	t.Parallel()
 	report := filepath.Join(t.TempDir(), "report.txt")

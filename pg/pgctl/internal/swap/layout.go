@@ -110,7 +110,10 @@ func (d *Directory) moveTree(from, to string) error {
 			return err
 		}
 	}
-	if err := errors.Join(host.SyncDir(to), host.SyncDir(filepath.Dir(to))); err != nil {
+	if err := host.SyncDir(to); err != nil {
+		return err
+	}
+	if err := host.SyncDir(filepath.Dir(to)); err != nil {
 		return err
 	}
 	return d.User.RemoveAll(from)

@@ -581,7 +581,10 @@ func (d *Directory) copyTree(to, from, name string) error {
 		}
 		return d.copyEntry(filepath.Join(to, relative), path, entry)
 	})
-	return errors.Join(err, host.SyncDir(to))
+	if err != nil {
+		return err
+	}
+	return host.SyncDir(to)
 }
 
 func (d *Directory) copyEntry(to, from string, entry fs.DirEntry) error {
