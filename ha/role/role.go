@@ -112,10 +112,42 @@ type Plan struct {
 // String formats the plan for logs and tests.
 func (p Plan) String() string { return string(p.Action) + ": " + p.Why }
 
+// The fields of View have released names that predate docs/glossary.md. The decisions use these
+// methods instead, which have the glossary's terms.
+
+func (v View) clusterSystemID() string         { return v.Initialized }
+func (v View) savedSystemID() string           { return v.Memory }
+func (v View) storeIsStale() bool              { return v.Forgotten != "" }
+func (v View) staleReason() string             { return v.Forgotten }
+func (v View) onlyOthersSawNewerRecords() bool { return v.Misled }
+func (v View) hasDamagedRecords() bool         { return v.Mends }
+func (v View) isStray() bool                   { return v.Unrelated }
+func (v View) isDuplicateNode() bool           { return v.Namesake != "" }
+func (v View) duplicateReason() string         { return v.Namesake }
+func (v View) isRecorded() bool                { return v.InD }
+func (v View) hasWriteLease() bool             { return v.Office }
+func (v View) hasOpenedClientAccess() bool     { return v.Served }
+func (v View) ownsLeaderLock() bool            { return v.Mine }
+func (v View) mayResumeLeadership() bool       { return v.MayReturn }
+func (v View) leaderIsSuspected() bool         { return v.Missed }
+func (v View) anotherPrimaryIsRecorded() bool  { return v.Deposed }
+
+// hasJoinedCluster reports whether the node has saved the system identifier of a cluster, other
+// than in an interrupted bootstrap.
+func (v View) hasJoinedCluster() bool { return v.savedSystemID() != "" && !v.Creating }
+
+// hasEstablishedData reports whether the node has data that is not left over from an interrupted
+// bootstrap. No client has used such leftovers, so they may be discarded.
+func (v View) hasEstablishedData() bool { return v.Data == DataPresent && !v.Creating }
+
 func (v View) stopped() bool { return v.Process == pg.ProcessStopped || v.Process == pg.ProcessCrashed }
 
-// trouble explains why the node cannot use the store.
-func (v View) trouble() string {
+// runsNoPrimary reports whether the server is known not to accept writes. A server that does not
+// respond may still accept them.
+func (v View) runsNoPrimary() bool { return v.stopped() || v.Role == pg.RoleStandby }
+
+// storeProblem explains why the node cannot use the store.
+func (v View) storeProblem() string {
 	if v.Unsaved {
 		return v.StoreErr
 	}
@@ -124,24 +156,19 @@ func (v View) trouble() string {
 
 // Decide returns what the node should do.
 func Decide(v View) Plan {
-	if v.Role == pg.RolePrimary && !v.Office {
+	if v.Role == pg.RolePrimary && !v.hasWriteLease() {
 		return withoutWriteLease(v)
 	}
 	if v.StoreErr != "" {
-		if v.Office {
-			return Plan{Lead, v.trouble() + ", but this node's write lease is valid"}
-		}
-		if !v.Maintenance && v.Memory != "" && v.Data == DataPresent && !v.Creating && v.stopped() {
-			return Plan{Stand, v.trouble() + "; serving reads in the meantime"}
-		}
-		return Plan{Wait, v.trouble() + "; making no changes until that is resolved"}
+		return withoutStore(v)
 	}
-	if v.Office && v.Served && v.stopped() && v.Forgotten != "" && !v.Maintenance {
+	serverStopped := v.hasWriteLease() && v.hasOpenedClientAccess() && v.stopped()
+	if serverStopped && v.storeIsStale() && !v.Maintenance {
 		// The server may have stopped for a handover that the store has lost. This node must then
 		// neither rewrite its own records nor keep the lock, which prevents a rebuild.
-		return Plan{Vacate, "this leader's server is not running, and " + v.Forgotten}
+		return Plan{Vacate, "this leader's server is not running, and " + v.staleReason()}
 	}
-	if v.Office && v.Mends {
+	if v.hasWriteLease() && v.hasDamagedRecords() {
 		return Plan{Mend, "this node is the leader, and some of its records were deleted or damaged"}
 	}
 	if v.MayRebuild {
@@ -152,49 +179,72 @@ func Decide(v View) Plan {
 	}
 	// Two agents with one name would share its records and replication slots, and an acknowledgment
 	// from one could count for the data of the other.
-	if v.Namesake != "" && !v.Office {
-		return Plan{StepAside, v.Namesake}
+	if v.isDuplicateNode() && !v.hasWriteLease() {
+		return Plan{StepAside, v.duplicateReason()}
 	}
-	if v.Initialized == "" {
+	if v.clusterSystemID() == "" {
 		return uninitialized(v)
 	}
-	if v.Memory != "" && v.Memory != v.Initialized && !v.Creating && v.SystemID == v.Memory {
+	// If the node's data and its saved state agree, the problem is in the store and not in the data.
+	dataMatchesState := v.hasJoinedCluster() && v.SystemID == v.savedSystemID()
+	if dataMatchesState && v.savedSystemID() != v.clusterSystemID() {
 		return Plan{Wait, fmt.Sprintf(
 			"the `initialize` record is %.40q, but this node has system identifier %s: the store belongs to another cluster, or the record was overwritten; "+
-				"point the node at its own store, or restore the record to %s", v.Initialized, v.Memory, v.Memory)}
+				"point the node at its own store, or restore the record to %s",
+			v.clusterSystemID(), v.savedSystemID(), v.savedSystemID())}
 	}
-	if v.Data == DataPresent && v.SystemID != "" && v.SystemID != v.Initialized && !v.Creating {
+	systemIDDiffers := v.SystemID != "" && v.SystemID != v.clusterSystemID()
+	if v.hasEstablishedData() && systemIDDiffers {
 		return Plan{Foreign, v.foreign()}
 	}
 	// This comes before the rules for a stale store, which would delete the other cluster's leader
 	// lock if it had this node's name.
-	if v.Unrelated {
-		return Plan{Wait, v.Forgotten}
+	if v.isStray() {
+		return Plan{Wait, v.staleReason()}
 	}
-	if v.Forgotten != "" {
-		if v.Leader == v.Name && !v.Office && (v.stopped() || v.Role == pg.RoleStandby) {
-			// The store was restored from a backup so quickly that the lock's session still exists,
-			// and this node keeps renewing it.
-			return Plan{Vacate, "an outdated copy of the store shows this node as the leader, but no primary of that term is running"}
-		}
-		if v.Office && v.Misled && !v.Served && !v.Maintenance {
-			// The node was down, and became the leader from a restored store that named it as the
-			// primary, before the other nodes could report newer records.
-			return Plan{Resign, "the store is stale and no client has connected yet: " + v.Forgotten}
-		}
-		return Plan{Wait, v.rebuilt(v.Forgotten)}
+	if v.storeIsStale() {
+		return withStaleStore(v)
 	}
 	if !v.Records {
 		return Plan{Wait, "the cluster's quorum and failover_state records are missing; waiting for them to be restored"}
 	}
-	if v.Standby && (v.Office || !v.Maintenance) {
+	if v.Standby && (v.hasWriteLease() || !v.Maintenance) {
 		return Plan{FollowCluster, "this is a standby cluster, which replicates from another cluster"}
 	}
 	return member(v)
 }
 
-// rebuilt appends the reason why the records cannot be rebuilt.
-func (v View) rebuilt(why string) string {
+// withoutStore decides for a node that could not read the store, or could not save what it read.
+func withoutStore(v View) Plan {
+	if v.hasWriteLease() {
+		return Plan{Lead, v.storeProblem() + ", but this node's write lease is valid"}
+	}
+	hasClusterData := v.hasJoinedCluster() && v.Data == DataPresent
+	if hasClusterData && v.stopped() && !v.Maintenance {
+		return Plan{Stand, v.storeProblem() + "; serving reads in the meantime"}
+	}
+	return Plan{Wait, v.storeProblem() + "; making no changes until that is resolved"}
+}
+
+// withStaleStore decides for a node whose store is stale, and that cannot rebuild the records.
+func withStaleStore(v View) Plan {
+	// The store was restored from a backup so quickly that the lock's session still exists, and this
+	// node keeps renewing it.
+	lockIsLeftOver := v.Leader == v.Name && !v.hasWriteLease()
+	if lockIsLeftOver && v.runsNoPrimary() {
+		return Plan{Vacate, "an outdated copy of the store shows this node as the leader, but no primary of that term is running"}
+	}
+	// The node was down, and became the leader from a restored store that named it as the primary,
+	// before the other nodes could report newer records.
+	leadsOnStaleRecords := v.hasWriteLease() && v.onlyOthersSawNewerRecords()
+	if leadsOnStaleRecords && !v.hasOpenedClientAccess() && !v.Maintenance {
+		return Plan{Resign, "the store is stale and no client has connected yet: " + v.staleReason()}
+	}
+	return Plan{Wait, v.withRebuildProblem(v.staleReason())}
+}
+
+// withRebuildProblem appends the reason why the records cannot be rebuilt.
+func (v View) withRebuildProblem(why string) string {
 	if v.NoRebuild == "" {
 		return why
 	}
@@ -203,8 +253,8 @@ func (v View) rebuilt(why string) string {
 
 // foreign describes data that belongs to another cluster, and what an operator can do about it.
 func (v View) foreign() string {
-	text := fmt.Sprintf("the data directory has system identifier %s, but the cluster has %s", v.SystemID, v.Initialized)
-	if v.Memory == "" && v.Bootstrap && v.Existing {
+	text := fmt.Sprintf("the data directory has system identifier %s, but the cluster has %s", v.SystemID, v.clusterSystemID())
+	if v.savedSystemID() == "" && v.Bootstrap && v.Existing {
 		text = "another node created the cluster: " + text
 	}
 	return text + "; to join this cluster with a clone of its data, move the directory elsewhere; to keep using the data, configure a different cluster name"
@@ -213,33 +263,47 @@ func (v View) foreign() string {
 // withoutWriteLease decides for a server that may accept writes while the node has no write lease.
 // Only the store can restore the lease.
 func withoutWriteLease(v View) Plan {
-	// A copy of a node's disk has the same saved state, so that state proves nothing for a duplicate.
-	trusted := v.StoreErr == "" && v.RecordsErr == "" && v.Records && v.Forgotten == "" && v.Namesake == "" &&
-		v.SystemID != "" && v.SystemID == v.Initialized
+	trusted := v.mayRelyOnRecords()
 	switch {
-	case trusted && v.Mine && v.Serving:
+	case trusted && v.ownsLeaderLock() && v.Serving:
 		return Plan{TakeUp, "this node holds the leader lock, and its server is the primary of that term"}
-	case trusted && v.MayReturn && v.Serving:
+	case trusted && v.mayResumeLeadership() && v.Serving:
 		return Plan{TakeUp, "there is no leader, and this node is running as the recorded primary"}
-	case trusted && v.Mine && v.Silent:
+	case trusted && v.ownsLeaderLock() && v.Silent:
 		return Plan{Wait, "this node holds the leader lock, but its server is not responding; no other node can lead until the lock expires"}
-	case v.Maintenance && (!v.Deposed || v.Unrelated):
+	case v.Maintenance && (!v.anotherPrimaryIsRecorded() || v.isStray()):
 		return Plan{Keep, "maintenance mode is on: servers are not started or stopped"}
 	default: // another node may have been elected, and clients would then reach two primaries
 		return Plan{Stop, "the server accepts writes, but this node has no write lease"}
 	}
 }
 
+// mayRelyOnRecords reports whether the records can prove that this node is still the primary.
+func (v View) mayRelyOnRecords() bool {
+	switch {
+	case v.StoreErr != "", v.RecordsErr != "", !v.Records:
+		return false
+	// A stale store may lack the election that has replaced this node.
+	case v.storeIsStale():
+		return false
+	// A copy of a node's disk has the same saved state, so that state proves nothing for a duplicate.
+	case v.isDuplicateNode():
+		return false
+	}
+	// The records say nothing about the data of another cluster.
+	return v.SystemID != "" && v.SystemID == v.clusterSystemID()
+}
+
 func uninitialized(v View) Plan {
 	switch {
-	case v.Memory != "" && !v.Creating:
-		return Plan{Wait, v.rebuilt(fmt.Sprintf("the store has no `initialize` record, but this node has system identifier %s: "+
-			"the store was emptied, or the node is configured with the wrong store", v.Memory))}
-	case v.Forgotten != "" && !v.Creating:
-		return Plan{Wait, v.Forgotten}
+	case v.hasJoinedCluster():
+		return Plan{Wait, v.withRebuildProblem(fmt.Sprintf("the store has no `initialize` record, but this node has system identifier %s: "+
+			"the store was emptied, or the node is configured with the wrong store", v.savedSystemID()))}
+	case v.storeIsStale() && !v.Creating:
+		return Plan{Wait, v.staleReason()}
 	case v.Data == DataPresent && v.Bootstrap && v.Existing:
 		return Plan{Bootstrap, "the cluster does not exist yet, and this node may create it from its existing data"}
-	case v.Data == DataPresent && !v.Creating:
+	case v.hasEstablishedData():
 		return Plan{Wait, "the cluster does not exist yet, but the data directory is not empty; unless another node is restoring a backup, set bootstrap: true and bootstrap_from: existing to create the cluster from that data"}
 	case v.Bootstrap || v.Creating:
 		return Plan{Bootstrap, "the cluster does not exist yet, and this node may create it"}
@@ -250,27 +314,27 @@ func uninitialized(v View) Plan {
 
 func member(v View) Plan {
 	switch {
-	case v.Office:
+	case v.hasWriteLease():
 		return Plan{Lead, "this node holds the leader lock"}
 	case v.Maintenance:
 		return Plan{Keep, "maintenance mode is on: servers are not started, stopped or reconfigured"}
 	// A clone of the primary's host has the same saved state. If it deleted the lock at once, it
 	// would cause a failover of the running original.
-	case v.Mine && v.MayBeCopy && v.stopped():
+	case v.ownsLeaderLock() && v.MayBeCopy && v.stopped():
 		return Plan{Wait, "the leader lock matches this node's saved state, but its holder may be running; checking whether this host is a clone of the primary"}
-	case v.Mine && (v.stopped() || v.Role == pg.RoleStandby):
+	case v.ownsLeaderLock() && v.runsNoPrimary():
 		return Plan{Vacate, "this node still holds the leader lock, but no primary of that term is running"}
-	case v.Mine:
+	case v.ownsLeaderLock():
 		return Plan{Wait, "this node holds the leader lock, but its server is not responding; no other node can lead until the lock expires"}
 	case v.Leader == v.Name:
 		return Plan{Stand, "the leader lock has this node's name but belongs to another session; waiting for it to expire"}
-	case v.Leader != "" && v.Missed && v.InD:
+	case v.Leader != "" && v.leaderIsSuspected() && v.isRecorded():
 		return Plan{Elect, v.Leader + " is the leader, but enough members suspect that it has failed"}
 	case v.Leader != "":
 		return Plan{Follow, v.Leader + " is the leader"}
-	case v.InD:
+	case v.isRecorded():
 		return Plan{Elect, "there is no leader"}
-	case v.Data == DataPresent && !v.Creating:
+	case v.hasEstablishedData():
 		return Plan{Stand, "there is no leader, and this node cannot vote because it is not a recorded member; start a node of the recorded quorum"}
 	default:
 		return Plan{Wait, "there is no leader to clone from"}
