@@ -41,8 +41,8 @@ func Overrule(v View, candidate string, known map[quorum.Member]pg.Position) (Ov
 	switch {
 	case v.LeaderPresent:
 		return Override{}, errors.New("there is a leader")
-	case v.LettingGo != "":
-		return Override{}, fmt.Errorf("the leader lock's key was deleted, but its holder %s has not released the lock yet", v.LettingGo)
+	case v.formerLockHolder() != "":
+		return Override{}, fmt.Errorf("the leader lock's key was deleted, but its holder %s has not released the lock yet", v.formerLockHolder())
 	case v.Phase == PhaseWon:
 		return Override{}, fmt.Errorf("%s has won election %d and is becoming the leader", v.Winner.Node, v.ID)
 	case v.Phase != PhaseFencing:
@@ -53,13 +53,18 @@ func Overrule(v View, candidate string, known map[quorum.Member]pg.Position) (Ov
 	if err != nil {
 		return Override{}, err
 	}
-	_, doubted := v.awaitDoubtful(counted, missing)
-	byPrimary := slices.ContainsFunc(counted, func(vote Vote) bool { return vote.Member == v.Recorded.Primary && vote.HasPosition })
+	_, doubtNeedsMoreVotes := v.awaitDoubtful(counted, missing)
+	// The recorded primary has every commit, so its vote is enough.
+	primaryVoted := slices.ContainsFunc(counted, func(vote Vote) bool {
+		return vote.Member == v.Recorded.Primary && vote.HasPosition
+	})
+	tooFewVotes := len(counted) < v.requiredVotes() && !primaryVoted
 	o := Override{
-		Winner: winner.Member, Position: winner.Position, Votes: len(counted), Needed: v.Recorded.R(),
+		Winner: winner.Member, Position: winner.Position, Votes: len(counted), Needed: v.requiredVotes(),
 		Ballots: Ballots(v.Recorded, v.Votes, winner.Member),
 	}
-	if len(counted) < v.Recorded.R() && !byPrimary || doubted || len(v.MissingRequired()) > 0 {
+	// In each of these cases, a node that has not voted may be the only one that has some commit.
+	if tooFewVotes || doubtNeedsMoreVotes || len(v.MissingRequired()) > 0 {
 		o.Lossy = true
 		o.Missing = missing
 	}
@@ -86,33 +91,36 @@ func Overrule(v View, candidate string, known map[quorum.Member]pg.Position) (Ov
 func Replace(v View, candidate quorum.Member, position pg.Position, known map[quorum.Member]pg.Position) Override {
 	counted, missing := count(v.Recorded, v.Votes)
 	o := Override{
-		Winner: candidate, Position: position, Votes: len(counted), Needed: v.Recorded.R(), Lossy: true,
+		Winner: candidate, Position: position, Votes: len(counted), Needed: v.requiredVotes(), Lossy: true,
 		Ballots: Ballots(v.Recorded, v.Votes, candidate),
-		Missing: slices.DeleteFunc(missing, func(m quorum.Member) bool { return m == candidate || slices.Contains(v.Gone, m) }),
+		Missing: slices.DeleteFunc(missing, func(m quorum.Member) bool { return m == candidate || v.hasNewIncarnation(m) }),
 	}
 	o.name(v.Recorded, known)
 	return o
 }
 
 // candidateOf returns the vote of the requested candidate.
-func candidateOf(v View, held []Vote, candidate string) (Vote, error) {
-	held = slices.DeleteFunc(held, func(vote Vote) bool { return vote.Member.IsWitness() })
+func candidateOf(v View, ranked []Vote, candidate string) (Vote, error) {
+	ranked = slices.DeleteFunc(ranked, func(vote Vote) bool { return vote.Member.IsWitness() })
 	if candidate == "" {
-		if len(held) == 0 {
+		if len(ranked) == 0 {
 			return Vote{}, errors.New("no voter has a data directory with a valid WAL position")
 		}
-		if i := slices.IndexFunc(held, func(vote Vote) bool { return vote.MayWin && !vote.Stopped }); i >= 0 {
-			return held[i], nil
+		if i := slices.IndexFunc(ranked, func(vote Vote) bool { return vote.MayWin && !vote.Stopped }); i >= 0 {
+			return ranked[i], nil
 		}
-		return held[0], nil
+		return ranked[0], nil
 	}
-	if i := slices.IndexFunc(held, func(vote Vote) bool { return vote.Member.Node == candidate }); i >= 0 {
-		return held[i], nil
+	if i := slices.IndexFunc(ranked, func(vote Vote) bool { return vote.Member.Node == candidate }); i >= 0 {
+		return ranked[i], nil
 	}
+	isWitness := slices.ContainsFunc(v.Recorded.Members, func(m quorum.Member) bool {
+		return m.Node == candidate && m.IsWitness()
+	})
 	switch {
-	case slices.ContainsFunc(v.Recorded.Members, func(m quorum.Member) bool { return m.Node == candidate && m.IsWitness() }):
+	case isWitness:
 		return Vote{}, fmt.Errorf("%s is a witness and cannot be promoted", candidate)
-	case !slices.ContainsFunc(v.Recorded.D(), func(m quorum.Member) bool { return m.Node == candidate }):
+	case !slices.ContainsFunc(v.recordedNodes(), func(m quorum.Member) bool { return m.Node == candidate }):
 		return Vote{}, fmt.Errorf("%s is not a member of the recorded quorum %s", candidate, v.Recorded)
 	case slices.ContainsFunc(v.Votes, func(vote Vote) bool { return vote.Member.Node == candidate }):
 		return Vote{}, fmt.Errorf("%s voted without a WAL position because its data is not consistent", candidate)

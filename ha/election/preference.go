@@ -52,10 +52,13 @@ func (v View) chooseSoundest() Plan {
 // isPromising reports whether a plan is worth following although there may be another. A vote does
 // not show whether its server can send WAL, so a catch-up must show progress by the deadline.
 func (v View) isPromising(plan Plan) bool {
+	if plan.Action != CatchUp {
+		return plan.Action == Name
+	}
 	winner, _ := find(v.Votes, plan.Winner)
 	source, _ := find(v.Votes, plan.Source)
-	expired := v.Overdue > v.Deadline || v.Stalled && source.isImpaired()
-	return plan.Action == Name || plan.Action == CatchUp && (!expired || winner.Advancing)
+	expired := v.isPastDeadline() || v.Stalled && source.isImpaired()
+	return !expired || winner.Advancing
 }
 
 // confirm returns the result of Choose, unless that names an impaired voter from which a candidate was
@@ -90,15 +93,19 @@ func (v View) chooseWithin(limit int) Plan {
 	mayLose := v.Recorded.Mode == quorum.ModeAsync
 	for _, ahead := range rankVotes(v.Votes) {
 		// A voter whose WAL is ignored must be rewound before it can acknowledge commits.
-		needed := len(v.Votes) <= v.Recorded.W() && v.isPromising(plan)
+		needed := len(v.Votes) <= v.copiesPerCommit() && v.isPromising(plan)
 		if ahead.MayWin || !ahead.isImpaired() || needed {
 			break
 		}
-		mayLose = mayLose && (ahead.Stopped || plan.Action == CatchUp && !v.isPromising(plan))
+		catchUpHasStalled := plan.Action == CatchUp && !v.isPromising(plan)
+		walIsUnreachable := ahead.Stopped || catchUpHasStalled
+		mayLose = mayLose && walIsUnreachable
 		v.Votes = slices.DeleteFunc(v.Votes, func(vote Vote) bool { return vote.Member == ahead.Member })
 		v.Present = slices.DeleteFunc(slices.Clone(v.Present), func(node string) bool { return node == ahead.Member.Node })
 		other := v.choose()
-		if _, blocked := stoppedBlocker(all, other); !blocked && other.Action != Wait && (!other.Lossy || mayLose) {
+		_, blocked := stoppedBlocker(all, other)
+		leadsToWinner := !blocked && other.Action != Wait
+		if leadsToWinner && (!other.Lossy || mayLose) {
 			plan = other.without(missing)
 		}
 	}
@@ -107,8 +114,11 @@ func (v View) chooseWithin(limit int) Plan {
 
 // stoppedBlocker returns the stopped voter without which a plan cannot lead to a winner.
 func stoppedBlocker(votes []Vote, plan Plan) (Vote, bool) {
+	lacksCandidate := plan.Code == CodeNoFailover || plan.Code == CodeDiverged
 	for _, vote := range rankVotes(votes) {
-		if vote.Stopped && (vote.Member == plan.Source || vote.MayWin && (plan.Code == CodeNoFailover || plan.Code == CodeDiverged)) {
+		neededAsSource := vote.Member == plan.Source
+		neededAsCandidate := vote.MayWin && lacksCandidate
+		if vote.Stopped && (neededAsSource || neededAsCandidate) {
 			return vote, true
 		}
 	}
