@@ -98,6 +98,11 @@ func (c Config) D() []Member {
 // InD reports whether m, with this exact incarnation, is the primary or a member.
 func (c Config) InD(m Member) bool { return m == c.Primary || slices.Contains(c.Members, m) }
 
+// The decisions use the terms of docs/glossary.md for D and InD.
+
+func (c Config) recordedNodes() []Member  { return c.D() }
+func (c Config) isRecorded(m Member) bool { return c.InD(m) }
+
 // W returns the number of copies of every acknowledged commit, including the primary's.
 func (c Config) W() int { return c.K + 1 }
 
@@ -123,7 +128,7 @@ func (c Config) Setting() pg.SyncSetting {
 // unchanged unless there are fewer than K members.
 func (c Config) After(winner Member) Config {
 	next := Config{Mode: c.Mode, Primary: winner, K: c.K}
-	for _, m := range c.D() {
+	for _, m := range c.recordedNodes() {
 		if m != winner { // as a member too, the winner's copy of each commit would count twice
 			next.Members = append(next.Members, m)
 		}

@@ -108,7 +108,7 @@ func earlyBarrier(v View) Step {
 
 // trustsFile assumes that the configuration file has no pending value.
 func trustsFile(v View) Step {
-	if !v.ours() {
+	if !v.wroteSetting() {
 		v.Progress = Progress{Wrote: true, Setting: v.Sync.Setting, Sound: v.sound()}
 	}
 	return Next(v)

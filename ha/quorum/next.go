@@ -105,7 +105,7 @@ func (v View) claim(goal target) Step {
 	on := func(kind Kind, waits ...string) Step {
 		return Step{Kind: kind, Record: to, Why: goal.why, Waits: waits}
 	}
-	if !v.ours() {
+	if !v.wroteSetting() {
 		step := on(WriteSetting)
 		step.Setting = v.Sync.Setting
 		step.Why += "; first rewriting the current setting to override any pending value"
@@ -157,7 +157,7 @@ func (v View) listed() pg.SyncSetting {
 // work as unfinished.
 func (v View) proof(c Config) pg.SyncSetting {
 	repairing := v.Recorded.K > 0 && !v.sound()
-	if plain := c.Setting(); !repairing && visible(v.Sync, plain) {
+	if plain := c.Setting(); !repairing && reloadIsVisible(v.Sync, plain) {
 		return plain
 	}
 	return Probe(c, v.Sync)
@@ -212,10 +212,10 @@ func (v View) goal() target {
 	// A witness's WAL is a copy of a commit only while another recorded node can replay it. Without
 	// such a node, no election could have a winner once the primary fails.
 	leaving = v.keepLastReplica(leaving)
-	if left < now.K && v.usesZones() && len(admissible) > 0 && !v.isNear(admissible[0]) {
-		return v.with(admissible[0]) // a lower k could let commits stay in the primary's zone
-	}
 	if left < now.K {
+		if v.usesZones() && len(admissible) > 0 && !v.isNear(admissible[0]) {
+			return v.with(admissible[0]) // a lower k could let commits stay in the primary's zone
+		}
 		minK := v.minK()
 		if len(admissible) > 0 {
 			minK = 1
@@ -257,7 +257,8 @@ func (v View) removal(m Member, why string) target {
 
 // adjustK moves k toward the value for the mode and the number of members.
 func (v View) adjustK(staying []Member) target {
-	now, want := v.Recorded, v.wantK(len(v.Recorded.Members))
+	now := v.Recorded
+	want := v.wantK(len(now.Members))
 	if len(staying) < len(now.Members) { // commits must not wait for a member that only keepLastReplica retains
 		want = min(want, len(staying))
 	}
@@ -361,8 +362,9 @@ func (v View) leaves(m Member) string {
 // has failed.
 func (v View) allMembersDown() bool {
 	return !slices.ContainsFunc(v.Recorded.Members, func(m Member) bool {
-		holds := slices.ContainsFunc(v.Candidates, func(c Candidate) bool { return c.Member == m })
-		return hasData(m) && (holds && !slices.Contains(v.Lost, m) || Streams(v.Sync, m))
+		holdsLock := slices.ContainsFunc(v.Candidates, func(c Candidate) bool { return c.Member == m })
+		lockCounts := holdsLock && !slices.Contains(v.Lost, m)
+		return hasData(m) && (lockCounts || Streams(v.Sync, m))
 	})
 }
 
@@ -394,21 +396,36 @@ func (v View) priorityOf(m Member) int {
 // ready returns the candidates that are streaming with their exact name and have little lag.
 func (v View) ready() (members []Member) {
 	for _, c := range v.Candidates {
-		w, ok := sender(v.Sync, c.Member)
-		if ok && w.State == "streaming" && !c.NoSync && !v.Recorded.InD(c.Member) &&
-			c.Member.Node != v.Recorded.Primary.Node && uint64(w.Flush)+v.MaxLag >= uint64(v.Sync.Flush) {
+		if v.isReady(c) {
 			members = append(members, c.Member)
 		}
 	}
 	return members
 }
 
+func (v View) isReady(c Candidate) bool {
+	w, ok := sender(v.Sync, c.Member)
+	if !ok || w.State != "streaming" {
+		return false
+	}
+	if c.NoSync || v.Recorded.isRecorded(c.Member) {
+		return false
+	}
+	// Another incarnation of the primary's node would be removed again at once; see leaves.
+	if c.Member.Node == v.Recorded.Primary.Node {
+		return false
+	}
+	return uint64(w.Flush)+v.MaxLag >= uint64(v.Sync.Flush)
+}
+
 // admissible returns the candidates that can be added now, best first. A witness must wait for a
 // member with data; see keepLastReplica. Nodes in the primary's zone come last; see addition.
 func (v View) admissible(staying []Member) []Member {
 	members := slices.DeleteFunc(v.ready(), func(m Member) bool {
-		unneeded := v.Recorded.Mode == ModeSync && !v.allMembersDown()
-		return m.IsWitness() && (unneeded || !slices.ContainsFunc(v.Recorded.Members, hasData)) || v.room(staying, m.Node) <= 0
+		if m.IsWitness() && !v.mayAddWitness() {
+			return true
+		}
+		return v.room(staying, m.Node) <= 0
 	})
 	slices.SortFunc(members, func(a, b Member) int {
 		return cmp.Or(compareBools(v.isNear(a), v.isNear(b)), v.comparePreference(b, a))

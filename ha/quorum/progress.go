@@ -35,10 +35,10 @@ type Progress struct {
 	Barrier pg.LSN
 }
 
-// ours reports whether this caller applied the current setting. If so, no other value is pending in
-// the configuration files. Otherwise an earlier tracker may have written a value without reloading
-// it.
-func (v View) ours() bool {
+// wroteSetting reports whether this caller applied the current setting. If so, no other value is
+// pending in the configuration files. Otherwise an earlier tracker may have written a value without
+// reloading it.
+func (v View) wroteSetting() bool {
 	return v.Progress.Wrote && v.Progress.Setting.Equal(v.Sync.Setting)
 }
 
@@ -46,7 +46,7 @@ func (v View) ours() bool {
 // value can be inferred because an unfinished repair always leaves a Probe setting in effect, and
 // the record never claims acknowledgments that commits did not wait for.
 func (v View) sound() bool {
-	if v.ours() {
+	if v.wroteSetting() {
 		return v.Progress.Sound
 	}
 	return v.Recorded.K > 0 && Safe(v.Recorded, v.Sync.Setting) && !IsProbe(v.Sync.Setting)
@@ -56,7 +56,10 @@ func (v View) sound() bool {
 // claims.
 func (v View) settled(c Config) bool {
 	p := v.Progress
-	if !v.ours() || !p.Proves || p.Barrier == 0 || !covers(v.Sync.Setting, c) {
+	// A barrier covers all earlier commits only if every walsender provably used the current setting
+	// when the barrier was read.
+	hasValidBarrier := v.wroteSetting() && p.Proves && p.Barrier != 0
+	if !hasValidBarrier || !covers(v.Sync.Setting, c) {
 		return false
 	}
 	passed, _ := Passed(v.Sync, c, p.Barrier)
@@ -82,7 +85,7 @@ func (v View) After(step Step) Progress {
 func (v View) afterSetting(step Step) Progress {
 	before := v.Sync.Setting
 	next := Progress{Setting: step.Setting, Wrote: true, Proves: step.Proves, Before: slices.Clone(before.Names)}
-	if v.ours() && v.Progress.Barrier == 0 {
+	if v.wroteSetting() && v.Progress.Barrier == 0 {
 		next.Before = append(next.Before, v.Progress.Before...)
 	}
 	slices.Sort(next.Before)
@@ -90,8 +93,11 @@ func (v View) afterSetting(step Step) Progress {
 	if before.Empty() || step.Setting.Empty() {
 		return next
 	}
-	next.Sound = Safe(v.Recorded, before) && (v.sound() || v.Recorded.K > 0 && v.settled(v.Recorded))
-	if v.ours() {
+	// An unsafe setting may have acknowledged commits with fewer copies than the record claims.
+	if Safe(v.Recorded, before) {
+		next.Sound = v.sound() || v.Recorded.K > 0 && v.settled(v.Recorded)
+	}
+	if v.wroteSetting() {
 		next.Armed = v.Progress.Armed
 	}
 	return next

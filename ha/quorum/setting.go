@@ -81,7 +81,7 @@ func Probe(c Config, view pg.SyncView) pg.SyncSetting {
 		for _, m := range members {
 			s.Names = append(s.Names, m.String())
 		}
-		if visible(view, s) {
+		if reloadIsVisible(view, s) {
 			return s
 		}
 	}
@@ -94,9 +94,9 @@ func flushed(view pg.SyncView, m Member) pg.LSN {
 	return 0
 }
 
-// visible reports whether every walsender that s lists will show a different priority after
+// reloadIsVisible reports whether every walsender that s lists will show a different priority after
 // reloading s, whether or not it has loaded the current setting yet.
-func visible(view pg.SyncView, s pg.SyncSetting) bool {
+func reloadIsVisible(view pg.SyncView, s pg.SyncSetting) bool {
 	return !slices.ContainsFunc(view.Senders, func(w pg.Walsender) bool {
 		next := priority(s, w.Name)
 		return next != 0 && (next == w.Priority || next == priority(view.Setting, w.Name))

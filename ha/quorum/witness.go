@@ -21,6 +21,16 @@ func (c Config) HasWitness() bool { return slices.ContainsFunc(c.Members, Member
 
 func hasData(m Member) bool { return !m.IsWitness() }
 
+// mayAddWitness reports whether a witness may become a member now.
+func (v View) mayAddWitness() bool {
+	// Sync mode needs only one member, and prefers one with data.
+	if v.Recorded.Mode == ModeSync && !v.allMembersDown() {
+		return false
+	}
+	// Without a member that can replay the witness's WAL, no election could have a winner.
+	return slices.ContainsFunc(v.Recorded.Members, hasData)
+}
+
 // keepLastReplica returns the removals without that of the last member with data, if only witnesses
 // would remain.
 func (v View) keepLastReplica(leaving []memberRemoval) []memberRemoval {
@@ -28,9 +38,13 @@ func (v View) keepLastReplica(leaving []memberRemoval) []memberRemoval {
 	if v.Recorded.K == 0 || len(staying) == 0 || slices.ContainsFunc(staying, hasData) {
 		return leaving
 	}
-	keep := slices.IndexFunc(leaving, func(r memberRemoval) bool { return hasData(r.member) && Streams(v.Sync, r.member) })
+	keep := slices.IndexFunc(leaving, func(r memberRemoval) bool {
+		return hasData(r.member) && Streams(v.Sync, r.member)
+	})
 	if keep < 0 {
-		keep = slices.IndexFunc(leaving, func(r memberRemoval) bool { return hasData(r.member) && !slices.Contains(v.Removed, r.member.Node) })
+		keep = slices.IndexFunc(leaving, func(r memberRemoval) bool {
+			return hasData(r.member) && !slices.Contains(v.Removed, r.member.Node)
+		})
 	}
 	if keep < 0 {
 		keep = slices.IndexFunc(leaving, func(r memberRemoval) bool { return hasData(r.member) })

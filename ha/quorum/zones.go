@@ -13,13 +13,16 @@ import (
 // in the primary's zone are too few to acknowledge a commit. The map gives the zone of each node.
 func (c Config) SpansZones(zoneOf map[string]string) bool {
 	home := zoneOf[c.Primary.Node]
-	near := slices.DeleteFunc(slices.Clone(c.Members), func(m Member) bool { return zoneOf[m.Node] != "" && zoneOf[m.Node] != home })
+	near := slices.DeleteFunc(slices.Clone(c.Members), func(m Member) bool {
+		return zoneOf[m.Node] != "" && zoneOf[m.Node] != home
+	})
 	return home != "" && len(near) < c.K
 }
 
 // usesZones reports whether zones affect the choice of members.
 func (v View) usesZones() bool {
-	return v.Recorded.Mode == ModeQuorum && !slices.ContainsFunc(v.Recorded.D(), func(m Member) bool { return v.Zones[m.Node] == "" })
+	lacksZone := func(m Member) bool { return v.Zones[m.Node] == "" }
+	return v.Recorded.Mode == ModeQuorum && !slices.ContainsFunc(v.Recorded.recordedNodes(), lacksZone)
 }
 
 // keepsZones reports whether the quorum spans zones and must continue to do so. The primary's zone
@@ -27,8 +30,14 @@ func (v View) usesZones() bool {
 // their places meanwhile, so the surplus does not count. It does count without Strict, where a quorum
 // that cannot commit moves into the primary's zone on purpose.
 func (v View) keepsZones() bool {
+	if !v.usesZones() {
+		return false
+	}
+	if v.Recorded.SpansZones(v.Zones) {
+		return true
+	}
 	home := v.Zones[v.Recorded.Primary.Node]
-	return v.usesZones() && (v.Recorded.SpansZones(v.Zones) || v.Strict && v.layout(v.Recorded.Members).Limit(home) <= v.Recorded.K)
+	return v.Strict && v.layout(v.Recorded.Members).Limit(home) <= v.Recorded.K
 }
 
 // holdsPlace reports whether a member that is down stays recorded. The member leaves only if an

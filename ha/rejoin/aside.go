@@ -27,6 +27,10 @@ type AsideView struct {
 	Past bool
 }
 
+func (v AsideView) hasOldData() bool                 { return v.Kept }
+func (v AsideView) cloneTerm() uint64                { return v.Source }
+func (v AsideView) passedMinimumRecoveryPoint() bool { return v.Past }
+
 // Step is an action on the two data directories.
 type Step string
 
@@ -53,19 +57,19 @@ func Settle(v AsideView) Turn {
 	switch {
 	case v.Aside == AsideGivenUp:
 		return Turn{GiveUp, "the clone has passed its minimum recovery point and has replaced the old data"}
-	case v.Aside == AsideNone && v.Kept:
+	case v.Aside == AsideNone && v.hasOldData():
 		return Turn{TakeBack, "an old data directory exists, and the state of the clone is unknown"}
 	case v.Aside == AsideNone:
 		return Turn{Leave, "there is one data directory"}
-	case v.Source == 0:
+	case v.cloneTerm() == 0:
 		return Turn{TakeBack, "the clone is not known to be complete"}
 	case v.Term == 0:
 		return Turn{TakeBack, "there is no leader, so this node votes with its old data"}
-	case v.Source != v.Term:
-		return Turn{TakeBack, fmt.Sprintf("the clone was made in term %d, but the current term is %d", v.Source, v.Term)}
+	case v.cloneTerm() != v.Term:
+		return Turn{TakeBack, fmt.Sprintf("the clone was made in term %d, but the current term is %d", v.cloneTerm(), v.Term)}
 	case v.Next != "" && v.Next != Follow && v.Next != Wait:
 		return Turn{TakeBack, "the clone cannot follow its source: " + string(v.Next)}
-	case v.Past:
+	case v.passedMinimumRecoveryPoint():
 		return Turn{Pass, "the clone has passed its minimum recovery point"}
 	default:
 		return Turn{Leave, "the clone has not reached its minimum recovery point"}

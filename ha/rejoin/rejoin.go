@@ -77,6 +77,14 @@ type View struct {
 	NoStream     string // why streaming is impossible even if the WAL matches, or ""
 }
 
+// The decisions use these methods, which have the terms of docs/glossary.md, for the fields whose
+// released names are older.
+
+func (v View) mayDiscardData() bool          { return v.Spared }
+func (v View) canAskPrimary() bool           { return v.Asks }
+func (v View) mustCloneAlongside() bool      { return v.Beside }
+func (v View) alongsideCloneProblem() string { return v.NoBeside }
+
 // Foreseen returns the lineage that a standby will have after its promotion to timeline next, given
 // that it has all WAL up to end and that no more will be written. A node whose WAL is part of that
 // lineage may start streaming before the promotion, and keeps streaming through it.
@@ -119,20 +127,20 @@ func Decide(v View) Plan {
 	// All local WAL must be part of the primary's history, and not just its timeline. A standby
 	// that is past the fork would report positions beyond it, and so acknowledge commits that it
 	// does not have.
-	case v.Remote.Contains(v.Own) && v.NoStream == "" && !v.clashes():
+	case v.Remote.Contains(v.Own) && v.NoStream == "" && !v.timelineIDClashes():
 		return Plan{Follow, fmt.Sprintf("%s is part of timeline %d", v.Own, v.Remote.Timeline)}
 	// A rewind or re-clone destroys a copy of the data that the election may need.
 	case v.ElectionOpen:
 		return Plan{Wait, "data cannot be discarded while an election is open"}
 	// A recorded node may have one of the k+1 copies of a commit. If it destroyed that copy before
 	// k other members had the commit, the next election could lose the commit.
-	case v.Recorded && !v.Spared:
-		return v.needed()
+	case v.Recorded && !v.mayDiscardData():
+		return v.keepData()
 	case v.NoStream != "":
 		return Plan{Clone, v.NoStream}
 	case v.NoRewind != "":
 		return Plan{Clone, v.NoRewind}
-	case v.clashes():
+	case v.timelineIDClashes():
 		return Plan{Clone, fmt.Sprintf("the local timeline %d starts at a different position than the primary's timeline with the same ID", v.Own.Timeline)}
 	case v.Checkpointed != v.Remote.Timeline:
 		return Plan{Wait, fmt.Sprintf("the primary has not finished its first checkpoint on timeline %d", v.Remote.Timeline)}
@@ -141,28 +149,28 @@ func Decide(v View) Plan {
 	}
 }
 
-// clashes reports whether two different promotions used the ID of the local timeline, and the
-// primary descends from the other one. pg_rewind compares only the IDs, so it cannot be used.
-func (v View) clashes() bool {
+// timelineIDClashes reports whether two different promotions used the ID of the local timeline, and
+// the primary descends from the other one. pg_rewind compares only the IDs, so it cannot be used.
+func (v View) timelineIDClashes() bool {
 	here := v.Lineage.Begin(v.Own.Timeline)
 	there := v.Remote.Begin(v.Own.Timeline)
 	return here != 0 && there != 0 && here != there
 }
 
-// needed returns the plan for a node whose copy may be needed.
-func (v View) needed() Plan {
+// keepData returns the plan for a node whose copy may be needed.
+func (v View) keepData() Plan {
 	why := v.NoStream
 	if why == "" {
 		why = fmt.Sprintf("%s cannot follow timeline %d", v.Own, v.Remote.Timeline)
 	}
 	plan := Plan{Ask, why + "; keeping this node's data until enough other members have caught up with the primary"}
 	switch {
-	case !v.Beside && !v.Asks:
+	case !v.mustCloneAlongside() && !v.canAskPrimary():
 		plan.Why += "; if all members have diverged, this wait ends only if the program publishes leadership.NewQuestion in Member.Rejoin, " +
 			"answers with leadership.Spares, and sets View.Spared; see docs/upgrading-from-prerelease.md#go-programs"
-	case !v.Beside:
-	case v.NoBeside != "":
-		plan.Why += "; no other node can acknowledge commits in its place, and cloning alongside the data is not possible: " + v.NoBeside
+	case !v.mustCloneAlongside():
+	case v.alongsideCloneProblem() != "":
+		plan.Why += "; no other node can acknowledge commits in its place, and cloning alongside the data is not possible: " + v.alongsideCloneProblem()
 	default:
 		plan = Plan{Beside, why + "; the cluster needs both this node's data and its acknowledgments"}
 	}

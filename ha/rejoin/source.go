@@ -10,6 +10,9 @@ type Source struct {
 	Shunned bool        // a clone from it has failed in this term
 }
 
+func (s Source) position() pg.Position { return s.Holds }
+func (s Source) cloneHasFailed() bool  { return s.Shunned }
+
 // MaxBehind is the maximum number of bytes by which a clone source may lag behind the primary's
 // last published position. It allows for the two positions being published seconds apart.
 const MaxBehind = 16 << 20
@@ -20,13 +23,21 @@ const MaxBehind = 16 << 20
 func CloneFrom(sources []Source, at pg.Position) string {
 	best := Source{}
 	for _, s := range sources {
-		behind := at.LSN > s.Holds.LSN && at.LSN-s.Holds.LSN > MaxBehind
-		if !s.Streams || s.Shunned || at.LSN == 0 || s.Holds.Timeline != at.Timeline || behind {
+		if !s.Streams || s.cloneHasFailed() || !s.isCloseTo(at) {
 			continue
 		}
-		if best.Name == "" || s.Holds.LSN > best.Holds.LSN {
+		if best.Name == "" || s.position().LSN > best.position().LSN {
 			best = s
 		}
 	}
 	return best.Name
+}
+
+// isCloseTo reports whether the source is known to lag behind the primary by at most MaxBehind.
+func (s Source) isCloseTo(primary pg.Position) bool {
+	own := s.position()
+	if primary.LSN == 0 || own.Timeline != primary.Timeline {
+		return false // the lag is unknown
+	}
+	return own.LSN >= primary.LSN || primary.LSN-own.LSN <= MaxBehind
 }

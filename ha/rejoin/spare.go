@@ -32,6 +32,10 @@ type SpareView struct {
 	Waited, Patience time.Duration
 }
 
+func (v SpareView) isolatedCopies() int         { return v.Resting }
+func (v SpareView) hasOpenedClientAccess() bool { return v.Admitted }
+func (v SpareView) timeout() time.Duration      { return v.Patience }
+
 // Spared reports whether the requesting member may discard its data because the primary and k other
 // members have every acknowledged commit.
 //
@@ -41,14 +45,21 @@ type SpareView struct {
 //
 // If commits wait for no standby, no commit depends on any member's copy. Members are still rebuilt
 // one at a time, because otherwise the primary would have the only copy and could not be replaced.
-func Spared(v SpareView) bool {
+func Spared(v SpareView) bool { return v.mayDiscardData() }
+
+// mayDiscardData implements Spared, which explains the rules.
+func (v SpareView) mayDiscardData() bool {
 	switch {
 	case v.Flushed >= max(v.K, 1):
 		return true
 	case v.Rebuilding:
 		return false
+	case v.K == 0:
+		return true
+	case v.hasOpenedClientAccess(): // the isolated members may lack the commits of this term
+		return false
 	default:
-		return v.K == 0 || !v.Admitted && v.Flushed+v.Resting >= v.K
+		return v.Flushed+v.isolatedCopies() >= v.K
 	}
 }
 
@@ -60,11 +71,12 @@ func Spared(v SpareView) bool {
 // Such a clone costs time and disk space but destroys no copy, so starting it too early is
 // harmless.
 func MustAcknowledge(v SpareView) bool {
-	patience := v.Patience
+	timeout := v.timeout()
 	if v.Rebuilding {
-		patience *= 3 // another member should be streaming soon
+		timeout *= 3 // another member should be streaming soon
 	}
-	return !Spared(v) && v.Streaming < max(v.K, 1) && v.Waited >= patience
+	tooFewStream := v.Streaming < max(v.K, 1)
+	return !v.mayDiscardData() && tooFewStream && v.Waited >= timeout
 }
 
 // Holds reports whether a server has all WAL of the given timeline up to the LSN in the last

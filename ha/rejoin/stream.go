@@ -16,15 +16,19 @@ type StreamView struct {
 	Incomplete bool
 }
 
+func (v StreamView) maxRestarts() int  { return v.Enough }
+func (v StreamView) canDiagnose() bool { return v.Checked }
+func (v StreamView) diagnosis() string { return v.Found }
+
 // NoStream returns the reason why streaming is impossible, for use as View.NoStream, or "" if it
 // may still be possible. A refused connection, a wrong password or a slot in use never count,
 // however long they last. Unsuccessful restarts count only if the cause cannot be diagnosed or no
 // commit can be lost.
 func NoStream(v StreamView) string {
 	switch {
-	case v.Found != "":
-		return v.Found
-	case v.Restarts >= v.Enough && (!v.Checked || v.Incomplete):
+	case v.diagnosis() != "":
+		return v.diagnosis()
+	case v.Restarts >= v.maxRestarts() && (!v.canDiagnose() || v.Incomplete):
 		return fmt.Sprintf("not streaming after %d restarts; the required WAL may have been removed", v.Restarts)
 	}
 	return ""

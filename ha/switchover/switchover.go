@@ -47,7 +47,12 @@ const (
 
 // Open reports whether a switchover is requested or in progress.
 func (p Phase) Open() bool {
-	return p == Scheduled || p == Preparing || p == Stopping || p == Committed
+	switch p {
+	case Scheduled, Preparing, Stopping, Committed:
+		return true
+	default:
+		return false
+	}
 }
 
 // MaxLag is the maximum receive and replay lag of the target, in bytes, at which the primary is
@@ -55,9 +60,9 @@ func (p Phase) Open() bool {
 // more than MaxLag per second, the limit is one second of WAL instead.
 const MaxLag = 1 << 20
 
-// slotPatience is how long a switchover waits for failover slots that it may abandon. It waits twice as
-// long before it fails for their sake.
-const slotPatience = 7 * time.Second
+// slotTimeout is how long a switchover waits for failover slots that it may abandon. It waits twice
+// as long before it fails for their sake.
+const slotTimeout = 7 * time.Second
 
 // DefaultTolerance is how late a scheduled switchover may start by default.
 const DefaultTolerance = 5 * time.Minute
@@ -80,6 +85,12 @@ type Candidate struct {
 	Cold         bool // it is still loading the primary's shared buffers
 }
 
+func (c Candidate) hasPublishedStatus() bool          { return !c.Unknown }
+func (c Candidate) reachedMinimumRecoveryPoint() bool { return !c.BelowFloor }
+
+// isAvailable reports whether the node could take over once it has caught up.
+func (c Candidate) isAvailable() bool { return c.fault() == "" && c.Streams }
+
 // fault returns the reason why a node cannot be the target regardless of its lag, or "".
 func (c Candidate) fault() string {
 	switch {
@@ -87,9 +98,9 @@ func (c Candidate) fault() string {
 		return fmt.Sprintf("%s is a witness and cannot become the leader", c.Member.Node)
 	case c.NoFailover:
 		return fmt.Sprintf("%s may not become the leader (nofailover)", c.Member.Node)
-	case c.Unknown:
+	case !c.hasPublishedStatus():
 		return fmt.Sprintf("the agent of %s has not published its status", c.Member.Node)
-	case c.BelowFloor:
+	case !c.reachedMinimumRecoveryPoint():
 		return fmt.Sprintf("the clone on %s is not consistent yet", c.Member.Node)
 	case c.NoSessions: // the primary could not confirm that it has the shutdown checkpoint
 		return fmt.Sprintf("PostgreSQL on %s accepts no connections yet", c.Member.Node)
@@ -98,17 +109,17 @@ func (c Candidate) fault() string {
 	}
 }
 
-// behind describes how the target lags, or returns "" if the target is close enough to the primary.
-// The speed argument is the primary's WAL rate in bytes per second.
-func (c Candidate) behind(speed uint64) string {
-	most := max(MaxLag, speed)
+// lagProblem describes how the target lags, or returns "" if the target is close enough to the
+// primary. The speed argument is the primary's WAL rate in bytes per second.
+func (c Candidate) lagProblem(speed uint64) string {
+	limit := max(MaxLag, speed)
 	switch {
 	case !c.Streams:
 		return fmt.Sprintf("%s is not streaming", c.Member.Node)
-	case c.Lag > most:
-		return fmt.Sprintf("%s is %d bytes of WAL behind; the limit is %d", c.Member.Node, c.Lag, most)
-	case c.ReplayLag > most:
-		return fmt.Sprintf("%s has %d bytes of WAL to replay; the limit is %d", c.Member.Node, c.ReplayLag, most)
+	case c.Lag > limit:
+		return fmt.Sprintf("%s is %d bytes of WAL behind; the limit is %d", c.Member.Node, c.Lag, limit)
+	case c.ReplayLag > limit:
+		return fmt.Sprintf("%s has %d bytes of WAL to replay; the limit is %d", c.Member.Node, c.ReplayLag, limit)
 	default:
 		return ""
 	}
@@ -137,8 +148,8 @@ func (r Request) tolerance() time.Duration {
 	return r.Tolerance
 }
 
-// missed returns a reason if the request is too late to start, or "".
-func (r Request) missed(now time.Time) string {
+// expiryReason returns a reason if the request is too late to start, or "".
+func (r Request) expiryReason(now time.Time) string {
 	if r.Due.IsZero() || !now.After(r.Due.Add(r.tolerance())) {
 		return ""
 	}
@@ -172,6 +183,15 @@ type View struct {
 	Elapsed time.Duration // time since this node first saw the phase, or since it became due
 	Prepare time.Duration // the timeout for preparing
 }
+
+// The decisions use these methods for the fields whose released names do not explain themselves.
+
+func (v View) recordsProblem() string         { return v.Garbled }
+func (v View) handoverFailure() string        { return v.Trouble }
+func (v View) targetTerm() uint64             { return v.Next }
+func (v View) wasAcceptedInAnotherTerm() bool { return v.Accepted != v.Term }
+func (v View) checkpointHasFinished() bool    { return v.Prepared }
+func (v View) preparationTimedOut() bool      { return v.Elapsed > v.Prepare }
 
 // Action identifies what the leader should do next.
 type Action string
@@ -209,32 +229,32 @@ func (p Plan) String() string {
 // Decide returns the leader's next action.
 func Decide(v View) Plan {
 	switch {
-	case v.Garbled != "":
-		return Plan{Action: Fail, Why: v.Garbled}
+	case v.recordsProblem() != "":
+		return Plan{Action: Fail, Why: v.recordsProblem()}
 	case v.Phase == Scheduled:
 		return decideScheduled(v)
 	// This leader is the target, so the switchover has succeeded. The cases below would report it
 	// to the waiting client as failed.
-	case v.Phase == Committed && v.Next == v.Term:
+	case v.Phase == Committed && v.targetTerm() == v.Term:
 		return Plan{Action: Finish, Target: v.Self}
 	case !v.Phase.Open():
 		return Plan{Action: Idle}
 	// The handover failed, but the requester has got what it asked for.
-	case v.Accepted != v.Term && v.Self == v.Target && v.Lossless:
+	case v.wasAcceptedInAnotherTerm() && v.Self == v.Target && v.Lossless:
 		return Plan{Action: Finish, Target: v.Self, Why: fmt.Sprintf("the handover did not complete, but %s won the election that followed", v.Self.Node)}
 	case v.Phase == Committed:
-		return Plan{Action: Fail, Why: fmt.Sprintf("%s did not take over in term %d; %s is the leader in term %d", v.Target.Node, v.Next, v.Self.Node, v.Term)}
-	case v.Accepted != v.Term:
+		return Plan{Action: Fail, Why: fmt.Sprintf("%s did not take over in term %d; %s is the leader in term %d", v.Target.Node, v.targetTerm(), v.Self.Node, v.Term)}
+	case v.wasAcceptedInAnotherTerm():
 		return Plan{Action: Fail, Why: fmt.Sprintf("the primary of term %d did not complete the switchover; %s is the leader in term %d", v.Accepted, v.Self.Node, v.Term)}
 	case v.Phase == Preparing:
 		return decidePreparing(v)
-	case v.Trouble != "":
-		return Plan{Action: Fail, Why: v.Trouble}
+	case v.handoverFailure() != "":
+		return Plan{Action: Fail, Why: v.handoverFailure()}
 	case v.Maintenance:
 		return Plan{Action: Fail, Why: "maintenance mode was enabled"}
 	}
 	// A primary that was killed in this phase may return after the target has failed.
-	if c, ok := v.target(); !ok || c.fault() != "" || !c.Streams {
+	if c, ok := v.target(); !ok || !c.isAvailable() {
 		return Plan{Action: Fail, Why: targetProblem(v)}
 	}
 	return Plan{Action: HandOver, Target: v.Target}
@@ -246,7 +266,7 @@ func targetProblem(v View) string {
 	if !ok {
 		return fmt.Sprintf("%s is no longer a quorum member", v.Target)
 	}
-	return cmp.Or(c.fault(), c.behind(v.Speed), v.Busy)
+	return cmp.Or(c.fault(), c.lagProblem(v.Speed), v.Busy)
 }
 
 // target returns the chosen candidate.
@@ -264,11 +284,13 @@ func decideScheduled(v View) Plan {
 	if r.Waits(v.Now) {
 		return Plan{Action: Idle}
 	}
-	missed := r.missed(v.Now)
+	expired := r.expiryReason(v.Now)
+	// Only a request for a later time may omit the primary, which can change until then.
+	appliesToAnyPrimary := r.Hostname == "" && !r.Due.IsZero()
 	switch {
-	case missed != "":
-		return Plan{Action: Fail, Why: missed}
-	case r.Hostname != v.Self.Node && (r.Hostname != "" || r.Due.IsZero()):
+	case expired != "":
+		return Plan{Action: Fail, Why: expired}
+	case r.Hostname != v.Self.Node && !appliesToAnyPrimary:
 		return Plan{Action: Fail, Why: fmt.Sprintf("the request names %q as the primary, but the primary is %s", r.Hostname, v.Self.Node)}
 	case r.Timeline != 0 && r.Timeline != v.Timeline:
 		return Plan{Action: Fail, Why: fmt.Sprintf("the request is for timeline %d, but the primary is on timeline %d", r.Timeline, v.Timeline)}
@@ -281,7 +303,7 @@ func decideScheduled(v View) Plan {
 	if target, ok := Choose(v.Candidates, r.Destination); ok {
 		return Plan{Action: Accept, Target: target}
 	}
-	if v.Elapsed > v.Prepare {
+	if v.preparationTimedOut() {
 		return Plan{Action: Fail, Why: fmt.Sprintf("no eligible target was streaming within %s", v.Prepare)}
 	}
 	return Plan{Action: Wait, Why: "no eligible target is streaming"}
@@ -294,13 +316,13 @@ func decidePreparing(v View) Plan {
 		return Plan{Action: Fail, Why: why}
 	}
 	lacks := target.Member.Node + " has not synchronized these logical replication slots: " + target.MissingSlots
-	patience := min(v.Prepare/2, slotPatience)
+	timeout := min(v.Prepare/2, slotTimeout)
 	if !v.Request.AbandonSlots {
-		patience = min(v.Prepare, 2*slotPatience)
+		timeout = min(v.Prepare, 2*slotTimeout)
 	}
 	switch {
 	case why != "" || target.MissingSlots == "":
-	case v.Elapsed <= patience:
+	case v.Elapsed <= timeout:
 		why = lacks
 	case !v.Request.AbandonSlots:
 		return Plan{Action: Fail, Why: lacks + "; a slot is synchronized only while its consumer is running; " +
@@ -310,19 +332,19 @@ func decidePreparing(v View) Plan {
 	if why == "" && target.Cold && v.Elapsed < v.Prepare/3 {
 		why = target.Member.Node + " is warming its shared buffers"
 	}
-	if why == "" && !v.Prepared && v.Elapsed > v.Prepare {
+	if why == "" && !v.checkpointHasFinished() && v.preparationTimedOut() {
 		why = "the checkpoint has not finished"
 	}
 	switch {
 	case v.Maintenance:
 		return Plan{Action: Fail, Why: "maintenance mode was enabled"}
-	case v.Elapsed > v.Prepare && why != "":
+	case v.preparationTimedOut() && why != "":
 		return Plan{Action: Fail, Why: fmt.Sprintf("not ready within %s: %s", v.Prepare, why)}
-	case v.Elapsed > v.Prepare:
+	case v.preparationTimedOut():
 		return Plan{Action: Fail, Why: fmt.Sprintf("not ready within %s", v.Prepare)}
 	case why != "":
 		return Plan{Action: Wait, Target: v.Target, Why: why}
-	case !v.Prepared:
+	case !v.checkpointHasFinished():
 		return Plan{Action: Checkpoint, Target: v.Target}
 	default:
 		return Plan{Action: Stop, Target: v.Target}
@@ -364,7 +386,8 @@ func Impossible(primary quorum.Member, candidates []Candidate, destination strin
 // candidate is streaming.
 func Choose(candidates []Candidate, destination string) (quorum.Member, bool) {
 	possible := slices.DeleteFunc(slices.Clone(candidates), func(c Candidate) bool {
-		return c.fault() != "" || !c.Streams || destination != "" && c.Member.Node != destination
+		isWanted := destination == "" || c.Member.Node == destination
+		return !c.isAvailable() || !isWanted
 	})
 	if len(possible) == 0 {
 		return quorum.Member{}, false
@@ -385,7 +408,7 @@ func Choose(candidates []Candidate, destination string) (quorum.Member, bool) {
 }
 
 func lagRank(c Candidate) int {
-	if c.behind(0) != "" {
+	if c.lagProblem(0) != "" {
 		return 1
 	}
 	return 0
