@@ -46,7 +46,8 @@ func (e *Elector) Return(ctx context.Context, now record.Cluster) (*Office, erro
 	if err != nil {
 		return nil, err
 	}
-	state, local := now.Failover.Value, e.cfg.Memory.State()
+	state := now.Failover.Value
+	local := e.cfg.Memory.State()
 	open := state.Phase == record.PhaseFencing && !local.Bars(state.ID, state.Nonce)
 	after := state.ID
 	if !open {
@@ -58,7 +59,9 @@ func (e *Elector) Return(ctx context.Context, now record.Cluster) (*Office, erro
 			Format: record.Format, ID: id, Nonce: nonce, Manager: e.cfg.Name, Electorate: now.Quorum.Value.D(),
 		}
 	}
-	state.Phase, state.Winner, state.Reason = record.PhaseTaken, e.self(), "the recorded primary was still running"
+	state.Phase = record.PhaseTaken
+	state.Winner = e.self()
+	state.Reason = "the recorded primary was still running"
 	err = e.cfg.Effects.Run("office/pledge", func() error {
 		return e.cfg.Memory.Update(func(s *localstate.LocalState) {
 			if open {
@@ -91,12 +94,15 @@ func (e *Elector) Return(ctx context.Context, now record.Cluster) (*Office, erro
 // known election and promised term. An ID from an earlier attempt is reused if possible.
 func (e *Elector) ownNumber(now record.Cluster) (id uint64, nonce string, err error) {
 	local := e.cfg.Memory.State()
-	above := max(now.Failover.Value.ID, now.HighestPledge())
-	if local.PledgeOwn && (local.Pledge > above || local.Pledge == above && local.Pledge > now.Failover.Value.ID) {
+	lastElection := now.Failover.Value.ID
+	highestPromised := now.HighestPledge()
+	// The highest published promised term may be this node's own, from the earlier attempt.
+	isStillNewest := local.Pledge > lastElection && local.Pledge >= highestPromised
+	if local.PledgeOwn && isStillNewest {
 		return local.Pledge, local.PledgeNonce, nil
 	}
 	nonce, err = defaults.Nonce(e.cfg.Rand)
-	return max(above, local.Pledge) + 1, nonce, err
+	return max(lastElection, highestPromised, local.Pledge) + 1, nonce, err
 }
 
 // sameTimeline returns a term that continues the last term's timeline, and the transaction that
@@ -109,7 +115,12 @@ func (e *Elector) sameTimeline(now record.Cluster, state record.FailoverState, l
 	}
 	next := now.Quorum.Value.Next(nonce, now.Quorum.Value.Config)
 	term := record.Term{
-		ID: state.ID, Primary: e.cfg.Name, Timeline: last.Timeline, At: e.wallText(), Cause: record.CauseReturned, Nonce: state.Nonce,
+		ID:       state.ID,
+		Primary:  e.cfg.Name,
+		Timeline: last.Timeline,
+		At:       e.wallText(),
+		Cause:    record.CauseReturned,
+		Nonce:    state.Nonce,
 	}
 	// The transaction also ends any open election. Its votes would otherwise stay valid, although
 	// this primary continues to commit, and could elect a leader when the lock is next lost.
@@ -122,7 +133,8 @@ func (e *Elector) sameTimeline(now record.Cluster, state record.FailoverState, l
 // a store outage. The server must be running as the primary of that term. One transaction moves the
 // key to the Locker's session and rewrites `quorum`.
 func (e *Elector) TakeUp(ctx context.Context, now record.Cluster, mark localstate.OfficeMark) (*Office, error) {
-	state, local := now.Failover.Value, e.cfg.Memory.State()
+	state := now.Failover.Value
+	local := e.cfg.Memory.State()
 	term, err := now.InOffice()
 	switch {
 	case err != nil:
@@ -138,7 +150,8 @@ func (e *Elector) TakeUp(ctx context.Context, now record.Cluster, mark localstat
 	if err != nil {
 		return nil, err
 	}
-	keys, next := e.cfg.Keys, now.Quorum.Value.Next(nonce, now.Quorum.Value.Config)
+	keys := e.cfg.Keys
+	next := now.Quorum.Value.Next(nonce, now.Quorum.Value.Config)
 	office := &Office{Term: mark.Term, Nonce: mark.Nonce, Timeline: term.Timeline, Recorded: next.Config}
 	txn := dcs.Txn{
 		If:   []dcs.Guard{now.Failover.Guard(keys.FailoverState()), now.Quorum.Guard(keys.Quorum())},

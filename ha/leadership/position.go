@@ -69,7 +69,11 @@ func (e *Elector) serverIsUnusable(ctx context.Context) bool {
 		return false
 	}
 	status, err := e.status(ctx)
-	return err == nil && status.Health != pg.HealthAlive && status.Process != pg.ProcessStarting && !status.NoSessions
+	if err != nil || status.Health == pg.HealthAlive {
+		return false
+	}
+	// A standby that only lacks sessions can still be observed; see pg.Status.NoSessions.
+	return status.Process != pg.ProcessStarting && !status.NoSessions
 }
 
 // unfitReason returns the value of record.Vote.Unfit for a fenced server.

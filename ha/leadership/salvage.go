@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/election"
+	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
@@ -29,7 +30,11 @@ type salvage struct {
 // its data the only recorded copy.
 func isForced(now record.Cluster) bool {
 	state := now.Failover.Value
-	return state.Phase == record.PhaseWon && (state.Report != nil && state.Report.By != "" || clusterstate.ChosenByOperator(now) == state.Winner)
+	if state.Phase != record.PhaseWon {
+		return false
+	}
+	namedByOperator := state.Report != nil && state.Report.By != ""
+	return namedByOperator || clusterstate.ChosenByOperator(now) == state.Winner
 }
 
 // salvageWAL makes a forced winner stream from a running voter that has more WAL, so that the
@@ -78,15 +83,30 @@ func (e *Elector) salvageWAL(ctx context.Context, now record.Cluster) string {
 func (s *salvage) chooseSource(now record.Cluster, held pg.Position) (source string) {
 	most := held
 	for _, ballot := range forcedBallots(now) {
-		node, runs := now.Member(ballot.Member.Node)
-		runs = runs && node.Incarnation == ballot.Member.Incarnation && slices.Contains(now.Alive, ballot.Member.Node)
-		if runs && ballot.Member != now.Failover.Value.Winner && !slices.Contains(s.abandoned, ballot.Member.Node) &&
-			ballot.Position.Compare(most) > 0 && clusterstate.VoterLineage(now, ballot.Position.Timeline).Contains(held) {
+		if !s.isPossibleSource(now, ballot.Member) || ballot.Position.Compare(most) <= 0 {
+			continue
+		}
+		// WAL from another history would not continue the local data.
+		if clusterstate.VoterLineage(now, ballot.Position.Timeline).Contains(held) {
 			source = ballot.Member.Node
 			most = ballot.Position
 		}
 	}
 	return source
+}
+
+// isPossibleSource reports whether a voter other than the winner is running and has not been
+// abandoned.
+func (s *salvage) isPossibleSource(now record.Cluster, voter quorum.Member) bool {
+	node, found := now.Member(voter.Node)
+	if !found || !slices.Contains(now.Alive, voter.Node) {
+		return false
+	}
+	// The vote says nothing about the data of another incarnation.
+	if node.Incarnation != voter.Incarnation {
+		return false
+	}
+	return voter != now.Failover.Value.Winner && !slices.Contains(s.abandoned, voter.Node)
 }
 
 // forcedBallots returns the votes that the operator overruled.
@@ -110,7 +130,8 @@ func (e *Elector) streamFrom(ctx context.Context, server Streamer, now record.Cl
 		err = e.checkSameWAL(ctx, up, held)
 	}
 	if err == nil {
-		up.NoDelay, up.Slot = true, "" // the source may have no slot for this node
+		up.NoDelay = true
+		up.Slot = "" // the source may have no slot for this node
 		err = e.cfg.Effects.Run("election/catch-up", func() error { return server.Follow(ctx, up) })
 	}
 	if err != nil {
@@ -125,7 +146,13 @@ func (e *Elector) streamFrom(ctx context.Context, server Streamer, now record.Cl
 // checkSameWAL returns an error if the local WAL may differ from a voter's at the same positions,
 // because streaming would overwrite it. Only data of doubtful origin needs a comparison.
 func (e *Elector) checkSameWAL(ctx context.Context, up pg.Upstream, held pg.Position) error {
-	if local := e.cfg.Memory.State(); !local.Ahead && !local.Unproven && local.Strayed == 0 && !local.Committed.Refuted {
+	local := e.cfg.Memory.State()
+	// An upstream was found to lack the local WAL, or to have other WAL, on the same timeline.
+	hasDiffered := local.Ahead || local.Committed.Refuted
+	// The timeline ID proves nothing if the data's origin is unknown, or if its promotion is not in
+	// the cluster's history.
+	lineageIsUnknown := local.Unproven || local.Strayed != 0
+	if !hasDiffered && !lineageIsUnknown {
 		return nil
 	}
 	comparer, ok := pg.As[pg.WALComparer](e.cfg.Postgres)

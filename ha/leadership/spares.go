@@ -115,7 +115,9 @@ func (s *Spares) isSpared(v SparesSeen, host string) bool {
 	}
 	sync := pg.SyncView{Setting: v.Server.Sync, Flush: v.Server.Flushed, Senders: v.Server.Senders}
 	// A witness's WAL is useless without a data directory, so it is no substitute for one.
-	others := slices.DeleteFunc(slices.Clone(recorded.Members), func(m quorum.Member) bool { return m.Node == host || m.IsWitness() })
+	others := slices.DeleteFunc(slices.Clone(recorded.Members), func(m quorum.Member) bool {
+		return m.Node == host || m.IsWitness()
+	})
 	running := slices.DeleteFunc(slices.Clone(others), func(m quorum.Member) bool {
 		_, present := v.Records.Member(m.Node)
 		return !present
@@ -154,7 +156,11 @@ func (s *Spares) isSpared(v SparesSeen, host string) bool {
 // about to be.
 func (s *Spares) isRebuilt(v SparesSeen, host string) bool {
 	return slices.ContainsFunc(v.Records.Members, func(m record.Host) bool {
-		return m.Name != host && slices.Contains(v.Records.Alive, m.Name) && (m.Value.Floor != nil || s.asked[m.Name].answered)
+		if m.Name == host || !slices.Contains(v.Records.Alive, m.Name) {
+			return false
+		}
+		belowMinimumRecoveryPoint := m.Value.Floor != nil
+		return belowMinimumRecoveryPoint || s.asked[m.Name].answered
 	})
 }
 
@@ -164,7 +170,14 @@ func (s *Spares) isRebuilt(v SparesSeen, host string) bool {
 // does not change the data until it gets a response.
 func (s *Spares) isIsolatedCopy(v SparesSeen, m quorum.Member) bool {
 	published, ok := v.Records.Member(m.Node)
-	if !ok || published.Incarnation != m.Incarnation || published.Floor != nil || !Asks(published.Rejoin, v.Office.Term) || s.asked[m.Node].answered {
+	switch {
+	case !ok || published.Incarnation != m.Incarnation:
+		return false
+	case published.Floor != nil: // data below its minimum recovery point is not consistent
+		return false
+	case !Asks(published.Rejoin, v.Office.Term): // an earlier primary may have let it discard its data
+		return false
+	case s.asked[m.Node].answered: // its data may already be gone
 		return false
 	}
 	if m == v.Office.Former {

@@ -87,9 +87,9 @@ const (
 type SwitchoverCoordinator struct {
 	cfg SwitchoverConfig
 
-	seen    switchoverMark
+	mark    switchoverMark
 	since   time.Time // when the phase was first seen
-	began   time.Time // when the switchover was first seen
+	started time.Time // when the switchover was first seen
 	work    uint64    // the last sample of the checkpoint's work
 	trouble string    // why the handover failed
 	job     *checkpointJob
@@ -207,7 +207,11 @@ func (c *SwitchoverCoordinator) Idle(now record.Cluster) bool {
 // requested converts a switchover record to a request.
 func requested(s record.Switchover) switchover.Request {
 	return switchover.Request{
-		Hostname: s.Hostname, Timeline: s.Timeline, Destination: s.Destination, Due: s.Due, Tolerance: time.Duration(s.Tolerance),
+		Hostname:     s.Hostname,
+		Timeline:     s.Timeline,
+		Destination:  s.Destination,
+		Due:          s.Due,
+		Tolerance:    time.Duration(s.Tolerance),
 		AbandonSlots: s.AbandonSlots,
 	}
 }
@@ -239,15 +243,19 @@ func (c *SwitchoverCoordinator) Step(ctx context.Context, seen SwitchoverSeen) (
 		asked.Target = plan.Target
 		asked.Next = 0
 		asked.Reason = ""
-		out.Again, err = true, c.write(ctx, seen, "switchover/accept", record.SwitchoverPreparing, asked)
+		out.Again = true
+		err = c.write(ctx, seen, "switchover/accept", record.SwitchoverPreparing, asked)
 	case switchover.Fail:
 		asked.Reason = plan.Why
-		out.Again, err = true, c.write(ctx, seen, "switchover/fail", record.SwitchoverFailed, asked)
+		out.Again = true
+		err = c.write(ctx, seen, "switchover/fail", record.SwitchoverFailed, asked)
 	case switchover.Stop:
-		out.Again, err = true, c.write(ctx, seen, "switchover/stopping", record.SwitchoverStopping, asked)
+		out.Again = true
+		err = c.write(ctx, seen, "switchover/stopping", record.SwitchoverStopping, asked)
 	case switchover.Finish:
 		asked.Reason = plan.Why
-		out.Again, err = true, c.write(ctx, seen, "switchover/finish", record.SwitchoverDone, asked)
+		out.Again = true
+		err = c.write(ctx, seen, "switchover/finish", record.SwitchoverDone, asked)
 	case switchover.Checkpoint:
 		c.checkpoint(ctx)
 	case switchover.HandOver:
@@ -278,7 +286,7 @@ func (c *SwitchoverCoordinator) view(seen SwitchoverSeen) switchover.View {
 	now := seen.Records
 	asked := seen.Records.Switchover.Value
 	mark := switchoverMark{phase: now.SwitchoverState.Value, id: asked.ID, term: asked.Term}
-	if mark != c.seen {
+	if mark != c.mark {
 		if mark.phase == record.SwitchoverPreparing {
 			c.Close()
 			c.jobs = 0
@@ -286,13 +294,16 @@ func (c *SwitchoverCoordinator) view(seen SwitchoverSeen) switchover.View {
 		if mark.phase != record.SwitchoverStopping {
 			c.trouble = ""
 		}
-		if mark.id != c.seen.id || c.seen.phase == record.SwitchoverScheduled {
-			c.began = c.cfg.Clock.Now()
+		if mark.id != c.mark.id || c.mark.phase == record.SwitchoverScheduled {
+			c.started = c.cfg.Clock.Now()
 		}
-		c.seen = mark
+		c.mark = mark
 		c.since = c.cfg.Clock.Now()
 	}
-	if c.job.running() && asked.Timeout == 0 && mark.phase == record.SwitchoverPreparing && c.cfg.Clock.Since(c.since) >= c.cfg.Timing.Observe {
+	// Unless the request has a timeout, the preparation lasts as long as its checkpoint makes
+	// progress.
+	waitsForProgress := c.job.running() && asked.Timeout == 0 && mark.phase == record.SwitchoverPreparing
+	if waitsForProgress && c.cfg.Clock.Since(c.since) >= c.cfg.Timing.Observe {
 		if work := c.sample().Checkpoint; work != c.work {
 			c.work = work
 			c.since = c.cfg.Clock.Now()
@@ -303,17 +314,28 @@ func (c *SwitchoverCoordinator) view(seen SwitchoverSeen) switchover.View {
 	}
 	elapsed := c.cfg.Clock.Since(c.since)
 	prepare := cmp.Or(time.Duration(asked.Prepare), c.cfg.Timing.ElectionTimeout)
-	if began := c.drain.Began(); !began.IsZero() && mark.phase == record.SwitchoverPreparing {
-		elapsed = min(began.Sub(c.since), prepare) // the drain has its own timeout
+	if drainStart := c.drain.Began(); !drainStart.IsZero() && mark.phase == record.SwitchoverPreparing {
+		elapsed = min(drainStart.Sub(c.since), prepare) // the drain has its own timeout
 	}
 	view := switchover.View{
-		Self: now.Quorum.Value.Primary, Term: seen.Office.Term, Timeline: seen.Office.Timeline, Recorded: now.Quorum.Value.Config,
-		Phase:   switchover.Phase(mark.phase),
-		Request: requested(asked), Now: c.cfg.Wall(),
-		Accepted: asked.Term, Target: asked.Target, Next: asked.Next,
-		Candidates: clusterstate.Candidates(now, seen.Server), Maintenance: seen.Maintenance, Busy: cmp.Or(seen.Busy, historySizeProblem(now)),
-		Prepared: c.prepared(elapsed < prepare/2), Trouble: c.trouble, Speed: c.walRate.speed,
-		Elapsed: elapsed, Prepare: prepare,
+		Self:        now.Quorum.Value.Primary,
+		Term:        seen.Office.Term,
+		Timeline:    seen.Office.Timeline,
+		Recorded:    now.Quorum.Value.Config,
+		Phase:       switchover.Phase(mark.phase),
+		Request:     requested(asked),
+		Now:         c.cfg.Wall(),
+		Accepted:    asked.Term,
+		Target:      asked.Target,
+		Next:        asked.Next,
+		Candidates:  clusterstate.Candidates(now, seen.Server),
+		Maintenance: seen.Maintenance,
+		Busy:        cmp.Or(seen.Busy, historySizeProblem(now)),
+		Prepared:    c.prepared(elapsed < prepare/2),
+		Trouble:     c.trouble,
+		Speed:       c.walRate.speed,
+		Elapsed:     elapsed,
+		Prepare:     prepare,
 	}
 	if term, found := now.History.Value.Find(seen.Office.Term); found && term.Cause == record.CauseFailover {
 		view.Lossless = term.Loss == nil
@@ -427,9 +449,9 @@ func (c *SwitchoverCoordinator) checkpoint(ctx context.Context) {
 	go func() {
 		defer close(job.done)
 		defer cancel()
-		began := c.cfg.Clock.Now()
+		start := c.cfg.Clock.Now()
 		job.err = c.cfg.Postgres.Checkpoint(ctx)
-		job.took = c.cfg.Clock.Since(began)
+		job.took = c.cfg.Clock.Since(start)
 		if job.err != nil {
 			c.cfg.Logger.WarnContext(ctx, "checkpoint before switchover failed; the shutdown may take longer", "error", job.err)
 		}
@@ -446,7 +468,8 @@ func (c *SwitchoverCoordinator) prepared(timeLeft bool) bool {
 	if c.job == nil || c.job.running() {
 		return false
 	}
-	if timeLeft && c.job.err == nil && c.job.took > time.Second && c.jobs < maxCheckpoints {
+	wasSlow := c.job.err == nil && c.job.took > time.Second
+	if wasSlow && timeLeft && c.jobs < maxCheckpoints {
 		c.job = nil
 		return false
 	}
@@ -458,7 +481,7 @@ func (c *SwitchoverCoordinator) prepared(timeLeft bool) bool {
 // this node's promised term is saved in c.trouble, and is written to the store once the server is
 // running again.
 func (c *SwitchoverCoordinator) handOver(ctx context.Context, seen SwitchoverSeen, asked record.Switchover) (bool, error) {
-	began := c.cfg.Clock.Now()
+	start := c.cfg.Clock.Now()
 	end, err := c.yield(ctx, seen, asked)
 	bounded, cancel := timectx.With(ctx, c.cfg.Clock, c.cfg.Timing.ElectionTimeout/2, "confirming the switchover")
 	defer cancel()
@@ -467,7 +490,7 @@ func (c *SwitchoverCoordinator) handOver(ctx context.Context, seen SwitchoverSee
 		// over without that WAL, this node would need a rewind.
 		err = c.confirm(bounded, seen, asked.Target, end)
 	}
-	if err == nil && c.cfg.Clock.Since(began) > c.cfg.Timing.Observe {
+	if err == nil && c.cfg.Clock.Since(start) > c.cfg.Timing.Observe {
 		seen.Records.Quorum, err = c.rereadQuorum(bounded, seen.Records.Quorum)
 	}
 	if err == nil {
@@ -494,14 +517,17 @@ func (c *SwitchoverCoordinator) handOver(ctx context.Context, seen SwitchoverSee
 	// node would otherwise restart its server in the old term while the handover could still be
 	// applied.
 	err = c.cfg.Effects.Run("switchover/pledge", func() error {
-		return c.cfg.Memory.Update(func(s *localstate.LocalState) { s.BindOwn(next.state.ID, next.state.Nonce, seen.Office.Term) })
+		return c.cfg.Memory.Update(func(s *localstate.LocalState) {
+			s.BindOwn(next.state.ID, next.state.Nonce, seen.Office.Term)
+		})
 	})
 	if err != nil {
 		return false, err
 	}
 	for try := 1; ; try++ {
 		err = c.cfg.Effects.Run("switchover/commit", func() error { return c.commit(ctx, seen, next.txn) })
-		if err == nil || errors.Is(err, dcs.ErrConflict) || try == handOverTries || bounded.Err() != nil {
+		isRetryable := err != nil && !errors.Is(err, dcs.ErrConflict)
+		if !isRetryable || try == handOverTries || bounded.Err() != nil {
 			break
 		}
 		c.cfg.Logger.WarnContext(ctx, "retrying the handover", "error", err)
@@ -544,8 +570,9 @@ func (c *SwitchoverCoordinator) yield(ctx context.Context, seen SwitchoverSeen, 
 	if _, err := c.cfg.Postgres.Identify(bounded, up); err != nil {
 		return end, fmt.Errorf("%w: %w", pg.ErrNotStopped, err)
 	}
-	left := time.Duration(asked.Timeout) - c.cfg.Clock.Since(c.began) - t.ElectionTimeout // reserved for the takeover
-	ctx, cancel = timectx.WhileAdvancing(ctx, c.cfg.Clock, max(t.ElectionTimeout, left), "the primary's shutdown", func() uint64 { return c.sample().Counter() })
+	left := time.Duration(asked.Timeout) - c.cfg.Clock.Since(c.started) - t.ElectionTimeout // reserved for the takeover
+	progress := func() uint64 { return c.sample().Counter() }
+	ctx, cancel = timectx.WhileAdvancing(ctx, c.cfg.Clock, max(t.ElectionTimeout, left), "the primary's shutdown", progress)
 	defer cancel()
 	err = c.cfg.Effects.Run("switchover/yield", func() error {
 		ctx, done := c.cfg.OnShutdown(ctx)
@@ -589,28 +616,46 @@ type handoverTxn struct {
 // successor builds the transaction that makes the target the winner of the next term and the
 // recorded primary, reserves its timeline, and deletes `leader`.
 func (c *SwitchoverCoordinator) successor(seen SwitchoverSeen, asked record.Switchover, end pg.Position) (handoverTxn, error) {
-	now, keys, local := seen.Records, c.cfg.Keys, c.cfg.Memory.State()
+	now := seen.Records
+	keys := c.cfg.Keys
+	local := c.cfg.Memory.State()
 	nonce, err := defaults.Nonce(c.cfg.Rand)
 	if err != nil {
 		return handoverTxn{}, err
 	}
 	recorded := now.Quorum.Value
 	state := record.FailoverState{
-		Format: record.Format, ID: max(now.Failover.Value.ID, local.Pledge, now.HighestPledge()) + 1, Nonce: nonce,
-		Phase: record.PhaseWon, Manager: c.cfg.Name, Electorate: recorded.D(), Winner: asked.Target,
-		Deadline: record.Duration(c.cfg.Timing.ElectionTimeout / 2), Reason: "switchover",
-		Handover: &record.Handover{From: recorded.Primary, Position: end},
+		Format:     record.Format,
+		ID:         max(now.Failover.Value.ID, local.Pledge, now.HighestPledge()) + 1,
+		Nonce:      nonce,
+		Phase:      record.PhaseWon,
+		Manager:    c.cfg.Name,
+		Electorate: recorded.D(),
+		Winner:     asked.Target,
+		Deadline:   record.Duration(c.cfg.Timing.ElectionTimeout / 2),
+		Reason:     "switchover",
+		Handover:   &record.Handover{From: recorded.Primary, Position: end},
 	}
 	timeline := max(now.History.Value.Newest(), end.Timeline, now.Timeline.Value) + 1
 	term := record.Term{
-		ID: state.ID, Primary: asked.Target.Node, Timeline: timeline, Parent: end.Timeline, Begins: end.LSN, At: c.cfg.Wall().UTC().Format(time.RFC3339),
-		Cause: record.CauseSwitchover, Nonce: state.Nonce,
+		ID:       state.ID,
+		Primary:  asked.Target.Node,
+		Timeline: timeline,
+		Parent:   end.Timeline,
+		Begins:   end.LSN,
+		At:       c.cfg.Wall().UTC().Format(time.RFC3339),
+		Cause:    record.CauseSwitchover,
+		Nonce:    state.Nonce,
 	}
 	quorumNext := recorded.Next(nonce, recorded.After(asked.Target))
 	asked.Next = state.ID
 	asked.Reason = ""
 	txn := c.records(now, record.SwitchoverCommitted, asked)
-	txn.If = append(txn.If, now.Failover.Guard(keys.FailoverState()), now.Quorum.Guard(keys.Quorum()), now.History.Guard(keys.History()))
+	txn.If = append(txn.If,
+		now.Failover.Guard(keys.FailoverState()),
+		now.Quorum.Guard(keys.Quorum()),
+		now.History.Guard(keys.History()),
+	)
 	txn.Then = append(txn.Then,
 		dcs.Op{Key: keys.FailoverState(), Value: record.Encode(state)},
 		dcs.Op{Key: keys.Quorum(), Value: record.Encode(quorumNext)},
@@ -630,14 +675,19 @@ func (c *SwitchoverCoordinator) Pledged(office Office) bool {
 // be stopped. If the transaction was applied, the term has been handed over. Otherwise this node
 // starts a new term, with a transaction that prevents the handover from being applied later.
 func (c *SwitchoverCoordinator) Resolve(ctx context.Context, seen SwitchoverSeen) (SwitchoverOutcome, error) {
-	now, local := seen.Records, c.cfg.Memory.State()
+	now := seen.Records
+	local := c.cfg.Memory.State()
 	state := now.Failover.Value
 	if state.ID == local.Pledge && state.Nonce == local.PledgeNonce {
 		if state.Winner != now.Quorum.Value.Primary || state.Winner.Node != c.cfg.Name {
 			return SwitchoverOutcome{HandedOver: true, Again: true}, nil
 		}
 		return SwitchoverOutcome{Again: true, Office: &Office{
-			Term: state.ID, Nonce: state.Nonce, Lease: seen.Office.Lease, Timeline: seen.Office.Timeline, Recorded: now.Quorum.Value.Config,
+			Term:     state.ID,
+			Nonce:    state.Nonce,
+			Lease:    seen.Office.Lease,
+			Timeline: seen.Office.Timeline,
+			Recorded: now.Quorum.Value.Config,
 		}}, nil
 	}
 	if state.ID != seen.Office.Term || state.Nonce != seen.Office.Nonce {
@@ -661,8 +711,14 @@ func (c *SwitchoverCoordinator) rollBack(ctx context.Context, seen SwitchoverSee
 	}
 	recorded := now.Quorum.Value
 	state := record.FailoverState{
-		Format: record.Format, ID: max(c.cfg.Memory.State().Pledge, now.HighestPledge()) + 1, Nonce: nonce, Phase: record.PhaseTaken,
-		Manager: c.cfg.Name, Electorate: recorded.D(), Winner: recorded.Primary, Reason: "a switchover was rolled back",
+		Format:     record.Format,
+		ID:         max(c.cfg.Memory.State().Pledge, now.HighestPledge()) + 1,
+		Nonce:      nonce,
+		Phase:      record.PhaseTaken,
+		Manager:    c.cfg.Name,
+		Electorate: recorded.D(),
+		Winner:     recorded.Primary,
+		Reason:     "a switchover was rolled back",
 	}
 	err = c.cfg.Effects.Run("switchover/pledge-own", func() error {
 		return c.cfg.Memory.Update(func(s *localstate.LocalState) { s.BindOwn(state.ID, state.Nonce, seen.Office.Term) })
@@ -671,8 +727,12 @@ func (c *SwitchoverCoordinator) rollBack(ctx context.Context, seen SwitchoverSee
 		return nil, err
 	}
 	term := record.Term{
-		ID: state.ID, Primary: c.cfg.Name, Timeline: seen.Office.Timeline, At: c.cfg.Wall().UTC().Format(time.RFC3339),
-		Cause: record.CauseRolledBack, Nonce: state.Nonce,
+		ID:       state.ID,
+		Primary:  c.cfg.Name,
+		Timeline: seen.Office.Timeline,
+		At:       c.cfg.Wall().UTC().Format(time.RFC3339),
+		Cause:    record.CauseRolledBack,
+		Nonce:    state.Nonce,
 	}
 	recorded = recorded.Next(nonce, recorded.Config)
 	asked := now.Switchover.Value
@@ -685,5 +745,11 @@ func (c *SwitchoverCoordinator) rollBack(ctx context.Context, seen SwitchoverSee
 		return nil, err
 	}
 	c.report(ctx, record.SwitchoverFailed, asked)
-	return &Office{Term: state.ID, Nonce: state.Nonce, Lease: seen.Office.Lease, Timeline: seen.Office.Timeline, Recorded: recorded.Config}, nil
+	return &Office{
+		Term:     state.ID,
+		Nonce:    state.Nonce,
+		Lease:    seen.Office.Lease,
+		Timeline: seen.Office.Timeline,
+		Recorded: recorded.Config,
+	}, nil
 }
