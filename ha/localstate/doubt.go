@@ -22,14 +22,18 @@ type Doubts struct {
 // doubtful, and "" otherwise.
 func (d *Doubts) Look(m *Memory, server pg.Status, disk pg.OnDisk, status dcs.Revision) (why string, err error) {
 	d.stale = cmp.Or(d.stale, status)
-	if server.Ended() && disk.State == "" || server.Boot == "" && server.Files == "" {
-		return "", nil // there is no data, or it could not be inspected
+	hasNoData := server.Ended() && disk.State == ""
+	notInspected := server.Boot == "" && server.Files == ""
+	if hasNoData || notInspected {
+		return "", nil
 	}
 	// Recovery stops at the first invalid record, so a standby that crashed may have lost WAL that
 	// it had confirmed, even without a reboot. Only a status written after the crash can clear the
 	// doubt. An immediate shutdown by this agent does not count as a crash, except when the agent
 	// starts, because it cannot tell the two apart then.
-	crashed := server.Ended() && (server.Process == pg.ProcessCrashed || !d.found) && disk.Standby && !disk.Clean && !m.State().BelowFloor()
+	mayHaveCrashed := server.Ended() && (server.Process == pg.ProcessCrashed || !d.found)
+	isUncleanStandby := disk.Standby && !disk.Clean
+	crashed := mayHaveCrashed && isUncleanStandby && !m.State().BelowFloor()
 	if crashed {
 		d.stale = status
 	}
@@ -48,8 +52,13 @@ func (d *Doubts) Look(m *Memory, server pg.Status, disk pg.OnDisk, status dcs.Re
 // this term published after the data became doubtful. Any WAL that the disk had lost has then been
 // replaced.
 func (d *Doubts) Dispel(m *Memory, held pg.Position, term record.Term, status record.Rec[record.Status]) error {
-	if m.State().Doubt == "" || status.Revision == d.stale || status.Value.Term != term.ID ||
-		held.Timeline != term.Timeline || held.LSN < status.Value.Flushed {
+	if m.State().Doubt == "" {
+		return nil
+	}
+	// A status from before the doubt, or from another term, may not include the WAL that was lost.
+	statusIsCurrent := status.Revision != d.stale && status.Value.Term == term.ID
+	hasCaughtUp := held.Timeline == term.Timeline && held.LSN >= status.Value.Flushed
+	if !statusIsCurrent || !hasCaughtUp {
 		return nil
 	}
 	return m.Update(func(s *LocalState) { s.Doubt = "" })
@@ -63,18 +72,31 @@ func (d *Doubts) Dispel(m *Memory, held pg.Position, term record.Term, status re
 // A system that does not report these identities causes no doubt. Files that change after the
 // agent's first observation were replaced by the agent itself.
 func (s *LocalState) find(server pg.Status, clean, first bool) (why string) {
-	boot, files, ended := server.Boot, server.Files, server.Ended()
+	filesChanged := server.Files != "" && s.Files != "" && server.Files != s.Files
 	replaced := s.Copying || s.Aside != "" // by this node, possibly without finishing
 	switch {
-	case first && !replaced && files != "" && s.Files != "" && files != s.Files:
+	case first && filesChanged && !replaced:
 		why = "the data files were restored from a copy"
 		s.Unproven = true
-	case boot == "" || boot == s.Boot || ended && clean || !ended && s.Boot == "":
-	default:
+	case s.rebootedUncleanly(server, clean):
 		why = "the host rebooted without a clean shutdown of PostgreSQL"
 	}
-	s.Boot = cmp.Or(boot, s.Boot)
-	s.Files = cmp.Or(files, s.Files)
+	s.Boot = cmp.Or(server.Boot, s.Boot)
+	s.Files = cmp.Or(server.Files, s.Files)
 	s.Doubt = cmp.Or(why, s.Doubt)
 	return why
+}
+
+// rebootedUncleanly reports whether the host may have rebooted since the last observation without a
+// clean shutdown of the server. The clean argument is true if the data directory shows one.
+func (s *LocalState) rebootedUncleanly(server pg.Status, clean bool) bool {
+	if server.Boot == "" || server.Boot == s.Boot {
+		return false
+	}
+	if server.Ended() {
+		return !clean
+	}
+	// A running server no longer shows how it was stopped. Without a saved boot ID, as in the state of
+	// an older release, nothing indicates a reboot either.
+	return s.Boot != ""
 }

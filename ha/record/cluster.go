@@ -382,9 +382,8 @@ func (c Cluster) PublishedBy(m quorum.Member) pg.Position {
 	status := c.Status.Value
 	history := c.History.Value
 	include := func(term Term, p pg.Position) {
-		n := len(history)
-		handedOver := n > 1 && history[n-1].Cause == CauseSwitchover && history[n-1].Primary == m.Node && history[n-2].ID == term.ID
-		if (term.Primary == m.Node || handedOver) && p.Compare(published) > 0 {
+		countsForNode := term.Primary == m.Node || history.endsWithSwitchover(term.ID, m.Node)
+		if countsForNode && p.Compare(published) > 0 {
 			published = p
 		}
 	}
@@ -407,7 +406,8 @@ func (c Cluster) PublishedBy(m quorum.Member) pg.Position {
 // up to the primary's flush position. For example, a logical subscriber receives WAL before the
 // synchronous standbys do, and may report that position to a new primary that has less WAL.
 func (c Cluster) SeenBy(timeline pg.Timeline, flushed pg.LSN, senders []pg.Walsender) map[string]pg.Position {
-	recorded, lineage, seen := c.Quorum.Value.Config, c.History.Value.Lineage(timeline), map[string]pg.Position{}
+	recorded := c.Quorum.Value.Config
+	lineage := c.History.Value.Lineage(timeline)
 	if flushed == 0 { // the server did not respond
 		senders = nil
 		flushed = math.MaxUint64
@@ -426,6 +426,7 @@ func (c Cluster) SeenBy(timeline pg.Timeline, flushed pg.LSN, senders []pg.Walse
 			}
 		}
 	}
+	seen := map[string]pg.Position{}
 	for _, m := range recorded.D() {
 		name := m.String()
 		if before, ok := c.Replics.Value.Seen[name]; ok {
@@ -435,8 +436,12 @@ func (c Cluster) SeenBy(timeline pg.Timeline, flushed pg.LSN, senders []pg.Walse
 			}
 		}
 		for _, standby := range recorded.D() {
+			// A standby's position counts for that standby and for the primary that sent the WAL.
+			if m != standby && m != recorded.Primary {
+				continue
+			}
 			at := replayed[standby.String()]
-			if at == 0 || count[standby.String()] > 1 || m != standby && m != recorded.Primary { // a duplicate name is ambiguous
+			if at == 0 || count[standby.String()] > 1 { // a duplicate name is ambiguous
 				continue
 			}
 			if at := (pg.Position{Timeline: lineage.Owner(at), LSN: at}); at.Compare(seen[name]) > 0 {

@@ -84,7 +84,10 @@ func (h History) With(term Term) History {
 // would mistake the dropped entries for lost records.
 func (c Cluster) Began(term Term) History {
 	committed := c.Status.Value.Committed.Position
-	if start := (pg.Position{Timeline: term.Parent, LSN: term.Begins}); (term.Parent != 0 || term.Loss != nil) && start.Compare(committed) < 0 {
+	start := pg.Position{Timeline: term.Parent, LSN: term.Begins}
+	// A term on the existing timeline keeps all WAL, unless it records a loss.
+	mayDropWAL := term.Parent != 0 || term.Loss != nil
+	if mayDropWAL && start.Compare(committed) < 0 {
 		term.Covers = committed
 	}
 	next := c.History.Value.With(term)
@@ -134,7 +137,8 @@ func (h History) Reused(timeline pg.Timeline) History {
 	h = slices.Clone(h)
 	for i := range h {
 		if h[i].Timeline >= timeline {
-			if start := (pg.Position{Timeline: h[i].Parent, LSN: cmp.Or(h[i].SwitchAt, h[i].Begins)}); start.Compare(h[i].Covers) > 0 {
+			start := pg.Position{Timeline: h[i].Parent, LSN: cmp.Or(h[i].SwitchAt, h[i].Begins)}
+			if start.Compare(h[i].Covers) > 0 {
 				h[i].Covers = start // the term still shows which older WAL the cluster has had
 			}
 			h[i].Parent = 0
@@ -170,7 +174,20 @@ func (t Term) MarshalJSON() ([]byte, error) {
 	case t.Cause == CauseSwitchover:
 		reason = string(t.Cause)
 	}
-	return json.Marshal([]any{t.Parent, uint64(t.SwitchAt), reason, t.At, t.Primary, termExtra{t.ID, t.Timeline, uint64(t.Begins), t.Loss, t.Cause, t.Report, t.Origin, t.Nonce, t.Covers, t.LostSlots, t.Protected}})
+	extra := termExtra{
+		Term:      t.ID,
+		Timeline:  t.Timeline,
+		Begins:    uint64(t.Begins),
+		Loss:      t.Loss,
+		Cause:     t.Cause,
+		Report:    t.Report,
+		Origin:    t.Origin,
+		Nonce:     t.Nonce,
+		Covers:    t.Covers,
+		LostSlots: t.LostSlots,
+		Protected: t.Protected,
+	}
+	return json.Marshal([]any{t.Parent, uint64(t.SwitchAt), reason, t.At, t.Primary, extra})
 }
 
 // UnmarshalJSON decodes the format that MarshalJSON writes.
@@ -217,6 +234,17 @@ func (h History) Find(id uint64) (Term, bool) {
 	return Term{}, false
 }
 
+// endsWithSwitchover reports whether the last term began with a switchover from the given term to
+// the given node.
+func (h History) endsWithSwitchover(from uint64, to string) bool {
+	if len(h) < 2 {
+		return false
+	}
+	previous := h[len(h)-2]
+	last := h[len(h)-1]
+	return last.Cause == CauseSwitchover && last.Primary == to && previous.ID == from
+}
+
 // Lost compares h with a later version of the same history, which is passed as the now argument. It
 // returns the first timeline whose start is recorded in h but missing from the later version, or 0
 // if there is none. Entries that were dropped by truncation do not count. A timeline can be lost
@@ -231,7 +259,8 @@ func (h History) Lost(now History) pg.Timeline {
 			continue
 		}
 		at, ok := slices.BinarySearchFunc(now, t.ID, func(t Term, id uint64) int { return cmp.Compare(t.ID, id) })
-		if t.Parent != 0 && (!ok || now[at].Primary != t.Primary || now[at].Timeline != t.Timeline) {
+		isKept := ok && now[at].Primary == t.Primary && now[at].Timeline == t.Timeline
+		if t.Parent != 0 && !isKept {
 			return t.Timeline
 		}
 	}
@@ -243,7 +272,8 @@ func (h History) Lost(now History) pg.Timeline {
 // that its term numbers appear to be the newer ones.
 func (h History) Forked(now History) pg.Timeline {
 	lost := h.Lost(now)
-	if lost == 0 || slices.ContainsFunc(now, func(t Term) bool { return t.Cause == CauseRebuilt && t.ID > h[len(h)-1].ID }) {
+	rebuiltSince := func(t Term) bool { return t.Cause == CauseRebuilt && t.ID > h[len(h)-1].ID }
+	if lost == 0 || slices.ContainsFunc(now, rebuiltSince) {
 		return 0
 	}
 	return lost

@@ -50,8 +50,9 @@ func ValidName(what, name string) error {
 			return fmt.Errorf("node name %q: too long for a replication slot name, in which each - and _ takes two characters", name)
 		}
 	}
-	if name == "" || len(name) > limit || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-_") != "" ||
-		strings.ContainsAny(name[:1], "-_") {
+	validLength := name != "" && len(name) <= limit
+	validCharacters := strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-_") == ""
+	if !validLength || !validCharacters || strings.ContainsAny(name[:1], "-_") {
 		return fmt.Errorf("%s name %q: must have 1 to %d characters from a-z, 0-9, - and _, starting with a letter or digit", what, name, limit)
 	}
 	return nil

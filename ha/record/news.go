@@ -24,7 +24,10 @@ func (m Member) Standing() Member {
 
 // Standing returns the record without the fields that change constantly: positions and lags.
 func (s Status) Standing() Status {
-	s.Flushed, s.Slots, s.Committed.Position, s.Peak.Position = 0, nil, pg.Position{}, pg.Position{}
+	s.Flushed = 0
+	s.Slots = nil
+	s.Committed.Position = pg.Position{}
+	s.Peak.Position = pg.Position{}
 	if s.Source != nil {
 		source := *s.Source
 		source.Lag = 0

@@ -28,7 +28,8 @@ type state struct {
 // state returns the cache entry for a listing. The caller must hold mu.
 func (r *Reader) state(kvs []dcs.KV) *state {
 	same := func(a, b dcs.KV) bool {
-		return a.Revision == b.Revision && a.Created == b.Created && a.Session == b.Session && a.Key == b.Key && bytes.Equal(a.Value, b.Value)
+		sameMetadata := a.Revision == b.Revision && a.Created == b.Created && a.Session == b.Session
+		return sameMetadata && a.Key == b.Key && bytes.Equal(a.Value, b.Value)
 	}
 	for _, s := range r.states {
 		if slices.EqualFunc(s.kvs, kvs, same) {

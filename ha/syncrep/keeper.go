@@ -98,7 +98,9 @@ func NewKeeper(cfg KeeperConfig) (*Keeper, error) {
 }
 
 // lockMethod is a method of lock.Locker that runs a function while holding a lock.
-type lockMethod func(l *lock.Locker, ctx context.Context, key string, value []byte, work func(context.Context, *lock.Lease) error) error
+type lockMethod func(
+	l *lock.Locker, ctx context.Context, key string, value []byte, work func(context.Context, *lock.Lease) error,
+) error
 
 // withLock runs work while holding the lock that ensures that only one Keeper writes the record.
 func (k *Keeper) withLock(ctx context.Context, hold lockMethod, work func(context.Context, *lock.Lease) error) error {
@@ -118,8 +120,14 @@ func (k *Keeper) Run(ctx context.Context) error { return k.withLock(ctx, (*lock.
 
 func (k *Keeper) keep(ctx context.Context, lease *lock.Lease) error {
 	tracker, err := NewQuorumTracker(QuorumTrackerConfig{
-		Store: k.cfg.Store, Keys: k.cfg.Keys, Postgres: k.cfg.Postgres, Self: k.self, Strict: true, RemovalDelay: k.cfg.RemovalDelay,
-		Clock: k.cfg.Clock, Logger: k.cfg.Logger,
+		Store:        k.cfg.Store,
+		Keys:         k.cfg.Keys,
+		Postgres:     k.cfg.Postgres,
+		Self:         k.self,
+		Strict:       true,
+		RemovalDelay: k.cfg.RemovalDelay,
+		Clock:        k.cfg.Clock,
+		Logger:       k.cfg.Logger,
 	})
 	if err != nil {
 		return err

@@ -277,11 +277,14 @@ func (t *QuorumTracker) Step(ctx context.Context, lock LeaderLock, seen QuorumSe
 func (t *QuorumTracker) advance(ctx context.Context, lock LeaderLock, report QuorumReport) (QuorumReport, error) {
 	for {
 		view, err := t.observe(ctx)
-		report.Recorded, report.Revision = t.seen.Record, t.seen.Revision // report a completed write even if the query failed
+		// Report a completed write even if the query failed.
+		report.Recorded = t.seen.Record
+		report.Revision = t.seen.Revision
 		if err != nil {
 			return report, err
 		}
-		report.InForce, report.Step = view.Sync.Setting, quorum.Next(view)
+		report.InForce = view.Sync.Setting
+		report.Step = quorum.Next(view)
 		if report.Step.Idle() || len(report.Done) >= maxConsecutiveSteps {
 			return report, nil
 		}

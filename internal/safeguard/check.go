@@ -124,11 +124,14 @@ func keepUnless(ok bool, detail string) error {
 // trust verifies that the records are complete and continue those that the node last accepted. It
 // also reports whether the node has such records. A node without local state does not.
 func (f Facts) trust() (proven bool, err error) {
-	now, kept := f.Records, Remembered(f.State)
+	now := f.Records
+	kept := Remembered(f.State)
 	switch {
 	case len(now.Errs) > 0:
 		return false, fmt.Errorf("%w: %w", ErrUnproven, now.Errs[0])
-	case now.Initialize.Value == "" || record.Origin(now.History.Value, now.Quorum.Value) == "" || now.Quorum.Value.Version == 0:
+	case now.Initialize.Value == "",
+		record.Origin(now.History.Value, now.Quorum.Value) == "",
+		now.Quorum.Value.Version == 0:
 		return false, fmt.Errorf("%w: the records under %s are missing or incomplete", ErrUnproven, now.Keys.Prefix())
 	}
 	// Foreign records are refused as well as stale ones. A node would otherwise give up its data
@@ -151,7 +154,7 @@ func (f Facts) overwrite() error {
 	switch {
 	case !f.Data.Present || f.State.Creating: // No client has used the data of a node that lost the bootstrap race.
 		return nil
-	case f.Data.SystemID != "" && f.Data.SystemID != now.Initialize.Value:
+	case f.systemIDDiffers():
 		return f.otherSystem()
 	}
 	if _, err := Discard(f); err != nil && !f.Ordered {
@@ -174,7 +177,7 @@ func (f Facts) replace() error {
 	if err != nil {
 		return err
 	}
-	if !proven && f.Data.Present && f.Data.SystemID != "" && f.Data.SystemID != f.Records.Initialize.Value {
+	if !proven && f.Data.Present && f.systemIDDiffers() {
 		return f.otherSystem()
 	}
 	return nil
@@ -187,7 +190,7 @@ func (f Facts) retire() error {
 	if err != nil {
 		return err
 	}
-	if !f.behind() {
+	if !f.predatesLastReplacement() {
 		return fmt.Errorf("%w: the history of the cluster shows no later data replacement", ErrNotOrdered)
 	}
 	if !f.Data.Present {
@@ -243,6 +246,11 @@ func (f Facts) current() error {
 		return fmt.Errorf("%w: the generation record describes a different data replacement", ErrNotOrdered)
 	}
 	return nil
+}
+
+// systemIDDiffers reports whether the data's system identifier is known and is not the cluster's.
+func (f Facts) systemIDDiffers() bool {
+	return f.Data.SystemID != "" && f.Data.SystemID != f.Records.Initialize.Value
 }
 
 func (f Facts) otherSystem() error {

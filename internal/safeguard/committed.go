@@ -83,7 +83,10 @@ func (w WAL) holds(p pg.Position) bool {
 // commits, it returns an error that wraps ErrCommitted, unless an operator's order permits the loss.
 // In that case, ordered is true.
 func Discard(f Facts) (ordered bool, err error) {
-	state, w, whole := f.State, f.WAL, f.WAL.Whole()
+	state := f.State
+	w := f.WAL
+	whole := w.Whole()
+	originIsUnknown := state.Unproven && !w.HasCommitted
 	switch {
 	case !f.Data.Present || state.Creating || state.BelowFloor(): // no client has used this data
 		return false, nil
@@ -92,14 +95,15 @@ func Discard(f Facts) (ordered bool, err error) {
 	case state.Committed.Refuted && w.Unverified():
 		return false, fmt.Errorf("%w: the upstream had different WAL on the same timeline, and has removed that WAL since", ErrCommitted)
 	// The records say nothing about data of unknown origin, and a timeline ID alone proves nothing.
-	case state.Unproven && !w.HasCommitted && (!whole || w.AtEnd == Removed):
+	case originIsUnknown && (!whole || w.AtEnd == Removed):
 		return false, fmt.Errorf("%w: pghad has no record of where this data came from, and the upstream could not be shown to have all of it", ErrCommitted)
 	case whole && w.AtCommitted != Different:
 		return false, nil
 	}
 	// The upstream must have the committed position before its data replaces this copy. A server
 	// that was rebuilt from a backup lacks those commits, and this may be their last copy.
-	if committed := state.Committed.Record(); w.holds(committed.Position) && !w.contains(committed.Position, w.AtCommitted) {
+	committed := state.Committed.Record()
+	if w.holds(committed.Position) && !w.contains(committed.Position, w.AtCommitted) {
 		return f.discardCommitted(committed)
 	}
 	return f.discardTail()
@@ -156,7 +160,10 @@ func (f Facts) discardTail() (ordered bool, err error) {
 			return false, fmt.Errorf("%w: the election of term %d may have lost commits, and this node may have WAL after %s, where that term began",
 				ErrCommitted, term.ID, start)
 		}
-		discardableFrom, ordered = start, ordered || term.Loss != nil && byOperator(term)
+		discardableFrom = start
+		if term.Loss != nil && byOperator(term) {
+			ordered = true
+		}
 	}
 	// A server that was promoted by hand cannot acknowledge commits, because no standby follows it.
 	if discardableFrom == w.End && f.State.Strayed == 0 {
@@ -175,8 +182,10 @@ func (f Facts) termsSince() record.History {
 		}
 	}
 	history = history[from:]
-	began := slices.IndexFunc(history, func(t record.Term) bool { return t.Timeline == f.WAL.End.Timeline && t.Parent != 0 })
-	return history[began+1:]
+	promotion := slices.IndexFunc(history, func(t record.Term) bool {
+		return t.Timeline == f.WAL.End.Timeline && t.Parent != 0
+	})
+	return history[promotion+1:]
 }
 
 func byOperator(term record.Term) bool {

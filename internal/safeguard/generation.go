@@ -39,10 +39,19 @@ func Reset(state localstate.LocalState, incarnation string, now record.Cluster) 
 	kept.Term = now.Failover.Value.ID
 	kept.TermNonce = now.Failover.Value.Nonce
 	next := localstate.LocalState{
-		SystemID: now.Initialize.Value, Incarnation: incarnation, Origin: state.Origin, Boot: state.Boot,
-		Pledge: state.Pledge, PledgeNonce: state.PledgeNonce, PledgeOwn: state.PledgeOwn, PledgeAfter: state.PledgeAfter,
-		SeenTerm: state.SeenTerm, SeenTermNonce: state.SeenTermNonce, SeenQuorum: state.SeenQuorum, SeenQuorumNonce: state.SeenQuorumNonce,
-		Promising: state.Promising,
+		SystemID:        now.Initialize.Value,
+		Incarnation:     incarnation,
+		Origin:          state.Origin,
+		Boot:            state.Boot,
+		Pledge:          state.Pledge,
+		PledgeNonce:     state.PledgeNonce,
+		PledgeOwn:       state.PledgeOwn,
+		PledgeAfter:     state.PledgeAfter,
+		SeenTerm:        state.SeenTerm,
+		SeenTermNonce:   state.SeenTermNonce,
+		SeenQuorum:      state.SeenQuorum,
+		SeenQuorumNonce: state.SeenQuorumNonce,
+		Promising:       state.Promising,
 	}
 	next.Learn("", now, string(record.Encode(kept)))
 	return next
@@ -78,10 +87,10 @@ func Next(f Facts) Step {
 			return Step{Marker: marker, Wait: f.otherSystem()}
 		}
 		f.Marker = f.firstMarker()
-		return Step{Marker: f.Marker, Outdated: f.behind()}
+		return Step{Marker: f.Marker, Outdated: f.predatesLastReplacement()}
 	}
 	switch {
-	case f.behind():
+	case f.predatesLastReplacement():
 		if err := Check(Retire, f); err != nil {
 			return Step{Marker: marker, Wait: err, Outdated: true}
 		}
@@ -112,7 +121,8 @@ func (f Facts) firstMarker() Marker {
 	if now.Follows() {
 		promisedTerm = Remembered(f.State).Term
 	}
-	missed := f.Data.Present && (promisedTerm != 0 && promisedTerm < g.Term || f.Data.SystemID != "" && f.Data.SystemID != now.Initialize.Value)
+	followedOnlyEarlierTerms := promisedTerm != 0 && promisedTerm < g.Term
+	missed := f.Data.Present && (followedOnlyEarlierTerms || f.systemIDDiffers())
 	switch {
 	case g.Term == 0:
 		marker.Term = max(now.Failover.Value.ID, 1)
@@ -125,10 +135,12 @@ func (f Facts) firstMarker() Marker {
 	return marker
 }
 
-// behind reports whether the cluster's data was replaced after the node's data was last current. A
-// replacement removes all other incarnations from the quorum, so a quorum member is never behind.
-func (f Facts) behind() bool {
-	return f.Marker.Term != 0 && LastReplacement(f.Records).Term > f.Marker.Term && !f.Records.Quorum.Value.InD(f.State.Member(f.Node))
+// predatesLastReplacement reports whether the cluster's data was replaced after the node's data was
+// last current. A replacement removes all other incarnations from the quorum, so a recorded node
+// always has the new data.
+func (f Facts) predatesLastReplacement() bool {
+	replacedSince := f.Marker.Term != 0 && LastReplacement(f.Records).Term > f.Marker.Term
+	return replacedSince && !f.Records.Quorum.Value.InD(f.State.Member(f.Node))
 }
 
 // LastReplacement returns the most recent data replacement, or the zero value if there was none.
@@ -151,7 +163,9 @@ func LastReplacement(now record.Cluster) record.Generation {
 		}
 	}
 	// The entry may have been trimmed, or removed by a demotion.
-	if g.Term > 1 && g.Term <= now.Failover.Value.ID && (len(history) == 0 || g.Term < history[0].ID) {
+	termHasStarted := g.Term > 1 && g.Term <= now.Failover.Value.ID
+	predatesHistory := len(history) == 0 || g.Term < history[0].ID
+	if termHasStarted && predatesHistory {
 		return g
 	}
 	return record.Generation{}

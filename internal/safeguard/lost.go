@@ -38,7 +38,12 @@ func DeclaredLost(node string, state localstate.LocalState, repairs []record.Rep
 func JudgeNode(node string, state localstate.LocalState, kept record.Remembered, now record.Cluster) error {
 	err := Judge(state, kept, now)
 	repair, lost := DeclaredLost(node, state, now.Repairs)
-	if err == nil || !lost || errors.Is(err, ErrStale) && !hasContinued(now, repair) {
+	if err == nil || !lost {
+		return err
+	}
+	// Until the cluster has continued from the repair, this node's records may still rebuild the
+	// store.
+	if errors.Is(err, ErrStale) && !hasContinued(now, repair) {
 		return err
 	}
 	kept.Committed = state.Committed.Record()
