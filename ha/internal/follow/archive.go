@@ -27,9 +27,12 @@ func (s *State) decideWithStream(v View, view *rejoin.View) rejoin.Plan {
 	// Archived WAL is held to the same conditions as streamed WAL: the node must be entitled to follow
 	// this upstream from its current position.
 	mayFollow := rejoin.Decide(*view).Action == rejoin.Follow && !v.ElectionOpen
-	fenced := !v.Inconsistent || v.Server.IsStandby() // otherwise the server was stopped, and its position is unknown
+	positionIsKnown := !v.isUnqueryableCopy()
+	mayUseArchive := v.HasArchive && mayFollow && positionIsKnown
+
 	view.NoStream = s.NoStream(v)
-	if view.NoStream == "" || !v.HasArchive || !errors.Is(v.Found, pg.ErrWALRemoved) || !mayFollow || !fenced {
+	needsRemovedWAL := view.NoStream != "" && errors.Is(v.Found, pg.ErrWALRemoved)
+	if !needsRemovedWAL || !mayUseArchive {
 		return rejoin.Decide(*view)
 	}
 	attempts := &s.Stream.archive

@@ -42,12 +42,13 @@ func (s *State) compare(v View) Plan {
 		return Plan{Action: Wait, Err: v.RemoteErr}
 	case v.Remote == nil:
 		return Plan{Action: Identify}
-	case !v.Checked && s.Unusable == "" && v.Data == role.DataPresent && v.Holds().LSN > 0 && s.Stream.Suspect():
+	case v.Data == role.DataPresent && s.shouldCheckStream(v):
 		return Plan{Action: CheckStream}
 	}
 	// A node that voted for this leader was compared with it in the election, and clients are waiting
 	// for it to stream. Its connection is verified later.
-	if voted := v.PromisedTerm == v.Term && v.Holds().Timeline < v.Timeline; !voted {
+	voted := v.promisedThisTerm() && v.Holds().Timeline < v.Timeline
+	if !voted {
 		if plan, found := v.verify(); found {
 			return plan
 		}
@@ -72,7 +73,7 @@ func (s *State) compare(v View) Plan {
 	if !promoted && plan.Action != rejoin.Follow {
 		plan = rejoin.Plan{Action: rejoin.Wait, Why: v.Leader + " is not promoted yet"}
 	}
-	if plan.Action == rejoin.Follow && v.Inconsistent && !v.Server.IsStandby() {
+	if plan.Action == rejoin.Follow && v.isUnqueryableCopy() {
 		return Plan{Action: Start} // the clone cannot become consistent without its source
 	}
 	if plan.Action == rejoin.Follow {
@@ -82,21 +83,40 @@ func (s *State) compare(v View) Plan {
 		return Plan{Action: Wait} // the next step compares with the leader instead
 	}
 	v.Aside.Next = plan.Action
-	if aside := rejoin.Settle(v.Aside); aside.Step == rejoin.TakeBack || aside.Step == rejoin.GiveUp {
-		return Plan{Action: Action(aside.Step), Why: aside.Why}
+	if oldData, due := v.settleOldData(); due {
+		return oldData
 	}
-	if plan.Action == rejoin.Beside && v.CloneRequested && v.CommitsWait && !v.Server.Ended() { // the data is usable, so wait until the request times out
+	// The data is usable, so a requested re-clone waits until the request times out.
+	serverIsNeeded := v.CommitsWait && !v.Server.Ended()
+	if plan.Action == rejoin.Beside && v.CloneRequested && serverIsNeeded {
 		plan.Action = rejoin.Wait
 	}
 	return s.copy(v, Plan{Action: Action(plan.Action), Why: plan.Why})
 }
 
+// shouldCheckStream reports whether earlier failures to stream must be diagnosed before the node
+// decides how to rejoin.
+func (s *State) shouldCheckStream(v View) bool {
+	if v.Checked || s.Unusable != "" {
+		return false
+	}
+	return v.Holds().LSN > 0 && s.Stream.Suspect()
+}
+
 // decide compares the local WAL with the upstream's lineage.
 func (s *State) decide(v View, remote pg.Lineage) (rejoin.Plan, error) {
 	view := rejoin.View{
-		HasData: v.Data == role.DataPresent, Remote: remote, Expected: v.Timeline, Checkpointed: v.Remote.CheckpointTimeline,
-		Recorded: v.Recorded, NoRewind: s.NoRewind, ElectionOpen: v.ElectionOpen, Spared: v.MayDiscard, Beside: v.Beside, NoBeside: s.Copies.Beside.Reason(v.Now),
-		Asks: true,
+		HasData:      v.Data == role.DataPresent,
+		Remote:       remote,
+		Expected:     v.Timeline,
+		Checkpointed: v.Remote.CheckpointTimeline,
+		Recorded:     v.Recorded,
+		NoRewind:     s.NoRewind,
+		ElectionOpen: v.ElectionOpen,
+		Spared:       v.MayDiscard,
+		Beside:       v.Beside,
+		NoBeside:     s.Copies.Beside.Reason(v.Now),
+		Asks:         true,
 	}
 	if v.Witness {
 		view.NoRewind = "the witness has WAL that is not part of the primary's history"
@@ -111,7 +131,7 @@ func (s *State) decide(v View, remote pg.Lineage) (rejoin.Plan, error) {
 	}
 	switch {
 	case !view.HasData:
-	case !v.Inconsistent || v.Server.IsStandby():
+	case !v.isUnqueryableCopy():
 		if v.Isolated.Err != nil {
 			return rejoin.Plan{}, v.Isolated.Err
 		}

@@ -52,7 +52,11 @@ const (
 // the needed argument is true, commits are waiting for this node, and the retry of a failed
 // re-clone is postponed. Package requests refuses new requests in that case.
 func (c *Copies) Reclones(now time.Time, needed bool) bool {
-	return c.Reclone.Requested || c.Reclone.Failed != "" && c.pause.Reason(now) == "" && !needed
+	if c.Reclone.Requested {
+		return true
+	}
+	retryIsDue := c.Reclone.Failed != "" && c.pause.Reason(now) == ""
+	return retryIsDue && !needed
 }
 
 // Request records an operator's request to re-clone.

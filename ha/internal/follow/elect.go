@@ -27,13 +27,15 @@ var errNoVote = errors.New("this node is a quorum member but has no data to vote
 // Elect decides how the node prepares to take part in an election.
 func Elect(v Leaderless) Plan {
 	aside := rejoin.Settle(v.Aside)
-	handed := v.End != nil && v.Winner != ""
+	isHandover := v.End != nil && v.Winner != ""
+	handedToSelf := isHandover && v.Own
+	handedToOther := isHandover && !v.Own
 	switch {
 	case v.LeaderSuspected:
 		return Plan{Action: Depose}
 	case v.WasIsolated && !v.Chosen:
 		return Plan{Action: Abstain, Why: "abstaining from the election because this node could not commit as the primary"}
-	case v.Promised > 0 && (!handed || !v.Own): // unless the primary is handing over to this node
+	case v.Promised > 0 && !handedToSelf:
 		return Plan{Action: Promised, For: v.Promised}
 	// The node votes with its old data, which may have commits that the unfinished clone lacks.
 	case aside.Step == rejoin.TakeBack: // deleting superseded data can wait
@@ -52,11 +54,11 @@ func Elect(v Leaderless) Plan {
 
 	// The former primary has handed over to another node. A node that streamed from it can follow
 	// the new primary directly. Any other node isolates its server now to save time later.
-	case handed && !v.Own && v.HandedOverCleanly() && v.CanWait:
+	case handedToOther && v.HandedOverCleanly() && v.CanWait:
 		return Plan{Action: Wait, Why: "waiting for " + v.Winner + " to become the leader"}
-	case handed && !v.Own && v.CanRepoint():
+	case handedToOther && v.CanRepoint():
 		return Plan{Action: Stay}
-	case handed && !v.Own:
+	case handedToOther:
 		return Plan{Action: StayIsolated, Isolation: v.Isolation()}
 
 	// Even the recorded primary starts as a standby. It has no write lease, and another node may

@@ -264,7 +264,9 @@ func (v View) withArguments(plan Plan) Plan {
 	plan.Needed = v.Recorded && v.CommitsWait
 	// The operator may have requested the re-clone because the server does not start. A restart
 	// would also be needed to isolate a standby without sessions.
-	if v.CloneRequested && plan.Action == Isolate && plan.Isolation != NoData && (!v.Server.IsStandby() || !v.Server.SessionFailure.IsZero()) {
+	isolatesServer := plan.Action == Isolate && plan.Isolation != NoData
+	hasSessions := v.Server.IsStandby() && v.Server.SessionFailure.IsZero()
+	if v.CloneRequested && isolatesServer && !hasSessions {
 		plan.Isolation = StopServer
 	}
 	return plan
@@ -272,8 +274,8 @@ func (v View) withArguments(plan Plan) Plan {
 
 func (s *State) step(v View) Plan {
 	toLeader := v.UpstreamNode == v.Leader
-	bound := v.PromisedTerm == v.Term
-	aside := rejoin.Settle(v.Aside)
+	handedOverToLeader := toLeader && v.HandedOverCleanly()
+	oldData, oldDataIsDue := v.settleOldData()
 	switch {
 	case v.Stateless:
 		return Plan{Action: NewIncarnation, Why: "the node has data but no saved state"}
@@ -285,34 +287,69 @@ func (s *State) step(v View) Plan {
 		return Plan{Action: Refuse, Why: fmt.Sprintf("%d, but %s is the leader of term %d", v.PromisedTerm, v.Leader, v.Term)}
 	case v.Upstream.IsZero():
 		return Plan{Action: Wait, Why: v.Why, Err: v.Unknown}
-	case aside.Step == rejoin.TakeBack || aside.Step == rejoin.GiveUp:
-		return Plan{Action: Action(aside.Step), Why: aside.Why}
+	case oldDataIsDue:
+		return oldData
 	case v.CloneRequested:
 		return s.compare(v)
-	case v.Ahead && v.Data == role.DataPresent:
+	case v.isPreserved() && v.Data == role.DataPresent:
 		return v.stayPreserved()
 
-	case v.Current == v.Target() && bound:
+	case v.Current == v.Target() && v.promisedThisTerm():
 		return s.keep(v)
-	case v.DivergedTimeline != 0 && v.Server.IsStandby() && v.Holds().Timeline >= v.DivergedTimeline: // no shortcut applies to such WAL
+	case v.Server.IsStandby() && v.hasDivergedWAL(): // no shortcut applies to such WAL
 		return s.compare(v)
 	// Both the local WAL and the new upstream's WAL are part of the term's timeline.
-	case v.Server.IsStandby() && v.Current.Term == v.Term && v.Current.Node != v.UpstreamNode && bound && !v.Inconsistent:
+	case v.followsThisTerm() && v.Current.Node != v.UpstreamNode && !v.Inconsistent:
 		return s.repoint(v)
 	case v.streamsAlready():
 		return Plan{Action: Adopt}
 	case toLeader && v.CanRepoint():
 		return Plan{Action: SetUpstream}
-	case toLeader && v.HandedOverCleanly() && !v.Promoted && v.CanWait:
+	case handedOverToLeader && !v.Promoted && v.CanWait:
 		return Plan{Action: Wait, Why: "waiting for the promotion of " + v.Leader}
-	case toLeader && v.HandedOverCleanly():
+	case handedOverToLeader:
 		return Plan{Action: Start}
 	// The clone has become consistent, so keep the upstream but use the regular application name.
-	case v.Server.IsStandby() && bound && v.Current.Term == v.Term && v.Current.Node == v.UpstreamNode && rename(v.Current.Upstream, v.Upstream.Name) == v.Upstream:
+	case v.followsThisTerm() && v.hasUpstreamApartFromName():
 		return Plan{Action: SetUpstream}
 	default:
 		return s.compare(v)
 	}
+}
+
+// settleOldData returns the plan that restores or deletes an old data directory, and reports
+// whether either is due.
+func (v View) settleOldData() (plan Plan, due bool) {
+	turn := rejoin.Settle(v.Aside)
+	if turn.Step != rejoin.TakeBack && turn.Step != rejoin.GiveUp {
+		return Plan{}, false
+	}
+	return Plan{Action: Action(turn.Step), Why: turn.Why}, true
+}
+
+// isPreserved reports whether the node has stopped replicating, because it may hold commits that
+// its upstream lacks.
+func (v View) isPreserved() bool { return v.Ahead }
+
+// promisedThisTerm reports whether the leader's term is the node's promised term.
+func (v View) promisedThisTerm() bool { return v.PromisedTerm == v.Term }
+
+// followsThisTerm reports whether the server is a standby whose upstream was set in the leader's
+// term, and the node has not promised another term since.
+func (v View) followsThisTerm() bool {
+	return v.Server.IsStandby() && v.Current.Term == v.Term && v.promisedThisTerm()
+}
+
+// hasDivergedWAL reports whether the local WAL has reached a timeline that the cluster did not
+// start.
+func (v View) hasDivergedWAL() bool {
+	return v.DivergedTimeline != 0 && v.Holds().Timeline >= v.DivergedTimeline
+}
+
+// hasUpstreamApartFromName reports whether the server points at the desired upstream, although
+// possibly with another application name.
+func (v View) hasUpstreamApartFromName() bool {
+	return v.Current.Node == v.UpstreamNode && rename(v.Current.Upstream, v.Upstream.Name) == v.Upstream
 }
 
 // repoint switches the server to another upstream in the same term, after checking that upstream's
@@ -340,7 +377,7 @@ func (v View) Holds() pg.Position {
 	switch {
 	case v.Isolated == nil:
 		return v.Server.Held()
-	case v.Inconsistent && !v.Server.IsStandby(): // the server cannot be queried
+	case v.isUnqueryableCopy():
 		return v.MinRecoveryPoint
 	default:
 		return v.Isolated.Own
@@ -349,11 +386,18 @@ func (v View) Holds() pg.Position {
 
 // reachedConsistency reports whether a copy has flushed WAL up to its minimum recovery point.
 func (v View) reachedConsistency() bool {
+	if v.MinRecoveryPoint == (pg.Position{}) {
+		return false
+	}
 	held := v.Server.Held()
-	aside := v.Aside
-	aside.Past = true
-	step := rejoin.Settle(aside).Step
-	return v.MinRecoveryPoint != (pg.Position{}) && held.Timeline == v.Timeline && held.Compare(v.MinRecoveryPoint) >= 0 && (step == rejoin.Pass || step == rejoin.Leave)
+	if held.Timeline != v.Timeline || held.Compare(v.MinRecoveryPoint) < 0 {
+		return false
+	}
+	// An old data directory that must be restored or deleted comes first.
+	oldData := v.Aside
+	oldData.Past = true
+	step := rejoin.Settle(oldData).Step
+	return step == rejoin.Pass || step == rejoin.Leave
 }
 
 // CanRepoint reports whether the server can simply be pointed at the target of a switchover. The
@@ -361,10 +405,13 @@ func (v View) reachedConsistency() bool {
 // final position. A timeline has only one writer, so the target has all of that WAL too, whether or
 // not it has been promoted yet.
 func (r Replica) CanRepoint() bool {
-	held := r.Server.Held()
-	return r.End != nil && r.Server.IsStandby() && r.Current.Node == r.End.From && r.Current.Term == r.PromisedTerm &&
-		!r.Inconsistent && StreamsAs(r.Server, r.Current.Upstream.Name) &&
-		held.Timeline == r.End.Position.Timeline && held.LSN <= r.End.Position.LSN
+	if r.End == nil || !r.Server.IsStandby() || r.Inconsistent {
+		return false
+	}
+	followedFormerPrimary := r.Current.Node == r.End.From && r.Current.Term == r.PromisedTerm
+	stillHasUpstream := StreamsAs(r.Server, r.Current.Upstream.Name)
+	hasNoLaterWAL := r.End.Position.Covers(r.Server.Held())
+	return followedFormerPrimary && stillHasUpstream && hasNoLaterWAL
 }
 
 // HandedOverCleanly reports whether the server is still as this node left it after a switchover: a
@@ -373,8 +420,12 @@ func (r Replica) CanRepoint() bool {
 // only to the first start. Afterward the server is a standby, and the histories are compared if it
 // cannot stream.
 func (r Replica) HandedOverCleanly() bool {
-	return r.End != nil && r.End.Own && r.Server.Ended() && r.Disk.Clean && !r.Disk.Standby &&
-		r.Disk.Timeline == r.End.Position.Timeline && !r.Inconsistent
+	handedOver := r.End != nil && r.End.Own
+	if !handedOver || r.Inconsistent {
+		return false
+	}
+	shutDownAsPrimary := r.Server.Ended() && r.Disk.Clean && !r.Disk.Standby
+	return shutDownAsPrimary && r.Disk.Timeline == r.End.Position.Timeline
 }
 
 // streamsAlready reports whether the server is already streaming from the desired upstream on the
@@ -382,9 +433,23 @@ func (r Replica) HandedOverCleanly() bool {
 // another term on the same timeline. Timeline IDs are never reused, so it is the same server with
 // the same history.
 func (v View) streamsAlready() bool {
-	return v.Server.IsStandby() && v.Server.StreamsFrom(v.Upstream) && !v.Inconsistent && v.Server.Receiver.Timeline == v.Timeline &&
-		StreamsAs(v.Server, v.Upstream.Name) &&
-		(v.Current.Upstream == v.Upstream && v.SameTimeline || v.Current.Term == 0 && v.PromisedTerm == v.Term)
+	if !v.streamsFromUpstream() || v.Inconsistent {
+		return false
+	}
+	if v.Server.Receiver.Timeline != v.Timeline {
+		return false
+	}
+	samePrimary := v.Current.Upstream == v.Upstream && v.SameTimeline
+	agentRestarted := v.Current.Term == 0 && v.promisedThisTerm()
+	return samePrimary || agentRestarted
+}
+
+// streamsFromUpstream reports whether the server streams from the desired upstream's address, with
+// the desired application name. If so, Server.Receiver is not nil.
+func (v View) streamsFromUpstream() bool {
+	return v.Server.IsStandby() &&
+		v.Server.StreamsFrom(v.Upstream) &&
+		StreamsAs(v.Server, v.Upstream.Name)
 }
 
 // StreamsAs reports whether the server is configured to stream with the given application name,

@@ -33,15 +33,26 @@ func (r Replica) Isolation() Isolation {
 }
 
 // HasPosition reports whether the server can be queried for its WAL position once it is isolated.
-func (r Replica) HasPosition() bool { return r.Present && (!r.Inconsistent || r.Server.IsStandby()) }
+func (r Replica) HasPosition() bool { return r.Present && !r.isUnqueryableCopy() }
+
+// isUnqueryableCopy reports whether the data is a copy that has not reached its minimum recovery
+// point, and whose server does not respond as a standby. The end of its WAL is then unknown.
+func (r Replica) isUnqueryableCopy() bool { return r.Inconsistent && !r.Server.IsStandby() }
 
 // Eligible reports whether the node can count toward the quorum: it is streaming in the current
 // term, has passed its minimum recovery point, and is not a cascading standby.
 func (r Replica) Eligible() bool {
 	// An inconsistent clone could acknowledge commits that it does not have. PostgreSQL never
 	// counts the acknowledgments of a cascading standby, so commits could wait for it forever.
-	return r.Server.IsStandby() && r.Server.Streams() && r.Current.Term != 0 && r.Current.Term == r.Election &&
+	return r.streamsInCurrentTerm() &&
 		!r.Inconsistent && !r.Cascades
+}
+
+// streamsInCurrentTerm reports whether the server streams from an upstream that was set in the term
+// of the newest election.
+func (r Replica) streamsInCurrentTerm() bool {
+	streams := r.Server.IsStandby() && r.Server.Streams()
+	return streams && r.Current.Term != 0 && r.Current.Term == r.Election
 }
 
 // ClientsWait reports whether clients are waiting for the node to perform the given action: to
@@ -95,9 +106,11 @@ func Maintain(v Following) Routine {
 		r.Save = held
 	}
 	r.PresetSync = r.Eligible && !v.TakingOver && !v.Server.Sync.Equal(v.Sync)
-	if closed := v.TakingOver && v.K > 1; v.Server.Streams() && !v.Server.NoSessions && closed == v.Server.GateOpen {
-		r.OpenAccess = !closed
-		r.CloseAccess = closed
+	if v.Server.Streams() && !v.Server.NoSessions {
+		accessIsOpen := v.Server.GateOpen
+		shouldBeClosed := v.TakingOver && v.K > 1
+		r.OpenAccess = !accessIsOpen && !shouldBeClosed
+		r.CloseAccess = accessIsOpen && shouldBeClosed
 	}
 	return r
 }
@@ -128,19 +141,13 @@ type Promising struct {
 
 // RefusePromise returns the reason why the node must refuse a promise not to vote, or "" if it may.
 func RefusePromise(v Promising) string {
-	follows := v.Following == v.PromisedTerm
-	if v.Following == 0 {
-		// If the agent restarted while the store is unavailable, a server that streams with this
-		// node's name follows the primary of the promised term. That is sound because a node never
-		// streams from a primary of an older term, and stops streaming when it votes.
-		follows = v.NoStore && v.PromisedTerm > 0 && !v.PromisedSelf && v.Server.Streams() && StreamsAs(v.Server, v.Name)
-	}
+	showsOnlyPastElection := !v.Unreadable && !v.Open && v.Election < v.PromisedTerm
 	switch {
-	case !v.Server.IsStandby() || v.Inconsistent || !follows:
+	case !v.Server.IsStandby() || v.Inconsistent || !v.followsPromisedTerm():
 		return "this node is not following a primary"
 	// A stale store that shows no open election is treated as unavailable. The node neither
 	// isolates its standby nor votes, so it can keep giving promises.
-	case v.NoStore, v.Stale && !v.Unreadable && !v.Open && v.Election < v.PromisedTerm:
+	case v.NoStore, v.Stale && showsOnlyPastElection:
 		return ""
 	// A new promise would keep this node from voting in that election.
 	case v.Election != v.PromisedTerm || v.Nonce != v.PromisedNonce || !v.Taken:
@@ -151,4 +158,17 @@ func RefusePromise(v Promising) string {
 	default:
 		return ""
 	}
+}
+
+// followsPromisedTerm reports whether the server follows the primary of the node's promised term.
+func (v Promising) followsPromisedTerm() bool {
+	if v.Following != 0 {
+		return v.Following == v.PromisedTerm
+	}
+	// If the agent restarted while the store is unavailable, a server that streams with this
+	// node's name follows the primary of the promised term. That is sound because a node never
+	// streams from a primary of an older term, and stops streaming when it votes.
+	promisedAnotherNode := v.PromisedTerm > 0 && !v.PromisedSelf
+	streamsWithOwnName := v.Server.Streams() && StreamsAs(v.Server, v.Name)
+	return v.NoStore && promisedAnotherNode && streamsWithOwnName
 }

@@ -26,12 +26,14 @@ func (p *Primary) excludes(at pg.Position) bool {
 func (s *State) StepStandby(v View) Plan { return v.withArguments(s.stepStandby(v)) }
 
 func (s *State) stepStandby(v View) Plan {
-	aside := rejoin.Settle(v.Aside)
+	oldData, oldDataIsDue := v.settleOldData()
+	mayReconnect := v.Server.Upstream != "" && !v.Server.Streams()
+	needsIsolation := v.Server.Ended() || mayReconnect
 	switch {
 	// Finish a clone that began before the cluster was demoted, so that only one data directory
 	// remains.
-	case aside.Step == rejoin.TakeBack || aside.Step == rejoin.GiveUp:
-		return Plan{Action: Action(aside.Step), Why: aside.Why}
+	case oldDataIsDue:
+		return oldData
 	case v.Stateless:
 		return Plan{Action: NewIncarnation, Why: "the node has data but no saved state"}
 	case v.Untouched:
@@ -41,7 +43,7 @@ func (s *State) stepStandby(v View) Plan {
 
 	// Start the server so that clients can read. A running server must not reconnect by itself,
 	// because a different server may appear at the address of its upstream.
-	case v.Upstream.IsZero() && v.Data == role.DataPresent && (v.Server.Ended() || v.Server.Upstream != "" && !v.Server.Streams()):
+	case v.Upstream.IsZero() && v.Data == role.DataPresent && needsIsolation:
 		return Plan{Action: StayIsolated, Why: v.Why}
 	case v.Upstream.IsZero():
 		return Plan{Action: Wait, Why: v.Why, Err: v.Unknown}
@@ -49,7 +51,7 @@ func (s *State) stepStandby(v View) Plan {
 		return s.copy(v, Plan{Action: Clone, Why: "the node has no data"})
 	case v.CloneRequested:
 		return s.copy(v, Plan{Action: Clone, Why: "an operator requested a re-clone"})
-	case v.Ahead:
+	case v.isPreserved():
 		return v.stayPreserved()
 	case v.Current == v.Target():
 		if plan := s.keep(v); plan.Action != Preserve || !v.GivenUp {
@@ -57,7 +59,7 @@ func (s *State) stepStandby(v View) Plan {
 		}
 		return Plan{Action: ClearUpstream} // the next comparison leads to a re-clone
 	// The agent was restarted.
-	case v.Server.IsStandby() && v.Server.StreamsFrom(v.Upstream) && v.Server.Receiver.Slot == v.Upstream.Slot && StreamsAs(v.Server, v.Upstream.Name):
+	case v.streamsFromUpstream() && v.Server.Receiver.Slot == v.Upstream.Slot:
 		return Plan{Action: Adopt}
 	case v.Isolated == nil:
 		return Plan{Action: Isolate}
@@ -65,7 +67,7 @@ func (s *State) stepStandby(v View) Plan {
 		return Plan{Action: Wait, Err: v.RemoteErr}
 	case v.Remote == nil:
 		return Plan{Action: Identify}
-	case !v.Checked && s.Unusable == "" && v.Holds().LSN > 0 && s.Stream.Suspect():
+	case s.shouldCheckStream(v):
 		return Plan{Action: CheckStream}
 	}
 
@@ -82,8 +84,12 @@ func (s *State) stepStandby(v View) Plan {
 	remote := v.Remote
 	own := v.Isolated
 	view := rejoin.View{
-		HasData: true, Remote: remote.Lineage, Expected: remote.Lineage.Timeline, Checkpointed: remote.CheckpointTimeline,
-		NoRewind: s.NoRewind, NoStream: s.Unusable,
+		HasData:      true,
+		Remote:       remote.Lineage,
+		Expected:     remote.Lineage.Timeline,
+		Checkpointed: remote.CheckpointTimeline,
+		NoRewind:     s.NoRewind,
+		NoStream:     s.Unusable,
 	}
 	if remote.Standby { // a rewind would use the source's primary instead
 		view.Checkpointed = remote.Lineage.Timeline
@@ -96,13 +102,15 @@ func (s *State) stepStandby(v View) Plan {
 		view.Lineage = own.Lineage
 	}
 	plan := s.decideWithStream(v, &view)
+	upstreamLags := remote.Standby && own.Own.Timeline > remote.Lineage.Timeline
+	mayStreamLater := view.NoStream == "" && upstreamLags
 	switch {
 	case plan.Action == rejoin.Follow:
 		return Plan{Action: SetUpstream}
-	case view.NoStream == "" && remote.Standby && own.Own.Timeline > remote.Lineage.Timeline && v.Primary == nil:
+	case mayStreamLater && v.Primary == nil:
 		return Plan{Action: FindPrimary}
 	// A demoted cluster can be on a higher timeline that its source will never reach.
-	case view.NoStream == "" && remote.Standby && own.Own.Timeline > remote.Lineage.Timeline && !v.Primary.excludes(own.Own):
+	case mayStreamLater && !v.Primary.excludes(own.Own):
 		return Plan{Action: Wait, Why: fmt.Sprintf("%s has not reached this node's timeline %d yet", v.Upstream.Address(), own.Own.Timeline)}
 	case plan.Action != rejoin.Rewind || !remote.Standby:
 		return s.copy(v, Plan{Action: Action(plan.Action), Why: plan.Why})

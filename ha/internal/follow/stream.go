@@ -61,7 +61,7 @@ func (s *State) keep(v View) Plan {
 		return Plan{Action: Stop, Why: "the data directory of the running server was deleted"}
 	// The server was restarted because it could not stream, and has not become consistent since. It
 	// is safe to restart again, because such a copy does not count toward the quorum.
-	case !v.Server.IsStandby() && stream.Restarts > 0 && v.Inconsistent && stream.downFor(v.Now) >= 3*v.Timing.ElectionTimeout:
+	case v.isUnqueryableCopy() && stream.Restarts > 0 && stream.downFor(v.Now) >= 3*v.Timing.ElectionTimeout:
 		return s.restart(v)
 	case !v.Server.IsStandby():
 		return Plan{Action: Wait, Why: lead.NoResponse(v.Server.Process, v.Server.Err)}
@@ -184,7 +184,10 @@ func (s *State) NoStream(v View) string {
 		return ""
 	}
 	view := rejoin.StreamView{
-		Restarts: s.Stream.Restarts, Enough: MaxRestarts, Checked: v.Checkable, Incomplete: v.Inconsistent && !v.Server.IsStandby(),
+		Restarts:   s.Stream.Restarts,
+		Enough:     MaxRestarts,
+		Checked:    v.Checkable,
+		Incomplete: v.isUnqueryableCopy(),
 	}
 	if IsDataError(v.Found) {
 		view.Found = v.Found.Error()
@@ -196,7 +199,10 @@ func (s *State) NoStream(v View) string {
 // by streaming. No other error justifies discarding the data, because any other error is either
 // transient or would affect a new copy too.
 func IsDataError(err error) bool {
-	return errors.Is(err, pg.ErrCorrupt) || errors.Is(err, pg.ErrDiverged) || errors.Is(err, pg.ErrNoHistory) || errors.Is(err, pg.ErrWALRemoved)
+	return errors.Is(err, pg.ErrCorrupt) ||
+		errors.Is(err, pg.ErrDiverged) ||
+		errors.Is(err, pg.ErrNoHistory) ||
+		errors.Is(err, pg.ErrWALRemoved)
 }
 
 // await resets the timers when the upstream or term changes. The restart count is reset only for a

@@ -13,20 +13,24 @@ type Tail struct {
 	known     bool // the position has advanced or covered all WAL since the agent started
 	length    time.Duration
 	committed pg.Position
-	seen      time.Time
+	observed  time.Time
 	streamed  bool
 }
 
 // Note processes an observation of the server.
 func (t *Tail) Note(now time.Time, server pg.Status, committed pg.Position) {
-	switch advanced := !t.seen.IsZero() && committed != t.committed; {
-	case advanced || server.Streams() && committed.Covers(server.Held()):
+	advanced := !t.observed.IsZero() && committed != t.committed
+	coversAllWAL := server.Streams() && committed.Covers(server.Held())
+	switch {
+	case advanced || coversAllWAL:
 		t.known = true
 		t.length = 0
 	case t.streamed && server.Streams():
-		t.length += now.Sub(t.seen)
+		t.length += now.Sub(t.observed)
 	}
-	t.committed, t.seen, t.streamed = committed, now, server.Streams()
+	t.committed = committed
+	t.observed = now
+	t.streamed = server.Streams()
 }
 
 // Recent reports whether the WAL above the committed position is known to be so recent that a

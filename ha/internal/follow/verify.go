@@ -41,9 +41,7 @@ func (s *State) NoteDisconnect(server pg.Status) bool {
 // It returns false if no difference was found.
 func (v View) verify() (Plan, bool) {
 	switch {
-	// Incomplete copies have no commits of their own, and a timeline that the cluster did not start
-	// is known to differ.
-	case v.Data != role.DataPresent || v.Inconsistent || v.CloneRequested || v.DivergedTimeline != 0 || v.Holds().LSN == 0:
+	case !v.hasWALToVerify():
 		return Plan{}, false
 	case v.RemoteErr != nil:
 		return Plan{Action: Wait, Err: v.RemoteErr}, true
@@ -59,6 +57,20 @@ func (v View) verify() (Plan, bool) {
 		return Plan{Action: Preserve, Why: "this standby was ahead of the primary, or has followed another server on the same timeline: " + v.Compared.Differs}, true
 	}
 	return Plan{}, false
+}
+
+// hasWALToVerify reports whether a comparison with the upstream's WAL could protect any commit.
+func (v View) hasWALToVerify() bool {
+	switch {
+	case v.Data != role.DataPresent || v.Inconsistent:
+		return false // An incomplete copy has no commits of its own.
+	case v.CloneRequested:
+		return false // An operator has ordered the data to be replaced.
+	case v.DivergedTimeline != 0:
+		return false // A timeline that the cluster did not start is known to differ.
+	default:
+		return v.Holds().LSN != 0
+	}
 }
 
 // verifyStream verifies the server's current connection.
@@ -98,7 +110,11 @@ const minSegmentSize = 1 << 20
 // includes the padding after a segment switch. A standby replays the switch at once, while the
 // primary is still writing the padding. The comparison of the WAL settles the question.
 func (v View) mayEndInPadding() bool {
-	return v.Holds().LSN%minSegmentSize == 0 && (v.Compared == nil || v.Compared.Err != nil || v.Compared.HasLast)
+	if v.Holds().LSN%minSegmentSize != 0 {
+		return false // Padding ends at a segment boundary.
+	}
+	compared := v.Compared != nil && v.Compared.Err == nil
+	return !compared || v.Compared.HasLast
 }
 
 // idClashes reports whether two different promotions used the ID of the local timeline.
@@ -148,7 +164,7 @@ func (s *State) Watch(v View, m Maintenance) Plan { return v.withArguments(s.wat
 func (s *State) watch(v View, m Maintenance) Plan {
 	attached := StreamsAs(v.Server, v.Upstream.Name)
 	switch {
-	case !v.Server.IsStandby() || v.Stateless || v.Ahead:
+	case !v.Server.IsStandby() || v.Stateless || v.isPreserved():
 	case attached && !v.Server.Streams() && m.PrimaryCrashed:
 		return Plan{Action: Detach}
 	case v.Term == 0 || v.Upstream.Host == "" || v.Barred:
