@@ -32,16 +32,31 @@ func (d *FullDisk) note(v View) {
 // mustResign reports whether an election must take the place of the switchover, which needs space for
 // a checkpoint and for the node's state. A restart in place would only lead to the next failure.
 func (d *FullDisk) mustResign(v View) bool {
-	if d.since.IsZero() || v.SuccessorWithSpace == "" || !v.OthersCanElect || v.Maintenance || v.PromisedNext {
+	switch {
+	case d.since.IsZero():
 		return false
+	case v.SuccessorWithSpace == "":
+		return false // A failover helps only if a member with free space can take over.
+	case !v.OthersCanElect:
+		return false // Without an election, the outage would last longer than a restart.
+	case v.Maintenance:
+		return false // No election may start.
+	case v.PromisedNext:
+		return false // The switchover that is under way must be resolved first.
+	case v.Server.Ended():
+		return true
+	default:
+		return v.Unsaved && v.Now.Sub(d.since) >= v.Timing.TTL
 	}
-	return v.Server.Ended() || v.Unsaved && v.Now.Sub(d.since) >= v.Timing.TTL
 }
 
 // shouldSwitchOver reports whether to request a switchover to a member with free space. If there is
 // no such member, the primary continues.
 func (d *FullDisk) shouldSwitchOver(v View) bool {
-	if v.Server.DiskFull == "" || v.SwitchoverTarget == "" || v.Maintenance || v.Now.Sub(d.since) < v.Timing.TTL/2 || d.tries.Reason(v.Now) != "" {
+	staysFull := v.Server.DiskFull != "" && v.Now.Sub(d.since) >= v.Timing.TTL/2
+	isPossible := v.SwitchoverTarget != "" && !v.Maintenance
+	backsOff := d.tries.Reason(v.Now) != ""
+	if !staysFull || !isPossible || backsOff {
 		return false
 	}
 	t := v.Timing.ElectionTimeout

@@ -20,7 +20,8 @@ type barrier struct {
 
 func (b *barrier) note(v View) {
 	server := v.Server
-	if server.IsPrimary() && !server.GateOpen && (b.generation != server.Generation || b.lsn == 0) {
+	isCurrent := b.generation == server.Generation && b.lsn != 0
+	if server.IsPrimary() && !v.clientAccessIsOpen() && !isCurrent {
 		*b = barrier{generation: server.Generation, lsn: server.Flushed, since: v.Now}
 	}
 }
@@ -62,6 +63,11 @@ func (s *State) closed(v View) string {
 	}
 	return ""
 }
+
+func (v View) clientAccessIsOpen() bool { return v.Server.GateOpen }
+
+// servesClients reports whether the server is a primary whose client access is open.
+func (v View) servesClients() bool { return v.Server.IsPrimary() && v.clientAccessIsOpen() }
 
 func (v View) lacksReplica() bool { return v.AwaitReplica && v.Quorum.K == 0 }
 

@@ -24,21 +24,20 @@ type blockage struct {
 
 // requireProgress replaces a plan with a resignation if the leader has been at the same stage for a
 // TTL without accepting writes. The cause does not matter: any action can keep failing, for example
-// on a read-only disk, while the lock is still being renewed. A suspension, a crash recovery and an
-// unobserved primary have their own limits.
+// on a read-only disk, while the lock is still being renewed.
 func (s *State) requireProgress(v View, plan Plan) Plan {
 	server := v.Server
 	b := &s.blocked
 	switch {
 	case plan.Action == Resign, plan.Action == Concede, plan.Action == StepDown:
 		return plan
-	case v.Maintenance, v.Suspended, v.Recovery.Runs, server.IsPrimary() && server.GateOpen, s.isUnobserved(server), s.awaitsMembers(v),
-		v.storeIsDown() && len(v.Quorum.Members) < max(v.Quorum.R(), v.Quorum.W()): // too few to take over
+	case !s.mustMakeProgress(v):
 		*b = blockage{}
 		return plan
 	}
-	if now := (stage{server.Generation, server.Process, server.Role, v.Switched}); b.since.IsZero() || now != b.stage {
-		*b = blockage{stage: now, since: v.Now}
+	current := stage{server.Generation, server.Process, server.Role, v.Switched}
+	if b.since.IsZero() || current != b.stage {
+		*b = blockage{stage: current, since: v.Now}
 	}
 	if v.Now.Sub(b.since) < v.Timing.TTL {
 		return plan
@@ -50,10 +49,30 @@ func (s *State) requireProgress(v View, plan Plan) Plan {
 	}
 }
 
+// mustMakeProgress reports whether the time limit of requireProgress applies to the leader.
+func (s *State) mustMakeProgress(v View) bool {
+	switch {
+	case v.servesClients():
+		return false
+	case v.Maintenance:
+		return false // No election may start.
+	case v.Suspended, v.Recovery.Runs, s.isUnobserved(v.Server):
+		return false // Each of these states has its own limit.
+	case s.awaitsMembers(v):
+		return false
+	case v.storeIsDown():
+		enoughToTakeOver := max(v.Quorum.R(), v.Quorum.W())
+		return len(v.Quorum.Members) >= enoughToTakeOver
+	default:
+		return true
+	}
+}
+
 // awaitsMembers reports whether only the members keep the primary from accepting connections.
 // Replacement then decides. They follow only after the switch point has been recorded.
 func (s *State) awaitsMembers(v View) bool {
-	return v.Server.IsPrimary() && (v.Switched || v.storeIsDown()) && s.closed(v) != ""
+	hasNoStepLeft := v.Switched || v.storeIsDown()
+	return v.Server.IsPrimary() && hasNoStepLeft && s.closed(v) != ""
 }
 
 func (v View) storeIsDown() bool { return v.StoreErr != "" && !v.Unsaved }

@@ -63,7 +63,9 @@ func Successor(recorded quorum.Config, alone bool, members []switchover.Candidat
 	}
 	var ready []switchover.Candidate
 	for _, c := range members {
-		if c.Streams && !c.Unknown && !c.BelowFloor && c.ReplayLag <= max(switchover.MaxLag, replay/4) {
+		isConsistent := !c.Unknown && !c.BelowFloor
+		hasSmallBacklog := c.ReplayLag <= max(switchover.MaxLag, replay/4)
+		if c.Streams && isConsistent && hasSmallBacklog {
 			ready = append(ready, c)
 		}
 	}

@@ -25,8 +25,12 @@ type WALEnd struct {
 // ahead returns the standby that has the most WAL on timeline, if that is more than the primary has.
 func (c *RecoveryCheck) ahead(timeline pg.Timeline) (best WALEnd, found bool) {
 	best = c.Primary
+	if c.Primary.Err != nil {
+		return best, false
+	}
 	for _, s := range c.Standbys {
-		if c.Primary.Err == nil && s.Err == nil && s.Position.Timeline == timeline && s.Position.Compare(best.Position) > 0 {
+		isComparable := s.Err == nil && s.Position.Timeline == timeline
+		if isComparable && s.Position.Compare(best.Position) > 0 {
 			best = s
 			found = true
 		}

@@ -20,7 +20,9 @@ func (a *acks) note(v View) {
 	// Commits wait for the standbys in the server's setting. While a quorum change is unfinished, the
 	// record can list other members, whose acknowledgments release no commit.
 	setting := v.Server.Sync
-	if v.Suspended || !v.Server.IsPrimary() || v.Quorum.K == 0 || setting.Empty() {
+	runsAsPrimary := v.Server.IsPrimary() && !v.Suspended
+	needsAcks := v.Quorum.K != 0 && !setting.Empty()
+	if !runsAsPrimary || !needsAcks {
 		*a = acks{}
 		return
 	}
@@ -110,7 +112,9 @@ func Replacement(recorded quorum.Config, replicas []Replica) string {
 		}
 		// The primary abstains after it resigns. If no other node could win, the cluster would have
 		// no primary for that time.
-		if candidate.Votes && candidate.MayWin && candidate.CutOff && standbys >= recorded.K {
+		couldWin := candidate.Votes && candidate.MayWin
+		couldCommit := standbys >= recorded.K
+		if candidate.CutOff && couldWin && couldCommit {
 			return candidate.Node
 		}
 	}

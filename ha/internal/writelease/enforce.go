@@ -25,7 +25,7 @@ type Server struct {
 // resumes when new promises or a confirmed write to the store prove that it has not been replaced,
 // and is stopped if no such proof arrives within one TTL.
 func (w *Lease) Enforce(ctx context.Context, server Server) error {
-	look := max(w.timing.Margin/2, 1)
+	checkInterval := max(w.timing.Margin/2, 1)
 	for {
 		left, err := w.Lasts()
 		w.mu.Lock()
@@ -50,7 +50,7 @@ func (w *Lease) Enforce(ctx context.Context, server Server) error {
 		if w.Waived() {
 			left = min(left, w.brief/2)
 		} else if w.LeaseLeft() <= 0 {
-			left = min(left, look)
+			left = min(left, checkInterval)
 		}
 		timer := timectx.AfterFunc(w.clocks.Clock, left, "write lease expiry", func() { signal(w.wake) })
 		<-w.wake
@@ -68,7 +68,8 @@ func (w *Lease) suspend(ctx context.Context, server Server, limit time.Duration)
 	if err != nil {
 		w.end(fmt.Errorf("%w: %w", errPromisesExpired, err))
 	} else {
-		w.suspended, w.suspendedAt = true, w.clocks.Now()
+		w.suspended = true
+		w.suspendedAt = w.clocks.Now()
 	}
 	w.mu.Unlock()
 	w.Notify()

@@ -71,8 +71,14 @@ var (
 func New(locker *lock.Locker, lease *lock.Lease, recorded quorum.Config, request leadership.PromiseRequest, brief time.Duration) *Lease {
 	l := leasing.LockerOf(locker)
 	w := &Lease{
-		clocks: l.Clocks(), timing: l.Timing(), log: l.Logger(),
-		wake: make(chan struct{}, 1), moved: make(chan struct{}, 1), reclaimDue: make(chan struct{}, 1), promises: map[quorum.Member]promised{}, brief: brief,
+		clocks:     l.Clocks(),
+		timing:     l.Timing(),
+		log:        l.Logger(),
+		wake:       make(chan struct{}, 1),
+		moved:      make(chan struct{}, 1),
+		reclaimDue: make(chan struct{}, 1),
+		promises:   map[quorum.Member]promised{},
+		brief:      brief,
 	}
 	w.Renewed(lease, recorded, request)
 	return w
@@ -326,9 +332,10 @@ func (w *Lease) AskBriefly(ctx context.Context, peers leadership.Peers, timeout 
 // ask requests a promise from one member and reports whether the member's promise was extended. The
 // window argument is the validity of the promise.
 func (w *Lease) ask(ctx context.Context, peers leadership.Peers, q peerRequest, window time.Duration) bool {
+	m := q.ask.Member
 	// The promise is measured from before the request. Measured from the response, it would expire
 	// on the member first, and another node could be elected while this one still accepts writes.
-	m, sent := q.ask.Member, w.clocks.Now()
+	sent := w.clocks.Now()
 	promise, err := peers.AskPromise(ctx, q.peer, q.ask)
 	// A failed request does not count. The member may be cut off from this node and free to vote.
 	if err != nil {
@@ -346,7 +353,10 @@ func (w *Lease) count(term uint64, m quorum.Member, p promised) (longer bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	left := p.window - w.clocks.Since(p.sent)
-	if before, ok := w.promises[m]; term != w.request.Term || ok && before.window-w.clocks.Since(before.sent) >= left {
+	if term != w.request.Term {
+		return false // A new term invalidates all earlier promises.
+	}
+	if before, ok := w.promises[m]; ok && before.window-w.clocks.Since(before.sent) >= left {
 		return false
 	}
 	w.promises[m] = p
@@ -364,11 +374,21 @@ type peerRequest struct {
 func (w *Lease) requests(heartbeats bool) []peerRequest {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	forLease := heartbeats && (w.suspended || w.waiver.on && leasing.LeaseOf(w.lease).Remaining() > 0)
-	if w.ended != nil || !w.healthy && !forLease {
+	replacesLockLease := heartbeats && w.dependsOnHeartbeats()
+	mayAsk := w.healthy || replacesLockLease
+	if w.ended != nil || !mayAsk {
 		return nil
 	}
 	return w.toMembers()
+}
+
+// dependsOnHeartbeats reports whether the server is suspended, or heartbeats stand in for a waived
+// lease that is still valid. The caller holds mu.
+func (w *Lease) dependsOnHeartbeats() bool {
+	if w.suspended {
+		return true
+	}
+	return w.waiver.on && leasing.LeaseOf(w.lease).Remaining() > 0
 }
 
 // toMembers returns a sorted list of requests, one for each member of the quorum records that may

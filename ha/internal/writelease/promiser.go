@@ -136,8 +136,10 @@ func (p *Promiser) Promise(ask leadership.PromiseRequest) leadership.Promise {
 	no := func(format string, args ...any) leadership.Promise {
 		return leadership.Promise{Member: p.self, Why: fmt.Sprintf(format, args...)}
 	}
+	promisedThisTerm := ask.Term == p.given.term && ask.Nonce == p.given.nonce
 	switch {
-	case ask.Ended && ask.Member == p.self && ask.Term == p.given.term && ask.Nonce == p.given.nonce:
+	// A primary that resigns releases the member only from the promises to its own term.
+	case ask.Ended && ask.Member == p.self && promisedThisTerm:
 		p.given.until = time.Time{}
 		p.ask()
 		return leadership.Promise{Given: true, Member: p.self}
@@ -163,7 +165,7 @@ func (p *Promiser) Promise(ask leadership.PromiseRequest) leadership.Promise {
 		}
 		return no("not ready yet; try again")
 	}
-	if p.given.term != ask.Term || p.given.nonce != ask.Nonce {
+	if !promisedThisTerm {
 		if p.given.until.After(p.before) {
 			p.before = p.given.until
 		}

@@ -36,13 +36,30 @@ func (r *waiver) end() { *r = waiver{ended: r.ended} }
 func (w *Lease) Waive(nonce string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	left, alone := w.byPromises()
-	if w.brief == 0 || w.ended != nil || w.maintenance || alone || len(w.claims) != 1 || left <= w.brief/2 {
+	if !w.canRelyOnPromises() {
 		return false
 	}
 	w.waiver = waiver{on: true, nonce: nonce}
 	w.Notify()
 	return true
+}
+
+// canRelyOnPromises reports whether the members' promises can take the place of the lock's lease.
+// The caller holds mu.
+func (w *Lease) canRelyOnPromises() bool {
+	left, alone := w.byPromises()
+	switch {
+	case w.ended != nil:
+		return false
+	case w.brief == 0:
+		return false // No heartbeats would renew the promises.
+	case w.maintenance, alone:
+		return false // The write lease is unlimited, so no promise would bound it.
+	case len(w.claims) != 1:
+		return false // A write of the quorum record has an unknown outcome.
+	default:
+		return left > w.brief/2 // With less, the revocation would be due at once.
+	}
 }
 
 // Reclaimed makes the lock's lease count again. The caller has written a record without the waiver,
