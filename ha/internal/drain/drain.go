@@ -49,7 +49,7 @@ type Config struct {
 
 // Drain is the state of one drain. The zero value has not started.
 type Drain struct {
-	began, deadline time.Time
+	started, deadline time.Time
 	// A transaction that begins after cutoff belongs to a client that ignores the notice. Waiting for
 	// such clients would make every drain run to its timeout while the other clients are on hold.
 	cutoff time.Time
@@ -57,7 +57,7 @@ type Drain struct {
 }
 
 // Began returns the time of the notice, or zero if the drain has not started.
-func (d *Drain) Began() time.Time { return d.began }
+func (d *Drain) Began() time.Time { return d.started }
 
 // Active reports whether the drain has started and has neither finished nor timed out.
 func (d *Drain) Active(now time.Time) bool { return !d.done && now.Before(d.deadline) }
@@ -69,23 +69,24 @@ func (d *Drain) Step(ctx context.Context, cfg Config) (done bool) {
 	timeout := cmp.Or(cfg.Timeout, DefaultTimeout)
 	busy := false
 	unconfirmed := true
-	if d.began.IsZero() {
-		d.began, d.cutoff = now, now.Add(min(grace, timeout))
+	if d.started.IsZero() {
+		d.started = now
+		d.cutoff = now.Add(min(grace, timeout))
 	} else if cfg.Clients != nil {
 		busy, unconfirmed = cfg.Clients()
 	}
 	if !busy && !unconfirmed && now.Before(d.cutoff) {
 		d.cutoff = now
 	}
-	d.deadline = d.began.Add(min(d.cutoff.Sub(d.began)+timeout, cfg.Timing.ElectionTimeout))
+	d.deadline = d.started.Add(min(d.cutoff.Sub(d.started)+timeout, cfg.Timing.ElectionTimeout))
 	switch {
 	case d.done:
 	case !now.Before(d.deadline):
 		d.done = true
 		if timeout > 0 {
-			cfg.Logger.WarnContext(ctx, "drain timed out; open transactions will be aborted", "after", now.Sub(d.began))
+			cfg.Logger.WarnContext(ctx, "drain timed out; open transactions will be aborted", "after", now.Sub(d.started))
 		}
-	case !now.Before(d.cutoff), !busy && now.Sub(d.began) >= notice:
+	case !now.Before(d.cutoff), !busy && now.Sub(d.started) >= notice:
 		d.done = d.transactionsFinished(ctx, cfg, now)
 	}
 	return d.done

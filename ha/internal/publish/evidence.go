@@ -37,7 +37,9 @@ type Evidence struct {
 // Begin reports whether a check should start now, and returns the databases that other nodes could not
 // open. No check starts during a failover.
 func (e *Evidence) Begin(v View) (suspects []string, due bool) {
-	serves := v.Server.IsPrimary() && v.Server.GateOpen || v.Server.IsStandby() && v.Server.Streams()
+	servesAsPrimary := v.Server.IsPrimary() && v.Server.GateOpen
+	servesAsStandby := v.Server.IsStandby() && v.Server.Streams()
+	serves := servesAsPrimary || servesAsStandby
 	if !serves || v.Server.NoSessions || v.Records.Failover.Value.Open() {
 		return nil, false
 	}
@@ -59,7 +61,11 @@ func (e *Evidence) Begin(v View) (suspects []string, due bool) {
 // Complete records the result of a check.
 func (e *Evidence) Complete(v View, found pg.Fitness) {
 	unopened := slices.Sorted(maps.Keys(found.Unopened))
-	next := record.Fitness{Unopened: unopened[:min(len(unopened), maxUnopened)], TLS: found.TLS, Parameters: found.Parameters}
+	next := record.Fitness{
+		Unopened:   unopened[:min(len(unopened), maxUnopened)],
+		TLS:        found.TLS,
+		Parameters: found.Parameters,
+	}
 	failed := found.ConfigProblem != ""
 	if e.last.ConfigProblem != "" {
 		next.ConfigProblem = found.ConfigProblem
@@ -72,7 +78,7 @@ func (e *Evidence) Complete(v View, found pg.Fitness) {
 			}
 		}
 	}
-	if leader, _ := v.Records.Member(v.leader()); next.ConfigProblem == "" && v.leader() != v.Name && leader.Fitness != nil && leader.Fitness.TLS && !found.TLS {
+	if next.ConfigProblem == "" && !found.TLS && v.followsLeaderWithTLS() {
 		next.ConfigProblem = "ssl is off, but the primary's clients may require it"
 		failed = true
 	}
@@ -101,6 +107,12 @@ func (v View) leader() string {
 	return v.Records.Quorum.Value.Primary.Node
 }
 
+// followsLeaderWithTLS reports whether the leader is another node, and offers TLS to its clients.
+func (v View) followsLeaderWithTLS() bool {
+	leader, _ := v.Records.Member(v.leader())
+	return v.leader() != v.Name && leader.Fitness != nil && leader.Fitness.TLS
+}
+
 // othersOpen reports whether the leader is presumed to open a database or, on the leader, whether a
 // replica is.
 func (v View) othersOpen(database string) bool {
@@ -109,7 +121,10 @@ func (v View) othersOpen(database string) bool {
 		return leader.Fitness == nil || !slices.Contains(leader.Fitness.Unopened, database)
 	}
 	return slices.ContainsFunc(v.Records.Members, func(h record.Host) bool {
+		if h.Name == v.Name || h.Value.Witness {
+			return false
+		}
 		fitness := h.Value.Fitness
-		return h.Name != v.Name && !h.Value.Witness && fitness != nil && fitness.Recent && !slices.Contains(fitness.Unopened, database)
+		return fitness != nil && fitness.Recent && !slices.Contains(fitness.Unopened, database)
 	})
 }

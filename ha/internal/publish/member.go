@@ -37,11 +37,14 @@ func (s *State) Step(v View) Plan {
 // writes of non-urgent changes.
 func (s *State) own(v View, every time.Duration) Plan {
 	member := v.member()
-	member.Wraparound, member.ReplayBehind = wraparoundWarning(v.Server), s.replayBehind(v)
-	member.StaleRecords, member.CommitBlocked = s.staleRecords(v), s.commitBlocked(v)
+	member.Wraparound = wraparoundWarning(v.Server)
+	member.ReplayBehind = s.replayBehind(v)
+	member.StaleRecords = s.staleRecords(v)
+	member.CommitBlocked = s.commitBlocked(v)
 	before, _ := v.Records.Member(v.Name)
 	member.Since = s.waits.since(before, member, v.Wall)
-	next := written{content: memberContent(member), lsn: max(v.Server.Held().LSN, v.Server.Received, v.Server.Replayed), at: v.Now}
+	highest := max(v.Server.Held().LSN, v.Server.Received, v.Server.Replayed)
+	next := written{content: memberContent(member), lsn: highest, at: v.Now}
 	why := cmp.Or(v.awaited(member), s.member.outdated(next, every, v.Timing))
 	if why == "" && s.needsRefresh(v, member) {
 		why = "the record would become stale"
@@ -66,7 +69,8 @@ func (m memberContent) stable() any { return record.Member(m).Standing() }
 
 // member builds the node's member record, without the timestamps.
 func (v View) member() record.Member {
-	m, server, held := v.Own, v.Server, v.Server.Held()
+	m := v.Own
+	server := v.Server
 	m.Role = "replica"
 	switch {
 	case v.Data != role.DataPresent:
@@ -81,6 +85,7 @@ func (v View) member() record.Member {
 	case server.Health == pg.HealthUnknown:
 		m.State = "unknown"
 	}
+	held := server.Held()
 	m.Timeline = held.Timeline
 	m.XlogLSN = uint64(held.LSN)
 	m.Received = server.Received
@@ -104,7 +109,7 @@ func (v View) member() record.Member {
 // are waiting for, or returns "" if there is none.
 func (v View) awaited(next record.Member) string {
 	before, there := v.Records.Member(v.Name)
-	counts := v.Records.Quorum.Value.InD(quorum.Member{Node: v.Name, Incarnation: next.Incarnation})
+	isRecorded := v.Records.Quorum.Value.InD(quorum.Member{Node: v.Name, Incarnation: next.Incarnation})
 	for _, news := range []struct {
 		what string
 		is   bool
@@ -125,11 +130,10 @@ func (v View) awaited(next record.Member) string {
 		{"synchronized slots", !slices.Equal(before.SyncedSlots, next.SyncedSlots)},
 		{"warm buffers", before.Cold() != next.Cold()},
 		{"upstream", before.Follows != next.Follows},
-		{"evidence", before.Fitness != nil && next.Fitness != nil &&
-			(before.Fitness.Recent != next.Fitness.Recent || !slices.Equal(before.Fitness.Unopened, next.Fitness.Unopened))},
+		{"evidence", evidenceChanged(before.Fitness, next.Fitness)},
 		{"suspicion", before.Missing != next.Missing},
 		{"unreachable primary", before.Unreachable != next.Unreachable || !slices.Equal(before.Reaches, next.Reaches)},
-		{"quorum on disk", !v.Leads && counts && before.SeenQuorum != next.SeenQuorum},
+		{"quorum on disk", !v.Leads && isRecorded && before.SeenQuorum != next.SeenQuorum},
 		{"remembered records", (before.Remembers == nil) != (next.Remembers == nil)},
 		{"scheduled restart", (before.ScheduledRestart == nil) != (next.ScheduledRestart == nil)},
 	} {
@@ -138,6 +142,14 @@ func (v View) awaited(next record.Member) string {
 		}
 	}
 	return ""
+}
+
+// evidenceChanged reports whether the evidence has changed in a way that other nodes wait for.
+func evidenceChanged(before, next *record.Fitness) bool {
+	if before == nil || next == nil {
+		return false
+	}
+	return before.Recent != next.Recent || !slices.Equal(before.Unopened, next.Unopened)
 }
 
 // guard returns the condition for the next write of members/<host>.

@@ -12,7 +12,10 @@ import (
 func Pause(now record.Cluster) Plan {
 	on := now.ShowsPause()
 	keys := now.Keys
-	if now.Config.Exists() && now.Config.Value.Pause == on || now.ConfigErr != nil || now.Config.Value.Patroni != nil {
+	if now.Config.Exists() && now.Config.Value.Pause == on {
+		return Plan{}
+	}
+	if now.ConfigErr != nil || now.Config.Value.Patroni != nil {
 		return Plan{} // an unreadable record, or one with Patroni's keys, is reported elsewhere
 	}
 	plan := Plan{Why: "maintenance mode is off", Effect: "config/pause"}
@@ -41,7 +44,8 @@ func HidePause(now record.Cluster) Plan {
 // also removes a request that patronictl writes directly when it cannot reach any node, because no
 // node has validated that request.
 func Switchover(now record.Cluster) Plan {
-	shown, scheduled, keys := now.PatroniFailover, now.ShownSwitchover(), now.Keys
+	shown := now.PatroniFailover
+	scheduled := now.ShownSwitchover()
 	if shown.Value == scheduled || now.SwitchoverErr != nil {
 		return Plan{}
 	}
@@ -52,6 +56,7 @@ func Switchover(now record.Cluster) Plan {
 	if strings.Contains(shown.Value, `"leader"`) {
 		plan.Ignored = shown.Value
 	}
+	keys := now.Keys
 	plan.Txn.If = []dcs.Guard{shown.Guard(keys.PatroniFailover()), now.SwitchoverState.Guard(keys.SwitchoverState())}
 	plan.Txn.Then = []dcs.Op{{Key: keys.PatroniFailover(), Value: []byte(scheduled)}}
 	return plan

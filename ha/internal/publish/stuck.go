@@ -52,7 +52,7 @@ func (s *State) needsRefresh(v View, member record.Member) bool {
 // commitBlocked returns the value of record.Member.CommitBlocked. Clients with a timeout abandon their
 // commits, so shorter waits count too while no standby replays anything.
 func (s *State) commitBlocked(v View) bool {
-	limit, waited := v.Timing.TTL/2, s.waitingCommit.note(v.Server.WaitingCommit, v.Now)
+	waited := s.waitingCommit.note(v.Server.WaitingCommit, v.Now)
 	if v.Server.WaitingCommit == 0 {
 		waited = 0
 	} else if waited >= v.Timing.Observe/2 {
@@ -62,5 +62,13 @@ func (s *State) commitBlocked(v View) bool {
 	for _, sender := range v.Server.Senders {
 		replayed = max(replayed, uint64(sender.Replay))
 	}
-	return s.replayed.note(replayed, v.Now) >= limit && replayed > 0 && v.Now.Sub(s.slowCommit) < v.Timing.TTL || waited >= limit
+	replayUnchangedFor := s.replayed.note(replayed, v.Now)
+
+	limit := v.Timing.TTL / 2
+	if waited >= limit {
+		return true
+	}
+	replayHasStopped := replayed > 0 && replayUnchangedFor >= limit
+	hadSlowCommit := v.Now.Sub(s.slowCommit) < v.Timing.TTL
+	return replayHasStopped && hadSlowCommit
 }

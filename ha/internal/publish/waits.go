@@ -22,7 +22,8 @@ func (w *waits) since(before, next record.Member, now time.Time) time.Time {
 		return w.at
 	}
 	at := now.UTC().Truncate(time.Second)
-	if w.at.IsZero() && !before.Since.IsZero() && before.State == next.State && WithoutNumbers(before.Why) == why {
+	followsPreviousAgent := w.at.IsZero() && !before.Since.IsZero()
+	if followsPreviousAgent && before.State == next.State && WithoutNumbers(before.Why) == why {
 		at = before.Since
 	}
 	*w = waits{state: next.State, why: why, at: at}

@@ -80,7 +80,9 @@ func (a *Access) Keep(ctx context.Context, server pg.Status) {
 	if kept.trouble {
 		every = a.Timing.TTL / 2
 	}
-	if a.Keeper == nil || kept.generation == server.Generation && kept.role == server.Role && now.Sub(kept.at) < every {
+	sameServer := kept.generation == server.Generation && kept.role == server.Role
+	checkedRecently := sameServer && now.Sub(kept.at) < every
+	if a.Keeper == nil || checkedRecently {
 		return
 	}
 	asked, cancel := timectx.With(ctx, a.Clock, a.Timing.Request, "checking the replication role")

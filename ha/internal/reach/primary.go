@@ -155,9 +155,10 @@ func (p *Primary) Watch(ctx context.Context) {
 		if failed.term != w.Term {
 			failed = outage{term: w.Term}
 		}
-		heartbeats, bound := w.Heartbeats && p.Timing.Silence > 0, p.Bound()
+		heartbeats := w.Heartbeats && p.Timing.Silence > 0
+		bound := p.Bound()
 		late := heartbeats && bound <= window/2
-		if w.Term == 0 || !late && (!w.Doubted || p.Clock.Since(answered) < t.Observe) {
+		if !p.shouldProbe(w, late, answered) {
 			failed = outage{}
 			p.conclude(w.Term, Suspicion{})
 			pause = t.Observe
@@ -170,14 +171,14 @@ func (p *Primary) Watch(ctx context.Context) {
 		if late && bound > 0 {
 			timeout = max(bound, every) // the result is needed when the promise expires
 		}
-		began := p.Clock.Now()
+		started := p.Clock.Now()
 		// Late heartbeats alone are no reason for suspicion. Every slow restart of the primary's
 		// agent would otherwise cause a failover, although its server is healthy.
 		if reached, ok := probe(ctx, p.Clock, p.Pinger.Ping, w, timeout, every/2); ok {
 			failed = outage{}
 			answered = p.Clock.Now()
 		} else {
-			failed.add(began, p.Clock.Now(), reached, w.Voters)
+			failed.add(started, p.Clock.Now(), reached, w.Voters)
 		}
 		bound = p.Bound()
 		p.conclude(w.Term, failed.suspicion(p.Clock.Now(), t, heartbeats && bound <= 0))
@@ -185,6 +186,18 @@ func (p *Primary) Watch(ctx context.Context) {
 		if bound > 0 {
 			pause = min(bound, every)
 		}
+	}
+}
+
+// shouldProbe reports whether there is a reason to probe the primary's server now.
+func (p *Primary) shouldProbe(w Watched, heartbeatsAreLate bool, lastAnswer time.Time) bool {
+	switch {
+	case w.Term == 0:
+		return false // There is no primary to monitor.
+	case heartbeatsAreLate:
+		return true
+	default:
+		return w.Doubted && p.Clock.Since(lastAnswer) >= p.Timing.Observe
 	}
 }
 
@@ -203,7 +216,8 @@ func probe(ctx context.Context, clk clock.Clock, check func(context.Context, pg.
 			responded[i] = ctx.Err() == nil && passed(peer, check(ctx, peer.Server))
 		})
 	}
-	if ok = check(ctx, w.Server) == nil; ok {
+	ok = check(ctx, w.Server) == nil
+	if ok {
 		cancel()
 	}
 	failed()
@@ -222,8 +236,11 @@ const cannotConnectNow = "57P03"
 // passed evaluates the result of a peer's check. A standby that accepts no session can only respond
 // with a refusal. That counts, because such a standby can vote and may be the only candidate.
 func passed(peer Target, err error) bool {
+	if err == nil {
+		return true
+	}
 	var response interface{ SQLState() string }
-	return err == nil || peer.NoSessions && errors.As(err, &response) && response.SQLState() == cannotConnectNow
+	return peer.NoSessions && errors.As(err, &response) && response.SQLState() == cannotConnectNow
 }
 
 // outage is a series of probes to which the primary's server did not respond.
@@ -235,16 +252,16 @@ type outage struct {
 	alone   bool                 // an earlier probe reached too few peers
 }
 
-func (o *outage) add(began, ended time.Time, reached []string, voters int) {
+func (o *outage) add(started, ended time.Time, reached []string, voters int) {
 	if o.since.IsZero() {
-		o.since = began
+		o.since = started
 	}
 	before := o.reached
 	o.reached = map[string]time.Time{}
 	for _, node := range reached {
 		o.reached[node] = before[node]
 		if o.reached[node].IsZero() {
-			o.reached[node] = began
+			o.reached[node] = started
 		}
 	}
 	switch {
@@ -264,7 +281,11 @@ const recoveryGrace = 3
 // suspicion evaluates the outage.
 func (o *outage) suspicion(now time.Time, t timing.Timing, heartbeatsStopped bool) Suspicion {
 	s := o.unreachable(now, t.Promise())
-	if heartbeatsStopped && !o.contact.IsZero() && (!o.alone || now.Sub(o.contact) >= recoveryGrace*t.Silence) {
+	// Without enough peers for an election, the fault may be in this node's own link.
+	reachedVoters := !o.contact.IsZero()
+	// After an outage of the whole network, the primary needs time to make contact too.
+	networkIsRecovering := o.alone && now.Sub(o.contact) < recoveryGrace*t.Silence
+	if heartbeatsStopped && reachedVoters && !networkIsRecovering {
 		s.Missing = o.term
 	}
 	return s

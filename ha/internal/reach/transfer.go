@@ -91,7 +91,8 @@ func (d *Transfer) investigate(ctx context.Context) {
 	var since time.Time
 	for ctx.Err() == nil {
 		d.mu.Lock()
-		w, starved := d.watched, d.isStarved()
+		w := d.watched
+		starved := d.isStarved()
 		if !since.Equal(d.since) {
 			failed = outage{term: w.Term}
 			since = d.since
@@ -102,14 +103,14 @@ func (d *Transfer) investigate(ctx context.Context) {
 		}
 		// The primary has a head start, so that links that are equally slow do not make a replica
 		// look better.
-		began := d.Clock.Now()
+		started := d.Clock.Now()
 		reached, ok := probe(ctx, d.Clock, d.Tester.TestTransfer, w, timeout, timeout/2)
 		if ok {
 			d.conclude(since, Suspicion{})
 			_ = timectx.Sleep(ctx, d.Clock, window) // each test opens a connection
 			return
 		}
-		failed.add(began, d.Clock.Now(), reached, w.Voters)
+		failed.add(started, d.Clock.Now(), reached, w.Voters)
 		d.conclude(since, failed.unreachable(d.Clock.Now(), window))
 		_ = timectx.Sleep(ctx, d.Clock, d.Timing.Observe)
 	}
@@ -119,7 +120,8 @@ func (d *Transfer) investigate(ctx context.Context) {
 // time.
 func (d *Transfer) conclude(since time.Time, s Suspicion) {
 	d.mu.Lock()
-	changed := since.Equal(d.since) && (s.Unreachable != d.suspicion.Unreachable || !slices.Equal(s.Reaches, d.suspicion.Reaches))
+	differs := s.Unreachable != d.suspicion.Unreachable || !slices.Equal(s.Reaches, d.suspicion.Reaches)
+	changed := since.Equal(d.since) && differs
 	if changed {
 		d.suspicion = s
 	}

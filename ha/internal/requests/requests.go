@@ -117,8 +117,12 @@ func (r *Request) restart(v View) Plan {
 	runs := s.Generation != r.generation && (acceptsWrites || backAsStandby)
 	why := r.refusal(v)
 	// The end of the shutdown and the work of the startup are progress. Further exits are not.
-	if begun && s.Generation != r.generation && (!r.stopped || v.Work != 0 && v.Work != r.work) {
-		r.stopped, r.work, r.deadline = true, v.Work, v.Now.Add(4*v.Timing.ElectionTimeout)
+	hasExited := begun && s.Generation != r.generation
+	startupAdvanced := v.Work != 0 && v.Work != r.work
+	if hasExited && (!r.stopped || startupAdvanced) {
+		r.stopped = true
+		r.work = v.Work
+		r.deadline = v.Now.Add(4 * v.Timing.ElectionTimeout)
 	}
 	switch {
 	case begun && runs:
@@ -154,7 +158,8 @@ func (r *Request) refusal(v View) string {
 	if s.Role == pg.RolePrimary {
 		is = "primary"
 	}
-	leads, follows := v.Plan.Action == role.Lead && s.IsPrimary(), v.follows() && s.IsStandby()
+	leads := v.Plan.Action == role.Lead && s.IsPrimary()
+	follows := v.follows() && s.IsStandby()
 	switch {
 	case v.StoreErr != nil:
 		return fmt.Sprintf("the store is unavailable: %v", v.StoreErr)

@@ -24,5 +24,6 @@ func (p Pause) Reason(now time.Time) string {
 // longest are its minimum and maximum length.
 func (p *Pause) Grow(why string, now time.Time, first, longest time.Duration) {
 	p.last = min(max(first, 2*p.last), longest)
-	p.Why, p.Until = why, now.Add(p.last)
+	p.Why = why
+	p.Until = now.Add(p.last)
 }

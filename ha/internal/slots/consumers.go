@@ -10,7 +10,7 @@ import (
 
 // ConsumerState records the last update of the protection of failover slots.
 type ConsumerState struct {
-	seen   situation
+	last   situation
 	at     time.Time
 	failed bool
 }
@@ -33,7 +33,9 @@ const switchoverInterval = 250 * time.Millisecond
 // Step decides whether the protection of failover slots needs an update.
 func (s *ConsumerState) Step(v View) ConsumerPlan {
 	now := v.situation()
-	if !v.Server.Logical.FailoverSlots && !now.synchronize && !s.failed && !slices.Contains(v.Server.Slots, pg.QuorumSlot) {
+	mayNeedProtection := v.Server.Logical.FailoverSlots || now.synchronize
+	mayNeedCleanup := s.failed || slices.Contains(v.Server.Slots, pg.QuorumSlot)
+	if !mayNeedProtection && !mayNeedCleanup {
 		return ConsumerPlan{}
 	}
 	plan := ConsumerPlan{Synchronize: now.synchronize, Expedite: v.awaitsSlot()}
@@ -41,22 +43,31 @@ func (s *ConsumerState) Step(v View) ConsumerPlan {
 	if plan.Expedite && v.switchingOver() {
 		interval = switchoverInterval
 	}
-	plan.Due = now != s.seen || v.Now.Sub(s.at) >= interval
+	plan.Due = now != s.last || v.Now.Sub(s.at) >= interval
 	return plan
 }
 
 // Applied records the result of applying a plan.
 func (s *ConsumerState) Applied(v View, err error) {
-	*s = ConsumerState{seen: v.situation(), at: v.Now, failed: err != nil}
+	*s = ConsumerState{last: v.situation(), at: v.Now, failed: err != nil}
 }
 
 func (v View) situation() situation {
-	now := situation{generation: v.Server.Generation, role: v.Server.Role, hasSlots: slices.ContainsFunc(v.Server.Logical.Slots, isFailover)}
+	now := situation{
+		generation: v.Server.Generation,
+		role:       v.Server.Role,
+		hasSlots:   slices.ContainsFunc(v.Server.Logical.Slots, isFailover),
+	}
+	canSynchronize := v.Server.IsStandby() && v.FollowsPrimary && v.Server.Version >= failoverSlotsVersion
+	if !canSynchronize {
+		return now
+	}
 	// Synchronization needs hot_standby_feedback, which delays vacuum on the primary, so it is on only
 	// while there are failover slots. The standby's own slots count, because only synchronization can
 	// drop them, and so do configured ones, because older versions do not publish their slots.
-	now.synchronize = v.Server.IsStandby() && v.FollowsPrimary && v.Server.Version >= failoverSlotsVersion &&
-		(now.hasSlots || slices.ContainsFunc(v.Records.Status.Value.Logical.Slots, isFailover) || slices.ContainsFunc(v.Wanted, pg.Slot.Logical))
+	primaryHasSlots := slices.ContainsFunc(v.Records.Status.Value.Logical.Slots, isFailover)
+	slotsAreConfigured := slices.ContainsFunc(v.Wanted, pg.Slot.Logical)
+	now.synchronize = now.hasSlots || primaryHasSlots || slotsAreConfigured
 	return now
 }
 

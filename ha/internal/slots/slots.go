@@ -126,14 +126,16 @@ func (v View) permanentSlots() []pg.Slot {
 	leader := v.Records.Status.Value
 	all := slices.Clone(v.Wanted)
 	for i := range all {
-		all[i].Advance, all[i].Absent = 0, all[i].Logical() && !primary
+		all[i].Advance = 0
+		all[i].Absent = all[i].Logical() && !primary
 		if !primary && leader.Term == v.Records.Failover.Value.ID {
 			all[i].Advance = leader.Slots[all[i].Name]
 		}
 	}
 	at, archives := leader.Slots[pg.ArchiveSlot]
 	settled := leader.Gate == "open" || leader.Source != nil // until then, the leader does not publish its archive slot
-	if !primary && (archives || settled && slices.Contains(v.Server.Slots, pg.ArchiveSlot)) {
+	isLeftOver := !archives && settled && slices.Contains(v.Server.Slots, pg.ArchiveSlot)
+	if !primary && (archives || isLeftOver) {
 		all = append(all, pg.Slot{Name: pg.ArchiveSlot, Advance: at, Absent: !archives})
 	}
 	return all
@@ -151,7 +153,8 @@ func (v View) formerSlots() []pg.Slot {
 	for _, h := range v.Records.Members {
 		name := strings.ReplaceAll(h.Name, "-", "_")
 		migrated := h.Name == v.Records.Leader.Holder || h.Value.State == "streaming" && h.Value.Incarnation != ""
-		wanted := strings.HasPrefix(name, record.SlotPrefix) || slices.ContainsFunc(v.Wanted, func(s pg.Slot) bool { return s.Name == name })
+		configured := slices.ContainsFunc(v.Wanted, func(s pg.Slot) bool { return s.Name == name })
+		wanted := configured || strings.HasPrefix(name, record.SlotPrefix)
 		if migrated && !wanted && slices.Contains(v.Server.Slots, name) {
 			all = append(all, pg.Slot{Name: name, Absent: true})
 		}

@@ -65,6 +65,8 @@ func (s *State) Demote(v Demoting) Plan {
 		d.refused = why
 		return Plan{Refuse, why}
 	}
+	// A server that has been started since it shipped its WAL may have accepted more commits.
+	shippedAllCommits := d.shipped && d.end == v.Server.Generation
 	switch {
 	case !v.Leads:
 		return Plan{Serve, ""}
@@ -75,8 +77,7 @@ func (s *State) Demote(v Demoting) Plan {
 		d.at = v.End
 		d.end = v.Server.Generation
 		return Plan{Demote, ""}
-	// A server that has been started since it shipped its WAL may have accepted more commits.
-	case v.Server.Ended() && (d.loses || d.shipped && d.end == v.Server.Generation):
+	case v.Server.Ended() && (d.loses || shippedAllCommits):
 		return Plan{Demote, ""}
 	case d.loses:
 		return Plan{Stop, ""}

@@ -21,7 +21,8 @@ func Choose(servers []Server, now pg.Upstream) (Server, bool) {
 	if len(servers) == 0 {
 		return Server{}, false
 	}
-	if primaries := slices.DeleteFunc(slices.Clone(servers), func(s Server) bool { return s.Remote.Standby }); len(primaries) > 0 {
+	primaries := slices.DeleteFunc(slices.Clone(servers), func(s Server) bool { return s.Remote.Standby })
+	if len(primaries) > 0 {
 		servers = primaries
 	}
 	best := slices.MaxFunc(servers, func(a, b Server) int {

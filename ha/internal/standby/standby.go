@@ -146,5 +146,8 @@ func (p Peer) mayLead() bool { return p.Runs && !p.Barred }
 
 // runs reports whether the named node's server is running.
 func (v View) runs(name string) bool {
-	return name == v.Name && v.Server.Health == pg.HealthAlive || slices.ContainsFunc(v.Peers, func(p Peer) bool { return p.Name == name && p.Runs })
+	if name == v.Name && v.Server.Health == pg.HealthAlive {
+		return true
+	}
+	return slices.ContainsFunc(v.Peers, func(p Peer) bool { return p.Name == name && p.Runs })
 }
