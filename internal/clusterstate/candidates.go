@@ -14,11 +14,13 @@ func Candidates(now record.Cluster, primary pg.Status) []switchover.Candidate {
 	var all []switchover.Candidate
 	for _, m := range now.Quorum.Value.Members {
 		c := switchover.Candidate{Member: m, Unknown: true}
-		if info, ok := now.Member(m.Node); ok && info.Incarnation == m.Incarnation {
-			c.Unknown, c.NoSessions, c.Unfit = false, info.NoSessions, Unfit(now, m.Node) != ""
+		if info, ok := recordOf(now, m); ok {
+			c.Unknown = false
+			c.NoSessions = info.NoSessions
+			c.Unfit = Unfit(now, m.Node) != ""
 			c.Priority = info.Priority
 			c.NoFailover = info.NoFailover
-			c.BelowFloor = info.Floor != nil
+			c.BelowFloor = isBelowMinRecoveryPoint(info)
 			c.Cold = info.Cold()
 			c.MissingSlots = strings.Join(primary.Logical.Lacking(info.SyncedSlots), ", ")
 		}
@@ -27,7 +29,9 @@ func Candidates(now record.Cluster, primary pg.Status) []switchover.Candidate {
 				if m.IsWitness() { // it has nothing to replay
 					s.Replay = s.Flush
 				}
-				c.Streams, c.Lag, c.ReplayLag = true, lagBytes(primary.Flushed, s.Flush), lagBytes(primary.Flushed, s.Replay)
+				c.Streams = true
+				c.Lag = lagBytes(primary.Flushed, s.Flush)
+				c.ReplayLag = lagBytes(primary.Flushed, s.Replay)
 			}
 		}
 		all = append(all, c)

@@ -37,11 +37,16 @@ func Descends(later, earlier record.Remembered) bool {
 		end := later.Quorum.Standby.End
 		return committed.Term == 0 || end == pg.Position{} || committed.Position.Compare(end) <= 0
 	}
-	// Old entries may have been trimmed.
-	if term, known := earlier.History.Find(committed.Term); known && len(history) > 0 && term.ID >= history[0].ID && !hasTerm(history, term) {
+	if term, known := earlier.History.Find(committed.Term); known && omitsTerm(history, term) {
 		return false
 	}
 	return accountsFor(history, committed)
+}
+
+// omitsTerm reports whether history reaches back far enough to contain a term, but does not.
+func omitsTerm(history record.History, t record.Term) bool {
+	mayBeTrimmed := len(history) == 0 || t.ID < history[0].ID
+	return !mayBeTrimmed && !hasTerm(history, t)
 }
 
 // accountsFor reports whether the terms after a committed position kept it or knowingly gave it up.
@@ -59,8 +64,12 @@ func accountsFor(history record.History, committed record.Committed) bool {
 // that data contained p. The entry has no start position, because the node can still catch up. The
 // next entry records the node's election, and shows where its WAL ended.
 func chosenDataHas(history record.History, choice record.Term, p pg.Position) bool {
+	if !isChoiceOfData(choice) {
+		return false
+	}
 	i := slices.IndexFunc(history, func(t record.Term) bool { return t.ID > choice.ID })
-	if choice.Cause != record.CauseOperator || choice.Parent != 0 || i < 0 || history[i].Primary != choice.Primary {
+	chosenNodeWon := i >= 0 && history[i].Primary == choice.Primary
+	if !chosenNodeWon {
 		return false
 	}
 	// A later timeline is not enough, because it may have branched off before the position.
@@ -68,32 +77,54 @@ func chosenDataHas(history record.History, choice record.Term, p pg.Position) bo
 	return start.Timeline == p.Timeline && start.LSN >= p.LSN
 }
 
+// isChoiceOfData reports whether a history entry records an operator's choice of one node's data,
+// as opposed to a promotion.
+func isChoiceOfData(t record.Term) bool { return t.Cause == record.CauseOperator && t.Parent == 0 }
+
 // Related reports whether two sets of records may belong to the same cluster. It normally compares
 // their origins. Releases that predate the origin drop it when they rewrite a record, so any other
 // random or timestamped value that both share is accepted as well.
 func Related(a, b record.Remembered) bool {
 	ours := record.Origin(a.History, a.Quorum)
 	theirs := record.Origin(b.History, b.Quorum)
-	return ours == "" || theirs == "" || ours == theirs ||
-		a.TermNonce != "" && a.TermNonce == b.TermNonce || a.Quorum.Nonce != "" && a.Quorum.Nonce == b.Quorum.Nonce ||
-		slices.ContainsFunc(a.History, func(t record.Term) bool { return hasTerm(b.History, t) }) ||
-		promotedWithoutOrigin(a, b) || promotedWithoutOrigin(b, a)
+	switch {
+	case equalOrUnknown(ours, theirs):
+		return true
+	case a.TermNonce != "" && a.TermNonce == b.TermNonce:
+		return true
+	case a.Quorum.Nonce != "" && a.Quorum.Nonce == b.Quorum.Nonce:
+		return true
+	case slices.ContainsFunc(a.History, func(t record.Term) bool { return hasTerm(b.History, t) }):
+		return true
+	default:
+		return promotedWithoutOrigin(a, b) || promotedWithoutOrigin(b, a)
+	}
 }
+
+// equalOrUnknown compares two origins or nonces, either of which an earlier release may have
+// dropped.
+func equalOrUnknown(a, b string) bool { return a == b || a == "" || b == "" }
 
 // promotedWithoutOrigin reports whether an earlier release may have promoted the standby cluster.
 func promotedWithoutOrigin(standby, promoted record.Remembered) bool {
-	history := promoted.History
-	return standby.Quorum.Standby != nil && len(history) > 0 && history[0].Cause == record.CausePromoted && history[0].Origin == "" &&
-		history[0].ID > standby.Term
+	if standby.Quorum.Standby == nil || len(promoted.History) == 0 {
+		return false
+	}
+	first := promoted.History[0]
+	return first.Cause == record.CausePromoted && first.Origin == "" && first.ID > standby.Term
 }
 
 // hasTerm reports whether history has an entry for the same term as t, and not merely an entry with
 // the same number. Earlier releases drop the origin and the nonce when they rewrite the history.
 func hasTerm(history record.History, t record.Term) bool {
-	same := func(a, b string) bool { return a == b || a == "" || b == "" }
 	found, ok := history.Find(t.ID)
-	return ok && found.Primary == t.Primary && found.Timeline == t.Timeline && found.At == t.At && found.Cause == t.Cause &&
-		same(found.Origin, t.Origin) && same(found.Nonce, t.Nonce)
+	if !ok {
+		return false
+	}
+	sameWriter := found.Primary == t.Primary && found.Timeline == t.Timeline
+	sameOccasion := found.At == t.At && found.Cause == t.Cause
+	sameIdentity := equalOrUnknown(found.Origin, t.Origin) && equalOrUnknown(found.Nonce, t.Nonce)
+	return sameWriter && sameOccasion && sameIdentity
 }
 
 // Start returns the end of the WAL with which the primary of a term was elected. It returns zero if
@@ -105,13 +136,26 @@ func Start(t record.Term) pg.Position {
 // Dropping returns the first term after a committed position whose data may lack that position.
 func Dropping(history record.History, committed record.Committed) (record.Term, bool) {
 	for _, t := range history {
-		start := Start(t)
-		continues := start.LSN == 0 && t.Loss == nil && t.Cause != record.CauseReplaced && t.Covers == pg.Position{}
-		if t.ID > committed.Term && !continues && (start.Compare(committed.Position) < 0 || t.Cause == record.CauseReplaced) {
+		if t.ID > committed.Term && mayLack(t, committed.Position) {
 			return t, true
 		}
 	}
 	return record.Term{}, false
+}
+
+// mayLack reports whether the data with which a term began may lack an earlier position.
+func mayLack(t record.Term, p pg.Position) bool {
+	// The WAL of replaced data need not continue the old WAL, so positions prove nothing.
+	if t.Cause == record.CauseReplaced {
+		return true
+	}
+	start := Start(t)
+	recordsLoss := t.Loss != nil || t.Covers != pg.Position{}
+	// Without a promotion or a recorded loss, the term has continued with the same data.
+	if start.LSN == 0 && !recordsLoss {
+		return false
+	}
+	return start.Compare(p) < 0
 }
 
 // Covers reports whether a position had been published in the store when a term began.

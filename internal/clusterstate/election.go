@@ -40,7 +40,8 @@ func Election(now record.Cluster) election.View {
 		Published:     now.PublishedBy(now.Quorum.Value.Primary),
 	}
 	if state.Cause == string(election.CodeMissed) { // The locks of a failed primary remain for up to a TTL.
-		view.Present = slices.DeleteFunc(slices.Clone(now.Alive), func(node string) bool { return node == view.Recorded.Primary.Node })
+		isPrimary := func(node string) bool { return node == view.Recorded.Primary.Node }
+		view.Present = slices.DeleteFunc(slices.Clone(now.Alive), isPrimary)
 	}
 	if promoted := len(now.History.Value) - view.Failed; promoted > 0 {
 		view.Founding = now.History.Value[promoted-1].Cause == record.CausePromoted
@@ -60,7 +61,7 @@ func Election(now record.Cluster) election.View {
 		case info.Incarnation != m.Incarnation:
 			view.Gone = append(view.Gone, m)
 			continue
-		case state.ID != 0 && info.Missing == state.ID && m != view.Recorded.Primary:
+		case suspectsPrimaryOf(info, state.ID) && m != view.Recorded.Primary:
 			view.Missed = append(view.Missed, m)
 		}
 		view.There = append(view.There, m)
@@ -110,9 +111,19 @@ func Votes(now record.Cluster) []election.Vote {
 		}
 		published, _ := now.Member(v.Member.Node)
 		votes = append(votes, election.Vote{
-			Advancing: published.Incarnation == v.Member.Incarnation && published.Replayed > v.Position.LSN,
-			Doubt:     v.Doubt, Member: v.Member, Position: v.Position, HasPosition: v.HasPosition, Priority: v.Priority, MayWin: v.MayWin, Delayed: v.Delayed, Stopped: v.Stopped,
-			Lineage: VoterLineage(now, v.Position.Timeline), Failed: max(v.Failed, failed[v.Member.Node]), Unfit: v.Unfit, OldestWAL: v.OldestWAL,
+			Advancing:   published.Incarnation == v.Member.Incarnation && published.Replayed > v.Position.LSN,
+			Doubt:       v.Doubt,
+			Member:      v.Member,
+			Position:    v.Position,
+			HasPosition: v.HasPosition,
+			Priority:    v.Priority,
+			MayWin:      v.MayWin,
+			Delayed:     v.Delayed,
+			Stopped:     v.Stopped,
+			Lineage:     VoterLineage(now, v.Position.Timeline),
+			Failed:      max(v.Failed, failed[v.Member.Node]),
+			Unfit:       v.Unfit,
+			OldestWAL:   v.OldestWAL,
 		})
 	}
 	return votes
@@ -163,9 +174,11 @@ func CanElectWithoutPrimary(now record.Cluster) bool {
 	voters := 0
 	eligible := false
 	for _, m := range now.Quorum.Value.Members {
-		if node, there := now.Member(m.Node); there && node.Incarnation == m.Incarnation && node.Floor == nil && slices.Contains(now.Alive, m.Node) {
-			voters = voters + 1
-			eligible = eligible || !node.NoFailover
+		info, published := recordOf(now, m)
+		hasPosition := published && !isBelowMinRecoveryPoint(info)
+		if hasPosition && slices.Contains(now.Alive, m.Node) {
+			voters++
+			eligible = eligible || !info.NoFailover
 		}
 	}
 	return eligible && voters >= now.Quorum.Value.R()

@@ -117,7 +117,9 @@ func (r Reading) compareParameters(h *Health, leader string, available map[strin
 // those that pghad overrides on either node.
 func changedParameters(ours, theirs map[string]string) (names []string) {
 	for name, hash := range ours {
-		if other, set := theirs[name]; hash != "" && hash != other && (other != "" || !set) {
+		other, set := theirs[name]
+		overridden := hash == "" || set && other == ""
+		if !overridden && hash != other {
 			names = append(names, name)
 		}
 	}

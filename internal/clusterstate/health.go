@@ -95,13 +95,15 @@ func (r Reading) availableReplicas(h *Health, leader string) (streaming, availab
 	for _, name := range Nodes(r.Cluster) {
 		info, present := r.Member(name)
 		direct := info.Follows == "" || info.Follows == leader // The leader cannot observe a cascading replica.
+		leaderSeesNoStream := direct && !r.Follows() && report.Nodes[name].Stream != stateStreaming
 		switch {
 		case !present:
 			warnf(h, warn.NodeDown, "node %s is down; check its host and its log, and start pghad there", name)
 		case info.Preserved != "":
 			warnf(h, warn.Preserved, "%s", r.describePreserved(name, info.Preserved))
-		case leader == "" || name == leader || info.Witness && info.NoSync: // such a witness receives no WAL
-		case !mayBeStreaming(info) || r.ProbeError(name) != "" || direct && !r.Follows() && report.Nodes[name].Stream != stateStreaming:
+		case leader == "" || name == leader:
+		case info.Witness && info.NoSync: // such a witness receives no WAL
+		case !mayBeStreaming(info) || r.ProbeError(name) != "" || leaderSeesNoStream:
 			warnf(h, warn.NodeDown, "node %s is not streaming, or is still catching up", name)
 		case r.lackOfEvidence(name, leader) != "":
 			warnf(h, warn.Unfit, "node %s cannot be relied on in a failover: %s", name, r.lackOfEvidence(name, leader))
@@ -145,7 +147,7 @@ func (r Reading) replicationTolerance(h *Health, leader string, available map[st
 	synchronous := recorded.Mode != quorum.ModeAsync && !r.Follows()
 	var voters, standbys, candidates int
 	for name, replica := range available {
-		votes := recorded.InD(quorum.Member{Node: name, Incarnation: replica.Incarnation})
+		votes := isRecorded(r.Cluster, quorum.Member{Node: name, Incarnation: replica.Incarnation})
 		if votes {
 			voters++
 		}
@@ -189,7 +191,7 @@ func (r Reading) storeTolerance(h *Health) int {
 		warnf(h, warn.StoreMemberDown, "%v", r.Store.Err)
 		return 0
 	}
-	voters, responding := 0, 0
+	var voters, responding int
 	var members []string
 	for _, m := range r.Store.Members {
 		members = append(members, m.Node)
@@ -206,7 +208,9 @@ func (r Reading) storeTolerance(h *Health) int {
 		}
 	}
 	rule := NewVoters(r.Cluster, members)
-	nodes := slices.DeleteFunc(Nodes(r.Cluster), func(name string) bool { return !slices.Contains(members, name) && rule.Surplus(name, "") })
+	nodes := slices.DeleteFunc(Nodes(r.Cluster), func(name string) bool {
+		return !slices.Contains(members, name) && rule.Surplus(name, "")
+	})
 	without := slices.DeleteFunc(slices.Clone(nodes), func(name string) bool { return slices.Contains(members, name) })
 	switch tolerates := (len(r.Store.Members) - 1) / 2; {
 	case len(without) > 0 && tolerates < (min(len(nodes), 7)-1)/2:

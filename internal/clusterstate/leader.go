@@ -19,7 +19,8 @@ func CurrentTerm(now record.Cluster) (record.Term, error) {
 	if err != nil {
 		return term, err
 	}
-	if holder, _ := now.Member(term.Primary); holder.Role != rolePrimary && slices.Contains(NodesAheadOfStore(now), term.Primary) {
+	holder, _ := now.Member(term.Primary)
+	if holder.Role != rolePrimary && slices.Contains(NodesAheadOfStore(now), term.Primary) {
 		return record.Term{}, fmt.Errorf("the store is stale: it lists %s as the leader, but that node is not the primary", term.Primary)
 	}
 	return term, nil
@@ -55,7 +56,8 @@ func Streaming(now record.Cluster) []quorum.Member {
 	var members []quorum.Member
 	for _, m := range now.Quorum.Value.Members {
 		info, present := now.Member(m.Node)
-		if report.Nodes[m.Node].Stream == stateStreaming && (!present || info.Incarnation == m.Incarnation && mayBeStreaming(info)) {
+		memberDenies := present && (info.Incarnation != m.Incarnation || !mayBeStreaming(info))
+		if report.Nodes[m.Node].Stream == stateStreaming && !memberDenies {
 			members = append(members, m)
 		}
 	}
@@ -103,7 +105,8 @@ func Lag(now record.Cluster, node string) (uint64, bool) {
 		return 0, false
 	}
 	of, present := report.Nodes[node]
-	if present && of.Stream != "" && of.Stream != "none" && !justConnected(now, node) {
+	connected := present && of.Stream != "" && of.Stream != "none"
+	if connected && !justConnected(now, node) {
 		return of.Lag, true
 	}
 	info, _ := now.Member(node)

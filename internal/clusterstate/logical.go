@@ -50,7 +50,7 @@ func slotRisk(now record.Cluster, primary pg.Logical, slot pg.LogicalSlot) (code
 		if slices.Contains(primary.StandbySlots, record.SlotName(m.Node)) {
 			listed++
 		}
-		if info, present := now.Member(m.Node); present && info.Incarnation == m.Incarnation && !info.NoFailover {
+		if info, published := recordOf(now, m); published && !info.NoFailover {
 			candidates = append(candidates, m.Node)
 			if !slices.Contains(info.SyncedSlots, slot.Name) {
 				lacking = append(lacking, m.Node)

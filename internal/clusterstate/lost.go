@@ -9,7 +9,9 @@ import (
 
 // lostSince reports whether a repair of the store has declared the node lost after a revision.
 func lostSince(now record.Cluster, node string, revision dcs.Revision) bool {
-	return slices.ContainsFunc(now.Repairs, func(r record.Repair) bool { return r.Revision > revision && slices.Contains(r.Lost, node) })
+	return slices.ContainsFunc(now.Repairs, func(r record.Repair) bool {
+		return r.Revision > revision && slices.Contains(r.Lost, node)
+	})
 }
 
 // LostLeader reports whether the leader lock is a leftover of a node that a repair of the store has
@@ -21,7 +23,8 @@ func LostLeader(now record.Cluster) bool {
 // HasLostSessions reports whether the store still shows a node as running although a repair has
 // declared it lost.
 func HasLostSessions(now record.Cluster) bool {
-	return LostLeader(now) || slices.ContainsFunc(now.Members, func(h record.Host) bool { return lostSince(now, h.Name, h.Revision) })
+	isLeftOver := func(h record.Host) bool { return lostSince(now, h.Name, h.Revision) }
+	return LostLeader(now) || slices.ContainsFunc(now.Members, isLeftOver)
 }
 
 // AwaitsVotes reports whether a recorded node that may still vote has not done so. A node that was

@@ -10,6 +10,7 @@ import (
 
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/pg"
 )
 
 // Nodes returns the sorted names of all nodes that appear in any record. A node that is down stays
@@ -41,20 +42,57 @@ func Nodes(now record.Cluster) []string {
 	return slices.Sorted(maps.Keys(found))
 }
 
+// recordOf returns the record that an incarnation has published. It returns false if the node has
+// no record, or is running with another incarnation.
+func recordOf(now record.Cluster, m quorum.Member) (record.Member, bool) {
+	info, present := now.Member(m.Node)
+	if !present || info.Incarnation != m.Incarnation {
+		return record.Member{}, false
+	}
+	return info, true
+}
+
+// isRecorded reports whether an incarnation is the primary or a quorum member. Only those vote.
+func isRecorded(now record.Cluster, m quorum.Member) bool { return now.Quorum.Value.InD(m) }
+
+// isBelowMinRecoveryPoint reports whether a node's data is a copy that is not consistent yet.
+func isBelowMinRecoveryPoint(info record.Member) bool { return info.Floor != nil }
+
+// hasDataDirectory reports whether a node has PostgreSQL data, which a witness does not.
+func hasDataDirectory(info record.Member) bool { return info.Role != "uninitialized" && !info.Witness }
+
+// suspectsPrimaryOf reports whether a node suspects that the primary of a term has failed.
+func suspectsPrimaryOf(info record.Member, term uint64) bool {
+	return term != 0 && info.Missing == term
+}
+
+// promisedTerm returns the highest term that a node has voted in or followed.
+func promisedTerm(info record.Member) uint64 { return info.Pledge }
+
+// publishedPosition returns the WAL position in a node's record.
+func publishedPosition(info record.Member) pg.Position {
+	return pg.Position{Timeline: info.Timeline, LSN: pg.LSN(info.XlogLSN)}
+}
+
 // RemovalNeedsReplica reports whether a removed node stays in the quorum until another replica
 // streams. That is the case if the primary is the only running node, and strict does not let it
 // commit alone, or if only witnesses would remain as members.
 func RemovalNeedsReplica(now record.Cluster, node string) bool {
 	recorded := now.Quorum.Value.Config
-	otherReplica := func(h record.Host) bool { return h.Name != now.Leader.Holder && !h.Value.Witness }
-	if recorded.K > 0 && recorded.HasWitness() && len(now.Members) > 1 && !IsWitness(now, node) {
-		return hasNode(recorded, node) && !slices.ContainsFunc(now.Members, otherReplica) &&
-			!slices.ContainsFunc(recorded.Members, func(m quorum.Member) bool { return m.Node != node && !m.IsWitness() })
-	}
-	if len(now.Members) != 1 || now.Members[0].Name != now.Leader.Holder {
+	if recorded.K <= 0 || !hasNode(recorded, node) {
 		return false
 	}
-	return recorded.K > 0 && hasNode(recorded, node) && settingsOf(now.Members[0].Value)[SettingStrict] != "false"
+	if recorded.HasWitness() && len(now.Members) > 1 && !IsWitness(now, node) {
+		replicaRuns := slices.ContainsFunc(now.Members, func(h record.Host) bool {
+			return h.Name != now.Leader.Holder && !h.Value.Witness
+		})
+		replicaRemains := slices.ContainsFunc(recorded.Members, func(m quorum.Member) bool {
+			return m.Node != node && !m.IsWitness()
+		})
+		return !replicaRuns && !replicaRemains
+	}
+	onlyLeaderRuns := len(now.Members) == 1 && now.Members[0].Name == now.Leader.Holder
+	return onlyLeaderRuns && settingsOf(now.Members[0].Value)[SettingStrict] != "false"
 }
 
 // Absence describes a node whose agent is not publishing its status. The WAL retained for such a

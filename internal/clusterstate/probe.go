@@ -29,9 +29,16 @@ func (r *Reading) Probe(ctx context.Context, by string, ping Ping) {
 	r.Probes = Probes{By: by, Errors: map[string]string{}}
 	var all sync.WaitGroup
 	var mu sync.Mutex
+	byReplica := by != "" && by != r.Leader.Holder
 	for _, h := range r.Members {
+		if h.Name == by {
+			continue
+		}
+		if byReplica && h.Name != r.Leader.Holder { // A replica probes only the leader.
+			continue
+		}
 		host, port, err := h.Value.Address()
-		if err != nil || h.Name == by || by != "" && by != r.Leader.Holder && h.Name != r.Leader.Holder {
+		if err != nil {
 			continue
 		}
 		all.Go(func() {

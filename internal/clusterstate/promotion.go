@@ -18,9 +18,11 @@ func walCovered(now record.Cluster, voters quorum.Config, node string) bool {
 	if node == status.Leader || node == now.StandbyLeader.Holder || !hasNode(voters, status.Leader) {
 		return false
 	}
+	followsLeader := slices.Contains(status.Downstream, node) || status.Nodes[node].Stream == stateStreaming
 	source := status.Source
-	return slices.Contains(status.Downstream, node) || status.Nodes[node].Stream == "streaming" ||
-		source != nil && source.Primary && source.Streams && source.Lag == 0
+	streamsFromPrimary := source != nil && source.Primary && source.Streams
+	leaderHasCaughtUp := streamsFromPrimary && source.Lag == 0
+	return followsLeader || leaderHasCaughtUp
 }
 
 func hasNode(voters quorum.Config, node string) bool {
@@ -38,14 +40,28 @@ func MayHoldMore(now record.Cluster, voters quorum.Config) []string {
 	slices.Sort(others)
 	var nodes []string
 	for _, node := range append([]string{now.StandbyLeader.Holder, status.Leader}, others...) {
-		info, _ := now.Member(node)
-		empty := info.Role == "uninitialized" || IsWitness(now, node) // a witness has only WAL that a standby leader sent
-		if node != "" && !empty && !hasNode(voters, node) && !walCovered(now, voters, node) &&
-			!slices.Contains(now.Removed(), node) && !slices.Contains(nodes, node) {
+		if node != "" && !slices.Contains(nodes, node) && mayExceedVoters(now, voters, node) {
 			nodes = append(nodes, node)
 		}
 	}
 	return nodes
+}
+
+// mayExceedVoters reports whether a node of a standby cluster may hold WAL that no voter has.
+func mayExceedVoters(now record.Cluster, voters quorum.Config, node string) bool {
+	info, _ := now.Member(node)
+	switch {
+	case hasNode(voters, node):
+		return false
+	case info.Role == "uninitialized":
+		return false
+	case IsWitness(now, node):
+		return false // A witness has only WAL that a standby leader sent.
+	case slices.Contains(now.Removed(), node):
+		return false
+	default:
+		return !walCovered(now, voters, node)
+	}
 }
 
 // LostPeak reports whether no voter is known to have the highest WAL position that a standby leader
@@ -54,7 +70,7 @@ func LostPeak(now record.Cluster, voters quorum.Config) bool {
 	peak := now.Status.Value.Peak
 	return !slices.ContainsFunc(voters.D(), func(m quorum.Member) bool {
 		info, _ := now.Member(m.Node)
-		return m == peak.Member || peak.Position.Compare(pg.Position{Timeline: info.Timeline, LSN: pg.LSN(info.XlogLSN)}) <= 0
+		return m == peak.Member || peak.Position.Compare(publishedPosition(info)) <= 0
 	})
 }
 
@@ -69,10 +85,16 @@ func Outdated(now record.Cluster, voters quorum.Config) string {
 	highest := slices.MaxFunc(voters.D(), byTimeline)
 	lowest := slices.MinFunc(voters.D(), byTimeline)
 	standby := now.Quorum.Value.Standby
-	if standby == nil || standby.Shipped || timeline(highest) != standby.End.Timeline || timeline(lowest) == timeline(highest) {
+	demotionGaveUpWAL := standby != nil && !standby.Shipped
+	if !demotionGaveUpWAL {
 		return ""
 	}
-	return highest.Node
+	stillHasOldData := timeline(highest) == standby.End.Timeline
+	anotherJoinedSource := timeline(lowest) != timeline(highest)
+	if stillHasOldData && anotherJoinedSource {
+		return highest.Node
+	}
+	return ""
 }
 
 // requiredVoters returns the members that must vote in the first election of a promoted standby

@@ -66,6 +66,7 @@ func (l LeaderState) Repair(now record.Cluster, names []string, nonce string) (d
 		Format: record.Format, ID: l.Term, Nonce: l.Nonce, Phase: record.PhaseTaken, Manager: l.Self.Node, Winner: l.Self,
 		Electorate: l.Quorum.D(), Reason: "record repaired by the leader",
 	}
+	recorded := record.Quorum{Version: l.Local.SeenQuorum + repairVersionGap}.Next(nonce, l.Quorum)
 	var txn dcs.Txn
 	for _, r := range []struct {
 		key   string
@@ -73,7 +74,7 @@ func (l LeaderState) Repair(now record.Cluster, names []string, nonce string) (d
 		value []byte
 	}{
 		{keys.Initialize(), now.Initialize.Guard, []byte(l.Local.SystemID)},
-		{keys.Quorum(), now.Quorum.Guard, record.Encode(record.Quorum{Version: l.Local.SeenQuorum + repairVersionGap}.Next(nonce, l.Quorum))},
+		{keys.Quorum(), now.Quorum.Guard, record.Encode(recorded)},
 		{keys.FailoverState(), now.Failover.Guard, record.Encode(state)},
 		{keys.History(), now.History.Guard, record.Encode(kept.History)},
 		{keys.CurrentPromotingHost(), now.Promoting.Guard, record.Encode(record.Promoting{Host: l.Self.Node, Term: l.Term})},

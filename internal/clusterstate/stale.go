@@ -27,9 +27,20 @@ func isAhead(r record.Remembered, now record.Cluster) bool {
 	state := now.Failover.Value
 	recorded := now.Quorum.Value
 	system := now.Initialize.Value
-	return (system == "" || r.SystemID == system) && (r.Term > state.ID || r.Term == state.ID && r.TermNonce != state.Nonce ||
-		r.Quorum.Version > recorded.Version || r.Quorum.Version == recorded.Version && r.Quorum.Nonce != recorded.Nonce ||
-		r.History.Forked(now.History.Value) != 0)
+	switch {
+	case system != "" && r.SystemID != system:
+		return false // The node belongs to another cluster.
+	case r.Term > state.ID, r.Quorum.Version > recorded.Version:
+		return true
+	// A restored store reuses old numbers, so equal numbers need equal nonces too.
+	case r.Term == state.ID && r.TermNonce != state.Nonce:
+		return true
+	case r.Quorum.Version == recorded.Version && r.Quorum.Nonce != recorded.Nonce:
+		return true
+	// A node that becomes the leader under old records can advance the numbers past the known ones.
+	default:
+		return r.History.Forked(now.History.Value) != 0
+	}
 }
 
 // Stale returns a message that explains why the nodes ignore the store, or "" if they do not. See

@@ -22,9 +22,10 @@ func Unrecorded(now record.Cluster) []NodePosition {
 	for _, h := range now.Members {
 		info := h.Value
 		m := quorum.Member{Node: h.Name, Incarnation: h.Value.Incarnation}
-		complete := info.Incarnation != "" && info.Floor == nil && info.Timeline != 0 && info.Role != "uninitialized" && !info.Witness
-		if complete && !now.Quorum.Value.InD(m) {
-			found = append(found, NodePosition{Member: m, Position: pg.Position{Timeline: info.Timeline, LSN: pg.LSN(info.XlogLSN)}})
+		hasData := info.Incarnation != "" && hasDataDirectory(info)
+		isComplete := !isBelowMinRecoveryPoint(info) && info.Timeline != 0
+		if hasData && isComplete && !isRecorded(now, m) {
+			found = append(found, NodePosition{Member: m, Position: publishedPosition(info)})
 		}
 	}
 	slices.SortStableFunc(found, func(a, b NodePosition) int { return b.Position.Compare(a.Position) })
@@ -49,8 +50,8 @@ func NonVoters(now record.Cluster) []NodePosition {
 		info := h.Value
 		m := quorum.Member{Node: h.Name, Incarnation: h.Value.Incarnation}
 		voted := slices.ContainsFunc(votes, func(v record.Vote) bool { return v.Member == m && v.HasPosition })
-		if info.Incarnation != "" && info.Role != "uninitialized" && !info.Witness && !voted {
-			found = append(found, NodePosition{Member: m, Position: pg.Position{Timeline: info.Timeline, LSN: pg.LSN(info.XlogLSN)}})
+		if info.Incarnation != "" && hasDataDirectory(info) && !voted {
+			found = append(found, NodePosition{Member: m, Position: publishedPosition(info)})
 		}
 	}
 	slices.SortStableFunc(found, func(a, b NodePosition) int { return b.Position.Compare(a.Position) })
@@ -65,7 +66,8 @@ func ChosenByOperator(now record.Cluster) quorum.Member {
 	if len(history) == 0 || len(recorded.Members) > 0 {
 		return quorum.Member{}
 	}
-	if last := history[len(history)-1]; last.Cause != record.CauseOperator || last.Parent != 0 || last.Loss == nil || last.Primary != recorded.Primary.Node {
+	last := history[len(history)-1]
+	if !isChoiceOfData(last) || last.Loss == nil || last.Primary != recorded.Primary.Node {
 		return quorum.Member{}
 	}
 	return recorded.Primary

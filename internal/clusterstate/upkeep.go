@@ -47,7 +47,7 @@ func (r Reading) checkReplay(h *Health, available map[string]record.Member) {
 			continue
 		}
 		replica := available[name]
-		votes := r.Quorum.Value.InD(quorum.Member{Node: name, Incarnation: replica.Incarnation})
+		votes := isRecorded(r.Cluster, quorum.Member{Node: name, Incarnation: replica.Incarnation})
 		if replica.ReplayBehind && (votes || !replica.NoFailover) {
 			warnf(h, warn.ReplayLag, "node %s has not replayed %d MB of the WAL that it has received, which would delay a failover; "+
 				"check it for paused replay, conflicting queries and a slow disk", name, megabytes(lagBytes(replica.Received, replica.Replayed)))

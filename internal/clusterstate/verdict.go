@@ -111,11 +111,12 @@ func (r Reading) withLeader(term record.Term) Verdict {
 	leader, present := r.Member(term.Primary)
 	lost, since := DisconnectedReplicas(r.Cluster)
 	streaming := Streaming(r.Cluster)
+	reportsRecovery := leader.Progress != nil && leader.Progress.How == recovery
 	switch {
 	case r.SwitchoverState.Value == record.SwitchoverStopping && asked.Term == term.ID:
 		return Verdict{Code: Switching, Text: fmt.Sprintf(
 			"Writes are paused for a switchover from %s to %s. If the switchover fails, the old primary resumes.", asked.Hostname, cmp.Or(asked.Target.Node, "another node"))}
-	case present && leader.State != stateRunning && leader.Progress != nil && leader.Progress.How == recovery:
+	case present && leader.State != stateRunning && reportsRecovery:
 		return Verdict{
 			Code: Closed, Since: Time(leader.Since), Text: "Not accepting writes yet: " + primaryText + " is in crash recovery.",
 			Details: []string{r.nodeStatus(term.Primary)},
@@ -189,7 +190,12 @@ func (r Reading) withLeader(term record.Term) Verdict {
 			Details: []string{"With synchronous_commit = remote_apply, commits wait for replay. Check the standbys for paused replay, conflicting queries and a slow disk."},
 		}
 	}
-	v := Verdict{Code: Accepting, Since: term.At, Text: fmt.Sprintf("Accepting writes. Primary: %s (timeline %s). Commits wait for %s.", term.Primary, term.Timeline, WaitsFor(recorded.Config))}
+	v := Verdict{
+		Code:  Accepting,
+		Since: term.At,
+		Text: fmt.Sprintf("Accepting writes. Primary: %s (timeline %s). Commits wait for %s.",
+			term.Primary, term.Timeline, WaitsFor(recorded.Config)),
+	}
 	if r.Probes.Inconclusive() {
 		v.Text = fmt.Sprintf("Accepting writes according to %s, but no PostgreSQL server is reachable from this host.", term.Primary)
 	}
@@ -359,9 +365,9 @@ func (r Reading) forcedFailoverHints() (hints []string) {
 	for _, h := range NonVoters(r.Cluster) {
 		var reason string
 		switch info, _ := r.Member(h.Member.Node); {
-		case !r.Quorum.Value.InD(h.Member):
+		case !isRecorded(r.Cluster, h.Member):
 			reason = "cannot vote because its data is not in the quorum record"
-		case info.Floor != nil:
+		case isBelowMinRecoveryPoint(info):
 			reason = "has no valid vote because its clone or rewind has not caught up"
 		case info.Why != "": // nodeStatus shows the reason
 			reason = "has not voted"
@@ -439,7 +445,9 @@ func (r Reading) awaitingElection() Verdict {
 	var since time.Time // the replicas disconnected when the primary failed
 	for _, m := range recorded.D() {
 		v.Details = append(v.Details, r.nodeStatus(m.Node))
-		if info, _ := r.Member(m.Node); info.Why != "" && !info.Since.IsZero() && (since.IsZero() || info.Since.Before(since)) {
+		info, _ := r.Member(m.Node)
+		isWaiting := info.Why != "" && !info.Since.IsZero()
+		if isWaiting && (since.IsZero() || info.Since.Before(since)) {
 			since = info.Since
 		}
 	}
@@ -524,7 +532,7 @@ func promisedLaterTerm(now record.Cluster) []string {
 	var nodes []string
 	for _, h := range now.Members {
 		handsOver := now.SwitchoverState.Value == record.SwitchoverStopping && h.Name == now.Switchover.Value.Hostname
-		if h.Value.Pledge > now.Failover.Value.ID && !handsOver {
+		if promisedTerm(h.Value) > now.Failover.Value.ID && !handsOver {
 			nodes = append(nodes, h.Name)
 		}
 	}
@@ -594,7 +602,8 @@ func ShortNames(now record.Cluster) *strings.Replacer {
 	for _, m := range recorded {
 		info, present := now.Member(m.Node)
 		twice := slices.ContainsFunc(recorded, func(other quorum.Member) bool { return other != m && other.Node == m.Node })
-		if m.Incarnation != "" && !twice && (!present || info.Incarnation == "" || info.Incarnation == m.Incarnation) {
+		replaced := present && info.Incarnation != "" && info.Incarnation != m.Incarnation
+		if m.Incarnation != "" && !twice && !replaced {
 			pairs = append(pairs, m.String(), m.Node)
 		}
 	}
@@ -629,12 +638,13 @@ func Names(members []quorum.Member) string {
 func (r Reading) noDataHint() []string {
 	hasData := func(name string) bool {
 		info, present := r.Member(name)
-		return present && info.Role != "uninitialized" && !info.Witness
+		return present && hasDataDirectory(info)
 	}
 	if len(r.Members) == 0 || !r.Initialize.Exists() || slices.ContainsFunc(Nodes(r.Cluster), hasData) {
 		return nil
 	}
-	if absent := slices.DeleteFunc(Absent(r.Cluster), func(a Absence) bool { return IsWitness(r.Cluster, a.Node) }); len(absent) > 0 {
+	absent := slices.DeleteFunc(Absent(r.Cluster), func(a Absence) bool { return IsWitness(r.Cluster, a.Node) })
+	if len(absent) > 0 {
 		return []string{"No running node has data, but " + absent[0].Node + " is down and may have some. Start the nodes that are down. For the loss of all data, see /usr/share/doc/pghad/docs/backup.md."}
 	}
 	return []string{"No running node has data. If all data is lost, stop pghad on every node, run pghad restore --latest on one of them, and start pghad again."}

@@ -56,7 +56,8 @@ func (r Reading) checkZones(h *Health, available map[string]record.Member, hasLe
 }
 
 func (r Reading) zoneProblem(layout zones.Layout, available map[string]record.Member) string {
-	recorded, zoneOf := r.Quorum.Value.Config, Zones(r.Cluster)
+	recorded := r.Quorum.Value.Config
+	zoneOf := Zones(r.Cluster)
 	if !r.Follows() && recorded.Mode != quorum.ModeQuorum {
 		return fmt.Sprintf("zones are ignored in %s mode, so commits can be lost with a zone; to protect them, run pghad edit-config --set mode=quorum", recorded.Mode)
 	}
@@ -82,8 +83,10 @@ func (r Reading) lossOfZone(lost []string, available map[string]record.Member) s
 	candidate := false
 	for _, m := range recorded.D() {
 		info, up := available[m.Node]
-		if leads := m == recorded.Primary; !slices.Contains(lost, m.Node) && (leads || up && info.Incarnation == m.Incarnation) {
-			left = left + 1
+		leads := m == recorded.Primary
+		isAvailable := up && info.Incarnation == m.Incarnation
+		if !slices.Contains(lost, m.Node) && (leads || isAvailable) {
+			left++
 			candidate = candidate || leads || !info.NoFailover
 		}
 	}
@@ -97,7 +100,7 @@ func (r Reading) lossOfZone(lost []string, available map[string]record.Member) s
 	if r.Store == nil {
 		return ""
 	}
-	voters, responding := 0, 0
+	var voters, responding int
 	for _, m := range r.Store.Members {
 		if m.Votes {
 			voters++
