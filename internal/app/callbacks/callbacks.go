@@ -80,7 +80,8 @@ func (r *Runner) Unused() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	c := r.cfg
-	return c.Announce == nil && len(slices.Concat(c.OnStart, c.OnStop, c.OnRestart, c.OnReload, c.OnRoleChange, c.PoolerOpen, c.PoolerClose)) == 0
+	commands := slices.Concat(c.OnStart, c.OnStop, c.OnRestart, c.OnReload, c.OnRoleChange, c.PoolerOpen, c.PoolerClose)
+	return c.Announce == nil && len(commands) == 0
 }
 
 // SetState records the current state of the server. Unknown is ignored.
@@ -229,7 +230,8 @@ func (r *Runner) syncPooler(ctx context.Context) time.Duration {
 		action = "pooler.open"
 		command = cfg.PoolerOpen
 	}
-	if state == Unknown || len(command) == 0 || r.pooler.known && r.pooler.open == open {
+	upToDate := r.pooler.known && r.pooler.open == open
+	if state == Unknown || len(command) == 0 || upToDate {
 		r.openTried.Store(open)
 		return untilChanged
 	}

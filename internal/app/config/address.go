@@ -79,7 +79,7 @@ func splitConnect(text string) (host string, port int, sentence string) {
 	if err == nil {
 		port, err = strconv.Atoi(digits)
 	}
-	if err != nil || host == "" || port < 1 || port > 65535 {
+	if err != nil || host == "" || !validPort(port) {
 		return "", 0, fmt.Sprintf("%q is not a valid host or host:port; use the form 10.0.0.11 or 10.0.0.11:5432", text)
 	}
 	return host, port, ""
@@ -96,3 +96,5 @@ func advertisedHostProblem(address string) string {
 	}
 	return ""
 }
+
+func validPort(port int) bool { return port >= 1 && port <= 65535 }

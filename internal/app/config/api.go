@@ -102,12 +102,13 @@ func (l *loader) checkAPIAddresses() {
 	listen, _ := a.Addresses(reached)
 	host, port, sentence := address(listen)
 	ip := net.ParseIP(host)
+	allAddresses := ip != nil && ip.IsUnspecified()
 	switch {
 	case sentence != "":
 		l.at("api.listen", sentence)
 	case ip != nil && !ip.IsLoopback() && !a.Protected():
 		l.at("api.listen", OpenAPISentence(listen))
-	case port == pg.Port && (pg.listensAt(host) || (ip != nil && ip.IsUnspecified())):
+	case port == pg.Port && (pg.listensAt(host) || allAddresses):
 		l.at("api.listen", fmt.Sprintf("port %d is already used by postgres.port; choose another port", port))
 	}
 }

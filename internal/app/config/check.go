@@ -311,7 +311,10 @@ var forRestore = []string{"backup.command", "backup.restore_command"}
 // first such key and returns true.
 func (l *loader) rejectUnusedSection(origin string) bool {
 	for _, key := range l.keys {
-		if shown, isSet := l.config.show(key); isSet && shown != key.Default && strings.HasPrefix(key.Name, origin+".") && !slices.Contains(forRestore, key.Name) {
+		if !strings.HasPrefix(key.Name, origin+".") || slices.Contains(forRestore, key.Name) {
+			continue
+		}
+		if shown, isSet := l.config.show(key); isSet && shown != key.Default {
 			l.at(key.Name, fmt.Sprintf("applies only to bootstrap_from %s, but the value is %s; remove the key or set bootstrap_from: %[1]s", origin, l.config.BootstrapFrom))
 			return true
 		}
@@ -354,10 +357,12 @@ func (l *loader) checkFirstDatabase() {
 		return
 	}
 	const longest = 63
-	switch owner := first.Role(); {
+	owner := first.Role()
+	ownRoles := []string{pg.Superuser, pg.Replication.User, pg.MonitorUser}
+	switch {
 	case slices.Contains([]string{"postgres", "template0", "template1", pg.Database}, first.Database) || len(first.Database) > longest:
 		l.at("initdb.database", fmt.Sprintf("%q is a reserved database name or is longer than 63 bytes; choose another name", first.Database))
-	case slices.Contains([]string{pg.Superuser, pg.Replication.User, pg.MonitorUser}, owner) || strings.HasPrefix(owner, "pg_") || len(owner) > longest:
+	case slices.Contains(ownRoles, owner) || strings.HasPrefix(owner, "pg_") || len(owner) > longest:
 		key := "initdb.owner"
 		if first.Owner == "" {
 			key = "initdb.database"

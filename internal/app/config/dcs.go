@@ -113,7 +113,9 @@ func (l *loader) checkDCS() {
 		l.checkZooKeeper()
 	}
 	for _, key := range l.keys {
-		if of := storesFor(key.Name); len(of) > 0 && !slices.Contains(of, c.Type) && l.isSet(key.Name) && !reflect.ValueOf(key.field(l.config)).Elem().IsZero() {
+		of := storesFor(key.Name)
+		forOtherStores := len(of) > 0 && !slices.Contains(of, c.Type)
+		if forOtherStores && l.isSet(key.Name) && !reflect.ValueOf(key.field(l.config)).Elem().IsZero() {
 			l.at(key.Name, fmt.Sprintf("applies only to dcs.type %s, but the type is %s; remove the key or set dcs.type: %s", strings.Join(of, " and "), c.Type, of[0]))
 		}
 	}
@@ -168,16 +170,17 @@ func (l *loader) checkEndpoints() {
 // valid. The description never contains a password.
 func (l *loader) endpoint(text string) string {
 	u, err := url.Parse(text)
-	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Hostname() == "" {
+	if err != nil || !isHTTP(u) || u.Hostname() == "" {
 		return fmt.Sprintf("%q is not a valid URL; use the form http://10.0.0.1:2379", redactUser(text))
 	}
 	port, err := strconv.Atoi(u.Port())
+	hasPath := u.Path != "" && u.Path != "/"
 	switch {
 	case u.User != nil:
 		return "must not contain credentials; use dcs.username and dcs.password_file"
-	case err != nil || port < 1 || port > 65535:
+	case err != nil || !validPort(port):
 		return fmt.Sprintf("%q needs a port between 1 and 65535, as in http://10.0.0.1:2379", text)
-	case (u.Path != "" && u.Path != "/") || u.RawQuery != "" || u.Fragment != "":
+	case hasPath || u.RawQuery != "" || u.Fragment != "":
 		return fmt.Sprintf("%q must end after the port; remove the rest", text)
 	case u.Scheme == "http" && !l.config.DCS.TLS.IsZero():
 		return fmt.Sprintf("%q uses http, but dcs.tls is set; use https or remove dcs.tls", text)
@@ -189,7 +192,8 @@ func (l *loader) endpoint(text string) string {
 // problem, or "" if the URL is valid.
 func serviceEndpoint(text string) string {
 	u, err := url.Parse(text)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil {
+	isServer := err == nil && isHTTP(u) && u.Host != ""
+	if !isServer || u.User != nil {
 		return fmt.Sprintf("%q is not a valid URL; use the form https://10.0.0.1:8501", redactUser(text))
 	}
 	return ""
@@ -314,3 +318,5 @@ func (d DCS) memberProblem(address string) string {
 
 // mutual reports whether all files for mutual TLS authentication are configured.
 func (t TLS) mutual() bool { return t.CAFile != "" && t.CertFile != "" && t.KeyFile != "" }
+
+func isHTTP(u *url.URL) bool { return u.Scheme == "http" || u.Scheme == "https" }

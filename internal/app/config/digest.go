@@ -26,10 +26,14 @@ func (c *Config) Digests() map[string]string {
 	for _, key := range defaults.keys {
 		value := reflect.ValueOf(key.field(c)).Elem().Interface()
 		text := fmt.Sprint(value)
-		if !key.Cluster && key.scope != compared || text == fmt.Sprint(reflect.ValueOf(key.field(defaults.config)).Elem().Interface()) {
+		if !key.Cluster && key.scope != compared {
 			continue
 		}
-		for _, dir := range []string{c.Postgres.DataDir, strings.TrimSuffix(c.file, filepath.Ext(c.file)), filepath.Dir(c.DCS.TLS.CertFile)} {
+		if text == fmt.Sprint(reflect.ValueOf(key.field(defaults.config)).Elem().Interface()) {
+			continue
+		}
+		fileStem := strings.TrimSuffix(c.file, filepath.Ext(c.file))
+		for _, dir := range []string{c.Postgres.DataDir, fileStem, filepath.Dir(c.DCS.TLS.CertFile)} {
 			if len(dir) > 1 {
 				text = withoutPath(text, dir)
 			}

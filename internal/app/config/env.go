@@ -48,7 +48,8 @@ func (l *loader) fromEnv(env []string) {
 	for _, entry := range slices.Sorted(slices.Values(env)) {
 		name, text, _ := strings.Cut(entry, "=")
 		foreign := slices.ContainsFunc(foreignPrefixes, func(p string) bool { return strings.HasPrefix(name, p) })
-		if !strings.HasPrefix(name, envPrefix) || foreign || text == "" || name == FileVariable {
+		namesKey := strings.HasPrefix(name, envPrefix) && !foreign && name != FileVariable
+		if !namesKey || text == "" {
 			continue
 		}
 		at := origin{variable: name}

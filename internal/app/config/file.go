@@ -55,7 +55,8 @@ func parseStandard(name string, data []byte) (value, bool) {
 
 func fromNode(name string, node *yaml.Node) (value, bool) {
 	v := value{at: origin{file: name, line: node.Line, column: node.Column}}
-	if node.Anchor != "" || node.Kind == yaml.AliasNode || node.Style&yaml.TaggedStyle != 0 || node.Tag == "!!merge" {
+	usesAnchors := node.Anchor != "" || node.Kind == yaml.AliasNode || node.Tag == "!!merge"
+	if usesAnchors || node.Style&yaml.TaggedStyle != 0 {
 		return v, false
 	}
 	children := make([]value, len(node.Content))
@@ -88,7 +89,8 @@ func pairUp(v value, children []value) (value, bool) {
 	for i := 0; i+1 < len(children); i += 2 {
 		key := children[i]
 		held := children[i+1]
-		if key.kind != scalar || seen[key.text] || held.kind == null && strings.Contains(key.text, ":") {
+		lacksSpace := held.kind == null && strings.Contains(key.text, ":")
+		if key.kind != scalar || seen[key.text] || lacksSpace {
 			return v, false
 		}
 		seen[key.text] = true

@@ -37,7 +37,8 @@ func FindFile(opts Options, fallback string) string {
 	if given == "" {
 		given = variable(FileVariable)
 	}
-	if given != "" || named("cluster") && (opts.CustomStore || named("dcs.endpoints", "dcs.type")) {
+	needsNoFile := named("cluster") && (opts.CustomStore || named("dcs.endpoints", "dcs.type"))
+	if given != "" || needsNoFile {
 		return given
 	}
 	if _, err := os.Stat(fallback); err != nil {

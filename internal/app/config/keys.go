@@ -1,6 +1,7 @@
 package config
 
 import (
+	"slices"
 	"strings"
 	"time"
 
@@ -95,11 +96,23 @@ func (k Key) Type() string {
 
 // Keys returns all configuration keys in the order in which they are documented.
 func Keys() []Key {
-	var keys []Key
-	for _, part := range [][]Key{identityKeys(), witnessKeys(), bootstrapKeys(), dcsKeys(), postgresKeys(), commandKeys(), managementKeys(), guardKeys(), apiKeys(), timingKeys(), policyKeys(), tagKeys(), standbyKeys(), callbackKeys(), logKeys()} {
-		keys = append(keys, part...)
-	}
-	return keys
+	return slices.Concat(
+		identityKeys(),
+		witnessKeys(),
+		bootstrapKeys(),
+		dcsKeys(),
+		postgresKeys(),
+		commandKeys(),
+		managementKeys(),
+		guardKeys(),
+		apiKeys(),
+		timingKeys(),
+		policyKeys(),
+		tagKeys(),
+		standbyKeys(),
+		callbackKeys(),
+		logKeys(),
+	)
 }
 
 func identityKeys() []Key {
@@ -131,7 +144,8 @@ func identityKeys() []Key {
 func bootstrapKeys() []Key {
 	return []Key{
 		{
-			Name: "bootstrap_from", scope: local, witness: rejected, Default: FromInitdb, OneOf: []string{FromInitdb, FromBackup, FromExisting, FromStandby},
+			Name: "bootstrap_from", scope: local, witness: rejected, Default: FromInitdb,
+			OneOf: []string{FromInitdb, FromBackup, FromExisting, FromStandby},
 			field: func(c *Config) any { return &c.BootstrapFrom },
 			Doc:   "source of a new cluster's data: an empty database cluster (initdb), a backup restored by backup.command (backup), the data directory of a cleanly stopped server (existing), or a source cluster to replicate from (standby)",
 		},
@@ -671,7 +685,8 @@ func policyKeys() []Key {
 			Doc:   "time that each open transaction has to finish before a planned stop of PostgreSQL; the whole drain is limited to timing.election_timeout; 0s stops PostgreSQL without notice",
 		},
 		{
-			Name: "on_exit", scope: bundled, Live: true, Default: string(ha.ExitHandOver), OneOf: []string{string(ha.ExitHandOver), string(ha.ExitStop), string(ha.ExitKeep)},
+			Name: "on_exit", scope: bundled, Live: true, Default: string(ha.ExitHandOver),
+			OneOf: []string{string(ha.ExitHandOver), string(ha.ExitStop), string(ha.ExitKeep)},
 			field: func(c *Config) any { return &c.OnExit },
 			Doc:   "what to do with PostgreSQL when pghad stops: hand-over performs a switchover before stopping it, stop only stops it, and keep leaves it running under the guard until the lease expires",
 		},

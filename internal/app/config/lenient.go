@@ -44,9 +44,11 @@ func parseLenient(name string, data []byte) (value, *Problem) {
 }
 
 func syntaxProblem(name string, err error) *Problem {
-	where, message := origin{file: name}, err.Error()
+	where := origin{file: name}
+	message := err.Error()
 	if syntax, ok := errors.AsType[yaml.Error](err); ok {
-		where, message = position(name, syntax.GetToken()), syntax.GetMessage()
+		where = position(name, syntax.GetToken())
+		message = syntax.GetMessage()
 	}
 	if strings.Contains(message, "character '\t'") {
 		message = "found a tab; indent with spaces"
@@ -90,7 +92,8 @@ func convert(name string, node ast.Node) (value, *Problem) {
 		v.kind = scalar
 		v.text = n.Value.Value
 	case *ast.IntegerNode, *ast.FloatNode, *ast.BoolNode, *ast.InfinityNode, *ast.NanNode:
-		v.kind, v.text = scalar, node.GetToken().Value // keep the original spelling
+		v.kind = scalar
+		v.text = node.GetToken().Value // keep the original spelling
 	default:
 		return value{}, &Problem{Where: v.at.String(), Sentence: fmt.Sprintf("the YAML feature %s is not supported; specify the value directly", node.Type())}
 	}
@@ -106,8 +109,12 @@ func textWithColon(item ast.Node) (string, bool) {
 		return "", false
 	}
 	key, plain := whole.Values[0].Key.(*ast.StringNode)
-	colon, after := whole.Values[0].Start, whole.Values[0].Value.GetToken()
-	if !plain || key.Token.Type != token.StringType || after.Position.Line != colon.Position.Line || after.Position.Column != colon.Position.Column+1 {
+	if !plain || key.Token.Type != token.StringType {
+		return "", false
+	}
+	colon := whole.Values[0].Start
+	after := whole.Values[0].Value.GetToken()
+	if after.Position.Line != colon.Position.Line || after.Position.Column != colon.Position.Column+1 {
 		return "", false
 	}
 	return key.Value + ":" + after.Value, true

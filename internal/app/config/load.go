@@ -44,7 +44,8 @@ func Load(opts Options) (*Config, error) {
 
 // newLoader reads the file, the environment and the flags.
 func newLoader(opts Options) *loader {
-	l := &loader{opts: opts, keys: Keys(), config: &Config{file: opts.File, env: func() []string { return opts.Env }, origins: map[string]origin{}}}
+	config := &Config{file: opts.File, env: func() []string { return opts.Env }, origins: map[string]origin{}}
+	l := &loader{opts: opts, keys: Keys(), config: config}
 	l.defaults()
 	if opts.File != "" {
 		l.fromFile(opts.File)
@@ -59,7 +60,8 @@ func newLoader(opts Options) *loader {
 // finish applies the cluster-wide configuration and validates the result.
 func (l *loader) finish(r *Record) (*Config, error) {
 	// Do not keep the environment and flags, which may contain secrets.
-	l.config.base = &base{opts: Options{File: l.opts.File, Client: l.opts.Client, CustomStore: l.opts.CustomStore}, config: l.config.clone()}
+	kept := Options{File: l.opts.File, Client: l.opts.Client, CustomStore: l.opts.CustomStore}
+	l.config.base = &base{opts: kept, config: l.config.clone()}
 	l.config.record = r
 	l.fromRecord(r)
 	if len(l.problems) == 0 {
@@ -82,7 +84,7 @@ func (l *loader) withCauses() []Problem {
 	for _, problem := range l.problems {
 		for _, entry := range l.opts.Env {
 			name, text, _ := strings.Cut(entry, "=")
-			if name == problem.Where && len(text) > 1 && text[0] == text[len(text)-1] && (text[0] == '"' || text[0] == '\'') {
+			if name == problem.Where && isQuoted(text) {
 				problem.Sentence += "; remove the quotes around the value, which docker --env-file does not strip"
 			}
 		}
@@ -206,7 +208,8 @@ func (l *loader) suggest(prefix, name string) string {
 	if suggestion := nearestName(name, names); suggestion != "" {
 		return "did you mean " + suggestion + "?"
 	}
-	if i := slices.IndexFunc(names, func(n string) bool { return len(name) > 2 && strings.HasPrefix(n, name) }); i >= 0 && prefix != "" {
+	completesName := func(n string) bool { return len(name) > 2 && strings.HasPrefix(n, name) }
+	if i := slices.IndexFunc(names, completesName); i >= 0 && prefix != "" {
 		return "did you mean " + names[i] + "?"
 	}
 	if prefix == "tags." {
@@ -319,16 +322,26 @@ func ReadSecretFile(path string) (Secret, error) {
 // maxSecret limits the size of a password file. A larger file is almost certainly the wrong file.
 const maxSecret = 64 << 10
 
+// requires reports whether this configuration needs a value for a key.
+func (l *loader) requires(key Key) bool {
+	switch {
+	case key.Name == "dcs.endpoints" && (l.opts.CustomStore || l.config.DCS.endpointsOptional()):
+		return false
+	case key.Name == "postgres.data_dir" && l.config.Witness.Enabled:
+		return false
+	case l.opts.Client:
+		return key.need == forClient
+	}
+	return key.need != optional
+}
+
 // required records a problem for each required key that is missing.
 func (l *loader) required() {
 	if l.unread {
 		return
 	}
 	for _, key := range l.keys {
-		if key.Name == "dcs.endpoints" && (l.opts.CustomStore || l.config.DCS.endpointsOptional()) || key.Name == "postgres.data_dir" && l.config.Witness.Enabled {
-			continue
-		}
-		if key.need == optional || (l.opts.Client && key.need != forClient) || l.isSet(key.Name) || l.hasProblem(key.Name) {
+		if !l.requires(key) || l.isSet(key.Name) || l.hasProblem(key.Name) {
 			continue
 		}
 		l.problem(origin{file: l.opts.File}, key.Name, "is required ("+key.Doc+"); set it in the file, or set "+key.Env())
@@ -338,4 +351,11 @@ func (l *loader) required() {
 // hasProblem reports whether a problem has already been recorded for the key.
 func (l *loader) hasProblem(name string) bool {
 	return slices.ContainsFunc(l.problems, func(p Problem) bool { return p.Key == name })
+}
+
+func isQuoted(text string) bool {
+	if len(text) < 2 || text[0] != text[len(text)-1] {
+		return false
+	}
+	return text[0] == '"' || text[0] == '\''
 }

@@ -354,7 +354,9 @@ func Changes(from, to *Record) []Change {
 	before := from.shown()
 	after := to.shown()
 	names := slices.Concat(from.names(), to.names())
-	slices.SortStableFunc(names, func(a, b shownName) int { return cmp.Or(cmp.Compare(a.order, b.order), cmp.Compare(a.name, b.name)) })
+	slices.SortStableFunc(names, func(a, b shownName) int {
+		return cmp.Or(cmp.Compare(a.order, b.order), cmp.Compare(a.name, b.name))
+	})
 	for _, n := range slices.Compact(names) {
 		if before[n.name] != after[n.name] {
 			changes = append(changes, Change{Key: n.name, Before: before[n.name], After: after[n.name], Live: n.live})

@@ -49,44 +49,6 @@ func (k Key) changes() string {
 	return ""
 }
 
-// WriteTable writes a Markdown table of all keys.
-func WriteTable(w io.Writer) error {
-	var text strings.Builder
-	text.WriteString("| Key | Type | Default | Cluster-wide | Change | Description |\n|---|---|---|---|---|---|\n")
-	for _, key := range Keys() {
-		preset := key.Default
-		wide := ""
-		change := "restart"
-		switch {
-		case key.Required():
-			preset = "required"
-		case key.Note != "":
-			preset = key.Note
-		case key.Default != "":
-			preset = "`" + key.Default + "`"
-		}
-		if key.Cluster {
-			wide = "yes"
-		}
-		if key.Live {
-			change = "live"
-		}
-		doc := capital(key.Doc)
-		if len(key.OneOf) > 0 {
-			doc += " (one of " + strings.Join(key.OneOf, ", ") + ")"
-		}
-		cells := []string{"`" + key.Name + "`", key.Type(), preset, wide, change, doc}
-		for i, cell := range cells {
-			cells[i] = strings.NewReplacer("|", `\|`, "<", "&lt;").Replace(cell)
-		}
-		fmt.Fprintf(&text, "| %s |\n", strings.Join(cells, " | "))
-	}
-	if _, err := io.WriteString(w, text.String()); err != nil {
-		return fmt.Errorf("could not write the table of configuration keys: %w", err)
-	}
-	return nil
-}
-
 // capital capitalizes a description, unless it starts with a name such as pg_hba.conf or libpq.
 func capital(text string) string {
 	if first, _, _ := strings.Cut(text, " "); strings.ContainsAny(first, "_.") || first == "libpq" {

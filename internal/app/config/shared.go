@@ -53,7 +53,11 @@ func (s Setting) Name() string { return strings.TrimSuffix(s.Key+"."+s.Entry, ".
 
 // CheckShared returns an error unless SharedSettings can return a setting of this name.
 func (s Setting) CheckShared() error {
-	if !slices.ContainsFunc(Keys(), func(k Key) bool { return k.Name == s.Key && k.shared() && (k.Type() == "map") == (s.Entry != "") }) {
+	matches := func(k Key) bool {
+		isMap := k.Type() == "map"
+		return k.Name == s.Key && k.shared() && isMap == (s.Entry != "")
+	}
+	if !slices.ContainsFunc(Keys(), matches) {
 		return fmt.Errorf("unexpected setting %.80q", s.Name())
 	}
 	return nil

@@ -54,7 +54,8 @@ func (l *loader) checkStandby() {
 	if _, err := pg.ParseSlot(followed.Slot, "physical"); err != nil && followed.Slot != "" {
 		l.at("standby_cluster.slot", fmt.Sprintf("%q is not a valid slot name; use 1 to 63 characters from a-z, 0-9 and _", followed.Slot))
 	}
-	if l.config.BootstrapFrom == FromStandby && len(followed.Hosts) == 0 && !l.opts.Client && !l.hasProblem("standby_cluster.hosts") {
+	needsHosts := l.config.BootstrapFrom == FromStandby && !l.opts.Client
+	if needsHosts && len(followed.Hosts) == 0 && !l.hasProblem("standby_cluster.hosts") {
 		l.at("standby_cluster.hosts", "is required; list the nodes of the source cluster, for example "+strings.Join([]string{"10.0.0.11:5432", "10.0.0.12:5432"}, ", "))
 	}
 }

@@ -43,7 +43,12 @@ func (t Timing) HA() ha.Timing {
 func (l *loader) checkTiming() {
 	for _, key := range l.keys {
 		d, ok := key.field(l.config).(*time.Duration)
-		if ok && (*d < 0 || *d == 0 && !key.zeroDisables) && (key.Default != "" || l.isSet(key.Name)) {
+		if !ok {
+			continue
+		}
+		invalid := *d < 0 || *d == 0 && !key.zeroDisables
+		hasValue := key.Default != "" || l.isSet(key.Name)
+		if invalid && hasValue {
 			l.at(key.Name, fmt.Sprintf("%s must be greater than zero, for example %s", *d, cmp.Or(key.Default, "24h")))
 			return
 		}

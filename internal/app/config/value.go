@@ -90,7 +90,9 @@ func storeSize(target *Size, text string) error {
 	digits := strings.TrimRight(text, "KMGTBkmgtb ")
 	unit := sizeUnits[strings.ToLower(strings.TrimSpace(text[len(digits):]))]
 	n, err := strconv.Atoi(digits)
-	if part, partErr := strconv.ParseFloat(digits, 64); err != nil && partErr == nil && unit > 1 && part >= 0 && part < 1<<20 { // a fraction, such as 1.5GB
+	part, partErr := strconv.ParseFloat(digits, 64)
+	isFraction := err != nil && partErr == nil && unit > 1 // such as 1.5GB
+	if isFraction && part >= 0 && part < 1<<20 {
 		n = int(part * float64(unit))
 		unit = 1
 		err = nil

@@ -57,7 +57,8 @@ func etcdConfig(dir, client string) (*embed.Config, error) {
 	config := embed.NewConfig()
 	config.Name = "demo"
 	config.Dir = filepath.Join(dir, "data")
-	config.ListenClientUrls, config.AdvertiseClientUrls = []url.URL{*clientURL}, []url.URL{*clientURL}
+	config.ListenClientUrls = []url.URL{*clientURL}
+	config.AdvertiseClientUrls = []url.URL{*clientURL}
 	config.ListenPeerUrls = []url.URL{peerURL}
 	config.AdvertisePeerUrls = []url.URL{peerURL}
 	config.InitialCluster = config.InitialClusterFromName(config.Name)

@@ -32,7 +32,8 @@ func (p *play) verifyLockKept(ctx context.Context, before clusterview.View) erro
 	if err != nil {
 		return err
 	}
-	p.lock.Kept, p.lock.HeldAgainMS = true, hold.since.Milliseconds()
+	p.lock.Kept = true
+	p.lock.HeldAgainMS = hold.since.Milliseconds()
 	if hold.since > p.timing.TTL {
 		p.breakf("%s took %d ms to reacquire the leader lock, which is longer than a lease", before.Leader, p.lock.HeldAgainMS)
 	}

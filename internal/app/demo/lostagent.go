@@ -125,7 +125,10 @@ const never = time.Duration(1<<63 - 1)
 // acknowledge writes before its guard stops it. Only a watchdog device can prevent such writes. A
 // later write is a violation.
 func (t *thawed) excuses(victim, mode string, c workload.Conflict) bool {
-	return t != nil && mode == ModeAsync && c.Entry.Node == victim && c.Entry.Done >= t.at && c.Entry.Done <= t.gone && t.gone != never
+	if t == nil || mode != ModeAsync || t.gone == never {
+		return false
+	}
+	return c.Entry.Node == victim && c.Entry.Done >= t.at && c.Entry.Done <= t.gone
 }
 
 func (p *play) freeze(ctx context.Context, what string, freeze, thaw func(string) error) error {
@@ -155,8 +158,9 @@ func (p *play) hangAgent(ctx context.Context) error {
 		return err
 	}
 	hung := time.Now()
-	// The limit is one loop iteration, plus the lease, plus an election.
-	limit := p.timing.TTL + p.timing.ElectionTimeout + p.timing.Observe + p.timing.Request + p.timing.TTL + p.servers.expiryDelay + p.timing.ElectionTimeout
+	iteration := p.timing.TTL + p.timing.ElectionTimeout + p.timing.Observe + p.timing.Request
+	lease := p.timing.TTL + p.servers.expiryDelay
+	limit := iteration + lease + p.timing.ElectionTimeout
 	bounded, cancel := context.WithTimeout(ctx, limit+hangGrace)
 	defer cancel()
 	_, err := p.cluster.AwaitLeader(bounded, p.victim)

@@ -55,7 +55,8 @@ func (p *play) compareRoutes(ctx context.Context) (err error) {
 		p.routes = append(p.routes, RouteEvent{event.name, counts})
 		for _, c := range counts {
 			followsDrain := c.Route == routes.PgBouncer || c.Route == routes.GoPool
-			if c.Failed > 0 && (c.Route == routes.GoHelper || event.planned && followsDrain) {
+			mustNotFail := c.Route == routes.GoHelper || event.planned && followsDrain
+			if c.Failed > 0 && mustNotFail {
 				p.breakf("%s: %d requests failed on the route %s: %s", event.name, c.Failed, c.Route, c.FirstError)
 			}
 		}

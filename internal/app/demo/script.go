@@ -294,7 +294,16 @@ func (p *play) steady() time.Duration {
 // evaluate verifies the data and the script's expectations. If the script timed out, it verifies as
 // much as it can. The clients must have stopped.
 func (p *play) evaluate(ctx context.Context, scenario string) (Result, error) {
-	result := Result{Scenario: scenario, Rejoined: p.rejoined, Switchovers: p.switchovers, Routes: p.routes, Lock: p.lock, Hang: p.hang, Thaw: p.thaws, Verdict: workload.VerdictError}
+	result := Result{
+		Scenario:    scenario,
+		Rejoined:    p.rejoined,
+		Switchovers: p.switchovers,
+		Routes:      p.routes,
+		Lock:        p.lock,
+		Hang:        p.hang,
+		Thaw:        p.thaws,
+		Verdict:     workload.VerdictError,
+	}
 	if p.Writers == nil {
 		result.Verdict = workload.VerdictStuck
 		return result, nil
@@ -311,7 +320,9 @@ func (p *play) evaluate(ctx context.Context, scenario string) (Result, error) {
 	}
 	result.Broken = p.broken
 	report, leaderless, err := p.check(ctx)
-	report.Conflicts = slices.DeleteFunc(report.Conflicts, func(c workload.Conflict) bool { return p.thawed.excuses(p.victim, p.mode, c) })
+	report.Conflicts = slices.DeleteFunc(report.Conflicts, func(c workload.Conflict) bool {
+		return p.thawed.excuses(p.victim, p.mode, c)
+	})
 	result.Lost = len(report.LostIDs())
 	result.TwoWriters = len(report.Conflicts)
 	if report.Primary != p.victim {

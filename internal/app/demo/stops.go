@@ -62,7 +62,9 @@ func (p *play) stopLeader(ctx context.Context) error {
 }
 
 func (p *play) stopNode(ctx context.Context, part, name string, wait func() error) error {
-	return p.stop(ctx, part, func() error { return p.cluster.StopAgent(ctx, name) }, wait, func() error { return p.cluster.StartNode(name) })
+	stop := func() error { return p.cluster.StopAgent(ctx, name) }
+	start := func() error { return p.cluster.StartNode(name) }
+	return p.stop(ctx, part, stop, wait, start)
 }
 
 // stopStore stops the store's leader for longer than a lease.

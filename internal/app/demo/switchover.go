@@ -99,7 +99,9 @@ func (p *play) move(ctx context.Context, before clusterview.View, to string) (Sw
 	if err != nil {
 		return result, err
 	}
-	result.Leader, result.How, result.Followed = after.Leader, back.String(), back.Followed()
+	result.Leader = after.Leader
+	result.How = back.String()
+	result.Followed = back.Followed()
 	p.checkSwitchover(result, refused)
 	return result, nil
 }

@@ -77,12 +77,15 @@ func (d *Driver) Run(ctx context.Context, cluster interface{ View() watch.View }
 	defer d.console.close()
 	ticker := time.NewTicker(checkInterval)
 	defer ticker.Stop()
-	for logged, loggedAt := "", time.Now(); ctx.Err() == nil; {
+	logged := ""
+	loggedAt := time.Now()
+	for ctx.Err() == nil {
 		view := cluster.View()
 		err := d.reconcile(ctx, view.Primary)
 		d.metrics.observe(view, err)
+		failed := err != nil && ctx.Err() == nil
 		switch {
-		case err != nil && ctx.Err() == nil && (err.Error() != logged || time.Since(loggedAt) >= reminderInterval):
+		case failed && (err.Error() != logged || time.Since(loggedAt) >= reminderInterval):
 			logged = err.Error()
 			loggedAt = time.Now()
 			d.checked = false
@@ -149,7 +152,8 @@ func (d *Driver) pause(ctx context.Context, databases []row, primary watch.Serve
 		d.console.note(d.console.pause(ctx, name))
 	}
 	// The wait is short, because a database that cannot be paused delays the others for that long.
-	running, err := d.console.awaitNone(ctx, 2*settleTime, "DATABASES", "name", func(db row) bool { return isRunning(db) && slices.Contains(names, db["name"]) })
+	notPaused := func(db row) bool { return isRunning(db) && slices.Contains(names, db["name"]) }
+	running, err := d.console.awaitNone(ctx, 2*settleTime, "DATABASES", "name", notPaused)
 	if err != nil {
 		return err
 	} else if len(running) > 0 {
@@ -178,11 +182,14 @@ func (d *Driver) serve(ctx context.Context, primary watch.Server) error {
 	elsewhere := func(db row) bool { return db["host"] != host || db["port"] != port }
 	outdated := func(db row) bool { return elsewhere(db) && !d.foreign[db["name"]] }
 	unapplied := func(want Database) bool { // The wildcard has no row of its own.
-		return want.Name != wildcard && !slices.ContainsFunc(databases, func(db row) bool { return db["name"] == want.Name && !elsewhere(db) })
+		applied := func(db row) bool { return db["name"] == want.Name && !elsewhere(db) }
+		return want.Name != wildcard && !slices.ContainsFunc(databases, applied)
 	}
 	// Reload only if necessary. With TLS, a reload marks all server connections before PgBouncer 1.24,
 	// so open transactions would count as stuck.
-	if written && (d.changed || unverified || slices.ContainsFunc(databases, outdated) || slices.ContainsFunc(d.Databases, unapplied)) {
+	differs := slices.ContainsFunc(databases, outdated) || slices.ContainsFunc(d.Databases, unapplied)
+	needsReload := d.changed || unverified || differs
+	if written && needsReload {
 		// After a quick failover, PgBouncer may not be paused yet. The paused state also indicates to
 		// the next pass, even after a restart of the driver, that stuck clients remain to be disconnected.
 		d.console.note(d.pause(ctx, slices.DeleteFunc(databases, func(db row) bool { return !outdated(db) }), primary))

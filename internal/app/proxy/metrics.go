@@ -20,7 +20,8 @@ func (p *Proxy) Metrics() http.Handler {
 		promauto.With(registry).NewGaugeFunc(prometheus.GaugeOpts{Name: prefix + name, Help: help}, value)
 	}
 	counter := func(name, help string, value *atomic.Int64) {
-		promauto.With(registry).NewCounterFunc(prometheus.CounterOpts{Name: prefix + name, Help: help}, func() float64 { return float64(value.Load()) })
+		load := func() float64 { return float64(value.Load()) }
+		promauto.With(registry).NewCounterFunc(prometheus.CounterOpts{Name: prefix + name, Help: help}, load)
 	}
 	gauge("agents_reachable", "1 if at least one agent responds.", func() float64 { return truth[p.Cluster.View().Err == nil] })
 	gauge("primary_open", "1 if a primary accepts new connections.", func() float64 { return truth[p.Cluster.View().Primary.State == watch.Open] })

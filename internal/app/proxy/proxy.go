@@ -34,7 +34,10 @@ const (
 )
 
 // dialer uses keepalives to detect connections that were lost when the primary's host rebooted.
-var dialer = net.Dialer{Timeout: dialTimeout, KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 5 * time.Second}}
+var dialer = net.Dialer{
+	Timeout:         dialTimeout,
+	KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 5 * time.Second},
+}
 
 // Proxy forwards connections. All exported fields are required.
 type Proxy struct {
@@ -134,14 +137,16 @@ func (p *Proxy) serve(ctx context.Context, client *net.TCPConn) {
 		p.replaced.Add(1)
 		_ = server.SetLinger(0) // The former primary must not receive the unsent data later.
 	}
-	_, _ = client.Close(), server.Close()
+	_ = client.Close()
+	_ = server.Close()
 	copies.Wait()
 }
 
 // forward sends first, and then everything that it reads. It hides the types from io.Copy, whose splice
 // would need two more file descriptors.
 func forward(to io.Writer, from io.Reader, first []byte) error {
-	_, err := io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{io.MultiReader(bytes.NewReader(first), from)}, make([]byte, bufferSize))
+	source := io.MultiReader(bytes.NewReader(first), from)
+	_, err := io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{source}, make([]byte, bufferSize))
 	return err
 }
 
@@ -207,7 +212,8 @@ func (p *Proxy) connect(ctx context.Context, address string, header []byte) (*up
 	if !connected {
 		return nil, err
 	}
-	server, keep := &upstream{TCPConn: tcp, address: address}, context.AfterFunc(ctx, func() { _ = tcp.Close() })
+	server := &upstream{TCPConn: tcp, address: address}
+	keep := context.AfterFunc(ctx, func() { _ = tcp.Close() })
 	if _, err = server.Write(header); err == nil && binary.BigEndian.Uint32(header) == headerSize {
 		server.reply = make([]byte, 1)
 		_, err = io.ReadFull(server, server.reply)

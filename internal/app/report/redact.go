@@ -31,7 +31,8 @@ func (r *Redactor) Learn(cfg *config.Config) {
 	p := cfg.Postgres
 	c := cfg.Callbacks
 	r.add(cfg.DCS.Password.Reveal(), cfg.API.Password.Reveal(), p.Replication.Password.Reveal())
-	for _, file := range []string{cfg.DCS.PasswordFile, cfg.API.PasswordFile, p.Replication.PasswordFile, cfg.Initdb.PasswordFile} {
+	files := []string{cfg.DCS.PasswordFile, cfg.API.PasswordFile, p.Replication.PasswordFile, cfg.Initdb.PasswordFile}
+	for _, file := range files {
 		secret, _ := config.ReadSecretFile(file) // The node cannot have used an unreadable file either.
 		r.add(secret.Reveal())
 	}
@@ -65,7 +66,13 @@ func (r *Redactor) add(secrets ...string) {
 		}
 		quoted := strconv.Quote(secret)
 		encoded, _ := json.Marshal(secret) //nolint:errchkjson // a string is always encodable
-		r.secrets = append(r.secrets, secret, url.QueryEscape(secret), strings.ReplaceAll(secret, "'", "''"), quoted[1:len(quoted)-1], string(encoded[1:len(encoded)-1]))
+		r.secrets = append(r.secrets,
+			secret,
+			url.QueryEscape(secret),
+			strings.ReplaceAll(secret, "'", "''"),
+			quoted[1:len(quoted)-1],
+			string(encoded[1:len(encoded)-1]),
+		)
 	}
 	slices.SortFunc(r.secrets, func(a, b string) int { return cmp.Compare(len(b), len(a)) }) // One may contain another.
 }

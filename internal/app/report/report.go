@@ -13,6 +13,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/pghad/pghad/internal/app/statedir"
 )
 
 // maxFile is the number of bytes that are kept of the end of a file.
@@ -39,7 +41,7 @@ func (r *Report) Add(name, text string, err error) {
 
 // AddState adds the logs and the state that exist in a node's state directory.
 func (r *Report) AddState(dir string) {
-	for _, name := range []string{"state.json", "postgresql.log", "restore.log", "upgrade.log"} {
+	for _, name := range []string{statedir.StateFile, "postgresql.log", "restore.log", "upgrade.log"} {
 		if text, err := readEnd(filepath.Join(dir, name)); !errors.Is(err, fs.ErrNotExist) {
 			r.Add(name, withoutStatements(text), err)
 		}
@@ -75,7 +77,12 @@ func (r *Report) Archive(path string, now time.Time) ([]byte, error) {
 	dir := strings.TrimSuffix(filepath.Base(path), ".tar.gz")
 	for _, f := range r.files {
 		text := r.Clean(f.text)
-		err := archive.WriteHeader(&tar.Header{Name: dir + "/" + f.name, Mode: 0o600, Size: int64(len(text)), ModTime: now.Truncate(time.Second)})
+		err := archive.WriteHeader(&tar.Header{
+			Name:    dir + "/" + f.name,
+			Mode:    0o600,
+			Size:    int64(len(text)),
+			ModTime: now.Truncate(time.Second),
+		})
 		if err == nil {
 			_, err = io.WriteString(archive, text)
 		}

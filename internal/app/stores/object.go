@@ -41,11 +41,13 @@ func openObject(ctx context.Context, cfg *config.Config, credentials storeCreden
 		return consul.Open(consulConfig(cfg, credentials, name))
 	case config.StoreS3:
 		return s3.Open(ctx, s3.Config{
-			Bucket: c.Bucket, Key: name, Region: c.Region, Endpoint: endpoint, TLS: credentials.tls, CurrentRoots: credentials.roots, Calm: calm,
+			Bucket: c.Bucket, Key: name, Region: c.Region, Endpoint: endpoint,
+			TLS: credentials.tls, CurrentRoots: credentials.roots, Calm: calm,
 		})
 	default:
 		return dynamodb.Open(ctx, dynamodb.Config{
-			Table: c.Table, Key: name, Region: c.Region, Endpoint: endpoint, TLS: credentials.tls, CurrentRoots: credentials.roots, Calm: calm,
+			Table: c.Table, Key: name, Region: c.Region, Endpoint: endpoint,
+			TLS: credentials.tls, CurrentRoots: credentials.roots, Calm: calm,
 		})
 	}
 }
@@ -62,7 +64,13 @@ func kubernetesAccess(cfg *config.Config) (kubernetes.Access, error) {
 }
 
 func consulConfig(cfg *config.Config, credentials storeCredentials, key string) consul.Config {
-	found := consul.Config{Endpoints: cfg.DCS.Endpoints, Key: key, Token: credentials.password, TLS: credentials.tls, CurrentRoots: credentials.roots}
+	found := consul.Config{
+		Endpoints:    cfg.DCS.Endpoints,
+		Key:          key,
+		Token:        credentials.password,
+		TLS:          credentials.tls,
+		CurrentRoots: credentials.roots,
+	}
 	if token := cfg.DCS.Password; found.Token == nil && !token.IsZero() {
 		found.Token = func() (string, error) { return token.Reveal(), nil }
 	}
@@ -89,7 +97,8 @@ func Addresses(cfg *config.Config) []string {
 			endpoints = []string{"https://" + cfg.DCS.Type + "." + region + domain}
 		}
 	}
-	if !slices.Contains([]string{config.StoreKubernetes, config.StoreConsul, config.StoreS3, config.StoreDynamoDB}, cfg.DCS.Type) {
+	objectStores := []string{config.StoreKubernetes, config.StoreConsul, config.StoreS3, config.StoreDynamoDB}
+	if !slices.Contains(objectStores, cfg.DCS.Type) {
 		return cfg.DCS.Addresses()
 	}
 	var addresses []string

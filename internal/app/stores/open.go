@@ -97,7 +97,11 @@ func openZooKeeper(ctx context.Context, cfg *config.Config, credentials storeCre
 // permissions converts letters from "cdrwa" to ZooKeeper's permission bits.
 func permissions(letters string) int32 {
 	bits := map[rune]int32{
-		'r': zkclient.PermRead, 'w': zkclient.PermWrite, 'c': zkclient.PermCreate, 'd': zkclient.PermDelete, 'a': zkclient.PermAdmin,
+		'r': zkclient.PermRead,
+		'w': zkclient.PermWrite,
+		'c': zkclient.PermCreate,
+		'd': zkclient.PermDelete,
+		'a': zkclient.PermAdmin,
 	}
 	var all int32
 	for _, letter := range letters {

@@ -36,7 +36,8 @@ func ReadFromAnyEndpoint(ctx context.Context, cfg *config.Config, store dcs.Stor
 		records, err := clusterstate.Read(request, store, keys)
 		unavailable := request.Err() != nil || errors.Is(err, dcs.ErrUnavailable)
 		cancel()
-		if err == nil || !unavailable || servers <= 1 || ctx.Err() != nil {
+		hasNextEndpoint := servers > 1 && ctx.Err() == nil
+		if err == nil || !unavailable || !hasNextEndpoint {
 			return records, err
 		}
 	}
