@@ -98,7 +98,7 @@ type ClusterConfig struct {
 // Cluster is a cluster of real nodes on the local machine, each consisting of an agent (`pghad
 // run`) and a PostgreSQL server. Its methods inject faults and are safe for concurrent use.
 //
-// A program that uses a Cluster should start an internal/reaper first. Otherwise the processes of a
+// A program that uses a Cluster should use RunTests or an internal/reaper. Otherwise the processes of a
 // killed node are reparented to PID 1, which may take seconds to reap them.
 type Cluster struct {
 	cfg         ClusterConfig

@@ -20,7 +20,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/internal/reaper"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pgxha"
 )
@@ -41,18 +40,7 @@ var (
 
 // TestMain runs the tests in a private network namespace and reaps the processes of killed nodes.
 func TestMain(m *testing.M) {
-	if err := testbed.Isolate(); err != nil {
-		fmt.Fprintln(os.Stderr, err) // the tests skip or fail
-	}
-	orphans, err := reaper.Start(reaper.Config{})
-	if err != nil {
-		fmt.Fprintf(os.Stderr, "%v: detection of killed nodes may be delayed\n", err)
-	}
-	code := m.Run()
-	if orphans != nil {
-		orphans.Stop()
-	}
-	os.Exit(code)
+	os.Exit(testbed.RunIsolated(m))
 }
 
 // cluster is a cluster from pghad init, with each node in its own network namespace.

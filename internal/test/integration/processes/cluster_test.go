@@ -7,7 +7,6 @@ package processes_test
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -23,7 +22,6 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/reaper"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/workload"
 )
@@ -50,19 +48,9 @@ var slots = make(chan struct{}, 2)
 // TestMain runs the tests in a private network namespace and reaps the orphaned processes of killed
 // nodes.
 func TestMain(m *testing.M) {
-	if err := testbed.Isolate(); err != nil {
-		fmt.Fprintln(os.Stderr, err) // tests that need isolation skip or fail
-	}
-	orphans, err := reaper.Start(reaper.Config{})
-	if err != nil {
-		fmt.Fprintf(os.Stderr, "%v: detection of killed nodes may be delayed\n", err)
-	}
-	code := m.Run()
+	code := testbed.RunIsolated(m)
 	if programDir != "" {
 		_ = os.RemoveAll(programDir) // best effort
-	}
-	if orphans != nil {
-		orphans.Stop()
 	}
 	os.Exit(code)
 }

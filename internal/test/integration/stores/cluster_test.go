@@ -5,7 +5,6 @@ package stores_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"sync"
 	"testing"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/internal/reaper"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -22,16 +20,9 @@ const waitTimeout = 2 * time.Minute
 
 // TestMain reaps the orphaned processes of killed nodes.
 func TestMain(m *testing.M) {
-	orphans, err := reaper.Start(reaper.Config{})
-	if err != nil {
-		fmt.Fprintf(os.Stderr, "%v: detection of killed nodes may be delayed\n", err)
-	}
-	code := m.Run()
+	code := testbed.RunTests(m)
 	if programDir != "" {
 		_ = os.RemoveAll(programDir) // best effort
-	}
-	if orphans != nil {
-		orphans.Stop()
 	}
 	os.Exit(code)
 }

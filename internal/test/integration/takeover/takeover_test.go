@@ -14,7 +14,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/internal/reaper"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/workload"
@@ -23,18 +22,7 @@ import (
 // TestMain runs the tests in a private network namespace and reaps servers whose agents have
 // exited.
 func TestMain(m *testing.M) {
-	if err := testbed.Isolate(); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-	}
-	orphans, err := reaper.Start(reaper.Config{})
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-	}
-	code := m.Run()
-	if orphans != nil {
-		orphans.Stop()
-	}
-	os.Exit(code)
+	os.Exit(testbed.RunIsolated(m))
 }
 
 // TestTakeOver migrates a cluster node by node, reverts the migration before the last node, and

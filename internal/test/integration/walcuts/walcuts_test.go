@@ -20,7 +20,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/internal/reaper"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -46,18 +45,7 @@ var (
 const bound = 20 * time.Second
 
 func TestMain(m *testing.M) {
-	if err := testbed.Isolate(); err != nil {
-		fmt.Fprintln(os.Stderr, err) // the tests skip or fail
-	}
-	orphans, err := reaper.Start(reaper.Config{})
-	if err != nil {
-		fmt.Fprintf(os.Stderr, "%v: detection of killed nodes may be delayed\n", err)
-	}
-	code := m.Run()
-	if orphans != nil {
-		orphans.Stop()
-	}
-	os.Exit(code)
+	os.Exit(testbed.RunIsolated(m))
 }
 
 // TestScenarios repeats the cuts that have caused an outage or a loss.
