@@ -317,7 +317,8 @@ func (a *adoption) fail(ctx context.Context, err error) error {
 	l.unlock()
 	l.closeIdle(ctx, idle)
 
-	// Once the lock is lost, an unknown outcome matters only for the caller's own operations.
+	// Once the lock or the adopting session is lost, an unknown outcome matters only for the
+	// caller's own operations.
 	outcomeIrrelevant := sure && len(a.with.Then) == 0
 	switch {
 	case a.unknown == 0 || outcomeIrrelevant || errors.Is(err, dcs.ErrAmbiguous):

@@ -88,7 +88,7 @@ func (w *Witness) copyWAL(ctx context.Context, source pg.Upstream) (minRecovery 
 	}
 	err = receiver.run(ctx)
 	if errors.Is(err, errCopied) {
-		err = nil // Close reports it if the store has failed.
+		err = nil // If the store has failed, Close returns that error.
 	}
 	return minRecovery, errors.Join(err, store.Close())
 }

@@ -63,7 +63,8 @@ func (d *Directory) MoveWAL(dataDir, to, target string) error {
 	return d.ReplaceLink(link, target)
 }
 
-// moveWALFiles creates a directory and moves the content of pg_wal there, if it belongs to the data.
+// moveWALFiles creates a directory and moves the content of pg_wal there, if it belongs to the
+// data.
 func (d *Directory) moveWALFiles(link, to string) error {
 	from, err := FollowLinks(link)
 	if err != nil {

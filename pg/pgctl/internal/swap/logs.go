@@ -82,7 +82,8 @@ func (d *Directory) linkFiles(toDir, fromDir string) error {
 	if err != nil {
 		return err
 	}
-	// This must not follow a failure, because UnlinkLogs takes the directory for the saved files.
+	// Create the directory only after the listing has succeeded, because UnlinkLogs treats its
+	// existence as proof that the files are saved.
 	if err := d.User.MakeDir(toDir, 0o700); err != nil {
 		return err
 	}

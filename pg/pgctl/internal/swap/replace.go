@@ -17,8 +17,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Directory represents a server's data directory. Its methods replace the data with a copy, in steps
-// that the next controller can roll back or complete.
+// Directory represents a server's data directory. Its methods replace the data with a copy, in
+// steps that the next controller can roll back or complete.
 type Directory struct {
 	Config
 	files *conf.Files

@@ -272,7 +272,8 @@ func (s *Store) EndStream() error {
 	err := s.closeSegment()
 	s.scanMu.Lock()
 	defer s.scanMu.Unlock()
-	// The scan does not depend on closeSegment, because it reads only WAL that has been flushed.
+	// The scan must follow closeSegment, which flushes the WAL. It is safe after a failure too,
+	// because it reads only flushed WAL.
 	err = errors.Join(err, s.scan())
 	if err == nil {
 		err = s.completePadding()
