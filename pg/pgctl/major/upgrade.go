@@ -106,7 +106,10 @@ func open(ctx context.Context, cfg Config, needsPrimary bool) (*Upgrade, error) 
 	if err := user.Own(u.scratch); err != nil {
 		return nil, errors.Join(err, u.Close())
 	}
-	return u, u.writeAccessRules()
+	if err := u.writeAccessRules(); err != nil {
+		return nil, errors.Join(err, u.Close())
+	}
+	return u, nil
 }
 
 // writeAccessRules writes the rules for the servers whose socket is in the scratch directory. Trust
