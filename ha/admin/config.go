@@ -84,8 +84,13 @@ func (o *Operator) WriteConfig(ctx context.Context, read ConfigView, values map[
 		return record.Config{}, fmt.Errorf("%s: %w", what, err)
 	}
 	next := record.Config{
-		Format: record.Format, Version: read.next(), Nonce: nonce, Changed: o.cfg.Wall().UTC(), By: by, Values: maps.Clone(values),
-		Pause: read.Record.Value.Pause,
+		Format:  record.Format,
+		Version: read.next(),
+		Nonce:   nonce,
+		Changed: o.cfg.Wall().UTC(),
+		By:      by,
+		Values:  maps.Clone(values),
+		Pause:   read.Record.Value.Pause,
 	}
 	key := o.cfg.Keys.Config()
 	txn := dcs.Txn{

@@ -38,7 +38,9 @@ func depose(now record.Cluster, keys record.Keys, state record.FailoverState) dc
 	return dcs.Txn{
 		If: []dcs.Guard{
 			dcs.Held(keys.Leader(), now.Leader.Created),
-			now.Quorum.Guard(keys.Quorum()), now.Failover.Guard(keys.FailoverState()), now.Maintenance.Mode.Guard(keys.Maintenance()),
+			now.Quorum.Guard(keys.Quorum()),
+			now.Failover.Guard(keys.FailoverState()),
+			now.Maintenance.Mode.Guard(keys.Maintenance()),
 		},
 		Then: []dcs.Op{{Key: keys.Leader(), Delete: true}, {Key: keys.FailoverState(), Value: record.Encode(state)}},
 	}

@@ -84,7 +84,11 @@ func (p FailoverPreview) Loss() *record.Loss {
 		return nil
 	}
 	return &record.Loss{
-		Of: p.Override.Of, Published: p.Override.At, Bytes: p.Override.Bytes, Unknown: p.Override.Unknown, Missing: p.Override.Missing,
+		Of:        p.Override.Of,
+		Published: p.Override.At,
+		Bytes:     p.Override.Bytes,
+		Unknown:   p.Override.Unknown,
+		Missing:   p.Override.Missing,
 	}
 }
 
@@ -102,7 +106,12 @@ func previewFailover(now record.Cluster, req FailoverRequest) (FailoverPreview, 
 	state := now.Failover.Value
 	recorded := now.Quorum.Value
 	p := FailoverPreview{
-		Open: state.Open(), Election: state.ID, Recorded: recorded.Config, Known: map[quorum.Member]pg.Position{}, now: now, candidate: req.Candidate,
+		Open:      state.Open(),
+		Election:  state.ID,
+		Recorded:  recorded.Config,
+		Known:     map[quorum.Member]pg.Position{},
+		now:       now,
+		candidate: req.Candidate,
 	}
 	refuse := func(format string, args ...any) (FailoverPreview, error) {
 		return p, fmt.Errorf("failover %w: %s", ErrRefused, fmt.Sprintf(format, args...))
@@ -200,10 +209,17 @@ func (o *Operator) OpenElection(ctx context.Context, shown FailoverPreview, by s
 	keys := o.cfg.Keys
 	by = cmp.Or(by, defaultRequester)
 	state := record.FailoverState{
-		Format: record.Format, ID: max(now.Failover.Value.ID, now.HighestPledge()) + 1, Nonce: nonce, Phase: record.PhaseFencing, Manager: by,
-		Electorate: now.Quorum.Value.D(), QuorumRevision: uint64(now.Quorum.Revision),
-		Deadline: record.Duration(o.cfg.Timing.ElectionTimeout), Reason: "requested by an operator", Opened: o.now(),
-		Cause: string(election.CodeOperator),
+		Format:         record.Format,
+		ID:             nextElectionID(now),
+		Nonce:          nonce,
+		Phase:          record.PhaseFencing,
+		Manager:        by,
+		Electorate:     now.Quorum.Value.D(),
+		QuorumRevision: uint64(now.Quorum.Revision),
+		Deadline:       record.Duration(o.cfg.Timing.ElectionTimeout),
+		Reason:         "requested by an operator",
+		Opened:         o.now(),
+		Cause:          string(election.CodeOperator),
 	}
 	guards := electionGuards(now, keys)
 	if clusterstate.ManualFailover(now) { // The coordinator of a replaced election continues with this one.
@@ -227,6 +243,11 @@ func (o *Operator) OpenElection(ctx context.Context, shown FailoverPreview, by s
 	}
 	o.cfg.Logger.InfoContext(ctx, "election started by an operator", "election", state.ID, "by", by)
 	return state.ID, nil
+}
+
+// nextElectionID returns an ID above the last election and above every node's promised term.
+func nextElectionID(now record.Cluster) uint64 {
+	return max(now.Failover.Value.ID, now.HighestPledge()) + 1
 }
 
 // electionGuards returns the guards for changing an election: there is no leader, and the election,
@@ -259,7 +280,8 @@ func (o *Operator) DecideElection(ctx context.Context, shown FailoverPreview, re
 	state := clusterstate.WithWinner(now, election.Plan{
 		Code: election.CodeOperator, Winner: shown.Override.Winner, Why: fmt.Sprintf("%s chose %s", by, shown.Override.Winner.Node),
 	})
-	state.Report.By, state.Loss = by, shown.Loss()
+	state.Report.By = by
+	state.Loss = shown.Loss()
 	txn := dcs.Txn{
 		If:   electionGuards(now, keys),
 		Then: []dcs.Op{{Key: keys.FailoverState(), Value: record.Encode(state)}},
@@ -276,17 +298,18 @@ func (o *Operator) DecideElection(ctx context.Context, shown FailoverPreview, re
 			txn.If = append(txn.If, dcs.Guard{Key: key, Absent: true})
 		}
 	}
-	same := func(now record.Cluster) bool {
+	sameElection := func(now record.Cluster) bool {
 		return now.Failover.Value.ID == state.ID && now.Failover.Value.Nonce == state.Nonce
 	}
 	err := o.commit(ctx, write{
 		what: "decide an election", previewed: true,
 		plan: func(record.Cluster) (dcs.Txn, error) { return txn, nil },
 		applied: func(now record.Cluster) bool {
-			is := now.Failover.Value
-			return same(now) && is.Winner == state.Winner && is.Report != nil && is.Report.By == by
+			stored := now.Failover.Value
+			decidedByRequester := stored.Report != nil && stored.Report.By == by
+			return sameElection(now) && stored.Winner == state.Winner && decidedByRequester
 		},
-		lost: func(_, now record.Cluster) bool { return same(now) }, // a winner is never replaced
+		lost: func(_, now record.Cluster) bool { return sameElection(now) }, // a winner is never replaced
 	})
 	if err == nil {
 		o.cfg.Logger.WarnContext(ctx, "election decided by an operator", "election", state.ID, "winner", state.Winner.String(), "by", by, "lossy", state.Loss != nil)
@@ -354,7 +377,8 @@ func (o *Operator) followElection(bounded, ctx context.Context, progress func(Fa
 		if err != nil {
 			p.StoreErr = err.Error()
 		} else {
-			last, p = now, progressOf(now)
+			last = now
+			p = progressOf(now)
 		}
 		if progress != nil && (reported == nil || !equalProgress(*reported, p)) {
 			progress(p)
@@ -369,8 +393,12 @@ func (o *Operator) followElection(bounded, ctx context.Context, progress func(Fa
 }
 
 func equalProgress(a, b FailoverProgress) bool {
-	return a.Election == b.Election && a.Phase == b.Phase && slices.Equal(a.Voted, b.Voted) && a.Winner == b.Winner &&
-		a.Leader == b.Leader && a.StoreErr == b.StoreErr
+	return a.Election == b.Election &&
+		a.Phase == b.Phase &&
+		slices.Equal(a.Voted, b.Voted) &&
+		a.Winner == b.Winner &&
+		a.Leader == b.Leader &&
+		a.StoreErr == b.StoreErr
 }
 
 func progressOf(now record.Cluster) FailoverProgress {

@@ -55,7 +55,9 @@ type Replacement struct {
 // confirmed it, or returns "" if the records give no such reason. It compares terms and never
 // clocks. Unlike ReplaceData, it has no default for LastTerm: a zero value matches no history.
 func (r Replacement) VoidReason(now record.Cluster) string {
-	recorded, last, confirmed := now.Quorum.Value, lastTerm(now), r.LastTerm
+	recorded := now.Quorum.Value
+	last := lastTerm(now)
+	confirmed := r.LastTerm
 	_, applied := r.generationIn(now)
 	writable := cmp.Or(now.Maintenance.Master.Value, recorded.Primary.Node)
 	switch {
@@ -176,7 +178,7 @@ func notReplaceable(now record.Cluster, r Replacement) string {
 	switch {
 	case len(now.Errs) > 0:
 		return "some records are unreadable: " + now.Errs[0].Error()
-	case now.Generation.Exists() && now.Generation.Value.Format == 0:
+	case generationIsUnreadable(now):
 		return "the generation record is unreadable; restore its previous value, or set it to an empty value"
 	case recorded.Version == 0 || !now.Initialize.Exists():
 		return "the store has no records for the cluster"
@@ -194,6 +196,11 @@ func notReplaceable(now record.Cluster, r Replacement) string {
 	return ""
 }
 
+// generationIsUnreadable reports whether the generation record exists but could not be decoded.
+func generationIsUnreadable(now record.Cluster) bool {
+	return now.Generation.Exists() && now.Generation.Value.Format == 0
+}
+
 // replacementTxn builds the transaction that records a data replacement. It also returns the new
 // data generation.
 func replacementTxn(now record.Cluster, r Replacement, nonce, at string) (dcs.Txn, record.Generation) {
@@ -202,20 +209,48 @@ func replacementTxn(now record.Cluster, r Replacement, nonce, at string) (dcs.Tx
 	// The new data is the only recorded node, so no older copy can vote or win an election.
 	next := recorded.Next(nonce, quorum.Config{Mode: recorded.Mode, Primary: r.Member})
 	state := record.FailoverState{
-		Format: record.Format, ID: max(now.Failover.Value.ID, now.HighestPledge(), r.Promised) + 1, Nonce: nonce, Phase: record.PhaseTaken,
-		Manager: r.Member.Node, Electorate: next.D(), Winner: r.Member, Opened: at, Reason: "data replacement: " + r.What,
+		Format:     record.Format,
+		ID:         max(now.Failover.Value.ID, now.HighestPledge(), r.Promised) + 1,
+		Nonce:      nonce,
+		Phase:      record.PhaseTaken,
+		Manager:    r.Member.Node,
+		Electorate: next.D(),
+		Winner:     r.Member,
+		Opened:     at,
+		Reason:     "data replacement: " + r.What,
 	}
 	generation := record.Generation{
-		Format: record.Format, Number: max(now.Generation.Value.Number, r.After) + 1, Nonce: r.Nonce, Cause: r.Cause, Node: r.Member.Node, Term: state.ID,
-		Major: r.Major, Former: now.Initialize.Value, Keeper: r.Keeper, AwaitReplica: r.AwaitReplica, What: r.What, By: r.By, At: at,
-		Previous: newestGenerations(now.Generation.Value, keptGenerations),
+		Format:       record.Format,
+		Number:       max(now.Generation.Value.Number, r.After) + 1,
+		Nonce:        r.Nonce,
+		Cause:        r.Cause,
+		Node:         r.Member.Node,
+		Term:         state.ID,
+		Major:        r.Major,
+		Former:       now.Initialize.Value,
+		Keeper:       r.Keeper,
+		AwaitReplica: r.AwaitReplica,
+		What:         r.What,
+		By:           r.By,
+		At:           at,
+		Previous:     newestGenerations(now.Generation.Value, keptGenerations),
 	}
 	history := now.History.Value.Reused(r.Timeline).With(record.Term{
-		ID: state.ID, Primary: r.Member.Node, Timeline: r.Timeline, Parent: r.Parent, SwitchAt: r.SwitchAt, At: at, Cause: record.CauseReplaced,
-		Covers: now.Status.Value.Committed.Position,
+		ID:       state.ID,
+		Primary:  r.Member.Node,
+		Timeline: r.Timeline,
+		Parent:   r.Parent,
+		SwitchAt: r.SwitchAt,
+		At:       at,
+		Cause:    record.CauseReplaced,
+		Covers:   now.Status.Value.Committed.Position,
 	})
 	txn := dcs.Txn{
-		If: append(electionGuards(now, keys), now.History.Guard(keys.History()), now.Generation.Guard(keys.Generation()), now.Initialize.Guard(keys.Initialize())),
+		If: append(electionGuards(now, keys),
+			now.History.Guard(keys.History()),
+			now.Generation.Guard(keys.Generation()),
+			now.Initialize.Guard(keys.Initialize()),
+		),
 		Then: []dcs.Op{
 			{Key: keys.Initialize(), Value: []byte(r.SystemID)},
 			{Key: keys.Quorum(), Value: record.Encode(next)},
@@ -226,7 +261,10 @@ func replacementTxn(now record.Cluster, r Replacement, nonce, at string) (dcs.Tx
 	}
 	if now.Maintenance.On() {
 		txn.Then = append(txn.Then,
-			dcs.Op{Key: keys.Maintenance(), Value: []byte(record.MaintenanceOff)}, dcs.Op{Key: keys.MaintenanceTS()}, dcs.Op{Key: keys.MaintenanceMaster()})
+			dcs.Op{Key: keys.Maintenance(), Value: []byte(record.MaintenanceOff)},
+			dcs.Op{Key: keys.MaintenanceTS()},
+			dcs.Op{Key: keys.MaintenanceMaster()},
+		)
 	}
 	return txn, generation
 }
@@ -259,10 +297,12 @@ func (o *Operator) AnnounceStep(ctx context.Context, node, what, by, step string
 	at := o.now()
 	return o.commit(ctx, write{what: "announce a data replacement", plan: func(now record.Cluster) (dcs.Txn, error) {
 		generation := now.Generation.Value
-		switch pending := generation.Pending; {
-		case what == "" && (pending == nil || pending.Node != node), now.Generation.Exists() && generation.Format == 0:
+		pending := generation.Pending
+		nodeHasAnnounced := pending != nil && pending.Node == node
+		switch {
+		case what == "" && !nodeHasAnnounced, generationIsUnreadable(now):
 			return dcs.Txn{}, nil
-		case what != "" && pending != nil && pending.Node == node && pending.What == what:
+		case what != "" && nodeHasAnnounced && pending.What == what:
 			at = pending.At
 			if step == "" || step == pending.Step {
 				return dcs.Txn{}, nil
@@ -287,7 +327,8 @@ func (o *Operator) AnnounceVoid(ctx context.Context, void record.VoidReplacement
 	void.At = o.now()
 	return o.commit(ctx, write{what: "announce a void data replacement", plan: func(now record.Cluster) (dcs.Txn, error) {
 		generation := now.Generation.Value
-		if now.Generation.Exists() && generation.Format == 0 || generation.Void != nil && *generation.Void == void {
+		alreadyAnnounced := generation.Void != nil && *generation.Void == void
+		if generationIsUnreadable(now) || alreadyAnnounced {
 			return dcs.Txn{}, nil
 		}
 		if generation.Pending != nil && generation.Pending.Node == void.Node {
@@ -320,10 +361,12 @@ func (o *Operator) finishGeneration(ctx context.Context, discardWAL bool) error 
 	at := o.now()
 	return o.commit(ctx, write{what: "release the previous data", plan: func(now record.Cluster) (dcs.Txn, error) {
 		generation := now.Generation.Value
+		alreadyFinished := !generation.Keeps() && generation.Void == nil
+		newlyDiscardsWAL := discardWAL && !generation.DiscardWAL
 		switch {
 		case generation.Number == 0 && generation.Void == nil:
 			return dcs.Txn{}, fmt.Errorf("deleting the previous data %w: no upgrade or restore is recorded for this cluster", ErrRefused)
-		case !generation.Keeps() && generation.Void == nil && (generation.DiscardWAL || !discardWAL):
+		case alreadyFinished && !newlyDiscardsWAL:
 			return dcs.Txn{}, nil
 		case clusterstate.Stale(now) != "":
 			return dcs.Txn{}, fmt.Errorf("deleting the previous data %w: %s", ErrRefused, clusterstate.Stale(now))

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -127,11 +126,25 @@ func (o *Operator) awaitFollowers(ctx context.Context) {
 		if err != nil || noLeader != nil || now.Maintenance.On() {
 			return true
 		}
-		return now.SwitchoverState.Value != record.SwitchoverCommitted && !slices.ContainsFunc(now.Quorum.Value.Members, func(m quorum.Member) bool {
-			node, present := now.Member(m.Node)
-			return present && node.Incarnation == m.Incarnation && (node.Pledge < term.ID || node.Upstream == "")
-		})
+		if now.SwitchoverState.Value == record.SwitchoverCommitted {
+			return false
+		}
+		return membersFollow(now, term.ID)
 	})
+}
+
+// membersFollow reports whether every running quorum member has reached the term and has an
+// upstream.
+func membersFollow(now record.Cluster, term uint64) bool {
+	for _, m := range now.Quorum.Value.Members {
+		node, present := now.Member(m.Node)
+		running := present && node.Incarnation == m.Incarnation
+		follows := node.Pledge >= term && node.Upstream != ""
+		if running && !follows {
+			return false
+		}
+	}
+	return true
 }
 
 func (o *Operator) enabling(now record.Cluster, since string) (dcs.Txn, error) {
@@ -139,12 +152,14 @@ func (o *Operator) enabling(now record.Cluster, since string) (dcs.Txn, error) {
 	keys := o.cfg.Keys
 	state := now.Failover.Value
 	primary := now.Quorum.Value.Primary.Node
+	handedOver := now.SwitchoverState.Value == record.SwitchoverCommitted
+	targetHasWon := state.Phase == record.PhaseWon && state.ID == now.Switchover.Value.Next
 	switch {
 	case m.Mode.Value == record.MaintenanceOn && m.Since.Value != "" && m.Master.Value != "":
 		return dcs.Txn{}, nil
 	case primary == "":
 		return dcs.Txn{}, fmt.Errorf("maintenance %w: the store has no recorded primary; check that the cluster exists", ErrRefused)
-	case now.SwitchoverState.Value == record.SwitchoverCommitted && state.Phase == record.PhaseWon && state.ID == now.Switchover.Value.Next:
+	case handedOver && targetHasWon:
 		return dcs.Txn{}, fmt.Errorf("maintenance %w: a switchover from %s to %s is about to complete; try again afterward",
 			ErrRefused, now.Switchover.Value.Hostname, targetOf(now.Switchover.Value))
 	}

@@ -56,15 +56,28 @@ func (o *Operator) replace(ctx context.Context, shown FailoverPreview, req Failo
 	recorded := now.Quorum.Value
 	next := recorded.Next(nonce, quorum.Config{Mode: recorded.Mode, Primary: winner})
 	state := record.FailoverState{
-		Format: record.Format, ID: max(now.Failover.Value.ID, now.HighestPledge()) + 1, Nonce: nonce, Phase: record.PhaseTaken,
-		Manager: by, Electorate: next.D(), Winner: winner, Opened: o.now(), Loss: shown.Loss(),
-		Reason: fmt.Sprintf("%s chose the data of %s to replace all other copies", by, winner.Node),
+		Format:     record.Format,
+		ID:         nextElectionID(now),
+		Nonce:      nonce,
+		Phase:      record.PhaseTaken,
+		Manager:    by,
+		Electorate: next.D(),
+		Winner:     winner,
+		Opened:     o.now(),
+		Loss:       shown.Loss(),
+		Reason:     fmt.Sprintf("%s chose the data of %s to replace all other copies", by, winner.Node),
 	}
 	term := record.Term{
-		ID: state.ID, Primary: winner.Node, Timeline: shown.Override.Position.Timeline, At: state.Opened, Loss: state.Loss, Cause: record.CauseOperator,
+		ID:       state.ID,
+		Primary:  winner.Node,
+		Timeline: shown.Override.Position.Timeline,
+		At:       state.Opened,
+		Loss:     state.Loss,
+		Cause:    record.CauseOperator,
 	}
 	if now.Failover.Value.Open() { // The winner catches up from the voters in this report.
-		term.Report = clusterstate.WithWinner(now, election.Plan{Code: election.CodeOperator, Winner: winner, Why: state.Reason}).Report
+		plan := election.Plan{Code: election.CodeOperator, Winner: winner, Why: state.Reason}
+		term.Report = clusterstate.WithWinner(now, plan).Report
 		term.Report.By = by
 	}
 	txn := dcs.Txn{

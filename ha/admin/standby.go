@@ -117,12 +117,24 @@ func (o *Operator) promotionTxn(now record.Cluster, nonce string, req PromotionR
 	if err != nil {
 		return dcs.Txn{}, err
 	}
-	keys, id := o.cfg.Keys, max(now.Failover.Value.ID, now.HighestPledge())+1
+	keys := o.cfg.Keys
+	id := nextElectionID(now)
 	state := record.FailoverState{
-		Format: record.Format, ID: id, Nonce: nonce, Phase: record.PhaseTaken, Electorate: first.D(), Winner: first.Primary,
-		Reason: "standby cluster promoted by " + req.By,
+		Format:     record.Format,
+		ID:         id,
+		Nonce:      nonce,
+		Phase:      record.PhaseTaken,
+		Electorate: first.D(),
+		Winner:     first.Primary,
+		Reason:     "standby cluster promoted by " + req.By,
 	}
-	term := record.Term{ID: id, Primary: first.Primary.Node, Timeline: newest + clusterstate.TimelineGap, At: o.now(), Cause: record.CausePromoted}
+	term := record.Term{
+		ID:       id,
+		Primary:  first.Primary.Node,
+		Timeline: newest + clusterstate.TimelineGap,
+		At:       o.now(),
+		Cause:    record.CausePromoted,
+	}
 	term.Origin = record.Origin(now.History.Value, now.Quorum.Value)
 	if ahead := clusterstate.MayHoldMore(now, first); len(ahead) > 0 {
 		if !req.AllowDataLoss {
@@ -152,8 +164,11 @@ func (o *Operator) promotionTxn(now record.Cluster, nonce string, req PromotionR
 	txn := dcs.Txn{
 		If: []dcs.Guard{
 			{Key: keys.Leader(), Absent: true},
-			now.Quorum.Guard(keys.Quorum()), now.Failover.Guard(keys.FailoverState()),
-			now.History.Guard(keys.History()), now.Timeline.Guard(keys.Timeline()), now.Promoting.Guard(keys.CurrentPromotingHost()),
+			now.Quorum.Guard(keys.Quorum()),
+			now.Failover.Guard(keys.FailoverState()),
+			now.History.Guard(keys.History()),
+			now.Timeline.Guard(keys.Timeline()),
+			now.Promoting.Guard(keys.CurrentPromotingHost()),
 		},
 		Then: []dcs.Op{
 			{Key: keys.Quorum(), Value: record.Encode(now.Quorum.Value.Next(nonce, first))},
@@ -172,14 +187,19 @@ func (o *Operator) promotionTxn(now record.Cluster, nonce string, req PromotionR
 func initialQuorum(now record.Cluster) (quorum.Config, pg.Timeline, error) {
 	able := slices.DeleteFunc(slices.Clone(now.Members), func(h record.Host) bool {
 		info := h.Value
-		return info.Incarnation == "" || info.Role != "replica" || info.Timeline == 0 || !slices.Contains(now.Alive, h.Name) ||
-			info.NoSync || info.Tags.ReplicateFrom != "" || info.Witness
+		hasData := info.Incarnation != "" && info.Timeline != 0 && !info.Witness
+		runsAsReplica := info.Role == "replica" && slices.Contains(now.Alive, h.Name)
+		maySync := !info.NoSync && info.Tags.ReplicateFrom == ""
+		return !hasData || !runsAsReplica || !maySync
 	})
 	first := quorum.Config{Mode: now.Quorum.Value.Mode}
 	if len(able) == 0 {
 		return first, 0, fmt.Errorf("promotion %w: no running node has complete data", ErrRefused)
 	}
-	newest := slices.MaxFunc(able, func(a, b record.Host) int { return cmp.Compare(a.Value.Timeline, b.Value.Timeline) }).Value.Timeline
+	var newest pg.Timeline
+	for _, h := range able {
+		newest = max(newest, h.Value.Timeline)
+	}
 	at := slices.IndexFunc(able, func(h record.Host) bool { return h.Name == now.StandbyLeader.Holder })
 	for i, h := range able {
 		member := quorum.Member{Node: h.Name, Incarnation: h.Value.Incarnation}
@@ -221,7 +241,13 @@ func (o *Operator) DemoteClusterWith(ctx context.Context, req DemotionRequest) e
 	if err != nil {
 		return fmt.Errorf("demote the cluster: %w", err)
 	}
-	request := record.Demotion{Format: record.Format, ID: nonce, By: req.By, At: o.cfg.Wall().UTC(), AllowDataLoss: req.AllowDataLoss}
+	request := record.Demotion{
+		Format:        record.Format,
+		ID:            nonce,
+		By:            req.By,
+		At:            o.cfg.Wall().UTC(),
+		AllowDataLoss: req.AllowDataLoss,
+	}
 	return o.commit(ctx, write{what: "demote the cluster", plan: func(now record.Cluster) (dcs.Txn, error) {
 		return o.demoting(now, request)
 	}})
@@ -237,7 +263,9 @@ func (o *Operator) demoting(now record.Cluster, request record.Demotion) (dcs.Tx
 	keys := o.cfg.Keys
 	return dcs.Txn{
 		If: []dcs.Guard{
-			dcs.Held(keys.Leader(), now.Leader.Created), now.Quorum.Guard(keys.Quorum()), now.Demotion.Guard(keys.Demotion()),
+			dcs.Held(keys.Leader(), now.Leader.Created),
+			now.Quorum.Guard(keys.Quorum()),
+			now.Demotion.Guard(keys.Demotion()),
 			now.Maintenance.Mode.Guard(keys.Maintenance()),
 		},
 		Then: []dcs.Op{{Key: keys.Demotion(), Value: record.Encode(request)}},

@@ -161,7 +161,9 @@ func previewSwitchover(c record.Cluster, req SwitchoverRequest) (SwitchoverPrevi
 	if why := switchover.Impossible(recorded.Primary, p.Candidates, req.To); why != "" {
 		return refuse("%s", why)
 	}
-	present := slices.DeleteFunc(slices.Clone(p.Candidates), func(m switchover.Candidate) bool { return !hasAgent(c, m.Member) })
+	present := slices.DeleteFunc(slices.Clone(p.Candidates), func(m switchover.Candidate) bool {
+		return !hasAgent(c, m.Member)
+	})
 	target, ok := switchover.Choose(present, req.To)
 	if !ok {
 		_, err := refuse("%s", noTarget(c, p.Candidates, req.To))
@@ -170,7 +172,8 @@ func previewSwitchover(c record.Cluster, req SwitchoverRequest) (SwitchoverPrevi
 		}
 		return p, err
 	}
-	p.Target, p.Copies = target.Node, copiesFrom(c, p.From)
+	p.Target = target.Node
+	p.Copies = copiesFrom(c, p.From)
 	for _, slot := range c.Status.Value.Logical.Slots {
 		if !slot.Failover && !slot.Invalid {
 			p.LocalSlots = append(p.LocalSlots, slot.Name)
@@ -306,7 +309,9 @@ func (o *Operator) scheduling(now record.Cluster, req SwitchoverRequest, id stri
 	}
 	lock, leader := leaderLock(now)
 	if !req.At.IsZero() { // another node may be the leader by then
-		request.Hostname, request.Timeline, request.Due = "", 0, req.At.UTC().Truncate(time.Second)
+		request.Hostname = ""
+		request.Timeline = 0
+		request.Due = req.At.UTC().Truncate(time.Second)
 		request.Tolerance = record.Duration(cmp.Or(req.Tolerance, switchover.DefaultTolerance))
 	}
 	return dcs.Txn{
@@ -407,7 +412,9 @@ func (r SwitchoverResult) Done() bool { return r.Phase == record.SwitchoverDone 
 
 // RolledBack reports whether the switchover failed and the primary is unchanged.
 func (r SwitchoverResult) RolledBack() bool {
-	return r.Phase == record.SwitchoverFailed && r.Leader == r.From && (r.Term > 0 || r.Standby && r.Leader != "")
+	hasStandbyLeader := r.Standby && r.Leader != ""
+	hasLeader := r.Term > 0 || hasStandbyLeader
+	return r.Phase == record.SwitchoverFailed && hasLeader && r.Leader == r.From
 }
 
 // AwaitSwitchover waits until a switchover is done or has failed. It calls progress, which may be
@@ -443,7 +450,12 @@ func (o *Operator) AwaitSwitchover(ctx context.Context, id string, progress func
 		}
 		result = switchoverResult(now)
 		p := SwitchoverProgress{
-			Phase: result.Phase, From: result.From, Target: result.Target, Leader: result.Leader, Reason: result.Reason, Standby: result.Standby,
+			Phase:   result.Phase,
+			From:    result.From,
+			Target:  result.Target,
+			Leader:  result.Leader,
+			Reason:  result.Reason,
+			Standby: result.Standby,
 		}
 		if leader, _ := now.Member(result.Leader); leader.Progress != nil {
 			p.Step = *leader.Progress

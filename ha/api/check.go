@@ -125,10 +125,15 @@ func (h Health) evaluate(now time.Time, l limits) checkResults {
 	followsCluster := !h.Diverged && !h.ReplayStopped
 	standby := acceptsReads && inService && followsCluster
 	lag, known := h.lag(now, false)
-	a.standby = standby && h.StandbyLeader && !h.SeenStore.IsZero() && now.Sub(h.SeenStore) < h.TTL
-	a.replica = standby && !a.standby && h.Tags["noloadbalance"] != true && (!l.limited || known && lag <= l.lag) &&
-		(l.replication == "" || l.replication == h.replicationState())
-	if !h.SeenStore.IsZero() && now.Sub(h.SeenStore) < h.TTL {
+	recordsAreFresh := h.recordsAreFresh(now)
+	a.standby = standby && h.StandbyLeader && recordsAreFresh
+	takesLoad := h.Tags["noloadbalance"] != true
+	withinLag := !l.limited || known && lag <= l.lag
+	inRequestedState := l.replication == "" || l.replication == h.replicationState()
+	matchesQuery := withinLag && inRequestedState
+	isReplica := standby && !a.standby
+	a.replica = isReplica && takesLoad && matchesQuery
+	if recordsAreFresh {
 		a.sync = h.Member && h.Mode == quorum.ModeSync
 		a.quorum = h.Member && h.Mode == quorum.ModeQuorum
 		a.async = !a.sync && !a.quorum
@@ -138,22 +143,33 @@ func (h Health) evaluate(now time.Time, l limits) checkResults {
 		most = l.lag
 	}
 	lag, known = h.lag(now, l.received)
-	a.ready = a.primary || standby && s.Streams() && known && lag <= most
+	caughtUp := s.Streams() && known && lag <= most
+	a.ready = a.primary || standby && caughtUp
 	return a
+}
+
+// recordsAreFresh reports whether the node has read the store within the last TTL.
+func (h Health) recordsAreFresh(now time.Time) bool {
+	return !h.SeenStore.IsZero() && now.Sub(h.SeenStore) < h.TTL
 }
 
 // isPrimary reports whether the node accepts writes: its write lease is valid, and its server is a
 // primary that is open to clients.
 func (h Health) isPrimary(now time.Time) bool {
 	s := h.Server
+	hasWriteLease := now.Before(h.WritableUntil)
+	openToClients := s.GateOpen && !h.Leaving && !h.PoolerClosed
 	switch {
-	case !now.Before(h.WritableUntil) || !s.GateOpen || h.Leaving || h.PoolerClosed || h.CannotCommit:
+	case !hasWriteLease || !openToClients || h.CannotCommit:
 		return false
 	case s.Health == pg.HealthAlive:
 		return s.Role == pg.RolePrimary
-	default: // a single failed probe does not prove that the server is down
-		return h.Unobserved || h.Admitted && s.Process == pg.ProcessRunning && !s.UnknownSince.IsZero() && now.Sub(s.UnknownSince) < h.TTL/2
+	case h.Unobserved:
+		return true
 	}
+	// A single failed probe does not prove that the server is down.
+	brieflyUnknown := !s.UnknownSince.IsZero() && now.Sub(s.UnknownSince) < h.TTL/2
+	return h.Admitted && s.Process == pg.ProcessRunning && brieflyUnknown
 }
 
 // lag returns a standby's replication lag in bytes, and whether that value is reliable.
@@ -167,7 +183,7 @@ func (h Health) lag(now time.Time, received bool) (behind uint64, known bool) {
 			has = max(has, s.Received)
 		}
 	}
-	fresh := !h.SeenStore.IsZero() && now.Sub(h.SeenStore) < h.TTL && h.LeaderLSN > 0
+	fresh := h.recordsAreFresh(now) && h.LeaderLSN > 0
 	return uint64(most - has), fresh || s.Streams()
 }
 

@@ -128,7 +128,14 @@ func (c *Client) AskPromise(ctx context.Context, peer ha.Peer, ask ha.PromiseReq
 // request path, from the certificate to the name of the responding node.
 func (c *Client) ProbePeer(ctx context.Context, peer ha.Peer, cluster string) error {
 	nobody := quorum.Member{Node: peer.Name, Incarnation: "probe"}
-	q := newWireRequest(ha.PromiseRequest{Cluster: cluster, Term: math.MaxUint64, Nonce: "probe", Primary: nobody, Member: nobody, For: 1})
+	q := newWireRequest(ha.PromiseRequest{
+		Cluster: cluster,
+		Term:    math.MaxUint64,
+		Nonce:   "probe",
+		Primary: nobody,
+		Member:  nobody,
+		For:     1,
+	})
 	return c.exchange(ctx, peer, func(ctx context.Context, where string) error {
 		body, _, err := c.post(ctx, where+promisePath, q, false)
 		if err != nil {
@@ -162,12 +169,18 @@ func (c *Client) address(published string) (string, error) {
 	}
 	u, err := url.Parse(published)
 	switch {
-	case err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Hostname() == "" || u.User != nil:
+	case err != nil || !isAPIURL(u):
 		return "", errors.New("the node's published API URL is invalid: expected http://host:port or https://host:port")
 	case u.Scheme == "http" && c.cfg.Credentials.Encrypted():
 		return "", fmt.Errorf("%s://%s does not use TLS, but this node does; configure certificates on all nodes", u.Scheme, u.Host)
 	}
 	return u.Scheme + "://" + u.Host, nil
+}
+
+// isAPIURL reports whether u is an HTTP or HTTPS URL with a host and without credentials.
+func isAPIURL(u *url.URL) bool {
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	return isHTTP && u.Hostname() != "" && u.User == nil
 }
 
 // post sends a promise request and returns the response body. If the server agreed to the renewal
@@ -197,7 +210,12 @@ func (c *Client) post(ctx context.Context, where string, q wireRequest, again bo
 		return nil, nil, cause(ctx, err)
 	}
 	if conn, changed := response.Body.(io.ReadWriteCloser); changed && again {
-		kept := &renewalConn{ReadWriteCloser: conn, wireRequest: q, answers: bufio.NewReaderSize(conn, maxBody), credentials: credentials}
+		kept := &renewalConn{
+			ReadWriteCloser: conn,
+			wireRequest:     q,
+			answers:         bufio.NewReaderSize(conn, maxBody),
+			credentials:     credentials,
+		}
 		body, err := kept.first(ctx)
 		if err != nil {
 			_ = kept.Close()

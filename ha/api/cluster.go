@@ -90,7 +90,13 @@ func (h *Handler) clusterOf(ctx context.Context, name string, records *record.Cl
 		Verdict: h.verdict(ctx, records, read),
 	}
 	for _, a := range clusterstate.Absent(*records) {
-		body.Absent = append(body.Absent, absentMember{Name: a.Node, LastSeen: a.Seen, Why: a.String(), HeldWAL: a.HeldWAL, SlotLost: a.SlotLost})
+		body.Absent = append(body.Absent, absentMember{
+			Name:     a.Node,
+			LastSeen: a.Seen,
+			Why:      a.String(),
+			HeldWAL:  a.HeldWAL,
+			SlotLost: a.SlotLost,
+		})
 	}
 	if s := records.Switchover.Value; records.SwitchoverState.Value == record.SwitchoverScheduled && !s.Due.IsZero() {
 		body.Switchover = &scheduledSwitchover{At: s.Due, From: s.Hostname, To: s.Destination}
@@ -103,8 +109,15 @@ func (h *Handler) clusterOf(ctx context.Context, name string, records *record.Cl
 	for _, host := range records.Members {
 		m := host.Value
 		member := clusterMember{
-			Name: host.Name, Role: roleIn(records, host), State: m.State, APIURL: m.APIURL, Timeline: m.Timeline, Zone: m.Zone,
-			ScheduledRestart: m.ScheduledRestart, PendingRestart: len(m.Pending) > 0, Tags: tagsOf(m.Tags, m.NoFailover, m.NoSync, m.Priority),
+			Name:             host.Name,
+			Role:             roleIn(records, host),
+			State:            m.State,
+			APIURL:           m.APIURL,
+			Timeline:         m.Timeline,
+			Zone:             m.Zone,
+			ScheduledRestart: m.ScheduledRestart,
+			PendingRestart:   len(m.Pending) > 0,
+			Tags:             tagsOf(m.Tags, m.NoFailover, m.NoSync, m.Priority),
 		}
 		if host, port, err := m.Address(); err == nil && !m.Witness { // clients take every address for a database
 			member.Host = host

@@ -35,7 +35,8 @@ func (m *credentialSet) inheritPassword(before *credentialSet, now time.Time) {
 	switch {
 	case m.cfg.Username != before.cfg.Username || m.cfg.Overlap <= 0:
 	case m.password != before.password:
-		m.former, m.until = before.password, now.Add(m.cfg.Overlap)
+		m.former = before.password
+		m.until = now.Add(m.cfg.Overlap)
 	default:
 		m.former = before.former
 		m.until = before.until
@@ -58,7 +59,10 @@ func (m *credentialSet) mayRetry(password string, now time.Time) bool {
 type files struct{ cert, key, ca, password []byte }
 
 func (f files) equal(o files) bool {
-	return bytes.Equal(f.cert, o.cert) && bytes.Equal(f.key, o.key) && bytes.Equal(f.ca, o.ca) && bytes.Equal(f.password, o.password)
+	return bytes.Equal(f.cert, o.cert) &&
+		bytes.Equal(f.key, o.key) &&
+		bytes.Equal(f.ca, o.ca) &&
+		bytes.Equal(f.password, o.password)
 }
 
 // read loads and parses the credential files.
@@ -96,7 +100,8 @@ func (c *Credentials) read(cfg CredentialsConfig) (*credentialSet, error) {
 		if err != nil {
 			return nil, &FileError{"CertFile", fmt.Errorf("%s and %s: %w", cfg.CertFile, cfg.KeyFile, err)}
 		}
-		m.certificate, m.server = &certificate, c.serverTLS(cfg, &certificate, m.authorities)
+		m.certificate = &certificate
+		m.server = c.serverTLS(cfg, &certificate, m.authorities)
 	}
 	return m, nil
 }

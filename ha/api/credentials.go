@@ -186,8 +186,13 @@ func (c *Credentials) isOwnHost(host string) bool {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
 	}
-	_, err := netip.ParseAddr(strings.Trim(host, "[]"))
-	return err == nil || host == "" || strings.EqualFold(host, "localhost") || c != nil && strings.EqualFold(host, c.current.Load().cfg.Host)
+	if _, err := netip.ParseAddr(strings.Trim(host, "[]")); err == nil {
+		return true
+	}
+	if host == "" || strings.EqualFold(host, "localhost") {
+		return true
+	}
+	return c != nil && strings.EqualFold(host, c.current.Load().cfg.Host)
 }
 
 // ServerTLS returns the configuration for tls.NewListener, or nil if TLS is disabled. The
@@ -216,7 +221,9 @@ func (c *Credentials) clientTLS(host string) *tls.Config {
 	if m.certificate != nil {
 		// Send the certificate regardless of which CAs the server lists, so that the server reports
 		// why it rejects the certificate.
-		security.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return m.certificate, nil }
+		security.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			return m.certificate, nil
+		}
 	}
 	return security
 }
@@ -433,7 +440,8 @@ func (c *Credentials) verifyOwn(m *credentialSet) error {
 		if usage == x509.ExtKeyUsageServerAuth {
 			host = m.cfg.Host
 		}
-		if err := verify(m.certificate.Leaf, parseChain(m.certificate.Certificate[1:]), m.authorities, c.clock.Now(), host, usage); err != nil {
+		intermediates := parseChain(m.certificate.Certificate[1:])
+		if err := verify(m.certificate.Leaf, intermediates, m.authorities, c.clock.Now(), host, usage); err != nil {
 			return fmt.Errorf("nodes with the same CAs would reject the certificate in %s: %w", m.cfg.CertFile, err)
 		}
 	}

@@ -64,7 +64,11 @@ func (h *Handler) DrainingClients() (busy, unconfirmed bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, c := range f.confirming {
-		busy = busy || now.Sub(c.seen) < clientMemory && (current == nil || c.version != current.version)
+		active := now.Sub(c.seen) < clientMemory
+		confirmed := current != nil && c.version == current.version
+		if active && !confirmed {
+			busy = true
+		}
 	}
 	return busy, now.Sub(f.unconfirmed) < clientMemory
 }

@@ -162,7 +162,9 @@ func (f *Feed) Note(status ha.NodeStatus) {
 		names := clusterstate.ShortNames(*status.Records)
 		for _, e := range events {
 			f.last++
-			e.ID, e.At, e.Text = f.position(f.last), status.At, names.Replace(e.Text)
+			e.ID = f.position(f.last)
+			e.At = status.At
+			e.Text = names.Replace(e.Text)
 			f.events = append(f.events, e)
 		}
 		if len(f.events) >= 2*maxEvents { // copy, so that the old array can be freed
@@ -183,24 +185,55 @@ func (f *Feed) changes(before, now *snapshot, at time.Time) []Event {
 			events = append(events, e)
 		}
 	}
-	if was, is := before.away, now.away; (was == "") != (is == "") {
-		add(is != "", Event{Type: EventStore, State: "away", Before: "back", Text: "this node cannot reach the store: " + is})
-		add(is == "", Event{Type: EventStore, State: "back", Before: "away", Text: "this node can reach the store again"})
+	if (before.away == "") != (now.away == "") {
+		add(now.away != "", Event{
+			Type:   EventStore,
+			State:  "away",
+			Before: "back",
+			Text:   "this node cannot reach the store: " + now.away,
+		})
+		add(now.away == "", Event{
+			Type:   EventStore,
+			State:  "back",
+			Before: "away",
+			Text:   "this node can reach the store again",
+		})
 	}
 	add(before.maintenance != now.maintenance, Event{
-		Type: EventMaintenance, State: maintenanceText(now.maintenance), Before: maintenanceText(before.maintenance), Text: "maintenance mode: " + maintenanceText(now.maintenance),
+		Type:   EventMaintenance,
+		State:  maintenanceText(now.maintenance),
+		Before: maintenanceText(before.maintenance),
+		Text:   "maintenance mode: " + maintenanceText(now.maintenance),
 	})
 	add(before.phase != now.phase || before.switchover.ID != now.switchover.ID, Event{
-		Type: EventSwitchover, Node: cmp.Or(now.switchover.Target.Node, now.switchover.Destination), State: string(now.phase), Before: string(before.phase),
-		Text: sentenceOf("switchover "+string(now.phase), now.switchover.Reason),
+		Type:   EventSwitchover,
+		Node:   cmp.Or(now.switchover.Target.Node, now.switchover.Destination),
+		State:  string(now.phase),
+		Before: string(before.phase),
+		Text:   sentenceOf("switchover "+string(now.phase), now.switchover.Reason),
 	})
 	add(before.election.ID != now.election.ID || before.election.Phase != now.election.Phase, Event{
-		Type: EventElection, Node: now.election.Winner.Node, State: string(now.election.Phase), Before: string(before.election.Phase), Term: now.election.ID,
-		Text: sentenceOf(electionText(now.election), now.election.Reason),
+		Type:   EventElection,
+		Node:   now.election.Winner.Node,
+		State:  string(now.election.Phase),
+		Before: string(before.election.Phase),
+		Term:   now.election.ID,
+		Text:   sentenceOf(electionText(now.election), now.election.Reason),
 	})
-	add(before.open && !now.open, Event{Type: EventOutage, State: outageBegun, Before: outageOver, Node: before.leader, Text: "no primary is accepting connections: " + now.why})
+	add(before.open && !now.open, Event{
+		Type:   EventOutage,
+		State:  outageBegun,
+		Before: outageOver,
+		Node:   before.leader,
+		Text:   "no primary is accepting connections: " + now.why,
+	})
 	add(before.leader != now.leader, Event{
-		Type: EventLeader, Node: now.leader, Before: before.leader, Term: now.term.ID, Timeline: now.term.Timeline, Text: leaderText(now.leader),
+		Type:     EventLeader,
+		Node:     now.leader,
+		Before:   before.leader,
+		Term:     now.term.ID,
+		Timeline: now.term.Timeline,
+		Text:     leaderText(now.leader),
 	})
 	for _, name := range slices.Sorted(maps.Keys(merge(before.roles, now.roles))) {
 		was := before.roles[name]
@@ -215,7 +248,15 @@ func (f *Feed) changes(before, now *snapshot, at time.Time) []Event {
 		if !f.begun.IsZero() && at.After(f.begun) {
 			text += " after an outage of at least " + at.Sub(f.begun).Round(10*time.Millisecond).String()
 		}
-		add(true, Event{Type: EventOutage, State: outageOver, Before: outageBegun, Node: now.leader, Term: now.term.ID, Timeline: now.term.Timeline, Text: text})
+		add(true, Event{
+			Type:     EventOutage,
+			State:    outageOver,
+			Before:   outageBegun,
+			Node:     now.leader,
+			Term:     now.term.ID,
+			Timeline: now.term.Timeline,
+			Text:     text,
+		})
 	}
 	return events
 }
@@ -278,7 +319,9 @@ func (f *Feed) since(position string, now time.Time) (events []Event, next strin
 	}
 	number, known := strings.CutPrefix(position, f.run+"-")
 	after, err := strconv.ParseUint(number, 10, 64)
-	if known && err == nil && after <= f.last && after+1 >= first {
+	isOwnPosition := known && err == nil
+	isRetained := after <= f.last && after+1 >= first
+	if isOwnPosition && isRetained {
 		return slices.Clone(f.events[after+1-first:]), next, f.changed
 	}
 	return []Event{f.state(next, position, now)}, next, f.changed

@@ -161,7 +161,11 @@ func NewHandler(cfg HandlerConfig) (*Handler, error) {
 	if cfg.Health != nil {
 		for path, c := range h.checks {
 			serve := func(w http.ResponseWriter, r *http.Request) { h.check(w, r, c) }
-			h.routes[path] = route{http.MethodGet: {accessOpen, serve}, http.MethodHead: {accessOpen, serve}, http.MethodOptions: {accessOpen, serve}}
+			h.routes[path] = route{
+				http.MethodGet:     {accessOpen, serve},
+				http.MethodHead:    {accessOpen, serve},
+				http.MethodOptions: {accessOpen, serve},
+			}
 		}
 	}
 	h.routes["/openapi.json"] = route{http.MethodGet: {accessOpen, serveOpenAPI}, http.MethodHead: {accessOpen, serveOpenAPI}}
@@ -362,8 +366,14 @@ func (h *Handler) promise(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	promise, answered := h.askNode(w, r, q)
-	if !answered || promise.Given && wantsRenewal(r) && h.serveRenewals(w, r, q, promise) {
+	if !answered {
 		return
+	}
+	if promise.Given && wantsRenewal(r) {
+		upgraded := h.serveRenewals(w, r, q, promise)
+		if upgraded {
+			return
+		}
 	}
 	reply(w, http.StatusOK, responseTo(q, promise))
 }

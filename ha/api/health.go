@@ -91,14 +91,26 @@ func (n nodeHealth) Health() Health {
 	status := n.node.Status()
 	settings := status.Settings
 	health := Health{
-		Cluster: status.Cluster, Name: status.Name, Version: status.AgentVersion,
-		Server: status.Server, Copying: status.Local.Copying,
-		WritableUntil: status.WritableUntil, Admitted: status.Admitted, Leaving: status.Leaving, Diverged: status.Diverged, Hangs: status.Hangs != "",
-		CannotCommit: status.CannotCommit != "", Unobserved: status.Unobserved, Term: status.Term, Witness: status.Witness,
-		Maintenance: status.Local.Maintenance, SeenStore: status.ReadAt, TTL: status.Timing.TTL,
+		Cluster:       status.Cluster,
+		Name:          status.Name,
+		Version:       status.AgentVersion,
+		Server:        status.Server,
+		Copying:       status.Local.Copying,
+		WritableUntil: status.WritableUntil,
+		Admitted:      status.Admitted,
+		Leaving:       status.Leaving,
+		Diverged:      status.Diverged,
+		Hangs:         status.Hangs != "",
+		CannotCommit:  status.CannotCommit != "",
+		Unobserved:    status.Unobserved,
+		Term:          status.Term,
+		Witness:       status.Witness,
+		Maintenance:   status.Local.Maintenance,
+		SeenStore:     status.ReadAt,
+		TTL:           status.Timing.TTL,
 		ReplayStopped: status.ReplayStopped != "",
-
-		MaxLag: settings.MaxLag, Tags: tagsOf(settings.Tags, settings.NoFailover, settings.NoSync, settings.Priority),
+		MaxLag:        settings.MaxLag,
+		Tags:          tagsOf(settings.Tags, settings.NoFailover, settings.NoSync, settings.Priority),
 	}
 	if health.MaxLag == 0 {
 		health.MaxLag = leadership.DefaultMaxLag

@@ -60,7 +60,8 @@ func (l *limiter) refund(source netip.Addr) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	own := l.source(source, l.clock.Now())
-	own.used, l.whole.used = max(0, own.used-1), max(0, l.whole.used-1)
+	own.used = max(0, own.used-1)
+	l.whole.used = max(0, l.whole.used-1)
 }
 
 // source returns the bucket for an address.
@@ -70,7 +71,8 @@ func (l *limiter) source(source netip.Addr, now time.Time) *bucket {
 	}
 	if len(l.sources) >= maxSources {
 		for address, b := range l.sources {
-			if b.drain(now, l.each); b.used == 0 { // an empty bucket equals a new one
+			b.drain(now, l.each)
+			if b.used == 0 { // an empty bucket equals a new one
 				delete(l.sources, address)
 			}
 		}

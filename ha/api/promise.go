@@ -168,5 +168,6 @@ var errTooLong = fmt.Errorf("body is larger than %d bytes", maxBody)
 func isJSON(contentType string) bool {
 	kind, parameters, err := mime.ParseMediaType(contentType)
 	charset := parameters["charset"]
-	return err == nil && kind == "application/json" && (charset == "" || strings.EqualFold(charset, "utf-8"))
+	isUTF8 := charset == "" || strings.EqualFold(charset, "utf-8")
+	return err == nil && kind == "application/json" && isUTF8
 }

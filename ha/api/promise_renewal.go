@@ -38,8 +38,9 @@ func (h *Handler) serveRenewals(w http.ResponseWriter, r *http.Request, q wireRe
 	defer context.AfterFunc(h.lifetime, func() { _ = conn.Close() })() // unblocks the read below
 	idle := timectx.AfterFunc(h.cfg.Clock, idleTimeout, "waiting for the next promise renewal", func() { _ = conn.Close() })
 	defer idle.Stop()
+	const status = http.StatusSwitchingProtocols
 	_, _ = fmt.Fprintf(buffered, "HTTP/1.1 %d %s\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n%s",
-		http.StatusSwitchingProtocols, http.StatusText(http.StatusSwitchingProtocols), renewalProtocol, encode(responseTo(q, first)))
+		status, http.StatusText(status), renewalProtocol, encode(responseTo(q, first)))
 	for buffered.Flush() == nil {
 		turn, err := buffered.ReadByte()
 		if err != nil {
@@ -93,7 +94,13 @@ func (r *bufferedResponse) Write(text []byte) (int, error) { return r.body.Write
 
 func (r *bufferedResponse) send(to io.Writer) error {
 	whole := http.Response{
-		StatusCode: r.status, ProtoMajor: 1, ProtoMinor: 1, Header: r.header, Body: io.NopCloser(&r.body), ContentLength: int64(r.body.Len()), Close: true,
+		StatusCode:    r.status,
+		ProtoMajor:    1,
+		ProtoMinor:    1,
+		Header:        r.header,
+		Body:          io.NopCloser(&r.body),
+		ContentLength: int64(r.body.Len()),
+		Close:         true,
 	}
 	return whole.Write(to)
 }

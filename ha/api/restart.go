@@ -59,7 +59,8 @@ func (h *Handler) restart(ctx context.Context, o command) (commandResult, error)
 	}
 	ctx, cancel := timectx.With(ctx, h.cfg.Clock, limit, "waiting for the restart")
 	defer cancel()
-	switch err = h.cfg.Server.Restart(ctx, req); {
+	err = h.cfg.Server.Restart(ctx, req)
+	switch {
 	case errors.Is(err, ha.ErrRestartScheduled):
 		return commandResult{}, refused(http.StatusConflict, "%v", err)
 	case err != nil:
@@ -106,15 +107,25 @@ func readVersion(text string) (int, error) {
 		}
 		parts = append(parts, number)
 	}
-	switch {
-	case len(parts) == 1 && parts[0] >= 90000:
-		return parts[0], nil
-	case len(parts) == 1 && parts[0] >= 10 && parts[0] < 100:
-		return parts[0] * 10000, nil
-	case len(parts) == 2 && parts[0] >= 10 && parts[0] < 100 && parts[1] < 10000:
-		return parts[0]*10000 + parts[1], nil
-	case len(parts) == 3 && parts[0] < 10 && parts[1] < 100 && parts[2] < 100:
-		return parts[0]*10000 + parts[1]*100 + parts[2], nil
+	major := parts[0]
+	// Since PostgreSQL 10, a version has two parts instead of three.
+	isModern := major >= 10 && major < 100
+	switch len(parts) {
+	case 1:
+		if major >= 90000 { // the numeric form
+			return major, nil
+		}
+		if isModern {
+			return major * 10000, nil
+		}
+	case 2:
+		if isModern && parts[1] < 10000 {
+			return major*10000 + parts[1], nil
+		}
+	case 3:
+		if major < 10 && parts[1] < 100 && parts[2] < 100 {
+			return major*10000 + parts[1]*100 + parts[2], nil
+		}
 	}
 	return 0, wrong
 }
@@ -150,7 +161,8 @@ func (h *Handler) reinitialize(ctx context.Context, o command) (commandResult, e
 	}
 	ctx, cancel := timectx.With(ctx, h.cfg.Clock, restartTimeout, "waiting for the re-clone to start")
 	defer cancel()
-	err := h.cfg.Server.Reinitialize(ctx, ha.ReinitializeRequest{FromLeader: body.FromLeader, WithoutCopy: body.WithoutCopy})
+	req := ha.ReinitializeRequest{FromLeader: body.FromLeader, WithoutCopy: body.WithoutCopy}
+	err := h.cfg.Server.Reinitialize(ctx, req)
 	if errors.Is(err, admin.ErrRefused) && errors.Is(err, pg.ErrDiskFull) {
 		return commandResult{}, refused(http.StatusInsufficientStorage, "%v", err)
 	}

@@ -19,7 +19,8 @@ func parseScheduleTime(key, text string, now time.Time) (time.Time, error) {
 		switch {
 		case err != nil:
 		case !at.After(now):
-			return time.Time{}, refused(http.StatusUnprocessableEntity, "%s: %s is in the past (the current time is %s)", key, at.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
+			return time.Time{}, refused(http.StatusUnprocessableEntity, "%s: %s is in the past (the current time is %s)",
+				key, at.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
 		default:
 			return at, nil
 		}

@@ -123,7 +123,9 @@ func (s *Server) Serve(handler *Handler) error {
 		return errOtherCredentials
 	}
 	s.handler.CompareAndSwap(nil, handler) // Serve usually runs in a goroutine, so Replace may come first.
-	s.http.Handler = trackRequests(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.handler.Load().ServeHTTP(w, r) }))
+	s.http.Handler = trackRequests(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		s.handler.Load().ServeHTTP(w, r)
+	}))
 	s.http.RegisterOnShutdown(func() { s.handler.Load().Close() })
 	var accepting net.Listener = s.listener
 	if security := s.credentials.ServerTLS(); security != nil {

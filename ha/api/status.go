@@ -92,12 +92,23 @@ type replication struct {
 
 // body builds the response body of a health check from its results.
 func (h Health) body(a checkResults) statusBody {
-	s, summary := h.Server, h.summary(a)
+	s := h.Server
+	summary := h.summary(a)
 	answer := statusBody{
-		State: summary.State, Role: summary.Role, ServerVersion: s.Version, Timeline: s.Timeline, ReplicationState: h.replicationState(),
-		SyncStandby: summary.SyncStandby, QuorumStandby: summary.QuorumStandby, Pause: h.Maintenance, Unlocked: h.Leader == "",
-		Tags: h.Tags, SystemID: s.SystemID, PendingRestart: len(s.Pending) > 0,
-		Patroni: program{Version: PatroniVersion, Scope: h.Cluster, Name: h.Name}, Pghad: program{Version: h.Version},
+		State:            summary.State,
+		Role:             summary.Role,
+		ServerVersion:    s.Version,
+		Timeline:         s.Timeline,
+		ReplicationState: h.replicationState(),
+		SyncStandby:      summary.SyncStandby,
+		QuorumStandby:    summary.QuorumStandby,
+		Pause:            h.Maintenance,
+		Unlocked:         h.Leader == "",
+		Tags:             h.Tags,
+		SystemID:         s.SystemID,
+		PendingRestart:   len(s.Pending) > 0,
+		Patroni:          program{Version: PatroniVersion, Scope: h.Cluster, Name: h.Name},
+		Pghad:            program{Version: h.Version},
 	}
 	if !s.StartedAt.IsZero() {
 		answer.PostmasterStart = s.StartedAt.Format("2006-01-02 15:04:05.000000-07:00")

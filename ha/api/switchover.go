@@ -100,7 +100,10 @@ func (h *Handler) handOver(ctx context.Context, o command, body switchoverBody) 
 		}
 	}
 	return commandResult{http.StatusOK, newPrimary{
-		Message: successMessage("switched", body.Candidate, result.Target), Leader: result.Target, Term: result.Term, Timeline: result.Timeline,
+		Message:  successMessage("switched", body.Candidate, result.Target),
+		Leader:   result.Target,
+		Term:     result.Term,
+		Timeline: result.Timeline,
 	}}, nil
 }
 
@@ -169,7 +172,8 @@ func (h *Handler) failover(ctx context.Context, o command) (commandResult, error
 
 // elect makes the candidate the winner of an election in a cluster without a leader.
 func (h *Handler) elect(ctx context.Context, o command, body switchoverBody) (commandResult, error) {
-	operator, limit := h.cfg.Operator, h.cfg.Operator.SwitchoverBound()
+	operator := h.cfg.Operator
+	limit := operator.SwitchoverBound()
 	ask := admin.FailoverRequest{Candidate: body.Candidate, By: o.by, AllowLoss: body.AllowDataLoss}
 	id, err := h.openElection(ctx, ask)
 	if err != nil {

@@ -124,7 +124,12 @@ func (h *Handler) watch(w http.ResponseWriter, r *http.Request) {
 func reportOf(health Health, records *record.Cluster, address string, now time.Time) watch.Report {
 	report := watch.Report{
 		Cluster: health.Cluster, Role: watch.RoleNone, Agents: []string{},
-		Server: watch.Server{Node: health.Name, Address: address, Timeline: uint32(health.Server.Timeline), State: watch.Closed},
+		Server: watch.Server{
+			Node:     health.Name,
+			Address:  address,
+			Timeline: uint32(health.Server.Timeline),
+			State:    watch.Closed,
+		},
 	}
 	if records == nil {
 		return report
@@ -143,7 +148,8 @@ func reportOf(health Health, records *record.Cluster, address string, now time.T
 	health.PoolerClosed = false
 	health.CannotCommit = false
 	checks := health.evaluate(now, limits{})
-	if checks.primary || health.Term == 0 && (checks.replica || checks.standby) {
+	servesReads := health.Term == 0 && (checks.replica || checks.standby)
+	if checks.primary || servesReads {
 		report.State = watch.Open
 		if leaving {
 			report.State = watch.Draining
@@ -175,7 +181,11 @@ func recordedPrimary(records *record.Cluster) watch.Server {
 		return watch.Server{}
 	}
 	primary := watch.Server{
-		Node: term.Primary, Address: addressOf(records, term.Primary), Term: term.ID, Timeline: uint32(term.Timeline), State: watch.Closed,
+		Node:     term.Primary,
+		Address:  addressOf(records, term.Primary),
+		Term:     term.ID,
+		Timeline: uint32(term.Timeline),
+		State:    watch.Closed,
 	}
 	status := records.Status.Value
 	if status.Term == term.ID && status.Gate == "open" && records.SwitchoverState.Value != record.SwitchoverStopping {

@@ -45,7 +45,8 @@ func newCollector(cfg *ha.NodeConfig) *Collector {
 			c.gauges = append(c.gauges, g)
 		}
 	}
-	cfg.Events, cfg.Effects = c.counts.events(cfg.Events), c.counts.effects(cfg.Effects)
+	cfg.Events = c.counts.events(cfg.Events)
+	cfg.Effects = c.counts.effects(cfg.Effects)
 	if cfg.Store != nil { // ha.NewNode rejects a nil Store
 		cfg.Store = measuredStore{cfg.Store, c.counts}
 	}

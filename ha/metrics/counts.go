@@ -63,7 +63,13 @@ func newCounts(clk clock.Clock, labels prometheus.Labels) *counts {
 		}, []string{"operation"}),
 	}
 	// Initialize every series to zero. Otherwise increase() would miss its first event.
-	for _, cause := range []string{string(record.CauseFailover), string(record.CauseOperator), string(record.CauseSwitchover), causeRestart} {
+	causes := []string{
+		string(record.CauseFailover),
+		string(record.CauseOperator),
+		string(record.CauseSwitchover),
+		causeRestart,
+	}
+	for _, cause := range causes {
 		c.outageSeconds.WithLabelValues(cause)
 	}
 	for _, method := range []string{string(rejoin.Rewind), string(rejoin.Clone)} {
@@ -79,7 +85,14 @@ func newCounts(clk clock.Clock, labels prometheus.Labels) *counts {
 
 func (c *counts) all() []prometheus.Collector {
 	return []prometheus.Collector{
-		c.elections, c.electionSeconds, c.outageSeconds, c.switchoverFailures, c.starts, c.copies, c.storeSeconds, c.storeErrors,
+		c.elections,
+		c.electionSeconds,
+		c.outageSeconds,
+		c.switchoverFailures,
+		c.starts,
+		c.copies,
+		c.storeSeconds,
+		c.storeErrors,
 	}
 }
 
