@@ -21,6 +21,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/internal/httpcommand"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -280,7 +281,7 @@ func (c *Client) renew() {
 // refusal converts a response with an error status into an error.
 func refusal(response *http.Response, body []byte) error {
 	status := fmt.Sprintf("status %d", response.StatusCode)
-	var info failure
+	var info httpcommand.Failure
 	if err := json.Unmarshal(body, &info); err != nil || info.Error == "" {
 		return fmt.Errorf("unexpected response: %s (%s)", status, cmp.Or(http.StatusText(response.StatusCode), "unknown"))
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/admin"
+	"github.com/pghad/pghad/internal/httpcommand"
 )
 
 // maxReply is the maximum size of a response, in bytes.
@@ -100,15 +101,15 @@ func markAmbiguous(method string, err error) error {
 }
 
 func statusError(status int, text []byte) error {
-	var info failure
+	var info httpcommand.Failure
 	_ = json.Unmarshal(text, &info) // the response may come from another program
 	e := &StatusError{Status: status, Text: cmp.Or(info.Error, http.StatusText(status), "unknown")}
-	switch outcome(info.Outcome) {
-	case outcomeRefused:
+	switch info.Outcome {
+	case httpcommand.Refused:
 		e.kind = admin.ErrRefused
-	case outcomeUnknown:
+	case httpcommand.Unknown:
 		e.kind = dcs.ErrAmbiguous
-	case outcomeFailed:
+	case httpcommand.Failed:
 	}
 	return e
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/httpcommand"
 )
 
 // ConfigRules computes the new cluster configuration from a request body, which is a JSON object.
@@ -66,50 +67,53 @@ func (h *Handler) writeConfig(replace bool) http.HandlerFunc {
 	if rules == nil {
 		rules = MergeConfig
 	}
-	return h.commandRoute(maxConfig, http.StatusConflict, func(ctx context.Context, o command) (commandResult, error) {
-		body, err := readConfigBody(o.body)
+	execute := func(ctx context.Context, o httpcommand.Request) (httpcommand.Result, error) {
+		body, err := readConfigBody(o.Body)
 		if err != nil {
-			return commandResult{}, err
+			return httpcommand.Result{}, err
 		}
 		if body.alone && !replace {
-			return h.pause(ctx, *body.pause, o.by)
+			return h.pause(ctx, *body.pause, o.By)
 		}
 		ctx, cancel := h.request(ctx, configTimeout, "writing the configuration")
 		defer cancel()
 		maintenance, err := h.cfg.Operator.Maintenance(ctx)
 		if err != nil {
-			return commandResult{}, err
+			return httpcommand.Result{}, err
 		}
 		if body.pause != nil && *body.pause != maintenance.On() {
-			return commandResult{}, refused(http.StatusBadRequest, "%s is currently %t; to change it, send a PATCH with no other keys", pauseKey, maintenance.On())
+			return httpcommand.Result{}, httpcommand.Refuse(http.StatusBadRequest, "%s is currently %t; to change it, send a PATCH with no other keys", pauseKey, maintenance.On())
 		}
 		// Refuse a change that the node would not apply. A program that supplies its own
 		// ConfigRules is assumed to apply the configuration itself.
 		if node, is := h.cfg.Promiser.(*ha.Node); is && h.cfg.ConfigRules == nil && !node.AppliesConfig() {
-			return commandResult{}, refused(http.StatusConflict,
+			return httpcommand.Result{}, httpcommand.Refuse(http.StatusConflict,
 				"this agent does not apply cluster-wide settings; its program must handle ha.Events.Config or use package agent")
 		}
 		for try := 1; ; try++ {
 			view, err := h.cfg.Operator.Config(ctx)
 			if err != nil {
-				return commandResult{}, err
+				return httpcommand.Result{}, err
 			}
 			if view.Err != nil && !replace {
-				return commandResult{}, refused(http.StatusConflict, "the current configuration is unreadable; replace it with PUT: %v", view.Err)
+				return httpcommand.Result{}, httpcommand.Refuse(http.StatusConflict, "the current configuration is unreadable; replace it with PUT: %v", view.Err)
 			}
 			values, err := rules(view.Record.Value, body.rest, replace)
 			if err != nil {
-				return commandResult{}, refused(http.StatusBadRequest, "%v", err)
+				return httpcommand.Result{}, httpcommand.Refuse(http.StatusBadRequest, "%v", err)
 			}
-			wrote, err := h.cfg.Operator.WriteConfig(ctx, view, values, o.by)
+			wrote, err := h.cfg.Operator.WriteConfig(ctx, view, values, o.By)
 			if err == nil {
-				return commandResult{http.StatusOK, configWith(wrote, maintenance.On())}, nil
+				return httpcommand.OK(configWith(wrote, maintenance.On())), nil
 			}
 			if !errors.Is(err, dcs.ErrConflict) || try == configTries {
-				return commandResult{}, err
+				return httpcommand.Result{}, err
 			}
 		}
-	})
+	}
+	command := h.commandRoute(http.StatusConflict, execute)
+	command.MaxBody = maxConfig
+	return command.ServeHTTP
 }
 
 // valuesOf returns the values of a configuration as a non-nil map.

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"net/http"
 	"time"
+
+	"github.com/pghad/pghad/internal/httpcommand"
 )
 
 const (
@@ -27,7 +29,7 @@ func (h *Handler) events(w http.ResponseWriter, r *http.Request) {
 		fail(w, http.StatusServiceUnavailable, "too many event streams; retry later")
 		return
 	}
-	ctx, stop := h.longRunning(w, r)
+	ctx, stop := httpcommand.LongRunning(h.lifetime, w, r)
 	defer stop()
 	position := r.Header.Get("Last-Event-ID")
 	if position == "" {

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/admin"
+	"github.com/pghad/pghad/internal/httpcommand"
 	"github.com/pghad/pghad/internal/watch"
 )
 
@@ -103,7 +103,6 @@ type Handler struct {
 	promiseSlots chan struct{} // semaphore for promise requests
 	commandSlots chan struct{} // semaphore for commands
 	streams      chan struct{} // semaphore for event streams
-	origin       *http.CrossOriginProtection
 	denied       *throttledLog
 
 	lifetime context.Context // canceled by Close
@@ -151,7 +150,6 @@ func NewHandler(cfg HandlerConfig) (*Handler, error) {
 		promiseSlots: make(chan struct{}, maxConcurrentPromises),
 		commandSlots: make(chan struct{}, maxCommands),
 		streams:      make(chan struct{}, maxStreams),
-		origin:       http.NewCrossOriginProtection(),
 		denied:       &throttledLog{clock: cfg.Clock, logger: cfg.Logger, message: "API request denied"},
 	}
 	h.lifetime, h.end = context.WithCancel(context.Background())
@@ -190,17 +188,17 @@ func NewHandler(cfg HandlerConfig) (*Handler, error) {
 	if cfg.Operator != nil {
 		h.add(http.MethodPatch, "/config", h.writeConfig(false))
 		h.add(http.MethodPut, "/config", h.writeConfig(true))
-		h.add(http.MethodPost, "/switchover", h.commandRoute(maxCommandBody, http.StatusPreconditionFailed, h.switchover))
-		h.add(http.MethodDelete, "/switchover", h.commandRoute(maxCommandBody, http.StatusConflict, h.cancelSwitchover))
-		h.add(http.MethodPost, "/failover", h.commandRoute(maxCommandBody, http.StatusPreconditionFailed, h.failover))
+		h.addCommand(http.MethodPost, "/switchover", http.StatusPreconditionFailed, h.switchover)
+		h.addCommand(http.MethodDelete, "/switchover", http.StatusConflict, h.cancelSwitchover)
+		h.addCommand(http.MethodPost, "/failover", http.StatusPreconditionFailed, h.failover)
 	}
 	if cfg.Server != nil {
-		h.add(http.MethodPost, "/restart", h.commandRoute(maxCommandBody, http.StatusServiceUnavailable, h.restart))
-		h.add(http.MethodDelete, "/restart", h.commandRoute(maxCommandBody, http.StatusServiceUnavailable, h.cancelRestart))
-		h.add(http.MethodPost, "/reinitialize", h.commandRoute(maxCommandBody, http.StatusServiceUnavailable, h.reinitialize))
+		h.addCommand(http.MethodPost, "/restart", http.StatusServiceUnavailable, h.restart)
+		h.addCommand(http.MethodDelete, "/restart", http.StatusServiceUnavailable, h.cancelRestart)
+		h.addCommand(http.MethodPost, "/reinitialize", http.StatusServiceUnavailable, h.reinitialize)
 	}
 	if cfg.Reload != nil {
-		h.add(http.MethodPost, "/reload", h.commandRoute(maxCommandBody, http.StatusServiceUnavailable, h.reload))
+		h.addCommand(http.MethodPost, "/reload", http.StatusServiceUnavailable, h.reload)
 	}
 	if err := h.addCustomRoutes(); err != nil {
 		h.Close()
@@ -396,21 +394,6 @@ func (h *Handler) askNode(w http.ResponseWriter, r *http.Request, q wireRequest)
 	return promise, err == nil
 }
 
-func fail(w http.ResponseWriter, status int, text string) {
-	reply(w, status, failure{Error: text})
-}
+func fail(w http.ResponseWriter, status int, text string) { httpcommand.Fail(w, status, text) }
 
-func reply(w http.ResponseWriter, status int, body any) {
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(status)
-	_, _ = w.Write(encode(body)) //nolint:gosec // the body is JSON; an error means that the client disconnected
-}
-
-// encode returns body as one line of JSON.
-func encode(body any) []byte {
-	text, err := json.Marshal(body)
-	if err != nil { // response types can always be encoded
-		panic(fmt.Sprintf("api: could not encode %T: %v", body, err))
-	}
-	return append(text, '\n')
-}
+func reply(w http.ResponseWriter, status int, body any) { httpcommand.Reply(w, status, body) }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/httpcommand"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -37,14 +38,14 @@ func readConfigBody(body []byte) (configBody, error) {
 	}
 	var on bool // null means false
 	if json.Unmarshal(value, &on) != nil {
-		return configBody{}, refused(http.StatusBadRequest, "%s: expected true, false or null", pauseKey)
+		return configBody{}, httpcommand.Refuse(http.StatusBadRequest, "%s: expected true, false or null", pauseKey)
 	}
 	delete(keys, pauseKey)
 	return configBody{rest: record.Encode(keys), pause: &on, alone: len(keys) == 0}, nil
 }
 
 // pause turns maintenance mode on or off.
-func (h *Handler) pause(ctx context.Context, on bool, by string) (commandResult, error) {
+func (h *Handler) pause(ctx context.Context, on bool, by string) (httpcommand.Result, error) {
 	requestCtx, cancel := h.request(ctx, configTimeout, "changing maintenance mode")
 	defer cancel()
 	var err error
@@ -54,7 +55,7 @@ func (h *Handler) pause(ctx context.Context, on bool, by string) (commandResult,
 		err = h.cfg.Operator.DisableMaintenance(requestCtx)
 	}
 	if err != nil {
-		return commandResult{}, err
+		return httpcommand.Result{}, err
 	}
 	// The request is stored. Wait briefly so that the client's next read is likely to see the
 	// change.
@@ -63,9 +64,9 @@ func (h *Handler) pause(ctx context.Context, on bool, by string) (commandResult,
 	_ = h.cfg.Operator.AwaitPause(waitCtx, on)
 	view, err := h.cfg.Operator.Config(requestCtx)
 	if err != nil {
-		return commandResult{http.StatusOK, configWith(record.Config{}, on)}, nil
+		return httpcommand.OK(configWith(record.Config{}, on)), nil
 	}
-	return commandResult{http.StatusOK, configWith(view.Record.Value, on)}, nil
+	return httpcommand.OK(configWith(view.Record.Value, on)), nil
 }
 
 // configWith returns the values of the cluster configuration, adding pauseKey in maintenance mode.

@@ -47,13 +47,6 @@ type wireResponse struct {
 	Wait    bool          `json:"wait,omitempty"`
 }
 
-// failure is the body of an error response.
-type failure struct {
-	Error string `json:"error"`
-	// Outcome is set for commands: refused, failed or unknown.
-	Outcome string `json:"outcome,omitempty"`
-}
-
 // readRequest parses and validates a promise request. Its error is sent to the client.
 func readRequest(body []byte) (wireRequest, error) {
 	var q wireRequest

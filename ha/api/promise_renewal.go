@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/internal/httpcommand"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -40,7 +41,7 @@ func (h *Handler) serveRenewals(w http.ResponseWriter, r *http.Request, q wireRe
 	defer idle.Stop()
 	const status = http.StatusSwitchingProtocols
 	_, _ = fmt.Fprintf(buffered, "HTTP/1.1 %d %s\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n%s",
-		status, http.StatusText(status), renewalProtocol, encode(responseTo(q, first)))
+		status, http.StatusText(status), renewalProtocol, httpcommand.Encode(responseTo(q, first)))
 	for buffered.Flush() == nil {
 		turn, err := buffered.ReadByte()
 		if err != nil {

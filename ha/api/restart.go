@@ -11,6 +11,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/admin"
+	"github.com/pghad/pghad/internal/httpcommand"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -35,26 +36,26 @@ type restartBody struct {
 const restartTimeout = 5 * time.Minute
 
 // restart serves POST /restart.
-func (h *Handler) restart(ctx context.Context, o command) (commandResult, error) {
+func (h *Handler) restart(ctx context.Context, o httpcommand.Request) (httpcommand.Result, error) {
 	var body restartBody
-	if err := o.read(&body); err != nil {
-		return commandResult{}, err
+	if err := o.Decode(&body); err != nil {
+		return httpcommand.Result{}, err
 	}
 	req := ha.RestartRequest{Role: body.Role, Pending: body.Pending}
 	if req.Role != "" && req.Role != "primary" && req.Role != "replica" {
-		return commandResult{}, refused(http.StatusBadRequest, "invalid role %.40q: expected primary or replica", req.Role)
+		return httpcommand.Result{}, httpcommand.Refuse(http.StatusBadRequest, "invalid role %.40q: expected primary or replica", req.Role)
 	}
 	var err error
 	if req.OlderThan, err = readVersion(body.Version); err != nil {
-		return commandResult{}, err
+		return httpcommand.Result{}, err
 	}
 	limit, err := readTimeoutValue(body.Timeout)
 	if err != nil {
-		return commandResult{}, err
+		return httpcommand.Result{}, err
 	}
 	if body.Schedule != "" {
 		if req.At, err = parseScheduleTime("schedule", body.Schedule, h.cfg.Wall()); err != nil {
-			return commandResult{}, err
+			return httpcommand.Result{}, err
 		}
 	}
 	ctx, cancel := timectx.With(ctx, h.cfg.Clock, limit, "waiting for the restart")
@@ -62,40 +63,45 @@ func (h *Handler) restart(ctx context.Context, o command) (commandResult, error)
 	err = h.cfg.Server.Restart(ctx, req)
 	switch {
 	case errors.Is(err, ha.ErrRestartScheduled):
-		return commandResult{}, refused(http.StatusConflict, "%v", err)
+		return httpcommand.Result{}, httpcommand.Refuse(http.StatusConflict, "%v", err)
 	case err != nil:
-		return commandResult{}, markUnfinished(err)
+		return httpcommand.Result{}, markUnfinished(err)
 	case !req.At.IsZero():
-		return commandResult{http.StatusAccepted, message{"Restart scheduled"}}, nil
+		return httpcommand.Accepted(message{"Restart scheduled"}), nil
 	}
-	return commandResult{http.StatusOK, message{"restarted successfully"}}, nil
+	return httpcommand.OK(message{"restarted successfully"}), nil
 }
 
 // markUnfinished reports ha.ErrUnfinished as an unknown outcome. Other errors are unchanged.
 func markUnfinished(err error) error {
 	if errors.Is(err, ha.ErrUnfinished) {
-		return &commandError{status: http.StatusServiceUnavailable, outcome: outcomeUnknown, text: err.Error(), err: err}
+		return &httpcommand.Error{
+			Status:  http.StatusServiceUnavailable,
+			Outcome: httpcommand.Unknown,
+			Text:    err.Error(),
+			Err:     err,
+		}
 	}
 	return err
 }
 
 // cancelRestart serves DELETE /restart.
-func (h *Handler) cancelRestart(ctx context.Context, _ command) (commandResult, error) {
+func (h *Handler) cancelRestart(ctx context.Context, _ httpcommand.Request) (httpcommand.Result, error) {
 	ctx, cancel := timectx.With(ctx, h.cfg.Clock, configTimeout, "canceling the restart")
 	defer cancel()
 	err := h.cfg.Server.CancelRestart(ctx)
 	if errors.Is(err, ha.ErrNoRestartScheduled) {
-		return commandResult{}, refused(http.StatusNotFound, "%v", ha.ErrNoRestartScheduled)
+		return httpcommand.Result{}, httpcommand.Refuse(http.StatusNotFound, "%v", ha.ErrNoRestartScheduled)
 	}
 	if err != nil {
-		return commandResult{}, markUnfinished(err)
+		return httpcommand.Result{}, markUnfinished(err)
 	}
-	return commandResult{http.StatusOK, message{"scheduled restart deleted"}}, nil
+	return httpcommand.OK(message{"scheduled restart deleted"}), nil
 }
 
 // readVersion parses a PostgreSQL version, either dotted (15.18, 9.6.24) or numeric (150018).
 func readVersion(text string) (int, error) {
-	wrong := refused(http.StatusBadRequest, "invalid postgres_version %.40q; use a format like 15.18", text)
+	wrong := httpcommand.Refuse(http.StatusBadRequest, "invalid postgres_version %.40q; use a format like 15.18", text)
 	if text == "" {
 		return 0, nil
 	}
@@ -141,7 +147,7 @@ func readTimeoutValue(value any) (time.Duration, error) {
 	}
 	limit, err := time.ParseDuration(strings.ReplaceAll(text, " ", ""))
 	if err != nil || limit <= 0 || limit > 24*time.Hour {
-		return 0, refused(http.StatusBadRequest, "invalid timeout %.40q: expected a positive duration of at most 24h, in seconds or with a unit such as 2m", text)
+		return 0, httpcommand.Refuse(http.StatusBadRequest, "invalid timeout %.40q: expected a positive duration of at most 24h, in seconds or with a unit such as 2m", text)
 	}
 	return limit, nil
 }
@@ -154,34 +160,34 @@ type reinitializeBody struct {
 }
 
 // reinitialize serves POST /reinitialize.
-func (h *Handler) reinitialize(ctx context.Context, o command) (commandResult, error) {
+func (h *Handler) reinitialize(ctx context.Context, o httpcommand.Request) (httpcommand.Result, error) {
 	var body reinitializeBody
-	if err := o.read(&body); err != nil {
-		return commandResult{}, err
+	if err := o.Decode(&body); err != nil {
+		return httpcommand.Result{}, err
 	}
 	ctx, cancel := timectx.With(ctx, h.cfg.Clock, restartTimeout, "waiting for the re-clone to start")
 	defer cancel()
 	req := ha.ReinitializeRequest{FromLeader: body.FromLeader, WithoutCopy: body.WithoutCopy}
 	err := h.cfg.Server.Reinitialize(ctx, req)
 	if errors.Is(err, admin.ErrRefused) && errors.Is(err, pg.ErrDiskFull) {
-		return commandResult{}, refused(http.StatusInsufficientStorage, "%v", err)
+		return httpcommand.Result{}, httpcommand.Refuse(http.StatusInsufficientStorage, "%v", err)
 	}
 	if err != nil {
-		return commandResult{}, markUnfinished(err)
+		return httpcommand.Result{}, markUnfinished(err)
 	}
-	return commandResult{http.StatusOK, message{"reinitialize started"}}, nil
+	return httpcommand.OK(message{"reinitialize started"}), nil
 }
 
 // reload serves POST /reload.
-func (h *Handler) reload(_ context.Context, o command) (commandResult, error) {
-	if err := o.read(&struct{}{}); err != nil {
-		return commandResult{}, err
+func (h *Handler) reload(_ context.Context, o httpcommand.Request) (httpcommand.Result, error) {
+	if err := o.Decode(&struct{}{}); err != nil {
+		return httpcommand.Result{}, err
 	}
 	if h.cfg.CheckReload != nil {
 		if err := h.cfg.CheckReload(); err != nil {
-			return commandResult{}, refused(http.StatusServiceUnavailable, "could not reload the configuration: %v", err)
+			return httpcommand.Result{}, httpcommand.Refuse(http.StatusServiceUnavailable, "could not reload the configuration: %v", err)
 		}
 	}
 	h.cfg.Reload()
-	return commandResult{http.StatusAccepted, message{"reload scheduled"}}, nil
+	return httpcommand.Accepted(message{"reload scheduled"}), nil
 }

@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"strings"
 	"time"
+
+	"github.com/pghad/pghad/internal/httpcommand"
 )
 
 // timeLayouts are the accepted formats for a time in a request: RFC 3339 and some variants.
@@ -19,7 +21,7 @@ func parseScheduleTime(key, text string, now time.Time) (time.Time, error) {
 		switch {
 		case err != nil:
 		case !at.After(now):
-			return time.Time{}, refused(http.StatusUnprocessableEntity, "%s: %s is in the past (the current time is %s)",
+			return time.Time{}, httpcommand.Refuse(http.StatusUnprocessableEntity, "%s: %s is in the past (the current time is %s)",
 				key, at.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
 		default:
 			return at, nil
@@ -27,8 +29,8 @@ func parseScheduleTime(key, text string, now time.Time) (time.Time, error) {
 	}
 	for _, layout := range []string{"2006-01-02T15:04:05", "2006-01-02T15:04"} {
 		if _, err := time.Parse(layout, form); err == nil {
-			return time.Time{}, refused(http.StatusBadRequest, "%s: %.40q has no time zone; use a format like 2026-01-31T03:00:00+01:00", key, text)
+			return time.Time{}, httpcommand.Refuse(http.StatusBadRequest, "%s: %.40q has no time zone; use a format like 2026-01-31T03:00:00+01:00", key, text)
 		}
 	}
-	return time.Time{}, refused(http.StatusUnprocessableEntity, "%s: invalid time %.40q; use a format like 2026-01-31T03:00:00+01:00", key, text)
+	return time.Time{}, httpcommand.Refuse(http.StatusUnprocessableEntity, "%s: invalid time %.40q; use a format like 2026-01-31T03:00:00+01:00", key, text)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/httpcommand"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -37,39 +38,39 @@ type newPrimary struct {
 }
 
 // switchover serves POST /switchover.
-func (h *Handler) switchover(ctx context.Context, o command) (commandResult, error) {
+func (h *Handler) switchover(ctx context.Context, o httpcommand.Request) (httpcommand.Result, error) {
 	body, err := readSwitchover(o)
 	switch {
 	case err != nil:
-		return commandResult{}, err
+		return httpcommand.Result{}, err
 	case body.Leader == "":
-		return commandResult{}, refused(http.StatusBadRequest, "leader is required; specify the current leader")
+		return httpcommand.Result{}, httpcommand.Refuse(http.StatusBadRequest, "leader is required; specify the current leader")
 	case body.AllowDataLoss:
-		return commandResult{}, refused(http.StatusBadRequest, "allow_data_loss does not apply to a switchover, which never loses data; see /failover")
+		return httpcommand.Result{}, httpcommand.Refuse(http.StatusBadRequest, "allow_data_loss does not apply to a switchover, which never loses data; see /failover")
 	}
 	return h.handOver(ctx, o, body)
 }
 
-func readSwitchover(o command) (switchoverBody, error) {
+func readSwitchover(o httpcommand.Request) (switchoverBody, error) {
 	var body switchoverBody
-	if err := o.read(&body); err != nil {
+	if err := o.Decode(&body); err != nil {
 		return body, err
 	}
 	body.Candidate = cmp.Or(body.Candidate, body.Member)
 	if body.Leader != "" && body.Leader == body.Candidate {
-		return body, refused(http.StatusBadRequest, "invalid candidate: %s is also given as the leader", body.Leader)
+		return body, httpcommand.Refuse(http.StatusBadRequest, "invalid candidate: %s is also given as the leader", body.Leader)
 	}
 	return body, nil
 }
 
 // handOver requests a switchover and, unless it is scheduled for later, waits for it to finish.
-func (h *Handler) handOver(ctx context.Context, o command, body switchoverBody) (commandResult, error) {
+func (h *Handler) handOver(ctx context.Context, o httpcommand.Request, body switchoverBody) (httpcommand.Result, error) {
 	operator := h.cfg.Operator
-	ask := admin.SwitchoverRequest{From: body.Leader, To: body.Candidate, By: o.by, AbandonSlots: body.AbandonSlots}
+	ask := admin.SwitchoverRequest{From: body.Leader, To: body.Candidate, By: o.By, AbandonSlots: body.AbandonSlots}
 	if body.At != "" {
 		var err error
 		if ask.At, err = parseScheduleTime("scheduled_at", body.At, h.cfg.Wall()); err != nil {
-			return commandResult{}, err
+			return httpcommand.Result{}, err
 		}
 	}
 	limit := operator.SwitchoverBound()
@@ -77,10 +78,10 @@ func (h *Handler) handOver(ctx context.Context, o command, body switchoverBody) 
 	defer cancel()
 	id, err := operator.ScheduleSwitchover(requestCtx, ask)
 	if err != nil {
-		return commandResult{}, err
+		return httpcommand.Result{}, err
 	}
 	if !ask.At.IsZero() {
-		return commandResult{http.StatusAccepted, message{"Switchover scheduled"}}, nil
+		return httpcommand.Accepted(message{"Switchover scheduled"}), nil
 	}
 	var steps atomic.Uint64
 	waitCtx, cancel := timectx.WhileAdvancing(ctx, h.cfg.Clock, limit, "the switchover", steps.Load)
@@ -91,20 +92,21 @@ func (h *Handler) handOver(ctx context.Context, o command, body switchoverBody) 
 		}
 	})
 	if err != nil {
-		return commandResult{}, h.abandonSwitchover(ctx, id, o.by, err)
+		return httpcommand.Result{}, h.abandonSwitchover(ctx, id, o.By, err)
 	}
 	if !result.Done() {
-		return commandResult{}, &commandError{
-			status: http.StatusServiceUnavailable, outcome: outcomeFailed,
-			text: fmt.Sprintf("Switchover failed: %s; current leader: %s", cmp.Or(result.Reason, "no reason recorded"), cmp.Or(result.Leader, "none")),
+		return httpcommand.Result{}, &httpcommand.Error{
+			Status:  http.StatusServiceUnavailable,
+			Outcome: httpcommand.Failed,
+			Text:    fmt.Sprintf("Switchover failed: %s; current leader: %s", cmp.Or(result.Reason, "no reason recorded"), cmp.Or(result.Leader, "none")),
 		}
 	}
-	return commandResult{http.StatusOK, newPrimary{
+	return httpcommand.OK(newPrimary{
 		Message:  successMessage("switched", body.Candidate, result.Target),
 		Leader:   result.Target,
 		Term:     result.Term,
 		Timeline: result.Timeline,
-	}}, nil
+	}), nil
 }
 
 // successMessage returns Patroni's message for a successful switchover or failover.
@@ -121,48 +123,52 @@ func (h *Handler) abandonSwitchover(ctx context.Context, id, by string, cause er
 	cancelCtx, cancel := h.request(ctx, h.cfg.Operator.SwitchoverBound(), "canceling the switchover")
 	defer cancel()
 	if h.cfg.Operator.CancelSwitchover(cancelCtx, id, by) == nil {
-		return &commandError{
-			status: http.StatusServiceUnavailable, outcome: outcomeRefused, err: cause,
-			text: "Switchover canceled before the primary started it: " + cause.Error(),
+		return &httpcommand.Error{
+			Status:  http.StatusServiceUnavailable,
+			Outcome: httpcommand.Refused,
+			Err:     cause,
+			Text:    "Switchover canceled before the primary started it: " + cause.Error(),
 		}
 	}
-	return &commandError{
-		status: http.StatusServiceUnavailable, outcome: outcomeUnknown, err: cause,
-		text: "Switchover status unknown: " + cause.Error() + "; see /cluster",
+	return &httpcommand.Error{
+		Status:  http.StatusServiceUnavailable,
+		Outcome: httpcommand.Unknown,
+		Err:     cause,
+		Text:    "Switchover status unknown: " + cause.Error() + "; see /cluster",
 	}
 }
 
 // cancelSwitchover serves DELETE /switchover.
-func (h *Handler) cancelSwitchover(ctx context.Context, o command) (commandResult, error) {
+func (h *Handler) cancelSwitchover(ctx context.Context, o httpcommand.Request) (httpcommand.Result, error) {
 	ctx, cancel := h.request(ctx, h.cfg.Operator.SwitchoverBound(), "canceling the switchover")
 	defer cancel()
-	err := h.cfg.Operator.CancelSwitchover(ctx, "", o.by)
+	err := h.cfg.Operator.CancelSwitchover(ctx, "", o.By)
 	if errors.Is(err, admin.ErrNoSwitchover) {
-		return commandResult{}, refused(http.StatusNotFound, "no switchover is scheduled")
+		return httpcommand.Result{}, httpcommand.Refuse(http.StatusNotFound, "no switchover is scheduled")
 	}
 	if err != nil {
-		return commandResult{}, err
+		return httpcommand.Result{}, err
 	}
-	return commandResult{http.StatusOK, message{"scheduled switchover deleted"}}, nil
+	return httpcommand.OK(message{"scheduled switchover deleted"}), nil
 }
 
 // failover serves POST /failover. It performs a switchover if there is a leader, and otherwise
 // decides an election in favor of the candidate.
-func (h *Handler) failover(ctx context.Context, o command) (commandResult, error) {
+func (h *Handler) failover(ctx context.Context, o httpcommand.Request) (httpcommand.Result, error) {
 	body, err := readSwitchover(o)
 	switch {
 	case err != nil:
-		return commandResult{}, err
+		return httpcommand.Result{}, err
 	case body.Candidate == "":
-		return commandResult{}, refused(http.StatusBadRequest, "candidate is required: Failover could be performed only to a specific candidate")
+		return httpcommand.Result{}, httpcommand.Refuse(http.StatusBadRequest, "candidate is required: Failover could be performed only to a specific candidate")
 	case body.At != "":
-		return commandResult{}, refused(http.StatusBadRequest, "Failover can't be scheduled: use /switchover")
+		return httpcommand.Result{}, httpcommand.Refuse(http.StatusBadRequest, "Failover can't be scheduled: use /switchover")
 	}
 	readCtx, cancel := h.request(ctx, configTimeout, "reading the records")
 	defer cancel()
 	now, err := h.cfg.Operator.PreviewSwitchover(readCtx, admin.SwitchoverRequest{To: body.Candidate})
 	if err != nil && !errors.Is(err, admin.ErrRefused) {
-		return commandResult{}, err
+		return httpcommand.Result{}, err
 	}
 	if now.From != "" || body.Leader != "" {
 		return h.handOver(ctx, o, body)
@@ -171,30 +177,30 @@ func (h *Handler) failover(ctx context.Context, o command) (commandResult, error
 }
 
 // elect makes the candidate the winner of an election in a cluster without a leader.
-func (h *Handler) elect(ctx context.Context, o command, body switchoverBody) (commandResult, error) {
+func (h *Handler) elect(ctx context.Context, o httpcommand.Request, body switchoverBody) (httpcommand.Result, error) {
 	operator := h.cfg.Operator
 	limit := operator.SwitchoverBound()
-	ask := admin.FailoverRequest{Candidate: body.Candidate, By: o.by, AllowLoss: body.AllowDataLoss}
+	ask := admin.FailoverRequest{Candidate: body.Candidate, By: o.By, AllowLoss: body.AllowDataLoss}
 	id, err := h.openElection(ctx, ask)
 	if err != nil {
-		return commandResult{}, err
+		return httpcommand.Result{}, err
 	}
 	now, err := operator.AwaitVotes(ctx, id, limit, nil)
 	if err != nil {
-		return commandResult{}, err
+		return httpcommand.Result{}, err
 	}
 	if !now.Leader.Held() {
 		var preview admin.FailoverPreview
 		if preview, err = operator.PreviewFailover(ctx, ask); err != nil {
-			return commandResult{}, err
+			return httpcommand.Result{}, err
 		}
 		if preview.Undecided == nil && preview.Override.Lossy && !ask.AllowLoss {
-			return commandResult{}, refused(http.StatusPreconditionFailed, "%s lacks commits that %s may have acknowledged (%s); set allow_data_loss: true to accept the loss and to confirm that every node that has not voted is down",
+			return httpcommand.Result{}, httpcommand.Refuse(http.StatusPreconditionFailed, "%s lacks commits that %s may have acknowledged (%s); set allow_data_loss: true to accept the loss and to confirm that every node that has not voted is down",
 				preview.Override.Winner.Node, preview.Override.Of.Node, lossText(preview.Loss()))
 		}
 		ask.SkipTimelines = preview.Override.Lossy // This handler cannot read the WAL archive.
 		if err := operator.DecideElection(ctx, preview, ask); err != nil {
-			return commandResult{}, err
+			return httpcommand.Result{}, err
 		}
 	}
 	return h.awaitElected(ctx, body.Candidate, limit)
@@ -222,17 +228,20 @@ func lossText(loss *record.Loss) string {
 	return fmt.Sprintf("%d bytes of WAL up to %s", loss.Bytes, loss.Published)
 }
 
-func (h *Handler) awaitElected(ctx context.Context, candidate string, limit time.Duration) (commandResult, error) {
+func (h *Handler) awaitElected(ctx context.Context, candidate string, limit time.Duration) (httpcommand.Result, error) {
 	now, err := h.cfg.Operator.AwaitFailover(ctx, limit, nil)
 	if err == nil {
 		var term record.Term
 		if term, err = clusterstate.Promoted(now); err == nil {
-			return commandResult{http.StatusOK, newPrimary{
+			return httpcommand.OK(newPrimary{
 				Message: successMessage("failed", candidate, term.Primary), Leader: term.Primary, Term: term.ID, Timeline: term.Timeline,
-			}}, nil
+			}), nil
 		}
 	}
-	return commandResult{}, &commandError{
-		status: http.StatusServiceUnavailable, outcome: outcomeUnknown, err: err, text: "Failover status unknown: " + err.Error() + "; see /cluster",
+	return httpcommand.Result{}, &httpcommand.Error{
+		Status:  http.StatusServiceUnavailable,
+		Outcome: httpcommand.Unknown,
+		Err:     err,
+		Text:    "Failover status unknown: " + err.Error() + "; see /cluster",
 	}
 }

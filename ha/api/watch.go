@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/httpcommand"
 	"github.com/pghad/pghad/internal/watch"
 	"github.com/pghad/pghad/pg"
 )
@@ -68,7 +69,7 @@ func (h *Handler) refreshWatch(maxAge time.Duration) *watchResponse {
 	}
 	s.report = report
 	report.Version = rand.Text()[:12]
-	s.current = &watchResponse{version: report.Version, body: encode(report), changed: make(chan struct{})}
+	s.current = &watchResponse{version: report.Version, body: httpcommand.Encode(report), changed: make(chan struct{})}
 	return s.current
 }
 
@@ -86,7 +87,7 @@ func (h *Handler) watch(w http.ResponseWriter, r *http.Request) {
 		fail(w, http.StatusServiceUnavailable, "too many watching clients; retry later")
 		return
 	}
-	ctx, stop := h.longRunning(w, r)
+	ctx, stop := httpcommand.LongRunning(h.lifetime, w, r)
 	defer stop()
 	w.Header().Set("Content-Type", "application/json")
 	s := stream{handler: h, w: w, control: http.NewResponseController(w)}

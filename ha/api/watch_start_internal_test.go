@@ -11,6 +11,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/httpcommand"
 	"github.com/pghad/pghad/internal/watch"
 )
 
@@ -31,7 +32,7 @@ func TestStartingLeaderIsNotOpen(t *testing.T) {
 	var polls [2]atomic.Int32
 	var urls []string
 	for i, serve := range []http.HandlerFunc{handler.ServeHTTP, func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = w.Write(encode(watch.Report{Version: "1", Primary: watch.Server{Node: "a", Address: "127.0.0.1:1", Term: 1, State: watch.Open}}))
+		_, _ = w.Write(httpcommand.Encode(watch.Report{Version: "1", Primary: watch.Server{Node: "a", Address: "127.0.0.1:1", Term: 1, State: watch.Open}}))
 	}} {
 		agent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { polls[i].Add(1); serve(w, r) }))
 		t.Cleanup(agent.Close)
