@@ -7,12 +7,8 @@ import (
 	"fmt"
 	"net/http"
 	"sync/atomic"
-	"time"
 
-	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/admin"
-	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/httpcommand"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -150,98 +146,4 @@ func (h *Handler) cancelSwitchover(ctx context.Context, o httpcommand.Request) (
 		return httpcommand.Result{}, err
 	}
 	return httpcommand.OK(message{"scheduled switchover deleted"}), nil
-}
-
-// failover serves POST /failover. It performs a switchover if there is a leader, and otherwise
-// decides an election in favor of the candidate.
-func (h *Handler) failover(ctx context.Context, o httpcommand.Request) (httpcommand.Result, error) {
-	body, err := readSwitchover(o)
-	switch {
-	case err != nil:
-		return httpcommand.Result{}, err
-	case body.Candidate == "":
-		return httpcommand.Result{}, httpcommand.Refuse(http.StatusBadRequest, "candidate is required: Failover could be performed only to a specific candidate")
-	case body.At != "":
-		return httpcommand.Result{}, httpcommand.Refuse(http.StatusBadRequest, "Failover can't be scheduled: use /switchover")
-	}
-	readCtx, cancel := h.request(ctx, configTimeout, "reading the records")
-	defer cancel()
-	now, err := h.cfg.Operator.PreviewSwitchover(readCtx, admin.SwitchoverRequest{To: body.Candidate})
-	if err != nil && !errors.Is(err, admin.ErrRefused) {
-		return httpcommand.Result{}, err
-	}
-	if now.From != "" || body.Leader != "" {
-		return h.handOver(ctx, o, body)
-	}
-	return h.elect(ctx, o, body)
-}
-
-// elect makes the candidate the winner of an election in a cluster without a leader.
-func (h *Handler) elect(ctx context.Context, o httpcommand.Request, body switchoverBody) (httpcommand.Result, error) {
-	operator := h.cfg.Operator
-	limit := operator.SwitchoverBound()
-	ask := admin.FailoverRequest{Candidate: body.Candidate, By: o.By, AllowLoss: body.AllowDataLoss}
-	id, err := h.openElection(ctx, ask)
-	if err != nil {
-		return httpcommand.Result{}, err
-	}
-	now, err := operator.AwaitVotes(ctx, id, limit, nil)
-	if err != nil {
-		return httpcommand.Result{}, err
-	}
-	if !now.Leader.Held() {
-		var preview admin.FailoverPreview
-		if preview, err = operator.PreviewFailover(ctx, ask); err != nil {
-			return httpcommand.Result{}, err
-		}
-		if preview.Undecided == nil && preview.Override.Lossy && !ask.AllowLoss {
-			return httpcommand.Result{}, httpcommand.Refuse(http.StatusPreconditionFailed, "%s lacks commits that %s may have acknowledged (%s); set allow_data_loss: true to accept the loss and to confirm that every node that has not voted is down",
-				preview.Override.Winner.Node, preview.Override.Of.Node, lossText(preview.Loss()))
-		}
-		ask.SkipTimelines = preview.Override.Lossy // This handler cannot read the WAL archive.
-		if err := operator.DecideElection(ctx, preview, ask); err != nil {
-			return httpcommand.Result{}, err
-		}
-	}
-	return h.awaitElected(ctx, body.Candidate, limit)
-}
-
-// openElection returns the ID of the election in progress, starting one if necessary. The nodes may
-// start one concurrently.
-func (h *Handler) openElection(ctx context.Context, ask admin.FailoverRequest) (uint64, error) {
-	for try := 1; ; try++ {
-		preview, err := h.cfg.Operator.PreviewFailover(ctx, ask)
-		if err != nil || preview.Open {
-			return preview.Election, err
-		}
-		id, err := h.cfg.Operator.OpenElection(ctx, preview, ask.By)
-		if !errors.Is(err, dcs.ErrConflict) || try == configTries {
-			return id, err
-		}
-	}
-}
-
-func lossText(loss *record.Loss) string {
-	if loss.Unknown {
-		return "amount unknown"
-	}
-	return fmt.Sprintf("%d bytes of WAL up to %s", loss.Bytes, loss.Published)
-}
-
-func (h *Handler) awaitElected(ctx context.Context, candidate string, limit time.Duration) (httpcommand.Result, error) {
-	now, err := h.cfg.Operator.AwaitFailover(ctx, limit, nil)
-	if err == nil {
-		var term record.Term
-		if term, err = clusterstate.Promoted(now); err == nil {
-			return httpcommand.OK(newPrimary{
-				Message: successMessage("failed", candidate, term.Primary), Leader: term.Primary, Term: term.ID, Timeline: term.Timeline,
-			}), nil
-		}
-	}
-	return httpcommand.Result{}, &httpcommand.Error{
-		Status:  http.StatusServiceUnavailable,
-		Outcome: httpcommand.Unknown,
-		Err:     err,
-		Text:    "Failover status unknown: " + err.Error() + "; see /cluster",
-	}
 }

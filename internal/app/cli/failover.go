@@ -17,6 +17,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/manualfailover"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -100,16 +101,14 @@ type failoverOutcome struct {
 
 // failoverRun holds the state of one failover command.
 type failoverRun struct {
-	app      *app
-	client   *client
-	operator *admin.Operator
-	flags    failoverFlags
-	request  admin.FailoverRequest
-	limit    time.Duration
-	begun    time.Time
-	shown    admin.FailoverPreview
-	deposed  string        // the leader that this command has deposed, or ""
-	archive  *archiveCheck // nil unless a forced failover has found an archive
+	app     *app
+	client  *client
+	flags   failoverFlags
+	limit   time.Duration
+	begun   time.Time
+	shown   admin.FailoverPreview
+	deposed string        // the leader that this command has deposed, or ""
+	archive *archiveCheck // nil unless a forced failover has found an archive
 }
 
 func (a *app) runFailover(ctx context.Context, flags failoverFlags) error {
@@ -130,72 +129,44 @@ func (a *app) runFailover(ctx context.Context, flags failoverFlags) error {
 		return err
 	}
 	t := c.cfg.Timing
-	f := &failoverRun{
-		app: a, client: c, operator: o, flags: flags, begun: time.Now(), limit: flags.timeout,
-		request: admin.FailoverRequest{Candidate: flags.candidate, By: a.by(), AllowLoss: flags.allowLoss, Depose: flags.depose},
-	}
+	f := &failoverRun{app: a, client: c, flags: flags, begun: time.Now(), limit: flags.timeout}
 	if f.limit == 0 {
 		f.limit = 2*t.TTL + t.ElectionTimeout
 	}
-	return f.run(ctx)
+	result, err := manualfailover.Run(ctx, manualfailover.Config{
+		Operator: o,
+		Request: admin.FailoverRequest{
+			Candidate: flags.candidate,
+			By:        a.by(),
+			AllowLoss: flags.allowLoss,
+			Depose:    flags.depose,
+		},
+		Timeout:            f.limit,
+		ReplacementTimeout: t.ElectionTimeout / 2,
+		AllowWithoutVote:   true, // confirmWinner shows that the candidate has no vote.
+		ConfirmElection:    f.confirmElection,
+		CheckArchive:       f.searchArchive,
+		ConfirmWinner:      f.confirmWinner,
+		Waiting:            f.waiting,
+		Progress:           f.progress,
+	})
+	return f.report(ctx, result, err)
 }
 
-func (f *failoverRun) run(ctx context.Context) error {
-	if err := f.refresh(ctx); err != nil {
-		return err
+// confirmElection shows the effects of an election, and prompts for confirmation.
+func (f *failoverRun) confirmElection(ctx context.Context, preview admin.FailoverPreview) error {
+	f.deposed = preview.Deposes
+	if f.deposed != "" {
+		f.app.sayf("cluster %s: the primary %s is stopped at once, and its open transactions are aborted", f.client.cfg.Cluster, f.deposed)
+	} else {
+		f.app.sayf("cluster %s has no leader, and no failover is in progress", f.client.cfg.Cluster)
 	}
-	if f.shown.Unrecorded { // the candidate cannot win by votes
-		return f.decide(ctx)
-	}
-	id := f.shown.Election
-	if !f.shown.Open {
-		f.deposed = f.shown.Deposes
-		if f.deposed != "" {
-			f.app.sayf("cluster %s: the primary %s is stopped at once, and its open transactions are aborted", f.client.cfg.Cluster, f.deposed)
-		} else {
-			f.app.sayf("cluster %s has no leader, and no failover is in progress", f.client.cfg.Cluster)
-		}
-		f.app.sayf("  an election fences %s: they stop streaming from the old primary", clusterstate.Names(f.shown.Recorded.D()))
-		if err := f.confirm(ctx, "Start an election?"); err != nil {
-			return err
-		}
-		var err error
-		if id, err = f.operator.OpenElection(ctx, f.shown, f.request.By); err != nil {
-			return f.words(ctx, err)
-		}
-	}
+	f.app.sayf("  an election fences %s: they stop streaming from the old primary", clusterstate.Names(preview.Recorded.D()))
+	return f.confirm(ctx, "Start an election?")
+}
+
+func (f *failoverRun) waiting(id uint64) {
 	f.app.sayf("%6.1fs  election %d is in progress; waiting up to %s for votes", f.since(), id, f.limit)
-	now, err := f.operator.AwaitVotes(ctx, id, f.limit, f.progress)
-	// The nodes replace an election whose catch-up does not finish. The running nodes vote again at
-	// once, and the decision must come before that election is replaced too.
-	if state := now.Failover.Value; err == nil && state.ID != id && state.Open() {
-		id = state.ID
-		now, err = f.operator.AwaitVotes(ctx, id, min(f.limit, f.client.cfg.Timing.ElectionTimeout/2), f.progress)
-	}
-	if err != nil {
-		return f.words(ctx, err)
-	}
-	if now.Leader.Held() {
-		return f.await(ctx)
-	}
-	f.request.WithoutVote = true // the candidate has had its time to vote
-	if err := f.refresh(ctx); err != nil {
-		return err
-	}
-	if f.shown.Unrecorded && f.shown.Election != id {
-		return f.words(ctx, dcs.ErrConflict)
-	}
-	return f.decide(ctx)
-}
-
-// refresh rereads the state of the election. A decision that the operator makes afterward applies
-// only to the state that was read.
-func (f *failoverRun) refresh(ctx context.Context) error {
-	var err error
-	if f.shown, err = f.operator.PreviewFailover(ctx, f.request); err != nil {
-		return f.words(ctx, err)
-	}
-	return nil
 }
 
 func (f *failoverRun) words(ctx context.Context, err error) error {
@@ -230,18 +201,9 @@ func listText(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// decide shows the votes and the potential data loss, and names the winner after confirmation.
-func (f *failoverRun) decide(ctx context.Context) error {
-	if o := f.shown.Override; o.Lossy && (f.archive == nil || f.archive.position != o.Position) {
-		f.archive = f.checkArchive(ctx, o.Position)
-		if f.archive != nil && f.electionWasReplaced(ctx) { // A slow archive must not void the decision each time.
-			f.request.WithoutVote = false // The candidate gets its time to vote again.
-			return f.run(ctx)
-		}
-	}
-	if f.shown.Override.Lossy && f.archive != nil {
-		f.archive.avoidTimelines(&f.request)
-	}
+// confirmWinner shows the votes and the potential data loss, and prompts for confirmation.
+func (f *failoverRun) confirmWinner(ctx context.Context, preview admin.FailoverPreview) error {
+	f.shown = preview
 	f.announce()
 	switch {
 	case f.shown.Undecided != nil:
@@ -254,19 +216,7 @@ func (f *failoverRun) decide(ctx context.Context) error {
 	if f.shown.Override.Lossy {
 		question = fmt.Sprintf("Accept the data loss and promote %s?", f.shown.Override.Winner.Node)
 	}
-	if err := f.confirm(ctx, question); err != nil {
-		return err
-	}
-	if err := f.operator.DecideElection(ctx, f.shown, f.request); err != nil {
-		return f.words(ctx, err)
-	}
-	return f.await(ctx)
-}
-
-// electionWasReplaced reports whether the nodes have started another election since the last refresh.
-func (f *failoverRun) electionWasReplaced(ctx context.Context) bool {
-	now, err := f.operator.PreviewFailover(ctx, f.request)
-	return err == nil && now.Open && now.Election != f.shown.Election
+	return f.confirm(ctx, question)
 }
 
 func (f *failoverRun) confirm(ctx context.Context, question string) error {
@@ -370,14 +320,21 @@ func (f *failoverRun) lossText() string {
 	return text
 }
 
-// await waits for a leader and reports the result.
-func (f *failoverRun) await(ctx context.Context) error {
-	now, err := f.operator.AwaitFailover(ctx, f.limit, f.progress)
-	if err != nil {
-		return f.end(now, outcomeUnknown, ExitUnknown, fmt.Errorf("could not determine whether the candidate became the leader: %w; see pghad why", err))
+// report turns the end of the failover into the command's output and exit code.
+func (f *failoverRun) report(ctx context.Context, result manualfailover.Result, err error) error {
+	if declined, ok := errors.AsType[*manualfailover.DeclinedError](err); ok {
+		return declined.Err
 	}
-	if _, leaderErr := clusterstate.Promoted(now); leaderErr != nil {
-		return f.end(now, outcomeUnknown, ExitUnknown, fmt.Errorf("there is still no primary after %s: %w; see pghad why", f.limit, leaderErr))
+	f.shown = result.Preview
+	now := result.Records
+	unfinished, isUnfinished := errors.AsType[*manualfailover.UnfinishedError](err)
+	switch {
+	case isUnfinished && unfinished.TimedOut:
+		return f.end(now, outcomeUnknown, ExitUnknown, fmt.Errorf("there is still no primary after %s: %w; see pghad why", f.limit, err))
+	case isUnfinished:
+		return f.end(now, outcomeUnknown, ExitUnknown, fmt.Errorf("could not determine whether the candidate became the leader: %w; see pghad why", err))
+	case err != nil:
+		return f.words(ctx, err)
 	}
 	if f.deposed != "" && now.Leader.Holder == f.deposed {
 		return f.end(now, "failed", ExitFailed, fmt.Errorf("%s is the leader again, because no other node was elected; see pghad why", f.deposed))

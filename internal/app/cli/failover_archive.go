@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/manualfailover"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -20,14 +20,22 @@ const archiveCheckTimeout = 45 * time.Second
 // archiveCheck is the result of comparing the WAL archive with the candidate of a forced failover. The
 // lost nodes may have archived WAL, and may have used timelines, that no running node knows of.
 type archiveCheck struct {
-	position pg.Position // of the candidate
-	survey   pgctl.ArchiveSurvey
-	err      error // why the archive could not be checked
+	survey pgctl.ArchiveSurvey
+	err    error // why the archive could not be checked
+}
+
+// searchArchive checks the archive, and keeps the details for the prompt and the JSON output.
+func (f *failoverRun) searchArchive(ctx context.Context, position pg.Position) *manualfailover.Archive {
+	f.archive = f.checkArchive(ctx, position)
+	if f.archive == nil {
+		return nil
+	}
+	return f.archive.timelines()
 }
 
 // checkArchive compares the archive with a position. It returns nil if the cluster has no archive.
 func (f *failoverRun) checkArchive(ctx context.Context, position pg.Position) *archiveCheck {
-	check := &archiveCheck{position: position}
+	check := &archiveCheck{}
 	cfg, err := config.LoadContext(ctx, f.app.clientOptions(f.flags.clientFlags))
 	switch {
 	case err != nil, cfg.Witness.Enabled:
@@ -73,8 +81,7 @@ func (c *archiveCheck) describe(candidate string) string {
 	return "has no WAL that " + candidate + " lacks"
 }
 
-// avoidTimelines keeps the new primary off the timelines that the archive has or may have.
-func (c *archiveCheck) avoidTimelines(request *admin.FailoverRequest) {
-	request.AboveTimeline = c.survey.Used
-	request.SkipTimelines = c.err != nil
+// timelines returns the timelines that the archive has or may have.
+func (c *archiveCheck) timelines() *manualfailover.Archive {
+	return &manualfailover.Archive{Highest: c.survey.Used, Unreadable: c.err != nil}
 }

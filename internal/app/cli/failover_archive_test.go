@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/admin"
+	"github.com/pghad/pghad/internal/manualfailover"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -14,15 +14,13 @@ func TestFailoverUsesTheArchiveCheck(t *testing.T) {
 	t.Parallel()
 	for outcome, c := range map[string]struct {
 		check archiveCheck
-		want  admin.FailoverRequest
+		want  manualfailover.Archive
 	}{
-		"ahead":     {archiveCheck{survey: pgctl.ArchiveSurvey{Used: 40, Latest: 38}}, admin.FailoverRequest{AboveTimeline: 40}},
-		"not-ahead": {archiveCheck{survey: pgctl.ArchiveSurvey{Used: 4}}, admin.FailoverRequest{AboveTimeline: 4}},
-		"unchecked": {archiveCheck{survey: pgctl.ArchiveSurvey{Used: 30}, err: errors.New("outage")}, admin.FailoverRequest{AboveTimeline: 30, SkipTimelines: true}},
+		"ahead":     {archiveCheck{survey: pgctl.ArchiveSurvey{Used: 40, Latest: 38}}, manualfailover.Archive{Highest: 40}},
+		"not-ahead": {archiveCheck{survey: pgctl.ArchiveSurvey{Used: 4}}, manualfailover.Archive{Highest: 4}},
+		"unchecked": {archiveCheck{survey: pgctl.ArchiveSurvey{Used: 30}, err: errors.New("outage")}, manualfailover.Archive{Highest: 30, Unreadable: true}},
 	} {
-		var request admin.FailoverRequest
-		c.check.avoidTimelines(&request)
-		require.Equal(t, c.want, request, outcome)
+		require.Equal(t, c.want, *c.check.timelines(), outcome)
 		require.Equal(t, outcome, c.check.outcome())
 	}
 }
