@@ -40,10 +40,11 @@ func (h *Handler) failover(ctx context.Context, o httpcommand.Request) (httpcomm
 func (h *Handler) elect(ctx context.Context, o httpcommand.Request, body switchoverBody) (httpcommand.Result, error) {
 	// There is no CheckArchive, because a Handler cannot read the WAL archive.
 	result, err := manualfailover.Run(ctx, manualfailover.Config{
-		Operator:    h.cfg.Operator,
-		Request:     admin.FailoverRequest{Candidate: body.Candidate, By: o.By, AllowLoss: body.AllowDataLoss},
-		Timeout:     h.cfg.Operator.SwitchoverBound(),
-		OpenRetries: configTries - 1,
+		Operator:         h.cfg.Operator,
+		Request:          admin.FailoverRequest{Candidate: body.Candidate, By: o.By, AllowLoss: body.AllowDataLoss},
+		Timeout:          h.cfg.Operator.SwitchoverBound(),
+		OpenRetries:      configTries - 1,
+		AllowWithoutVote: body.WithoutVote,
 		ConfirmWinner: func(_ context.Context, preview admin.FailoverPreview) error {
 			return checkLoss(preview, body.AllowDataLoss)
 		},

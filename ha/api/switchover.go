@@ -22,6 +22,7 @@ type switchoverBody struct {
 	At        string `json:"scheduled_at"`
 
 	AllowDataLoss bool `json:"allow_data_loss"`
+	WithoutVote   bool `json:"without_vote"`
 	AbandonSlots  bool `json:"abandon_slots"`
 }
 
@@ -43,6 +44,8 @@ func (h *Handler) switchover(ctx context.Context, o httpcommand.Request) (httpco
 		return httpcommand.Result{}, httpcommand.Refuse(http.StatusBadRequest, "leader is required; specify the current leader")
 	case body.AllowDataLoss:
 		return httpcommand.Result{}, httpcommand.Refuse(http.StatusBadRequest, "allow_data_loss does not apply to a switchover, which never loses data; see /failover")
+	case body.WithoutVote:
+		return httpcommand.Result{}, httpcommand.Refuse(http.StatusBadRequest, "without_vote does not apply to a switchover, which has no votes; see /failover")
 	}
 	return h.handOver(ctx, o, body)
 }
