@@ -35,7 +35,7 @@ func newLeaderless(t *testing.T) leaderless {
 	}
 	c.Put(map[string]any{c.keys.Leader(): nil, c.keys.Member("a"): nil})
 	c.openElection(9)
-	c.vote("b")
+	c.voteIn(9, "b")
 	return c
 }
 
@@ -46,8 +46,7 @@ func (c leaderless) openElection(id uint64) {
 	}})
 }
 
-func (c leaderless) vote(node string) {
-	id := c.Records().Failover.Value.ID
+func (c leaderless) voteIn(id uint64, node string) {
 	c.Put(map[string]any{c.keys.Vote(id, node): record.Vote{
 		Format: 1, ID: id, Nonce: "n", Member: quorum.Member{Node: node, Incarnation: "1"},
 		Position: pg.Position{Timeline: 4, LSN: 0x5000000}, HasPosition: true, MayWin: true,
@@ -107,6 +106,50 @@ func TestFailoverPrefersAnElection(t *testing.T) {
 			})
 			require.Equal(t, http.StatusOK, answer.status, answer.body)
 			require.Contains(t, answer.body, `"leader":"b"`)
+		})
+	}
+}
+
+func TestFailoverInAReplacedElection(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		body        string
+		early, late []string // the nodes that vote in the new election, at once and after a second
+		winner      string
+		lossy       bool
+	}{
+		"the new votes suffice": {
+			body: `{"candidate":"b"}`, late: []string{"b", "c"}, winner: "b",
+		},
+		"a late vote makes the loss unnecessary": {
+			body: `{"candidate":"b","allow_data_loss":true}`, early: []string{"b"}, late: []string{"c"}, winner: "b",
+		},
+		"a refusal does not become a loss": {
+			body: `{"candidate":"b","allow_data_loss":true}`, late: []string{"b"},
+		},
+		"without_vote accepts that loss": {
+			body: `{"candidate":"b","allow_data_loss":true,"without_vote":true}`, late: []string{"b"}, winner: "b", lossy: true,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				c := newLeaderless(t)
+				answer := c.failover(test.body, func() {
+					for _, node := range test.early { // These votes become valid together with the election.
+						c.voteIn(10, node)
+					}
+					c.openElection(10)
+					time.Sleep(time.Second)
+					for _, node := range test.late {
+						c.voteIn(10, node)
+					}
+				})
+				state := c.Records().Failover.Value
+				require.EqualValues(t, 10, state.ID, answer.body)
+				require.Equal(t, test.winner, state.Winner.Node, answer.body)
+				require.Equal(t, test.lossy, state.Loss != nil, answer.body)
+			})
 		})
 	}
 }

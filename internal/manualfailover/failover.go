@@ -4,13 +4,16 @@
 package manualfailover
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/ha/timing"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/pg"
 )
@@ -22,9 +25,6 @@ type Config struct {
 	Request admin.FailoverRequest
 	// Timeout limits the wait for the votes, and again the wait for the new primary.
 	Timeout time.Duration
-	// ReplacementTimeout limits the wait for the votes in an election that has replaced the first.
-	// Zero means that Run does not wait for them.
-	ReplacementTimeout time.Duration
 	// AllowWithoutVote permits a candidate that has had its time to vote and has not done so. It also
 	// skips the election for a candidate that cannot vote because its data is not in the quorum
 	// record. Either candidate's data replaces all other copies, which requires Request.AllowLoss.
@@ -198,14 +198,27 @@ func (f *failover) awaitVotes(ctx context.Context, id uint64) (record.Cluster, u
 	}
 	state := now.Failover.Value
 	replaced := state.ID != id && state.Open()
-	if !replaced || f.cfg.ReplacementTimeout == 0 {
+	if !replaced || !f.mayAwaitReplacement(now) {
 		return now, id, nil
 	}
 	// The nodes replace an election whose catch-up does not finish. The running nodes vote again at
 	// once, and the decision must come before that election is replaced too.
-	limit := min(f.cfg.Timeout, f.cfg.ReplacementTimeout)
+	electionTimeout := cmp.Or(time.Duration(state.Deadline), timing.DefaultElectionTimeout)
+	limit := min(f.cfg.Timeout, electionTimeout/2)
 	now, err = f.cfg.Operator.AwaitVotes(ctx, state.ID, limit, f.cfg.Progress)
 	return now, state.ID, err
+}
+
+// mayAwaitReplacement reports whether to wait for the votes in an election that has replaced the
+// first. Without the wait, a candidate that has not voted again is refused. Clients of the REST API
+// may rely on that refusal, so only AllowWithoutVote lets the wait turn it into a loss of data.
+func (f *failover) mayAwaitReplacement(now record.Cluster) bool {
+	if f.cfg.AllowWithoutVote || !f.request.AllowLoss {
+		return true
+	}
+	return slices.ContainsFunc(now.ValidVotes(), func(v record.Vote) bool {
+		return v.Member.Node == f.request.Candidate
+	})
 }
 
 // checkArchive compares the archive with a winner that may lose commits, unless the result for its

@@ -141,14 +141,13 @@ func (a *app) runFailover(ctx context.Context, flags failoverFlags) error {
 			AllowLoss: flags.allowLoss,
 			Depose:    flags.depose,
 		},
-		Timeout:            f.limit,
-		ReplacementTimeout: t.ElectionTimeout / 2,
-		AllowWithoutVote:   true, // confirmWinner shows that the candidate has no vote.
-		ConfirmElection:    f.confirmElection,
-		CheckArchive:       f.searchArchive,
-		ConfirmWinner:      f.confirmWinner,
-		Waiting:            f.waiting,
-		Progress:           f.progress,
+		Timeout:          f.limit,
+		AllowWithoutVote: true, // confirmWinner shows that the candidate has no vote.
+		ConfirmElection:  f.confirmElection,
+		CheckArchive:     f.searchArchive,
+		ConfirmWinner:    f.confirmWinner,
+		Waiting:          f.waiting,
+		Progress:         f.progress,
 	})
 	return f.report(ctx, result, err)
 }
