@@ -49,7 +49,10 @@ func (h *Handler) elect(ctx context.Context, o httpcommand.Request, body switcho
 			return checkLoss(preview, body.AllowDataLoss)
 		},
 	})
-	if _, unfinished := errors.AsType[*manualfailover.UnfinishedError](err); unfinished {
+	_, unfinished := errors.AsType[*manualfailover.UnfinishedError](err)
+	// The election continues without this request, and may still promote a node.
+	interrupted := ctx.Err() != nil && errors.Is(err, context.Cause(ctx))
+	if unfinished || interrupted {
 		return httpcommand.Result{}, &httpcommand.Error{
 			Status:  http.StatusServiceUnavailable,
 			Outcome: httpcommand.Unknown,

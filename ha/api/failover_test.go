@@ -153,3 +153,13 @@ func TestFailoverInAReplacedElection(t *testing.T) {
 		})
 	}
 }
+
+func TestFailoverInterruptedByShutdown(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newLeaderless(t)
+		answer := c.failover(`{"candidate":"b"}`, c.handler.Close)
+		require.Equal(t, http.StatusServiceUnavailable, answer.status)
+		require.Equal(t, "unknown", answer.outcome, answer.body)
+	})
+}
