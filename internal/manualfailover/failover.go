@@ -58,9 +58,8 @@ type Archive struct {
 
 // Result describes the end of a failover.
 type Result struct {
-	Preview admin.FailoverPreview // the last preview
-	Records record.Cluster        // the last records that were read in the wait for the new primary
-	Term    record.Term           // the new primary's term
+	Records record.Cluster // the last records that were read in the wait for the new primary
+	Term    record.Term    // the new primary's term
 }
 
 // DeclinedError holds the error of Config.ConfirmElection or Config.ConfirmWinner.
@@ -89,7 +88,7 @@ func Run(ctx context.Context, cfg Config) (Result, error) {
 		return Result{}, err
 	}
 	now, err := cfg.Operator.AwaitFailover(ctx, cfg.Timeout, cfg.Progress)
-	result := Result{Preview: f.preview, Records: now}
+	result := Result{Records: now}
 	if err != nil {
 		return result, &UnfinishedError{Err: err}
 	}

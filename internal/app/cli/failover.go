@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -106,9 +107,9 @@ type failoverRun struct {
 	flags   failoverFlags
 	limit   time.Duration
 	begun   time.Time
-	shown   admin.FailoverPreview
-	deposed string        // the leader that this command has deposed, or ""
-	archive *archiveCheck // nil unless a forced failover has found an archive
+	shown   admin.FailoverPreview // zero unless the operator was asked to name the winner
+	deposed string                // the leader that this command has deposed, or ""
+	archive *archiveCheck         // nil unless a forced failover has found an archive
 }
 
 func (a *app) runFailover(ctx context.Context, flags failoverFlags) error {
@@ -324,7 +325,6 @@ func (f *failoverRun) report(ctx context.Context, result manualfailover.Result, 
 	if declined, ok := errors.AsType[*manualfailover.DeclinedError](err); ok {
 		return declined.Err
 	}
-	f.shown = result.Preview
 	now := result.Records
 	unfinished, isUnfinished := errors.AsType[*manualfailover.UnfinishedError](err)
 	switch {
@@ -342,7 +342,12 @@ func (f *failoverRun) report(ctx context.Context, result manualfailover.Result, 
 }
 
 func (f *failoverRun) end(now record.Cluster, outcome string, code int, err error) error {
-	result := failoverOutcome{Outcome: outcome, Election: f.shown.Election, Leader: now.Leader.Holder, Missing: []string{}}
+	result := failoverOutcome{
+		Outcome:  outcome,
+		Election: cmp.Or(f.shown.Election, now.Failover.Value.ID),
+		Leader:   now.Leader.Holder,
+		Missing:  []string{},
+	}
 	if loss := now.Failover.Value.Loss; loss != nil {
 		result.Lossy = true
 		result.Of = loss.Of.Node

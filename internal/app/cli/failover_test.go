@@ -79,6 +79,22 @@ func TestFailover(t *testing.T) {
 		require.Equal(t, 0, got.code, got.err)
 		require.Equal(t, "done: b is the primary (timeline 5)\n", got.out)
 	})
+	t.Run("the nodes win the election that the command opened", func(t *testing.T) {
+		t.Parallel()
+		s := newFakeCluster(t, server, "opened")
+		s.Put(map[string]any{s.keys.Leader(): nil})
+		got := s.runAndReact(t.Context(), "election 9 is in progress", s.HandOver, "failover", "--yes", "-o", "json")
+		require.Equal(t, 0, got.code, got.err)
+		require.Contains(t, got.out, `"election": 9`)
+	})
+	t.Run("a failover that was not forced reports no archive", func(t *testing.T) {
+		t.Parallel()
+		s := newFakeCluster(t, server, "unforced")
+		s.elect()
+		got := s.runAndReact(t.Context(), "election 9 is in progress", s.HandOver, "failover", "--yes", "-o", "json")
+		require.Equal(t, 0, got.code, got.err)
+		require.NotContains(t, got.out, `"archive"`)
+	})
 	t.Run("the promotion does not finish", func(t *testing.T) {
 		t.Parallel()
 		s := newFakeCluster(t, server, "unpromoted")
