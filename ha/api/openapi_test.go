@@ -9,6 +9,7 @@ import (
 	"math"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -178,7 +179,8 @@ func TestOpenAPI(t *testing.T) {
 				documented, there := operation.Responses[strconv.Itoa(answer.Code)]
 				require.True(t, there, "undocumented status: %s", what)
 				if name, is := strings.CutPrefix(documented.Ref, "#/components/responses/"); is {
-					documented = file.Components.Responses[name]
+					documented, there = file.Components.Responses[name]
+					require.True(t, there, "there is no response %s: %s", name, what)
 				}
 				kind, _, _ := strings.Cut(answer.Header().Get("Content-Type"), ";")
 				if method == "head" || method == "options" || len(documented.Content) == 0 || path == "/events" {
@@ -196,6 +198,21 @@ func TestOpenAPI(t *testing.T) {
 	}
 	slices.Sort(described)
 	require.Equal(t, h.Endpoints(), described)
+}
+
+// TestOpenAPIReferences verifies that every reference in openapi.json has a target.
+func TestOpenAPIReferences(t *testing.T) {
+	t.Parallel()
+	var file struct {
+		Components map[string]map[string]any `json:"components"`
+	}
+	require.NoError(t, json.Unmarshal(api.OpenAPI(), &file))
+	references := regexp.MustCompile(`"\$ref":\s*"([^"]*)"`).FindAllStringSubmatch(string(api.OpenAPI()), -1)
+	require.NotEmpty(t, references)
+	for _, reference := range references {
+		kind, name, _ := strings.Cut(strings.TrimPrefix(reference[1], "#/components/"), "/")
+		require.Contains(t, file.Components[kind], name, reference[1])
+	}
 }
 
 func TestFailsafe(t *testing.T) {
