@@ -73,13 +73,13 @@ func Inspect(ctx context.Context, target Target) (View, Explanation, error) {
 	if err != nil {
 		return View{}, Explanation{}, fmt.Errorf("could not read cluster %s: %w", cfg.Cluster, err)
 	}
-	reading := daemon.Inspect(ctx, cfg, store, records)
+	reading := clusterview.Inspect(ctx, cfg, store, records)
 	if refusal := daemon.Refusal(cfg); refusal != "" { // This host's store may not be the cluster's.
 		reading.Problems = append(reading.Problems, warn.Stray.Newf("%s", refusal))
 	}
 	reading.At = cmp.Or(target.Clock, clock.New()).Now()
 	if _, inMemory := store.(interface{ InMemory() }); !inMemory {
-		reading.Probe(ctx, "", daemon.Ping)
+		reading.Probe(ctx, "", clusterview.Ping)
 	}
 	if ctx.Err() != nil { // Canceled checks would be reported as failures of the cluster.
 		return View{}, Explanation{}, ctx.Err()

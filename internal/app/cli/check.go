@@ -10,6 +10,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/preflight"
 )
 
 func (a *app) check() *cobra.Command {
@@ -48,11 +49,11 @@ and 3 if the test fails.`,
 				return a.checkArchive(cmd.Context(), cfg, timeout)
 			}
 			logger, _ := daemon.NewLogger(a.Err, config.Log{Level: "error"})
-			warnings, err := daemon.Check(cmd.Context(), cfg, logger)
+			warnings, err := preflight.Check(cmd.Context(), cfg, logger)
 			for _, warning := range warnings {
 				fmt.Fprintln(a.Out, "warning: "+warning.String())
 			}
-			if errors.Is(err, daemon.ErrStoreUnavailable) {
+			if errors.Is(err, preflight.ErrStoreUnavailable) {
 				return &outcomeError{code: ExitFailed, err: err}
 			}
 			if err != nil {
@@ -71,7 +72,7 @@ and 3 if the test fails.`,
 func (a *app) checkArchive(ctx context.Context, cfg *config.Config, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timed out after %s (--timeout)", timeout))
 	defer cancel()
-	segment, err := daemon.CheckArchive(ctx, cfg)
+	segment, err := preflight.CheckArchive(ctx, cfg)
 	if errors.Is(err, errors.ErrUnsupported) {
 		return &outcomeError{code: ExitRefused, err: err}
 	}
@@ -81,7 +82,7 @@ func (a *app) checkArchive(ctx context.Context, cfg *config.Config, timeout time
 	if err := a.print("WAL segment " + segment + " was archived, fetched back and found identical\n"); err != nil {
 		return err
 	}
-	added, err := daemon.RepairArchiveTimelines(ctx, cfg, segment)
+	added, err := preflight.RepairArchiveTimelines(ctx, cfg, segment)
 	for _, timeline := range added {
 		fmt.Fprintf(a.Out, "archived the missing history file of timeline %d\n", timeline)
 	}

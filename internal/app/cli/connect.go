@@ -15,8 +15,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
@@ -112,7 +113,7 @@ password.`,
 				if text, err = servers.url(c.cfg.Initdb); err != nil {
 					return err
 				}
-				wrong, _ := daemon.PasswordWarnings(cmd.Context(), c.cfg) // PostgreSQL need not be running here.
+				wrong, _ := preflight.PasswordWarnings(cmd.Context(), c.cfg) // PostgreSQL need not be running here.
 				for _, warning := range wrong {
 					a.sayf("warning: %s", warning)
 				}
@@ -169,7 +170,7 @@ func (a *app) findServers(ctx context.Context, flags connectFlags) (*client, ser
 	defer c.close()
 	records, err := c.records(ctx)
 	if err != nil {
-		saved := daemon.SavedAddresses(c.cfg)
+		saved := clusterview.SavedAddresses(c.cfg)
 		if len(saved) == 0 || ctx.Err() != nil {
 			return nil, servers{}, err
 		}

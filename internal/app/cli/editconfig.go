@@ -21,7 +21,7 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/input"
 	"github.com/pghad/pghad/internal/osuser"
 )
@@ -222,7 +222,7 @@ func (e *configEdit) validate(ctx context.Context, after *config.Record) error {
 	if err != nil { // A node runs without a record that is invalid.
 		before = e.client.cfg
 	}
-	return daemon.CheckChange(ctx, before, cfg)
+	return preflight.CheckChange(ctx, before, cfg)
 }
 
 // inEditor opens the record in the user's editor. If the result is rejected, the edited file is

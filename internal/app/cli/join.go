@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/osuser"
@@ -235,7 +235,7 @@ func (a *app) verdict(ctx context.Context, place setup.Place) (clusterstate.Verd
 	if err != nil {
 		return clusterstate.Verdict{}, err
 	}
-	verdict := daemon.NewReading(c.cfg, records).Judge()
+	verdict := clusterview.NewReading(c.cfg, records).Judge()
 	if verdict.Code == clusterstate.Accepting {
 		if pending := checkJoined(ctx, c.cfg, records); pending != nil {
 			verdict = clusterstate.Verdict{Code: clusterstate.Unreported, Text: pending.Error()}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/clusterview"
-	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/warn"
 )
@@ -108,15 +108,15 @@ func (a *app) readOnce(ctx context.Context, c *client, r reader, flags clientFla
 	if err != nil {
 		if r.probes && ctx.Err() == nil {
 			a.withoutStore(ctx, flags)
-			if full := daemon.FullDisk(c.cfg); full != "" {
+			if full := localnode.FullDisk(c.cfg); full != "" {
 				a.sayf("problem (%s): %s", warn.DiskSpace, full)
 			}
 		}
 		return err
 	}
-	reading := daemon.Inspect(ctx, c.cfg, c.store, records)
+	reading := clusterview.Inspect(ctx, c.cfg, c.store, records)
 	if r.probes {
-		reading.Probe(ctx, "", daemon.Ping)
+		reading.Probe(ctx, "", clusterview.Ping)
 	}
 	result, write := r.show(c.cfg.Namespace, c.cfg.Cluster, reading)
 	if c.json {
@@ -132,7 +132,7 @@ func (a *app) readOnce(ctx context.Context, c *client, r reader, flags clientFla
 
 // missing reports whether the records show that the cluster does not exist.
 func (c *client) missing(records record.Cluster) bool {
-	return clusterview.Build(c.cfg.Namespace, c.cfg.Cluster, daemon.NewReading(c.cfg, records)).Verdict.Code == clusterstate.Missing
+	return clusterview.Build(c.cfg.Namespace, c.cfg.Cluster, clusterview.NewReading(c.cfg, records)).Verdict.Code == clusterstate.Missing
 }
 
 func (c *client) missingError() error {

@@ -15,7 +15,7 @@ import (
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -164,7 +164,7 @@ func (a *app) onNodes(flags *nodeFlags, work func(context.Context, *nodeRun) err
 		if err != nil {
 			return &outcomeError{code: ExitRefused, err: err}
 		}
-		asker, err := daemon.OpenClient(c.cfg)
+		asker, err := localnode.OpenClient(c.cfg)
 		if err != nil {
 			return err
 		}

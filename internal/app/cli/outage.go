@@ -7,7 +7,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
@@ -34,7 +34,7 @@ func (a *app) withoutStore(ctx context.Context, flags clientFlags) {
 	if err != nil || cfg.Node == "" {
 		return
 	}
-	asker, err := daemon.OpenClient(cfg)
+	asker, err := localnode.OpenClient(cfg)
 	if err != nil {
 		return
 	}
@@ -45,7 +45,7 @@ func (a *app) withoutStore(ctx context.Context, flags clientFlags) {
 		err := asker.Ask(asked, node, http.MethodGet, "/cluster", nil, &status)
 		return status, err == nil && status.Verdict.Text != "" && status.Scope == cfg.Cluster
 	}
-	own, err := daemon.OwnNode(ctx, cfg)
+	own, err := localnode.OwnNode(ctx, cfg)
 	if err != nil {
 		return
 	}

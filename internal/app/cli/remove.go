@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pghad/pghad/ha/admin"
+	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/clusterstate"
@@ -87,8 +87,8 @@ func (a *app) runRemove(ctx context.Context, flags removeFlags, node string) err
 	if err != nil {
 		return err
 	}
-	reading := daemon.NewReading(c.cfg, records)
-	reading.Store = daemon.InspectEmbeddedStore(ctx, c.cfg, records)
+	reading := clusterview.NewReading(c.cfg, records)
+	reading.Store = clusterview.InspectEmbeddedStore(ctx, c.cfg, records)
 	place, stops := ownService(ctx, c.cfg, node)
 	_, running := records.Member(node)
 	if stops && running && !reading.Health().Healthy {

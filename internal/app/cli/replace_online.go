@@ -14,7 +14,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/replace"
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -36,7 +36,7 @@ func (a *app) openOnline(ctx context.Context, flags clientFlags) (_ *onlineComma
 	if o.cluster, err = a.openFor(ctx, flags, true); err != nil {
 		return nil, err
 	}
-	if o.agents, err = daemon.OpenClient(o.cluster.cfg); err != nil {
+	if o.agents, err = localnode.OpenClient(o.cluster.cfg); err != nil {
 		o.cluster.close()
 		return nil, err
 	}

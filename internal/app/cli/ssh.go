@@ -16,8 +16,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/osuser"
 	"github.com/pghad/pghad/internal/procfs"
@@ -142,5 +142,5 @@ func (a *app) checkNodes(ctx context.Context, place setup.Place, nodes []setup.N
 			return fmt.Errorf("pghad is not running on %s", node.Name)
 		}
 	}
-	return daemon.Outage(ctx, c.cfg, c.store, records)
+	return clusterview.Outage(ctx, c.cfg, c.store, records)
 }

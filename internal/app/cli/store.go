@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/embedded"
@@ -186,7 +187,7 @@ and pghad join.`,
 			if err := embedded.NeedsRepair(ctx, cfg); err != nil {
 				return &outcomeError{code: ExitRefused, err: err}
 			}
-			if cfg.Witness.Enabled && !daemon.DatabaseServerResponds(ctx, cfg) {
+			if cfg.Witness.Enabled && !clusterview.DatabaseServerResponds(ctx, cfg) {
 				return &outcomeError{code: ExitRefused, err: errors.New("this node is a witness, and no database server is running; a witness has no data files to recover the cluster from; " +
 					`start pghad on a database server and run this command there; if all of them are permanently lost, see "Only the witness survives" in /usr/share/doc/pghad/docs/store.md`)}
 			}

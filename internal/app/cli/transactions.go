@@ -7,8 +7,9 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -17,7 +18,7 @@ type plannedStop struct {
 	app  *app
 	cfg  *config.Config // with the API credentials; nil if the transactions are unknown
 	node ha.Peer
-	last daemon.Transactions
+	last clusterview.Transactions
 }
 
 // announceStop lists the long transactions on a node, or on the leader if node is empty. A failure is only
@@ -47,15 +48,15 @@ func (a *app) announceStop(ctx context.Context, c *client, node string) *planned
 	return s
 }
 
-func (s *plannedStop) fetch(ctx context.Context) (found daemon.Transactions, _ error) {
-	agent, err := daemon.OpenClient(s.cfg)
+func (s *plannedStop) fetch(ctx context.Context) (found clusterview.Transactions, _ error) {
+	agent, err := localnode.OpenClient(s.cfg)
 	if err != nil {
 		return found, err
 	}
 	defer agent.Close()
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.Request)
 	defer cancel()
-	err = agent.Ask(ctx, s.node, http.MethodGet, daemon.TransactionsPath, nil, &found)
+	err = agent.Ask(ctx, s.node, http.MethodGet, clusterview.TransactionsPath, nil, &found)
 	return found, err
 }
 

@@ -1,4 +1,5 @@
-// Package clusterview presents the records of a cluster for the command line and the demo.
+// Package clusterview inspects a cluster, and presents the result for the command line, the web UI
+// and the demo. Inspect adds the state of the store and of the local disks to the records.
 //
 // Build is a pure function. It shows what the records contain and marks missing information as
 // unknown instead of guessing. Each node reports its own records, sampled at different times, so a

@@ -10,6 +10,7 @@ import (
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/preflight"
 )
 
 // initOperator creates the operator through which the node and its API clients change the cluster.
@@ -88,4 +89,12 @@ func recordAfter(now record.Config, body []byte, replace bool) (*config.Record, 
 		return nil, err
 	}
 	return before.Merge(name, body)
+}
+
+// checkRecord validates a proposed cluster-wide configuration, merged with this node's own.
+func (s *settings) checkRecord(merged *config.Config) error {
+	if err := preflight.CheckParameters(merged); err != nil {
+		return err
+	}
+	return preflight.CheckTLSChange(s.current.Load(), merged, s.host)
 }

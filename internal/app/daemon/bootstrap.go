@@ -2,17 +2,15 @@ package daemon
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
-	"strings"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/replace"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/durable"
-	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -36,7 +34,7 @@ func (f bootstrapController) Init(ctx context.Context) error {
 		backup.RestoreCommand = b.RestoreCommand
 		return f.Restore(ctx, backup)
 	case config.FromExisting:
-		return f.Adopt(ctx, adoptionConfig(f.cfg))
+		return f.Adopt(ctx, localnode.AdoptionConfig(f.cfg))
 	}
 	return f.Controller.Init(ctx)
 }
@@ -63,36 +61,4 @@ func revokePermit(ctx context.Context, cfg *config.Config, store dcs.Store, logg
 		}
 		return
 	}
-}
-
-func adoptionConfig(cfg *config.Config) pgctl.Existing {
-	return pgctl.Existing{ConfigFile: cfg.Existing.ConfigFile}
-}
-
-// initialDatabaseSQL returns a function that builds the SQL to create the application database and
-// its owner. It returns nil if initdb.database is not set.
-func initialDatabaseSQL(i config.Initdb) func() ([]string, error) {
-	if i.Database == "" {
-		return nil
-	}
-	return func() ([]string, error) {
-		role := `CREATE ROLE ` + pg.QuoteIdentifier(i.Role()) + ` LOGIN`
-		if i.PasswordFile != "" {
-			password, err := config.ReadSecretFile(i.PasswordFile)
-			if err != nil {
-				return nil, fmt.Errorf("initdb.password_file: %w", err)
-			}
-			role += ` PASSWORD E'` + strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(password.Reveal()) + `'`
-		}
-		return []string{role, `CREATE DATABASE ` + pg.QuoteIdentifier(i.Database) + ` OWNER ` + pg.QuoteIdentifier(i.Role())}, nil
-	}
-}
-
-// initArgs returns the initdb arguments for a new cluster.
-func initArgs(i config.Initdb) []string {
-	checksums := "--data-checksums"
-	if !i.DataChecksums {
-		checksums = "--no-data-checksums"
-	}
-	return append([]string{"--encoding=" + i.Encoding, "--locale=" + i.Locale, checksums}, i.Arguments...)
 }

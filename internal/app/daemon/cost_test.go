@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 )
@@ -46,7 +47,7 @@ func TestCostOfWarningSources(t *testing.T) {
 			return nil, errors.New("refused")
 		}},
 		"finds a growing problem": {calls: 60, lines: 1, fetch: func(_, _ context.Context) ([]pg.Warning, error) {
-			return warn.DiskSpace.Each(lowSpaceWarnings(cfg, fullDisk)...), nil
+			return warn.DiskSpace.Each(localnode.LowSpaceWarnings(cfg, fullDisk)...), nil
 		}},
 	} {
 		synctest.Test(t, func(t *testing.T) {

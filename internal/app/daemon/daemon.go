@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"net"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,8 +19,11 @@ import (
 	"github.com/pghad/pghad/ha/metrics"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/embedded"
+	"github.com/pghad/pghad/internal/app/localnode"
+	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/app/replace"
 	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/app/setup"
@@ -30,7 +32,6 @@ import (
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/reaper"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // stopTimeout limits the shutdown of PostgreSQL after the node has failed.
@@ -67,18 +68,21 @@ func Run(ctx context.Context, base *config.Config, opts Options) error {
 		return err
 	}
 	defer release()
-	host := &inspection{occasion: forStart, cfg: base, store: store, logger: logger, resumes: findsOwnPrimary(base)}
-	var warnings []config.Problem
+	resumes := findsOwnPrimary(base)
+	checks := preflight.Start{Store: store, Logger: logger, Resumes: resumes}
+	var (
+		at       localnode.Address
+		warnings []config.Problem
+	)
 	err = awaitNetwork(ctx, logger, func() (err error) {
-		warnings, err = host.runAtStart(ctx, hostChecks)
+		at, warnings, err = checks.CheckHost(ctx, base)
 		return err
 	})
 	if err != nil {
 		return unlessCanceled(ctx, err)
 	}
-	at := host.at
 	startMember := embedded.Start
-	if host.resumes {
+	if resumes {
 		preferOtherMembers(base, store)
 		startMember = embedded.StartInBackground
 	}
@@ -99,8 +103,8 @@ func Run(ctx context.Context, base *config.Config, opts Options) error {
 				return err
 			}
 		}
-		a := &agent{Options: opts, at: at, warnings: warnings, store: store, grace: grace, api: &restAPI{store: store, host: at.host, logger: logger}}
-		a.resumes = host.resumes && !again
+		a := &agent{Options: opts, at: at, warnings: warnings, store: store, grace: grace, api: &restAPI{store: store, host: at.Host, logger: logger}}
+		a.resumes = resumes && !again
 		return a.runGenerations(ctx, base)
 	})
 }
@@ -108,7 +112,7 @@ func Run(ctx context.Context, base *config.Config, opts Options) error {
 // agent holds what lasts from one run of the node to the next.
 type agent struct {
 	Options
-	at       address
+	at       localnode.Address
 	warnings []config.Problem
 	resumes  bool // the next run finds the node's primary running; see findsOwnPrimary
 	store    dcs.Store
@@ -154,22 +158,18 @@ func (a *agent) runGenerations(ctx context.Context, base *config.Config) error {
 // replaced (replace.ErrReplaced).
 func (a *agent) runOnce(ctx context.Context, base *config.Config, run *replace.Run) error {
 	logger := a.Logger
-	start := newStart(ctx, base, a.store, logger)
-	cfg := start.config
-	in := &inspection{occasion: forStart, cfg: cfg, store: a.store, logger: logger, resumes: a.resumes, at: a.at}
+	start := startConfig{StartConfig: localnode.ChooseConfig(ctx, base, a.store, logger)}
+	cfg := start.Config
+	checks := preflight.Start{Store: a.store, Logger: logger, Resumes: a.resumes}
 	a.resumes = false
-	warnings, err := in.runAtStart(ctx, nodeChecks)
+	checked, err := checks.CheckNode(ctx, cfg, a.at)
 	if err != nil {
 		return err
 	}
-	logWarnings(ctx, logger, slices.Concat(a.warnings, warnings))
-	a.postponed = nil
-	if in.resumes {
-		a.postponed = func(ctx context.Context) { logWarnings(ctx, logger, in.runPostponed(ctx)) }
-	}
-	seen := in.seen
-	start.takesOver = in.takesOver
-	start.binDir = seen.binDir
+	preflight.LogWarnings(ctx, logger, slices.Concat(a.warnings, checked.Warnings))
+	a.postponed = checked.Postponed
+	start.takesOver = checked.TakesOver
+	start.binDir = checked.BinDir
 	start.grace = a.grace
 	start.grow = run.PrepareClone(ctx, cfg)
 	var peerAPI *peerAPI
@@ -184,8 +184,8 @@ func (a *agent) runOnce(ctx context.Context, base *config.Config, run *replace.R
 		return cfg.Problem("api", "is required because this program adds HTTP routes; set api.username and api.password_file, or api.tls")
 	}
 	watch := &storeWatch{logger: logger}
-	if seen.err != nil {
-		watch.check(ctx, time.Now(), storeStatus(seen.err))
+	if checked.StoreErr != nil {
+		watch.check(ctx, time.Now(), storeStatus(checked.StoreErr))
 	}
 	orphans, err := reaper.Start(reaper.Config{})
 	switch {
@@ -205,7 +205,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	store := a.store
 	opts := a.Options
 	logger := a.Logger
-	found, err := serverRunning(start.base)
+	found, err := localnode.ServerRunning(start.Base)
 	if err != nil {
 		return err
 	}
@@ -214,7 +214,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 		return err
 	}
 	server, hasData := controller.(bootstrapController)
-	cfg := start.config
+	cfg := start.Config
 	defer func() { err = errors.Join(err, controller.Close()) }()
 	wrapped, err := opts.Extensions.wrap(controller)
 	if err != nil {
@@ -229,19 +229,16 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 		return cfg.Problem("postgres.state_dir", err.Error())
 	}
 	systemd := newService(logger, cfg.Timing.HA())
-	changes := newSettings(logger, start)
+	changes := newSettings(logger, start.StartConfig)
 	changes.controller = controller
 	changes.peerAPI = peerAPI
 	changes.service = systemd
 	changes.read = opts.Read
 	changes.level = opts.SetLevel
-	changes.host = at.host
-	certificates := newCertificateCheck(cfg, func() []certificateFile {
-		now := changes.current.Load()
-		return certificatesOf(now, serverCertificate(now, at, start.binDir, logger))
-	})
+	changes.host = at.Host
+	certificates := preflight.NewCertificateCheck(changes.current.Load, at, start.binDir, logger)
 	watched := newWatched(start, changes, controller, certificates, a)
-	defer watched.nextStart.close()
+	defer watched.nextStart.Close()
 	warnings := watchWarnings(watched, logger)
 	warmer := newWarmer(changes, server, logger)
 	parts := a.nodeConfig(cfg, peerAPI)
@@ -265,26 +262,26 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	if err := changes.initOperator(store); err != nil {
 		return err
 	}
-	changes.cacheInitial(ctx, start.loaded)
-	changes.publish(start.problem)
-	hooks := newHooks(cfg, stores.Announcer(cfg, at.host, at.port, peerAPI.address(), logger), logger)
+	changes.cacheInitial(ctx, start.Loaded)
+	changes.publish(start.Problem)
+	hooks := newHooks(cfg, stores.Announcer(cfg, at.Host, at.Port, peerAPI.address(), logger), logger)
 	cluster := &clusterWatch{cfg: cfg, store: store, node: node, logger: logger, storeWarnings: warnings.aboutStore}
 	attached := replace.Node{
 		Node: node, Config: changes.current.Load, Recount: warmer.Recount,
-		NeedsOtherBinaries: func(now record.Cluster) bool { return needsOtherBinaries(cfg, now, start.binDir) },
+		NeedsOtherBinaries: func(now record.Cluster) bool { return preflight.NeedsOtherBinaries(cfg, now, start.binDir) },
 	}
 	if peerAPI != nil {
 		attached.Peers = peerAPI.client
 	}
 	running := run.Attach(attached)
 	err = peerAPI.serve(ctx, node, hooks.withPooler,
-		changes.withAdmin(node), withMetrics(logger, collector, certificates.ends, cluster), withExplain(cfg.Namespace, cluster), opts.Extensions.addRoutes, run.AddRoutes,
+		changes.withAdmin(node), withMetrics(logger, collector, certificates.Collector(), cluster), withExplain(cfg.Namespace, cluster), opts.Extensions.addRoutes, run.AddRoutes,
 		withServerRoutes(ctx, warmer, hasData), watched.heartbeats.observe)
 	if err != nil {
 		return err
 	}
 	logger.InfoContext(ctx, "starting node", "cluster", cfg.Cluster, "node", cfg.Node, "version", opts.Version,
-		"postgres", net.JoinHostPort(at.host, strconv.Itoa(at.port)), "listen", strings.Join(at.listen, ","), "store", opts.Extensions.describeStore(cfg),
+		"postgres", net.JoinHostPort(at.Host, strconv.Itoa(at.Port)), "listen", strings.Join(at.Listen, ","), "store", opts.Extensions.describeStore(cfg),
 		"api", cmp.Or(peerAPI.address(), "none"))
 	changes.hooks = hooks
 	loopbacks := &loopbackWatch{cfg: cfg, at: at, store: store, logger: logger}
@@ -298,7 +295,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	err = runWithTasks(ctx, running, node, systemd,
 		func(ctx context.Context) { loopbacks.run(ctx, node, run.StopNode) },
 		func(ctx context.Context) { run.Background(ctx, cfg) },
-		func(ctx context.Context) { watch.run(ctx, node, &addressBook{cfg: cfg}) },
+		func(ctx context.Context) { watch.run(ctx, node, clusterview.NewAddressBook(cfg)) },
 		func(ctx context.Context) { revokePermit(ctx, cfg, store, logger) },
 		warnings.run,
 		cluster.run,
@@ -323,8 +320,8 @@ func (a *agent) nodeConfig(cfg *config.Config, peerAPI *peerAPI) ha.NodeConfig {
 		Peers:           peerAPI.peers(),
 		DrainingClients: peerAPI.drainingClients,
 		StoreHosts:      storeHosts(cfg),
-		Host:            a.at.host,
-		Port:            a.at.port,
+		Host:            a.at.Host,
+		Port:            a.at.Port,
 		APIURL:          peerAPI.address(),
 		Place:           statedir.Place(cfg),
 		Timing:          cfg.Timing.HA(),
@@ -339,9 +336,9 @@ func (a *agent) nodeConfig(cfg *config.Config, peerAPI *peerAPI) ha.NodeConfig {
 
 // takeOver adopts a server that Patroni or its previous service has run, if there is one.
 func (a *agent) takeOver(ctx context.Context, start startConfig, server bootstrapController) error {
-	cfg := start.config
-	if hasMark(cfg, statedir.ReleaseFile) { // After a fallback, the cluster may exist, and no bootstrap would do this.
-		if err := server.TakeOver(ctx, adoptionConfig(cfg)); err != nil {
+	cfg := start.Config
+	if localnode.HasMark(cfg, statedir.ReleaseFile) { // After a fallback, the cluster may exist, and no bootstrap would do this.
+		if err := server.TakeOver(ctx, localnode.AdoptionConfig(cfg)); err != nil {
 			return err
 		}
 		return durable.Remove(filepath.Join(cfg.Postgres.StateDir, statedir.ReleaseFile))
@@ -350,13 +347,13 @@ func (a *agent) takeOver(ctx context.Context, start startConfig, server bootstra
 		return nil
 	}
 	a.Logger.InfoContext(ctx, "restarting PostgreSQL to take it over from Patroni", "patroni", cfg.Existing.Patroni)
-	return server.TakeOver(ctx, adoptionConfig(cfg))
+	return server.TakeOver(ctx, localnode.AdoptionConfig(cfg))
 }
 
 // finishNode cleans up after a node that has ended with err.
 func (a *agent) finishNode(ctx context.Context, cfg *config.Config, controller nodeController, startedServer bool, err error) error {
 	_, hasData := controller.(bootstrapController)
-	if runs, unknown := serverRunning(cfg); hasData && unknown == nil && !runs {
+	if runs, unknown := localnode.ServerRunning(cfg); hasData && unknown == nil && !runs {
 		if err := journal.NoteEnd(context.WithoutCancel(ctx), cfg); err != nil {
 			a.Logger.DebugContext(ctx, "could not record the final WAL position of the data", "error", err)
 		}
@@ -412,79 +409,4 @@ func stopServer(controller nodeController) error {
 		return fmt.Errorf("could not stop PostgreSQL: %w", err)
 	}
 	return nil
-}
-
-// controllerConfig returns the configuration of the node's PostgreSQL controller. Unless binDir is
-// empty, it overrides postgres.bin_dir.
-func controllerConfig(cfg *config.Config, at address, binDir string, logger *slog.Logger) pgctl.Config {
-	p := cfg.Postgres
-	return pgctl.Config{
-		BinDir:              cmp.Or(binDir, p.BinDir),
-		DataDir:             p.DataDir,
-		StateDir:            p.StateDir,
-		SocketDir:           p.SocketDir,
-		ListenHost:          strings.Join(at.listen, ","),
-		Port:                p.Port,
-		Name:                cfg.Node,
-		User:                p.OSUser,
-		Superuser:           p.Superuser,
-		Database:            p.Database,
-		ReplicationUser:     p.Replication.User,
-		ReplicationPassword: p.Replication.Password.Reveal(),
-		WitnessUser:         witnessUser(cfg),
-		UnmanagedRole:       !p.Replication.ManageRole,
-		SSLMode:             p.Replication.SSLMode,
-		SSLRootCert:         p.Replication.SSLRootCert,
-		SSLCert:             p.Replication.SSLCert,
-		SSLKey:              p.Replication.SSLKey,
-		RequireSSL:          p.Replication.Encrypted(),
-		Parameters:          p.Parameters,
-		Defaults:            p.FittedDefaults(),
-		ExtraSocketDirs:     p.ExtraSocketDirs,
-		HBA:                 p.HBA,
-		Ident:               p.Ident,
-		MonitorUser:         p.MonitorUser,
-		SelfCheckTimeout:    p.SelfCheckTimeout,
-		StreamTimeout:       cfg.Timing.ElectionTimeout * 4 / 5,
-		MemberSlotsTTL:      p.MemberSlotsTTL,
-		Archive:             archiveOf(cfg),
-		UnusedTimeline:      func(timeline pg.Timeline) bool { return isUnusedTimeline(cfg, timeline) },
-		CommitModule:        commitModule(cfg),
-		CloneCommand:        p.CloneCommand,
-		Rejoin:              pgctl.RejoinPolicy{Attempts: p.Rejoin.Attempts, Within: p.Rejoin.Within, Then: pgctl.RejoinThen(p.Rejoin.Then)},
-		InitArgs:            initArgs(cfg.Initdb),
-		InitSQL:             initialDatabaseSQL(cfg.Initdb),
-		Commands:            commandsOf(cfg),
-		Guard:               guardOf(cfg),
-		Logger:              logger,
-		// Fence restarts the standby after ten times this duration without progress. That time must
-		// fit into one election attempt (ElectionTimeout).
-		FencePatience: min(200*time.Millisecond, cfg.Timing.ElectionTimeout/30),
-	}
-}
-
-// guardOf returns the configuration of the guard, or nil if PostgreSQL runs without one.
-func guardOf(cfg *config.Config) *pgctl.Guard {
-	g := cfg.Guard
-	if cfg.Witness.Enabled || cfg.Postgres.Commands.Used() || g.Use == config.GuardNever || g.Use == config.GuardAuto && runtime.GOOS != "linux" {
-		return nil
-	}
-	return &pgctl.Guard{Program: g.Program, Watchdog: g.Watchdog, WatchdogTimeout: g.WatchdogTimeout}
-}
-
-// guardWarnings warns if PostgreSQL runs without a guard.
-func guardWarnings(cfg *config.Config) []config.Problem {
-	if guardOf(cfg) != nil || cfg.Witness.Enabled {
-		return nil
-	}
-	without := "PostgreSQL runs without a guard process (guard.use is never, or the system is not Linux): "
-	if cfg.Postgres.Commands.Used() {
-		without = "PostgreSQL runs without a guard process (postgres.commands.start is set): "
-	}
-	if cfg.Mode == string(quorum.ModeAsync) {
-		return []config.Problem{cfg.Remark("guard.use", without+
-			"if pghad is killed or hangs and another node is promoted, both will accept writes, because nothing else prevents split brain in async mode")}
-	}
-	return []config.Problem{cfg.Remark("guard.use", without+
-		"if pghad is killed or hangs, PostgreSQL keeps serving reads that may be stale, and its commits wait indefinitely")}
 }

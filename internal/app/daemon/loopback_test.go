@@ -13,9 +13,11 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/app/localnode"
 )
+
+// absent is an address reserved for documentation, which no host has.
+const absent = "192.0.2.1"
 
 // hostRecord returns the member record of a node.
 func hostRecord(name, host, machine string) record.Host {
@@ -25,53 +27,6 @@ func hostRecord(name, host, machine string) record.Host {
 		h.Value.Place = machine + ":/data.pghad"
 	}
 	return h
-}
-
-func TestCheckLoopback(t *testing.T) {
-	t.Parallel()
-	const refused = "postgres.connect_address: this node advertises the loopback address 127.0.0.1, but node b is on another host (db2)"
-	for _, tt := range []struct {
-		name, host string
-		others     []record.Host
-		primary    string
-		warning    string
-		problem    string
-	}{
-		{name: "alone", host: "127.0.0.1", others: []record.Host{hostRecord("a", absent, "former")}},
-		{name: "same host", host: "127.0.0.1", others: []record.Host{hostRecord("b", "127.0.0.1", statedir.HostName()), hostRecord("c", "localhost", "")}},
-		{name: "another host", host: "127.0.0.1", others: []record.Host{hostRecord("b", absent, "db2")}, problem: refused},
-		{name: "both advertise loopback", host: "127.0.0.1", others: []record.Host{hostRecord("b", "127.0.0.1", "db2")}, problem: refused},
-		{name: "the primary keeps running", host: "127.0.0.1", others: []record.Host{hostRecord("b", absent, "db2")}, primary: "a", warning: refused},
-		{name: "good", host: absent, others: []record.Host{hostRecord("b", absent, "db2")}},
-		{
-			name: "the primary advertises loopback", host: absent, others: []record.Host{hostRecord("b", "127.0.0.1", "db2")}, primary: "b",
-			problem: "the primary b advertises the loopback address 127.0.0.1",
-		},
-		{
-			name: "a replica advertises loopback", host: absent, others: []record.Host{hostRecord("b", "127.0.0.1", "db2")},
-			warning: "postgres.connect_address: node b advertises the loopback address 127.0.0.1",
-		},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			t.Parallel()
-			now := record.Cluster{Members: tt.others}
-			now.Quorum.Value.Primary.Node = tt.primary
-			warnings, err := checkLoopback(t.Context(), load(t, t.TempDir()), address{host: tt.host}, now)
-			if tt.problem != "" {
-				require.ErrorContains(t, err, tt.problem)
-				var problem *config.Error
-				require.ErrorAs(t, err, &problem)
-				return
-			}
-			require.NoError(t, err)
-			if tt.warning == "" {
-				require.Empty(t, warnings)
-				return
-			}
-			require.Len(t, warnings, 1)
-			require.Contains(t, warnings[0].String(), tt.warning)
-		})
-	}
 }
 
 // TestLoopbackWatch verifies that nodes that appear after startup are checked too, and that the
@@ -85,7 +40,7 @@ func TestLoopbackWatch(t *testing.T) {
 	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
 	require.NoError(t, err)
 	var out bytes.Buffer
-	watch := &loopbackWatch{cfg: cfg, at: address{host: "127.0.0.1"}, store: store, logger: slog.New(slog.NewTextHandler(&out, nil))}
+	watch := &loopbackWatch{cfg: cfg, at: localnode.Address{Host: "127.0.0.1"}, store: store, logger: slog.New(slog.NewTextHandler(&out, nil))}
 	alone := ha.NodeStatus{At: time.Unix(1, 0)}
 	require.NoError(t, watch.check(t.Context(), alone))
 

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -18,6 +16,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/embedded"
+	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/sdnotify"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/safeguard"
@@ -239,7 +238,7 @@ func (w *lostWatch) fence(field *string, reason string) {
 
 // supervise calls the run function whenever the node may run, and cancels its context when the node
 // must stop. It returns when the function has returned for another reason.
-func (w *lostWatch) supervise(ctx context.Context, at address, run func(ctx context.Context, again bool) error) error {
+func (w *lostWatch) supervise(ctx context.Context, at localnode.Address, run func(ctx context.Context, again bool) error) error {
 	for again := false; ; again = true {
 		running, stop := context.WithCancelCause(ctx)
 		var err error
@@ -258,7 +257,7 @@ func (w *lostWatch) supervise(ctx context.Context, at address, run func(ctx cont
 
 // awaitPermission blocks until the node may run, and registers the function that stops it. It
 // returns false if ctx is canceled first.
-func (w *lostWatch) awaitPermission(ctx context.Context, at address, stopNode context.CancelCauseFunc) bool {
+func (w *lostWatch) awaitPermission(ctx context.Context, at localnode.Address, stopNode context.CancelCauseFunc) bool {
 	defer sdnotify.FeedWatchdog(ctx, w.logger)()
 	for notified := ""; ; {
 		w.mu.Lock()
@@ -291,43 +290,15 @@ func (w *lostWatch) awaitPermission(ctx context.Context, at address, stopNode co
 
 // stopServer stops a server that the node has left running, as it does in maintenance mode, or that
 // was running before the agent started.
-func (w *lostWatch) stopServer(ctx context.Context, at address) error {
-	if running, err := serverRunning(w.cfg); err != nil || !running {
+func (w *lostWatch) stopServer(ctx context.Context, at localnode.Address) error {
+	if running, err := localnode.ServerRunning(w.cfg); err != nil || !running {
 		return err
 	}
-	controller, err := pgctl.New(controllerConfig(w.cfg, at, "", w.logger))
+	controller, err := pgctl.New(localnode.ControllerConfig(w.cfg, at, "", w.logger))
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
 	return errors.Join(controller.Stop(ctx, pg.StopImmediate), controller.Close())
-}
-
-// DatabaseServerResponds reports whether PostgreSQL or an etcd member accepts connections on
-// another node. It uses the saved addresses, because a surplus node is not among the store's
-// members.
-func DatabaseServerResponds(ctx context.Context, cfg *config.Config) bool {
-	own, err := url.Parse(cfg.DCS.Embedded.Members[cfg.Node])
-	if err != nil {
-		return false // already validated
-	}
-	for node, running := range embedded.Probe(ctx, cfg) {
-		if running && node != cfg.Node {
-			return true
-		}
-	}
-	for node, address := range SavedAddresses(cfg) {
-		server, err := url.Parse(address)
-		if err != nil || server.Host == "" || node == cfg.Node {
-			continue
-		}
-		for _, port := range []string{server.Port(), own.Port()} {
-			at := net.JoinHostPort(server.Hostname(), port)
-			if conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", at); err == nil && conn.Close() == nil && at != own.Host {
-				return true
-			}
-		}
-	}
-	return false
 }

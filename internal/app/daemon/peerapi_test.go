@@ -22,6 +22,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -153,39 +154,6 @@ func TestAPIConfigurationErrors(t *testing.T) {
 	}
 }
 
-func TestAPIWarnings(t *testing.T) {
-	t.Parallel()
-	secret := []string{"PGHAD_API_USERNAME=u", "PGHAD_API_PASSWORD=x"}
-	certified := []string{"PGHAD_API_TLS_CERT_FILE=/c", "PGHAD_API_TLS_KEY_FILE=/k"}
-	tests := []struct {
-		name, host string
-		env        []string
-		want       []string
-	}{
-		{"single host", "127.0.0.1", nil, nil},
-		{"none", "10.0.0.11", nil, []string{"api: is not set, so the nodes cannot contact each other during a store outage, and the primary stops accepting writes " +
-			"if the outage lasts longer than timing.ttl; set api.username and api.password_file, or api.tls, identically on all nodes"}},
-		{"good", "10.0.0.11", append(certified, secret...), nil},
-		{"password without TLS", "10.0.0.11", secret, []string{
-			"api.tls: is not set, so api.password is sent in clear text; set cert_file, key_file and ca_file",
-		}},
-		{"inside", "10.0.0.11", []string{"PGHAD_API_LISTEN=127.0.0.1:8008"}, []string{
-			"api.advertise: 127.0.0.1:8008 is a loopback address, so other nodes cannot reach this node's API; set an external address here or in api.listen",
-		}},
-		{"behind a proxy", "10.0.0.11", []string{"PGHAD_API_LISTEN=127.0.0.1:8008", "PGHAD_API_ADVERTISE=10.0.0.11:443"}, nil},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			t.Parallel()
-			var got []string
-			for _, warning := range apiWarnings(t.Context(), load(t, t.TempDir(), tt.env...), tt.host) {
-				got = append(got, warning.String())
-			}
-			require.Equal(t, tt.want, got)
-		})
-	}
-}
-
 // nodeConfig returns the configuration of a node with its own directory and port.
 func nodeConfig(t *testing.T, endpoint string, env ...string) (cfg *config.Config, dir string) {
 	t.Helper()
@@ -220,7 +188,7 @@ func TestAPIPortInUse(t *testing.T) {
 	before := tree(t, dir)
 	for _, run := range []func() error{
 		func() error { return Run(t.Context(), cfg, Options{Logger: quiet, Version: "test"}) },
-		func() error { _, err := Check(t.Context(), cfg, quiet); return err },
+		func() error { _, err := preflight.Check(t.Context(), cfg, quiet); return err },
 	} {
 		err := run()
 		require.EqualError(t, err, "PGHAD_API_LISTEN: api.listen: "+taken.Addr().String()+" is already in use; stop the program that uses it, or choose another port")
@@ -234,8 +202,8 @@ func TestCheck(t *testing.T) {
 	t.Parallel()
 	cfg, dir := nodeConfig(t, "http://127.0.0.1:1", "PGHAD_TIMING_REQUEST=200ms", "PGHAD_GUARD_USE=never")
 	before := tree(t, dir)
-	warnings, err := Check(t.Context(), cfg, quiet)
-	require.ErrorIs(t, err, ErrStoreUnavailable)
+	warnings, err := preflight.Check(t.Context(), cfg, quiet)
+	require.ErrorIs(t, err, preflight.ErrStoreUnavailable)
 	require.Len(t, warnings, 2)
 	require.Contains(t, warnings[0].String(), "guard.use: PostgreSQL runs without a guard")
 	require.Equal(t, before, tree(t, dir))

@@ -2,30 +2,15 @@ package daemon
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"time"
 
-	"github.com/pghad/pghad/pg/pgctl"
+	"github.com/pghad/pghad/internal/app/clusterview"
 )
 
-const (
-	// pingTimeout is the timeout for a ping of a PostgreSQL server.
-	pingTimeout = 1500 * time.Millisecond
-	// pingCacheTTL is how long a ping result is reused, so that many API clients do not cause many
-	// pings.
-	pingCacheTTL = time.Second
-)
-
-// errPingTimeout is the cause of a ping that timed out.
-var errPingTimeout = fmt.Errorf("no response within %s", pingTimeout)
-
-// Ping checks, with a short timeout, whether the PostgreSQL server at address responds.
-func Ping(ctx context.Context, address string) error {
-	requestCtx, cancel := context.WithTimeoutCause(ctx, pingTimeout, errPingTimeout)
-	defer cancel()
-	return pgctl.Ping(requestCtx, address)
-}
+// pingCacheTTL is how long a ping result is reused, so that many API clients do not cause many
+// pings.
+const pingCacheTTL = time.Second
 
 // pingCache caches ping results and allows one ping per server at a time.
 type pingCache struct {
@@ -39,7 +24,7 @@ type pingResult struct {
 	at   time.Time
 }
 
-// ping calls Ping or returns a recent result. It ignores the context, because other callers may be
+// ping pings a server or returns a recent result. It ignores the context, because other callers may be
 // waiting for the same ping.
 func (p *pingCache) ping(_ context.Context, address string) error {
 	p.mu.Lock()
@@ -51,7 +36,7 @@ func (p *pingCache) ping(_ context.Context, address string) error {
 		}
 		p.known[address] = one
 		p.mu.Unlock()
-		one.err = Ping(context.Background(), address)
+		one.err = clusterview.Ping(context.Background(), address)
 		one.at = time.Now()
 		close(one.done)
 		return one.err

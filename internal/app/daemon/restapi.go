@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -43,7 +44,7 @@ func (r *restAPI) open(ctx context.Context, cfg *config.Config) (_ *peerAPI, err
 	r.endIdle()
 	listen, advertise := cfg.API.Addresses(r.host)
 	socket := fmt.Sprintln(listen, advertise, cfg.API.IsZero())
-	if l := r.current; l != nil && socket == r.socket && l.credentials.Replace(credentialsConfig(cfg, l.host, l.logger)) == nil {
+	if l := r.current; l != nil && socket == r.socket && l.credentials.Replace(localnode.CredentialsConfig(cfg, l.host, l.logger)) == nil {
 		l.feed = api.NewFeed() // A Feed refers to its handlers.
 		return l, nil
 	}

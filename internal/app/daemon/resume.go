@@ -10,6 +10,7 @@ import (
 	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/embedded"
+	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
 )
@@ -19,7 +20,7 @@ import (
 // everything else has to wait. The result only orders the work: the node itself verifies in the
 // store that it is still the leader.
 func findsOwnPrimary(cfg *config.Config) bool {
-	if runs, _ := serverRunning(cfg); !runs { // The checks report an error.
+	if runs, _ := localnode.ServerRunning(cfg); !runs { // The checks report an error.
 		return false
 	}
 	if _, err := os.Stat(filepath.Join(cfg.Postgres.DataDir, "standby.signal")); err == nil {

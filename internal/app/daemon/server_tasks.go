@@ -9,6 +9,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/api"
+	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/warm"
 )
@@ -38,8 +39,8 @@ func withServerRoutes(lifetime context.Context, w *warm.Warmer, hasData bool) fu
 			return nil
 		}
 		local.AddRoutes(cfg, map[string]http.Handler{
-			"GET " + TransactionsPath: local.JSONRoute(lifetime, func(ctx context.Context, _ *http.Request) (any, error) {
-				return longTransactions(ctx, w.Server)
+			"GET " + clusterview.TransactionsPath: local.JSONRoute(lifetime, func(ctx context.Context, _ *http.Request) (any, error) {
+				return clusterview.LongTransactions(ctx, w.Server)
 			}),
 			"GET " + warm.Path: local.JSONRoute(lifetime, func(ctx context.Context, r *http.Request) (any, error) {
 				page, _ := strconv.Atoi(r.URL.Query().Get("page")) // The default is the first page.

@@ -18,6 +18,8 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/localnode"
+	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -47,7 +49,7 @@ type settings struct {
 	status        func() ha.NodeStatus // may be nil
 	operator      *admin.Operator      // writes the cluster-wide record
 	peerAPI       *peerAPI
-	configCache   configCache
+	configCache   localnode.ConfigCache
 	service       *service
 	hooks         *hooks // may be nil
 	host          string // the address at which other nodes connect
@@ -56,7 +58,7 @@ type settings struct {
 	// The following fields are owned by the goroutine that calls run.
 	base    *config.Config // the last accepted file, environment and flags
 	running *config.Config // the configuration in effect
-	cached  cachedConfig
+	cached  localnode.CachedConfig
 	state   record.ConfigState
 	waiting *attempt // a change that must be retried
 
@@ -80,15 +82,15 @@ type attempt struct {
 	refresh bool // reload referenced files even if their paths are unchanged
 }
 
-func newSettings(logger *slog.Logger, start startConfig) *settings {
+func newSettings(logger *slog.Logger, start localnode.StartConfig) *settings {
 	s := &settings{
 		logger: logger, retryInterval: settingsRetryInterval, recordChanged: make(chan struct{}, 1), reloads: make(chan struct{}, 1),
-		base: start.base, running: start.config, cached: start.cached, configCache: start.configCache,
-		state: record.ConfigState{Version: start.config.Record().Version(), Nonce: start.config.Record().Nonce(), Problem: start.problem},
+		base: start.Base, running: start.Config, cached: start.Cached, configCache: start.Cache,
+		state: record.ConfigState{Version: start.Config.Record().Version(), Nonce: start.Config.Record().Nonce(), Problem: start.Problem},
 	}
-	s.timing = start.config.Timing.HA()
-	s.checked.Store(start.base)
-	s.current.Store(start.config)
+	s.timing = start.Config.Timing.HA()
+	s.checked.Store(start.Base)
+	s.current.Store(start.Config)
 	return s
 }
 
@@ -159,12 +161,12 @@ func (s *settings) recheckRecord() {
 	}
 }
 
-// archiveDefaultChanged calls updateArchiveMark.
+// archiveDefaultChanged calls localnode.UpdateArchiveMark.
 func (s *settings) archiveDefaultChanged(ctx context.Context) bool {
 	if s.status == nil {
 		return false
 	}
-	changed, err := updateArchiveMark(s.running, s.status())
+	changed, err := localnode.UpdateArchiveMark(s.running, s.status())
 	if err != nil {
 		s.logger.WarnContext(ctx, "could not update the default of archive_timeout", "error", err)
 	}
@@ -189,7 +191,7 @@ func (s *settings) onRecord(ctx context.Context, info ha.ConfigInfo) {
 		return
 	}
 	next := s.latest("cluster-wide record")
-	stored, err := chooseRecord(s.cached.Accepted, info.Record, info.Err)
+	stored, err := localnode.ChooseRecord(s.cached.Accepted, info.Record, info.Err)
 	if err == nil && stored.Version == next.record.Version() && stored.Nonce == next.record.Nonce() {
 		s.publish("") // Clear any earlier problem.
 		return
@@ -218,28 +220,8 @@ func (s *settings) reportFailure(ctx context.Context, next attempt, err error) {
 	}
 }
 
-// chooseRecord returns the record that was just read if it is newer than the accepted record. If
-// that record is unreadable, missing or not newer, chooseRecord returns the accepted record
-// instead. It then also returns an error, unless the two records are the same version.
-func chooseRecord(accepted record.Config, read record.Rec[record.Config], readErr error) (record.Config, error) {
-	got := read.Value
-	switch {
-	case readErr != nil:
-		return accepted, readErr
-	case got.Version == accepted.Version && got.Nonce == accepted.Nonce:
-		return accepted, nil
-	case got.Version == 0:
-		return accepted, fmt.Errorf("the cluster-wide configuration is missing from the store, but this node uses version %d; "+
-			"save it again with pghad edit-config", accepted.Version)
-	case got.Version <= accepted.Version:
-		return accepted, fmt.Errorf("the store has version %d (%s), but this node uses version %d (%s), so the store was restored or replaced; "+
-			"save the configuration again with pghad edit-config", got.Version, got.Nonce, accepted.Version, accepted.Nonce)
-	}
-	return got, nil
-}
-
 // cacheInitial saves the record that the node started with, if it differs from the cached one.
-func (s *settings) cacheInitial(ctx context.Context, loaded cachedConfig) {
+func (s *settings) cacheInitial(ctx context.Context, loaded localnode.CachedConfig) {
 	if loaded.Accepted.Version != s.cached.Accepted.Version || loaded.Accepted.Nonce != s.cached.Accepted.Nonce {
 		s.saveCache(ctx, s.cached)
 	}
@@ -256,7 +238,7 @@ func (s *settings) refuse(ctx context.Context, stored record.Config, why error) 
 	text = strings.ReplaceAll(text, "\n", "; ")
 	if stored.Version > s.cached.Accepted.Version {
 		text = admin.ConfigProblem(stored.Version, text)
-		s.saveCache(ctx, cachedConfig{Accepted: s.cached.Accepted, Refused: record.ConfigState{Version: stored.Version, Nonce: stored.Nonce, Problem: text}})
+		s.saveCache(ctx, localnode.CachedConfig{Accepted: s.cached.Accepted, Refused: record.ConfigState{Version: stored.Version, Nonce: stored.Nonce, Problem: text}})
 	}
 	s.publish(text)
 }
@@ -290,10 +272,10 @@ func (s *settings) apply(ctx context.Context, next attempt) error {
 	}
 	effective, live, pending, err := s.running.Effective(wanted, s.peerAPI.restartOnlyKeys(wanted.API)...)
 	if err == nil {
-		err = checkGuard(effective)
+		err = preflight.CheckGuard(effective)
 	}
 	if err == nil {
-		err = checkTLSChange(s.running, effective, s.host)
+		err = preflight.CheckTLSChange(s.running, effective, s.host)
 	}
 	if err != nil {
 		return err
@@ -333,7 +315,7 @@ func serverSettings(cfg *config.Config) pgctl.Settings {
 	p := cfg.Postgres
 	return pgctl.Settings{
 		Parameters: p.Parameters, HBA: p.HBA, ReplicationPassword: p.Replication.Password.Reveal(),
-		Archive: new(archiveOf(cfg)), CommitModule: new(commitModule(cfg)),
+		Archive: new(localnode.ArchiveOf(cfg)), CommitModule: new(localnode.CommitModule(cfg)),
 	}
 }
 
@@ -353,13 +335,13 @@ func (s *settings) commit(ctx context.Context, next attempt, effective *config.C
 	s.base = next.base
 	s.checked.Store(s.base)
 	if next.stored.Version != s.cached.Accepted.Version || next.stored.Nonce != s.cached.Accepted.Nonce || s.cached.Refused.Version != 0 {
-		s.saveCache(ctx, cachedConfig{Accepted: next.stored})
+		s.saveCache(ctx, localnode.CachedConfig{Accepted: next.stored})
 	}
 	s.running = effective
 	s.current.Store(effective)
 	s.state = record.ConfigState{Version: effective.Record().Version(), Nonce: effective.Record().Nonce(), Pending: pending}
 	if witness, is := s.controller.(*witnessController); is {
-		witness.SetMaxWALSize(maxWitnessWAL(effective))
+		witness.SetMaxWALSize(localnode.MaxWitnessWAL(effective))
 	}
 	s.hooks.configure(effective, live)
 	s.logger.InfoContext(ctx, "configuration is in effect", "reason", next.reason, "version", s.state.Version, "changed", live)
@@ -369,9 +351,9 @@ func (s *settings) commit(ctx context.Context, next attempt, effective *config.C
 	s.publish("")
 }
 
-func (s *settings) saveCache(ctx context.Context, cached cachedConfig) {
+func (s *settings) saveCache(ctx context.Context, cached localnode.CachedConfig) {
 	s.cached = cached
-	if err := s.configCache.save(cached); err != nil {
+	if err := s.configCache.Save(cached); err != nil {
 		s.logger.WarnContext(ctx, "could not cache the cluster-wide configuration; it will be missing if this node restarts during a store outage", "error", err)
 	}
 }
@@ -433,12 +415,12 @@ func (l *peerAPI) replace(cfg, before *config.Config, refresh bool) error {
 	switch {
 	case l == nil:
 	case !reflect.DeepEqual(cfg.API, before.API):
-		err = l.credentials.Replace(credentialsConfig(cfg, l.host, l.logger))
+		err = l.credentials.Replace(localnode.CredentialsConfig(cfg, l.host, l.logger))
 	case refresh:
 		err = l.credentials.Refresh()
 	}
 	if err != nil {
-		return credentialsProblem(cfg, err)
+		return localnode.CredentialsProblem(cfg, err)
 	}
 	return nil
 }

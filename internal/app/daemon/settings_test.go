@@ -19,6 +19,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/test/testlog"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -86,13 +87,13 @@ func startSettings(t *testing.T, store dcs.Store, dir string, env ...string) *se
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "data.pghad"), 0o700))
 	p := &settingsFixture{recorder: &recorder{}, received: make(chan ha.Settings, 100), hangups: make(chan struct{}), dir: dir, env: env, log: &testlog.Buffer{}}
 	logger := slog.New(slog.NewTextHandler(p.log, nil))
-	start := newStart(t.Context(), load(t, dir, env...), store, logger)
+	start := localnode.ChooseConfig(t.Context(), load(t, dir, env...), store, logger)
 	p.settings = newSettings(logger, start)
 	p.controller, p.node, p.retryInterval = recordedServer{p.recorder}, recordedNode{p.recorder, p.received}, time.Millisecond
 	p.service = newService(logger, ha.Timing{}.Defaults())
 	p.read = func() (*config.Config, error) { return load(t, dir, p.env...), nil }
-	p.cacheInitial(t.Context(), start.loaded)
-	p.publish(start.problem)
+	p.cacheInitial(t.Context(), start.Loaded)
+	p.publish(start.Problem)
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() { p.run(ctx, p.hangups) })

@@ -3,7 +3,6 @@ package daemon
 import (
 	"context"
 	"log/slog"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,10 +13,11 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
-	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/testlog"
 )
@@ -31,75 +31,9 @@ func openStore(t *testing.T, cfg *config.Config) dcs.Store {
 	return store
 }
 
-// probeStore runs the store checks of a starting node.
-func probeStore(t *testing.T, cfg *config.Config) (warnings []config.Problem, storeErr string, err error) {
-	t.Helper()
-	seen, err := checkStore(t.Context(), cfg, openStore(t, cfg), true)
-	if seen.err != nil {
-		storeErr = seen.err.Error()
-	}
-	return seen.warnings, storeErr, err
-}
-
 // longTimeouts appends a timing to env whose request timeout does not expire on a busy host.
 func longTimeouts(env ...string) []string {
 	return append(env, "PGHAD_TIMING_TTL=1m", "PGHAD_TIMING_RENEW=20s", "PGHAD_TIMING_REQUEST=20s", "PGHAD_TIMING_ELECTION_TIMEOUT=1m")
-}
-
-// TestUnusableStore verifies that each connection problem produces a one-line, actionable message.
-func TestUnusableStore(t *testing.T) {
-	t.Parallel()
-	zookeeper := testbed.StartZooKeeper(t)
-	etcd := testbed.StartEtcd(t)
-	enableAuth(t, etcd)
-	at := func(s *testbed.ZooKeeperServer) []string {
-		return []string{"PGHAD_DCS_TYPE=zookeeper", "PGHAD_DCS_ENDPOINTS=" + s.Address()}
-	}
-	user := func(name, password string) []string {
-		return []string{"PGHAD_DCS_USERNAME=" + name, "PGHAD_DCS_PASSWORD=" + password}
-	}
-	right := load(t, t.TempDir(), longTimeouts(append(append(at(zookeeper), user("pghad", "secret")...), "PGHAD_DCS_CHROOT=/ours")...)...)
-	warnings, storeErr, err := probeStore(t, right)
-	require.NoError(t, err)
-	require.Empty(t, storeErr)
-	require.Empty(t, warnings)
-
-	tests := []struct {
-		name     string
-		env      []string
-		want     string // a regular expression
-		timesOut bool   // the client keeps reconnecting until the request times out
-	}{
-		{"etcd not running", nil, "connect: connection refused", true},
-		{"etcd with a wrong password", append(user("root", "wrong"), "PGHAD_DCS_ENDPOINTS="+etcd.Endpoints()[0]), "check the user name", false},
-		{"etcd without a user", []string{"PGHAD_DCS_ENDPOINTS=" + etcd.Endpoints()[0]}, "configure a user name and password", false},
-		{"ZooKeeper not running", []string{"PGHAD_DCS_TYPE=zookeeper", "PGHAD_DCS_ENDPOINTS=127.0.0.1:1"}, "connect: connection refused", true},
-		{
-			"ZooKeeper with a wrong password", append(append(at(zookeeper), user("pghad", "wrong")...), "PGHAD_DCS_CHROOT=/ours"),
-			"check the user name, the password and the ACLs", false,
-		},
-		{"ZooKeeper without a user", append(at(zookeeper), "PGHAD_DCS_CHROOT=/ours"), "check the user name", false},
-		{"etcd in place of ZooKeeper", []string{"PGHAD_DCS_TYPE=zookeeper", "PGHAD_DCS_ENDPOINTS=" + etcd.Address()}, "not connected to ZooKeeper", true},
-		{ // ZooKeeper closes the connection, which the client notices in a read or a write
-			"ZooKeeper in place of etcd",
-			[]string{"PGHAD_DCS_ENDPOINTS=http://" + zookeeper.Address()},
-			"server preface|broken pipe|connection reset|closed network connection", true,
-		},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			t.Parallel()
-			env := longTimeouts(tt.env...)
-			if tt.timesOut {
-				env = slices.Concat(tt.env, []string{"PGHAD_TIMING_REQUEST=3s"})
-			}
-			_, storeErr, err := probeStore(t, load(t, t.TempDir(), env...))
-			require.NoError(t, err, "the node retries, so this is not fatal")
-			require.Regexp(t, tt.want, storeErr)
-			require.NotContains(t, storeErr, "\n")
-			require.NotContains(t, storeErr, "wrong", "the message must not contain the password")
-		})
-	}
 }
 
 // addReadOnlyUser creates a cluster record and a read-only etcd user named pghad.
@@ -135,15 +69,15 @@ func TestStoreThatRefusesWrites(t *testing.T) {
 	client := addReadOnlyUser(t, etcd)
 	env := longTimeouts("PGHAD_DCS_USERNAME=pghad", "PGHAD_DCS_PASSWORD=secret", "PGHAD_BOOTSTRAP=false")
 	cfg, _ := nodeConfig(t, etcd.Endpoints()[0], env...)
-	_, err := Check(t.Context(), cfg, quiet)
+	_, err := preflight.Check(t.Context(), cfg, quiet)
 	require.NoError(t, err, "authentication is off")
 	cached, err := client.Get(t.Context(), "/service/orders/", clientv3.WithPrefix())
 	require.NoError(t, err)
 	require.Len(t, cached.Kvs, 1, "the probe key must be deleted")
 
 	enableAuth(t, etcd)
-	warnings, err := Check(t.Context(), cfg, quiet)
-	require.ErrorIs(t, err, ErrStoreUnavailable)
+	warnings, err := preflight.Check(t.Context(), cfg, quiet)
+	require.ErrorIs(t, err, preflight.ErrStoreUnavailable)
 	refused := warnings[len(warnings)-1].String()
 	require.Contains(t, refused, "denied access to this node: ")
 	require.Contains(t, refused, "grant the user read and write access")
@@ -152,9 +86,12 @@ func TestStoreThatRefusesWrites(t *testing.T) {
 	require.NoError(t, err)
 	here := record.Cluster{Keys: keys, Members: []record.Host{{Name: cfg.Node}}}
 	reader := openStore(t, cfg)
-	require.Empty(t, deniedWrites(t.Context(), cfg, reader, here), "these may not be the agent's credentials")
+	inspect := func() []string {
+		return codesOf(clusterview.Inspect(t.Context(), cfg, reader, here).StoreWarnings)
+	}
+	require.NotContains(t, inspect(), "store_read_only", "these may not be the agent's credentials")
 	here.Members[0].Value.Place = statedir.Place(cfg)
-	require.Equal(t, []string{"store_read_only"}, codesOf(deniedWrites(t.Context(), cfg, reader, here)))
+	require.Contains(t, inspect(), "store_read_only")
 
 	var log testlog.Buffer
 	running, stop := context.WithCancel(t.Context())
@@ -172,7 +109,7 @@ func TestStoreThatRefusesWrites(t *testing.T) {
 	t.Cleanup(func() { require.NoError(t, admin.Close()) })
 	grant(t, admin, clientv3.PermReadWrite)
 	require.Eventually(t, logged("store is available again"), eventTimeout, 10*time.Millisecond)
-	require.Empty(t, deniedWrites(t.Context(), cfg, reader, here))
+	require.NotContains(t, inspect(), "store_read_only")
 	stop()
 	require.NoError(t, <-ended)
 }
@@ -189,69 +126,4 @@ func enableAuth(t *testing.T, server *testbed.EtcdServer) {
 	require.NoError(t, err)
 	_, err = client.AuthEnable(t.Context())
 	require.NoError(t, err)
-}
-
-// TestSessionTTLLimits verifies that timing.ttl is compared with ZooKeeper's session limits before
-// anything is written.
-func TestSessionTTLLimits(t *testing.T) {
-	t.Parallel()
-	prove.OnlyExhaustive(t)
-	short := testbed.StartZooKeeper(t, "maxSessionTimeout=50000")
-	long := testbed.StartZooKeeper(t, "minSessionTimeout=120000")
-	env := func(s *testbed.ZooKeeperServer) []string {
-		return longTimeouts("PGHAD_DCS_TYPE=zookeeper", "PGHAD_DCS_ENDPOINTS="+s.Address())
-	}
-	_, _, err := probeStore(t, load(t, t.TempDir(), env(short)...))
-	require.EqualError(t, err, "PGHAD_TIMING_TTL: timing.ttl: rejected by the store: session ttl 1m0s is too long: the ensemble grants at most 50s "+
-		"(maxSessionTimeout); lower it, or raise the limit on every store server")
-	warnings, storeErr, err := probeStore(t, load(t, t.TempDir(), env(long)...))
-	require.NoError(t, err)
-	require.Empty(t, storeErr)
-	require.Len(t, warnings, 1)
-	require.Equal(t, "PGHAD_TIMING_TTL: timing.ttl: 1m0s is below the store's minimum of 2m0s, "+
-		"so the locks of a failed node expire later than configured; raise it, or lower the store's minimum", warnings[0].String())
-}
-
-// TestZooKeeperAsConfigured verifies that mutual TLS, the user, the chroot and the ACL from the
-// configuration take effect.
-func TestZooKeeperAsConfigured(t *testing.T) {
-	t.Parallel()
-	prove.OnlyExhaustive(t)
-	files, err := testbed.NewCertificate(t.TempDir())
-	require.NoError(t, err)
-	server := testbed.StartZooKeeper(t,
-		"secureClientPort=${secure}",
-		"serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory",
-		"ssl.keyStore.location="+files.Both, "ssl.trustStore.location="+files.CA,
-		"ssl.clientAuth=need",
-	)
-	env := []string{
-		"PGHAD_DCS_TYPE=zookeeper", "PGHAD_DCS_ENDPOINTS=" + server.SecureAddress(), "PGHAD_DCS_CHROOT=/ours",
-		"PGHAD_DCS_USERNAME=pghad", "PGHAD_DCS_PASSWORD=secret", "PGHAD_DCS_ACL=auth::cdrwa,world:anyone:r",
-		"PGHAD_DCS_TLS_CA_FILE=" + files.CA, "PGHAD_DCS_TLS_CERT_FILE=" + files.Cert, "PGHAD_DCS_TLS_KEY_FILE=" + files.Key,
-	}
-	cfg := load(t, t.TempDir(), longTimeouts(env...)...)
-	store := openStore(t, cfg)
-	_, err = dcs.Put(t.Context(), store, "/service/orders/leader", []byte("a"))
-	require.NoError(t, err)
-
-	anonymous := openStore(t, load(t, t.TempDir(), "PGHAD_DCS_TYPE=zookeeper", "PGHAD_DCS_ENDPOINTS="+server.Address(), "PGHAD_DCS_CHROOT=/ours"))
-	kv, err := anonymous.Get(t.Context(), "/service/orders/leader")
-	require.NoError(t, err, "anyone may read")
-	require.Equal(t, "a", string(kv.Value))
-	_, err = dcs.Put(t.Context(), anonymous, "/service/orders/leader", []byte("b"))
-	require.ErrorIs(t, err, dcs.ErrUnavailable)
-
-	_, storeErr, err := probeStore(t, load(t, t.TempDir(), append(env, "PGHAD_DCS_TLS_SERVER_NAME=other.test", "PGHAD_TIMING_REQUEST=3s")...))
-	require.NoError(t, err)
-	require.Contains(t, storeErr, "other.test")
-	require.Equal(t, 0, strings.Count(storeErr, "\n"))
-}
-
-// TestStoreClientRejectsConfiguration covers an error that only the store's client library detects.
-func TestStoreClientRejectsConfiguration(t *testing.T) {
-	t.Parallel()
-	cfg := load(t, t.TempDir(), "PGHAD_DCS_TYPE=zookeeper", "PGHAD_DCS_ENDPOINTS=127.0.0.1:1", "PGHAD_DCS_CHROOT=/\U0001f600")
-	_, err := stores.Open(t.Context(), cfg, quiet)
-	require.EqualError(t, err, "dcs: chroot \"/\U0001f600\" has a character at byte 1 that ZooKeeper does not allow in a path")
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -71,7 +72,7 @@ func (w *storeWatch) check(ctx context.Context, now time.Time, status ha.NodeSta
 
 // run polls the node's status until ctx is canceled. It ignores the status until the node has tried
 // to read the store. It also saves the nodes' addresses, in preparation for an outage.
-func (w *storeWatch) run(ctx context.Context, node interface{ Status() ha.NodeStatus }, addresses *addressBook) {
+func (w *storeWatch) run(ctx context.Context, node interface{ Status() ha.NodeStatus }, addresses *clusterview.AddressBook) {
 	for timectx.AwaitTick(ctx, storePollInterval) == nil {
 		status := node.Status()
 		if !status.At.IsZero() {
@@ -80,7 +81,7 @@ func (w *storeWatch) run(ctx context.Context, node interface{ Status() ha.NodeSt
 		if status.Records == nil {
 			continue
 		}
-		if err := addresses.update(*status.Records); err != nil {
+		if err := addresses.Update(*status.Records); err != nil {
 			w.logger.DebugContext(ctx, "could not save the addresses of the nodes", "error", err)
 		}
 	}

@@ -10,6 +10,10 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/clusterview"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/localnode"
+	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/warn"
@@ -43,7 +47,9 @@ func newWarningWatch(logger *slog.Logger, sources ...warningSource) *warningWatc
 func (w *warningWatch) current() []pg.Warning { return w.collect(false) }
 
 // aboutStore returns the value of clusterstate.Reading.StoreWarnings.
-func (w *warningWatch) aboutStore() []pg.Warning { return withoutRepeatedRefusal(w.collect(true)) }
+func (w *warningWatch) aboutStore() []pg.Warning {
+	return clusterview.WithoutRepeatedRefusal(w.collect(true))
+}
 
 func (w *warningWatch) collect(aboutStore bool) (warnings []pg.Warning) {
 	w.mu.Lock()
@@ -108,23 +114,23 @@ func sameProblem(w pg.Warning) func(pg.Warning) bool {
 type watched struct {
 	settings     *settings
 	controller   nodeController
-	certificates *certificateCheck
+	certificates *preflight.CertificateCheck
 	store        dcs.Store
 	writes       *writeWatch // the same store, for the node
 	heartbeats   *heartbeatWatch
-	nextStart    *startWatch
+	nextStart    *preflight.Watch
 }
 
-func newWatched(start startConfig, changes *settings, controller nodeController, certificates *certificateCheck, a *agent) *watched {
-	nextStart := newStartWatch(start.base, changes.current.Load, a.Read, a.Extensions.openStore)
-	nextStart.postponed = a.postponed
+func newWatched(start startConfig, changes *settings, controller nodeController, certificates *preflight.CertificateCheck, a *agent) *watched {
+	nextStart := preflight.NewWatch(start.Base, changes.current.Load, a.Read, a.Extensions.openStore)
+	nextStart.Postpone(a.postponed)
 	return &watched{
 		settings:     changes,
 		controller:   controller,
 		certificates: certificates,
 		store:        a.store,
 		writes:       &writeWatch{Store: a.store, now: time.Now},
-		heartbeats:   &heartbeatWatch{ttl: start.config.Timing.TTL, now: time.Now},
+		heartbeats:   &heartbeatWatch{ttl: start.Config.Timing.TTL, now: time.Now},
 		nextStart:    nextStart,
 	}
 }
@@ -134,13 +140,13 @@ func watchWarnings(w *watched, logger *slog.Logger) *warningWatch {
 	const inMemory, often, rarely = 10 * time.Second, 20 * time.Second, time.Minute
 	current := w.settings.current.Load
 	return newWarningWatch(logger,
-		warningSource{interval: rarely, fetch: w.certificates.warnings},
+		warningSource{interval: rarely, fetch: w.certificates.Warnings},
 		warningSource{interval: often, fetch: w.controller.CodedWarnings},
 		warningSource{interval: often, fetch: func(context.Context) ([]pg.Warning, error) {
-			return warn.DiskSpace.Each(lowSpaceWarnings(current(), durable.Space)...), nil
+			return warn.DiskSpace.Each(localnode.LowSpaceWarnings(current(), durable.Space)...), nil
 		}},
 		warningSource{interval: often, fetch: watchPassword(current)},
-		warningSource{interval: startCheckInterval, fetch: w.nextStart.warnings},
+		warningSource{interval: preflight.WatchInterval, fetch: w.nextStart.Warnings},
 		warningSource{interval: inMemory, fetch: w.heartbeats.warnings},
 		warningSource{interval: rarely, aboutStore: true, fetch: w.storeServers},
 		warningSource{interval: inMemory, aboutStore: true, fetch: func(context.Context) ([]pg.Warning, error) {
@@ -155,5 +161,22 @@ func (w *watched) storeServers(ctx context.Context) ([]pg.Warning, error) {
 		records = *known
 	}
 	cfg := w.settings.current.Load()
-	return storeWarnings(ctx, cfg, w.store, UsesEmbeddedStore(cfg, records))
+	return clusterview.StoreWarnings(ctx, cfg, w.store, clusterview.UsesEmbeddedStore(cfg, records))
+}
+
+// watchPassword returns the fetch function of a warningSource. The check starts processes, so it is
+// rarely repeated while it passes, and the first one is left until the node has started.
+func watchPassword(current func() *config.Config) func(context.Context) ([]pg.Warning, error) {
+	const interval = 10 * time.Minute
+	due := time.Now().Add(10 * time.Second)
+	return func(ctx context.Context) ([]pg.Warning, error) {
+		if time.Now().Before(due) {
+			return nil, nil
+		}
+		warnings, err := preflight.PasswordWarnings(ctx, current())
+		if err == nil && len(warnings) == 0 {
+			due = time.Now().Add(interval)
+		}
+		return warn.AppPassword.Each(warnings...), err
+	}
 }

@@ -20,7 +20,7 @@ import (
 
 	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -151,10 +151,10 @@ func (c *initCluster) listedData(node string) (data view.Data, err error) {
 func (c *initCluster) clusterResponse(node string) (body json.RawMessage, err error) {
 	cfg, err := config.Load(config.Options{File: c.File(node)})
 	require.NoError(c.t, err)
-	client, err := daemon.OpenClient(cfg)
+	client, err := localnode.OpenClient(cfg)
 	require.NoError(c.t, err)
 	defer client.Close()
-	own, err := daemon.OwnNode(c.t.Context(), cfg)
+	own, err := localnode.OwnNode(c.t.Context(), cfg)
 	require.NoError(c.t, err)
 	err = client.Ask(c.t.Context(), own, http.MethodGet, "/cluster", nil, &body)
 	return body, err

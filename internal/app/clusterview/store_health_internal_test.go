@@ -1,0 +1,49 @@
+package clusterview
+
+import (
+	"context"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/warn"
+	"github.com/pghad/pghad/pg"
+)
+
+func codesOf(warnings []pg.Warning) []string {
+	codes, _ := warn.Split(warnings)
+	return codes
+}
+
+// ailingStore reports the given warnings.
+type ailingStore struct {
+	dcs.Store
+	warnings []dcs.Warning
+}
+
+func (s *ailingStore) Health(context.Context, string) ([]dcs.Warning, error) { return s.warnings, nil }
+
+func TestStoreWarnings(t *testing.T) {
+	t.Parallel()
+	const original = "advice for an external etcd"
+	cfg := &config.Config{Namespace: "service", Cluster: "orders"}
+	store := &ailingStore{}
+	for _, code := range []string{"full", "size", "compaction", "corrupt", "silent x"} {
+		store.warnings = append(store.warnings, dcs.Warning{Code: code, Text: original})
+	}
+	external, err := StoreWarnings(t.Context(), cfg, store, false)
+	require.NoError(t, err)
+	require.Equal(t, []string{"store_read_only", "store", "store", "store_read_only", "store_member_down"}, codesOf(external))
+	require.Equal(t, original, external[0].Text)
+	require.Equal(t, []string{"store", "store", "store", "store", "store_member_down"}, codesOf(StoreProblems(external, false)))
+	require.Len(t, WithoutRepeatedRefusal(external), 4)
+
+	embedded, err := StoreWarnings(t.Context(), cfg, store, true)
+	require.NoError(t, err)
+	require.Equal(t, []string{"store_read_only", "store", "store_read_only", "store_member_down"}, codesOf(embedded))
+	require.NotEqual(t, original, embedded[0].Text)
+	require.NotEqual(t, original, embedded[1].Text)
+	require.Equal(t, []string{"store", "store", "store"}, codesOf(StoreProblems(embedded, true)))
+}

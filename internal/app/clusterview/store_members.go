@@ -1,0 +1,59 @@
+package clusterview
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/etcd"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/embedded"
+	"github.com/pghad/pghad/internal/clusterstate"
+)
+
+// UsesEmbeddedStore reports whether the cluster's store is the embedded etcd. On a host that runs
+// no member, only the records show that.
+func UsesEmbeddedStore(cfg *config.Config, records record.Cluster) bool {
+	return cfg.DCS.Type == config.StoreEmbedded || cfg.DCS.Type == config.StoreEtcd && clusterstate.HasEmbeddedStore(records)
+}
+
+// InspectEmbeddedStore returns the state of the embedded etcd, or nil for other stores.
+func InspectEmbeddedStore(ctx context.Context, cfg *config.Config, records record.Cluster) *clusterstate.EmbeddedStore {
+	if !UsesEmbeddedStore(cfg, records) {
+		return nil
+	}
+	return EmbeddedStore(embedded.Members(ctx, cfg))
+}
+
+// inspectMembers is like InspectEmbeddedStore, but uses the given client if cfg does not describe the store.
+// It returns nil if that client cannot list the members either.
+func inspectMembers(ctx context.Context, cfg *config.Config, store dcs.Store, records record.Cluster) *clusterstate.EmbeddedStore {
+	client, isEtcd := store.(*etcd.Store)
+	if len(cfg.DCS.Endpoints) > 0 {
+		return InspectEmbeddedStore(ctx, cfg, records)
+	} else if !isEtcd || !UsesEmbeddedStore(cfg, records) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*cfg.Timing.Request)
+	defer cancel()
+	members, err := client.Members(ctx)
+	found := &clusterstate.EmbeddedStore{Err: err}
+	for _, m := range members {
+		found.Members = append(found.Members, clusterstate.StoreMember{Node: cmp.Or(m.Name, "a new node"), Votes: m.Votes, Responds: m.Responds})
+	}
+	return found
+}
+
+// EmbeddedStore converts the result of embedded.Members.
+func EmbeddedStore(members []embedded.Info, err error) *clusterstate.EmbeddedStore {
+	if err != nil {
+		return &clusterstate.EmbeddedStore{Err: fmt.Errorf("%w; %s", err, embedded.RecoveryHint)}
+	}
+	store := &clusterstate.EmbeddedStore{}
+	for _, m := range members {
+		store.Members = append(store.Members, clusterstate.StoreMember{Node: m.Name(), Votes: m.Votes(), Responds: m.Responds()})
+	}
+	return store
+}

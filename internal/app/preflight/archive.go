@@ -1,0 +1,44 @@
+package preflight
+
+import (
+	"context"
+
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/localnode"
+	"github.com/pghad/pghad/internal/app/shell"
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl"
+)
+
+// checkArchivePrograms finds a missing program before a failover makes this node archive.
+func checkArchivePrograms(ctx context.Context, cfg *config.Config) error {
+	for _, program := range shell.Programs(cfg.Postgres.Archive.Command) {
+		if !cfg.Witness.Enabled && !shell.Installed(ctx, program) {
+			return cfg.Problem("postgres.archive.command", "could not find the program "+program+" on this host; install it, or specify its full path")
+		}
+	}
+	return nil
+}
+
+// CheckArchive tests the archive of the local primary; see pgctl.CheckArchive.
+func CheckArchive(ctx context.Context, cfg *config.Config) (segment string, _ error) {
+	switch {
+	case cfg.Witness.Enabled:
+		return "", cfg.Problem("witness.enabled", "is set, and a witness archives nothing; run the command on the primary")
+	case cfg.Postgres.Archive.Command == "":
+		return "", cfg.Problem("postgres.archive.command", "is not set, so no WAL is archived; see /usr/share/doc/pghad/docs/backup.md")
+	case cfg.Backup.RestoreCommand == "":
+		return "", cfg.Problem("backup.restore_command", "is not set, so the archive cannot be read; see /usr/share/doc/pghad/docs/backup.md")
+	}
+	return pgctl.CheckArchive(ctx, localnode.LocalServer(cfg))
+}
+
+// RepairArchiveTimelines continues CheckArchive; see pgctl.RepairArchiveTimelines.
+func RepairArchiveTimelines(ctx context.Context, cfg *config.Config, segment string) ([]pg.Timeline, error) {
+	return pgctl.RepairArchiveTimelines(ctx, localnode.LocalServer(cfg), segment)
+}
+
+// SurveyArchive compares the archive with a WAL position; see pgctl.SurveyArchive.
+func SurveyArchive(ctx context.Context, cfg *config.Config, position pg.Position) (pgctl.ArchiveSurvey, error) {
+	return pgctl.SurveyArchive(ctx, localnode.LocalServer(cfg), position)
+}

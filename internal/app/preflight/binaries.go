@@ -1,0 +1,74 @@
+package preflight
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/safeguard"
+	"github.com/pghad/pghad/pg/pgctl"
+)
+
+// binariesToJoin verifies, before a new node is cloned, that its PostgreSQL binaries have the
+// cluster's major version. If postgres.bin_dir is not fixed, it returns the directory of that
+// version. A node that already has data uses the version of its data; see pgctl.Config.BinDir.
+func binariesToJoin(cfg *config.Config, now record.Cluster) (binDir string, err error) {
+	const key = "postgres.bin_dir"
+	major := majorOf(cfg, now)
+	if _, err := os.Stat(filepath.Join(cfg.Postgres.DataDir, "PG_VERSION")); cfg.Witness.Enabled || major == 0 || !errors.Is(err, os.ErrNotExist) {
+		return "", nil
+	}
+	if !cfg.Postgres.FixedBinDir() {
+		dir, err := pgctl.ResolveBinDir(cfg.Postgres.BinDir, major)
+		if err != nil {
+			return "", cfg.Problem(key, fmt.Sprintf("cluster %s runs PostgreSQL %d, which was not found on this host; install that version, or specify the directory of its binaries",
+				cfg.Cluster, major))
+		}
+		return dir, nil
+	}
+	version, err := pgctl.Version(cfg.Postgres.BinDir)
+	if err != nil {
+		return "", cfg.Problem(key, config.InKeys(err.Error()))
+	}
+	if version/10000 != major {
+		return "", cfg.Problem(key, fmt.Sprintf("%s contains PostgreSQL %d, but cluster %s runs %d; specify the directory of that version",
+			cfg.Postgres.BinDir, version/10000, cfg.Cluster, major))
+	}
+	return "", nil
+}
+
+// NeedsOtherBinaries reports whether a node without data must restart in order to use the cluster's
+// major version. That happens if the node started before the version was known. The last argument
+// is the result of binariesToJoin at that time.
+func NeedsOtherBinaries(cfg *config.Config, now record.Cluster, binDir string) bool {
+	wanted, err := binariesToJoin(cfg, now)
+	if err != nil || wanted == "" {
+		return false // the node reports a version that it cannot clone
+	}
+	if binDir == "" {
+		binDir, _ = pgctl.ResolveBinDir(cfg.Postgres.BinDir, 0) // cannot fail, because wanted was found
+	}
+	return wanted != binDir
+}
+
+// majorOf returns the cluster's major version as reported by the primary, or else by the last data
+// replacement or any other node. It returns 0 if the version is unknown.
+func majorOf(cfg *config.Config, now record.Cluster) (major int) {
+	for _, h := range now.Members {
+		switch version := h.Value.Server / 10000; {
+		case version == 0 || h.Name == cfg.Node || h.Value.Witness:
+		case h.Name == now.Quorum.Value.Primary.Node:
+			return version
+		default:
+			major = version
+		}
+	}
+	// Right after an upgrade or an undo, the primary is not running and other nodes may have old data.
+	if replaced := safeguard.LastReplacement(now).Major; replaced != 0 && !now.Follows() {
+		return replaced
+	}
+	return major
+}

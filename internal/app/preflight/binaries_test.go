@@ -1,0 +1,57 @@
+package preflight
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/test/testbed"
+	"github.com/pghad/pghad/pg/pgctl"
+)
+
+func TestBinariesToJoin(t *testing.T) {
+	t.Parallel()
+	installed := testbed.NeedPostgres(t)
+	version, err := pgctl.Version(installed)
+	require.NoError(t, err)
+	running := func(version int) record.Cluster {
+		now := record.Cluster{Members: []record.Host{hostRecord("b", absent, "db2"), hostRecord("c", absent, "db3")}}
+		now.Members[0].Value.Server = version
+		return now
+	}
+	dir := t.TempDir()
+	own := load(t, dir, "PGHAD_POSTGRES_BIN_DIR="+installed)
+
+	found, err := binariesToJoin(load(t, dir), running(version))
+	require.NoError(t, err)
+	require.NotEmpty(t, found)
+	require.False(t, NeedsOtherBinaries(load(t, dir), running(version), found))
+	require.True(t, NeedsOtherBinaries(load(t, dir), running(version), "/opt/newer/bin"))
+	require.False(t, NeedsOtherBinaries(load(t, dir), record.Cluster{}, "/opt/newer/bin"))
+	require.False(t, NeedsOtherBinaries(own, running(version), ""))
+	_, err = binariesToJoin(load(t, dir), running(980000))
+	require.EqualError(t, err, "postgres.bin_dir: cluster orders runs PostgreSQL 98, which was not found on this host; "+
+		"install that version, or specify the directory of its binaries")
+
+	_, err = binariesToJoin(own, running(version))
+	require.NoError(t, err)
+	_, err = binariesToJoin(own, running(980000))
+	require.ErrorContains(t, err, "postgres.bin_dir: "+installed+" contains PostgreSQL ")
+	_, err = binariesToJoin(own, record.Cluster{})
+	require.NoError(t, err, "no cluster yet")
+
+	undone := running(980000)
+	undone.Generation.Value = record.Generation{Number: 2, Term: 4, Node: "d", Major: version / 10000}
+	undone.History.Value = record.History{{ID: 4, Primary: "d", Cause: record.CauseReplaced}}
+	_, err = binariesToJoin(own, undone)
+	require.NoError(t, err, "the last data replacement takes precedence over replicas")
+
+	// The version of existing data takes precedence over that of the other nodes.
+	require.NoError(t, os.Mkdir(filepath.Join(dir, "data"), 0o700))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "data", "PG_VERSION"), []byte("15\n"), 0o600))
+	_, err = binariesToJoin(own, running(980000))
+	require.NoError(t, err)
+}

@@ -1,0 +1,52 @@
+package preflight
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/localnode"
+	"github.com/pghad/pghad/internal/app/migrate"
+	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/pg/pgctl"
+)
+
+// checkTakeOver reports whether this start must take over a server from Patroni. It returns an
+// error if that would harm the cluster. Patroni is queried last, because each query takes about a
+// second.
+func checkTakeOver(ctx context.Context, cfg *config.Config, at localnode.Address, seen storeView, logger *slog.Logger) (bool, error) {
+	const key = "existing.patroni"
+	file, abandoned := cfg.Existing.Patroni, statedir.HasState(cfg) && startedByPatroni(cfg.Postgres.DataDir)
+	if file == "" || !localnode.HoldsData(cfg) || statedir.HasState(cfg) && !abandoned {
+		return false, nil
+	}
+	if seen.err != nil {
+		return false, cfg.Problem(key, "cannot take over the server while the store is unavailable: "+seen.err.Error())
+	}
+	if err := pgctl.CheckTakeOver(localnode.ControllerConfig(cfg, at, "", logger), localnode.AdoptionConfig(cfg)); err != nil {
+		return false, cfg.Problem(key, config.InKeys(err.Error()))
+	}
+	view, err := migrate.Inspect(ctx, file)
+	if err != nil {
+		return false, cfg.Problem(key, err.Error())
+	}
+	_, err = os.Stat(filepath.Join(cfg.Postgres.DataDir, "standby.signal"))
+	view.Standby = err == nil
+	view.Created = seen.created
+	view.Cluster = cfg.Cluster
+	view.Abandoned = abandoned
+	if why := view.Refusal(); why != "" {
+		return false, cfg.Problem(key, why)
+	}
+	return true, nil
+}
+
+// startedByPatroni reports whether the server was last started by Patroni, which passes
+// --cluster_name on the command line.
+func startedByPatroni(dataDir string) bool {
+	text, err := os.ReadFile(filepath.Join(dataDir, "postmaster.opts")) //nolint:gosec // a file in the data directory
+	return err == nil && strings.Contains(string(text), "--cluster_name=")
+}
