@@ -14,6 +14,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/osuser"
 )
 
@@ -83,7 +84,7 @@ func agentIsRoot(cfg *config.Config, user osuser.User) bool {
 			return true
 		}
 	}
-	return isRootsFile(cfg.Postgres.StateDir, "state.json")
+	return isRootsFile(cfg.Postgres.StateDir, statedir.StateFile)
 }
 
 // isRootsFile reports whether a directory has a regular file of root that is not a link of any kind.

@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/postgres/datadir"
 )
 
 // findsOwnPrimary reports whether a previous agent has left its primary running. The guard stops
@@ -23,7 +24,7 @@ func findsOwnPrimary(cfg *config.Config) bool {
 	if runs, _ := localnode.ServerRunning(cfg); !runs { // The checks report an error.
 		return false
 	}
-	if _, err := os.Stat(filepath.Join(cfg.Postgres.DataDir, "standby.signal")); err == nil {
+	if _, err := os.Stat(filepath.Join(cfg.Postgres.DataDir, datadir.SignalFile)); err == nil {
 		return false
 	}
 	hasLed := embedded.NodeState(cfg).Office != localstate.OfficeMark{}

@@ -7,13 +7,16 @@ import (
 	"path/filepath"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// HoldsData reports whether the data directory contains PostgreSQL data.
+// HoldsData reports whether the data directory contains PostgreSQL data. A directory that cannot be
+// read counts as data, so that the code that opens it reports the error.
 func HoldsData(cfg *config.Config) bool {
-	_, err := os.Stat(filepath.Join(cfg.Postgres.DataDir, "PG_VERSION"))
-	return !errors.Is(err, os.ErrNotExist)
+	_, err := datadir.Major(cfg.Postgres.DataDir)
+	return !errors.Is(err, pg.ErrNoData) && !errors.Is(err, pg.ErrNotData)
 }
 
 // ServerRunning reports whether a server is running in the node's data directory.

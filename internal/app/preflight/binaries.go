@@ -1,13 +1,11 @@
 package preflight
 
 import (
-	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -18,7 +16,7 @@ import (
 func binariesToJoin(cfg *config.Config, now record.Cluster) (binDir string, err error) {
 	const key = "postgres.bin_dir"
 	major := majorOf(cfg, now)
-	if _, err := os.Stat(filepath.Join(cfg.Postgres.DataDir, "PG_VERSION")); cfg.Witness.Enabled || major == 0 || !errors.Is(err, os.ErrNotExist) {
+	if cfg.Witness.Enabled || major == 0 || localnode.HoldsData(cfg) {
 		return "", nil
 	}
 	if !cfg.Postgres.FixedBinDir() {

@@ -58,12 +58,11 @@ func checkBootstrap(cfg *config.Config, at localnode.Address, seen storeView, lo
 	}
 	const key = "bootstrap_from"
 	dir := cfg.Postgres.DataDir
-	_, err := os.Stat(filepath.Join(dir, "PG_VERSION"))
-	switch hasData := err == nil; {
+	switch hasData := localnode.HoldsData(cfg); {
 	case hasData && cfg.BootstrapFrom != config.FromExisting && seen.err == nil:
 		return cfg.Problem(key, fmt.Sprintf("%s already contains PostgreSQL data, but cluster %s does not exist yet; "+
 			"set bootstrap_from: existing to create the cluster from that data, or choose another postgres.data_dir", dir, cfg.Cluster))
-	case !hasData && cfg.BootstrapFrom == config.FromExisting && errors.Is(err, os.ErrNotExist):
+	case !hasData && cfg.BootstrapFrom == config.FromExisting:
 		return cfg.Problem(key, fmt.Sprintf("existing requires PostgreSQL data, but there is none in %s; "+
 			"set postgres.data_dir to the server's data directory; if the cluster has lost its data, set bootstrap: false and "+recoveryHint, dir))
 	case hasData && cfg.BootstrapFrom == config.FromExisting && cfg.Existing.Patroni == "":

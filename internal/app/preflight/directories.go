@@ -12,6 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/localnode"
+	"github.com/pghad/pghad/internal/app/statedir"
 )
 
 // checkDataDir verifies that the path is usable as a data directory. The directory or its parent
@@ -39,10 +41,8 @@ func checkDataDir(cfg *config.Config) error {
 		return nil
 	}
 	// If the node has run here before, it can repair an incomplete data directory.
-	for _, path := range []string{filepath.Join(dir, "PG_VERSION"), filepath.Join(cfg.Postgres.StateDir, "state.json")} {
-		if _, err := os.Stat(path); err == nil {
-			return nil
-		}
+	if localnode.HoldsData(cfg) || statedir.HasState(cfg) {
+		return nil
 	}
 	return cfg.Problem(key, dir+" is not empty and is not a PostgreSQL data directory; empty it, or choose another path")
 }

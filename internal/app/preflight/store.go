@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,6 +21,7 @@ import (
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -174,9 +174,10 @@ func checkCluster(ctx context.Context, cfg *config.Config, store dcs.Store) (sto
 }
 
 // systemID reads the system identifier, which has been the first field of pg_control since
-// PostgreSQL 8.
+// PostgreSQL 8. Unlike datadir.ReadControl, it ignores the checksum. A damaged file of another
+// cluster must still stop the start, and one of this cluster must not.
 func systemID(dataDir string) (string, error) {
-	path := filepath.Join(dataDir, "global", "pg_control")
+	path := datadir.ControlPath(dataDir)
 	file, err := os.Open(path) //nolint:gosec // the path comes from the configuration
 	if err != nil {
 		return "", fmt.Errorf("could not open the control file: %w", err)

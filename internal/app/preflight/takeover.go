@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/migrate"
 	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -33,7 +34,7 @@ func checkTakeOver(ctx context.Context, cfg *config.Config, at localnode.Address
 	if err != nil {
 		return false, cfg.Problem(key, err.Error())
 	}
-	_, err = os.Stat(filepath.Join(cfg.Postgres.DataDir, "standby.signal"))
+	_, err = os.Stat(filepath.Join(cfg.Postgres.DataDir, datadir.SignalFile))
 	view.Standby = err == nil
 	view.Created = seen.created
 	view.Cluster = cfg.Cluster

@@ -8,14 +8,14 @@ import (
 	"os"
 	"path/filepath"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -76,11 +76,11 @@ func checkFreeSpace(cfg *config.Config, seen storeView) error {
 		if _, err := os.Stat(dir); errors.Is(err, os.ErrNotExist) {
 			dir = filepath.Dir(dir)
 		}
-		var found unix.Statfs_t
-		if err := unix.Statfs(dir, &found); err != nil {
-			return cfg.Problem(place.key, fmt.Sprintf("could not determine the free space in %s: %v", dir, err))
+		free, _, err := durable.Space(dir)
+		if err != nil {
+			return cfg.Problem(place.key, err.Error())
 		}
-		if free := found.Bavail * uint64(found.Bsize); free < needed { //nolint:gosec // a block size is not negative
+		if free < needed {
 			return cfg.Problem(place.key, fmt.Sprintf("not enough disk space: %d MB is free in %s, but PostgreSQL needs at least %d MB", free>>20, dir, needed>>20))
 		}
 	}
@@ -97,7 +97,7 @@ func checkOrphan(cfg *config.Config, seen storeView) (warnings []config.Problem,
 	if journal.InProgress(cfg) { // The restored data will create the cluster.
 		return nil, nil
 	}
-	_, err = os.Stat(filepath.Join(cfg.Postgres.DataDir, "standby.signal"))
+	_, err = os.Stat(filepath.Join(cfg.Postgres.DataDir, datadir.SignalFile))
 	if localnode.HoldsData(cfg) && errors.Is(err, os.ErrNotExist) && !statedir.HasState(cfg) {
 		return nil, cfg.Problem("bootstrap_from", fmt.Sprintf("%s contains PostgreSQL data, but cluster %s does not exist, so this node would wait indefinitely; "+
 			"set bootstrap: true and bootstrap_from: existing to create the cluster from that data, or empty the directory to clone another node", cfg.Postgres.DataDir, cfg.Cluster))
