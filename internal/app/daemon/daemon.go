@@ -267,7 +267,8 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	hooks := newHooks(cfg, stores.Announcer(cfg, at.Host, at.Port, peerAPI.address(), logger), logger)
 	cluster := &clusterWatch{cfg: cfg, store: store, node: node, logger: logger, storeWarnings: warnings.aboutStore}
 	attached := replace.Node{
-		Node: node, Config: changes.current.Load, Recount: warmer.Recount,
+		Node:               node,
+		Config:             changes.current.Load,
 		NeedsOtherBinaries: func(now record.Cluster) bool { return preflight.NeedsOtherBinaries(cfg, now, start.binDir) },
 	}
 	if peerAPI != nil {
@@ -300,6 +301,10 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 		warnings.run,
 		cluster.run,
 		warmer.Run,
+		func(ctx context.Context) {
+			run.CollectStatistics(ctx, cfg)
+			warmer.Recount(ctx) // It comes second, so that it skips what an upgrade has analyzed.
+		},
 		func(ctx context.Context) { systemd.run(ctx, node) },
 		func(ctx context.Context) { changes.run(ctx, opts.Hangups) },
 		func(ctx context.Context) {

@@ -26,7 +26,8 @@ type Host interface {
 }
 
 // Agent holds the state of data replacements from one run of the node to the next. For each run, the
-// daemon calls Resume, NewRun, ResumePrimary, Run.Background alongside the node, and Run.Finish.
+// daemon calls Resume, NewRun and ResumePrimary, then Run.Background and Run.CollectStatistics
+// alongside the node, and finally Run.Finish.
 type Agent struct {
 	Logger *slog.Logger
 
@@ -60,8 +61,6 @@ type Node struct {
 	Peers  *api.Client           // nil without a REST API
 	// NeedsOtherBinaries reports whether the node has no data and cannot clone the cluster's version.
 	NeedsOtherBinaries func(record.Cluster) bool
-	// Recount continues the statistics job after each promotion, and skips what an upgrade has analyzed.
-	Recount func(context.Context)
 }
 
 // Run serves the requests for an online upgrade or restore during one run of the node. It accepts at

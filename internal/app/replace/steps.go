@@ -32,7 +32,7 @@ func perform(ctx context.Context, steps ...step) error {
 //
 // The journal drives what follows, so that it also happens after a crash: journal.Node.Proceed
 // puts the new data in place, Agent.Resume records it in the store, ResumePrimary starts PostgreSQL,
-// and Run.Background does the rest.
+// and Run.Background and Run.CollectStatistics do the rest.
 func (o *Run) upgradeStages(u *upgrader) stages {
 	checkpointAll := func(ctx context.Context) error { return o.checkpointAll(ctx, u) }
 	return stages{
@@ -63,10 +63,6 @@ func (u *upgrader) stoppedSteps() []step {
 func (o *Run) Background(ctx context.Context, cfg *config.Config) {
 	var tasks sync.WaitGroup
 	tasks.Go(func() { o.online.unlockWhenLed(ctx, o.node.Node) })
-	tasks.Go(func() {
-		o.collectStatistics(ctx, cfg, o.node.Node)
-		o.node.Recount(ctx)
-	})
 	tasks.Go(func() { o.archiveRetired(ctx) })
 	tasks.Go(func() { o.unregisterOldVersion(ctx, cfg) })
 	tasks.Go(func() { o.sweepStaging(ctx, cfg) })

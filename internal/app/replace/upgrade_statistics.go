@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/timectx"
@@ -23,20 +22,21 @@ func (u *upgrader) requestStatistics(context.Context) error {
 	return durable.WriteFile(statisticsFile(u.cfg), []byte(u.work.Replacement.Nonce))
 }
 
-// collectStatistics collects the planner statistics after an online upgrade on this node.
-func (a *Agent) collectStatistics(ctx context.Context, cfg *config.Config, node *ha.Node) {
+// CollectStatistics collects the planner statistics after an online upgrade on this node. It runs
+// alongside the node, and returns at once if there was no upgrade.
+func (o *Run) CollectStatistics(ctx context.Context, cfg *config.Config) {
 	nonce, err := os.ReadFile(statisticsFile(cfg))
 	if err != nil {
 		return // there was no upgrade
 	}
-	status := node.Status()
-	for ; status.Records == nil || !status.Server.GateOpen; status = node.Status() {
+	status := o.node.Status()
+	for ; status.Records == nil || !status.Server.GateOpen; status = o.node.Status() {
 		if timectx.Pause(ctx, pausePollInterval) != nil {
 			return
 		}
 	}
 	if g := status.Records.Generation.Value; g.Nonce == string(nonce) {
-		a.Logger.InfoContext(ctx, "collecting planner statistics after the upgrade")
+		o.Logger.InfoContext(ctx, "collecting planner statistics after the upgrade")
 		server := majorConfig(cfg)
 		if server.NewBin, err = pgctl.ResolveBinDir(cfg.Postgres.BinDir, g.Major); err == nil {
 			err = major.Analyze(ctx, server)
@@ -45,9 +45,9 @@ func (a *Agent) collectStatistics(ctx context.Context, cfg *config.Config, node 
 		case ctx.Err() != nil:
 			return
 		case err != nil:
-			a.Logger.ErrorContext(ctx, "could not collect planner statistics", "error", err, "hint", "run vacuumdb --all --analyze-only on the primary")
+			o.Logger.ErrorContext(ctx, "could not collect planner statistics", "error", err, "hint", "run vacuumdb --all --analyze-only on the primary")
 		default:
-			a.Logger.InfoContext(ctx, "collected planner statistics")
+			o.Logger.InfoContext(ctx, "collected planner statistics")
 		}
 	}
 	_ = os.Remove(statisticsFile(cfg)) // the next start otherwise repeats the collection
