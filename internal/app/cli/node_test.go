@@ -21,8 +21,10 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/etcd"
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/cli"
 	"github.com/pghad/pghad/internal/app/clusterview"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -362,6 +364,19 @@ func (w *lineWriter) text() string {
 	return w.buf.String()
 }
 
+// readView reads the records of the cluster orders once.
+func readView(ctx context.Context, store dcs.Store) (clusterview.View, error) {
+	keys, err := record.NewKeys("service", "orders")
+	if err != nil {
+		return clusterview.View{}, err
+	}
+	records, err := clusterstate.Read(ctx, store, keys)
+	if err != nil {
+		return clusterview.View{}, err
+	}
+	return clusterview.Build("service", "orders", clusterstate.Reading{Cluster: records, At: time.Now()}), nil
+}
+
 // awaitView waits until the good function returns true for the cluster's view. The test fails if
 // the node exits first.
 func awaitView(t *testing.T, store dcs.Store, ended <-chan result, good func(clusterview.View) bool) {
@@ -372,7 +387,7 @@ func awaitView(t *testing.T, store dcs.Store, ended <-chan result, good func(clu
 	for {
 		select {
 		case _, open := <-news:
-			view, err := clusterview.Read(ctx, store, "service", "orders")
+			view, err := readView(ctx, store)
 			if err == nil && good(view) {
 				return
 			}

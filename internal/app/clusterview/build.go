@@ -2,14 +2,12 @@ package clusterview
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"net"
 	"slices"
 	"strconv"
 	"time"
 
-	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/view"
@@ -18,20 +16,6 @@ import (
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 )
-
-// Read reads the records of a cluster once and builds a View. It returns the errors of
-// clusterstate.List.
-func Read(ctx context.Context, store dcs.Store, namespace, cluster string) (View, error) {
-	keys, err := record.NewKeys(namespace, cluster)
-	if err != nil {
-		return View{}, err
-	}
-	records, err := clusterstate.Read(ctx, store, keys)
-	if err != nil {
-		return View{}, err
-	}
-	return Build(namespace, cluster, clusterstate.Reading{Cluster: records, At: time.Now()}), nil
-}
 
 // Build creates a View from the records.
 func Build(namespace, cluster string, reading clusterstate.Reading) View {

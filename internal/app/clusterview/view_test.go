@@ -187,18 +187,6 @@ func compare(t *testing.T, file string, got []byte) {
 	require.Equal(t, string(want), string(got))
 }
 
-func TestReadErrors(t *testing.T) {
-	t.Parallel()
-	cluster := memory.New(memory.Config{})
-	store := cluster.Client("test")
-	cluster.Close()
-	_, err := clusterview.Read(t.Context(), store, "service", "orders")
-	require.ErrorIs(t, err, dcs.ErrClosed)
-	require.ErrorContains(t, err, "list /service/orders/: ")
-	_, err = clusterview.Read(t.Context(), store, "service", "Orders")
-	require.ErrorContains(t, err, `"Orders"`)
-}
-
 func TestNode(t *testing.T) {
 	t.Parallel()
 	view := clusterview.View{View: view.View{Nodes: []clusterview.Node{{Name: "a"}, {Name: "b", Leader: true}}}}

@@ -5,16 +5,32 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/etcd"
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
+
+// readView reads the records of the cluster orders once.
+func readView(ctx context.Context, store dcs.Store) (clusterview.View, error) {
+	keys, err := record.NewKeys("service", "orders")
+	if err != nil {
+		return clusterview.View{}, err
+	}
+	records, err := clusterstate.Read(ctx, store, keys)
+	if err != nil {
+		return clusterview.View{}, err
+	}
+	return clusterview.Build("service", "orders", clusterstate.Reading{Cluster: records, At: time.Now()}), nil
+}
 
 // runNodeOf runs a node until the test ends. It returns once the good function returns true for the
 // cluster's records.
@@ -31,7 +47,7 @@ func runNodeOf(t *testing.T, cfg *config.Config, store dcs.Store, good func(clus
 	defer cancel()
 	news := store.Watch(ctx, "/service/orders/")
 	for {
-		view, err := clusterview.Read(ctx, store, "service", "orders")
+		view, err := readView(ctx, store)
 		if err == nil && good(view) {
 			return
 		}
