@@ -67,7 +67,8 @@ func Run(ctx context.Context, cfg Config) error { return classify(run(ctx, cfg))
 
 // classify makes a configuration error match ErrConfig.
 func classify(err error) error {
-	if _, invalid := errors.AsType[*config.Error](err); invalid || errors.Is(err, ha.ErrForeignData) || errors.Is(err, daemon.ErrOpaqueWrapper) {
+	_, invalid := errors.AsType[*config.Error](err)
+	if invalid || errors.Is(err, ha.ErrForeignData) || errors.Is(err, daemon.ErrOpaqueWrapper) {
 		return configError{err}
 	}
 	return err
@@ -82,11 +83,17 @@ func run(ctx context.Context, cfg Config) error {
 	hangups, stop := daemon.Hangups()
 	defer stop()
 	opts := daemon.Options{
-		Logger:     cfg.Logger,
-		Version:    daemon.Version(),
-		Read:       func() (*config.Config, error) { return config.Load(source) },
-		Hangups:    hangups,
-		Extensions: daemon.Extensions{Policy: cfg.Policy, Events: cfg.Events, Routes: cfg.Routes, Store: cfg.Store, WrapPostgres: cfg.WrapPostgres},
+		Logger:  cfg.Logger,
+		Version: daemon.Version(),
+		Read:    func() (*config.Config, error) { return config.Load(source) },
+		Hangups: hangups,
+		Extensions: daemon.Extensions{
+			Policy:       cfg.Policy,
+			Events:       cfg.Events,
+			Routes:       cfg.Routes,
+			Store:        cfg.Store,
+			WrapPostgres: cfg.WrapPostgres,
+		},
 	}
 	if cfg.Logger == nil {
 		if cfg.LogOutput == nil {

@@ -87,7 +87,8 @@ func Inspect(ctx context.Context, target Target) (View, Explanation, error) {
 	if reading.Judge().Code == view.Missing {
 		return View{}, Explanation{}, fmt.Errorf("cluster %s does not exist in namespace %s: %w", cfg.Cluster, cfg.Namespace, dcs.ErrNotFound)
 	}
-	return clusterview.Build(cfg.Namespace, cfg.Cluster, reading).View, clusterview.Explain(cfg.Namespace, cfg.Cluster, reading), nil
+	list := clusterview.Build(cfg.Namespace, cfg.Cluster, reading)
+	return list.View, clusterview.Explain(cfg.Namespace, cfg.Cluster, reading), nil
 }
 
 // WaitHealthy inspects a cluster once a second until it can survive the loss of any one host. It keeps
@@ -129,7 +130,10 @@ func (t Target) load(ctx context.Context) (*config.Config, error) {
 	if t.File == "" && (t.Store == nil || t.Cluster == "") {
 		return nil, configError{errors.New("invalid target: set File, or Store and Cluster")}
 	}
-	overrides := []config.Flag{{Name: "Target.Namespace", Key: "namespace", Text: t.Namespace}, {Name: "Target.Cluster", Key: "cluster", Text: t.Cluster}}
+	overrides := []config.Flag{
+		{Name: "Target.Namespace", Key: "namespace", Text: t.Namespace},
+		{Name: "Target.Cluster", Key: "cluster", Text: t.Cluster},
+	}
 	overrides = slices.DeleteFunc(overrides, func(f config.Flag) bool { return f.Text == "" })
 	return config.LoadContext(ctx, config.Options{File: t.File, Flags: overrides, Client: true, CustomStore: t.Store != nil})
 }
@@ -150,7 +154,8 @@ func Clusters(ctx context.Context, store dcs.Store, namespace string) ([]string,
 	for _, kv := range kvs {
 		name, _, _ := strings.Cut(strings.TrimPrefix(kv.Key, prefix), "/")
 		// Patroni has neither key. Either one is enough, so that a cluster with a lost record is listed.
-		if keys, err := record.NewKeys(namespace, name); err == nil && (kv.Key == keys.Quorum() || kv.Key == keys.FailoverState()) {
+		keys, err := record.NewKeys(namespace, name)
+		if err == nil && (kv.Key == keys.Quorum() || kv.Key == keys.FailoverState()) {
 			names = append(names, name)
 		}
 	}

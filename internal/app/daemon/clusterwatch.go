@@ -57,7 +57,12 @@ type clusterWatch struct {
 // reading returns the records that the node read last. The status must contain records.
 func (w *clusterWatch) reading(status ha.NodeStatus) clusterstate.Reading {
 	now := time.Now()
-	reading := clusterstate.Reading{Cluster: *status.Records, At: now, MaxLag: cmp.Or(status.Settings.MaxLag, leadership.DefaultMaxLag), Store: w.embedded.Load()}
+	reading := clusterstate.Reading{
+		Cluster: *status.Records,
+		At:      now,
+		MaxLag:  cmp.Or(status.Settings.MaxLag, leadership.DefaultMaxLag),
+		Store:   w.embedded.Load(),
+	}
 	if w.storeWarnings != nil {
 		reading.StoreWarnings = w.storeWarnings()
 	}

@@ -103,8 +103,15 @@ func Run(ctx context.Context, base *config.Config, opts Options) error {
 				return err
 			}
 		}
-		a := &agent{Options: opts, at: at, warnings: warnings, store: store, grace: grace, api: &restAPI{store: store, host: at.Host, logger: logger}}
-		a.resumes = resumes && !again
+		a := &agent{
+			Options:  opts,
+			at:       at,
+			warnings: warnings,
+			store:    store,
+			grace:    grace,
+			api:      &restAPI{store: store, host: at.Host, logger: logger},
+			resumes:  resumes && !again,
+		}
 		return a.runGenerations(ctx, base)
 	})
 }
@@ -258,7 +265,9 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	if err != nil {
 		return fmt.Errorf("node %s: %w", cfg.Node, err)
 	}
-	changes.node, changes.status, a.settings = node, node.Status, changes
+	changes.node = node
+	changes.status = node.Status
+	a.settings = changes
 	if err := changes.initOperator(store); err != nil {
 		return err
 	}
@@ -267,17 +276,26 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	hooks := newHooks(cfg, stores.Announcer(cfg, at.Host, at.Port, peerAPI.address(), logger), logger)
 	cluster := &clusterWatch{cfg: cfg, store: store, node: node, logger: logger, storeWarnings: warnings.aboutStore}
 	attached := replace.Node{
-		Node:               node,
-		Config:             changes.current.Load,
-		NeedsOtherBinaries: func(now record.Cluster) bool { return preflight.NeedsOtherBinaries(cfg, now, start.binDir) },
+		Node:   node,
+		Config: changes.current.Load,
+		NeedsOtherBinaries: func(now record.Cluster) bool {
+			return preflight.NeedsOtherBinaries(cfg, now, start.binDir)
+		},
 	}
 	if peerAPI != nil {
 		attached.Peers = peerAPI.client
 	}
 	running := run.Attach(attached)
-	err = peerAPI.serve(ctx, node, hooks.withPooler,
-		changes.withAdmin(node), withMetrics(logger, collector, certificates.Collector(), cluster), withExplain(cfg.Namespace, cluster), opts.Extensions.addRoutes, run.AddRoutes,
-		withServerRoutes(ctx, warmer, hasData), watched.heartbeats.observe)
+	err = peerAPI.serve(ctx, node,
+		hooks.withPooler,
+		changes.withAdmin(node),
+		withMetrics(logger, collector, certificates.Collector(), cluster),
+		withExplain(cfg.Namespace, cluster),
+		opts.Extensions.addRoutes,
+		run.AddRoutes,
+		withServerRoutes(ctx, warmer, hasData),
+		watched.heartbeats.observe,
+	)
 	if err != nil {
 		return err
 	}

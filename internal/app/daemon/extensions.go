@@ -63,7 +63,10 @@ func (e Extensions) describeStore(cfg *config.Config) string {
 // policy combines the embedding program's policy with the agent's own policy. An action needs the
 // approval of both.
 func (e Extensions) policy(own ha.Policy) ha.Policy {
-	return ha.Policy{Failover: firstRefusal(own.Failover, e.Policy.Failover), Rebuild: firstRefusal(own.Rebuild, e.Policy.Rebuild)}
+	return ha.Policy{
+		Failover: firstRefusal(own.Failover, e.Policy.Failover),
+		Rebuild:  firstRefusal(own.Rebuild, e.Policy.Rebuild),
+	}
 }
 
 // firstRefusal combines two rules. The second rule may be nil.
@@ -80,7 +83,8 @@ func firstRefusal[T any](first, second func(T) string) func(T) string {
 // embedding program.
 func (e Extensions) events(onConfig func(ha.ConfigInfo), onStatus func(ha.NodeStatus)) ha.Events {
 	events := e.Events
-	events.Config, events.Status = chain(onConfig, events.Config), chain(onStatus, events.Status)
+	events.Config = chain(onConfig, events.Config)
+	events.Status = chain(onStatus, events.Status)
 	return events
 }
 

@@ -41,8 +41,16 @@ func newHooks(cfg *config.Config, announce func(context.Context, callbacks.State
 func (h *hooks) commandsOf(cfg *config.Config) callbacks.Config {
 	c := cfg.Callbacks
 	return callbacks.Config{
-		Cluster: cfg.Cluster, OnStart: c.OnStart, OnStop: c.OnStop, OnRestart: c.OnRestart, OnReload: c.OnReload, OnRoleChange: c.OnRoleChange,
-		PoolerOpen: cfg.Pooler.Open, PoolerClose: cfg.Pooler.Close, Timeout: c.Timeout, Announce: h.announce,
+		Cluster:      cfg.Cluster,
+		OnStart:      c.OnStart,
+		OnStop:       c.OnStop,
+		OnRestart:    c.OnRestart,
+		OnReload:     c.OnReload,
+		OnRoleChange: c.OnRoleChange,
+		PoolerOpen:   cfg.Pooler.Open,
+		PoolerClose:  cfg.Pooler.Close,
+		Timeout:      c.Timeout,
+		Announce:     h.announce,
 	}
 }
 

@@ -23,7 +23,8 @@ func (o *Options) LogTo(w io.Writer, cfg config.Log) (closeLog func()) {
 		return line.String()
 	})
 	logger, level := NewLogger(log, cfg)
-	o.Logger, o.SetLevel = logger, func(text string) { level.Set(logLevel(text)) }
+	o.Logger = logger
+	o.SetLevel = func(text string) { level.Set(logLevel(text)) }
 	return func() { log.Close() }
 }
 

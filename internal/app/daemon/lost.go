@@ -184,7 +184,9 @@ func (w *lostWatch) obey(ctx context.Context, from string, report embedded.Repor
 	// A node that has accepted the repaired records is under their control. A node without records is
 	// a replacement that only has the name of a lost one.
 	repair, lost := safeguard.DeclaredLost(w.cfg.Node, state, report.Repairs)
-	if lost && state.Remembered != "" && (old || repair.ID != w.obeyed) {
+	hasRecords := state.Remembered != ""
+	alreadyObeyed := !old && repair.ID == w.obeyed
+	if lost && hasRecords && !alreadyObeyed {
 		w.obeyed = repair.ID
 		w.fence(&w.leaving, fmt.Sprintf("%s reports that pghad store repair on %s has declared this node lost", from, repair.Node))
 	}

@@ -15,7 +15,8 @@ import (
 func withMetrics(logger *slog.Logger, node ...prometheus.Collector) func(*api.HandlerConfig) error {
 	return func(cfg *api.HandlerConfig) error {
 		registry := prometheus.NewRegistry()
-		for _, collector := range append(node, collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), collectors.NewGoCollector()) {
+		process := collectors.NewProcessCollector(collectors.ProcessCollectorOpts{})
+		for _, collector := range append(node, process, collectors.NewGoCollector()) {
 			if err := registry.Register(collector); err != nil {
 				return err
 			}

@@ -26,16 +26,22 @@ const editAttempts = 5
 
 // wasEdited reports whether patronictl has edited the record.
 func (s *settings) wasEdited(got record.Config) bool {
+	if got.Patroni != nil {
+		return true
+	}
+	// Other values under the accepted version cannot come from pghad, which increments it.
 	accepted := s.cached.Accepted
-	return got.Patroni != nil ||
-		got.Version > 0 && got.Version == accepted.Version && got.Nonce == accepted.Nonce && !sameValues(got.Values, accepted.Values)
+	return got.Version > 0 && sameVersion(got, accepted) && !sameValues(got.Values, accepted.Values)
 }
 
 // sameValues compares the values as decoded JSON, because another program may format them
 // differently.
 func sameValues(a, b map[string]json.RawMessage) bool {
 	var x, y any
-	return json.Unmarshal(record.Encode(a), &x) == nil && json.Unmarshal(record.Encode(b), &y) == nil && reflect.DeepEqual(x, y)
+	if json.Unmarshal(record.Encode(a), &x) != nil || json.Unmarshal(record.Encode(b), &y) != nil {
+		return false
+	}
+	return reflect.DeepEqual(x, y)
 }
 
 // applyEdit writes the translation of an edited record as the next version. An invalid edit is
@@ -51,8 +57,11 @@ func (s *settings) applyEdit(ctx context.Context, got record.Rec[record.Config])
 		requestCtx, cancel := context.WithTimeout(ctx, settingsTimeout)
 		_, err = s.operator.WriteConfig(requestCtx, admin.ConfigView{Record: got}, values, editor)
 		cancel()
-		if err == nil || errors.Is(err, dcs.ErrConflict) || errors.Is(err, admin.ErrRefused) || timectx.Pause(ctx, s.retryInterval) != nil {
+		if err == nil || errors.Is(err, dcs.ErrConflict) || errors.Is(err, admin.ErrRefused) {
 			return // This node will read the new version, whichever node wrote it.
+		}
+		if timectx.Pause(ctx, s.retryInterval) != nil {
+			return
 		}
 	}
 	s.logger.WarnContext(ctx, "could not apply changes made with patronictl edit-config yet", "error", err)

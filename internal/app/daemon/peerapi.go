@@ -83,7 +83,14 @@ func (l *peerAPI) serve(ctx context.Context, node apiNode, more ...func(*api.Han
 	if l == nil {
 		return nil
 	}
-	cfg := api.HandlerConfig{Promiser: node, Health: api.NodeHealth(node), Cluster: api.NodeCluster(node), Feed: l.feed, Credentials: l.credentials, Logger: l.logger}
+	cfg := api.HandlerConfig{
+		Promiser:    node,
+		Health:      api.NodeHealth(node),
+		Cluster:     api.NodeCluster(node),
+		Feed:        l.feed,
+		Credentials: l.credentials,
+		Logger:      l.logger,
+	}
 	for _, add := range more {
 		if err := add(&cfg); err != nil {
 			return fmt.Errorf("could not set up the REST API: %w", err)

@@ -20,7 +20,8 @@ func Version() string {
 		return "devel"
 	}
 	for _, module := range append(info.Deps, &info.Main) {
-		if module.Path == modulePath && module.Replace == nil && module.Version != "" && module.Version != "(devel)" {
+		hasVersion := module.Version != "" && module.Version != "(devel)"
+		if module.Path == modulePath && module.Replace == nil && hasVersion {
 			return module.Version
 		}
 	}
@@ -46,7 +47,10 @@ func writePIDFile(ctx context.Context, path string, logger *slog.Logger) (remove
 	if err != nil {
 		logger.WarnContext(ctx, "could not write the PID file; pghad join may be unable to reload this agent", "error", err)
 	}
-	return func() { _, _ = os.Remove(path), file.Close() } // A leftover file is harmless.
+	return func() {
+		_ = os.Remove(path) // A leftover file is harmless.
+		_ = file.Close()
+	}
 }
 
 // Hangups returns a channel that receives a value after each SIGHUP, until stop is called. Signals

@@ -44,9 +44,12 @@ func (r *restAPI) open(ctx context.Context, cfg *config.Config) (_ *peerAPI, err
 	r.endIdle()
 	listen, advertise := cfg.API.Addresses(r.host)
 	socket := fmt.Sprintln(listen, advertise, cfg.API.IsZero())
-	if l := r.current; l != nil && socket == r.socket && l.credentials.Replace(localnode.CredentialsConfig(cfg, l.host, l.logger)) == nil {
-		l.feed = api.NewFeed() // A Feed refers to its handlers.
-		return l, nil
+	if l := r.current; l != nil && socket == r.socket {
+		credentials := localnode.CredentialsConfig(cfg, l.host, l.logger)
+		if err := l.credentials.Replace(credentials); err == nil {
+			l.feed = api.NewFeed() // A Feed refers to its handlers.
+			return l, nil
+		}
 	}
 	r.current.close()
 	r.socket = socket
@@ -77,7 +80,8 @@ func (r *restAPI) serveIdle(ctx context.Context, cfg *config.Config) {
 	node.status.Store(&ha.NodeStatus{Name: cfg.Node, Cluster: cfg.Cluster, Timing: cfg.Timing.HA()})
 	served, err := r.open(ctx, cfg)
 	if err == nil {
-		err = served.serve(ctx, node, withExplain(cfg.Namespace, &clusterWatch{cfg: cfg, store: r.store, node: node, logger: r.logger}))
+		cluster := &clusterWatch{cfg: cfg, store: r.store, node: node, logger: r.logger}
+		err = served.serve(ctx, node, withExplain(cfg.Namespace, cluster))
 	}
 	if err != nil {
 		r.logger.WarnContext(ctx, "could not serve the REST API during the data replacement", "error", err)
@@ -102,7 +106,10 @@ func (r *restAPI) serveIdle(ctx context.Context, cfg *config.Config) {
 			}
 		}
 	})
-	r.stopIdle = func() { cancel(); reader.Wait() }
+	r.stopIdle = func() {
+		cancel()
+		reader.Wait()
+	}
 }
 
 // recordPollInterval is the interval between reads of the store while no node runs.

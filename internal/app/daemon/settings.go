@@ -84,9 +84,19 @@ type attempt struct {
 
 func newSettings(logger *slog.Logger, start localnode.StartConfig) *settings {
 	s := &settings{
-		logger: logger, retryInterval: settingsRetryInterval, recordChanged: make(chan struct{}, 1), reloads: make(chan struct{}, 1),
-		base: start.Base, running: start.Config, cached: start.Cached, configCache: start.Cache,
-		state: record.ConfigState{Version: start.Config.Record().Version(), Nonce: start.Config.Record().Nonce(), Problem: start.Problem},
+		logger:        logger,
+		retryInterval: settingsRetryInterval,
+		recordChanged: make(chan struct{}, 1),
+		reloads:       make(chan struct{}, 1),
+		base:          start.Base,
+		running:       start.Config,
+		cached:        start.Cached,
+		configCache:   start.Cache,
+		state: record.ConfigState{
+			Version: start.Config.Record().Version(),
+			Nonce:   start.Config.Record().Nonce(),
+			Problem: start.Problem,
+		},
 	}
 	s.timing = start.Config.Timing.HA()
 	s.checked.Store(start.Base)
@@ -152,7 +162,7 @@ func (s *settings) recheckRecord() {
 	if s.info == nil || s.waiting != nil {
 		return
 	}
-	if got := s.info.Record.Value; s.info.Err == nil && got.Version == s.cached.Accepted.Version && got.Nonce == s.cached.Accepted.Nonce {
+	if s.info.Err == nil && sameVersion(s.info.Record.Value, s.cached.Accepted) {
 		return
 	}
 	select {
@@ -160,6 +170,10 @@ func (s *settings) recheckRecord() {
 	default:
 	}
 }
+
+// sameVersion reports whether two records are the same version. The nonce distinguishes versions with
+// the same number, which a restored or replaced store can contain.
+func sameVersion(a, b record.Config) bool { return a.Version == b.Version && a.Nonce == b.Nonce }
 
 // archiveDefaultChanged calls localnode.UpdateArchiveMark.
 func (s *settings) archiveDefaultChanged(ctx context.Context) bool {
@@ -222,7 +236,7 @@ func (s *settings) reportFailure(ctx context.Context, next attempt, err error) {
 
 // cacheInitial saves the record that the node started with, if it differs from the cached one.
 func (s *settings) cacheInitial(ctx context.Context, loaded localnode.CachedConfig) {
-	if loaded.Accepted.Version != s.cached.Accepted.Version || loaded.Accepted.Nonce != s.cached.Accepted.Nonce {
+	if !sameVersion(loaded.Accepted, s.cached.Accepted) {
 		s.saveCache(ctx, s.cached)
 	}
 }
@@ -238,7 +252,8 @@ func (s *settings) refuse(ctx context.Context, stored record.Config, why error) 
 	text = strings.ReplaceAll(text, "\n", "; ")
 	if stored.Version > s.cached.Accepted.Version {
 		text = admin.ConfigProblem(stored.Version, text)
-		s.saveCache(ctx, localnode.CachedConfig{Accepted: s.cached.Accepted, Refused: record.ConfigState{Version: stored.Version, Nonce: stored.Nonce, Problem: text}})
+		refused := record.ConfigState{Version: stored.Version, Nonce: stored.Nonce, Problem: text}
+		s.saveCache(ctx, localnode.CachedConfig{Accepted: s.cached.Accepted, Refused: refused})
 	}
 	s.publish(text)
 }
@@ -314,8 +329,11 @@ func (s *settings) reconfigure(ctx context.Context, effective *config.Config, re
 func serverSettings(cfg *config.Config) pgctl.Settings {
 	p := cfg.Postgres
 	return pgctl.Settings{
-		Parameters: p.Parameters, HBA: p.HBA, ReplicationPassword: p.Replication.Password.Reveal(),
-		Archive: new(localnode.ArchiveOf(cfg)), CommitModule: new(localnode.CommitModule(cfg)),
+		Parameters:          p.Parameters,
+		HBA:                 p.HBA,
+		ReplicationPassword: p.Replication.Password.Reveal(),
+		Archive:             new(localnode.ArchiveOf(cfg)),
+		CommitModule:        new(localnode.CommitModule(cfg)),
 	}
 }
 
@@ -334,7 +352,7 @@ func (s *settings) commit(ctx context.Context, next attempt, effective *config.C
 	s.waiting = nil
 	s.base = next.base
 	s.checked.Store(s.base)
-	if next.stored.Version != s.cached.Accepted.Version || next.stored.Nonce != s.cached.Accepted.Nonce || s.cached.Refused.Version != 0 {
+	if !sameVersion(next.stored, s.cached.Accepted) || s.cached.Refused.Version != 0 {
 		s.saveCache(ctx, localnode.CachedConfig{Accepted: next.stored})
 	}
 	s.running = effective
@@ -363,7 +381,8 @@ func (s *settings) saveCache(ctx context.Context, cached localnode.CachedConfig)
 func (s *settings) publish(problem string) {
 	s.state.Problem = problem
 	state := s.state
-	state.Pending, state.Settings = slices.Clone(state.Pending), publishedSettings(s.running)
+	state.Pending = slices.Clone(state.Pending)
+	state.Settings = publishedSettings(s.running)
 	if err := s.node.Reconfigure(nodeSettings(s.running, &state)); err != nil {
 		s.logger.Error("could not apply the settings to the node", "error", err) // The settings have already been validated.
 	}
@@ -383,11 +402,12 @@ func nodeSettings(cfg *config.Config, state *record.ConfigState) ha.Settings {
 		MaxLag:     uint64(cfg.MaximumLagOnFailover), //nolint:gosec // validated to be positive
 		Relaxed:    !cfg.Strict,
 		Priority:   cfg.Tags.FailoverPriority,
-		NoFailover: !cfg.Tags.MayWin(), NoSync: cfg.Tags.NoSync,
-		Tags:   cfg.Tags.Published(),
-		Zone:   cfg.Zone,
-		Exit:   ha.Exit(cfg.OnExit),
-		Config: state,
+		NoFailover: !cfg.Tags.MayWin(),
+		NoSync:     cfg.Tags.NoSync,
+		Tags:       cfg.Tags.Published(),
+		Zone:       cfg.Zone,
+		Exit:       ha.Exit(cfg.OnExit),
+		Config:     state,
 	}
 	if cfg.Record().Sets("mode") {
 		result.Mode = quorum.Mode(cfg.Mode)

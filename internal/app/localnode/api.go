@@ -128,10 +128,17 @@ func OpenCredentials(cfg *config.Config, advertise string, logger *slog.Logger) 
 func CredentialsConfig(cfg *config.Config, host string, logger *slog.Logger) api.CredentialsConfig {
 	a := cfg.API
 	credentials := api.CredentialsConfig{
-		CertFile: a.TLS.CertFile, KeyFile: a.TLS.KeyFile, CAFile: a.TLS.CAFile,
+		CertFile:                  a.TLS.CertFile,
+		KeyFile:                   a.TLS.KeyFile,
+		CAFile:                    a.TLS.CAFile,
 		RequireClientCertificates: a.TLS.ClientCertificates,
-		Username:                  a.Username, PasswordFile: a.PasswordFile, Overlap: passwordOverlap,
-		OpenState: !a.ProtectState, Host: host, Allow: a.Allowed(), Logger: logger,
+		Username:                  a.Username,
+		PasswordFile:              a.PasswordFile,
+		Overlap:                   passwordOverlap,
+		OpenState:                 !a.ProtectState,
+		Host:                      host,
+		Allow:                     a.Allowed(),
+		Logger:                    logger,
 	}
 	if a.PasswordFile == "" {
 		credentials.Password = a.Password.Reveal()

@@ -26,6 +26,11 @@ import (
 // empty, it overrides postgres.bin_dir.
 func ControllerConfig(cfg *config.Config, at Address, binDir string, logger *slog.Logger) pgctl.Config {
 	p := cfg.Postgres
+	rejoin := pgctl.RejoinPolicy{
+		Attempts: p.Rejoin.Attempts,
+		Within:   p.Rejoin.Within,
+		Then:     pgctl.RejoinThen(p.Rejoin.Then),
+	}
 	return pgctl.Config{
 		BinDir:              cmp.Or(binDir, p.BinDir),
 		DataDir:             p.DataDir,
@@ -59,7 +64,7 @@ func ControllerConfig(cfg *config.Config, at Address, binDir string, logger *slo
 		UnusedTimeline:      func(timeline pg.Timeline) bool { return isUnusedTimeline(cfg, timeline) },
 		CommitModule:        CommitModule(cfg),
 		CloneCommand:        p.CloneCommand,
-		Rejoin:              pgctl.RejoinPolicy{Attempts: p.Rejoin.Attempts, Within: p.Rejoin.Within, Then: pgctl.RejoinThen(p.Rejoin.Then)},
+		Rejoin:              rejoin,
 		InitArgs:            initArgs(cfg.Initdb),
 		InitSQL:             InitialDatabaseSQL(cfg.Initdb),
 		Commands:            commandsOf(cfg),
@@ -81,7 +86,8 @@ func LocalServer(cfg *config.Config) pgctl.Config {
 // GuardOf returns the configuration of the guard, or nil if PostgreSQL runs without one.
 func GuardOf(cfg *config.Config) *pgctl.Guard {
 	g := cfg.Guard
-	if cfg.Witness.Enabled || cfg.Postgres.Commands.Used() || g.Use == config.GuardNever || g.Use == config.GuardAuto && runtime.GOOS != "linux" {
+	disabled := g.Use == config.GuardNever || g.Use == config.GuardAuto && runtime.GOOS != "linux"
+	if disabled || cfg.Witness.Enabled || cfg.Postgres.Commands.Used() {
 		return nil
 	}
 	return &pgctl.Guard{Program: g.Program, Watchdog: g.Watchdog, WatchdogTimeout: g.WatchdogTimeout}
@@ -107,7 +113,8 @@ func CommitModule(cfg *config.Config) (paths []string) {
 	}
 	paths = []string{"$libdir/pghad_hold"}
 	if program, err := os.Executable(); err == nil {
-		paths = append(paths, filepath.Join(filepath.Dir(program), "modules", file), filepath.Join(filepath.Dir(program), "../lib/pghad", file))
+		dir := filepath.Dir(program)
+		paths = append(paths, filepath.Join(dir, "modules", file), filepath.Join(dir, "../lib/pghad", file))
 	}
 	return slices.Compact(append(paths, "/usr/lib/pghad/"+file))
 }
@@ -165,7 +172,7 @@ func initArgs(i config.Initdb) []string {
 func WitnessConfig(cfg *config.Config, at Address, logger *slog.Logger) pgctl.WitnessConfig {
 	server := ControllerConfig(cfg, at, "", logger)
 	cert, key := WitnessCertificate(server.Parameters)
-	clientCA, witness := "", ""
+	var clientCA, witness string
 	if server.RequireSSL && server.SSLCert != "" && cert != "" { // as on a database server
 		clientCA = server.SSLRootCert
 		witness = server.WitnessUser

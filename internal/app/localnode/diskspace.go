@@ -23,7 +23,8 @@ func nodeDirs(cfg *config.Config) []string {
 	if cfg.Postgres.DataDir == "" {
 		return nil
 	}
-	return []string{cfg.Postgres.DataDir, filepath.Join(cfg.Postgres.DataDir, "pg_wal"), cfg.Postgres.StateDir, cfg.DCS.Embedded.DataDir}
+	walDir := filepath.Join(cfg.Postgres.DataDir, "pg_wal")
+	return []string{cfg.Postgres.DataDir, walDir, cfg.Postgres.StateDir, cfg.DCS.Embedded.DataDir}
 }
 
 // LowSpaceWarnings warns about each of a node's file systems that is nearly full. The text stays the

@@ -56,7 +56,7 @@ func checkPeers(ctx context.Context, cfg *config.Config, host string, store dcs.
 		}
 		warning := cfg.Remark("api", fmt.Sprintf("peer connection to %s failed: %v; without it, the primary may stop during a store outage; "+
 			"all nodes need the same api.username and password, and certificates from the same CA", h.Name, errs[i]))
-		if dial, ok := errors.AsType[*net.OpError](errs[i]); ok && dial.Op == "dial" || errors.Is(errs[i], context.DeadlineExceeded) {
+		if isUnreachable(errs[i]) {
 			warnings = append(warnings, warning) // That node may be down.
 		} else {
 			refused = append(refused, warning)
@@ -66,6 +66,14 @@ func checkPeers(ctx context.Context, cfg *config.Config, host string, store dcs.
 		return warnings, &config.Error{Problems: refused}
 	}
 	return warnings, nil
+}
+
+// isUnreachable reports whether a request has failed without being rejected by the other node.
+func isUnreachable(err error) bool {
+	if dial, ok := errors.AsType[*net.OpError](err); ok && dial.Op == "dial" {
+		return true
+	}
+	return errors.Is(err, context.DeadlineExceeded)
 }
 
 // checkCertificate verifies that the other nodes would accept this node's API certificate.

@@ -39,11 +39,13 @@ func checkExisting(cfg *config.Config) error {
 // running. This node holds no write lease for that server and would stop it immediately.
 func checkStopped(cfg *config.Config) error {
 	if !willAdopt(cfg) || cfg.Existing.Patroni != "" || localnode.HasMark(cfg, statedir.HoldFile) {
-		return nil // See checkTakeOver and awaitHandover.
+		return nil // See checkTakeOver, and awaitHandover in package daemon.
 	}
-	if runs, err := localnode.ServerRunning(cfg); err != nil {
+	runs, err := localnode.ServerRunning(cfg)
+	if err != nil {
 		return err
-	} else if runs {
+	}
+	if runs {
 		return cfg.Problem("bootstrap_from", "existing requires a stopped server, but PostgreSQL is running in "+cfg.Postgres.DataDir+
 			"; stop it (in fast mode, not immediate), and disable its systemd unit")
 	}
@@ -52,20 +54,24 @@ func checkStopped(cfg *config.Config) error {
 
 // checkBootstrap verifies that a bootstrap node can create its cluster: the data directory must
 // match bootstrap_from, and initdb must accept its arguments.
-func checkBootstrap(cfg *config.Config, at localnode.Address, seen storeView, logger *slog.Logger) error {
-	if !setup.MayBootstrap(cfg) || seen.created || statedir.HasState(cfg) {
+func checkBootstrap(cfg *config.Config, at localnode.Address, stored storeView, logger *slog.Logger) error {
+	if !setup.MayBootstrap(cfg) || stored.created || statedir.HasState(cfg) {
 		return nil
 	}
 	const key = "bootstrap_from"
 	dir := cfg.Postgres.DataDir
-	switch hasData := localnode.HoldsData(cfg); {
-	case hasData && cfg.BootstrapFrom != config.FromExisting && seen.err == nil:
+	hasData := localnode.HoldsData(cfg)
+	adopts := cfg.BootstrapFrom == config.FromExisting
+	runsInitdb := !hasData && cfg.BootstrapFrom == config.FromInitdb
+	lacksTLS := cfg.Postgres.Replication.Encrypted() && cfg.Postgres.Parameters["ssl"] == ""
+	switch {
+	case hasData && !adopts && stored.err == nil:
 		return cfg.Problem(key, fmt.Sprintf("%s already contains PostgreSQL data, but cluster %s does not exist yet; "+
 			"set bootstrap_from: existing to create the cluster from that data, or choose another postgres.data_dir", dir, cfg.Cluster))
-	case !hasData && cfg.BootstrapFrom == config.FromExisting:
+	case !hasData && adopts:
 		return cfg.Problem(key, fmt.Sprintf("existing requires PostgreSQL data, but there is none in %s; "+
 			"set postgres.data_dir to the server's data directory; if the cluster has lost its data, set bootstrap: false and "+recoveryHint, dir))
-	case hasData && cfg.BootstrapFrom == config.FromExisting && cfg.Existing.Patroni == "":
+	case hasData && adopts && cfg.Existing.Patroni == "":
 		check := pgctl.CheckExisting
 		if runs, _ := localnode.ServerRunning(cfg); runs { // Only pghad check gets here, before the downtime.
 			check = pgctl.CheckTakeOver
@@ -73,9 +79,9 @@ func checkBootstrap(cfg *config.Config, at localnode.Address, seen storeView, lo
 		if err := check(localnode.ControllerConfig(cfg, at, "", logger), localnode.AdoptionConfig(cfg)); err != nil {
 			return cfg.Problem(key, config.InKeys(err.Error()))
 		}
-	case !hasData && cfg.BootstrapFrom == config.FromInitdb && cfg.Postgres.Replication.Encrypted() && cfg.Postgres.Parameters["ssl"] == "":
+	case runsInitdb && lacksTLS:
 		return cfg.Problem("postgres.replication.sslmode", "mode "+cfg.Postgres.Replication.SSLMode+" requires TLS on every server; set ssl, ssl_cert_file and ssl_key_file in postgres.parameters")
-	case !hasData && cfg.BootstrapFrom == config.FromInitdb:
+	case runsInitdb:
 		return checkInitdb(cfg, at, logger)
 	}
 	return nil
@@ -85,9 +91,10 @@ const recoveryHint = `see "Disaster recovery" in /usr/share/doc/pghad/docs/backu
 
 // permitWarnings explains why a node with "bootstrap: true" will not create a cluster that is missing
 // or may be missing.
-func permitWarnings(cfg *config.Config, seen storeView) []config.Problem {
+func permitWarnings(cfg *config.Config, stored storeView) []config.Problem {
 	isMember := embedded.NodeState(cfg).SystemID != ""
-	if !cfg.Bootstrap || setup.MayBootstrap(cfg) || seen.created || isMember {
+	lacksPermit := cfg.Bootstrap && !setup.MayBootstrap(cfg)
+	if !lacksPermit || stored.created || isMember {
 		return nil
 	}
 	return []config.Problem{cfg.Remark("bootstrap", fmt.Sprintf("has no effect, because the files from pghad init create a cluster only once; this node waits until cluster %s exists; "+
@@ -97,9 +104,9 @@ func permitWarnings(cfg *config.Config, seen storeView) []config.Problem {
 
 // bootstrapWarnings warns if adopting an existing server would lose its settings. Debian and Ubuntu
 // keep postgresql.conf outside the data directory.
-func bootstrapWarnings(cfg *config.Config, seen storeView, configurations string) []config.Problem {
+func bootstrapWarnings(cfg *config.Config, stored storeView, configurations string) []config.Problem {
 	dir := cfg.Postgres.DataDir
-	if !setup.MayBootstrap(cfg) || cfg.BootstrapFrom != config.FromExisting || cfg.Existing.ConfigFile != "" || seen.created || statedir.HasState(cfg) {
+	if !willAdopt(cfg) || stored.created || cfg.Existing.ConfigFile != "" {
 		return nil
 	}
 	if _, err := os.Stat(filepath.Join(dir, "postgresql.conf")); !errors.Is(err, os.ErrNotExist) {
@@ -117,8 +124,8 @@ func bootstrapWarnings(cfg *config.Config, seen storeView, configurations string
 
 // adoptionWarnings lists what a hand-written configuration changes for the clients of an existing
 // server. pghad init --existing and pghad migrate have their own reports.
-func adoptionWarnings(cfg *config.Config, at localnode.Address, seen storeView) (warnings []config.Problem) {
-	if !willAdopt(cfg) || seen.created || cfg.Existing.Patroni != "" || localnode.HasMark(cfg, statedir.ReleaseFile) {
+func adoptionWarnings(cfg *config.Config, at localnode.Address, stored storeView) (warnings []config.Problem) {
+	if !willAdopt(cfg) || stored.created || cfg.Existing.Patroni != "" || localnode.HasMark(cfg, statedir.ReleaseFile) {
 		return nil
 	}
 	preview, _ := pgctl.PreviewTakeOver(localnode.ControllerConfig(cfg, at, "", nil), localnode.AdoptionConfig(cfg)) // checkBootstrap reports the error

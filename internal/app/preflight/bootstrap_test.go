@@ -26,7 +26,7 @@ func TestCheckBootstrap(t *testing.T) {
 	for _, tt := range []struct {
 		name, dir string
 		env       []string
-		seen      storeView
+		stored    storeView
 		want      string
 	}{
 		{"data and initdb", full, nil, storeView{}, "bootstrap_from: " + full + "/data already contains PostgreSQL data, but cluster orders does not exist yet; set bootstrap_from: existing"},
@@ -48,7 +48,7 @@ func TestCheckBootstrap(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			cfg := load(t, tt.dir, append([]string{"PGHAD_BOOTSTRAP=true"}, tt.env...)...)
-			err := checkBootstrap(cfg, localnode.Address{Listen: []string{"127.0.0.1"}}, tt.seen, quiet)
+			err := checkBootstrap(cfg, localnode.Address{Listen: []string{"127.0.0.1"}}, tt.stored, quiet)
 			if tt.want == "" {
 				require.NoError(t, err)
 				return

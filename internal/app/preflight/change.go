@@ -32,7 +32,8 @@ func CheckChange(ctx context.Context, before, after *config.Config) error {
 // node at host. A failure that exists already blocks no change, because the change may be part of its repair.
 func CheckTLSChange(before, after *config.Config, host string) error {
 	if !after.Witness.Enabled && !maps.Equal(before.Postgres.Parameters, after.Postgres.Parameters) {
-		if err := pgctl.CheckTLS(localnode.LocalServer(after), host); errors.Is(err, pg.ErrParameter) && pgctl.CheckTLS(localnode.LocalServer(before), host) == nil {
+		err := pgctl.CheckTLS(localnode.LocalServer(after), host)
+		if errors.Is(err, pg.ErrParameter) && pgctl.CheckTLS(localnode.LocalServer(before), host) == nil {
 			return after.Problem("postgres.parameters", config.InKeys(err.Error()))
 		}
 	}

@@ -36,10 +36,10 @@ func Check(ctx context.Context, cfg *config.Config, logger *slog.Logger) ([]conf
 	}
 	more, err := in.runAll(ctx, nodeChecks)
 	warnings = append(warnings, more...)
-	if err != nil || in.seen.err == nil {
+	if err != nil || in.stored.err == nil {
 		return warnings, err
 	}
-	warning, err := describeStoreFailure(in.cfg, in.seen.err)
+	warning, err := describeStoreFailure(in.cfg, in.stored.err)
 	return append(warnings, warning), err
 }
 

@@ -19,7 +19,8 @@ import (
 func privilegeWarnings(cfg *config.Config, server pgctl.Config, hasWitness bool) (warnings []config.Problem) {
 	const procedure = `see "Restricting an existing witness" in /usr/share/doc/pghad/docs/upgrading-from-prerelease.md`
 	r := cfg.Postgres.Replication
-	if (hasWitness || cfg.Witness.Enabled) && slices.ContainsFunc(localnode.CertificatesIn(r.SSLRootCert), certs.PredatesWitnessName) {
+	usesWitness := hasWitness || cfg.Witness.Enabled
+	if usesWitness && slices.ContainsFunc(localnode.CertificatesIn(r.SSLRootCert), certs.PredatesWitnessName) {
 		warnings = append(warnings, cfg.Remark("postgres.replication.sslrootcert", "contains a CA from a version of pghad whose witness certificates log in as the superuser; "+
 			"a witness's old certificate works until the CA is replaced, so run pghad rotate ca and then change the passwords; "+procedure))
 	}

@@ -26,7 +26,8 @@ func checkDataDir(cfg *config.Config) error {
 		return err
 	}
 	parent := filepath.Dir(dir)
-	if err := unix.Access(parent, unix.W_OK|unix.X_OK); err != nil && (!exists || unix.Access(dir, unix.W_OK|unix.X_OK) != nil) {
+	err = unix.Access(parent, unix.W_OK|unix.X_OK)
+	if err != nil && (!exists || unix.Access(dir, unix.W_OK|unix.X_OK) != nil) {
 		return cfg.Problem(key, fmt.Sprintf("directory %s is not writable (%v), so clones cannot be created there; "+
 			"make it writable by the user that runs pghad, or use a subdirectory", parent, err))
 	}

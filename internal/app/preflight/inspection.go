@@ -42,7 +42,7 @@ type inspection struct {
 	openStore StoreOpener
 
 	at        localnode.Address
-	seen      storeView
+	stored    storeView
 	takesOver bool
 }
 
@@ -58,7 +58,7 @@ func problemsOf(err error) []config.Problem {
 }
 
 func (in *inspection) controllerConfig() pgctl.Config {
-	return localnode.ControllerConfig(in.cfg, in.at, in.seen.binDir, in.logger)
+	return localnode.ControllerConfig(in.cfg, in.at, in.stored.binDir, in.logger)
 }
 
 func (in *inspection) existingServerStopped(context.Context) ([]config.Problem, error) {
@@ -115,8 +115,8 @@ func (in *inspection) cluster(ctx context.Context) (_ []config.Problem, err erro
 	if err != nil {
 		return nil, err
 	}
-	in.seen, err = checkStore(ctx, in.cfg, in.store, in.occasion == forCommand || !runs)
-	return in.seen.warnings, err
+	in.stored, err = checkStore(ctx, in.cfg, in.store, in.occasion == forCommand || !runs)
+	return in.stored.warnings, err
 }
 
 // clusterOfNextStart verifies that the next start could open a store client and find the cluster.
@@ -130,13 +130,13 @@ func (in *inspection) clusterOfNextStart(ctx context.Context) error {
 	if samePrefix && reflect.DeepEqual(in.cfg.DCS, in.running.DCS) {
 		return nil // The node itself reports an unavailable store, and data of another cluster.
 	}
-	in.seen, err = checkStore(ctx, in.cfg, store, false)
+	in.stored, err = checkStore(ctx, in.cfg, store, false)
 	switch {
 	case err != nil:
 		return err
-	case in.seen.err != nil:
-		return in.cfg.Problem("dcs", "could not read the store with the changed settings: "+in.seen.err.Error())
-	case !in.seen.created:
+	case in.stored.err != nil:
+		return in.cfg.Problem("dcs", "could not read the store with the changed settings: "+in.stored.err.Error())
+	case !in.stored.created:
 		return in.cfg.Problem("cluster", fmt.Sprintf("the configured store has no cluster %s in namespace %s; correct cluster, namespace or dcs", in.cfg.Cluster, in.cfg.Namespace))
 	}
 	return nil
@@ -157,7 +157,7 @@ func (in *inspection) sameData(context.Context) ([]config.Problem, error) {
 }
 
 func (in *inspection) reachableAddress(ctx context.Context) ([]config.Problem, error) {
-	return CheckLoopback(ctx, in.cfg, in.at, in.seen.records)
+	return CheckLoopback(ctx, in.cfg, in.at, in.stored.records)
 }
 
 // server checks the binaries and the settings of PostgreSQL, or the settings and the directory of
@@ -188,16 +188,16 @@ func (in *inspection) problem(key string, err error) error {
 }
 
 func (in *inspection) bootstrap(context.Context) ([]config.Problem, error) {
-	return nil, checkBootstrap(in.cfg, in.at, in.seen, in.logger)
+	return nil, checkBootstrap(in.cfg, in.at, in.stored, in.logger)
 }
 
 func (in *inspection) configurationAdvice(ctx context.Context) ([]config.Problem, error) {
 	cfg := in.cfg
 	return slices.Concat(
-		permitWarnings(cfg, in.seen),
-		bootstrapWarnings(cfg, in.seen, debianConfigurations),
-		adoptionWarnings(cfg, in.at, in.seen),
-		joinWarnings(cfg, in.seen),
+		permitWarnings(cfg, in.stored),
+		bootstrapWarnings(cfg, in.stored, debianConfigurations),
+		adoptionWarnings(cfg, in.at, in.stored),
+		joinWarnings(cfg, in.stored),
 		guardWarnings(cfg),
 		watchdogWarnings(cfg, watchdogClass),
 		passwordFileWarnings(cfg),
@@ -207,8 +207,8 @@ func (in *inspection) configurationAdvice(ctx context.Context) ([]config.Problem
 
 func (in *inspection) credentialAdvice(context.Context) ([]config.Problem, error) {
 	return slices.Concat(
-		certificateWarnings(in.cfg, serverCertificate(in.cfg, in.at, in.seen.binDir, in.logger)),
-		privilegeWarnings(in.cfg, in.controllerConfig(), in.seen.witness),
+		certificateWarnings(in.cfg, serverCertificate(in.cfg, in.at, in.stored.binDir, in.logger)),
+		privilegeWarnings(in.cfg, in.controllerConfig(), in.stored.witness),
 	), nil
 }
 
@@ -249,7 +249,7 @@ func (in *inspection) agentPorts(ctx context.Context) ([]config.Problem, error) 
 // openAPI opens the REST API as a start would, unless the node is running and so holds the port.
 func (in *inspection) openAPI(ctx context.Context) error {
 	runs, err := localnode.ServerRunning(in.cfg)
-	if err != nil || runs || in.seen.agent {
+	if err != nil || runs || in.stored.agent {
 		return err
 	}
 	listener, err := localnode.ListenAPI(ctx, in.cfg, in.at.Host, in.logger)
@@ -295,7 +295,7 @@ func (in *inspection) archivePrograms(ctx context.Context) ([]config.Problem, er
 }
 
 func (in *inspection) viability(ctx context.Context) ([]config.Problem, error) {
-	return checkViability(ctx, in.cfg, in.at, in.seen, in.logger)
+	return checkViability(ctx, in.cfg, in.at, in.stored, in.logger)
 }
 
 func (in *inspection) apiCertificate(context.Context) ([]config.Problem, error) {
@@ -303,12 +303,12 @@ func (in *inspection) apiCertificate(context.Context) ([]config.Problem, error) 
 }
 
 func (in *inspection) takeOver(ctx context.Context) (_ []config.Problem, err error) {
-	in.takesOver, err = checkTakeOver(ctx, in.cfg, in.at, in.seen, in.logger)
+	in.takesOver, err = checkTakeOver(ctx, in.cfg, in.at, in.stored, in.logger)
 	return nil, err
 }
 
 func (in *inspection) peers(ctx context.Context) ([]config.Problem, error) {
-	if in.seen.err != nil {
+	if in.stored.err != nil {
 		return nil, nil //nolint:nilerr // Check reports an unavailable store
 	}
 	return checkPeers(ctx, in.cfg, in.at.Host, in.store, in.logger)
@@ -317,10 +317,10 @@ func (in *inspection) peers(ctx context.Context) ([]config.Problem, error) {
 // clusterAdvice returns the warnings that the running agents also report.
 func (in *inspection) clusterAdvice(ctx context.Context) (warnings []config.Problem, _ error) {
 	cfg := in.cfg
-	if in.seen.err == nil {
+	if in.stored.err == nil {
 		warnings = slices.Concat(toleranceWarnings(ctx, cfg, in.store), protectionWarnings(ctx, cfg, in.store))
 	}
-	embedded := clusterview.UsesEmbeddedStore(cfg, in.seen.records)
+	embedded := clusterview.UsesEmbeddedStore(cfg, in.stored.records)
 	found, _ := clusterview.StoreWarnings(ctx, cfg, in.store, embedded) // Check reports an unavailable store.
 	for _, problem := range clusterview.StoreProblems(found, embedded) {
 		warnings = append(warnings, cfg.Remark("dcs", problem.Text))

@@ -101,7 +101,8 @@ func checkService(cfg *config.Config, configurations string) error {
 func protectionWarnings(ctx context.Context, cfg *config.Config, store dcs.Store) []config.Problem {
 	now, _ := stores.ReadRecords(ctx, cfg, store) // Check reports an unavailable store.
 	own, _ := now.Member(cfg.Node)
-	if cfg.Witness.Enabled || cfg.Mode == string(quorum.ModeAsync) || own.ProtectsCommits || !localnode.HoldsData(cfg) {
+	needsProtection := !cfg.Witness.Enabled && cfg.Mode != string(quorum.ModeAsync)
+	if !needsProtection || own.ProtectsCommits || !localnode.HoldsData(cfg) {
 		return nil
 	}
 	remedy := "run sudo pghad restart"

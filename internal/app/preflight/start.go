@@ -47,8 +47,8 @@ func (s Start) CheckNode(ctx context.Context, cfg *config.Config, at localnode.A
 	}
 	result := Result{
 		Warnings:  warnings,
-		StoreErr:  in.seen.err,
-		BinDir:    in.seen.binDir,
+		StoreErr:  in.stored.err,
+		BinDir:    in.stored.binDir,
 		TakesOver: in.takesOver,
 	}
 	if s.Resumes {

@@ -41,42 +41,46 @@ type storeView struct {
 // tests the store operations that locks need, which takes several writes. An agent that finds its
 // server already running skips these tests, because the agent must finish starting before the lease
 // expires.
-func checkStore(ctx context.Context, cfg *config.Config, store dcs.Store, try bool) (seen storeView, err error) {
-	if seen.err, err = checkCluster(ctx, cfg, store); err != nil || seen.err != nil {
-		return seen, err
+func checkStore(ctx context.Context, cfg *config.Config, store dcs.Store, try bool) (stored storeView, err error) {
+	stored.err, err = checkCluster(ctx, cfg, store)
+	if err != nil || stored.err != nil {
+		return stored, err
 	}
 	now, err := stores.ReadRecords(ctx, cfg, store)
 	if err != nil {
-		seen.err = err
-		return seen, nil //nolint:nilerr // the node retries
+		stored.err = err
+		return stored, nil //nolint:nilerr // the node retries
 	}
-	seen.records = now
-	seen.created, seen.primary = now.Initialize.Value != "", primaryOf(cfg, now)
-	seen.witness = slices.ContainsFunc(clusterstate.Nodes(now), func(node string) bool { return clusterstate.IsWitness(now, node) })
+	stored.records = now
+	stored.created = now.Initialize.Value != ""
+	stored.primary = primaryOf(cfg, now)
+	stored.witness = slices.ContainsFunc(clusterstate.Nodes(now), func(node string) bool {
+		return clusterstate.IsWitness(now, node)
+	})
 	var bucket []config.Problem
 	if try {
-		if bucket, err = checkBucket(ctx, cfg, store, seen.created); err != nil {
-			return seen, err
+		if bucket, err = checkBucket(ctx, cfg, store, stored.created); err != nil {
+			return stored, err
 		}
 	}
 	if member, there := now.Member(cfg.Node); there {
-		seen.agent = member.Place == statedir.Place(cfg)
+		stored.agent = member.Place == statedir.Place(cfg)
 	}
 	written := "" // Write nothing under the cluster's prefix before the cluster exists.
-	if seen.created {
+	if stored.created {
 		written = now.Keys.Prefix() + "checks/" + cfg.Node
 	}
 	if try {
-		seen.warnings, seen.err, err = checkSession(ctx, cfg, store, written)
+		stored.warnings, stored.err, err = checkSession(ctx, cfg, store, written)
 	}
-	if err != nil || seen.err != nil {
-		return seen, err
+	if err != nil || stored.err != nil {
+		return stored, err
 	}
-	if seen.binDir, err = binariesToJoin(cfg, now); err != nil {
-		return seen, err
+	if stored.binDir, err = binariesToJoin(cfg, now); err != nil {
+		return stored, err
 	}
-	seen.warnings = slices.Concat(seen.warnings, bucket, checkOthers(cfg, now))
-	return seen, nil
+	stored.warnings = slices.Concat(stored.warnings, bucket, checkOthers(cfg, now))
+	return stored, nil
 }
 
 // checkBucket tests whether an S3 bucket provides the conditional writes that prevent two leaders.
@@ -193,8 +197,9 @@ func systemID(dataDir string) (string, error) {
 // checkOthers compares the configuration with the records of the running agents. It returns only
 // warnings.
 func checkOthers(cfg *config.Config, now record.Cluster) (warnings []config.Problem) {
+	ttl := record.Duration(cfg.Timing.TTL)
 	for _, h := range now.Members {
-		member, ttl := h.Value, record.Duration(cfg.Timing.TTL)
+		member := h.Value
 		switch {
 		case h.Name == cfg.Node && member.Place != "" && member.Place != statedir.Place(cfg):
 			warnings = append(warnings, cfg.Remark("node", fmt.Sprintf("duplicate node name: an agent named %s is already running on %s, "+
@@ -221,7 +226,8 @@ func toleranceWarnings(ctx context.Context, cfg *config.Config, store dcs.Store)
 		return nil // Check reports an unavailable store.
 	}
 	reading := clusterview.NewReading(cfg, records)
-	reading.Store, reading.Abandoned = clusterview.InspectEmbeddedStore(ctx, cfg, records), clusterview.IsAbandoned(ctx, cfg, store)
+	reading.Store = clusterview.InspectEmbeddedStore(ctx, cfg, records)
+	reading.Abandoned = clusterview.IsAbandoned(ctx, cfg, store)
 	for _, warning := range reading.Health().Warnings {
 		warnings = append(warnings, cfg.Remark("", warning.Text+" ("+warning.Code+")"))
 	}

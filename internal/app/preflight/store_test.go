@@ -31,11 +31,11 @@ func openStore(t *testing.T, cfg *config.Config) dcs.Store {
 // probeStore runs the store checks of a starting node.
 func probeStore(t *testing.T, cfg *config.Config) (warnings []config.Problem, storeErr string, err error) {
 	t.Helper()
-	seen, err := checkStore(t.Context(), cfg, openStore(t, cfg), true)
-	if seen.err != nil {
-		storeErr = seen.err.Error()
+	stored, err := checkStore(t.Context(), cfg, openStore(t, cfg), true)
+	if stored.err != nil {
+		storeErr = stored.err.Error()
 	}
-	return seen.warnings, storeErr, err
+	return stored.warnings, storeErr, err
 }
 
 // longTimeouts appends a timing to env whose request timeout does not expire on a busy host.

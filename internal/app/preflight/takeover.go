@@ -18,14 +18,19 @@ import (
 // checkTakeOver reports whether this start must take over a server from Patroni. It returns an
 // error if that would harm the cluster. Patroni is queried last, because each query takes about a
 // second.
-func checkTakeOver(ctx context.Context, cfg *config.Config, at localnode.Address, seen storeView, logger *slog.Logger) (bool, error) {
+func checkTakeOver(ctx context.Context, cfg *config.Config, at localnode.Address, stored storeView, logger *slog.Logger) (bool, error) {
 	const key = "existing.patroni"
-	file, abandoned := cfg.Existing.Patroni, statedir.HasState(cfg) && startedByPatroni(cfg.Postgres.DataDir)
-	if file == "" || !localnode.HoldsData(cfg) || statedir.HasState(cfg) && !abandoned {
+	file := cfg.Existing.Patroni
+	if file == "" || !localnode.HoldsData(cfg) {
 		return false, nil
 	}
-	if seen.err != nil {
-		return false, cfg.Problem(key, "cannot take over the server while the store is unavailable: "+seen.err.Error())
+	// A node that has run before needs another takeover only if Patroni has started the server since.
+	abandoned := statedir.HasState(cfg)
+	if abandoned && !startedByPatroni(cfg.Postgres.DataDir) {
+		return false, nil
+	}
+	if stored.err != nil {
+		return false, cfg.Problem(key, "cannot take over the server while the store is unavailable: "+stored.err.Error())
 	}
 	if err := pgctl.CheckTakeOver(localnode.ControllerConfig(cfg, at, "", logger), localnode.AdoptionConfig(cfg)); err != nil {
 		return false, cfg.Problem(key, config.InKeys(err.Error()))
@@ -36,7 +41,7 @@ func checkTakeOver(ctx context.Context, cfg *config.Config, at localnode.Address
 	}
 	_, err = os.Stat(filepath.Join(cfg.Postgres.DataDir, datadir.SignalFile))
 	view.Standby = err == nil
-	view.Created = seen.created
+	view.Created = stored.created
 	view.Cluster = cfg.Cluster
 	view.Abandoned = abandoned
 	if why := view.Refusal(); why != "" {

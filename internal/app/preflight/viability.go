@@ -26,8 +26,8 @@ const minFreeToInit = 64 << 20
 // checkViability finds problems that would not prevent startup but would keep the node from
 // working: a full disk, data that belongs to no cluster, or a primary that the node cannot
 // replicate from.
-func checkViability(ctx context.Context, cfg *config.Config, at localnode.Address, seen storeView, logger *slog.Logger) (warnings []config.Problem, err error) {
-	if err := checkFreeSpace(cfg, seen); err != nil {
+func checkViability(ctx context.Context, cfg *config.Config, at localnode.Address, stored storeView, logger *slog.Logger) (warnings []config.Problem, err error) {
+	if err := checkFreeSpace(cfg, stored); err != nil {
 		return nil, err
 	}
 	runs, err := localnode.ServerRunning(cfg)
@@ -35,15 +35,15 @@ func checkViability(ctx context.Context, cfg *config.Config, at localnode.Addres
 		return nil, err
 	}
 	if !runs {
-		warnings, err = checkOrphan(cfg, seen)
+		warnings, err = checkOrphan(cfg, stored)
 	}
-	if err != nil || seen.primary.IsZero() {
+	if err != nil || stored.primary.IsZero() {
 		return warnings, err
 	}
 	if cfg.Witness.Enabled {
-		err = pgctl.CheckWitnessUpstream(ctx, localnode.WitnessConfig(cfg, at, logger), seen.primary)
+		err = pgctl.CheckWitnessUpstream(ctx, localnode.WitnessConfig(cfg, at, logger), stored.primary)
 	} else {
-		err = pgctl.CheckUpstream(ctx, localnode.ControllerConfig(cfg, at, seen.binDir, logger), seen.primary)
+		err = pgctl.CheckUpstream(ctx, localnode.ControllerConfig(cfg, at, stored.binDir, logger), stored.primary)
 	}
 	// Ignore the error if the node is running, because pghad list and pghad why report its
 	// problems. A wrong password is the exception: a running node keeps using the previous
@@ -63,9 +63,9 @@ func checkViability(ctx context.Context, cfg *config.Config, at localnode.Addres
 
 // checkFreeSpace verifies that the data and state directories have the minimum free space for
 // PostgreSQL to run.
-func checkFreeSpace(cfg *config.Config, seen storeView) error {
+func checkFreeSpace(cfg *config.Config, stored storeView) error {
 	needed := uint64(localnode.MinFreeToRun)
-	if setup.MayBootstrap(cfg) && !seen.created && !localnode.HoldsData(cfg) {
+	if setup.MayBootstrap(cfg) && !stored.created && !localnode.HoldsData(cfg) {
 		needed = minFreeToInit
 	}
 	for _, place := range []struct{ key, dir string }{{"postgres.data_dir", cfg.Postgres.DataDir}, {"postgres.state_dir", cfg.Postgres.StateDir}} {
@@ -90,8 +90,8 @@ func checkFreeSpace(cfg *config.Config, seen storeView) error {
 // checkOrphan returns an error if the data directory belongs to a primary, no cluster exists, and
 // this node is not allowed to bootstrap one. A standby's data directory is accepted, because the
 // node may be waiting for pghad to adopt its primary.
-func checkOrphan(cfg *config.Config, seen storeView) (warnings []config.Problem, err error) {
-	if seen.err != nil || seen.created || cfg.Bootstrap { // See also permitWarnings.
+func checkOrphan(cfg *config.Config, stored storeView) (warnings []config.Problem, err error) {
+	if stored.err != nil || stored.created || cfg.Bootstrap { // See also permitWarnings.
 		return nil, nil //nolint:nilerr // the caller reports an unavailable store
 	}
 	if journal.InProgress(cfg) { // The restored data will create the cluster.
@@ -107,14 +107,14 @@ func checkOrphan(cfg *config.Config, seen storeView) (warnings []config.Problem,
 
 // joinWarnings warns if a new bootstrap node would join an existing cluster instead of creating
 // one. The cause may be an unrelated cluster with the same name.
-func joinWarnings(cfg *config.Config, seen storeView) []config.Problem {
-	if !seen.created || !setup.MayBootstrap(cfg) || statedir.HasState(cfg) {
+func joinWarnings(cfg *config.Config, stored storeView) []config.Problem {
+	if !stored.created || !setup.MayBootstrap(cfg) || statedir.HasState(cfg) {
 		return nil
 	}
 	led := ""
 	ignored := "bootstrap"
-	if !seen.primary.IsZero() {
-		led = " with its primary at " + seen.primary.Address()
+	if !stored.primary.IsZero() {
+		led = " with its primary at " + stored.primary.Address()
 	}
 	if cfg.BootstrapFrom != config.FromInitdb {
 		ignored = "bootstrap_from"

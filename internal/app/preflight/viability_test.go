@@ -28,7 +28,7 @@ func TestCheckOrphan(t *testing.T) {
 	}
 	for _, tt := range []struct {
 		name, dir string
-		seen      storeView
+		stored    storeView
 		warnings  int
 		refused   bool
 	}{
@@ -38,7 +38,7 @@ func TestCheckOrphan(t *testing.T) {
 		{"data and a cluster", with("PG_VERSION"), storeView{created: true}, 0, false},
 		{"data, store unavailable", with("PG_VERSION"), storeView{err: errors.New("away")}, 0, false},
 	} {
-		warnings, err := checkOrphan(load(t, tt.dir), tt.seen)
+		warnings, err := checkOrphan(load(t, tt.dir), tt.stored)
 		require.Len(t, warnings, tt.warnings, tt.name)
 		if !tt.refused {
 			require.NoError(t, err, tt.name)

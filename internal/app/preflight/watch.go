@@ -38,10 +38,10 @@ type Watch struct {
 	now     func() time.Time
 
 	// Only the goroutine that calls Warnings and Close uses these fields.
-	due     bool              // false until the first interval has passed
-	round   chan []pg.Warning // receives the result of the current round; nil without one
-	began   time.Time
-	abandon context.CancelFunc
+	due       bool              // false until the first interval has passed
+	round     chan []pg.Warning // receives the result of the current round; nil without one
+	startedAt time.Time
+	abandon   context.CancelFunc
 
 	// Only the current round uses these fields.
 	postponed  func(context.Context) // what the start has left undone; may be nil
@@ -95,7 +95,7 @@ func (w *Watch) Warnings(ctx context.Context) ([]pg.Warning, error) {
 		return found, nil
 	case <-ctx.Done():
 	}
-	if w.now().Sub(w.began) < startCheckTimeout {
+	if w.now().Sub(w.startedAt) < startCheckTimeout {
 		return nil, ctx.Err()
 	}
 	return warn.CannotStart.Each("its startup checks do not finish; look for a file system or a name server that hangs"), nil
@@ -106,7 +106,7 @@ func (w *Watch) startRound(ctx context.Context) {
 	ctx, w.abandon = context.WithTimeout(context.WithoutCancel(ctx), startCheckTimeout)
 	round := make(chan []pg.Warning, 1)
 	w.round = round
-	w.began = w.now()
+	w.startedAt = w.now()
 	go func() { round <- w.runRound(ctx) }()
 }
 
