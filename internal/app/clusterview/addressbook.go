@@ -85,6 +85,7 @@ func DatabaseServerResponds(ctx context.Context, cfg *config.Config) bool {
 			return true
 		}
 	}
+	dialer := net.Dialer{Timeout: time.Second}
 	for node, address := range SavedAddresses(cfg) {
 		server, err := url.Parse(address)
 		if err != nil || server.Host == "" || node == cfg.Node {
@@ -92,7 +93,11 @@ func DatabaseServerResponds(ctx context.Context, cfg *config.Config) bool {
 		}
 		for _, port := range []string{server.Port(), own.Port()} {
 			at := net.JoinHostPort(server.Hostname(), port)
-			if conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", at); err == nil && conn.Close() == nil && at != own.Host {
+			conn, err := dialer.DialContext(ctx, "tcp", at)
+			if err != nil {
+				continue
+			}
+			if err := conn.Close(); err == nil && at != own.Host {
 				return true
 			}
 		}

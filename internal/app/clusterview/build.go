@@ -231,9 +231,15 @@ func termBeganAfter(history record.History, request record.Switchover) bool {
 		return last.ID > max(request.Term, request.Next) && last.Cause != record.CauseRolledBack
 	}
 	// The switchover never started, so it belongs to no term.
-	began, errBegan := time.Parse(time.RFC3339, last.At)
-	requested, errRequested := time.Parse(time.RFC3339, request.At)
-	return errBegan == nil && errRequested == nil && began.After(requested) && began.After(request.Due)
+	started, err := time.Parse(time.RFC3339, last.At)
+	if err != nil {
+		return false
+	}
+	requested, err := time.Parse(time.RFC3339, request.At)
+	if err != nil {
+		return false
+	}
+	return started.After(requested) && started.After(request.Due)
 }
 
 func buildMaintenance(records record.Cluster) *Maintenance {
@@ -285,9 +291,10 @@ func buildNode(reading clusterstate.Reading, name string, verdict clusterstate.V
 		Progress:        info.Progress,
 		Restart:         info.ScheduledRestart,
 		Pending:         append([]string{}, info.Pending...),
-		ProtectsCommits: info.ProtectsCommits, Warm: info.Warm,
-		ServerVersion: info.Server,
-		Version:       info.Version,
+		ProtectsCommits: info.ProtectsCommits,
+		Warm:            info.Warm,
+		ServerVersion:   info.Server,
+		Version:         info.Version,
 	}
 	if present {
 		n.Role = cmp.Or(info.Role, "unknown")
@@ -300,7 +307,8 @@ func buildNode(reading clusterstate.Reading, name string, verdict clusterstate.V
 		n.Role = Witness
 	}
 	n.Zone = clusterstate.Zones(records)[name]
-	n.Surplus = n.Quorum == NotCounted && n.State == "streaming" && !n.NoSync && info.Tags.ReplicateFrom == "" && isZoneFull(records, n.Zone)
+	mayBeMember := n.State == "streaming" && !n.NoSync && info.Tags.ReplicateFrom == ""
+	n.Surplus = n.Quorum == NotCounted && mayBeMember && isZoneFull(records, n.Zone)
 	if host, port, err := info.Address(); err == nil {
 		n.Host = net.JoinHostPort(host, strconv.Itoa(port))
 	}
@@ -309,7 +317,11 @@ func buildNode(reading clusterstate.Reading, name string, verdict clusterstate.V
 	}
 	addReport(&n, records)
 	probeErr := reading.ProbeError(name)
-	if n.Leader && verdict.Code == clusterstate.Unreachable || !n.Leader && present && n.State == "streaming" && probeErr != "" {
+	unreachable := present && n.State == "streaming" && probeErr != ""
+	if n.Leader { // The verdict decides for the leader.
+		unreachable = verdict.Code == clusterstate.Unreachable
+	}
+	if unreachable {
 		n.State = "unreachable"
 		if n.Why == "" && probeErr != "" {
 			server := "PostgreSQL"
@@ -327,21 +339,27 @@ func buildNode(reading clusterstate.Reading, name string, verdict clusterstate.V
 func isZoneFull(records record.Cluster, zone string) bool {
 	layout := clusterstate.Layout(records)
 	recorded := records.Quorum.Value
-	members := slices.DeleteFunc(recorded.D(), func(m quorum.Member) bool { return !slices.Contains(layout.In(zone), m.Node) })
+	members := slices.DeleteFunc(recorded.D(), func(m quorum.Member) bool {
+		return !slices.Contains(layout.In(zone), m.Node)
+	})
 	return recorded.Mode == quorum.ModeQuorum && !records.Follows() && len(members) >= layout.Limit(zone)
 }
 
 // addReport adds the leader's information about a node.
 func addReport(n *Node, records record.Cluster) {
 	if report, ok := clusterstate.LeaderReport(records); ok && !n.Leader {
-		n.Sync, n.LagSeconds = report.Nodes[n.Name].Sync, int(time.Duration(report.Nodes[n.Name].LagTime).Seconds())
+		status := report.Nodes[n.Name]
+		n.Sync = status.Sync
+		n.LagSeconds = int(time.Duration(status.LagTime).Seconds())
 	}
 	if lag, known := clusterstate.Lag(records, n.Name); known {
 		n.Lag = &lag
 	}
 	if away, ok := clusterstate.AbsenceOf(records, n.Name); ok {
-		n.LastSeen, n.Away = clusterstate.Time(away.Seen), away.String()
-		n.HeldWAL, n.SlotLost = away.HeldWAL, clusterstate.Time(away.SlotLost)
+		n.LastSeen = clusterstate.Time(away.Seen)
+		n.Away = away.String()
+		n.HeldWAL = away.HeldWAL
+		n.SlotLost = clusterstate.Time(away.SlotLost)
 	}
 }
 

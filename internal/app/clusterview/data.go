@@ -13,7 +13,16 @@ func buildData(records record.Cluster) *Data {
 	if g.Pending == nil && g.Void == nil && !g.Keeps() {
 		return nil
 	}
-	data := &Data{Generation: g.Number, Cause: string(g.Cause), Node: g.Node, What: g.What, At: g.At, Kept: g.Keeps(), Keeper: g.Keeper, Void: g.Void}
+	data := &Data{
+		Generation: g.Number,
+		Cause:      string(g.Cause),
+		Node:       g.Node,
+		What:       g.What,
+		At:         g.At,
+		Kept:       g.Keeps(),
+		Keeper:     g.Keeper,
+		Void:       g.Void,
+	}
 	data.Command = clusterstate.FinishCommand(g)
 	var earlier []string
 	for _, unfinished := range UnfinishedBefore(g) {
@@ -44,7 +53,8 @@ func dataLines(d *Data) (lines []string) {
 		return nil
 	}
 	if d.Pending != "" {
-		lines = append(lines, clusterstate.DescribePending(record.PendingReplacement{Node: d.PendingNode, What: d.Pending, At: d.PendingSince}))
+		pending := record.PendingReplacement{Node: d.PendingNode, What: d.Pending, At: d.PendingSince}
+		lines = append(lines, clusterstate.DescribePending(pending))
 	}
 	if d.Void != nil {
 		lines = append(lines, clusterstate.DescribeVoid(*d.Void))

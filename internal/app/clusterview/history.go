@@ -81,7 +81,12 @@ func BuildHistory(namespace, cluster string, records record.Cluster) History {
 			// An upgrade discards no data. If the cause is no longer recorded, only timeline 1
 			// proves an upgrade, because a restore always starts a later one.
 			if cause != record.GenerationUpgraded && (cause != "" || t.Timeline > 1) {
-				term.Loss = &HistoryLoss{Of: records.History.Value[max(i-1, 0)].Primary, Unknown: true, Missing: []string{}, Discarded: true}
+				term.Loss = &HistoryLoss{
+					Of:        records.History.Value[max(i-1, 0)].Primary,
+					Unknown:   true,
+					Missing:   []string{},
+					Discarded: true,
+				}
 			}
 		}
 		history.Terms = append(history.Terms, term)
@@ -94,7 +99,12 @@ func buildLoss(l *record.Loss) *HistoryLoss {
 		return nil
 	}
 	built := &HistoryLoss{
-		Of: l.Of.Node, Timeline: l.Published.Timeline, LSN: l.Published.LSN, Bytes: l.Bytes, Unknown: l.Unknown, Missing: []string{},
+		Of:       l.Of.Node,
+		Timeline: l.Published.Timeline,
+		LSN:      l.Published.LSN,
+		Bytes:    l.Bytes,
+		Unknown:  l.Unknown,
+		Missing:  []string{},
 	}
 	for _, m := range l.Missing {
 		built.Missing = append(built.Missing, m.Node)

@@ -114,7 +114,8 @@ func nodeColumns(v View) []column {
 	})
 	add("VERSION", "PostgreSQL version", func(n *Node) string { return serverVersion(n.ServerVersion) })
 	add("PGHAD", "pghad version", func(n *Node) string {
-		if slices.ContainsFunc(v.Nodes, func(other Node) bool { return n.Version != other.Version && other.Present && n.Present }) {
+		differs := func(other Node) bool { return other.Present && other.Version != n.Version }
+		if n.Present && slices.ContainsFunc(v.Nodes, differs) {
 			return n.Version
 		}
 		return "" // all nodes run the same version

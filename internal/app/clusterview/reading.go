@@ -27,7 +27,8 @@ func NewReading(cfg *config.Config, records record.Cluster) clusterstate.Reading
 // Inspect is like NewReading, but also checks the store's servers and the local disks.
 func Inspect(ctx context.Context, cfg *config.Config, store dcs.Store, records record.Cluster) clusterstate.Reading {
 	reading := NewReading(cfg, records)
-	reading.Store, reading.Abandoned = inspectMembers(ctx, cfg, store, records), IsAbandoned(ctx, cfg, store)
+	reading.Store = inspectMembers(ctx, cfg, store, records)
+	reading.Abandoned = IsAbandoned(ctx, cfg, store)
 	embedded := reading.Store != nil
 	reported, _ := StoreWarnings(ctx, cfg, store, embedded) // The command's other requests report the error.
 	reading.StoreWarnings = WithoutRepeatedRefusal(append(reported, deniedWrites(ctx, cfg, store, records)...))

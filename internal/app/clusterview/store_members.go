@@ -16,7 +16,10 @@ import (
 // UsesEmbeddedStore reports whether the cluster's store is the embedded etcd. On a host that runs
 // no member, only the records show that.
 func UsesEmbeddedStore(cfg *config.Config, records record.Cluster) bool {
-	return cfg.DCS.Type == config.StoreEmbedded || cfg.DCS.Type == config.StoreEtcd && clusterstate.HasEmbeddedStore(records)
+	if cfg.DCS.Type == config.StoreEmbedded {
+		return true
+	}
+	return cfg.DCS.Type == config.StoreEtcd && clusterstate.HasEmbeddedStore(records)
 }
 
 // InspectEmbeddedStore returns the state of the embedded etcd, or nil for other stores.
@@ -30,10 +33,11 @@ func InspectEmbeddedStore(ctx context.Context, cfg *config.Config, records recor
 // inspectMembers is like InspectEmbeddedStore, but uses the given client if cfg does not describe the store.
 // It returns nil if that client cannot list the members either.
 func inspectMembers(ctx context.Context, cfg *config.Config, store dcs.Store, records record.Cluster) *clusterstate.EmbeddedStore {
-	client, isEtcd := store.(*etcd.Store)
 	if len(cfg.DCS.Endpoints) > 0 {
 		return InspectEmbeddedStore(ctx, cfg, records)
-	} else if !isEtcd || !UsesEmbeddedStore(cfg, records) {
+	}
+	client, isEtcd := store.(*etcd.Store)
+	if !isEtcd || !UsesEmbeddedStore(cfg, records) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*cfg.Timing.Request)
@@ -41,7 +45,11 @@ func inspectMembers(ctx context.Context, cfg *config.Config, store dcs.Store, re
 	members, err := client.Members(ctx)
 	found := &clusterstate.EmbeddedStore{Err: err}
 	for _, m := range members {
-		found.Members = append(found.Members, clusterstate.StoreMember{Node: cmp.Or(m.Name, "a new node"), Votes: m.Votes, Responds: m.Responds})
+		found.Members = append(found.Members, clusterstate.StoreMember{
+			Node:     cmp.Or(m.Name, "a new node"),
+			Votes:    m.Votes,
+			Responds: m.Responds,
+		})
 	}
 	return found
 }
@@ -53,7 +61,11 @@ func EmbeddedStore(members []embedded.Info, err error) *clusterstate.EmbeddedSto
 	}
 	store := &clusterstate.EmbeddedStore{}
 	for _, m := range members {
-		store.Members = append(store.Members, clusterstate.StoreMember{Node: m.Name(), Votes: m.Votes(), Responds: m.Responds()})
+		store.Members = append(store.Members, clusterstate.StoreMember{
+			Node:     m.Name(),
+			Votes:    m.Votes(),
+			Responds: m.Responds(),
+		})
 	}
 	return store
 }

@@ -80,7 +80,12 @@ func buildElectionDetail(reading clusterstate.Reading, nodes []NodeStatus) *Elec
 		return nil
 	}
 	recorded := reading.Quorum.Value
-	a := &ElectionDetail{Election: *built, Waiting: []NodeStatus{}, Report: buildReport(reading.Failover.Value.Report), Why: reading.Outcome()}
+	a := &ElectionDetail{
+		Election: *built,
+		Waiting:  []NodeStatus{},
+		Report:   buildReport(reading.Failover.Value.Report),
+		Why:      reading.Outcome(),
+	}
 	if recorded.Version > 0 {
 		a.Needed = recorded.R()
 	}
