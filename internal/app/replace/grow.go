@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/statedir"
@@ -70,12 +71,24 @@ func yieldToReuse(ctx context.Context, cfg *config.Config, store dcs.Store) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	for _, noData := major.Version(cfg.Postgres.DataDir); noData != nil; _ = timectx.Pause(ctx, recordPollInterval) {
+	if _, err := major.Version(cfg.Postgres.DataDir); err == nil {
+		return // A node with data needs no clone.
+	}
+	for {
 		now, err := stores.ReadRecords(ctx, cfg, store)
-		if g := now.Generation.Value; err != nil || ctx.Err() != nil || !g.AwaitReplica || !g.Keeps() || now.Quorum.Value.K > 0 {
+		if err != nil || ctx.Err() != nil || !clientsAwaitReplica(now) {
 			return
 		}
+		_ = timectx.Pause(ctx, recordPollInterval) // The next iteration notices a cancellation.
 	}
+}
+
+// clientsAwaitReplica reports whether the primary keeps client access closed after a data
+// replacement, because commits would have a single copy.
+func clientsAwaitReplica(now record.Cluster) bool {
+	generation := now.Generation.Value
+	hasSyncReplica := now.Quorum.Value.K > 0
+	return generation.AwaitReplica && generation.Keeps() && !hasSyncReplica
 }
 
 // Grow is the command that clones the primary after a major version upgrade. It reuses the data

@@ -162,7 +162,14 @@ func (o *onlineReplacement) rollBack(ctx context.Context, reason error) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, o.cfg.Timing.Request)
 	defer cancel()
-	if err := o.operator.AnnounceVoid(ctx, record.VoidReplacement{Node: o.cfg.Node, Cause: r.Cause, What: r.What, By: r.By, Reason: reason.Error()}); err != nil {
+	void := record.VoidReplacement{
+		Node:   o.cfg.Node,
+		Cause:  r.Cause,
+		What:   r.What,
+		By:     r.By,
+		Reason: reason.Error(),
+	}
+	if err := o.operator.AnnounceVoid(ctx, void); err != nil {
 		o.Logger.WarnContext(ctx, "could not publish the failure of the data replacement", "error", err)
 	}
 	return nil

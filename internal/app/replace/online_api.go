@@ -125,7 +125,8 @@ func survey(ctx context.Context, client *api.Client, now record.Cluster, to int)
 	var requests sync.WaitGroup
 	for i, m := range now.Members {
 		requests.Go(func() {
-			err := client.Ask(ctx, ha.Peer{Name: m.Name, APIURL: m.Value.APIURL}, http.MethodGet, UpgradePath+"?to="+strconv.Itoa(to), nil, &answers[i])
+			peer := ha.Peer{Name: m.Name, APIURL: m.Value.APIURL}
+			err := client.Ask(ctx, peer, http.MethodGet, UpgradePath+"?to="+strconv.Itoa(to), nil, &answers[i])
 			switch {
 			case err != nil:
 				errs[i] = fmt.Errorf("on %s, %w", m.Name, AgentError(err))

@@ -51,7 +51,9 @@ func (p *pendingReplacement) lockNode(ctx context.Context) error {
 			p.logger.InfoContext(ctx, status, "log_directory", p.cfg.Postgres.StateDir)
 			sdnotify.Waiting(ctx, p.logger, status)
 		}
-		if work, begun, err := p.node.Work(); err == nil && begun && work.Void == nil && !work.Abandoned {
+		work, begun, err := p.node.Work()
+		mayTakeEffect := begun && work.Void == nil && !work.Abandoned
+		if err == nil && mayTakeEffect {
 			_, _ = p.check(ctx, work) // settle repeats the check
 		}
 		if err := timectx.Pause(ctx, recordPollInterval); err != nil {
@@ -90,9 +92,11 @@ func (p *pendingReplacement) resume(ctx context.Context, serveIdle func(context.
 func (p *pendingReplacement) settle(ctx context.Context, work journal.Work) error {
 	work, err := p.apply(ctx, work)
 	p.releaseClaim(ctx)
+	// Only an upgrade and an online restore build their data in a directory of its own.
+	placesBuiltData := work.Made != "" && work.Phase == journal.Placing
 	if reason, void := errors.AsType[journal.VoidError](err); void {
 		err = p.cancel(ctx, work, string(reason))
-	} else if err != nil && ctx.Err() == nil && work.Made != "" && work.Phase == journal.Placing {
+	} else if err != nil && ctx.Err() == nil && placesBuiltData {
 		// The command would have rolled back too. The old data has every commit, and was in use, so unlike
 		// in an offline restore, the failure is no reason to keep the cluster down.
 		p.logger.ErrorContext(ctx, "could not finish an interrupted data replacement; continuing with the old data", "error", errors.Unwrap(err))
@@ -148,7 +152,8 @@ func (p *pendingReplacement) apply(ctx context.Context, work journal.Work) (_ jo
 				return err
 			}
 		}
-		err = p.node.Record(ctx, p.operator, func() (record.Cluster, error) { return stores.ReadRecords(ctx, p.cfg, p.store) }, work)
+		readRecords := func() (record.Cluster, error) { return stores.ReadRecords(ctx, p.cfg, p.store) }
+		err = p.node.Record(ctx, p.operator, readRecords, work)
 		if reason, void := errors.AsType[journal.VoidError](err); void {
 			return errors.New(string(reason)) // The next check decides.
 		}
@@ -247,8 +252,14 @@ func voidReason(r admin.Replacement, first, now record.Cluster) string {
 	if reason := r.VoidReason(now); reason != "" {
 		return reason
 	}
+	if r.Cause == record.GenerationUpgraded {
+		return "" // An upgrade stops the primary itself.
+	}
 	status := now.Status.Value
-	if r.Cause != record.GenerationUpgraded && status.Term == r.LastTerm.ID && status.Leader != "" && status.Leader != r.Member.Node && now.Status.Revision != first.Status.Revision {
+	fromLastTerm := status.Term == r.LastTerm.ID
+	fromOtherNode := status.Leader != "" && status.Leader != r.Member.Node
+	updated := now.Status.Revision != first.Status.Revision
+	if fromLastTerm && fromOtherNode && updated {
 		return status.Leader + " was still running as the primary after the confirmation and may have accepted commits"
 	}
 	return ""

@@ -98,7 +98,7 @@ func Restore(ctx context.Context, cfg *config.Config, request RestoreRequest) er
 		return err
 	}
 	valid := begun && earlier.Void == nil && earlier.Replacement.LastTerm.ID == work.Replacement.LastTerm.ID
-	if valid && earlier.Backup != nil && earlier.Made == "" && earlier.Phase != journal.Ready && sameRecovery(*earlier.Backup, backup) {
+	if valid && isInterruptedRecovery(earlier, backup) {
 		r.Say("resuming the interrupted restore to " + target)
 		earlier.Backup = &backup
 		return r.proceed(ctx, earlier)
@@ -120,8 +120,19 @@ func Restore(ctx context.Context, cfg *config.Config, request RestoreRequest) er
 	return r.replace(ctx, work)
 }
 
+// isInterruptedRecovery reports whether the work is an unfinished offline recovery of the backup.
+func isInterruptedRecovery(work journal.Work, backup pgctl.Backup) bool {
+	// An online restore has finished its recovery, in the directory Made, before it is journaled.
+	isOfflineRestore := work.Backup != nil && work.Made == ""
+	return isOfflineRestore && work.Phase != journal.Ready && sameRecovery(*work.Backup, backup)
+}
+
 func sameRecovery(a, b pgctl.Backup) bool {
-	return slices.Equal(a.Command, b.Command) && a.Target == b.Target && a.Value == b.Value && a.Exclusive == b.Exclusive && a.Timeline == b.Timeline
+	return slices.Equal(a.Command, b.Command) &&
+		a.Target == b.Target &&
+		a.Value == b.Value &&
+		a.Exclusive == b.Exclusive &&
+		a.Timeline == b.Timeline
 }
 
 // FillTarget substitutes the recovery target into the command that restores the base backup, so

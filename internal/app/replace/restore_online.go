@@ -48,11 +48,21 @@ type stagedRestore struct {
 
 const stagedFile = "confirmed.json"
 
+func readStaged(path string) (staged stagedRestore, _ error) {
+	text, err := os.ReadFile(path) //nolint:gosec // a file in the state directory
+	if err != nil {
+		return staged, err
+	}
+	err = json.Unmarshal(text, &staged) //nolint:musttag // Backup is stored as in the journal
+	return staged, err
+}
+
 // checkTimeline returns an error if the cluster has left its timeline. The recovery gives its own
 // timeline the next ID, and publishes it only after the switch. If the cluster has taken that ID in
 // the meantime, the recovered data must never reach the archive.
 func (r stagedRestore) checkTimeline(now record.Cluster) error {
-	if last := journal.LastTerm(now.History.Value); last.Timeline != r.Timeline || now.Generation.Value.Number != r.Generation {
+	last := journal.LastTerm(now.History.Value)
+	if last.Timeline != r.Timeline || now.Generation.Value.Number != r.Generation {
 		return refused("restore", fmt.Sprintf("%s became the primary on timeline %d during the restore; run the command again there", last.Primary, last.Timeline))
 	}
 	return nil
@@ -117,12 +127,17 @@ func StageRestore(ctx context.Context, cfg *config.Config, store dcs.Store, clie
 		return order, err
 	}
 	staged := stagedRestore{
-		Nonce: rand.Text(), Backup: backup, By: request.By, Generation: now.Generation.Value.Number, Timeline: journal.LastTerm(now.History.Value).Timeline,
+		Nonce:      rand.Text(),
+		Backup:     backup,
+		By:         request.By,
+		Generation: now.Generation.Value.Number,
+		Timeline:   journal.LastTerm(now.History.Value).Timeline,
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	var monitor sync.WaitGroup
 	monitor.Go(func() { cancel(staged.monitor(ctx, cfg, store, request.Hangup)) })
-	if err = s.recover(ctx, backup, request.Replacing); ctx.Err() != nil {
+	err = s.recover(ctx, backup, request.Replacing)
+	if ctx.Err() != nil {
 		err = fmt.Errorf("%w; the data of the cluster is unchanged", context.Cause(ctx))
 	}
 	cancel(nil)
@@ -195,13 +210,16 @@ func (s *staging) recover(ctx context.Context, backup pgctl.Backup, operator Rep
 // restore switches to a staged restore.
 func (o *Run) restore(ctx context.Context, order RestoreOrder) (any, error) {
 	cfg := o.node.Config()
-	var staged stagedRestore
 	confirmation := filepath.Join(stagingStateDir(cfg), stagedFile)
-	if text, err := os.ReadFile(confirmation); err != nil || json.Unmarshal(text, &staged) != nil || staged.Nonce != order.Nonce { //nolint:gosec,musttag // in the state directory; Backup is stored as in the journal
+	staged, err := readStaged(confirmation)
+	if err != nil || staged.Nonce != order.Nonce {
 		return nil, refused("restore", "this node has no confirmed restore with that nonce; run sudo pghad restore on the primary's host")
 	}
 	s, err := lockStaging(cfg, o.host, o.Logger)
-	for attempt := 0; err != nil && attempt < 10 && timectx.Pause(ctx, pausePollInterval) == nil; attempt++ { // sweepStaging takes the lock briefly
+	for attempt := 0; err != nil && attempt < 10; attempt++ { // sweepStaging takes the lock briefly
+		if timectx.Pause(ctx, pausePollInterval) != nil {
+			break
+		}
 		s, err = lockStaging(cfg, o.host, o.Logger)
 	}
 	if err != nil {
@@ -215,7 +233,8 @@ func (o *Run) restore(ctx context.Context, order RestoreOrder) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := o.switchTo(ctx, r, s.server.DataDir, staged, cmp.Or(time.Duration(order.MaxPause), DefaultMaxPause)); err != nil {
+	maxPause := cmp.Or(time.Duration(order.MaxPause), DefaultMaxPause)
+	if err := o.switchTo(ctx, r, s.server.DataDir, staged, maxPause); err != nil {
 		r.node.Close()
 		return nil, err
 	}
@@ -248,5 +267,11 @@ func (o *Run) switchTo(ctx context.Context, r *replacer, dir string, staged stag
 		o.Logger.WarnContext(ctx, "the shutdown for the restore may be slow", "error", err)
 	}
 	build := func(ctx context.Context) error { return r.startPlacing(ctx, &work) }
-	return o.accept(ctx, &onlineReplacement{replacer: r, work: &work, maxPause: maxPause, stages: stages{stopped: []step{build}}}, journal.LastTerm(now.History.Value).ID)
+	replacement := &onlineReplacement{
+		replacer: r,
+		work:     &work,
+		maxPause: maxPause,
+		stages:   stages{stopped: []step{build}},
+	}
+	return o.accept(ctx, replacement, journal.LastTerm(now.History.Value).ID)
 }

@@ -48,7 +48,9 @@ func lockStaging(cfg *config.Config, host Host, logger *slog.Logger) (_ *staging
 	version, _ := major.Version(cfg.Postgres.DataDir)              // 0 while the node is being cloned
 	binDir, _ := pgctl.ResolveBinDir(cfg.Postgres.BinDir, version) // the controller reports missing binaries
 	s.server = host.Controller(cfg, binDir, logger)
-	s.server.DataDir, s.server.StateDir, s.server.SocketDir = made+".restore", stagingStateDir(cfg), stagingStateDir(cfg)
+	s.server.DataDir = made + ".restore"
+	s.server.StateDir = stagingStateDir(cfg)
+	s.server.SocketDir = s.server.StateDir
 	s.server.Guard = nil
 	s.server.Commands = nil
 	s.server.Archive = pgctl.Archive{}
@@ -76,17 +78,32 @@ func (s *staging) discard() error {
 	if pid, err := pgctl.Running(dir); err != nil || pid != 0 {
 		return errors.Join(fmt.Errorf("could not delete %s: stop the server that is running in it", dir), err)
 	}
-	keeper, err := former.New(former.Config{DataDir: dir, StateDir: s.server.StateDir, User: s.server.User, Logger: s.server.Logger})
-	if _, missing := os.Stat(s.server.StateDir); err == nil && missing == nil && !hasTablespaces(s.cfg) { // A tablespace of the cluster may have the same location.
-		err = keeper.DeleteUnused()
-	}
-	if err != nil { // Only the links in dir lead a retry to the files in the tablespaces.
-		return err
+	if err := s.deleteTablespaces(); err != nil {
+		return err // Only the links in dir lead a retry to the files in the tablespaces.
 	}
 	if err := errors.Join(os.RemoveAll(dir), os.RemoveAll(s.walDir)); err != nil {
 		return err
 	}
 	return os.RemoveAll(s.server.StateDir)
+}
+
+// deleteTablespaces deletes the files that a recovery has written to tablespaces.
+func (s *staging) deleteTablespaces() error {
+	keeper, err := former.New(former.Config{
+		DataDir:  s.server.DataDir,
+		StateDir: s.server.StateDir,
+		User:     s.server.User,
+		Logger:   s.server.Logger,
+	})
+	if err != nil {
+		return err
+	}
+	_, err = os.Stat(s.server.StateDir)
+	hasState := err == nil
+	if hasState && !hasTablespaces(s.cfg) { // A tablespace of the cluster may have the same location.
+		return keeper.DeleteUnused()
+	}
+	return nil
 }
 
 // sweepStaging deletes what an online restore has left behind. The directories must be unlocked at

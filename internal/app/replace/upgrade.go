@@ -83,10 +83,12 @@ func Upgrade(ctx context.Context, cfg *config.Config, request UpgradeRequest) (r
 		return report, err
 	}
 	defer u.close()
-	switch work, begun, err := u.node.Work(); {
+	work, begun, err := u.node.Work()
+	resumable := begun && work.Replacement.Cause == record.GenerationUpgraded && work.Phase != journal.Making
+	switch {
 	case err != nil:
 		return report, err
-	case begun && !request.Check && work.Replacement.Cause == record.GenerationUpgraded && work.Phase != journal.Making:
+	case resumable && !request.Check:
 		u.Say("resuming the interrupted upgrade")
 		return UpgradeReport{Steps: []string{analyzeStep}}, u.proceed(ctx, work)
 	case begun && work.Phase == journal.Making:
@@ -292,7 +294,8 @@ func (u *upgrader) run(ctx context.Context) ([]string, error) {
 		if why := notUpgradable(u.cfg, now, false); why != "" {
 			err = refused("upgrade", why)
 		} else {
-			u.records, err = now, u.node.Start(now, u.work)
+			err = u.node.Start(now, u.work)
+			u.records = now
 		}
 	}
 	if err != nil {

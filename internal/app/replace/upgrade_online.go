@@ -204,7 +204,8 @@ func (o *Run) checkpointAll(ctx context.Context, u *upgrader) error {
 	for _, name := range u.replicas() {
 		u.Say("waiting for " + name + " to replay the checkpoint")
 		info, _ := u.records.Member(name)
-		err := o.node.Peers.Ask(ctx, ha.Peer{Name: name, APIURL: info.APIURL}, http.MethodPost, UpgradePath, UpgradeOrder{Checkpoint: checkpoint}, nil)
+		peer := ha.Peer{Name: name, APIURL: info.APIURL}
+		err := o.node.Peers.Ask(ctx, peer, http.MethodPost, UpgradePath, UpgradeOrder{Checkpoint: checkpoint}, nil)
 		if err != nil {
 			return refused("upgrade", fmt.Sprintf("on %s, %v", name, AgentError(err)))
 		}
@@ -269,8 +270,10 @@ func (u *upgrader) plan(ctx context.Context) (plan UpgradePlan, err error) {
 	if err != nil {
 		return plan, err
 	}
-	plan.From, plan.Term = u.versions.from, journal.LastTerm(u.records.History.Value).ID
-	plan.Pause, plan.Steps = record.Duration(downtimeOf(rehearsal).Round(time.Second/10)), extensionSteps(rehearsal.ExtensionUpdates)
+	plan.From = u.versions.from
+	plan.Term = journal.LastTerm(u.records.History.Value).ID
+	plan.Pause = record.Duration(downtimeOf(rehearsal).Round(time.Second / 10))
+	plan.Steps = extensionSteps(rehearsal.ExtensionUpdates)
 	for _, warning := range warningsOf(rehearsal) { // Their remedies, such as REINDEX, follow the upgrade.
 		plan.Warnings = append(plan.Warnings, warning)
 		plan.Steps = append(plan.Steps, "Review the warning of "+warning)

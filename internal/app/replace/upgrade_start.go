@@ -83,7 +83,15 @@ func ResumePrimary(ctx context.Context, cfg *config.Config, store dcs.Store, dis
 // mayResumePrimary reports whether the records guarantee that no other node has been the leader
 // since this node's server was shut down, and that no other node can be elected.
 func mayResumePrimary(now record.Cluster, self quorum.Member, data pg.OnDisk, stoppedForUpgrade bool) bool {
-	if len(now.Errs) > 0 || now.Follows() || now.Quorum.Value.Primary != self || now.Initialize.Value != data.SystemID {
+	if len(now.Errs) > 0 { // A record that cannot be decoded may name another leader.
+		return false
+	}
+	if now.Follows() { // A standby cluster has no primary.
+		return false
+	}
+	isRecordedPrimary := now.Quorum.Value.Primary == self
+	hasClusterData := now.Initialize.Value == data.SystemID
+	if !isRecordedPrimary || !hasClusterData {
 		return false
 	}
 	if now.Leader.Held() && now.Leader.Holder != self.Node {
@@ -95,7 +103,9 @@ func mayResumePrimary(now record.Cluster, self quorum.Member, data pg.OnDisk, st
 	}
 	// If the lock expires now, an election can still begin. The node then fails to resume leadership,
 	// and stops the server without having opened client access.
-	return stoppedForUpgrade && (now.Maintenance.On() || now.ReplacementLock.Holder == self.Node) && now.Failover.Value.Phase == record.PhaseTaken
+	failoversBlocked := now.Maintenance.On() || now.ReplacementLock.Holder == self.Node
+	lastElectionFinished := now.Failover.Value.Phase == record.PhaseTaken
+	return stoppedForUpgrade && failoversBlocked && lastElectionFinished
 }
 
 // startupLease is a write lease that expires at a fixed time.

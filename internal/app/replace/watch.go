@@ -52,27 +52,30 @@ func (w replacementWatch) run(ctx context.Context, end func(error)) {
 	}
 	var (
 		handled  *dcs.Revision // A watch can deliver the same revision repeatedly.
-		logged   string
-		flushed  dcs.Revision // the lock for which a restartpoint was requested
+		logged   string        // the last error in the log
+		flushed  dcs.Revision  // the lock for which a restartpoint was requested
 		flushing sync.WaitGroup
 	)
 	defer flushing.Wait()
 	for update := range w.store.Watch(ctx, keys.Generation()) {
-		seen := record.Parse(keys, update.KVs)
+		records := record.Parse(keys, update.KVs)
 		// The replica will have to stop while clients wait. A restartpoint now makes that quick.
-		if status := w.node.Status(); seen.ReplacementLock.Created > flushed && status.Server.IsStandby() && !status.Witness && !hasLivePrimary(status) {
-			flushed = seen.ReplacementLock.Created
+		isNewLock := records.ReplacementLock.Created > flushed
+		if status := w.node.Status(); isNewLock && isStandbyWithoutPrimary(status) {
+			flushed = records.ReplacementLock.Created
 			flushing.Go(func() { _, _ = major.Checkpoint(ctx, majorConfig(w.cfg)) }) // the shutdown otherwise does the work
 		}
-		revision := seen.Generation.Revision
+		revision := records.Generation.Revision
+		isRepeated := handled != nil && *handled == revision
 		claimed := slices.ContainsFunc(update.KVs, func(kv dcs.KV) bool { return kv.Key == claimKey(keys) })
-		if update.Err != nil || handled != nil && *handled == revision && !claimed {
+		if update.Err != nil || isRepeated && !claimed {
 			continue
 		}
 		for {
 			step, err := w.update(ctx)
 			claimed := claimHolder(ctx, w.cfg, w.store) != ""
-			if err == nil && step.Action == safeguard.Retire || claimed && !hasLivePrimary(w.node.Status()) || w.hasWrongBinaries(ctx) {
+			mustRetire := err == nil && step.Action == safeguard.Retire
+			if mustRetire || w.mustYield(claimed) || w.hasWrongBinaries(ctx) {
 				end(ErrReplaced)
 				return
 			}
@@ -82,7 +85,8 @@ func (w replacementWatch) run(ctx context.Context, end func(error)) {
 			if err == nil && step.Outdated {
 				err = step.Wait
 			}
-			if err != nil && ctx.Err() == nil && err.Error() != logged && !errors.Is(err, journal.ErrBusy) {
+			failed := err != nil && ctx.Err() == nil && !errors.Is(err, journal.ErrBusy)
+			if failed && err.Error() != logged {
 				logged = err.Error()
 				w.logger.WarnContext(ctx, "could not follow a replacement of the cluster's data", "error", err)
 			}
@@ -96,6 +100,17 @@ func (w replacementWatch) run(ctx context.Context, end func(error)) {
 		}
 		handled = &revision
 	}
+}
+
+// isStandbyWithoutPrimary reports whether the node runs PostgreSQL as a standby that is not streaming.
+func isStandbyWithoutPrimary(status ha.NodeStatus) bool {
+	return status.Server.IsStandby() && !status.Witness && !hasLivePrimary(status)
+}
+
+// mustYield reports whether the node must stop for a pending replacement that holds the claim. A
+// node with a live primary continues, because the cluster may be accepting commits.
+func (w replacementWatch) mustYield(claimed bool) bool {
+	return claimed && !hasLivePrimary(w.node.Status())
 }
 
 // hasWrongBinaries reports whether the node has no data and cannot clone the new data.
