@@ -23,7 +23,14 @@ const (
 // chunk describes which of 64 consecutive blocks are in the buffers. The constants below index it.
 type chunk [6]uint64
 
-const databaseOID, tablespaceOID, fileNumber, forkNumber, chunkNumber, blockMask = 0, 1, 2, 3, 4, 5
+const (
+	databaseOID = iota
+	tablespaceOID
+	fileNumber
+	forkNumber
+	chunkNumber
+	blockMask
+)
 
 func (c chunk) file() [4]uint64     { return [4]uint64(c[:]) }
 func (c chunk) position() [5]uint64 { return [5]uint64(c[:]) }
@@ -122,7 +129,7 @@ func (w *Warmer) Buffers(ctx context.Context, page int) (any, error) {
 	list.mu.Lock()
 	defer list.mu.Unlock()
 	if page == 0 && time.Since(list.at) >= interval {
-		began := time.Now()
+		started := time.Now()
 		if _, err := w.Server.Query(ctx, "", createBuffercache); err != nil {
 			return nil, fmt.Errorf("could not create the extension pg_buffercache: %w", err)
 		}
@@ -133,8 +140,10 @@ func (w *Warmer) Buffers(ctx context.Context, page int) (any, error) {
 		}
 		w.installPrewarm(ctx, names)
 		list.chunks = chunks
-		list.at = began
+		list.at = started
 	}
-	rest := list.chunks[min(max(0, min(page, maxChunks))*pageChunks, len(list.chunks)):]
-	return append([]chunk{}, rest[:min(pageChunks, len(rest))]...), nil
+	page = max(0, min(page, maxChunks)) // The page comes from a request, and must not overflow.
+	start := min(page*pageChunks, len(list.chunks))
+	end := min(start+pageChunks, len(list.chunks))
+	return append([]chunk{}, list.chunks[start:end]...), nil
 }

@@ -39,7 +39,9 @@ type loader struct {
 // note records that some blocks are loaded or do not exist here.
 func (l *loader) note(blocks int) {
 	l.missing -= blocks
-	l.percent.Store(int64(100 - (100*l.missing+max(1, l.total)-1)/max(1, l.total)))
+	total := max(1, l.total)
+	missingPercent := (100*l.missing + total - 1) / total // rounded up, so that 100 means complete
+	l.percent.Store(int64(100 - missingPercent))
 }
 
 // load loads the sorted chunks of one database. It then disconnects, so as not to block DROP DATABASE.
@@ -60,7 +62,8 @@ func (l *loader) load(ctx context.Context, database string, chunks []chunk) erro
 			end++
 		}
 		// The session survives a relation that is locked or was just truncated. The next pass tries it again.
-		if failed := l.loadFile(ctx, conn, uint32(function), chunks[:end]); conn.IsClosed() || ctx.Err() != nil {
+		failed := l.loadFile(ctx, conn, uint32(function), chunks[:end])
+		if conn.IsClosed() || ctx.Err() != nil {
 			err = failed
 		}
 		chunks = chunks[end:]
@@ -73,30 +76,52 @@ func (l *loader) loadFile(ctx context.Context, conn *pgconn.PgConn, function uin
 	rows, err := client.Query(ctx, conn, fmt.Sprintf(relationQuery, fork, chunks[0][tablespaceOID], chunks[0][fileNumber]))
 	if err != nil {
 		return err
-	} else if len(rows) == 0 {
+	}
+	if len(rows) == 0 {
 		l.note(count(chunks))
 		return nil
 	}
+	relation := rows[0][0]
 	size, _ := strconv.ParseUint(rows[0][1], 10, 64) // A relation that has just been dropped has no size.
 	for _, c := range chunks {
-		began := time.Now()
-		for first, mask := c[chunkNumber]*chunkBlocks, c[blockMask]; mask != 0; {
-			gap := bits.TrailingZeros64(mask)
-			run := bits.TrailingZeros64(^(mask >> gap))
-			first += uint64(gap)                                  //nolint:gosec // at most 64
-			if end := min(first+uint64(run), size); first < end { //nolint:gosec // as above
-				if err := call(ctx, conn, function, rows[0][0], "buffer", fork, strconv.FormatUint(first, 10), strconv.FormatUint(end-1, 10)); err != nil {
-					return err
-				}
+		started := time.Now()
+		for _, blocks := range c.ranges(size) {
+			first := strconv.FormatUint(blocks.first, 10)
+			last := strconv.FormatUint(blocks.last, 10)
+			if err := call(ctx, conn, function, relation, "buffer", fork, first, last); err != nil {
+				return err
 			}
-			first, mask = first+uint64(run), mask>>(gap+run) //nolint:gosec // as above
 		}
-		l.note(bits.OnesCount64(c[blockMask]))
-		if err := l.pause(ctx, bits.OnesCount64(c[blockMask]), time.Since(began)); err != nil {
+		loaded := bits.OnesCount64(c[blockMask])
+		l.note(loaded)
+		if err := l.pause(ctx, loaded, time.Since(started)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// blockRange is a range of block numbers that includes both ends.
+type blockRange struct{ first, last uint64 }
+
+// ranges returns the runs of consecutive blocks in a chunk. It omits those beyond the end of a file
+// with the given number of blocks.
+func (c chunk) ranges(size uint64) (ranges []blockRange) {
+	block := c[chunkNumber] * chunkBlocks // the block that the lowest bit of mask stands for
+	for mask := c[blockMask]; mask != 0; {
+		gap := bits.TrailingZeros64(mask)
+		mask >>= gap
+		block += uint64(gap) //nolint:gosec // at most 64
+
+		length := bits.TrailingZeros64(^mask)
+		next := block + uint64(length) //nolint:gosec // at most 64
+		if end := min(next, size); block < end {
+			ranges = append(ranges, blockRange{first: block, last: end - 1})
+		}
+		mask >>= length
+		block = next
+	}
+	return ranges
 }
 
 // pause enforces the rate limit, and leaves the disk idle at least half of the time, because commits wait
@@ -107,7 +132,8 @@ func (l *loader) pause(ctx context.Context, blocks int, took time.Duration) (err
 		l.debt += max(took, time.Duration(blocks)*blockTime-took)
 	}
 	if l.debt >= shortest {
-		l.debt, err = 0, timectx.Pause(ctx, l.debt)
+		err = timectx.Pause(ctx, l.debt)
+		l.debt = 0
 	}
 	for err == nil && l.lags() {
 		err = timectx.Pause(ctx, pollInterval)
@@ -115,9 +141,13 @@ func (l *loader) pause(ctx context.Context, blocks int, took time.Duration) (err
 	return err
 }
 
+// lags reports whether the replica is behind, by its own positions or by the primary's report.
 func (l *loader) lags() bool {
 	status := l.Status()
-	return status.Server.Received > status.Server.Replayed+maxLag || status.Records != nil && status.Records.Status.Value.Nodes[status.Name].Lag > maxLag
+	if status.Server.Received > status.Server.Replayed+maxLag {
+		return true
+	}
+	return status.Records != nil && status.Records.Status.Value.Nodes[status.Name].Lag > maxLag
 }
 
 // call runs a function by its OID. A database owner could make any name refer to another function, which

@@ -25,22 +25,24 @@ const (
 // Recount analyzes the tables after each promotion, until ctx is canceled. PostgreSQL does not replicate
 // the counters of dead rows, so autovacuum would otherwise ignore those from before the promotion.
 func (w *Warmer) Recount(ctx context.Context) {
-	var seen, done uint64
+	var current, done uint64 // terms
 	for delay := recountDelay; timectx.Pause(ctx, delay) == nil; {
 		status := w.Status()
-		before := seen
-		seen = status.Term
-		if seen == 0 || seen != before || seen == done || status.Records == nil || !status.Server.GateOpen {
+		previous := current
+		current = status.Term
+		isEstablished := current != 0 && current == previous // see recountDelay
+		isServing := status.Records != nil && status.Server.GateOpen
+		if !isEstablished || !isServing || current == done {
 			delay = recountDelay
 			continue
 		}
-		term, _ := status.Records.History.Value.Find(seen)
+		term, _ := status.Records.History.Value.Find(current)
 		since, err := time.Parse(time.RFC3339, term.At)
 		if err == nil && term.Cause != record.CauseCreated {
 			err = recount(ctx, w.Server, since)
 		}
 		if err == nil {
-			done = seen
+			done = current
 			delay = recountDelay
 		} else if ctx.Err() == nil {
 			delay = min(2*delay, coldTimeout)
@@ -104,7 +106,10 @@ func recountDatabase(ctx context.Context, server client.Server, monitor *pgconn.
 	defer conn.Close(ctx) //nolint:errcheck // every statement has committed
 	working, stop := context.WithCancel(ctx)
 	var watcher sync.WaitGroup
-	defer func() { stop(); watcher.Wait() }()
+	defer func() {
+		stop()
+		watcher.Wait()
+	}()
 	yield := fmt.Sprintf(yieldQuery, conn.PID())
 	watcher.Go(func() {
 		for timectx.Pause(working, pollInterval/2) == nil {
@@ -115,7 +120,8 @@ func recountDatabase(ctx context.Context, server client.Server, monitor *pgconn.
 	})
 	tables, err := client.Query(working, conn, fmt.Sprintf(uncountedQuery, since.Unix()))
 	for _, table := range tables {
-		if _, failed := client.Query(working, conn, "ANALYZE "+table[0]); failed != nil && err == nil {
+		_, failed := client.Query(working, conn, "ANALYZE "+table[0])
+		if err == nil { // Report the first error, but try the other tables.
 			err = failed
 		}
 	}

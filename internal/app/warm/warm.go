@@ -66,12 +66,20 @@ func (w *Warmer) situation() situation {
 	}
 	now := status.Records
 	term, err := now.InOffice() // It fails as soon as an election opens.
-	urgent := now.SwitchoverState.Value == record.SwitchoverPreparing && now.Switchover.Value.Target.Node == status.Name
-	if err != nil || onDemand && !urgent || now.SwitchoverState.Value == record.SwitchoverStopping {
+	phase := now.SwitchoverState.Value
+	if err != nil || phase == record.SwitchoverStopping {
+		return situation{}
+	}
+	urgent := phase == record.SwitchoverPreparing && now.Switchover.Value.Target.Node == status.Name
+	if onDemand && !urgent {
 		return situation{}
 	}
 	primary, _ := now.Member(term.Primary)
-	return situation{ha.Peer{Name: term.Primary, APIURL: primary.APIURL}, status.Server.Generation, urgent}
+	return situation{
+		primary:    ha.Peer{Name: term.Primary, APIURL: primary.APIURL},
+		generation: status.Server.Generation,
+		urgent:     urgent,
+	}
 }
 
 // Run warms the local replica until ctx is canceled.
@@ -129,7 +137,8 @@ func (w *Warmer) pass(ctx context.Context, now situation) error {
 	l.note(0)
 	names, err := databases(ctx, w.Server, missing)
 	for oid, name := range names {
-		err = errors.Join(err, l.load(ctx, name, slices.DeleteFunc(slices.Clone(missing), func(c chunk) bool { return c[databaseOID] != oid })))
+		chunks := slices.DeleteFunc(slices.Clone(missing), func(c chunk) bool { return c[databaseOID] != oid })
+		err = errors.Join(err, l.load(ctx, name, chunks)) // The other databases can still be warmed.
 	}
 	return err
 }

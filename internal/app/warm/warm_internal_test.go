@@ -22,6 +22,14 @@ func TestSubtract(t *testing.T) {
 	require.Equal(t, 6, total, "the least used chunk does not fit")
 }
 
+func TestRanges(t *testing.T) {
+	t.Parallel()
+	c := chunk{chunkNumber: 1, blockMask: 1<<63 | 0b1110_0110}
+	require.Equal(t, []blockRange{{65, 66}, {69, 71}, {127, 127}}, c.ranges(128))
+	require.Equal(t, []blockRange{{65, 66}, {69, 69}}, c.ranges(70), "the file was truncated")
+	require.Equal(t, []blockRange{{0, 63}}, chunk{blockMask: 1<<64 - 1}.ranges(100))
+}
+
 func startServer(t *testing.T) (_ *testbed.PostgresServer, _ client.Server, query func(sql string) [][]string) {
 	t.Helper()
 	s := testbed.StartPostgres(t, map[string]string{"autovacuum": "on", "autovacuum_naptime": "1h"})
