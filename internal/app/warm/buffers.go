@@ -133,9 +133,12 @@ func (w *Warmer) Buffers(ctx context.Context, page int) (any, error) {
 		if _, err := w.Server.Query(ctx, "", createBuffercache); err != nil {
 			return nil, fmt.Errorf("could not create the extension pg_buffercache: %w", err)
 		}
-		chunks, errList := listBuffers(ctx, w.Server)
+		chunks, err := listBuffers(ctx, w.Server)
+		if err != nil {
+			return nil, err
+		}
 		names, err := databases(ctx, w.Server, chunks)
-		if err := errors.Join(errList, err); err != nil {
+		if err != nil {
 			return nil, err
 		}
 		w.installPrewarm(ctx, names)

@@ -2,7 +2,6 @@ package warm
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -80,12 +79,15 @@ func recount(ctx context.Context, server client.Server, since time.Time) error {
 	const quietSamples = 20
 	for quiet := 0; quiet < quietSamples && time.Since(since) < coldTimeout; quiet++ {
 		rows, err := client.Query(ctx, monitor, readingQuery)
+		if err != nil {
+			return err
+		}
 		pause := pollInterval / quietSamples
 		if len(rows) > 0 {
 			quiet = 0
 			pause = pollInterval
 		}
-		if err := errors.Join(err, timectx.Pause(ctx, pause)); err != nil {
+		if err := timectx.Pause(ctx, pause); err != nil {
 			return err
 		}
 	}

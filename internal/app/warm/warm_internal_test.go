@@ -2,6 +2,7 @@ package warm
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/test/testbed"
+	"github.com/pghad/pghad/pg"
 )
 
 func TestSubtract(t *testing.T) {
@@ -41,6 +43,29 @@ func startServer(t *testing.T) (_ *testbed.PostgresServer, _ client.Server, quer
 		require.NoError(t, err)
 		return rows
 	}
+}
+
+func TestBuffersStopsAfterAFailedList(t *testing.T) {
+	t.Parallel()
+	_, server, _ := startServer(t)
+	refused := errors.New("too many connections")
+	sessions := 0
+	w := &Warmer{
+		Server: func(ctx context.Context, database string) (*pgconn.PgConn, error) {
+			sessions++
+			if sessions == 2 { // The first session creates the extension, and the second lists the buffers.
+				return nil, refused
+			}
+			return server(ctx, database)
+		},
+		Status: func() ha.NodeStatus {
+			return ha.NodeStatus{Server: pg.Status{Health: pg.HealthAlive, Role: pg.RolePrimary}}
+		},
+		Settings: func() (on, onDemand bool) { return true, false },
+	}
+	_, err := w.Buffers(t.Context(), 0)
+	require.ErrorIs(t, err, refused)
+	require.Equal(t, 2, sessions)
 }
 
 func TestLoadSkipsChangedRelations(t *testing.T) {
