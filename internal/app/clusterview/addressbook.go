@@ -18,8 +18,8 @@ import (
 	"github.com/pghad/pghad/internal/durable"
 )
 
-// addressFile is the file in the state directory that lists the PostgreSQL servers of the cluster, so
-// that pghad dsn and pghad psql work while the store is unavailable.
+// addressFile is the file in the state directory that lists the PostgreSQL servers of the cluster,
+// so that pghad dsn and pghad psql work while the store is unavailable.
 const addressFile = "servers.json"
 
 // savedAddresses is the content of addressFile.
@@ -58,8 +58,8 @@ func (b *AddressBook) Update(records record.Cluster) error {
 	return nil
 }
 
-// SavedAddresses returns the connection URLs of the cluster's nodes by name, as the local agent last
-// saw them. It returns nil if they are not available.
+// SavedAddresses returns the connection URLs of the cluster's nodes by name, as the local agent
+// last saw them. It returns nil if they are not available.
 func SavedAddresses(cfg *config.Config) map[string]string {
 	if cfg.Postgres.StateDir == "" {
 		return nil

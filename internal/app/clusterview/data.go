@@ -37,8 +37,8 @@ func buildData(records record.Cluster) *Data {
 	return data
 }
 
-// UnfinishedBefore returns the earlier replacements whose previous data is deleted together with that
-// of g, newest first. Finishing a replacement also finishes all earlier ones.
+// UnfinishedBefore returns the earlier replacements whose previous data is deleted together with
+// that of g, newest first. Finishing a replacement also finishes all earlier ones.
 func UnfinishedBefore(g record.Generation) (earlier []record.Generation) {
 	for ; g.Keeps() && g.Previous != nil && g.Previous.Keeps(); g = *g.Previous {
 		earlier = append(earlier, *g.Previous)
@@ -46,8 +46,8 @@ func UnfinishedBefore(g record.Generation) (earlier []record.Generation) {
 	return earlier
 }
 
-// dataLines describes the pending replacement, the void replacement and the retained data, as far as
-// they exist.
+// dataLines describes the pending replacement, the void replacement and the retained data, as far
+// as they exist.
 func dataLines(d *Data) (lines []string) {
 	if d == nil {
 		return nil

@@ -40,8 +40,8 @@ func Inspect(ctx context.Context, cfg *config.Config, store dcs.Store, records r
 	return reading
 }
 
-// IsAbandoned returns the value of clusterstate.Reading.Abandoned. Only a store whose sessions are expired
-// by its clients can be in that state.
+// IsAbandoned returns the value of clusterstate.Reading.Abandoned. Only a store whose sessions are
+// expired by its clients can be in that state.
 func IsAbandoned(ctx context.Context, cfg *config.Config, store dcs.Store) bool {
 	checker, ok := store.(interface {
 		Abandoned(ctx context.Context) (bool, error)

@@ -17,7 +17,8 @@ import (
 
 // This file finds the problems of the store, which become clusterstate.Reading.StoreWarnings.
 
-// StoreWarnings returns the problems that the store's servers report, if they support health checks.
+// StoreWarnings returns the problems that the store's servers report, if they support health
+// checks.
 func StoreWarnings(ctx context.Context, cfg *config.Config, store dcs.Store, embedded bool) (warnings []pg.Warning, _ error) {
 	reporter, ok := store.(dcs.HealthReporter)
 	if !ok {

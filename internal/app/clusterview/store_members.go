@@ -30,8 +30,8 @@ func InspectEmbeddedStore(ctx context.Context, cfg *config.Config, records recor
 	return EmbeddedStore(embedded.Members(ctx, cfg))
 }
 
-// inspectMembers is like InspectEmbeddedStore, but uses the given client if cfg does not describe the store.
-// It returns nil if that client cannot list the members either.
+// inspectMembers is like InspectEmbeddedStore, but uses the given client if cfg does not describe
+// the store. It returns nil if that client cannot list the members either.
 func inspectMembers(ctx context.Context, cfg *config.Config, store dcs.Store, records record.Cluster) *clusterstate.EmbeddedStore {
 	if len(cfg.DCS.Endpoints) > 0 {
 		return InspectEmbeddedStore(ctx, cfg, records)

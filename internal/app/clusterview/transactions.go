@@ -12,17 +12,19 @@ import (
 // TransactionsPath is the endpoint that returns Transactions.
 const TransactionsPath = "/transactions"
 
-// Transactions describes the work that a stop of a server would abort. It has no query text, which may
-// contain data.
+// Transactions describes the work that a stop of a server would abort. It has no query text, which
+// may contain data.
 type Transactions struct {
 	Started string   `json:"started"` // the start time of the server
 	Long    []string `json:"long"`    // index builds first
 }
 
-const longTransactionsQuery = `SELECT format('(pid %s, user %I, database %I, running for %s)', pid, usename, a.datname, date_trunc('second', now() - xact_start)),
+const longTransactionsQuery = `SELECT format('(pid %s, user %I, database %I, running for %s)',
+  pid, usename, a.datname, date_trunc('second', now() - xact_start)),
  a.datname, command, coalesce(nullif(index_relid, 0), relid), count(*) OVER ()
 FROM pg_stat_activity a LEFT JOIN pg_stat_progress_create_index USING (pid)
-WHERE backend_type = 'client backend' AND application_name <> 'pghad' AND (xact_start < now() - interval '2 s' OR command IS NOT NULL)
+WHERE backend_type = 'client backend' AND application_name <> 'pghad'
+ AND (xact_start < now() - interval '2 s' OR command IS NOT NULL)
 ORDER BY command IS NULL, xact_start LIMIT 20`
 
 // LongTransactions queries the local server for the response of TransactionsPath.

@@ -118,8 +118,8 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-// compareJSON skips a case without a JSON file. The existing files together give every field each kind of
-// value that any case has. To add one, create it empty and use -update.
+// compareJSON skips a case without a JSON file. The existing files together give every field each
+// kind of value that any case has. To add one, create it empty and use -update.
 func compareJSON(t *testing.T, file string, value any) {
 	t.Helper()
 	if _, err := os.Stat(file); !errors.Is(err, os.ErrNotExist) {

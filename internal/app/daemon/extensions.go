@@ -26,8 +26,8 @@ type Extensions struct {
 	WrapPostgres func(pg.Controller) pg.Controller
 }
 
-// ErrOpaqueWrapper indicates that the result of Extensions.WrapPostgres hides the node's controller,
-// and with it the optional interfaces that protect commits.
+// ErrOpaqueWrapper indicates that the result of Extensions.WrapPostgres hides the node's
+// controller, and with it the optional interfaces that protect commits.
 var ErrOpaqueWrapper = errors.New("invalid WrapPostgres: the result does not unwrap to the argument; embed pg.Wrapper instead of pg.Controller")
 
 // wrap returns the controller for the node.

@@ -14,8 +14,8 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// awaitHandover waits while another service runs the server. The node would stop that server, because
-// it has no write lease for it.
+// awaitHandover waits while another service runs the server. The node would stop that server,
+// because it has no write lease for it.
 func awaitHandover(ctx context.Context, cfg *config.Config, store dcs.Store, logger *slog.Logger) error {
 	const (
 		status   = "PostgreSQL runs under its previous service; repeat pghad init --existing to continue"

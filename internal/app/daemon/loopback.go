@@ -17,8 +17,9 @@ import (
 // loopbackCheckInterval is the interval between checks for membership changes.
 const loopbackCheckInterval = time.Second
 
-// loopbackWatch repeats preflight.CheckLoopback while this node advertises a loopback address. The startup
-// check is not enough, because the store may have been unavailable then and nodes can join later.
+// loopbackWatch repeats preflight.CheckLoopback while this node advertises a loopback address. The
+// startup check is not enough, because the store may have been unavailable then and nodes can join
+// later.
 type loopbackWatch struct {
 	cfg     *config.Config
 	at      localnode.Address
@@ -27,8 +28,8 @@ type loopbackWatch struct {
 	checked string // the membership at the last successful check
 }
 
-// run repeats the check periodically. If preflight.CheckLoopback returns an error, run stops the node by
-// calling the end function.
+// run repeats the check periodically. If preflight.CheckLoopback returns an error, run stops the
+// node by calling the end function.
 func (w *loopbackWatch) run(ctx context.Context, node interface{ Status() ha.NodeStatus }, end func(error)) {
 	if !localnode.IsLoopback(ctx, w.at.Host) {
 		return

@@ -25,8 +25,9 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// Hosts that `pghad store repair` has declared lost may boot again with a majority of the old store,
-// and elect a second primary. The lostWatch stops them at their first contact with a survivor.
+// Hosts that `pghad store repair` has declared lost may boot again with a majority of the old
+// store, and elect a second primary. The lostWatch stops them at their first contact with a
+// survivor.
 //
 // After an authenticated report, it stops the node and its server, and takes the node's member out
 // of the old store. The node then starts again on the repaired store, where it either rejoins or
@@ -42,8 +43,8 @@ const (
 	inquiryRetryInterval = 2 * time.Second
 )
 
-// refusalFile names the member that has refused this node. It makes the wait outlast a reboot and an
-// outage of that member.
+// refusalFile names the member that has refused this node. It makes the wait outlast a reboot and
+// an outage of that member.
 const refusalFile = "refused-by"
 
 // errFenced is the cause with which the lostWatch stops the node. The process keeps running.

@@ -24,8 +24,8 @@ type pingResult struct {
 	at   time.Time
 }
 
-// ping pings a server or returns a recent result. It ignores the context, because other callers may be
-// waiting for the same ping.
+// ping pings a server or returns a recent result. It ignores the context, because other callers may
+// be waiting for the same ping.
 func (p *pingCache) ping(_ context.Context, address string) error {
 	p.mu.Lock()
 	one := p.known[address]

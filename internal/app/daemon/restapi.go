@@ -27,8 +27,9 @@ func (*idleNode) Promise(context.Context, ha.PromiseRequest) (ha.Promise, error)
 	return ha.Promise{Why: "the node is waiting for a data replacement"}, nil
 }
 
-// restAPI keeps the REST API up from one run of the node to the next. All agents restart their nodes
-// together after a data replacement, and clients stop waiting for a primary if no agent responds.
+// restAPI keeps the REST API up from one run of the node to the next. All agents restart their
+// nodes together after a data replacement, and clients stop waiting for a primary if no agent
+// responds.
 type restAPI struct {
 	store  dcs.Store
 	host   string

@@ -171,8 +171,8 @@ func (s *settings) recheckRecord() {
 	}
 }
 
-// sameVersion reports whether two records are the same version. The nonce distinguishes versions with
-// the same number, which a restored or replaced store can contain.
+// sameVersion reports whether two records are the same version. The nonce distinguishes versions
+// with the same number, which a restored or replaced store can contain.
 func sameVersion(a, b record.Config) bool { return a.Version == b.Version && a.Nonce == b.Nonce }
 
 // archiveDefaultChanged calls localnode.UpdateArchiveMark.

@@ -64,8 +64,9 @@ func ListenAPI(ctx context.Context, cfg *config.Config, host string, logger *slo
 	return &APIListener{Credentials: credentials, Server: server, Advertise: advertise}, nil
 }
 
-// maxWatchers returns the number of watching clients that the API accepts. They may use at most half
-// of the process's file descriptors, so that the node can always reach the store and PostgreSQL.
+// maxWatchers returns the number of watching clients that the API accepts. They may use at most
+// half of the process's file descriptors, so that the node can always reach the store and
+// PostgreSQL.
 func maxWatchers() int {
 	var files unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &files); err != nil {

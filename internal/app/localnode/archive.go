@@ -44,8 +44,8 @@ func isUnusedTimeline(cfg *config.Config, timeline pg.Timeline) bool {
 	return err == nil && neverPromoted(safeguard.Remembered(state).History, timeline)
 }
 
-// neverPromoted reports whether a timeline was reserved for a promotion that did not finish. A primary
-// records its switch point when it starts to serve, and archives nothing before then.
+// neverPromoted reports whether a timeline was reserved for a promotion that did not finish. A
+// primary records its switch point when it starts to serve, and archives nothing before then.
 func neverPromoted(history record.History, timeline pg.Timeline) bool {
 	reserved := false
 	for _, term := range history {

@@ -103,9 +103,9 @@ func commandsOf(cfg *config.Config) *pgctl.Commands {
 	return &pgctl.Commands{Start: c.Start, Stop: c.Stop, Status: c.Status, Timeout: c.Timeout}
 }
 
-// CommitModule returns the value of pgctl.Config.CommitModule. These are the locations that make build,
-// the archive and the packages use. A build from PGXS comes first, because it was made for these binaries,
-// which may be a fork of PostgreSQL.
+// CommitModule returns the value of pgctl.Config.CommitModule. These are the locations that make
+// build, the archive and the packages use. A build from PGXS comes first, because it was made for
+// these binaries, which may be a fork of PostgreSQL.
 func CommitModule(cfg *config.Config) (paths []string) {
 	const file = "{major}/pghad_hold.so"
 	if !cfg.Postgres.ProtectCommits {
@@ -120,7 +120,8 @@ func CommitModule(cfg *config.Config) (paths []string) {
 }
 
 // witnessUser returns the value of pgctl.Config.WitnessUser. That role logs in with a certificate
-// alone, so it exists only if the cluster has its own CA. Another CA might issue the name to anyone.
+// alone, so it exists only if the cluster has its own CA. Another CA might issue the name to
+// anyone.
 func witnessUser(cfg *config.Config) string {
 	if r := cfg.Postgres.Replication; r.Encrypted() && slices.ContainsFunc(CertificatesIn(r.SSLCert), certs.FromInit) {
 		return certs.WitnessName

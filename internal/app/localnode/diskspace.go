@@ -27,8 +27,8 @@ func nodeDirs(cfg *config.Config) []string {
 	return []string{cfg.Postgres.DataDir, walDir, cfg.Postgres.StateDir, cfg.DCS.Embedded.DataDir}
 }
 
-// LowSpaceWarnings warns about each of a node's file systems that is nearly full. The text stays the
-// same while the condition lasts.
+// LowSpaceWarnings warns about each of a node's file systems that is nearly full. The text stays
+// the same while the condition lasts.
 func LowSpaceWarnings(cfg *config.Config, space SpaceFunc) (warnings []string) {
 	var reported []uint64 // The size identifies a file system well enough to avoid duplicates.
 	for _, dir := range nodeDirs(cfg) {

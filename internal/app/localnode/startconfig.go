@@ -31,8 +31,8 @@ type candidate struct {
 	stored record.Config
 }
 
-// ChooseConfig chooses the cluster-wide record to start with. It prefers the record in the store, then
-// the cached record, and otherwise uses none. An invalid record never prevents startup.
+// ChooseConfig chooses the cluster-wide record to start with. It prefers the record in the store,
+// then the cached record, and otherwise uses none. An invalid record never prevents startup.
 func ChooseConfig(ctx context.Context, base *config.Config, store dcs.Store, logger *slog.Logger) StartConfig {
 	start := StartConfig{Base: base, Cache: newConfigCache(base.Postgres.StateDir)}
 	var err error

@@ -89,8 +89,8 @@ func checkBootstrap(cfg *config.Config, at localnode.Address, stored storeView, 
 
 const recoveryHint = `see "Disaster recovery" in /usr/share/doc/pghad/docs/backup.md`
 
-// permitWarnings explains why a node with "bootstrap: true" will not create a cluster that is missing
-// or may be missing.
+// permitWarnings explains why a node with "bootstrap: true" will not create a cluster that is
+// missing or may be missing.
 func permitWarnings(cfg *config.Config, stored storeView) []config.Problem {
 	isMember := embedded.NodeState(cfg).SystemID != ""
 	lacksPermit := cfg.Bootstrap && !setup.MayBootstrap(cfg)

@@ -15,8 +15,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// CheckChange is like CheckParameters, but also rejects a change after which the other nodes could no
-// longer connect to this one.
+// CheckChange is like CheckParameters, but also rejects a change after which the other nodes could
+// no longer connect to this one.
 func CheckChange(ctx context.Context, before, after *config.Config) error {
 	if err := CheckParameters(after); err != nil || after.Node == "" || after.Postgres.DataDir == "" {
 		return err
@@ -28,8 +28,9 @@ func CheckChange(ctx context.Context, before, after *config.Config) error {
 	return CheckTLSChange(before, after, at.Host)
 }
 
-// CheckTLSChange returns an error if a change introduces a TLS failure that Check would report for the
-// node at host. A failure that exists already blocks no change, because the change may be part of its repair.
+// CheckTLSChange returns an error if a change introduces a TLS failure that Check would report for
+// the node at host. A failure that exists already blocks no change, because the change may be part
+// of its repair.
 func CheckTLSChange(before, after *config.Config, host string) error {
 	if !after.Witness.Enabled && !maps.Equal(before.Postgres.Parameters, after.Postgres.Parameters) {
 		err := pgctl.CheckTLS(localnode.LocalServer(after), host)

@@ -20,7 +20,8 @@ import (
 
 // These checks concern files that a start opens by itself, and that a running node no longer needs.
 
-// checkOtherDirs verifies that the directories that a start would create are writable if they exist.
+// checkOtherDirs verifies that the directories that a start would create are writable if they
+// exist.
 func checkOtherDirs(cfg *config.Config) error {
 	type place struct{ key, dir string }
 	var places []place

@@ -97,7 +97,8 @@ func checkService(cfg *config.Config, configurations string) error {
 	return nil
 }
 
-// protectionWarnings explains how to protect canceled commits, if the node's running server does not.
+// protectionWarnings explains how to protect canceled commits, if the node's running server does
+// not.
 func protectionWarnings(ctx context.Context, cfg *config.Config, store dcs.Store) []config.Problem {
 	now, _ := stores.ReadRecords(ctx, cfg, store) // Check reports an unavailable store.
 	own, _ := now.Member(cfg.Node)

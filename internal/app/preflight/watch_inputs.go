@@ -68,8 +68,8 @@ func keyFiles(cfg *config.Config) []string {
 	return files
 }
 
-// programFiles returns the programs and libraries that the configuration names, and the places where
-// the system finds them. The time of a directory changes when a file is added or removed.
+// programFiles returns the programs and libraries that the configuration names, and the places
+// where the system finds them. The time of a directory changes when a file is added or removed.
 func programFiles(cfg *config.Config) []string {
 	const systemLibraries = "/etc/ld.so.cache"
 	files := []string{systemLibraries, cfg.Guard.Program, pgctl.FindGuard()}
@@ -108,7 +108,8 @@ func describeFiles(paths []string) string {
 	return text.String()
 }
 
-// describeFile returns the identity and the permissions of a file, and optionally its size and time.
+// describeFile returns the identity and the permissions of a file, and optionally its size and
+// time.
 func describeFile(path string, withContent bool) string {
 	info, err := os.Stat(path)
 	if err != nil {

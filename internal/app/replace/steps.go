@@ -10,8 +10,8 @@ import (
 // step is one action of a data replacement.
 type step func(context.Context) error
 
-// stages lists the steps of an online replacement by the state of the cluster. The first failure ends
-// the replacement, and the cluster keeps its old data.
+// stages lists the steps of an online replacement by the state of the cluster. The first failure
+// ends the replacement, and the cluster keeps its old data.
 type stages struct {
 	serving []step // Clients continue.
 	drained []step // Clients wait from here on. PostgreSQL is still running.
@@ -30,9 +30,9 @@ func perform(ctx context.Context, steps ...step) error {
 
 // upgradeStages returns the steps of an online upgrade that was rehearsed and confirmed.
 //
-// The journal drives what follows, so that it also happens after a crash: journal.Node.Proceed
-// puts the new data in place, Agent.Resume records it in the store, ResumePrimary starts PostgreSQL,
-// and Run.Background and Run.CollectStatistics do the rest.
+// The journal drives what follows, so that it also happens after a crash: journal.Node.Proceed puts
+// the new data in place, Agent.Resume records it in the store, ResumePrimary starts PostgreSQL, and
+// Run.Background and Run.CollectStatistics do the rest.
 func (o *Run) upgradeStages(u *upgrader) stages {
 	checkpointAll := func(ctx context.Context) error { return o.checkpointAll(ctx, u) }
 	return stages{

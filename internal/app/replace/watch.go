@@ -42,7 +42,8 @@ type replacementWatch struct {
 	node   Node
 }
 
-// replacementRetryInterval is the polling interval while a step has to wait, for example for a clone.
+// replacementRetryInterval is the polling interval while a step has to wait, for example for a
+// clone.
 const replacementRetryInterval = 2 * time.Second
 
 func (w replacementWatch) run(ctx context.Context, end func(error)) {
@@ -102,7 +103,8 @@ func (w replacementWatch) run(ctx context.Context, end func(error)) {
 	}
 }
 
-// isStandbyWithoutPrimary reports whether the node runs PostgreSQL as a standby that is not streaming.
+// isStandbyWithoutPrimary reports whether the node runs PostgreSQL as a standby that is not
+// streaming.
 func isStandbyWithoutPrimary(status ha.NodeStatus) bool {
 	return status.Server.IsStandby() && !status.Witness && !hasLivePrimary(status)
 }

@@ -37,16 +37,21 @@ func (c chunk) position() [5]uint64 { return [5]uint64(c[:]) }
 
 // viewQuery finds the view of pg_buffercache. The owner of its schema could replace it with one that runs
 // any code as the superuser.
-const viewQuery = `SELECT quote_ident(nspname) || '.pg_buffercache' FROM pg_extension, pg_namespace n, pg_database, pg_authid r
+const viewQuery = `SELECT quote_ident(nspname) || '.pg_buffercache'
+FROM pg_extension, pg_namespace n, pg_database, pg_authid r
 WHERE extname = 'pg_buffercache' AND n.oid = extnamespace AND datname = current_database() AND rolsuper
  AND r.oid = CASE WHEN nspowner = to_regrole('pg_database_owner') THEN datdba ELSE nspowner END`
 
 // chunksQuery returns the buffers of tables, indexes and their maps, the most used first. It omits templates,
 // on which a session would block CREATE DATABASE.
 const chunksQuery = `SET work_mem = '32MB';
-SELECT reldatabase, reltablespace, relfilenode, relforknumber, relblocknumber / 64, bit_or(1::int8 << (relblocknumber %% 64)::int) FROM %s
-WHERE relfilenode >= 16384 AND relforknumber < 3 AND reldatabase IN (SELECT oid FROM pg_database WHERE datallowconn AND NOT datistemplate)
-GROUP BY 1, 2, 3, 4, 5 ORDER BY sum(usagecount)::real / count(*) DESC LIMIT %d`
+SELECT reldatabase, reltablespace, relfilenode, relforknumber, relblocknumber / 64,
+ bit_or(1::int8 << (relblocknumber %% 64)::int)
+FROM %s
+WHERE relfilenode >= 16384 AND relforknumber < 3
+ AND reldatabase IN (SELECT oid FROM pg_database WHERE datallowconn AND NOT datistemplate)
+GROUP BY 1, 2, 3, 4, 5
+ORDER BY sum(usagecount)::real / count(*) DESC LIMIT %d`
 
 func listBuffers(ctx context.Context, server client.Server) (chunks []chunk, _ error) {
 	conn, err := server(ctx, "")
@@ -92,8 +97,12 @@ func databases(ctx context.Context, server client.Server, chunks []chunk) (map[u
 
 // These statements create the extensions in schemas that no database owner controls.
 const (
-	createBuffercache = `SET lock_timeout = '1s'; DO $$BEGIN IF NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_buffercache') THEN
- DROP SCHEMA IF EXISTS pghad_warm; CREATE SCHEMA pghad_warm; CREATE EXTENSION pg_buffercache SCHEMA pghad_warm; END IF; END$$`
+	createBuffercache = `SET lock_timeout = '1s';
+DO $$BEGIN IF NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_buffercache') THEN
+ DROP SCHEMA IF EXISTS pghad_warm;
+ CREATE SCHEMA pghad_warm;
+ CREATE EXTENSION pg_buffercache SCHEMA pghad_warm;
+END IF; END$$`
 	createPrewarm = "SET lock_timeout = '1s'; CREATE EXTENSION IF NOT EXISTS pg_prewarm SCHEMA pg_catalog"
 )
 

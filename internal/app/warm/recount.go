@@ -53,11 +53,16 @@ func (w *Warmer) Recount(ctx context.Context) {
 // uncountedQuery throttles the session to 1,000 reads a second, and lists the tables without a count since
 // the given time. It omits those that autovacuum would not analyze, because their plans might change, and
 // small catalogs.
-const uncountedQuery = `SET vacuum_cost_delay = 20; SET vacuum_cost_limit = 200; SET vacuum_cost_page_miss = 10; SET lock_timeout = '1s';
-SELECT oid::regclass FROM pg_class WHERE relkind IN ('r', 'm') AND relpersistence = 'p' AND oid <> 'pg_statistic'::regclass
+const uncountedQuery = `SET vacuum_cost_delay = 20; SET vacuum_cost_limit = 200; SET vacuum_cost_page_miss = 10;
+SET lock_timeout = '1s';
+SELECT oid::regclass FROM pg_class
+WHERE relkind IN ('r', 'm') AND relpersistence = 'p' AND oid <> 'pg_statistic'::regclass
  AND relpages > CASE WHEN oid < 16384 THEN 1024 ELSE 0 END
- AND NOT EXISTS (SELECT FROM pg_options_to_table(reloptions) WHERE CASE WHEN option_name = 'autovacuum_enabled' THEN NOT option_value::bool END)
- AND greatest(pg_stat_get_last_analyze_time(oid), pg_stat_get_last_autoanalyze_time(oid), '-infinity') < to_timestamp(%d) ORDER BY relpages`
+ AND NOT EXISTS (SELECT FROM pg_options_to_table(reloptions)
+  WHERE CASE WHEN option_name = 'autovacuum_enabled' THEN NOT option_value::bool END)
+ AND greatest(pg_stat_get_last_analyze_time(oid), pg_stat_get_last_autoanalyze_time(oid), '-infinity')
+  < to_timestamp(%d)
+ORDER BY relpages`
 
 // readingQuery returns a row if a client is waiting for the disk.
 const readingQuery = `SELECT FROM pg_stat_activity WHERE backend_type = 'client backend' AND application_name <> 'pghad'
@@ -65,9 +70,11 @@ const readingQuery = `SELECT FROM pg_stat_activity WHERE backend_type = 'client 
 
 // yieldQuery terminates a session that makes another one wait, as PostgreSQL does with autovacuum. Commands
 // such as DROP DATABASE hold a lock on the database while they wait for its sessions.
-const yieldQuery = `SELECT pg_terminate_backend(a.pid) FROM pg_stat_activity a WHERE pid = %d AND EXISTS (SELECT FROM pg_locks l
- WHERE CASE WHEN granted THEN classid = 'pg_database'::regclass AND objid = datid AND mode IN ('ShareLock', 'AccessExclusiveLock')
- ELSE a.pid = ANY (pg_blocking_pids(l.pid)) END)`
+const yieldQuery = `SELECT pg_terminate_backend(a.pid) FROM pg_stat_activity a
+WHERE pid = %d AND EXISTS (SELECT FROM pg_locks l
+ WHERE CASE WHEN granted
+  THEN classid = 'pg_database'::regclass AND objid = datid AND mode IN ('ShareLock', 'AccessExclusiveLock')
+  ELSE a.pid = ANY (pg_blocking_pids(l.pid)) END)`
 
 // recount analyzes one table at a time. It can be repeated after an error, and then skips the finished ones.
 func recount(ctx context.Context, server client.Server, since time.Time) error {
