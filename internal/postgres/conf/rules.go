@@ -1,0 +1,130 @@
+package conf
+
+import (
+	"slices"
+	"strings"
+)
+
+// Rule holds the fields of a line of pg_hba.conf or pg_ident.conf.
+type Rule []Field
+
+// Field is one token, or a comma-separated list of tokens. It is never empty.
+type Field []Token
+
+// Token is a word in a rule.
+type Token struct {
+	Text  string // as written, with its quotes
+	Value string // as PostgreSQL reads it
+}
+
+// String returns the rule as a line, without alignment and comments.
+func (r Rule) String() string {
+	fields := make([]string, len(r))
+	for i, field := range r {
+		fields[i] = field.String()
+	}
+	return strings.Join(fields, " ")
+}
+
+// String returns the field with its quotes.
+func (f Field) String() string { return f.join(func(t Token) string { return t.Text }) }
+
+// Value returns the field without its quotes.
+func (f Field) Value() string { return f.join(func(t Token) string { return t.Value }) }
+
+func (f Field) join(spell func(Token) string) string {
+	words := make([]string, len(f))
+	for i, token := range f {
+		words[i] = spell(token)
+	}
+	return strings.Join(words, ",")
+}
+
+// Contains reports whether one of the field's tokens has the given value.
+func (f Field) Contains(value string) bool {
+	return slices.ContainsFunc(f, func(t Token) bool { return t.Value == value })
+}
+
+// HasKeyword reports whether the field contains a keyword such as all. In quotes, that word is an
+// ordinary name.
+func (f Field) HasKeyword(keyword string) bool {
+	return slices.ContainsFunc(f, func(t Token) bool { return t.Value == keyword && !t.Quoted() })
+}
+
+// Quoted reports whether the token starts with a quote, which removes its special meaning.
+func (t Token) Quoted() bool { return strings.HasPrefix(t.Text, `"`) }
+
+// File returns the name of the file that a token of the form @file refers to.
+func (t Token) File() (name string, found bool) {
+	name, found = strings.CutPrefix(t.Value, "@")
+	if !found || name == "" || t.Quoted() {
+		return "", false
+	}
+	return name, true
+}
+
+// includeDirectives are available in rule files since PostgreSQL 16.
+var includeDirectives = []string{"include", "include_if_exists", "include_dir"}
+
+// IsInclude reports whether the rule is a directive that includes the file or directory that its
+// second field names.
+func (r Rule) IsInclude() bool {
+	return len(r) == 2 && slices.Contains(includeDirectives, r[0].Value())
+}
+
+// SplitRules returns the rules in the text of a file. A backslash at the end of a line continues
+// the rule on the next line.
+func SplitRules(text string) []Rule {
+	var rules []Rule
+	text = strings.NewReplacer("\\\r\n", "", "\\\n", "").Replace(text)
+	for line := range strings.SplitSeq(text, "\n") {
+		if rule := SplitRule(line); len(rule) > 0 {
+			rules = append(rules, rule)
+		}
+	}
+	return rules
+}
+
+// tokenSeparators end a token, unless they are in quotes.
+const tokenSeparators = " \t\r,"
+
+// SplitRule splits a line into fields, following next_token in PostgreSQL's hba.c. Only a comma
+// that directly follows a token continues a list. Any other comma counts as white space.
+func SplitRule(line string) Rule {
+	var rule Rule
+	inList := false
+	for {
+		line = strings.TrimLeft(line, tokenSeparators)
+		if line == "" || line[0] == '#' {
+			return rule
+		}
+		if !inList {
+			rule = append(rule, nil)
+		}
+		token := firstToken(line)
+		last := len(rule) - 1
+		rule[last] = append(rule[last], token)
+		line = line[len(token.Text):]
+		inList = strings.HasPrefix(line, ",")
+	}
+}
+
+// firstToken reads up to a separator or a comment. A missing closing quote is not an error.
+func firstToken(text string) Token {
+	var value strings.Builder
+	inQuotes := false
+	for i := 0; i < len(text); i++ {
+		switch c := text[i]; {
+		case inQuotes && strings.HasPrefix(text[i:], `""`):
+			value.WriteByte('"')
+			i++
+		case c == '"':
+			inQuotes = !inQuotes
+		case !inQuotes && strings.IndexByte(tokenSeparators+"#", c) >= 0:
+			return Token{Text: text[:i], Value: value.String()}
+		default:
+			value.WriteByte(c)
+		}
+	}
+	return Token{Text: text, Value: value.String()}
+}
