@@ -5,91 +5,81 @@ import (
 	"fmt"
 	"io/fs"
 	"net/netip"
-	"os"
-	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/pghad/pghad/internal/postgres/conf"
 )
 
-var (
-	// ruleField matches a field of pg_hba.conf or pg_ident.conf, or a comment.
-	ruleField = regexp.MustCompile(`#.*|(?:"[^"]*"|,\s*|[^\s"#])+`)
-	nameFile  = regexp.MustCompile(`(^|,)\s*@[^,"]+`)
+// These are the positions of the fields in a rule of pg_hba.conf. A local rule has no address, so
+// its method comes one field earlier.
+const (
+	typeField = iota
+	databaseField
+	userField
+	localMethodField
+	hostMethodField
 )
 
-// readRules returns the fields of each rule in a file. It expands the references to other files, which
-// the replicas would not have.
-func readRules(path string, depth int) (rules [][]string, _ error) {
-	text, err := os.ReadFile(path) //nolint:gosec // the server's own file
-	if err != nil {
-		return nil, err
-	} else if depth > 10 { // PostgreSQL's limit
-		return nil, errors.New(path + " includes itself")
+// planAccess moves the access rules into pghad's configuration. It expands the references to other
+// files, which the replicas would not have.
+func (p *Plan) planAccess() error {
+	rules, errRules := conf.ReadRules(p.Settings["hba_file"])
+	ident, errIdent := conf.ReadRules(p.Settings["ident_file"])
+	if errors.Is(errIdent, fs.ErrNotExist) {
+		errIdent = nil // PostgreSQL starts without that file.
 	}
-	resolve := func(name string) string {
-		name = strings.Trim(name, `"`)
-		if filepath.IsAbs(name) {
-			return name
-		}
-		return filepath.Join(filepath.Dir(path), name)
-	}
-	include := func(name string, optional bool) [][]string {
-		more, failed := readRules(resolve(name), depth+1)
-		if !optional || !errors.Is(failed, fs.ErrNotExist) {
-			err = errors.Join(err, failed)
-		}
-		return more
-	}
-	for line := range strings.Lines(strings.NewReplacer("\\\r\n", "", "\\\n", "").Replace(string(text))) {
-		switch fields := slices.DeleteFunc(ruleField.FindAllString(line, -1), func(field string) bool { return field[0] == '#' }); {
-		case len(fields) == 2 && fields[0] == "include_dir":
-			files, _ := filepath.Glob(resolve(fields[1]) + "/[^.]*.conf") // The server has accepted the line.
-			for _, file := range files {
-				rules = append(rules, include(file, false)...)
-			}
-		case len(fields) == 2 && (fields[0] == "include" || fields[0] == "include_if_exists"):
-			rules = append(rules, include(fields[1], fields[0] != "include")...)
-		case len(fields) > 0:
-			for i, field := range fields {
-				fields[i] = nameFile.ReplaceAllStringFunc(field, func(reference string) string {
-					comma, name, _ := strings.Cut(reference, "@")
-					return comma + strings.Join(slices.Concat(include(name, false)...), ",")
-				})
-			}
-			rules = append(rules, fields)
+	for _, rule := range rules {
+		// A server has one list of issuers, and any of them could issue a certificate for the
+		// superuser.
+		if usesClientCertificates(rule) {
+			p.refusef("the rule %q uses client certificates, but only the nodes' certificates can log in to a cluster from pghad init; "+
+				"see \"Bootstrapping a cluster\" in /usr/share/doc/pghad/docs/configuration.md", rule.String())
 		}
 	}
-	return rules, err
+
+	hba := p.admitNodes()
+	hba = append(hba, linesOf(rules)...)
+	hba = append(hba, "hostssl all postgres all cert")
+	for _, network := range p.Cluster.Clients {
+		hba = append(hba, "hostssl all all "+network+" scram-sha-256")
+	}
+	p.setList("postgres.hba", hba)
+
+	superusers := p.keepLocalSuperuser(rules, ident)
+	p.setList("postgres.ident", append(linesOf(ident), superusers...))
+	return errors.Join(errRules, errIdent)
 }
 
-func joinRules(rules [][]string) (lines []string) {
+func linesOf(rules []conf.Rule) (lines []string) {
 	for _, rule := range rules {
-		lines = append(lines, strings.Join(rule, " "))
+		lines = append(lines, rule.String())
 	}
 	return lines
 }
 
-// planAccess moves the access rules into pghad's configuration.
-func (p *Plan) planAccess() error {
-	rules, err := readRules(p.Settings["hba_file"], 0)
-	ident, errIdent := readRules(p.Settings["ident_file"], 0)
-	if !errors.Is(errIdent, fs.ErrNotExist) {
-		err = errors.Join(err, errIdent)
+// usesClientCertificates reports whether a rule's method or one of its options verifies a
+// certificate. PostgreSQL also accepts options in a comma-separated list.
+func usesClientCertificates(rule conf.Rule) bool {
+	if len(rule) <= hostMethodField {
+		return false
 	}
-	for _, rule := range rules {
-		// A server has one list of issuers, and any of them could issue a certificate for the superuser.
-		if len(rule) > 4 && slices.ContainsFunc(rule[4:], func(field string) bool {
-			return field == "cert" || field == "clientcert=1" || strings.HasPrefix(field, "clientcert=verify")
-		}) {
-			p.refusef("the rule %q uses client certificates, but only the nodes' certificates can log in to a cluster from pghad init; "+
-				"see \"Bootstrapping a cluster\" in /usr/share/doc/pghad/docs/configuration.md", strings.Join(rule, " "))
-		}
-	}
-	// These rules are for pghad psql. The first matching rule decides, so they name only the nodes.
-	var lines, hosts []string
+	return slices.ContainsFunc(slices.Concat(rule[hostMethodField:]...), func(token conf.Token) bool {
+		return token.Value == "cert" ||
+			token.Value == "clientcert=1" ||
+			strings.HasPrefix(token.Value, "clientcert=verify")
+	})
+}
+
+// admitNodes returns the rules with which pghad psql logs in from the database servers. They precede
+// the user's rules, and the first matching rule decides, so they name only the nodes' addresses.
+func (p *Plan) admitNodes() (lines []string) {
+	var hosts []string
 	for _, node := range p.Cluster.Nodes {
-		if p.Cluster.IsWitness(node.Name) || node == p.Self && p.Passwords[superuser] {
+		// Programs on this host may log in with the superuser's password, and the rule would lock
+		// them out.
+		mayUsePassword := node == p.Self && p.Passwords[superuser]
+		if p.Cluster.IsWitness(node.Name) || mayUsePassword {
 			continue
 		}
 		address := node.Address
@@ -102,32 +92,41 @@ func (p *Plan) planAccess() error {
 	if len(hosts) > 0 {
 		p.changef("With TLS from %s, the role postgres logs in with a node's certificate. The other access rules remain.", strings.Join(hosts, ", "))
 	}
-	lines = slices.Concat(lines, joinRules(rules), []string{"hostssl all postgres all cert"})
-	for _, network := range p.Cluster.Clients {
-		lines = append(lines, "hostssl all all "+network+" scram-sha-256")
-	}
-	p.setList("postgres.hba", lines)
-	p.setList("postgres.ident", joinRules(append(ident, p.keepLocalSuperuser(rules, ident)...)))
-	return err
+	return lines
 }
 
 // keepLocalSuperuser returns entries for the user name map of pghad's own rule, which comes first and
-// applies to every login of the superuser on the socket.
-func (p *Plan) keepLocalSuperuser(rules, ident [][]string) (added [][]string) {
-	at := slices.IndexFunc(rules, func(rule []string) bool {
-		return len(rule) > 3 && rule[0] == "local" && rule[1] == "all" && (rule[2] == "all" || slices.Contains(splitList(rule[2]), superuser))
-	})
-	switch {
-	case at >= 0 && rules[at][3] == "trust":
-		return [][]string{{"pghad", "/.", superuser}}
-	case at >= 0 && (rules[at][3] == "peer" || rules[at][3] == "ident"):
+// applies to every login of the superuser on the socket. The entries admit the same system users
+// as the rule that has applied so far.
+func (p *Plan) keepLocalSuperuser(rules, ident []conf.Rule) (entries []string) {
+	var current conf.Rule
+	method := ""
+	if at := slices.IndexFunc(rules, coversLocalSuperuser); at >= 0 {
+		current = rules[at]
+		method = current[localMethodField].Value()
+	}
+	switch method {
+	case "trust":
+		return []string{"pghad /. " + superuser} // The regular expression matches every user.
+	case "peer", "ident":
+		options := slices.Concat(current[localMethodField+1:]...)
 		for _, entry := range ident {
-			if slices.Contains(rules[at], "map="+entry[0]) {
-				added = append(added, append([]string{"pghad"}, entry[1:]...))
+			if options.Contains("map=" + entry[0].Value()) {
+				entries = append(entries, "pghad "+entry[1:].String())
 			}
 		}
 	default:
 		p.changef("On the socket, only the system user postgres can log in as the role postgres. Other users need TCP for that role.")
 	}
-	return added
+	return entries
+}
+
+// coversLocalSuperuser reports whether a rule applies to the superuser's logins on the socket, for
+// all databases.
+func coversLocalSuperuser(rule conf.Rule) bool {
+	if len(rule) <= localMethodField || rule[typeField].Value() != "local" {
+		return false
+	}
+	coversRole := rule[userField].HasKeyword("all") || rule[userField].Contains(superuser)
+	return coversRole && rule[databaseField].HasKeyword("all")
 }

@@ -1,33 +1,46 @@
 package convert
 
 import (
-	"os"
 	"path/filepath"
 	"testing"
-	"testing/fstest"
 
 	"github.com/stretchr/testify/require"
 )
 
-func TestReadRules(t *testing.T) {
+// planRules plans the access rules of a server with the given files, and returns the lists by key.
+func planRules(t *testing.T, files map[string]string) (*Plan, map[string][]string) {
+	t.Helper()
+	dir := filepath.Join(t.TempDir(), "etc")
+	require.NoError(t, writeDirectory(dir, files))
+	p := &Plan{}
+	p.Settings = map[string]string{"hba_file": filepath.Join(dir, "hba"), "ident_file": filepath.Join(dir, "ident")}
+	require.NoError(t, p.planAccess())
+	lists := map[string][]string{}
+	for _, setting := range p.Existing.Settings {
+		lists[setting.Key] = setting.List
+	}
+	return p, lists
+}
+
+func TestClientCertificatesAreRefused(t *testing.T) {
 	t.Parallel()
-	dir, files := t.TempDir(), fstest.MapFS{}
-	for name, text := range map[string]string{
-		"hba": "# comment\r\nlocal\t\"a #b\"  x,@users \\\r\n peer # why\r\ninclude_dir d\ninclude_if_exists none\n" +
-			"host all \"@literal\" all ldap ldapsuffix=\"@example.com\"",
-		"users": "one two\n# not three\nfour", "d/2.conf": "local all all md5", "d/1.conf": "local all x reject", "d/.3.conf": "hidden",
-		"loop": "include loop", "broken": "local all @none trust",
-	} {
-		files[name] = &fstest.MapFile{Data: []byte(text)}
+	for _, method := range []string{"cert", `"cert"`, "md5 clientcert=1", `md5 clientcert="verify-full"`, "pam pamservice=x,clientcert=verify-ca"} {
+		p, _ := planRules(t, map[string]string{"hba": "hostssl all all all " + method})
+		require.Len(t, p.problems, 1, method)
 	}
-	require.NoError(t, os.CopyFS(dir, files))
-	rules, err := readRules(filepath.Join(dir, "hba"), 0)
-	require.NoError(t, err)
-	require.Equal(t, []string{
-		`local "a #b" x,one,two,four peer`, "local all x reject", "local all all md5", `host all "@literal" all ldap ldapsuffix="@example.com"`,
-	}, joinRules(rules))
-	for _, name := range []string{"loop", "broken"} {
-		_, err := readRules(filepath.Join(dir, name), 0)
-		require.Error(t, err, name)
-	}
+	p, _ := planRules(t, map[string]string{"hba": "hostssl cert cert all md5"})
+	require.Empty(t, p.problems)
+}
+
+func TestQuotedFileReferences(t *testing.T) {
+	t.Parallel()
+	const ldap = `host all all all ldap ldapbindpasswd="a,@b"`
+	_, lists := planRules(t, map[string]string{"hba": "local all @\"my users\" peer\n" + ldap, "my users": "one two"})
+	require.Equal(t, []string{"local all one,two peer", ldap}, lists["postgres.hba"][:2])
+}
+
+func TestQuotedUserNameMap(t *testing.T) {
+	t.Parallel()
+	_, lists := planRules(t, map[string]string{"hba": `local all postgres "peer" map="ops"`, "ident": "ops alice postgres"})
+	require.Equal(t, []string{"ops alice postgres", "pghad alice postgres"}, lists["postgres.ident"])
 }

@@ -74,10 +74,7 @@ func (w *Expanded) read(b *strings.Builder, path string, depth int) error {
 // included returns the files that an include directive refers to, or nil if the setting is not an
 // include directive. Relative paths are resolved against dir, the directory of the including file.
 func (w *Expanded) included(dir, name, value string) ([]string, error) {
-	path := value
-	if !filepath.IsAbs(path) {
-		path = filepath.Join(dir, path)
-	}
+	path := resolve(dir, value)
 	switch name {
 	case "include", "include_if_exists":
 		exists, err := host.Exists(path)
@@ -90,19 +87,33 @@ func (w *Expanded) included(dir, name, value string) ([]string, error) {
 		return []string{}, err
 	case "include_dir":
 		w.dirs = append(w.dirs, path)
-		entries, err := os.ReadDir(path)
-		if err != nil {
-			return nil, host.FileFault(path, err)
-		}
-		files := []string{}
-		for _, entry := range entries {
-			if file := entry.Name(); strings.HasSuffix(file, ".conf") && !strings.HasPrefix(file, ".") {
-				files = append(files, filepath.Join(path, file))
-			}
-		}
-		return files, nil
+		return filesToInclude(path)
 	}
 	return nil, nil
+}
+
+// filesToInclude returns the files that include_dir reads, in order. After a success, the result is
+// not nil.
+func filesToInclude(dir string) ([]string, error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, host.FileFault(dir, err)
+	}
+	files := []string{}
+	for _, entry := range entries {
+		if name := entry.Name(); strings.HasSuffix(name, ".conf") && !strings.HasPrefix(name, ".") {
+			files = append(files, filepath.Join(dir, name))
+		}
+	}
+	return files, nil
+}
+
+// resolve returns the path of a file that a configuration file in dir refers to.
+func resolve(dir, name string) string {
+	if filepath.IsAbs(name) {
+		return name
+	}
+	return filepath.Join(dir, name)
 }
 
 // Complete returns an error if a required include file does not exist. The argument names one file

@@ -1,6 +1,10 @@
 package conf
 
 import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 )
@@ -127,4 +131,75 @@ func firstToken(text string) Token {
 		}
 	}
 	return Token{Text: text, Value: value.String()}
+}
+
+// ReadRules returns the rules in a file, with all references to other files expanded. If some of
+// those files cannot be read, it returns the remaining rules together with the errors.
+func ReadRules(path string) ([]Rule, error) {
+	var reader ruleReader
+	rules := reader.read(path, 0)
+	return rules, errors.Join(reader.errs...)
+}
+
+// ruleReader collects the errors of ReadRules.
+type ruleReader struct{ errs []error }
+
+func (r *ruleReader) read(path string, depth int) (rules []Rule) {
+	text, err := os.ReadFile(path) //nolint:gosec // the server's own file
+	if err == nil && depth > maxIncludes {
+		err = errors.New(path + " includes itself")
+	}
+	if err != nil {
+		r.errs = append(r.errs, err)
+		return nil
+	}
+	dir := filepath.Dir(path)
+	for _, rule := range SplitRules(string(text)) {
+		if !rule.IsInclude() {
+			if expanded := r.expand(rule, dir, depth); len(expanded) > 0 {
+				rules = append(rules, expanded)
+			}
+			continue
+		}
+		for _, file := range r.included(rule[0].Value(), resolve(dir, rule[1].Value())) {
+			rules = append(rules, r.read(file, depth+1)...)
+		}
+	}
+	return rules
+}
+
+// included returns the files that an include directive reads.
+func (r *ruleReader) included(directive, path string) []string {
+	switch directive {
+	case "include_dir":
+		files, err := filesToInclude(path)
+		r.errs = append(r.errs, err)
+		return files
+	case "include_if_exists":
+		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+	}
+	return []string{path}
+}
+
+// expand replaces each token of the form @file with all the tokens in that file.
+func (r *ruleReader) expand(rule Rule, dir string, depth int) (expanded Rule) {
+	for _, field := range rule {
+		var tokens Field
+		for _, token := range field {
+			name, isFile := token.File()
+			if !isFile {
+				tokens = append(tokens, token)
+				continue
+			}
+			for _, line := range r.read(resolve(dir, name), depth+1) {
+				tokens = append(tokens, slices.Concat(line...)...)
+			}
+		}
+		if len(tokens) > 0 {
+			expanded = append(expanded, tokens)
+		}
+	}
+	return expanded
 }
