@@ -11,9 +11,11 @@ import (
 	"net"
 	"net/netip"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/pg"
 )
 
 const replicationKey = "postgres.replication."
@@ -63,7 +65,8 @@ func (c *converter) rules() {
 		c.remark("postgresql.pg_ident", fmt.Sprintf("the server's pg_ident.conf could not be read (%s); copy its entries to postgres.ident", firstLine(err.Error())))
 	}
 	remote := slices.DeleteFunc(c.rulesFor("host", "replication", c.replicationUser()), rule.localOnly)
-	if len(remote) > 0 && !c.encrypted() && !slices.ContainsFunc(remote, func(r rule) bool { return r[0] != "hostssl" }) {
+	acceptsPlain := slices.ContainsFunc(remote, func(r rule) bool { return r.kind() != "hostssl" })
+	if len(remote) > 0 && !c.encrypted() && !acceptsPlain {
 		c.set(replicationKey+"sslmode", "require")
 		c.report("was set to require, because pg_hba.conf accepts replication from other hosts only with TLS",
 			orDefault(c.get("postgresql.authentication.replication.sslmode"), "postgresql.authentication.replication.sslmode"))
@@ -96,59 +99,105 @@ func (c *converter) ruleFile(key, parameter string) ([]string, error) {
 	return rules, nil
 }
 
-var (
-	// ruleWord matches a field of a rule, or a comment.
-	ruleWord = regexp.MustCompile(`#.*|("[^"]*"?|,\s*|[^\s"#,])+`)
-	// relativeFile matches the start of a reference to a file with a relative path.
-	relativeFile = regexp.MustCompile(`(^include(?:_if_exists|_dir)? "?|[ ,]@"?)([^/"\s])`)
-)
-
 // cleanRules removes comments, blank lines and alignment. It makes references to files absolute,
 // because the rules move from dir to the data directory.
 func cleanRules(lines []string, dir string) []string {
 	var rules []string
-	text := strings.NewReplacer("\\\r\n", "", "\\\n", "").Replace(strings.Join(lines, "\n"))
-	for line := range strings.SplitSeq(text, "\n") {
-		if fields := parseRule(line); len(fields) > 0 {
-			rules = append(rules, relativeFile.ReplaceAllString(strings.Join(fields, " "), "${1}"+strings.ReplaceAll(dir, "$", "$$")+"/${2}"))
+	for _, r := range conf.SplitRules(strings.Join(lines, "\n")) {
+		if r.IsInclude() && !filepath.IsAbs(r[1].Value()) {
+			r[1] = conf.Field{pathToken("", dir+"/"+r[1].Value())}
 		}
+		for _, field := range r {
+			for i, token := range field {
+				if name, isFile := token.File(); isFile && !filepath.IsAbs(name) {
+					field[i] = pathToken("@", dir+"/"+name)
+				}
+			}
+		}
+		rules = append(rules, r.String())
 	}
 	return rules
 }
 
-// rule holds the fields of a line of pg_hba.conf.
-type rule []string
+// pathToken returns a token that names a file, with quotes if the path needs them.
+func pathToken(prefix, path string) conf.Token {
+	text := path
+	if strings.ContainsAny(path, " \t\r,#\"") {
+		text = pg.QuoteIdentifier(path)
+	}
+	return conf.Token{Text: prefix + text, Value: prefix + path}
+}
 
-func parseRule(line string) rule {
-	return slices.DeleteFunc(ruleWord.FindAllString(line, -1), func(word string) bool { return word[0] == '#' })
+// rule holds the fields of a line of pg_hba.conf: the type, databases and users, then an address
+// unless the type is local, and then the method and its options.
+type rule conf.Rule
+
+func (r rule) kind() string { return r[0].Value() }
+
+// afterUsers returns the values of the address, the method and the options.
+func (r rule) afterUsers() (values []string) {
+	for _, field := range r[3:] {
+		values = append(values, field.Value())
+	}
+	return values
 }
 
 // localOnly reports whether a host rule accepts no connections from other hosts.
 func (r rule) localOnly() bool {
-	address, _, _ := strings.Cut(r[3], "/")
+	values := r.afterUsers()
+	if slices.Contains(values[1:], "reject") {
+		return true
+	}
+	address, _, _ := strings.Cut(values[0], "/")
 	ip, _ := netip.ParseAddr(address) // the zero address is not a loopback address
-	return ip.IsLoopback() || address == "localhost" || address == "samehost" || slices.Contains(r[4:], "reject")
+	return ip.IsLoopback() || address == "localhost" || address == "samehost"
 }
 
 // String returns the rule without its options, which may contain a password.
 func (r rule) String() string {
-	return strings.Join(slices.DeleteFunc(slices.Clone(r), func(field string) bool {
-		return strings.Contains(field, "=") && !strings.HasPrefix(field, "clientcert=") && !strings.HasPrefix(field, "map=")
-	}), " ")
+	shown := slices.DeleteFunc(slices.Clone(r), func(field conf.Field) bool {
+		option, _, isOption := strings.Cut(field.Value(), "=")
+		return isOption && option != "clientcert" && option != "map"
+	})
+	return conf.Rule(shown).String()
+}
+
+// mayApply reports whether the rule may apply to a connection. The kind is local or host.
+func (r rule) mayApply(kind, database, user string) bool {
+	if len(r) < 4 || !strings.HasPrefix(r.kind(), kind) {
+		return false
+	}
+	databases := r[1]
+	users := r[2]
+	// Not even the keyword all covers replication connections.
+	coversDatabase := databases.Contains(database) || database != "replication" && mayCoverOthers(databases)
+	coversUser := users.Contains(user) || mayCoverOthers(users)
+	return coversDatabase && coversUser
+}
+
+// mayCoverOthers reports whether a field may cover names that it does not list, through the keyword
+// all, a group (+), a file (@) or a regular expression (/), which may be quoted.
+func mayCoverOthers(field conf.Field) bool {
+	return field.HasKeyword("all") || slices.ContainsFunc(field, func(token conf.Token) bool {
+		return strings.ContainsAny(token.Text[:1], "+@") || strings.HasPrefix(token.Value, "/")
+	})
+}
+
+// hasEffectOf reports whether a user's rule authenticates like one that pghad generates.
+func (r rule) hasEffectOf(generated rule) bool {
+	if r.kind() != generated.kind() {
+		return false
+	}
+	own := r.afterUsers()
+	return slices.Equal(own, generated.afterUsers()) || slices.Equal(own, []string{"peer"})
 }
 
 // rulesFor returns the converted rules that may apply to a connection. The kind is local or host.
 func (c *converter) rulesFor(kind, database, user string) []rule {
-	matches := func(field, name string, all bool) bool {
-		return slices.ContainsFunc(splitList(field), func(item string) bool {
-			return strings.Trim(item, `"`) == name || all && (item == "all" || strings.ContainsAny(item[:1], "+@/"))
-		})
-	}
 	lines, _ := c.Keys["postgres.hba"].([]string)
 	var found []rule
 	for _, line := range lines {
-		r := parseRule(line)
-		if len(r) >= 4 && strings.HasPrefix(r[0], kind) && matches(r[1], database, database != "replication") && matches(r[2], user, true) {
+		if r := rule(conf.SplitRule(line)); r.mayApply(kind, database, user) {
 			found = append(found, r)
 		}
 	}
@@ -159,19 +208,18 @@ func (c *converter) rulesFor(kind, database, user string) []rule {
 // superuser and the replication role.
 func (c *converter) compareRules(generated []string) {
 	for _, line := range generated {
-		ours := parseRule(strings.ReplaceAll(line, `"`, ""))
+		ours := rule(conf.SplitRule(line))
 		if len(ours) < 5 {
 			continue
 		}
 		kind := "host"
-		database := ours[1]
-		if ours[0] == "local" {
+		database := ours[1].Value()
+		if ours.kind() == "local" {
 			kind = "local"
 			database = "postgres"
 		}
-		theirs := c.rulesFor(kind, database, ours[2])
-		same := len(theirs) > 0 && theirs[0][0] == ours[0] && (slices.Equal(theirs[0][3:], ours[3:]) || slices.Equal(theirs[0][3:], []string{"peer"}))
-		if same {
+		theirs := c.rulesFor(kind, database, ours[2].Value())
+		if len(theirs) > 0 && theirs[0].hasEffectOf(ours) {
 			continue
 		}
 		effect := "and allows connections that were rejected before"
@@ -181,14 +229,23 @@ func (c *converter) compareRules(generated []string) {
 		if len(theirs) > 1 {
 			effect += fmt.Sprintf(" and %d more", len(theirs)-1)
 		}
-		c.remark("pg_hba.conf", fmt.Sprintf("pghad puts the rule %q first, %s", ours, effect))
+		unquoted := strings.ReplaceAll(ours.String(), `"`, "")
+		c.remark("pg_hba.conf", fmt.Sprintf("pghad puts the rule %q first, %s", unquoted, effect))
 	}
 	for _, key := range []string{"postgres.hba", "postgres.ident"} {
 		lines, _ := c.Keys[key].([]string)
-		if slices.ContainsFunc(lines, func(line string) bool { return strings.HasPrefix(line, "include") || strings.Contains(line, " @") }) {
+		if slices.ContainsFunc(lines, refersToFile) {
 			c.remark(key, "refers to other files, whose rules were not compared; keep those files on every node")
 		}
 	}
+}
+
+func refersToFile(line string) bool {
+	r := conf.SplitRule(line)
+	return r.IsInclude() || slices.ContainsFunc(slices.Concat(r...), func(token conf.Token) bool {
+		_, isFile := token.File()
+		return isFile
+	})
 }
 
 // api converts the REST API settings.
