@@ -2,6 +2,7 @@ package setup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -14,6 +15,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pghad/pghad/internal/osuser"
+	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/procfs"
 )
 
@@ -63,19 +66,24 @@ func debianUnit(server string) string {
 	return "postgresql@" + strings.ReplaceAll(server, "/", "-") + ".service"
 }
 
-// These patterns match the port in postgresql.conf and the start mode in Debian's start.conf.
-var (
-	portSetting = regexp.MustCompile(`(?im)^\s*port\s*=?\s*'?(\d+)`)
-	startMode   = regexp.MustCompile(`(?m)^\s*([a-z]+)`)
-)
+var startModeWord = regexp.MustCompile(`(?m)^\s*([a-z]+)`)
 
-// lastMatch returns the first group of the last match in a file, or fallback if there is none.
-func lastMatch(pattern *regexp.Regexp, path, fallback string) string {
-	text, _ := readFile(path) // Debian's tools also use the default if the file is missing.
-	for _, match := range pattern.FindAllStringSubmatch(text, -1) {
-		fallback = match[1]
+// startMode returns the mode in the start.conf of a Debian server's directory.
+func startMode(dir string) string {
+	text, _ := readFile(filepath.Join(dir, "start.conf")) // Debian's tools also use the default if the file is missing.
+	mode := "auto"
+	for _, match := range startModeWord.FindAllStringSubmatch(text, -1) {
+		mode = match[1]
 	}
-	return fallback
+	return mode
+}
+
+// configuredPort returns the port that the postgresql.conf in a directory, or a file that it
+// includes, gives to a server.
+func configuredPort(dir string) string {
+	// After an error, the settings that were read up to that point are the best guess.
+	settings, _ := osuser.Access(filepath.Join(dir, conf.MainFile), conf.ReadExpanded)
+	return cmp.Or(settings.Value("port"), "5432")
 }
 
 // disableDebianServer keeps a stopped server from taking the port at the next boot, and returns the
@@ -89,8 +97,8 @@ func (p Place) disableDebianServer(ctx context.Context, configDir, port string) 
 	// postgresql.service starts every server whose start mode is auto.
 	var conflicting, others []string
 	for _, server := range debianServers(configDir) {
-		auto := lastMatch(startMode, filepath.Join(configDir, server, "start.conf"), "auto") == "auto"
-		samePort := lastMatch(portSetting, filepath.Join(configDir, server, "postgresql.conf"), "5432") == port
+		auto := startMode(filepath.Join(configDir, server)) == "auto"
+		samePort := configuredPort(filepath.Join(configDir, server)) == port
 		// A running server that leaves the port free gets its own from another configuration file.
 		samePort = samePort && (!is("active", debianUnit(server)) || checkPortFree(ctx, port) != nil)
 		switch {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 )
@@ -20,7 +19,8 @@ func (p Place) redHatUnits(ctx context.Context, unitDir, port string) (units []s
 		if p.Run(ctx, false, &environment, "systemctl", "show", "--property=Environment", unit) != nil {
 			continue
 		}
-		if dir := dataVariable.FindStringSubmatch(environment.String()); dir != nil && lastMatch(portSetting, filepath.Join(dir[1], "postgresql.conf"), "5432") == port {
+		dataDir := dataVariable.FindStringSubmatch(environment.String())
+		if dataDir != nil && configuredPort(dataDir[1]) == port {
 			units = append(units, unit)
 		}
 	}

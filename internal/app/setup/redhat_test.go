@@ -20,3 +20,18 @@ func TestRedHatUnits(t *testing.T) {
 	require.Equal(t, []string{"postgresql-17.service"}, Place{}.redHatUnits(t.Context(), dir, "5432"))
 	require.Equal(t, []string{"postgresql-16.service"}, Place{}.redHatUnits(t.Context(), dir, "5433"))
 }
+
+func TestPortInAnIncludedFile(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("PATH", dir)
+	for name, content := range map[string]string{
+		"postgresql.service": "",
+		"postgresql.conf":    "port = 5433\ninclude 'port.conf'\n",
+		"port.conf":          "port = 5434\n",
+		"systemctl":          "#!/bin/sh\necho Environment=PGDATA=" + dir + "\n",
+	} {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(content), 0o700))
+	}
+	require.Empty(t, Place{}.redHatUnits(t.Context(), dir, "5433"))
+	require.Equal(t, []string{"postgresql.service"}, Place{}.redHatUnits(t.Context(), dir, "5434"))
+}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/osuser"
+	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -38,16 +39,16 @@ type Service struct {
 // DebianService returns the service of the server VERSION/NAME.
 func DebianService(server string) Service {
 	dir := filepath.Join(DebianConfigDir, server)
-	return Service{Unit: debianUnit(server), DebianDir: dir, Mode: lastMatch(startMode, dir+"/start.conf", "auto")}
+	return Service{Unit: debianUnit(server), DebianDir: dir, Mode: startMode(dir)}
 }
 
 // DebianServices returns Debian's services for a data directory, and the others that have the port.
 func DebianServices(dataDir, port string) (own, samePort []Service) {
 	for _, server := range debianServers(DebianConfigDir) {
-		file := filepath.Join(DebianConfigDir, server, "postgresql.conf")
-		if namesDataDir(file, dataDir) {
+		dir := filepath.Join(DebianConfigDir, server)
+		if namesDataDir(filepath.Join(dir, conf.MainFile), dataDir) {
 			own = append(own, DebianService(server))
-		} else if lastMatch(portSetting, file, "5432") == port {
+		} else if configuredPort(dir) == port {
 			samePort = append(samePort, DebianService(server))
 		}
 	}
@@ -56,8 +57,8 @@ func DebianServices(dataDir, port string) (own, samePort []Service) {
 
 // namesDataDir reports whether a configuration file is that of the server in a data directory.
 func namesDataDir(file, dataDir string) bool {
-	dir, _ := pgctl.DataDirOf(file) // Such a server cannot start either.
-	found, _ := os.Stat(dir)        // SameFile is false for a missing file.
+	dir, _ := conf.DataDirOf(file) // Such a server cannot start either.
+	found, _ := os.Stat(dir)       // SameFile is false for a missing file.
 	data, _ := os.Stat(dataDir)
 	return dir == dataDir || os.SameFile(found, data)
 }
@@ -67,7 +68,7 @@ func namesDataDir(file, dataDir string) bool {
 // directory. The package skips a server without that file, and so does pg_dropcluster.
 func UnregisterOlder(configDir, dataDir string, major int) (renamed []string, _ error) {
 	for _, server := range debianServers(configDir) {
-		file := filepath.Join(configDir, server, "postgresql.conf")
+		file := filepath.Join(configDir, server, conf.MainFile)
 		version, err := strconv.Atoi(filepath.Dir(server))
 		if err != nil || version >= major || !namesDataDir(file, dataDir) {
 			continue
