@@ -218,7 +218,7 @@ func (j *Journal) startService(ctx context.Context) error {
 		return err
 	}
 	return retry(ctx, func() error {
-		if lines := readPIDFile(j.DataDir); lines == nil || lines[statusLine] != "ready" {
+		if file, running := runningServer(j.DataDir); !running || file.Status != "ready" {
 			return errors.New("PostgreSQL does not accept connections yet; see systemctl status " + j.Service.Unit)
 		}
 		return nil

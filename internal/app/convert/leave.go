@@ -86,7 +86,7 @@ func (j *Journal) checkPrimary(cfg *config.Config, now record.Cluster) error {
 	case now.Quorum.Value.Primary != j.Primary:
 		return fmt.Errorf("this node is not the primary; run the command on the primary, or first run pghad switchover --to %s", cfg.Node)
 	}
-	if lines := readPIDFile(cfg.Postgres.DataDir); lines == nil || !statedir.AgentRunning(cfg) {
+	if _, running := runningServer(cfg.Postgres.DataDir); !running || !statedir.AgentRunning(cfg) {
 		return errors.New("pghad and PostgreSQL must be running on this node; see pghad why")
 	}
 	if _, err := os.Stat(filepath.Join(cfg.Postgres.DataDir, "standby.signal")); err == nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -23,32 +24,27 @@ import (
 // superuser is the name of the role and of the database that every node of pghad init uses.
 const superuser = "postgres"
 
-// These are indexes of lines in postmaster.pid.
-const pidLine, dataLine, portLine, socketLine, statusLine = 0, 1, 3, 4, 7
-
-// readPIDFile returns the lines of postmaster.pid, or nil unless a server is running.
-func readPIDFile(dataDir string) []string {
-	text, _ := os.ReadFile(filepath.Join(dataDir, "postmaster.pid")) //nolint:gosec // a missing file has no lines
-	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
-	// A process with another group exists, but cannot be inspected.
-	if pid, err := pgctl.Running(dataDir); pid == 0 && err == nil || len(lines) <= statusLine {
-		return nil
+// runningServer returns the postmaster.pid of the server that is running on a data directory. It
+// returns false if there is none, or if the server has not finished writing that file.
+func runningServer(dataDir string) (datadir.PidFile, bool) {
+	file, err := datadir.ReadPidFile(dataDir)
+	if err != nil || file.Status == "" {
+		return file, false
 	}
-	return lines
+	// An error counts as running: a process with another group exists, but cannot be inspected.
+	pid, err := pgctl.Running(dataDir)
+	return file, pid != 0 || err != nil
 }
 
 // findServer returns the data directory of the only running server, or verifies the given one.
 func findServer(dataDir string) (string, error) {
-	var found []string
-	for _, process := range procfs.All() {
-		dir, err := os.Readlink(procfs.Path(process.PID, "cwd")) // It fails for the processes of other users.
-		if lines := readPIDFile(dir); err == nil && lines != nil && lines[pidLine] == strconv.Itoa(process.PID) {
-			found = append(found, lines[dataLine])
+	if dataDir != "" {
+		if file, running := runningServer(dataDir); running {
+			return file.DataDir, nil
 		}
 	}
-	switch lines := readPIDFile(dataDir); {
-	case dataDir != "" && lines != nil:
-		return lines[dataLine], nil
+	found := runningDataDirs()
+	switch {
 	case len(found) == 0:
 		return "", errors.New("found no PostgreSQL server that runs as the user postgres; start it, or omit --existing to create an empty cluster")
 	case dataDir != "" || len(found) > 1:
@@ -57,13 +53,38 @@ func findServer(dataDir string) (string, error) {
 	return found[0], nil
 }
 
+// runningDataDirs returns the data directories of this user's servers. A postmaster works in its
+// data directory, and so do its children, which postmaster.pid tells apart from it.
+func runningDataDirs() (dirs []string) {
+	for _, process := range procfs.All() {
+		dir, err := os.Readlink(procfs.Path(process.PID, "cwd"))
+		if err != nil {
+			continue // The process belongs to another user.
+		}
+		if file, running := runningServer(dir); running && file.PID == process.PID {
+			dirs = append(dirs, file.DataDir)
+		}
+	}
+	return dirs
+}
+
+// connect logs in on the server's socket, as sudo -u postgres psql would.
 func connect(ctx context.Context, dataDir, database string) (*pgconn.PgConn, error) {
-	lines := readPIDFile(dataDir)
-	if lines == nil {
+	file, running := runningServer(dataDir)
+	if !running {
 		return nil, errors.New("PostgreSQL is not running in " + dataDir)
 	}
-	conn, err := pgconn.Connect(ctx, fmt.Sprintf("host=%s port=%s user=%s dbname=%s passfile=%s connect_timeout=30 search_path=pg_catalog statement_timeout=5min",
-		pg.QuoteConninfo(lines[socketLine]), lines[portLine], superuser, pg.QuoteConninfo(database), pg.QuoteConninfo(os.Getenv("HOME")+"/.pgpass")))
+	conninfo := []string{
+		"host=" + pg.QuoteConninfo(file.SocketDir),
+		"port=" + strconv.Itoa(file.Port),
+		"user=" + superuser,
+		"dbname=" + pg.QuoteConninfo(database),
+		"passfile=" + pg.QuoteConninfo(os.Getenv("HOME")+"/.pgpass"),
+		"connect_timeout=30",
+		"search_path=pg_catalog", // The owner of a database must not redefine what the superuser calls.
+		"statement_timeout=5min",
+	}
+	conn, err := pgconn.Connect(ctx, strings.Join(conninfo, " "))
 	if err != nil {
 		return nil, fmt.Errorf("%w; make sure that sudo -u postgres psql works without a password prompt", err)
 	}

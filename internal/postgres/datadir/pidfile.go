@@ -15,6 +15,10 @@ type PidFile struct {
 	single int    // the PID of a single-user backend; otherwise zero
 	Status string // "starting", "stopping", "ready", "standby"
 	Memory SharedMemory
+
+	DataDir   string // an absolute path
+	Port      int
+	SocketDir string // the first one, or "" if the server has no socket yet
 }
 
 // Server returns the PID of the postmaster or single-user backend, or zero if there is none.
@@ -41,22 +45,45 @@ func ReadPidFile(dataDir string) (PidFile, error) {
 	if err != nil {
 		return PidFile{}, err
 	}
-	lines := strings.Split(text, "\n")
-	pid, err := strconv.Atoi(strings.TrimSpace(lines[0]))
+	return ParsePidFile(text), nil
+}
+
+// These are the lines of postmaster.pid, as in PostgreSQL's pidfile.h.
+const (
+	pidLine = iota
+	dataDirLine
+	_ // the start time
+	portLine
+	socketDirLine
+	_ // the first listen address
+	memoryLine
+	statusLine
+	pidFileLines
+)
+
+// ParsePidFile parses the content of postmaster.pid, or of the lock file of a socket, which has the
+// same first lines. A starting server adds the lines one by one, so any field may be zero.
+func ParsePidFile(text string) PidFile {
+	var lines [pidFileLines]string
+	copy(lines[:], strings.Split(text, "\n"))
+	pid, err := strconv.Atoi(strings.TrimSpace(lines[pidLine]))
 	if err != nil {
-		return PidFile{}, nil //nolint:nilerr // the file is still being written
+		return PidFile{}
 	}
-	file := PidFile{PID: max(pid, 0), single: max(-pid, 0)}
-	if len(lines) > 6 {
-		var key uint64 // PostgreSQL prints a negative key as an unsigned number
-		if n, _ := fmt.Sscan(lines[6], &key, &file.Memory.ID); n == 2 {
-			file.Memory.Key = int32(key) // the kernel's representation
-		}
+	port, _ := strconv.Atoi(strings.TrimSpace(lines[portLine])) // zero if the line is missing
+	file := PidFile{
+		PID:       max(pid, 0),
+		single:    max(-pid, 0), // a single-user backend negates its PID
+		Status:    strings.TrimSpace(lines[statusLine]),
+		DataDir:   lines[dataDirLine],
+		Port:      port,
+		SocketDir: lines[socketDirLine],
 	}
-	if len(lines) > 7 {
-		file.Status = strings.TrimSpace(lines[7])
+	var key uint64 // PostgreSQL prints a negative key as an unsigned number
+	if n, _ := fmt.Sscan(lines[memoryLine], &key, &file.Memory.ID); n == 2 {
+		file.Memory.Key = int32(key) // the kernel's representation
 	}
-	return file, nil
+	return file
 }
 
 // LockFile is the name of the data directory's lock file.
