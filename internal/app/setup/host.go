@@ -16,6 +16,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/osuser"
+	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/procfs"
 )
 
@@ -140,15 +141,11 @@ func (p Place) Reload(ctx context.Context) (running bool, err error) {
 	return true, nil
 }
 
-// readPID returns the process ID on the first line of a file, or zero if there is none.
+// readPID returns the process ID in one of PostgreSQL's lock files, or zero if there is none. The
+// agent's own lock and PID files have the same first line.
 func readPID(path string) int {
 	text, _ := readFile(path) // A missing file names no process.
-	line, _, _ := strings.Cut(text, "\n")
-	pid, err := strconv.Atoi(strings.TrimSpace(line))
-	if err != nil {
-		return 0
-	}
-	return pid
+	return datadir.ParsePidFile(text).Server()
 }
 
 // runningProcess returns the ID and arguments of the process whose ID is on the first line of a

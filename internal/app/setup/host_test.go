@@ -8,8 +8,11 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/app/config"
 )
 
 // TestReload verifies that every agent gets SIGHUP, whatever its arguments, and that other holders
@@ -57,4 +60,25 @@ func TestReload(t *testing.T) {
 			require.Equal(t, want, status.Signal())
 		})
 	}
+}
+
+// TestResetRefusesSingleUserMode verifies that Reset recognizes the negative process ID of a
+// single-user backend.
+func TestResetRefusesSingleUserMode(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	cfg := &config.Config{}
+	cfg.Postgres.DataDir = filepath.Join(dir, "data")
+	cfg.Postgres.StateDir = filepath.Join(dir, "state")
+	require.NoError(t, os.Mkdir(cfg.Postgres.DataDir, 0o700))
+	backend := exec.CommandContext(t.Context(), "sleep", "600")
+	backend.Dir = cfg.Postgres.DataDir
+	require.NoError(t, backend.Start())
+	t.Cleanup(func() { _ = backend.Wait() }) // The context has killed it.
+	lock := filepath.Join(cfg.Postgres.DataDir, "postmaster.pid")
+	require.NoError(t, os.WriteFile(lock, fmt.Appendln(nil, -backend.Process.Pid), 0o600))
+
+	_, err := Place{File: filepath.Join(dir, "pghad.yaml")}.Reset(cfg, time.Now())
+	require.ErrorIs(t, err, ErrRunning)
+	require.FileExists(t, lock)
 }
