@@ -20,6 +20,10 @@ import (
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -31,14 +35,14 @@ const (
 	// startTimeout limits the time until the server accepts writes under pghad.
 	startTimeout = 30 * time.Second
 
-	mainFile, autoFile, managedFile = "postgresql.conf", "postgresql.auto.conf", "pghad.conf"
-	hbaFile, identFile              = "pg_hba.conf", "pg_ident.conf"
 	// originalsDir is the subdirectory of the state directory with the copies of rewrittenFiles.
 	originalsDir = "before-pghad"
 )
 
 // rewrittenFiles lists the files in the data directory that the agent creates or changes.
-var rewrittenFiles = []string{mainFile, autoFile, hbaFile, identFile, managedFile, "standby.signal"}
+var rewrittenFiles = []string{
+	conf.MainFile, conf.AutoFile, conf.HBAFile, conf.IdentFile, conf.ManagedFile, datadir.SignalFile,
+}
 
 // Hold keeps the agent away from the server, from the agent's next start.
 func (j *Journal) Hold() error {
@@ -69,7 +73,7 @@ func (j *Journal) prepareStop(ctx context.Context) error {
 		return err
 	}
 	defer conn.Close(ctx) //nolint:errcheck // the server is about to stop
-	if _, err := conn.Exec(ctx, "SET statement_timeout = 0; CHECKPOINT; CHECKPOINT").ReadAll(); err != nil {
+	if _, err := client.Query(ctx, conn, "SET statement_timeout = 0; CHECKPOINT; CHECKPOINT"); err != nil {
 		return fmt.Errorf("could not run a checkpoint: %w", err)
 	}
 	originals := filepath.Join(j.StateDir, originalsDir)
@@ -81,10 +85,6 @@ func (j *Journal) prepareStop(ctx context.Context) error {
 	}
 	return copyFiles(originals, j.DataDir, rewrittenFiles)
 }
-
-// hostSetting matches the settings that each node has in its own file. After ALTER SYSTEM, they would
-// take precedence, also on the replicas.
-var hostSetting = regexp.MustCompile(`(?mi)^\s*ssl(_(cert|key|ca|crl)_(file|dir))?[ =].*\n?`)
 
 func (j *Journal) stopOldService(ctx context.Context) error {
 	if pid, _ := pgctl.Running(j.DataDir); pid == 0 { // After a power failure, only the old service can recover the data.
@@ -99,10 +99,22 @@ func (j *Journal) stopOldService(ctx context.Context) error {
 	if errors.Is(bounded.Err(), context.DeadlineExceeded) { // Crash recovery ends the downtime sooner.
 		return errors.Join(fmt.Errorf("PostgreSQL did not shut down within %s", stopTimeout), setup.StopServer(ctx, j.DataDir, syscall.SIGQUIT))
 	}
-	if text, _ := os.ReadFile(filepath.Join(j.DataDir, autoFile)); err == nil && hostSetting.Match(text) { // The file is optional.
-		return durable.WriteFile(filepath.Join(j.DataDir, autoFile), hostSetting.ReplaceAll(text, nil))
+	if err != nil {
+		return err
 	}
-	return err
+	return j.dropAlteredTLS()
+}
+
+// dropAlteredTLS removes the TLS settings that each node has in its own file. After ALTER SYSTEM,
+// they would take precedence, also on the replicas.
+func (j *Journal) dropAlteredTLS() error {
+	path := filepath.Join(j.DataDir, conf.AutoFile)
+	text, _ := host.ReadIfExists(path) // The server reports an unreadable file.
+	stripped := conf.WithoutHostTLS(text)
+	if stripped == text {
+		return nil
+	}
+	return durable.WriteFile(path, []byte(stripped))
 }
 
 // startUnderAgent releases the agent, and stops it again unless the server soon accepts writes.
@@ -147,7 +159,7 @@ var synchronous = regexp.MustCompile(`(?m)^synchronous_standby_names = '[^']`)
 // would then be a second primary.
 func (j *Journal) checkAlone(ctx context.Context) error {
 	// The leader makes commits wait for a replica before it records that, and strict mode never undoes it.
-	if text, err := os.ReadFile(filepath.Join(j.DataDir, managedFile)); errors.Is(err, fs.ErrNotExist) || err == nil && !synchronous.Match(text) {
+	if text, err := os.ReadFile(filepath.Join(j.DataDir, conf.ManagedFile)); errors.Is(err, fs.ErrNotExist) || err == nil && !synchronous.Match(text) {
 		return nil
 	}
 	return j.withStore(ctx, func(cfg *config.Config, store dcs.Store) error {

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/postgres/conf"
 )
 
 // failingSystemctl replaces systemctl with a program that fails. The result lists the verbs of its calls.
@@ -48,9 +50,9 @@ func TestFailedRevertKeepsTheSlots(t *testing.T) {
 func TestFailedInstallationKeepsTheSignalFile(t *testing.T) {
 	t.Parallel()
 	j := &Journal{DataDir: t.TempDir(), StateDir: t.TempDir()}
-	require.NoError(t, writeDirectory(filepath.Join(j.StateDir, standaloneDir), map[string]string{mainFile: "", hbaFile: "", identFile: ""}))
-	require.NoError(t, writeDirectory(j.DataDir, map[string]string{"standby.signal": "", mainFile + LeftSuffix: ""}))
-	require.NoError(t, os.Mkdir(filepath.Join(j.DataDir, mainFile), 0o700))
+	require.NoError(t, writeDirectory(filepath.Join(j.StateDir, standaloneDir), map[string]string{conf.MainFile: "", conf.HBAFile: "", conf.IdentFile: ""}))
+	require.NoError(t, writeDirectory(j.DataDir, map[string]string{"standby.signal": "", conf.MainFile + LeftSuffix: ""}))
+	require.NoError(t, os.Mkdir(filepath.Join(j.DataDir, conf.MainFile), 0o700))
 	require.Error(t, j.installFiles())
 	require.FileExists(t, filepath.Join(j.DataDir, "standby.signal"))
 }

@@ -22,6 +22,8 @@ import (
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -89,7 +91,7 @@ func (j *Journal) checkPrimary(cfg *config.Config, now record.Cluster) error {
 	if _, running := runningServer(cfg.Postgres.DataDir); !running || !statedir.AgentRunning(cfg) {
 		return errors.New("pghad and PostgreSQL must be running on this node; see pghad why")
 	}
-	if _, err := os.Stat(filepath.Join(cfg.Postgres.DataDir, "standby.signal")); err == nil {
+	if _, err := os.Stat(datadir.SignalPath(cfg.Postgres.DataDir)); err == nil {
 		return errors.New("this node has not been promoted yet; see pghad why")
 	}
 	return nil
@@ -128,7 +130,7 @@ func (j *Journal) chooseService(ctx context.Context, cluster, major, bin string)
 
 // stageFiles writes the plain server's files to standaloneDir, and has PostgreSQL parse them.
 func (j *Journal) stageFiles(ctx context.Context, cfg *config.Config, store dcs.Store, bin string) error {
-	overrides := map[string]string{"hba_file": filepath.Join(j.ConfigDir(), hbaFile), "ident_file": filepath.Join(j.ConfigDir(), identFile)}
+	overrides := map[string]string{"hba_file": filepath.Join(j.ConfigDir(), conf.HBAFile), "ident_file": filepath.Join(j.ConfigDir(), conf.IdentFile)}
 	if name, debian := strings.CutPrefix(strings.TrimSuffix(j.Service.Unit, ".service"), "postgresql@"); debian {
 		overrides["external_pid_file"] = "/var/run/postgresql/" + name + ".pid"
 	}
@@ -148,7 +150,7 @@ func (j *Journal) stageFiles(ctx context.Context, cfg *config.Config, store dcs.
 		return err
 	}
 	var libraries strings.Builder
-	err = j.place.Run(ctx, true, &libraries, bin+"/postgres", "-C", "shared_preload_libraries", "--config-file="+filepath.Join(dir, mainFile))
+	err = j.place.Run(ctx, true, &libraries, bin+"/postgres", "-C", "shared_preload_libraries", "--config-file="+filepath.Join(dir, conf.MainFile))
 	if err == nil && strings.Contains(libraries.String(), "pghad_hold") {
 		return errors.New("shared_preload_libraries names pghad_hold, so the server would not start without pghad's files; remove it from that setting")
 	}
@@ -256,7 +258,7 @@ func (j *Journal) installFiles() error {
 	// together with that package.
 	own, samePort := setup.DebianServices(j.DataDir, j.Port)
 	for _, s := range own {
-		if err := retire(filepath.Join(s.DebianDir, mainFile)); err != nil {
+		if err := retire(filepath.Join(s.DebianDir, conf.MainFile)); err != nil {
 			return err
 		}
 	}
@@ -267,12 +269,12 @@ func (j *Journal) installFiles() error {
 			}
 		}
 	}
-	for _, name := range []string{mainFile, hbaFile, identFile, managedFile} {
+	for _, name := range []string{conf.MainFile, conf.HBAFile, conf.IdentFile, conf.ManagedFile} {
 		if err := retire(filepath.Join(j.DataDir, name)); err != nil {
 			return err
 		}
 	}
-	for _, name := range []string{mainFile, hbaFile, identFile, environmentFile} {
+	for _, name := range []string{conf.MainFile, conf.HBAFile, conf.IdentFile, environmentFile} {
 		text, unreadable := os.ReadFile(filepath.Join(j.StateDir, standaloneDir, name)) //nolint:gosec // see stageFiles
 		path := filepath.Join(j.ConfigDir(), name)
 		mode := os.FileMode(0o640)
@@ -283,7 +285,7 @@ func (j *Journal) installFiles() error {
 			return unreadable
 		case name == environmentFile:
 			path = j.environmentPath()
-		case name == mainFile: // Debian's psql reads the port from this file.
+		case name == conf.MainFile: // Debian's psql reads the port from this file.
 			mode = 0o644
 		}
 		if err := retire(path); err != nil {
@@ -293,5 +295,5 @@ func (j *Journal) installFiles() error {
 			return err
 		}
 	}
-	return durable.Remove(filepath.Join(j.DataDir, "standby.signal"))
+	return durable.Remove(datadir.SignalPath(j.DataDir))
 }

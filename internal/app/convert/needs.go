@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/app/shell"
+	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -84,7 +85,7 @@ var (
 // needSetting requires the libraries, programs and files that a setting names.
 func (p *Plan) needSetting(ctx context.Context, name, value string) {
 	switch {
-	case ownPath.MatchString(name) || hostSetting.MatchString(name+"=") || name == "ssl_passphrase_command":
+	case ownPath.MatchString(name) || conf.IsHostTLSSetting(name) || name == "ssl_passphrase_command":
 		return
 	case strings.HasSuffix(name, "_libraries"):
 		p.needLibraries(splitList(value), name)

@@ -18,6 +18,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/certs"
+	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -111,7 +112,7 @@ func (j *Journal) Inspect(ctx context.Context, request Request) (_ *Plan, err er
 		j.Role = p.chooseRole()
 	}
 	p.changef("PostgreSQL %d in %s restarts once, as node %s. %s is disabled, also at boot.", p.number("server_version_num")/10000, j.DataDir, p.Self.Name, j.Service.Unit)
-	p.changef("The server reads its settings from %s and %s, and its standard error goes to %s/postgresql.log.", j.place.File, filepath.Join(j.DataDir, mainFile), j.StateDir)
+	p.changef("The server reads its settings from %s and %s, and its standard error goes to %s/postgresql.log.", j.place.File, filepath.Join(j.DataDir, conf.MainFile), j.StateDir)
 	p.changef("The roles %s and %s are created. Once a replica has joined, commits wait for a replica.", j.Role, certs.WitnessName)
 	p.set("postgres.replication.user", j.Role)
 	p.planAddresses()
@@ -202,7 +203,7 @@ func (p *Plan) planParameters() error {
 	existing := pgctl.Existing{ConfigFile: p.Settings["config_file"]}
 	dataDir := p.Settings["data_directory"]
 	p.set("bootstrap_from", config.FromExisting)
-	if existing.ConfigFile != filepath.Join(dataDir, mainFile) {
+	if existing.ConfigFile != filepath.Join(dataDir, conf.MainFile) {
 		p.set("existing.config_file", existing.ConfigFile)
 	}
 	p.set("postgres.archive.command", p.archiveCommand())
@@ -222,7 +223,7 @@ func (p *Plan) planParameters() error {
 	maps.Copy(before, p.CommandLine)
 	for name, value := range before { // The command line is lost, and pghad's defaults override included files.
 		_, chosen := p.parameters[name]
-		if chosen || first.After[name] == value || name == "stats_temp_directory" || hostSetting.MatchString(name+"=") {
+		if chosen || first.After[name] == value || name == "stats_temp_directory" || conf.IsHostTLSSetting(name) {
 			continue
 		}
 		p.parameters[name] = value

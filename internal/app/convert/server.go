@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/pg"
@@ -98,9 +99,9 @@ func query(ctx context.Context, dataDir, database, statement string, result any)
 		return err
 	}
 	defer conn.Close(ctx) //nolint:errcheck // nothing was written
-	results, err := conn.Exec(ctx, statement).ReadAll()
+	rows, err := client.Query(ctx, conn, statement)
 	if err == nil {
-		err = json.Unmarshal(results[0].Rows[0][0], result)
+		err = json.Unmarshal([]byte(rows[0][0]), result)
 	}
 	if err != nil {
 		return fmt.Errorf("could not inspect the database %s: %w", database, err)

@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/osuser"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/procfs"
@@ -128,7 +129,7 @@ func (p Place) Reload(ctx context.Context) (running bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	pid, args := runningProcess(filepath.Join(cfg.Postgres.StateDir, "lock"))
+	pid, args := runningProcess(filepath.Join(cfg.Postgres.StateDir, statedir.LockFile))
 	// Commands such as pghad restore take the same lock, so the holder must also be known as an
 	// agent. Agents of earlier versions write no PID file, and are recognized by their arguments.
 	if agent, _ := runningProcess(cfg.AgentPIDFile()); pid == 0 || agent != pid && !slices.Contains(args, "run") {

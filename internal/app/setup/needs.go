@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pghad/pghad/internal/app/shell"
+	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -94,7 +95,13 @@ func (p Place) CheckNeeds(ctx context.Context, n Needs) error {
 func (p Place) CheckConvertible(ctx context.Context, n Needs) error {
 	var found problems
 	found.addf(!p.Managed(ctx), "systemd does not know %s; install the package of pghad", agentUnit)
-	for _, path := range []string{p.File, p.path(caFile), n.DataDir + ".etcd/member", n.DataDir + ".pghad/state.json"} {
+	traces := []string{
+		p.File,
+		p.path(caFile),
+		n.DataDir + ".etcd/member",
+		n.DataDir + ".pghad/" + statedir.StateFile,
+	}
+	for _, path := range traces {
 		_, err := os.Lstat(path)
 		found.addf(err == nil, "%s exists from an earlier node; run pghad reset, or rename it", path)
 	}

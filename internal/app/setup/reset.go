@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/osuser"
+	"github.com/pghad/pghad/internal/postgres/datadir"
 )
 
 // ErrRunning is wrapped by the error of Reset for a node that has not been stopped.
@@ -47,7 +48,9 @@ func Held(cfg *config.Config) bool {
 // Reset renames the files and directories of a stopped node, so that the host can create or join
 // another cluster. It deletes nothing, and returns the suffix of the new names.
 func (p Place) Reset(cfg *config.Config, now time.Time) (suffix string, err error) {
-	for _, file := range []string{filepath.Join(cfg.Postgres.StateDir, "lock"), filepath.Join(cmp.Or(cfg.Postgres.DataDir, cfg.Witness.Dir), "postmaster.pid")} {
+	agentLock := filepath.Join(cfg.Postgres.StateDir, statedir.LockFile)
+	serverLock := filepath.Join(cmp.Or(cfg.Postgres.DataDir, cfg.Witness.Dir), datadir.LockFile)
+	for _, file := range []string{agentLock, serverLock} {
 		if pid, _ := runningProcess(file); pid != 0 && !Held(cfg) {
 			return "", fmt.Errorf("process %d from %s %w; stop pghad and PostgreSQL first", pid, file, ErrRunning)
 		}

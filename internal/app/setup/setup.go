@@ -15,7 +15,9 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/procfs"
 )
 
@@ -145,7 +147,13 @@ func (p Place) checkUnused(cluster string, since time.Time) error {
 		return fmt.Errorf("%s %w; nothing was changed; to start over, run pghad reset; %s", p.File, ErrExists, OneClusterPerHost)
 	}
 	dir := p.dataDir(cluster)
-	for _, path := range []string{dir + "/PG_VERSION", dir + ".etcd/member", dir + ".pghad/state.json", p.witnessDir(cluster) + "/etcd/member"} {
+	traces := []string{
+		datadir.VersionPath(dir),
+		dir + ".etcd/member",
+		dir + ".pghad/" + statedir.StateFile,
+		p.witnessDir(cluster) + "/etcd/member",
+	}
+	for _, path := range traces {
 		if info, err := os.Stat(path); err == nil && (since.IsZero() || info.ModTime().Before(since)) {
 			return fmt.Errorf("%s %w and contains data from before this cluster was created; nothing was changed; "+
 				"rename %s, %[3]s.etcd and %[3]s.pghad, or choose another directory with --data-dir", filepath.Dir(path), ErrExists, dir)

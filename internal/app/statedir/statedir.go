@@ -16,8 +16,8 @@ import (
 const (
 	// StateFile holds what the node remembers across restarts; see package localstate.
 	StateFile = "state.json"
-	// lockFile is locked by the node's PostgreSQL controller, and contains its process ID.
-	lockFile = "lock"
+	// LockFile is locked by the node's PostgreSQL controller, and contains its process ID.
+	LockFile = "lock"
 )
 
 // These files coordinate the agent with pghad init --existing.
@@ -37,7 +37,7 @@ func HasState(cfg *config.Config) bool {
 
 // AgentRunning reports whether a live process holds the lock of the node's PostgreSQL controller.
 func AgentRunning(cfg *config.Config) bool {
-	path := filepath.Join(cfg.Postgres.StateDir, lockFile)
+	path := filepath.Join(cfg.Postgres.StateDir, LockFile)
 	file, err := os.Open(path) //nolint:gosec // a file in the state directory
 	if err != nil {
 		return false

@@ -173,25 +173,11 @@ func (h closeOnCancel) HandleUnwatchAfterCancel() {}
 
 // Rows runs one statement with the simple query protocol, in one round trip.
 func (s *Session) Rows(ctx context.Context, sql string) ([][]string, error) {
-	results, err := s.Conn.Exec(ctx, sql).ReadAll()
+	rows, err := Query(ctx, s.Conn, sql)
 	if err != nil {
 		return nil, WithCause(ctx, err)
 	}
-	return rowsOf(results), nil
-}
-
-func rowsOf(results []*pgconn.Result) [][]string {
-	var rows [][]string
-	for _, result := range results {
-		for _, values := range result.Rows {
-			row := make([]string, len(values))
-			for i, value := range values {
-				row[i] = string(value)
-			}
-			rows = append(rows, row)
-		}
-	}
-	return rows
+	return rows, nil
 }
 
 // Row runs a statement that must return exactly one row. NULL is returned as "".

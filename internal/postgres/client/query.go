@@ -19,7 +19,7 @@ func (s Server) Query(ctx context.Context, database, statements string) ([][]str
 	return Query(ctx, conn, statements)
 }
 
-// Query is like Server.Query for an open session.
+// Query is like Server.Query for an open session. NULL is returned as "".
 func Query(ctx context.Context, conn *pgconn.PgConn, statements string) (rows [][]string, _ error) {
 	results, err := conn.Exec(ctx, statements).ReadAll()
 	for _, result := range results {

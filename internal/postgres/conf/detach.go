@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/host"
 )
 
@@ -54,7 +55,7 @@ const detachedMark = "\n# pghad has discarded this data. These settings keep a s
 // so does a controller that takes over the directory. Detach is idempotent.
 func Detach(user host.User, dir string) error {
 	// pg_ctl would use these files to signal or restart the node's server.
-	for _, name := range []string{"postmaster.pid", "postmaster.opts"} {
+	for _, name := range []string{datadir.LockFile, "postmaster.opts"} {
 		if err := user.RemoveDurably(filepath.Join(dir, name)); err != nil {
 			return err
 		}

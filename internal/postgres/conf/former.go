@@ -185,6 +185,13 @@ func (c *Files) merges(expanded Expanded) bool {
 // tlsFile matches the lines that name a server's TLS files.
 var tlsFile = regexp.MustCompile(`(?mi)^\s*ssl(_(cert|key|ca|crl)_(file|dir))?[ =].*\n?`)
 
+// IsHostTLSSetting reports whether a parameter enables TLS or names a TLS file. Each host has its own
+// value.
+func IsHostTLSSetting(name string) bool { return tlsFile.MatchString(name + "=") }
+
+// WithoutHostTLS returns a configuration without the lines that set such parameters.
+func WithoutHostTLS(text string) string { return tlsFile.ReplaceAllString(text, "") }
+
 // DropForeignTLS removes the TLS files from the postgresql.auto.conf of a backup that was taken without
 // a controller. They would override this node's own certificate, and exist only on the original host.
 func (c *Files) DropForeignTLS() error {
@@ -196,5 +203,5 @@ func (c *Files) DropForeignTLS() error {
 		return err
 	}
 	c.Logger.Warn("removed the TLS settings of the original server from postgresql.auto.conf")
-	return c.User.WriteFile(c.dataPath(AutoFile), []byte(tlsFile.ReplaceAllString(text, "")))
+	return c.User.WriteFile(c.dataPath(AutoFile), []byte(WithoutHostTLS(text)))
 }

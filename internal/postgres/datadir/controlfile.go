@@ -104,6 +104,22 @@ func ReadControlFile(path string) (Control, error) {
 	}, nil
 }
 
+// ReadSystemID returns the system identifier, which is the first field of the control file in every
+// version. Unlike ReadControl, it does not verify the checksum, so it also identifies corrupt data.
+func ReadSystemID(dataDir string) (string, error) {
+	path := ControlPath(dataDir)
+	file, err := os.Open(path) //nolint:gosec // the path is in a configured directory
+	if err != nil {
+		return "", fmt.Errorf("could not open the control file: %w", err)
+	}
+	defer file.Close() //nolint:errcheck // opened read-only
+	var control Control
+	if err := binary.Read(file, binary.NativeEndian, &control.system); err != nil {
+		return "", fmt.Errorf("could not read control file %s: %w", path, err)
+	}
+	return control.SystemID(), nil
+}
+
 // CheckpointGrowth returns the number of bytes to add to the offsets of the fields that follow the
 // multixact offset in a control file's copy of the checkpoint record. The record is longer since
 // PostgreSQL 19.
@@ -193,6 +209,9 @@ func geometryOf(directory string, timeline pg.Timeline, at pg.LSN) (wal.Geometry
 
 // SignalFile is the file that makes a server start as a standby.
 const SignalFile = "standby.signal"
+
+// SignalPath returns the path of a data directory's SignalFile.
+func SignalPath(dataDir string) string { return filepath.Join(dataDir, SignalFile) }
 
 // CloneRemedy is the remedy for corrupt data.
 const CloneRemedy = "keep the directory for analysis, and re-clone the node from another server or restore a backup"

@@ -129,3 +129,16 @@ func TestInvalidShutdownRecord(t *testing.T) {
 	_, err := shutdownRecordEnd(t.TempDir(), Control{checkpoint: 0x200100, Timeline: 1})
 	require.ErrorContains(t, err, "no WAL file contains")
 }
+
+func TestReadSystemID(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	_, err := ReadSystemID(dir)
+	require.ErrorIs(t, err, os.ErrNotExist)
+
+	require.NoError(t, os.Mkdir(filepath.Dir(ControlPath(dir)), 0o700))
+	require.NoError(t, os.WriteFile(ControlPath(dir), binary.NativeEndian.AppendUint64(nil, 42), 0o600))
+	id, err := ReadSystemID(dir)
+	require.NoError(t, err)
+	require.Equal(t, "42", id)
+}

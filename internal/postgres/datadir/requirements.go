@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"math"
 	"os"
-	"path/filepath"
 )
 
 // Required lists the parameters that must be at least as high on a standby as on its primary. With
@@ -43,7 +42,7 @@ const (
 // LeastRequired returns the primary's values of the Required parameters from the control file. It
 // returns nil if the file cannot be read or has an unknown layout.
 func LeastRequired(dataDir string) map[string]int {
-	content, err := os.ReadFile(filepath.Join(dataDir, "global", "pg_control")) //nolint:gosec // the path is in a configured directory
+	content, err := os.ReadFile(ControlPath(dataDir))
 	if err != nil || len(content) < 512 || !hasValidChecksum(content) {
 		return nil
 	}

@@ -12,10 +12,13 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
+// VersionPath returns the path of PG_VERSION, whose existence marks a data directory.
+func VersionPath(dataDir string) string { return filepath.Join(dataDir, "PG_VERSION") }
+
 // Major returns the major version in PG_VERSION, such as "15". It returns pg.ErrNoData if the
 // directory is missing or empty, and pg.ErrNotData if the directory has other content.
 func Major(dataDir string) (string, error) {
-	text, err := os.ReadFile(filepath.Join(dataDir, "PG_VERSION")) //nolint:gosec // the path is in a configured directory
+	text, err := os.ReadFile(VersionPath(dataDir))
 	if errors.Is(err, os.ErrNotExist) {
 		empty, err := host.IsEmptyDir(dataDir)
 		if err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/pg"
@@ -316,7 +317,7 @@ func startedByUpgrade(dir string) bool {
 // restoreControlFile reverts the rename with which pg_upgrade --link disables the old data. That is
 // safe as long as the new server has never been started.
 func restoreControlFile(dataDir string) error {
-	control := filepath.Join(dataDir, "global", "pg_control")
+	control := datadir.ControlPath(dataDir)
 	err := os.Rename(control+".old", control)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("could not restore the control file of the old data: %w", err)
