@@ -26,6 +26,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
+	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
 const (
@@ -62,13 +63,15 @@ func (j *Journal) PrepareDeparture(ctx context.Context) error {
 		j.StateDir = cfg.Postgres.StateDir
 		j.Port = strconv.Itoa(cfg.Postgres.Port)
 		j.Slots, j.Maintenance, j.Failure = slotsOf(append(clusterstate.Nodes(now), now.Removals...)), now.Maintenance.On(), ""
-		version, err := os.ReadFile(filepath.Join(j.DataDir, "PG_VERSION"))
-		major, invalid := strconv.Atoi(strings.TrimSpace(string(version)))
-		bin, missing := pgctl.ResolveBinDir(cfg.Postgres.BinDir, major)
-		if err := cmp.Or(err, invalid, missing); err != nil {
+		version, err := major.Version(j.DataDir)
+		if err != nil {
 			return err
 		}
-		j.Service = j.chooseService(ctx, cfg.Cluster, strconv.Itoa(major), bin)
+		bin, err := pgctl.ResolveBinDir(cfg.Postgres.BinDir, version)
+		if err != nil {
+			return err
+		}
+		j.Service = j.chooseService(ctx, cfg.Cluster, strconv.Itoa(version), bin)
 		j.Service.Enabled = true
 		j.Service.Mode = "auto"
 		return j.stageFiles(ctx, cfg, store, bin)
@@ -98,27 +101,27 @@ func (j *Journal) checkPrimary(cfg *config.Config, now record.Cluster) error {
 }
 
 // chooseService returns the distribution's service for the given binaries, or else a new one.
-func (j *Journal) chooseService(ctx context.Context, cluster, major, bin string) setup.Service {
+func (j *Journal) chooseService(ctx context.Context, cluster, version, bin string) setup.Service {
 	binary, _ := os.Stat(bin + "/postgres") // SameFile is false for a missing file.
 	installedIn := func(dir string) bool {
 		found, _ := os.Stat(dir + "/postgres")
 		return os.SameFile(found, binary)
 	}
 	exists := func(unit string) bool { return j.place.Systemctl(ctx, "cat", unit) == nil }
-	if exists("postgresql@.service") && installedIn("/usr/lib/postgresql/"+major+"/bin") {
+	if exists("postgresql@.service") && installedIn("/usr/lib/postgresql/"+version+"/bin") {
 		own, _ := setup.DebianServices(j.DataDir, "")
 		for _, s := range own {
-			if filepath.Base(filepath.Dir(s.DebianDir)) == major {
+			if filepath.Base(filepath.Dir(s.DebianDir)) == version {
 				return s
 			}
 		}
 		for name := strings.ReplaceAll(cluster, "-", "_"); ; name += "_" { // systemd reads a hyphen as a slash
-			if _, err := os.Stat(filepath.Join(setup.DebianConfigDir, major, name)); err != nil {
-				return setup.DebianService(major + "/" + name)
+			if _, err := os.Stat(filepath.Join(setup.DebianConfigDir, version, name)); err != nil {
+				return setup.DebianService(version + "/" + name)
 			}
 		}
 	}
-	for unit, dir := range map[string]string{"postgresql-" + major + ".service": "/usr/pgsql-" + major + "/bin", "postgresql.service": "/usr/bin"} {
+	for unit, dir := range map[string]string{"postgresql-" + version + ".service": "/usr/pgsql-" + version + "/bin", "postgresql.service": "/usr/bin"} {
 		if installedIn(dir) && exists(unit) && j.place.Property(ctx, unit, "ActiveState") == "inactive" {
 			return setup.Service{Unit: unit, Files: map[string]string{
 				filepath.Join(setup.UnitDir, unit+".d", "zz-data.conf"): fmt.Sprintf("[Service]\nEnvironment=%q\n", "PGDATA="+j.DataDir),

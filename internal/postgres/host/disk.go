@@ -2,20 +2,18 @@ package host
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"path/filepath"
 	"syscall"
+
+	"github.com/pghad/pghad/internal/durable"
 )
 
 // FreeSpace returns the number of bytes available to an unprivileged user on the file system that
 // contains dir.
 func FreeSpace(dir string) (uint64, error) {
-	var found syscall.Statfs_t
-	if err := syscall.Statfs(dir, &found); err != nil {
-		return 0, &fs.PathError{Op: "statfs", Path: dir, Err: err}
-	}
-	return found.Bavail * uint64(found.Bsize), nil //nolint:gosec // the block size is positive; its type varies by platform
+	free, _, err := durable.Space(dir)
+	return free, err
 }
 
 // LacksInodes reports whether the file system of dir is known to have room for only a few more files.
@@ -30,14 +28,10 @@ func LacksInodes(dir string) bool {
 // contain it once it is created.
 func SizeOfFileSystem(path string) (uint64, error) {
 	for {
-		var found syscall.Statfs_t
-		err := syscall.Statfs(path, &found)
-		if err == nil {
-			return found.Blocks * uint64(found.Bsize), nil //nolint:gosec // the block size is positive; its type varies by platform
-		}
+		_, size, err := durable.Space(path)
 		parent := filepath.Dir(path)
-		if !errors.Is(err, syscall.ENOENT) || parent == path {
-			return 0, fmt.Errorf("could not get file system size of %s: %w", path, err)
+		if !errors.Is(err, fs.ErrNotExist) || parent == path {
+			return size, err
 		}
 		path = parent
 	}
