@@ -4,18 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/osuser"
 	"github.com/pghad/pghad/internal/postgres/conf"
-	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -159,16 +159,6 @@ func (p Place) StopService(ctx context.Context, s Service, dataDir string) error
 
 // StopServer signals the server on a data directory, if there is one, and waits until it has exited.
 func StopServer(ctx context.Context, dataDir string, signal syscall.Signal) error {
-	for signaled := 0; ; {
-		pid, err := pgctl.Running(dataDir)
-		if err != nil || pid == 0 {
-			return err
-		}
-		if pid != signaled {
-			signaled, _ = pid, syscall.Kill(pid, signal) // The loop checks the result.
-		}
-		if err := timectx.Pause(ctx, 20*time.Millisecond); err != nil {
-			return fmt.Errorf("PostgreSQL has not shut down: %w", err)
-		}
-	}
+	find := func() (int, error) { return pgctl.Running(dataDir) }
+	return host.StopServer(ctx, slog.New(slog.DiscardHandler), signal, find)
 }

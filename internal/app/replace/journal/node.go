@@ -20,6 +20,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/timectx"
@@ -194,31 +195,25 @@ func (n *Node) Stop(ctx context.Context) error {
 }
 
 func (n *Node) stop(ctx context.Context, dir string) error {
-	ctx, cancel := timectx.WhileAdvancing(ctx, clock.New(), stopTimeout, "the shutdown", func() (work uint64) {
-		postmaster, _ := pgctl.Running(dir) // the loop below reports an error
-		for _, p := range procfs.All() {
-			if p.Parent == postmaster && strings.Contains(strings.Join(procfs.Arguments(p.PID), " "), ": checkpointer") {
-				work += procfs.Work(p.PID)
-			}
-		}
-		return work
-	})
+	progress := func() uint64 { return checkpointerWork(dir) }
+	ctx, cancel := timectx.WhileAdvancing(ctx, clock.New(), stopTimeout, "the shutdown", progress)
 	defer cancel()
-	for signaled := false; ; signaled = true {
-		pid, err := pgctl.Running(dir)
-		if err != nil || pid == 0 {
-			return err
+	find := func() (int, error) { return pgctl.Running(dir) }
+	return host.StopServer(ctx, n.logger, syscall.SIGINT, find)
+}
+
+// checkpointerWork returns a value that changes while a server's checkpoint advances.
+func checkpointerWork(dataDir string) (work uint64) {
+	postmaster, _ := pgctl.Running(dataDir) // StopServer reports an error.
+	for _, p := range procfs.All() {
+		if p.Parent != postmaster {
+			continue
 		}
-		if !signaled {
-			n.logger.InfoContext(ctx, "stopping PostgreSQL", "pid", pid)
-			if err := syscall.Kill(pid, syscall.SIGINT); err != nil {
-				return fmt.Errorf("could not stop PostgreSQL: %w", err)
-			}
-		}
-		if err := timectx.Pause(ctx, 50*time.Millisecond); err != nil {
-			return fmt.Errorf("could not stop PostgreSQL: %w", err)
+		if title := strings.Join(procfs.Arguments(p.PID), " "); strings.Contains(title, ": checkpointer") {
+			work += procfs.Work(p.PID)
 		}
 	}
+	return work
 }
 
 func read[T any](path string) (value T, found bool, err error) {
