@@ -8,10 +8,8 @@ package convert
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
@@ -19,6 +17,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/osuser"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -70,34 +69,34 @@ const (
 	pollInterval = 100 * time.Millisecond
 )
 
-func (j *Journal) path() string { return filepath.Join(j.place.Dir(), "handover.json") }
+// journalFile is next to the node's configuration file.
+func journalFile(place setup.Place) host.StateFile[Journal] {
+	return host.StateFile[Journal]{
+		Path:   filepath.Join(place.Dir(), "handover.json"),
+		Remedy: "restore its content, because it records which service may run PostgreSQL",
+	}
+}
 
 // Load reads the journal. Its Phase is empty if there is none.
 func Load(place setup.Place) (*Journal, error) {
-	j := &Journal{place: place}
-	if osuser.Exposed(j.path()) { // Root writes and starts the units that the file describes.
-		return nil, fmt.Errorf("the user %s can change %s; give its directory to root", place.Owner.Name, j.path())
+	file := journalFile(place)
+	if osuser.Exposed(file.Path) { // Root writes and starts the units that the file describes.
+		return nil, fmt.Errorf("the user %s can change %s; give its directory to root", place.Owner.Name, file.Path)
 	}
-	text, err := os.ReadFile(j.path())
-	if errors.Is(err, fs.ErrNotExist) {
-		return j, nil
-	} else if err == nil {
-		err = json.Unmarshal(text, j)
-	}
+	j, _, err := file.Read()
 	if err != nil {
-		return nil, fmt.Errorf("could not read %s: %w", j.path(), err)
+		return nil, err
 	}
-	return j, nil
+	j.place = place
+	return &j, nil
 }
 
-// Save stores the journal with a new phase.
+// Save stores the journal with a new phase. The file belongs to root; see Load.
 func (j *Journal) Save(phase Phase) error {
 	j.Phase = phase
-	text, err := json.MarshalIndent(j, "", "  ")
-	if err != nil {
-		return fmt.Errorf("could not encode %s: %w", j.path(), err)
-	}
-	return j.place.WriteSystemFile(j.path(), string(text))
+	return journalFile(j.place).WriteWith(*j, func(path string, data []byte) error {
+		return j.place.WriteSystemFile(path, string(data))
+	})
 }
 
 // Discard removes the journal and the node's files in the phase Configuring.
@@ -105,7 +104,7 @@ func (j *Journal) Discard() error {
 	if err := j.place.Discard(); err != nil {
 		return err
 	}
-	return osuser.AsRoot(func() error { return os.Remove(j.path()) })
+	return osuser.AsRoot(func() error { return os.Remove(journalFile(j.place).Path) })
 }
 
 // Converting reports whether a handover to pghad is in progress.
@@ -215,7 +214,7 @@ func (j *Journal) step(ctx context.Context) (Phase, error) {
 	case leaving:
 		return Left, j.startStandalone(ctx)
 	default:
-		return "", fmt.Errorf("unexpected phase %q in %s", j.Phase, j.path())
+		return "", fmt.Errorf("unexpected phase %q in %s", j.Phase, journalFile(j.place).Path)
 	}
 }
 

@@ -26,8 +26,10 @@ import (
 	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -252,9 +254,10 @@ func (r Report) RenameOldData(cfg *config.Config) error {
 }
 
 // NodeState returns the node's saved state, or the zero value if it has none that can be read.
-func NodeState(cfg *config.Config) (state localstate.LocalState) {
-	data, err := os.ReadFile(filepath.Join(cfg.Postgres.StateDir, "state.json"))
-	if err != nil || json.Unmarshal(data, &state) != nil {
+func NodeState(cfg *config.Config) localstate.LocalState {
+	path := filepath.Join(cfg.Postgres.StateDir, statedir.StateFile)
+	state, _, err := host.StateFile[localstate.LocalState]{Path: path}.Read()
+	if err != nil {
 		return localstate.LocalState{}
 	}
 	return state

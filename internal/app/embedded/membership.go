@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -15,6 +14,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -43,9 +43,10 @@ func membershipPath(cfg *config.Config) string {
 }
 
 func readMembership(cfg *config.Config) (list membershipList, valid bool) {
-	data, err := os.ReadFile(membershipPath(cfg))
-	valid = err == nil && json.Unmarshal(data, &list) == nil && len(list.Peers) > 0 && len(list.Clients) == len(list.Peers)
-	return list, valid && slices.Equal(list.Configured, cfg.DCS.Endpoints)
+	list, _, err := host.StateFile[membershipList]{Path: membershipPath(cfg)}.Read()
+	complete := len(list.Peers) > 0 && len(list.Clients) == len(list.Peers)
+	sameEndpoints := slices.Equal(list.Configured, cfg.DCS.Endpoints)
+	return list, err == nil && complete && sameEndpoints
 }
 
 // Current returns a copy of cfg in which dcs.endpoints and dcs.embedded.members list the members

@@ -190,7 +190,7 @@ func (u User) CopyFile(to, from string) error {
 }
 
 // StateFile is a small JSON file in the state directory. Callers may also use the file's absence as
-// information.
+// information. Without NewStateFile, the file belongs to the user of this process.
 type StateFile[T any] struct {
 	user   User
 	Path   string
@@ -222,12 +222,16 @@ func (n StateFile[T]) Read() (value T, found bool, err error) {
 var ErrDamaged = errors.New("file is corrupt")
 
 // Write durably replaces the file.
-func (n StateFile[T]) Write(value T) error {
+func (n StateFile[T]) Write(value T) error { return n.WriteWith(value, n.user.WriteFile) }
+
+// WriteWith is like Write for a file that needs another owner or mode. The replace function must be
+// atomic and durable.
+func (n StateFile[T]) WriteWith(value T, replace func(path string, data []byte) error) error {
 	data, err := json.MarshalIndent(value, "", "  ")
 	if err != nil {
 		return fmt.Errorf("write %s: %w", n.Path, err)
 	}
-	return n.user.WriteFile(n.Path, append(data, '\n'))
+	return replace(n.Path, append(data, '\n'))
 }
 
 // Remove durably removes the file.

@@ -5,16 +5,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg/pgctl"
 	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
-const endFile = "ended.json"
+// endFile holds the counters that NoteEnd saves.
+func endFile(cfg *config.Config) host.StateFile[major.Counters] {
+	return stateFile[major.Counters](cfg, "ended.json")
+}
 
 // NoteEnd saves the counters from the control file of a primary that was shut down cleanly, so that
 // the result of a manual pg_upgrade can be recognized later. It does nothing if the shutdown was
@@ -24,7 +27,7 @@ func NoteEnd(ctx context.Context, cfg *config.Config) error {
 	if err != nil || !c.Clean {
 		return err
 	}
-	return write(filepath.Join(cfg.Postgres.StateDir, endFile), c)
+	return endFile(cfg).Write(c)
 }
 
 // UpgradedByHand reports whether an operator has replaced the node's data, which had the given
@@ -45,18 +48,18 @@ func (n *Node) UpgradedByHand(ctx context.Context, now record.Cluster, system st
 // start. The counters are kept if they belong to a different system identifier than the current
 // data.
 func (n *Node) ForgetEnd() error {
-	old, _, err := read[major.Counters](n.path(endFile))
+	old, _, err := endFile(n.cfg).Read()
 	disk, unread := n.keeper.Inspect()
 	if other := unread != nil || disk.SystemID != old.System; err == nil && other {
 		return nil
 	}
-	return durable.Remove(n.path(endFile))
+	return durable.Remove(endFile(n.cfg).Path)
 }
 
 // Upgraded returns the old and new major versions if the data directory holds the result of a manual
 // pg_upgrade of this node's data. Otherwise, the error explains why it does not.
 func Upgraded(ctx context.Context, cfg *config.Config) (from, to int, err error) {
-	old, noted, err := read[major.Counters](filepath.Join(cfg.Postgres.StateDir, endFile))
+	old, noted, err := endFile(cfg).Read()
 	if err != nil || !noted {
 		return 0, 0, cmp.Or(err, errors.New("no clean shutdown of the previous data is recorded"))
 	}

@@ -57,7 +57,7 @@ func (n *Node) follow(ctx context.Context, now record.Cluster, stopped bool) (sa
 			return step, nil
 		}
 		if err == nil {
-			err = write(n.path(generationFile), step.Marker)
+			err = generationFile(n.cfg).Write(step.Marker)
 		}
 		if err != nil {
 			return step, err

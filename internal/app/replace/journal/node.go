@@ -2,10 +2,8 @@ package journal
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -19,7 +17,6 @@ import (
 	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/internal/safeguard"
@@ -29,12 +26,27 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/former"
 )
 
-// Files in the state directory.
-const (
-	workFile       = "succession.json"
-	generationFile = "generation.json"
-	lockFile       = "succession.lock"
-)
+// lockFile is the file in the state directory that Node.Lock locks.
+const lockFile = "succession.lock"
+
+// stateFile returns a JSON file in the state directory. These files record which data is current,
+// so a node that has lost one may retire or return to the wrong data.
+func stateFile[T any](cfg *config.Config, name string) host.StateFile[T] {
+	return host.StateFile[T]{
+		Path:   filepath.Join(cfg.Postgres.StateDir, name),
+		Remedy: "restore its content, because it records the state of an upgrade or restore",
+	}
+}
+
+// workFile exists while a replacement is in progress.
+func workFile(cfg *config.Config) host.StateFile[Work] {
+	return stateFile[Work](cfg, "succession.json")
+}
+
+// generationFile records the generation of the node's data.
+func generationFile(cfg *config.Config) host.StateFile[safeguard.Marker] {
+	return stateFile[safeguard.Marker](cfg, "generation.json")
+}
 
 // ErrBusy indicates that another process holds the lock of the node.
 var ErrBusy = errors.New("another pghad process is replacing the data of this node")
@@ -87,7 +99,7 @@ func (n *Node) Lock() error {
 	if err := os.MkdirAll(n.cfg.Postgres.StateDir, 0o755); err != nil { //nolint:gosec // PostgreSQL's user must be able to traverse it
 		return fmt.Errorf("could not create the state directory: %w", err)
 	}
-	lock, err := os.OpenFile(n.path(lockFile), os.O_CREATE|os.O_RDWR, 0o600)
+	lock, err := os.OpenFile(filepath.Join(n.cfg.Postgres.StateDir, lockFile), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return fmt.Errorf("could not lock the state directory: %w", err)
 	}
@@ -101,11 +113,9 @@ func (n *Node) Lock() error {
 // Close releases the lock, if the node holds it.
 func (n *Node) Close() { _ = n.lock.Close() }
 
-func (n *Node) path(name string) string { return filepath.Join(n.cfg.Postgres.StateDir, name) }
-
 // Number returns the generation of the node's data, which is 0 before the first replacement.
 func (n *Node) Number() (uint64, error) {
-	marker, _, err := read[safeguard.Marker](n.path(generationFile))
+	marker, _, err := generationFile(n.cfg).Read()
 	return marker.Number, err
 }
 
@@ -160,7 +170,7 @@ func (n *Node) facts(now record.Cluster) (safeguard.Facts, error) {
 	if f.State, err = disk.Load(); err != nil {
 		return f, err
 	}
-	if f.Marker, f.HasMarker, err = read[safeguard.Marker](n.path(generationFile)); err != nil {
+	if f.Marker, f.HasMarker, err = generationFile(n.cfg).Read(); err != nil {
 		return f, err
 	}
 	unarchived, err := n.Unarchived()
@@ -214,23 +224,4 @@ func checkpointerWork(dataDir string) (work uint64) {
 		}
 	}
 	return work
-}
-
-func read[T any](path string) (value T, found bool, err error) {
-	data, err := os.ReadFile(path) //nolint:gosec // a file in the state directory
-	if errors.Is(err, fs.ErrNotExist) {
-		return value, false, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(data, &value)
-	}
-	if err != nil {
-		return value, false, fmt.Errorf("%s: %w", path, err)
-	}
-	return value, true, nil
-}
-
-// write replaces a JSON file atomically and durably.
-func write(path string, value any) error {
-	return durable.WriteFile(path, append(record.Encode(value), '\n'))
 }

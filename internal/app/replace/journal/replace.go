@@ -66,7 +66,7 @@ const (
 
 // Work returns the replacement that is in progress on this node, if there is one.
 func (n *Node) Work() (Work, bool, error) {
-	w, found, err := read[Work](n.path(workFile))
+	w, found, err := workFile(n.cfg).Read()
 	if found && w.Replacement.LastTerm.ID == 0 {
 		// Earlier releases do not record the term. The node has not run since the confirmation, so
 		// its state shows a term from before then. That term is known to have ended only if this
@@ -99,7 +99,7 @@ func LastTerm(history record.History) record.Term {
 
 // InProgress reports whether a replacement was started on the node. It writes nothing.
 func InProgress(cfg *config.Config) bool {
-	_, err := os.Stat(filepath.Join(cfg.Postgres.StateDir, workFile))
+	_, err := os.Stat(workFile(cfg).Path)
 	return err == nil
 }
 
@@ -128,12 +128,12 @@ func (n *Node) Start(now record.Cluster, w Work) error {
 	if err := n.Authorize(now); err != nil {
 		return err
 	}
-	return write(n.path(workFile), w)
+	return workFile(n.cfg).Write(w)
 }
 
 // StartWithoutStore is like Start when there are no records to check. That is safe because Proceed
 // only renames the old data, and Record checks the records before anything takes effect.
-func (n *Node) StartWithoutStore(w Work) error { return write(n.path(workFile), w) }
+func (n *Node) StartWithoutStore(w Work) error { return workFile(n.cfg).Write(w) }
 
 // Prepare sets w.Empty if a restore starts on a host without data. It must be called before Start,
 // because afterward a partial restore would look like the node's own data.
@@ -158,7 +158,7 @@ func (n *Node) Abandon(ctx context.Context, w Work) (err error) {
 		// Without this mark, a crash could make the old data, or half of the new, take effect as the
 		// new data. A full disk must not prevent the rollback that frees it, however.
 		w.Abandoned = true
-		if err := write(n.path(workFile), w); err != nil {
+		if err := workFile(n.cfg).Write(w); err != nil {
 			n.logger.WarnContext(ctx, "could not record the start of the rollback", "error", err)
 		}
 		err = n.putBack(ctx, w)
@@ -170,7 +170,7 @@ func (n *Node) Abandon(ctx context.Context, w Work) (err error) {
 	if err != nil {
 		return err
 	}
-	return durable.Remove(n.path(workFile))
+	return durable.Remove(workFile(n.cfg).Path)
 }
 
 // Clean finishes a rollback that was interrupted, and removes the servers and files that a killed
@@ -212,7 +212,7 @@ func (n *Node) Void(ctx context.Context, w Work, reason string) (Work, error) {
 	r := w.Replacement
 	if w.Void == nil {
 		w.Void = &record.VoidReplacement{Node: n.cfg.Node, Cause: r.Cause, What: r.What, By: r.By, Reason: reason}
-		if err := write(n.path(workFile), w); err != nil {
+		if err := workFile(n.cfg).Write(w); err != nil {
 			return w, err
 		}
 	}
@@ -225,7 +225,7 @@ func (n *Node) Void(ctx context.Context, w Work, reason string) (Work, error) {
 			return w, fmt.Errorf("could not retain the restored data: %w", err)
 		}
 		w.Void = &void
-		if err := write(n.path(workFile), w); err != nil {
+		if err := workFile(n.cfg).Write(w); err != nil {
 			return w, err
 		}
 	}
@@ -354,7 +354,7 @@ func (n *Node) Proceed(ctx context.Context, w Work) (Work, error) {
 			w.Backup.Progress(fmt.Sprintf("the backup is from PostgreSQL %d; starting again with the binaries of that version", version))
 		}
 		w.Replacement.Major = version
-		if err = write(n.path(workFile), w); err == nil {
+		if err = workFile(n.cfg).Write(w); err == nil {
 			err = n.swap(ctx, w)
 		}
 	}
@@ -372,7 +372,7 @@ func (n *Node) Proceed(ctx context.Context, w Work) (Work, error) {
 		}
 	}
 	w.Phase = Ready
-	return w, write(n.path(workFile), w)
+	return w, workFile(n.cfg).Write(w)
 }
 
 // canRun reports whether a controller would use the binaries of a major version if asked to.
@@ -566,8 +566,8 @@ func (n *Node) Record(ctx context.Context, o *admin.Operator, records func() (re
 	if err := n.saveUndoPoint(f.Marker, marker, made); err != nil {
 		return err
 	}
-	if err := write(n.path(generationFile), marker); err != nil {
+	if err := generationFile(n.cfg).Write(marker); err != nil {
 		return err
 	}
-	return durable.Remove(n.path(workFile))
+	return durable.Remove(workFile(n.cfg).Path)
 }

@@ -5,11 +5,15 @@ import (
 	"slices"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/safeguard"
 )
 
 // undoFile records which retired data --undo returns to, so that the command needs no store.
-const undoFile = "undo.json"
+func undoFile(cfg *config.Config) host.StateFile[undoPoint] {
+	return stateFile[undoPoint](cfg, "undo.json")
+}
 
 type undoPoint struct {
 	// Number is the generation of the node's data for which this file was written.
@@ -48,7 +52,7 @@ func nextUndoPoint(last undoPoint, kept []Former, old safeguard.Marker, g record
 // saveUndoPoint updates undoFile. It must be called before the node's generation marker changes
 // from the old value to the next one.
 func (n *Node) saveUndoPoint(old, next safeguard.Marker, g record.Generation) error {
-	last, _, err := read[undoPoint](n.path(undoFile))
+	last, _, err := undoFile(n.cfg).Read()
 	if err != nil || last.Number == next.Number {
 		return err
 	}
@@ -59,12 +63,12 @@ func (n *Node) saveUndoPoint(old, next safeguard.Marker, g record.Generation) er
 	point := nextUndoPoint(last, kept, old, g)
 	point.Number = next.Number
 	point.Restored = g.Cause == record.GenerationRestored
-	return write(n.path(undoFile), point)
+	return undoFile(n.cfg).Write(point)
 }
 
 // Restored reports whether the node's data is known to be the result of a restore.
 func (n *Node) Restored() bool {
-	point, _, err := read[undoPoint](n.path(undoFile))
+	point, _, err := undoFile(n.cfg).Read()
 	return err == nil && point.Restored
 }
 
@@ -73,7 +77,7 @@ func (n *Node) Restored() bool {
 func (n *Node) UndoTarget(upgrade bool) (Former, error) {
 	kept, errKept := n.keeper.List()
 	number, errNumber := n.Number()
-	point, found, err := read[undoPoint](n.path(undoFile))
+	point, found, err := undoFile(n.cfg).Read()
 	if err := errors.Join(errKept, errNumber, err); err != nil {
 		return Former{}, err
 	}
