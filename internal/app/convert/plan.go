@@ -200,47 +200,65 @@ var (
 
 // planParameters keeps the server's parameters where pghad allows that, and lists the other ones.
 func (p *Plan) planParameters() error {
-	existing := pgctl.Existing{ConfigFile: p.Settings["config_file"]}
-	dataDir := p.Settings["data_directory"]
 	p.set("bootstrap_from", config.FromExisting)
-	if existing.ConfigFile != filepath.Join(dataDir, conf.MainFile) {
-		p.set("existing.config_file", existing.ConfigFile)
+	if file := p.Settings["config_file"]; file != filepath.Join(p.Settings["data_directory"], conf.MainFile) {
+		p.set("existing.config_file", file)
 	}
 	p.set("postgres.archive.command", p.archiveCommand())
 	p.set("backup.restore_command", p.Settings["restore_command"])
 	p.checkSettings()
-	preview := func() (pgctl.TakeOverPreview, error) {
-		return pgctl.PreviewTakeOver(pgctl.Config{
-			DataDir: dataDir, Name: p.Self.Name, Parameters: p.parameters, Archive: pgctl.Archive{Command: p.archiveCommand()}, StreamTimeout: 8 * time.Second,
-		}, existing)
-	}
-	first, err := preview()
+
+	first, err := p.preview(p.parameters)
 	if err != nil {
 		return err
 	}
-	before := maps.Clone(first.Files)
-	maps.Copy(before, first.Altered)
-	maps.Copy(before, p.CommandLine)
-	for name, value := range before { // The command line is lost, and pghad's defaults override included files.
-		_, chosen := p.parameters[name]
-		if chosen || first.After[name] == value || name == "stats_temp_directory" || conf.IsHostTLSSetting(name) {
-			continue
-		}
-		p.parameters[name] = value
-		if kept, _ := preview(); kept.After[name] != value || pgctl.CheckSettings(pgctl.Settings{Parameters: p.parameters}) != nil {
-			delete(p.parameters, name)
-		}
-	}
-	final, err := preview()
-	for _, name := range slices.Sorted(maps.Keys(final.After)) {
-		if old, now := cmp.Or(before[name], p.Settings[name]), final.After[name]; old != now && p.Settings[name] != now && !unlisted.MatchString(name) {
-			p.changef("%s changes from %q to %q.", name, old, now)
-		}
-	}
+	before := conf.Effective(first.Files, first.Altered, p.CommandLine)
+	p.keepParameters(before)
+
+	final, err := p.preview(p.parameters)
+	p.listChanges(before, final.After)
 	for _, name := range slices.Sorted(maps.Keys(p.parameters)) {
-		p.Existing.Settings = append(p.Existing.Settings, config.Setting{Key: "postgres.parameters", Entry: name, Value: p.parameters[name]})
+		setting := config.Setting{Key: "postgres.parameters", Entry: name, Value: p.parameters[name]}
+		p.Existing.Settings = append(p.Existing.Settings, setting)
 	}
 	return err
+}
+
+// preview returns the server's settings now, and under pghad with the given postgres.parameters.
+func (p *Plan) preview(parameters map[string]string) (pgctl.TakeOverPreview, error) {
+	controller := pgctl.Config{
+		DataDir:       p.Settings["data_directory"],
+		Name:          p.Self.Name,
+		Parameters:    parameters,
+		Archive:       pgctl.Archive{Command: p.archiveCommand()},
+		StreamTimeout: 8 * time.Second, // with the default timing
+	}
+	return pgctl.PreviewTakeOver(controller, pgctl.Existing{ConfigFile: p.Settings["config_file"]})
+}
+
+// keepParameters adds the current values that the takeover would lose to postgres.parameters.
+func (p *Plan) keepParameters(current map[string]string) {
+	// All nodes get these parameters, but each has its own certificate; see planCertificate.
+	shared := maps.Clone(current)
+	maps.DeleteFunc(shared, func(name, _ string) bool { return conf.IsHostTLSSetting(name) })
+	after := func(parameters map[string]string) map[string]string {
+		preview, _ := p.preview(parameters) // planParameters reports an error.
+		return preview.After
+	}
+	maps.Copy(p.parameters, conf.KeepParameters(shared, p.parameters, after))
+}
+
+// listChanges tells the operator which parameters get another value.
+func (p *Plan) listChanges(before, after map[string]string) {
+	for _, name := range slices.Sorted(maps.Keys(after)) {
+		// The server shows a value in its own units, so either spelling can prove it unchanged.
+		shown := p.Settings[name]
+		written := cmp.Or(before[name], shown)
+		unchanged := conf.SameValue(written, after[name]) || conf.SameValue(shown, after[name])
+		if !unchanged && !unlisted.MatchString(name) {
+			p.changef("%s changes from %q to %q.", name, written, after[name])
+		}
+	}
 }
 
 func (p *Plan) checkSettings() {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/osuser"
+	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -55,7 +56,7 @@ func cutPort(address string) (hosts, port string) {
 // value differs under pghad.
 func (c *converter) parameters() {
 	configured := c.configuredParameters()
-	files, err := c.preview()
+	files, err := c.preview(c.convertedParameters())
 	if err != nil || len(files.Files) == 0 {
 		c.remark("postgresql.conf", "could not be read, so parameters outside Patroni's configuration were not compared; run this command on the node, as root")
 	}
@@ -68,7 +69,7 @@ func (c *converter) parameters() {
 		switch value := parameterValue(name, s); {
 		case !isWritten && files.Files["cluster_name"] != "" && name != "recovery_min_apply_delay" && !strings.Contains(name, ".") && !pgctl.Managed(name):
 			c.report("was not converted, because Patroni has not applied it to this server, whose version may not support it", s)
-		case isWritten && !sameValue(written, value) && !pgctl.Managed(name):
+		case isWritten && !conf.SameValue(written, value) && !pgctl.Managed(name):
 			c.report("was converted, but postgresql.conf has another value, which Patroni has adjusted or not yet updated", s)
 			fallthrough
 		default:
@@ -82,7 +83,8 @@ func (c *converter) parameters() {
 			c.put(parametersKey, name, value, configured[name])
 		}
 	}
-	after := c.keepFileParameters(before)
+	c.keepFileParameters(files.Files, before)
+	after, _ := c.preview(c.convertedParameters()) // the error was reported above
 	c.compareParameters(before, after.After, configured)
 	c.compareRules(after.HBA)
 }
@@ -142,9 +144,7 @@ var postgresDefaults = map[string]string{
 
 // parametersBefore returns the effective parameters under Patroni.
 func (c *converter) parametersBefore(files pgctl.TakeOverPreview, wanted map[string]string) map[string]string {
-	before := maps.Clone(postgresDefaults)
-	maps.Copy(before, files.Files)
-	maps.Copy(before, wanted)
+	before := conf.Effective(postgresDefaults, files.Files, wanted)
 	for name, value := range files.Altered {
 		if _, isCommandLine := commandLine[name]; !isCommandLine || name == "wal_keep_size" {
 			before[name] = value
@@ -167,26 +167,22 @@ func (c *converter) managedParameters(before map[string]string) {
 }
 
 // keepFileParameters adds the parameters from the server's files that one of pghad's defaults would
-// otherwise replace. It returns the preview for the resulting configuration.
-func (c *converter) keepFileParameters(before map[string]string) pgctl.TakeOverPreview {
-	preview, _ := c.preview() // parameters has reported the error
-	var added []string
-	converted, _ := c.Keys[parametersKey].(map[string]string)
-	for name, value := range preview.Files {
-		_, isSet := converted[name]
-		if after, written := preview.After[name]; !isSet && written && !sameValue(value, after) && value == before[name] && !c.dependsOnRole(name) &&
-			pgctl.CheckSettings(pgctl.Settings{Parameters: map[string]string{name: value}}) == nil {
-			c.put(parametersKey, name, value)
-			added = append(added, name)
-		}
+// otherwise replace. A value in the files counts only if it is in effect under Patroni.
+func (c *converter) keepFileParameters(files, before map[string]string) {
+	inEffect := maps.Clone(files)
+	maps.DeleteFunc(inEffect, func(name, value string) bool { return value != before[name] })
+	after := func(parameters map[string]string) map[string]string {
+		preview, _ := c.preview(parameters) // parameters has reported the error
+		return preview.After
 	}
-	preview, _ = c.preview()
-	for _, name := range added {
-		if parameters, _ := c.Keys[parametersKey].(map[string]string); !sameValue(before[name], preview.After[name]) {
-			delete(parameters, name) // pghad overrides it in any case
-		}
+	for name, value := range conf.KeepParameters(inEffect, c.convertedParameters(), after) {
+		c.put(parametersKey, name, value)
 	}
-	return preview
+}
+
+func (c *converter) convertedParameters() map[string]string {
+	parameters, _ := c.Keys[parametersKey].(map[string]string)
+	return parameters
 }
 
 // dependsOnRole reports whether a parameter is left out of the comparison, because the agent
@@ -217,10 +213,10 @@ func (c *converter) compareParameters(before, after map[string]string, configure
 		case c.dependsOnRole(name):
 			c.report("pghad manages this parameter", s)
 			continue
-		case sameValue(old, now) && s != nil && !sameValue(parameterValue(name, s), old):
+		case conf.SameValue(old, now) && s != nil && !conf.SameValue(parameterValue(name, s), old):
 			c.report("has no effect, because ALTER SYSTEM overrides it", s)
 			continue
-		case sameValue(old, now):
+		case conf.SameValue(old, now):
 			c.omit("pghad sets the same value", s)
 			continue
 		case name == "archive_command" || name == "restore_command":
@@ -246,19 +242,9 @@ func (c *converter) compareParameters(before, after map[string]string, configure
 	c.remark("replication", "each replica's slot is named pghad_NODE, and its application_name is NODE.INCARNATION; update monitoring that depends on them")
 }
 
-// sameValue reports whether two parameter values are equal, apart from their spelling.
-func sameValue(a, b string) bool {
-	boolA, isBoolA := parseBool(a)
-	boolB, isBoolB := parseBool(b)
-	floatA, errA := strconv.ParseFloat(a, 64)
-	floatB, errB := strconv.ParseFloat(b, 64)
-	return a == b || isBoolA && isBoolB && boolA == boolB || errA == nil && errB == nil && floatA == floatB ||
-		filepath.IsAbs(a) && filepath.Clean(a) == filepath.Clean(b)
-}
-
-// preview returns the server's configuration now and with the keys that are converted so far.
-func (c *converter) preview() (pgctl.TakeOverPreview, error) {
-	parameters, _ := c.Keys[parametersKey].(map[string]string)
+// preview returns the server's configuration now and with the given parameters and the other keys
+// that are converted so far.
+func (c *converter) preview(parameters map[string]string) (pgctl.TakeOverPreview, error) {
 	slots, _ := c.Keys["postgres.slots"].(map[string]string)
 	var existing pgctl.Existing
 	if file := c.key("existing.config_file"); file != "" {

@@ -213,14 +213,7 @@ func (c *Files) archiveSettings() []Setting {
 }
 
 // userSets reports whether a parameter is set in c.Parameters.
-func (c *Files) userSets(name string) bool {
-	for key := range c.Parameters {
-		if strings.EqualFold(key, name) {
-			return true
-		}
-	}
-	return false
-}
+func (c *Files) userSets(name string) bool { return hasParameter(c.Parameters, name) }
 
 // Conninfo returns the primary_conninfo for an upstream, or "" if there is no upstream.
 func (c *Files) Conninfo(up pg.Upstream) string {
