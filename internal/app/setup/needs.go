@@ -185,10 +185,7 @@ func hasNoTables(dir string) bool {
 func (p Place) MakeRoom(ctx context.Context, n Needs) (renamed string, err error) {
 	services, _ := DebianServices(n.DataDir, "")
 	for _, s := range services {
-		if err := p.DisableService(ctx, s); err != nil {
-			return "", err
-		}
-		if err := p.StopService(ctx, s, n.DataDir); err != nil {
+		if err := p.retireService(ctx, s, n.DataDir); err != nil {
 			return "", err
 		}
 	}

@@ -27,6 +27,8 @@ type Place struct {
 	DataDir string // PostgreSQL's data directory; the default is under Owner.Home
 	BinDir  string // the directory of PostgreSQL's binaries; the default is to search for them
 	Owner   Owner
+
+	unitDir string // replaces UnitDir in tests
 }
 
 // Owner is an operating system user.

@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -104,7 +105,10 @@ WantedBy=multi-user.target
 `}}
 }
 
-func (s Service) condition() string { return filepath.Join(UnitDir, s.Unit+".d", "pghad.conf") }
+// conditionFile returns the path of the drop-in with which DisableService blocks a service.
+func (p Place) conditionFile(s Service) string {
+	return filepath.Join(cmp.Or(p.unitDir, UnitDir), s.Unit+".d", "pghad.conf")
+}
 
 var startModeLine = regexp.MustCompile(`(?m)^\s*[a-z].*\n?`)
 
@@ -122,7 +126,7 @@ func (p Place) SetStartMode(s Service, mode string) error {
 func (p Place) DisableService(ctx context.Context, s Service) error {
 	condition := "# pghad runs this server.\n[Unit]\nConditionPathExists=!" + p.File + "\n"
 	// Each of the two helps without the other.
-	if err := errors.Join(p.SetStartMode(s, "disabled"), p.WriteSystemFile(s.condition(), condition)); err != nil {
+	if err := errors.Join(p.SetStartMode(s, "disabled"), p.WriteSystemFile(p.conditionFile(s), condition)); err != nil {
 		return err
 	}
 	if p.Property(ctx, s.Unit, "UnitFileState") == "enabled" {
@@ -135,8 +139,8 @@ func (p Place) DisableService(ctx context.Context, s Service) error {
 // database is down until the service runs.
 func (p Place) StartService(ctx context.Context, s Service) error {
 	err := p.SetStartMode(s, s.Mode)
-	if _, missing := os.Lstat(s.condition()); missing == nil {
-		err = errors.Join(err, osuser.AsRoot(func() error { return durable.Remove(s.condition()) }))
+	if _, missing := os.Lstat(p.conditionFile(s)); missing == nil {
+		err = errors.Join(err, osuser.AsRoot(func() error { return durable.Remove(p.conditionFile(s)) }))
 	}
 	for path, content := range s.Files {
 		err = errors.Join(err, p.WriteSystemFile(path, content))
@@ -155,6 +159,15 @@ func (p Place) StopService(ctx context.Context, s Service, dataDir string) error
 		}
 	}
 	return StopServer(ctx, dataDir, syscall.SIGINT)
+}
+
+// retireService disables a service, and then stops it. A service that cannot be disabled keeps
+// running, because it would return at the next boot anyway.
+func (p Place) retireService(ctx context.Context, s Service, dataDir string) error {
+	if err := p.DisableService(ctx, s); err != nil {
+		return err
+	}
+	return p.StopService(ctx, s, dataDir)
 }
 
 // StopServer signals the server on a data directory, if there is one, and waits until it has exited.
