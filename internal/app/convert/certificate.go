@@ -73,7 +73,7 @@ func (p *Plan) planCertificate() {
 func (p *Plan) findIssuers(file string, chain []*x509.Certificate) (issuers []*x509.Certificate, public bool, _ error) {
 	candidates := certs.Parse([]byte(p.ServerCA))
 	if p.ServerCA == "" {
-		files, _ := filepath.Glob(filepath.Dir(p.inDataDir(file)) + "/*.[cp][re][tmr]") // .crt, .cer and .pem
+		files := filesWithSuffix(filepath.Dir(p.inDataDir(file)), ".crt", ".cer", ".pem")
 		for _, name := range append(files, p.Settings["ssl_ca_file"], file) {
 			candidates = append(candidates, p.certificatesIn(name)...)
 		}
@@ -95,4 +95,15 @@ func (p *Plan) findIssuers(file string, chain []*x509.Certificate) (issuers []*x
 		}
 	}
 	return chains[0][min(1, len(chains[0])-1):], public, nil
+}
+
+// filesWithSuffix returns the paths of the files in a directory that have one of the suffixes.
+func filesWithSuffix(dir string, suffixes ...string) (paths []string) {
+	entries, _ := os.ReadDir(dir) // The operator can name the CA if this search finds none.
+	for _, entry := range entries {
+		if slices.Contains(suffixes, filepath.Ext(entry.Name())) {
+			paths = append(paths, filepath.Join(dir, entry.Name()))
+		}
+	}
+	return paths
 }
