@@ -11,12 +11,16 @@ import (
 	"github.com/pghad/pghad/internal/certs"
 )
 
-// certificatesIn skips a file that is missing or unreadable.
+// useNodeCertificate is the remedy that applies to every problem with the server's certificate.
+const useNodeCertificate = "or use --replace-certificate"
+
+// certificatesIn returns the certificates in a file, or none if it is missing or unreadable.
 func (p *Plan) certificatesIn(path string) []*x509.Certificate {
 	text, _ := os.ReadFile(p.inDataDir(path))
 	return certs.Parse(text)
 }
 
+// inDataDir resolves a path in a setting, as PostgreSQL does.
 func (p *Plan) inDataDir(path string) string {
 	if filepath.IsAbs(path) {
 		return path
@@ -26,7 +30,8 @@ func (p *Plan) inDataDir(path string) string {
 
 // planCertificate decides whether the server keeps its own certificate, and how the nodes verify it.
 func (p *Plan) planCertificate() {
-	for _, name := range []string{"ssl_crl_file", "ssl_crl_dir"} { // They would reject every certificate from pghad's CA.
+	// The existing revocation lists would reject every certificate from pghad's CA.
+	for _, name := range []string{"ssl_crl_file", "ssl_crl_dir"} {
 		if p.Settings[name] != "" {
 			p.parameters[name] = ""
 		}
@@ -34,67 +39,116 @@ func (p *Plan) planCertificate() {
 	if p.Settings["ssl_ca_file"] != "" {
 		p.changef("ssl_ca_file changes to pghad's CA, so clients must not present a certificate of their own.")
 	}
-	file := p.Settings["ssl_cert_file"]
-	if p.Settings["ssl"] != "on" || p.ReplaceCertificate || strings.Contains(file, "snakeoil") && p.ServerCA == "" { // Debian's placeholder
+	if !p.keepsCertificate() {
 		p.changef("The server offers TLS with a certificate from pghad. Clients that verify it need /etc/pghad/ca.crt.")
 		return
 	}
-	const alternative = "or use --replace-certificate"
+
+	file := p.Settings["ssl_cert_file"]
 	chain := p.certificatesIn(file)
 	if len(chain) == 0 {
-		p.refusef("could not read the server's certificate %s; restore it, %s", file, alternative)
+		p.refusef("could not read the server's certificate %s; restore it, %s", file, useNodeCertificate)
 		return
 	}
+	p.planVerification(file, chain)
+	p.Existing.CertFile = file
+	p.Existing.KeyFile = p.Settings["ssl_key_file"]
 	leaf := chain[0]
+	p.notef("This server keeps its certificate for %s, which you continue to renew. The other nodes have certificates from pghad. "+
+		"After a failover, clients that verify certificates need /etc/pghad/server-roots.crt, and the nodes' addresses instead of another name.",
+		cmp.Or(strings.Join(leaf.DNSNames, ", "), leaf.Subject.CommonName))
+}
+
+// keepsCertificate reports whether the server continues to present its own certificate, which its
+// clients may verify.
+func (p *Plan) keepsCertificate() bool {
+	if p.Settings["ssl"] != "on" || p.ReplaceCertificate {
+		return false
+	}
+	// Debian installs a self-signed placeholder. It is kept only if the operator names a CA.
+	isPlaceholder := strings.Contains(p.Settings["ssl_cert_file"], "snakeoil")
+	return !isPlaceholder || p.ServerCA != ""
+}
+
+// planVerification chooses the CAs that the other nodes trust for this server, and whether they also
+// verify its address.
+func (p *Plan) planVerification(file string, chain []*x509.Certificate) {
 	issuers, public, err := p.findIssuers(file, chain)
-	// libpq 13 and 14 match an IP address only against the names.
-	named := leaf.VerifyHostname(p.Self.Address) == nil && (p.number("server_version_num") >= 150000 || slices.Contains(leaf.DNSNames, p.Self.Address))
 	switch {
 	case err != nil:
-		p.refusef("could not verify the server's certificate %s: %w; name its CA with --server-ca, %s", file, err, alternative)
-	case public && !named: // Anyone can get a certificate from such a CA, and could pose as a node.
-		p.refusef("the server's certificate does not name %s, and its CA may be public; name a private CA with --server-ca, %s", p.Self.Address, alternative)
-	case !named:
+		p.refusef("could not verify the server's certificate %s: %w; name its CA with --server-ca, %s", file, err, useNodeCertificate)
+	case p.namesOwnAddress(chain[0]):
+		// The nodes verify both the issuer and the address.
+	case public:
+		// The issuer alone proves nothing, because anyone can get a certificate from such a CA, and
+		// could then pose as a node.
+		p.refusef("the server's certificate does not name %s, and its CA may be public; name a private CA with --server-ca, %s", p.Self.Address, useNodeCertificate)
+	default:
 		p.Cluster.Inherited.VerifyCA = true
 		p.notef("The server's certificate does not name %s, so the nodes and pghad dsn verify only the issuer (verify-ca).", p.Self.Address)
 	}
 	for _, issuer := range issuers {
 		p.Existing.ServerCA += string(certs.Encode(issuer))
 	}
-	p.Existing.CertFile = file
-	p.Existing.KeyFile = p.Settings["ssl_key_file"]
-	p.notef("This server keeps its certificate for %s, which you continue to renew. The other nodes have certificates from pghad. "+
-		"After a failover, clients that verify certificates need /etc/pghad/server-roots.crt, and the nodes' addresses instead of another name.",
-		cmp.Or(strings.Join(leaf.DNSNames, ", "), leaf.Subject.CommonName))
+}
+
+// namesOwnAddress reports whether libpq accepts a certificate for this node's address.
+func (p *Plan) namesOwnAddress(cert *x509.Certificate) bool {
+	if cert.VerifyHostname(p.Self.Address) != nil {
+		return false
+	}
+	// libpq 13 and 14 match an IP address only against the DNS names.
+	return p.major() >= 15 || slices.Contains(cert.DNSNames, p.Self.Address)
 }
 
 // findIssuers returns the certificates that libpq needs to verify a chain. Without --server-ca, it
 // searches the system's CAs, in which case public is true, and then the files near the certificate.
 func (p *Plan) findIssuers(file string, chain []*x509.Certificate) (issuers []*x509.Certificate, public bool, _ error) {
-	candidates := certs.Parse([]byte(p.ServerCA))
-	if p.ServerCA == "" {
-		files := filesWithSuffix(filepath.Dir(p.inDataDir(file)), ".crt", ".cer", ".pem")
-		for _, name := range append(files, p.Settings["ssl_ca_file"], file) {
-			candidates = append(candidates, p.certificatesIn(name)...)
-		}
-	}
+	leaf := chain[0]
+	intermediates := x509.NewCertPool()
 	roots := x509.NewCertPool()
-	options := x509.VerifyOptions{Intermediates: x509.NewCertPool()}
-	for _, cert := range append(candidates, chain[1:]...) {
-		options.Intermediates.AddCert(cert)
-		if slices.Equal(cert.RawSubject, cert.RawIssuer) {
+	for _, cert := range slices.Concat(p.candidateIssuers(file), chain[1:]) {
+		intermediates.AddCert(cert)
+		if isSelfIssued(cert) {
 			roots.AddCert(cert)
 		}
 	}
-	chains, err := chain[0].Verify(options)
-	public = err == nil && len(chains[0]) > 1 && p.ServerCA == ""
-	if !public {
-		options.Roots = roots
-		if chains, err = chain[0].Verify(options); err != nil {
-			return nil, false, err
+
+	if p.ServerCA == "" {
+		chains, err := leaf.Verify(x509.VerifyOptions{Intermediates: intermediates}) // with the system's CAs
+		// A certificate that the system trusts by itself has no CA that could issue others.
+		if err == nil && len(chains[0]) > 1 {
+			return issuersOf(chains[0]), true, nil
 		}
 	}
-	return chains[0][min(1, len(chains[0])-1):], public, nil
+	chains, err := leaf.Verify(x509.VerifyOptions{Intermediates: intermediates, Roots: roots})
+	if err != nil {
+		return nil, false, err
+	}
+	return issuersOf(chains[0]), false, nil
+}
+
+// candidateIssuers returns the certificates that may have issued the one in a file.
+func (p *Plan) candidateIssuers(file string) (candidates []*x509.Certificate) {
+	if p.ServerCA != "" {
+		return certs.Parse([]byte(p.ServerCA))
+	}
+	files := filesWithSuffix(filepath.Dir(p.inDataDir(file)), ".crt", ".cer", ".pem")
+	files = append(files, p.Settings["ssl_ca_file"], file)
+	for _, name := range files {
+		candidates = append(candidates, p.certificatesIn(name)...)
+	}
+	return candidates
+}
+
+func isSelfIssued(cert *x509.Certificate) bool { return slices.Equal(cert.RawSubject, cert.RawIssuer) }
+
+// issuersOf returns a verified chain without its leaf. A self-signed leaf is its own issuer.
+func issuersOf(chain []*x509.Certificate) []*x509.Certificate {
+	if len(chain) == 1 {
+		return chain
+	}
+	return chain[1:]
 }
 
 // filesWithSuffix returns the paths of the files in a directory that have one of the suffixes.

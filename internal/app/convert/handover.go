@@ -53,9 +53,10 @@ func (j *Journal) Hold() error {
 func copyFiles(to, from string, names []string) error {
 	for _, name := range names {
 		text, err := os.ReadFile(filepath.Join(from, name)) //nolint:gosec // the server's own files
-		if errors.Is(err, fs.ErrNotExist) {
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
 			err = durable.Remove(filepath.Join(to, name))
-		} else if err == nil {
+		case err == nil:
 			err = durable.WriteFile(filepath.Join(to, name), text)
 		}
 		if err != nil {
@@ -76,6 +77,11 @@ func (j *Journal) prepareStop(ctx context.Context) error {
 	if _, err := client.Query(ctx, conn, "SET statement_timeout = 0; CHECKPOINT; CHECKPOINT"); err != nil {
 		return fmt.Errorf("could not run a checkpoint: %w", err)
 	}
+	return j.saveOriginals()
+}
+
+// saveOriginals copies the files that revert must put back.
+func (j *Journal) saveOriginals() error {
 	originals := filepath.Join(j.StateDir, originalsDir)
 	if err := os.MkdirAll(originals, 0o700); err != nil {
 		return err
@@ -86,8 +92,10 @@ func (j *Journal) prepareStop(ctx context.Context) error {
 	return copyFiles(originals, j.DataDir, rewrittenFiles)
 }
 
+// stopOldService shuts the server down cleanly. After an error, the handover is reverted.
 func (j *Journal) stopOldService(ctx context.Context) error {
-	if pid, _ := pgctl.Running(j.DataDir); pid == 0 { // After a power failure, only the old service can recover the data.
+	// After a power failure, only the old service can recover the data.
+	if pid, _ := pgctl.Running(j.DataDir); pid == 0 {
 		return errors.New("the handover was interrupted while PostgreSQL was stopping")
 	}
 	if err := j.place.DisableService(ctx, j.Service); err != nil {
@@ -96,8 +104,10 @@ func (j *Journal) stopOldService(ctx context.Context) error {
 	bounded, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
 	err := j.place.StopService(bounded, j.Service, j.DataDir)
-	if errors.Is(bounded.Err(), context.DeadlineExceeded) { // Crash recovery ends the downtime sooner.
-		return errors.Join(fmt.Errorf("PostgreSQL did not shut down within %s", stopTimeout), setup.StopServer(ctx, j.DataDir, syscall.SIGQUIT))
+	if errors.Is(bounded.Err(), context.DeadlineExceeded) {
+		// An immediate shutdown and crash recovery end the downtime sooner than more waiting.
+		errQuit := setup.StopServer(ctx, j.DataDir, syscall.SIGQUIT)
+		return errors.Join(fmt.Errorf("PostgreSQL did not shut down within %s", stopTimeout), errQuit)
 	}
 	if err != nil {
 		return err
@@ -117,29 +127,42 @@ func (j *Journal) dropAlteredTLS() error {
 	return durable.WriteFile(path, []byte(stripped))
 }
 
-// startUnderAgent releases the agent, and stops it again unless the server soon accepts writes.
+// startUnderAgent releases the agent. Unless the server soon accepts writes, it takes the server away
+// from the agent again, provided that the old service can safely run it.
 func (j *Journal) startUnderAgent(ctx context.Context) (Phase, error) {
-	if err := setup.Rename(filepath.Join(j.StateDir, statedir.HoldFile), filepath.Join(j.StateDir, statedir.ReleaseFile)); err != nil {
+	hold := filepath.Join(j.StateDir, statedir.HoldFile)
+	release := filepath.Join(j.StateDir, statedir.ReleaseFile)
+	if err := setup.Rename(hold, release); err != nil {
 		return "", err
 	}
-	failure := j.place.Systemctl(ctx, "start", "--no-block", agentUnit)
-	if failure == nil {
-		failure = j.withStore(ctx, func(cfg *config.Config, store dcs.Store) error { return awaitWrites(ctx, cfg, store) })
-	}
+	failure := j.startAgent(ctx)
 	if failure == nil {
 		return Managed, nil
 	}
+
 	if err := j.checkAlone(ctx); err != nil {
 		return "", errors.Join(failure, err)
 	}
-	// A held agent adds no replica, so the second check is final. The store may need the agent's member.
+	// A held agent adds no replica, so the second check is final. The agent is restarted instead of
+	// stopped, because the store may need its member for that check.
 	if err := j.restartAgentOnHold(ctx); err != nil {
 		return "", err
 	}
 	if err := retry(ctx, func() error { return j.checkAlone(ctx) }); err != nil {
 		return "", errors.Join(failure, err)
 	}
-	return j.orFail(failure, "", reverting), setup.StopServer(ctx, j.DataDir, syscall.SIGINT)
+	j.Failure = failure.Error()
+	return reverting, setup.StopServer(ctx, j.DataDir, syscall.SIGINT)
+}
+
+// startAgent starts the agent, and waits until the server accepts writes.
+func (j *Journal) startAgent(ctx context.Context) error {
+	if err := j.place.Systemctl(ctx, "start", "--no-block", agentUnit); err != nil {
+		return err
+	}
+	return j.withStore(ctx, func(cfg *config.Config, store dcs.Store) error {
+		return awaitWrites(ctx, cfg, store)
+	})
 }
 
 // restartAgentOnHold restarts the agent, which then leaves the server alone.
@@ -153,22 +176,35 @@ func (j *Journal) restartAgentOnHold(ctx context.Context) error {
 	return errors.Join(errStop, errStart)
 }
 
-var synchronous = regexp.MustCompile(`(?m)^synchronous_standby_names = '[^']`)
+// waitsForReplica matches the managed settings of a server whose commits wait for a replica.
+var waitsForReplica = regexp.MustCompile(`(?m)^synchronous_standby_names = '[^']`)
 
 // checkAlone returns an error if another node might be elected without this one, because the old service
 // would then be a second primary.
 func (j *Journal) checkAlone(ctx context.Context) error {
-	// The leader makes commits wait for a replica before it records that, and strict mode never undoes it.
-	if text, err := os.ReadFile(filepath.Join(j.DataDir, conf.ManagedFile)); errors.Is(err, fs.ErrNotExist) || err == nil && !synchronous.Match(text) {
+	if j.neverAwaitedReplica() {
 		return nil
 	}
 	return j.withStore(ctx, func(cfg *config.Config, store dcs.Store) error {
 		now, err := stores.ReadFromAnyEndpoint(ctx, cfg, store)
-		if recorded := now.Quorum.Value; err != nil || recorded.Primary.Node != cfg.Node || len(recorded.Members) > 0 {
+		recorded := now.Quorum.Value
+		alone := recorded.Primary.Node == cfg.Node && len(recorded.Members) == 0
+		if err != nil || !alone {
 			return errors.Join(errors.New("a replica may have joined, so the server stays under pghad; see pghad why"), err)
 		}
 		return nil
 	})
+}
+
+// neverAwaitedReplica reports whether the server's files prove that the quorum has no member, so
+// that the store is not needed. The leader makes commits wait for a replica before it records that
+// replica, and strict mode never undoes the setting.
+func (j *Journal) neverAwaitedReplica() bool {
+	text, err := os.ReadFile(filepath.Join(j.DataDir, conf.ManagedFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return true // The agent has not configured the server.
+	}
+	return err == nil && !waitsForReplica.Match(text)
 }
 
 func (j *Journal) withStore(ctx context.Context, use func(*config.Config, dcs.Store) error) error {
@@ -186,8 +222,13 @@ func (j *Journal) withStore(ctx context.Context, use func(*config.Config, dcs.St
 
 // retry repeats a check until it succeeds, and returns its last error after startTimeout.
 func retry(ctx context.Context, check func() error) error {
-	for deadline := time.Now().Add(startTimeout); ; {
-		if err := check(); err == nil || time.Now().After(deadline) || timectx.Pause(ctx, pollInterval) != nil {
+	deadline := time.Now().Add(startTimeout)
+	for {
+		err := check()
+		if err == nil || time.Now().After(deadline) {
+			return err
+		}
+		if timectx.Pause(ctx, pollInterval) != nil {
 			return err
 		}
 	}
@@ -199,8 +240,9 @@ func awaitWrites(ctx context.Context, cfg *config.Config, store dcs.Store) error
 		if err != nil {
 			return fmt.Errorf("could not read the store: %w", err)
 		}
-		// After a reboot, the records may be out of date.
-		if pid, _ := pgctl.Running(cfg.Postgres.DataDir); pid != 0 && daemon.NewReading(cfg, records).Judge().Code == clusterstate.Accepting {
+		// After a reboot, the records may be out of date, so the server must also be running.
+		pid, _ := pgctl.Running(cfg.Postgres.DataDir)
+		if pid != 0 && daemon.NewReading(cfg, records).Judge().Code == clusterstate.Accepting {
 			return nil
 		}
 		own, _ := records.Member(cfg.Node)
@@ -211,9 +253,13 @@ func awaitWrites(ctx context.Context, cfg *config.Config, store dcs.Store) error
 // revert returns the server to its old service. The cluster's records may remain, and the next attempt
 // continues with them, because no election is possible without this node.
 func (j *Journal) revert(ctx context.Context) error {
-	if pid, err := pgctl.Running(j.DataDir); err != nil {
+	pid, err := pgctl.Running(j.DataDir)
+	if err != nil {
 		return err
-	} else if pid == 0 {
+	}
+	// A running server has its original files: it was never stopped, or an earlier attempt has
+	// restored them.
+	if pid == 0 {
 		if err := copyFiles(j.DataDir, filepath.Join(j.StateDir, originalsDir), rewrittenFiles); err != nil {
 			return err
 		}

@@ -117,8 +117,10 @@ func (j *Journal) Departing() bool {
 	return j.Phase == recording || j.Phase == leaving || j.Phase == Left
 }
 
+// settled reports whether the handover has succeeded or has been undone.
 func (j *Journal) settled() bool {
-	return j.Phase == Managed || j.Phase == Left || j.Phase == Waiting && j.Failure != ""
+	undone := j.Phase == Waiting && j.Failure != ""
+	return j.Phase == Managed || j.Phase == Left || undone
 }
 
 var errUnfinished = errors.New("the handover continues in the background; see journalctl -u " + unit + ", and repeat this command")
@@ -139,36 +141,50 @@ WantedBy=multi-user.target
 
 // Detach starts the unit that calls Run, and waits for its result, which replaces j.
 func (j *Journal) Detach(ctx context.Context) error {
-	const retryTimeout = 30 * time.Second
+	if err := j.startUnit(ctx); err != nil {
+		return err
+	}
+	return j.awaitUnit(ctx)
+}
+
+func (j *Journal) startUnit(ctx context.Context) error {
 	program, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("could not locate the pghad binary: %w", err)
 	}
-	if err := j.place.WriteSystemFile(filepath.Join(setup.UnitDir, unit), fmt.Sprintf(unitTemplate, program)); err != nil {
+	definition := fmt.Sprintf(unitTemplate, program)
+	if err := j.place.WriteSystemFile(filepath.Join(setup.UnitDir, unit), definition); err != nil {
 		return err
 	}
 	if err := j.place.Systemctl(ctx, "daemon-reload"); err != nil {
 		return err
 	}
-	if err := j.place.Systemctl(ctx, "start", unit); err != nil {
-		return err
-	}
-	for began := time.Now(); ; {
+	return j.place.Systemctl(ctx, "start", unit)
+}
+
+// awaitUnit reloads j until the unit has finished. It stops waiting for a unit that keeps failing,
+// which systemd continues to restart.
+func (j *Journal) awaitUnit(ctx context.Context) error {
+	const retryTimeout = 30 * time.Second
+	start := time.Now()
+	for {
 		if err := timectx.Pause(ctx, 5*pollInterval); err != nil {
 			return fmt.Errorf("interrupted; %w", errUnfinished)
 		}
+		// The state is read first, so that the journal of an inactive unit is its final one.
 		state := j.place.Property(ctx, unit, "ActiveState")
 		now, err := Load(j.place)
 		if err != nil {
 			return err
 		}
 		*j = *now
+		failing := j.Retrying != "" || state == "activating" // systemd is about to restart the unit
 		switch {
 		case state == "inactive" && j.settled():
 			return nil
 		case state == "inactive":
 			return fmt.Errorf("%s was stopped in the phase %s; repeat this command", unit, j.Phase)
-		case time.Since(began) > retryTimeout && (j.Retrying != "" || state == "activating"):
+		case failing && time.Since(start) > retryTimeout:
 			return fmt.Errorf("the phase %s has failed: %s; %w", j.Phase, j.Retrying, errUnfinished)
 		}
 	}
@@ -176,6 +192,7 @@ func (j *Journal) Detach(ctx context.Context) error {
 
 // Run performs the remaining phases. After an error, systemd calls it again.
 func (j *Journal) Run(ctx context.Context) error {
+	// The unit is enabled so that the handover resumes after a reboot.
 	if err := j.place.Systemctl(ctx, "enable", "--no-reload", unit); err != nil {
 		return err
 	}
@@ -183,12 +200,15 @@ func (j *Journal) Run(ctx context.Context) error {
 		next, err := j.step(ctx)
 		j.Retrying = ""
 		if err != nil {
-			next, j.Retrying = j.Phase, err.Error()
+			next = j.Phase
+			j.Retrying = err.Error()
 		}
 		if ctx.Err() != nil { // A step that a shutdown has interrupted proves nothing.
 			return ctx.Err()
 		}
-		if err := errors.Join(err, j.Save(next)); err != nil {
+		// The journal is also saved after a failure, so that the waiting command can report it.
+		errSave := j.Save(next)
+		if err := errors.Join(err, errSave); err != nil {
 			return err
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -62,7 +63,9 @@ func (j *Journal) PrepareDeparture(ctx context.Context) error {
 		j.DataDir = cfg.Postgres.DataDir
 		j.StateDir = cfg.Postgres.StateDir
 		j.Port = strconv.Itoa(cfg.Postgres.Port)
-		j.Slots, j.Maintenance, j.Failure = slotsOf(append(clusterstate.Nodes(now), now.Removals...)), now.Maintenance.On(), ""
+		j.Slots = slotsOf(append(clusterstate.Nodes(now), now.Removals...))
+		j.Maintenance = now.Maintenance.On()
+		j.Failure = ""
 		version, err := major.Version(j.DataDir)
 		if err != nil {
 			return err
@@ -78,6 +81,8 @@ func (j *Journal) PrepareDeparture(ctx context.Context) error {
 	})
 }
 
+// checkPrimary verifies that this node runs the recorded primary, and notes its identity. Only that
+// server is known to have every acknowledged commit.
 func (j *Journal) checkPrimary(cfg *config.Config, now record.Cluster) error {
 	disk, err := ha.FileDisk(cfg.Postgres.StateDir)
 	if err != nil {
@@ -109,32 +114,54 @@ func (j *Journal) chooseService(ctx context.Context, cluster, version, bin strin
 	}
 	exists := func(unit string) bool { return j.place.Systemctl(ctx, "cat", unit) == nil }
 	if exists("postgresql@.service") && installedIn("/usr/lib/postgresql/"+version+"/bin") {
-		own, _ := setup.DebianServices(j.DataDir, "")
-		for _, s := range own {
-			if filepath.Base(filepath.Dir(s.DebianDir)) == version {
-				return s
-			}
-		}
-		for name := strings.ReplaceAll(cluster, "-", "_"); ; name += "_" { // systemd reads a hyphen as a slash
-			if _, err := os.Stat(filepath.Join(setup.DebianConfigDir, version, name)); err != nil {
-				return setup.DebianService(version + "/" + name)
-			}
-		}
+		return j.debianService(cluster, version)
 	}
-	for unit, dir := range map[string]string{"postgresql-" + version + ".service": "/usr/pgsql-" + version + "/bin", "postgresql.service": "/usr/bin"} {
-		if installedIn(dir) && exists(unit) && j.place.Property(ctx, unit, "ActiveState") == "inactive" {
-			return setup.Service{Unit: unit, Files: map[string]string{
-				filepath.Join(setup.UnitDir, unit+".d", "zz-data.conf"): fmt.Sprintf("[Service]\nEnvironment=%q\n", "PGDATA="+j.DataDir),
-			}}
+
+	redHatUnits := map[string]string{ // the directory of the binaries that each unit runs
+		"postgresql-" + version + ".service": "/usr/pgsql-" + version + "/bin",
+		"postgresql.service":                 "/usr/bin",
+	}
+	for unit, dir := range redHatUnits {
+		if !installedIn(dir) || !exists(unit) {
+			continue
 		}
+		if j.place.Property(ctx, unit, "ActiveState") != "inactive" {
+			continue // The unit may belong to another server.
+		}
+		dropIn := filepath.Join(setup.UnitDir, unit+".d", "zz-data.conf")
+		content := fmt.Sprintf("[Service]\nEnvironment=%q\n", "PGDATA="+j.DataDir)
+		return setup.Service{Unit: unit, Files: map[string]string{dropIn: content}}
 	}
 	return setup.NewService(cluster, bin+"/postgres", "-D", j.DataDir)
 }
 
+// debianService returns the service that Debian has for the data directory and version, or else one
+// with an unused name.
+func (j *Journal) debianService(cluster, version string) setup.Service {
+	own, _ := setup.DebianServices(j.DataDir, "")
+	for _, s := range own {
+		if filepath.Base(filepath.Dir(s.DebianDir)) == version {
+			return s
+		}
+	}
+	name := strings.ReplaceAll(cluster, "-", "_") // systemd reads a hyphen as a slash
+	for {
+		if _, err := os.Stat(filepath.Join(setup.DebianConfigDir, version, name)); err != nil {
+			return setup.DebianService(version + "/" + name)
+		}
+		name += "_"
+	}
+}
+
 // stageFiles writes the plain server's files to standaloneDir, and has PostgreSQL parse them.
 func (j *Journal) stageFiles(ctx context.Context, cfg *config.Config, store dcs.Store, bin string) error {
-	overrides := map[string]string{"hba_file": filepath.Join(j.ConfigDir(), conf.HBAFile), "ident_file": filepath.Join(j.ConfigDir(), conf.IdentFile)}
-	if name, debian := strings.CutPrefix(strings.TrimSuffix(j.Service.Unit, ".service"), "postgresql@"); debian {
+	overrides := map[string]string{
+		"hba_file":   filepath.Join(j.ConfigDir(), conf.HBAFile),
+		"ident_file": filepath.Join(j.ConfigDir(), conf.IdentFile),
+	}
+	unitName := strings.TrimSuffix(j.Service.Unit, ".service")
+	if name, debian := strings.CutPrefix(unitName, "postgresql@"); debian {
+		// Debian's unit expects this file.
 		overrides["external_pid_file"] = "/var/run/postgresql/" + name + ".pid"
 	}
 	files, err := daemon.Standalone(ctx, cfg, store, overrides)
@@ -145,19 +172,30 @@ func (j *Journal) stageFiles(ctx context.Context, cfg *config.Config, store dcs.
 	if variables := serviceVariables(j.DataDir); len(variables) > 0 {
 		files[environmentFile] = strings.Join(variables, "\n") + "\n"
 	}
+	// Debian's tools read that file by themselves. Any other unit must name it.
 	if files[environmentFile] != "" && j.Service.DebianDir == "" {
-		j.Service.Files[filepath.Join(setup.UnitDir, j.Service.Unit+".d", "environment.conf")] = "[Service]\nEnvironmentFile=" + j.environmentPath() + "\n"
+		dropIn := filepath.Join(setup.UnitDir, j.Service.Unit+".d", "environment.conf")
+		j.Service.Files[dropIn] = "[Service]\nEnvironmentFile=" + j.environmentPath() + "\n"
 	}
 	dir := filepath.Join(j.StateDir, standaloneDir)
 	if err := writeDirectory(dir, files); err != nil {
 		return err
 	}
+	return j.checkConfigFile(ctx, bin, filepath.Join(dir, conf.MainFile))
+}
+
+// checkConfigFile finds errors in the plain server's configuration while the cluster still runs.
+// Printing one parameter makes PostgreSQL parse the whole file.
+func (j *Journal) checkConfigFile(ctx context.Context, bin, file string) error {
 	var libraries strings.Builder
-	err = j.place.Run(ctx, true, &libraries, bin+"/postgres", "-C", "shared_preload_libraries", "--config-file="+filepath.Join(dir, conf.MainFile))
-	if err == nil && strings.Contains(libraries.String(), "pghad_hold") {
+	err := j.place.Run(ctx, true, &libraries, bin+"/postgres", "-C", "shared_preload_libraries", "--config-file="+file)
+	if err != nil {
+		return err
+	}
+	if strings.Contains(libraries.String(), "pghad_hold") {
 		return errors.New("shared_preload_libraries names pghad_hold, so the server would not start without pghad's files; remove it from that setting")
 	}
-	return err
+	return nil
 }
 
 // writeDirectory replaces a directory with one that has the given files.
@@ -206,46 +244,64 @@ func (j *Journal) recordDeparture(ctx context.Context) (next Phase, _ error) {
 			return err
 		}
 		if j.Phase == prepared {
-			bounded, cancel := context.WithTimeout(ctx, startTimeout)
-			defer cancel()
-			if err = operator.EnableMaintenance(bounded, "pghad leave"); err == nil {
-				_, err = operator.AwaitMaintenance(bounded, true, func(admin.MaintenanceState) {})
-			}
-			next = j.orFail(err, recording, Managed)
-		} else if err = operator.RecordDeparture(ctx, j.Primary); err == nil || errors.Is(err, admin.ErrRefused) {
-			next = j.orFail(err, leaving, Managed)
+			next = j.orFail(enterMaintenance(ctx, operator), recording, Managed)
 		} else {
-			return err // This attempt or an earlier one may have taken effect.
+			err := operator.RecordDeparture(ctx, j.Primary)
+			if err != nil && !errors.Is(err, admin.ErrRefused) {
+				return err // This attempt or an earlier one may have taken effect.
+			}
+			next = j.orFail(err, leaving, Managed)
 		}
-		if next == Managed && !j.Maintenance && operator.DisableMaintenance(ctx) != nil {
-			j.Failure += "; maintenance mode may be on, so run pghad maintenance disable"
+		// The cluster continues after a failure, so it needs automatic failovers again.
+		if next == Managed && !j.Maintenance {
+			if err := operator.DisableMaintenance(ctx); err != nil {
+				j.Failure += "; maintenance mode may be on, so run pghad maintenance disable"
+			}
 		}
 		return nil
 	})
 	return next, err
 }
 
+// enterMaintenance turns on maintenance mode, and waits until it is in effect.
+func enterMaintenance(ctx context.Context, operator *admin.Operator) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	if err := operator.EnableMaintenance(ctx, "pghad leave"); err != nil {
+		return err
+	}
+	_, err := operator.AwaitMaintenance(ctx, true, func(admin.MaintenanceState) {})
+	return err
+}
+
 // startStandalone restarts the server under its new service.
 func (j *Journal) startStandalone(ctx context.Context) error {
+	// releaseServer renames the node's configuration file last. Without that file, a repeated attempt
+	// must not stop the server, which may already run under the new service.
 	if _, err := os.Lstat(j.place.File); err == nil {
-		if err := j.place.Stop(ctx); err != nil {
-			return err
-		}
-		if err := setup.StopServer(ctx, j.DataDir, syscall.SIGINT); err != nil {
-			return err
-		}
-		if err := j.installFiles(); err != nil {
-			return err
-		}
-		if err := j.dropSlots(); err != nil {
-			return err
-		}
-		// An agent that is started by mistake would stop the server.
-		if err := setup.Rename(j.place.File, j.place.File+LeftSuffix); err != nil {
+		if err := j.releaseServer(ctx); err != nil {
 			return err
 		}
 	}
 	return j.startService(ctx)
+}
+
+// releaseServer stops the agent and the server, and removes what pghad has added to the server.
+func (j *Journal) releaseServer(ctx context.Context) error {
+	if err := j.place.Stop(ctx); err != nil {
+		return err
+	}
+	if err := setup.StopServer(ctx, j.DataDir, syscall.SIGINT); err != nil {
+		return err
+	}
+	if err := j.installFiles(); err != nil {
+		return err
+	}
+	if err := j.dropSlots(); err != nil {
+		return err
+	}
+	// An agent that is started by mistake would stop the server.
+	return setup.Rename(j.place.File, j.place.File+LeftSuffix)
 }
 
 // retire keeps a file under another name, unless an earlier attempt has done so.
@@ -256,21 +312,10 @@ func retire(path string) error {
 	return setup.Rename(path, path+LeftSuffix)
 }
 
+// installFiles replaces pghad's configuration files with those that stageFiles has prepared.
 func (j *Journal) installFiles() error {
-	// After an upgrade, Debian's tools still associate the data with the old version, and would delete it
-	// together with that package.
-	own, samePort := setup.DebianServices(j.DataDir, j.Port)
-	for _, s := range own {
-		if err := retire(filepath.Join(s.DebianDir, conf.MainFile)); err != nil {
-			return err
-		}
-	}
-	for _, s := range samePort {
-		if s.Mode == "auto" {
-			if err := j.place.SetStartMode(s, "manual"); err != nil {
-				return err
-			}
-		}
+	if err := j.retireDebianServers(); err != nil {
+		return err
 	}
 	for _, name := range []string{conf.MainFile, conf.HBAFile, conf.IdentFile, conf.ManagedFile} {
 		if err := retire(filepath.Join(j.DataDir, name)); err != nil {
@@ -278,25 +323,55 @@ func (j *Journal) installFiles() error {
 		}
 	}
 	for _, name := range []string{conf.MainFile, conf.HBAFile, conf.IdentFile, environmentFile} {
-		text, unreadable := os.ReadFile(filepath.Join(j.StateDir, standaloneDir, name)) //nolint:gosec // see stageFiles
-		path := filepath.Join(j.ConfigDir(), name)
-		mode := os.FileMode(0o640)
-		switch {
-		case name == environmentFile && os.IsNotExist(unreadable):
-			continue
-		case unreadable != nil:
-			return unreadable
-		case name == environmentFile:
-			path = j.environmentPath()
-		case name == conf.MainFile: // Debian's psql reads the port from this file.
-			mode = 0o644
-		}
-		if err := retire(path); err != nil {
-			return err
-		}
-		if err := j.place.WriteServerFile(path, string(text), mode); err != nil {
+		if err := j.installFile(name); err != nil {
 			return err
 		}
 	}
+	// This comes last, so that the server cannot start as a primary with incomplete files.
 	return durable.Remove(datadir.SignalPath(j.DataDir))
+}
+
+// retireDebianServers takes Debian's earlier definitions of the server out of use, and keeps other
+// servers from taking its port at boot.
+func (j *Journal) retireDebianServers() error {
+	own, samePort := setup.DebianServices(j.DataDir, j.Port)
+	// After an upgrade, Debian's tools still associate the data with the old version, and would delete it
+	// together with that package.
+	for _, s := range own {
+		if err := retire(filepath.Join(s.DebianDir, conf.MainFile)); err != nil {
+			return err
+		}
+	}
+	for _, s := range samePort {
+		if s.Mode != "auto" {
+			continue
+		}
+		if err := j.place.SetStartMode(s, "manual"); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// installFile copies one file from standaloneDir, and retires the file that it replaces.
+func (j *Journal) installFile(name string) error {
+	text, err := os.ReadFile(filepath.Join(j.StateDir, standaloneDir, name)) //nolint:gosec // see stageFiles
+	if name == environmentFile && errors.Is(err, fs.ErrNotExist) {
+		return nil // The server needs no variables.
+	}
+	if err != nil {
+		return err
+	}
+	path := filepath.Join(j.ConfigDir(), name)
+	mode := os.FileMode(0o640)
+	switch name {
+	case environmentFile:
+		path = j.environmentPath()
+	case conf.MainFile: // Debian's psql reads the port from this file.
+		mode = 0o644
+	}
+	if err := retire(path); err != nil {
+		return err
+	}
+	return j.place.WriteServerFile(path, string(text), mode)
 }

@@ -22,45 +22,38 @@ func (p *Plan) Needs(node setup.Node) setup.Needs {
 	if p.Cluster.IsWitness(node.Name) {
 		needs = setup.Needs{}
 	}
-	needs.Address, needs.Port, needs.Store = node.Address, p.number("port"), p.Cluster.Store.Type == config.StoreEmbedded
+	needs.Address = node.Address
+	needs.Port = p.number("port")
+	needs.Store = p.Cluster.Store.Type == config.StoreEmbedded
 	return needs
 }
 
+// findNeeds determines what another host needs to take the server's place. A replica that lacks a
+// library or a locale may run well until its promotion, so pghad join checks these in advance.
 func (p *Plan) findNeeds(ctx context.Context, j *Journal) error {
 	const spareSpace = 1 << 30 // for WAL
 	p.Space[j.DataDir] += spareSpace
+	j.BinDir = p.chooseBinDir(j.place.BinDir)
 	p.needs = setup.Needs{
-		Major: p.number("server_version_num") / 10000, BinDir: j.place.BinDir, DataDir: j.DataDir, Arch: runtime.GOARCH,
-		Memory: p.Buffers, Space: p.Space, Files: map[string]string{}, Programs: map[string]string{},
+		Major:    p.major(),
+		BinDir:   j.BinDir,
+		DataDir:  j.DataDir,
+		Arch:     runtime.GOARCH,
+		Memory:   p.Buffers,
+		Space:    p.Space,
+		Files:    map[string]string{},
+		Programs: map[string]string{},
 	}
-	n := &p.needs
-	found, _ := pgctl.FindBinDirOf(n.Major) // Stat fails too.
-	usual, _ := os.Stat(found)
-	if running, _ := os.Stat(p.Paths["BINDIR"]); n.BinDir == "" && !os.SameFile(usual, running) {
-		n.BinDir = p.Paths["BINDIR"]
-	}
-	j.BinDir = n.BinDir
-	for _, variable := range serviceVariables(j.DataDir) {
-		if name, _, _ := strings.Cut(variable, "="); j.Service.Files == nil { // A shell has many unrelated variables.
-			n.Variables = append(n.Variables, name)
+	// A server that was started by hand has the many unrelated variables of a shell.
+	if startedByHand := j.Service.Files != nil; !startedByHand {
+		for _, variable := range serviceVariables(j.DataDir) {
+			name, _, _ := strings.Cut(variable, "=")
+			p.needs.Variables = append(p.needs.Variables, name)
 		}
 	}
-	locales, libc := p.Locales, j.place.Libc(ctx)
-	for _, name := range p.Databases {
-		var db database
-		if err := query(ctx, j.DataDir, name, databaseQuery, &db); err != nil {
-			return err
-		}
-		for _, extension := range db.Extensions {
-			p.needFile(filepath.Join(p.Paths["SHAREDIR"], "extension", extension+".control"), "the extension "+extension)
-		}
-		p.needLibraries(db.Libraries, "the database "+name)
-		locales = append(locales, db.Collations...)
-		if slices.ContainsFunc(db.Collations, func(locale string) bool { return strings.Contains(locale, "_") }) {
-			n.Libc = libc
-		}
+	if err := p.needDatabases(ctx, j); err != nil {
+		return err
 	}
-	n.Locales = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(locales))), func(locale string) bool { return locale == "" })
 	for slot, plugin := range p.Slots {
 		p.needLibraries(splitList(plugin), "the slot "+slot)
 	}
@@ -75,10 +68,56 @@ func (p *Plan) findNeeds(ctx context.Context, j *Journal) error {
 	return nil
 }
 
+// chooseBinDir returns the value of postgres.bin_dir. It is empty if the agent would find the running
+// server's binaries by itself.
+func (p *Plan) chooseBinDir(requested string) string {
+	if requested != "" {
+		return requested
+	}
+	found, _ := pgctl.FindBinDirOf(p.major()) // Stat fails too.
+	usual, _ := os.Stat(found)                // SameFile is false for a missing file.
+	running, _ := os.Stat(p.Paths["BINDIR"])
+	if os.SameFile(usual, running) {
+		return ""
+	}
+	return p.Paths["BINDIR"]
+}
+
+// needDatabases requires the extensions, libraries and locales that the databases use.
+func (p *Plan) needDatabases(ctx context.Context, j *Journal) error {
+	locales := slices.Clone(p.Locales)
+	libc := j.place.Libc(ctx)
+	for _, name := range p.Databases {
+		var db database
+		if err := query(ctx, j.DataDir, name, databaseQuery, &db); err != nil {
+			return err
+		}
+		for _, extension := range db.Extensions {
+			control := filepath.Join(p.Paths["SHAREDIR"], "extension", extension+".control")
+			p.needFile(control, "the extension "+extension)
+		}
+		p.needLibraries(db.Libraries, "the database "+name)
+		locales = append(locales, db.Collations...)
+		// Another version of the C library may sort differently, which corrupts the indexes.
+		if slices.ContainsFunc(db.Collations, sortsByLanguage) {
+			p.needs.Libc = libc
+		}
+	}
+	locales = slices.DeleteFunc(locales, func(locale string) bool { return locale == "" })
+	slices.Sort(locales)
+	p.needs.Locales = slices.Compact(locales)
+	return nil
+}
+
+// sortsByLanguage reports whether a locale is one like en_US.UTF-8, as opposed to C or C.UTF-8.
+func sortsByLanguage(locale string) bool { return strings.Contains(locale, "_") }
+
 var (
+	// absolutePath finds the paths in a value, up to the first placeholder or variable.
 	absolutePath = regexp.MustCompile(`(?:^|[\s='",:>])(/[^\s'",:;&|%$]*)`)
 	// ownPath matches the parameters whose paths each node chooses for itself.
-	ownPath     = regexp.MustCompile(`^(data_directory|(config|hba|ident|external_pid)_file|stats_temp_directory|primary_conninfo)$`)
+	ownPath = regexp.MustCompile(`^(data_directory|(config|hba|ident|external_pid)_file|stats_temp_directory|primary_conninfo)$`)
+	// backupTools lists the configuration files that a program reads without being told to.
 	backupTools = map[string][]string{"pgbackrest": {"/etc/pgbackrest.conf", "/etc/pgbackrest/pgbackrest.conf"}}
 )
 
@@ -91,7 +130,7 @@ func (p *Plan) needSetting(ctx context.Context, name, value string) {
 		p.needLibraries(splitList(value), name)
 	case strings.HasSuffix(name, "_command"):
 		for _, program := range shell.Programs(value) {
-			if shell.Installed(ctx, program) {
+			if shell.Installed(ctx, program) { // Otherwise, this host does without it too.
 				p.needs.Programs[program] = name
 			}
 			for _, file := range backupTools[filepath.Base(program)] {
@@ -104,6 +143,8 @@ func (p *Plan) needSetting(ctx context.Context, name, value string) {
 	}
 }
 
+// needLibraries requires libraries by the names that PostgreSQL accepts, in which the directory and
+// the suffix are optional.
 func (p *Plan) needLibraries(names []string, purpose string) {
 	for _, name := range names {
 		name = strings.TrimPrefix(name, "$libdir/")
@@ -116,9 +157,13 @@ func (p *Plan) needLibraries(names []string, purpose string) {
 
 // needFile requires a file of the other hosts if this host has it, unless a clone copies it.
 func (p *Plan) needFile(path, purpose string) {
-	if _, err := os.Stat(path); err != nil || strings.HasPrefix(path+"/", p.needs.DataDir+"/") {
+	if _, err := os.Stat(path); err != nil {
 		return
 	}
+	if strings.HasPrefix(path+"/", p.needs.DataDir+"/") {
+		return
+	}
+	// PostgreSQL finds its own files relative to its binaries, which may be elsewhere on another host.
 	if strings.HasPrefix(path, p.Paths["PKGLIBDIR"]) || strings.HasPrefix(path, p.Paths["SHAREDIR"]) {
 		path, _ = filepath.Rel(p.Paths["BINDIR"], path) // Both paths are absolute.
 	}

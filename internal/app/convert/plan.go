@@ -76,6 +76,8 @@ func (p *Plan) number(name string) int {
 	return value
 }
 
+func (p *Plan) major() int { return p.number("server_version_num") / 10000 }
+
 // splitList splits the value of a parameter such as listen_addresses.
 func splitList(text string) (items []string) {
 	for item := range strings.SplitSeq(text, ",") {
@@ -107,19 +109,24 @@ func (j *Journal) Inspect(ctx context.Context, request Request) (_ *Plan, err er
 	for _, node := range p.Cluster.Nodes {
 		nodes = append(nodes, node.Name)
 	}
-	j.StateDir, j.Slots = j.DataDir+".pghad", slotsOf(nodes)
+	j.StateDir = j.DataDir + ".pghad"
+	j.Slots = slotsOf(nodes)
+	// Once the nodes' files name a role, a repeated command must use the same one.
 	if j.Role == "" || j.Phase == Configuring {
 		j.Role = p.chooseRole()
 	}
-	p.changef("PostgreSQL %d in %s restarts once, as node %s. %s is disabled, also at boot.", p.number("server_version_num")/10000, j.DataDir, p.Self.Name, j.Service.Unit)
+	p.changef("PostgreSQL %d in %s restarts once, as node %s. %s is disabled, also at boot.", p.major(), j.DataDir, p.Self.Name, j.Service.Unit)
 	p.changef("The server reads its settings from %s and %s, and its standard error goes to %s/postgresql.log.", j.place.File, filepath.Join(j.DataDir, conf.MainFile), j.StateDir)
 	p.changef("The roles %s and %s are created. Once a replica has joined, commits wait for a replica.", j.Role, certs.WitnessName)
 	p.set("postgres.replication.user", j.Role)
 	p.planAddresses()
 	p.planReplication(nodes)
 	p.planCertificate()
-	err = errors.Join(p.planAccess(), p.planParameters(), p.findNeeds(ctx, j))
-	return p, errors.Join(append(p.problems, err)...)
+	// These steps are independent, and the operator should learn about all obstacles in one run.
+	errAccess := p.planAccess()
+	errParameters := p.planParameters()
+	errNeeds := p.findNeeds(ctx, j)
+	return p, errors.Join(append(p.problems, errAccess, errParameters, errNeeds)...)
 }
 
 // chooseRole returns an unused name, because pghad sets the password of its replication role.
@@ -134,6 +141,7 @@ func (p *Plan) chooseRole() string {
 	}
 }
 
+// planAddresses keeps the addresses, port and sockets that clients use, and adds the node's address.
 func (p *Plan) planAddresses() {
 	listen := splitList(p.Settings["listen_addresses"])
 	wildcard := "0.0.0.0"
@@ -156,30 +164,44 @@ func (p *Plan) planAddresses() {
 	p.setList("postgres.extra_socket_dirs", sockets[1:])
 }
 
+// planReplication checks that the existing standbys and slots can coexist with those of the nodes.
 func (p *Plan) planReplication(nodes []string) {
 	for _, sender := range p.Senders {
-		// Its acknowledgments could count for a node that does not have the commits.
-		if name, _, _ := strings.Cut(strings.ToLower(sender.Name), "."); slices.Contains(nodes, name) {
+		// A node's application_name is NODE.INCARNATION, and PostgreSQL ignores its case. Another
+		// standby with such a name could acknowledge commits that the node does not have.
+		name, _, _ := strings.Cut(strings.ToLower(sender.Name), ".")
+		if slices.Contains(nodes, name) {
 			p.refusef("the standby at %s has the application_name %q, which belongs to node %s; rename one of them", sender.Address, sender.Name, name)
 		}
 		p.notef("%q at %s keeps streaming from this host. pghad does not manage it, and commits do not wait for it.", sender.Name, sender.Address)
 	}
-	consumers := max(len(p.Senders), len(p.Slots))
 	for _, slot := range slices.Sorted(maps.Keys(p.Slots)) {
 		if strings.HasPrefix(slot, record.SlotPrefix) {
 			p.refusef("the replication slot %s has a name that pghad reserves; replace or drop it", slot)
 		}
 		p.notef("The replication slot %s remains on this host. For failovers, see postgres.slots and /usr/share/doc/pghad/docs/logical.md.", slot)
 	}
-	const pghadDefault = 16
-	needed := max(5, consumers+2*len(nodes)) // A clone uses two walsenders.
+	p.planSenderLimits(len(nodes))
+}
+
+// planSenderLimits makes room for the nodes in addition to the existing consumers of WAL.
+func (p *Plan) planSenderLimits(nodes int) {
+	const (
+		pghadMinimum = 5
+		pghadDefault = 16
+	)
+	consumers := max(len(p.Senders), len(p.Slots))
+	needed := max(pghadMinimum, consumers+2*nodes) // A clone uses two walsenders.
 	if needed > pghadDefault {
 		p.parameters["max_replication_slots"] = strconv.Itoa(max(needed, p.number("max_replication_slots")))
 	}
-	if consumers > 0 { // A standby stops replaying if its primary raises this parameter.
-		if p.parameters["max_wal_senders"] = p.Settings["max_wal_senders"]; p.number("max_wal_senders") < needed {
-			p.refusef("max_wal_senders must be at least %d; raise it on the existing standbys first, and then on this server", needed)
-		}
+	if consumers == 0 {
+		return
+	}
+	// A standby stops replaying if its primary raises this parameter, so the value stays.
+	p.parameters["max_wal_senders"] = p.Settings["max_wal_senders"]
+	if p.number("max_wal_senders") < needed {
+		p.refusef("max_wal_senders must be at least %d; raise it on the existing standbys first, and then on this server", needed)
 	}
 }
 
@@ -261,6 +283,7 @@ func (p *Plan) listChanges(before, after map[string]string) {
 	}
 }
 
+// checkSettings refuses settings that would prolong the downtime or that pghad cannot make safe.
 func (p *Plan) checkSettings() {
 	for _, problem := range p.Errors {
 		p.refusef("the server might not restart, because of %s", problem)

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -111,42 +110,64 @@ func query(ctx context.Context, dataDir, database, statement string, result any)
 
 // server is the result of serverQuery.
 type server struct {
-	Settings, CommandLine, Paths map[string]string
-	Standby, ArchiveFails        bool
-	Buffers                      uint64
-	Space                        map[string]uint64
-	Passwords                    map[string]bool // by role
-	Senders                      []struct{ Name, Address string }
-	Slots                        map[string]string // the plugin, or "" for a physical slot
-
-	Databases, Locales, Errors, Pending, RoleSettings []string
+	Standby      bool
+	Buffers      uint64            // shared_buffers, in bytes
+	Settings     map[string]string // all parameters, by lowercase name
+	CommandLine  map[string]string // the parameters that the command line sets
+	Paths        map[string]string // from pg_config
+	ArchiveFails bool
+	Space        map[string]uint64 // the bytes in the data directory and each tablespace, by path
+	Passwords    map[string]bool   // whether each role has a password
+	Senders      []struct{ Name, Address string }
+	Slots        map[string]string // the plugin, or "" for a physical slot
+	Databases    []string          // those that accept connections
+	Locales      []string
+	Errors       []string // in the configuration files
+	Pending      []string // the parameters that change at the next restart
+	RoleSettings []string // from ALTER ROLE and ALTER DATABASE, as name=value
 }
 
-const serverQuery = `SELECT json_build_object('standby', pg_is_in_recovery(), 'buffers', pg_size_bytes(current_setting('shared_buffers')),
+// serverQuery inspects the whole server. A datconnlimit of -2 marks a partly dropped database.
+const serverQuery = `SELECT json_build_object(
+ 'standby', pg_is_in_recovery(),
+ 'buffers', pg_size_bytes(current_setting('shared_buffers')),
  'settings', (SELECT json_object_agg(lower(name), current_setting(name)) FROM pg_settings),
- 'commandLine', (SELECT json_object_agg(lower(name), current_setting(name)) FROM pg_settings WHERE source = 'command line'),
+ 'commandLine', (SELECT json_object_agg(lower(name), current_setting(name))
+  FROM pg_settings WHERE source = 'command line'),
  'paths', (SELECT json_object_agg(name, setting) FROM pg_config),
- 'archiveFails', (SELECT count(*) > 0 FROM pg_ls_archive_statusdir(), pg_stat_archiver WHERE name LIKE '%.ready' AND current_setting('archive_mode') <> 'off'
+ 'archiveFails', (SELECT count(*) > 0 FROM pg_ls_archive_statusdir(), pg_stat_archiver
+  WHERE name LIKE '%.ready' AND current_setting('archive_mode') <> 'off'
   AND (name = last_failed_wal || '.ready' OR modification < now() - interval '30 s')),
- 'space', (SELECT json_object_agg(path, size) FROM (SELECT coalesce(substring(pg_tablespace_location(oid), '^/.*'), current_setting('data_directory')),
+ 'space', (SELECT json_object_agg(path, size) FROM (SELECT
+  coalesce(substring(pg_tablespace_location(oid), '^/.*'), current_setting('data_directory')),
   sum(pg_tablespace_size(oid)) FROM pg_tablespace GROUP BY 1) t(path, size)),
  'passwords', (SELECT json_object_agg(rolname, rolpassword IS NOT NULL) FROM pg_authid),
- 'senders', (SELECT json_agg(json_build_object('name', application_name, 'address', coalesce(host(client_addr), 'this host'))) FROM pg_stat_replication),
- 'slots', (SELECT json_object_agg(slot_name, coalesce(plugin, '')) FROM pg_replication_slots WHERE NOT temporary),
+ 'senders', (SELECT json_agg(json_build_object('name', application_name,
+  'address', coalesce(host(client_addr), 'this host'))) FROM pg_stat_replication),
+ 'slots', (SELECT json_object_agg(slot_name, coalesce(plugin, ''))
+  FROM pg_replication_slots WHERE NOT temporary),
  'databases', ARRAY(SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2),
- 'locales', ARRAY(SELECT unnest(ARRAY[datcollate, datctype]::text[]) FROM pg_database UNION SELECT setting FROM pg_settings WHERE name LIKE 'lc\_%'),
- 'errors', ARRAY(SELECT format('%s, line %s: %s', sourcefile, sourceline, error) FROM pg_file_settings f WHERE error IS NOT NULL
+ 'locales', ARRAY(SELECT unnest(ARRAY[datcollate, datctype]::text[]) FROM pg_database
+  UNION SELECT setting FROM pg_settings WHERE name LIKE 'lc\_%'),
+ 'errors', ARRAY(SELECT format('%s, line %s: %s', sourcefile, sourceline, error)
+  FROM pg_file_settings f WHERE error IS NOT NULL
    AND NOT EXISTS (SELECT FROM pg_settings s WHERE s.name = f.name AND pending_restart)
-  UNION ALL SELECT format('pg_hba.conf, line %s: %s', line_number, error) FROM pg_hba_file_rules WHERE type IS NULL),
+  UNION ALL SELECT format('pg_hba.conf, line %s: %s', line_number, error)
+  FROM pg_hba_file_rules WHERE type IS NULL),
  'pending', ARRAY(SELECT name FROM pg_settings WHERE pending_restart),
  'roleSettings', ARRAY(SELECT DISTINCT unnest(setconfig) FROM pg_db_role_setting))`
 
 // database is the result of databaseQuery.
 type database struct{ Extensions, Libraries, Collations []string }
 
-const databaseQuery = `SELECT json_build_object('extensions', ARRAY(SELECT extname FROM pg_extension),
- 'libraries', ARRAY(SELECT DISTINCT probin FROM pg_proc WHERE prolang = 13 AND probin IS NOT NULL AND oid >= 16384),
- 'collations', ARRAY(SELECT collcollate FROM pg_collation WHERE collprovider = 'c' AND oid IN (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass)
+// databaseQuery inspects one database. Language 13 is C, the objects of users have OIDs from 16384,
+// and the provider c is the C library.
+const databaseQuery = `SELECT json_build_object(
+ 'extensions', ARRAY(SELECT extname FROM pg_extension),
+ 'libraries', ARRAY(SELECT DISTINCT probin FROM pg_proc
+  WHERE prolang = 13 AND probin IS NOT NULL AND oid >= 16384),
+ 'collations', ARRAY(SELECT collcollate FROM pg_collation WHERE collprovider = 'c'
+  AND oid IN (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass)
   UNION SELECT datcollate FROM pg_database))`
 
 var (
@@ -157,41 +178,80 @@ var (
 // findService returns the service that can start the server again. It fails if another program manages
 // the server, because that program would restart it or promote a standby.
 func findService(ctx context.Context, place setup.Place, cluster string, s server) (setup.Service, error) {
-	dataDir := s.Settings["data_directory"]
-	file := s.Settings["config_file"]
-	pid, err := pgctl.Running(dataDir)
-	process, unreadable := procfs.Read(pid)
-	if err := errors.Join(err, unreadable); err != nil {
+	pid, errRunning := pgctl.Running(s.Settings["data_directory"])
+	postmaster, errRead := procfs.Read(pid)
+	if err := errors.Join(errRunning, errRead); err != nil {
 		return setup.Service{}, err
 	}
-	parent, _ := procfs.Read(process.Parent)             // Other users' processes may be hidden.
-	groups, _ := os.ReadFile(procfs.Path(pid, "cgroup")) // The process exists.
-	text, _ := os.ReadFile(file)                         //nolint:gosec // the preview reports an error
-	unit := ""
-	if match := serviceUnit.FindSubmatch(groups); match != nil {
-		unit = string(match[1])
-	}
-	evidence := unit + parent.Name + s.Settings["shared_preload_libraries"]
-	if strings.Contains(string(text), "overwritten by Patroni") || s.CommandLine["cluster_name"] != "" && s.CommandLine["wal_log_hints"] != "" {
-		evidence = "Patroni"
-	}
-	manager := managers.FindString(evidence)
-	if manager == "" && process.Parent != 1 {
-		manager = fmt.Sprintf("the process %d (%s)", process.Parent, parent.Name)
-	}
-	if manager != "" {
+	unit := unitOf(pid)
+	if manager := s.manager(postmaster, unit); manager != "" {
 		return setup.Service{}, fmt.Errorf("%s manages this server; see /usr/share/doc/pghad/docs/migration.md", manager)
 	}
-	service := setup.Service{Unit: unit}
-	switch name, debian := strings.CutPrefix(filepath.Dir(file), setup.DebianConfigDir+"/"); {
-	case debian && strings.Count(name, "/") == 1:
+
+	var service setup.Service
+	name, inDebianDir := strings.CutPrefix(filepath.Dir(s.Settings["config_file"]), setup.DebianConfigDir+"/")
+	switch {
+	case inDebianDir && strings.Count(name, "/") == 1: // VERSION/NAME
 		service = setup.DebianService(name)
-	case strings.Contains(unit, "postgres") || unit != "" && place.Property(ctx, unit, "MainPID") == strconv.Itoa(pid):
+	case isServerUnit(ctx, place, unit, pid):
+		service = setup.Service{Unit: unit}
 	default: // The server was started by hand.
-		service = setup.NewService(cluster, slices.Concat([]string{s.Paths["BINDIR"] + "/postgres"}, procfs.Arguments(pid)[1:], []string{"-D", dataDir, "--config-file=" + file})...)
+		service = setup.NewService(cluster, s.command(pid)...)
 	}
 	service.Enabled = place.Property(ctx, service.Unit, "UnitFileState") == "enabled"
 	return service, nil
+}
+
+// unitOf returns the systemd service whose control group contains a process, or "".
+func unitOf(pid int) string {
+	groups, _ := os.ReadFile(procfs.Path(pid, "cgroup")) // The process exists.
+	match := serviceUnit.FindSubmatch(groups)
+	if match == nil {
+		return ""
+	}
+	return string(match[1])
+}
+
+// isServerUnit reports whether the unit that contains a postmaster is the server's own. A server that
+// was started by hand can be in another unit, such as that of cron or ssh.
+func isServerUnit(ctx context.Context, place setup.Place, unit string, pid int) bool {
+	if strings.Contains(unit, "postgres") {
+		return true
+	}
+	return unit != "" && place.Property(ctx, unit, "MainPID") == strconv.Itoa(pid)
+}
+
+// manager returns the program other than systemd that manages the server, or "" if there is none.
+func (s server) manager(postmaster procfs.Stat, unit string) string {
+	if s.startedByPatroni() {
+		return "Patroni"
+	}
+	parent, _ := procfs.Read(postmaster.Parent) // Other users' processes may be hidden.
+	if known := managers.FindString(unit + parent.Name + s.Settings["shared_preload_libraries"]); known != "" {
+		return known
+	}
+	// A server that systemd or pg_ctl has started is a child of process 1.
+	if postmaster.Parent != 1 {
+		return fmt.Sprintf("the process %d (%s)", postmaster.Parent, parent.Name)
+	}
+	return ""
+}
+
+// startedByPatroni recognizes Patroni by the comment that it writes to postgresql.conf, and by the
+// parameters that it puts on the command line.
+func (s server) startedByPatroni() bool {
+	text, _ := os.ReadFile(s.Settings["config_file"]) // The preview reports an error.
+	hasComment := strings.Contains(string(text), "overwritten by Patroni")
+	hasOptions := s.CommandLine["cluster_name"] != "" && s.CommandLine["wal_log_hints"] != ""
+	return hasComment || hasOptions
+}
+
+// command returns a command line that starts the server again. It adds the absolute paths, because
+// the original arguments may depend on the directory and environment of a shell.
+func (s server) command(pid int) []string {
+	command := []string{s.Paths["BINDIR"] + "/postgres"}
+	command = append(command, procfs.Arguments(pid)[1:]...)
+	return append(command, "-D", s.Settings["data_directory"], "--config-file="+s.Settings["config_file"])
 }
 
 // ordinaryVariable matches the variables that systemd, the shell, PostgreSQL's tools and pghad set.
@@ -203,7 +263,8 @@ func serviceVariables(dataDir string) (variables []string) {
 	pid, _ := pgctl.Running(dataDir) // The callers have checked that.
 	text, _ := os.ReadFile(procfs.Path(pid, "environ"))
 	for entry := range strings.SplitSeq(string(text), "\x00") {
-		if name, value, valid := strings.Cut(entry, "="); valid && !ordinaryVariable.MatchString(name) {
+		name, value, valid := strings.Cut(entry, "=")
+		if valid && !ordinaryVariable.MatchString(name) {
 			variables = append(variables, name+"='"+strings.ReplaceAll(value, "'", "''")+"'")
 		}
 	}
