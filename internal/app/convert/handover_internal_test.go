@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/postgres/conf"
 )
 
@@ -55,4 +56,13 @@ func TestFailedInstallationKeepsTheSignalFile(t *testing.T) {
 	require.NoError(t, os.Mkdir(filepath.Join(j.DataDir, conf.MainFile), 0o700))
 	require.Error(t, j.installFiles())
 	require.FileExists(t, filepath.Join(j.DataDir, "standby.signal"))
+}
+
+func TestUnknownPostmasterIsNotInspected(t *testing.T) {
+	t.Parallel()
+	dataDir := t.TempDir()
+	require.NoError(t, os.Mkdir(filepath.Join(dataDir, "postmaster.pid"), 0o700))
+	_, err := findService(t.Context(), setup.Place{}, "orders", server{Settings: map[string]string{"data_directory": dataDir}})
+	require.Error(t, err)
+	require.NotErrorIs(t, err, os.ErrNotExist, "process 0 must not be inspected")
 }

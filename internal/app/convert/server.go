@@ -178,9 +178,12 @@ var (
 // findService returns the service that can start the server again. It fails if another program manages
 // the server, because that program would restart it or promote a standby.
 func findService(ctx context.Context, place setup.Place, cluster string, s server) (setup.Service, error) {
-	pid, errRunning := pgctl.Running(s.Settings["data_directory"])
-	postmaster, errRead := procfs.Read(pid)
-	if err := errors.Join(errRunning, errRead); err != nil {
+	pid, err := pgctl.Running(s.Settings["data_directory"])
+	if err != nil {
+		return setup.Service{}, err
+	}
+	postmaster, err := procfs.Read(pid)
+	if err != nil {
 		return setup.Service{}, err
 	}
 	unit := unitOf(pid)
