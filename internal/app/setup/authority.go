@@ -33,7 +33,12 @@ func authorityName(cluster string) string { return "cluster " + cluster }
 func newAuthority(cluster string, now time.Time, predecessors ...string) (authority, error) {
 	pair, err := certs.Pair{}.Issue(&x509.Certificate{
 		// The subject is unique, because a TLS server identifies the CAs that it trusts by subject.
-		Subject:   pkix.Name{Organization: []string{certs.Organization}, OrganizationalUnit: predecessors, CommonName: authorityName(cluster), SerialNumber: certs.SerialPrefix + rand.Text()},
+		Subject: pkix.Name{
+			Organization:       []string{certs.Organization},
+			OrganizationalUnit: predecessors,
+			CommonName:         authorityName(cluster),
+			SerialNumber:       certs.SerialPrefix + rand.Text(),
+		},
 		NotBefore: now.Add(-clockSkew), NotAfter: now.AddDate(authorityYears, 0, 0),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	})
@@ -67,7 +72,11 @@ func (a authority) issue(cluster *Cluster, node Node, now time.Time) (certificat
 		return "", "", errors.New("the CA has expired; replace it with pghad rotate ca")
 	}
 	template := &x509.Certificate{
-		Subject: pkix.Name{Organization: []string{cluster.Name}, OrganizationalUnit: []string{node.Name}, CommonName: certs.ServerName},
+		Subject: pkix.Name{
+			Organization:       []string{cluster.Name},
+			OrganizationalUnit: []string{node.Name},
+			CommonName:         certs.ServerName,
+		},
 		// libpq 13 and 14 match IP addresses against the DNS names.
 		DNSNames: []string{node.Address, "localhost"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback},
 		NotBefore: now.Add(-clockSkew), NotAfter: now.AddDate(nodeYears, 0, 0), KeyUsage: x509.KeyUsageDigitalSignature,

@@ -163,6 +163,18 @@ func (b Bundle) check() error {
 	return b.checkFiles()
 }
 
+// mustContain reports whether the bundle needs one of the files that a database server always has.
+func (b Bundle) mustContain(name string) bool {
+	switch b.Format {
+	case formatUpdate: // It has only the files that change.
+		return false
+	case formatWitness:
+		return name != replicationPassword
+	default:
+		return true
+	}
+}
+
 func (b Bundle) checkFiles() error {
 	for name, content := range b.Files {
 		if _, known := nodeFiles[name]; !known {
@@ -173,7 +185,7 @@ func (b Bundle) checkFiles() error {
 		}
 	}
 	for _, name := range []string{caFile, certFile, keyFile, replicationPassword, apiPassword} {
-		if b.Format != formatUpdate && b.Files[name] == "" && (b.Format != formatWitness || name != replicationPassword) {
+		if b.mustContain(name) && b.Files[name] == "" {
 			return fmt.Errorf("%s is missing", name)
 		}
 	}

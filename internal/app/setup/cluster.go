@@ -97,6 +97,12 @@ func (n Node) loopback() bool {
 	return strings.EqualFold(n.Address, "localhost") || net.ParseIP(n.Address).IsLoopback()
 }
 
+// mayBeHostName rejects a port, a URL, a pattern, and digits and dots that are no valid IP address.
+func mayBeHostName(address string) bool {
+	numericOrEmpty := strings.Trim(address, "0123456789.") == ""
+	return !numericOrEmpty && !strings.ContainsAny(address, ":/ \t'\"\\*")
+}
+
 func (n Node) check() error {
 	if err := record.ValidName("node", n.Name); err != nil {
 		return fmt.Errorf("%w; specify nodes as n1=10.0.0.11,n2=10.0.0.12", err)
@@ -105,7 +111,7 @@ func (n Node) check() error {
 	switch {
 	case err == nil && (ip.IsUnspecified() || ip.IsMulticast()):
 		return fmt.Errorf("node %s: %s is a wildcard or multicast address; specify the node's own address", n.Name, n.Address)
-	case err != nil && (n.Address == "" || strings.ContainsAny(n.Address, ":/ \t'\"\\*") || strings.Trim(n.Address, "0123456789.") == ""):
+	case err != nil && !mayBeHostName(n.Address):
 		return fmt.Errorf("node %s: %q is not an IP address or host name; use the form %[1]s=10.0.0.11, without a port", n.Name, n.Address)
 	}
 	return nil

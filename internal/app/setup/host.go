@@ -164,7 +164,10 @@ func runningProcess(path string) (pid int, args []string) {
 	}
 	links, _ := filepath.Glob(procfs.Path(pid, "fd/*")) // The pattern is valid.
 	for _, link := range append(links, procfs.Path(pid, "cwd")) {
-		if info, err := os.Stat(link); err == nil && !os.SameFile(info, file) && !os.SameFile(info, dir) || errors.Is(err, fs.ErrNotExist) {
+		info, err := os.Stat(link)
+		closed := errors.Is(err, fs.ErrNotExist)
+		unrelated := err == nil && !os.SameFile(info, file) && !os.SameFile(info, dir)
+		if closed || unrelated {
 			continue
 		}
 		// The process matches, or this user may not inspect it, as is the case for root in a container.

@@ -61,7 +61,8 @@ func OpenIssuer(place Place) (*Issuer, error) {
 		return nil, fmt.Errorf("%s: %w; this command requires a node that was created by pghad init or pghad join", place.path(caFile), err)
 	}
 	var plan string
-	for name, content := range map[string]*string{authorityKey: &i.keys, authorityRetired: &i.retired, authorityPlan: &plan} {
+	contents := map[string]*string{authorityKey: &i.keys, authorityRetired: &i.retired, authorityPlan: &plan}
+	for name, content := range contents {
 		if *content, _, err = place.read(name); err != nil {
 			return nil, err
 		}
@@ -95,7 +96,14 @@ func (p Place) read(name string) (content string, modified time.Time, err error)
 // describe derives a cluster description from a node's configuration.
 func describe(cfg *config.Config) Cluster {
 	d := cfg.DCS
-	c := Cluster{Name: cfg.Cluster, Store: Store{Type: d.Type, Endpoints: d.Endpoints, Chroot: d.Chroot, Bucket: d.Bucket, Table: d.Table, Username: d.Username}}
+	c := Cluster{Name: cfg.Cluster, Store: Store{
+		Type:      d.Type,
+		Endpoints: d.Endpoints,
+		Chroot:    d.Chroot,
+		Bucket:    d.Bucket,
+		Table:     d.Table,
+		Username:  d.Username,
+	}}
 	for _, name := range slices.Sorted(maps.Keys(d.Embedded.Members)) {
 		if peer, err := url.Parse(d.Embedded.Members[name]); err == nil {
 			c.Nodes = append(c.Nodes, Node{name, peer.Hostname()})
@@ -174,6 +182,7 @@ func (i *Issuer) Bundles(ctx context.Context, nodes []Node, now time.Time) ([]Bu
 }
 
 func (i *Issuer) issue(signer authority, nodes []Node, now time.Time) ([]Bundle, error) {
+	hasWitness := slices.ContainsFunc(i.Cluster.Nodes, func(n Node) bool { return i.Cluster.IsWitness(n.Name) })
 	var bundles []Bundle
 	for _, node := range nodes {
 		b := i.shared
@@ -181,14 +190,15 @@ func (i *Issuer) issue(signer authority, nodes []Node, now time.Time) ([]Bundle,
 		b.Node = node.Name
 		b.Files = maps.Clone(b.Files)
 		b.Modified = maps.Clone(b.Modified)
-		if i.Cluster.Zones[node.Name] != "" || slices.ContainsFunc(i.Cluster.Nodes, func(n Node) bool { return i.Cluster.IsWitness(n.Name) }) {
+		if i.Cluster.Zones[node.Name] != "" || hasWitness {
 			b.Format = formatTopology
 		}
 		if i.Cluster.IsWitness(node.Name) {
 			b = b.forWitness()
 			b.Format = formatWitness
 		}
-		b.Modified[certFile], b.Modified[keyFile] = now, now
+		b.Modified[certFile] = now
+		b.Modified[keyFile] = now
 		var err error
 		if b.Files[certFile], b.Files[keyFile], err = signer.issue(&i.Cluster, node, now); err != nil {
 			return nil, err

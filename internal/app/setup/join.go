@@ -138,9 +138,12 @@ func (b Bundle) updateZone(place Place, cfg *config.Config, done *Joined) error 
 // renewsWithoutTimes reports whether a bundle from a version of pghad that recorded no modification
 // times has a newer certificate than the current one.
 func (b Bundle) renewsWithoutTimes(name, current string) bool {
+	if name != certFile || b.Modified != nil {
+		return false
+	}
 	before, errBefore := readCertificate(current)
 	after, errAfter := readCertificate(b.Files[name])
-	return name == certFile && b.Modified == nil && errBefore == nil && errAfter == nil && after.NotBefore.After(before.NotBefore)
+	return errBefore == nil && errAfter == nil && after.NotBefore.After(before.NotBefore)
 }
 
 // checkSameNode verifies that the bundle is for the node that is configured on this host. Names are
@@ -151,7 +154,8 @@ func (b Bundle) checkSameNode(place Place, cfg *config.Config) error {
 		return fmt.Errorf("%s %w for node %s of cluster %s, but the bundle is for node %s of cluster %s; %s",
 			place.File, ErrExists, cfg.Node, cfg.Cluster, b.Node, b.Cluster.Name, hint)
 	}
-	if kind := map[bool]string{false: "a database server", true: "a witness"}; b.Format != formatUpdate && cfg.Witness.Enabled != b.Cluster.IsWitness(b.Node) {
+	if b.Format != formatUpdate && cfg.Witness.Enabled != b.Cluster.IsWitness(b.Node) {
+		kind := map[bool]string{false: "a database server", true: "a witness"}
 		return fmt.Errorf("%s %w for %s, but the bundle is for %s; %s", place.File, ErrExists, kind[cfg.Witness.Enabled], kind[!cfg.Witness.Enabled], hint)
 	}
 	trusted, err := readFile(place.path(caFile))
@@ -183,7 +187,8 @@ func (b Bundle) updateSettings(place Place, cfg *config.Config, done *Joined) er
 		switch {
 		case s.Key == "initdb.password_file" && cfg.Initdb.PasswordFile != "":
 		case at < 0 && essential(s):
-			missing, names = append(missing, s), append(names, s.Name())
+			missing = append(missing, s)
+			names = append(names, s.Name())
 		case at < 0 || own[at].Value != s.Value || !slices.Equal(own[at].List, s.List):
 			done.Different = append(done.Different, s.Name())
 		}

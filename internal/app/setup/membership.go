@@ -23,8 +23,12 @@ func (c *Cluster) enroll(node Node) {
 		return
 	}
 	// A zone without a member always gets one. The store then removes the surplus of a larger zone.
-	firstInZone := c.Zones[node.Name] != "" && !slices.ContainsFunc(c.Store.Members, func(name string) bool { return c.Zones[name] == c.Zones[node.Name] })
-	if !slices.Contains(c.Store.Members, node.Name) && (len(c.Store.Members) < maxMembers || firstInZone) && net.ParseIP(node.Address) != nil {
+	zone := c.Zones[node.Name]
+	inZone := func(name string) bool { return c.Zones[name] == zone }
+	firstInZone := zone != "" && !slices.ContainsFunc(c.Store.Members, inZone)
+	hasRoom := len(c.Store.Members) < maxMembers || firstInZone
+	hasIP := net.ParseIP(node.Address) != nil
+	if hasRoom && hasIP && !slices.Contains(c.Store.Members, node.Name) {
 		c.Store.Members = append(c.Store.Members, node.Name)
 	}
 	c.Store.Endpoints = nil
@@ -96,7 +100,9 @@ func (b Bundle) Moves(place Place) (bool, error) {
 		members[member.Name] = member.Address
 	}
 	_, err = os.Stat(filepath.Join(cfg.DCS.Embedded.DataDir, "member"))
-	return cfg.DCS.Embedded.Listen != wanted.Listen() || errors.Is(err, os.ErrNotExist) && !maps.Equal(members, cfg.DCS.Embedded.Members), nil
+	hasNoData := errors.Is(err, os.ErrNotExist)
+	outdatedList := hasNoData && !maps.Equal(members, cfg.DCS.Embedded.Members)
+	return cfg.DCS.Embedded.Listen != wanted.Listen() || outdatedList, nil
 }
 
 func (b Bundle) templateData(place Place) (templateData, error) {

@@ -65,7 +65,8 @@ func createdByInit(cfg *config.Config) bool {
 			return true // It may be that CA.
 		}
 		for _, cert := range readCertificates(string(text)) {
-			if slices.Contains(cert.Subject.Organization, certs.Organization) && cert.Subject.CommonName == authorityName(cfg.Cluster) {
+			fromPghad := slices.Contains(cert.Subject.Organization, certs.Organization)
+			if fromPghad && cert.Subject.CommonName == authorityName(cfg.Cluster) {
 				return true
 			}
 		}

@@ -61,7 +61,8 @@ func NewPlace(file, dataDir string) (Place, error) {
 	if strings.Contains(dataDir, ",") {
 		return Place{}, fmt.Errorf("data directory %q must not contain a comma; choose another path", dataDir)
 	}
-	return Place{File: file, DataDir: dataDir, Owner: Owner{account.Name, account.Home, account.UID, account.GID, osuser.Privileged()}}, nil
+	owner := Owner{account.Name, account.Home, account.UID, account.GID, osuser.Privileged()}
+	return Place{File: file, DataDir: dataDir, Owner: owner}, nil
 }
 
 // Attributes returns the attributes that make a child process run as this user.

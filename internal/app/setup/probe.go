@@ -139,7 +139,7 @@ func (p Place) awaitEndpoint(ctx context.Context, at endpoint) error {
 		case at.postgres && errors.Is(err, syscall.ECONNREFUSED):
 			return nil // PostgreSQL loads the files when it starts.
 		case err != nil:
-		case (found.cert.Equal(cert) || found.ownCertificate()) && len(found.trusted) == len(authorities) && found.trusts(authorities[0]):
+		case found.hasLoaded(cert, authorities):
 			return nil
 		default:
 			err = fmt.Errorf("the server at %s still uses the previous certificates", at.address)
@@ -148,4 +148,12 @@ func (p Place) awaitEndpoint(ctx context.Context, at endpoint) error {
 			return err
 		}
 	}
+}
+
+// hasLoaded reports whether a server uses the node's current certificate and CAs.
+func (s server) hasLoaded(cert *x509.Certificate, authorities []*x509.Certificate) bool {
+	if !s.cert.Equal(cert) && !s.ownCertificate() {
+		return false
+	}
+	return len(s.trusted) == len(authorities) && s.trusts(authorities[0])
 }

@@ -25,7 +25,9 @@ var ErrRunning = errors.New("is still running")
 func (p Place) Paths(cfg *config.Config) []string {
 	data := cmp.Or(cfg.Postgres.DataDir, cfg.Witness.Dir)
 	paths, _ := filepath.Glob(data + ".former-*[0-9]") // An invalid pattern matches nothing.
-	paths = slices.DeleteFunc(append(paths, data, cfg.DCS.Embedded.DataDir), func(path string) bool { return filepath.Dir(path) == cfg.Postgres.StateDir })
+	paths = append(paths, data, cfg.DCS.Embedded.DataDir)
+	// Whatever is inside the state directory is renamed with it.
+	paths = slices.DeleteFunc(paths, func(path string) bool { return filepath.Dir(path) == cfg.Postgres.StateDir })
 	if Held(cfg) {
 		paths = slices.DeleteFunc(paths, func(path string) bool { return path == data })
 	}
@@ -63,9 +65,7 @@ func (p Place) Reset(cfg *config.Config, now time.Time) (suffix string, err erro
 			}
 			return durable.SyncDir(filepath.Dir(path))
 		}
-		// A rename follows no link at the end of a path. Root must not rename a path that the node's
-		// user can redirect above that, or can have written into the configuration.
-		if osuser.Exposed(filepath.Dir(path)) || osuser.Exposed(p.File) && path != p.File && path != p.Dir() {
+		if p.userControls(path) {
 			err = rename()
 		} else {
 			err = osuser.AsRoot(rename)
@@ -75,4 +75,15 @@ func (p Place) Reset(cfg *config.Config, now time.Time) (suffix string, err erro
 		}
 	}
 	return suffix, nil
+}
+
+// userControls reports whether the node's user can choose what a rename of path affects, in which case
+// root must not perform it.
+func (p Place) userControls(path string) bool {
+	// A rename follows no link at the end of a path, but the user may redirect a directory above it.
+	if osuser.Exposed(filepath.Dir(path)) {
+		return true
+	}
+	fromConfiguration := path != p.File && path != p.Dir()
+	return fromConfiguration && osuser.Exposed(p.File)
 }

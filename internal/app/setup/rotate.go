@@ -52,7 +52,14 @@ func (i *Issuer) updates(files map[string]string, now time.Time) []Bundle {
 	}
 	var bundles []Bundle
 	for _, node := range i.Cluster.Nodes {
-		bundles = append(bundles, Bundle{Format: formatUpdate, Cluster: i.Cluster, Node: node.Name, Files: files, Modified: modified, Authorities: i.shared.Authorities})
+		bundles = append(bundles, Bundle{
+			Format:      formatUpdate,
+			Cluster:     i.Cluster,
+			Node:        node.Name,
+			Files:       files,
+			Modified:    modified,
+			Authorities: i.shared.Authorities,
+		})
 	}
 	return bundles
 }
@@ -113,7 +120,10 @@ func (i *Issuer) FinishCA(ctx context.Context, now time.Time) ([]Bundle, error) 
 	if own.CheckSignatureFrom(signer.Cert) != nil {
 		return nil, fmt.Errorf(pending+"; %w", i.cfg.Node, ErrNotReady)
 	}
-	if err := i.checkNodes(ctx, func(s server) bool { return s.ownCertificate() || s.cert.CheckSignatureFrom(signer.Cert) == nil }, pending); err != nil {
+	independentOfOldCA := func(s server) bool {
+		return s.ownCertificate() || s.cert.CheckSignatureFrom(signer.Cert) == nil
+	}
+	if err := i.checkNodes(ctx, independentOfOldCA, pending); err != nil {
 		return nil, err
 	}
 	_, key, err := encode(signer.Pair)

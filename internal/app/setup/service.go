@@ -84,17 +84,21 @@ func UnregisterOlder(configDir, dataDir string, major int) (renamed []string, _ 
 
 // NewService returns a service that runs the given command line, for a server that has none.
 func NewService(cluster string, command ...string) Service {
-	escape := strings.NewReplacer("%", "%%", "$", "$$")
 	unit := "postgresql-" + cluster + ".service"
-	line := fmt.Sprintf("%q", command)
-	return Service{Unit: unit, Files: map[string]string{filepath.Join(UnitDir, unit): `[Unit]
-Description=PostgreSQL server ` + cluster + `
+	definition := fmt.Sprintf(serverUnitTemplate, cluster, execLine(command))
+	return Service{Unit: unit, Files: map[string]string{filepath.Join(UnitDir, unit): definition}}
+}
+
+// serverUnitTemplate takes the cluster's name and the command line. Only the postmaster gets SIGINT,
+// which requests a fast shutdown.
+const serverUnitTemplate = `[Unit]
+Description=PostgreSQL server %s
 Wants=network-online.target
 After=network-online.target
 
 [Service]
 User=postgres
-ExecStart=` + escape.Replace(line[1:len(line)-1]) + `
+ExecStart=%s
 ExecReload=/bin/sh -c 'kill -HUP ${MAINPID}'
 KillMode=mixed
 KillSignal=SIGINT
@@ -102,7 +106,15 @@ TimeoutStopSec=1h
 
 [Install]
 WantedBy=multi-user.target
-`}}
+`
+
+// execLine formats a command for ExecStart, where systemd expands % and $ even in quotes.
+func execLine(command []string) string {
+	quoted := make([]string, len(command))
+	for i, argument := range command {
+		quoted[i] = strconv.Quote(argument)
+	}
+	return strings.NewReplacer("%", "%%", "$", "$$").Replace(strings.Join(quoted, " "))
 }
 
 // conditionFile returns the path of the drop-in with which DisableService blocks a service.
@@ -117,16 +129,21 @@ func (p Place) SetStartMode(s Service, mode string) error {
 	if s.DebianDir == "" {
 		return nil
 	}
-	comments, _ := readFile(s.DebianDir + "/start.conf") // The file is optional.
-	return p.WriteServerFile(s.DebianDir+"/start.conf", strings.TrimSpace(startModeLine.ReplaceAllString(comments, "")+"\n"+mode)+"\n", 0o644)
+	path := s.DebianDir + "/start.conf"
+	text, _ := readFile(path) // The file is optional.
+	comments := startModeLine.ReplaceAllString(text, "")
+	return p.WriteServerFile(path, strings.TrimSpace(comments+"\n"+mode)+"\n", 0o644)
 }
 
 // DisableService keeps a service from starting, at boot or by hand, because it could start a second
 // primary. A running server is not affected.
 func (p Place) DisableService(ctx context.Context, s Service) error {
 	condition := "# pghad runs this server.\n[Unit]\nConditionPathExists=!" + p.File + "\n"
-	// Each of the two helps without the other.
-	if err := errors.Join(p.SetStartMode(s, "disabled"), p.WriteSystemFile(p.conditionFile(s), condition)); err != nil {
+	// Debian's tools obey the start mode, and systemd the condition. Each helps without the other, so
+	// both are attempted.
+	errMode := p.SetStartMode(s, "disabled")
+	errCondition := p.WriteSystemFile(p.conditionFile(s), condition)
+	if err := errors.Join(errMode, errCondition); err != nil {
 		return err
 	}
 	if p.Property(ctx, s.Unit, "UnitFileState") == "enabled" {
@@ -138,17 +155,21 @@ func (p Place) DisableService(ctx context.Context, s Service) error {
 // StartService undoes DisableService and starts the service. It continues after an error, because the
 // database is down until the service runs.
 func (p Place) StartService(ctx context.Context, s Service) error {
-	err := p.SetStartMode(s, s.Mode)
-	if _, missing := os.Lstat(p.conditionFile(s)); missing == nil {
-		err = errors.Join(err, osuser.AsRoot(func() error { return durable.Remove(p.conditionFile(s)) }))
+	var failed problems
+	failed.add(p.SetStartMode(s, s.Mode))
+	condition := p.conditionFile(s)
+	if _, err := os.Lstat(condition); err == nil {
+		failed.add(osuser.AsRoot(func() error { return durable.Remove(condition) }))
 	}
 	for path, content := range s.Files {
-		err = errors.Join(err, p.WriteSystemFile(path, content))
+		failed.add(p.WriteSystemFile(path, content))
 	}
 	if s.Enabled {
-		err = errors.Join(err, p.Systemctl(ctx, "enable", "--no-reload", s.Unit))
+		failed.add(p.Systemctl(ctx, "enable", "--no-reload", s.Unit))
 	}
-	return errors.Join(err, p.Systemctl(ctx, "daemon-reload"), p.Systemctl(ctx, "start", s.Unit))
+	failed.add(p.Systemctl(ctx, "daemon-reload"))
+	failed.add(p.Systemctl(ctx, "start", s.Unit))
+	return errors.Join(failed...)
 }
 
 // StopService stops a service and the server on a data directory, which may have been started by hand.

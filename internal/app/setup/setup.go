@@ -41,8 +41,19 @@ const defaultLocale = "C.UTF-8"
 
 // nodeFiles lists the files in a node's directory. The value is true if the file is private.
 var nodeFiles = map[string]bool{
-	caFile: false, certFile: false, keyFile: true, replicationPassword: true, apiPassword: true, databasePassword: true, serverCAFile: false,
-	"store-ca.crt": false, "store.crt": false, "store.key": true, "store-password": true, // for an external store
+	caFile:              false,
+	certFile:            false,
+	keyFile:             true,
+	replicationPassword: true,
+	apiPassword:         true,
+	databasePassword:    true,
+	serverCAFile:        false,
+
+	// These are for an external store.
+	"store-ca.crt":   false,
+	"store.crt":      false,
+	"store.key":      true,
+	"store-password": true,
 }
 
 // These files exist only on the CA host, in a directory that only root can read. They are needed to
@@ -95,7 +106,12 @@ func New(cluster Cluster, opts Options) (self Node, undo func(), err error) {
 	if err != nil {
 		return self, nil, err
 	}
-	files := map[string]string{caFile: trusted, replicationPassword: password(), apiPassword: password(), databasePassword: password()}
+	files := map[string]string{
+		caFile:              trusted,
+		replicationPassword: password(),
+		apiPassword:         password(),
+		databasePassword:    password(),
+	}
 	maps.Copy(files, opts.StoreFiles)
 	if files[certFile], files[keyFile], err = signer.issue(&cluster, self, opts.Now); err != nil {
 		return self, nil, err
@@ -108,8 +124,10 @@ func New(cluster Cluster, opts Options) (self Node, undo func(), err error) {
 		{Key: "initdb.database", Value: database}, {Key: "initdb.locale", Value: cmp.Or(opts.Locale, defaultLocale)},
 	}}
 	if existing := opts.Existing; existing != nil {
-		// Access rules and archive commands can contain passwords.
-		own.existing, own.Settings, own.Sized, own.PrivateConfig = *existing, slices.Clone(existing.Settings), false, true
+		own.existing = *existing
+		own.Settings = slices.Clone(existing.Settings)
+		own.Sized = false
+		own.PrivateConfig = true // Access rules and archive commands can contain passwords.
 		delete(files, databasePassword)
 		if existing.ServerCA != "" {
 			files[serverCAFile] = existing.ServerCA
@@ -176,7 +194,8 @@ func (p Place) files(b Bundle, bootstrap bool) ([]fileSpec, error) {
 	if b.Files[serverCAFile] != "" {
 		specs = append(specs, p.rootsFile(b.Files[caFile], b.Files[serverCAFile]))
 	}
-	text, err := templateData{&b.Cluster, node, bootstrap, b.existing, p, b.Files, slices.Concat(p.settings(b), p.sizeSettings(b))}.write()
+	settings := slices.Concat(p.settings(b), p.sizeSettings(b))
+	text, err := templateData{&b.Cluster, node, bootstrap, b.existing, p, b.Files, settings}.write()
 	file := fileSpec{path: p.File, content: text, mode: 0o644, root: true}
 	if b.PrivateConfig {
 		file.mode = 0o640
@@ -195,8 +214,11 @@ func (p Place) settings(b Bundle) []config.Setting {
 // sizeSettings returns postgres.defaults for this host. A node with another configuration file may
 // share its host with others, so it keeps PostgreSQL's small defaults.
 func (p Place) sizeSettings(b Bundle) (settings []config.Setting) {
+	if !b.Sized || p.File != DefaultFile || b.Cluster.IsWitness(b.Node) {
+		return nil
+	}
 	memory := procfs.Memory(os.DirFS("/"))
-	if !b.Sized || p.File != DefaultFile || b.Cluster.IsWitness(b.Node) || memory == 0 {
+	if memory == 0 {
 		return nil
 	}
 	if limit, err := strconv.ParseUint(p.Property(context.Background(), agentUnit, "MemoryMax"), 10, 64); err == nil {
@@ -219,7 +241,8 @@ func hasSetting(settings []config.Setting, key string) bool {
 }
 
 func (p Place) nodeFile(b Bundle, name string) fileSpec {
-	file := fileSpec{path: p.path(name), content: strings.TrimRight(b.Files[name], "\n") + "\n", mode: 0o644, modified: b.Modified[name]}
+	content := strings.TrimRight(b.Files[name], "\n") + "\n"
+	file := fileSpec{path: p.path(name), content: content, mode: 0o644, modified: b.Modified[name]}
 	if nodeFiles[name] {
 		file.mode = 0o600
 	}

@@ -122,7 +122,8 @@ func (c *Cluster) ZoneProblem(layout zones.Layout) string {
 
 // spreadOverZones orders the nodes so that the zones take turns. The first node stays first.
 func (c *Cluster) spreadOverZones(nodes []Node) {
-	turn, taken := map[string]int{}, map[string]int{}
+	turn := map[string]int{}  // by node
+	taken := map[string]int{} // by zone
 	for _, node := range nodes {
 		turn[node.Name] = taken[c.Zones[node.Name]]
 		taken[c.Zones[node.Name]]++
