@@ -175,7 +175,8 @@ func inspect(m *pb.Member, query statusFunc) Info {
 		err = errors.New("another member is running at its address")
 	}
 	if err != nil {
-		info.State, info.Problem = stateSilent, rpctypes.ErrorDesc(err)
+		info.State = stateSilent
+		info.Problem = rpctypes.ErrorDesc(err)
 		return info
 	}
 	info.State = stateMember
@@ -237,7 +238,10 @@ func checkMajority(members []Info, node string, additional int) error {
 // CheckJoin returns ErrNeeded if the store would have no majority while the node is being added,
 // replaced or moved. etcd rejects such a change, unless the cluster has only one other member.
 func CheckJoin(members []Info, node string) error {
-	if voters, _, _ := countVoters(members, node); voters == 0 || voters == 1 && !slices.ContainsFunc(members, func(m Info) bool { return m.Node == node }) {
+	voters, _, _ := countVoters(members, node)
+	isMember := slices.ContainsFunc(members, func(m Info) bool { return m.Node == node })
+	joinsSingleMember := voters == 1 && !isMember
+	if voters == 0 || joinsSingleMember {
 		return nil
 	}
 	return checkMajority(members, node, 1)
@@ -351,10 +355,13 @@ func wantsRepair(cfg *config.Config) bool {
 // awaitRepair closes the requested channel when an operator requests a repair or a restore. If the
 // member was started to perform a repair, that repair request is ignored.
 func awaitRepair(ctx context.Context, cfg *config.Config, server *etcdserver.EtcdServer, requested chan<- struct{}) {
-	for begins := server.Cfg.ForceNewCluster; !wantsRestore(cfg) && (begins || !wantsRepair(cfg)); begins = begins && wantsRepair(cfg) {
+	repairing := server.Cfg.ForceNewCluster
+	for !wantsRestore(cfg) && (repairing || !wantsRepair(cfg)) {
 		if timectx.AwaitTick(ctx, pollInterval) != nil {
 			return
 		}
+		// Once the first request has been removed, any request is a new one.
+		repairing = repairing && wantsRepair(cfg)
 	}
 	close(requested)
 }

@@ -90,7 +90,7 @@ func advise(cfg *config.Config, states map[string]peerState) string {
 			running = append(running, node)
 		}
 	}
-	lost, unreachable := 0, 0
+	var lost, unreachable int
 	for _, state := range states {
 		switch {
 		case state.String() == isUnreachable:

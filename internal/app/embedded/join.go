@@ -65,7 +65,8 @@ func bootstrapOrJoin(ctx context.Context, configured *config.Config, settings *e
 	for ; !wantsRestore(cfg); cfg = Current(configured) { // A surplus member can outwait all the others.
 		if wantsRepair(cfg) {
 			settings.ClusterState = embed.ClusterStateFlagNew
-			settings.InitialCluster, settings.InitialClusterToken = onlyMember(cfg), token(cfg, rand.Text())
+			settings.InitialCluster = onlyMember(cfg)
+			settings.InitialClusterToken = token(cfg, rand.Text())
 			return identity.forget()
 		}
 		why, err := tryBootstrapOrJoin(ctx, cfg, settings, identity)
@@ -153,7 +154,8 @@ func onlyMember(cfg *config.Config) string {
 // configureBootstrap configures the member as an initial member of a new cluster.
 func configureBootstrap(cfg *config.Config, settings *embed.Config, identity string) {
 	settings.ClusterState = embed.ClusterStateFlagNew
-	settings.InitialCluster, settings.InitialClusterToken = initialMembers(cfg), token(cfg, identity)
+	settings.InitialCluster = initialMembers(cfg)
+	settings.InitialClusterToken = token(cfg, identity)
 }
 
 func token(cfg *config.Config, identity string) string {
@@ -250,7 +252,8 @@ func initialCluster(members []*pb.Member, own uint64, name string) string {
 
 // others returns the client endpoints of the other members.
 func others(cfg *config.Config) []string {
-	return slices.DeleteFunc(slices.Clone(Current(cfg).DCS.Endpoints), func(e string) bool { return e == cfg.DCS.Embedded.Listen })
+	endpoints := slices.Clone(Current(cfg).DCS.Endpoints)
+	return slices.DeleteFunc(endpoints, func(e string) bool { return e == cfg.DCS.Embedded.Listen })
 }
 
 // connect returns an etcd client for the endpoints.
@@ -267,7 +270,12 @@ func connect(cfg *config.Config, endpoints []string) (*clientv3.Client, error) {
 }
 
 func clientOptions(cfg *config.Config, endpoints []string) (clientv3.Config, error) {
-	options := clientv3.Config{Endpoints: endpoints, DialTimeout: requestTimeout, Logger: zap.NewNop(), DialOptions: []grpc.DialOption{grpc.WithNoProxy()}}
+	options := clientv3.Config{
+		Endpoints:   endpoints,
+		DialTimeout: requestTimeout,
+		Logger:      zap.NewNop(),
+		DialOptions: []grpc.DialOption{grpc.WithNoProxy()},
+	}
 	if files := cfg.DCS.TLS; !files.IsZero() {
 		security, err := transport.TLSInfo{
 			CertFile: files.CertFile, KeyFile: files.KeyFile, TrustedCAFile: files.CAFile, ServerName: files.ServerName,

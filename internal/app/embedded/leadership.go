@@ -57,7 +57,9 @@ func moveLeaderOffPrimary(ctx context.Context, cfg *config.Config, server *etcds
 		if time.Now().Before(retryAt) {
 			continue
 		}
-		target := transferTarget(ctx, cfg, server, betterLeaders(localRecords(ctx, cfg, server), cfg.Node, namesOf(localMembers(server))))
+		now := localRecords(ctx, cfg, server)
+		candidates := betterLeaders(now, cfg.Node, namesOf(localMembers(server)))
+		target := transferTarget(ctx, cfg, server, candidates)
 		// A store request that the transfer interrupts would abort a switchover after the primary has
 		// stopped. The records are read again because choosing the target takes time.
 		if target == 0 || switchingOver(localRecords(ctx, cfg, server)) {
@@ -94,7 +96,8 @@ func switchingOver(now record.Cluster) bool {
 // outside the primary's zone stays where it is, because each transfer interrupts the store.
 func betterLeaders(now record.Cluster, leader string, members []string) []string {
 	const onPrimary, onWitness, inPrimaryZone, elsewhere = 0, 1, 2, 3
-	primary, zoneOf := now.Leader.Holder, clusterstate.Zones(now)
+	primary := now.Leader.Holder
+	zoneOf := clusterstate.Zones(now)
 	rank := func(node string) int {
 		switch {
 		case node == primary:
@@ -121,7 +124,9 @@ func transferTarget(ctx context.Context, cfg *config.Config, server *etcdserver.
 	const maxLag = 100 // Raft entries
 	members := server.Cluster().Members()
 	for _, node := range candidates {
-		i := slices.IndexFunc(members, func(m *membership.Member) bool { return m.Name == node && !m.IsLearner && len(m.ClientURLs) > 0 })
+		i := slices.IndexFunc(members, func(m *membership.Member) bool {
+			return m.Name == node && !m.IsLearner && len(m.ClientURLs) > 0
+		})
 		if i < 0 {
 			continue
 		}

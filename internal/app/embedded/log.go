@@ -33,7 +33,8 @@ func etcdLogger(format string, out zapcore.WriteSyncer) *zap.Logger {
 	if format == "json" {
 		encoder = zapcore.NewJSONEncoder(settings)
 	}
-	core := zapcore.NewSamplerWithOptions(zapcore.NewCore(encoder, zapcore.Lock(out), zapcore.WarnLevel), repeatInterval, 1, 0)
+	warnings := zapcore.NewCore(encoder, zapcore.Lock(out), zapcore.WarnLevel)
+	core := zapcore.NewSamplerWithOptions(warnings, repeatInterval, 1, 0)
 	return zap.New(relevantCore{core}, zap.ErrorOutput(os.Stderr)).Named("etcd")
 }
 

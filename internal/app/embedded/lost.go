@@ -41,7 +41,8 @@ import (
 // NotRunning returns the other members that a repair on this node would declare lost.
 func NotRunning(ctx context.Context, cfg *config.Config) []string {
 	running := Probe(ctx, cfg)
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(Current(cfg).DCS.Embedded.Members)), func(node string) bool { return node == cfg.Node || running[node] })
+	members := slices.Sorted(maps.Keys(Current(cfg).DCS.Embedded.Members))
+	return slices.DeleteFunc(members, func(node string) bool { return node == cfg.Node || running[node] })
 }
 
 // repairRequest is the content of repairMark. Earlier releases leave that file empty.
@@ -175,7 +176,8 @@ func readExclusion(ctx context.Context, cfg *config.Config, client *clientv3.Cli
 
 // includesNode reports whether one of the members has this node's peer URL.
 func includesNode(cfg *config.Config, members []*pb.Member) bool {
-	return slices.ContainsFunc(members, func(m *pb.Member) bool { return slices.Contains(m.PeerURLs, cfg.DCS.Embedded.Members[cfg.Node]) })
+	own := cfg.DCS.Embedded.Members[cfg.Node]
+	return slices.ContainsFunc(members, func(m *pb.Member) bool { return slices.Contains(m.PeerURLs, own) })
 }
 
 func readRecords(ctx context.Context, cfg *config.Config, client *clientv3.Client) (record.Cluster, error) {
@@ -195,7 +197,12 @@ func readRecords(ctx context.Context, cfg *config.Config, client *clientv3.Clien
 }
 
 func toKV(kv *mvccpb.KeyValue) dcs.KV {
-	return dcs.KV{Key: string(kv.Key), Value: kv.Value, Revision: dcs.Revision(kv.ModRevision), Created: dcs.Revision(kv.CreateRevision)} //nolint:gosec // revisions are positive
+	return dcs.KV{
+		Key:      string(kv.Key),
+		Value:    kv.Value,
+		Revision: dcs.Revision(kv.ModRevision),    //nolint:gosec // revisions are positive
+		Created:  dcs.Revision(kv.CreateRevision), //nolint:gosec // revisions are positive
+	}
 }
 
 // peerTLS describes the TLS configuration of another member.
@@ -206,18 +213,18 @@ type peerTLS struct {
 }
 
 // handshake inspects the TLS configuration at a member's peer URL, and sends no data.
-func handshake(ctx context.Context, cfg *config.Config, security *tls.Config, peerURL string) (seen peerTLS, err error) {
+func handshake(ctx context.Context, cfg *config.Config, security *tls.Config, peerURL string) (found peerTLS, err error) {
 	peer, invalid := url.Parse(peerURL)
 	bundle, unread := os.ReadFile(cfg.DCS.TLS.CAFile)
 	own, err := tls.LoadX509KeyPair(cfg.DCS.TLS.CertFile, cfg.DCS.TLS.KeyFile)
 	if err := errors.Join(invalid, unread, err); err != nil {
-		return seen, err
+		return found, err
 	}
 	dialer := tls.Dialer{Config: &tls.Config{
 		MinVersion:         tls.VersionTLS13, // the handshake then completes before the server checks the client
 		InsecureSkipVerify: true,             //nolint:gosec // the certificate is inspected below
 		GetClientCertificate: func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			seen.refuses = request.SupportsCertificate(&own) != nil
+			found.refuses = request.SupportsCertificate(&own) != nil
 			return &own, nil
 		},
 	}}
@@ -225,20 +232,24 @@ func handshake(ctx context.Context, cfg *config.Config, security *tls.Config, pe
 	defer cancel()
 	conn, err := dialer.DialContext(ctx, "tcp", peer.Host)
 	if err != nil {
-		return seen, err
+		return found, err
 	}
 	defer conn.Close()                                             //nolint:errcheck // nothing was sent
 	cert := conn.(*tls.Conn).ConnectionState().PeerCertificates[0] //nolint:forcetypeassert,errcheck // documented by tls.Dialer
 	_, untrusted := cert.Verify(x509.VerifyOptions{Roots: security.RootCAs})
-	seen.trusted, seen.successor = untrusted == nil, certs.IssuedBySuccessor(cert, bundle)
-	return seen, nil
+	found.trusted = untrusted == nil
+	found.successor = certs.IssuedBySuccessor(cert, bundle)
+	return found, nil
 }
 
 // HasOldData reports whether this node's member still has the data of the store from before the
 // repair. A member that has joined the repaired store since the report has another directory.
 func (r Report) HasOldData(cfg *config.Config) bool {
+	if len(r.Repairs) == 0 || r.data == nil {
+		return false
+	}
 	current, err := os.Stat(filepath.Join(cfg.DCS.Embedded.DataDir, "member"))
-	return len(r.Repairs) > 0 && err == nil && r.data != nil && os.SameFile(r.data, current)
+	return err == nil && os.SameFile(r.data, current)
 }
 
 // RenameOldData renames that data, so that the old store loses this member for good. The member

@@ -62,7 +62,8 @@ func Current(cfg *config.Config) *config.Config {
 		list.Clients[cfg.Node] = own.Listen
 	}
 	current := *cfg
-	current.DCS.Embedded.Members, current.DCS.Endpoints = list.Peers, slices.Sorted(maps.Values(list.Clients))
+	current.DCS.Embedded.Members = list.Peers
+	current.DCS.Endpoints = slices.Sorted(maps.Values(list.Clients))
 	return &current
 }
 
@@ -80,7 +81,8 @@ func Remember(cfg *config.Config, members []Info) error {
 			list.Clients[m.Node] = m.clientURL
 		}
 	}
-	if saved, valid := readMembership(cfg); valid && maps.Equal(saved.Peers, list.Peers) && maps.Equal(saved.Clients, list.Clients) {
+	saved, valid := readMembership(cfg)
+	if valid && maps.Equal(saved.Peers, list.Peers) && maps.Equal(saved.Clients, list.Clients) {
 		return nil
 	}
 	data, err := json.Marshal(list)

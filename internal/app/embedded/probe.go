@@ -62,9 +62,18 @@ func serveEmptyMember(cfg *config.Config, settings *embed.Config, identity *iden
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc(emptyMemberPath, func(w http.ResponseWriter, _ *http.Request) {
-		_ = json.NewEncoder(w).Encode(emptyMemberInfo{Node: cfg.Node, Cluster: cfg.Namespace + "/" + cfg.Cluster, Identity: identity.get(), Members: initialMembers(cfg)}) // fails only if the client has disconnected
+		info := emptyMemberInfo{
+			Node:     cfg.Node,
+			Cluster:  cfg.Namespace + "/" + cfg.Cluster,
+			Identity: identity.get(),
+			Members:  initialMembers(cfg),
+		}
+		_ = json.NewEncoder(w).Encode(info) // fails only if the client has disconnected
 	})
-	v := &emptyMemberServer{server: &http.Server{Handler: mux, ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, ErrorLog: nil}, served: make(chan struct{})}
+	v := &emptyMemberServer{
+		server: &http.Server{Handler: mux, ReadTimeout: requestTimeout, WriteTimeout: requestTimeout},
+		served: make(chan struct{}),
+	}
 	go func() {
 		_ = v.server.Serve(listener) // returns when close is called
 		close(v.served)

@@ -18,7 +18,10 @@ import (
 func startEtcd(settings *embed.Config) (*embed.Etcd, error) {
 	var gate requestGate
 	// Unlike chained interceptors, these run before etcd's own, which can panic too.
-	settings.GRPCAdditionalServerOptions = []grpc.ServerOption{grpc.UnaryInterceptor(gate.unary), grpc.StreamInterceptor(gate.stream)}
+	settings.GRPCAdditionalServerOptions = []grpc.ServerOption{
+		grpc.UnaryInterceptor(gate.unary),
+		grpc.StreamInterceptor(gate.stream),
+	}
 	server, err := embed.StartEtcd(settings)
 	if err == nil {
 		gate.server.Store(server.Server)

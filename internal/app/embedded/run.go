@@ -10,6 +10,7 @@ import (
 	"os"
 	"time"
 
+	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/pghad/pghad/internal/app/config"
@@ -178,8 +179,10 @@ func etcdConfig(cfg *config.Config) (*embed.Config, error) {
 	settings := embed.NewConfig()
 	settings.Name = cfg.Node
 	settings.Dir = c.DataDir
-	settings.ListenClientUrls, settings.AdvertiseClientUrls = []url.URL{*client}, []url.URL{*client}
-	settings.ListenPeerUrls, settings.AdvertisePeerUrls = []url.URL{*peer}, []url.URL{*peer}
+	settings.ListenClientUrls = []url.URL{*client}
+	settings.AdvertiseClientUrls = []url.URL{*client}
+	settings.ListenPeerUrls = []url.URL{*peer}
+	settings.AdvertisePeerUrls = []url.URL{*peer}
 	settings.InitialCluster = onlyMember(cfg)
 	settings.InitialClusterToken = cfg.Namespace + "/" + cfg.Cluster
 	settings.AutoCompactionRetention = retention
@@ -187,14 +190,12 @@ func etcdConfig(cfg *config.Config) (*embed.Config, error) {
 	settings.BackendBatchInterval = batchInterval
 	settings.ZapLoggerBuilder = embed.NewZapLoggerBuilder(etcdLogger(cfg.Log.Format, os.Stderr))
 	if files := cfg.DCS.TLS; !files.IsZero() {
-		for _, info := range []*struct{ cert, key, ca *string }{
-			{&settings.ClientTLSInfo.CertFile, &settings.ClientTLSInfo.KeyFile, &settings.ClientTLSInfo.TrustedCAFile},
-			{&settings.PeerTLSInfo.CertFile, &settings.PeerTLSInfo.KeyFile, &settings.PeerTLSInfo.TrustedCAFile},
-		} {
-			*info.cert, *info.key, *info.ca = files.CertFile, files.KeyFile, files.CAFile
+		for _, info := range []*transport.TLSInfo{&settings.ClientTLSInfo, &settings.PeerTLSInfo} {
+			info.CertFile = files.CertFile
+			info.KeyFile = files.KeyFile
+			info.TrustedCAFile = files.CAFile
+			info.ClientCertAuth = files.CAFile != ""
 		}
-		mutual := files.CAFile != ""
-		settings.ClientTLSInfo.ClientCertAuth, settings.PeerTLSInfo.ClientCertAuth = mutual, mutual
 		// etcd would also compare a peer's certificate with the source address of its connection, which
 		// the kernel chooses and which differs on a host with several addresses. That check protects
 		// nothing here, because the client port accepts the same certificate from any address.

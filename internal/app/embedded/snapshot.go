@@ -131,7 +131,11 @@ func Restore(ctx context.Context, cfg *config.Config, path string) error {
 	dir := cfg.DCS.Embedded.DataDir
 	ready := filepath.Join(dir, restoredDir)
 	making := filepath.Join(dir, restoredDir+".new")
-	if err := errors.Join(os.MkdirAll(dir, 0o700), os.RemoveAll(making), os.RemoveAll(ready)); err != nil {
+	errDir := os.MkdirAll(dir, 0o700)
+	// The leftovers of an earlier attempt are removed in any case.
+	errMaking := os.RemoveAll(making)
+	errReady := os.RemoveAll(ready)
+	if err := errors.Join(errDir, errMaking, errReady); err != nil {
 		return fmt.Errorf("could not restore the embedded etcd: %w", err)
 	}
 	url := cfg.DCS.Embedded.Members[cfg.Node]

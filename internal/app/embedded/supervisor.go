@@ -99,7 +99,16 @@ func startSupervisor(ctx context.Context, cfg *config.Config, logger *slog.Logge
 		return nil, err
 	}
 	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	m := &Member{program: program, args: args, env: env, dataDir: cfg.DCS.Embedded.DataDir, caFile: cfg.DCS.TLS.CAFile, logger: logger, cancel: cancel, done: make(chan struct{})}
+	m := &Member{
+		program: program,
+		args:    args,
+		env:     env,
+		dataDir: cfg.DCS.Embedded.DataDir,
+		caFile:  cfg.DCS.TLS.CAFile,
+		logger:  logger,
+		cancel:  cancel,
+		done:    make(chan struct{}),
+	}
 	go func() {
 		prepare(running)
 		m.supervise(running)

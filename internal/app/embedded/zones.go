@@ -63,7 +63,8 @@ func surplusMember(ctx context.Context, cfg *config.Config, server *etcdserver.E
 	now := localRecords(ctx, cfg, server)
 	names := namesOf(localMembers(server))
 	voters := clusterstate.NewVoters(now, names)
-	names = slices.DeleteFunc(slices.Clone(names), func(node string) bool { return node == cfg.Node || !voters.Removable(node) })
+	mustStay := func(node string) bool { return node == cfg.Node || !voters.Removable(node) }
+	names = slices.DeleteFunc(slices.Clone(names), mustStay)
 	if len(names) > 1 {
 		names = slices.DeleteFunc(names, func(node string) bool { return node == now.Leader.Holder })
 	}

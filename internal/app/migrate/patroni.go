@@ -239,7 +239,10 @@ func (c *converter) slots() {
 // slot converts the permanent slot at the given position.
 func (c *converter) slot(keys []string) {
 	field := func(name string) *setting { return c.at(append(slices.Clone(keys), name), false) }
-	name, kind, database, plugin := keys[2], field("type"), field("database"), field("plugin")
+	name := keys[2]
+	kind := field("type")
+	database := field("database")
+	plugin := field("plugin")
 	switch logical := database.text() != "" && plugin.text() != ""; {
 	case logical && (kind == nil || kind.text() == "logical"):
 		c.put("postgres.slots", name, "logical "+database.text()+" "+plugin.text(), kind, database, plugin)
@@ -361,8 +364,11 @@ func (c *converter) watchdog() {
 	device := c.get("watchdog.device")
 	path := cmp.Or(device.text(), "/dev/watchdog")
 	_, missing := osuser.Access(c.path(path), os.Stat)
-	switch text := strings.ToLower(mode.text()); {
-	case text == "required" || text == "require" || strings.HasPrefix(text, "auto") && missing == nil:
+	text := strings.ToLower(mode.text())
+	required := text == "required" || text == "require"
+	usedIfPresent := strings.HasPrefix(text, "auto")
+	switch {
+	case required, usedIfPresent && missing == nil:
 		c.set("guard.watchdog", path, device)
 		c.report("pghad requires the device, and its timeout is guard.watchdog_timeout (5s)", mode, c.get("watchdog.safety_margin"))
 	case mode == nil && missing == nil:
@@ -463,7 +469,8 @@ func quote(text string) string {
 	if plainText.MatchString(text) && (!ambiguous.MatchString(text) || strings.Count(text, ".") > 1) {
 		return text
 	}
-	if strings.ContainsAny(text, `"\`) && !strings.ContainsFunc(text, func(r rune) bool { return r == '\'' || !strconv.IsPrint(r) }) {
+	needsEscape := func(r rune) bool { return r == '\'' || !strconv.IsPrint(r) }
+	if strings.ContainsAny(text, `"\`) && !strings.ContainsFunc(text, needsEscape) {
 		return "'" + text + "'"
 	}
 	return strconv.Quote(text)

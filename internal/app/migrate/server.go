@@ -63,11 +63,13 @@ func (c *converter) parameters() {
 	// Keep Patroni's defaults for these parameters. pghad's defaults are higher, and a standby
 	// cannot replay WAL if its values are lower than the primary's.
 	wanted := map[string]string{"max_wal_senders": "10", "max_replication_slots": "10"}
+	writtenByPatroni := files.Files["cluster_name"] != ""
 	for _, name := range sortedKeys(configured) {
 		s := configured[name]
 		written, isWritten := files.Files[name]
-		switch value := parameterValue(name, s); {
-		case !isWritten && files.Files["cluster_name"] != "" && name != "recovery_min_apply_delay" && !strings.Contains(name, ".") && !pgctl.Managed(name):
+		value := parameterValue(name, s)
+		switch {
+		case !isWritten && writtenByPatroni && alwaysWritten(name):
 			c.report("was not converted, because Patroni has not applied it to this server, whose version may not support it", s)
 		case isWritten && !conf.SameValue(written, value) && !pgctl.Managed(name):
 			c.report("was converted, but postgresql.conf has another value, which Patroni has adjusted or not yet updated", s)
@@ -89,13 +91,24 @@ func (c *converter) parameters() {
 	c.compareRules(after.HBA)
 }
 
+// alwaysWritten reports whether the absence of a configured parameter from Patroni's postgresql.conf
+// shows that Patroni has rejected it.
+func alwaysWritten(name string) bool {
+	onlyOnStandbys := name == "recovery_min_apply_delay"
+	ofExtension := strings.Contains(name, ".")
+	return !onlyOnStandbys && !ofExtension && !pgctl.Managed(name)
+}
+
 // configuredParameters returns the parameters in Patroni's effective configuration, by name.
 func (c *converter) configuredParameters() map[string]*setting {
 	configured := c.scalars("postgresql.parameters")
 	for _, name := range sortedKeys(commandLine) {
 		s := configured[name]
 		least := commandLine[name]
-		if n, _ := parseInt(s.text(), nil); least > 0 && n < least || slices.Contains([]string{"listen_addresses", "port", "cluster_name"}, name) {
+		n, _ := parseInt(s.text(), nil)
+		tooLow := least > 0 && n < least
+		setByPatroni := slices.Contains([]string{"listen_addresses", "port", "cluster_name"}, name)
+		if tooLow || setByPatroni {
 			c.report("was not converted, because Patroni ignores this value", s)
 			delete(configured, name)
 		}
@@ -103,7 +116,8 @@ func (c *converter) configuredParameters() map[string]*setting {
 	if segments := configured["wal_keep_segments"]; segments != nil {
 		delete(configured, "wal_keep_segments")
 		if n, _ := parseInt(segments.text(), nil); configured["wal_keep_size"] == nil {
-			segments.value, configured["wal_keep_size"] = strconv.Itoa(16*n)+"MB", segments
+			segments.value = strconv.Itoa(16*n) + "MB"
+			configured["wal_keep_size"] = segments
 		} else {
 			c.omit(overridden, segments)
 		}
@@ -161,7 +175,9 @@ func (c *converter) managedParameters(before map[string]string) {
 	} else if _, isSet := before["unix_socket_directories"]; !isSet {
 		before["unix_socket_directories"] = "the default directory"
 	}
-	if on, _ := parseBool(before["archive_mode"]); (on || strings.EqualFold(before["archive_mode"], "always")) && before["archive_command"] != "" {
+	on, _ := parseBool(before["archive_mode"])
+	archives := on || strings.EqualFold(before["archive_mode"], "always")
+	if archives && before["archive_command"] != "" {
 		c.set("postgres.archive.command", before["archive_command"])
 	}
 }
@@ -188,9 +204,14 @@ func (c *converter) convertedParameters() map[string]string {
 // dependsOnRole reports whether a parameter is left out of the comparison, because the agent
 // changes it with the node's role or because it is compared elsewhere.
 func (c *converter) dependsOnRole(name string) bool {
-	return name == "synchronous_standby_names" && c.key("mode") != "async" || strings.HasPrefix(name, "recovery_target") || slices.Contains([]string{
-		"primary_conninfo", "primary_slot_name", "pghad.revision", "data_directory", "hba_file", "ident_file", "listen_addresses", "port",
-	}, name)
+	switch name {
+	case "synchronous_standby_names":
+		return c.key("mode") != "async"
+	case "primary_conninfo", "primary_slot_name", conf.RevisionParameter,
+		"data_directory", "hba_file", "ident_file", "listen_addresses", "port":
+		return true
+	}
+	return strings.HasPrefix(name, "recovery_target")
 }
 
 // compareParameters reports the parameters whose effective value changes.
@@ -251,12 +272,23 @@ func (c *converter) preview(parameters map[string]string) (pgctl.TakeOverPreview
 		existing.ConfigFile = c.path(file)
 	}
 	const streamTimeout = 8 * time.Second // with the default timing
+	isLogical := func(slot string) bool { return slot != "physical" }
 	server := pgctl.Config{
-		DataDir: c.path(c.key("postgres.data_dir")), SocketDir: c.key("postgres.socket_dir"), Name: c.key("node"), Database: "postgres",
-		Superuser: cmp.Or(c.key("postgres.superuser"), "postgres"), ReplicationUser: c.replicationUser(),
-		RequireSSL: c.encrypted(), SSLCert: c.key(replicationKey + "sslcert"), SSLRootCert: c.key(replicationKey + "sslrootcert"),
-		Parameters: parameters, Archive: pgctl.Archive{Command: c.key("postgres.archive.command")}, StreamTimeout: streamTimeout,
-		SyncSlots: slices.ContainsFunc(slices.Collect(maps.Values(slots)), func(slot string) bool { return slot != "physical" }),
+		DataDir:         c.path(c.key("postgres.data_dir")),
+		SocketDir:       c.key("postgres.socket_dir"),
+		Name:            c.key("node"),
+		Database:        "postgres",
+		Superuser:       cmp.Or(c.key("postgres.superuser"), "postgres"),
+		ReplicationUser: c.replicationUser(),
+		RequireSSL:      c.encrypted(),
+		SSLCert:         c.key(replicationKey + "sslcert"),
+		SSLRootCert:     c.key(replicationKey + "sslrootcert"),
+		Parameters:      parameters,
+		Archive:         pgctl.Archive{Command: c.key("postgres.archive.command")},
+		StreamTimeout:   streamTimeout,
+		SyncSlots:       slices.ContainsFunc(slices.Collect(maps.Values(slots)), isLogical),
 	}
-	return osuser.Access(server.DataDir, func(string) (pgctl.TakeOverPreview, error) { return pgctl.PreviewTakeOver(server, existing) })
+	return osuser.Access(server.DataDir, func(string) (pgctl.TakeOverPreview, error) {
+		return pgctl.PreviewTakeOver(server, existing)
+	})
 }

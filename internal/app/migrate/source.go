@@ -284,10 +284,11 @@ func patch(base, change document) {
 func environmentPath(name string) string {
 	name = strings.ToLower(name)
 	section, key, _ := strings.Cut(name, "_")
+	isCredential := key == "username" || key == "password"
 	switch {
 	case slices.Contains([]string{"replication", "superuser", "rewind"}, section):
 		return "postgresql.authentication." + section + "." + key
-	case (section == "restapi" || section == "ctl") && (key == "username" || key == "password"):
+	case (section == "restapi" || section == "ctl") && isCredential:
 		return section + ".authentication." + key
 	case name == "loglevel":
 		return "log.level"

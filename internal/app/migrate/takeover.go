@@ -29,12 +29,13 @@ type View struct {
 // Refusal returns the reason why the server cannot be taken over now, with a hint. It returns an
 // empty string if the takeover may proceed.
 func (v View) Refusal() string {
+	leaderIsElsewhere := v.Leader != "" && v.Name != "" && v.Leader != v.Name
 	switch {
 	case v.Abandoned:
 		return "Patroni has managed this server since pghad last did, so pghad's state is outdated; run pghad migrate --undo, and then start pghad again"
 	case !v.Paused:
 		return "Patroni is not paused and would fail over; run patronictl -c " + v.File + " pause --wait"
-	case !v.Created && v.Leader != "" && v.Name != "" && v.Leader != v.Name:
+	case !v.Created && leaderIsElsewhere:
 		return "the primary is on " + v.Leader + "; migrate that node first, and retry here once pghad is running there"
 	case !v.Created && v.Standby:
 		return "this server is a replica; migrate the primary first, and retry here once pghad is running there"

@@ -34,7 +34,11 @@ func NoteEnd(ctx context.Context, cfg *config.Config) error {
 // system identifier, with the result of pg_upgrade. It returns the old and new major versions.
 func (n *Node) UpgradedByHand(ctx context.Context, now record.Cluster, system string) (from, to int, is bool) {
 	disk, err := n.keeper.Inspect()
-	if err != nil || system == "" || disk.SystemID == system || now.Initialize.Value != system {
+	if err != nil || system == "" {
+		return 0, 0, false
+	}
+	// pg_upgrade gives the data a new identifier, while the store still has the old one.
+	if disk.SystemID == system || now.Initialize.Value != system {
 		return 0, 0, false
 	}
 	from, to, err = Upgraded(ctx, n.cfg)

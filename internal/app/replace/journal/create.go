@@ -16,20 +16,38 @@ import (
 // create another, because an empty store may just be the wrong store.
 func (n *Node) MayCreate(now record.Cluster, w Work) bool {
 	f, err := n.facts(now)
-	return err == nil && w.Replacement.Cause == record.GenerationRestored && f.State.SystemID == "" &&
-		len(now.Errs) == 0 && !now.Initialize.Exists() && !now.Quorum.Exists() && !now.History.Exists()
+	if err != nil || w.Replacement.Cause != record.GenerationRestored {
+		return false
+	}
+	remembersCluster := f.State.SystemID != ""
+	recordsReadable := len(now.Errs) == 0 // An unreadable record may describe a cluster.
+	hasRecords := now.Initialize.Exists() || now.Quorum.Exists() || now.History.Exists()
+	return !remembersCluster && recordsReadable && !hasRecords
 }
 
 // Create writes the records of a new cluster that has no leader. [Node.Record] then records the
 // data replacement, as it does for a cluster whose store survived.
 func (n *Node) Create(ctx context.Context, store dcs.Store, keys record.Keys, w Work) error {
-	r, nonce := w.Replacement, rand.Text()
-	recorded := record.Quorum{Format: record.Format, Version: 1, Nonce: nonce, Config: quorum.Config{Mode: quorum.Mode(n.cfg.Mode), Primary: r.Member}}
+	r := w.Replacement
+	nonce := rand.Text()
+	recorded := record.Quorum{
+		Format:  record.Format,
+		Version: 1,
+		Nonce:   nonce,
+		Config:  quorum.Config{Mode: quorum.Mode(n.cfg.Mode), Primary: r.Member},
+	}
 	state := record.FailoverState{
 		Format: record.Format, ID: 1, Nonce: nonce, Phase: record.PhaseTaken, Manager: r.Member.Node,
 		Electorate: recorded.D(), Winner: r.Member, Reason: "the cluster was created from a backup",
 	}
-	term := record.Term{ID: 1, Primary: r.Member.Node, Timeline: r.Timeline, At: time.Now().UTC().Format(time.RFC3339), Cause: record.CauseCreated, Origin: nonce}
+	term := record.Term{
+		ID:       1,
+		Primary:  r.Member.Node,
+		Timeline: r.Timeline,
+		At:       time.Now().UTC().Format(time.RFC3339),
+		Cause:    record.CauseCreated,
+		Origin:   nonce,
+	}
 	txn := dcs.Txn{Then: []dcs.Op{
 		{Key: keys.Initialize(), Value: []byte(r.SystemID)},
 		{Key: keys.Quorum(), Value: record.Encode(recorded)},

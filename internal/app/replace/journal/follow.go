@@ -75,7 +75,8 @@ func (n *Node) retire(ctx context.Context, f safeguard.Facts) error {
 	if err := n.Stop(ctx); err != nil {
 		return err
 	}
-	if err := n.setAside(Former{Number: f.Marker.Number}, lastPrimary(f.Records.History.Value, f.Marker.Term), 0); err != nil {
+	primary := lastPrimary(f.Records.History.Value, f.Marker.Term)
+	if err := n.setAside(Former{Number: f.Marker.Number}, primary, 0); err != nil {
 		return err
 	}
 	if _, err := n.data.Inspect(); err == nil {
@@ -87,7 +88,8 @@ func (n *Node) retire(ctx context.Context, f safeguard.Facts) error {
 
 // lastPrimary returns the last primary of the data that the cluster had in the given term, or "".
 func lastPrimary(history record.History, term uint64) string {
-	if i := slices.IndexFunc(history, func(t record.Term) bool { return t.ID > term && t.Cause == record.CauseReplaced }); i > 0 {
+	replacesData := func(t record.Term) bool { return t.ID > term && t.Cause == record.CauseReplaced }
+	if i := slices.IndexFunc(history, replacesData); i > 0 {
 		return history[i-1].Primary
 	}
 	return ""
@@ -101,8 +103,11 @@ func (n *Node) deleteRetired(ctx context.Context, f safeguard.Facts) error {
 	if err != nil {
 		return err
 	}
-	if err = n.data.Delete(); !n.cfg.Witness.Enabled {
-		err = errors.Join(err, os.RemoveAll(filepath.Join(n.cfg.Postgres.DataDir, major.SeedDir)))
+	err = n.data.Delete()
+	if !n.cfg.Witness.Enabled {
+		// The seed is no longer needed, even if some of the retired data remains.
+		errSeed := os.RemoveAll(filepath.Join(n.cfg.Postgres.DataDir, major.SeedDir))
+		err = errors.Join(err, errSeed)
 	}
 	if err != nil {
 		return err
@@ -130,8 +135,13 @@ type Growth struct {
 func (n *Node) Growth(now record.Cluster) (Growth, bool, error) {
 	g := now.Generation.Value
 	f, err := n.facts(now)
-	if err != nil || n.cfg.Witness.Enabled || f.Data.Present || g.Cause != record.GenerationUpgraded || g.Keeper == "" {
+	if err != nil {
 		return Growth{}, false, err
+	}
+	needsData := !n.cfg.Witness.Enabled && !f.Data.Present
+	upgradedWithKeeper := g.Cause == record.GenerationUpgraded && g.Keeper != ""
+	if !needsData || !upgradedWithKeeper {
+		return Growth{}, false, nil
 	}
 	kept, err := n.keeper.List()
 	if err != nil || len(kept) == 0 {

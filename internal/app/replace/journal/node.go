@@ -179,7 +179,8 @@ func (n *Node) facts(now record.Cluster) (safeguard.Facts, error) {
 	f.Replacing = work.Replacement.Member.Incarnation
 	// Unreadable data counts as present.
 	found, unreadable := n.data.Inspect()
-	f.Data = safeguard.Data{Present: !errors.Is(unreadable, pg.ErrNoData) && !errors.Is(unreadable, pg.ErrIncompleteCopy), SystemID: found.SystemID}
+	absent := errors.Is(unreadable, pg.ErrNoData) || errors.Is(unreadable, pg.ErrIncompleteCopy)
+	f.Data = safeguard.Data{Present: !absent, SystemID: found.SystemID}
 	return f, err
 }
 

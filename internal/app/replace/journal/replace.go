@@ -147,7 +147,10 @@ func (n *Node) Prepare(w Work) (Work, error) {
 
 func isEmpty(dir string) bool {
 	entries, err := os.ReadDir(dir)
-	return errors.Is(err, fs.ErrNotExist) || err == nil && !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != "lost+found" })
+	if err != nil {
+		return errors.Is(err, fs.ErrNotExist)
+	}
+	return !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != "lost+found" })
 }
 
 // Abandon cancels a replacement that has not taken effect and puts the old data back.
@@ -348,14 +351,12 @@ func (n *Node) Proceed(ctx context.Context, w Work) (Work, error) {
 		return w, nil
 	}
 	err = n.swap(ctx, w)
-	if version, _ := major.Version(n.cfg.Postgres.DataDir); errors.Is(err, pg.ErrUnsupported) && w.Backup != nil && w.Made == "" && n.canRun(version) {
+	restoresInPlace := w.Backup != nil && w.Made == ""
+	if restoresInPlace && errors.Is(err, pg.ErrUnsupported) {
 		// The version of a backup is known only after it has been copied.
-		if w.Backup.Progress != nil {
-			w.Backup.Progress(fmt.Sprintf("the backup is from PostgreSQL %d; starting again with the binaries of that version", version))
-		}
-		w.Replacement.Major = version
-		if err = workFile(n.cfg).Write(w); err == nil {
-			err = n.swap(ctx, w)
+		if version, _ := major.Version(n.cfg.Postgres.DataDir); n.canRun(version) {
+			w.Replacement.Major = version
+			err = n.restoreAgain(ctx, w)
 		}
 	}
 	if err != nil {
@@ -365,14 +366,27 @@ func (n *Node) Proceed(ctx context.Context, w Work) (Work, error) {
 		return w, err
 	}
 	if w.Made != "" && w.Shared {
-		if err := n.seed(w); err != nil && w.Replacement.AwaitReplica { // Clients would wait for a whole clone.
+		err := n.seed(w)
+		if err != nil && w.Replacement.AwaitReplica { // Clients would wait for a whole clone.
 			return w, err
-		} else if err != nil {
+		}
+		if err != nil {
 			n.logger.WarnContext(ctx, "replicas cannot reuse their old data and will take a full base backup", "reason", err)
 		}
 	}
 	w.Phase = Ready
 	return w, workFile(n.cfg).Write(w)
+}
+
+// restoreAgain repeats a restore with the binaries of w.Replacement.Major.
+func (n *Node) restoreAgain(ctx context.Context, w Work) error {
+	if w.Backup.Progress != nil {
+		w.Backup.Progress(fmt.Sprintf("the backup is from PostgreSQL %d; starting again with the binaries of that version", w.Replacement.Major))
+	}
+	if err := workFile(n.cfg).Write(w); err != nil {
+		return err
+	}
+	return n.swap(ctx, w)
 }
 
 // canRun reports whether a controller would use the binaries of a major version if asked to.

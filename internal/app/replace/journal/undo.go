@@ -32,7 +32,7 @@ type undoPoint struct {
 // attempts at one recovery, and --undo skips all of them.
 func nextUndoPoint(last undoPoint, kept []Former, old safeguard.Marker, g record.Generation) undoPoint {
 	first := g
-	for first.Cause == record.GenerationRestored && first.Previous != nil && first.Previous.Cause == record.GenerationRestored && first.Previous.Keeps() {
+	for repeatsRestore(first) {
 		first = *first.Previous
 	}
 	attempt := first.Term != g.Term && old.Term >= first.Term
@@ -47,6 +47,15 @@ func nextUndoPoint(last undoPoint, kept []Former, old safeguard.Marker, g record
 		return undoPoint{}
 	}
 	return undoPoint{Back: &old.Number}
+}
+
+// repeatsRestore reports whether a generation is a restore that directly follows another one, with no
+// --finish between them.
+func repeatsRestore(g record.Generation) bool {
+	if g.Cause != record.GenerationRestored || g.Previous == nil {
+		return false
+	}
+	return g.Previous.Cause == record.GenerationRestored && g.Previous.Keeps()
 }
 
 // saveUndoPoint updates undoFile. It must be called before the node's generation marker changes
