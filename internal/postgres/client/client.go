@@ -122,15 +122,25 @@ var baseConfig = sync.OnceValues(func() (*pgconn.Config, error) {
 
 func (to Address) config() (*pgconn.Config, error) {
 	if to.TLS.Mode != "" && to.TLS.Mode != "disable" {
-		return pgconn.ParseConfig(fmt.Sprintf("host=%s port=%d user=%s password=%s dbname=%s %s",
-			pg.QuoteConninfo(to.Host), to.Port, pg.QuoteConninfo(to.User), pg.QuoteConninfo(to.Password), pg.QuoteConninfo(to.Database), to.TLS))
+		conninfo := []string{
+			"host=" + pg.QuoteConninfo(to.Host),
+			"port=" + strconv.Itoa(to.Port),
+			"user=" + pg.QuoteConninfo(to.User),
+			"password=" + pg.QuoteConninfo(to.Password),
+			"dbname=" + pg.QuoteConninfo(to.Database),
+			to.TLS.String(),
+		}
+		return pgconn.ParseConfig(strings.Join(conninfo, " "))
 	}
 	base, err := baseConfig()
 	if err != nil {
 		return nil, err
 	}
 	config := base.Copy()
-	config.Host, config.Port, config.User, config.Database = to.Host, uint16(to.Port), to.User, to.Database //nolint:gosec // a port fits in uint16
+	config.Host = to.Host
+	config.Port = uint16(to.Port) //nolint:gosec // a port fits in uint16
+	config.User = to.User
+	config.Database = to.Database
 	config.Fallbacks = nil
 	return config, nil
 }

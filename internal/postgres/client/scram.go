@@ -36,11 +36,15 @@ func scramVerifier(password string, iterations int, salt []byte) (string, error)
 
 // IsVerifierOf reports whether password matches a stored SCRAM verifier.
 func IsVerifierOf(verifier, password string) bool {
-	parameters, _, _ := strings.Cut(strings.TrimPrefix(verifier, verifierPrefix), "$")
+	rest, isSCRAM := strings.CutPrefix(verifier, verifierPrefix)
+	if !isSCRAM {
+		return false
+	}
+	parameters, _, _ := strings.Cut(rest, "$")
 	count, text, _ := strings.Cut(parameters, ":")
 	iterations, errCount := strconv.Atoi(count)
 	salt, errSalt := base64.StdEncoding.DecodeString(text)
-	if !strings.HasPrefix(verifier, verifierPrefix) || errCount != nil || errSalt != nil || iterations < 1 {
+	if errCount != nil || errSalt != nil || iterations < 1 {
 		return false
 	}
 	own, err := scramVerifier(password, iterations, salt)

@@ -116,7 +116,14 @@ func (c *Files) conf(s State, user string) string {
 	b.WriteString("# Parameters from pghad's configuration.\n")
 	b.WriteString(Lines(c.defaults()) + Lines(c.Parameters))
 	b.WriteString("\n" + managedMark)
-	for _, line := range slices.Concat(c.locationOverrides(), c.logicalSettings(s, user), c.managed(s, userChoices(user)), c.override(user), c.caSetting(user)) {
+	lines := slices.Concat(
+		c.locationOverrides(),
+		c.logicalSettings(s, user),
+		c.managed(s, userChoices(user)),
+		c.override(user),
+		c.caSetting(user),
+	)
+	for _, line := range lines {
 		b.WriteString(line.String())
 	}
 	return b.String() + c.raisedLimits(b.String())
@@ -126,6 +133,7 @@ func (c *Files) conf(s State, user string) string {
 // parameters that the user has set in postgresql.conf; the controller's defaults for those are
 // omitted.
 func (c *Files) managed(s State, chosen map[string]bool) []Setting {
+	leftToController := func(name string) bool { return !c.userSets(name) && !chosen[name] }
 	listen := c.ListenHost
 	if s.Withdrawn {
 		listen = ""
@@ -166,26 +174,26 @@ func (c *Files) managed(s State, chosen map[string]bool) []Setting {
 	if s.NoDelay {
 		lines = append(lines, Setting{"recovery_min_apply_delay", "0"})
 	}
-	if s.SkipZeroFill && !c.userSets(initZero) && !chosen[initZero] {
+	if s.SkipZeroFill && leftToController(initZero) {
 		lines = append(lines, Setting{initZero, "off"})
 	}
-	if s.NoRecycle && !c.userSets(recycle) && !chosen[recycle] {
+	if s.NoRecycle && leftToController(recycle) {
 		lines = append(lines, Setting{recycle, "off"})
 	}
 	for _, name := range slices.Sorted(maps.Keys(boundedParameters)) {
-		if !c.userSets(name) && !chosen[name] {
+		if leftToController(name) {
 			lines = append(lines, Setting{name, boundedParameters[name].defaultValue})
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(defaultParameters)) {
-		if !c.userSets(name) && !chosen[name] {
+		if leftToController(name) {
 			lines = append(lines, Setting{name, defaultParameters[name]})
 		}
 	}
-	if !c.userSets(slotLimit) && !chosen[slotLimit] {
+	if leftToController(slotLimit) {
 		lines = append(lines, Setting{slotLimit, c.slotLimitValue()})
 	}
-	if c.Version >= syncMethodVersion && host.SyncfsReportsErrors() && !c.userSets(syncMethod) && !chosen[syncMethod] {
+	if c.Version >= syncMethodVersion && host.SyncfsReportsErrors() && leftToController(syncMethod) {
 		lines = append(lines, Setting{syncMethod, syncMethodValue})
 	}
 	lines = append(lines, c.archiveSettings()...)
@@ -402,7 +410,8 @@ func (c *Files) stripManaged(text string) (stripped string, removed []string) {
 		name, value := SplitSetting(line)
 		number, isNumber := parseLimit(value)
 		tooLow := isNumber && number < least[name]
-		if managementOf(name) == fixed || slices.Contains(fileParameters, name) || c.disallowed(name, value) || tooLow {
+		reserved := managementOf(name) == fixed || slices.Contains(fileParameters, name)
+		if reserved || c.disallowed(name, value) || tooLow {
 			removed = append(removed, name)
 		} else {
 			b.WriteString(line)

@@ -163,7 +163,8 @@ func (c *Files) Preview(configFile string) (files, altered, after map[string]str
 	}
 	stripped, _ := c.stripManaged(auto)
 	streaming := State{Upstream: pg.Upstream{Host: "primary", Port: c.Port}}
-	return settingsIn(expanded.Text), settingsIn(auto), settingsIn(kept + c.conf(streaming, user) + stripped), c.hba(true), nil
+	after = settingsIn(kept + c.conf(streaming, user) + stripped)
+	return settingsIn(expanded.Text), settingsIn(auto), after, c.hba(true), nil
 }
 
 // settingsIn returns the last value of each setting in a configuration file.

@@ -23,8 +23,11 @@ func (c *Files) logicalSettings(s State, user string) (lines []Setting) {
 	if c.Version < SyncedSlotsVersion {
 		return nil
 	}
-	// Some minor versions do not start if synchronization is on and wal_level has been lowered.
-	synchronize := c.SyncSlots || s.SyncSlots && !s.Upstream.IsZero() && c.walLevelIsLogical(user)
+	synchronize := c.SyncSlots
+	if !synchronize && s.SyncSlots && !s.Upstream.IsZero() {
+		// Some minor versions do not start if synchronization is on and wal_level has been lowered.
+		synchronize = c.walLevelIsLogical(user)
+	}
 	chosen := userChoices(user)
 	for _, name := range logicalParameters {
 		switch {

@@ -46,7 +46,7 @@ func userChoices(text string) map[string]bool {
 	chosen := make(map[string]bool)
 	for line := range strings.Lines(text) {
 		name, value := SplitSetting(line)
-		if _, ours := defaultParameters[name]; ours || name == syncMethod || name == slotLimit || slices.Contains(logicalParameters, name) {
+		if hasPlainDefault(name) {
 			chosen[name] = true
 		}
 		switch name {
@@ -58,6 +58,15 @@ func userChoices(text string) map[string]bool {
 		}
 	}
 	return chosen
+}
+
+// hasPlainDefault reports whether the controller has a default for a parameter, but accepts any value
+// from the user.
+func hasPlainDefault(name string) bool {
+	if _, found := defaultParameters[name]; found {
+		return true
+	}
+	return name == syncMethod || name == slotLimit || slices.Contains(logicalParameters, name)
 }
 
 // initdbValues are values that initdb writes into postgresql.conf, so they are not the user's choice.

@@ -187,8 +187,11 @@ func BackedUp(dataDir string, at pg.LSN, segment uint64) bool {
 	names, _ := filepath.Glob(filepath.Join(EscapeGlob(dataDir), "pg_wal", "*.backup")) // Glob fails only on a malformed pattern
 	return slices.ContainsFunc(names, func(path string) bool {
 		file, _, _ := strings.Cut(filepath.Base(path), ".")
-		_, end, ok := SegmentEnd(file, segment)
+		if _, end, ok := SegmentEnd(file, segment); !ok || end <= at {
+			return false
+		}
 		text, err := os.ReadFile(path) //nolint:gosec // the path is in the data directory
-		return ok && end > at && err == nil && !strings.Contains(string(text), "\nLABEL: "+CopyLabel+"\n")
+		isClone := strings.Contains(string(text), "\nLABEL: "+CopyLabel+"\n")
+		return err == nil && !isClone
 	})
 }

@@ -36,9 +36,13 @@ func ReadBackup(dataDir string) (wal.Backup, error) {
 	if len(rest) > 0 && CheckpointGrowth(content) > 0 {
 		sizesAt += 4 // PostgreSQL 19 also records the size of SLRU segments here
 	}
-	backup := wal.Backup{Checkpoint: pg.Position{Timeline: control.Timeline, LSN: control.checkpoint}, System: control.system}
+	backup := wal.Backup{
+		Checkpoint: pg.Position{Timeline: control.Timeline, LSN: control.checkpoint},
+		System:     control.system,
+	}
 	if len(content) >= floatFormatAt && len(rest) >= sizesAt+8 {
-		backup.Geometry = wal.Geometry{Page: uint64(order.Uint32(rest[sizesAt:])), Segment: uint64(order.Uint32(rest[sizesAt+4:]))}
+		backup.Geometry.Page = uint64(order.Uint32(rest[sizesAt:]))
+		backup.Geometry.Segment = uint64(order.Uint32(rest[sizesAt+4:]))
 	}
 	if backup.Geometry.Page == 0 || backup.Geometry.Segment < backup.Geometry.Page {
 		return wal.Backup{}, fmt.Errorf("could not find the WAL segment size in %s", ControlPath(dataDir))
@@ -49,7 +53,8 @@ func ReadBackup(dataDir string) (wal.Backup, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil
 	}
-	backup.Start, backup.MinRecovery = backup.Checkpoint, control.MinRecovery()
+	backup.Start = backup.Checkpoint
+	backup.MinRecovery = control.MinRecovery()
 	if label := parseLabel(string(text)); label.timeline != 0 {
 		backup.Start = pg.Position{Timeline: label.timeline, LSN: label.start}
 		backup.HasEndRecord = !label.fromStandby

@@ -64,7 +64,8 @@ func ReadTail(directory string, fork func(pg.Lineage) pg.LSN) (tail Tail, _ erro
 			}
 		}
 		oldest = min(oldest, file.start)
-		tail.Files = append(tail.Files, TailFile{Name: file.name, Timeline: file.timeline, Used: last + geometry.Page - uint64(file.start)})
+		used := last + geometry.Page - uint64(file.start)
+		tail.Files = append(tail.Files, TailFile{Name: file.name, Timeline: file.timeline, Used: used})
 	}
 	start := max(from, oldest)
 	tail.Start = pg.Position{Timeline: lineage.Owner(start + 1), LSN: start}

@@ -61,7 +61,10 @@ func ParseDigest(f pg.Fingerprint) ([]Span, error) {
 		var span Span
 		_, err := fmt.Sscanf(text, spanFormat, (*uint64)(&span.Start), (*uint64)(&span.End), &span.Optional, &span.Sum)
 		validRange := span.Start < span.End && span.End <= f.Position.LSN && span.End-span.Start <= 2*searchLimit
-		if err != nil || !validRange || len(span.Sum) != 2*sha256.Size || span.Optional && len(spans) == 0 {
+		validSum := len(span.Sum) == 2*sha256.Size
+		newestIsOptional := span.Optional && len(spans) == 0
+		valid := validRange && validSum && !newestIsOptional
+		if err != nil || !valid {
 			return nil, fmt.Errorf("invalid digest %q for WAL position %s", f.Digest, f.Position.LSN)
 		}
 		spans = append(spans, span)
@@ -125,7 +128,8 @@ func listSegments(directory string) (files []segmentFile, geometry wal.Geometry,
 		return nil, geometry, fmt.Errorf("could not list WAL files: %w", err)
 	}
 	for _, entry := range entries {
-		if _, _, ok := SegmentEnd(strings.TrimSuffix(entry.Name(), PartialSuffix), wal.SmallestSegment); ok && geometry.Segment == 0 {
+		_, _, isSegment := SegmentEnd(strings.TrimSuffix(entry.Name(), PartialSuffix), wal.SmallestSegment)
+		if isSegment && geometry.Segment == 0 {
 			if geometry, err = geometryInHeader(filepath.Join(directory, entry.Name())); err != nil {
 				return nil, geometry, err
 			}
@@ -149,7 +153,13 @@ type lineageReader struct {
 }
 
 func newLineageReader(directory string, geometry wal.Geometry, lineage pg.Lineage, limit pg.LSN) *lineageReader {
-	return &lineageReader{directory: directory, geometry: geometry, lineage: lineage, limit: uint64(limit), pages: map[uint64][]byte{}}
+	return &lineageReader{
+		directory: directory,
+		geometry:  geometry,
+		lineage:   lineage,
+		limit:     uint64(limit),
+		pages:     map[uint64][]byte{},
+	}
 }
 
 // page returns the page at an address, or nil if the page was not written.
@@ -168,13 +178,22 @@ func (r *lineageReader) page(address uint64) ([]byte, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
-	// PostgreSQL recycles the segments of an abandoned timeline under the name of the new one, so a
-	// page can have the right address and still be stale.
-	if err != nil || !wal.IsPage(page, pg.LSN(address)) || len(r.lineage.History) > 0 && wal.PageTimeline(page) < r.lineage.Owner(pg.LSN(address)+1) {
+	if err != nil || !r.isCurrent(page, pg.LSN(address)) {
 		page = nil
 	}
 	r.pages[address] = page
 	return page, nil
+}
+
+// isCurrent reports whether a page was written at an address in this lineage.
+func (r *lineageReader) isCurrent(page []byte, address pg.LSN) bool {
+	if !wal.IsPage(page, address) {
+		return false
+	}
+	// PostgreSQL recycles the segments of an abandoned timeline under the name of the new one, so a
+	// page can have the right address and still be stale.
+	stale := len(r.lineage.History) > 0 && wal.PageTimeline(page) < r.lineage.Owner(address+1)
+	return !stale
 }
 
 // lastPage returns the address of the last written page that starts before end, within the segment
@@ -255,7 +274,8 @@ func (r *lineageReader) fingerprint() (pg.Fingerprint, error) {
 			spans = append(spans, span)
 		}
 	}
-	return pg.Fingerprint{Position: pg.Position{Timeline: r.lineage.Owner(record.End), LSN: record.End}, Digest: formatDigest(spans)}, nil
+	position := pg.Position{Timeline: r.lineage.Owner(record.End), LSN: record.End}
+	return pg.Fingerprint{Position: position, Digest: formatDigest(spans)}, nil
 }
 
 // spanBefore returns the span that ends with the last record before a segment, or zero if the

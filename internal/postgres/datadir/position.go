@@ -76,9 +76,13 @@ func (s *Scanner) scanFrom(ctx context.Context, dataDir string, control Control)
 	}
 	timeline, errTimeline := TimelineOf(directory, geometry, end)
 	unstartedBackup, errLabel := host.Exists(filepath.Join(dataDir, "backup_label"))
+	// The data files may contain changes up to the checkpoint and the minimum recovery point.
+	coversDataFiles := end >= checkpoint.End && end >= control.minRecovery
+	// A base backup is consistent only after recovery has reached the end of the backup.
+	inBackup := control.backupStart != 0 || unstartedBackup
 	return WALEnd{
 		Position:   pg.Position{Timeline: timeline, LSN: end},
-		Consistent: timeline != 0 && end >= checkpoint.End && end >= control.minRecovery && control.backupStart == 0 && !unstartedBackup,
+		Consistent: timeline != 0 && coversDataFiles && !inBackup,
 		geometry:   geometry, reader: reader, missingPage: reader.MissingPage(),
 	}, errors.Join(errTimeline, errLabel)
 }
@@ -124,7 +128,8 @@ func (e WALEnd) DiscardIncompleteRecord(dataDir string) (err error) {
 		return err
 	}
 	const lengthSize = 4 // xl_tot_len is the first field, and is never split across pages
-	return updateFile(filepath.Join(directory, e.geometry.FileName(timeline, start)), make([]byte, lengthSize), uint64(start)%e.geometry.Segment)
+	path := filepath.Join(directory, e.geometry.FileName(timeline, start))
+	return updateFile(path, make([]byte, lengthSize), uint64(start)%e.geometry.Segment)
 }
 
 // updateFile overwrites a part of a file, which may be empty, and flushes the file.

@@ -40,7 +40,8 @@ func CompleteFirstSegments(dataDir string) (repaired []string, _ error) {
 			continue
 		}
 		path := filepath.Join(directory, file.name)
-		parent := wal.Files{Directory: directory, Geometry: geometry, Lineage: pg.Lineage{Timeline: fork.Timeline, History: history[:len(history)-1]}, Limit: fork.At}
+		lineage := pg.Lineage{Timeline: fork.Timeline, History: history[:len(history)-1]}
+		parent := wal.Files{Directory: directory, Geometry: geometry, Lineage: lineage, Limit: fork.At}
 		done, err := completeSegment(path, parent, file.start)
 		if err != nil {
 			return repaired, fmt.Errorf("could not complete WAL file %s: %w", path, err)

@@ -92,7 +92,8 @@ func fileWith(directory string, entries []os.DirEntry, geometry wal.Geometry, at
 func hasPage(directory string, geometry wal.Geometry, timeline pg.Timeline, at pg.LSN) (bool, error) {
 	page := at - at%pg.LSN(geometry.Page)
 	header := make([]byte, wal.PageHeaderSize)
-	err := wal.ReadAt(filepath.Join(directory, geometry.FileName(timeline, at)), header, int64(uint64(page)%geometry.Segment)) //nolint:gosec // less than the segment size
+	path := filepath.Join(directory, geometry.FileName(timeline, at))
+	err := wal.ReadAt(path, header, int64(uint64(page)%geometry.Segment)) //nolint:gosec // less than the segment size
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, io.EOF) {
 		return false, nil // the file was recycled in the meantime, or is truncated
 	}
@@ -211,7 +212,8 @@ func HistoriesAbove(walDir string, reached pg.Timeline) ([]string, error) {
 			break
 		}
 		text, errRead := host.ReadIfExists(path)
-		if err = errors.Join(err, errRead); text != "" && !wal.IsPlaceholder(text) {
+		err = errors.Join(err, errRead)
+		if text != "" && !wal.IsPlaceholder(text) {
 			found = append(found, path)
 		}
 	}

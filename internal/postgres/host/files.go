@@ -134,7 +134,8 @@ var SetAsidePrefixes = []string{BesidePrefix + "former-", BesidePrefix + "void-"
 
 // isRetained reports whether a directory entry holds data that was set aside or discarded.
 func isRetained(name string) bool {
-	return name == DiscardedDir || slices.ContainsFunc(SetAsidePrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
+	hasPrefix := func(prefix string) bool { return strings.HasPrefix(name, prefix) }
+	return name == DiscardedDir || slices.ContainsFunc(SetAsidePrefixes, hasPrefix)
 }
 
 // IsEmptyDir reports whether path is missing or is an empty directory. It ignores data that was
@@ -297,10 +298,13 @@ func (u User) MoveContent(from, to string, keep func(name string) bool) error {
 		return err
 	}
 	for _, entry := range entries {
-		if name := entry.Name(); !keep(name) {
-			if err := u.Effects.Run("move "+name, func() error { return os.Rename(filepath.Join(from, name), filepath.Join(to, name)) }); err != nil {
-				return FileFault(from, err)
-			}
+		name := entry.Name()
+		if keep(name) {
+			continue
+		}
+		move := func() error { return os.Rename(filepath.Join(from, name), filepath.Join(to, name)) }
+		if err := u.Effects.Run("move "+name, move); err != nil {
+			return FileFault(from, err)
 		}
 	}
 	if err := SyncDir(to); err != nil {

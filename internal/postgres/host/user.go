@@ -1,7 +1,6 @@
 package host
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -48,7 +47,14 @@ func LookupUser(name string) (User, error) {
 	if found.UID == 0 {
 		return User{}, errors.New("PostgreSQL cannot run as root; set Config.User to an unprivileged user such as postgres")
 	}
-	return User{Name: found.Name, UID: uint32(found.UID), GID: uint32(found.GID), Home: found.Home, Change: root, groups: found.Groups}, nil //nolint:gosec // IDs fit in 32 bits
+	return User{
+		Name:   found.Name,
+		UID:    uint32(found.UID), //nolint:gosec // IDs fit in 32 bits
+		GID:    uint32(found.GID), //nolint:gosec // IDs fit in 32 bits
+		Home:   found.Home,
+		Change: root,
+		groups: found.Groups,
+	}, nil
 }
 
 // Attributes returns process attributes that run a child as this user and in a new session, so that
@@ -88,12 +94,19 @@ func (u User) Own(path string) error {
 // CheckWritable returns an error if the user cannot create files in one of its own directories.
 func (u User) CheckWritable(dir string) error {
 	const write = 0o2
+	if err := syscall.Access(dir, write); err != nil {
+		return err
+	}
 	var stat syscall.Stat_t
-	if err := cmp.Or(syscall.Access(dir, write), syscall.Stat(dir, &stat)); err != nil || !u.Change {
+	if err := syscall.Stat(dir, &stat); err != nil || !u.Change {
 		return err
 	}
 	// Root has passed the test above regardless of the permissions.
-	if stat.Uid == u.UID && stat.Mode&0o200 == 0 || stat.Uid != u.UID && stat.Mode&0o022 == 0 {
+	writable := stat.Mode&0o022 != 0 // by the group or by others
+	if stat.Uid == u.UID {
+		writable = stat.Mode&0o200 != 0
+	}
+	if !writable {
 		return syscall.EACCES
 	}
 	return nil
