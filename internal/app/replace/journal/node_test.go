@@ -295,7 +295,7 @@ func TestBusy(t *testing.T) {
 func TestRetireResumes(t *testing.T) {
 	t.Parallel()
 	m := newMember(t)
-	note, err := json.Marshal(map[string]any{"number": 0, "phase": "leaving", "sites": []map[string]string{{"dir": m.data}}})
+	note, err := json.Marshal(map[string]any{"number": 0, "phase": "leaving", "dir": m.data + ".former-0", "sites": []map[string]string{{"dir": m.data}}})
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(filepath.Join(m.cfg.Postgres.StateDir, "former-0.json"), note, 0o600))
 	require.NoError(t, os.Rename(m.data, m.data+".former-0"))
