@@ -40,13 +40,14 @@ func (f topologyFlags) apply(cluster *setup.Cluster, node string, now record.Clu
 	if f.witness != nil {
 		witness = *f.witness
 	}
+	witnessRequested := f.witness != nil && *f.witness
 	var refusal error
 	switch {
 	case witness != was && readErr != nil:
 		refusal = fmt.Errorf("could not read the cluster's records: %w", readErr)
 	case witness != was && exists:
 		refusal = fmt.Errorf("a node cannot change between database server and witness; choose another name, or first run pghad remove %s", node)
-	case witness && f.witness != nil && !exists && readErr == nil:
+	case witnessRequested && !exists && readErr == nil:
 		refusal = checkNewWitness(now)
 	}
 	if refusal == nil && witness {
@@ -65,7 +66,9 @@ func (f topologyFlags) apply(cluster *setup.Cluster, node string, now record.Clu
 		layout = clusterstate.Layout(now)
 	}
 	layout = slices.DeleteFunc(layout, func(n zones.Node) bool { return n.Name == node })
-	if len(layout) > 0 && len(layout.In("")) == 0 && cluster.Zones[node] == "" && !exists {
+	othersHaveZones := len(layout) > 0 && len(layout.In("")) == 0
+	newWithoutZone := cluster.Zones[node] == "" && !exists
+	if othersHaveZones && newWithoutZone {
 		return nil, &usageError{fmt.Errorf("--zone is required, because a node without a zone would disable the zones of the others: %s", strings.Join(layout.Zones(), ", "))}
 	}
 	return append(layout, zones.Node{Name: node, Zone: cluster.Zones[node], Witness: witness}), nil

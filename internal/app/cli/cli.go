@@ -52,11 +52,18 @@ type failure struct {
 
 // printFailure prints a failure object, so that a consumer of JSON or YAML always gets a document.
 func (a *app) printFailure(command *cobra.Command, err error) {
-	output := command.Flags().Lookup("output")
-	if _, usage := errors.AsType[*usageError](err); usage || err == nil || a.printed || output == nil || output.Value.String() != "json" && output.Value.String() != "yaml" {
+	if _, usage := errors.AsType[*usageError](err); usage || err == nil || a.printed {
 		return
 	}
-	a.yaml = output.Value.String() == "yaml"
+	output := command.Flags().Lookup("output")
+	if output == nil {
+		return
+	}
+	format := output.Value.String()
+	if format != "json" && format != "yaml" {
+		return
+	}
+	a.yaml = format == "yaml"
 	_ = a.printJSON(failure{Error: err.Error(), Exit: exitCode(err)}) // the error is also on standard error
 }
 
@@ -100,9 +107,20 @@ error, 3 failed or unreachable, 4 outcome unknown.`,
 		},
 	}
 	root.SetVersionTemplate(versionText())
-	root.AddCommand(a.demo(), a.demoEtcd(), a.run(), a.member(), a.check(), a.showConfig(), a.editConfig(), a.list(), a.topology(), a.why(), a.history(), a.report(), a.switchover(), a.restart(), a.reload(), a.reinit(), a.failover(), a.promoteCluster(), a.demoteCluster(), a.rebuildRecords(), a.remove(), a.upgrade(), grow(a), a.restore(), a.forget(), a.store(), a.maintenance(), a.dsn(), a.psql(), a.pgbouncer(), a.migrate(), a.initCluster(), a.join(), a.bundle(), a.rotate(), a.reset(),
+	root.AddCommand(
+		a.demo(), a.demoEtcd(), a.run(), a.member(), a.check(),
+		a.showConfig(), a.editConfig(),
+		a.list(), a.topology(), a.why(), a.history(), a.report(),
+		a.switchover(), a.restart(), a.reload(), a.reinit(), a.failover(),
+		a.promoteCluster(), a.demoteCluster(), a.rebuildRecords(), a.remove(),
+		a.upgrade(), grow(a), a.restore(), a.forget(), a.store(), a.maintenance(),
+		a.dsn(), a.psql(), a.pgbouncer(),
+		a.migrate(), a.initCluster(), a.join(), a.bundle(), a.rotate(), a.reset(),
 		a.proxy(), a.leave(), a.handover(), a.checkHost(),
-		patronictlAlias(a.maintenanceEnable(), "pause"), patronictlAlias(a.maintenanceDisable(), "resume"), a.version(), configHelp())
+		patronictlAlias(a.maintenanceEnable(), "pause"),
+		patronictlAlias(a.maintenanceDisable(), "resume"),
+		a.version(), configHelp(),
+	)
 	group(root)
 	a.addPatronictlSyntax(root)
 	root.SetFlagErrorFunc(explainFlagError)

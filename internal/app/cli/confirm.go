@@ -47,7 +47,9 @@ func (a *app) confirmOrDiscard(ctx context.Context, question string) error {
 
 // ask repeats a prompt until the answer is yes or a refusal, or the input ends.
 func (a *app) ask(ctx context.Context, prompt string, refuses func(answer string) bool) error {
-	for input, answers := bufio.NewScanner(a.In), make(chan string, 1); ; {
+	input := bufio.NewScanner(a.In)
+	answers := make(chan string, 1)
+	for {
 		fmt.Fprint(a.Err, clusterstate.Printable(prompt))
 		go func() { // may run until the process exits, because a terminal read cannot be canceled
 			if !input.Scan() {

@@ -74,14 +74,21 @@ password.`,
 		RunE: a.command(func(cmd *cobra.Command) error {
 			driver := cmp.Or(driverAliases[driver], driver)
 			format, known := drivers[driver]
-			pooled := pooled || driver == driverNode && flags.node == "" && !proxied
-			proxied := proxied || driver == driverPq && flags.node == "" && !pooled
+			pooled := pooled
+			proxied := proxied
+			routeChosen := pooled || proxied || flags.node != ""
+			if !routeChosen { // These drivers cannot detect a dead host themselves.
+				pooled = driver == driverNode
+				proxied = driver == driverPq
+			}
+			indirect := pooled || proxied
+			needsDirect := flags.node != "" || flags.role != "primary" || driver == driverSubscription
 			switch {
 			case !known && cmd.Flags().Changed("driver"):
 				names := slices.AppendSeq(slices.Collect(maps.Keys(drivers)), maps.Keys(driverAliases))
 				slices.Sort(names)
 				return &usageError{fmt.Errorf("invalid --driver %q: expected one of %s", driver, strings.Join(names, ", "))}
-			case (pooled || proxied) && (flags.node != "" || flags.role != "primary" || driver == driverSubscription):
+			case indirect && needsDirect:
 				return &usageError{errors.New("a connection through the proxy or PgBouncer cannot be combined with --node, --role or --driver subscription")}
 			}
 			c, servers, err := a.findServers(cmd.Context(), flags)
@@ -90,7 +97,7 @@ password.`,
 			}
 			note := format.note
 			switch {
-			case c.json && (known || pooled || proxied):
+			case c.json && (known || indirect):
 				return &usageError{errors.New("--driver, --proxy and --pgbouncer cannot be used with JSON output")}
 			case proxied:
 				servers = servers.throughProxy()
@@ -219,7 +226,8 @@ func chooseServers(records record.Cluster, node, session string) (servers, error
 		if (member.Name == records.Leader.Holder) == (session == "read-write") {
 			at = 0
 		}
-		found.Hosts, found.Ports = slices.Insert(found.Hosts, at, host), slices.Insert(found.Ports, at, port)
+		found.Hosts = slices.Insert(found.Hosts, at, host)
+		found.Ports = slices.Insert(found.Ports, at, port)
 	}
 	for _, absent := range clusterstate.Absent(records) {
 		names = append(names, absent.Node)

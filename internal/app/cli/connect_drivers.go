@@ -137,7 +137,8 @@ func (s servers) url(first config.Initdb) (string, error) {
 		scheme = "postgresql+psycopg://"
 	}
 	if len(hosts) > 1 && (s.driver == driverSQLAlchemy || s.driver == driverDjango) { // Their parsers allow only one host.
-		hosts, parameters = nil, slices.Insert(parameters, 0, "host="+strings.Join(s.Hosts, ","), "port="+s.portText())
+		hosts = nil
+		parameters = slices.Insert(parameters, 0, "host="+strings.Join(s.Hosts, ","), "port="+s.portText())
 	}
 	role := first.Role()
 	password := ""

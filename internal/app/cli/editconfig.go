@@ -199,11 +199,15 @@ func (e *configEdit) fromFile(name string) (*config.Record, error) {
 		return nil, &usageError{fmt.Errorf("--replace: %w", err)}
 	}
 	after, err := config.ParseRecord(name, data)
+	if err != nil {
+		return after, err
+	}
+	removesAll := len(after.Values()) == 0 && len(e.before.Values()) > 0
 	// Empty input usually means that the command before the pipe has failed.
-	if err == nil && len(after.Values()) == 0 && len(e.before.Values()) > 0 && e.flags.replace != "" && !emptyMap.Match(data) {
+	if removesAll && e.flags.replace != "" && !emptyMap.Match(data) {
 		return nil, &usageError{fmt.Errorf("--replace: %s contains no settings; to remove the whole cluster-wide configuration, provide {}", name)}
 	}
-	return after, err
+	return after, nil
 }
 
 var emptyMap = regexp.MustCompile(`(?m)^\s*\{\s*\}`)

@@ -217,7 +217,13 @@ func (a *app) runInit(ctx context.Context, flags initFlags) error {
 	if err != nil {
 		return err
 	}
-	options := setup.Options{Place: place, Database: flags.database, Locale: flags.locale, StoreFiles: files, Now: time.Now()}
+	options := setup.Options{
+		Place:      place,
+		Database:   flags.database,
+		Locale:     flags.locale,
+		StoreFiles: files,
+		Now:        time.Now(),
+	}
 	if flags.ssh {
 		if err := a.checkSSH(ctx, place, flags.bundles, cluster.Nodes, self.Name); err != nil {
 			return err
@@ -250,7 +256,8 @@ func remainingJoins(cluster setup.Cluster, place setup.Place, flags initFlags, s
 		if flags.binDir != "" && !cluster.IsWitness(node.Name) {
 			options += " --bin-dir " + shellQuote(place.BinDir)
 		}
-		nodes, commands = append(nodes, node), append(commands, joinCommand(node, path, self.Name, options))
+		nodes = append(nodes, node)
+		commands = append(commands, joinCommand(node, path, self.Name, options))
 	}
 	return nodes, commands
 }
@@ -354,7 +361,8 @@ func setupError(err error) error {
 	switch {
 	case errors.Is(err, setup.ErrExists), errors.Is(err, setup.ErrNotReady), errors.Is(err, setup.ErrRunning):
 		code = ExitRefused
-	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT), errors.Is(err, syscall.EIO), errors.Is(err, syscall.EBUSY):
+	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT),
+		errors.Is(err, syscall.EIO), errors.Is(err, syscall.EBUSY):
 		code = ExitFailed
 	case errors.Is(err, fs.ErrPermission) && !osuser.Privileged():
 		err = fmt.Errorf("%w; run the command as root, for example with sudo", err)

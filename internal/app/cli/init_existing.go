@@ -65,7 +65,12 @@ func loadJournal(ctx context.Context, place setup.Place) (*convert.Journal, erro
 
 // initExisting converts the running server, or continues an earlier conversion.
 func (a *app) initExisting(ctx context.Context, cluster setup.Cluster, self setup.Node, options setup.Options, flags initFlags) (err error) {
-	c := &conversion{app: a, flags: flags, options: options, request: convert.Request{Cluster: cluster, Self: self, ReplaceCertificate: flags.replaceCertificate}}
+	c := &conversion{
+		app:     a,
+		flags:   flags,
+		options: options,
+		request: convert.Request{Cluster: cluster, Self: self, ReplaceCertificate: flags.replaceCertificate},
+	}
 	c.others = slices.DeleteFunc(slices.Clone(cluster.Nodes), func(n setup.Node) bool { return n == self })
 	if flags.serverCA != "" {
 		c.request.ServerCA, err = setup.ReadStoreFile("server-ca.crt", flags.serverCA)
@@ -76,7 +81,8 @@ func (a *app) initExisting(ctx context.Context, cluster setup.Cluster, self setu
 	if c.journal, err = loadJournal(ctx, options.Place); err != nil {
 		return err
 	}
-	j, arguments := c.journal, convert.Digest(cluster)
+	j := c.journal
+	arguments := convert.Digest(cluster)
 	switch {
 	case j.Departing():
 		return refusal(errors.New("this host has left a cluster; see \"Leaving pghad\" in /usr/share/doc/pghad/docs/existing.md"))
@@ -162,7 +168,10 @@ func (c *conversion) inspect(ctx context.Context) (*convert.Plan, error) {
 	}
 	j.Settings = settings
 	if j.Phase == "" {
-		err = errors.Join(c.options.Place.CheckConvertible(ctx, plan.Needs(c.request.Self)), checkBundlePaths(c.flags.bundles, c.others))
+		err = errors.Join(
+			c.options.Place.CheckConvertible(ctx, plan.Needs(c.request.Self)),
+			checkBundlePaths(c.flags.bundles, c.others),
+		)
 	}
 	if !c.flags.ssh {
 		plan.Notes = append(plan.Notes, "Without --ssh, the other hosts are checked only when they join.")
@@ -269,7 +278,9 @@ func (c *conversion) missingReplicas(now record.Cluster) (pending []string) {
 			pending = append(pending, node.Name+" is not streaming yet: "+info.Why)
 		}
 	}
-	if recorded := now.Quorum.Value; len(pending) == 0 && len(c.others) > 0 && recorded.K == 0 && recorded.Mode != quorum.ModeAsync {
+	recorded := now.Quorum.Value
+	wantsSyncReplica := len(c.others) > 0 && recorded.Mode != quorum.ModeAsync
+	if len(pending) == 0 && wantsSyncReplica && recorded.K == 0 {
 		return []string{"the replicas are catching up"}
 	}
 	return pending
@@ -277,7 +288,9 @@ func (c *conversion) missingReplicas(now record.Cluster) (pending []string) {
 
 // await reports what is pending until nothing is. It fails if no new status appears for a while.
 func (c *conversion) await(ctx context.Context, pending func(record.Cluster) []string) error {
-	for seen, changed := map[string]bool{}, time.Now(); ; {
+	reported := map[string]bool{}
+	changed := time.Now()
+	for {
 		now, err := c.nodeRecords(ctx, c.options.Place)
 		status := strings.Join(pending(now), "; ")
 		if err != nil {
@@ -286,8 +299,8 @@ func (c *conversion) await(ctx context.Context, pending func(record.Cluster) []s
 		switch {
 		case status == "":
 			return nil
-		case !seen[status]:
-			seen[status] = true
+		case !reported[status]:
+			reported[status] = true
 			changed = time.Now()
 			c.sayf("waiting: %s", status)
 		case time.Since(changed) > defaultStartTimeout:
@@ -305,7 +318,8 @@ func (a *app) checkHost() *cobra.Command {
 		Use: "check-host NEEDS", Short: "Check that this host can replace an existing server (internal)", Hidden: true, Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var needs setup.Needs
-			if err := json.NewDecoder(base64.NewDecoder(base64.StdEncoding, strings.NewReader(args[0]))).Decode(&needs); err != nil {
+			decoded := base64.NewDecoder(base64.StdEncoding, strings.NewReader(args[0]))
+			if err := json.NewDecoder(decoded).Decode(&needs); err != nil {
 				return fmt.Errorf("invalid argument: %w", err)
 			}
 			a.begun = true

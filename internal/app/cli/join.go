@@ -103,7 +103,9 @@ func (a *app) prepareHost(ctx context.Context, place *setup.Place, needs setup.N
 		place.DataDir = filepath.Clean(cmp.Or(place.DataDir, needs.DataDir))
 		place.BinDir = cmp.Or(place.BinDir, needs.BinDir)
 		delete(needs.Space, needs.DataDir)
-		needs.DataDir, needs.BinDir, needs.Space[place.DataDir] = place.DataDir, place.BinDir, size
+		needs.DataDir = place.DataDir
+		needs.BinDir = place.BinDir
+		needs.Space[place.DataDir] = size
 	}
 	if err := place.CheckNeeds(ctx, needs); err != nil {
 		return refusal(err)

@@ -132,7 +132,9 @@ func (a *app) readOnce(ctx context.Context, c *client, r reader, flags clientFla
 
 // missing reports whether the records show that the cluster does not exist.
 func (c *client) missing(records record.Cluster) bool {
-	return clusterview.Build(c.cfg.Namespace, c.cfg.Cluster, clusterview.NewReading(c.cfg, records)).Verdict.Code == clusterstate.Missing
+	reading := clusterview.NewReading(c.cfg, records)
+	view := clusterview.Build(c.cfg.Namespace, c.cfg.Cluster, reading)
+	return view.Verdict.Code == clusterstate.Missing
 }
 
 func (c *client) missingError() error {

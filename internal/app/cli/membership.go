@@ -81,9 +81,14 @@ func checkJoined(ctx context.Context, cfg *config.Config, records record.Cluster
 	if err != nil {
 		return err
 	}
-	if !embedded.IsSurplus(cfg, records, members) && !slices.ContainsFunc(members, func(m embedded.Info) bool {
-		return m.Node == cfg.Node && m.URL == cfg.DCS.Embedded.Members[cfg.Node] && m.Votes() && m.Responds()
-	}) {
+	if embedded.IsSurplus(cfg, records, members) {
+		return nil
+	}
+	isOwnVoter := func(m embedded.Info) bool {
+		isOwn := m.Node == cfg.Node && m.URL == cfg.DCS.Embedded.Members[cfg.Node]
+		return isOwn && m.Votes() && m.Responds()
+	}
+	if !slices.ContainsFunc(members, isOwnVoter) {
 		return errors.New("this node is not a voting member of the embedded etcd yet; see pghad store members")
 	}
 	return nil

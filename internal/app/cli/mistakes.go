@@ -28,7 +28,8 @@ func (a *app) checkClusterName(cmd *cobra.Command, isArgument bool) error {
 		return nil
 	}
 	url, _ := store.Value.(*storeURL) // clientFlags.add has registered it.
-	flags, ctx := *url.flags, cmd.Context()
+	flags := *url.flags
+	ctx := cmd.Context()
 	file := a.clientOptions(flags).File
 	if info, err := os.Stat(file); flags.cluster == "" || err == nil && !info.Mode().IsRegular() { // A pipe can be read only once.
 		return nil
@@ -73,7 +74,8 @@ func explainFlagError(cmd *cobra.Command, err error) error {
 			err = fmt.Errorf("%w; try %s", err, hint[1])
 		}
 	}
-	if invalid, is := errors.AsType[*pflag.InvalidValueError](err); is && invalid.GetFlag().Value.Type() == "int" && errors.Is(err, strconv.ErrSyntax) {
+	invalid, isInvalid := errors.AsType[*pflag.InvalidValueError](err)
+	if isInvalid && invalid.GetFlag().Value.Type() == "int" && errors.Is(err, strconv.ErrSyntax) {
 		expected := "a whole number"
 		if cmd.Name() == "upgrade" {
 			expected = "a major version, such as 18"

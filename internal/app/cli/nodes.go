@@ -158,7 +158,8 @@ func (a *app) onNodes(flags *nodeFlags, work func(context.Context, *nodeRun) err
 		if err == nil {
 			r.nodes, err = chooseNodes(records, names, flags.role, flags.pending)
 		}
-		if errors.Is(err, errNoNodes) && flags.pending && !flags.cancel && len(records.Members) > 0 {
+		restartsPending := flags.pending && !flags.cancel
+		if restartsPending && errors.Is(err, errNoNodes) && len(records.Members) > 0 {
 			return a.print("no running node that matches needs a restart\n")
 		}
 		if err != nil {
@@ -169,7 +170,8 @@ func (a *app) onNodes(flags *nodeFlags, work func(context.Context, *nodeRun) err
 			return err
 		}
 		defer asker.Close()
-		r.send, r.stops = asker.Ask, map[string]*plannedStop{}
+		r.send = asker.Ask
+		r.stops = map[string]*plannedStop{}
 		if cmd.Name() == "restart" && !flags.cancel && flags.at == "" {
 			r.announceRestarts(ctx)
 		}
@@ -205,7 +207,10 @@ func chooseNodes(records record.Cluster, names []string, role string, pending bo
 	for _, node := range records.Members {
 		known = append(known, node.Name)
 		leads := node.Name == records.Leader.Holder
-		if len(names) > 0 && !slices.Contains(names, node.Name) || role != "" && leads != (role == "primary") || pending && len(node.Value.Pending) == 0 {
+		matchesName := len(names) == 0 || slices.Contains(names, node.Name)
+		matchesRole := role == "" || leads == (role == "primary")
+		matchesPending := !pending || len(node.Value.Pending) > 0
+		if !matchesName || !matchesRole || !matchesPending {
 			continue
 		}
 		if leads {
@@ -318,8 +323,13 @@ type reclone struct {
 func newReclone(records record.Cluster, node record.Host) *reclone {
 	recorded := records.Quorum.Value.Config
 	self := quorum.Member{Node: node.Name, Incarnation: node.Value.Incarnation}
-	others := slices.DeleteFunc(slices.Clone(recorded.Members), func(m quorum.Member) bool { return m == self || m.IsWitness() })
-	return &reclone{incarnation: self.Incarnation, alongside: recorded.HasWitness() && recorded.InD(self) && !self.IsWitness() && len(others) < recorded.K}
+	otherReplicas := slices.DeleteFunc(slices.Clone(recorded.Members), func(m quorum.Member) bool {
+		return m == self || m.IsWitness()
+	})
+	isQuorumServer := recorded.InD(self) && !self.IsWitness()
+	// Without this node, commits would depend on a witness.
+	witnessNeeded := recorded.HasWitness() && len(otherReplicas) < recorded.K
+	return &reclone{incarnation: self.Incarnation, alongside: isQuorumServer && witnessNeeded}
 }
 
 // outcome reports whether a member record describes the new data, or returns the error of the

@@ -102,7 +102,9 @@ func (a *app) runPsql(binDir string, s servers, args []string, more ...string) e
 	cmd.Stderr = a.Err
 	cmd.Env = append(config.WithoutSecrets(a.Env), "PGHOST="+strings.Join(s.Hosts, ","), "PGPORT="+s.portText(), "PGTARGETSESSIONATTRS="+s.Session)
 	for _, variable := range append(more, "PGCONNECT_TIMEOUT="+strconv.Itoa(connectTimeout)) {
-		if name, _, _ := strings.Cut(variable, "="); !slices.ContainsFunc(a.Env, func(e string) bool { return strings.HasPrefix(e, name+"=") }) {
+		name, _, _ := strings.Cut(variable, "=")
+		setByUser := slices.ContainsFunc(a.Env, func(e string) bool { return strings.HasPrefix(e, name+"=") })
+		if !setByUser {
 			cmd.Env = append(cmd.Env, variable)
 		}
 	}

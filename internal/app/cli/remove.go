@@ -110,13 +110,15 @@ func (a *app) runRemove(ctx context.Context, flags removeFlags, node string) err
 		}
 		a.sayf("stopped and disabled pghad.service")
 	}
-	if reading.Store != nil && !slices.Contains(clusterstate.Nodes(records), node) &&
-		slices.ContainsFunc(reading.Store.Members, func(m clusterstate.StoreMember) bool { return m.Node == node && !m.Responds }) {
+	isDownMember := func(m clusterstate.StoreMember) bool { return m.Node == node && !m.Responds }
+	hasDownMember := reading.Store != nil && slices.ContainsFunc(reading.Store.Members, isDownMember)
+	if hasDownMember && !slices.Contains(clusterstate.Nodes(records), node) {
 		return a.finishRemoval(ctx, c, removed{Node: node}, true) // The node has joined only the store.
 	}
 	err = o.RemoveNode(ctx, node, a.by())
 	// The records of a node that was just stopped can outlive it, and a failover may be in progress.
-	for deadline := time.Now().Add(2*c.cfg.Timing.TTL + c.cfg.Timing.ElectionTimeout); stops && errors.Is(err, admin.ErrRefused) && time.Now().Before(deadline); {
+	deadline := time.Now().Add(2*c.cfg.Timing.TTL + c.cfg.Timing.ElectionTimeout)
+	for stops && errors.Is(err, admin.ErrRefused) && time.Now().Before(deadline) {
 		if err = timectx.Pause(ctx, time.Second/2); err == nil {
 			err = o.RemoveNode(ctx, node, a.by())
 		}
@@ -125,7 +127,10 @@ func (a *app) runRemove(ctx context.Context, flags removeFlags, node string) err
 		records, err = c.records(ctx)
 	}
 	result := removed{Node: node, Pending: clusterstate.RemovalNeedsReplica(records, node)}
-	result.onWitness = result.Pending && records.Quorum.Value.HasWitness() && len(records.Members) > 1 && !clusterstate.IsWitness(records, node)
+	if result.Pending && records.Quorum.Value.HasWitness() {
+		othersRun := len(records.Members) > 1
+		result.onWitness = othersRun && !clusterstate.IsWitness(records, node)
+	}
 	if err == nil && !result.Pending {
 		err = a.awaitRemoval(ctx, c, o, node, flags.timeout)
 	}

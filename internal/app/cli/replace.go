@@ -42,7 +42,11 @@ func (f *replaceFlags) add(cmd *cobra.Command, what string) {
 // replaceData runs an upgrade, restore or undo on the node of this host, on a console. Unless logName
 // is empty, the output is also appended to that file in the state directory.
 func (a *app) replaceData(ctx context.Context, flags replaceFlags, logName string, run func(*config.Config, replace.Replacing) error) error {
-	cfg, err := config.LoadContext(ctx, config.Options{File: a.configFile(flags.file), Env: a.Env, Flags: flags.overrides()})
+	cfg, err := config.LoadContext(ctx, config.Options{
+		File:  a.configFile(flags.file),
+		Env:   a.Env,
+		Flags: flags.overrides(),
+	})
 	if err != nil {
 		return err
 	}
@@ -57,7 +61,10 @@ func (a *app) replaceData(ctx context.Context, flags replaceFlags, logName strin
 	defer console.close()
 	err = run(cfg, replace.Replacing{
 		Locate: daemon.Locate,
-		By:     a.by(), Say: func(line string) { a.sayf("%s", line) }, Logger: slog.New(slog.DiscardHandler), Hangup: console.lost.Done(),
+		By:     a.by(),
+		Say:    func(line string) { a.sayf("%s", line) },
+		Logger: slog.New(slog.DiscardHandler),
+		Hangup: console.lost.Done(),
 		Confirm: func(ctx context.Context, question string) error {
 			a.sayf("If this terminal is lost, see %s for the outcome.", log)
 			if flags.yes {
@@ -162,7 +169,8 @@ func describeDeletion(newest record.Generation) (lines []string) {
 // happens some time after the agents have started, which is the step before --finish.
 func (a *app) awaitReplacement(ctx context.Context, c *client) (record.Cluster, error) {
 	embedded := c.cfg.DCS.Type == config.StoreEmbedded
-	for began, first := time.Now(), true; ; first = false {
+	start := time.Now()
+	for first := true; ; first = false {
 		records, err := c.records(ctx)
 		starting := embedded && !errors.Is(err, dcs.ErrDenied) // The store starts with the agents.
 		if err == nil {
@@ -171,7 +179,7 @@ func (a *app) awaitReplacement(ctx context.Context, c *client) (record.Cluster, 
 		if !starting {
 			return records, err
 		}
-		if time.Since(began) > defaultStartTimeout {
+		if time.Since(start) > defaultStartTimeout {
 			if p := records.Generation.Value.Pending; err == nil && p != nil {
 				err = &outcomeError{code: ExitRefused, err: fmt.Errorf("nothing was deleted, because the cluster is waiting for: %s", clusterstate.DescribePending(*p))}
 			}
@@ -202,7 +210,8 @@ func replacementExpected(records record.Cluster, embedded bool) bool {
 // awaitOldWAL waits a little for the running nodes to archive the WAL of their old data.
 func (a *app) awaitOldWAL(ctx context.Context, c *client) error {
 	const timeout = 20 * time.Second
-	for began, first := time.Now(), true; ; first = false {
+	start := time.Now()
+	for first := true; ; first = false {
 		records, err := c.records(ctx)
 		if err != nil {
 			return fmt.Errorf("could not check for unarchived WAL: %w", err)
@@ -214,7 +223,7 @@ func (a *app) awaitOldWAL(ctx context.Context, c *client) error {
 		if first {
 			a.sayf("waiting for the WAL of the old data to be archived")
 		}
-		if time.Since(began) > timeout || timectx.Pause(ctx, stepPollInterval) != nil {
+		if time.Since(start) > timeout || timectx.Pause(ctx, stepPollInterval) != nil {
 			return errors.New(problem)
 		}
 	}

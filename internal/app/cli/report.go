@@ -138,7 +138,8 @@ func writeVersions(ctx context.Context, out *strings.Builder, cfg *config.Config
 	if err != nil {
 		return err
 	}
-	if fmt.Fprintf(out, "%s", started); os.Geteuid() == 0 { // The server's user chooses that program.
+	out.Write(started)
+	if os.Geteuid() == 0 { // The server's user chooses that program.
 		return nil
 	}
 	program, _, _ := strings.Cut(strings.TrimSpace(string(started)), ` "`)

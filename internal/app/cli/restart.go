@@ -94,7 +94,11 @@ func (r *nodeRun) awaitWarm(ctx context.Context) {
 	for second := range 60 {
 		now, _ := r.client.records(ctx) // The restart does not depend on this.
 		warming := slices.DeleteFunc(now.Members, func(h record.Host) bool { return h.Value.Warm == nil })
-		if len(warming) == 0 || slices.ContainsFunc(warming, func(h record.Host) bool { return !h.Value.Cold() }) || timectx.Pause(ctx, time.Second) != nil {
+		oneIsWarm := slices.ContainsFunc(warming, func(h record.Host) bool { return !h.Value.Cold() })
+		if len(warming) == 0 || oneIsWarm {
+			return
+		}
+		if timectx.Pause(ctx, time.Second) != nil {
 			return
 		}
 		if second == 0 {

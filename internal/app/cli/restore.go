@@ -64,7 +64,8 @@ restore, with pghad stopped on every node.`,
 			if flags.maxPause <= 0 {
 				return &usageError{errors.New("--max-pause must be positive")}
 			}
-			return runRestore(cmd.Context(), a, flags, replace.RestoreRequest{Backup: backup, WithoutArchive: target.withoutArchive})
+			request := replace.RestoreRequest{Backup: backup, WithoutArchive: target.withoutArchive}
+			return runRestore(cmd.Context(), a, flags, request)
 		}),
 	}
 	flags.add(cmd, "the first restore")

@@ -151,7 +151,8 @@ func (a *app) runRound(ctx context.Context, flags bundleFlags, r round) error {
 	}
 	refreshMembers(ctx, place, &issuer.Cluster)
 	records := a.addRecordedNodes(ctx, place, &issuer.Cluster)
-	if r.name != passwords && slices.ContainsFunc(issuer.Cluster.Nodes, func(n setup.Node) bool { return issuer.Cluster.IsWitness(n.Name) }) {
+	isWitness := func(n setup.Node) bool { return issuer.Cluster.IsWitness(n.Name) }
+	if r.name != passwords && slices.ContainsFunc(issuer.Cluster.Nodes, isWitness) {
 		if err := checkWitnessRole(records); err != nil {
 			return &outcomeError{code: ExitRefused, err: fmt.Errorf("%w; nothing was changed", err)}
 		}
@@ -221,8 +222,9 @@ func addMissingNodes(cluster *setup.Cluster, records record.Cluster) (lost []str
 			continue
 		}
 		member, running := records.Member(name)
+		declaresLost := func(r record.Repair) bool { return slices.Contains(r.Lost, name) }
 		// A lost node that has returned or was replaced is a member of the store again, and was found above.
-		if !running && slices.ContainsFunc(records.Repairs, func(r record.Repair) bool { return slices.Contains(r.Lost, name) }) {
+		if !running && slices.ContainsFunc(records.Repairs, declaresLost) {
 			lost = append(lost, name)
 			continue
 		}

@@ -164,7 +164,13 @@ func (a *app) showRecord(ctx context.Context, flags clientFlags) error {
 		return a.print(recordHeader(view) + nodeLines(view) + decoded.YAML())
 	}
 	got := view.Record.Value
-	result := recordResult{Cluster: c.cfg.Cluster, Version: got.Version, By: got.By, Values: decoded.Values(), Nodes: view.Nodes}
+	result := recordResult{
+		Cluster: c.cfg.Cluster,
+		Version: got.Version,
+		By:      got.By,
+		Values:  decoded.Values(),
+		Nodes:   view.Nodes,
+	}
 	if got.Version > 0 {
 		result.Changed = got.Changed.UTC().Format(time.RFC3339)
 	}

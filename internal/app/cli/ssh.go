@@ -66,11 +66,13 @@ func (a *app) checkSSH(ctx context.Context, place setup.Place, dir string, nodes
 func (a *app) installBundles(ctx context.Context, nodes []setup.Node, commands []string, verify func() error) error {
 	for i, node := range nodes {
 		a.sayf("installing the bundle of %s (%d of %d): %s", node.Name, i+1, len(nodes), commands[i])
-		remaining, err := commands[i:], a.runAsCaller(ctx, commands[i], a.Err)
+		remaining := commands[i:]
+		err := a.runAsCaller(ctx, commands[i], a.Err)
 		if err != nil {
 			err = fmt.Errorf("could not install the bundle of %s: %w", node.Name, err)
 		} else if verify != nil {
-			remaining, err = remaining[1:], verify()
+			remaining = remaining[1:]
+			err = verify()
 		}
 		if err != nil && len(remaining) > 0 {
 			err = errors.Join(err, a.print("After you have corrected the problem, run the remaining commands one at a time:\n"+indented(remaining)))
@@ -87,7 +89,10 @@ func (a *app) installBundles(ctx context.Context, nodes []setup.Node, commands [
 func (a *app) runAsCaller(ctx context.Context, command string, out io.Writer) error {
 	return osuser.AsRoot(func() error {
 		cmd := exec.CommandContext(ctx, "/bin/sh", "-c", command) //nolint:gosec // see checkSSH
-		cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.Env = a.In, out, a.Err, config.WithoutSecrets(a.Env)
+		cmd.Stdin = a.In
+		cmd.Stdout = out
+		cmd.Stderr = a.Err
+		cmd.Env = config.WithoutSecrets(a.Env)
 		if name := a.env("SUDO_USER"); name != "" && os.Geteuid() == 0 {
 			user, err := osuser.Lookup(name)
 			if err != nil {

@@ -180,7 +180,13 @@ func (a *app) runDemoteCluster(ctx context.Context, flags standbyFlags, hosts []
 	t := c.cfg.Timing
 	limit := cmp.Or(flags.timeout, 2*t.TTL+2*t.ElectionTimeout)
 	if len(hosts) > 0 {
-		edit := editConfigFlags{clientFlags: flags.clientFlags, set: []string{"standby_cluster.hosts=" + strings.Join(hosts, ",")}, yes: true, wait: true, timeout: limit}
+		edit := editConfigFlags{
+			clientFlags: flags.clientFlags,
+			set:         []string{"standby_cluster.hosts=" + strings.Join(hosts, ",")},
+			yes:         true,
+			wait:        true,
+			timeout:     limit,
+		}
 		quiet := *a
 		quiet.Out = a.Err // keep standard output for this command's result
 		if err := quiet.runEditConfig(ctx, edit); err != nil {

@@ -32,7 +32,10 @@ pghad remove removes a node's member.`,
 		},
 	}
 	cmd.AddGroup(&cobra.Group{ID: "embedded", Title: "Embedded etcd (dcs.type: embedded):"}, &cobra.Group{ID: "dynamodb", Title: "DynamoDB (dcs.type: dynamodb):"})
-	for _, member := range []*cobra.Command{a.storeMembers(), a.storeRemove(), a.storeRepair(), a.storeSnapshot(), a.storeRestore()} {
+	forEmbedded := []*cobra.Command{
+		a.storeMembers(), a.storeRemove(), a.storeRepair(), a.storeSnapshot(), a.storeRestore(),
+	}
+	for _, member := range forEmbedded {
 		member.GroupID = "embedded"
 		cmd.AddCommand(member)
 	}
@@ -86,7 +89,8 @@ func memberTable(all []embedded.Info) string {
 	tw := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(tw, "NODE\tSTATE\tSIZE\tVERSION\tPROBLEM")
 	for _, m := range all {
-		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\n", m.Name(), m.State, clusterstate.SizeText(uint64(max(m.Size, 0))), cmp.Or(m.Version, "-"), cmp.Or(m.Problem, "-"))
+		size := clusterstate.SizeText(uint64(max(m.Size, 0)))
+		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\n", m.Name(), m.State, size, cmp.Or(m.Version, "-"), cmp.Or(m.Problem, "-"))
 	}
 	_ = tw.Flush() // writing to a buffer cannot fail
 	return text.String()

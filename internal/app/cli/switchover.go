@@ -179,7 +179,8 @@ func (a *app) runSwitchover(ctx context.Context, flags switchoverFlags) error {
 			return err
 		}
 	}
-	req.From, req.By = preview.From, a.by()
+	req.From = preview.From
+	req.By = a.by()
 	w.aborted = stop.watch(ctx)
 	defer w.aborted()
 	return w.run(ctx, req)
@@ -213,7 +214,9 @@ func (a *app) cancelSwitchover(ctx context.Context, c *client, o *admin.Operator
 
 // announce shows the plan and its impact on clients.
 func (a *app) announce(c *client, p admin.SwitchoverPreview, req admin.SwitchoverRequest, limit time.Duration) {
-	t, to, timeout := c.cfg.Timing, req.To, limit.String()
+	t := c.cfg.Timing
+	to := req.To
+	timeout := limit.String()
 	if req.Timeout == 0 && !p.Standby {
 		timeout += " without progress"
 	}
@@ -430,7 +433,8 @@ func (w *switchoverWait) ended(r admin.SwitchoverResult) error {
 		}
 		return w.end(r, outcomeDone, ExitDone, nil)
 	case r.RolledBack():
-		return w.end(r, outcomeRolledBack, ExitRefused, fmt.Errorf("the switchover did not happen, and %s is still the %s: %s", r.Leader, leaderText(r.Standby), reasonOrDefault(r.Reason)))
+		err := fmt.Errorf("the switchover did not happen, and %s is still the %s: %s", r.Leader, leaderText(r.Standby), reasonOrDefault(r.Reason))
+		return w.end(r, outcomeRolledBack, ExitRefused, err)
 	case r.Standby && r.Leader != "":
 		return w.end(r, outcomeFailed, ExitFailed, fmt.Errorf("the switchover failed, and %s is the standby leader: %s", r.Leader, reasonOrDefault(r.Reason)))
 	case r.Term > 0:

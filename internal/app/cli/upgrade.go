@@ -47,8 +47,11 @@ node, and run --undo on the replica that pghad list names.`,
 		RunE: a.command(func(cmd *cobra.Command) error {
 			request.AllowDataLoss = flags.allowDataLoss
 			given := func(names ...string) bool { return slices.ContainsFunc(names, cmd.Flags().Changed) }
-			switch ending, offline := flags.undo || flags.finish, request.Copy || request.BinDir != ""; {
-			case ending && (offline || request.Check || given("to", "max-pause", "allow-single-copy")), flags.undo && flags.allowDataLoss:
+			ending := flags.undo || flags.finish
+			offline := request.Copy || request.BinDir != ""
+			hasUpgradeOptions := offline || request.Check || given("to", "max-pause", "allow-single-copy")
+			switch {
+			case ending && hasUpgradeOptions, flags.undo && flags.allowDataLoss:
 				return &usageError{errors.New("--undo and --finish cannot be combined with other upgrade options")}
 			case ending:
 				return endReplacement(cmd.Context(), a, flags, true)
@@ -57,7 +60,9 @@ node, and run --undo on the replica that pghad list names.`,
 			case given("to") && (order.To <= 0 || flags.maxPause <= 0):
 				return &usageError{errors.New("--to and --max-pause must be positive, as in --to 18 --max-pause 45s")}
 			case given("to"):
-				order.AllowDataLoss, order.MaxPause, order.By = request.AllowDataLoss, record.Duration(flags.maxPause), a.by()
+				order.AllowDataLoss = request.AllowDataLoss
+				order.MaxPause = record.Duration(flags.maxPause)
+				order.By = a.by()
 				return runOnlineUpgrade(cmd.Context(), a, flags, order, request.Check)
 			case given("max-pause", "allow-single-copy"):
 				return &usageError{errors.New("--max-pause and --allow-single-copy require --to")}

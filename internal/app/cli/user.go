@@ -25,7 +25,8 @@ import (
 func (a *app) leaveRoot(cmd *cobra.Command) error {
 	flag := cmd.Flags().Lookup("config")
 	// The service manager chooses the user of the agent.
-	if !a.mayLeaveRoot() || flag == nil || cmd.Name() == "run" || cmd.Name() == "member" {
+	isService := cmd.Name() == "run" || cmd.Name() == "member"
+	if !a.mayLeaveRoot() || flag == nil || isService {
 		return nil
 	}
 	file := a.configFile(flag.Value.String())
@@ -76,7 +77,14 @@ func nodeUser(ctx context.Context, cfg *config.Config) (osuser.User, bool) {
 // agentIsRoot reports whether the agent needs a secret that only root can read, or has written its
 // state as root. It ignores evidence that the given user could forge with a link.
 func agentIsRoot(cfg *config.Config, user osuser.User) bool {
-	for _, path := range []string{cfg.DCS.PasswordFile, cfg.DCS.TLS.KeyFile, cfg.API.PasswordFile, cfg.API.TLS.KeyFile, cfg.Postgres.Replication.PasswordFile} {
+	secretFiles := []string{
+		cfg.DCS.PasswordFile,
+		cfg.DCS.TLS.KeyFile,
+		cfg.API.PasswordFile,
+		cfg.API.TLS.KeyFile,
+		cfg.Postgres.Replication.PasswordFile,
+	}
+	for _, path := range secretFiles {
 		if !filepath.IsAbs(path) || user.Controls(path) {
 			continue
 		}
@@ -95,7 +103,11 @@ func isRootsFile(path, name string) bool {
 	}
 	defer unix.Close(dir) //nolint:errcheck // the directory is only read
 	var file unix.Stat_t
-	return unix.Fstatat(dir, name, &file, unix.AT_SYMLINK_NOFOLLOW) == nil && file.Mode&unix.S_IFMT == unix.S_IFREG && file.Uid == 0 && file.Nlink == 1
+	if unix.Fstatat(dir, name, &file, unix.AT_SYMLINK_NOFOLLOW) != nil {
+		return false
+	}
+	isRegular := file.Mode&unix.S_IFMT == unix.S_IFREG
+	return isRegular && file.Uid == 0 && file.Nlink == 1
 }
 
 // isHidden reports whether the mode of a file, or of a directory above it, keeps the user from
