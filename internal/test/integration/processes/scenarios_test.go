@@ -113,7 +113,8 @@ func TestPrimaryLostOfTwo(t *testing.T) {
 }
 
 // TestAgentOfTheWinnerKilled (scenario 24) kills the election winner's agent during promotion. The
-// restarted agent must complete the promotion.
+// winner must become the primary, unless its promotion had begun. The restarted agent then stops
+// the server (see docs/protocol.md), and the other replica may win the next election.
 func TestAgentOfTheWinnerKilled(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "faults")
@@ -127,10 +128,14 @@ func TestAgentOfTheWinnerKilled(t *testing.T) {
 	require.NoError(t, c.KillAgent(winner))
 	require.NoError(t, c.StartNode(winner))
 	leader := c.awaitLeader("a")
-	require.Equal(t, winner, leader)
 	require.NoError(t, c.StartNode("a"))
 	c.awaitHealthy(leader)
-	c.requireNotCopied(c.other("a", leader))
+	if leader != winner {
+		pid, err := c.Postmaster(winner)
+		require.NoError(t, err)
+		require.NotEqual(t, c.servers[winner], pid, "%s was replaced although its server kept running", winner)
+	}
+	c.requireNotCopied(c.other("a", winner))
 	c.check(leader)
 }
 

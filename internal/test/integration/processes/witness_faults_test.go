@@ -81,6 +81,11 @@ func TestWitnessDiskFaults(t *testing.T) {
 			}
 
 			require.NoError(t, c.StartNode("a"))
+			if err != nil && tc.mayLose {
+				// The replica may have won its election just before the old primary returned.
+				report, err = workload.Check(c.waitCtx(), workload.CheckConfig{Ledger: c.path, Target: c.Target(), Primary: c.awaitLeader()})
+				require.NoError(t, err)
+			}
 			if len(report.Lost) > 0 {
 				require.True(t, tc.mayLose, "acknowledged rows are missing")
 				c.requireReportedLoss(report.LostIDs())
