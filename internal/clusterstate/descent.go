@@ -150,9 +150,11 @@ func mayLack(t record.Term, p pg.Position) bool {
 		return true
 	}
 	start := Start(t)
-	recordsLoss := t.Loss != nil || t.Covers != pg.Position{}
+	// A data replacement can clear the start of an earlier promotion, which then shows only in
+	// Covers; see record.History.Reused.
+	wasPromoted := start.LSN != 0 || t.Covers != pg.Position{}
 	// Without a promotion or a recorded loss, the term has continued with the same data.
-	if start.LSN == 0 && !recordsLoss {
+	if !wasPromoted && t.Loss == nil {
 		return false
 	}
 	return start.Compare(p) < 0
