@@ -10,8 +10,8 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/internal/app/clusterview"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/warm"
+	"github.com/pghad/pghad/internal/httpcommand"
 )
 
 // newWarmer returns the node's Warmer. On a witness, it stays off.
@@ -38,12 +38,12 @@ func withServerRoutes(lifetime context.Context, w *warm.Warmer, hasData bool) fu
 		if !hasData {
 			return nil
 		}
-		local.AddRoutes(cfg, map[string]http.Handler{
-			"GET " + clusterview.TransactionsPath: local.JSONRoute(lifetime, func(ctx context.Context, _ *http.Request) (any, error) {
+		cfg.Routes = httpcommand.WithDefaults(cfg.Routes, map[string]http.Handler{
+			"GET " + clusterview.TransactionsPath: httpcommand.AgentRoute(lifetime, func(ctx context.Context, _ httpcommand.Request) (any, error) {
 				return clusterview.LongTransactions(ctx, w.Server)
 			}),
-			"GET " + warm.Path: local.JSONRoute(lifetime, func(ctx context.Context, r *http.Request) (any, error) {
-				page, _ := strconv.Atoi(r.URL.Query().Get("page")) // The default is the first page.
+			"GET " + warm.Path: httpcommand.AgentRoute(lifetime, func(ctx context.Context, r httpcommand.Request) (any, error) {
+				page, _ := strconv.Atoi(r.Query.Get("page")) // The default is the first page.
 				return w.Buffers(ctx, page)
 			}),
 		})

@@ -1,8 +1,8 @@
 package replace
 
 import (
+	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -14,9 +14,9 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/httpcommand"
 )
 
 // The endpoints of the online upgrade and restore. docs/rest.md describes them.
@@ -28,24 +28,25 @@ const (
 // AddRoutes adds the endpoints, unless the embedding program uses their paths.
 func (o *Run) AddRoutes(cfg *api.HandlerConfig) error {
 	routes := map[string]http.Handler{
-		"GET " + UpgradePath: local.JSONRoute(o.lifetime, func(ctx context.Context, r *http.Request) (any, error) {
-			return o.readiness(ctx, r.URL.Query().Get("to"))
+		"GET " + UpgradePath: httpcommand.AgentRoute(o.lifetime, func(ctx context.Context, r httpcommand.Request) (any, error) {
+			return o.readiness(ctx, r.Query.Get("to"))
 		}),
 		"POST " + UpgradePath: orderRoute(o, o.upgrade),
 		"POST " + RestorePath: orderRoute(o, o.restore),
 	}
-	local.AddRoutes(cfg, routes)
+	cfg.Routes = httpcommand.WithDefaults(cfg.Routes, routes)
 	return nil
 }
 
 // orderRoute returns a handler that decodes an order and executes one at a time.
 func orderRoute[T any](o *Run, execute func(context.Context, T) (any, error)) http.Handler {
-	return local.JSONRoute(o.lifetime, func(ctx context.Context, r *http.Request) (any, error) {
+	return httpcommand.AgentRoute(o.lifetime, func(ctx context.Context, r httpcommand.Request) (any, error) {
+		if len(bytes.TrimSpace(r.Body)) == 0 {
+			return nil, httpcommand.Refuse(http.StatusBadRequest, "the request body must be a JSON object")
+		}
 		var order T
-		body := json.NewDecoder(http.MaxBytesReader(nil, r.Body, 4<<10))
-		body.DisallowUnknownFields()
-		if err := body.Decode(&order); err != nil {
-			return nil, fmt.Errorf("%w: %w", local.ErrBadRequest, err)
+		if err := r.Decode(&order); err != nil {
+			return nil, err
 		}
 		if !o.busy.TryLock() {
 			return nil, refused("request", "the agent is busy with another upgrade or restore")

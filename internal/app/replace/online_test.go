@@ -1,6 +1,7 @@
 package replace
 
 import (
+	"context"
 	"maps"
 	"net/http"
 	"net/http/httptest"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/record"
 )
@@ -60,6 +62,8 @@ func TestInvalidUpgradeOrders(t *testing.T) {
 		`{}`:                              http.StatusBadRequest,
 		`{"to": 18, "bin_dir": "/tmp"}`:   http.StatusBadRequest,
 		`{"to": 18, "max_pause": "-10s"}`: http.StatusBadRequest,
+		`{"to": 18, "to": 19}`:            http.StatusBadRequest,
+		`{"to": 18} {"to": 19}`:           http.StatusBadRequest,
 		`{"to": 18, "term": 3}`:           http.StatusPreconditionFailed,
 		`{"to": 19, "term": 4}`:           http.StatusPreconditionFailed,
 	} {
@@ -67,5 +71,19 @@ func TestInvalidUpgradeOrders(t *testing.T) {
 		orderRoute(o, o.upgrade).ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodPost, UpgradePath, strings.NewReader(body)))
 		require.Equal(t, status, response.Code, body)
 		require.Contains(t, response.Body.String(), `"outcome":"refused"`)
+	}
+}
+
+func TestOutcomeOfAFailedOrder(t *testing.T) {
+	t.Parallel()
+	for failure, outcome := range map[error]string{
+		dcs.ErrAmbiguous: "unknown",
+		dcs.ErrConflict:  "failed", // earlier steps may have changed something
+	} {
+		route := orderRoute(&Run{lifetime: t.Context()}, func(context.Context, UpgradeOrder) (any, error) { return nil, failure })
+		response := httptest.NewRecorder()
+		route.ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodPost, UpgradePath, strings.NewReader("{}")))
+		require.Equal(t, http.StatusInternalServerError, response.Code)
+		require.Contains(t, response.Body.String(), `"outcome":"`+outcome+`"`)
 	}
 }

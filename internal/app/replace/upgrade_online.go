@@ -17,9 +17,9 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/local"
 	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/httpcommand"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 	"github.com/pghad/pghad/pg/pgctl/major"
@@ -79,7 +79,7 @@ func (o *Run) readiness(ctx context.Context, version string) (r Readiness, _ err
 	to, err := strconv.Atoi(cmp.Or(version, "0"))
 	switch {
 	case err != nil || to < 0:
-		return r, fmt.Errorf(`%w: "to" must be a major version, such as 18`, local.ErrBadRequest)
+		return r, httpcommand.Refuse(http.StatusBadRequest, `invalid request: "to" must be a major version, such as 18`)
 	case to == 0 || cfg.Witness.Enabled:
 		return r, nil
 	}
@@ -139,7 +139,7 @@ func (o *Run) upgrade(ctx context.Context, order UpgradeOrder) (any, error) {
 	case order.Checkpoint != 0:
 		return struct{}{}, major.Restartpoint(ctx, majorConfig(o.node.Config()), order.Checkpoint, maxReplayStall)
 	case order.To <= 0 || order.MaxPause < 0:
-		return nil, fmt.Errorf(`%w: "to" must be a major version, such as 18, and "max_pause" must be positive`, local.ErrBadRequest)
+		return nil, httpcommand.Refuse(http.StatusBadRequest, `invalid request: "to" must be a major version, such as 18, and "max_pause" must be positive`)
 	case order.Term == 0:
 		return o.rehearseUpgrade(ctx, order)
 	}

@@ -1,2 +1,0 @@
-// Package local adds the daemon's own routes to the REST API.
-package local
