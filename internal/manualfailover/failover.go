@@ -7,7 +7,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
+	"fmt"
 	"time"
 
 	"github.com/pghad/pghad/dcs"
@@ -80,8 +80,8 @@ func (e *UnfinishedError) Error() string { return e.Err.Error() }
 func (e *UnfinishedError) Unwrap() error { return e.Err }
 
 // Run performs a manual failover. The new primary is not the requested candidate if the nodes have
-// elected another. An error is a *DeclinedError, an *UnfinishedError or an error of the Operator.
-// The Result is also valid with an *UnfinishedError, except for its Term.
+// elected another. An error is a *DeclinedError, an *UnfinishedError, dcs.ErrConflict or an error
+// of the Operator. The Result is also valid with an *UnfinishedError, except for its Term.
 func Run(ctx context.Context, cfg Config) (Result, error) {
 	f := &failover{cfg: cfg}
 	if err := f.elect(ctx); err != nil {
@@ -126,8 +126,8 @@ func (f *failover) elect(ctx context.Context) error {
 	}
 }
 
-// collectVotes gives the nodes time to vote, and reports whether they have elected a leader. If they
-// have not, it leaves the preview that the operator decides on.
+// collectVotes gives the nodes time to vote, and reports whether they have elected a leader. If
+// they have not, it leaves the preview that the operator decides on.
 func (f *failover) collectVotes(ctx context.Context) (elected bool, err error) {
 	f.request = f.cfg.Request
 	f.request.WithoutVote = false // A vote may yet make that loss unnecessary.
@@ -155,7 +155,7 @@ func (f *failover) collectVotes(ctx context.Context) (elected bool, err error) {
 	// The candidate has had its time to vote only in the election that was awaited.
 	lacksVote := f.request.WithoutVote && f.preview.Unrecorded
 	if lacksVote && f.preview.Election != id {
-		return false, dcs.ErrConflict
+		return false, fmt.Errorf("election %d was replaced before the candidate could vote; retry the request: %w", id, dcs.ErrConflict)
 	}
 	return false, nil
 }
@@ -197,7 +197,7 @@ func (f *failover) awaitVotes(ctx context.Context, id uint64) (record.Cluster, u
 	}
 	state := now.Failover.Value
 	replaced := state.ID != id && state.Open()
-	if !replaced || !f.mayAwaitReplacement(now) {
+	if !replaced || !f.mayAwaitReplacement(ctx) {
 		return now, id, nil
 	}
 	// The nodes replace an election whose catch-up does not finish. The running nodes vote again at
@@ -209,15 +209,15 @@ func (f *failover) awaitVotes(ctx context.Context, id uint64) (record.Cluster, u
 }
 
 // mayAwaitReplacement reports whether to wait for the votes in an election that has replaced the
-// first. Without the wait, a candidate that has not voted again is refused. Clients of the REST API
-// may rely on that refusal, so only AllowWithoutVote lets the wait turn it into a loss of data.
-func (f *failover) mayAwaitReplacement(now record.Cluster) bool {
+// first. Without the wait, a request that cannot be decided yet is refused, for example because its
+// candidate has not voted again. Clients of the REST API may rely on that refusal, so only
+// AllowWithoutVote lets the wait turn it into a loss of data.
+func (f *failover) mayAwaitReplacement(ctx context.Context) bool {
 	if f.cfg.AllowWithoutVote || !f.request.AllowLoss {
 		return true
 	}
-	return slices.ContainsFunc(now.ValidVotes(), func(v record.Vote) bool {
-		return v.Member.Node == f.request.Candidate
-	})
+	preview, err := f.cfg.Operator.PreviewFailover(ctx, f.request)
+	return err == nil && preview.Undecided == nil && !preview.Unrecorded
 }
 
 // checkArchive compares the archive with a winner that may lose commits, unless the result for its

@@ -108,6 +108,7 @@ type failoverRun struct {
 	limit   time.Duration
 	begun   time.Time
 	shown   admin.FailoverPreview // zero unless the operator was asked to name the winner
+	awaited uint64                // the election whose votes the command waited for
 	deposed string                // the leader that this command has deposed, or ""
 	archive *archiveCheck         // nil unless a forced failover has found an archive
 }
@@ -166,6 +167,7 @@ func (f *failoverRun) confirmElection(ctx context.Context, preview admin.Failove
 }
 
 func (f *failoverRun) waiting(id uint64) {
+	f.awaited = id
 	f.app.sayf("%6.1fs  election %d is in progress; waiting up to %s for votes", f.since(), id, f.limit)
 }
 
@@ -344,7 +346,7 @@ func (f *failoverRun) report(ctx context.Context, result manualfailover.Result, 
 func (f *failoverRun) end(now record.Cluster, outcome string, code int, err error) error {
 	result := failoverOutcome{
 		Outcome:  outcome,
-		Election: cmp.Or(f.shown.Election, now.Failover.Value.ID),
+		Election: cmp.Or(f.shown.Election, now.Failover.Value.ID, f.awaited),
 		Leader:   now.Leader.Holder,
 		Missing:  []string{},
 	}
