@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/swap"
 )
@@ -130,7 +131,7 @@ func (cfg *Config) findBinaries() (string, error) {
 		}
 	}
 	for _, dir := range dirs {
-		text, err := os.ReadFile(filepath.Join(dir, "PG_VERSION")) //nolint:gosec // the path is in a configured directory
+		text, err := os.ReadFile(datadir.VersionPath(dir)) //nolint:gosec // the path is in a configured directory
 		if err != nil {
 			continue // checkData reports problems with the data directory
 		}

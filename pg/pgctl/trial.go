@@ -95,7 +95,7 @@ func makeScratchData(account host.User, dir, like string) error {
 	if err != nil {
 		return err
 	}
-	version, err := host.ReadIfExists(filepath.Join(like, "PG_VERSION"))
+	version, err := host.ReadIfExists(datadir.VersionPath(like))
 	if err != nil {
 		return err
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/manualfailover"
 	"github.com/pghad/pghad/pg"
@@ -50,7 +50,7 @@ func (f *failoverRun) checkArchive(ctx context.Context, position pg.Position) *a
 		f.app.sayf("%6.1fs  checking the WAL archive for up to %s", f.since(), archiveCheckTimeout)
 		ctx, cancel := context.WithTimeoutCause(ctx, archiveCheckTimeout, fmt.Errorf("no result within %s", archiveCheckTimeout))
 		defer cancel()
-		check.survey, check.err = daemon.SurveyArchive(ctx, cfg, position)
+		check.survey, check.err = preflight.SurveyArchive(ctx, cfg, position)
 	}
 	return check
 }

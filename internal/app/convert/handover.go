@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
@@ -242,7 +242,7 @@ func awaitWrites(ctx context.Context, cfg *config.Config, store dcs.Store) error
 		}
 		// After a reboot, the records may be out of date, so the server must also be running.
 		pid, _ := pgctl.Running(cfg.Postgres.DataDir)
-		if pid != 0 && daemon.NewReading(cfg, records).Judge().Code == clusterstate.Accepting {
+		if pid != 0 && clusterview.NewReading(cfg, records).Judge().Code == clusterstate.Accepting {
 			return nil
 		}
 		own, _ := records.Member(cfg.Node)

@@ -17,7 +17,7 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
@@ -164,7 +164,7 @@ func (j *Journal) stageFiles(ctx context.Context, cfg *config.Config, store dcs.
 		// Debian's unit expects this file.
 		overrides["external_pid_file"] = "/var/run/postgresql/" + name + ".pid"
 	}
-	files, err := daemon.Standalone(ctx, cfg, store, overrides)
+	files, err := localnode.Standalone(ctx, cfg, store, overrides)
 	if err != nil {
 		return err
 	}

@@ -2,13 +2,10 @@ package preflight
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -156,7 +153,7 @@ func checkCluster(ctx context.Context, cfg *config.Config, store dcs.Store) (sto
 		return nil, nil // The node compares the identifier of its WAL.
 	}
 	recorded := strings.TrimSpace(string(kv.Value))
-	own, err := systemID(cfg.Postgres.DataDir)
+	own, err := datadir.ReadSystemID(cfg.Postgres.DataDir)
 	switch {
 	case errors.Is(err, os.ErrNotExist) || recorded == "":
 		return nil, nil // There is no data yet, or the record is empty.
@@ -175,23 +172,6 @@ func checkCluster(ctx context.Context, cfg *config.Config, store dcs.Store) (sto
 			cfg.Postgres.DataDir, own, cfg.Cluster, recorded, remedy))
 	}
 	return nil, nil
-}
-
-// systemID reads the system identifier, which has been the first field of pg_control since
-// PostgreSQL 8. Unlike datadir.ReadControl, it ignores the checksum. A damaged file of another
-// cluster must still stop the start, and one of this cluster must not.
-func systemID(dataDir string) (string, error) {
-	path := datadir.ControlPath(dataDir)
-	file, err := os.Open(path) //nolint:gosec // the path comes from the configuration
-	if err != nil {
-		return "", fmt.Errorf("could not open the control file: %w", err)
-	}
-	defer file.Close() //nolint:errcheck // read only
-	var raw [8]byte
-	if _, err := io.ReadFull(file, raw[:]); err != nil {
-		return "", fmt.Errorf("could not read control file %s: %w", path, err)
-	}
-	return strconv.FormatUint(binary.NativeEndian.Uint64(raw[:]), 10), nil
 }
 
 // checkOthers compares the configuration with the records of the running agents. It returns only

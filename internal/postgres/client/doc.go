@@ -1,3 +1,3 @@
-// Package client implements the controller's connections to PostgreSQL servers. These connections
-// never send a cancel request and use their own session settings.
+// Package client implements pghad's own connections to PostgreSQL servers. These connections never
+// send a cancel request and use their own session settings.
 package client

@@ -9,13 +9,6 @@ import (
 	"github.com/pghad/pghad/internal/durable"
 )
 
-// FreeSpace returns the number of bytes available to an unprivileged user on the file system that
-// contains dir.
-func FreeSpace(dir string) (uint64, error) {
-	free, _, err := durable.Space(dir)
-	return free, err
-}
-
 // LacksInodes reports whether the file system of dir is known to have room for only a few more files.
 // A file system without a fixed number of inodes reports a total of zero.
 func LacksInodes(dir string) bool {

@@ -122,11 +122,6 @@ func (n *Node) Number() (uint64, error) {
 // Former describes retired data.
 type Former = former.Data
 
-// Former returns the retired data of the node, newest last.
-func (n *Node) Former() ([]Former, error) {
-	return n.data.List()
-}
-
 // NewDir returns a path alongside the data directory in which new data can be built.
 func (n *Node) NewDir() (string, error) {
 	return n.keeper.NewDir()
