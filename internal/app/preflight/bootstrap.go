@@ -1,7 +1,6 @@
 package preflight
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -16,6 +15,7 @@ import (
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -129,14 +129,23 @@ func adoptionWarnings(cfg *config.Config, at localnode.Address, stored storeView
 		return nil
 	}
 	preview, _ := pgctl.PreviewTakeOver(localnode.ControllerConfig(cfg, at, "", nil), localnode.AdoptionConfig(cfg)) // checkBootstrap reports the error
-	for _, name := range []string{"listen_addresses", "port", "unix_socket_directories", "synchronous_commit"} {
-		before := cmp.Or(preview.Altered[name], preview.Files[name], map[string]string{"listen_addresses": "localhost"}[name])
-		if before != "" && before != preview.After[name] {
-			warnings = append(warnings, cfg.Remark("bootstrap_from", fmt.Sprintf("%s changes from %q to %q", name, before, preview.After[name])))
-		}
+	for _, change := range changesForClients(preview.Files, preview.Altered, preview.After) {
+		warnings = append(warnings, cfg.Remark("bootstrap_from", change))
 	}
 	return append(warnings, cfg.Remark("postgres.replication.user", "if the server already has a role named "+cfg.Postgres.Replication.User+
 		", pghad replaces its password; choose an unused name in that case"))
+}
+
+// changesForClients describes the parameters that clients depend on and that a takeover changes.
+// The altered values come from ALTER SYSTEM, and override those of the files.
+func changesForClients(files, altered, after map[string]string) (changes []string) {
+	before := conf.Effective(map[string]string{"listen_addresses": "localhost"}, files, altered)
+	for _, name := range []string{"listen_addresses", "port", "unix_socket_directories", "synchronous_commit"} {
+		if old, isSet := before[name]; isSet && !conf.SameValue(old, after[name]) {
+			changes = append(changes, fmt.Sprintf("%s changes from %q to %q", name, old, after[name]))
+		}
+	}
+	return changes
 }
 
 // debianConfigurations matches the postgresql.conf files on Debian and Ubuntu.

@@ -76,3 +76,12 @@ func TestBootstrapWarnings(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(data, "postgresql.conf"), nil, 0o600))
 	require.Empty(t, bootstrapWarnings(cfg, storeView{}, ""))
 }
+
+func TestChangesForClients(t *testing.T) {
+	t.Parallel()
+	after := map[string]string{"listen_addresses": "localhost", "port": "5432", "synchronous_commit": "on"}
+	require.Empty(t, changesForClients(map[string]string{"synchronous_commit": "true"}, nil, after))
+	require.Empty(t, changesForClients(map[string]string{"port": "5433"}, map[string]string{"port": "5432"}, after))
+	require.Equal(t, []string{`listen_addresses changes from "" to "localhost"`},
+		changesForClients(map[string]string{"listen_addresses": ""}, nil, after))
+}
