@@ -117,7 +117,7 @@ var (
 	absolutePath = regexp.MustCompile(`(?:^|[\s='",:>])(/[^\s'",:;&|%$]*)`)
 	// ownPath matches the parameters whose paths each node chooses for itself.
 	ownPath = regexp.MustCompile(`^(data_directory|(config|hba|ident|external_pid)_file|stats_temp_directory|primary_conninfo)$`)
-	// backupTools lists the configuration files that a program reads without being told to.
+	// backupTools lists the configuration files that a program reads by default.
 	backupTools = map[string][]string{"pgbackrest": {"/etc/pgbackrest.conf", "/etc/pgbackrest/pgbackrest.conf"}}
 )
 

@@ -270,7 +270,7 @@ func (p *Plan) keepParameters(current map[string]string) {
 	maps.Copy(p.parameters, conf.KeepParameters(shared, p.parameters, after))
 }
 
-// listChanges tells the operator which parameters get another value.
+// listChanges reports which parameters get another value.
 func (p *Plan) listChanges(before, after map[string]string) {
 	for _, name := range slices.Sorted(maps.Keys(after)) {
 		// The server shows a value in its own units, so either spelling can prove it unchanged.

@@ -182,6 +182,9 @@ func findService(ctx context.Context, place setup.Place, cluster string, s serve
 	if err != nil {
 		return setup.Service{}, err
 	}
+	if pid == 0 {
+		return setup.Service{}, errors.New("PostgreSQL is not running in " + s.Settings["data_directory"])
+	}
 	postmaster, err := procfs.Read(pid)
 	if err != nil {
 		return setup.Service{}, err

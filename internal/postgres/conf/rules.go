@@ -27,7 +27,11 @@ func (r Rule) String() string {
 	for i, field := range r {
 		fields[i] = field.String()
 	}
-	return strings.Join(fields, " ")
+	line := strings.Join(fields, " ")
+	if strings.HasSuffix(line, `\`) {
+		line += `""` // A final backslash would join the next line to this one.
+	}
+	return line
 }
 
 // String returns the field with its quotes.
@@ -82,7 +86,7 @@ func SplitRules(text string) []Rule {
 	var rules []Rule
 	text = strings.NewReplacer("\\\r\n", "", "\\\n", "").Replace(text)
 	for line := range strings.SplitSeq(text, "\n") {
-		if rule := SplitRule(line); len(rule) > 0 {
+		if rule := SplitRule(strings.TrimRight(line, "\r")); len(rule) > 0 {
 			rules = append(rules, rule)
 		}
 	}
@@ -106,9 +110,13 @@ func SplitRule(line string) Rule {
 			rule = append(rule, nil)
 		}
 		token := firstToken(line)
+		line = line[len(token.Text):]
+		// The end of the line closes a quote, but the token may be copied into the middle of a rule.
+		if strings.Count(token.Text, `"`)%2 == 1 {
+			token.Text += `"`
+		}
 		last := len(rule) - 1
 		rule[last] = append(rule[last], token)
-		line = line[len(token.Text):]
 		inList = strings.HasPrefix(line, ",")
 	}
 }

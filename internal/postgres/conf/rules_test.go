@@ -30,6 +30,16 @@ func TestSplitRule(t *testing.T) {
 	}
 }
 
+func TestCopiedRulesKeepTheirEnds(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]string{
+		"\"alice\r\n":                `"alice"`,
+		`ldapprefix=CORP\ # comment`: `ldapprefix=CORP\""`,
+	} {
+		require.Equal(t, want, SplitRules(text)[0].String())
+	}
+}
+
 func TestReadRules(t *testing.T) {
 	t.Parallel()
 	dir, files := t.TempDir(), fstest.MapFS{}

@@ -25,7 +25,7 @@ func (u User) WriteFile(path string, data []byte) (err error) {
 	temporary := path + ".pghad.tmp" // not plain .tmp, which ALTER SYSTEM uses
 	defer func() {
 		if err != nil {
-			err = errors.Join(fmt.Errorf("write %s: %w", path, FileFault(path, err)), RemoveIfExists(temporary))
+			err = errors.Join(fmt.Errorf("could not write %s: %w", path, FileFault(path, err)), RemoveIfExists(temporary))
 		}
 	}()
 	if err := RemoveIfExists(temporary); err != nil {
@@ -230,7 +230,7 @@ func (n StateFile[T]) Write(value T) error { return n.WriteWith(value, n.user.Wr
 func (n StateFile[T]) WriteWith(value T, replace func(path string, data []byte) error) error {
 	data, err := json.MarshalIndent(value, "", "  ")
 	if err != nil {
-		return fmt.Errorf("write %s: %w", n.Path, err)
+		return fmt.Errorf("could not encode %s: %w", n.Path, err)
 	}
 	return replace(n.Path, append(data, '\n'))
 }
