@@ -160,7 +160,7 @@ func (a *acquisition) afterConflict(ctx context.Context, conflict error) (token 
 		}
 		// The key comes from a write that the store reported as rejected. That write may have been
 		// this acquisition's, including its additional operations.
-		a.unknown = a.unknown + 1
+		a.unknown++
 		a.uncertain = true
 	}
 	if err := a.session.deleteKey(ctx, kv, nil); err != nil {

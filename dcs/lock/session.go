@@ -354,7 +354,7 @@ func (s *lockerSession) check(guards []dcs.Guard, needed int) error {
 			return err
 		default:
 			guards = guards[len(some):]
-			needed = needed - len(some)
+			needed -= len(some)
 		}
 	}
 	return nil

@@ -149,7 +149,7 @@ func Fail(w http.ResponseWriter, status int, text string) {
 func Reply(w http.ResponseWriter, status int, body any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_, _ = w.Write(Encode(body)) //nolint:gosec // the body is JSON; an error means that the client disconnected
+	_, _ = w.Write(Encode(body)) // An error means that the client has disconnected.
 }
 
 // Encode returns body as one line of JSON.

@@ -131,7 +131,7 @@ func (cfg *Config) findBinaries() (string, error) {
 		}
 	}
 	for _, dir := range dirs {
-		text, err := os.ReadFile(datadir.VersionPath(dir)) //nolint:gosec // the path is in a configured directory
+		text, err := os.ReadFile(datadir.VersionPath(dir))
 		if err != nil {
 			continue // checkData reports problems with the data directory
 		}

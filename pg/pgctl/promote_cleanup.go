@@ -40,7 +40,7 @@ func (p *promoter) holdRecycledWAL(after pg.LSN) (release func()) {
 			continue
 		}
 		path := p.dataPath("pg_wal", entry.Name())
-		if file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0); err == nil {
+		if file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0); err == nil { //nolint:gosec // a file in pg_wal
 			files = append(files, file)
 		}
 	}

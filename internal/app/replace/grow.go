@@ -42,7 +42,7 @@ func upgradeCloneCommand(ctx context.Context, cfg *config.Config, host Host, sto
 	if err != nil {
 		return nil
 	}
-	node, err := openSuccession(cfg, host, logger)
+	node, err := openJournal(cfg, host, logger)
 	if err != nil {
 		return nil
 	}

@@ -53,7 +53,7 @@ func openReplacer(ctx context.Context, cfg *config.Config, options Replacing) (*
 	}
 	r := &replacer{Replacing: options, store: store}
 	if r.cfg, r.host, err = options.Locate(ctx, cfg, store); err == nil {
-		r.node, err = openSuccession(r.cfg, r.host, r.Logger)
+		r.node, err = openJournal(r.cfg, r.host, r.Logger)
 	}
 	if errors.Is(err, journal.ErrBusy) {
 		err = refused("data replacement", err.Error()+"; wait for the running upgrade or restore, whose log is in "+cfg.Postgres.StateDir+", or stop the agent")

@@ -64,7 +64,7 @@ func orderRoute[T any](o *Run, execute func(context.Context, T) (any, error)) ht
 func (o *Run) openReplacer(by string) (_ *replacer, err error) {
 	r := &replacer{cfg: o.node.Config(), host: o.host, store: o.store}
 	r.Replacing = Replacing{By: by, Logger: o.Logger, Say: func(step string) { o.step.Store(&step) }}
-	if r.node, err = openSuccession(r.cfg, r.host, r.Logger); errors.Is(err, journal.ErrBusy) {
+	if r.node, err = openJournal(r.cfg, r.host, r.Logger); errors.Is(err, journal.ErrBusy) {
 		return nil, refused("request", err.Error())
 	}
 	return r, err

@@ -108,7 +108,7 @@ func commandOf(work journal.Work) string {
 	return "upgrade"
 }
 
-func openSuccession(cfg *config.Config, host Host, logger *slog.Logger) (*journal.Node, error) {
+func openJournal(cfg *config.Config, host Host, logger *slog.Logger) (*journal.Node, error) {
 	return journal.Open(cfg, logger, controllerOpener(cfg, host, logger))
 }
 

@@ -385,7 +385,7 @@ func (d *recordData) nextPage() bool {
 		size := min(d.missing, geometry.Page-header)
 		d.unread = page[header : header+size]
 		d.end = address + header + size
-		d.missing = d.missing - size
+		d.missing -= size
 		d.crc = crc32.Update(d.crc, castagnoli, d.unread)
 		return true
 	}

@@ -178,7 +178,7 @@ func (r *commandRunner) awaitPostmaster(ctx context.Context) (Process, error) {
 		if now := r.cfg.Clock.Now(); len(r.commands.Status) > 0 && now.Sub(lastCheck) >= statusInterval {
 			err := r.Run(ctx, "status", r.commands.Status)
 			lastCheck = now
-			failures = failures + 1
+			failures++
 			if err == nil {
 				failures = 0
 			}
