@@ -61,6 +61,7 @@ func TestRulesFindViolations(t *testing.T) {
 	broken := map[string]listed{
 		"dcs must not":          indirect("dcs/memory", ours+"pg"),
 		"pg must not":           direct("pg/pgctl", ours+"ha"),
+		"internal/postgres":     direct("internal/postgres/conf", ours+"pg/pgctl"),
 		"package dcs may":       direct("dcs", "golang.org/x/sys/unix"),
 		"dcs/lock must not":     direct("dcs/lock", ours+"dcs/memory"),
 		"package pg may":        direct("pg", ours+"internal/timectx"),
