@@ -14,7 +14,7 @@ help: ## list the targets
 demo: ## start a local three-node cluster and watch it fail over (ARGS=...)
 	@scripts/demo $(ARGS)
 
-chaos: ## inject faults into a real cluster and write a report (ARGS="-out DIR ..."; see docs/chaos.md)
+chaos: ## inject faults into a real cluster and write a report (ARGS="-out DIR ..."; see docs/testing.md)
 	@scripts/module .cache/modules
 	@scripts/go run ./test/chaos $(ARGS)
 

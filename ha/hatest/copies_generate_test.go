@@ -155,7 +155,7 @@ func (g *copiesGenerator) lostState() {
 func (g *copiesGenerator) startByHand() {
 	cluster, _ := g.clusters()
 	delays := "1s|3s|5s|15s"
-	// Before the standbys are disconnected, they can pass on different WAL; see docs/safeguards.md.
+	// Before the standbys are disconnected, they can pass on different WAL; see docs/discarded-data.md.
 	if g.source != "" {
 		cluster, delays = g.source, "3s|5s|15s"
 	}

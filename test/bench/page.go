@@ -334,7 +334,7 @@ func (r *results) writeParts(text *report) {
 	for i, host := range hosts {
 		text.paragraphf("Host %d: %s.", i+1, host)
 	}
-	text.paragraphf("To measure again, see [Contributing](../CONTRIBUTING.md#benchmarks).")
+	text.paragraphf("To measure again, see [Test harnesses and benchmarks](testing.md#benchmarks).")
 }
 
 // coverage describes the systems and scenarios that a part has runs of.

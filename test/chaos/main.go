@@ -5,7 +5,7 @@
 //	go run ./test/chaos -dcs etcd -mode quorum -duration 5m -seed 1 -out /tmp/chaos
 //	go run ./test/chaos -plan /tmp/chaos/plan -out /tmp/again
 //
-// docs/chaos.md describes the faults and the report.
+// docs/testing.md describes the faults and the report.
 package main
 
 import (

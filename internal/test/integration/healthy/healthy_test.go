@@ -10,7 +10,7 @@
 //     acknowledged row.
 //
 // The table is in conditions_test.go. A second table, in actions_test.go, verifies on the same
-// clusters that planned work does not end like a crash; see TestPlannedActions. CONTRIBUTING.md
+// clusters that planned work does not end like a crash; see TestPlannedActions. docs/testing.md
 // describes the flags.
 package healthy_test
 

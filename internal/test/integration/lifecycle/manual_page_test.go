@@ -13,7 +13,11 @@ import (
 )
 
 // manualPages lists the pages in docs whose commands TestManual runs.
-var manualPages = []string{"install.md", "operations.md", "backup.md", "upgrade.md", "procedures.md", "upgrading-from-prerelease.md"}
+var manualPages = []string{
+	"install.md", "other-installations.md", "uninstall.md", "operations.md", "stopping.md",
+	"backup.md", "basebackup.md", "restore-details.md", "upgrade.md", "upgrade-details.md",
+	"upgrading-from-prerelease.md",
+}
 
 // manualRunbooks lists the sections of docs/runbooks.md whose commands TestManual also runs.
 var manualRunbooks = []string{"Lost majority", "If a lost host returns", "`preserved`", "`unreadable_record`"}

@@ -28,31 +28,31 @@ var manualParts = []struct {
 	{"install", (*operator).followInstallation, []string{
 		"install.md: Installing the package", "install.md: Creating a cluster", "install.md: Connecting",
 		"install.md: Two database servers and a witness", "operations.md: Adding a node or renewing a certificate",
-		"procedures.md: Other installations", "procedures.md: Manually configured nodes",
+		"other-installations.md: Fedora and RHEL", "other-installations.md: Without a package", "other-installations.md: Manually configured nodes",
 	}},
 	{"package", (*operator).followPackageUpgrade, []string{
 		"install.md: Upgrading pghad", "upgrading-from-prerelease.md: After the upgrade",
 		"upgrading-from-prerelease.md: After a major upgrade or a restore",
-		"install.md: Customizing the systemd unit", "procedures.md: Uninstalling",
+		"install.md: Customizing the systemd unit", "uninstall.md: Removing the package",
 	}},
 	{"routine", (*operator).followRoutine, []string{
 		"operations.md: Routine operations", "operations.md: Troubleshooting", "runbooks.md: `unreadable_record`",
 	}},
-	{"stop", (*operator).followClusterStop, []string{"procedures.md: Stopping and starting a cluster"}},
+	{"stop", (*operator).followClusterStop, []string{"stopping.md: Stopping and starting a cluster"}},
 	{"nodes", (*operator).followNodeChanges, []string{"operations.md: Managing nodes"}},
 	{"majority", (*operator).followMajorityLoss, []string{
 		"runbooks.md: Lost majority", "runbooks.md: If a lost host returns",
 	}},
 	{"preserved", (*operator).followPreserved, []string{"runbooks.md: `preserved`"}},
-	{"pgbackrest", (*operator).followPgBackRest, []string{"backup.md: Backups with pgBackRest", "backup.md: Point-in-time recovery", "procedures.md: Offline restores and undo"}},
+	{"pgbackrest", (*operator).followPgBackRest, []string{"backup.md: Backups with pgBackRest", "backup.md: Point-in-time recovery", "restore-details.md: Offline restores and undo"}},
 	{"salvage", (*operator).followSalvage, nil},
 	{"basebackup", (*operator).followBaseBackup, []string{
-		"procedures.md: Backups with pg_basebackup", "backup.md: Disaster recovery", "procedures.md: Deleting a cluster from the store",
+		"basebackup.md: Backups with pg_basebackup", "backup.md: Disaster recovery", "uninstall.md: Deleting a cluster from the store",
 		"upgrading-from-prerelease.md: Gaps in the archive's timelines",
 	}},
-	{"disaster", (*operator).followDisaster, []string{"backup.md: Turning on archiving", "procedures.md: Recovery without the configuration"}},
+	{"disaster", (*operator).followDisaster, []string{"backup.md: Turning on archiving", "restore-details.md: Recovery without the configuration"}},
 	{"upgrade", (*operator).followUpgrades, []string{
-		"upgrade.md: Minor version upgrades", "procedures.md: Offline upgrades",
+		"upgrade.md: Minor version upgrades", "upgrade-details.md: Offline upgrades",
 		"upgrade.md: Operating system upgrades",
 	}},
 	{"rollback", (*operator).followRollback, []string{"upgrade.md: Major version upgrades", "upgrade.md: Rolling back a major upgrade"}},
@@ -110,7 +110,7 @@ func (o *operator) followInstallation() {
 
 	db4, w := o.installHost("db4", 14), o.installHost("w", 15)
 	w.witness = true
-	o.in("procedures.md: Manually configured nodes").run(db4, "systemctl disable")
+	o.in("other-installations.md: Manually configured nodes").run(db4, "systemctl disable")
 	o.equal("inactive", o.must(db4, "systemctl", "show", "--value", "--property=ActiveState", defaultUnit))
 	o = o.in("operations.md: Adding a node or renewing a certificate")
 	for _, n := range []*node{db4, w} {
@@ -177,7 +177,7 @@ func (o *operator) followPackageUpgrade() {
 	o.awaitHealthy()
 	o.run(replica, "pg_amcheck", "/18/", version, " --install-missing", "")
 
-	o = o.in("procedures.md: Uninstalling")
+	o = o.in("uninstall.md: Removing the package")
 	if o.primary() != db3 {
 		o.pghad(db1, "switchover --yes --to db3")
 		o.awaitHealthy()
@@ -194,7 +194,7 @@ func (o *operator) followClusterStop() {
 	db1, _, db3 := o.createCluster()
 	o.must(db1, "pghad", "switchover", "--yes", "--to", db3.name) // The first name would win a tie anyway.
 	o.awaitHealthy()
-	o = o.in("procedures.md: Stopping and starting a cluster")
+	o = o.in("stopping.md: Stopping and starting a cluster")
 	nodes := o.primaryLast()
 	primary := nodes[len(nodes)-1]
 	directory, err := o.query(primary, "SHOW data_directory")
@@ -462,7 +462,7 @@ func (o *operator) followDisaster() {
 	o.runOn(o.nodes, "systemctl start")
 	o.awaitHealthy()
 	o.run(db1, "--finish")
-	o = o.in("procedures.md: Recovery without the configuration")
+	o = o.in("restore-details.md: Recovery without the configuration")
 	const stale = "does not have the password"
 	o.contains(o.pghad(db2, "check"), stale)
 	o.contains(o.typeLine(db2, "sudo pghad dsn --url"), stale)
@@ -520,7 +520,7 @@ func (o *operator) restoreToTime() {
 	o.run(o.primary(), "--time", "2026-05-04 13:59:00+02", early)
 	latest := o.client.discardOld(marked, atEarly)
 	o.verifyLedger()
-	o = o.in("procedures.md: Offline restores and undo")
+	o = o.in("restore-details.md: Offline restores and undo")
 	for _, command := range []string{"--time", "--undo"} {
 		nodes := o.primaryLast()
 		primary := nodes[len(nodes)-1]
@@ -536,7 +536,7 @@ func (o *operator) restoreToTime() {
 
 func (o *operator) followBaseBackup() {
 	db1, db2, db3 := o.createCluster()
-	o = o.in("procedures.md: Backups with pg_basebackup")
+	o = o.in("basebackup.md: Backups with pg_basebackup")
 	o.run(db1, "install -d")
 	o.enableArchiving(o.sections[o.title].files[0])
 	if o.primary() == db2 {
@@ -562,7 +562,7 @@ func (o *operator) followBaseBackup() {
 	for i, lost := range old {
 		n := o.installHost(lost.name, []int{11, 12, 23}[i])
 		o.check(shell(o.t.Context(), `cp -a "$1"/* "$2"`, saved+"/"+n.name, n.path("/etc")))
-		o.in("procedures.md: Manually configured nodes").run(n, "systemctl disable")
+		o.in("other-installations.md: Manually configured nodes").run(n, "systemctl disable")
 		o.run(n, "systemctl enable")
 		o.nodes = append(o.nodes, n)
 	}
@@ -578,7 +578,7 @@ func (o *operator) followBaseBackup() {
 	o.awaitNoOldData()
 
 	o.stop(o.primaryLast()...)
-	o.in("procedures.md: Deleting a cluster from the store").runOn(o.nodes, "pghad forget")
+	o.in("uninstall.md: Deleting a cluster from the store").runOn(o.nodes, "pghad forget")
 	o.must(db1, "sh", "-c", "test -e "+dataDir+"/PG_VERSION -a ! -e "+dataDir+".etcd/member")
 }
 
@@ -604,7 +604,7 @@ func (o *operator) followUpgrades() {
 	o.createCluster()
 	o.verifyRestart(func() { o.in("upgrade.md: Minor version upgrades").run(o.pick(), "pghad restart") }, o.nodes...)
 
-	o = o.in("procedures.md: Offline upgrades")
+	o = o.in("upgrade-details.md: Offline upgrades")
 	primary := o.upgradeData(17)
 	for _, command := range []string{"--undo", "systemctl start", "pghad list", "maintenance disable"} {
 		o.run(primary, command)

@@ -1,6 +1,6 @@
 // Package walcuts_test verifies that a failover works wherever the WAL ends. It stops the stream of
 // each standby of a real cluster at a chosen byte, kills the primary's host or all hosts, and checks
-// the failover, the rows and the rejoin. CONTRIBUTING.md describes the flags.
+// the failover, the rows and the rejoin. docs/testing.md describes the flags.
 package walcuts_test
 
 import (
