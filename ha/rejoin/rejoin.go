@@ -167,7 +167,7 @@ func (v View) keepData() Plan {
 	switch {
 	case !v.mustCloneAlongside() && !v.canAskPrimary():
 		plan.Why += "; if all members have diverged, this wait ends only if the program publishes leadership.NewQuestion in Member.Rejoin, " +
-			"answers with leadership.Spares, and sets View.Spared; see docs/upgrading-from-prerelease.md#go-programs"
+			"answers with leadership.Spares, and sets View.Spared; see UPGRADING.md#go-programs"
 	case !v.mustCloneAlongside():
 	case v.alongsideCloneProblem() != "":
 		plan.Why += "; no other node can acknowledge commits in its place, and cloning alongside the data is not possible: " + v.alongsideCloneProblem()

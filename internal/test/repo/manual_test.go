@@ -59,7 +59,8 @@ func TestManualLength(t *testing.T) {
 	var guide int
 	for _, path := range glob(t, "docs/*.md") {
 		name, words := filepath.Base(path), len(strings.Fields(keyTable.ReplaceAllString(readText(t, path), "")))
-		require.True(t, name == "README.md" || strings.Contains(index, "("+name+")"), "docs/README.md must list %s", name)
+		isUnlisted := name == "README.md" || name == "upgrading-from-prerelease.md" // the latter only points to UPGRADING.md
+		require.True(t, isUnlisted || strings.Contains(index, "("+name+")"), "docs/README.md must list %s", name)
 		if slices.Contains(guidePages, name) {
 			guide += words
 		}
@@ -87,7 +88,7 @@ func TestLinks(t *testing.T) {
 // TestSectionsInMessages verifies the sections of the manual to which messages refer.
 func TestSectionsInMessages(t *testing.T) {
 	t.Parallel()
-	reference, count := regexp.MustCompile(`"([A-Z][^"\\\n]+)\\?" in /usr/share/doc/pghad/(docs/[\w-]+\.md)`), 0
+	reference, count := regexp.MustCompile(`"([A-Z][^"\\\n]+)\\?" in /usr/share/doc/pghad/([\w/-]+\.md)`), 0
 	for _, path := range glob(t, "internal/app/*/*.go") {
 		for _, match := range reference.FindAllStringSubmatch(readText(t, path), -1) {
 			count++

@@ -12,11 +12,11 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// manualPages lists the pages in docs whose commands TestManual runs.
+// manualPages lists the pages whose commands TestManual runs, relative to docs.
 var manualPages = []string{
 	"install.md", "other-installations.md", "uninstall.md", "operations.md", "stopping.md",
 	"backup.md", "basebackup.md", "restore-details.md", "upgrade.md", "upgrade-details.md",
-	"upgrading-from-prerelease.md",
+	"../UPGRADING.md",
 }
 
 // manualRunbooks lists the sections of docs/runbooks.md whose commands TestManual also runs.
@@ -100,7 +100,7 @@ func readManual(t *testing.T) map[string]section {
 	}
 	for _, page := range manualPages {
 		for heading, s := range read(page) {
-			sections[page+": "+heading] = s
+			sections[filepath.Base(page)+": "+heading] = s
 		}
 	}
 	runbooks := read("runbooks.md")

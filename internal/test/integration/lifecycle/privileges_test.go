@@ -74,7 +74,7 @@ func (c *cluster) verifyPrivileges() {
 
 // TestWitnessFromRelease upgrades a cluster whose witness has a superuser's certificate, one node at
 // a time while a client writes. It then restricts the witness as
-// docs/upgrading-from-prerelease.md describes.
+// UPGRADING.md describes.
 func TestWitnessFromRelease(t *testing.T) {
 	prove.Only(t, "lifecycle")
 	c := newCluster(t, newContainers(t, newImage(t, "0c4a4dee"), 0), 0)
