@@ -187,7 +187,7 @@ func (c *converter) replicationMode() {
 			c.report("was raised to 1, which is the lowest limit that pghad accepts", lag)
 		}
 	}
-	c.report("pghad uses its own timing, with which it replaces a failed primary within 10 s; see timing in pghad help config",
+	c.report("pghad uses its own timing; see timing in pghad help config, and /usr/share/doc/pghad/docs/failover.md for the duration of a failover",
 		orDefault(c.get("@.ttl"), "ttl"), c.get("@.loop_wait"), c.get("@.retry_timeout"))
 	for _, feature := range []struct{ path, text string }{
 		{"@.failsafe_mode", "a primary keeps accepting writes during a store outage if it can reach enough replicas"},

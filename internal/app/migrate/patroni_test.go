@@ -240,6 +240,32 @@ func TestPrecedence(t *testing.T) {
 	require.Equal(t, "b", run(strings.Replace(nested, "name: a\n", "", 1)).Node)
 }
 
+// TestReasonForIneffectiveParameter verifies that a parameter without effect gets one note, which
+// blames ALTER SYSTEM only if postgresql.auto.conf sets the parameter.
+func TestReasonForIneffectiveParameter(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name, written, altered string
+		blamesAlterSystem      bool
+	}{
+		{name: "not applied by Patroni"},
+		{name: "another parameter is altered", altered: "work_mem = '1MB'\n"},
+		{name: "altered", written: "logging_collector = 'on'\n", altered: "logging_collector = 'off'\n", blamesAlterSystem: true},
+	} {
+		site := newSite(t, map[string]string{
+			"/data/PG_VERSION":           "17\n",
+			"/data/postgresql.conf":      "cluster_name = 'orders'\n" + c.written,
+			"/data/postgresql.auto.conf": c.altered,
+		})
+		result := convert(t, minimal+"  parameters: {logging_collector: 'on'}\n", site)
+		notes := slices.DeleteFunc(result.Notes, func(n Note) bool {
+			return !slices.Contains(n.Keys, "postgresql.parameters.logging_collector")
+		})
+		require.Len(t, notes, 1, c.name)
+		require.Equal(t, c.blamesAlterSystem, strings.Contains(notes[0].Text, "ALTER SYSTEM"), c.name)
+	}
+}
+
 func TestEnvironmentAndDirectory(t *testing.T) {
 	t.Parallel()
 	site := newSite(t, map[string]string{

@@ -87,7 +87,7 @@ func (c *converter) parameters() {
 	}
 	c.keepFileParameters(files.Files, before)
 	after, _ := c.preview(c.convertedParameters()) // the error was reported above
-	c.compareParameters(before, after.After, configured)
+	c.compareParameters(before, after.After, files.Altered, configured)
 	c.compareRules(after.HBA)
 }
 
@@ -214,8 +214,9 @@ func (c *converter) dependsOnRole(name string) bool {
 	return strings.HasPrefix(name, "recovery_target")
 }
 
-// compareParameters reports the parameters whose effective value changes.
-func (c *converter) compareParameters(before, after map[string]string, configured map[string]*setting) {
+// compareParameters reports the parameters whose effective value changes. The altered values come
+// from ALTER SYSTEM.
+func (c *converter) compareParameters(before, after, altered map[string]string, configured map[string]*setting) {
 	if after == nil {
 		return // the configured parameters that were not converted remain unhandled
 	}
@@ -229,12 +230,14 @@ func (c *converter) compareParameters(before, after map[string]string, configure
 		if _, written := after[name]; !written && s == nil {
 			now = postgresDefaults[name]
 		}
+		_, isAltered := altered[name]
+		isOverridden := isAltered && s != nil && !conf.SameValue(parameterValue(name, s), old)
 		text := fmt.Sprintf("changes from %q to %q", old, now)
 		switch err := pgctl.CheckSettings(pgctl.Settings{Parameters: map[string]string{name: old}}); {
 		case c.dependsOnRole(name):
 			c.report("pghad manages this parameter", s)
 			continue
-		case conf.SameValue(old, now) && s != nil && !conf.SameValue(parameterValue(name, s), old):
+		case conf.SameValue(old, now) && isOverridden:
 			c.report("has no effect, because ALTER SYSTEM overrides it", s)
 			continue
 		case conf.SameValue(old, now):

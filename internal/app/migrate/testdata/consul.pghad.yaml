@@ -47,7 +47,7 @@ tags:
 # consul.register_service: pghad tags the service primary or replica, and not master; update DNS names that use master
 # consul.verify: is off in Patroni, but pghad always verifies the store's certificate
 # bootstrap.dcs.synchronous_mode: is off, so mode is set to async, in which a failover may lose commits; use mode: quorum to prevent that
-# ttl (default): pghad uses its own timing, with which it replaces a failed primary within 10 s; see timing in pghad help config
+# ttl (default): pghad uses its own timing; see timing in pghad help config, and /usr/share/doc/pghad/docs/failover.md for the duration of a failover
 # failsafe_mode (default): is off in Patroni, but a primary keeps accepting writes during a store outage if it can reach enough replicas
 # check_timeline (default): is off in Patroni, but elections always compare timelines
 # postgresql.use_pg_rewind (default): is off in Patroni, but pghad always rewinds a former primary, which discards the WAL that no other node received

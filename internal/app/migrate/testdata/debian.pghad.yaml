@@ -59,7 +59,7 @@ callbacks:
 # bootstrap.dcs: holds only the initial settings; later changes made with patronictl edit-config could not be read (open /var/lib/postgresql/15/main/patroni.dynamic.json: no such file or directory); run this command on the node, as root
 # name: "DB1.example.org" was renamed to "db1-example-org", because names may contain only a-z, 0-9, - and _
 # namespace: pghad keeps its records under /pghad/15-main/ instead; allow the store's user to access that prefix, and update tools that read the store, such as vip-manager or confd
-# bootstrap.dcs.ttl, bootstrap.dcs.loop_wait, bootstrap.dcs.retry_timeout: pghad uses its own timing, with which it replaces a failed primary within 10 s; see timing in pghad help config
+# bootstrap.dcs.ttl, bootstrap.dcs.loop_wait, bootstrap.dcs.retry_timeout: pghad uses its own timing; see timing in pghad help config, and /usr/share/doc/pghad/docs/failover.md for the duration of a failover
 # failsafe_mode (default): is off in Patroni, but a primary keeps accepting writes during a store outage if it can reach enough replicas
 # postgresql.remove_data_directory_on_rewind_failure (default), postgresql.remove_data_directory_on_diverged_timelines (default): is off in Patroni, but pghad re-clones a node that cannot be rewound; see postgres.rejoin.then
 # bootstrap.dcs.slots.barman.type: remove a slot from postgres.slots if it belongs to a Patroni member, because pghad's nodes use their own slots and it would retain WAL

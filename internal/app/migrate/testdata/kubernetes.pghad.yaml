@@ -37,7 +37,7 @@ strict: false
 # kubernetes: pghad uses the pod's service account and namespace unless you set dcs.kubeconfig, needs its own RBAC rules, and sets the label role to primary or replica; it does not manage Endpoints, so update your Services as in examples/kubernetes
 # synchronous_node_count (default): pghad derives the number of standbys that a commit waits for from the number of nodes; see /usr/share/doc/pghad/docs/topologies.md
 # bootstrap.dcs.maximum_lag_on_failover: was raised to 1, which is the lowest limit that pghad accepts
-# ttl (default): pghad uses its own timing, with which it replaces a failed primary within 10 s; see timing in pghad help config
+# ttl (default): pghad uses its own timing; see timing in pghad help config, and /usr/share/doc/pghad/docs/failover.md for the duration of a failover
 # failsafe_mode (default): is off in Patroni, but a primary keeps accepting writes during a store outage if it can reach enough replicas
 # check_timeline (default): is off in Patroni, but elections always compare timelines
 # postgresql.use_pg_rewind (default): is off in Patroni, but pghad always rewinds a former primary, which discards the WAL that no other node received

@@ -159,7 +159,7 @@ log:
 # namespace: pghad keeps its records under /pghad/ledger/ instead; allow the store's user to access that prefix, and update tools that read the store, such as vip-manager or confd
 # bootstrap.dcs.synchronous_node_count: commits wait for one standby instead of 2; with mode: quorum, that number grows with the number of nodes
 # bootstrap.dcs.maximum_lag_on_failover: was converted to bytes, although Patroni ignores a value with a unit and uses 1048576
-# bootstrap.dcs.ttl, bootstrap.dcs.loop_wait, bootstrap.dcs.retry_timeout: pghad uses its own timing, with which it replaces a failed primary within 10 s; see timing in pghad help config
+# bootstrap.dcs.ttl, bootstrap.dcs.loop_wait, bootstrap.dcs.retry_timeout: pghad uses its own timing; see timing in pghad help config, and /usr/share/doc/pghad/docs/failover.md for the duration of a failover
 # check_timeline (default): is off in Patroni, but elections always compare timelines
 # postgresql.remove_data_directory_on_diverged_timelines (default): is off in Patroni, but pghad re-clones a node that cannot be rewound; see postgres.rejoin.then
 # bootstrap.dcs.slots.events.plugin: pghad preserves a logical slot across a failover only on PostgreSQL 17 and later, if the slot has the failover option

@@ -42,7 +42,7 @@ mode: async
 # namespace (default): pghad keeps its records under /pghad/mail/ instead; allow the store's user to access that prefix, and update tools that read the store, such as vip-manager or confd
 # zookeeper.set_acls."digest:mail": set dcs.acl to restrict access to pghad's znodes
 # synchronous_mode (default): is off, so mode is set to async, in which a failover may lose commits; use mode: quorum to prevent that
-# ttl (default): pghad uses its own timing, with which it replaces a failed primary within 10 s; see timing in pghad help config
+# ttl (default): pghad uses its own timing; see timing in pghad help config, and /usr/share/doc/pghad/docs/failover.md for the duration of a failover
 # failsafe_mode (default): is off in Patroni, but a primary keeps accepting writes during a store outage if it can reach enough replicas
 # check_timeline (default): is off in Patroni, but elections always compare timelines
 # postgresql.use_pg_rewind (default): is off in Patroni, but pghad always rewinds a former primary, which discards the WAL that no other node received
