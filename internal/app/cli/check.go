@@ -22,15 +22,21 @@ func (a *app) check() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "check",
 		Short: "Check that a node can run with its configuration",
-		Long: `check performs the startup checks of pghad run without starting anything. It reads the
-configuration, checks this host's directories, disks, ports and certificates, and
-connects to the store. It also tests whether the node can stream, clone and rewind from
-the primary, and reach the other nodes' REST API. It writes nothing except a store
-session, which it closes immediately.
+		Long: `check performs the startup checks of pghad run. It reads the configuration, checks this
+host's directories, disks, ports and certificates, and connects to the store. It also
+tests whether the node can stream, clone and rewind from the primary, and reach the
+other nodes' REST API.
+
+check does not start, stop or change the node's own server. To test the parameters, it
+briefly starts a scratch postmaster in a temporary directory, which loads the configured
+libraries and uses up to 512 MB of shared memory. On a node without data, it first runs
+initdb there. In the store, it opens a session and writes the temporary key checks/NODE.
+It tests an S3 bucket with further writes.
 
 Warnings go to standard output, one per line, and the exit code is 0. Errors that would
 prevent the node from running go to standard error, and the exit code is 2. If the only
-error is an unreachable store, the exit code is 3.
+error is an unreachable store, the exit code is 3. Embedded etcd that does not respond
+causes only a warning, because it starts with the nodes.
 
 With --archive, check instead tests the WAL archive, on the primary's host. It completes
 a segment, waits until PostgreSQL has archived it, fetches it with

@@ -90,8 +90,9 @@ func (a *app) root() *cobra.Command {
 
 Commands locate the cluster through the configuration file of any node: the file
 given by -c or PGHAD_CONFIG, or else /etc/pghad.yaml. On a host without such a
-file, use --dcs URL and --cluster NAME. Commands that contact nodes directly
-(restart, reload, reinit) also need the REST API credentials (api.*).
+file, use --dcs URL and --cluster NAME. The commands restart, reload, reinit, upgrade
+and restore contact the nodes directly, so they also need the REST API credentials
+(api.*). They print their result as text, regardless of --output.
 
 Exit codes: 0 success, 1 refused (nothing was changed), 2 usage or configuration
 error, 3 failed or unreachable, 4 outcome unknown.`,

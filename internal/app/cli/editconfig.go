@@ -45,13 +45,21 @@ overrides each node's file and environment. See pghad help config for the keys t
 can be set. Without --set, --unset or --replace, it opens $VISUAL or $EDITOR.
 
 The command validates the new configuration, shows the changes and asks for
-confirmation. Running nodes apply it immediately, with two exceptions: changes to
-timing.* take effect when pghad restarts, and some PostgreSQL parameters require a
-server restart. Replicas follow the primary's max_connections and similar limits by
-themselves, in whichever order you restart. A node that cannot apply the
-configuration keeps its current settings; pghad show-config --record shows why.
+confirmation. On a database server, it tests PostgreSQL parameters with a scratch
+postmaster, as pghad check does. If someone else changes the configuration in the
+meantime, nothing is written.
 
-If someone else changes the configuration in the meantime, nothing is written.`,
+Running nodes apply a change immediately, unless it requires one of these restarts:
+
+  pghad       timing.*, postgres.member_slots_ttl and postgres.rejoin.*
+  PostgreSQL  postgres.protect_commits, and parameters such as shared_buffers
+
+You can restart the servers in any order. A replica restarts by itself if it must
+raise max_connections or a similar limit to follow the primary.
+
+A node that cannot apply the configuration keeps its current settings, and
+pghad show-config --record shows why. With --wait, the exit code is then 3, although
+the change was written.`,
 		Example: `  pghad edit-config
   pghad edit-config --cluster orders --set mode=async --set postgres.parameters.work_mem=64MB --wait
   pghad edit-config --unset postgres.parameters.work_mem --yes

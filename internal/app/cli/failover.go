@@ -62,7 +62,9 @@ missing are shut down, and that they stay down until they can reach the store.
 Nothing else prevents them from acknowledging commits. The loss is recorded in
 pghad history.
 
-Your confirmation applies only to the election and the votes that were shown.
+Your confirmation applies only to the election and the votes that were shown. An election
+stops the standbys from streaming from the old primary, and it continues even if the
+command then refuses to promote a node.
 
 Exit codes: 0 the cluster has a primary, 1 refused, 2 usage or configuration error,
 3 failed or unreachable, 4 outcome unknown.`,

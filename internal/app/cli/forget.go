@@ -31,9 +31,9 @@ func (a *app) forget() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "forget",
 		Short: "Delete a cluster's records from the store",
-		Long: `forget deletes all records of a cluster from the store, like patronictl remove. Stop
-pghad on every node first. With the embedded store, run forget on every node, because
-each node has its own copy of the store.
+		Long: `forget deletes all records of a cluster from the store, like patronictl remove. That
+includes the cluster-wide configuration. Stop pghad on every node first. With the
+embedded store, run forget on every node, because each node has its own copy of the store.
 
 The data directories are not changed. To use the data again, delete postgres.state_dir
 and create a new cluster with bootstrap_from: existing. A node from pghad init also needs

@@ -73,22 +73,26 @@ host over a secure channel, run pghad join there, and then delete the bundle, be
 it contains the node's private key and the cluster's passwords. With --ssh, init does
 that itself, and also applies --data-dir and --bin-dir to the other database servers.
 
+init enables pghad.service at boot. If the empty server of Debian's PostgreSQL package
+uses the port, init stops and disables that server.
+
 The cluster is created with one application database and a role that owns it.
 pghad dsn prints the connection string. init creates one cluster per host, on the
 standard ports. Further clusters on the same hosts need hand-written configurations.
 
 With --existing, the cluster is instead created from the server that is running on this
 host; --data-dir selects one of several. init checks all hosts, shows what will change,
-and prompts. PostgreSQL restarts once. If the command fails or is interrupted, the
-database keeps running, and the same command continues.
+and prompts. It disables the server's old service, restarts PostgreSQL once, and rewrites
+postgresql.conf, postgresql.auto.conf, pg_hba.conf and Debian's start.conf. If the command
+fails or is interrupted, the database keeps running, and the same command continues.
 
 With only two database servers, add a small third host with --witness. It stores only
 WAL and needs no PostgreSQL. With --zones, every commit is stored in two zones, and a
 cluster in three zones survives the loss of any one.
 
-init prompts for any required value that is not given as a flag. It never overwrites
-a file. The CA key is stored in /etc/pghad/authority, readable only by root.
-pghad bundle needs it to add nodes and renew certificates; running nodes do not.
+init prompts for any required value that is not given as a flag. It refuses a host that
+already belongs to another cluster. The CA key is stored in /etc/pghad/authority,
+readable only by root. pghad bundle needs it to add nodes and renew certificates.
 Repeating a successful init with the same arguments changes nothing.
 To start over after a mistake, run pghad reset.`,
 		Example: "  sudo pghad init --ssh --cluster orders --nodes n1=10.0.0.11,n2=10.0.0.12,n3=10.0.0.13\n" +

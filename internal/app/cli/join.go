@@ -35,13 +35,18 @@ func (a *app) join() *cobra.Command {
 can run, starts it, and enables it at boot. The node clones its data automatically.
 A witness needs no PostgreSQL; join creates the user postgres if it does not exist.
 
+If the empty server of Debian's PostgreSQL package uses the port, join stops and disables
+that server. In a cluster from pghad init --existing, it also renames a data directory
+that is in the way and has no tables.
+
 On a node that is already set up, join installs the certificates and passwords that
 are newer than the node's own, and waits until pghad has loaded them. It also adds the
-archive and backup commands if the node has none. It reports other settings that
-differ, but does not change them.
+archive and backup commands if the node has none, and sets the zone from pghad bundle
+--zone. It reports other settings that differ, but does not change them.
 
 If the bundle gives the node a new address or a member of the embedded etcd, join
-updates the addresses in the configuration file and restarts pghad. The data is kept.`,
+updates the addresses in the configuration file and restarts pghad, which also restarts
+PostgreSQL. A primary first switches over if possible. The data is kept.`,
 		Example: "  sudo pghad join n2.bundle && rm n2.bundle\n  ssh 10.0.0.12 sudo pghad join - < n2.bundle && rm n2.bundle",
 		Args:    oneArgument("the bundle file, such as n2.bundle"),
 	}

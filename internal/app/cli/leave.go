@@ -18,9 +18,12 @@ func (a *app) leave() *cobra.Command {
 		Short: "End the cluster, and turn its primary into a plain PostgreSQL server",
 		Long: `leave runs on the primary. It records in the store that the cluster has ended, so that no
 other node can become a primary, including nodes that are down. It then restarts
-PostgreSQL once, under the distribution's service, with its current data, settings and
-archive command. It removes pghad's replication slots, and commits no longer wait for
-a replica. It deletes no data, and it cannot be undone.
+PostgreSQL once, under the distribution's service or a new unit, with its current data,
+settings and archive command. It removes pghad's replication slots, and commits no longer
+wait for a replica. It deletes no data, and it cannot be undone.
+
+The certificates, access rules and roles of pghad remain in use, so keep /etc/pghad. The
+other nodes serve outdated reads until you run pghad reset there.
 
 If the command is interrupted, its work continues in the background. Repeat it to see
 the result. To take one replica out of a cluster, use pghad remove instead.`,

@@ -35,7 +35,8 @@ shows the next step and anything that prevents the takeover.
 
 As long as Patroni is installed, you can switch back without downtime. Run
 pghad maintenance enable --wait. Then, on each node, starting with the primary, stop
-pghad, run pghad migrate --undo, and start Patroni. Finally, run patronictl resume.`,
+pghad, run pghad migrate --undo, and start Patroni. Finally, run patronictl resume.
+On the last node, --undo also deletes pghad's records of the cluster from the store.`,
 		Example: `  patronictl -c /etc/patroni/config.yml pause --wait     # once
   pghad migrate --from-patroni /etc/patroni/config.yml | install -m 640 -g postgres /dev/stdin /etc/pghad.yaml
   pghad check

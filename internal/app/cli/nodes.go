@@ -46,7 +46,10 @@ func (a *app) reload() *cobra.Command {
 		Short: "Reload the configuration of nodes",
 		Long: `reload makes the given nodes, or all nodes, reload their configuration files, like
 systemctl reload pghad. PostgreSQL parameters that require a restart appear as pending
-in pghad list. pghad settings that require a restart are listed in the node's log.`,
+in pghad list. pghad settings that require a restart are listed in the node's log.
+
+The command stops at the first node whose file is invalid. It does not wait for a node to
+apply the change, so check the node's log for the result.`,
 		Example: "  pghad reload\n  pghad reload orders-2",
 		RunE: a.onNodes(&flags, func(ctx context.Context, r *nodeRun) error {
 			for _, node := range r.nodes {
@@ -59,6 +62,7 @@ in pghad list. pghad settings that require a restart are listed in the node's lo
 		}),
 	}
 	flags.addCommon(cmd)
+	cmd.Flags().Lookup("yes").Usage = "accepted for consistency with other commands; reload never asks for confirmation"
 	return cmd
 }
 

@@ -34,7 +34,7 @@ psql's usual rules. On a node, the postgres user needs no password. Under plain 
 psql runs as that user, so pass a file that only root can read on standard input.
 
 A value of -c that contains a space and is not the name of a file is passed to psql
-as a command.`,
+as a command. If psql fails, the command exits with psql's own exit code.`,
 		Example: "  pghad psql\n  pghad psql --node orders-2 -- -U app -d orders -c 'select 1'",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 && cmd.ArgsLenAtDash() != 0 {

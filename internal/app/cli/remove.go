@@ -55,9 +55,10 @@ then continue without a second copy, so the command exits with status 3.
 With embedded etcd, the node's etcd member is removed too. No file needs to be edited.
 
 To remove a running node, run the command as root on that node. It stops and disables
-pghad.service, provided that the cluster can survive the loss of a host. On any other
-host, the command refuses to remove a running node. The node's data directory is not
-deleted. If pghad is started there again, the node rejoins and may be re-cloned.
+pghad.service, which also stops PostgreSQL, provided that the cluster can survive the loss
+of a host. On any other host, the command refuses to remove a running node. The node's
+data directory is not deleted. If pghad is started there again, the node rejoins and may
+be re-cloned.
 
 If the command is interrupted, run it again.`,
 		Args: cobra.ExactArgs(1),

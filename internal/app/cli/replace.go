@@ -33,9 +33,9 @@ func (f *replaceFlags) add(cmd *cobra.Command, what string) {
 	f.clientFlags.add(cmd)
 	flags := cmd.Flags()
 	flags.BoolVarP(&f.yes, "yes", "y", false, "do not ask for confirmation")
-	flags.BoolVar(&f.undo, "undo", false, "return to this node's data from before "+what)
+	flags.BoolVar(&f.undo, "undo", false, "return the cluster to this node's data from before "+what+", without the later commits")
 	flags.BoolVar(&f.finish, "finish", false, "delete the data from before every unfinished upgrade and restore, on every node")
-	addDuration(flags, &f.maxPause, "max-pause", replace.DefaultMaxPause, "roll back if the new data is not in place after clients have waited this long")
+	addDuration(flags, &f.maxPause, "max-pause", replace.DefaultMaxPause, "roll back if the new data is not in place after clients have waited for this `DURATION`")
 	cmd.MarkFlagsMutuallyExclusive("undo", "finish")
 }
 

@@ -20,9 +20,12 @@ func (a *app) reset() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "reset",
 		Short: "Undo pghad init or pghad join on this host, in order to start over",
-		Long: `reset stops and disables pghad.service, and renames the node's configuration,
-certificates, data directory and state. The host can then create or join a cluster.
-Nothing is deleted; remove the renamed files when you no longer need them.
+		Long: `reset stops and disables pghad.service, which also stops PostgreSQL. It does not check
+whether the cluster still needs the node. It then renames the node's configuration,
+certificates, data directory and state, including the CA key if this host has it. The
+host can then create or join a cluster. Nothing is deleted; remove the renamed files when
+you no longer need them. A server that pghad init --existing has not taken over yet keeps
+running, and keeps its data directory.
 
 Without systemd, stop pghad first. reset does not change the other nodes. To start a
 whole cluster over, run it on every host. With an external store, first stop all

@@ -24,7 +24,8 @@ func (a *app) restart() *cobra.Command {
 		Short: "Restart PostgreSQL on nodes, one at a time",
 		Long: `restart restarts PostgreSQL on the given nodes, or on all database servers. It
 restarts the replicas first, waiting for each to resume streaming, and the primary last.
-The primary keeps its role, and writes are typically interrupted for less than a second.
+Each restart terminates the sessions on that server. The primary keeps its role, and
+writes are typically interrupted for a few seconds.
 
 The command then verifies the result. It exits with status 3 if another node has become
 the primary, a logical replication slot was lost, or a replica has stopped replaying WAL,

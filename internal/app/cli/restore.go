@@ -33,10 +33,11 @@ The settings backup.command and backup.restore_command specify where the backup 
 WAL archive are. Recovery follows the timeline that contains the target, and fails if it
 cannot reach the target. It also fails if the archive does not answer for a minute.
 
-Run it on the primary's host. It recovers into a separate directory while clients
-continue, lets you inspect the result, and prompts. Nothing changes before you confirm.
-The cluster then switches to the recovered data and discards every commit after the
-target, and the replicas are re-cloned.
+Run it on the primary's host, which needs room for a second copy of the data. It recovers
+the backup with a second server while clients continue, lets you inspect the result, and
+prompts. The cluster does not change before you confirm. It then terminates all sessions,
+switches to the recovered data, and discards every commit after the target. New commits
+have only one copy until a replica has been re-cloned.
 
 If pghad is stopped on every node, the restore is offline, which --latest and
 tablespaces require. It then prompts first and continues if its terminal is lost.

@@ -106,7 +106,8 @@ and install the bundles on all nodes after each step:
   2. pghad rotate certificates  The nodes use certificates from the new CA.
   3. pghad rotate ca --finish   The nodes no longer trust the old CA.
 
-Steps 2 and 3 are refused while a running node has not completed the previous step.`,
+Steps 2 and 3 are refused while a running node has not completed the previous step.
+Step 3 also deletes the key of the old CA from this host.`,
 		Example: "  sudo pghad rotate ca\n  sudo pghad rotate ca --finish",
 	}, round{"ca", func(ctx context.Context, issuer *setup.Issuer) ([]setup.Bundle, string, error) {
 		if finish {

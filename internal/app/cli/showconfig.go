@@ -29,7 +29,8 @@ func (a *app) showConfig() *cobra.Command {
 		Use:   "show-config",
 		Short: "Show the effective configuration of a node",
 		Long: `show-config loads the configuration in the same way as pghad run and prints it as an
-equivalent configuration file. Secrets are hidden.
+equivalent configuration file. It hides the values of the password keys, but not a
+password inside a command, a parameter or an access rule.
 
 With --explain, it lists every key with its description and the source of its value:
 the cluster-wide configuration (which takes precedence), an environment variable, a

@@ -145,6 +145,7 @@ the command refuses and reports how much WAL is missing. To swap the roles of th
 clusters, run pghad promote-cluster on the other cluster afterward.
 
 If the source cluster has its own primary, data that only this cluster has is discarded.
+The value of --hosts is written first, and remains even if the demotion is refused.
 
 Exit codes: 0 the cluster is a standby cluster, 1 refused, 2 usage or configuration
 error, 3 failed or unreachable, 4 outcome unknown.`,

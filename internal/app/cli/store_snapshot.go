@@ -24,7 +24,8 @@ func (a *app) storeSnapshot() *cobra.Command {
 		Long: `snapshot saves the contents of embedded etcd, including every change made before the
 command started. If no majority is available, it saves the data of any reachable member
 and warns that recent changes may be missing. The file is a standard etcd snapshot. It
-contains no passwords and no PostgreSQL data.`,
+contains no PostgreSQL data, but it includes the cluster-wide configuration. Treat it as
+a secret if that has a password, such as one for LDAP or RADIUS in postgres.hba.`,
 		Example: "  pghad store snapshot /backup/store.db",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -43,8 +43,9 @@ func (a *app) switchover() *cobra.Command {
 commits. It shows the plan, asks for confirmation, and then reports its progress.
 
 The primary keeps accepting writes until it has written a checkpoint and the target has
-nearly caught up. It then shuts down, and the target is promoted. Any failure before the
-handover leaves the cluster unchanged.
+nearly caught up. It then shuts down, which terminates its sessions, and the target is
+promoted. After a failure before the handover, the primary keeps its role. Unlogged tables
+are empty on the new primary, and settings from ALTER SYSTEM do not carry over.
 
 Without --timeout, the command waits for as long as these steps make progress. The target
 has one minute to catch up, and a shutdown without progress is abandoned after the

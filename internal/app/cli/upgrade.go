@@ -31,9 +31,10 @@ wait. After your confirmation, the primary's agent drains the clients and upgrad
 data. Clients continue as soon as a replica has the upgraded data. If pg_upgrade fails,
 or the new data is not in place within --max-pause, the cluster keeps the old version.
 
---check stops after the rehearsal, and changes nothing. It also lists the replication
-slots that cannot be carried over. The upgrade is refused if a logical
-slot still has unread changes after writes have stopped, unless you specify
+--check stops after the rehearsal, which changes no data. However, it starts scratch
+servers, needs temporary disk space, and causes a checkpoint and a WAL switch. It also
+lists the replication slots that cannot be carried over. The upgrade is refused if a
+logical slot still has unread changes after writes have stopped, unless you specify
 --allow-data-loss.
 
 Without --to, the upgrade is offline: run it on the primary's host, in maintenance mode,
@@ -74,7 +75,7 @@ node, and run --undo on the replica that pghad list names.`,
 	cmd.Flags().IntVar(&order.To, "to", 0, "upgrade the running cluster to this major `VERSION`")
 	cmd.Flags().BoolVar(&order.AllowSingleCopy, "allow-single-copy", false, "accept commits before a replica has the upgraded data")
 	cmd.Flags().StringVar(&request.BinDir, "bin-dir", "", "`DIRECTORY` of the new version's binaries for an offline upgrade (default: postgres.bin_dir, or the newest installed)")
-	cmd.Flags().BoolVar(&request.Check, "check", false, "rehearse the upgrade without changing anything")
+	cmd.Flags().BoolVar(&request.Check, "check", false, "only rehearse the upgrade, on a temporary copy of the schema")
 	cmd.Flags().BoolVar(&request.Copy, "copy", false, "in an offline upgrade, copy the data files instead of linking them; slower, but this node's old data stays usable")
 	cmd.Flags().BoolVar(&flags.allowDataLoss, "allow-data-loss", false, "discard changes that the consumers of logical slots have not read; with --finish, delete WAL that was never archived")
 	return cmd

@@ -40,7 +40,7 @@ variable shown next to it. Durations require a unit, as in 500ms, 10s or 2m.
 func (k Key) changes() string {
 	switch {
 	case k.Cluster && k.Live:
-		return "Can be set cluster-wide with pghad edit-config. Changes take effect without a restart"
+		return "Can be set cluster-wide with pghad edit-config. Changes do not require a restart of pghad"
 	case k.Cluster:
 		return "Can be set cluster-wide with pghad edit-config. Changes take effect when pghad restarts"
 	case k.Live:
