@@ -308,6 +308,7 @@ func (e *configEdit) write(ctx context.Context, after *config.Record) error {
 		return e.result(e.view.Record.Value.Version, changes, e.view)
 	}
 	e.show(changes)
+	e.showValueWarnings(after)
 	e.showReplacedRules(after)
 	if !e.flags.yes {
 		if err := e.app.confirm(ctx, "Change the configuration of cluster "+e.client.cfg.Cluster+"?"); err != nil {
@@ -379,6 +380,19 @@ func (e *configEdit) show(changes []config.Change) {
 			e.app.sayf("The current mode stays in effect; the mode in a node's file applies only to a new cluster.")
 		case !change.Live:
 			e.app.sayf("%s takes effect on each node when pghad restarts.", change.Key)
+		}
+	}
+}
+
+// showValueWarnings prints the warnings about the keys that the record sets.
+func (e *configEdit) showValueWarnings(after *config.Record) {
+	cfg, err := e.client.cfg.WithRecord(after)
+	if err != nil {
+		return // The record has already been validated.
+	}
+	for _, warning := range cfg.Warnings() {
+		if after.Sets(warning.Key) {
+			e.app.sayf("Warning: %s: %s.", warning.Key, warning.Sentence)
 		}
 	}
 }

@@ -332,3 +332,11 @@ func TestEditConfigPreventsAccidents(t *testing.T) {
 	got = s.run(t.Context(), append(args, "--pg", "max_replication_slots=32")...)
 	require.Equal(t, 0, got.code, got.err)
 }
+
+func TestEditConfigWarnsAboutPastedCharacter(t *testing.T) {
+	t.Parallel()
+	s := newFakeCluster(t, testbed.StartEtcd(t), "orders")
+	got := s.run(t.Context(), "edit-config", "--yes", "--pg", "log_line_prefix=%m\u00a0")
+	require.Zero(t, got.code, got.err)
+	require.Contains(t, got.err, "U+00A0")
+}

@@ -67,6 +67,7 @@ func (a *app) showNodeConfig(ctx context.Context, flags showConfigFlags) error {
 		return err
 	}
 	if flags.local {
+		a.showWarnings(cfg)
 		return cfg.Write(a.Out, flags.explain)
 	}
 	view, err := a.recordOf(ctx, cfg)
@@ -79,6 +80,7 @@ func (a *app) showNodeConfig(ctx context.Context, flags showConfigFlags) error {
 		err = &outcomeError{code: ExitFailed, err: fmt.Errorf("could not include the cluster-wide configuration: %v", err)}
 		return errors.Join(cfg.Write(a.Out, flags.explain), err)
 	}
+	a.showWarnings(merged)
 	if mode := string(view.Mode); mode != "" && mode != merged.Mode {
 		a.sayf("warning: the cluster runs in %s mode; %s applies only to a new cluster; to change the mode, run pghad edit-config --set mode=%s",
 			mode, merged.Where("mode"), merged.Mode)
@@ -98,6 +100,12 @@ func (a *app) showNodeConfig(ctx context.Context, flags showConfigFlags) error {
 			own.Name, own.Version, view.Record.Value.Version, cmp.Or(own.Problem, "the node has not read it yet"))
 	}
 	return merged.Write(a.Out, flags.explain, own.Pending...)
+}
+
+func (a *app) showWarnings(cfg *config.Config) {
+	for _, warning := range cfg.Warnings() {
+		a.sayf("warning: %s", warning)
+	}
 }
 
 // withRecord returns cfg with the cluster-wide configuration applied.

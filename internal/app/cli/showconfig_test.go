@@ -54,3 +54,13 @@ func TestShowConfig(t *testing.T) {
 	require.Contains(t, away.err, "pghad: could not include the cluster-wide configuration: ")
 	require.Equal(t, result{2, "", "/nowhere/pghad.yaml: no such file\n"}, pghad(t.Context(), "show-config", "-c", "/nowhere/pghad.yaml"))
 }
+
+func TestPastedCharacterIsReported(t *testing.T) {
+	t.Parallel()
+	file, env := configFile(t)
+	env = append(env, "PGHAD_TIMING_REQUEST=200ms", "PGHAD_POSTGRES_ARCHIVE_COMMAND=cp “%p” /wal")
+	shown := pghadEnv(t.Context(), env, "show-config", "--local", "-c", file)
+	require.Zero(t, shown.code, shown.err)
+	require.Contains(t, shown.err, "U+201C")
+	require.Contains(t, pghadEnv(t.Context(), env, "check", "-c", file).out, "U+201C")
+}

@@ -7,10 +7,8 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
-	"unicode/utf8"
 )
 
 // Options specifies the sources of a configuration.
@@ -64,23 +62,22 @@ func (l *loader) finish(r *Record) (*Config, error) {
 	l.config.base = &base{opts: kept, config: l.config.clone()}
 	l.config.record = r
 	l.fromRecord(r)
-	if len(l.problems) == 0 {
-		l.derive()
-		l.check()
-	}
 	if len(l.problems) > 0 {
-		return nil, &Error{Problems: l.withCauses()}
+		return nil, &Error{Problems: l.withCauses(LikelyCauses(l.opts.File, l.text))}
+	}
+	l.derive()
+	l.check()
+	if len(l.problems) > 0 {
+		isUnrelated := func(warning Problem) bool { return !l.hasProblem(warning.Key) }
+		return nil, &Error{Problems: l.withCauses(slices.DeleteFunc(l.config.Warnings(), isUnrelated))}
 	}
 	return l.config, nil
 }
 
-// withCauses returns the problems with added hints about causes that are hard to see: non-breaking
-// spaces and quotes around environment values.
-func (l *loader) withCauses() []Problem {
-	var problems []Problem
-	if l.noBreak != "" {
-		problems = append(problems, Problem{Where: l.noBreak, Sentence: "found a non-breaking space (U+00A0), which YAML does not treat as whitespace; replace it with a normal space"})
-	}
+// withCauses returns the given causes, followed by the problems. It adds a hint about quotes around
+// environment values, which are also hard to see.
+func (l *loader) withCauses(causes []Problem) []Problem {
+	problems := causes
 	for _, problem := range l.problems {
 		for _, entry := range l.opts.Env {
 			name, text, _ := strings.Cut(entry, "=")
@@ -105,7 +102,7 @@ type loader struct {
 	config   *Config
 	unread   bool // the file could not be read, so missing keys are not reported
 	problems []Problem
-	noBreak  string // position of the first non-breaking space that is used as a separator
+	text     []byte // the content of the file
 }
 
 func (l *loader) problem(at origin, key, sentence string) {
@@ -148,11 +145,7 @@ func (l *loader) fromFile(name string) {
 			return
 		}
 	}
-	for i, line := range strings.Split(string(data), "\n") {
-		if at := noBreakSpace.FindStringIndex(line); at != nil && l.noBreak == "" {
-			l.noBreak = origin{file: name, line: i + 1, column: utf8.RuneCountInString(line[:at[1]])}.String()
-		}
-	}
+	l.text = data
 	v, problem := parse(name, data)
 	if problem != nil {
 		l.unread = true
@@ -161,10 +154,6 @@ func (l *loader) fromFile(name string) {
 	}
 	l.walk("", v)
 }
-
-// noBreakSpace matches a non-breaking space where YAML expects whitespace: in the indentation, or
-// after a key or a dash.
-var noBreakSpace = regexp.MustCompile(`^(\s*|\s*-|[^#"']*: *|\s*[\w.]+)\x{00a0}`)
 
 // fileProblem describes a file error without repeating the path.
 func fileProblem(err error) string {

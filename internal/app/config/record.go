@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -90,9 +91,13 @@ func DecodeRecord(stored record.Config) (*Record, error) {
 func ParseRecord(name string, data []byte) (*Record, error) {
 	root, problem := parse(name, data)
 	if problem != nil {
-		return nil, &Error{[]Problem{*problem}}
+		return nil, &Error{append(LikelyCauses(name, data), *problem)}
 	}
-	return newRecord(flatten("", root.fields))
+	r, err := newRecord(flatten("", root.fields))
+	if invalid, ok := errors.AsType[*Error](err); ok {
+		return nil, &Error{append(LikelyCauses(name, data), invalid.Problems...)}
+	}
+	return r, err
 }
 
 // flatten converts nested sections into fields with dotted names.

@@ -349,6 +349,11 @@ func (s *settings) commit(ctx context.Context, next attempt, effective *config.C
 	if s.level != nil {
 		s.level(effective.Log.Level)
 	}
+	for _, warning := range effective.Warnings() {
+		if slices.Contains(live, warning.Key) {
+			preflight.LogWarnings(ctx, s.logger, []config.Problem{warning})
+		}
+	}
 	s.waiting = nil
 	s.base = next.base
 	s.checked.Store(s.base)

@@ -68,7 +68,7 @@ func FromPatroni(files [][]byte, site Site) (Result, error) {
 	c.load(local)
 	if c.get("scope").text() == "" || c.get("postgresql.data_dir").text() == "" {
 		return Result{}, errors.New("not a Patroni node configuration: scope or postgresql.data_dir is missing; " +
-			"if Patroni gets them from PATRONI_ environment variables, run this command with the same variables")
+			"if Patroni gets them from PATRONI_ environment variables, run this command with the same variables" + likelyCauses(files...))
 	}
 	if slices.ContainsFunc(c.below("citus"), func(s *setting) bool { return s.value != nil }) {
 		return Result{}, errors.New("citus: Citus clusters cannot be migrated, because pghad does not manage Citus groups")
@@ -101,9 +101,15 @@ const (
 	unrecognized = "was not converted, because pghad has no equivalent or the value is invalid"
 )
 
-// validate reports the problems that prevent pghad from loading the converted configuration.
+// validate reports the problems that prevent pghad from loading the converted configuration, or else
+// the warnings about it.
 func (c *converter) validate() {
-	_, err := config.Load(config.Options{File: "converted", Text: []byte(c.YAML())})
+	cfg, err := config.Load(config.Options{File: "converted", Text: []byte(c.YAML())})
+	if err == nil {
+		for _, warning := range cfg.Warnings() {
+			c.remark(warning.Key, warning.Sentence)
+		}
+	}
 	if invalid, ok := errors.AsType[*config.Error](err); ok {
 		for _, problem := range invalid.Problems {
 			c.remark(mustEdit, config.Problem{Key: problem.Key, Sentence: problem.Sentence}.String())
@@ -418,6 +424,12 @@ func (c *converter) remaining() {
 		{"pghad writes its log to standard error, in its own format", []string{"log"}},
 	} {
 		c.report(group.text, unhandled(c.below(group.paths...))...)
+	}
+	for _, s := range unhandled(c.all) {
+		// YAML reads a section as one string if all of its lines have the form name = value.
+		if causes := config.LikelyCauses("", []byte(s.text())); len(causes) > 0 && s.keys[len(s.keys)-1] == "parameters" {
+			c.report("was not converted: "+causes[0].Sentence, s)
+		}
 	}
 	c.report(unrecognized, unhandled(c.all)...)
 }

@@ -318,6 +318,30 @@ func TestBadInput(t *testing.T) {
 	}
 }
 
+func TestPastedInput(t *testing.T) {
+	t.Parallel()
+	site := newSite(t, nil)
+	const parameters = minimal + "  parameters:\n"
+	for text, want := range map[string]string{
+		"```yaml\n" + minimal + "```\n":                            "line 1, column 1: .*```",
+		parameters + "    log_line_prefix: %m\n":                   "line 8, column 22: .*%",
+		parameters + "    work_mem: 4MB\x1b\n":                     `line 8, column 18: .*U\+001B`,
+		parameters + "    work_mem: 4MB\n    wal_buffers = 16MB\n": "line 9, column 5: .*wal_buffers: 16MB",
+		strings.Replace(minimal, "scope: ", "\u200bscope: ", 1):    `line 1, column 1: .*U\+200B`,
+	} {
+		_, err := FromPatroni([][]byte{[]byte(text)}, site)
+		require.Error(t, err, text)
+		require.Regexp(t, want, err.Error())
+	}
+	for text, want := range map[string]string{
+		parameters + "    archive_mode: on\n    archive_command: cp\u00a0%p /wal\n": `postgres.archive.command: .*U\+00A0`,
+		parameters + "    shared_buffers = 256MB\n":                                 "postgresql.parameters: .*shared_buffers: 256MB",
+		minimal + "  pg_hba:\n  - host all all all\u00a0md5\n":                      `postgres.hba: .*U\+00A0`,
+	} {
+		require.Regexp(t, want, fmt.Sprint(convert(t, text, site).Notes))
+	}
+}
+
 // FuzzFromPatroni verifies that any input is either rejected or converted to a file that pghad
 // reads back unchanged.
 func FuzzFromPatroni(f *testing.F) {

@@ -16,6 +16,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/input"
 	"github.com/pghad/pghad/internal/osuser"
 )
@@ -29,7 +30,7 @@ func parseDocument(data []byte) (document, error) {
 	value, err := parseValue(data)
 	root, isMap := value.(document)
 	if err == nil && value != nil && !isMap {
-		return nil, errors.New("not a Patroni configuration: expected keys such as scope: NAME")
+		return nil, errors.New("not a Patroni configuration: expected keys such as scope: NAME" + likelyCauses(data))
 	}
 	if root == nil {
 		root = document{}
@@ -53,22 +54,32 @@ func parseValue(data []byte) (any, error) {
 	case !errors.Is(err, io.EOF) && strings.Contains(err.Error(), "exceeded max depth"):
 		return nil, input.ErrDepth
 	case !errors.Is(err, io.EOF):
-		return nil, errors.New("invalid YAML: " + strings.TrimPrefix(firstLine(err.Error()), "yaml: ") + whitespaceHint(data))
+		return nil, errors.New("invalid YAML: " + strings.TrimPrefix(firstLine(err.Error()), "yaml: ") + tabHint(data) + likelyCauses(data))
 	case len(root.Content) == 0:
 		return nil, nil //nolint:nilnil // an empty document has no value
 	}
 	return (&expansion{}).value(root.Content[0], 1)
 }
 
-// whitespaceHint returns a hint about invisible characters that may have caused a syntax error.
-func whitespaceHint(data []byte) string {
-	switch {
-	case bytes.Contains(data, []byte("\n\t")):
+var tabIndentation = regexp.MustCompile(`(?m)^ *\t`)
+
+// tabHint returns a suffix for a syntax error in a document that is indented with tabs.
+func tabHint(data []byte) string {
+	if tabIndentation.Match(data) {
 		return "; indent with spaces instead of tabs"
-	case bytes.ContainsRune(data, '\u00a0'):
-		return "; replace the non-breaking spaces (U+00A0) with normal spaces"
 	}
 	return ""
+}
+
+// likelyCauses returns config.LikelyCauses as a suffix for an error message, with one line per cause.
+func likelyCauses(files ...[]byte) string {
+	var text strings.Builder
+	for _, data := range files {
+		for _, cause := range config.LikelyCauses("", data) {
+			text.WriteString("\n" + cause.String())
+		}
+	}
+	return text.String()
 }
 
 // expansion converts YAML nodes to values. It applies the input limits to the result, so an alias

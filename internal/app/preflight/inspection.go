@@ -194,6 +194,7 @@ func (in *inspection) bootstrap(context.Context) ([]config.Problem, error) {
 func (in *inspection) configurationAdvice(ctx context.Context) ([]config.Problem, error) {
 	cfg := in.cfg
 	return slices.Concat(
+		cfg.Warnings(),
 		permitWarnings(cfg, in.stored),
 		bootstrapWarnings(cfg, in.stored, debianConfigurations),
 		adoptionWarnings(cfg, in.at, in.stored),
