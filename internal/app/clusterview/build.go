@@ -111,9 +111,14 @@ func missingAgents(records record.Cluster) (texts []string) {
 	if !ok {
 		return nil
 	}
+	nodes := append(clusterstate.Nodes(records), records.Removed()...)
 	for _, s := range records.Replics.Value.Senders {
+		// Any name with a dot parses as a member, such as that of a systemd unit for pg_receivewal.
 		m, err := quorum.ParseMember(s.Name)
-		if _, there := records.Member(m.Node); err == nil && !there {
+		if err != nil || !slices.Contains(nodes, m.Node) {
+			continue
+		}
+		if _, reports := records.Member(m.Node); !reports {
 			texts = append(texts, fmt.Sprintf("%s: PostgreSQL is streaming from %s, but the agent is not reporting to the store: "+
 				"it is stopped, cannot reach the store, or is denied access; run pghad check on that host", m.Node, status.Leader))
 		}

@@ -21,6 +21,8 @@ import (
 	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/warn"
+	"github.com/pghad/pghad/pg"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files in testdata")
@@ -116,6 +118,19 @@ func TestGolden(t *testing.T) {
 			compare(t, base+".history.txt", text.Bytes())
 		})
 	}
+}
+
+func TestOnlyNodesHaveMissingAgents(t *testing.T) {
+	t.Parallel()
+	read := reading(t, "testdata/healthy.records.json")
+	read.Replics.Value.Senders = []pg.Walsender{{Name: "c.2e"}, {Name: "pg_receivewal"}, {Name: "pg_receivewal@15-main.service"}}
+	require.Empty(t, clusterview.Build("service", "orders", read).CodedProblems)
+
+	read.Members = slices.DeleteFunc(read.Members, func(h record.Host) bool { return h.Name == "c" })
+	problems := clusterview.Build("service", "orders", read).CodedProblems
+	require.Len(t, problems, 1)
+	require.EqualValues(t, warn.NodeDown, problems[0].Code)
+	require.Regexp(t, "^c: ", problems[0].Text)
 }
 
 // compareJSON skips a case without a JSON file. The existing files together give every field each
