@@ -35,9 +35,8 @@ func Build(namespace, cluster string, reading clusterstate.Reading) View {
 		Data:         buildData(records),
 		Nodes:        []Node{},
 		LogicalSlots: clusterstate.LogicalSlots(records),
-		Verdict:      reading.Judge(),
-		Health:       reading.Health(),
 	}
+	v.Verdict, v.Health = assess(reading)
 	v.Problems, v.CodedProblems = problems(records, reading.Problems...)
 	if term, err := clusterstate.CurrentTerm(records); err == nil {
 		v.Term = term.ID
@@ -78,6 +77,10 @@ func withConfigKeys(records record.Cluster) record.Cluster {
 // problems lists unreadable records, agents that need an operator's attention, the nodes' warnings,
 // and the reader's own findings. The results are never nil.
 func problems(records record.Cluster, own ...pg.Warning) (texts []string, coded []pg.Warning) {
+	if records.Departed != "" { // The nodes' warnings would be about the missing primary.
+		advice := adviceAfterLeave(records)
+		return []string{advice}, warn.UnreadableRecord.Each(advice)
+	}
 	coded = []pg.Warning{}
 	for _, err := range slices.Concat(records.Errs, records.Ignored, []error{records.SwitchoverErr}) {
 		if err != nil {
@@ -128,6 +131,8 @@ func missingAgents(records record.Cluster) (texts []string) {
 
 func why(records record.Cluster, err error) string {
 	switch {
+	case records.Departed != "":
+		return "the cluster has ended"
 	case len(records.Errs) > 0:
 		return "some records are unreadable"
 	case clusterstate.PrimaryAheadOfStore(records) != "":

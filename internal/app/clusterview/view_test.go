@@ -133,6 +133,20 @@ func TestOnlyNodesHaveMissingAgents(t *testing.T) {
 	require.Regexp(t, "^c: ", problems[0].Text)
 }
 
+// TestEndedCluster verifies that nothing asks for the return of a primary that has left, even if its
+// store member is down or all agents have stopped.
+func TestEndedCluster(t *testing.T) {
+	t.Parallel()
+	read := reading(t, "testdata/departed.records.json")
+	read.Store = &clusterstate.EmbeddedStore{Members: []clusterstate.StoreMember{{Node: "a", Votes: true}}}
+	read.Abandoned = true
+	listed := clusterview.Build("service", "orders", read)
+	require.Equal(t, clusterstate.Unreadable, listed.Verdict.Code)
+	codes, _ := warn.Split(slices.Concat(listed.Health.Warnings, listed.CodedProblems))
+	require.Equal(t, []string{string(warn.NoWrites), string(warn.UnreadableRecord)}, codes)
+	require.Equal(t, listed.Health, clusterview.Explain("service", "orders", read).Health)
+}
+
 // compareJSON skips a case without a JSON file. The existing files together give every field each
 // kind of value that any case has. To add one, create it empty and use -update.
 func compareJSON(t *testing.T, file string, value any) {

@@ -26,9 +26,8 @@ func Explain(namespace, cluster string, reading clusterstate.Reading) Explanatio
 		Data:         buildData(records),
 		Nodes:        []NodeStatus{},
 		LogicalSlots: clusterstate.LogicalSlots(records),
-		Verdict:      reading.Judge(),
-		Health:       reading.Health(),
 	}
+	e.Verdict, e.Health = assess(reading)
 	e.Problems, e.CodedProblems = problems(records, reading.Problems...)
 	for _, name := range clusterstate.Nodes(records) {
 		e.Nodes = append(e.Nodes, buildNodeStatus(reading, name, e.Verdict))

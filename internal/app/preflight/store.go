@@ -208,7 +208,7 @@ func toleranceWarnings(ctx context.Context, cfg *config.Config, store dcs.Store)
 	reading := clusterview.NewReading(cfg, records)
 	reading.Store = clusterview.InspectEmbeddedStore(ctx, cfg, records)
 	reading.Abandoned = clusterview.IsAbandoned(ctx, cfg, store)
-	for _, warning := range reading.Health().Warnings {
+	for _, warning := range clusterview.Build(cfg.Namespace, cfg.Cluster, reading).Health.Warnings {
 		warnings = append(warnings, cfg.Remark("", warning.Text+" ("+warning.Code+")"))
 	}
 	return warnings

@@ -1,0 +1,26 @@
+package clusterview
+
+import (
+	"fmt"
+
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/warn"
+)
+
+// assess returns the verdict and the health. After pghad leave, the usual advice to restore the
+// cluster's nodes would be wrong, so only the next step is reported.
+func assess(reading clusterstate.Reading) (clusterstate.Verdict, clusterstate.Health) {
+	if reading.Departed == "" {
+		return reading.Judge(), reading.Health()
+	}
+	// A departure is permanent, so it does not matter whether the records are current.
+	verdict := clusterstate.Reading{Cluster: reading.Cluster}.Judge()
+	verdict.Details = []string{}
+	return verdict, clusterstate.Health{Warnings: warn.NoWrites.Each(adviceAfterLeave(reading.Cluster))}
+}
+
+// adviceAfterLeave names the exception, because a reset would take the former primary out of service.
+func adviceAfterLeave(records record.Cluster) string {
+	return fmt.Sprintf("the cluster has ended, and %s continues as a plain server; run pghad reset on every node except %[1]s", records.Departed)
+}
