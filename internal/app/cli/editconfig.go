@@ -24,6 +24,7 @@ import (
 	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/input"
 	"github.com/pghad/pghad/internal/osuser"
+	"github.com/pghad/pghad/internal/warn"
 )
 
 // editConfigFlags holds the flags of edit-config.
@@ -59,7 +60,10 @@ raise max_connections or a similar limit to follow the primary.
 
 A node that cannot apply the configuration keeps its current settings, and
 pghad show-config --record shows why. With --wait, the exit code is then 3, although
-the change was written.`,
+the change was written.
+
+A value from ALTER SYSTEM takes precedence over the cluster-wide configuration. With
+--wait, a warning names each node and parameter that this affects.`,
 		Example: `  pghad edit-config
   pghad edit-config --cluster orders --set mode=async --set postgres.parameters.work_mem=64MB --wait
   pghad edit-config --unset postgres.parameters.work_mem --yes
@@ -121,6 +125,9 @@ type editResult struct {
 	Version uint64             `json:"version"` // the record's new version
 	Changed []config.Change    `json:"changed"`
 	Nodes   []admin.ConfigNode `json:"nodes"` // last known state; final with --wait
+	// Overridden has the warning of each node on which ALTER SYSTEM overrides a cluster-wide
+	// parameter, by node name. It is set only with --wait.
+	Overridden map[string]string `json:"overridden,omitempty"`
 }
 
 func (a *app) runEditConfig(ctx context.Context, flags editConfigFlags) error {
@@ -305,7 +312,7 @@ func (e *configEdit) write(ctx context.Context, after *config.Record) error {
 	changes := config.Changes(e.before, after)
 	if len(changes) == 0 && !e.unread {
 		e.app.sayf("No changes.")
-		return e.result(e.view.Record.Value.Version, changes, e.view)
+		return e.result(ctx, e.view.Record.Value.Version, changes, e.view)
 	}
 	e.show(changes)
 	e.showValueWarnings(after)
@@ -323,7 +330,7 @@ func (e *configEdit) write(ctx context.Context, after *config.Record) error {
 		return e.client.words(ctx, err)
 	}
 	if !e.flags.wait {
-		return e.result(wrote.Version, changes, e.view)
+		return e.result(ctx, wrote.Version, changes, e.view)
 	}
 	return e.await(ctx, wrote.Version, changes)
 }
@@ -447,22 +454,45 @@ func (e *configEdit) await(ctx context.Context, version uint64, changes []config
 	if len(refusing) > 0 {
 		err = &outcomeError{code: ExitFailed, err: fmt.Errorf("version %d was written, but %s", version, strings.Join(refusing, "; "))}
 	}
-	return errors.Join(e.result(version, changes, view), err)
+	return errors.Join(e.result(ctx, version, changes, view), err)
 }
 
-func (e *configEdit) result(version uint64, changes []config.Change, view admin.ConfigView) error {
+func (e *configEdit) result(ctx context.Context, version uint64, changes []config.Change, view admin.ConfigView) error {
+	var overridden map[string]string
+	if e.flags.wait {
+		overridden = e.showOverridden(ctx)
+	}
 	if e.client.json {
 		nodes := view.Nodes
 		if nodes == nil {
 			nodes = []admin.ConfigNode{}
 		}
-		return e.app.printJSON(editResult{Version: version, Changed: changes, Nodes: nodes})
+		return e.app.printJSON(editResult{Version: version, Changed: changes, Nodes: nodes, Overridden: overridden})
 	}
 	text := fmt.Sprintf("the cluster-wide configuration is at version %d\n", version)
 	if e.flags.wait && len(changes) > 0 {
 		text += nodeLines(view)
 	}
 	return e.app.print(text)
+}
+
+// showOverridden prints and returns the value of editResult.Overridden.
+func (e *configEdit) showOverridden(ctx context.Context) map[string]string {
+	records, err := e.client.records(ctx)
+	if err != nil {
+		e.app.sayf("Warning: could not check whether ALTER SYSTEM overrides a parameter: %v", err)
+		return nil
+	}
+	overridden := map[string]string{}
+	for _, node := range records.Members {
+		i := slices.Index(node.Value.WarningCodes, string(warn.ConfigDiffers))
+		if i < 0 || i >= len(node.Value.Warnings) {
+			continue
+		}
+		overridden[node.Name] = node.Value.Warnings[i]
+		e.app.sayf("Warning: node %s: %s.", node.Name, node.Value.Warnings[i])
+	}
+	return overridden
 }
 
 // env returns the value of an environment variable, or "" if it is not set.

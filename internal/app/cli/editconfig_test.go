@@ -340,3 +340,24 @@ func TestEditConfigWarnsAboutPastedCharacter(t *testing.T) {
 	require.Zero(t, got.code, got.err)
 	require.Contains(t, got.err, "U+00A0")
 }
+
+func TestEditConfigReportsAlterSystem(t *testing.T) {
+	t.Parallel()
+	s := newFakeCluster(t, testbed.StartEtcd(t), "orders")
+	applied := &record.ConfigState{Version: 100}
+	s.Put(map[string]any{s.keys.Member("c"): nil})
+	got := s.run(t.Context(), "edit-config", "--yes", "--pg", "work_mem=64MB")
+	require.Zero(t, got.code, got.err)
+	s.Put(map[string]any{
+		s.keys.Member("a"): record.Member{Format: 1, Config: applied},
+		s.keys.Member("b"): record.Member{
+			Format: 1, Config: applied,
+			Warnings:     []string{"low space", "work_mem is overridden"},
+			WarningCodes: []string{"disk_space", "config_differs"},
+		},
+	})
+	got = s.run(t.Context(), "edit-config", "--yes", "--wait", "--pg", "work_mem=64MB", "-o", "json")
+	require.Zero(t, got.code, got.err)
+	require.Contains(t, got.err, "node b: work_mem is overridden")
+	require.Contains(t, compact(t, got.out), `"overridden":{"b":"work_mem is overridden"}`)
+}

@@ -65,6 +65,7 @@ type settings struct {
 	timing  ha.Timing                     // the timing that the node started with
 	checked atomic.Pointer[config.Config] // the base field, for validating records in other goroutines
 	current atomic.Pointer[config.Config] // the running field, for other goroutines
+	altered atomic.Pointer[[]pg.Warning]  // see checkAlterSystem
 
 	recordChanged chan struct{} // signals a changed record; capacity 1
 	reloads       chan struct{} // signals a reload requested through the API; capacity 1
@@ -133,6 +134,7 @@ func (s *settings) run(ctx context.Context, hangups <-chan struct{}) {
 			s.reload(ctx)
 			s.recheckRecord()
 		case <-timer.C:
+			s.checkAlterSystem(ctx)
 			if s.waiting == nil && !s.archiveDefaultChanged(ctx) {
 				break
 			}
@@ -371,6 +373,8 @@ func (s *settings) commit(ctx context.Context, next attempt, effective *config.C
 	for _, key := range pending {
 		s.logger.WarnContext(ctx, "changed setting requires a restart", "key", key)
 	}
+	// This comes first, so that pghad edit-config --wait finds the warning together with the version.
+	s.checkAlterSystem(ctx)
 	s.publish("")
 }
 

@@ -371,3 +371,24 @@ func withoutHashes(state *record.ConfigState) *record.ConfigState {
 	stripped.Settings = nil
 	return &stripped
 }
+
+func TestAlterSystemIsReported(t *testing.T) {
+	t.Parallel()
+	p := startSettings(t, stubStore{}, t.TempDir())
+	p.next(t)
+	dataDir := p.current.Load().Postgres.DataDir
+	require.NoError(t, os.MkdirAll(dataDir, 0o700))
+	file := filepath.Join(dataDir, "postgresql.auto.conf")
+	require.NoError(t, os.WriteFile(file, []byte("work_mem = '1MB'\njit = 'off'\ntemp_buffers = '1MB'\n"), 0o600))
+
+	p.notifyRecord(storedAs(1, values(t, "postgres: {parameters: {Work_Mem: 64MB, jit: off, wal_buffers: 1MB}}")))
+	require.EqualValues(t, 1, p.next(t).Config.Version)
+	warnings := p.warnings()
+	require.Len(t, warnings, 1, "the warning must not be later than the version")
+	require.Equal(t, "config_differs", warnings[0].Code)
+	require.Contains(t, warnings[0].Text, "Work_Mem")
+	require.NotRegexp(t, "jit|buffers", warnings[0].Text)
+
+	require.NoError(t, os.WriteFile(file, nil, 0o600))
+	require.Eventually(t, func() bool { return len(p.warnings()) == 0 }, eventTimeout, time.Millisecond)
+}
