@@ -147,8 +147,11 @@ func (cfg *Config) findBinaries() (string, error) {
 // Version returns the version of the PostgreSQL in binDir in the format of server_version_num, such
 // as 150018 for 15.18. The minor version of a development build (19devel) is zero.
 func Version(binDir string) (int, error) {
-	path := filepath.Join(binDir, "postgres")
-	out, err := exec.CommandContext(context.Background(), path, "--version").Output() //nolint:gosec // runs the configured PostgreSQL binary
+	return versionOf(context.Background(), filepath.Join(binDir, "postgres"))
+}
+
+func versionOf(ctx context.Context, path string) (int, error) {
+	out, err := exec.CommandContext(ctx, path, "--version").Output() //nolint:gosec // runs the configured PostgreSQL binary
 	if err != nil {
 		return 0, &pg.FaultError{Kind: pg.ErrBinaries, Path: path, Err: fmt.Errorf("could not run postgres --version: %w", err), Remedy: binariesRemedy}
 	}

@@ -247,6 +247,7 @@ func assemble(cfg Config, lock *os.File) *Controller {
 		server:       c.server,
 		sessions:     c.sessions,
 		selfChecks:   c.selfChecks,
+		installation: newInstallation(b),
 	}
 	c.fitness = &fitnessChecks{
 		base:     b,

@@ -35,6 +35,7 @@ type observer struct {
 	server         *server
 	sessions       *sessions
 	selfChecks     *selfChecks
+	installation   *installation
 	unresponsive   unresponsive               // protected by mu
 	managed        atomic.Pointer[postmaster] // the last server that has shown the controller's settings
 	sessionsFailed atomic.Bool                // the last status had a SessionFailure
@@ -235,6 +236,10 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 	status.Logical = row.Logical.status()
 	// A service's file may spell the path differently than the running server, but no restart moves the data.
 	status.Pending = slices.DeleteFunc(slices.Clone(row.Settings.Pending), func(name string) bool { return name == "data_directory" })
+	if o.installation.needsRestart(row.Version) {
+		status.Pending = append(status.Pending, versionParameter)
+		slices.Sort(status.Pending)
+	}
 	status.Overridden = slices.Concat(row.Settings.Overridden, o.config.files.Altered())
 	slices.Sort(status.Overridden)
 	status.Overridden = slices.Compact(status.Overridden)

@@ -27,7 +27,8 @@ mode. A table of the nodes follows; columns that are empty for all nodes are omi
   ROLE      commits wait for a quorum standby or sync standby, but not for a replica
   LAG       WAL that the node has not flushed, and the age of the oldest WAL that it
             has not replayed
-  RESTART   pending: changed settings require a restart (pghad restart --pending)
+  RESTART   pending: changed settings or a newly installed minor version of PostgreSQL
+            require a restart (pghad restart --pending)
             scheduled: a restart was scheduled with pghad restart --at
   TAGS      tags that differ from the defaults
 

@@ -61,7 +61,7 @@ pghad list shows scheduled restarts, and --cancel cancels them.`,
 	}
 	flags.addCommon(cmd)
 	cmd.Flags().StringVarP(&flags.role, "role", "r", "", "only restart nodes with this `ROLE`: primary or replica")
-	cmd.Flags().BoolVar(&flags.pending, "pending", false, "only restart nodes with changed settings that require a restart")
+	cmd.Flags().BoolVar(&flags.pending, "pending", false, "only restart nodes that need it for changed settings or a new minor version")
 	cmd.Flags().StringVar(&flags.at, "at", "", "schedule the restart for `TIME`, such as 2026-05-01T03:00:00Z (RFC 3339) or 03:00 (next occurrence in local time)")
 	cmd.Flags().BoolVar(&flags.cancel, "cancel", false, "cancel scheduled restarts")
 	return cmd

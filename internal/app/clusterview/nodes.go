@@ -222,8 +222,12 @@ func (v View) notes(n *Node) []string {
 	case v.Quorum != nil: // the role column shows this for a replica
 		texts = append(texts, "not in the quorum")
 	}
-	if len(n.Pending) > 0 {
-		texts = append(texts, "PostgreSQL restart required to apply "+strings.Join(n.Pending, ", "))
+	settings := slices.DeleteFunc(slices.Clone(n.Pending), func(name string) bool { return name == "server_version" })
+	if len(settings) > 0 {
+		texts = append(texts, "PostgreSQL restart required to apply "+strings.Join(settings, ", "))
+	}
+	if len(settings) < len(n.Pending) {
+		texts = append(texts, "PostgreSQL restart required, because another minor version has been installed")
 	}
 	if n.Restart != nil {
 		texts = append(texts, "PostgreSQL restart scheduled for "+clusterstate.Time(n.Restart.At)+" (to cancel: pghad restart --cancel "+n.Name+")")

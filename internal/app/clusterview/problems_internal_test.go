@@ -19,6 +19,14 @@ func TestHealthWarningsAreNotRepeated(t *testing.T) {
 	require.Equal(t, warn.Store.Each("other"), otherProblems(coded, warn.StoreReadOnly.Each("full")))
 }
 
+func TestPendingVersionHasItsOwnNote(t *testing.T) {
+	t.Parallel()
+	notes := View{}.notes(&Node{Pending: []string{"server_version", "shared_buffers"}})
+	require.Len(t, notes, 2)
+	require.NotContains(t, notes[0], "version")
+	require.Contains(t, notes[1], "minor version")
+}
+
 func TestSlowFailoverNamesTheMode(t *testing.T) {
 	t.Parallel()
 	require.Contains(t, describeSlowFailover("sync"), "sync")
