@@ -1,6 +1,7 @@
 package api
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -125,13 +126,16 @@ func valuesOf(config record.Config) map[string]json.RawMessage {
 }
 
 // passwordOption matches the pg_hba.conf options that contain an LDAP or RADIUS password.
-var passwordOption = regexp.MustCompile(`\b(ldapbindpasswd|radiussecrets)=`)
+// It has no word boundary, because JSON encodes a preceding tab as \t, which ends in a letter.
+var passwordOption = regexp.MustCompile(`(ldapbindpasswd|radiussecrets)=`)
 
 // holdsPassword reports whether a configuration contains a password, so that reading it requires
 // authentication.
 func holdsPassword(config record.Config) bool {
 	for _, value := range config.Values {
-		if passwordOption.Match(value) {
+		// PostgreSQL ignores quotes in the name of an option.
+		unquoted := bytes.ReplaceAll(value, []byte(`\"`), nil)
+		if passwordOption.Match(unquoted) {
 			return true
 		}
 	}

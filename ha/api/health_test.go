@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha"
@@ -226,10 +227,17 @@ func TestStateNeedsNoPassword(t *testing.T) {
 		answers(api.CredentialsConfig{}))
 	require.Equal(t, map[string]int{"/cluster": 200, "/config": 200, "/failsafe": 200, "/history": 200, "/metrics": 200, "/patroni": 200},
 		answers(api.CredentialsConfig{OpenState: true}))
-	status.Records.Config.Value.Values = map[string]json.RawMessage{
-		"postgres": json.RawMessage(`{"hba":["host all all all ldap ldapserver=x ldapbinddn=y ldapbindpasswd=z"]}`),
+	for _, method := range []string{
+		`ldap ldapserver=x ldapbinddn=y ldapbindpasswd=z`,
+		`ldap ldapserver=x ldapbinddn=y\tldapbindpasswd=z`,
+		`ldap ldapserver=x ldapbinddn=y \"ldapbindpasswd\"=z`,
+		`radius radiusservers=x\tradiussecrets=z`,
+	} {
+		status.Records.Config.Value.Values = map[string]json.RawMessage{
+			"postgres": json.RawMessage(`{"hba":["host all all all ` + method + `"]}`),
+		}
+		assert.Equal(t, 401, answers(api.CredentialsConfig{OpenState: true})["/config"], method)
 	}
-	require.Equal(t, 401, answers(api.CredentialsConfig{OpenState: true})["/config"])
 }
 
 // TestUnknownHost verifies that, without a password, browser requests for an unknown host name are
