@@ -84,6 +84,7 @@ func (r Rule) IsInclude() bool {
 // the rule on the next line.
 func SplitRules(text string) []Rule {
 	var rules []Rule
+	text += "\n" // PostgreSQL also removes the backslash from a last line without a line break.
 	text = strings.NewReplacer("\\\r\n", "", "\\\n", "").Replace(text)
 	for line := range strings.SplitSeq(text, "\n") {
 		if rule := SplitRule(strings.TrimRight(line, "\r")); len(rule) > 0 {

@@ -40,6 +40,13 @@ func TestCopiedRulesKeepTheirEnds(t *testing.T) {
 	}
 }
 
+func TestBackslashAtTheEndOfTheFile(t *testing.T) {
+	t.Parallel()
+	for _, end := range []string{"\\", "\\\r", "\\\n", "\\\r\n"} {
+		require.Equal(t, []Rule{SplitRule("local all all peer")}, SplitRules("local all all peer "+end), "%q", end)
+	}
+}
+
 func TestReadRules(t *testing.T) {
 	t.Parallel()
 	dir, files := t.TempDir(), fstest.MapFS{}
