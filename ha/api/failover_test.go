@@ -110,6 +110,23 @@ func TestFailoverPrefersAnElection(t *testing.T) {
 	}
 }
 
+// TestFailoverInAnElectionThatWasNotAwaited verifies that without_vote does not apply to a candidate
+// that has had no time to vote, because the election was replaced again.
+func TestFailoverInAnElectionThatWasNotAwaited(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newLeaderless(t)
+		before := c.Records()
+		answer := c.failover(`{"candidate":"c","allow_data_loss":true,"without_vote":true}`, func() {
+			c.openElection(10)
+			time.Sleep(2 * time.Second)
+			c.openElection(11)
+		})
+		require.Equal(t, "refused", answer.outcome, answer.body)
+		require.Equal(t, before.Quorum, c.Records().Quorum)
+	})
+}
+
 func TestFailoverInAReplacedElection(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
