@@ -52,7 +52,7 @@ meantime, nothing is written.
 
 Running nodes apply a change immediately, unless it requires one of these restarts:
 
-  pghad       timing.*, postgres.member_slots_ttl and postgres.rejoin.*
+  the agent   timing.*, postgres.member_slots_ttl and postgres.rejoin.*
   PostgreSQL  postgres.protect_commits, and parameters such as shared_buffers
 
 You can restart the servers in any order. A replica restarts by itself if it must
