@@ -268,9 +268,18 @@ func (c *Files) hba(gateOpen bool) string {
 			fmt.Fprintf(&b, "host all,replication %s all reject\n", replication)
 			guarded = true
 		}
-		b.WriteString(line + "\n")
+		b.WriteString(terminated(line))
 	}
 	return b.String()
+}
+
+// terminated adds a line break to an entry of the user. After a backslash, even in a comment, PostgreSQL
+// would join the next rule to the entry, and thus ignore that rule.
+func terminated(entry string) string {
+	if strings.HasSuffix(entry, `\`) {
+		return entry + " \n"
+	}
+	return entry + "\n"
 }
 
 // ident returns the content of pg_ident.conf. It allows this process's user and the server's user
@@ -291,7 +300,7 @@ func (c *Files) ident() (string, error) {
 		}
 	}
 	for _, line := range c.Ident {
-		b.WriteString(line + "\n")
+		b.WriteString(terminated(line))
 	}
 	return b.String(), nil
 }

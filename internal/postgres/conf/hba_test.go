@@ -18,3 +18,10 @@ func TestReplicationRoleWithAQuote(t *testing.T) {
 	cfg := Config{ReplicationUser: `a"b`}
 	require.True(t, cfg.namesReplicationRole(`host all "a""b" all md5`))
 }
+
+func TestBackslashDoesNotHideTheNextRule(t *testing.T) {
+	t.Parallel()
+	files := Files{HBA: []string{`# see C:\docs\`, "host all intern all reject"}}
+	require.NotContains(t, files.hba(true), "\\\n")
+	require.Contains(t, files.hba(true), "\nhost all intern all reject\n")
+}
