@@ -83,7 +83,7 @@ var patterns = []*regexp.Regexp{
 	regexp.MustCompile(`(://[^\s:/@]+:)[^\s/]+(@)`),
 	regexp.MustCompile(`(SCRAM-SHA-256\$)[\w+/=:$]+()`),
 	regexp.MustCompile(`(?i)(\bpassword +E?')(?:[^'\n]|'')*(')`),
-	regexp.MustCompile(`(?i)((?:pass(?:word|wd|phrase)?|secrets?|[_-]token|[_-]key) ?= ?)(?:'[^'\n]*'|\\?"[^"\n]*"|[^\s"']+)()`),
+	regexp.MustCompile(`(?i)((?:pass(?:word|wd|phrase)?|secrets?|[_-]token|[_-]key)(?:\\?")? ?= ?)(?:'[^'\n]*'|\\?"[^"\n]*"|[^\s"']+)()`),
 }
 
 // Clean returns the text without secrets.

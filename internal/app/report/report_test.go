@@ -27,7 +27,7 @@ postgres:
   replication: {password_file: ` + dir + `/password}
   archive: {command: "upload -u me:LEAK3 %p 'it''s' -P 'LEAK4'"}
   parameters: {app.jwt: LEAK5-of-the-app, work_mem: 64MB}
-  hba: ['host all all all ldap ldapserver=x ldapbindpasswd="a LEAK6"']
+  hba: ['host all all all ldap ldapserver=x ldapbindpasswd="a LEAK6"', 'host all all all ldap ldapserver=x "ldapbindpasswd"=LEAK']
 `)})
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(dir+"/postgresql.log", []byte("STATEMENT:  SELECT\n"+strings.Repeat("\tLEAK7\n", maxFile/5)+
