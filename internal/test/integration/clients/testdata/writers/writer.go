@@ -29,6 +29,27 @@ func must[T any](value T, err error) T {
 	return value
 }
 
+// writePq writes in a transaction, as the manual requires. The query outside of it shows whether
+// parameters reach the right statement behind PgBouncer.
+func writePq(ctx context.Context, db *sqlx.DB, n int64, write func(sqlx.ExtContext) error) error {
+	var echo int64
+	if err := db.GetContext(ctx, &echo, "SELECT $1::bigint", n); err != nil {
+		return err
+	}
+	if echo != n {
+		return fmt.Errorf("the query returned %d instead of %d", echo, n)
+	}
+	tx, err := db.BeginTxx(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer tx.Rollback()
+	if err := write(tx); err != nil {
+		return err
+	}
+	return tx.Commit()
+}
+
 func main() {
 	ctx, driver, name, url := context.Background(), os.Args[1], os.Args[2], os.Args[3]
 	plain := !strings.HasSuffix(name, "pgxha")
@@ -59,6 +80,8 @@ func main() {
 			err = withEnt(client)
 		case driver == "ent":
 			_, err = writeEnt(ctx, db, withEnt)
+		case driver == "lib/pq":
+			err = writePq(ctx, x, n, withSqlx)
 		case plain:
 			err = withSqlx(x)
 		default:
