@@ -9,8 +9,8 @@ import (
 
 	"github.com/benbjohnson/clock"
 
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/timectx"
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
 // base holds the state that all components of a controller share.

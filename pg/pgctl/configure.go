@@ -14,10 +14,10 @@ import (
 	"syscall"
 
 	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
 	"github.com/pghad/pghad/pg/pgctl/internal/swap"
 )
 

@@ -11,9 +11,9 @@ import (
 
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
 	"github.com/pghad/pghad/pg/pgctl/internal/slots"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
+	"github.com/pghad/pghad/internal/postgres/process"
 )
 
 // TestFenceIgnoresSleepNotYetStarted covers a startup process that has set its wait event but is

@@ -11,9 +11,9 @@ import (
 	"syscall"
 
 	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
 // databasesPerCheck limits the logins of one check in addition to Config.Database. A few databases are

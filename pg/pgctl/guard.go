@@ -12,7 +12,7 @@ import (
 
 	"github.com/pghad/pghad/internal/guard/guardcmd"
 	"github.com/pghad/pghad/internal/postgres/conf"
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
+	"github.com/pghad/pghad/internal/postgres/process"
 )
 
 const guardName = process.GuardName

@@ -12,8 +12,8 @@ import (
 
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
 func TestParseVersion(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
+	"github.com/pghad/pghad/internal/postgres/process"
 )
 
 // errStopRequested is the cause with which Stop cancels a running operation.

@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
 // serverOptions returns the options of the server that performs a restore. Unlike settings in a file,

@@ -6,7 +6,7 @@ import (
 
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/host"
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
+	"github.com/pghad/pghad/internal/postgres/process"
 )
 
 // settingsRecord holds the settings that the controller has been told to apply, both in memory and

@@ -8,8 +8,8 @@ import (
 	"os"
 	"syscall"
 
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
 var _ pg.Suspender = (*Controller)(nil)

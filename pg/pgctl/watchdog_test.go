@@ -9,9 +9,9 @@ import (
 	"github.com/benbjohnson/clock"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
 // TestCopyToolTimeouts runs a tool that prints a line and then does nothing, and measures on a mock

@@ -11,10 +11,10 @@ import (
 
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
 // yielder shuts down a primary for a switchover, making sure that the target standby receives all
@@ -243,7 +243,7 @@ func (y *yieldRun) stop(ctx context.Context) error {
 		return s != target && (s.resumes || behind)
 	}
 	y.end(lagging, "standby was not caught up before the shutdown")
-	watch := senderWatch{postmaster: y.server.pid, dataDir: c.cfg.DataDir}
+	watch := process.SenderWatch{Postmaster: y.server.pid, DataDir: c.cfg.DataDir}
 	var consumersSeen time.Time
 	for {
 		timer := c.clock.Timer(c.cfg.YieldPatience / 12)
@@ -257,7 +257,7 @@ func (y *yieldRun) stop(ctx context.Context) error {
 		case <-timer.C:
 		}
 		now := c.clock.Now()
-		blocked := watch.blockedFor(now)
+		blocked := watch.BlockedFor(now)
 		// The shutdown checkpoint waits for the consumers. The standbys are not to blame for that, and
 		// would miss the checkpoint if they were disconnected now.
 		if y.hasConsumers() {
@@ -283,58 +283,6 @@ func (y *yieldRun) stop(ctx context.Context) error {
 			return blocked >= c.cfg.YieldPatience
 		}, "standby is delaying the shutdown")
 	}
-}
-
-// senderWatch determines whether a primary's shutdown is waiting for its walsenders, as opposed to
-// its sessions or its checkpoint.
-type senderWatch struct {
-	postmaster int
-	dataDir    string
-
-	checkpointer int
-	sleeps, work uint64    // the last sample of the checkpointer
-	since        time.Time // zero if the shutdown is not waiting for the walsenders
-}
-
-// blockedFor returns how long the shutdown has been waiting for the walsenders.
-func (w *senderWatch) blockedFor(now time.Time) time.Duration {
-	switch {
-	case !w.isBlocked():
-		w.since = time.Time{}
-		return 0
-	case w.since.IsZero():
-		w.since = now
-	}
-	return now.Sub(w.since)
-}
-
-// isBlocked reports whether the shutdown is waiting for the walsenders now.
-func (w *senderWatch) isBlocked() bool {
-	control, err := datadir.ReadControl(w.dataDir)
-	if err != nil {
-		return false
-	}
-	if control.Clean() { // the shutdown checkpoint is written, and remains to be sent
-		return true
-	}
-	return control.State == datadir.StateInProduction && w.checkpointerPolls()
-}
-
-// checkpointerPolls reports whether the checkpointer has woken up since the last call without doing
-// any work. It polls every 10 ms while it waits for the walsenders before the shutdown checkpoint.
-func (w *senderWatch) checkpointerPolls() bool {
-	if w.checkpointer == 0 {
-		w.checkpointer = process.Auxiliaries(w.postmaster)["checkpointer"].PID
-	}
-	sleeps, _, err := process.SleepCount(w.checkpointer)
-	work := procfs.Work(w.checkpointer)
-	hasTwoSamples := err == nil && w.sleeps != 0
-	// On a busy host, the checkpointer may not have run at all since the last call.
-	wokeOrWasBlocked := sleeps != w.sleeps || !w.since.IsZero()
-	polls := hasTwoSamples && work == w.work && wokeOrWasBlocked
-	w.sleeps = sleeps
-	w.work = work
-	return polls
 }
 
 // end terminates the selected walsenders.

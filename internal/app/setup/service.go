@@ -16,7 +16,7 @@ import (
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/osuser"
 	"github.com/pghad/pghad/internal/postgres/conf"
-	"github.com/pghad/pghad/internal/postgres/host"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -194,5 +194,5 @@ func (p Place) retireService(ctx context.Context, s Service, dataDir string) err
 // StopServer signals the server on a data directory, if there is one, and waits until it has exited.
 func StopServer(ctx context.Context, dataDir string, signal syscall.Signal) error {
 	find := func() (int, error) { return pgctl.Running(dataDir) }
-	return host.StopServer(ctx, slog.New(slog.DiscardHandler), signal, find)
+	return process.StopServer(ctx, slog.New(slog.DiscardHandler), signal, find)
 }

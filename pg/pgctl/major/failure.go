@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/internal/postgres/host"
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
+	"github.com/pghad/pghad/internal/postgres/process"
 )
 
 // This file explains the failures and warnings of pg_upgrade.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/procfs"
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
 func TestSchemaCopyOmitsUserData(t *testing.T) {

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/postgres/host"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
 // PreloadLibraries returns the shared_preload_libraries of a running primary or standby.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/host"
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
+	"github.com/pghad/pghad/internal/postgres/process"
 )
 
 // From PostgreSQL 16 and earlier, pg_upgrade disables each subscription and forgets its tables and its

@@ -6,9 +6,9 @@ import (
 	"path/filepath"
 
 	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
 // By itself, pg_upgrade returns to timeline 1. In an archive that both versions share, recovery of a new

@@ -10,9 +10,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/internal/timectx"
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
 // pg_upgrade starts its servers with pg_ctl, in sessions of their own, so they survive when it is

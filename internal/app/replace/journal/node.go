@@ -18,6 +18,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/postgres/host"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/timectx"
@@ -205,7 +206,7 @@ func (n *Node) stop(ctx context.Context, dir string) error {
 	ctx, cancel := timectx.WhileAdvancing(ctx, clock.New(), stopTimeout, "the shutdown", progress)
 	defer cancel()
 	find := func() (int, error) { return pgctl.Running(dir) }
-	return host.StopServer(ctx, n.logger, syscall.SIGINT, find)
+	return process.StopServer(ctx, n.logger, syscall.SIGINT, find)
 }
 
 // checkpointerWork returns a value that changes while a server's checkpoint advances.

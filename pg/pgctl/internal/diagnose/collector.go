@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/internal/postgres/host"
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
+	"github.com/pghad/pghad/internal/postgres/process"
 )
 
 // currentLogfiles is the file that lists the logging collector's current log files, one line per

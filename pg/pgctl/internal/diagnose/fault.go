@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
 // Pattern maps a substring of a PostgreSQL message to a kind of error and a remedy.

@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
+	"github.com/pghad/pghad/internal/postgres/process"
 )
 
 var noConnectionSlot = regexp.MustCompile(`FATAL: +(remaining connection slots are reserved|sorry, too many clients|too many connections for)`)

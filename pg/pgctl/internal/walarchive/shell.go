@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/internal/postgres/host"
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
+	"github.com/pghad/pghad/internal/postgres/process"
 )
 
 // ErrDeclined indicates an ordinary failure of an archive or restore command. A restore command

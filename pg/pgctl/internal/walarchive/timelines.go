@@ -13,10 +13,10 @@ import (
 	"github.com/benbjohnson/clock"
 
 	"github.com/pghad/pghad/internal/postgres/host"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
 // Serves reports whether an archived file serves in place of a local file of an earlier timeline, which

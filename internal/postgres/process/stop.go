@@ -1,4 +1,4 @@
-package host
+package process
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 )
 
 // StopServer signals a server, if one is running, and waits until it has exited. The find function
-// returns the PID of the postmaster, or zero if there is none; see pgctl.Running. If a service
+// returns the PID of the postmaster, or zero if there is none; see Running. If a service
 // manager starts another postmaster in the meantime, StopServer signals that one too.
 func StopServer(ctx context.Context, logger *slog.Logger, signal syscall.Signal, find func() (int, error)) error {
 	const pollInterval = 20 * time.Millisecond

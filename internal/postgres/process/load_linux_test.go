@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/pg/pgctl/internal/process"
+	"github.com/pghad/pghad/internal/postgres/process"
 )
 
 func TestLoadMeter(t *testing.T) {
