@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/preflight"
+	"github.com/pghad/pghad/internal/app/setup"
 )
 
 func (a *app) check() *cobra.Command {
@@ -55,6 +56,7 @@ and 3 if the test fails.`,
 				return a.checkArchive(cmd.Context(), cfg, timeout)
 			}
 			logger, _ := daemon.NewLogger(a.Err, config.Log{Level: "error"})
+			setup.Place{File: cfg.File()}.UseStackLimit(cmd.Context())
 			warnings, err := preflight.Check(cmd.Context(), cfg, logger)
 			for _, warning := range warnings {
 				fmt.Fprintln(a.Out, "warning: "+warning.String())

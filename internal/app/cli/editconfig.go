@@ -22,6 +22,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/preflight"
+	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/input"
 	"github.com/pghad/pghad/internal/osuser"
 	"github.com/pghad/pghad/internal/warn"
@@ -241,6 +242,7 @@ func (e *configEdit) validate(ctx context.Context, after *config.Record) error {
 	if err != nil { // A node runs without a record that is invalid.
 		before = e.client.cfg
 	}
+	setup.Place{File: cfg.File()}.UseStackLimit(ctx)
 	return preflight.CheckChange(ctx, before, cfg)
 }
 

@@ -74,15 +74,17 @@ it contains the node's private key and the cluster's passwords. With --ssh, init
 that itself, and also applies --data-dir and --bin-dir to the other database servers.
 
 init enables pghad.service at boot. If the empty server of Debian's PostgreSQL package
-uses the port, init stops and disables that server.
+uses the port, init stops and disables that server. Any other unit that would start the
+node's data directory gets a drop-in that keeps it from doing so.
 
 The cluster is created with one application database and a role that owns it.
 pghad dsn prints the connection string. init creates one cluster per host, on the
 standard ports. Further clusters on the same hosts need hand-written configurations.
 
 With --existing, the cluster is instead created from the server that is running on this
-host; --data-dir selects one of several. init checks all hosts, shows what will change,
-and prompts. It disables the server's old service, restarts PostgreSQL once, and rewrites
+host; --data-dir selects one of several. init checks all hosts, for which it starts a
+scratch server in a temporary unit, shows what will change, and prompts. It keeps the
+server's old service from starting it, restarts PostgreSQL once, and rewrites
 postgresql.conf, postgresql.auto.conf, pg_hba.conf and Debian's start.conf. If the command
 fails or is interrupted, the database keeps running, and the same command continues.
 
@@ -387,6 +389,9 @@ func (a *app) prepareFirstNode(ctx context.Context, place setup.Place, member bo
 	if err == nil && notWritten != nil {
 		err = setupError(notWritten)
 	}
+	if err == nil {
+		err = a.occupyNode(ctx, place, nil)
+	}
 	if err != nil {
 		undo()
 	}
@@ -415,6 +420,27 @@ func (a *app) prepareNode(ctx context.Context, place setup.Place, member bool) e
 		return err
 	}
 	return a.checkNode(ctx, place, member)
+}
+
+// occupyNode calls occupy for a newly configured node, unless it is a witness.
+func (a *app) occupyNode(ctx context.Context, place setup.Place, limits setup.Limits) error {
+	cfg, err := config.Load(config.Options{File: place.File})
+	if err != nil || cfg.Witness.Enabled {
+		return err
+	}
+	return a.occupy(ctx, place, cfg.Postgres.DataDir, limits)
+}
+
+// occupy keeps other units from starting the data directory of a new node; see setup.Place.Occupy.
+func (a *app) occupy(ctx context.Context, place setup.Place, dataDir string, limits setup.Limits) error {
+	services, err := place.Occupy(ctx, dataDir, limits)
+	for _, s := range services {
+		a.sayf("added a drop-in to %s, so that it no longer starts PostgreSQL in %s", s.Unit, dataDir)
+	}
+	if err != nil {
+		return &outcomeError{code: ExitRefused, err: err}
+	}
+	return nil
 }
 
 // checkNode runs pghad check as the node's user.

@@ -2,8 +2,6 @@ package cli
 
 import (
 	"context"
-	"encoding/base64"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -49,6 +47,7 @@ type conversion struct {
 	request convert.Request
 	journal *convert.Journal
 	others  []setup.Node
+	hasLeft bool // the host has the files of a cluster that pghad leave has ended
 }
 
 func refusal(err error) error {
@@ -82,12 +81,20 @@ func (a *app) initExisting(ctx context.Context, cluster setup.Cluster, self setu
 		return err
 	}
 	j := c.journal
+	if j.Phase == convert.Left {
+		c.hasLeft = true
+		j.Clear()
+	}
 	arguments := convert.Digest(cluster)
+	hasOtherArguments := j.Phase != "" && j.Phase != convert.Configuring && j.Arguments != arguments
 	switch {
 	case j.Departing():
-		return refusal(errors.New("this host has left a cluster; see \"Leaving pghad\" in /usr/share/doc/pghad/docs/existing.md"))
-	case j.Phase != "" && j.Phase != convert.Configuring && j.Arguments != arguments:
-		return refusal(errors.New("this host was set up with other arguments; repeat those, or run pghad reset on all hosts"))
+		return refusal(errors.New("pghad leave has not finished on this host; repeat it"))
+	case hasOtherArguments && j.Phase == convert.Waiting:
+		return refusal(errors.New("this host was set up with other arguments; repeat those, or run pghad reset on all hosts, which leaves this server alone"))
+	case hasOtherArguments: // pghad reset would take the server out of service.
+		return refusal(errors.New("this server has been handed over to pghad with other arguments; " +
+			"change its access rules and settings with pghad edit-config, add nodes with pghad bundle, or undo the conversion with pghad leave"))
 	case j.Converting() && !flags.check:
 		err = c.handOver(ctx)
 	case j.Phase == "" || j.Phase == convert.Configuring || j.Phase == convert.Waiting:
@@ -116,9 +123,9 @@ func (c *conversion) run(ctx context.Context) error {
 	if err != nil {
 		return refusal(err)
 	}
-	report := "These things change:\n" + indented(plan.Changes)
-	if len(plan.Notes) > 0 {
-		report += "Also note:\n" + indented(plan.Notes)
+	report := plan.String()
+	if !c.flags.ssh {
+		report += "Without --ssh, the other hosts and the connections to them are checked only when they join.\n"
 	}
 	if err := c.print(clusterstate.Printable(report)); err != nil || c.flags.check {
 		return err
@@ -128,9 +135,14 @@ func (c *conversion) run(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := c.adaptHost(ctx, plan); err != nil {
+		return err
+	}
 	if c.journal.Phase != convert.Waiting {
 		if err := c.configure(ctx, plan); err != nil {
-			return errors.Join(err, c.journal.Discard())
+			errDiscard := c.journal.Discard()
+			errExtras := c.options.Place.RemoveAgentExtras()
+			return errors.Join(err, errDiscard, errExtras)
 		}
 	}
 	if ready, err := c.formStore(ctx); err != nil {
@@ -143,6 +155,7 @@ func (c *conversion) run(ctx context.Context) error {
 		return setupError(err)
 	}
 	c.journal.Failure = ""
+	c.journal.Progress = nil
 	if err := c.journal.Save(convert.Waiting); err != nil {
 		return err
 	}
@@ -167,36 +180,74 @@ func (c *conversion) inspect(ctx context.Context) (*convert.Plan, error) {
 			"run pghad reset on all hosts, which leaves this server alone, and repeat this command")
 	}
 	j.Settings = settings
-	if j.Phase == "" {
-		err = errors.Join(
-			c.options.Place.CheckConvertible(ctx, plan.Needs(c.request.Self)),
-			checkBundlePaths(c.flags.bundles, c.others),
-		)
+	if j.Phase == convert.Waiting { // pghad join repeats the checks.
+		return plan, nil
 	}
+	return plan, errors.Join(c.checkOwnHost(ctx, plan), c.checkOtherHosts(ctx, plan))
+}
+
+// checkOwnHost verifies that the server could start under pghad.
+func (c *conversion) checkOwnHost(ctx context.Context, plan *convert.Plan) error {
+	if c.journal.Phase == convert.Configuring { // The files of the interrupted run are in the way.
+		return nil
+	}
+	place := c.options.Place
+	var errTraces error
+	if !c.hasLeft {
+		errTraces = place.CheckNoNode(c.journal.DataDir)
+	}
+	return errors.Join(errTraces, place.CheckConvertible(ctx, plan.Needs(c.request.Self)), checkBundlePaths(c.flags.bundles, c.others))
+}
+
+// checkOtherHosts runs pghad check-host on each of them, if SSH may be used.
+func (c *conversion) checkOtherHosts(ctx context.Context, plan *convert.Plan) error {
 	if !c.flags.ssh {
-		plan.Notes = append(plan.Notes, "Without --ssh, the other hosts are checked only when they join.")
+		return nil
 	}
+	var errs []error
 	for _, node := range c.others {
-		if !c.flags.ssh || j.Phase == convert.Waiting { // pghad join repeats the check.
-			break
-		}
-		needs, _ := json.Marshal(plan.Needs(node)) //nolint:errchkjson // only strings and numbers
 		c.sayf("checking %s", node.Name)
-		if failed := c.runAsCaller(ctx, "ssh -qt "+node.Address+" sudo pghad check-host "+base64.StdEncoding.EncodeToString(needs), c.Err); failed != nil {
-			err = errors.Join(err, fmt.Errorf("the host of %s is not ready (%w); see its messages above", node.Name, failed))
+		needs := plan.NeedsToCheck(node)
+		err := setup.WhileCalling(ctx, plan.Needs(c.request.Self), needs, func() error {
+			return c.runAsCaller(ctx, "ssh -qt "+node.Address+" sudo pghad check-host "+needs.Argument(), c.Err)
+		})
+		if err != nil {
+			errs = append(errs, fmt.Errorf("the host of %s is not ready (%w); see its messages above", node.Name, err))
 		}
 	}
-	return plan, err
+	return errors.Join(errs...)
+}
+
+// adaptHost gives the agent's unit the limits of the old one, and has the log rotated.
+func (c *conversion) adaptHost(ctx context.Context, plan *convert.Plan) error {
+	place := c.options.Place
+	if err := place.SetLimits(ctx, plan.Needs(c.request.Self).Limits); err != nil {
+		return err
+	}
+	if plan.Log != "" { // The file keeps the rotation that it has.
+		return nil
+	}
+	return place.RotateLog(setup.DefaultLog(c.journal.DataDir))
 }
 
 // configure writes this node's files and the bundles.
 func (c *conversion) configure(ctx context.Context, plan *convert.Plan) error {
 	j := c.journal
 	options := c.options
-	options.Existing = &plan.Existing
+	options.Existing = new(plan.Existing)
+	if plan.Log != "" { // This is no part of the journal's digest, which bd004cca may have computed.
+		options.Existing.Settings = append(slices.Clone(plan.Existing.Settings), config.Setting{Key: "postgres.log", Value: plan.Log})
+	}
 	options.Place.DataDir = j.DataDir
 	options.Place.BinDir = j.BinDir
 	place := options.Place
+	if c.hasLeft {
+		suffix, err := place.SetAsideFormerNode(j.DataDir)
+		if err != nil {
+			return setupError(err)
+		}
+		c.sayf("added the suffix %s to the certificates and the state of the former node", suffix)
+	}
 	if j.Phase == convert.Configuring { // An interrupted run may have left some files.
 		for _, node := range c.others {
 			_ = osuser.AsRoot(func() error { return os.Remove(bundlePath(c.flags.bundles, node.Name)) }) // writeBundles reports a remaining file.
@@ -223,7 +274,7 @@ func (c *conversion) configure(ctx context.Context, plan *convert.Plan) error {
 	if err := c.checkNode(ctx, place, plan.Cluster.Store.Type == config.StoreEmbedded); err != nil {
 		return err
 	}
-	if _, _, err := c.writeInitialBundles(ctx, place, c.flags.bundles, c.others, plan.Needs); err != nil {
+	if _, _, err := c.writeInitialBundles(ctx, place, c.flags.bundles, c.others, plan.NeedsToJoin); err != nil {
 		return err
 	}
 	c.warnAboutZones(plan.Cluster, plan.Cluster.Layout())
@@ -257,8 +308,8 @@ func (c *conversion) formStore(ctx context.Context) (ready bool, err error) {
 
 func (c *conversion) handOver(ctx context.Context) error {
 	j := c.journal
-	c.sayf("writing a checkpoint, and restarting PostgreSQL under pghad")
-	if err := j.Detach(ctx); err != nil {
+	c.sayf("restarting PostgreSQL under pghad")
+	if err := j.Detach(ctx, c.sayLine); err != nil {
 		return &outcomeError{code: ExitUnknown, err: err}
 	}
 	if j.Phase == convert.Waiting {
@@ -297,6 +348,9 @@ func (c *conversion) await(ctx context.Context, pending func(record.Cluster) []s
 			status = err.Error()
 		}
 		switch {
+		case now.Departed != "":
+			return errors.New("the store still has the records of an ended cluster with this name; " +
+				"stop pghad on all hosts, run pghad forget, and repeat this command")
 		case status == "":
 			return nil
 		case !reported[status]:
@@ -312,17 +366,24 @@ func (c *conversion) await(ctx context.Context, pending func(record.Cluster) []s
 	}
 }
 
-// checkHost returns the hidden command that init --existing runs on the other hosts.
+// sayLine prints a line of progress, which may quote a process title.
+func (a *app) sayLine(line string) { a.sayf("%s", clusterstate.Printable(line)) }
+
+// checkHost returns the hidden command that init --existing runs on the other hosts, and in a copy of
+// the agent's unit.
 func (a *app) checkHost() *cobra.Command {
-	return &cobra.Command{
+	var inUnit bool
+	cmd := &cobra.Command{
 		Use: "check-host NEEDS", Short: "Check that this host can replace an existing server (internal)", Hidden: true, Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var needs setup.Needs
-			decoded := base64.NewDecoder(base64.StdEncoding, strings.NewReader(args[0]))
-			if err := json.NewDecoder(decoded).Decode(&needs); err != nil {
-				return fmt.Errorf("invalid argument: %w", err)
+			needs, err := setup.ParseNeeds(args[0])
+			if err != nil {
+				return err
 			}
 			a.begun = true
+			if inUnit {
+				return setup.CheckInUnit(cmd.Context(), needs)
+			}
 			place, err := a.defaultPlace()
 			if err != nil && needs.Major != 0 { // The host of a witness may lack the user postgres.
 				return err
@@ -331,4 +392,6 @@ func (a *app) checkHost() *cobra.Command {
 			return place.CheckNeeds(cmd.Context(), needs)
 		},
 	}
+	cmd.Flags().BoolVar(&inUnit, "in-unit", false, "perform the checks that depend on the systemd unit")
+	return cmd
 }

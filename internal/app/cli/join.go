@@ -36,7 +36,8 @@ can run, starts it, and enables it at boot. The node clones its data automatical
 A witness needs no PostgreSQL; join creates the user postgres if it does not exist.
 
 If the empty server of Debian's PostgreSQL package uses the port, join stops and disables
-that server. In a cluster from pghad init --existing, it also renames a data directory
+that server. Any other unit that would start the node's data directory gets a drop-in that
+keeps it from doing so. In a cluster from pghad init --existing, it also renames a data directory
 that is in the way and has no tables.
 
 On a node that is already set up, join installs the certificates and passwords that
@@ -85,7 +86,7 @@ func (a *app) runJoin(ctx context.Context, flags placeFlags, path string, timeou
 	node := bundle.Node
 	cluster := bundle.Cluster.Name
 	if done.New {
-		if err := a.prepareNode(ctx, place, slices.Contains(bundle.Cluster.Store.Members, node)); err != nil {
+		if err := a.prepareJoinedNode(ctx, place, bundle); err != nil {
 			done.Undo()
 			return err
 		}
@@ -100,6 +101,17 @@ func (a *app) runJoin(ctx context.Context, flags placeFlags, path string, timeou
 		return err
 	}
 	return a.awaitCluster(ctx, timeout, place, bundle.Cluster, node)
+}
+
+// prepareJoinedNode is like prepareNode, and also keeps other units from starting the node's data.
+func (a *app) prepareJoinedNode(ctx context.Context, place setup.Place, bundle setup.Bundle) error {
+	if err := a.prepareNode(ctx, place, slices.Contains(bundle.Cluster.Store.Members, bundle.Node)); err != nil {
+		return err
+	}
+	if bundle.Needs.Converting() { // prepareHost has done the rest.
+		return nil
+	}
+	return a.occupyNode(ctx, place, bundle.Needs.Limits)
 }
 
 // prepareHost checks the host of a new node. During a conversion, it also creates the node's directories.
@@ -117,7 +129,11 @@ func (a *app) prepareHost(ctx context.Context, place *setup.Place, needs setup.N
 	} else if needs.Major == 0 {
 		return nil
 	}
-	renamed, err := place.MakeRoom(ctx, needs)
+	// This comes first, so that systemd does not restart the server that MakeRoom stops.
+	if err := a.occupy(ctx, *place, needs.DataDir, needs.Limits); err != nil {
+		return err
+	}
+	renamed, err := place.MakeRoom(ctx, needs, a.sayLine)
 	if renamed != "" {
 		a.sayf("stopped the unused server in %s, and renamed its directory to %s", needs.DataDir, renamed)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/convert"
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/clusterstate"
 )
 
 func (a *app) leave() *cobra.Command {
@@ -16,14 +17,19 @@ func (a *app) leave() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "leave",
 		Short: "End the cluster, and turn its primary into a plain PostgreSQL server",
-		Long: `leave runs on the primary. It records in the store that the cluster has ended, so that no
-other node can become a primary, including nodes that are down. It then restarts
-PostgreSQL once, under the distribution's service or a new unit, with its current data,
-settings and archive command. It removes pghad's replication slots, and commits no longer
-wait for a replica. It deletes no data, and it cannot be undone.
+		Long: `leave runs on the primary. It shows what will change and what will remain, and prompts.
+It then records in the store that the cluster has ended, so that no other node can become
+a primary, including nodes that are down, and restarts PostgreSQL once, under a plain
+systemd service. It removes pghad's replication slots, and commits no longer wait for a
+replica. It deletes no data.
 
-The certificates, access rules and roles of pghad remain in use, so keep /etc/pghad. The
-other nodes serve outdated reads until you run pghad reset there.
+A server from pghad init --existing returns to its earlier service, configuration files
+and access rules. Settings that pghad imposed return to their earlier values, unless that
+could break the start, slots, clients or archiving. Your own changes remain. Any other
+server keeps its current settings and access rules.
+
+The other nodes serve outdated reads until you run pghad reset there. To create a cluster
+again, run pghad init --existing.
 
 If the command is interrupted, its work continues in the background. Repeat it to see
 the result. To take one replica out of a cluster, use pghad remove instead.`,
@@ -59,27 +65,36 @@ func (a *app) runLeave(ctx context.Context, yes bool) error {
 	switch {
 	case err != nil:
 		return err
-	case j.Converting() || j.Phase == convert.Waiting:
-		return refusal(errors.New("pghad init --existing has not finished; repeat it, or abandon it with pghad reset"))
+	case j.Phase == convert.Waiting:
+		return refusal(errors.New("pghad init --existing has not taken over the server yet; repeat it, or abandon it with pghad reset, which leaves the server alone"))
+	case j.Converting():
+		return refusal(errors.New("pghad init --existing is restarting the server; repeat that command to see its result"))
 	case !j.Departing():
-		if err := j.PrepareDeparture(ctx); err != nil {
-			return refusal(err)
-		}
-		if !yes {
-			if err := a.confirm(ctx, fmt.Sprintf("End the cluster for good, and restart PostgreSQL under %s, without replicas or failover?", j.Service.Unit)); err != nil {
-				return err
-			}
+		if err := a.planDeparture(ctx, j, yes); err != nil {
+			return err
 		}
 	}
-	if err := j.Depart(ctx); err != nil {
+	if err := j.Depart(ctx, a.sayLine); err != nil {
 		return &outcomeError{code: ExitUnknown, err: err}
 	}
 	if j.Phase != convert.Left {
 		return &outcomeError{code: ExitRefused, err: fmt.Errorf("%s; pghad still runs the server", j.Failure)}
 	}
-	return a.print(fmt.Sprintf("PostgreSQL runs under %s, with its configuration in %s. Replaced files have the suffix %s.\n"+
-		"Run sudo pghad reset on the other hosts, whose copies are no longer updated.\n"+
-		"You can remove the package of pghad. Keep /etc/pghad, because the server uses certificates there.\n", j.Service.Unit, j.ConfigDir(), convert.LeftSuffix))
+	return a.print(fmt.Sprintf("PostgreSQL runs under %s, with the configuration file %s.\n"+
+		"Run sudo pghad reset on the other hosts, whose copies are no longer updated, and stop any proxies.\n"+
+		"You can then remove the package of pghad.\n", j.Service.Unit, j.ConfigFile()))
+}
+
+// planDeparture prints what leave would do, and prompts.
+func (a *app) planDeparture(ctx context.Context, j *convert.Journal, yes bool) error {
+	plan, err := j.PrepareDeparture(ctx)
+	if err != nil {
+		return refusal(err)
+	}
+	if err := a.print(clusterstate.Printable(plan)); err != nil || yes {
+		return err
+	}
+	return a.confirm(ctx, fmt.Sprintf("End the cluster for good, and restart PostgreSQL under %s, without replicas or failover?", j.Service.Unit))
 }
 
 // handover returns the hidden command of the unit that init --existing and leave start.

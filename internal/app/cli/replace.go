@@ -16,6 +16,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/replace"
+	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
@@ -53,6 +54,7 @@ func (a *app) replaceData(ctx context.Context, flags replaceFlags, logName strin
 	if cfg.Witness.Enabled {
 		return &outcomeError{code: ExitRefused, err: errors.New(cfg.Node + " is a witness and has no data directory; run the command on a database server, and the witness will follow")}
 	}
+	setup.Place{File: cfg.File()}.UseStackLimit(ctx)
 	log := ""
 	if logName != "" {
 		log = filepath.Join(cfg.Postgres.StateDir, logName)

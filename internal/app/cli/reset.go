@@ -20,8 +20,9 @@ func (a *app) reset() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "reset",
 		Short: "Undo pghad init or pghad join on this host, in order to start over",
-		Long: `reset stops and disables pghad.service, which also stops PostgreSQL. It does not check
-whether the cluster still needs the node. It then renames the node's configuration,
+		Long: `reset stops and disables pghad.service, which also stops PostgreSQL, and stops a standby
+that is running without pghad, as it does after pghad leave. It does not check whether
+the cluster still needs the node. It then renames the node's configuration,
 certificates, data directory and state, including the CA key if this host has it. The
 host can then create or join a cluster. Nothing is deleted; remove the renamed files when
 you no longer need them. A server that pghad init --existing has not taken over yet keeps
@@ -55,19 +56,32 @@ func (a *app) runReset(ctx context.Context, file string, yes bool) error {
 		return cfg.Problem("postgres.data_dir", "is not set; specify the configuration file of a node")
 	}
 	paths := strings.Join(place.Paths(cfg), ", ")
+	if setup.MayRunPrimary(cfg) {
+		a.sayf("warning: this node may be the primary, and its database will be out of service; to keep it as a plain server, run pghad leave instead")
+	}
 	if !yes {
 		if err := a.confirm(ctx, fmt.Sprintf("Stop node %s of cluster %s and rename %s?", cfg.Node, cfg.Cluster, paths)); err != nil {
 			return err
 		}
 	}
-	if place.Managed(ctx) {
+	managed := place.Managed(ctx)
+	if managed {
 		if err := place.Stop(ctx); err != nil {
 			return err
 		}
 	}
+	if err := setup.StopStandby(ctx, cfg, a.sayLine); err != nil {
+		return err
+	}
 	suffix, err := place.Reset(cfg, time.Now())
 	if err != nil {
 		return setupError(err)
+	}
+	// No service may start the data directory until it has been renamed.
+	if managed {
+		if err := place.Vacate(ctx, cfg.Postgres.DataDir); err != nil {
+			a.sayf("warning: could not remove pghad's changes to other units: %s", err)
+		}
 	}
 	return a.print(fmt.Sprintf("added the suffix %s to %s\nthis host is ready for pghad init or pghad join\n", suffix, paths))
 }

@@ -1,6 +1,7 @@
 package convert
 
 import (
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/postgres/conf"
 )
 
@@ -29,6 +31,7 @@ func (p *Plan) planAccess() error {
 	if errors.Is(errIdent, fs.ErrNotExist) {
 		errIdent = nil // PostgreSQL starts without that file.
 	}
+	rules = p.withoutFormerCluster(rules)
 	for _, rule := range rules {
 		// A server has one list of issuers, and any of them could issue a certificate for the
 		// superuser.
@@ -41,14 +44,35 @@ func (p *Plan) planAccess() error {
 	hba := p.admitNodes()
 	hba = append(hba, linesOf(rules)...)
 	hba = append(hba, "hostssl all postgres all cert")
+	p.other.addf("The last access rule lets the role postgres log in with a node's certificate, and the user name map pghad covers its logins on the socket.")
 	for _, network := range p.Cluster.Clients {
 		hba = append(hba, "hostssl all all "+network+" scram-sha-256")
+		p.noticed.addf("All roles can also log in from %s, with TLS and a password.", network)
 	}
 	p.setList("postgres.hba", hba)
 
 	superusers := p.keepLocalSuperuser(rules, ident)
 	p.setList("postgres.ident", append(linesOf(ident), superusers...))
 	return errors.Join(errRules, errIdent)
+}
+
+// withoutFormerCluster removes the rules for the certificates of a cluster that the server has left.
+// Nobody can log in with those under the new CA.
+func (p *Plan) withoutFormerCluster(rules []conf.Rule) []conf.Rule {
+	issuers := p.certificatesIn(p.Settings["ssl_ca_file"])
+	isForeign := func(cert *x509.Certificate) bool { return !certs.FromInit(cert) }
+	if len(issuers) == 0 || slices.ContainsFunc(issuers, isForeign) {
+		return rules
+	}
+	var kept []conf.Rule
+	for _, rule := range rules {
+		if usesClientCertificates(rule) {
+			p.noticed.addf("The rule %q is removed, because it admits certificates of the former cluster.", rule.String())
+		} else {
+			kept = append(kept, rule)
+		}
+	}
+	return kept
 }
 
 func linesOf(rules []conf.Rule) (lines []string) {
@@ -79,6 +103,9 @@ func (p *Plan) admitNodes() (lines []string) {
 		// Programs on this host may log in with the superuser's password, and the rule would lock
 		// them out.
 		mayUsePassword := node == p.Self && p.Passwords[superuser]
+		if mayUsePassword {
+			p.lacking.addf("While this host is not the primary, pghad psql here prompts for the password of the role postgres. On the other nodes it does not.")
+		}
 		if p.Cluster.IsWitness(node.Name) || mayUsePassword {
 			continue
 		}
@@ -90,7 +117,7 @@ func (p *Plan) admitNodes() (lines []string) {
 		hosts = append(hosts, node.Address)
 	}
 	if len(hosts) > 0 {
-		p.changef("With TLS from %s, the role postgres logs in with a node's certificate. The other access rules remain.", strings.Join(hosts, ", "))
+		p.noticed.addf("With TLS from %s, the role postgres needs a node's certificate to log in. The other access rules remain.", strings.Join(hosts, ", "))
 	}
 	return lines
 }
@@ -116,7 +143,7 @@ func (p *Plan) keepLocalSuperuser(rules, ident []conf.Rule) (entries []string) {
 			}
 		}
 	default:
-		p.changef("On the socket, only the system user postgres can log in as the role postgres. Other users need TCP for that role.")
+		p.noticed.addf("On the socket, only the system user postgres can log in as the role postgres. Other users need TCP for that role.")
 	}
 	return entries
 }

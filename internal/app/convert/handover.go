@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"syscall"
 	"time"
 
 	"github.com/pghad/pghad/dcs"
@@ -20,19 +19,18 @@ import (
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/durable"
-	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/host"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
 const (
-	// stopTimeout limits the shutdown, which follows two checkpoints. By default, it waits up to a minute
-	// for a standby that does not respond.
-	stopTimeout = 90 * time.Second
-	// startTimeout limits the time until the server accepts writes under pghad.
+	// checkpointTimeout limits the checkpoints that precede a shutdown.
+	checkpointTimeout = 10 * time.Minute
+	// startTimeout limits each wait for the server to start.
 	startTimeout = 30 * time.Second
 
 	// originalsDir is the subdirectory of the state directory with the copies of rewrittenFiles.
@@ -66,18 +64,28 @@ func copyFiles(to, from string, names []string) error {
 	return nil
 }
 
-// prepareStop does the slow work while clients continue. The second checkpoint writes what they have
-// changed during the first.
+// prepareStop does the slow work of a conversion while clients continue.
 func (j *Journal) prepareStop(ctx context.Context) error {
-	conn, err := connect(ctx, j.DataDir, superuser)
-	if err != nil {
+	if err := j.checkpoint(ctx); err != nil {
 		return err
 	}
-	defer conn.Close(ctx) //nolint:errcheck // the server is about to stop
-	if _, err := client.Query(ctx, conn, "SET statement_timeout = 0; CHECKPOINT; CHECKPOINT"); err != nil {
+	return j.saveOriginals()
+}
+
+// checkpoint shortens the shutdown. The second checkpoint writes what clients have changed during
+// the first.
+func (j *Journal) checkpoint(ctx context.Context) error {
+	j.report("waiting for a checkpoint; clients can still write")
+	ctx, cancel := context.WithTimeout(ctx, checkpointTimeout)
+	defer cancel()
+	err := j.execute(ctx, "SET statement_timeout = 0; CHECKPOINT; CHECKPOINT")
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return fmt.Errorf("a checkpoint did not finish within %s, so PostgreSQL was not stopped; check its disks", checkpointTimeout)
+	}
+	if err != nil {
 		return fmt.Errorf("could not run a checkpoint: %w", err)
 	}
-	return j.saveOriginals()
+	return nil
 }
 
 // saveOriginals copies the files that revert must put back.
@@ -92,27 +100,41 @@ func (j *Journal) saveOriginals() error {
 	return copyFiles(originals, j.DataDir, rewrittenFiles)
 }
 
+// startedByHand reports whether the existing server has no unit yet.
+func (j *Journal) startedByHand() bool { return j.Service.Files != nil }
+
+// standIns returns the services that must no longer start the server.
+func (j *Journal) standIns() []setup.Service {
+	if j.startedByHand() {
+		return j.Others
+	}
+	return append([]setup.Service{j.Service}, j.Others...)
+}
+
 // stopOldService shuts the server down cleanly. After an error, the handover is reverted.
 func (j *Journal) stopOldService(ctx context.Context) error {
 	// After a power failure, only the old service can recover the data.
 	if pid, _ := pgctl.Running(j.DataDir); pid == 0 {
 		return errors.New("the handover was interrupted while PostgreSQL was stopping")
 	}
-	if err := j.place.DisableService(ctx, j.Service); err != nil {
+	// systemd must not restart the server, or stop the units that depend on it, when it exits.
+	if err := j.place.InstallStandIns(ctx, j.DataDir, j.standIns()); err != nil {
 		return err
 	}
-	bounded, cancel := context.WithTimeout(ctx, stopTimeout)
-	defer cancel()
-	err := j.place.StopService(bounded, j.Service, j.DataDir)
-	if errors.Is(bounded.Err(), context.DeadlineExceeded) {
-		// An immediate shutdown and crash recovery end the downtime sooner than more waiting.
-		errQuit := setup.StopServer(ctx, j.DataDir, syscall.SIGQUIT)
-		return errors.Join(fmt.Errorf("PostgreSQL did not shut down within %s", stopTimeout), errQuit)
-	}
-	if err != nil {
+	if err := setup.StopServer(ctx, j.DataDir, j.report); err != nil {
 		return err
 	}
 	return j.dropAlteredTLS()
+}
+
+// stopForService stops the server before a service takes it over. Unlike the agent, a service can
+// recover the data after an immediate shutdown.
+func (j *Journal) stopForService(ctx context.Context) error {
+	err := setup.StopServer(ctx, j.DataDir, j.report)
+	if errors.Is(err, process.ErrNotClean) {
+		return nil
+	}
+	return err
 }
 
 // dropAlteredTLS removes the TLS settings that each node has in its own file. After ALTER SYSTEM,
@@ -137,6 +159,8 @@ func (j *Journal) startUnderAgent(ctx context.Context) (Phase, error) {
 	}
 	failure := j.startAgent(ctx)
 	if failure == nil {
+		j.markUnread()
+		j.startDependents(ctx)
 		return Managed, nil
 	}
 
@@ -152,7 +176,26 @@ func (j *Journal) startUnderAgent(ctx context.Context) (Phase, error) {
 		return "", errors.Join(failure, err)
 	}
 	j.Failure = failure.Error()
-	return reverting, setup.StopServer(ctx, j.DataDir, syscall.SIGINT)
+	return reverting, j.stopForService(ctx)
+}
+
+// markUnread puts a notice into each configuration file that the server does not read under pghad.
+func (j *Journal) markUnread() {
+	if j.Origin == nil {
+		return
+	}
+	for _, path := range j.Origin.Unread {
+		if err := j.place.MarkUnread(path, j.DataDir); err != nil {
+			j.report(fmt.Sprintf("warning: could not note in %s that it is no longer read: %s", path, err))
+		}
+	}
+}
+
+// startDependents starts the units that have exited because they lost their connections.
+func (j *Journal) startDependents(ctx context.Context) {
+	if err := j.place.StartDependents(ctx, j.Service); err != nil {
+		j.report("warning: could not start the units that depend on PostgreSQL: " + err.Error())
+	}
 }
 
 // startAgent starts the agent, and waits until the server accepts writes.
@@ -267,20 +310,34 @@ func (j *Journal) revert(ctx context.Context) error {
 			return err
 		}
 	}
+	for _, s := range j.Others {
+		if err := j.place.RemoveStandIn(s); err != nil {
+			j.report(fmt.Sprintf("warning: could not restore %s: %s", s.Unit, err))
+		}
+	}
 	return j.startService(ctx)
 }
 
 // startService starts the server under its own service, and verifies that it is a primary.
 func (j *Journal) startService(ctx context.Context) error {
-	if err := j.place.StartService(ctx, j.Service); err != nil {
+	// systemd continues the start after the timeout, and the phase is then repeated.
+	bounded, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	j.report("waiting for " + j.Service.Unit + " to start")
+	if err := j.place.StartService(bounded, j.Service, j.DataDir); err != nil {
 		return err
 	}
-	return retry(ctx, func() error {
+	err := retry(ctx, func() error {
 		if file, running := runningServer(j.DataDir); !running || file.Status != "ready" {
 			return errors.New("PostgreSQL does not accept connections yet; see systemctl status " + j.Service.Unit)
 		}
 		return nil
 	})
+	if err != nil {
+		return err
+	}
+	j.startDependents(ctx)
+	return nil
 }
 
 // dropSlots removes pghad's slots from a stopped server. As in PostgreSQL, a rename drops a slot, and the

@@ -52,7 +52,7 @@ func TestFailedInstallationKeepsTheSignalFile(t *testing.T) {
 	t.Parallel()
 	j := &Journal{DataDir: t.TempDir(), StateDir: t.TempDir()}
 	require.NoError(t, writeDirectory(filepath.Join(j.StateDir, standaloneDir), map[string]string{conf.MainFile: "", conf.HBAFile: "", conf.IdentFile: ""}))
-	require.NoError(t, writeDirectory(j.DataDir, map[string]string{"standby.signal": "", conf.MainFile + LeftSuffix: ""}))
+	require.NoError(t, writeDirectory(j.DataDir, map[string]string{"standby.signal": "", conf.MainFile + leftSuffix: ""}))
 	require.NoError(t, os.Mkdir(filepath.Join(j.DataDir, conf.MainFile), 0o700))
 	require.Error(t, j.installFiles())
 	require.FileExists(t, filepath.Join(j.DataDir, "standby.signal"))

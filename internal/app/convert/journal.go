@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/pghad/pghad/ha/quorum"
@@ -44,6 +45,7 @@ type Journal struct {
 	Phase    Phase         `json:"phase"`
 	Failure  string        `json:"failure,omitempty"`  // why the handover was undone
 	Retrying string        `json:"retrying,omitempty"` // why the current phase is being repeated
+	Progress []string      `json:"progress,omitempty"` // lines for the operator
 	Service  setup.Service `json:"service"`
 	DataDir  string        `json:"data_dir"`
 	StateDir string        `json:"state_dir"`
@@ -53,14 +55,37 @@ type Journal struct {
 	Settings  string `json:"settings,omitempty"`  // the Digest of what the nodes' files took from the server
 	Role      string `json:"role,omitempty"`      // the replication role, which remains after a fallback
 	BinDir    string `json:"bin_dir,omitempty"`
+	// Others lists the services, apart from Service, that would start the data directory.
+	Others []setup.Service `json:"others,omitempty"`
+	// Origin remains after the conversion. It is nil on the other hosts, and if bd004cca has converted.
+	Origin *origin `json:"origin,omitempty"`
 
 	// These fields belong to a departure.
 	Primary     quorum.Member `json:"primary,omitzero"`
 	Maintenance bool          `json:"maintenance,omitempty"` // the operator had turned it on
+	Superuser   string        `json:"superuser,omitempty"`
+	Database    string        `json:"database,omitempty"`
 	Port        string        `json:"port,omitempty"`
-	Slots       []string      `json:"slots,omitempty"` // pghad's replication slots; also for a fallback
+	Slots       []string      `json:"slots,omitempty"`  // pghad's replication slots; also for a fallback
+	Roles       []string      `json:"roles,omitempty"`  // the roles that can no longer log in
+	Suffix      string        `json:"suffix,omitempty"` // of the files that are taken out of use
+	// Targets holds the future paths of the files in standaloneDir, by name.
+	Targets map[string]string `json:"targets,omitempty"`
 
 	place setup.Place
+}
+
+// origin describes a server before its conversion. Its JSON is stored.
+type origin struct {
+	Service setup.Service `json:"service"`
+	Major   int           `json:"major"`
+	// Files holds the paths of postgresql.conf, pg_hba.conf and pg_ident.conf, by those names.
+	Files       map[string]string `json:"files"`
+	CommandLine map[string]string `json:"command_line,omitempty"` // the Digest of each parameter's value
+	// Merged is true if the conversion has replaced postgresql.conf in the data directory.
+	Merged bool `json:"merged,omitempty"`
+	// Unread lists the configuration files that the server does not read under pghad.
+	Unread []string `json:"unread,omitempty"`
 }
 
 const (
@@ -107,6 +132,9 @@ func (j *Journal) Discard() error {
 	return osuser.AsRoot(func() error { return os.Remove(journalFile(j.place).Path) })
 }
 
+// Clear forgets a completed departure, so that the server can be converted again. It saves nothing.
+func (j *Journal) Clear() { *j = Journal{DataDir: j.DataDir, place: j.place} }
+
 // Converting reports whether a handover to pghad is in progress.
 func (j *Journal) Converting() bool {
 	return j.Phase == stopping || j.Phase == starting || j.Phase == reverting
@@ -139,12 +167,26 @@ RestartSec=1
 WantedBy=multi-user.target
 `
 
-// Detach starts the unit that calls Run, and waits for its result, which replaces j.
-func (j *Journal) Detach(ctx context.Context) error {
+// report adds a line for the command that waits for the handover.
+func (j *Journal) report(line string) {
+	if slices.Contains(j.Progress, line) { // The phase is being repeated.
+		return
+	}
+	j.Progress = append(j.Progress, line)
+	_ = j.Save(j.Phase) // The handover continues, and Run reports the failure.
+}
+
+// Detach starts the unit that calls Run, and waits for its result, which replaces j. It passes the
+// lines of Progress to say.
+func (j *Journal) Detach(ctx context.Context, say func(line string)) error {
 	if err := j.startUnit(ctx); err != nil {
 		return err
 	}
-	return j.awaitUnit(ctx)
+	if err := j.awaitUnit(ctx, say); err != nil {
+		return err
+	}
+	_ = j.place.Systemctl(ctx, "daemon-reload") // This only makes systemd forget the unit, whose file is gone.
+	return nil
 }
 
 func (j *Journal) startUnit(ctx context.Context) error {
@@ -164,9 +206,10 @@ func (j *Journal) startUnit(ctx context.Context) error {
 
 // awaitUnit reloads j until the unit has finished. It stops waiting for a unit that keeps failing,
 // which systemd continues to restart.
-func (j *Journal) awaitUnit(ctx context.Context) error {
+func (j *Journal) awaitUnit(ctx context.Context, say func(line string)) error {
 	const retryTimeout = 30 * time.Second
 	start := time.Now()
+	said := 0
 	for {
 		if err := timectx.Pause(ctx, 5*pollInterval); err != nil {
 			return fmt.Errorf("interrupted; %w", errUnfinished)
@@ -178,6 +221,9 @@ func (j *Journal) awaitUnit(ctx context.Context) error {
 			return err
 		}
 		*j = *now
+		for ; said < len(j.Progress); said++ {
+			say(j.Progress[said])
+		}
 		failing := j.Retrying != "" || state == "activating" // systemd is about to restart the unit
 		switch {
 		case state == "inactive" && j.settled():

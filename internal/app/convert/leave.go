@@ -1,16 +1,13 @@
 package convert
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
@@ -22,19 +19,11 @@ import (
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/clusterstate"
-	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 	"github.com/pghad/pghad/pg/pgctl/major"
-)
-
-const (
-	// standaloneDir is the subdirectory of the state directory with the plain server's future files.
-	standaloneDir = "standalone"
-	// LeftSuffix is added to the names of the files that a departure takes out of use.
-	LeftSuffix = ".before-leave"
 )
 
 // slotsOf returns the replication slots that pghad may create in a cluster of the given nodes.
@@ -46,39 +35,88 @@ func slotsOf(nodes []string) []string {
 	return slots
 }
 
-// ConfigDir returns the directory of the plain server's configuration files.
-func (j *Journal) ConfigDir() string { return cmp.Or(j.Service.DebianDir, j.DataDir) }
+// departure holds what PrepareDeparture learns about the node, and the plan that it writes.
+type departure struct {
+	*Journal
+	controller pgctl.Config // the node's current configuration
+	major      int
+	binDir     string
+	// converted is true if the server existed before pghad. Otherwise it has no earlier state.
+	converted bool
+	// home is true if the server returns to the service and the files of its origin.
+	home     bool
+	defaults map[string]string // PostgreSQL's built-in values
+	staged   map[string]string // the content of standaloneDir, by name
 
-// PrepareDeparture checks that this node can leave, and prepares the plain server's configuration. The
-// server is not affected until Depart is called.
-func (j *Journal) PrepareDeparture(ctx context.Context) error {
-	return j.withStore(ctx, func(cfg *config.Config, store dcs.Store) error {
-		now, err := stores.ReadFromAnyEndpoint(ctx, cfg, store)
-		if err != nil {
-			return fmt.Errorf("could not read the store, which must record the departure: %w", err)
-		}
-		if err := j.checkPrimary(cfg, now); err != nil {
-			return err
-		}
-		j.DataDir = cfg.Postgres.DataDir
-		j.StateDir = cfg.Postgres.StateDir
-		j.Port = strconv.Itoa(cfg.Postgres.Port)
-		j.Slots = slotsOf(append(clusterstate.Nodes(now), now.Removals...))
-		j.Maintenance = now.Maintenance.On()
-		j.Failure = ""
-		version, err := major.Version(j.DataDir)
-		if err != nil {
-			return err
-		}
-		bin, err := pgctl.ResolveBinDir(cfg.Postgres.BinDir, version)
-		if err != nil {
-			return err
-		}
-		j.Service = j.chooseService(ctx, cfg.Cluster, strconv.Itoa(version), bin)
-		j.Service.Enabled = true
-		j.Service.Mode = "auto"
-		return j.stageFiles(ctx, cfg, store, bin)
-	})
+	// These are the sections of the plan's text.
+	noticed, changed, remaining sentences
+}
+
+// PrepareDeparture checks that this node can leave, prepares the plain server's configuration, and
+// returns the plan for the operator. The server is not affected until Depart is called.
+func (j *Journal) PrepareDeparture(ctx context.Context) (plan string, _ error) {
+	d := &departure{Journal: j, staged: map[string]string{}}
+	err := j.withStore(ctx, func(cfg *config.Config, store dcs.Store) error { return d.inspect(ctx, cfg, store) })
+	if err != nil {
+		return "", err
+	}
+	if err := d.stageFiles(ctx); err != nil {
+		return "", err
+	}
+	if err := d.planService(ctx); err != nil {
+		return "", err
+	}
+	return d.noticed.under("What clients, backups and monitoring will notice:") +
+		d.changed.under("Other changes:") +
+		d.remaining.under("What remains of pghad:"), nil
+}
+
+// defaultsQuery returns the value that each parameter has unless a file sets it.
+const defaultsQuery = `SELECT json_object_agg(lower(name), coalesce(boot_val, '')) FROM pg_settings`
+
+// inspect reads the state of the cluster and of this node.
+func (d *departure) inspect(ctx context.Context, cfg *config.Config, store dcs.Store) error {
+	now, err := stores.ReadFromAnyEndpoint(ctx, cfg, store)
+	if err != nil {
+		return fmt.Errorf("could not read the store, which must record the departure: %w", err)
+	}
+	if err := d.checkPrimary(cfg, now); err != nil {
+		return err
+	}
+	d.DataDir = cfg.Postgres.DataDir
+	d.StateDir = cfg.Postgres.StateDir
+	d.Superuser = cfg.Postgres.Superuser
+	d.Database = cfg.Postgres.Database
+	d.Port = strconv.Itoa(cfg.Postgres.Port)
+	d.Slots = slotsOf(append(clusterstate.Nodes(now), now.Removals...))
+	d.Maintenance = now.Maintenance.On()
+	d.Failure = ""
+	d.Progress = nil
+	d.Suffix = setup.UnusedSuffix(leftSuffix, d.place.File, filepath.Join(d.DataDir, conf.ManagedFile))
+	// Only the first node has bootstrap_from, but all have the role that the conversion chose.
+	d.converted = cfg.BootstrapFrom == config.FromExisting || strings.HasPrefix(cfg.Postgres.Replication.User, rolePrefix)
+
+	if d.major, err = major.Version(d.DataDir); err != nil {
+		return err
+	}
+	if d.binDir, err = pgctl.ResolveBinDir(cfg.Postgres.BinDir, d.major); err != nil {
+		return err
+	}
+	if d.controller, err = localnode.CurrentControllerConfig(ctx, cfg, store); err != nil {
+		return err
+	}
+	if err := d.query(ctx, d.Database, defaultsQuery, &d.defaults); err != nil {
+		return err
+	}
+	d.Service = d.chooseService(ctx, cfg.Cluster)
+
+	d.noticed.addf("Clients that use pghad proxy, pghad pgbouncer, the REST API or a list of all nodes must connect to this host, port %s, instead. "+
+		"A running proxy keeps working only until its next restart.", d.Port)
+	d.noticed.addf("There is no failover, and commits no longer wait for a replica (synchronous_standby_names).")
+	d.noticed.addf("The other nodes serve outdated reads until you run sudo pghad reset there.")
+	d.changed.addf("The replication slots %s are dropped. Other slots remain.", listOf(d.Slots))
+	d.remaining.addf("%s and %s remain, but the server does not need them. Replaced files get the suffix %s.", d.place.Dir(), d.StateDir, d.Suffix)
+	return nil
 }
 
 // checkPrimary verifies that this node runs the recorded primary, and notes its identity. Only that
@@ -105,130 +143,14 @@ func (j *Journal) checkPrimary(cfg *config.Config, now record.Cluster) error {
 	return nil
 }
 
-// chooseService returns the distribution's service for the given binaries, or else a new one.
-func (j *Journal) chooseService(ctx context.Context, cluster, version, bin string) setup.Service {
-	binary, _ := os.Stat(bin + "/postgres") // SameFile is false for a missing file.
-	installedIn := func(dir string) bool {
-		found, _ := os.Stat(dir + "/postgres")
-		return os.SameFile(found, binary)
-	}
-	exists := func(unit string) bool { return j.place.Systemctl(ctx, "cat", unit) == nil }
-	if exists("postgresql@.service") && installedIn("/usr/lib/postgresql/"+version+"/bin") {
-		return j.debianService(cluster, version)
-	}
-
-	redHatUnits := map[string]string{ // the directory of the binaries that each unit runs
-		"postgresql-" + version + ".service": "/usr/pgsql-" + version + "/bin",
-		"postgresql.service":                 "/usr/bin",
-	}
-	for unit, dir := range redHatUnits {
-		if !installedIn(dir) || !exists(unit) {
-			continue
-		}
-		if j.place.Property(ctx, unit, "ActiveState") != "inactive" {
-			continue // The unit may belong to another server.
-		}
-		dropIn := filepath.Join(setup.UnitDir, unit+".d", "zz-data.conf")
-		content := fmt.Sprintf("[Service]\nEnvironment=%q\n", "PGDATA="+j.DataDir)
-		return setup.Service{Unit: unit, Files: map[string]string{dropIn: content}}
-	}
-	return setup.NewService(cluster, bin+"/postgres", "-D", j.DataDir)
-}
-
-// debianService returns the service that Debian has for the data directory and version, or else one
-// with an unused name.
-func (j *Journal) debianService(cluster, version string) setup.Service {
-	own, _ := setup.DebianServices(j.DataDir, "")
-	for _, s := range own {
-		if filepath.Base(filepath.Dir(s.DebianDir)) == version {
-			return s
-		}
-	}
-	name := strings.ReplaceAll(cluster, "-", "_") // systemd reads a hyphen as a slash
-	for {
-		if _, err := os.Stat(filepath.Join(setup.DebianConfigDir, version, name)); err != nil {
-			return setup.DebianService(version + "/" + name)
-		}
-		name += "_"
-	}
-}
-
-// stageFiles writes the plain server's files to standaloneDir, and has PostgreSQL parse them.
-func (j *Journal) stageFiles(ctx context.Context, cfg *config.Config, store dcs.Store, bin string) error {
-	overrides := map[string]string{
-		"hba_file":   filepath.Join(j.ConfigDir(), conf.HBAFile),
-		"ident_file": filepath.Join(j.ConfigDir(), conf.IdentFile),
-	}
-	unitName := strings.TrimSuffix(j.Service.Unit, ".service")
-	if name, debian := strings.CutPrefix(unitName, "postgresql@"); debian {
-		// Debian's unit expects this file.
-		overrides["external_pid_file"] = "/var/run/postgresql/" + name + ".pid"
-	}
-	files, err := localnode.Standalone(ctx, cfg, store, overrides)
-	if err != nil {
-		return err
-	}
-	// The archive command may need credentials from the environment of pghad's unit.
-	if variables := serviceVariables(j.DataDir); len(variables) > 0 {
-		files[environmentFile] = strings.Join(variables, "\n") + "\n"
-	}
-	// Debian's tools read that file by themselves. Any other unit must name it.
-	if files[environmentFile] != "" && j.Service.DebianDir == "" {
-		dropIn := filepath.Join(setup.UnitDir, j.Service.Unit+".d", "environment.conf")
-		j.Service.Files[dropIn] = "[Service]\nEnvironmentFile=" + j.environmentPath() + "\n"
-	}
-	dir := filepath.Join(j.StateDir, standaloneDir)
-	if err := writeDirectory(dir, files); err != nil {
-		return err
-	}
-	return j.checkConfigFile(ctx, bin, filepath.Join(dir, conf.MainFile))
-}
-
-// checkConfigFile finds errors in the plain server's configuration while the cluster still runs.
-// Printing one parameter makes PostgreSQL parse the whole file.
-func (j *Journal) checkConfigFile(ctx context.Context, bin, file string) error {
-	var libraries strings.Builder
-	err := j.place.Run(ctx, true, &libraries, bin+"/postgres", "-C", "shared_preload_libraries", "--config-file="+file)
-	if err != nil {
-		return err
-	}
-	if strings.Contains(libraries.String(), "pghad_hold") {
-		return errors.New("shared_preload_libraries names pghad_hold, so the server would not start without pghad's files; remove it from that setting")
-	}
-	return nil
-}
-
-// writeDirectory replaces a directory with one that has the given files.
-func writeDirectory(dir string, files map[string]string) error {
-	if err := os.RemoveAll(dir); err != nil {
-		return err
-	}
-	if err := os.Mkdir(dir, 0o700); err != nil {
-		return err
-	}
-	for name, text := range files {
-		if err := durable.WriteFile(filepath.Join(dir, name), []byte(text)); err != nil {
-			return err
-		}
-	}
-	return durable.SyncDir(filepath.Dir(dir))
-}
-
-const environmentFile = "environment"
-
-// environmentPath is outside the data directory, because systemd reads the file as root.
-func (j *Journal) environmentPath() string {
-	return filepath.Join(cmp.Or(j.Service.DebianDir, j.place.Dir()), environmentFile)
-}
-
 // Depart performs or resumes the departure; see Detach.
-func (j *Journal) Depart(ctx context.Context) error {
+func (j *Journal) Depart(ctx context.Context, say func(line string)) error {
 	if !j.Departing() {
 		if err := j.Save(prepared); err != nil {
 			return err
 		}
 	}
-	return j.Detach(ctx)
+	return j.Detach(ctx, say)
 }
 
 // recordDeparture ends the cluster in the store. In maintenance mode, the server keeps running until it
@@ -244,7 +166,7 @@ func (j *Journal) recordDeparture(ctx context.Context) (next Phase, _ error) {
 			return err
 		}
 		if j.Phase == prepared {
-			next = j.orFail(enterMaintenance(ctx, operator), recording, Managed)
+			next = j.orFail(j.prepareRecord(ctx, operator), recording, Managed)
 		} else {
 			err := operator.RecordDeparture(ctx, j.Primary)
 			if err != nil && !errors.Is(err, admin.ErrRefused) {
@@ -263,8 +185,12 @@ func (j *Journal) recordDeparture(ctx context.Context) (next Phase, _ error) {
 	return next, err
 }
 
-// enterMaintenance turns on maintenance mode, and waits until it is in effect.
-func enterMaintenance(ctx context.Context, operator *admin.Operator) error {
+// prepareRecord does the slow work while clients continue. It then turns on maintenance mode, and waits
+// until that is in effect.
+func (j *Journal) prepareRecord(ctx context.Context, operator *admin.Operator) error {
+	if err := j.checkpoint(ctx); err != nil {
+		return err
+	}
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	if err := operator.EnableMaintenance(ctx, "pghad leave"); err != nil {
@@ -283,7 +209,36 @@ func (j *Journal) startStandalone(ctx context.Context) error {
 			return err
 		}
 	}
-	return j.startService(ctx)
+	if err := j.startService(ctx); err != nil {
+		return err
+	}
+	j.markRead()
+	j.lockRoles(ctx)
+	if err := j.place.RemoveAgentExtras(); err != nil {
+		j.report("warning: " + err.Error())
+	}
+	return nil
+}
+
+// markRead removes the notice from the files that the plain server includes.
+func (j *Journal) markRead() {
+	expanded, _ := conf.ReadExpanded(j.ConfigFile()) // The server has just read the same files.
+	for _, path := range expanded.Files {
+		if err := setup.MarkRead(path); err != nil {
+			j.report(fmt.Sprintf("warning: could not remove pghad's notice from %s: %s", path, err))
+		}
+	}
+}
+
+// lockRoles keeps pghad's roles from logging in. Without pghad's access rules, a rule for all users
+// would admit the replication role with its password alone.
+func (j *Journal) lockRoles(ctx context.Context) {
+	for _, role := range j.Roles {
+		statement := "ALTER ROLE " + pg.QuoteIdentifier(role) + " NOLOGIN"
+		if err := j.execute(ctx, statement); err != nil {
+			j.report(fmt.Sprintf("warning: could not run %s: %s", statement, err))
+		}
+	}
 }
 
 // releaseServer stops the agent and the server, and removes what pghad has added to the server.
@@ -291,7 +246,7 @@ func (j *Journal) releaseServer(ctx context.Context) error {
 	if err := j.place.Stop(ctx); err != nil {
 		return err
 	}
-	if err := setup.StopServer(ctx, j.DataDir, syscall.SIGINT); err != nil {
+	if err := j.stopForService(ctx); err != nil {
 		return err
 	}
 	if err := j.installFiles(); err != nil {
@@ -301,77 +256,5 @@ func (j *Journal) releaseServer(ctx context.Context) error {
 		return err
 	}
 	// An agent that is started by mistake would stop the server.
-	return setup.Rename(j.place.File, j.place.File+LeftSuffix)
-}
-
-// retire keeps a file under another name, unless an earlier attempt has done so.
-func retire(path string) error {
-	if _, err := os.Lstat(path + LeftSuffix); err == nil {
-		return nil
-	}
-	return setup.Rename(path, path+LeftSuffix)
-}
-
-// installFiles replaces pghad's configuration files with those that stageFiles has prepared.
-func (j *Journal) installFiles() error {
-	if err := j.retireDebianServers(); err != nil {
-		return err
-	}
-	for _, name := range []string{conf.MainFile, conf.HBAFile, conf.IdentFile, conf.ManagedFile} {
-		if err := retire(filepath.Join(j.DataDir, name)); err != nil {
-			return err
-		}
-	}
-	for _, name := range []string{conf.MainFile, conf.HBAFile, conf.IdentFile, environmentFile} {
-		if err := j.installFile(name); err != nil {
-			return err
-		}
-	}
-	// This comes last, so that the server cannot start as a primary with incomplete files.
-	return durable.Remove(datadir.SignalPath(j.DataDir))
-}
-
-// retireDebianServers takes Debian's earlier definitions of the server out of use, and keeps other
-// servers from taking its port at boot.
-func (j *Journal) retireDebianServers() error {
-	own, samePort := setup.DebianServices(j.DataDir, j.Port)
-	// After an upgrade, Debian's tools still associate the data with the old version, and would delete it
-	// together with that package.
-	for _, s := range own {
-		if err := retire(filepath.Join(s.DebianDir, conf.MainFile)); err != nil {
-			return err
-		}
-	}
-	for _, s := range samePort {
-		if s.Mode != "auto" {
-			continue
-		}
-		if err := j.place.SetStartMode(s, "manual"); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// installFile copies one file from standaloneDir, and retires the file that it replaces.
-func (j *Journal) installFile(name string) error {
-	text, err := os.ReadFile(filepath.Join(j.StateDir, standaloneDir, name)) //nolint:gosec // see stageFiles
-	if name == environmentFile && errors.Is(err, fs.ErrNotExist) {
-		return nil // The server needs no variables.
-	}
-	if err != nil {
-		return err
-	}
-	path := filepath.Join(j.ConfigDir(), name)
-	mode := os.FileMode(0o640)
-	switch name {
-	case environmentFile:
-		path = j.environmentPath()
-	case conf.MainFile: // Debian's psql reads the port from this file.
-		mode = 0o644
-	}
-	if err := retire(path); err != nil {
-		return err
-	}
-	return j.place.WriteServerFile(path, string(text), mode)
+	return setup.Rename(j.place.File, j.place.File+j.suffix())
 }

@@ -2,6 +2,8 @@ package convert
 
 import (
 	"context"
+	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -28,6 +30,32 @@ func (p *Plan) Needs(node setup.Node) setup.Needs {
 	return needs
 }
 
+// NeedsToJoin is like Needs, for a bundle. The other nodes may be down or starting when it is used.
+func (p *Plan) NeedsToJoin(node setup.Node) setup.Needs {
+	needs := p.Needs(node)
+	needs.Peers = map[string]bool{}
+	for _, endpoint := range p.Needs(p.Self).Endpoints() {
+		needs.Peers[endpoint] = false
+	}
+	return needs
+}
+
+// NeedsToCheck is like Needs, for a check during setup.WhileCalling.
+func (p *Plan) NeedsToCheck(node setup.Node) setup.Needs {
+	needs := p.Needs(node)
+	needs.Caller = p.Self.Address
+	needs.Peers = map[string]bool{}
+	for _, peer := range p.Cluster.Nodes {
+		if peer == node {
+			continue
+		}
+		for _, endpoint := range p.Needs(peer).Endpoints() {
+			needs.Peers[endpoint] = peer == p.Self
+		}
+	}
+	return needs
+}
+
 // findNeeds determines what another host needs to take the server's place. A replica that lacks a
 // library or a locale may run well until its promotion, so pghad join checks these in advance.
 func (p *Plan) findNeeds(ctx context.Context, j *Journal) error {
@@ -35,17 +63,19 @@ func (p *Plan) findNeeds(ctx context.Context, j *Journal) error {
 	p.Space[j.DataDir] += spareSpace
 	j.BinDir = p.chooseBinDir(j.place.BinDir)
 	p.needs = setup.Needs{
-		Major:    p.major(),
-		BinDir:   j.BinDir,
-		DataDir:  j.DataDir,
-		Arch:     runtime.GOARCH,
-		Memory:   p.Buffers,
-		Space:    p.Space,
-		Files:    map[string]string{},
-		Programs: map[string]string{},
+		Major:      p.major(),
+		BinDir:     j.BinDir,
+		DataDir:    j.DataDir,
+		Arch:       runtime.GOARCH,
+		Memory:     p.Buffers,
+		Space:      p.Space,
+		Files:      map[string]string{},
+		Programs:   map[string]string{},
+		Parameters: p.startParameters(),
+		Writable:   p.writableDirs(),
 	}
 	// A server that was started by hand has the many unrelated variables of a shell.
-	if startedByHand := j.Service.Files != nil; !startedByHand {
+	if !j.startedByHand() {
 		for _, variable := range serviceVariables(j.DataDir) {
 			name, _, _ := strings.Cut(variable, "=")
 			p.needs.Variables = append(p.needs.Variables, name)
@@ -64,8 +94,48 @@ func (p *Plan) findNeeds(ctx context.Context, j *Journal) error {
 		name, value, _ := strings.Cut(setting, "=")
 		p.needSetting(ctx, name, value)
 	}
-	p.changef("The other database servers get a copy in %s. A data directory without tables is stopped and renamed there.", j.DataDir)
-	return nil
+	p.other.addf("The other database servers get a copy in %s. A data directory without tables is stopped and renamed there.", j.DataDir)
+	p.notePersonalFiles(j.place.Owner.Home)
+	return p.checkClone(j.DataDir)
+}
+
+// startParameters returns the parameters for the rehearsal. Free text may be secret, and Needs appear on
+// command lines, so it includes only the text that a start depends on.
+func (p *Plan) startParameters() map[string]string {
+	neededText := []string{"shared_preload_libraries", "dynamic_library_path", "timezone", "log_timezone", "timezone_abbreviations"}
+	parameters := map[string]string{}
+	for name, value := range p.written {
+		_, known := p.Settings[name]
+		isText := !known || slices.Contains(p.Strings, name)
+		if isText && !slices.Contains(neededText, name) {
+			continue
+		}
+		accepted := conf.CheckParameters(map[string]string{name: value}) == nil
+		if accepted && !conf.IsHostTLSSetting(name) {
+			parameters[name] = value
+		}
+	}
+	return parameters
+}
+
+// writableDirs returns the directories that the server writes to.
+func (p *Plan) writableDirs() []string {
+	dirs := slices.Sorted(maps.Keys(p.Space))
+	dirs = append(dirs, splitList(p.Settings["unix_socket_directories"])...)
+	if p.Settings["logging_collector"] == "on" {
+		dirs = append(dirs, p.Settings["log_directory"])
+	}
+	return slices.DeleteFunc(dirs, func(dir string) bool { return !filepath.IsAbs(dir) })
+}
+
+// notePersonalFiles names the files with which the server's own connections may log in.
+func (p *Plan) notePersonalFiles(home string) {
+	for _, name := range []string{".pgpass", ".pg_service.conf", ".postgresql"} {
+		path := filepath.Join(home, name)
+		if _, err := os.Stat(path); err == nil {
+			p.lacking.addf("%s is not copied. Copy it to the other hosts if pg_cron, subscriptions, foreign servers or scripts use it.", path)
+		}
+	}
 }
 
 // chooseBinDir returns the value of postgres.bin_dir. It is empty if the agent would find the running
@@ -87,9 +157,10 @@ func (p *Plan) chooseBinDir(requested string) string {
 func (p *Plan) needDatabases(ctx context.Context, j *Journal) error {
 	locales := slices.Clone(p.Locales)
 	libc := j.place.Libc(ctx)
+	var withUnlogged []string
 	for _, name := range p.Databases {
 		var db database
-		if err := query(ctx, j.DataDir, name, databaseQuery, &db); err != nil {
+		if err := j.query(ctx, name, databaseQuery, &db); err != nil {
 			return err
 		}
 		for _, extension := range db.Extensions {
@@ -97,11 +168,24 @@ func (p *Plan) needDatabases(ctx context.Context, j *Journal) error {
 			p.needFile(control, "the extension "+extension)
 		}
 		p.needLibraries(db.Libraries, "the database "+name)
+		p.needDictionaries(db.Dictionaries, "a text search dictionary in the database "+name)
+		if db.Unlogged {
+			withUnlogged = append(withUnlogged, name)
+		}
 		locales = append(locales, db.Collations...)
 		// Another version of the C library may sort differently, which corrupts the indexes.
 		if slices.ContainsFunc(db.Collations, sortsByLanguage) {
 			p.needs.Libc = libc
 		}
+		if slices.ContainsFunc(db.Collations, sortsByCodePoint) {
+			p.needs.CodePointLibc = libc
+		}
+		if db.ICU {
+			p.needs.ICU = setup.ICUOf(p.Paths["BINDIR"])
+		}
+	}
+	if len(withUnlogged) > 0 {
+		p.lacking.addf("The unlogged tables in %s are not replicated. They are empty after a failover or a switchover.", strings.Join(withUnlogged, ", "))
 	}
 	locales = slices.DeleteFunc(locales, func(locale string) bool { return locale == "" })
 	slices.Sort(locales)
@@ -111,6 +195,24 @@ func (p *Plan) needDatabases(ctx context.Context, j *Journal) error {
 
 // sortsByLanguage reports whether a locale is one like en_US.UTF-8, as opposed to C or C.UTF-8.
 func sortsByLanguage(locale string) bool { return strings.Contains(locale, "_") }
+
+// sortsByCodePoint reports whether a locale is one like C.UTF-8. PostgreSQL itself implements only C.
+func sortsByCodePoint(locale string) bool { return strings.HasPrefix(locale, "C.") }
+
+// dictionaryFile finds a value in the options of a dictionary, such as synonyms = 'shop'.
+var dictionaryFile = regexp.MustCompile(`= E?'([a-z0-9_]+)'`)
+
+// needDictionaries requires the files that text search dictionaries name. Their suffixes depend on
+// the template, so it takes all files with such a name.
+func (p *Plan) needDictionaries(options []string, purpose string) {
+	dir := filepath.Join(p.Paths["SHAREDIR"], "tsearch_data")
+	for _, match := range dictionaryFile.FindAllStringSubmatch(strings.Join(options, ", "), -1) {
+		files, _ := fs.Glob(os.DirFS(dir), match[1]+".*") // The pattern is valid.
+		for _, file := range files {
+			p.needFile(filepath.Join(dir, file), purpose)
+		}
+	}
+}
 
 var (
 	// absolutePath finds the paths in a value, up to the first placeholder or variable.
@@ -130,7 +232,7 @@ func (p *Plan) needSetting(ctx context.Context, name, value string) {
 		p.needLibraries(splitList(value), name)
 	case strings.HasSuffix(name, "_command"):
 		for _, program := range shell.Programs(value) {
-			if shell.Installed(ctx, program) { // Otherwise, this host does without it too.
+			if shell.Installed(ctx, program) || p.inServerPath(program) { // Otherwise, this host does without it too.
 				p.needs.Programs[program] = name
 			}
 			for _, file := range backupTools[filepath.Base(program)] {
@@ -141,6 +243,19 @@ func (p *Plan) needSetting(ctx context.Context, name, value string) {
 	for _, match := range absolutePath.FindAllStringSubmatch(value, -1) {
 		p.needFile(match[1], name)
 	}
+}
+
+// inServerPath reports whether the server finds a program, whose PATH may differ from that of sudo.
+func (p *Plan) inServerPath(program string) bool {
+	for _, variable := range serverEnvironment(p.needs.DataDir) {
+		if dirs, isPath := strings.CutPrefix(variable, "PATH="); isPath {
+			return slices.ContainsFunc(filepath.SplitList(dirs), func(dir string) bool {
+				_, err := os.Stat(filepath.Join(dir, program))
+				return err == nil
+			})
+		}
+	}
+	return false
 }
 
 // needLibraries requires libraries by the names that PostgreSQL accepts, in which the directory and

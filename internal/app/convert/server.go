@@ -1,19 +1,17 @@
 package convert
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/procfs"
@@ -69,15 +67,15 @@ func runningDataDirs() (dirs []string) {
 }
 
 // connect logs in on the server's socket, as sudo -u postgres psql would.
-func connect(ctx context.Context, dataDir, database string) (*pgconn.PgConn, error) {
-	file, running := runningServer(dataDir)
+func (j *Journal) connect(ctx context.Context, database string) (*pgconn.PgConn, error) {
+	file, running := runningServer(j.DataDir)
 	if !running {
-		return nil, errors.New("PostgreSQL is not running in " + dataDir)
+		return nil, errors.New("PostgreSQL is not running in " + j.DataDir)
 	}
 	conninfo := []string{
 		"host=" + pg.QuoteConninfo(file.SocketDir),
 		"port=" + strconv.Itoa(file.Port),
-		"user=" + superuser,
+		"user=" + pg.QuoteConninfo(cmp.Or(j.Superuser, superuser)),
 		"dbname=" + pg.QuoteConninfo(database),
 		"passfile=" + pg.QuoteConninfo(os.Getenv("HOME")+"/.pgpass"),
 		"connect_timeout=30",
@@ -92,8 +90,8 @@ func connect(ctx context.Context, dataDir, database string) (*pgconn.PgConn, err
 }
 
 // query decodes the JSON value that a statement returns.
-func query(ctx context.Context, dataDir, database, statement string, result any) error {
-	conn, err := connect(ctx, dataDir, database)
+func (j *Journal) query(ctx context.Context, database, statement string, result any) error {
+	conn, err := j.connect(ctx, database)
 	if err != nil {
 		return err
 	}
@@ -108,16 +106,29 @@ func query(ctx context.Context, dataDir, database, statement string, result any)
 	return nil
 }
 
+// execute runs statements as the superuser.
+func (j *Journal) execute(ctx context.Context, statements string) error {
+	conn, err := j.connect(ctx, cmp.Or(j.Database, superuser))
+	if err != nil {
+		return err
+	}
+	defer conn.Close(ctx) //nolint:errcheck // the result is known
+	_, err = client.Query(ctx, conn, statements)
+	return err
+}
+
 // server is the result of serverQuery.
 type server struct {
 	Standby      bool
 	Buffers      uint64            // shared_buffers, in bytes
 	Settings     map[string]string // all parameters, by lowercase name
+	Strings      []string          // the parameters whose values are free text
 	CommandLine  map[string]string // the parameters that the command line sets
 	Paths        map[string]string // from pg_config
 	ArchiveFails bool
 	Space        map[string]uint64 // the bytes in the data directory and each tablespace, by path
 	Passwords    map[string]bool   // whether each role has a password
+	Locked       []string          // the replication roles that cannot log in
 	Senders      []struct{ Name, Address string }
 	Slots        map[string]string // the plugin, or "" for a physical slot
 	Databases    []string          // those that accept connections
@@ -132,6 +143,7 @@ const serverQuery = `SELECT json_build_object(
  'standby', pg_is_in_recovery(),
  'buffers', pg_size_bytes(current_setting('shared_buffers')),
  'settings', (SELECT json_object_agg(lower(name), current_setting(name)) FROM pg_settings),
+ 'strings', ARRAY(SELECT lower(name) FROM pg_settings WHERE vartype = 'string'),
  'commandLine', (SELECT json_object_agg(lower(name), current_setting(name))
   FROM pg_settings WHERE source = 'command line'),
  'paths', (SELECT json_object_agg(name, setting) FROM pg_config),
@@ -142,6 +154,7 @@ const serverQuery = `SELECT json_build_object(
   coalesce(substring(pg_tablespace_location(oid), '^/.*'), current_setting('data_directory')),
   sum(pg_tablespace_size(oid)) FROM pg_tablespace GROUP BY 1) t(path, size)),
  'passwords', (SELECT json_object_agg(rolname, rolpassword IS NOT NULL) FROM pg_authid),
+ 'locked', ARRAY(SELECT rolname FROM pg_authid WHERE rolreplication AND NOT rolcanlogin),
  'senders', (SELECT json_agg(json_build_object('name', application_name,
   'address', coalesce(host(client_addr), 'this host'))) FROM pg_stat_replication),
  'slots', (SELECT json_object_agg(slot_name, coalesce(plugin, ''))
@@ -158,121 +171,24 @@ const serverQuery = `SELECT json_build_object(
  'roleSettings', ARRAY(SELECT DISTINCT unnest(setconfig) FROM pg_db_role_setting))`
 
 // database is the result of databaseQuery.
-type database struct{ Extensions, Libraries, Collations []string }
+type database struct {
+	Extensions, Libraries, Collations []string
+	Dictionaries                      []string // the options of the users' text search dictionaries
+	ICU                               bool     // a sort order depends on the ICU library
+	Unlogged                          bool     // the database has an unlogged table
+}
 
 // databaseQuery inspects one database. Language 13 is C, the objects of users have OIDs from 16384,
-// and the provider c is the C library.
+// and the providers c and i are the C library and ICU. datlocprovider is new in PostgreSQL 15.
 const databaseQuery = `SELECT json_build_object(
  'extensions', ARRAY(SELECT extname FROM pg_extension),
  'libraries', ARRAY(SELECT DISTINCT probin FROM pg_proc
   WHERE prolang = 13 AND probin IS NOT NULL AND oid >= 16384),
+ 'dictionaries', ARRAY(SELECT dictinitoption FROM pg_ts_dict WHERE oid >= 16384 AND dictinitoption IS NOT NULL),
+ 'unlogged', EXISTS (SELECT FROM pg_class WHERE relpersistence = 'u'),
+ 'icu', EXISTS (SELECT FROM pg_database d WHERE to_jsonb(d) ->> 'datlocprovider' = 'i')
+  OR EXISTS (SELECT FROM pg_collation WHERE collprovider = 'i'
+   AND oid IN (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass)),
  'collations', ARRAY(SELECT collcollate FROM pg_collation WHERE collprovider = 'c'
   AND oid IN (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass)
   UNION SELECT datcollate FROM pg_database))`
-
-var (
-	managers    = regexp.MustCompile(`(?i)patroni|pgautofailover|pg_autoctl|repmgr|pacemaker|stolon|pgconsul|pghad-guard`)
-	serviceUnit = regexp.MustCompile(`(?m)^\d+:(?:name=systemd)?:.*/([^/\n]+\.service)$`)
-)
-
-// findService returns the service that can start the server again. It fails if another program manages
-// the server, because that program would restart it or promote a standby.
-func findService(ctx context.Context, place setup.Place, cluster string, s server) (setup.Service, error) {
-	pid, err := pgctl.Running(s.Settings["data_directory"])
-	if err != nil {
-		return setup.Service{}, err
-	}
-	if pid == 0 {
-		return setup.Service{}, errors.New("PostgreSQL is not running in " + s.Settings["data_directory"])
-	}
-	postmaster, err := procfs.Read(pid)
-	if err != nil {
-		return setup.Service{}, err
-	}
-	unit := unitOf(pid)
-	if manager := s.manager(postmaster, unit); manager != "" {
-		return setup.Service{}, fmt.Errorf("%s manages this server; see /usr/share/doc/pghad/docs/migration.md", manager)
-	}
-
-	var service setup.Service
-	name, inDebianDir := strings.CutPrefix(filepath.Dir(s.Settings["config_file"]), setup.DebianConfigDir+"/")
-	switch {
-	case inDebianDir && strings.Count(name, "/") == 1: // VERSION/NAME
-		service = setup.DebianService(name)
-	case isServerUnit(ctx, place, unit, pid):
-		service = setup.Service{Unit: unit}
-	default: // The server was started by hand.
-		service = setup.NewService(cluster, s.command(pid)...)
-	}
-	service.Enabled = place.Property(ctx, service.Unit, "UnitFileState") == "enabled"
-	return service, nil
-}
-
-// unitOf returns the systemd service whose control group contains a process, or "".
-func unitOf(pid int) string {
-	groups, _ := os.ReadFile(procfs.Path(pid, "cgroup")) // The process exists.
-	match := serviceUnit.FindSubmatch(groups)
-	if match == nil {
-		return ""
-	}
-	return string(match[1])
-}
-
-// isServerUnit reports whether the unit that contains a postmaster is the server's own. A server that
-// was started by hand can be in another unit, such as that of cron or ssh.
-func isServerUnit(ctx context.Context, place setup.Place, unit string, pid int) bool {
-	if strings.Contains(unit, "postgres") {
-		return true
-	}
-	return unit != "" && place.Property(ctx, unit, "MainPID") == strconv.Itoa(pid)
-}
-
-// manager returns the program other than systemd that manages the server, or "" if there is none.
-func (s server) manager(postmaster procfs.Stat, unit string) string {
-	if s.startedByPatroni() {
-		return "Patroni"
-	}
-	parent, _ := procfs.Read(postmaster.Parent) // Other users' processes may be hidden.
-	if known := managers.FindString(unit + parent.Name + s.Settings["shared_preload_libraries"]); known != "" {
-		return known
-	}
-	// A server that systemd or pg_ctl has started is a child of process 1.
-	if postmaster.Parent != 1 {
-		return fmt.Sprintf("the process %d (%s)", postmaster.Parent, parent.Name)
-	}
-	return ""
-}
-
-// startedByPatroni recognizes Patroni by the comment that it writes to postgresql.conf, and by the
-// parameters that it puts on the command line.
-func (s server) startedByPatroni() bool {
-	text, _ := os.ReadFile(s.Settings["config_file"]) // The preview reports an error.
-	hasComment := strings.Contains(string(text), "overwritten by Patroni")
-	hasOptions := s.CommandLine["cluster_name"] != "" && s.CommandLine["wal_log_hints"] != ""
-	return hasComment || hasOptions
-}
-
-// command returns a command line that starts the server again. It adds the absolute paths, because
-// the original arguments may depend on the directory and environment of a shell.
-func (s server) command(pid int) []string {
-	command := []string{s.Paths["BINDIR"] + "/postgres"}
-	command = append(command, procfs.Arguments(pid)[1:]...)
-	return append(command, "-D", s.Settings["data_directory"], "--config-file="+s.Settings["config_file"])
-}
-
-// ordinaryVariable matches the variables that systemd, the shell, PostgreSQL's tools and pghad set.
-var ordinaryVariable = regexp.MustCompile(`^(PATH|HOME|USER|LOGNAME|SHELL|SHLVL|_|(OLD)?PWD|LANG\w*|LC_\w+|INVOCATION_ID|JOURNAL_STREAM|NOTIFY_SOCKET|PIDFILE|` +
-	`(SYSTEMD|WATCHDOG|MEMORY_PRESSURE|PG|PGHAD)_\w+|\w+_DIRECTORY|PG(DATA|PORT|SYSCONFDIR|LOCALEDIR|APPNAME)|GO[A-Z]+)$`)
-
-// serviceVariables returns the variables that an operator has set for a server, as NAME='VALUE'.
-func serviceVariables(dataDir string) (variables []string) {
-	pid, _ := pgctl.Running(dataDir) // The callers have checked that.
-	text, _ := os.ReadFile(procfs.Path(pid, "environ"))
-	for entry := range strings.SplitSeq(string(text), "\x00") {
-		name, value, valid := strings.Cut(entry, "=")
-		if valid && !ordinaryVariable.MatchString(name) {
-			variables = append(variables, name+"='"+strings.ReplaceAll(value, "'", "''")+"'")
-		}
-	}
-	return variables
-}

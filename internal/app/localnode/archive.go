@@ -15,8 +15,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// archiveTimeout is the default of archive_timeout. It bounds the commits that a disaster can lose.
-const archiveTimeout = 5 * time.Minute
+// ArchiveTimeout is the default of archive_timeout. It bounds the commits that a disaster can lose.
+const ArchiveTimeout = 5 * time.Minute
 
 // archiveMark returns the path of a file that exists while the default of archive_timeout applies.
 // With it, the default survives a restart while another node is down.
@@ -29,7 +29,7 @@ func ArchiveOf(cfg *config.Config) pgctl.Archive {
 	own := cfg.Postgres.Archive
 	archive := pgctl.Archive{Command: own.Command, RestoreCommand: cfg.Backup.RestoreCommand, Resend: uint64(own.Resend)} //nolint:gosec // validated to be positive
 	if _, err := os.Lstat(archiveMark(cfg)); err == nil {
-		archive.Timeout = archiveTimeout
+		archive.Timeout = ArchiveTimeout
 	}
 	return archive
 }

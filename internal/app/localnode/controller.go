@@ -223,17 +223,16 @@ func WitnessCertificate(parameters map[string]string) (cert, key string) {
 	return cert, key
 }
 
-// Standalone returns the configuration files with which the node's server runs without pghad; see
-// pgctl.Standalone. They include the cluster-wide settings.
-func Standalone(ctx context.Context, cfg *config.Config, store dcs.Store, overrides map[string]string) (map[string]string, error) {
+// CurrentControllerConfig returns the controller configuration with the cluster-wide settings.
+func CurrentControllerConfig(ctx context.Context, cfg *config.Config, store dcs.Store) (pgctl.Config, error) {
 	at, err := AddressOf(ctx, cfg)
 	if err != nil {
-		return nil, err
+		return pgctl.Config{}, err
 	}
 	logger := slog.New(slog.DiscardHandler)
 	start := ChooseConfig(ctx, cfg, store, logger)
 	if start.Problem != "" {
-		return nil, errors.New("this node has rejected the cluster-wide configuration: " + start.Problem)
+		return pgctl.Config{}, errors.New("this node has rejected the cluster-wide configuration: " + start.Problem)
 	}
-	return pgctl.Standalone(ControllerConfig(start.Config, at, "", logger), overrides)
+	return ControllerConfig(start.Config, at, "", logger), nil
 }

@@ -80,10 +80,13 @@ func startMode(dir string) string {
 
 // configuredPort returns the port that the postgresql.conf in a directory, or a file that it
 // includes, gives to a server.
-func configuredPort(dir string) string {
+func configuredPort(dir string) string { return portIn(filepath.Join(dir, conf.MainFile), "") }
+
+// portIn returns the port of a server with the given configuration file and value of PGPORT.
+func portIn(file, variable string) string {
 	// After an error, the settings that were read up to that point are the best guess.
-	settings, _ := osuser.Access(filepath.Join(dir, conf.MainFile), conf.ReadExpanded)
-	return cmp.Or(settings.Value("port"), "5432")
+	settings, _ := osuser.Access(file, conf.ReadExpanded)
+	return cmp.Or(settings.Value("port"), variable, "5432")
 }
 
 // disableDebianServer keeps a stopped server from taking the port at the next boot, and returns the
@@ -118,7 +121,11 @@ func (p Place) disableDebianServer(ctx context.Context, configDir, port string) 
 		}
 		units = append(units, "postgresql.service")
 	}
-	units = append(units, p.redHatUnits(ctx, filepath.Join(configDir, "../systemd/system/multi-user.target.wants"), port)...)
+	onPort, err := p.unitsOnPort(ctx, port)
+	if err != nil {
+		return nil, err
+	}
+	units = append(units, onPort...)
 	if len(units) == 0 {
 		return nil, nil
 	}

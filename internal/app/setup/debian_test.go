@@ -82,6 +82,7 @@ cd "$(dirname "$0")"
 case $1 in
   is-enabled) grep -qxF "$2" enabled && echo enabled || echo indirect ;;
   is-active) cat active ;;
+  list-*) ;;
   *) echo "$@" >>calls ;;
 esac
 `

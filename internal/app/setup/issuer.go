@@ -47,6 +47,7 @@ func OpenIssuer(place Place) (*Issuer, error) {
 	if cfg.Initdb.Locale != "C" {
 		i.shared.Needs.Locales = []string{cfg.Initdb.Locale}
 	}
+	i.shared.Needs.Limits = place.InheritedLimits()
 	for name := range nodeFiles {
 		content, modified, err := place.read(name)
 		if err != nil {

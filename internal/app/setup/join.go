@@ -149,7 +149,7 @@ func (b Bundle) renewsWithoutTimes(name, current string) bool {
 // checkSameNode verifies that the bundle is for the node that is configured on this host. Names are
 // not enough, because another run of pghad init may have used the same ones.
 func (b Bundle) checkSameNode(place Place, cfg *config.Config) error {
-	const hint = "nothing was changed; to discard this node and start over, run pghad reset"
+	hint := "nothing was changed; " + place.startOver()
 	if cfg.Cluster != b.Cluster.Name || cfg.Node != b.Node {
 		return fmt.Errorf("%s %w for node %s of cluster %s, but the bundle is for node %s of cluster %s; %s",
 			place.File, ErrExists, cfg.Node, cfg.Cluster, b.Node, b.Cluster.Name, hint)

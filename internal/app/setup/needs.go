@@ -2,9 +2,9 @@ package setup
 
 import (
 	"context"
+	"debug/elf"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"maps"
 	"net"
@@ -29,6 +29,7 @@ import (
 // is stored in join bundles.
 type Needs struct {
 	Locales []string `json:"locales,omitempty"`
+	Limits  Limits   `json:"limits,omitempty"`
 
 	// The other fields are set only while an existing server is converted.
 	Address string `json:"address,omitempty"`
@@ -39,17 +40,33 @@ type Needs struct {
 	DataDir string `json:"data_dir,omitempty"`
 	Arch    string `json:"arch,omitempty"`
 	Libc    string `json:"libc,omitempty"` // empty unless the C library determines a sort order
-	Memory  uint64 `json:"memory,omitempty"`
+	// CodePointLibc is like Libc, for the locale C.UTF-8.
+	CodePointLibc string `json:"code_point_libc,omitempty"`
+	ICU           string `json:"icu,omitempty"` // the library's name, if it determines a sort order
+	Memory        uint64 `json:"memory,omitempty"`
 	// Space holds the bytes of the data directory and of each tablespace, by path.
 	Space map[string]uint64 `json:"space,omitempty"`
 	// Files and Programs map each name to its purpose. A relative file is in the binaries' directory.
 	Files     map[string]string `json:"files,omitempty"`
 	Programs  map[string]string `json:"programs,omitempty"`
 	Variables []string          `json:"variables,omitempty"` // in the environment of the service
+	Writable  []string          `json:"writable,omitempty"`  // directories
+	// Parameters holds the settings that a start depends on, and that cannot be secret.
+	Parameters map[string]string `json:"parameters,omitempty"`
+	// Peers holds the other nodes' endpoints. The value is true if something listens there now.
+	Peers map[string]bool `json:"peers,omitempty"`
+	// Caller is the address of a host that is connecting to this node's endpoints; see WhileCalling.
+	Caller string `json:"caller,omitempty"`
 }
 
 // Converting reports whether the cluster is being created from an existing server.
 func (n Needs) Converting() bool { return n.Port != 0 }
+
+// binDir returns the directory of PostgreSQL's binaries on this host, or "" if they are missing.
+func (n Needs) binDir() string {
+	dir, _ := pgctl.ResolveBinDir(n.BinDir, n.Major)
+	return dir
+}
 
 // problems collects the errors of independent checks or steps, for errors.Join.
 type problems []error
@@ -73,16 +90,19 @@ func (p Place) CheckNeeds(ctx context.Context, n Needs) error {
 	if !n.Converting() {
 		return errors.Join(found...)
 	}
+	found.add(p.CheckNoNode(n.DataDir))
 	found.add(p.CheckConvertible(ctx, n))
 	// The empty server of a package may have the port, because it is stopped later.
 	port := strconv.Itoa(n.Port)
 	if checkPortFree(ctx, port) != nil && !p.isEmptyServer(ctx, p.socketDir(), port) {
 		found.addf("port %s is in use; stop the server that uses it", port)
 	}
+	checkConnections(ctx, n, &found)
 	if isWitness := n.Major == 0; !isWitness {
 		p.checkPlatform(ctx, n, &found)
-		checkSoftware(ctx, n, &found)
 		checkSpace(n, &found)
+		_, err := p.ServicesFor(ctx, n.DataDir, "")
+		found.add(err)
 	}
 	return errors.Join(found...)
 }
@@ -105,46 +125,46 @@ func (p Place) checkLocales(ctx context.Context, locales []string, found *proble
 	}
 }
 
-// CheckConvertible performs the checks of CheckNeeds that also apply to the existing server's host.
-func (p Place) CheckConvertible(ctx context.Context, n Needs) error {
+// CheckNoNode verifies that the host has no files of a node.
+func (p Place) CheckNoNode(dataDir string) error {
 	var found problems
-	if !p.Managed(ctx) {
-		found.addf("systemd does not know %s; install the package of pghad", agentUnit)
-	}
 	traces := []string{
 		p.File,
 		p.path(caFile),
-		n.DataDir + ".etcd/member",
-		n.DataDir + ".pghad/" + statedir.StateFile,
+		dataDir + ".etcd/member",
+		dataDir + ".pghad/" + statedir.StateFile,
 	}
 	for _, path := range traces {
 		if _, err := os.Lstat(path); err == nil {
-			found.addf("%s exists from an earlier node; run pghad reset, or rename it", path)
-		}
-	}
-	checkAgentPorts(ctx, n, &found)
-	for _, name := range n.Variables {
-		if !p.maySetVariable(ctx, name) {
-			found.addf("the server's service sets the variable %s; set it for pghad too, with systemctl edit pghad", name)
+			found.addf("%s exists from an earlier node; %s", path, p.startOver())
 		}
 	}
 	return errors.Join(found...)
 }
 
-// checkAgentPorts verifies that the ports of the REST API and the embedded etcd are free.
-func checkAgentPorts(ctx context.Context, n Needs, found *problems) {
-	ports := []string{"8008"}
-	if n.Store {
-		ports = append(ports, clientPort, peerPort)
+// CheckConvertible performs the checks of CheckNeeds that also apply to the existing server's host.
+func (p Place) CheckConvertible(ctx context.Context, n Needs) error {
+	if !p.Managed(ctx) {
+		return fmt.Errorf("systemd does not know %s; install the package of pghad", agentUnit)
 	}
-	for _, port := range ports {
-		listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", net.JoinHostPort(n.Address, port))
+	var found problems
+	for _, endpoint := range n.agentEndpoints() {
+		listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", endpoint)
 		if err != nil {
-			found.addf("port %s is unavailable: %w", port, err)
+			found.addf("%s is unavailable: %w", endpoint, err)
 			continue
 		}
 		_ = listener.Close()
 	}
+	for _, name := range n.Variables {
+		if !p.maySetVariable(ctx, name) {
+			found.addf("the server's service sets the variable %s; set it for pghad too, with systemctl edit pghad", name)
+		}
+	}
+	if isWitness := n.Major == 0; !isWitness {
+		found.add(p.rehearse(ctx, n))
+	}
+	return errors.Join(found...)
 }
 
 // maySetVariable reports whether the agent's unit sets a variable. Any environment file counts,
@@ -161,12 +181,46 @@ func (p Place) checkPlatform(ctx context.Context, n Needs, found *problems) {
 	if n.Arch != runtime.GOARCH {
 		found.addf("the architecture is %s, but the data is from %s", runtime.GOARCH, n.Arch)
 	}
-	if libc := p.Libc(ctx); n.Libc != "" && n.Libc != libc {
-		found.addf("the C library is %q, but the indexes were sorted by %q; use the same operating system release", libc, n.Libc)
+	const otherOrder = "%s is %q, but the indexes were sorted by %q; use the same operating system release"
+	libc := p.Libc(ctx)
+	switch {
+	case n.Libc != "" && n.Libc != libc:
+		found.addf(otherOrder, "the C library", libc, n.Libc)
+	case n.CodePointLibc != "" && !sameCodePointOrder(libc, n.CodePointLibc):
+		found.addf(otherOrder, "the C library", libc, n.CodePointLibc)
+	}
+	if icu := ICUOf(n.binDir()); n.ICU != "" && n.ICU != icu {
+		found.addf(otherOrder, "PostgreSQL's ICU library", icu, n.ICU)
 	}
 	if memory := procfs.Memory(os.DirFS("/")); memory < n.Memory {
 		found.addf("shared_buffers needs %d MB, but the host has %d MB of memory", n.Memory>>20, memory>>20)
 	}
+}
+
+// sameCodePointOrder reports whether two C libraries sort the locale C.UTF-8 alike. It is part of glibc
+// only since version 2.35. Before that, distributions added their own, with different orders.
+func sameCodePointOrder(a, b string) bool {
+	isStandard := func(libc string) bool {
+		minor, _ := strconv.Atoi(strings.TrimPrefix(libc, "glibc 2.")) // Any other library gives zero.
+		return minor >= 35
+	}
+	return a == b || isStandard(a) && isStandard(b)
+}
+
+// ICUOf returns the ICU library that the binaries in a directory use, or "". Its name has the version.
+func ICUOf(binDir string) string {
+	program, err := elf.Open(filepath.Join(binDir, "postgres"))
+	if err != nil {
+		return ""
+	}
+	defer program.Close()                       //nolint:errcheck // the file is only read
+	libraries, _ := program.ImportedLibraries() // A static program has none.
+	for _, library := range libraries {
+		if strings.HasPrefix(library, "libicui18n.") {
+			return library
+		}
+	}
+	return ""
 }
 
 // checkSoftware verifies that PostgreSQL and the programs and files that it uses are installed.
@@ -176,7 +230,7 @@ func checkSoftware(ctx context.Context, n Needs, found *problems) {
 			found.addf("the program %s is missing, which %s needs; install it", name, n.Programs[name])
 		}
 	}
-	bin, _ := pgctl.ResolveBinDir(n.BinDir, n.Major) // Version fails too.
+	bin := n.binDir()
 	if version, err := pgctl.Version(bin); err != nil || version/10000 != n.Major {
 		found.addf("PostgreSQL %d is missing; install it in the same directory as on the first host", n.Major)
 		return // Most of the files are relative to the binaries.
@@ -246,90 +300,4 @@ func hasNoTables(dir string) bool {
 		number, _ := strconv.Atoi(path.Base(file))
 		return number >= 16384
 	})
-}
-
-// MakeRoom prepares the directories for a replica of a converted server, after CheckNeeds. The replica
-// uses the same paths, because the configuration of backup tools names them. MakeRoom returns the new
-// name of the package's unused data directory, if that was in the way.
-func (p Place) MakeRoom(ctx context.Context, n Needs) (renamed string, err error) {
-	services, _ := DebianServices(n.DataDir, "")
-	for _, s := range services {
-		if err := p.retireService(ctx, s, n.DataDir); err != nil {
-			return "", err
-		}
-	}
-	if hasNoTables(n.DataDir) {
-		renamed = n.DataDir + ".before-pghad"
-		if err := p.renameStoppedData(ctx, n.DataDir, renamed); err != nil {
-			return "", err
-		}
-	}
-	dirs := slices.Sorted(maps.Keys(n.Space))
-	dirs = append(dirs, n.DataDir+".pghad", n.DataDir+".etcd")
-	return renamed, p.MakeDirs(dirs...)
-}
-
-// renameStoppedData renames a data directory, unless a server may be running in it.
-func (p Place) renameStoppedData(ctx context.Context, from, to string) error {
-	if pid, err := pgctl.Running(from); err != nil || pid != 0 {
-		return fmt.Errorf("the server in %s %w; stop it", from, ErrRunning)
-	}
-	err := Rename(from, to)
-	if errors.Is(err, unix.EBUSY) || errors.Is(err, unix.EXDEV) { // a mount point, or a layer of an image
-		return p.moveContent(ctx, from, to)
-	}
-	return err
-}
-
-// moveContent is the substitute for renaming a directory that cannot be renamed.
-func (p Place) moveContent(ctx context.Context, from, to string) error {
-	if err := p.MakeDirs(to); err != nil {
-		return err
-	}
-	return p.Run(ctx, true, io.Discard, "sh", "-ec", `mv -n "$0"/* "$1"; rmdir "$0" || true`, from, to)
-}
-
-// MakeDirs creates directories for the node's user, who may be unable to write their parents.
-func (p Place) MakeDirs(dirs ...string) error {
-	var errs []error
-	for _, dir := range dirs {
-		if exists := existingParent(dir) == dir; exists {
-			continue
-		}
-		err := within(dir, func() error { return p.makeDir(dir) })
-		errs = append(errs, err)
-	}
-	return errors.Join(errs...)
-}
-
-func (p Place) makeDir(dir string) error {
-	// A stricter umask would keep the user out of the parents that root creates.
-	previous := unix.Umask(0o022)
-	defer unix.Umask(previous)
-	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil { //nolint:gosec // the user must reach dir
-		return err
-	}
-	if err := os.Mkdir(dir, 0o700); err != nil {
-		return err
-	}
-	return os.Lchown(dir, p.Owner.uid, p.Owner.gid)
-}
-
-// Discard removes whatever New has written, which is necessary if New was interrupted.
-func (p Place) Discard() error {
-	names := slices.Collect(maps.Keys(nodeFiles))
-	names = append(names, serverRootsFile, authorityKey, authorityPlan)
-	names = append(names, filepath.Dir(authorityKey)) // The directory is empty by then.
-	paths := []string{p.File}
-	for _, name := range names {
-		paths = append(paths, p.path(name))
-	}
-	var errs []error
-	for _, path := range paths {
-		err := within(path, func() error { return os.Remove(path) })
-		if !errors.Is(err, fs.ErrNotExist) {
-			errs = append(errs, err)
-		}
-	}
-	return errors.Join(errs...)
 }

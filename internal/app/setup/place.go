@@ -93,10 +93,19 @@ func (p Place) socketDir() string {
 	if p.File != DefaultFile || err != nil {
 		return ""
 	}
-	if status, ok := info.Sys().(*syscall.Stat_t); !ok || int(status.Uid) != p.Owner.uid {
+	if uid, _ := ownerOf(info); uid != p.Owner.uid {
 		return ""
 	}
 	return usual
+}
+
+// ownerOf returns the user and group of a file, or -1 if they are unknown.
+func ownerOf(info fs.FileInfo) (uid, gid int) {
+	status, ok := info.Sys().(*syscall.Stat_t)
+	if !ok {
+		return -1, -1
+	}
+	return int(status.Uid), int(status.Gid)
 }
 
 // dataDir returns the data directory of a new node.

@@ -2,6 +2,7 @@ package setup
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -15,6 +16,7 @@ import (
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/osuser"
 	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/process"
 )
 
 // ErrRunning is wrapped by the error of Reset for a node that has not been stopped.
@@ -45,6 +47,47 @@ func (p Place) Paths(cfg *config.Config) []string {
 func Held(cfg *config.Config) bool {
 	_, err := os.Lstat(filepath.Join(cfg.Postgres.StateDir, statedir.HoldFile))
 	return err == nil
+}
+
+// startOver returns the advice for a host whose existing node is in the way. pghad reset stops the
+// node's server for good, so it is advised only if that is known not to be a primary.
+func (p Place) startOver() string {
+	if _, err := os.Lstat(p.File); errors.Is(err, fs.ErrNotExist) {
+		return "rename it"
+	}
+	cfg, err := config.Load(config.Options{File: p.File, Client: true})
+	if err == nil && !MayRunPrimary(cfg) {
+		return "to discard this node and start over, run pghad reset"
+	}
+	return `this host may run the primary of a cluster; if you no longer need that cluster, see "Starting over" in /usr/share/doc/pghad/docs/credentials.md`
+}
+
+// MayRunPrimary reports whether pghad reset might stop a primary.
+func MayRunPrimary(cfg *config.Config) bool {
+	if cfg.Postgres.DataDir == "" || Held(cfg) {
+		return false
+	}
+	control, err := osuser.Access(cfg.Postgres.DataDir, datadir.ReadControl)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false
+	}
+	return err != nil || control.State == datadir.StateInProduction
+}
+
+// StopStandby stops a standby that has outlived its agent, as it does in maintenance mode and after
+// pghad leave on the primary.
+func StopStandby(ctx context.Context, cfg *config.Config, report func(line string)) error {
+	agent, _ := runningProcess(filepath.Join(cfg.Postgres.StateDir, statedir.LockFile))
+	_, errSignal := os.Stat(datadir.SignalPath(cfg.Postgres.DataDir))
+	isStandby := cfg.Postgres.DataDir != "" && errSignal == nil
+	if agent != 0 || !isStandby || Held(cfg) {
+		return nil // Reset reports a process that is still running.
+	}
+	err := StopServer(ctx, cfg.Postgres.DataDir, report)
+	if errors.Is(err, process.ErrNotClean) {
+		return nil // The data is being discarded.
+	}
+	return err
 }
 
 // Reset renames the files and directories of a stopped node, so that the host can create or join

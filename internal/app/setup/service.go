@@ -1,23 +1,17 @@
 package setup
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"log/slog"
-	"os"
+	"maps"
 	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
-	"syscall"
+	"time"
 
-	"github.com/pghad/pghad/internal/durable"
-	"github.com/pghad/pghad/internal/osuser"
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/process"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // These directories hold local systemd units, and the configuration of Debian's servers.
@@ -29,12 +23,14 @@ const (
 // Service is a systemd unit that runs PostgreSQL without pghad. Its JSON is stored.
 type Service struct {
 	Unit    string `json:"unit"`
-	Enabled bool   `json:"enabled"`
+	Enabled bool   `json:"enabled"` // it is enabled when it starts
 	// DebianDir is the server's directory in DebianConfigDir, and Mode is the content of its start.conf.
 	DebianDir string `json:"debian_dir,omitempty"`
 	Mode      string `json:"mode,omitempty"`
 	// Files holds the unit files that must be written before the service can start, by path.
 	Files map[string]string `json:"files,omitempty"`
+	// Dependents lists the running units that depend on this one.
+	Dependents []string `json:"dependents,omitempty"`
 }
 
 // DebianService returns the service of the server VERSION/NAME.
@@ -59,9 +55,7 @@ func DebianServices(dataDir, port string) (own, samePort []Service) {
 // namesDataDir reports whether a configuration file is that of the server in a data directory.
 func namesDataDir(file, dataDir string) bool {
 	dir, _ := conf.DataDirOf(file) // Such a server cannot start either.
-	found, _ := os.Stat(dir)       // SameFile is false for a missing file.
-	data, _ := os.Stat(dataDir)
-	return dir == dataDir || os.SameFile(found, data)
+	return samePath(dir, dataDir)
 }
 
 // UnregisterOlder renames the postgresql.conf of each server in Debian's configDir that has the given data
@@ -108,6 +102,15 @@ TimeoutStopSec=1h
 WantedBy=multi-user.target
 `
 
+// AddDropIn adds a drop-in to the Files of a service.
+func (s *Service) AddDropIn(name, content string) {
+	s.Files = maps.Clone(s.Files)
+	if s.Files == nil {
+		s.Files = map[string]string{}
+	}
+	s.Files[filepath.Join(UnitDir, s.Unit+".d", name)] = content
+}
+
 // execLine formats a command for ExecStart, where systemd expands % and $ even in quotes.
 func execLine(command []string) string {
 	quoted := make([]string, len(command))
@@ -115,11 +118,6 @@ func execLine(command []string) string {
 		quoted[i] = strconv.Quote(argument)
 	}
 	return strings.NewReplacer("%", "%%", "$", "$$").Replace(strings.Join(quoted, " "))
-}
-
-// conditionFile returns the path of the drop-in with which DisableService blocks a service.
-func (p Place) conditionFile(s Service) string {
-	return filepath.Join(cmp.Or(p.unitDir, UnitDir), s.Unit+".d", "pghad.conf")
 }
 
 var startModeLine = regexp.MustCompile(`(?m)^\s*[a-z].*\n?`)
@@ -135,64 +133,8 @@ func (p Place) SetStartMode(s Service, mode string) error {
 	return p.WriteServerFile(path, strings.TrimSpace(comments+"\n"+mode)+"\n", 0o644)
 }
 
-// DisableService keeps a service from starting, at boot or by hand, because it could start a second
-// primary. A running server is not affected.
-func (p Place) DisableService(ctx context.Context, s Service) error {
-	condition := "# pghad runs this server.\n[Unit]\nConditionPathExists=!" + p.File + "\n"
-	// Debian's tools obey the start mode, and systemd the condition. Each helps without the other, so
-	// both are attempted.
-	errMode := p.SetStartMode(s, "disabled")
-	errCondition := p.WriteSystemFile(p.conditionFile(s), condition)
-	if err := errors.Join(errMode, errCondition); err != nil {
-		return err
-	}
-	if p.Property(ctx, s.Unit, "UnitFileState") == "enabled" {
-		return p.Systemctl(ctx, "disable", s.Unit)
-	}
-	return p.Systemctl(ctx, "daemon-reload")
-}
-
-// StartService undoes DisableService and starts the service. It continues after an error, because the
-// database is down until the service runs.
-func (p Place) StartService(ctx context.Context, s Service) error {
-	var failed problems
-	failed.add(p.SetStartMode(s, s.Mode))
-	condition := p.conditionFile(s)
-	if _, err := os.Lstat(condition); err == nil {
-		failed.add(osuser.AsRoot(func() error { return durable.Remove(condition) }))
-	}
-	for path, content := range s.Files {
-		failed.add(p.WriteSystemFile(path, content))
-	}
-	if s.Enabled {
-		failed.add(p.Systemctl(ctx, "enable", "--no-reload", s.Unit))
-	}
-	failed.add(p.Systemctl(ctx, "daemon-reload"))
-	failed.add(p.Systemctl(ctx, "start", s.Unit))
-	return errors.Join(failed...)
-}
-
-// StopService stops a service and the server on a data directory, which may have been started by hand.
-func (p Place) StopService(ctx context.Context, s Service, dataDir string) error {
-	if p.Property(ctx, s.Unit, "ActiveState") != "inactive" {
-		if err := p.Systemctl(ctx, "stop", s.Unit); err != nil {
-			return err
-		}
-	}
-	return StopServer(ctx, dataDir, syscall.SIGINT)
-}
-
-// retireService disables a service, and then stops it. A service that cannot be disabled keeps
-// running, because it would return at the next boot anyway.
-func (p Place) retireService(ctx context.Context, s Service, dataDir string) error {
-	if err := p.DisableService(ctx, s); err != nil {
-		return err
-	}
-	return p.StopService(ctx, s, dataDir)
-}
-
-// StopServer signals the server on a data directory, if there is one, and waits until it has exited.
-func StopServer(ctx context.Context, dataDir string, signal syscall.Signal) error {
-	find := func() (int, error) { return pgctl.Running(dataDir) }
-	return process.StopServer(ctx, slog.New(slog.DiscardHandler), signal, find)
+// StopServer stops the server on a data directory, if there is one; see process.Shutdown.
+func StopServer(ctx context.Context, dataDir string, report func(line string)) error {
+	shutdown := process.Shutdown{DataDir: dataDir, Patience: 90 * time.Second, Report: report}
+	return shutdown.Run(ctx)
 }

@@ -3,7 +3,6 @@ package setup
 import (
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -23,21 +22,5 @@ func TestUnregisterOlder(t *testing.T) {
 		_, err := UnregisterOlder(configDir, dataDir, step.major)
 		require.NoError(t, err)
 		require.Equal(t, step.left, debianServers(configDir), "version %d", step.major)
-	}
-}
-
-func TestServiceIsStoppedOnlyOnceDisabled(t *testing.T) {
-	for obstacle, wantStop := range map[string]bool{"other": true, "postgresql.service.d": false} {
-		dir := t.TempDir()
-		t.Setenv("PATH", dir)
-		files := map[string]string{"systemctl": "#!/bin/sh\necho \"$1\" >>\"$0.calls\"\n", "systemctl.calls": "", obstacle: ""}
-		for name, content := range files {
-			require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(content), 0o700))
-		}
-		err := Place{unitDir: dir}.retireService(t.Context(), Service{Unit: "postgresql.service"}, dir)
-		require.Equal(t, wantStop, err == nil, err)
-		calls, err := os.ReadFile(filepath.Join(dir, "systemctl.calls"))
-		require.NoError(t, err)
-		require.Equal(t, wantStop, strings.Contains(string(calls), "stop"), string(calls))
 	}
 }

@@ -162,7 +162,7 @@ const OneClusterPerHost = "pghad init and pghad join set up one cluster per host
 // Data that is newer than since is accepted, unless since is zero.
 func (p Place) checkUnused(cluster string, since time.Time) error {
 	if _, err := os.Lstat(p.File); err == nil {
-		return fmt.Errorf("%s %w; nothing was changed; to start over, run pghad reset; %s", p.File, ErrExists, OneClusterPerHost)
+		return fmt.Errorf("%s %w; nothing was changed; %s; %s", p.File, ErrExists, p.startOver(), OneClusterPerHost)
 	}
 	dir := p.dataDir(cluster)
 	traces := []string{

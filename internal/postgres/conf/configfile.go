@@ -319,8 +319,8 @@ func (c *Files) KeepUserFile() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	text := withInclude(commentOut(old, dataDirectory))
-	converted := withInclude(commentOut(base, dataDirectory))
+	text := withInclude(CommentOut(old, dataDirectory))
+	converted := withInclude(CommentOut(base, dataDirectory))
 	if strings.HasPrefix(old, GeneratedBy) { // earlier versions generated this file and kept the user's in BaseFile
 		text = converted
 	}

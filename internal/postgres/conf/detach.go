@@ -24,7 +24,7 @@ func (c *Files) locations() []Setting {
 // a pending restart after every reload.
 func (c *Files) locationOverrides() []Setting {
 	user, _ := ReadExpanded(c.dataPath(MainFile)) // The server reports an unreadable file.
-	own := settingsIn(user.Text)
+	own := SettingsIn(user.Text)
 	return slices.DeleteFunc(c.locations(), func(location Setting) bool {
 		_, setByUser := own[location.Name]
 		// A service selects the data directory itself, but Debian's also has its own access rules,

@@ -116,6 +116,21 @@ func resolve(dir, name string) string {
 	return filepath.Join(dir, name)
 }
 
+// WithAbsoluteIncludes returns a configuration from the directory dir in a form that includes the same
+// files from any other directory.
+func WithAbsoluteIncludes(text, dir string) string {
+	var b strings.Builder
+	for line := range strings.Lines(text) {
+		name, path := SplitSetting(line)
+		isInclude := name == "include" || name == "include_if_exists" || name == "include_dir"
+		if isInclude && !filepath.IsAbs(path) {
+			line = Setting{name, resolve(dir, path)}.String()
+		}
+		b.WriteString(line)
+	}
+	return b.String()
+}
+
 // Complete returns an error if a required include file does not exist. The argument names one file
 // that may be missing, because it is about to be written.
 func (w *Expanded) Complete(later string) error {
@@ -152,6 +167,9 @@ func (w *Expanded) Value(name string) (value string) {
 // create it after each boot.
 var locationParameters = []string{dataDirectory, "hba_file", "ident_file", "stats_temp_directory"}
 
+// IsLocation reports whether a parameter is one of locationParameters.
+func IsLocation(name string) bool { return slices.Contains(locationParameters, name) }
+
 // DataDirOf returns the data_directory setting of a configuration file, or "" if it is not set.
 func DataDirOf(configFile string) (string, error) {
 	expanded, err := ReadExpanded(configFile)
@@ -168,13 +186,13 @@ func DataDirOf(configFile string) (string, error) {
 // WithoutLocations returns the configuration with locationParameters and any additionally named
 // settings commented out.
 func WithoutLocations(text string, others ...string) string {
-	return commentOut(text, slices.Concat(locationParameters, others)...)
+	return CommentOut(text, slices.Concat(locationParameters, others)...)
 }
 
 const disabledPrefix = "# Disabled by pghad: "
 
-// commentOut returns the configuration with the named settings commented out.
-func commentOut(text string, names ...string) string {
+// CommentOut returns the configuration with the named settings commented out.
+func CommentOut(text string, names ...string) string {
 	var b strings.Builder
 	for line := range strings.Lines(text) {
 		if name, _ := SplitSetting(line); slices.Contains(names, name) {

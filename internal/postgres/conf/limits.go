@@ -116,7 +116,7 @@ func (c *Files) limitsWith(managed string) Limits {
 
 // limitsIn returns the last value of each limit in a configuration.
 func limitsIn(text string) Limits {
-	settings := settingsIn(text)
+	settings := SettingsIn(text)
 	limits := Limits{}
 	for _, r := range datadir.Required {
 		if value, ok := parseLimit(settings[r.Name]); ok {

@@ -20,10 +20,10 @@ const IncludeLine = "include '" + ManagedFile + "' # by pghad: this stays the la
 var includesManaged = regexp.MustCompile(`(?i)^\s*include(_if_exists)?\s*=?\s*'` + regexp.QuoteMeta(ManagedFile) + `'`)
 
 // withInclude returns a configuration that ends with IncludeLine.
-func withInclude(text string) string { return withoutInclude(text) + IncludeLine + "\n" }
+func withInclude(text string) string { return WithoutInclude(text) + IncludeLine + "\n" }
 
-// withoutInclude returns a configuration without any line that includes ManagedFile.
-func withoutInclude(text string) string {
+// WithoutInclude returns a configuration without any line that includes ManagedFile.
+func WithoutInclude(text string) string {
 	var b strings.Builder
 	for line := range strings.Lines(text) {
 		if !includesManaged.MatchString(line) {
@@ -78,7 +78,7 @@ func (c *Files) defaults() map[string]string {
 		return nil
 	}
 	user, _ := ReadExpanded(c.dataPath(MainFile)) // The server reports an unreadable file.
-	own := settingsIn(user.Text)
+	own := SettingsIn(user.Text)
 	defaults := maps.Clone(c.Defaults)
 	maps.DeleteFunc(defaults, func(name, _ string) bool {
 		return c.userSets(name) || own[name] != "" && own[name] != initdbValues[name]

@@ -19,6 +19,7 @@ import (
 
 const (
 	debianData = "/var/lib/postgresql/15/main"
+	debianLog  = "/var/log/postgresql/postgresql-15-main.log"
 	// existingSQL creates the application, and a backup role with the name of pghad's usual role.
 	existingSQL = `psql -qv ON_ERROR_STOP=1 <<'END'
 		SET password_encryption = md5;
@@ -131,9 +132,10 @@ func TestExistingServer(t *testing.T) {
 	oldClients()
 
 	restart := o.longestWait(func() { o.must(db1, "systemctl", "restart", defaultUnit) })
+	o.must(db1, "truncate", "--size=0", debianLog)
 	conversion := o.longestWait(func() { o.contains(o.typeLine(db1, o.convertCommand()), "synchronous_commit") })
 	t.Logf("the client waited %.1f s for a restart, and %.1f s for the conversion", restart.Seconds(), conversion.Seconds())
-	o.equal("1", o.must(db1, "grep", "-c", "ready to accept", debianData+".pghad/postgresql.log"))
+	o.equal("1", o.must(db1, "grep", "-c", "ready to accept", debianLog))
 	o.nodes = []*node{db1, db2, db3}
 	oldClients()
 	o.typeLine(db1, "! sudo pg_ctlcluster 15 main restart --skip-systemctl-redirect && "+o.convertCommand())
@@ -249,10 +251,10 @@ func TestExistingInterrupted(t *testing.T) {
 		o.must(db1, "systemctl", "is-active", defaultUnit)
 	}
 
-	// The power fails after the old service was disabled.
-	o.must(db1, "sh", "-c", `mkdir -p $0; printf '[Service]\nExecStop=\nExecStop=/bin/sleep 60\n' >$0/slow.conf`, "/run/systemd/system/"+defaultUnit+".service.d")
+	// The power fails while a suspended process delays the shutdown.
+	o.script(db1, `kill -STOP $(psql -Atc "SELECT pid FROM pg_stat_activity WHERE backend_type = 'logical replication launcher'")`)
 	begin()
-	killWhen("systemctl is-active " + defaultUnit + " | grep -q deactivating")
+	killWhen("grep -qs 'waiting for process.*launcher' /etc/pghad/handover.json")
 	o.cutPower(db1)
 	o.boot(db1)
 	settled()

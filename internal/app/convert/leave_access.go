@@ -1,0 +1,86 @@
+package convert
+
+import (
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/postgres/host"
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl"
+)
+
+// This file decides which access rules and roles the server has after a departure.
+
+var (
+	// addedRule matches the access rules that planAccess adds for the nodes.
+	addedRule = regexp.MustCompile(`^hostssl all postgres \S+ cert$`)
+	// addedMapping matches the entries that it adds to pg_ident.conf.
+	addedMapping = regexp.MustCompile(`^pghad\s`)
+)
+
+// userRules returns the access rules of a converted server without those of pghad.
+func (d *departure) userRules() []string {
+	return slices.DeleteFunc(slices.Clone(d.controller.HBA), addedRule.MatchString)
+}
+
+// stageAccess prepares pg_hba.conf and pg_ident.conf.
+func (d *departure) stageAccess() error {
+	roles := slices.DeleteFunc([]string{d.controller.ReplicationUser, d.controller.WitnessUser}, func(role string) bool { return role == "" })
+	d.Roles = nil
+	// Clients of a server without an earlier state may depend on any rule or role.
+	if !d.converted || d.controller.UnmanagedRole {
+		files, err := pgctl.Standalone(d.controller, nil)
+		d.staged[conf.HBAFile] = files[conf.HBAFile]
+		d.staged[conf.IdentFile] = files[conf.IdentFile]
+		d.remaining.addf("The access rules remain as they are, and so do the roles %s.", listOf(roles))
+		return err
+	}
+
+	d.Roles = roles
+	d.changed.addf("pghad's access rules for the roles %s are removed, and so is the user name map pghad.", listOf(append([]string{d.Superuser}, roles...)))
+	d.remaining.addf("The roles %s remain, but can no longer log in.", listOf(roles))
+	mappings := slices.DeleteFunc(slices.Clone(d.controller.Ident), addedMapping.MatchString)
+	d.stageRules(conf.IdentFile, mappings)
+	rules := d.userRules()
+	if d.stageRules(conf.HBAFile, rules) {
+		return nil
+	}
+	// The user may have relied on pghad's rules for the socket.
+	if !slices.ContainsFunc(conf.SplitRules(strings.Join(rules, "\n")), coversLocalSuperuser) {
+		rules = slices.Insert(rules, 0, "local all "+pg.QuoteIdentifier(d.Superuser)+" peer")
+		d.stageRules(conf.HBAFile, rules)
+	}
+	d.remaining.addf("%s gets your current access rules, without comments or includes: %s.", d.target(conf.HBAFile), summarizeRules(rules))
+	return nil
+}
+
+// stageRules prepares a file with the given lines. It reports whether the file that the server had
+// before still has exactly those, and is therefore used, with its comments and includes.
+func (d *departure) stageRules(name string, lines []string) (unchanged bool) {
+	d.staged[name] = strings.Join(lines, "\n") + "\n"
+	path := d.target(name)
+	if filepath.Dir(path) == d.DataDir { // pghad has overwritten the file.
+		path += conf.FormerSuffix
+	}
+	earlier, errRules := conf.ReadRules(path)
+	text, errText := host.ReadIfExists(path)
+	if errRules != nil || errText != nil || !slices.Equal(linesOf(earlier), lines) {
+		return false
+	}
+	d.staged[name] = setup.WithoutNotice(text)
+	return true
+}
+
+// summarizeRules lists rules without their options, which may contain passwords.
+func summarizeRules(lines []string) string {
+	var summaries []string
+	for _, rule := range conf.SplitRules(strings.Join(lines, "\n")) {
+		withoutOptions := slices.DeleteFunc(rule, func(field conf.Field) bool { return strings.Contains(field.Value(), "=") })
+		summaries = append(summaries, withoutOptions.String())
+	}
+	return strings.Join(summaries, "; ")
+}

@@ -1,0 +1,107 @@
+package convert
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/pg/pgctl"
+)
+
+type settings = map[string]string
+
+func newDeparture(t *testing.T, controller pgctl.Config) *departure {
+	t.Helper()
+	j := &Journal{DataDir: t.TempDir(), StateDir: t.TempDir(), Superuser: superuser, place: setup.Place{File: "/etc/pghad.yaml"}}
+	return &departure{Journal: j, controller: controller, converted: true, staged: map[string]string{}}
+}
+
+func TestReverseSettings(t *testing.T) {
+	t.Parallel()
+	d := newDeparture(t, pgctl.Config{Parameters: settings{"Work_Mem": "64MB", "ssl_ca_file": "/etc/pghad/ca.crt"}})
+	earlier := settings{"work_mem": "4MB", "cluster_name": "15/main", "wal_level": "minimal", "synchronous_standby_names": "old"}
+	current := settings{
+		"work_mem": "64MB", "cluster_name": "db1", "wal_sender_timeout": "8s", "ssl_ca_file": "/etc/pghad/ca.crt",
+		"wal_level": "replica", "max_replication_slots": "16", "synchronous_standby_names": "",
+		"archive_command": "push %p", "archive_timeout": "300s",
+	}
+	require.Equal(t, settings{
+		"work_mem": "64MB", "cluster_name": "15/main",
+		"wal_level": "replica", "max_replication_slots": "16", "synchronous_standby_names": "",
+		"archive_command": "push %p", "archive_timeout": "300s",
+	}, d.reverseSettings(current, earlier))
+
+	earlier["archive_command"] = "cp %p /archive"
+	require.NotContains(t, d.reverseSettings(current, earlier), "archive_timeout")
+
+	earlier["ssl_ca_file"] = "only-on-the-first-host.crt"
+	require.Equal(t, "/etc/pghad/ca.crt", d.reverseSettings(current, earlier)["ssl_ca_file"])
+	delete(earlier, "ssl_ca_file")
+	d.controller.HBA = []string{"hostssl all app all cert"}
+	require.Equal(t, "/etc/pghad/ca.crt", d.reverseSettings(current, earlier)["ssl_ca_file"])
+}
+
+func TestDifferences(t *testing.T) {
+	t.Parallel()
+	base := settings{"work_mem": "4MB", "ssl": "true", "jit": "off", "app.key": "1", "hba_file": "/etc/hba"}
+	wanted := settings{"work_mem": "8MB", "ssl": "on", "port": "5432", "app.other": "2"}
+	defaults := settings{"work_mem": "4096", "ssl": "off", "jit": "on", "port": "5432", "hba_file": ""}
+	require.Equal(t, settings{"work_mem": "8MB", "jit": "on", "app.other": "2"}, differences(base, wanted, defaults))
+}
+
+func TestAccessRulesReturn(t *testing.T) {
+	t.Parallel()
+	const original = "# The shop.\nlocal all all peer\nhost  shop  shop  10.0.0.0/24  md5\n"
+	own := []string{"local all all peer", "host shop shop 10.0.0.0/24 md5"}
+	stage := func(rules ...string) *departure {
+		hba := append([]string{"hostssl all postgres 10.0.0.12/32 cert"}, rules...)
+		d := newDeparture(t, pgctl.Config{HBA: hba, Ident: []string{"pghad /. postgres"}, ReplicationUser: rolePrefix})
+		require.NoError(t, os.WriteFile(filepath.Join(d.DataDir, conf.HBAFile+conf.FormerSuffix), []byte(original), 0o600))
+		require.NoError(t, d.stageAccess())
+		return d
+	}
+	d := stage(own...)
+	require.Equal(t, original, d.staged[conf.HBAFile])
+	require.Empty(t, strings.TrimSpace(d.staged[conf.IdentFile]))
+	require.Equal(t, []string{rolePrefix}, d.Roles)
+
+	const ldap = "host all all all ldap ldapbindpasswd=SECRET"
+	d = stage(ldap)
+	require.Equal(t, "local all \"postgres\" peer\n"+ldap+"\n", d.staged[conf.HBAFile])
+	require.NotContains(t, d.remaining.under(""), "SECRET")
+}
+
+func TestReturnToOrigin(t *testing.T) {
+	t.Parallel()
+	d := newDeparture(t, pgctl.Config{})
+	d.major = 15
+	require.False(t, d.canReturn(t.Context()))
+	d.Origin = &origin{Major: 14, Service: setup.NewService("shop", "postgres")}
+	require.False(t, d.canReturn(t.Context()), "the old service has the wrong binaries")
+	d.Origin.Major = 15
+	d.Origin.Files = settings{conf.MainFile: filepath.Join(d.DataDir, "missing", conf.MainFile)}
+	require.False(t, d.canReturn(t.Context()))
+}
+
+func TestInstalledFileKeepsItsLinkAndACopy(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	path := filepath.Join(dir, conf.MainFile)
+	require.NoError(t, os.WriteFile(dir+"/managed", []byte("old\n"), 0o600))
+	require.NoError(t, os.Symlink("managed", path))
+	j := &Journal{StateDir: t.TempDir(), Targets: settings{conf.MainFile: path}}
+	require.NoError(t, writeDirectory(filepath.Join(j.StateDir, standaloneDir), settings{conf.MainFile: "new\n"}))
+	for range 2 {
+		require.NoError(t, j.installFile(conf.MainFile))
+	}
+	for file, want := range (settings{dir + "/managed": "new\n", path + leftSuffix: "old\n"}) {
+		text, err := os.ReadFile(file)
+		require.NoError(t, err)
+		require.Equal(t, want, string(text))
+	}
+}

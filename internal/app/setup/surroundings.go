@@ -1,0 +1,170 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/postgres/conf"
+)
+
+// This file adapts the things around a node: other services, log rotation, and the configuration
+// files of an earlier server.
+
+// Occupy prepares the host of a new database server, and returns the services that it has turned
+// into stand-ins. It does nothing unless systemd manages the node.
+func (p Place) Occupy(ctx context.Context, dataDir string, limits Limits) ([]Service, error) {
+	if !p.Managed(ctx) {
+		return nil, nil
+	}
+	services, err := p.ServicesFor(ctx, dataDir, "")
+	if err != nil {
+		return nil, err
+	}
+	if err := p.InstallStandIns(ctx, dataDir, services); err != nil {
+		return nil, err
+	}
+	for _, s := range services {
+		for _, file := range s.debianFiles() {
+			_ = p.MarkUnread(file, dataDir) // The notice is only a courtesy.
+		}
+	}
+	if err := p.SetLimits(ctx, limits); err != nil {
+		return nil, err
+	}
+	return services, p.RotateLog(DefaultLog(dataDir))
+}
+
+// Vacate undoes Occupy, after the node's data has been renamed.
+func (p Place) Vacate(ctx context.Context, dataDir string) error {
+	if err := p.releaseStandIns(ctx); err != nil {
+		return err
+	}
+	services, _ := DebianServices(dataDir, "")
+	for _, s := range services {
+		for _, file := range s.debianFiles() {
+			_ = MarkRead(file) // The notice is only a courtesy.
+		}
+	}
+	if err := p.RemoveAgentExtras(); err != nil {
+		return err
+	}
+	return p.Systemctl(ctx, "daemon-reload")
+}
+
+// RemoveAgentExtras undoes SetLimits and RotateLog.
+func (p Place) RemoveAgentExtras() error {
+	return removeSystemFiles(p.dropIn(agentUnit, LimitsFile), filepath.Join(rotationDir, rotationFile))
+}
+
+// debianFiles returns the configuration files of one of Debian's services.
+func (s Service) debianFiles() (files []string) {
+	if s.DebianDir == "" {
+		return nil
+	}
+	for _, name := range []string{conf.MainFile, conf.HBAFile, conf.IdentFile} {
+		files = append(files, filepath.Join(s.DebianDir, name))
+	}
+	return files
+}
+
+// DefaultLog returns the log file of a node that pghad init or pghad join has set up.
+func DefaultLog(dataDir string) string { return dataDir + ".pghad/postgresql.log" }
+
+const (
+	rotationDir  = "/etc/logrotate.d"
+	rotationFile = "pghad-node"
+)
+
+// rotationTemplate has the settings of the packaged file. It takes the log's path.
+const rotationTemplate = `# PostgreSQL's log on this node of pghad.
+%q {
+    su postgres postgres
+    daily
+    rotate 14
+    compress
+    delaycompress
+    missingok
+    notifempty
+    copytruncate
+}
+`
+
+// RotateLog configures logrotate for a file, unless it already covers that file.
+func (p Place) RotateLog(path string) error {
+	if isRotated(os.DirFS(rotationDir), path) {
+		return nil
+	}
+	return p.WriteSystemFile(filepath.Join(rotationDir, rotationFile), fmt.Sprintf(rotationTemplate, path))
+}
+
+// isRotated reports whether one of logrotate's files has a pattern for a log. A second entry would be
+// an error in each of its runs.
+func isRotated(rules fs.FS, path string) bool {
+	files, _ := fs.Glob(rules, "*") // The pattern is a valid constant.
+	for _, file := range files {
+		text, _ := fs.ReadFile(rules, file) // logrotate skips directories.
+		for line := range strings.Lines(string(text)) {
+			patterns, _, _ := strings.Cut(line, "#")
+			for pattern := range strings.FieldsSeq(strings.ReplaceAll(unquoted(patterns), "{", "")) {
+				if matches, _ := filepath.Match(pattern, path); matches {
+					return true
+				}
+			}
+		}
+	}
+	return false
+}
+
+// noticeStart begins each line of the notice in a file that is no longer read.
+const noticeStart = "# pghad: "
+
+// MarkUnread puts a notice at the top of a configuration file that the node's server does not read.
+func (p Place) MarkUnread(path, dataDir string) error {
+	notice := noticeStart + "THE SERVER IN " + dataDir + " NO LONGER READS THIS FILE.\n" +
+		noticeStart + "Change its settings and access rules with pghad edit-config, or in " + p.File + ".\n"
+	return Rewrite(path, func(text string) string { return notice + WithoutNotice(text) })
+}
+
+// MarkRead undoes MarkUnread.
+func MarkRead(path string) error { return Rewrite(path, WithoutNotice) }
+
+// WithoutNotice returns the content that a file had before MarkUnread.
+func WithoutNotice(text string) string {
+	for strings.HasPrefix(text, noticeStart) {
+		_, text, _ = strings.Cut(text, "\n")
+	}
+	return text
+}
+
+// Rewrite changes an existing file, and keeps its mode, its group and any link to it. It does not use the
+// rights of root, because the user postgres can name any file in the server's configuration.
+func Rewrite(path string, change func(text string) string) error {
+	path, err := filepath.EvalSymlinks(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	info, errInfo := os.Stat(path)
+	old, errRead := os.ReadFile(path) //nolint:gosec // see above
+	if err := errors.Join(errInfo, errRead); err != nil {
+		return err
+	}
+	text := change(string(old))
+	if text == string(old) {
+		return nil
+	}
+	return durable.WriteFile(path, []byte(text), func(file *os.File) error {
+		if err := file.Chown(ownerOf(info)); err != nil {
+			return err
+		}
+		return file.Chmod(info.Mode().Perm())
+	})
+}
