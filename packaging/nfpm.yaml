@@ -17,7 +17,6 @@ description: |-
   It requires PostgreSQL 13 or later, and uses an embedded etcd or an external store.
 homepage: https://github.com/pghad/pghad
 license: Apache-2.0
-suggests: [postgresql, etcd-server]
 
 contents:
   - src: bin/*
@@ -69,5 +68,8 @@ scripts:
 overrides:
   deb:
     depends: [libc6] # for the PostgreSQL module
+    suggests: [postgresql, etcd-server]
+  rpm:
+    suggests: [postgresql-server, etcd]
 rpm:
   summary: High availability for PostgreSQL
