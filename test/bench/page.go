@@ -103,6 +103,7 @@ func (r *results) writeDowntime(text *report) {
 		}
 		text.table(head, rows)
 	}
+	r.writeMixedHosts(text, sectionDowntime)
 	r.writeChecks(text, sectionDowntime)
 	text.table([]string{"Scenario", "What the benchmark does"}, [][]string{
 		{"Host dies", "It drops all packets of the host and kills all its processes, including pghad's store member. No connection is reset."},
@@ -114,6 +115,21 @@ func (r *results) writeDowntime(text *report) {
 		{"Store is unavailable", fmt.Sprintf("It suspends all three members of pghad's store, Patroni's etcd or the monitor for %s. After the measurement it restarts Patroni's agents, so that the next run does not depend on their recovery.", duration(outageLength))},
 		{"Store leader's host dies", fmt.Sprintf("The host of the replica whose member leads pghad's store dies for %s. The other systems have no store on their nodes.", duration(faultLength))},
 	})
+}
+
+// writeMixedHosts warns if the results of a section come from different hosts.
+func (r *results) writeMixedHosts(text *report, section string) {
+	var machines []string
+	for _, p := range r.Parts {
+		hardware, _, _ := strings.Cut(p.Machine, ",")
+		if p.Section == section && !slices.Contains(machines, hardware) {
+			machines = append(machines, hardware)
+		}
+	}
+	if len(machines) > 1 {
+		text.paragraphf("These figures come from different hosts, with %s, so small differences between the systems mean little. "+
+			"[Measurements](#measurements) shows which system ran on which host.", strings.Join(machines, " and "))
+	}
 }
 
 // writeChecks reports the lost rows, second writers and failed runs of a section.
@@ -186,6 +202,7 @@ func (r *results) writeRoutes(text *report) {
 	}
 	text.heading("## Downtime by route")
 	table(routeOutage, seconds)
+	r.writeMixedHosts(text, sectionRoutes)
 	r.writeChecks(text, sectionRoutes)
 	text.paragraphf(`On each [route](applications.md), %d clients share a pgx pool. A client runs a transaction that inserts a row
 		and stays open for %s, waits %s, and repeats. It does not retry, and a request fails after %s. Downtime is the longest
