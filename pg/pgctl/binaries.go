@@ -151,7 +151,7 @@ func Version(binDir string) (int, error) {
 }
 
 func versionOf(ctx context.Context, path string) (int, error) {
-	out, err := exec.CommandContext(ctx, path, "--version").Output() //nolint:gosec // runs the configured PostgreSQL binary
+	out, err := exec.CommandContext(ctx, path, "--version").Output()
 	if err != nil {
 		return 0, &pg.FaultError{Kind: pg.ErrBinaries, Path: path, Err: fmt.Errorf("could not run postgres --version: %w", err), Remedy: binariesRemedy}
 	}

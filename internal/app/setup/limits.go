@@ -110,8 +110,7 @@ func (l Limits) String() string {
 
 // DropIn returns the content of a drop-in with the directives.
 func (l Limits) DropIn() (string, error) {
-	unit := "# These come from the unit that ran PostgreSQL before.\n[Unit]\n"
-	service := "\n[Service]\n"
+	var unit, service strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(l)) {
 		// The user postgres chooses the paths of tablespaces, and must not add a line that root would run.
 		staysOnLine := !strings.ContainsFunc(l[name], unicode.IsControl) && !strings.HasSuffix(l[name], `\`)
@@ -119,12 +118,12 @@ func (l Limits) DropIn() (string, error) {
 			return "", fmt.Errorf("invalid directive %q for a systemd unit", name+"="+l[name])
 		}
 		if name == MountsDirective {
-			unit += name + "=" + l[name] + "\n"
+			fmt.Fprintf(&unit, "%s=%s\n", name, l[name])
 		} else {
-			service += name + "=" + l[name] + "\n"
+			fmt.Fprintf(&service, "%s=%s\n", name, l[name])
 		}
 	}
-	return unit + service, nil
+	return fmt.Sprintf("# These come from the unit that ran PostgreSQL before.\n[Unit]\n%s\n[Service]\n%s", &unit, &service), nil
 }
 
 // SetLimits gives the agent's unit the limits, from its next start.

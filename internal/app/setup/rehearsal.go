@@ -112,16 +112,16 @@ func (p Place) rehearsalDefinition(ctx context.Context, n Needs) (string, error)
 	if err != nil {
 		return "", err
 	}
-	definition += "\n" + limits
+	files := []string{definition, limits}
 	for _, path := range shown[0].list("DropInPaths") {
 		dropIn, err := readFile(path)
 		if err != nil {
 			return "", err
 		}
-		definition += "\n" + dropIn
+		files = append(files, dropIn)
 	}
 	command := execLine([]string{program, "check-host", "--in-unit", n.Argument()})
-	return definition + fmt.Sprintf(rehearsalTemplate, command), nil
+	return strings.Join(files, "\n") + fmt.Sprintf(rehearsalTemplate, command), nil
 }
 
 // CheckInUnit performs the checks whose result depends on the unit in which they run.

@@ -82,6 +82,8 @@ const (
 )
 
 // rotationTemplate has the settings of the packaged file. It takes the log's path.
+//
+//nolint:dupword // the user and the group
 const rotationTemplate = `# PostgreSQL's log on this node of pghad.
 %q {
     su postgres postgres
@@ -153,7 +155,7 @@ func Rewrite(path string, change func(text string) string) error {
 		return err
 	}
 	info, errInfo := os.Stat(path)
-	old, errRead := os.ReadFile(path) //nolint:gosec // see above
+	old, errRead := os.ReadFile(path)
 	if err := errors.Join(errInfo, errRead); err != nil {
 		return err
 	}

@@ -142,7 +142,7 @@ func serversOf(unit properties) (found []serverUnit) {
 	}
 	for _, match := range execCommand.FindAllStringSubmatch(unit.text("ExecStartPre")+unit.text("ExecStart"), -1) {
 		inspect(match[1], false)
-		for _, word := range strings.Fields(match[1]) {
+		for word := range strings.FieldsSeq(match[1]) {
 			script := scriptAt(word)
 			assign(variables, script)
 			for line := range strings.Lines(script) {
