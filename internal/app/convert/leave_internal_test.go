@@ -10,6 +10,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -79,11 +80,20 @@ func TestAccessRulesReturn(t *testing.T) {
 func TestReturnToOrigin(t *testing.T) {
 	t.Parallel()
 	d := newDeparture(t, pgctl.Config{})
+	d.controller = pgctl.Config{
+		BinDir:              testbed.NeedPostgres(t),
+		DataDir:             d.DataDir,
+		StateDir:            d.StateDir,
+		SocketDir:           "/tmp",
+		ReplicationPassword: "secret",
+	}
+	d.converted = false // The data directory has no earlier settings.
 	d.major = 15
 	require.False(t, d.canReturn(t.Context()))
 	d.Origin = &origin{Major: 14, Service: setup.NewService("shop", "postgres")}
 	require.False(t, d.canReturn(t.Context()), "the old service has the wrong binaries")
 	d.Origin.Major = 15
+	require.True(t, d.canReturn(t.Context()))
 	d.Origin.Files = settings{conf.MainFile: filepath.Join(d.DataDir, "missing", conf.MainFile)}
 	require.False(t, d.canReturn(t.Context()))
 }
