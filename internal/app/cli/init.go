@@ -440,7 +440,14 @@ func (a *app) occupy(ctx context.Context, place setup.Place, dataDir string, lim
 	if err != nil {
 		return &outcomeError{code: ExitRefused, err: err}
 	}
-	return nil
+	if !place.Managed(ctx) {
+		return nil
+	}
+	unclear, err := place.UnclearUnits(ctx)
+	for _, unit := range unclear {
+		a.sayf("warning: "+setup.UnclearUnitWarning, unit, dataDir)
+	}
+	return err
 }
 
 // checkNode runs pghad check as the node's user.

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -326,7 +327,7 @@ func (c *conversion) missingReplicas(now record.Cluster) (pending []string) {
 		case info.Progress != nil:
 			pending = append(pending, node.Name+": "+clusterstate.ProgressText(*info.Progress))
 		case info.State != "streaming" && now.Leader.Holder != node.Name:
-			pending = append(pending, node.Name+" is not streaming yet: "+info.Why)
+			pending = append(pending, node.Name+" is not streaming yet: "+cmp.Or(info.Why, "it has reported no reason"))
 		}
 	}
 	recorded := now.Quorum.Value

@@ -29,6 +29,7 @@ func (p *Plan) checkClone(dataDir string) error {
 		switch {
 		case slices.Contains(special, name) || strings.HasPrefix(entry.Name(), "pgsql_tmp"):
 			return skip(entry)
+		case slices.Contains(rewrittenFiles, name): // pghad replaces these.
 		case entry.Type() == fs.ModeSymlink:
 			p.lacking.addf("The symbolic link %s is not copied to the replicas.", path)
 		case len(name) > maxTarName:

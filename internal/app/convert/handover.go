@@ -306,6 +306,11 @@ func (j *Journal) revert(ctx context.Context) error {
 		if err := copyFiles(j.DataDir, filepath.Join(j.StateDir, originalsDir), rewrittenFiles); err != nil {
 			return err
 		}
+		for name := range fileParameters {
+			if err := j.Origin.restoreLink(name); err != nil {
+				return err
+			}
+		}
 		if err := j.dropSlots(); err != nil {
 			return err
 		}

@@ -69,23 +69,12 @@ type Journal struct {
 	Slots       []string      `json:"slots,omitempty"`  // pghad's replication slots; also for a fallback
 	Roles       []string      `json:"roles,omitempty"`  // the roles that can no longer log in
 	Suffix      string        `json:"suffix,omitempty"` // of the files that are taken out of use
+	// Untouched lists the names of the server's earlier files that a departure uses as they are.
+	Untouched []string `json:"untouched,omitempty"`
 	// Targets holds the future paths of the files in standaloneDir, by name.
 	Targets map[string]string `json:"targets,omitempty"`
 
 	place setup.Place
-}
-
-// origin describes a server before its conversion. Its JSON is stored.
-type origin struct {
-	Service setup.Service `json:"service"`
-	Major   int           `json:"major"`
-	// Files holds the paths of postgresql.conf, pg_hba.conf and pg_ident.conf, by those names.
-	Files       map[string]string `json:"files"`
-	CommandLine map[string]string `json:"command_line,omitempty"` // the Digest of each parameter's value
-	// Merged is true if the conversion has replaced postgresql.conf in the data directory.
-	Merged bool `json:"merged,omitempty"`
-	// Unread lists the configuration files that the server does not read under pghad.
-	Unread []string `json:"unread,omitempty"`
 }
 
 const (

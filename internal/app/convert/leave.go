@@ -115,7 +115,7 @@ func (d *departure) inspect(ctx context.Context, cfg *config.Config, store dcs.S
 	d.noticed.addf("There is no failover, and commits no longer wait for a replica (synchronous_standby_names).")
 	d.noticed.addf("The other nodes serve outdated reads until you run sudo pghad reset there.")
 	d.changed.addf("The replication slots %s are dropped. Other slots remain.", listOf(d.Slots))
-	d.remaining.addf("%s and %s remain, but the server does not need them. Replaced files get the suffix %s.", d.place.Dir(), d.StateDir, d.Suffix)
+	d.remaining.addf("The directories %s and %s remain. Replaced files get the suffix %s.", d.place.Dir(), d.StateDir, d.Suffix)
 	return nil
 }
 
@@ -220,10 +220,10 @@ func (j *Journal) startStandalone(ctx context.Context) error {
 	return nil
 }
 
-// markRead removes the notice from the files that the plain server includes.
+// markRead removes the notice from the files that the plain server reads.
 func (j *Journal) markRead() {
 	expanded, _ := conf.ReadExpanded(j.ConfigFile()) // The server has just read the same files.
-	for _, path := range expanded.Files {
+	for _, path := range append(expanded.Files, j.target(conf.HBAFile), j.target(conf.IdentFile)) {
 		if err := setup.MarkRead(path); err != nil {
 			j.report(fmt.Sprintf("warning: could not remove pghad's notice from %s: %s", path, err))
 		}

@@ -34,8 +34,8 @@ func (d *departure) stageAccess() error {
 	// Clients of a server without an earlier state may depend on any rule or role.
 	if !d.converted || d.controller.UnmanagedRole {
 		files, err := pgctl.Standalone(d.controller, nil)
-		d.staged[conf.HBAFile] = files[conf.HBAFile]
-		d.staged[conf.IdentFile] = files[conf.IdentFile]
+		d.stageRules(conf.HBAFile, files[conf.HBAFile])
+		d.stageRules(conf.IdentFile, files[conf.IdentFile])
 		d.remaining.addf("The access rules remain as they are, and so do the roles %s.", listOf(roles))
 		return err
 	}
@@ -44,26 +44,30 @@ func (d *departure) stageAccess() error {
 	d.changed.addf("pghad's access rules for the roles %s are removed, and so is the user name map pghad.", listOf(append([]string{d.Superuser}, roles...)))
 	d.remaining.addf("The roles %s remain, but can no longer log in.", listOf(roles))
 	mappings := slices.DeleteFunc(slices.Clone(d.controller.Ident), addedMapping.MatchString)
-	d.stageRules(conf.IdentFile, mappings)
+	if !d.keepRules(conf.IdentFile, mappings) {
+		d.stageRules(conf.IdentFile, strings.Join(mappings, "\n")+"\n")
+	}
 	rules := d.userRules()
-	if d.stageRules(conf.HBAFile, rules) {
+	if d.keepRules(conf.HBAFile, rules) {
 		return nil
 	}
 	// The user may have relied on pghad's rules for the socket.
 	if !slices.ContainsFunc(conf.SplitRules(strings.Join(rules, "\n")), coversLocalSuperuser) {
 		rules = slices.Insert(rules, 0, "local all "+pg.QuoteIdentifier(d.Superuser)+" peer")
-		d.stageRules(conf.HBAFile, rules)
 	}
+	d.stageRules(conf.HBAFile, strings.Join(rules, "\n")+"\n")
 	d.remaining.addf("%s gets your current access rules, without comments or includes: %s.", d.target(conf.HBAFile), summarizeRules(rules))
 	return nil
 }
 
-// stageRules prepares a file with the given lines. It reports whether the file that the server had
-// before still has exactly those, and is therefore used, with its comments and includes.
-func (d *departure) stageRules(name string, lines []string) (unchanged bool) {
-	d.staged[name] = strings.Join(lines, "\n") + "\n"
+// keepRules uses the file that the server had before, with its comments and includes, if that still has
+// exactly the given lines. It reports whether that is the case.
+func (d *departure) keepRules(name string, lines []string) bool {
 	path := d.target(name)
-	if filepath.Dir(path) == d.DataDir { // pghad has overwritten the file.
+	switch {
+	case d.home && d.Origin.Links[name] != "":
+		path = d.originalPath(name)
+	case filepath.Dir(path) == d.DataDir: // pghad has overwritten the file.
 		path += conf.FormerSuffix
 	}
 	earlier, errRules := conf.ReadRules(path)
@@ -71,8 +75,20 @@ func (d *departure) stageRules(name string, lines []string) (unchanged bool) {
 	if errRules != nil || errText != nil || !slices.Equal(linesOf(earlier), lines) {
 		return false
 	}
-	d.staged[name] = setup.WithoutNotice(text)
+	if d.mayChange(name) {
+		d.staged[name] = setup.WithoutNotice(text)
+	} else {
+		d.Untouched = append(d.Untouched, name)
+	}
 	return true
+}
+
+// stageRules prepares a new file. It goes into the data directory if pghad must not change the earlier one.
+func (d *departure) stageRules(name, text string) {
+	d.staged[name] = text
+	if !d.mayChange(name) {
+		d.Targets[name] = filepath.Join(d.DataDir, name)
+	}
 }
 
 // summarizeRules lists rules without their options, which may contain passwords.

@@ -4,22 +4,22 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/conf"
-	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/host"
 )
 
-// This file prepares the files of the plain server while the cluster runs, and installs them later.
+// This file prepares the files of the plain server while the cluster runs.
 
 const (
 	// standaloneDir is the subdirectory of the state directory with the plain server's future files.
@@ -28,6 +28,8 @@ const (
 	leftSuffix = ".before-leave"
 
 	environmentFile = "environment"
+	// alteredFile holds the lines to add to postgresql.auto.conf.
+	alteredFile = "altered.conf"
 	// trialFile is a form of the future postgresql.conf that can be read from standaloneDir.
 	trialFile = "trial.conf"
 )
@@ -49,18 +51,32 @@ func (j *Journal) target(name string) string {
 // ConfigFile returns the path of the plain server's postgresql.conf.
 func (j *Journal) ConfigFile() string { return j.target(conf.MainFile) }
 
+// originalPath returns the path at which one of the earlier files is now.
+func (d *departure) originalPath(name string) string {
+	if link := d.Origin.Links[name]; link != "" {
+		return resolve(d.DataDir, link)
+	}
+	return d.Origin.Files[name]
+}
+
+// mayChange reports whether the departure may write one of the plain server's three files.
+func (d *departure) mayChange(name string) bool {
+	return !d.home || d.Origin.owns(name) // Otherwise pghad chooses the path.
+}
+
 // stageFiles writes the plain server's files to standaloneDir, and has PostgreSQL parse them.
 func (d *departure) stageFiles(ctx context.Context) error {
 	d.Targets = map[string]string{}
+	d.Untouched = nil
 	if d.home {
 		maps.Copy(d.Targets, d.Origin.Files)
+	}
+	if err := d.stageAccess(); err != nil {
+		return err
 	}
 	d.changed.addf("The server reads config_file %s, with its includes, hba_file %s and ident_file %s.",
 		d.ConfigFile(), d.target(conf.HBAFile), d.target(conf.IdentFile))
 	dir := filepath.Join(d.StateDir, standaloneDir)
-	if err := d.stageAccess(); err != nil {
-		return err
-	}
 	if err := d.stageSettings(dir); err != nil {
 		return err
 	}
@@ -99,13 +115,21 @@ func (d *departure) stageSettings(scratch string) error {
 	base := conf.SettingsIn(expanded.Text)
 	maps.Copy(wanted, d.locations(base))
 
-	if added := differences(base, wanted, d.defaults); len(added) > 0 {
+	added := differences(base, wanted, d.defaults)
+	if len(added) > 0 {
 		// Each setting appears once in this file, so that a later edit takes effect.
 		text = conf.CommentOut(text, slices.Collect(maps.Keys(added))...)
 		text += "\n# Added by pghad leave. These settings take precedence over the included files.\n" + conf.Lines(added)
 	}
-	d.staged[conf.MainFile] = text
 	d.staged[trialFile] = conf.WithAbsoluteIncludes(text, configDir)
+	if d.mayChange(conf.MainFile) {
+		d.staged[conf.MainFile] = text
+		return nil
+	}
+	d.Untouched = append(d.Untouched, conf.MainFile)
+	d.staged[alteredFile] = conf.Lines(added)
+	d.remaining.addf("pghad must not change %s, so the settings that differ from it go into %s. ALTER SYSTEM RESET removes them.",
+		d.originalPath(conf.MainFile), conf.AutoFile)
 	return nil
 }
 
@@ -113,7 +137,11 @@ func (d *departure) stageSettings(scratch string) error {
 func (d *departure) earlierFile() (string, error) {
 	own := filepath.Join(d.DataDir, conf.MainFile)
 	path := d.ConfigFile()
-	if path == own && d.home && d.Origin.Merged {
+	switch {
+	case !d.home:
+	case d.Origin.Links[conf.MainFile] != "":
+		path = d.originalPath(conf.MainFile)
+	case path == own && d.Origin.Merged:
 		path = filepath.Join(d.StateDir, originalsDir, conf.MainFile)
 	}
 	text, err := host.ReadIfExists(path)
@@ -127,7 +155,13 @@ func (d *departure) earlierFile() (string, error) {
 // locations returns the settings with which the service finds the data directory and the other files.
 func (d *departure) locations(base map[string]string) map[string]string {
 	if d.home {
-		return nil
+		moved := map[string]string{}
+		for name, parameter := range fileParameters {
+			if d.target(name) != d.Origin.Files[name] {
+				moved[parameter] = d.target(name)
+			}
+		}
+		return moved
 	}
 	locations := map[string]string{
 		"data_directory": d.DataDir,
@@ -146,6 +180,10 @@ func (d *departure) locations(base map[string]string) map[string]string {
 // stageCertificates copies the node's TLS files that the settings name, and changes the settings. The
 // server then starts without the node's directory, which a later conversion replaces.
 func (d *departure) stageCertificates(settings map[string]string) error {
+	dir := d.DataDir
+	if configDir := filepath.Dir(d.ConfigFile()); !d.home || unix.Access(configDir, unix.W_OK) == nil {
+		dir = configDir
+	}
 	for _, parameter := range []string{"ssl_cert_file", "ssl_key_file", "ssl_ca_file"} {
 		source := settings[parameter]
 		if filepath.Dir(source) != d.place.Dir() {
@@ -157,7 +195,7 @@ func (d *departure) stageCertificates(settings map[string]string) error {
 		}
 		name := "pghad-" + filepath.Base(source)
 		d.staged[name] = string(text)
-		d.Targets[name] = filepath.Join(filepath.Dir(d.ConfigFile()), name)
+		d.Targets[name] = filepath.Join(dir, name)
 		settings[parameter] = d.Targets[name]
 		if chain := certs.Parse(text); parameter == "ssl_cert_file" && len(chain) > 0 {
 			d.noticed.addf("The server keeps pghad's certificate, in %s. Nothing renews it, so replace it before %s.",
@@ -170,11 +208,12 @@ func (d *departure) stageCertificates(settings map[string]string) error {
 // stageEnvironment keeps the variables of pghad's unit, which may be credentials for the archive.
 func (d *departure) stageEnvironment() {
 	variables := serviceVariables(d.DataDir)
-	if len(variables) == 0 {
+	isNew := func(variable string) bool { return !d.home || !slices.Contains(d.Origin.Variables, Digest(variable)) }
+	if !slices.ContainsFunc(variables, isNew) {
 		return
 	}
 	d.staged[environmentFile] = strings.Join(variables, "\n") + "\n"
-	d.changed.addf("The variables of pghad's unit are copied to %s.", d.target(environmentFile))
+	d.remaining.addf("The variables of pghad's unit are copied to %s. Keep that file, because the service reads it.", d.target(environmentFile))
 	// Debian's tools read that file by themselves. Any other unit must name it.
 	if d.Service.DebianDir == "" {
 		d.Service.AddDropIn("environment.conf", "[Service]\nEnvironmentFile="+d.target(environmentFile)+"\n")
@@ -212,101 +251,4 @@ func writeDirectory(dir string, files map[string]string) error {
 		}
 	}
 	return durable.SyncDir(filepath.Dir(dir))
-}
-
-// retire keeps a file under another name, unless an earlier attempt has done so.
-func (j *Journal) retire(path string) error {
-	if _, err := os.Lstat(path + j.suffix()); err == nil {
-		return nil
-	}
-	return setup.Rename(path, path+j.suffix())
-}
-
-// installFiles replaces pghad's configuration files with those that stageFiles has prepared.
-func (j *Journal) installFiles() error {
-	if err := j.retireDebianServers(); err != nil {
-		return err
-	}
-	for _, name := range []string{conf.MainFile, conf.HBAFile, conf.IdentFile, conf.ManagedFile} {
-		if err := j.retire(filepath.Join(j.DataDir, name)); err != nil {
-			return err
-		}
-	}
-	names := slices.AppendSeq([]string{conf.MainFile, conf.HBAFile, conf.IdentFile, environmentFile}, maps.Keys(j.Targets))
-	slices.Sort(names)
-	for _, name := range slices.Compact(names) {
-		if err := j.installFile(name); err != nil {
-			return err
-		}
-	}
-	// This comes last, so that the server cannot start as a primary with incomplete files.
-	return durable.Remove(datadir.SignalPath(j.DataDir))
-}
-
-// retireDebianServers takes Debian's other definitions of the server out of use, and keeps other
-// servers from taking its port at boot.
-func (j *Journal) retireDebianServers() error {
-	own, samePort := setup.DebianServices(j.DataDir, j.Port)
-	// After an upgrade, Debian's tools still associate the data with the old version, and would delete it
-	// together with that package.
-	for _, s := range own {
-		file := filepath.Join(s.DebianDir, conf.MainFile)
-		if file == j.ConfigFile() {
-			continue
-		}
-		if err := j.retire(file); err != nil {
-			return err
-		}
-	}
-	for _, s := range samePort {
-		if s.Mode != "auto" {
-			continue
-		}
-		if err := j.place.SetStartMode(s, "manual"); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// installFile copies one file from standaloneDir, and keeps a copy of the content that it replaces.
-func (j *Journal) installFile(name string) error {
-	staged, err := os.ReadFile(filepath.Join(j.StateDir, standaloneDir, name)) //nolint:gosec // see stageFiles
-	if name == environmentFile && errors.Is(err, fs.ErrNotExist) {
-		return nil // The server needs no variables.
-	}
-	if err != nil {
-		return err
-	}
-	text := string(staged)
-	path := j.target(name)
-	// If possible, an existing file keeps its mode and any link to it.
-	if old, err := host.ReadIfExists(path); err == nil && old != "" {
-		if j.keepCopy(path, setup.WithoutNotice(old), text) == nil && setup.Rewrite(path, func(string) string { return text }) == nil {
-			return nil
-		}
-	}
-	if err := j.retire(path); err != nil {
-		return err
-	}
-	return j.place.WriteServerFile(path, text, modeOf(name))
-}
-
-// keepCopy saves the old content of a file that is about to change, unless an earlier attempt has done so.
-func (j *Journal) keepCopy(path, old, text string) error {
-	if _, err := os.Lstat(path + j.suffix()); err == nil || old == text {
-		return nil
-	}
-	return durable.WriteFile(path+j.suffix(), []byte(old))
-}
-
-func modeOf(name string) fs.FileMode {
-	switch {
-	case filepath.Ext(name) == ".key": // PostgreSQL requires this mode.
-		return 0o600
-	case name == conf.MainFile: // Debian's psql reads the port from this file.
-		return 0o644
-	default:
-		return 0o640
-	}
 }

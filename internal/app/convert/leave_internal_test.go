@@ -89,13 +89,38 @@ func TestReturnToOrigin(t *testing.T) {
 	}
 	d.converted = false // The data directory has no earlier settings.
 	d.major = 15
-	require.False(t, d.canReturn(t.Context()))
-	d.Origin = &origin{Major: 14, Service: setup.NewService("shop", "postgres")}
-	require.False(t, d.canReturn(t.Context()), "the old service has the wrong binaries")
+	file := filepath.Join(t.TempDir(), conf.MainFile)
+	require.NoError(t, os.WriteFile(file, nil, 0o600))
+	d.Origin = &origin{Major: 14, Service: setup.NewService("shop", "postgres"), Files: settings{conf.MainFile: file}}
+	require.Error(t, d.checkOrigin(t.Context()), "the old service has the wrong binaries")
 	d.Origin.Major = 15
-	require.True(t, d.canReturn(t.Context()))
-	d.Origin.Files = settings{conf.MainFile: filepath.Join(d.DataDir, "missing", conf.MainFile)}
-	require.False(t, d.canReturn(t.Context()))
+	require.NoError(t, d.checkOrigin(t.Context()))
+
+	d.controller.Parameters = settings{"work_mem": "8MB", "wal_level": "logical"}
+	d.Origin.CommandLine = settings{"work_mem": Digest("4MB")}
+	require.NoError(t, d.checkOrigin(t.Context()))
+	d.Origin.CommandLine["wal_level"] = Digest("replica")
+	require.ErrorContains(t, d.checkOrigin(t.Context()), "wal_level", "the server would not start with a logical slot")
+}
+
+// TestLinkedFileIsRestoredUnchanged covers a configuration that another tool manages.
+func TestLinkedFileIsRestoredUnchanged(t *testing.T) {
+	t.Parallel()
+	j := &Journal{DataDir: t.TempDir(), StateDir: t.TempDir(), Untouched: []string{conf.MainFile}}
+	path := filepath.Join(j.DataDir, conf.MainFile)
+	j.Origin = &origin{Files: settings{conf.MainFile: path}, Links: settings{conf.MainFile: "/store/postgresql.conf"}}
+	require.False(t, j.Origin.owns(conf.MainFile))
+	require.NoError(t, writeDirectory(j.DataDir, settings{conf.MainFile: "", conf.AutoFile: "ssl = 'off'\n"}))
+	require.NoError(t, writeDirectory(filepath.Join(j.StateDir, standaloneDir), settings{conf.HBAFile: "", conf.IdentFile: "", alteredFile: "ssl = 'on'\n"}))
+	for range 2 {
+		require.NoError(t, j.installFiles())
+	}
+	target, err := os.Readlink(path)
+	require.NoError(t, err)
+	require.Equal(t, "/store/postgresql.conf", target)
+	altered, err := os.ReadFile(filepath.Join(j.DataDir, conf.AutoFile))
+	require.NoError(t, err)
+	require.Equal(t, "ssl = 'on'\nssl = 'off'\n", string(altered))
 }
 
 func TestInstalledFileKeepsItsLinkAndACopy(t *testing.T) {

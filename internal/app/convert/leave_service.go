@@ -2,6 +2,7 @@ package convert
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -18,17 +19,25 @@ import (
 // chooseService returns the server's earlier service if it can return there. Otherwise it returns the
 // distribution's service for the binaries, or else a new one.
 func (d *departure) chooseService(ctx context.Context, cluster string) setup.Service {
-	d.home = d.canReturn(ctx)
-	if d.home {
-		return d.Origin.Service
+	if d.Origin != nil {
+		obstacle := d.checkOrigin(ctx)
+		if obstacle == nil {
+			d.home = true
+			return d.Origin.Service
+		}
+		d.noticed.addf("The server cannot return to %s, because %s. Of that unit's directives, only the limits and mounts apply.", d.Origin.Service.Unit, obstacle)
 	}
+	// Debian's unit starts as root, so it would give the directory and the groups to the wrong user.
+	limits := d.place.InheritedLimits()
+	needsOwnUser := limits["RuntimeDirectory"] != "" || limits["SupplementaryGroups"] != ""
 	version := strconv.Itoa(d.major)
 	binary, _ := os.Stat(d.binDir + "/postgres") // SameFile is false for a missing file.
 	installedIn := func(dir string) bool {
 		found, _ := os.Stat(dir + "/postgres")
 		return os.SameFile(found, binary)
 	}
-	if d.unitExists(ctx, "postgresql@.service") && installedIn("/usr/lib/postgresql/"+version+"/bin") {
+	isDebians := d.unitExists(ctx, "postgresql@.service") && installedIn("/usr/lib/postgresql/"+version+"/bin")
+	if isDebians && !needsOwnUser {
 		return d.debianService(cluster, version)
 	}
 
@@ -63,29 +72,46 @@ func (d *departure) isOriginWithOptions(unit string) bool {
 	return len(o.CommandLine) > 0 || filepath.Dir(o.Files[conf.MainFile]) != d.DataDir
 }
 
-// canReturn reports whether the server's earlier service can run it again, with the same files.
-func (d *departure) canReturn(ctx context.Context) bool {
+// checkOrigin returns the reason why the server's earlier service cannot run it again, or nil.
+func (d *departure) checkOrigin(ctx context.Context) error {
 	o := d.Origin
-	if o == nil || o.Major != d.major { // After an upgrade, the service has the wrong binaries.
-		return false
+	if o.Major != d.major {
+		return fmt.Errorf("it runs PostgreSQL %d", o.Major)
 	}
 	if o.Service.Files == nil && !d.unitExists(ctx, o.Service.Unit) {
-		return false
+		return errors.New("it no longer exists")
 	}
-	for _, path := range o.Files {
-		// The server's configuration names these paths, so root must not write to them.
-		if !isWritable(path) {
-			return false
+	if _, err := os.Stat(d.originalPath(conf.MainFile)); err != nil {
+		return fmt.Errorf("its configuration file is unavailable: %w", err)
+	}
+	overridden, err := d.overriddenSettings()
+	if err != nil {
+		return err
+	}
+	for _, name := range overridden {
+		if slices.Contains(irreversible, name) {
+			return fmt.Errorf("its command line would override %s", name)
 		}
 	}
-	// The command line would override a setting that the server must keep.
+	// The current access rules may have to go into other files.
+	for name, parameter := range fileParameters {
+		if o.CommandLine[parameter] != "" && !o.owns(name) {
+			return fmt.Errorf("its command line names %s, which pghad cannot change", o.Files[name])
+		}
+	}
+	return nil
+}
+
+// overriddenSettings returns the wanted settings that have other values on the earlier command line.
+func (d *departure) overriddenSettings() (names []string, _ error) {
 	wanted, err := d.wantedSettings()
-	for name, digest := range o.CommandLine {
+	for name, digest := range d.Origin.CommandLine {
 		if value, set := wanted[name]; set && Digest(value) != digest {
-			return false
+			names = append(names, name)
 		}
 	}
-	return err == nil
+	slices.Sort(names)
+	return names, err
 }
 
 // debianService returns the service that Debian has for the data directory and version, or else one
@@ -123,6 +149,16 @@ func (d *departure) planService(ctx context.Context) error {
 			return err
 		}
 		s.AddDropIn(setup.LimitsFile, content)
+	}
+
+	if d.home {
+		overridden, err := d.overriddenSettings()
+		if err != nil {
+			return err
+		}
+		if len(overridden) > 0 {
+			d.noticed.addf("The command line in %s overrides your changes of %s. Edit that unit to keep them.", s.Unit, listOf(overridden))
+		}
 	}
 
 	s.Dependents = nil

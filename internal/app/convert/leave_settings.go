@@ -47,7 +47,7 @@ func (d *departure) earlierSettings() (map[string]string, error) {
 	// pghad has removed some settings from the file of ALTER SYSTEM.
 	altered, err := host.ReadIfExists(filepath.Join(d.StateDir, originalsDir, conf.AutoFile))
 	for name, value := range conf.SettingsIn(altered) {
-		if conf.IsManaged(name) || conf.IsHostTLSSetting(name) {
+		if slices.Contains(d.Origin.Altered, name) {
 			earlier[name] = value
 		}
 	}

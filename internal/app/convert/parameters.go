@@ -66,6 +66,11 @@ func (p *Plan) planParameters() error {
 
 	final, err := p.preview(p.parameters)
 	p.listChanges(final.After)
+	for _, name := range slices.Sorted(maps.Keys(first.Altered)) {
+		if conf.IsManaged(name) || conf.IsHostTLSSetting(name) || final.After[name] != first.Altered[name] {
+			p.altered = append(p.altered, name)
+		}
+	}
 	for _, name := range slices.Sorted(maps.Keys(p.parameters)) {
 		setting := config.Setting{Key: "postgres.parameters", Entry: name, Value: p.parameters[name]}
 		p.Existing.Settings = append(p.Existing.Settings, setting)

@@ -40,6 +40,7 @@ type Plan struct {
 	needs      setup.Needs
 	parameters map[string]string // postgres.parameters
 	written    map[string]string // the parameters in the server's files and on its command line
+	altered    []string          // see origin.Altered
 	problems   []error
 }
 

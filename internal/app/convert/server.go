@@ -167,7 +167,7 @@ const serverQuery = `SELECT json_build_object(
    AND NOT EXISTS (SELECT FROM pg_settings s WHERE s.name = f.name AND pending_restart)
   UNION ALL SELECT format('pg_hba.conf, line %s: %s', line_number, error)
   FROM pg_hba_file_rules WHERE type IS NULL),
- 'pending', ARRAY(SELECT name FROM pg_settings WHERE pending_restart),
+ 'pending', ARRAY(SELECT name FROM pg_settings WHERE pending_restart AND source <> 'command line'),
  'roleSettings', ARRAY(SELECT DISTINCT unnest(setconfig) FROM pg_db_role_setting))`
 
 // database is the result of databaseQuery.

@@ -11,13 +11,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pghad/pghad/internal/app/setup"
-	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// This file plans what happens to the units, the log and the configuration files of a converted server.
+// This file plans what happens to the units and the log of a converted server.
 
 // planUnits finds the units that would start the server, those that depend on them, and the limits
 // that the agent's unit must take over.
@@ -30,6 +29,16 @@ func (p *Plan) planUnits(ctx context.Context, j *Journal) error {
 	for _, s := range j.standIns() {
 		p.noticed.addf("%s no longer starts or stops PostgreSQL, and is shown as active whatever the server does. "+
 			"Use pghad restart, and monitor pghad list or the metrics instead.", s.Unit)
+	}
+
+	unclear, err := j.place.UnclearUnits(ctx)
+	if err != nil {
+		return err
+	}
+	for _, unit := range unclear {
+		if unit != j.Service.Unit {
+			p.noticed.addf(setup.UnclearUnitWarning+".", unit, j.DataDir)
+		}
 	}
 
 	p.needs.Limits = setup.Limits{}
@@ -125,49 +134,4 @@ func logFile(dataDir string) string {
 // isWritable reports whether the node's user can replace or recreate a file.
 func isWritable(path string) bool {
 	return unix.Access(filepath.Dir(path), unix.W_OK) == nil && unix.Access(path, unix.W_OK) == nil
-}
-
-// planFiles finds the configuration files that the server will no longer read, and records what a
-// departure needs to return to them.
-func (p *Plan) planFiles(j *Journal) error {
-	expanded, err := conf.ReadExpanded(p.Settings["config_file"])
-	if err != nil {
-		return err
-	}
-	o := &origin{
-		Service: j.Service,
-		Major:   p.major(),
-		Files: map[string]string{
-			conf.MainFile:  p.Settings["config_file"],
-			conf.HBAFile:   p.Settings["hba_file"],
-			conf.IdentFile: p.Settings["ident_file"],
-		},
-		CommandLine: map[string]string{},
-		Merged:      expanded.Leaves(p.Settings["data_directory"]),
-	}
-	for name, value := range p.CommandLine {
-		o.CommandLine[name] = Digest(value)
-	}
-	files := []string{o.Files[conf.HBAFile], o.Files[conf.IdentFile]}
-	if o.Merged {
-		files = append(slices.Clone(expanded.Files), files...)
-	}
-	for _, path := range files {
-		replaced := filepath.Dir(path) == p.Settings["data_directory"] && slices.Contains(rewrittenFiles, filepath.Base(path))
-		if _, err := os.Stat(path); err == nil && !replaced {
-			o.Unread = append(o.Unread, path)
-		}
-	}
-	j.Origin = o
-
-	p.noticed.addf("Change settings and access rules with pghad edit-config or in %s. The server reads config_file, hba_file and ident_file from %s, "+
-		"where pghad overwrites %s and %s.", j.place.File, j.DataDir, conf.HBAFile, conf.IdentFile)
-	if len(o.Unread) > 0 {
-		p.noticed.addf("These files are copied once and then no longer read, and get a notice at the top: %s.", strings.Join(o.Unread, ", "))
-	}
-	if expanded.Value("stats_temp_directory") != "" {
-		p.other.addf("stats_temp_directory returns to its default.")
-	}
-	p.other.addf("An upgrade of PostgreSQL's package no longer restarts the server. Run pghad restart --pending afterward.")
-	return nil
 }

@@ -2,19 +2,16 @@ package setup
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
 
-	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/conf"
 )
 
-// This file adapts the things around a node: other services, log rotation, and the configuration
-// files of an earlier server.
+// This file adapts the things around a node: other services, and log rotation.
 
 // Occupy prepares the host of a new database server, and returns the services that it has turned
 // into stand-ins. It does nothing unless systemd manages the node.
@@ -121,52 +118,4 @@ func isRotated(rules fs.FS, path string) bool {
 		}
 	}
 	return false
-}
-
-// noticeStart begins each line of the notice in a file that is no longer read.
-const noticeStart = "# pghad: "
-
-// MarkUnread puts a notice at the top of a configuration file that the node's server does not read.
-func (p Place) MarkUnread(path, dataDir string) error {
-	notice := noticeStart + "THE SERVER IN " + dataDir + " NO LONGER READS THIS FILE.\n" +
-		noticeStart + "Change its settings and access rules with pghad edit-config, or in " + p.File + ".\n"
-	return Rewrite(path, func(text string) string { return notice + WithoutNotice(text) })
-}
-
-// MarkRead undoes MarkUnread.
-func MarkRead(path string) error { return Rewrite(path, WithoutNotice) }
-
-// WithoutNotice returns the content that a file had before MarkUnread.
-func WithoutNotice(text string) string {
-	for strings.HasPrefix(text, noticeStart) {
-		_, text, _ = strings.Cut(text, "\n")
-	}
-	return text
-}
-
-// Rewrite changes an existing file, and keeps its mode, its group and any link to it. It does not use the
-// rights of root, because the user postgres can name any file in the server's configuration.
-func Rewrite(path string, change func(text string) string) error {
-	path, err := filepath.EvalSymlinks(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	info, errInfo := os.Stat(path)
-	old, errRead := os.ReadFile(path)
-	if err := errors.Join(errInfo, errRead); err != nil {
-		return err
-	}
-	text := change(string(old))
-	if text == string(old) {
-		return nil
-	}
-	return durable.WriteFile(path, []byte(text), func(file *os.File) error {
-		if err := file.Chown(ownerOf(info)); err != nil {
-			return err
-		}
-		return file.Chmod(info.Mode().Perm())
-	})
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -79,7 +80,7 @@ type serverUnit struct {
 	automatic  bool // another unit or a timer starts it
 	viaScript  bool // it runs a script, which may also do other work
 	configFile string
-	dataDir    string
+	dataDir    string // "" if it is unknown
 	port       string // from the environment, or ""
 }
 
@@ -90,7 +91,7 @@ func (p Place) serverUnits(ctx context.Context) (found []serverUnit, _ error) {
 	if err != nil {
 		return nil, err
 	}
-	all, err := p.show(ctx, "ExecStartPre,ExecStart,Environment,EnvironmentFiles,UnitFileState,WantedBy,RequiredBy,TriggeredBy", names...)
+	all, err := p.show(ctx, "ExecStartPre,ExecStart,WorkingDirectory,Environment,EnvironmentFiles,UnitFileState,WantedBy,RequiredBy,TriggeredBy", names...)
 	if err != nil {
 		return nil, err
 	}
@@ -108,9 +109,10 @@ var (
 	startCommand = regexp.MustCompile(`^\s*(exec\s+)?(\S*/)?(postgres|postmaster)(\s|$)` +
 		`|\b(postgres|postmaster)\s+(-D|--config[-_]file)` +
 		`|\bpg_ctl\s+(.*\s)?(re)?start\b`)
-	dataOption   = regexp.MustCompile(`\s(?:-D\s*|--pgdata[= ])(/.*)`)
-	configOption = regexp.MustCompile(`config[-_]file=(/.*)`)
-	assignment   = regexp.MustCompile(`(?m)^\s*(?:export\s+)?(\w+)=(.*)$`)
+	dataOption     = regexp.MustCompile(`\s(?:-D\s*|--pgdata[= ])([^\s-].*)`)
+	configOption   = regexp.MustCompile(`config[-_]file=(\S.*)`)
+	assignment     = regexp.MustCompile(`(?m)^\s*(?:export\s+)?(\w+)=(.*)$`)
+	usesLoginShell = regexp.MustCompile(`\b(su|runuser|sudo)\s(.*\s)?(-|-l|-i\w*|--login)\s`)
 	// variable matches an entry of the property Environment, which is quoted if it has spaces.
 	variable = regexp.MustCompile(`"(\w+)=([^"]*)"|(\w+)=(\S*)`)
 )
@@ -119,16 +121,23 @@ var (
 func serversOf(unit properties) (found []serverUnit) {
 	variables := environmentOf(unit)
 	inspect := func(line string, viaScript bool) {
+		variables := variables
+		if usesLoginShell.MatchString(line) {
+			variables = withProfile(variables)
+		}
 		line = unquoted(os.Expand(line, func(name string) string { return variables[name] }))
 		if !startCommand.MatchString(line) {
 			return
 		}
-		dir := cmp.Or(pathAfter(dataOption, line), variables["PGDATA"])
-		file := pathAfter(configOption, line)
-		if dir == "" && file == "" {
-			return
+		workDir := cmp.Or(strings.TrimLeft(unit.text("WorkingDirectory"), "!-"), "/")
+		if viaScript || usesLoginShell.MatchString(line) {
+			workDir = "" // A shell may change its directory.
 		}
-		file = cmp.Or(file, filepath.Join(dir, conf.MainFile))
+		dir := resolveIn(workDir, cmp.Or(pathAfter(dataOption, line), variables["PGDATA"]))
+		file := resolveIn(workDir, pathAfter(configOption, line))
+		if file == "" && dir != "" {
+			file = filepath.Join(dir, conf.MainFile)
+		}
 		named, _ := osuser.Access(file, conf.DataDirOf) // Such a server cannot start either.
 		found = append(found, serverUnit{
 			name:       unit.text("Id"),
@@ -152,6 +161,32 @@ func serversOf(unit properties) (found []serverUnit) {
 		}
 	}
 	return found
+}
+
+// resolveIn makes a path absolute. It returns "" if that needs a directory that is unknown.
+func resolveIn(dir, path string) string {
+	switch {
+	case filepath.IsAbs(path):
+		return path
+	case path == "" || !filepath.IsAbs(dir):
+		return ""
+	default:
+		return filepath.Join(dir, path)
+	}
+}
+
+// withProfile returns the variables with those that a login shell of the user postgres adds.
+func withProfile(variables map[string]string) map[string]string {
+	variables = maps.Clone(variables)
+	account, err := osuser.Lookup(osuser.Postgres)
+	if err != nil {
+		return variables
+	}
+	for _, name := range []string{".profile", ".bashrc", ".bash_profile", ".pgsql_profile"} {
+		text, _ := readFile(filepath.Join(account.Home, name)) // Each file is optional.
+		assign(variables, text)
+	}
+	return variables
 }
 
 func unquoted(text string) string { return strings.NewReplacer(`"`, "", "'", "").Replace(text) }
@@ -244,11 +279,26 @@ func (p Place) ServicesFor(ctx context.Context, dataDir, running string) ([]Serv
 	return services, nil
 }
 
+// UnclearUnits returns the units that start PostgreSQL by themselves, in a data directory that could not
+// be determined. The operator must check them.
+func (p Place) UnclearUnits(ctx context.Context) (names []string, _ error) {
+	units, err := p.serverUnits(ctx)
+	for _, unit := range units {
+		if unit.automatic && unit.dataDir == "" {
+			names = append(names, unit.name)
+		}
+	}
+	return slices.Compact(names), err
+}
+
+// UnclearUnitWarning takes a result of UnclearUnits and the node's data directory.
+const UnclearUnitWarning = "%s starts PostgreSQL in a directory that pghad could not determine; if that is %s, disable the unit, because it could start a second primary"
+
 // unitsOnPort returns the enabled units, other than Debian's, whose servers would take a port.
 func (p Place) unitsOnPort(ctx context.Context, port string) (names []string, _ error) {
 	units, err := p.serverUnits(ctx)
 	for _, unit := range units {
-		if unit.enabled && !unit.viaScript && portIn(unit.configFile, unit.port) == port {
+		if unit.enabled && !unit.viaScript && unit.configFile != "" && portIn(unit.configFile, unit.port) == port {
 			names = append(names, unit.name)
 		}
 	}

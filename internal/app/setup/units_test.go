@@ -34,11 +34,12 @@ func TestServersOfUnits(t *testing.T) {
 		{"/usr/bin/postgres -c config_file=" + config, "", "", "/srv/data"},
 		{"/usr/bin/postgres -D " + dir + "/my data -p 5433", "", "", dir + "/my data"},
 		{"/bin/sh " + script, "", "", "/srv/data"},
+		{"/usr/bin/postgres -D data", "", "", "/srv/data"},
 		{"/usr/bin/pg_receivewal -D /srv/data", "", "", ""},
 		{"/usr/bin/pg_ctl reload", "PGDATA=/srv/data", "", ""},
 		{"/usr/bin/sudo -u postgres /usr/bin/backup", "PGDATA=/srv/data", "", ""},
 	} {
-		found := serversOf(properties{"ExecStart": execStart(c.command), "Environment": {c.environment}, "EnvironmentFiles": {c.file}})
+		found := serversOf(properties{"ExecStart": execStart(c.command), "Environment": {c.environment}, "EnvironmentFiles": {c.file}, "WorkingDirectory": {"/srv"}})
 		if c.want == "" {
 			require.Empty(t, found, c.command)
 			continue
@@ -90,6 +91,15 @@ func TestUnitsForDataDirectory(t *testing.T) {
 	require.Empty(t, found)
 	_, err = servicesWith("rc-local.service", dir+"/rc.local start")
 	require.ErrorContains(t, err, "rc-local.service")
+}
+
+func TestUnitWithUnknownDataDirectory(t *testing.T) {
+	unclear, err := hostWithUnit(t, "db.service", "/bin/su - postgres -c pg_ctl start -D data").UnclearUnits(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, []string{"db.service"}, unclear)
+	unclear, err = hostWithUnit(t, "db.service", "/bin/su - postgres -c pg_ctl start -D /srv/data").UnclearUnits(t.Context())
+	require.NoError(t, err)
+	require.Empty(t, unclear)
 }
 
 func TestLimitsOfUnit(t *testing.T) {

@@ -1,0 +1,142 @@
+package convert
+
+import (
+	"errors"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/host"
+)
+
+// This file installs the files of the plain server, while it is stopped. Every step can be repeated.
+
+// retire keeps a file under another name, unless an earlier attempt has done so.
+func (j *Journal) retire(path string) error {
+	if _, err := os.Lstat(path + j.suffix()); err == nil {
+		return nil
+	}
+	return setup.Rename(path, path+j.suffix())
+}
+
+// installFiles replaces pghad's configuration files with those that stageFiles has prepared.
+func (j *Journal) installFiles() error {
+	if err := j.retireDebianServers(); err != nil {
+		return err
+	}
+	for _, name := range []string{conf.MainFile, conf.HBAFile, conf.IdentFile, conf.ManagedFile} {
+		if err := j.retire(filepath.Join(j.DataDir, name)); err != nil {
+			return err
+		}
+	}
+	names := slices.AppendSeq([]string{conf.MainFile, conf.HBAFile, conf.IdentFile, environmentFile}, maps.Keys(j.Targets))
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		if err := j.installFile(name); err != nil {
+			return err
+		}
+	}
+	if err := j.installAltered(); err != nil {
+		return err
+	}
+	// This comes last, so that the server cannot start as a primary with incomplete files.
+	return durable.Remove(datadir.SignalPath(j.DataDir))
+}
+
+// retireDebianServers takes Debian's other definitions of the server out of use, and keeps other
+// servers from taking its port at boot.
+func (j *Journal) retireDebianServers() error {
+	own, samePort := setup.DebianServices(j.DataDir, j.Port)
+	// After an upgrade, Debian's tools still associate the data with the old version, and would delete it
+	// together with that package.
+	for _, s := range own {
+		file := filepath.Join(s.DebianDir, conf.MainFile)
+		if file == j.ConfigFile() {
+			continue
+		}
+		if err := j.retire(file); err != nil {
+			return err
+		}
+	}
+	for _, s := range samePort {
+		if s.Mode != "auto" {
+			continue
+		}
+		if err := j.place.SetStartMode(s, "manual"); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// installFile copies one file from standaloneDir, and keeps a copy of the content that it replaces.
+func (j *Journal) installFile(name string) error {
+	if slices.Contains(j.Untouched, name) {
+		return j.Origin.restoreLink(name)
+	}
+	staged, err := os.ReadFile(filepath.Join(j.StateDir, standaloneDir, name)) //nolint:gosec // see stageFiles
+	if name == environmentFile && errors.Is(err, fs.ErrNotExist) {
+		return nil // The server needs no variables.
+	}
+	if err != nil {
+		return err
+	}
+	text := string(staged)
+	path := j.target(name)
+	// If possible, an existing file keeps its mode and any link to it.
+	if old, err := host.ReadIfExists(path); err == nil && old != "" {
+		if j.keepCopy(path, setup.WithoutNotice(old), text) == nil && setup.Rewrite(path, func(string) string { return text }) == nil {
+			return nil
+		}
+	}
+	if err := j.retire(path); err != nil {
+		return err
+	}
+	return j.place.WriteServerFile(path, text, j.modeOf(name))
+}
+
+// keepCopy saves the old content of a file that is about to change, unless an earlier attempt has done so.
+func (j *Journal) keepCopy(path, old, text string) error {
+	if _, err := os.Lstat(path + j.suffix()); err == nil || old == text {
+		return nil
+	}
+	return durable.WriteFile(path+j.suffix(), []byte(old))
+}
+
+// installAltered adds settings to postgresql.auto.conf. They come first, so that the user's own remain
+// in effect.
+func (j *Journal) installAltered() error {
+	added, err := host.ReadIfExists(filepath.Join(j.StateDir, standaloneDir, alteredFile))
+	if err != nil || added == "" {
+		return err
+	}
+	path := filepath.Join(j.DataDir, conf.AutoFile)
+	text, err := host.ReadIfExists(path)
+	if err != nil || strings.HasPrefix(text, added) {
+		return err
+	}
+	return j.place.WriteServerFile(path, added+text, j.modeOf(conf.AutoFile))
+}
+
+// modeOf returns the mode of a new file.
+func (j *Journal) modeOf(name string) fs.FileMode {
+	inDataDir := name == conf.AutoFile || filepath.Dir(j.target(name)) == j.DataDir
+	info, err := os.Stat(j.DataDir)
+	switch {
+	case filepath.Ext(name) == ".key": // PostgreSQL requires this mode.
+		return 0o600
+	case inDataDir && err == nil: // PostgreSQL derives the mode of its own files in the same way.
+		return info.Mode().Perm() & 0o640
+	case name == conf.MainFile: // Debian's psql reads the port from this file.
+		return 0o644
+	default:
+		return 0o640
+	}
+}
