@@ -73,8 +73,8 @@ A value from ALTER SYSTEM takes precedence over the cluster-wide configuration. 
 		RunE: a.command(func(cmd *cobra.Command) error { return a.runEditConfig(cmd.Context(), flags) }),
 	}
 	flags.add(cmd)
-	cmd.Flags().StringArrayVarP(&flags.set, "set", "s", nil, "set `KEY=VALUE` (KEY.NAME=VALUE for a map entry); can be repeated")
-	cmd.Flags().VarP(parameterFlag{&flags.set}, "pg", "p", "set a PostgreSQL parameter, `NAME=VALUE`; short for --set postgres.parameters.NAME=VALUE")
+	cmd.Flags().VarP(settingFlag{set: &flags.set}, "set", "s", "set `KEY=VALUE` (KEY.NAME=VALUE for a map entry); can be repeated")
+	cmd.Flags().VarP(settingFlag{set: &flags.set, prefix: "postgres.parameters."}, "pg", "p", "set a PostgreSQL parameter, `NAME=VALUE`; short for --set postgres.parameters.NAME=VALUE")
 	cmd.Flags().StringArrayVar(&flags.unset, "unset", nil, "remove `KEY`, before applying any --set; can be repeated")
 	cmd.Flags().StringVar(&flags.replace, "replace", "", "replace the whole cluster-wide configuration with `FILE` (- for standard input)")
 	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask for confirmation")
@@ -83,16 +83,20 @@ A value from ALTER SYSTEM takes precedence over the cluster-wide configuration. 
 	return cmd
 }
 
-// parameterFlag implements --pg, which is --set for a PostgreSQL parameter.
-type parameterFlag struct{ set *[]string }
+// settingFlag implements --set and --pg, which add to the same list. The first use of a flag from
+// pflag would discard what the other flag has added.
+type settingFlag struct {
+	set    *[]string
+	prefix string
+}
 
 // Type and String implement pflag.Value.
-func (parameterFlag) Type() string   { return "setting" }
-func (parameterFlag) String() string { return "" }
+func (settingFlag) Type() string   { return "stringArray" }
+func (settingFlag) String() string { return "" }
 
 // Set implements pflag.Value.
-func (f parameterFlag) Set(text string) error {
-	*f.set = append(*f.set, "postgres.parameters."+text)
+func (f settingFlag) Set(text string) error {
+	*f.set = append(*f.set, f.prefix+text)
 	return nil
 }
 

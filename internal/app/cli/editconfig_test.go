@@ -47,7 +47,7 @@ func TestEditConfig(t *testing.T) {
 # node c has applied version 0
 `, ""}, s.run(t.Context(), "show-config", "--record"))
 
-	got := s.run(t.Context(), "edit-config", "--yes", "--set", "mode=async", "--set", "postgres.parameters.work_mem=64MB", "--set", "timing.ttl=20s", "-o", "json")
+	got := s.run(t.Context(), "edit-config", "--yes", "-p", "work_mem=64MB", "--set", "mode=async", "--set", "timing.ttl=20s", "-o", "json")
 	require.Equal(t, 0, got.code, got.err)
 	require.Equal(t, `+ postgres.parameters.work_mem: "64MB"
 + timing.ttl: 20s
