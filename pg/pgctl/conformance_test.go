@@ -90,7 +90,11 @@ func (source template) servers(t *testing.T, names []string) pgtest.Servers {
 	if !prove.Enabled() && !slices.Contains(quickRecipes, filepath.Base(t.Name())) {
 		t.Skip("slow recipe; run it with PGHAD_PROVE=1 or with: make prove PART=conformance")
 	}
-	if version, _ := major.Version(source.cfg.DataDir); version >= 19 && slices.Contains(frozenPromotions, filepath.Base(t.Name())) {
+	version, _ := major.Version(source.cfg.DataDir)
+	if version < 14 && filepath.Base(t.Name()) == "C10-standby-source" {
+		t.Skip("before PostgreSQL 14, pg_rewind refuses a standby as its source")
+	}
+	if version >= 19 && slices.Contains(frozenPromotions, filepath.Base(t.Name())) {
 		t.Skip("since PostgreSQL 19, a promotion waits for all server processes, including a frozen checkpointer")
 	}
 	s := &realServers{t: t, names: names, nodes: map[string]*node{}, links: map[string]*link{}, clients: map[string]*client{}, outcomes: map[string]pgtest.Outcome{}}
