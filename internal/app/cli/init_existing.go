@@ -197,7 +197,11 @@ func (c *conversion) checkOwnHost(ctx context.Context, plan *convert.Plan) error
 	if !c.hasLeft {
 		errTraces = place.CheckNoNode(c.journal.DataDir)
 	}
-	return errors.Join(errTraces, place.CheckConvertible(ctx, plan.Needs(c.request.Self)), checkBundlePaths(c.flags.bundles, c.others))
+	return errors.Join(
+		errTraces,
+		place.CheckConvertible(ctx, plan.Needs(c.request.Self)),
+		checkBundlePaths(c.flags.bundles, c.others),
+	)
 }
 
 // checkOtherHosts runs pghad check-host on each of them, if SSH may be used.

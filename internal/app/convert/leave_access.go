@@ -29,7 +29,10 @@ func (d *departure) userRules() []string {
 
 // stageAccess prepares pg_hba.conf and pg_ident.conf.
 func (d *departure) stageAccess() error {
-	roles := slices.DeleteFunc([]string{d.controller.ReplicationUser, d.controller.WitnessUser}, func(role string) bool { return role == "" })
+	roles := []string{d.controller.ReplicationUser}
+	if d.controller.WitnessUser != "" {
+		roles = append(roles, d.controller.WitnessUser)
+	}
 	d.Roles = nil
 	// Clients of a server without an earlier state may depend on any rule or role.
 	if !d.converted || d.controller.UnmanagedRole {

@@ -105,14 +105,10 @@ func (d *departure) stageSettings(scratch string) error {
 		return err
 	}
 	configDir := filepath.Dir(d.ConfigFile())
-	if err := writeDirectory(scratch, map[string]string{trialFile: conf.WithAbsoluteIncludes(text, configDir)}); err != nil {
-		return err
-	}
-	expanded, err := conf.ReadExpanded(filepath.Join(scratch, trialFile))
+	base, err := settingsWithIncludes(conf.WithAbsoluteIncludes(text, configDir), scratch)
 	if err != nil {
 		return err
 	}
-	base := conf.SettingsIn(expanded.Text)
 	maps.Copy(wanted, d.locations(base))
 
 	added := differences(base, wanted, d.defaults)
@@ -131,6 +127,15 @@ func (d *departure) stageSettings(scratch string) error {
 	d.remaining.addf("pghad must not change %s, so the settings that differ from it go into %s. ALTER SYSTEM RESET removes them.",
 		d.originalPath(conf.MainFile), conf.AutoFile)
 	return nil
+}
+
+// settingsWithIncludes returns the settings of a configuration that has no file yet.
+func settingsWithIncludes(text, scratch string) (map[string]string, error) {
+	if err := writeDirectory(scratch, map[string]string{trialFile: text}); err != nil {
+		return nil, err
+	}
+	expanded, err := conf.ReadExpanded(filepath.Join(scratch, trialFile))
+	return conf.SettingsIn(expanded.Text), err
 }
 
 // earlierFile returns the content on which the plain server's postgresql.conf is based.

@@ -91,10 +91,8 @@ func (j *Journal) installFile(name string) error {
 	text := string(staged)
 	path := j.target(name)
 	// If possible, an existing file keeps its mode and any link to it.
-	if old, err := host.ReadIfExists(path); err == nil && old != "" {
-		if j.keepCopy(path, setup.WithoutNotice(old), text) == nil && setup.Rewrite(path, func(string) string { return text }) == nil {
-			return nil
-		}
+	if j.rewrite(path, text) == nil {
+		return nil
 	}
 	if err := j.retire(path); err != nil {
 		return err
@@ -102,12 +100,19 @@ func (j *Journal) installFile(name string) error {
 	return j.place.WriteServerFile(path, text, j.modeOf(name))
 }
 
-// keepCopy saves the old content of a file that is about to change, unless an earlier attempt has done so.
-func (j *Journal) keepCopy(path, old, text string) error {
-	if _, err := os.Lstat(path + j.suffix()); err == nil || old == text {
-		return nil
+// rewrite changes an existing file. It first saves the old content, unless an earlier attempt has done so.
+func (j *Journal) rewrite(path, text string) error {
+	content, err := os.ReadFile(path) //nolint:gosec // one of the server's files
+	if err != nil {
+		return err
 	}
-	return durable.WriteFile(path+j.suffix(), []byte(old))
+	old := setup.WithoutNotice(string(content))
+	if _, err := os.Lstat(path + j.suffix()); err != nil && old != text {
+		if err := durable.WriteFile(path+j.suffix(), []byte(old)); err != nil {
+			return err
+		}
+	}
+	return setup.Rewrite(path, func(string) string { return text })
 }
 
 // installAltered adds settings to postgresql.auto.conf. They come first, so that the user's own remain

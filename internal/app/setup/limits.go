@@ -80,7 +80,8 @@ func (p Place) LimitsOf(ctx context.Context, unit string) (limits Limits, others
 	}
 
 	required := slices.Concat(shown[0].list("Requires"), shown[0].list("BindsTo"))
-	mounts, err := p.show(ctx, "Where", slices.DeleteFunc(required, func(name string) bool { return !strings.HasSuffix(name, ".mount") })...)
+	required = slices.DeleteFunc(required, func(name string) bool { return !strings.HasSuffix(name, ".mount") })
+	mounts, err := p.show(ctx, "Where", required...)
 	for _, mount := range mounts {
 		limits.RequireMount(mount.text("Where"))
 	}

@@ -298,7 +298,8 @@ const UnclearUnitWarning = "%s starts PostgreSQL in a directory that pghad could
 func (p Place) unitsOnPort(ctx context.Context, port string) (names []string, _ error) {
 	units, err := p.serverUnits(ctx)
 	for _, unit := range units {
-		if unit.enabled && !unit.viaScript && unit.configFile != "" && portIn(unit.configFile, unit.port) == port {
+		isPlainServer := !unit.viaScript && unit.configFile != ""
+		if unit.enabled && isPlainServer && portIn(unit.configFile, unit.port) == port {
 			names = append(names, unit.name)
 		}
 	}
