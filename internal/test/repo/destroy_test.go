@@ -34,7 +34,7 @@ var unchecked = map[string]struct{ calls, reason string }{
 	"internal/app/daemon":          {"Rename:1", "a log file"},
 	"internal/app/replace":         {"DeleteUnused:1 RemoveAll:7", "the scratch directory of pg_upgrade --check; the unused copy of an online restore; a directory that was empty when Grow started"},
 	"internal/app/embedded":        {"RemoveAll:5 Rename:3", "the files of the embedded etcd"},
-	"internal/app/setup":           {"Rename:2", "pghad reset renames the directories of a stopped node, and a conversion one without tables"},
+	"internal/app/setup":           {"RemoveAll:1 Rename:3", "pghad reset renames the directories of a stopped node, and a conversion one without tables; the scratch directory of a rehearsal; a single configuration file"},
 	"internal/app/convert":         {"RemoveAll:2", "pghad's own replication slots; the prepared configuration of pghad leave"},
 	"internal/app/cli":             {"Undo:1", "removes the configuration files that a failed join has just written"},
 	"internal/durable":             {"Rename:1", "replaces a single file"},
