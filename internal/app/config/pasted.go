@@ -174,7 +174,8 @@ func findCharacter(line, content string) (offset int, sentence string) {
 func describeSyntax(prefix, rest string) string {
 	hasKeyOrDash := strings.TrimSpace(prefix) != ""
 	if parts := assignment.FindStringSubmatch(rest); parts != nil && !hasKeyOrDash {
-		name, shown := parts[1], parts[2]
+		name := parts[1]
+		shown := parts[2]
 		if !simpleValue.MatchString(shown) || secretName.MatchString(name) {
 			shown = "VALUE" // A command or a connection string can contain a password.
 		}

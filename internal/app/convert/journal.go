@@ -165,8 +165,8 @@ func (j *Journal) report(line string) {
 	_ = j.Save(j.Phase) // The handover continues, and Run reports the failure.
 }
 
-// Detach starts the unit that calls Run, and waits for its result, which replaces j. It passes the
-// lines of Progress to say.
+// Detach starts the unit that calls Run, and waits for its result, which replaces j. It calls say
+// for each line of Progress.
 func (j *Journal) Detach(ctx context.Context, say func(line string)) error {
 	if err := j.startUnit(ctx); err != nil {
 		return err

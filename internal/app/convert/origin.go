@@ -108,7 +108,7 @@ func (p *Plan) isRewritten(path string) bool {
 	return filepath.Dir(path) == p.Settings["data_directory"] && slices.Contains(rewrittenFiles, filepath.Base(path))
 }
 
-// planNotices decides which of the files that the server no longer reads can say so.
+// planNotices reports the files that the server stops reading, and selects those that get a notice.
 func (p *Plan) planNotices(o *origin, files []string) {
 	var unmarked []string
 	for _, path := range files {

@@ -254,7 +254,9 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	parts.Store = watched.writes
 	parts.AfterDrain = run.AfterDrain
 	parts.Warmth = warmer.Percent
-	parts.CodedWarnings = func() []pg.Warning { return slices.Concat(warnings.current(), changes.warnings(), run.Warnings()) }
+	parts.CodedWarnings = func() []pg.Warning {
+		return slices.Concat(warnings.current(), changes.warnings(), run.Warnings())
+	}
 	parts.Events = opts.Extensions.events(changes.notifyRecord, peerAPI.publishStatus)
 	parts.Effects = start.grace.DelayElections(run.YieldBootstrap(ctx, cfg, start.grace, systemd.effects()))
 	parts.Policy = opts.Extensions.policy(run.Policy(ctx, cfg))

@@ -157,3 +157,16 @@ func TestNoticeKeepsTheFile(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, os.FileMode(0o400), info.Mode())
 }
+
+// TestRewriteStaysInItsDirectory covers a link that appears after root has resolved a path.
+func TestRewriteStaysInItsDirectory(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	outside := t.TempDir()
+	require.NoError(t, os.WriteFile(outside+"/file", []byte("old"), 0o600))
+	require.NoError(t, os.Symlink(outside, dir+"/conf.d"))
+	require.Error(t, rewriteIn(dir, "conf.d/file", func(string) string { return "new" }))
+	text, err := os.ReadFile(outside + "/file")
+	require.NoError(t, err)
+	require.Equal(t, "old", string(text))
+}
