@@ -508,5 +508,6 @@ func (c Cluster) InOffice() (Term, error) {
 	if !ok {
 		return Term{}, fmt.Errorf("the history record has no entry for term %d", state.ID)
 	}
+	term.Nonce = state.Nonce // The history lacks it for the first term, and for the terms of old releases.
 	return term, nil
 }
