@@ -1,9 +1,9 @@
-// Package ha provides the building blocks of a highly available PostgreSQL cluster, and a complete
-// node that combines them.
+// Package ha provides five pieces for highly available PostgreSQL clusters. An [Instance] connects them
+// for a control loop that you write, and a [Node] runs them in a complete loop of its own.
 //
 // # The five pieces
 //
-// Each piece can be used by itself:
+// Each piece can be used by itself, and has an example:
 //
 //   - [Locker] holds named locks in a distributed configuration store, with leases and fencing
 //     tokens.
@@ -13,8 +13,8 @@
 //   - [SwitchoverCoordinator] moves the primary to another node without data loss.
 //   - [PostgresController] starts, stops, promotes, rewinds and clones the local server.
 //
-// The store ([dcs.Store]), the server and the node's durable state ([Disk]) are interfaces. The
-// [library guide] shows how to use each piece.
+// The store ([dcs.Store]), the server and the node's durable state ([Disk]) are interfaces. The pieces
+// find a cluster's records through [record.Keys]; see [record.NewKeys].
 //
 // # Durability
 //
@@ -23,6 +23,31 @@
 // voter has it too. Durability therefore depends on copies of the data and not on clocks. Leases
 // serve only availability and the prevention of stale reads. See [Guarantees] for the exact
 // guarantee and its exceptions, and [Protocol] for the rules that provide it.
+//
+// # Instance
+//
+// An [Instance] enforces the safety rules, and leaves the loop and the policy to you:
+//
+//	for err == nil {
+//		action, _ := instance.Observe(ctx)
+//		switch action {
+//		case role.Bootstrap:
+//			instance.CreateCluster(ctx) // on one node only
+//		case role.Elect:
+//			instance.Vote(ctx) // runs the Elector
+//		case role.Lead:
+//			instance.Lead(ctx, serve) // serve runs the SwitchoverCoordinator and the QuorumTracker
+//		case role.Follow:
+//			if errors.Is(instance.Follow(ctx), ha.ErrRebuildNeeded) {
+//				instance.Rebuild(ctx)
+//			}
+//		}
+//		err = instance.Wait(ctx)
+//	}
+//	instance.Close(ctx)
+//
+// A call in the wrong order returns [ErrOutOfOrder]. The [library guide] builds a small daemon around
+// this loop, and tests it in the simulator.
 //
 // # Node
 //
@@ -36,45 +61,26 @@
 // commands, and package [github.com/pghad/pghad/ha/api] the REST API. [Architecture] traces a
 // failover through the code.
 //
-// A program that runs a Node must meet these requirements:
+// Serve [Node.Promise] to the other nodes, and set NodeConfig.Peers to reach theirs. Otherwise there is
+// no fast failover, and the primary stops when the store is unavailable for longer than a lease.
 //
-//   - There is one Node per data directory, and one data directory per node name.
+// # Requirements
+//
+// A program that runs an Instance or a Node must ensure the following:
+//
+//   - There is one Instance or Node per data directory, and one data directory per node name.
 //   - The Disk is as durable as the data directory, and is located outside of it.
 //   - The store is linearizable, as [dcs.Store] requires.
-//   - [Node.Promise] is served to the other nodes, and NodeConfig.Peers can reach theirs. Otherwise
-//     the primary stops when the store is unavailable for longer than a lease.
 //   - All nodes of a cluster use the same [Timing], and Margin allows for an immediate shutdown.
 //   - No other program starts or promotes the server, or changes the settings that the node
 //     manages.
 //
-// # Using the pieces without a Node
-//
-// examples/lock and examples/quorum use one or two pieces, and examples/agent runs all of them in
-// its own loop. Such a loop must follow these rules:
-//
-//   - Observe the server first and the store second, and base decisions only on these observations.
-//     A store error does not mean that there is no leader.
-//   - Store a primary's term as the promised term (Memory.Pledge) before following that primary.
-//     While streaming, hold the lock quorum/members/<host>, whose value names the node's
-//     incarnation. A voter releases that lock but remains a recorded member.
-//   - When a lease ends (Lease.Context), stop the server within Margin, regardless of what the loop
-//     is doing. Release a lock only after all server processes have exited.
-//   - Start or promote a server with quorum.Config.Setting in effect. Open client access only when
-//     quorum.Passed reports that k members have everything that clients would see.
-//   - Call QuorumTracker.Forget whenever the server restarts.
-//   - Rewind or replace data only if rejoin.Decide requires it, and reread the records immediately
-//     before. A new clone is a new incarnation (LocalState.Incarnation), and counts only after it
-//     has passed its minimum recovery point (LocalState.Floor).
-//   - Publish `status` and `replics_info` on the primary, because switchovers are validated against
-//     them. Publish members/<host>, which contains the server's address, on every node.
-//   - Do not start a new step when only WAL positions have changed (see record.Reader). Otherwise
-//     the loop never becomes idle.
-//
 // # Concurrency and errors
 //
-// [Node.Status], [Node.Promise] and [Node.Reconfigure] are safe for concurrent use. A
-// QuorumTracker, Elector, SwitchoverCoordinator or Memory must be used by one goroutine at a time.
-// Node.Run waits for its goroutines before it returns, and the pieces wait for theirs in Close.
+// A Locker, [Instance.Status], [Node.Status], [Node.Promise] and [Node.Reconfigure] are safe for
+// concurrent use. Otherwise an Instance, QuorumTracker, Elector, SwitchoverCoordinator or Memory must be
+// used by one goroutine at a time. Node.Run waits for its goroutines before it returns, and an Instance
+// and the pieces wait for theirs in Close.
 //
 // Use [errors.Is] to test for the errors of this package and of packages dcs and pg. The errors of
 // package dcs indicate whether a failed write was certainly not applied or has an unknown outcome.

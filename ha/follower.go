@@ -40,6 +40,10 @@ type follower struct {
 	drain       func(ctx context.Context) // prepares the clients for a planned stop of the server
 	// reportCopy publishes a rewind or clone until the returned function is called.
 	reportCopy func(ctx context.Context, records record.Cluster, server pg.Status, data role.Data, why string) (end func())
+	// preservedRemedy tells an operator how to discard preserved data.
+	preservedRemedy string
+	// postponeCopy, if set, receives each command that would replace data, instead of copyData.
+	postponeCopy func(copyCommand) error
 
 	replica      follow.State
 	preserved    string    // why the data is preserved; see preservedReason
@@ -327,13 +331,10 @@ func (f *follower) step(ctx context.Context, v observation, term followedTerm, v
 		return shortPause, f.askToDiscard(term)
 	}
 	f.keepWAL(ctx, v.records)
-	if plan.Action == follow.CloneAlongside {
-		return 0, f.cloneAlongside(ctx, c)
+	if f.postponeCopy != nil && c.replacesData() {
+		return f.cfg.Timing.Observe, f.postponeCopy(c)
 	}
-	if plan.Action == follow.RewindAlongside {
-		return 0, f.rewindAlongside(ctx, c)
-	}
-	return 0, f.rebuild(ctx, c)
+	return 0, f.copyData(ctx, c)
 }
 
 // plan calls the decide function until its result is not a request for information. It adds the

@@ -39,22 +39,16 @@ func (l *leader) serve(ctx context.Context, v observation) (pause time.Duration,
 			return shortPause, unsaved
 		}
 	}
-	done, soon, err := l.switchOver(ctx, l.switchoverSeen(v.records, v.server))
+	done, soon, err := l.runPieces(ctx, v)
 	if done || err != nil {
 		return soon, err
 	}
 	pause = min(pause, soon)
-	l.slots.update(ctx, v.records, v.server, "")
-	l.activeTerm.others = v.records.Members
-	busy, err := l.track(ctx, l.quorumSeen(v.records), v.server.Generation)
-	if err != nil {
-		return shortPause, err
-	}
 	if v.server.GateOpen { // until then, an election may still replace the WAL of an earlier term
 		l.slots.consumers.tracker.Store(l.activeTerm.tracker)
 	}
 	status, open := l.status(v.records, v.server)
-	if open || busy {
+	if open {
 		pause = min(pause, shortPause)
 	}
 	view := l.publisher.view(v)
@@ -73,6 +67,38 @@ func (l *leader) serve(ctx context.Context, v observation) (pause time.Duration,
 		return pause, l.waive(ctx, v.records.Quorum)
 	}
 	return pause, nil
+}
+
+// stepPieces is the runPieces of a Node. It advances a switchover, and then the quorum.
+func (l *leader) stepPieces(ctx context.Context, v observation) (done bool, pause time.Duration, err error) {
+	done, pause, err = l.switchOver(ctx, l.switchoverSeen(v.records, v.server))
+	if done || err != nil {
+		return done, pause, err
+	}
+	if l.activeTerm.tracker == nil {
+		if l.activeTerm.tracker, err = l.newTracker(); err != nil {
+			return true, shortPause, err
+		}
+	}
+	l.prepareTracker(ctx, v)
+	busy, err := l.track(ctx, l.quorumSeen(v.records))
+	if busy || err != nil {
+		pause = shortPause
+	}
+	return false, pause, err
+}
+
+// prepareTracker precedes a step of the term's quorum tracker. It creates the slots that new members
+// need.
+func (l *leader) prepareTracker(ctx context.Context, v observation) {
+	term := l.activeTerm
+	l.slots.update(ctx, v.records, v.server, "")
+	term.others = v.records.Members
+	// What the tracker has verified about the walsenders does not survive a restart of the server.
+	if term.tracked != v.server.Generation {
+		term.tracked = v.server.Generation
+		term.tracker.Forget()
+	}
 }
 
 // status builds the leader's part of the `status` record; the publisher adds the rest. The second
@@ -137,17 +163,8 @@ func (l *leader) quorumSeen(records record.Cluster) QuorumSeen {
 
 // track runs the quorum tracker. It reports whether a change is in progress, in which case the node
 // should observe again soon.
-func (l *leader) track(ctx context.Context, seen QuorumSeen, generation uint64) (busy bool, err error) {
+func (l *leader) track(ctx context.Context, seen QuorumSeen) (busy bool, err error) {
 	term := l.activeTerm
-	if term.tracker == nil {
-		if term.tracker, err = l.newTracker(); err != nil {
-			return false, err
-		}
-	}
-	if term.tracked != generation {
-		term.tracked = generation
-		term.tracker.Forget()
-	}
 	ctx, cancel := term.writeLease.QuorumChangeContext(ctx)
 	defer cancel()
 	report, err := term.tracker.Step(ctx, term.writeLease.LeaderLock(), seen)
@@ -184,22 +201,32 @@ func (l *leader) newTracker() (*QuorumTracker, error) {
 		Clock:        l.cfg.Clock,
 		Rand:         l.cfg.Rand,
 		Logger:       l.cfg.Logger,
-		HoldWidening: func(rec record.Quorum, inForce pg.SyncSetting) string {
-			term := l.activeTerm
-			missing := nodesWithoutRecord(rec, inForce, l.memory.State(), term.others)
-			return term.widening.hold(rec, missing, l.cfg.Clock.Now(), l.cfg.Timing.TTL)
-		},
-		OnStep: func(info QuorumStepInfo) {
-			if !info.Done && info.Step.Kind == quorum.WriteRecord && l.activeTerm != nil {
-				l.activeTerm.writeLease.Propose(info.Step.Record) // before the write can be applied
-			}
-			l.cfg.Effects.Mark("quorum/"+string(info.Step.Kind), info.Done)
-		},
+		HoldWidening: l.holdWidening,
+		OnStep:       l.noteQuorumStep,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("quorum tracker: %w", err)
 	}
 	return tracker, nil
+}
+
+// noteQuorumStep is the tracker's OnStep. It extends the conditions of the write lease to a new quorum
+// record before the write can be applied.
+func (l *leader) noteQuorumStep(info QuorumStepInfo) {
+	if !info.Done && info.Step.Kind == quorum.WriteRecord && l.activeTerm != nil {
+		l.activeTerm.writeLease.Propose(info.Step.Record)
+	}
+	l.cfg.Effects.Mark("quorum/"+string(info.Step.Kind), info.Done)
+}
+
+// holdWidening is the tracker's HoldWidening.
+func (l *leader) holdWidening(rec record.Quorum, inForce pg.SyncSetting) string {
+	term := l.activeTerm
+	if term == nil {
+		return "this node is not the leader"
+	}
+	missing := nodesWithoutRecord(rec, inForce, l.memory.State(), term.others)
+	return term.widening.hold(rec, missing, l.cfg.Clock.Now(), l.cfg.Timing.TTL)
 }
 
 // widening delays a weaker synchronous setting until enough nodes have saved the weaker quorum

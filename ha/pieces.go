@@ -1,6 +1,7 @@
 package ha
 
 import (
+	"context"
 	"io"
 	"log/slog"
 	"time"
@@ -23,34 +24,59 @@ import (
 // link only the one that it uses.
 
 // Locker holds named locks in a store. Each acquisition returns a [Lease] with a fencing token and
-// a context that ends before the lock can pass to another holder. See [lock.Locker] for its
-// methods.
+// a context that ends before the lock can pass to another holder. Create one with [NewLocker].
+//
+// Its main methods are:
+//
+//   - [lock.Locker.Run] runs a job on one holder at a time, and restarts it after a lost lease.
+//   - [lock.Locker.Hold] and [lock.Locker.TryHold] run a function once, while the lock is held.
+//   - [lock.Locker.Acquire] and [lock.Locker.TryAcquire] return a Lease, which the caller releases.
+//   - [lock.Locker.Close] releases all locks.
+//
+// For details, run "go doc github.com/pghad/pghad/dcs/lock Locker", or see [lock.Locker].
 type Locker = lock.Locker
 
 // Types that a [Locker] uses.
 type (
-	// LockerConfig configures a Locker. Only Store is required. See [lock.LockerConfig] for all
-	// fields.
+	// LockerConfig configures a Locker. Only Store is required. TTL, RenewEvery, Margin, Request and
+	// MaxDrift should be those of the node's Timing. See [lock.LockerConfig] for all fields.
 	LockerConfig = lock.LockerConfig
-	// Lease represents one acquisition of a lock.
+	// Lease represents one acquisition of a lock. Its main methods are Context, Check, Token, Guard and
+	// Release; see [lock.Lease].
 	Lease = lock.Lease
 	// HeldError reports who holds a lock that could not be acquired.
 	HeldError = lock.HeldError
 )
 
-// NewLocker validates cfg and returns a Locker. The caller must close it.
+// NewLocker validates cfg and returns a Locker. The caller must close it. A program that needs only locks
+// can import package lock instead, which has the same function.
 func NewLocker(cfg LockerConfig) (*Locker, error) { return lock.NewLocker(cfg) }
 
 // QuorumTracker keeps the primary's synchronous_standby_names consistent with the quorum recorded
-// in the store, so that the record never claims more copies of a commit than exist. Call Step about
-// once a second while the node holds the leader lock. See [syncrep.QuorumTracker] for its methods.
+// in the store, so that the record never claims more copies of a commit than exist. It runs on the
+// leader, where it adds streaming replicas to the quorum and removes failed ones. It also works with a
+// primary that another tool manages. Create one with [NewQuorumTracker].
+//
+// Its main methods are:
+//
+//   - [syncrep.QuorumTracker.Step] performs the changes that are due. Call it about once a second.
+//   - [syncrep.QuorumTracker.Observe] reads the input of Step. With an [Instance], use [Primary] instead.
+//   - [syncrep.QuorumTracker.Forget] must follow each restart of the server. An Instance calls it.
+//   - [syncrep.QuorumTracker.Want] changes the replication mode.
+//   - [syncrep.QuorumTracker.Confirmed] returns the WAL position that every election preserves. Pass it
+//     to [pg.ConsumerKeeper] to hold back logical replication consumers. An Instance does that.
+//   - [syncrep.QuorumTracker.Close] ends the work of a term.
+//
+// For details, run "go doc github.com/pghad/pghad/ha/syncrep QuorumTracker", or see
+// [syncrep.QuorumTracker].
 type QuorumTracker = syncrep.QuorumTracker
 
 // Types that a [QuorumTracker] uses.
 type (
 	// QuorumTrackerConfig configures a QuorumTracker. Store, Keys, Postgres and Self are required.
-	// Set Strict unless commits may proceed without any standby. See [syncrep.QuorumTrackerConfig]
-	// for all fields.
+	// Self is Memory.State().Member(name), and an Instance keeps it up to date. Set Strict unless commits
+	// may proceed without any standby. RemovalDelay and Request should be those of the node's Timing. See
+	// [syncrep.QuorumTrackerConfig] for all fields.
 	QuorumTrackerConfig = syncrep.QuorumTrackerConfig
 	// QuorumSeen is the input of a step: the recorded quorum and the available replicas. See
 	// [syncrep.QuorumSeen] for its fields.
@@ -71,8 +97,18 @@ func NewQuorumTracker(cfg QuorumTrackerConfig) (*QuorumTracker, error) {
 }
 
 // Elector takes part in elections on behalf of one node. It isolates the local standby, votes with
-// its WAL position, and acquires the leader lock if the node wins. Call Step with fresh records
-// while the cluster has no leader. See [leadership.Elector] for its methods.
+// its WAL position, and acquires the leader lock if the node wins. Create one with [NewElector].
+// [Instance.Vote] runs it for you, and begins the term after a win.
+//
+// Its main methods are:
+//
+//   - [leadership.Elector.Step] performs one action. Call it with the result of [ReadRecords] while the
+//     cluster has no leader. Its [Outcome] has an [Office] if this node has won.
+//   - [leadership.Elector.Leave] gives up the coordination of an election. Call it when you stop calling
+//     Step.
+//   - [leadership.Elector.Reconfigure] changes the priority and the limits.
+//
+// For details, run "go doc github.com/pghad/pghad/ha/leadership Elector", or see [leadership.Elector].
 type Elector = leadership.Elector
 
 // ElectorConfig configures an [Elector]. Store, Locker, Keys, Postgres, Memory and Name are
@@ -95,6 +131,12 @@ type ElectorConfig struct {
 	// MinInterval is the minimum time between automatic failovers, unless the leader reports that its
 	// server has stopped. The default is no limit.
 	MinInterval time.Duration
+	// Refuse, if set, returns the reason why this node must not start a failover, or "" to allow it. See
+	// [Policy].Failover.
+	Refuse func(now record.Cluster) string
+
+	// An [Instance] sets the following four fields.
+
 	// Upstream returns the connection settings of another node's server. If it is set and Postgres is
 	// a Streamer, this node can catch up from a more advanced node that is not allowed to win.
 	Upstream func(now record.Cluster, node string) (pg.Upstream, error)
@@ -103,6 +145,9 @@ type ElectorConfig struct {
 	// Delayed, if set, reports whether the server has WAL whose replay is delayed on purpose. Such a
 	// node wins only if no other node can.
 	Delayed func() bool
+	// Failed, if set, returns the number of elections that this node has won since the cluster last
+	// accepted connections. Other nodes are then preferred.
+	Failed func() int
 
 	Timing  Timing
 	Clock   clock.Clock      // default: the system clock
@@ -130,18 +175,50 @@ type (
 
 // NewElector validates cfg and returns an Elector.
 func NewElector(cfg ElectorConfig) (*Elector, error) {
+	//nolint:staticcheck // deprecated for other callers, in favor of this function
 	return leadership.NewElector(leadership.ElectorConfig{
-		Store: cfg.Store, Locker: cfg.Locker, Keys: cfg.Keys, Postgres: cfg.Postgres, Memory: cfg.Memory, Name: cfg.Name,
-		Priority: cfg.Priority, NoFailover: cfg.NoFailover, MaxLag: cfg.MaxLag, MinInterval: cfg.MinInterval,
-		Upstream: cfg.Upstream, Promised: cfg.Promised, Delayed: cfg.Delayed,
-		Timing: cfg.Timing, Clock: cfg.Clock, Wall: cfg.Wall, Rand: cfg.Rand, Logger: cfg.Logger,
-		OnStep: cfg.Events.Election, Effects: cfg.Effects,
+		Store:       cfg.Store,
+		Locker:      cfg.Locker,
+		Keys:        cfg.Keys,
+		Postgres:    cfg.Postgres,
+		Memory:      cfg.Memory,
+		Name:        cfg.Name,
+		Priority:    cfg.Priority,
+		NoFailover:  cfg.NoFailover,
+		MaxLag:      cfg.MaxLag,
+		MinInterval: cfg.MinInterval,
+		Refuse:      cfg.Refuse,
+		Upstream:    cfg.Upstream,
+		Promised:    cfg.Promised,
+		Delayed:     cfg.Delayed,
+		Failed:      cfg.Failed,
+		Timing:      cfg.Timing,
+		Clock:       cfg.Clock,
+		Wall:        cfg.Wall,
+		Rand:        cfg.Rand,
+		Logger:      cfg.Logger,
+		Effects:     cfg.Effects,
+		OnStep:      cfg.Events.Election,
 	})
 }
 
 // SwitchoverCoordinator carries out a requested switchover on the leader. It waits for the target
 // to catch up, stops the primary, verifies that the target has all WAL, and hands over the term.
-// The target's [Elector] then takes over. See [leadership.SwitchoverCoordinator] for its methods.
+// The target's [Elector] then takes over. Requests come from an Operator of package
+// [github.com/pghad/pghad/ha/admin]. Create one with [NewSwitchoverCoordinator].
+//
+// Its main methods are:
+//
+//   - [leadership.SwitchoverCoordinator.Step] performs one action, or none if no switchover is due. If the
+//     outcome has Again, observe again before doing anything else. If it has HandedOver, release the
+//     leader lock. An [Instance] does that.
+//   - [leadership.SwitchoverCoordinator.Pledged] reports whether the node has already given up its term
+//     when Step has failed. [leadership.SwitchoverCoordinator.Resolve] then finds out whether the handover
+//     took effect. An Instance calls both.
+//   - [leadership.SwitchoverCoordinator.Close] ends the work of a term.
+//
+// For details, run "go doc github.com/pghad/pghad/ha/leadership SwitchoverCoordinator", or see
+// [leadership.SwitchoverCoordinator].
 type SwitchoverCoordinator = leadership.SwitchoverCoordinator
 
 // SwitchoverConfig configures a [SwitchoverCoordinator]. Store, Keys, Postgres, Memory and Name are
@@ -152,6 +229,20 @@ type SwitchoverConfig struct {
 	Postgres Leaver
 	Memory   *Memory
 	Name     string // of this node
+
+	// DrainingClients, if set, lets the wait for open transactions end early. See the field of
+	// [NodeConfig] with that name.
+	DrainingClients func() (busy, unconfirmed bool)
+
+	// An [Instance] sets the following two fields.
+
+	// Tracker is the node's QuorumTracker, if it has one. A switchover does not stop the server while a
+	// change of the quorum has an unknown outcome, because that change could make the handover fail.
+	Tracker *QuorumTracker
+	// OnShutdown, if set, is called before the server is stopped, which can block Step for minutes, and
+	// the function that it returns is called afterward. The shutdown is abandoned if the returned context,
+	// which must be derived from ctx, is canceled.
+	OnShutdown func(ctx context.Context) (_ context.Context, end func())
 
 	Timing  Timing
 	Clock   clock.Clock      // default: the system clock
@@ -178,10 +269,23 @@ type (
 // NewSwitchoverCoordinator validates cfg and returns a SwitchoverCoordinator. The caller must close
 // it when the term ends.
 func NewSwitchoverCoordinator(cfg SwitchoverConfig) (*SwitchoverCoordinator, error) {
+	//nolint:staticcheck // deprecated for other callers, in favor of this function
 	return leadership.NewSwitchoverCoordinator(leadership.SwitchoverConfig{
-		Store: cfg.Store, Keys: cfg.Keys, Postgres: cfg.Postgres, Memory: cfg.Memory, Name: cfg.Name,
-		Timing: cfg.Timing, Clock: cfg.Clock, Wall: cfg.Wall, Rand: cfg.Rand, Logger: cfg.Logger,
-		OnPhase: cfg.Events.Switchover, Effects: cfg.Effects,
+		Store:           cfg.Store,
+		Keys:            cfg.Keys,
+		Postgres:        cfg.Postgres,
+		Memory:          cfg.Memory,
+		Name:            cfg.Name,
+		DrainingClients: cfg.DrainingClients,
+		Tracker:         cfg.Tracker,
+		OnShutdown:      cfg.OnShutdown,
+		Timing:          cfg.Timing,
+		Clock:           cfg.Clock,
+		Wall:            cfg.Wall,
+		Rand:            cfg.Rand,
+		Logger:          cfg.Logger,
+		Effects:         cfg.Effects,
+		OnPhase:         cfg.Events.Switchover,
 	})
 }
 
@@ -199,7 +303,8 @@ type (
 	OfficeMark = localstate.OfficeMark
 	// Disk stores a LocalState durably. FileDisk returns one.
 	Disk = localstate.Disk
-	// Memory holds a LocalState and writes every change to its Disk.
+	// Memory holds a LocalState, which its State method returns, and writes every change to its Disk. All
+	// pieces of a node must share one. OpenMemory returns it.
 	Memory = localstate.Memory
 )
 
@@ -265,7 +370,20 @@ const (
 
 // PostgresController controls the local PostgreSQL server: it starts, stops, isolates, promotes,
 // rewinds and clones it. pgctl.New returns a controller for a real server, and package pg/pgtest
-// provides a modeled one. See [pg.Controller] for its methods.
+// provides a modeled one. Each method verifies its result before it returns, and can be retried.
+//
+// Its main methods are:
+//
+//   - Status and WaitChange ([pg.Observer]) report the state of the server.
+//   - Init, StartStandby, StartPrimary and Stop ([pg.Starter]) create, start and stop it.
+//   - Fence and Position ([pg.Fencer]) isolate a standby and read the end of its WAL.
+//   - Promote ([pg.Promoter]) promotes a standby, and OpenGate ([pg.Gatekeeper]) opens client access.
+//   - Follow ([pg.Follower]) points a standby at its upstream.
+//   - Rewind and Clone ([pg.Rebuilder]) replace the data.
+//   - SetSync ([pg.SyncSetter]) sets synchronous_standby_names.
+//
+// An [Instance] makes these calls in a safe order, so do not change its server directly. For details, run
+// "go doc github.com/pghad/pghad/pg Controller", or see [pg.Controller].
 type PostgresController = pg.Controller
 
 // The interfaces that make up a [PostgresController]. Each piece needs only some of them.
@@ -307,7 +425,9 @@ type (
 )
 
 // Timing contains the intervals and timeouts of a node. All nodes of a cluster should use the same
-// values. Every field has a default. See [timing.Timing] for the fields.
+// values. A zero field selects the default, and the Defaults method fills those in. The fields are TTL,
+// RenewEvery, Margin, Observe, Request, RemovalDelay, ElectionTimeout, Silence and MaxDrift; see
+// [timing.Timing].
 type Timing = timing.Timing
 
 // Default values that Timing.Defaults applies.

@@ -93,7 +93,7 @@ func ExampleLocker_Hold() {
 // canceled or the job finishes.
 func ExampleLocker_Run() {
 	cluster := memory.New(memory.Config{})
-	l, err := lock.New(lock.Config{Store: cluster.Client("a")})
+	l, err := lock.NewLocker(lock.LockerConfig{Store: cluster.Client("a")})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -126,6 +126,8 @@ type Locker struct {
 	// permission error, for example during a restore, is treated as a temporary outage and retried.
 	authorized atomic.Bool
 
+	nodeHealth atomic.Pointer[func() error] // see leasing.Locker.RequireHealth
+
 	acquiring    atomic.Int64  // Acquire calls in progress
 	attemptSlots chan struct{} // semaphore for their attempts
 
@@ -624,6 +626,11 @@ func (l *Locker) checkHealth(ctx context.Context) error {
 	defer cancel()
 	if err := l.cfg.HealthCheck(ctx); err != nil {
 		return fmt.Errorf("%w: %w", ErrUnhealthy, err)
+	}
+	if check := l.nodeHealth.Load(); check != nil {
+		if err := (*check)(); err != nil {
+			return fmt.Errorf("%w: %w", ErrUnhealthy, err)
+		}
 	}
 	return nil
 }

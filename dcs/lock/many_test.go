@@ -61,7 +61,7 @@ func TestManyLocks(t *testing.T) {
 				cluster := memory.New(memory.Config{})
 				defer cluster.Close()
 				store := &slowReadStore{Store: cluster.Client("a")}
-				locker, err := lock.New(lock.Config{Store: store})
+				locker, err := lock.NewLocker(lock.LockerConfig{Store: store})
 				require.NoError(t, err)
 				defer locker.Close(context.Background()) //nolint:errcheck // test cleanup
 				leases := make([]*lock.Lease, locks)
@@ -87,9 +87,9 @@ func TestManyWaiters(t *testing.T) {
 		cluster := memory.New(memory.Config{})
 		defer cluster.Close()
 		store := &slowReadStore{Store: cluster.Client("b")}
-		holder, err := lock.New(lock.Config{Store: cluster.Client("a")})
+		holder, err := lock.NewLocker(lock.LockerConfig{Store: cluster.Client("a")})
 		require.NoError(t, err)
-		waiter, err := lock.New(lock.Config{Store: store})
+		waiter, err := lock.NewLocker(lock.LockerConfig{Store: store})
 		require.NoError(t, err)
 		defer waiter.Close(context.Background()) //nolint:errcheck // test cleanup
 		var wg sync.WaitGroup

@@ -19,7 +19,7 @@ func TestPausedWorkIsNotOverrun(t *testing.T) {
 	require.NoError(t, err)
 	ends := 0
 	program := func(ctx context.Context, env *sim.Env) error {
-		locker, err := lock.New(lock.Config{Store: env.Store, Clock: env.Clock, Wall: env.Wall})
+		locker, err := lock.NewLocker(lock.LockerConfig{Store: env.Store, Clock: env.Clock, Wall: env.Wall})
 		if err != nil {
 			return err
 		}

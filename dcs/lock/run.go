@@ -11,12 +11,14 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// Config is the configuration of a Locker. Only Store is required. See [LockerConfig] for all
-// fields.
+// Config is another name for [LockerConfig].
+//
+// Deprecated: use LockerConfig.
 type Config = LockerConfig
 
-// New validates cfg and returns a Locker. It does not contact the store. A validation error wraps
-// dcs.ErrInvalid, names the invalid fields and shows the violated constraint.
+// New calls [NewLocker].
+//
+// Deprecated: use NewLocker.
 func New(cfg Config) (*Locker, error) { return NewLocker(cfg) }
 
 // TryHold is like Hold but does not wait. If the lock cannot be acquired, it returns the error from
@@ -34,7 +36,7 @@ func (l *Locker) TryHold(ctx context.Context, key string, value []byte, work fun
 // the work restarts once this Locker has reacquired the lock.
 //
 // Run returns the error from Hold when ctx is done or the work returns on its own. It then waits at
-// most Config.ReleaseTimeout (default 2 s) for the release, after which the lock is left to expire.
+// most LockerConfig.ReleaseTimeout (default 2 s) for the release, and then lets the lock expire.
 //
 // When the work returns, the next instance waiting in Run starts its own. Work that must run only
 // once should therefore record its completion in the store, and check for that record first.

@@ -158,7 +158,7 @@ func TestEvents(t *testing.T) {
 			log    bytes.Buffer
 			events []lock.EventKind
 		)
-		a, faulty := w.node("a", func(cfg *lock.Config) {
+		a, faulty := w.node("a", func(cfg *lock.LockerConfig) {
 			cfg.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelInfo}))
 			cfg.OnEvent = func(e lock.Event) {
 				require.Equal(t, lockKey, e.Key)
@@ -191,10 +191,10 @@ func TestConfigWithOnlyTTL(t *testing.T) {
 	t.Parallel()
 	store := newLockWorld(t).cluster.Client("a")
 	for _, ttl := range []time.Duration{time.Second, 8 * time.Second, 10 * time.Second, time.Minute} {
-		l, err := lock.New(lock.Config{Store: store, TTL: ttl})
+		l, err := lock.NewLocker(lock.LockerConfig{Store: store, TTL: ttl})
 		require.NoError(t, err, ttl)
 		require.NoError(t, l.Close(background))
 	}
-	_, err := lock.New(lock.Config{Store: store, TTL: 8 * time.Second, RenewEvery: 5 * time.Second})
+	_, err := lock.NewLocker(lock.LockerConfig{Store: store, TTL: 8 * time.Second, RenewEvery: 5 * time.Second})
 	require.ErrorIs(t, err, dcs.ErrInvalid)
 }

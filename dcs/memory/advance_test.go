@@ -20,7 +20,7 @@ func TestAdvance(t *testing.T) {
 		clk := clock.NewMock()
 		cluster := memory.New(memory.Config{Clock: clk})
 		defer cluster.Close()
-		locker, err := lock.New(lock.Config{Store: cluster.Client("a"), Clock: clk})
+		locker, err := lock.NewLocker(lock.LockerConfig{Store: cluster.Client("a"), Clock: clk})
 		require.NoError(t, err)
 		defer locker.Close(context.Background()) //nolint:errcheck // test cleanup
 		lease, err := locker.Acquire(t.Context(), "/k", nil)

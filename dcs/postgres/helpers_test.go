@@ -46,7 +46,7 @@ func openClient(tb testing.TB, dsn, tables string, ttl time.Duration) client {
 	store, err := postgres.Open(postgres.Config{Pool: pool, Tables: tables})
 	require.NoError(tb, err)
 	// With a long TTL, requests also get a timeout that is long enough for a busy host.
-	locker, err := lock.New(lock.Config{Store: store, TTL: ttl, RenewEvery: ttl / 4, Request: ttl / 4})
+	locker, err := lock.NewLocker(lock.LockerConfig{Store: store, TTL: ttl, RenewEvery: ttl / 4, Request: ttl / 4})
 	require.NoError(tb, err)
 	tb.Cleanup(func() {
 		require.NoError(tb, store.Close())

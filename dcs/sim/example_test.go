@@ -13,7 +13,7 @@ var t *testing.T // stands in for the enclosing test
 
 // nightly generates a report on one of the nodes.
 func nightly(ctx context.Context, env *sim.Env) error {
-	locker, err := lock.New(lock.Config{Store: env.Store, Clock: env.Clock, Wall: env.Wall, Logger: env.Logger})
+	locker, err := lock.NewLocker(lock.LockerConfig{Store: env.Store, Clock: env.Clock, Wall: env.Wall, Logger: env.Logger})
 	if err != nil {
 		return err
 	}

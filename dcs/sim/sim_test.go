@@ -20,7 +20,7 @@ import (
 
 // counter increments a counter in the store while it holds a lock.
 func counter(ctx context.Context, env *Env) error {
-	locker, err := lock.New(lock.Config{Store: env.Store, Clock: env.Clock, Wall: env.Wall, Logger: env.Logger})
+	locker, err := lock.NewLocker(lock.LockerConfig{Store: env.Store, Clock: env.Clock, Wall: env.Wall, Logger: env.Logger})
 	if err != nil {
 		return err
 	}

@@ -40,7 +40,7 @@ func counter(ctx context.Context, env hatest.Env) error {
 }
 
 // TestCustomAgent shows how to simulate a custom agent. It disconnects the lock holder from the
-// store and waits for another host to take over. See examples/simulation for agents that manage
+// store and waits for another host to take over. See examples/agent for agents that manage
 // PostgreSQL servers.
 func TestCustomAgent(t *testing.T) {
 	t.Parallel()

@@ -28,6 +28,9 @@ type FixtureConfig struct {
 	// EmptyQuorum leaves the replicas out of the quorum, so that commits wait for no standby.
 	// Otherwise all replicas are members, and commits wait for half of them, rounded up.
 	EmptyQuorum bool
+	// NoCluster leaves the store and the nodes empty. Use it to test a loop around an ha.Instance, which
+	// then creates the cluster. Fixture.Office and the nodes' Member and MemberLock are zero.
+	NoCluster bool
 }
 
 // Fixture is a cluster in its first term, for unit tests of code that uses the pieces of package
@@ -85,6 +88,14 @@ func NewFixture(cfg FixtureConfig) *Fixture {
 	for _, name := range cfg.Nodes {
 		f.nodes = append(f.nodes, f.newNode(name))
 	}
+	if cfg.NoCluster {
+		return f
+	}
+	for _, n := range f.nodes {
+		n.Member = quorum.Member{Node: n.Name, Incarnation: fixtureIncarnation}
+		panicOn(n.Memory.Update(func(s *localstate.LocalState) { s.Incarnation = fixtureIncarnation }))
+		panicOn(n.Memory.Pledge(1, fixtureNonce))
+	}
 	primary, replicas := f.nodes[0], f.nodes[1:]
 	recorded := quorum.Config{Mode: quorum.ModeQuorum, Primary: primary.Member}
 	if !cfg.EmptyQuorum {
@@ -111,12 +122,12 @@ func NewFixture(cfg FixtureConfig) *Fixture {
 
 func (f *Fixture) newNode(name string) *FixtureNode {
 	n := &FixtureNode{
-		Name: name, Member: quorum.Member{Node: name, Incarnation: fixtureIncarnation}, Store: f.Store.Client(name),
+		Name:     name,
+		Store:    f.Store.Client(name),
 		Postgres: orPanic(f.Servers.Controller(name, &pgtest.Driver{Cluster: f.Servers})),
-		Memory:   orPanic(localstate.OpenMemory(&memoryDisk{state: localstate.LocalState{Incarnation: fixtureIncarnation}})),
+		Memory:   orPanic(localstate.OpenMemory(NewDisk())),
 	}
-	n.Locker = orPanic(lock.New(lock.Config{Store: n.Store, Clock: f.Clock}))
-	panicOn(n.Memory.Pledge(1, fixtureNonce))
+	n.Locker = orPanic(lock.NewLocker(lock.LockerConfig{Store: n.Store, Clock: f.Clock}))
 	return n
 }
 

@@ -42,13 +42,15 @@ func (s *simulation) preservedNodes() []string {
 	})
 }
 
-// discardPreservedData runs "pghad reinit" for each preserved node, or "pghad reset" if the node
-// refuses the cluster's records.
+// discardPreservedData runs "pghad reinit" for each preserved node. If the node refuses the cluster's
+// records, or its agent accepts no such request, the operator moves its data and its state away, as
+// "pghad reset" does.
 func (s *simulation) discardPreservedData() {
 	for _, name := range s.preservedNodes() {
 		h := s.world.host(name)
 		s.destroyed[s.member(name)] = true
-		if !s.isStray(name) {
+		lacksReinit := h.Alive() && h.agent.obeys == nil
+		if !s.isStray(name) && !lacksReinit {
 			s.order(Incident{Verb: "reinit"}, h)
 		} else if boot := h.Crash(); boot != nil {
 			h.disk = localstate.LocalState{}

@@ -69,7 +69,7 @@ func TestSameSeedSameRun(t *testing.T) {
 
 // leader is an agent that works while its lease is valid and then reacquires the lock.
 func leader(ctx context.Context, env hatest.Env) error {
-	locker, err := lock.New(lock.Config{Store: env.Store, Clock: env.Clock, Wall: env.Wall, Logger: env.Logger})
+	locker, err := lock.NewLocker(lock.LockerConfig{Store: env.Store, Clock: env.Clock, Wall: env.Wall, Logger: env.Logger})
 	if err != nil {
 		return err
 	}

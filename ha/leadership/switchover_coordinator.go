@@ -17,6 +17,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/switchover"
+	"github.com/pghad/pghad/ha/syncrep"
 	"github.com/pghad/pghad/ha/timing"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/defaults"
@@ -35,6 +36,8 @@ type Leaver interface {
 
 // SwitchoverConfig configures a [SwitchoverCoordinator]. Store, Keys, Postgres, Memory and Name are
 // required.
+//
+// Deprecated: use ha.SwitchoverConfig, whose Events.Switchover replaces OnPhase.
 type SwitchoverConfig struct {
 	Store    dcs.Store
 	Keys     record.Keys
@@ -51,6 +54,8 @@ type SwitchoverConfig struct {
 	OnPhase func(SwitchoverInfo) // optional; called when this node advances a switchover
 	// DrainingClients is optional; see the field of ha.NodeConfig with that name.
 	DrainingClients func() (busy, unconfirmed bool)
+	// Tracker is optional; see the field of ha.SwitchoverConfig with that name.
+	Tracker *syncrep.QuorumTracker
 	// OnShutdown is optional. It is called before the server is stopped, which can block Step for
 	// minutes, and the returned function is called afterward. The shutdown is abandoned if the returned
 	// context, which must be derived from ctx, is canceled.
@@ -163,6 +168,8 @@ type SwitchoverOutcome struct {
 }
 
 // NewSwitchoverCoordinator validates cfg and returns a SwitchoverCoordinator.
+//
+// Deprecated: use ha.NewSwitchoverCoordinator.
 func NewSwitchoverCoordinator(cfg SwitchoverConfig) (*SwitchoverCoordinator, error) {
 	switch {
 	case cfg.Store == nil || cfg.Postgres == nil || cfg.Memory == nil:
@@ -330,7 +337,7 @@ func (c *SwitchoverCoordinator) view(seen SwitchoverSeen) switchover.View {
 		Next:        asked.Next,
 		Candidates:  clusterstate.Candidates(now, seen.Server),
 		Maintenance: seen.Maintenance,
-		Busy:        cmp.Or(seen.Busy, historySizeProblem(now)),
+		Busy:        cmp.Or(seen.Busy, c.quorumProblem(), historySizeProblem(now)),
 		Prepared:    c.prepared(elapsed < prepare/2),
 		Trouble:     c.trouble,
 		Speed:       c.walRate.speed,
@@ -344,6 +351,15 @@ func (c *SwitchoverCoordinator) view(seen SwitchoverSeen) switchover.View {
 		view.Garbled = now.SwitchoverErr.Error()
 	}
 	return view
+}
+
+// quorumProblem returns a reason if a write to the quorum record may still be applied, or "". The
+// handover is conditional on that record, so it could fail after the server has been stopped.
+func (c *SwitchoverCoordinator) quorumProblem() string {
+	if c.cfg.Tracker == nil || c.cfg.Tracker.Settled() {
+		return ""
+	}
+	return "a quorum change has an unknown outcome"
 }
 
 // sample returns the server's counters, which never change if it does not report them.

@@ -43,3 +43,9 @@ func (r *requirements) set(recorded, inForce pg.SyncSetting) {
 	r.recorded = recorded
 	r.inForce = inForce
 }
+
+func (r *requirements) clear() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.known = false
+}

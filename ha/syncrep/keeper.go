@@ -104,7 +104,7 @@ type lockMethod func(
 
 // withLock runs work while holding the lock that ensures that only one Keeper writes the record.
 func (k *Keeper) withLock(ctx context.Context, hold lockMethod, work func(context.Context, *lock.Lease) error) error {
-	locker, err := lock.New(lock.Config{Store: k.cfg.Store, Clock: k.cfg.Clock, Logger: k.cfg.Logger})
+	locker, err := lock.NewLocker(lock.LockerConfig{Store: k.cfg.Store, Clock: k.cfg.Clock, Logger: k.cfg.Logger})
 	if err != nil {
 		return err
 	}

@@ -198,12 +198,16 @@ func (t *QuorumTracker) Want(mode quorum.Mode, strict bool) {
 // report is the one in effect.
 func (t *QuorumTracker) Settled() bool { return !t.unsettled }
 
-// Close cancels any running CHECKPOINT and waits for it to return.
+// Close cancels any running CHECKPOINT and waits for it to return. Call it when the term ends. The
+// tracker can then be used for a later term.
 func (t *QuorumTracker) Close() {
 	if t.job != nil {
 		t.job.cancel()
 		<-t.job.done
+		t.job = nil
 	}
+	t.away = nil
+	t.required.clear()
 }
 
 // Observe reads the input of Step from the store, for callers that do not read it themselves. The

@@ -593,3 +593,36 @@ func TestQuorumTrackerWarnsWhenRelaxed(t *testing.T) {
 		})
 	}
 }
+
+func TestQuorumTrackerStartsOverAfterClose(t *testing.T) {
+	t.Run("checkpoint", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			server := newSyncServer("b.1")
+			r := newTrackerRig(t, server, alone())
+			r.join("b.1")
+			_, err := r.step()
+			require.NoError(t, err)
+			synctest.Wait()
+			r.tracker.Close()
+			r.requireIdle(with(1, "b.1"))
+			require.Equal(t, 2*quorum.Checkpoints, server.checkpoints, "the checkpoints of an earlier term prove nothing")
+		})
+	})
+	t.Run("absence and confirmation", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			server := newSyncServer("b.1", "c.1")
+			r := newTrackerRig(t, server, with(1, "b.1", "c.1"))
+			server.change(func() { server.setting = with(1, "b.1", "c.1").Setting() })
+			r.join("b.1")
+			r.runUntilIdle()
+			view, err := server.SyncView(t.Context())
+			require.NoError(t, err)
+			require.NotZero(t, r.tracker.Confirmed(view))
+
+			r.tracker.Close()
+			require.Zero(t, r.tracker.Confirmed(view))
+			time.Sleep(timing.DefaultRemovalDelay)
+			r.requireIdle(with(1, "b.1", "c.1"))
+		})
+	})
+}
