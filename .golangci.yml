@@ -212,10 +212,11 @@ linters:
       # SQL repeats column names, and selects all columns of subqueries and of unnest.
       - path: ^dcs/postgres/statements\.go$
         linters: [dupword, unqueryvet]
-      # These tests are the examples of docs/library.md. They check the cluster's state instead of the loops' results.
-      - path: ^examples/pieces/pieces_test\.go$
-        linters: [errcheck]
-      # This program is quoted in docs/library.md. Its operator chooses the file that it checks.
+      # The tests of a package may use the constructors that are deprecated in favor of those in package ha.
+      - path: ^ha/leadership/.*_test\.go$
+        linters: [staticcheck]
+        text: SA1019
+      # This program is quoted in docs/embedding.md. Its operator chooses the file that it checks.
       - path: ^examples/policy/main\.go$
         linters: [gosec]
         text: G703

@@ -1,6 +1,6 @@
 // Package pghad provides high availability for PostgreSQL as a Go library. This package contains no
-// code. It is a guide to the other packages, and docs/library.md has a program for each
-// piece. README.md introduces the pghad daemon.
+// code. It is a guide to the other packages, and docs/library.md builds a small daemon from
+// them. README.md introduces the pghad daemon.
 //
 // # Packages to import
 //
@@ -9,8 +9,8 @@
 //   - [github.com/pghad/pghad/agent] runs the complete daemon inside your own program, and inspects
 //     clusters. [github.com/pghad/pghad/ha/view] defines the results.
 //   - [github.com/pghad/pghad/ha] has five pieces that each work on their own (Locker,
-//     QuorumTracker, Elector, SwitchoverCoordinator and PostgresController), and Node, the control
-//     loop that combines them.
+//     QuorumTracker, Elector, SwitchoverCoordinator and PostgresController). Instance connects them
+//     for a control loop of your own, whose roles are in ha/role, and Node is a complete loop.
 //   - [github.com/pghad/pghad/ha/record] defines a cluster's keys and records, which the pieces and
 //     failover policies take as input.
 //   - [github.com/pghad/pghad/pg] defines the types and interfaces for a PostgreSQL server, and
@@ -46,7 +46,7 @@
 // The other public packages are low-level. They stay compatible too, but a program needs them only
 // for these tasks:
 //
-//   - Writing a control loop of its own: ha/cascade, ha/election, ha/quorum, ha/rejoin, ha/role and
+//   - Managing a server without Instance or Node: ha/cascade, ha/election, ha/quorum, ha/rejoin, ha/role and
 //     ha/switchover contain the decision rules. ha/leadership, ha/localstate, ha/syncrep and
 //     ha/timing implement the types that package ha exports.
 //   - Sending operator commands, such as a switchover request: ha/admin.

@@ -2,10 +2,9 @@ package agent
 
 import (
 	"encoding/json"
-	"io"
+	"fmt"
 	"net/http"
 
-	"github.com/pghad/pghad/ha/role"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -26,51 +25,52 @@ type Report struct {
 
 // Report returns the most recent state without contacting the server or the store.
 func (a *Agent) Report() Report {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.report
-}
-
-// updateReport records the result of a step and logs any change of plan.
-func (a *Agent) updateReport(plan role.Plan, v observation) {
+	status := a.instance.Status()
 	report := Report{
-		Name: a.cfg.Name, Role: a.role(v), Plan: string(plan.Action), Because: plan.Why, Waits: a.why, Leader: v.records.Leader.Holder,
-		Quorum: v.records.Quorum.Value.Config.String(), Server: string(v.server.Process), Open: v.server.GateOpen,
-		Alive: v.server.Health == pg.HealthAlive,
+		Name:    status.Name,
+		Role:    "replica",
+		Plan:    status.Plan,
+		Because: status.Because,
+		Waits:   status.Why,
+		Leader:  status.Leader,
+		Term:    status.Term,
+		Quorum:  status.Recorded.String(),
+		Server:  string(status.Server.Process),
+		Open:    status.Server.GateOpen,
+		Alive:   status.Server.Health == pg.HealthAlive && status.Hangs == "",
 	}
-	if a.office != nil {
-		report.Term = a.office.Term
+	switch {
+	// Unlike the last observation, WritableUntil shows at once that the write lease has expired.
+	case status.Server.IsPrimary() && !status.WritableUntil.IsZero():
+		report.Role = "primary"
+	case status.Local.SystemID == "":
+		report.Role = "uninitialized"
 	}
-	a.mu.Lock()
-	before := a.report
-	a.report = report
-	a.mu.Unlock()
-	if before.Plan != report.Plan || before.Waits != report.Waits {
-		a.cfg.Logger.Info("plan", "action", report.Plan, "because", report.Because, "waits", report.Waits)
-	}
+	return report
 }
 
 // Handler serves /health, /role and /status. /role returns 200 only on a primary that accepts
 // clients. The responses come from memory, so a hung store or server cannot block them.
 func (a *Agent) Handler() http.Handler {
 	mux := http.NewServeMux()
-	answer := func(path string, healthy func(Report) bool, text func(Report) string) {
-		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, _ *http.Request) {
-			report := a.Report()
-			if !healthy(report) {
-				w.WriteHeader(http.StatusServiceUnavailable)
-			}
-			_, _ = io.WriteString(w, text(report)+"\n")
-		})
-	}
-	answer("/health", func(r Report) bool { return r.Alive }, func(r Report) string { return r.Server })
-	answer("/role", func(r Report) bool { return r.Role == "primary" && r.Open }, func(r Report) string { return r.Role })
-	answer("/status", func(Report) bool { return true }, func(r Report) string {
-		text, err := json.MarshalIndent(r, "", "  ")
-		if err != nil {
-			return err.Error()
-		}
-		return string(text)
+	mux.HandleFunc("GET /health", func(w http.ResponseWriter, _ *http.Request) {
+		report := a.Report()
+		respond(w, report.Alive, report.Server)
+	})
+	mux.HandleFunc("GET /role", func(w http.ResponseWriter, _ *http.Request) {
+		report := a.Report()
+		respond(w, report.Role == "primary" && report.Open, report.Role)
+	})
+	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(a.Report()) // This fails only if the client has disconnected.
 	})
 	return mux
+}
+
+func respond(w http.ResponseWriter, healthy bool, text string) {
+	if !healthy {
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}
+	_, _ = fmt.Fprintln(w, text)
 }

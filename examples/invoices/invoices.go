@@ -31,7 +31,7 @@ type Sender struct {
 
 // Run sends invoices until ctx ends.
 func (s *Sender) Run(ctx context.Context) error {
-	locker, err := lock.New(lock.Config{Store: s.Store, Clock: s.Clock, Wall: s.Wall})
+	locker, err := lock.NewLocker(lock.LockerConfig{Store: s.Store, Clock: s.Clock, Wall: s.Wall})
 	if err != nil {
 		return err
 	}

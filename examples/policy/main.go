@@ -1,4 +1,4 @@
-// Command policy is the pghad agent with a custom failover policy. See docs/library.md.
+// Command policy is the pghad agent with a custom failover policy. See docs/embedding.md.
 package main
 
 import (

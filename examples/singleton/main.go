@@ -49,7 +49,7 @@ func run(ctx context.Context, pool *pgxpool.Pool, name string, work func(context
 	if err := store.Migrate(ctx); err != nil {
 		return err
 	}
-	locker, err := lock.New(lock.Config{Store: store, TTL: 10 * time.Second})
+	locker, err := lock.NewLocker(lock.LockerConfig{Store: store, TTL: 10 * time.Second})
 	if err != nil {
 		return err
 	}

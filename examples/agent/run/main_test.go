@@ -16,11 +16,17 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/etcd"
+	"github.com/pghad/pghad/dcs/zk"
 	"github.com/pghad/pghad/examples/agent"
+	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -45,7 +51,7 @@ type node struct {
 	dir   string
 	port  int
 	http  string
-	etcd  string
+	flags []string // select the store and the TTL
 	cmd   *exec.Cmd
 	child *testbed.Child
 }
@@ -55,8 +61,9 @@ func (n *node) start() {
 	log, err := os.OpenFile(n.dir+".log", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	require.NoError(n.t, err)
 	defer log.Close() //nolint:errcheck // the child has its own descriptor
-	n.cmd = exec.Command(os.Args[0], "-name", n.name, "-dir", n.dir, "-port", strconv.Itoa(n.port), "-http", n.http, "-etcd", n.etcd,
-		"-ttl", "1m", "-hba", "host all all 127.0.0.1/32 trust", "-create="+strconv.FormatBool(n.name == "a"))
+	n.cmd = exec.Command(os.Args[0], "-name", n.name, "-dir", n.dir, "-port", strconv.Itoa(n.port), "-http", n.http,
+		"-hba", "host all all 127.0.0.1/32 trust", "-create="+strconv.FormatBool(n.name == "a"))
+	n.cmd.Args = append(n.cmd.Args, n.flags...)
 	n.cmd.Env, n.cmd.Stdout, n.cmd.Stderr = append(os.Environ(), asProgram+"=1"), log, log
 	n.child, err = testbed.StartChild(n.cmd, syscall.SIGTERM)
 	require.NoError(n.t, err)
@@ -115,19 +122,20 @@ func (n *node) connect() (*pgx.Conn, error) {
 type cluster struct {
 	t     *testing.T
 	nodes []*node
-	store *testbed.EtcdServer
+
+	lastID       int   // of the last insert that was attempted
+	acknowledged []int // the IDs of the rows whose commits have succeeded
 }
 
-func newCluster(t *testing.T) *cluster {
+func newCluster(t *testing.T, flags ...string) *cluster {
 	t.Helper()
 	testbed.NeedPostgres(t)
-	store := testbed.StartEtcd(t)
 	ports, err := testbed.FreePorts(6)
 	require.NoError(t, err)
-	c, dir := &cluster{t: t, store: store}, testbed.Dir(t)
+	c, dir := &cluster{t: t}, testbed.Dir(t)
 	for i, name := range []string{"a", "b", "c"} {
 		c.nodes = append(c.nodes, &node{
-			t: t, name: name, dir: filepath.Join(dir, name), port: ports[2*i], http: "127.0.0.1:" + strconv.Itoa(ports[2*i+1]), etcd: store.Endpoints()[0],
+			t: t, name: name, dir: filepath.Join(dir, name), port: ports[2*i], http: "127.0.0.1:" + strconv.Itoa(ports[2*i+1]), flags: flags,
 		})
 	}
 	t.Cleanup(func() {
@@ -149,9 +157,9 @@ func newCluster(t *testing.T) *cluster {
 }
 
 // revokeLease revokes the leader's lease, so that the test does not have to wait for it to expire.
-func (c *cluster) revokeLease() {
+func (c *cluster) revokeLease(endpoints []string) {
 	c.t.Helper()
-	client, err := clientv3.New(clientv3.Config{Endpoints: c.store.Endpoints()})
+	client, err := clientv3.New(clientv3.Config{Endpoints: endpoints})
 	require.NoError(c.t, err)
 	defer client.Close() //nolint:errcheck // the requests have completed
 	keys, err := record.NewKeys("service", "example")
@@ -180,64 +188,113 @@ func (c *cluster) await(recorded string) *node {
 	return leader
 }
 
-// insert commits rows on a node and returns the number that were acknowledged.
-func (c *cluster) insert(n *node, rows int) (acknowledged int) {
+// insert commits rows on a node until it has inserted the given number, or a statement fails.
+func (c *cluster) insert(n *node, rows int) error {
 	conn, err := n.connect()
 	if err != nil {
-		return 0
+		return err
 	}
 	defer conn.Close(c.t.Context()) //nolint:errcheck // the commits are already acknowledged
-	_, err = conn.Exec(c.t.Context(), "CREATE TABLE IF NOT EXISTS orders (id serial, node text)")
-	for err == nil && acknowledged < rows {
-		if _, err = conn.Exec(c.t.Context(), "INSERT INTO orders (node) VALUES ($1)", n.name); err == nil {
-			acknowledged++
-		}
+	if _, err := conn.Exec(c.t.Context(), "CREATE TABLE IF NOT EXISTS orders (id int PRIMARY KEY)"); err != nil {
+		return err
 	}
-	return acknowledged
+	for range rows {
+		c.lastID++
+		if _, err := conn.Exec(c.t.Context(), "INSERT INTO orders VALUES ($1)", c.lastID); err != nil {
+			return err
+		}
+		c.acknowledged = append(c.acknowledged, c.lastID)
+	}
+	return nil
 }
 
-// rowCount returns the number of rows on the node, or -1 on an error.
-func (n *node) rowCount() (rows int) {
+// interrupt runs an event while a client writes to the primary, and waits for that client to fail.
+func (c *cluster) interrupt(primary *node, event func()) {
+	c.t.Helper()
+	require.NoError(c.t, c.insert(primary, 20))
+	underLoad := []int{c.lastID + 50}
+	failed := make(chan error, 1)
+	go func() { failed <- c.insert(primary, 1<<30) }()
+	require.Eventually(c.t, func() bool { return primary.hasRows(underLoad) }, waitTimeout, 50*time.Millisecond)
+	event()
+	require.Error(c.t, <-failed)
+}
+
+// hasRows reports whether the node responds and has all of the given rows.
+func (n *node) hasRows(ids []int) bool {
 	conn, err := n.connect()
 	if err != nil {
-		return -1
+		return false
 	}
 	defer conn.Close(n.t.Context()) //nolint:errcheck // the connection is only read
-	if err := conn.QueryRow(n.t.Context(), "SELECT count(*) FROM orders").Scan(&rows); err != nil {
-		return -1
-	}
-	return rows
+	var found int
+	err = conn.QueryRow(n.t.Context(), "SELECT count(*) FROM orders WHERE id = ANY($1)", ids).Scan(&found)
+	return err == nil && found == len(ids)
 }
 
-// TestCluster verifies on real servers that no acknowledged row is lost when the primary's host
-// fails under load, and that the node rejoins.
-func TestCluster(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t)
-	first := c.await("ANY 1")
-	acknowledged := c.insert(first, 100)
-	require.Equal(t, 100, acknowledged)
+// awaitReplica waits until a former primary has all rows, and all three nodes are in the quorum.
+func (c *cluster) awaitReplica(replica, primary *node) {
+	c.t.Helper()
+	require.NoError(c.t, c.insert(primary, 20))
+	require.Eventually(c.t, func() bool { return replica.hasRows(c.acknowledged) }, waitTimeout, 50*time.Millisecond)
+	require.Eventually(c.t, func() bool { return strings.Count(primary.report().Quorum, ".") == 3 }, waitTimeout, 50*time.Millisecond)
+	require.Eventually(c.t, func() bool { // a new agent needs a step to determine its role
+		code, role := replica.get("/role")
+		return code == http.StatusServiceUnavailable && role == "replica\n"
+	}, waitTimeout, 50*time.Millisecond)
+}
 
-	written := make(chan int)
-	go func() { written <- c.insert(first, 1<<30) }()
-	require.Eventually(t, func() bool { return first.rowCount() > 200 }, waitTimeout, 50*time.Millisecond)
-	first.kill()
-	acknowledged += <-written
-	c.revokeLease()
+// failOverAndBack kills the primary's host under load, lets it rejoin, and switches over to it under
+// load. No acknowledged row may be lost. The expire function may shorten the wait for the leader lock.
+func (c *cluster) failOverAndBack(store dcs.Store, expire func()) {
+	t := c.t
+	t.Helper()
+	first := c.await("ANY 1")
+	c.awaitReplica(c.nodes[2], first)
+	c.interrupt(first, first.kill)
+	expire()
 
 	second := c.await("ANY 1")
 	require.NotEqual(t, first.name, second.name)
-	require.GreaterOrEqual(t, second.rowCount(), acknowledged, "an acknowledged row was lost")
+	require.True(t, second.hasRows(c.acknowledged), "the failover lost an acknowledged row")
 	code, _ := second.get("/health")
 	require.Equal(t, http.StatusOK, code)
-	acknowledged += c.insert(second, 50)
-
-	// The failed node rejoins as a replica and receives all rows.
 	first.start()
-	require.Eventually(t, func() bool { return first.rowCount() >= acknowledged }, waitTimeout, 50*time.Millisecond)
-	require.Eventually(t, func() bool { return strings.Count(second.report().Quorum, ".") == 3 }, waitTimeout, 50*time.Millisecond)
-	require.Eventually(t, func() bool { // a new agent needs a step to determine its role
-		code, role := first.get("/role")
-		return code == http.StatusServiceUnavailable && role == "replica\n"
-	}, waitTimeout, 50*time.Millisecond)
+	c.awaitReplica(first, second)
+
+	keys, err := record.NewKeys("service", "example")
+	require.NoError(t, err)
+	operator, err := admin.NewOperator(admin.OperatorConfig{Store: store, Keys: keys})
+	require.NoError(t, err)
+	c.interrupt(second, func() {
+		require.EventuallyWithT(t, func(t *assert.CollectT) { // the leader's status may not show the replica yet
+			_, err := operator.ScheduleSwitchover(c.t.Context(), admin.SwitchoverRequest{To: first.name, By: "test"})
+			require.NoError(t, err)
+		}, waitTimeout, 100*time.Millisecond)
+	})
+	require.Eventually(t, func() bool { return first.report().Role == "primary" }, waitTimeout, 50*time.Millisecond)
+	require.Same(t, first, c.await("ANY 1"))
+	require.True(t, first.hasRows(c.acknowledged), "the switchover lost an acknowledged row")
+	c.awaitReplica(second, first)
+}
+
+func TestCluster(t *testing.T) {
+	t.Parallel()
+	endpoints := testbed.StartEtcd(t).Endpoints()
+	store, err := etcd.Open(t.Context(), etcd.Config{Endpoints: endpoints})
+	require.NoError(t, err)
+	defer store.Close() //nolint:errcheck // the requests have completed
+	c := newCluster(t, "-etcd", endpoints[0], "-ttl", "1m")
+	c.failOverAndBack(store, func() { c.revokeLease(endpoints) })
+}
+
+func TestClusterOnZooKeeper(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	address := testbed.StartZooKeeper(t).Address()
+	store, err := zk.Open(t.Context(), zk.Config{Servers: []string{address}})
+	require.NoError(t, err)
+	defer store.Close() //nolint:errcheck // the requests have completed
+	c := newCluster(t, "-zookeeper", address, "-ttl", "20s")
+	c.failOverAndBack(store, func() {})
 }

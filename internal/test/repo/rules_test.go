@@ -161,8 +161,8 @@ var rules = []rule{
 		neverDirectly: []string{"./internal/..."},
 	},
 	{
-		description: "the custom agent and simulation examples must not depend on a store or a database client",
-		from:        []string{"./examples/agent", "./examples/simulation"},
+		description: "the custom agent example must not depend on a store or a database client",
+		from:        []string{"./examples/agent"},
 		only: []string{
 			"std", "./dcs", "./dcs/lock", "./dcs/internal/...", "./pg", "./ha/...",
 			"./internal/clusterstate", "./internal/durable", "./internal/defaults", "./internal/leasing", "./internal/safeguard", "./internal/timectx",

@@ -1,4 +1,4 @@
-package pieces
+package main
 
 import (
 	"context"
@@ -8,7 +8,7 @@ import (
 	"github.com/pghad/pghad/ha/hatest"
 )
 
-func TestAgent(t *testing.T) {
+func TestSimulation(t *testing.T) {
 	hatest.Check(t, hatest.Simulation{
 		Seeds: 2,
 		Agent: func(ctx context.Context, env hatest.Env, plan hatest.Plan) error {
