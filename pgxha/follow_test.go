@@ -3,256 +3,93 @@ package pgxha
 import (
 	"context"
 	"encoding/json"
-	"errors"
-	"fmt"
+	"io"
+	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/watch"
 )
 
-// fakeAgent serves a report that the test controls. It responds without waiting for a change.
-type fakeAgent struct {
-	url    string
-	report atomic.Pointer[watch.Report]
-}
+// The tests that need PostgreSQL are in internal/suite.
 
-func startAgent(t *testing.T) *fakeAgent {
+// startFakeServer returns the address of a server that accepts every login and runs no query.
+func startFakeServer(t *testing.T) string {
 	t.Helper()
-	a := &fakeAgent{}
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		_ = json.NewEncoder(w).Encode(a.report.Load())
-	}))
-	t.Cleanup(server.Close)
-	a.url = server.URL
-	a.set(watch.Report{})
-	return a
-}
-
-func (a *fakeAgent) set(r watch.Report) {
-	r.Version = fmt.Sprint(r)
-	a.report.Store(&r)
-}
-
-// announce makes the agent report the server as the primary, and waits until the pool knows.
-func (f *fixture) announce(a *fakeAgent, server *testbed.PostgresServer, term uint64, s watch.State) {
-	f.t.Helper()
-	primary := watch.Server{Node: server.Address(), Address: server.Address(), Term: term, State: s}
-	a.set(watch.Report{Server: primary, Role: watch.RolePrimary, Primary: primary})
-	f.awaitView(func(v watch.View) bool { return v.Primary == primary })
-}
-
-func (f *fixture) awaitView(good func(watch.View) bool) {
-	for s := f.state.Load(); !good(s.view); s = f.state.Load() {
-		<-s.changed
-	}
-}
-
-// awaitWaiting waits until the given number of requests is on hold.
-func (f *fixture) awaitWaiting(want int64) {
-	f.t.Helper()
-	require.NoError(f.t, testbed.Until(f.t.Context(), time.Millisecond, "requests on hold", func(context.Context) error {
-		if stat := f.Stat(); stat.Waiting != want || !stat.Holding {
-			return fmt.Errorf("%+v", stat)
-		}
-		return nil
-	}))
-}
-
-// copyServer starts a writable copy of the fixture's server.
-func (f *fixture) copyServer() *testbed.PostgresServer {
-	f.t.Helper()
-	twin, err := testbed.NewPostgres(testbed.PostgresConfig{Dir: testbed.Dir(f.t)})
-	require.NoError(f.t, err)
-	f.t.Cleanup(func() { require.NoError(f.t, twin.Kill()) })
-	twin.Password = f.server.Password
-	require.NoError(f.t, twin.CopyFrom(f.t.Context(), f.server.Host(), f.server.Port(), f.server.Superuser, f.server.Password))
-	require.NoError(f.t, twin.Start(f.t.Context()))
-	return twin
-}
-
-const portSQL = "SELECT inet_server_port()"
-
-// startQuery runs portSQL on the pool in the background. The result is the port or an error.
-func (f *fixture) startQuery() <-chan any {
-	result := make(chan any, 1)
-	go func() {
-		var port int
-		if err := f.pool.QueryRow(f.t.Context(), portSQL).Scan(&port); err != nil {
-			result <- err
-			return
-		}
-		result <- port
-	}()
-	return result
-}
-
-// TestFollow moves the primary between two servers, of which the connection string has only one.
-func TestFollow(t *testing.T) {
-	t.Parallel()
-	ctx, agent := t.Context(), startAgent(t)
-	f := &fixture{t: t, server: startServer(t)}
-	a, b := f.server, f.copyServer()
-	f.connect(agent.url)
-	f.announce(agent, a, 1, watch.Open)
-	require.Equal(t, a.Port(), <-f.startQuery())
-
-	// A drain holds new queries, but not those of an open transaction. A connection that is merely
-	// checked out does not lift the hold.
-	listener, err := f.pool.Acquire(ctx)
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	defer listener.Release()
-	tx, err := f.pool.Begin(ctx)
-	require.NoError(t, err)
-	f.announce(agent, a, 1, watch.Draining)
-	require.NoError(t, tx.Commit(ctx))
-	held := f.startQuery()
-	brief, cancel := context.WithTimeout(ctx, stallWindow)
-	defer cancel()
-	require.ErrorIs(t, f.pool.Ping(brief), context.DeadlineExceeded)
-	f.announce(agent, b, 2, watch.Open)
-	require.Equal(t, b.Port(), <-held)
-	_, err = listener.Conn().WaitForNotification(ctx)
-	require.Error(t, err, "a connection to the former primary must return an error")
-	listener.Release()
-
-	// A transaction that needs a second connection can finish during a drain. The test restarts the
-	// drain in case this process was too slow to use the window.
-	tx, err = f.pool.Begin(ctx)
-	require.NoError(t, err)
-	f.announce(agent, b, 2, watch.Draining)
-	require.NoError(t, testbed.Until(ctx, pollInterval, "a second connection", func(context.Context) error {
-		next := *f.state.Load()
-		next.since = time.Now()
-		f.state.Store(&next)
-		brief, cancel := context.WithTimeout(ctx, 2*stallWindow)
-		defer cancel()
-		return f.pool.Ping(brief)
-	}))
-	require.NoError(t, tx.Commit(ctx))
-
-	// A query does not fail if the server is down before the agents report it.
-	f.announce(agent, b, 2, watch.Open)
-	require.NoError(t, b.Kill())
-	held = f.startQuery()
-	f.announce(agent, a, 3, watch.Open)
-	require.Equal(t, a.Port(), <-held)
-
-	// Write leaves a frozen server as soon as another one is the primary.
-	require.NoError(t, b.Start(ctx))
-	var port int
-	_, err = f.Write(ctx, f.pool, pgx.TxOptions{}, func(tx pgx.Tx) error {
-		if f.runs.Add(1) == 1 {
-			require.NoError(t, a.Pause())
-			f.announce(agent, b, 4, watch.Open)
-		}
-		return tx.QueryRow(ctx, portSQL).Scan(&port)
+	var sessions sync.WaitGroup
+	t.Cleanup(func() {
+		_ = listener.Close()
+		sessions.Wait()
 	})
-	require.NoError(t, errors.Join(err, a.Resume()))
-	require.Equal(t, b.Port(), port)
-
-	stat := f.Stat()
-	require.Equal(t, []any{b.Address(), "open", false, int64(3)}, []any{stat.Address, stat.State, stat.Holding, stat.PrimaryChanges})
-	require.Positive(t, stat.HeldTime)
-
-	f.Close()
-	require.ErrorIs(t, f.pool.Ping(ctx), errClosed)
+	sessions.Go(func() {
+		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
+			sessions.Go(func() {
+				backend := pgproto3.NewBackend(conn, conn)
+				backend.Send(&pgproto3.AuthenticationOk{})
+				backend.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
+				_ = backend.Flush()
+				_, _ = io.Copy(io.Discard, conn)
+				_ = conn.Close()
+			})
+		}
+	})
+	return listener.Addr().String()
 }
 
 // TestDrainWaitsForRelease verifies that the pool confirms a drain only when no connection is in use.
 func TestDrainWaitsForRelease(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	f, agent := newGuidedFixture(t, nil)
-	conn, err := f.pool.Acquire(ctx)
+	address := startFakeServer(t)
+	var draining atomic.Bool
+	agent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		primary := watch.Server{Node: "a", Address: address, Term: 1, State: watch.Open}
+		if draining.Load() {
+			primary.State = watch.Draining
+		}
+		_ = json.NewEncoder(w).Encode(watch.Report{Version: string(primary.State), Server: primary, Role: watch.RolePrimary, Primary: primary})
+	}))
+	defer agent.Close()
+	cfg, err := pgxpool.ParseConfig("postgresql://app@" + address + "/?sslmode=disable")
 	require.NoError(t, err)
+	cfg.ConnConfig.ValidateConnect = func(context.Context, *pgconn.PgConn) error { return nil }
+	c, err := Follow(cfg, Config{Agents: []string{agent.URL}, Logger: slog.New(slog.DiscardHandler)})
+	require.NoError(t, err)
+	defer c.Close()
+	pool, err := pgxpool.NewWithConfig(ctx, cfg)
+	require.NoError(t, err)
+	defer pool.Close()
+
+	conn, err := pool.Acquire(ctx)
+	require.NoError(t, err)
+	defer conn.Release()
 	own := conn.Conn()
-	_, registered := f.inUse.Swap(own, time.Now().Add(time.Hour)) // It must not expire on a slow machine.
+	_, registered := c.inUse.Swap(own, time.Now().Add(time.Hour)) // It must not expire on a slow machine.
 	require.True(t, registered)
-	f.announce(agent, f.server, 1, watch.Draining)
-	held := f.startQuery()
-	f.awaitWaiting(1)
+	draining.Store(true)
+	for s := c.state.Load(); s.view.Primary.State != watch.Draining; s = c.state.Load() {
+		<-s.changed
+	}
 	brief, cancel := context.WithTimeout(ctx, 10*drainPollInterval)
 	defer cancel()
-	f.drain(brief)
+	c.drain(brief)
 	require.Error(t, brief.Err())
 	conn.Release()
-	_, used := f.inUse.Load(own)
+	_, used := c.inUse.Load(own)
 	require.False(t, used)
-	f.drain(ctx)
-
-	// Without a leader, as in maintenance mode, the pool finds the primary itself.
-	agent.set(watch.Report{Server: watch.Server{Node: "replica"}})
-	require.Equal(t, f.server.Port(), <-held)
-}
-
-// TestReadIsNeverStale uses a diverged server, whose WAL position is far ahead of the commit.
-func TestReadIsNeverStale(t *testing.T) {
-	t.Parallel()
-	ctx, first, second := t.Context(), startAgent(t), startAgent(t)
-	f := &fixture{t: t, server: startServer(t)}
-	f.connect(first.url, second.url)
-	f.announce(first, f.server, 1, watch.Open)
-	before, err := f.insert(ctx, 1)
-	require.NoError(t, err)
-	diverged := f.copyServer()
-	_, err = diverged.Query(ctx, "SELECT pg_switch_wal(); INSERT INTO rows VALUES (0); SELECT pg_switch_wal()")
-	require.NoError(t, err)
-	after, err := f.insert(ctx, 2)
-	require.NoError(t, err)
-	second.set(watch.Report{Server: watch.Server{Node: "r", Address: diverged.Address(), State: watch.Open}, Role: watch.RoleReplica})
-	f.awaitView(func(v watch.View) bool { return len(v.Replicas) == 1 })
-
-	read := func(ctx context.Context, token Token) (port int, err error) {
-		err = f.Read(ctx, f.pool, token, func(tx pgx.Tx) error { return tx.QueryRow(ctx, portSQL).Scan(&port) })
-		return port, err
-	}
-	for _, token := range []Token{"", before} {
-		require.NoError(t, testbed.Until(ctx, pollInterval, "a read on the replica", func(ctx context.Context) error {
-			if port, err := read(ctx, token); port != diverged.Port() {
-				return errors.Join(err, errors.New("the primary was used"))
-			}
-			return nil
-		}))
-	}
-	requirePrimary := func() {
-		port, err := read(ctx, after)
-		require.NoError(t, err)
-		require.Equal(t, f.server.Port(), port)
-	}
-	requirePrimary()
-	f.sql("DELETE FROM pghad.commit_markers") // as if the token were a day old
-	requirePrimary()
-	require.NoError(t, diverged.Pause())
-	requirePrimary()
-	require.NoError(t, diverged.Resume())
-
-	// A former primary, which no standby confirms, does not serve the read either.
-	f.sql("DELETE FROM pghad.commit_markers")
-	f.requireStandby("absent")
-	waiting, cancel := context.WithCancel(ctx)
-	defer cancel()
-	done := make(chan error, 1)
-	go func() {
-		_, err := read(waiting, after)
-		done <- err
-	}()
-	f.awaitSession("wait_event = 'SyncRep'", done)
-	cancel()
-	require.ErrorIs(t, <-done, context.Canceled)
-
-	for _, token := range []Token{"x", "A.0", ".1", "A'B.1", "A.1.1"} {
-		_, err := read(ctx, token)
-		require.Error(t, err, token)
-	}
+	c.drain(ctx)
 }
 
 func TestFollowRejectsInvalidSettings(t *testing.T) {

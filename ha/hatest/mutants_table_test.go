@@ -21,7 +21,7 @@ func TestMutantsTable(t *testing.T) {
 		named[name[1]] = true
 	}
 	there := map[string]bool{}
-	for _, dir := range []string{"testdata/mutants", "../../dcs/lock/testdata/mutants"} {
+	for _, dir := range []string{"testdata/mutants", "../../dcs/lock/internal/suite/testdata/mutants"} {
 		patches, err := filepath.Glob(filepath.Join(dir, "*.patch"))
 		require.NoError(t, err)
 		require.NotEmpty(t, patches, dir)

@@ -17,7 +17,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/internal/test/testbed"
+	"github.com/pghad/pghad/internal/test/ports"
 )
 
 // fakeNode is an agent and the port of its PostgreSQL server.
@@ -33,12 +33,18 @@ type fakeNode struct {
 	held   []net.Conn
 }
 
+func listen(t *testing.T) net.Listener {
+	t.Helper()
+	address, err := ports.Address()
+	require.NoError(t, err)
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", address)
+	require.NoError(t, err)
+	return listener
+}
+
 func newFakeNode(t *testing.T, name string) *fakeNode {
 	t.Helper()
-	n := &fakeNode{name: name}
-	var err error
-	n.postgres, err = new(net.ListenConfig).Listen(t.Context(), "tcp", testbed.FreeAddress(t))
-	require.NoError(t, err)
+	n := &fakeNode{name: name, postgres: listen(t)}
 	var tasks sync.WaitGroup
 	tasks.Go(func() {
 		for conn, err := n.postgres.Accept(); err == nil; conn, err = n.postgres.Accept() {
@@ -49,9 +55,7 @@ func newFakeNode(t *testing.T, name string) *fakeNode {
 			}
 		}
 	})
-	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", testbed.FreeAddress(t))
-	require.NoError(t, err)
-	n.agent = &httptest.Server{Listener: listener, Config: &http.Server{Handler: n, ReadHeaderTimeout: time.Minute}}
+	n.agent = &httptest.Server{Listener: listen(t), Config: &http.Server{Handler: n, ReadHeaderTimeout: time.Minute}}
 	n.agent.Start()
 	t.Cleanup(func() {
 		n.killAgent()

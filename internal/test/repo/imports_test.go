@@ -25,6 +25,27 @@ func TestImports(t *testing.T) {
 	}
 }
 
+// TestSmallImportsStaySmall verifies that the go.sum of a program that imports only dcs/lock, ha or
+// pgxha lists no store client. go mod tidy follows the imports of every package that the program
+// links, and also those of their tests.
+func TestSmallImportsStaySmall(t *testing.T) {
+	t.Parallel()
+	const ownPackages = "{{with .Module}}{{if .Main}}{{$.ImportPath}}{{end}}{{end}}"
+	linked := strings.Fields(string(runGo(t, "linux", "list", "-deps", "-f", ownPackages, "./dcs/lock", "./ha", "./pgxha")))
+	require.Contains(t, linked, module+"/internal/watch")
+
+	const testDependencies = `{{if eq .Name "main"}}{{.ImportPath}} {{join .Deps " "}}{{end}}`
+	out := runGo(t, "linux", append([]string{"list", "-test", "-f", testDependencies}, linked...)...)
+	require.Contains(t, string(out), module+"/pgxha.test ")
+	for line := range strings.Lines(string(out)) {
+		test, dependencies, _ := strings.Cut(line, " ")
+		if clients := forbiddenPaths(strings.Fields(dependencies), storeClients, nil); len(clients) > 0 {
+			t.Errorf("%s depends on %s; move the tests that import testbed or a store to a directory of their own, "+
+				"such as dcs/lock/internal/suite", test, clients[0])
+		}
+	}
+}
+
 // TestPurePackagesDoNotUseTheClock verifies that pure packages do not read the time or start
 // timers.
 func TestPurePackagesDoNotUseTheClock(t *testing.T) {

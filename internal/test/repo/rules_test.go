@@ -25,10 +25,11 @@ type rule struct {
 
 // Users of package ha must not have to compile these dependencies.
 var (
-	backends  = []string{"go.etcd.io/...", "google.golang.org/grpc/...", "github.com/go-zookeeper/...", "github.com/jackc/..."}
-	tools     = []string{"github.com/spf13/...", "github.com/goccy/go-yaml/...", "golang.org/x/term/..."}
-	metrics   = []string{"github.com/prometheus/..."}
-	testSuite = []string{"./dcs/dcstest/...", "./dcs/sim/...", "./pg/pgtest/...", "./ha/hatest/..."}
+	storeClients = []string{"go.etcd.io/...", "google.golang.org/grpc/...", "github.com/go-zookeeper/...", "github.com/aws/..."}
+	backends     = append(slices.Clone(storeClients), "github.com/jackc/...")
+	tools        = []string{"github.com/spf13/...", "github.com/goccy/go-yaml/...", "golang.org/x/term/..."}
+	metrics      = []string{"github.com/prometheus/..."}
+	testSuite    = []string{"./dcs/dcstest/...", "./dcs/sim/...", "./pg/pgtest/...", "./ha/hatest/..."}
 )
 
 // Pure packages only make decisions; they neither block nor have side effects. Some of them combine

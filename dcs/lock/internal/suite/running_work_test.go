@@ -1,4 +1,4 @@
-package lock_test
+package suite_test
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package pgxha
+package suite_test
 
 import (
 	"bytes"
@@ -17,16 +17,32 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/watch"
+	"github.com/pghad/pghad/pgxha"
 )
+
+const (
+	pollInterval = 20 * time.Millisecond
+	// endedByFunction is part of the error for a function that commits or rolls back.
+	endedByFunction = "must not commit or roll back"
+)
+
+// sqlState returns the SQLSTATE of a server error, or "" for any other error.
+func sqlState(err error) string {
+	if server, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return server.Code
+	}
+	return ""
+}
 
 // fixture is a server with an unprivileged application role, and a pool for that role.
 type fixture struct {
-	*Cluster
+	*pgxha.Cluster
 
 	t      *testing.T
 	server *testbed.PostgresServer
@@ -77,7 +93,7 @@ func (f *fixture) connect(agents ...string) {
 		}
 		return &faultyConn{Conn: conn, f: f}, nil
 	}
-	f.Cluster, err = Follow(cfg, Config{Agents: agents, Logger: slog.New(slog.DiscardHandler)})
+	f.Cluster, err = pgxha.Follow(cfg, pgxha.Config{Agents: agents, Logger: slog.New(slog.DiscardHandler)})
 	require.NoError(f.t, err)
 	f.t.Cleanup(f.Close)
 	f.pool, err = pgxpool.NewWithConfig(f.t.Context(), cfg)
@@ -153,7 +169,7 @@ func loseReply(conn net.Conn, message []byte) {
 }
 
 // insert inserts a row with Write. The table has no unique constraint, so duplicates are visible.
-func (f *fixture) insert(ctx context.Context, id int) (Token, error) {
+func (f *fixture) insert(ctx context.Context, id int) (pgxha.Token, error) {
 	return f.Write(ctx, f.pool, pgx.TxOptions{}, func(tx pgx.Tx) error {
 		f.runs.Add(1)
 		_, err := tx.Exec(ctx, "INSERT INTO rows VALUES ($1)", id)
@@ -302,7 +318,7 @@ func TestExactlyOnce(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		f.breakNextCommit(func(conn net.Conn, message []byte) { loseReply(conn, message); cancel() })
 		token, err := f.insert(ctx, id)
-		require.ErrorIs(t, err, ErrOutcomeUnknown)
+		require.ErrorIs(t, err, pgxha.ErrOutcomeUnknown)
 		require.ErrorIs(t, err, context.Canceled)
 		f.requireRows(id, "1")
 		f.requireSettled(token, true)
@@ -311,7 +327,7 @@ func TestExactlyOnce(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		f.breakNextCommit(func(conn net.Conn, _ []byte) { _ = conn.Close(); cancel() })
 		token, err := f.insert(ctx, id)
-		require.ErrorIs(t, err, ErrOutcomeUnknown)
+		require.ErrorIs(t, err, pgxha.ErrOutcomeUnknown)
 		f.requireSettled(token, false)
 		f.requireRows(id, "0")
 	})
@@ -333,7 +349,7 @@ func TestExactlyOnce(t *testing.T) {
 		require.Equal(t, []int64{1, 2}, []int64{after.Retries - before.Retries, after.ResolvedCommits - before.ResolvedCommits})
 	})
 	run("read-only", func(t *testing.T, f *fixture) {
-		readOnly := func(statements string) (Token, error) {
+		readOnly := func(statements string) (pgxha.Token, error) {
 			f.stopPipelining()
 			f.breakNextCommit(loseReply)
 			return f.Write(t.Context(), f.pool, pgx.TxOptions{}, func(tx pgx.Tx) error {
@@ -345,8 +361,8 @@ func TestExactlyOnce(t *testing.T) {
 		require.NoError(t, err)
 		require.Empty(t, token)
 		_, err = readOnly(fmt.Sprintf("INSERT INTO rows VALUES (%d)", id))
-		require.ErrorIs(t, err, ErrOutcomeUnknown)
-		require.ErrorIs(t, err, ErrNoMarker)
+		require.ErrorIs(t, err, pgxha.ErrOutcomeUnknown)
+		require.ErrorIs(t, err, pgxha.ErrNoMarker)
 		f.requireRows(id, "1")
 	})
 	run("marker is deleted", func(t *testing.T, f *fixture) {
@@ -355,8 +371,8 @@ func TestExactlyOnce(t *testing.T) {
 			f.sql("DELETE FROM pghad.commit_markers")
 		})
 		_, err := f.insert(t.Context(), id)
-		require.ErrorIs(t, err, ErrOutcomeUnknown)
-		require.ErrorIs(t, err, ErrNoMarker)
+		require.ErrorIs(t, err, pgxha.ErrOutcomeUnknown)
+		require.ErrorIs(t, err, pgxha.ErrNoMarker)
 		f.requireRows(id, "1")
 	})
 	run("session is terminated", func(t *testing.T, f *fixture) {
@@ -393,14 +409,14 @@ func TestExactlyOnce(t *testing.T) {
 		done := f.startInsert(ctx, id)
 		f.awaitSession("wait_event = 'SyncRep'", done)
 		cancel()
-		require.ErrorIs(t, <-done, ErrOutcomeUnknown)
+		require.ErrorIs(t, <-done, pgxha.ErrOutcomeUnknown)
 		f.awaitNoConnections() // pgx has had its chance to send a cancel request
 		f.requireRows(id, "0")
 	})
 }
 
 // requireSettled settles a token twice, with a Cluster and a pool of its own.
-func (f *fixture) requireSettled(token Token, want bool) {
+func (f *fixture) requireSettled(token pgxha.Token, want bool) {
 	f.t.Helper()
 	other, agent := &fixture{t: f.t, server: f.server}, startAgent(f.t)
 	other.connect(agent.url)
@@ -479,16 +495,17 @@ func TestWriteErrors(t *testing.T) {
 	for name, test := range map[string]struct {
 		fn    func(pgx.Tx) error
 		is    error
+		text  string
 		state string
 		runs  int
 	}{
 		"application error": {fn: func(tx pgx.Tx) error { return errors.Join(exec("INSERT INTO rows VALUES (1)")(tx), mine) }, is: mine},
 		"error at commit":   {fn: exec("INSERT INTO rows VALUES (1); INSERT INTO uniques VALUES (1), (1)"), state: "23505"},
 		"ignored error":     {fn: func(tx pgx.Tx) error { _ = exec("INSERT INTO rows VALUES (1); SELECT 1/0")(tx); return nil }, is: pgx.ErrTxCommitRollback},
-		"Commit method":     {fn: func(tx pgx.Tx) error { return tx.Commit(ctx) }, is: errEndedByFunction},
-		"Rollback method":   {fn: func(tx pgx.Tx) error { _ = exec("INSERT INTO rows VALUES (1)")(tx); _ = tx.Rollback(ctx); return nil }, is: errEndedByFunction},
-		"COMMIT statement":  {fn: exec("COMMIT"), is: ErrOutcomeUnknown},
-		"always terminated": {fn: exec("SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(60)"), state: "57P01", runs: maxLostAttempts},
+		"Commit method":     {fn: func(tx pgx.Tx) error { return tx.Commit(ctx) }, text: endedByFunction},
+		"Rollback method":   {fn: func(tx pgx.Tx) error { _ = exec("INSERT INTO rows VALUES (1)")(tx); _ = tx.Rollback(ctx); return nil }, text: endedByFunction},
+		"COMMIT statement":  {fn: exec("COMMIT"), is: pgxha.ErrOutcomeUnknown},
+		"always terminated": {fn: exec("SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(60)"), state: "57P01", runs: 10},
 		"own timeout": {is: context.DeadlineExceeded, fn: func(tx pgx.Tx) error {
 			brief, cancel := context.WithTimeout(ctx, pollInterval)
 			defer cancel()
@@ -497,12 +514,12 @@ func TestWriteErrors(t *testing.T) {
 		}},
 	} {
 		err := write(pgx.TxOptions{}, test.fn)
-		require.Error(t, err, name)
+		require.ErrorContains(t, err, test.text, name)
 		if test.is != nil {
 			require.ErrorIs(t, err, test.is, name)
 		}
 		require.Equal(t, test.state, sqlState(err), name)
-		require.Equal(t, name == "COMMIT statement", errors.Is(err, ErrOutcomeUnknown), name)
+		require.Equal(t, name == "COMMIT statement", errors.Is(err, pgxha.ErrOutcomeUnknown), name)
 		require.EqualValues(t, max(test.runs, 1), f.runs.Load(), name)
 	}
 	f.requireRows(1, "0")

@@ -1,4 +1,4 @@
-package testbed
+package ports
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 
 func TestFreePorts(t *testing.T) {
 	t.Parallel()
-	ports, err := FreePorts(50)
+	ports, err := Free(50)
 	require.NoError(t, err)
 	seen := make(map[int]bool)
 	for _, port := range ports {
@@ -50,7 +50,9 @@ func TestFreePortsWhileForking(t *testing.T) {
 		})
 	}
 	for range 300 {
-		listener, err := net.Listen("tcp", FreeAddress(t))
+		address, err := Address()
+		require.NoError(t, err)
+		listener, err := net.Listen("tcp", address)
 		require.NoError(t, err)
 		require.NoError(t, listener.Close())
 	}

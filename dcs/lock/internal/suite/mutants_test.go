@@ -1,4 +1,4 @@
-package lock_test
+package suite_test
 
 import (
 	"os/exec"
@@ -27,7 +27,7 @@ func TestLockerMutants(t *testing.T) {
 			require.NoError(t, err)
 			found := m.Header["Found"]
 			require.NotEmpty(t, found, "the patch has no Found header")
-			overlay, err := m.Overlay(t.TempDir(), "../..")
+			overlay, err := m.Overlay(t.TempDir(), "../../../..")
 			require.NoError(t, err)
 			binary := filepath.Join(t.TempDir(), "locks.test")
 			out, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-ldflags=-s -w", "-overlay", overlay, "-o", binary, ".").CombinedOutput()

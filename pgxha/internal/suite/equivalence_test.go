@@ -1,4 +1,4 @@
-package pgxha
+package suite_test
 
 import (
 	"context"
@@ -100,7 +100,7 @@ func TestWriteIsLikeBeginTxFunc(t *testing.T) {
 			for subject, run := range subjects {
 				// Start with prepared statements. Some scripts turn the pipeline off for their second run.
 				require.NoError(t, f.pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) error {
-					delete(conn.Conn().PgConn().CustomData(), markerKey)
+					clear(conn.Conn().PgConn().CustomData()) // The connection forgets its marker.
 					return nil
 				}))
 				outcome(run, options, nil)

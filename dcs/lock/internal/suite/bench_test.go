@@ -1,4 +1,4 @@
-package lock_test
+package suite_test
 
 import (
 	"context"
@@ -18,7 +18,7 @@ import (
 // trips are counted through a proxy, and time is measured without it. For a handover, the round
 // trips include the waiter starting to wait, but the time does not.
 //
-//	go test ./dcs/lock -run '^$' -bench Locker
+//	go test ./dcs/lock/internal/suite -run '^$' -bench Locker
 func BenchmarkLocker(b *testing.B) {
 	server := testbed.StartEtcd(b)
 	counter := startRPCCounter(b, server)

@@ -1,4 +1,4 @@
-package pgxha
+package suite_test
 
 import (
 	"os/exec"
@@ -25,7 +25,7 @@ func TestMutants(t *testing.T) {
 	for _, patch := range patches {
 		m, err := mutant.Read(patch)
 		require.NoError(t, err)
-		overlay, err := m.Overlay(t.TempDir(), "..")
+		overlay, err := m.Overlay(t.TempDir(), "../../..")
 		require.NoError(t, err)
 		require.NotEmpty(t, m.Header["Found"], "%s has no Found header", patch)
 		for _, name := range m.Header["Found"] {

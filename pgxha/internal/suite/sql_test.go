@@ -1,4 +1,4 @@
-package pgxha
+package suite_test
 
 import (
 	"context"
@@ -51,20 +51,24 @@ func TestDB(t *testing.T) {
 
 	// Write closes abandoned rows, and commits nothing if the function ends the transaction.
 	f.server = b
-	for want, fn := range map[error]func(*sql.Tx) error{
-		nil: func(tx *sql.Tx) error {
+	for want, fn := range map[string]func(*sql.Tx) error{
+		"": func(tx *sql.Tx) error {
 			_, err := tx.QueryContext(ctx, "SELECT generate_series(1, 10)") //nolint:rowserrcheck,sqlclosecheck // the subject of the test
 			return err
 		},
-		errEndedByFunction: func(tx *sql.Tx) error { _ = tx.Commit(); return nil },
-		context.Canceled:   func(*sql.Tx) error { return context.Canceled },
+		endedByFunction:          func(tx *sql.Tx) error { _ = tx.Commit(); return nil },
+		context.Canceled.Error(): func(*sql.Tx) error { return context.Canceled },
 	} {
 		_, err := db.Write(ctx, nil, func(tx *sql.Tx) error {
 			_, err := tx.ExecContext(ctx, "INSERT INTO rows VALUES (7)")
 			require.NoError(t, err)
 			return fn(tx)
 		})
-		require.ErrorIs(t, err, want)
+		if want == "" {
+			require.NoError(t, err)
+		} else {
+			require.ErrorContains(t, err, want)
+		}
 	}
 	f.requireRows(7, "1")
 	_, err = db.Write(ctx, &sql.TxOptions{Isolation: sql.LevelLinearizable}, nil)
