@@ -50,7 +50,7 @@ type markerRow struct {
 const (
 	markerKey = "pghad_marker" // in PgConn.CustomData
 	// markerLifetime is the time after which a connection switches to a new row. It is much shorter
-	// than the day for which registerSQL retains rows.
+	// than the day for which pruneSQL retains rows.
 	markerLifetime = time.Hour
 
 	// beginDurable overrides the session's defaults for the package's own writes.
@@ -61,9 +61,21 @@ CREATE TABLE IF NOT EXISTS pghad.commit_markers (
   id text PRIMARY KEY, seq bigint NOT NULL, created timestamptz NOT NULL DEFAULT now()
 ) WITH (fillfactor = 20); `
 
-	registerSQL = beginDurable + `DELETE FROM pghad.commit_markers WHERE id IN (
-  SELECT id FROM pghad.commit_markers WHERE created < now() - interval '1 day' LIMIT 100 FOR UPDATE SKIP LOCKED);
-INSERT INTO pghad.commit_markers (id, seq) VALUES ('%s', 0) RETURNING current_setting('role'), current_user, xmin; `
+	// pruneSQL deletes the expired rows among the 50 that follow a new ID, wrapping around. The IDs
+	// are random, so about 2% of a large table has expired at any time. A search by age would need a
+	// second index, which existing tables lack and the application's role may be unable to create.
+	// The arrays keep the planner from joining against a scan of the table.
+	pruneSQL = `WITH following AS (
+  (SELECT id, created FROM pghad.commit_markers WHERE id > '%[1]s' ORDER BY id LIMIT 50) UNION ALL
+  (SELECT id, created FROM pghad.commit_markers WHERE id < '%[1]s' ORDER BY id LIMIT 50) LIMIT 50
+), expired AS (
+  SELECT id FROM pghad.commit_markers
+  WHERE id = ANY (ARRAY(SELECT id FROM following WHERE created < now() - interval '1 day')) FOR UPDATE SKIP LOCKED
+)
+DELETE FROM pghad.commit_markers WHERE id = ANY (ARRAY(SELECT id FROM expired)); `
+
+	registerSQL = beginDurable + pruneSQL +
+		`INSERT INTO pghad.commit_markers (id, seq) VALUES ('%[1]s', 0) RETURNING current_setting('role'), current_user, xmin; `
 
 	// The first line fails, without aborting the transaction, if the application has made it read-only.
 	// The application may also have switched to a role that cannot access the table. An UPDATE would
