@@ -308,7 +308,7 @@ type (
 	Memory = localstate.Memory
 )
 
-// FileDisk returns a Disk that stores the state in dir/state.json. It creates dir if necessary.
+// FileDisk returns a Disk that stores the state in files in dir. It creates dir if necessary.
 func FileDisk(dir string) (Disk, error) { return localstate.FileDisk(dir) }
 
 // OpenMemory loads the node's state from disk.

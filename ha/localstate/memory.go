@@ -2,11 +2,8 @@ package localstate
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -15,7 +12,6 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/rejoin"
-	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -325,45 +321,3 @@ var ErrNotSaved = errors.New("could not save the node's state")
 
 // ErrPledged indicates that the node's promised term rules out the requested one.
 var ErrPledged = errors.New("already promised to another election")
-
-// stateFormat is the format that this code writes and the newest that it reads.
-const stateFormat = 1
-
-// FileDisk returns a Disk that stores the state in dir/state.json. It creates dir if necessary.
-func FileDisk(dir string) (Disk, error) {
-	if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // the server's user must be able to traverse it
-		return nil, fmt.Errorf("state directory: %w", err)
-	}
-	return fileDisk{dir: dir}, nil
-}
-
-type fileDisk struct{ dir string }
-
-func (d fileDisk) path() string { return filepath.Join(d.dir, "state.json") }
-
-func (d fileDisk) Load() (LocalState, error) {
-	data, err := os.ReadFile(d.path())
-	if errors.Is(err, os.ErrNotExist) {
-		return LocalState{}, nil
-	}
-	if err != nil {
-		return LocalState{}, err
-	}
-	var state LocalState
-	if err := json.Unmarshal(data, &state); err != nil {
-		return LocalState{}, fmt.Errorf("%s: %w; this file contains the node's promised term: restore it, or remove it to start a new incarnation of the node", d.path(), err)
-	}
-	if state.Format > stateFormat {
-		return LocalState{}, fmt.Errorf("%s has format %d, but this version of pghad supports only up to %d; upgrade this node", d.path(), state.Format, stateFormat)
-	}
-	return state, nil
-}
-
-func (d fileDisk) Save(state LocalState) error {
-	state.Format = stateFormat
-	data, err := json.MarshalIndent(state, "", "  ")
-	if err != nil {
-		return err
-	}
-	return durable.WriteFile(d.path(), append(data, '\n'))
-}

@@ -29,7 +29,6 @@ import (
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/durable"
-	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -266,8 +265,14 @@ func (r Report) RenameOldData(cfg *config.Config) error {
 
 // NodeState returns the node's saved state, or the zero value if it has none that can be read.
 func NodeState(cfg *config.Config) localstate.LocalState {
-	path := filepath.Join(cfg.Postgres.StateDir, statedir.StateFile)
-	state, _, err := host.StateFile[localstate.LocalState]{Path: path}.Read()
+	if !statedir.HasState(cfg) { // FileDisk would create the directory.
+		return localstate.LocalState{}
+	}
+	disk, err := localstate.FileDisk(cfg.Postgres.StateDir)
+	if err != nil {
+		return localstate.LocalState{}
+	}
+	state, err := disk.Load()
 	if err != nil {
 		return localstate.LocalState{}
 	}

@@ -41,7 +41,7 @@ func (r *Report) Add(name, text string, err error) {
 
 // AddState adds the logs and the state that exist in a node's state directory.
 func (r *Report) AddState(dir string) {
-	for _, name := range []string{statedir.StateFile, "postgresql.log", "restore.log", "upgrade.log"} {
+	for _, name := range []string{statedir.StateFile, "committed.json", "postgresql.log", "restore.log", "upgrade.log"} {
 		if text, err := readEnd(filepath.Join(dir, name)); !errors.Is(err, fs.ErrNotExist) {
 			r.Add(name, withoutStatements(text), err)
 		}
