@@ -8,7 +8,6 @@ import (
 
 	"go.etcd.io/etcd/server/v3/etcdserver"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
-	"go.etcd.io/etcd/server/v3/storage/mvcc"
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
@@ -33,10 +32,7 @@ const (
 // primary. If either then fails, the failover does not have to wait for an etcd election. It
 // returns when ctx is done.
 func moveLeaderOffPrimary(ctx context.Context, cfg *config.Config, server *etcdserver.EtcdServer, logger *slog.Logger) {
-	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
-	if err != nil {
-		return // the configuration has been validated
-	}
+	local := newLocalRecords(cfg, server)
 	var (
 		primary string
 		held    int
@@ -44,7 +40,7 @@ func moveLeaderOffPrimary(ctx context.Context, cfg *config.Config, server *etcds
 		retryAt time.Time
 	)
 	for timectx.AwaitTick(ctx, checkInterval) == nil {
-		if holder := lockHolder(ctx, server, keys.Leader()); holder != primary {
+		if holder := local.leader(ctx); holder != primary {
 			primary = holder
 			held = 0
 		}
@@ -57,12 +53,12 @@ func moveLeaderOffPrimary(ctx context.Context, cfg *config.Config, server *etcds
 		if time.Now().Before(retryAt) {
 			continue
 		}
-		now := localRecords(ctx, cfg, server)
+		now := local.read(ctx)
 		candidates := betterLeaders(now, cfg.Node, namesOf(localMembers(server)))
 		target := transferTarget(ctx, cfg, server, candidates)
 		// A store request that the transfer interrupts would abort a switchover after the primary has
 		// stopped. The records are read again because choosing the target takes time.
-		if target == 0 || switchingOver(localRecords(ctx, cfg, server)) {
+		if target == 0 || switchingOver(local.read(ctx)) {
 			continue
 		}
 		bounded, cancel := context.WithTimeout(ctx, transferTimeout)
@@ -74,15 +70,6 @@ func moveLeaderOffPrimary(ctx context.Context, cfg *config.Config, server *etcds
 			retryAt = time.Now().Add(backoff)
 		}
 	}
-}
-
-// lockHolder returns the node that holds the leader lock according to the local member, or "".
-func lockHolder(ctx context.Context, server *etcdserver.EtcdServer, lock string) string {
-	found, err := server.KV().Range(ctx, []byte(lock), nil, mvcc.RangeOptions{})
-	if err != nil || len(found.KVs) != 1 {
-		return ""
-	}
-	return string(found.KVs[0].Value)
 }
 
 // switchingOver reports whether the primary has started a switchover that has not ended.

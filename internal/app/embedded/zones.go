@@ -7,9 +7,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/server/v3/etcdserver"
-	"go.etcd.io/etcd/server/v3/storage/mvcc"
 
-	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/clusterstate"
@@ -40,9 +38,10 @@ func namesOf(members []Info) (names []string) {
 // removeSurplusMembers applies the zone rule while this member is the etcd leader. It returns when
 // ctx is done.
 func removeSurplusMembers(ctx context.Context, cfg *config.Config, server *etcdserver.EtcdServer, logger *slog.Logger) {
+	local := newLocalRecords(cfg, server)
 	for previous := ""; timectx.Pause(ctx, zoneCheckInterval) == nil; {
 		// A zone is briefly too large while two nodes are joining, so two checks must agree.
-		surplus := surplusMember(ctx, cfg, server)
+		surplus := surplusMember(ctx, cfg, server, local)
 		if surplus != "" && surplus == previous {
 			if err := removeIfHealthy(ctx, cfg, server, surplus); err != nil {
 				logger.DebugContext(ctx, "could not remove a surplus member of the embedded etcd; retrying", "node", surplus, "error", err)
@@ -56,11 +55,11 @@ func removeSurplusMembers(ctx context.Context, cfg *config.Config, server *etcds
 
 // surplusMember returns the member that the leader should remove, or "". The primary keeps its
 // member if possible, so that its lease does not depend on another host.
-func surplusMember(ctx context.Context, cfg *config.Config, server *etcdserver.EtcdServer) string {
+func surplusMember(ctx context.Context, cfg *config.Config, server *etcdserver.EtcdServer, local localRecords) string {
 	if server.Leader() != server.MemberID() {
 		return ""
 	}
-	now := localRecords(ctx, cfg, server)
+	now := local.read(ctx)
 	names := namesOf(localMembers(server))
 	voters := clusterstate.NewVoters(now, names)
 	mustStay := func(node string) bool { return node == cfg.Node || !voters.Removable(node) }
@@ -89,21 +88,4 @@ func removeIfHealthy(ctx context.Context, cfg *config.Config, server *etcdserver
 	defer cancel()
 	_, err = server.RemoveMember(ctx, members[i].id)
 	return err
-}
-
-// localRecords returns the cluster's records according to the local member, or none after an error.
-func localRecords(ctx context.Context, cfg *config.Config, server *etcdserver.EtcdServer) record.Cluster {
-	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
-	if err != nil {
-		return record.Cluster{}
-	}
-	found, err := server.KV().Range(ctx, []byte(keys.Prefix()), []byte(keys.Prefix()+"\xff"), mvcc.RangeOptions{})
-	if err != nil {
-		return record.Cluster{}
-	}
-	var kvs []dcs.KV
-	for i := range found.KVs {
-		kvs = append(kvs, toKV(found.KVs[i]))
-	}
-	return record.Parse(keys, kvs)
 }
