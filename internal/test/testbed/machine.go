@@ -89,6 +89,27 @@ func (m Machine) AgentUsage() (Usage, error) { return usage(m.agents()) }
 // Usage returns the resource usage of all processes.
 func (m Machine) Usage() (Usage, error) { return usage(processesIn(m.Dir)) }
 
+// Footprint is what one process holds of the resources that can leak.
+type Footprint struct {
+	Arguments   []string
+	Memory      int64 // anonymous memory in bytes, which excludes the pages of the executable
+	Descriptors int
+}
+
+// Footprints returns the footprint of each process except PostgreSQL. It skips those that exit meanwhile.
+func (m Machine) Footprints() []Footprint {
+	var all []Footprint
+	for _, p := range m.agents() {
+		status, statusErr := os.ReadFile(procfs.Path(p.pid, "status"))
+		memory, memoryErr := kilobytes(string(status), "RssAnon:")
+		descriptors, descriptorsErr := os.ReadDir(procfs.Path(p.pid, "fd"))
+		if errors.Join(statusErr, memoryErr, descriptorsErr) == nil {
+			all = append(all, Footprint{Arguments: procfs.Arguments(p.pid), Memory: memory, Descriptors: len(descriptors)})
+		}
+	}
+	return all
+}
+
 func usage(procs []proc) (Usage, error) {
 	var sum Usage
 	for _, p := range procs {
