@@ -4,6 +4,8 @@
 // Only a privileged process can raise a priority, as the systemd unit does for the agent. The guard
 // and the store member inherit it. This package lowers the priority of the agent's other children,
 // which needs no privileges. It does nothing where the system refuses that, or is not Linux.
+//
+// The package also lets pghad's own processes use less precise timers, which saves CPU time at rest.
 package priority
 
 import (

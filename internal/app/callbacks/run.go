@@ -46,7 +46,7 @@ func (r *Runner) run(ctx context.Context, timeout time.Duration, action string, 
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = time.Second // A process that left the group may keep the output pipe open.
 	begun := time.Now()
-	err := cmd.Start()
+	err := priority.Start(cmd)
 	if err == nil {
 		priority.Reset(cmd.Process.Pid)
 		err = cmd.Wait()

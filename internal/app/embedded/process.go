@@ -7,15 +7,12 @@ import (
 	_ "unsafe" // for go:linkname
 
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+
+	"github.com/pghad/pghad/internal/priority"
 )
 
-const (
-	// timerSlack is small compared with etcd's heartbeat interval of 100 ms. It does not accumulate,
-	// because etcd counts its election timeout with a ticker.
-	timerSlack = time.Millisecond
-	// probeInterval replaces the default of etcdProbeInterval.
-	probeInterval = time.Minute
-)
+// probeInterval replaces the default of etcdProbeInterval.
+const probeInterval = time.Minute
 
 // etcdProbeInterval is the interval at which etcd measures the latency and the clock of each peer.
 // The results only feed its log and metrics; Raft and the peer connections have their own heartbeats.
@@ -30,12 +27,11 @@ func hasDefaultProbeInterval() bool { return etcdProbeInterval == rafthttp.ConnR
 
 // TuneProcess reduces the CPU usage of a process that runs only a member. It must be called before Run.
 func TuneProcess() {
-	// After each of etcd's timers and messages, the Go scheduler would wake a second thread, and its
-	// monitor thread would poll every 20 µs until the process is idle again.
+	// After each of etcd's timers and messages, the Go scheduler would wake a second thread.
 	if os.Getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(1)
 	}
-	setTimerSlack(timerSlack)
+	priority.RelaxTimers()
 	if hasDefaultProbeInterval() {
 		etcdProbeInterval = probeInterval
 	}

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"syscall"
 
+	"github.com/pghad/pghad/internal/priority"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -24,7 +25,7 @@ func (r *childRunner) Start(_ context.Context, o Spec) (Process, error) {
 	cmd.SysProcAttr = r.cfg.User.Attributes()
 	cmd.Stdout = o.Log
 	cmd.Stderr = o.Log
-	if err := cmd.Start(); err != nil {
+	if err := priority.Start(cmd); err != nil {
 		return nil, fmt.Errorf("could not start PostgreSQL: %w", err)
 	}
 	p := &child{cmd: cmd, ended: make(chan struct{})}

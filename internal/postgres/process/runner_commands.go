@@ -232,7 +232,7 @@ func (r *commandRunner) Run(ctx context.Context, name string, command []string) 
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Stdout = output
 	cmd.Stderr = output
-	if err := cmd.Start(); err != nil {
+	if err := priority.Start(cmd); err != nil {
 		return fmt.Errorf("%s command: %w", name, err)
 	}
 	priority.Reset(cmd.Process.Pid)

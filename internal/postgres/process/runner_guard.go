@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/guard"
+	"github.com/pghad/pghad/internal/priority"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -177,7 +178,7 @@ func (r *guardRunner) launch(ctx context.Context) (*exec.Cmd, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := cmd.Start(); err != nil {
+	if err := priority.Start(cmd); err != nil {
 		return nil, err
 	}
 	ready := make(chan bool, 1)

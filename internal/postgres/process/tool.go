@@ -122,7 +122,7 @@ func (p Programs) Execute(ctx context.Context, t Tool) (string, error) {
 	}
 	runtime.LockOSThread() // the parent-death signal is tied to the thread that starts the child
 	defer runtime.UnlockOSThread()
-	if err := cmd.Start(); err != nil {
+	if err := priority.Start(cmd); err != nil {
 		return "", fmt.Errorf("could not run %s: %w", name, err)
 	}
 	priority.Reset(cmd.Process.Pid)

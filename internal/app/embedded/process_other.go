@@ -1,7 +1,0 @@
-//go:build !linux
-
-package embedded
-
-import "time"
-
-func setTimerSlack(time.Duration) {}
