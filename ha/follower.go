@@ -251,6 +251,8 @@ func (f *follower) view(v observation, term followedTerm, to follow.Target) foll
 	before, known := v.records.History.Value.Find(f.server.following.Term)
 	unfinishedCopy := local.Copying && v.data == role.DataIncomplete
 	cleanlyStopped := v.server.Ended() && v.disk.Clean
+	// Data with another system identifier is left over from a lost race to create the cluster.
+	reusable := cleanlyStopped && v.disk.SystemID == term.system
 	mayBeMember := !f.settings.NoSync && !f.settings.cascades()
 	view := follow.View{
 		Replica: f.replicaState(v),
@@ -258,7 +260,7 @@ func (f *follower) view(v observation, term followedTerm, to follow.Target) foll
 		Timing:  f.cfg.Timing,
 		Data:    v.data,
 		// The old data is recognized by its clean shutdown, which a copy never has before it has run.
-		Untouched:        unfinishedCopy && cleanlyStopped,
+		Untouched:        unfinishedCopy && reusable,
 		Aside:            f.oldData(v.server.Ended() && v.disk.Kept, term.ID),
 		CloneRequested:   f.cloneRequested(v.records),
 		MinRecoveryPoint: local.Floor,

@@ -189,7 +189,8 @@ type Rebuilder interface {
 	Rewind(ctx context.Context, source Upstream) (floor Position, err error)
 
 	// Clone replaces the data directory of a stopped server with a base backup. The backup is
-	// written alongside the old directory, which is removed once the backup is complete.
+	// written alongside the old directory, which is removed once the backup is complete. Clone refuses to
+	// replace the data of another cluster, unless Init has created it and it has never been started.
 	Clone(ctx context.Context, source Upstream) (floor Position, err error)
 
 	// CloneBeside replaces the data directory with a base backup, like Clone, but retains the old

@@ -66,7 +66,7 @@ func (f *bootstrapper) initdb(ctx context.Context) error {
 	if control.State != datadir.StateShutDown {
 		return errors.New("the single-user backend that created the replication role did not shut down cleanly")
 	}
-	return f.data.recordSystemID(control.SystemID())
+	return f.data.identityFile().Write(identity{SystemID: control.SystemID(), InitialCheckpoint: control.Checkpoint()})
 }
 
 // initArgs returns the initdb arguments for a data directory.

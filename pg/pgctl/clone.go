@@ -200,6 +200,10 @@ func (c *copier) build(ctx context.Context, plan copyPlan, fill func(context.Con
 // checkReplaceable returns an error unless the data directory is empty or holds complete or partial
 // data of this cluster. Unrelated files and another cluster's data are never replaced.
 func (c *copier) checkReplaceable(systemID string, source pg.Upstream) error {
+	// Such data holds no commit. It is left over if another node was faster to create the cluster.
+	if c.data.isUnused() {
+		return nil
+	}
 	known, found, err := c.data.known()
 	if err != nil {
 		return err

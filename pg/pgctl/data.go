@@ -19,6 +19,9 @@ type data struct{ *base }
 // identity records the cluster that this state directory belongs to.
 type identity struct {
 	SystemID string `json:"system_id"`
+	// InitialCheckpoint is the checkpoint at which Init left a new data directory. It is zero for data
+	// from any other source.
+	InitialCheckpoint pg.LSN `json:"initial_checkpoint,omitempty"`
 }
 
 // placeholders records the history files with which a promotion in progress has reserved timeline
@@ -80,6 +83,20 @@ func (d *data) recordSystemID(systemID string) error {
 		return nil
 	}
 	return d.identityFile().Write(identity{SystemID: systemID})
+}
+
+// isUnused reports whether Init has created the data directory, and no server has run on it since. Every
+// run changes the state in the control file, and every shutdown its checkpoint.
+func (d *data) isUnused() bool {
+	noted, _, err := d.identityFile().Read()
+	if err != nil || noted.InitialCheckpoint == 0 {
+		return false
+	}
+	control, err := datadir.ReadControl(d.cfg.DataDir)
+	if err != nil || control.SystemID() != noted.SystemID {
+		return false
+	}
+	return control.State == datadir.StateShutDown && control.Checkpoint() == noted.InitialCheckpoint
 }
 
 // checkNotInterrupted returns an error if an interrupted operation left the data incomplete.

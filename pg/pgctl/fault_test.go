@@ -88,8 +88,10 @@ func TestDirectoryFaults(t *testing.T) {
 	require.FileExists(t, letter)
 	require.NoError(t, os.RemoveAll(b.cfg.DataDir))
 
-	// The directory holds another cluster's data.
+	// The directory holds another cluster's data. Data that has never been started could be replaced.
 	require.NoError(t, b.Init(b.ctx()))
+	require.NoError(t, b.StartPrimary(b.ctx(), warrant{}, pg.SyncSetting{}))
+	require.NoError(t, b.Stop(b.ctx(), pg.StopFast))
 	own, err := b.OnDisk(b.ctx())
 	require.NoError(t, err)
 	_, err = b.Clone(b.ctx(), a.up("b"))

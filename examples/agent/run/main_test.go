@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -62,7 +63,7 @@ func (n *node) start() {
 	require.NoError(n.t, err)
 	defer log.Close() //nolint:errcheck // the child has its own descriptor
 	n.cmd = exec.Command(os.Args[0], "-name", n.name, "-dir", n.dir, "-port", strconv.Itoa(n.port), "-http", n.http,
-		"-hba", "host all all 127.0.0.1/32 trust", "-create="+strconv.FormatBool(n.name == "a"))
+		"-hba", "host all all 127.0.0.1/32 trust", "-create") // All nodes race to create the cluster.
 	n.cmd.Args = append(n.cmd.Args, n.flags...)
 	n.cmd.Env, n.cmd.Stdout, n.cmd.Stderr = append(os.Environ(), asProgram+"=1"), log, log
 	n.child, err = testbed.StartChild(n.cmd, syscall.SIGTERM)
@@ -244,13 +245,15 @@ func (c *cluster) awaitReplica(replica, primary *node) {
 	}, waitTimeout, 50*time.Millisecond)
 }
 
-// failOverAndBack kills the primary's host under load, lets it rejoin, and switches over to it under
-// load. No acknowledged row may be lost. The expire function may shorten the wait for the leader lock.
+// failOverAndBack kills the primary's host under load, lets it rejoin, and switches over to it
+// under load. No acknowledged row may be lost. The expire function may shorten the wait for the
+// leader lock.
 func (c *cluster) failOverAndBack(store dcs.Store, expire func()) {
 	t := c.t
 	t.Helper()
 	first := c.await("ANY 1")
-	c.awaitReplica(c.nodes[2], first)
+	other := slices.IndexFunc(c.nodes, func(n *node) bool { return n != first })
+	c.awaitReplica(c.nodes[other], first)
 	c.interrupt(first, first.kill)
 	expire()
 
