@@ -46,9 +46,9 @@
 // The other public packages are low-level. They stay compatible too, but a program needs them only
 // for these tasks:
 //
-//   - Managing a server without Instance or Node: ha/cascade, ha/election, ha/quorum, ha/rejoin, ha/role and
-//     ha/switchover contain the decision rules. ha/leadership, ha/localstate, ha/syncrep and
-//     ha/timing implement the types that package ha exports.
+//   - Managing a server without Instance or Node: ha/cascade, ha/election, ha/quorum, ha/rejoin,
+//     ha/role and ha/switchover contain the decision rules. ha/leadership, ha/localstate,
+//     ha/syncrep and ha/timing implement the types that package ha exports.
 //   - Sending operator commands, such as a switchover request: ha/admin.
 //   - Adding the REST API or Prometheus metrics to a Node: ha/api and ha/metrics.
 //   - Tracking the quorum of servers that another tool manages: ha/quorum, ha/syncrep and

@@ -163,8 +163,8 @@ func (n *Node) connectPieces() {
 	coordinator.Effects = n.watchdog.wrap(coordinator.Effects)
 }
 
-// mayRenewLocks returns an error if the node must let its locks expire, so that another node can take
-// over. It is called from the Locker's goroutine.
+// mayRenewLocks returns an error if the node must let its locks expire, so that another node can
+// take over. It is called from the Locker's goroutine.
 func (n *Node) mayRenewLocks() error {
 	if n.server.stuck.Load() {
 		return errors.New("PostgreSQL cannot serve clients and could not be stopped")
@@ -250,15 +250,15 @@ func (n *Node) createParts(coordinator *SwitchoverCoordinator) {
 
 //nolint:forcetypeassert,errcheck,staticcheck // see package piece
 func electorConfig(elector *Elector) *leadership.ElectorConfig {
-	return piece.ElectorConfig(elector).(*leadership.ElectorConfig)
+	return piece.OfElector(elector).Config.(*leadership.ElectorConfig)
 }
 
 //nolint:forcetypeassert,errcheck,staticcheck // see package piece
 func coordinatorConfig(coordinator *SwitchoverCoordinator) *leadership.SwitchoverConfig {
-	return piece.CoordinatorConfig(coordinator).(*leadership.SwitchoverConfig)
+	return piece.OfCoordinator(coordinator).Config.(*leadership.SwitchoverConfig)
 }
 
 //nolint:forcetypeassert,errcheck // see package piece
 func trackerConfig(tracker *QuorumTracker) *QuorumTrackerConfig {
-	return piece.TrackerConfig(tracker).(*QuorumTrackerConfig)
+	return piece.OfTracker(tracker).Config.(*QuorumTrackerConfig)
 }

@@ -1,5 +1,5 @@
-// Package ha provides five pieces for highly available PostgreSQL clusters. An [Instance] connects them
-// for a control loop that you write, and a [Node] runs them in a complete loop of its own.
+// Package ha provides five pieces for highly available PostgreSQL clusters. An [Instance] connects
+// them for a control loop that you write, and a [Node] runs them in a complete loop of its own.
 //
 // # The five pieces
 //
@@ -13,8 +13,8 @@
 //   - [SwitchoverCoordinator] moves the primary to another node without data loss.
 //   - [PostgresController] starts, stops, promotes, rewinds and clones the local server.
 //
-// The store ([dcs.Store]), the server and the node's durable state ([Disk]) are interfaces. The pieces
-// find a cluster's records through [record.Keys]; see [record.NewKeys].
+// The store ([dcs.Store]), the server and the node's durable state ([Disk]) are interfaces. The
+// pieces find a cluster's records through [record.Keys]; see [record.NewKeys].
 //
 // # Durability
 //
@@ -46,8 +46,8 @@
 //	}
 //	instance.Close(ctx)
 //
-// A call in the wrong order returns [ErrOutOfOrder]. The [library guide] builds a small daemon around
-// this loop, and tests it in the simulator.
+// A call in the wrong order returns [ErrOutOfOrder]. The [library guide] builds a small daemon
+// around this loop, and tests it in the simulator.
 //
 // # Node
 //
@@ -61,8 +61,9 @@
 // commands, and package [github.com/pghad/pghad/ha/api] the REST API. [Architecture] traces a
 // failover through the code.
 //
-// Serve [Node.Promise] to the other nodes, and set NodeConfig.Peers to reach theirs. Otherwise there is
-// no fast failover, and the primary stops when the store is unavailable for longer than a lease.
+// Serve [Node.Promise] to the other nodes, and set NodeConfig.Peers to reach theirs. Otherwise
+// there is no fast failover, and the primary stops when the store is unavailable for longer than a
+// lease.
 //
 // # Requirements
 //
@@ -78,9 +79,9 @@
 // # Concurrency and errors
 //
 // A Locker, [Instance.Status], [Node.Status], [Node.Promise] and [Node.Reconfigure] are safe for
-// concurrent use. Otherwise an Instance, QuorumTracker, Elector, SwitchoverCoordinator or Memory must be
-// used by one goroutine at a time. Node.Run waits for its goroutines before it returns, and an Instance
-// and the pieces wait for theirs in Close.
+// concurrent use. Otherwise an Instance, QuorumTracker, Elector, SwitchoverCoordinator or Memory
+// must be used by one goroutine at a time. Node.Run waits for its goroutines before it returns, and
+// an Instance and the pieces wait for theirs in Close.
 //
 // Use [errors.Is] to test for the errors of this package and of packages dcs and pg. The errors of
 // package dcs indicate whether a failed write was certainly not applied or has an unknown outcome.

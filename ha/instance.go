@@ -6,26 +6,30 @@ import (
 	"fmt"
 	"net"
 	"path"
+	"slices"
 	"strconv"
 	"time"
 
+	"github.com/pghad/pghad/ha/internal/piece"
 	"github.com/pghad/pghad/ha/role"
-	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/leasing"
 )
 
 // Errors of an [Instance]. Test for them with [errors.Is].
 var (
-	// ErrOutOfOrder indicates that a call does not fit the last observation. The call had no effect.
+	// ErrOutOfOrder indicates that a call does not fit the last observation, in which case it had no
+	// effect, or that a required call is missing; see [Instance.Lead].
 	ErrOutOfOrder = errors.New("call is out of order")
-	// ErrRebuildNeeded indicates that the local data cannot follow the primary. See [Instance.Rebuild].
+	// ErrRebuildNeeded indicates that the local data cannot follow the primary. See
+	// [Instance.Rebuild].
 	ErrRebuildNeeded = errors.New("the data must be rewound or re-cloned")
 )
 
 // InstanceConfig lists the five pieces of an [Instance], and its address. All fields are required.
 //
-// The pieces must be configured for the same store, keys, server, Memory and name, and must not be used
-// by anything else. The Instance takes those values from the Elector, together with Timing, Clock, Wall,
-// Rand, Logger and Effects.
+// The pieces must be configured for the same store, keys, server, Memory and name, and must not be
+// used by anything else. The Instance takes those values from the Elector, together with Timing,
+// Clock, Wall, Rand, Logger and Effects.
 type InstanceConfig struct {
 	Host string // the address at which other nodes and clients reach the server
 	Port int
@@ -38,8 +42,8 @@ type InstanceConfig struct {
 }
 
 // Instance connects the five pieces of one node, for a program that runs its own control loop. The
-// program decides whether and when to act. The Instance enforces the rules that protect acknowledged
-// commits, with the same code as [Node].
+// program decides whether and when to act. The Instance enforces the rules that protect
+// acknowledged commits, with the same code as [Node].
 //
 // Each iteration of the loop makes three calls: [Instance.Observe], the method for the role that it
 // returns, and [Instance.Wait].
@@ -50,18 +54,18 @@ type InstanceConfig struct {
 //	role.Follow     Follow         Another node is the leader. Rebuild may have to follow.
 //	role.Wait       (none)         The caller has nothing to do.
 //
-// Each method does part of the work, so a role usually takes several iterations. A method that does not
-// fit the last observation, or is called twice for it, returns [ErrOutOfOrder]. After any other error,
-// continue with Wait: the next iteration retries, and the Instance logs errors that persist.
+// Each method does part of the work, so a role usually takes several iterations. A method that does
+// not fit the last observation, or is called twice for it, returns [ErrOutOfOrder]. After any other
+// error, continue with Wait: the next iteration retries, and the Instance logs errors that persist.
 //
-// The loop must keep running. If it stops for TTL + ElectionTimeout + Observe + Request (23 s by default),
-// the Instance lets its locks expire, and stops its server if that is the primary. A long operation of the
-// Instance or of a piece, such as a clone, does not count toward that limit.
+// The loop must keep running. If it stops for TTL + ElectionTimeout + Observe + Request (23 s by
+// default), the Instance lets its locks expire, and stops its server if that is the primary. A long
+// operation of the Instance or of a piece, such as a clone, does not count toward that limit.
 //
-// Unlike a Node, an Instance does not communicate directly with other nodes. A failover therefore waits
-// for the leader lock to expire, and the primary stops if the store is unavailable for as long. An Instance
-// also has no restart or re-clone commands and no cluster-wide configuration, and cannot be a witness or
-// part of a standby cluster.
+// Unlike a Node, an Instance does not communicate directly with other nodes. A failover therefore
+// waits for the leader lock to expire, and the primary stops if the store is unavailable for as
+// long. An Instance also has no restart or re-clone commands and no cluster-wide configuration, and
+// cannot be a witness or part of a standby cluster.
 //
 // Only [Instance.Status] is safe for concurrent use.
 type Instance struct {
@@ -73,7 +77,9 @@ type Instance struct {
 	step       *instanceStep                        // from Observe until Wait
 	serve      func(context.Context, Primary) error // set during Lead
 	changes    quorumChanges
-	fatal      error // ends the loop
+	neglect    neglect
+	foreign    error // wraps ErrForeignData once the data is known to belong to another cluster
+	closed     bool
 }
 
 // instanceStep is one iteration of the caller's loop.
@@ -87,8 +93,8 @@ type instanceStep struct {
 	pause   time.Duration
 }
 
-// NewInstance validates cfg and returns an Instance. The caller must call [Instance.Close], which also
-// closes the Locker, the Tracker and the Coordinator.
+// NewInstance validates cfg and returns an Instance. The caller must call [Instance.Close], which
+// also closes the Locker, the Tracker and the Coordinator.
 func NewInstance(cfg InstanceConfig) (*Instance, error) {
 	node, err := cfg.newNode()
 	if err != nil {
@@ -98,6 +104,9 @@ func NewInstance(cfg InstanceConfig) (*Instance, error) {
 	node.follower.postponeCopy = i.postponeRebuild
 	node.follower.preservedRemedy = "stop the agent, move its data directory and its state away, and start it again"
 	i.connectTracker()
+	for _, handle := range cfg.handles() {
+		handle.Connected = true
+	}
 	return i, nil
 }
 
@@ -131,6 +140,10 @@ func (cfg InstanceConfig) newNode() (*Node, error) {
 	return assemble(nodeConfig, cfg.Elector, cfg.Coordinator)
 }
 
+func (cfg InstanceConfig) handles() []*piece.Handle {
+	return []*piece.Handle{piece.OfElector(cfg.Elector), piece.OfTracker(cfg.Tracker), piece.OfCoordinator(cfg.Coordinator)}
+}
+
 // checkPieces verifies that all pieces are present and belong to the same node.
 func (cfg InstanceConfig) checkPieces() error {
 	switch {
@@ -143,6 +156,8 @@ func (cfg InstanceConfig) checkPieces() error {
 	tracker := trackerConfig(cfg.Tracker)
 	coordinator := coordinatorConfig(cfg.Coordinator)
 	switch {
+	case slices.ContainsFunc(cfg.handles(), func(h *piece.Handle) bool { return h.Connected }):
+		return errors.New("a piece already belongs to another Instance; create new pieces")
 	case coordinator.Tracker != nil && coordinator.Tracker != cfg.Tracker:
 		return errors.New("the Coordinator was created for another QuorumTracker")
 	case elector.Locker != cfg.Locker:
@@ -160,18 +175,16 @@ func (cfg InstanceConfig) checkPieces() error {
 	return nil
 }
 
-// Observe starts an iteration. It reads the server's status and then the cluster's records, publishes
-// the node's state, and returns the node's role. [Instance.Status] has the details.
+// Observe starts an iteration. It reads the server's status and then the cluster's records,
+// publishes the node's state, and returns the node's role, which is one of the five that [Instance]
+// lists. [Instance.Status] has the details.
 //
-// Observe itself does whatever is not a matter of policy, and then returns role.Wait. For example, it
-// stops a primary that has no write lease, resumes the term of a previous process, and starts a standby
-// for reads while the store is unavailable.
+// Observe itself does whatever is not a matter of policy, and then returns role.Wait. For example,
+// it stops a primary that has no write lease, resumes the term of a previous process, and starts a
+// standby for reads while the store is unavailable.
 func (i *Instance) Observe(ctx context.Context) (role.Action, error) {
-	if i.fatal != nil {
-		return role.Wait, i.fatal
-	}
-	if i.serve != nil {
-		return role.Wait, errInsideLead("Observe")
+	if err := i.checkUsable("Observe"); err != nil {
+		return role.Wait, err
 	}
 	n := i.node
 	if i.stop == nil {
@@ -181,6 +194,9 @@ func (i *Instance) Observe(ctx context.Context) (role.Action, error) {
 	n.awaitTurn("reconcile step")
 	i.readSettings()
 	v, plan := n.beginStep(ctx)
+	if plan.Action != role.Lead {
+		i.neglect = neglect{}
+	}
 	if plan.Action == role.Bootstrap {
 		plan.Why = "the cluster does not exist yet"
 	}
@@ -205,9 +221,12 @@ func isCallersRole(action role.Action) bool {
 // CreateCluster creates the cluster, with this node as its primary. It first initializes the data
 // directory, and in a later iteration writes the cluster's records.
 //
-// Call it on one node only, and only if you intend to create a cluster: an empty store may also be the
-// wrong store. If several nodes call it, one succeeds and the others become its replicas. A node that has
-// data, or has ever belonged to a cluster, never gets role.Bootstrap.
+// Call it on one node only, and only if you intend to create a cluster: an empty store may also be
+// the wrong store. If several nodes call it, one succeeds and the others become its replicas. A
+// node that has data, or has ever belonged to a cluster, never gets role.Bootstrap.
+//
+// The first primary accepts commits by itself until a replica has joined its quorum, even if the
+// tracker is strict. Failover is possible once Status().Recorded.K is at least 1.
 func (i *Instance) CreateCluster(ctx context.Context) error {
 	if err := i.beginAction("CreateCluster", role.Bootstrap); err != nil {
 		return err
@@ -215,8 +234,8 @@ func (i *Instance) CreateCluster(ctx context.Context) error {
 	return i.perform(ctx)
 }
 
-// Vote runs one step of the [Elector], after starting the server as an isolated standby if necessary.
-// If this node wins, Vote starts its term, and the next role is role.Lead.
+// Vote runs one step of the [Elector], after starting the server as an isolated standby if
+// necessary. If this node wins, Vote starts its term, and the next role is role.Lead.
 func (i *Instance) Vote(ctx context.Context) error {
 	if err := i.beginAction("Vote", role.Elect); err != nil {
 		return err
@@ -224,15 +243,15 @@ func (i *Instance) Vote(ctx context.Context) error {
 	return i.perform(ctx)
 }
 
-// Follow makes the server stream from the leader, and offers it as a quorum member. A node without data
-// is cloned first, which blocks the call.
+// Follow makes the server stream from the leader, and offers it as a quorum member. A node without
+// data is cloned first, which blocks the call.
 //
-// Follow never discards data. It returns [ErrRebuildNeeded] if the data cannot follow the leader, as is
-// usual for a primary that has failed, and the cluster can safely do without it.
+// Follow never discards data. It returns [ErrRebuildNeeded] if the data cannot follow the leader,
+// as is usual for a primary that has failed, and the cluster can safely do without it.
 //
-// Data that may hold acknowledged commits that the leader lacks is preserved: Follow leaves it alone, and
-// NodeStatus.Diverged is true. To discard it, stop the program, move the data directory and the state of
-// the [Disk] away, and start the program again.
+// Data that may hold acknowledged commits that the leader lacks is preserved: Follow leaves it
+// alone, and NodeStatus.Diverged is true. To discard it, stop the program, move the data directory
+// and the state of the [Disk] away, and start the program again.
 func (i *Instance) Follow(ctx context.Context) error {
 	if err := i.beginAction("Follow", role.Follow); err != nil {
 		return err
@@ -240,12 +259,13 @@ func (i *Instance) Follow(ctx context.Context) error {
 	return i.perform(ctx)
 }
 
-// Rebuild rewinds the local data, or re-clones it if that is not possible, and blocks until that has
-// finished. It is allowed only after [Instance.Follow] has returned [ErrRebuildNeeded] in the same
-// iteration. Rebuild reads the records again, and refuses if the cluster needs the data by now.
+// Rebuild rewinds the local data, or re-clones it if that is not possible, and blocks until that
+// has finished. It is allowed only after [Instance.Follow] has returned [ErrRebuildNeeded] in the
+// same iteration. Rebuild reads the records again, and refuses if the cluster needs the data by
+// now.
 func (i *Instance) Rebuild(ctx context.Context) error {
-	if i.fatal != nil {
-		return i.fatal
+	if err := i.checkUsable("Rebuild"); err != nil {
+		return err
 	}
 	if i.step == nil || i.step.rebuild == nil {
 		return fmt.Errorf("%w: Rebuild requires that Follow has just returned ErrRebuildNeeded", ErrOutOfOrder)
@@ -260,36 +280,16 @@ func (i *Instance) postponeRebuild(command copyCommand) error {
 	return fmt.Errorf("%w: %s", ErrRebuildNeeded, command.why)
 }
 
-// StepDown ends this node's term, for example because a health check of your own has failed. Call it in
-// place of [Instance.Lead]. It stops the server immediately, and then releases the leader lock. If the
-// other nodes can elect a leader by themselves, this node stays out of that election.
-//
-// Use a switchover for a planned change of the primary; see ha/admin.
-func (i *Instance) StepDown(ctx context.Context, reason string) error {
-	if err := i.beginAction("StepDown", role.Lead); err != nil {
-		return err
-	}
-	n := i.node
-	v := i.step.seen
-	// This node has the most WAL, so it would usually win again.
-	if v.storeErr == nil && clusterstate.CanElectWithoutPrimary(v.records) {
-		n.isolatedAt = n.cfg.Clock.Now()
-	}
-	return i.endAction(ctx, 0, n.leader.stepDown(ctx, v.server, fmt.Errorf("%w: %s", ErrResigned, reason)))
-}
-
 // Wait ends an iteration. It blocks until the next one is due, which is at once if work remains or
 // something has changed, and after Timing.Observe at the latest.
 //
-// Wait returns an error only if the loop must end: the cause of ctx, [ErrForeignData], [ErrClosed], or
-// [ErrOutOfOrder] if Observe has not been called since the last Wait.
+// Wait returns an error only if the loop must end: the cause of ctx, [ErrForeignData], [ErrClosed],
+// or [ErrOutOfOrder] if Observe has not been called since the last Wait.
 func (i *Instance) Wait(ctx context.Context) error {
-	switch {
-	case i.fatal != nil:
-		return i.fatal
-	case i.serve != nil:
-		return errInsideLead("Wait")
-	case i.step == nil:
+	if err := i.checkUsable("Wait"); err != nil {
+		return err
+	}
+	if i.step == nil {
 		return fmt.Errorf("%w: call Observe before Wait", ErrOutOfOrder)
 	}
 	i.skipAction(ctx)
@@ -304,26 +304,25 @@ func (i *Instance) Wait(ctx context.Context) error {
 // concurrent use, for example in a health check.
 func (i *Instance) Status() NodeStatus { return i.node.Status() }
 
-// Close stops the server, and only then releases the locks, because another node may be promoted as soon
-// as they are free. If the server cannot be stopped, the locks are left to expire. In maintenance mode,
-// the server keeps running. Close ignores the cancellation of ctx, and does not close the store or the
-// PostgresController.
+// Close stops the server, and only then releases the locks, because another node may be promoted as
+// soon as they are free. If the server cannot be stopped, the locks are left to expire. The server
+// is left alone in maintenance mode, before the first Observe, and after [ErrForeignData]. Close
+// ignores the cancellation of ctx, and does not close the store or the PostgresController.
 func (i *Instance) Close(ctx context.Context) error {
 	if i.serve != nil {
 		return errInsideLead("Close")
 	}
-	if errors.Is(i.fatal, ErrClosed) {
+	if i.closed {
 		return nil
 	}
+	i.closed = true
 	n := i.node
 	ctx = context.WithoutCancel(ctx)
-	// A server that was never observed, or that belongs to another cluster, is left alone.
-	ownsServer := i.stop != nil && i.fatal == nil
-	i.fatal = fmt.Errorf("instance: %w", ErrClosed)
-	if i.stop != nil {
+	observed := i.stop != nil
+	if observed {
 		defer i.stop()
 	}
-	if !ownsServer {
+	if !observed || i.foreign != nil {
 		return n.closeLocker(ctx)
 	}
 	if err := n.shutdown(ctx, ExitStop); err != nil {
@@ -356,25 +355,39 @@ func (i *Instance) readSettings() {
 	settings.Relaxed = !tracker.Strict
 }
 
-// announce updates the status before the caller acts. While the role stays the same, so does the reason
-// for waiting, until the action has a new one.
+// announce updates the status before the caller acts. While the role stays the same, so does the
+// reason for waiting, until the action has a new one.
 func (i *Instance) announce(ctx context.Context) {
 	n := i.node
 	why := ""
 	if i.step.plan.Action == n.plan.Action {
 		why = n.status.Why
 	} else {
-		n.pause = 0 // see backoff
+		n.pause = 0 // The backoff of the previous role no longer applies.
 	}
 	n.announce(ctx, i.step.plan, i.step.seen, why)
 }
 
-// beginAction permits one call of a method for the given role per observation. An action changes the
-// server or the records, so a second one would be based on outdated facts.
-func (i *Instance) beginAction(method string, required role.Action) error {
+// checkUsable returns an error if the loop must end, or if Lead is calling back.
+func (i *Instance) checkUsable(method string) error {
 	switch {
-	case i.fatal != nil:
-		return i.fatal
+	case i.closed:
+		return fmt.Errorf("instance: %w", ErrClosed)
+	case leasing.LockerOf(i.node.locker).Closed():
+		return fmt.Errorf("instance: %w: the Locker was closed before the Instance", ErrClosed)
+	case i.serve != nil:
+		return errInsideLead(method)
+	}
+	return i.foreign
+}
+
+// beginAction permits one call of a method for the given role per observation. An action changes
+// the server or the records, so a second one would be based on outdated facts.
+func (i *Instance) beginAction(method string, required role.Action) error {
+	if err := i.checkUsable(method); err != nil {
+		return err
+	}
+	switch {
 	case i.step == nil:
 		return fmt.Errorf("%w: call Observe before %s", ErrOutOfOrder, method)
 	case i.step.plan.Action != required:
@@ -396,7 +409,7 @@ func (i *Instance) perform(ctx context.Context) error {
 func (i *Instance) endAction(ctx context.Context, pause time.Duration, err error) error {
 	step := i.step
 	i.node.startFitnessCheck(i.background, step.seen)
-	step.pause, i.fatal = i.node.endStep(ctx, step.plan, step.seen, pause, err)
+	step.pause, i.foreign = i.node.endStep(ctx, step.plan, step.seen, pause, err)
 	return err
 }
 
@@ -406,7 +419,12 @@ func (i *Instance) skipAction(ctx context.Context) {
 		return
 	}
 	i.step.due = role.Wait
-	// A coordinator that does not run its Elector would keep the other nodes from finishing the election.
-	err := i.node.follower.leaveElection(ctx)
+	var err error
+	if i.step.plan.Action == role.Lead {
+		err = i.skipLead(ctx)
+	} else {
+		// A coordinator that does not run its Elector would keep the others from finishing the election.
+		err = i.node.follower.leaveElection(ctx)
+	}
 	_ = i.endAction(ctx, i.node.cfg.Timing.Observe, err) // Status reports the error.
 }

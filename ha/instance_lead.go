@@ -1,31 +1,38 @@
 package ha
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/ha/internal/piece"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/role"
+	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// Primary holds the inputs of the pieces that run on the primary. They are valid until the function that
-// received them returns; see [Instance.Lead].
+// Primary holds the inputs of the pieces that run on the primary. They are valid until the function
+// that received them returns; see [Instance.Lead].
 type Primary struct {
 	Switchover SwitchoverSeen // for SwitchoverCoordinator.Step
 	Quorum     QuorumSeen     // for QuorumTracker.Step
 	Lock       LeaderLock     // for QuorumTracker.Step
 }
 
-// Lead keeps this node's server running as the primary. After an election, it promotes the server. It
-// opens client access once the quorum has everything that clients could see. It restarts a crashed server
-// in place, and steps down if the server cannot serve or another node has taken over.
+// Lead keeps this node's server running as the primary. After an election, it promotes the server.
+// It opens client access once the quorum has everything that clients could see. It restarts a
+// crashed server in place, and steps down if the server cannot serve or another node has taken
+// over.
 //
-// While the server is a healthy primary and the store is available, Lead calls serve, which must run one
-// step of the Instance's [SwitchoverCoordinator] and one of its [QuorumTracker]. Without the tracker, no
-// replica ever joins the quorum. The context of serve is canceled when the term ends, and Lead returns the
-// error of serve. Lead also ends the term after a switchover, so serve need not act on the outcomes.
+// While the server is a healthy primary and the store is available, Lead calls serve, which must
+// run one step of the Instance's [SwitchoverCoordinator] and one of its [QuorumTracker]. The
+// context of serve is canceled when the term ends, and Lead returns the error of serve. Lead also
+// ends the term after a switchover, so serve need not act on the outcomes.
+//
+// If serve leaves out a piece for Timing.TTL, Lead returns [ErrOutOfOrder] after doing its own
+// work. If the program leaves out Lead for as long, the node steps down.
 func (i *Instance) Lead(ctx context.Context, serve func(context.Context, Primary) error) error {
 	if serve == nil {
 		return fmt.Errorf("instance: Lead requires a function that runs the Tracker and the Coordinator: %w", dcs.ErrInvalid)
@@ -35,7 +42,74 @@ func (i *Instance) Lead(ctx context.Context, serve func(context.Context, Primary
 	}
 	i.serve = serve
 	defer func() { i.serve = nil }()
-	return i.perform(ctx)
+	i.neglect.lead = omission{}
+	pause, err := i.node.perform(ctx, i.step.plan, i.step.seen, i.step.urgent)
+	return i.endAction(ctx, pause, cmp.Or(err, i.neglectedPiece()))
+}
+
+// StepDown ends this node's term, for example because a health check of your own has failed. Call
+// it in place of [Instance.Lead]. It stops the server immediately, and then releases the leader
+// lock. If the other nodes can elect a leader by themselves, this node stays out of that election.
+//
+// Use a switchover for a planned change of the primary; see ha/admin.
+func (i *Instance) StepDown(ctx context.Context, reason string) error {
+	if err := i.beginAction("StepDown", role.Lead); err != nil {
+		return err
+	}
+	return i.endAction(ctx, 0, i.resign(ctx, reason))
+}
+
+func (i *Instance) resign(ctx context.Context, reason string) error {
+	n := i.node
+	v := i.step.seen
+	// This node has the most WAL, so it would usually win again.
+	if v.storeErr == nil && clusterstate.CanElectWithoutPrimary(v.records) {
+		n.isolatedAt = n.cfg.Clock.Now()
+	}
+	return n.leader.stepDown(ctx, v.server, fmt.Errorf("%w: %s", ErrResigned, reason))
+}
+
+// skipLead replaces a call of Lead that the caller has left out. Only Lead notices that the server
+// has failed, so such a leader must not keep the lock.
+func (i *Instance) skipLead(ctx context.Context) error {
+	n := i.node
+	if i.neglect.lead.note(true, n.cfg.Clock.Now()) < n.cfg.Timing.TTL {
+		return nil
+	}
+	i.neglect = neglect{}
+	return i.resign(ctx, "the program has not called Lead for "+n.cfg.Timing.TTL.String())
+}
+
+// neglect tracks the calls that a leader depends on, and that the caller has been leaving out.
+type neglect struct{ lead, tracker, coordinator omission }
+
+// omission is a series of iterations that lacked a call.
+type omission struct {
+	since    time.Time // zero if the last iteration had the call
+	duration time.Duration
+}
+
+// note records an iteration, and returns the duration of the series.
+func (o *omission) note(omitted bool, now time.Time) time.Duration {
+	if !omitted {
+		*o = omission{}
+		return 0
+	}
+	o.since = cmp.Or(o.since, now)
+	o.duration = now.Sub(o.since)
+	return o.duration
+}
+
+// neglectedPiece returns an error if the caller's function has not run a piece for a TTL.
+func (i *Instance) neglectedPiece() error {
+	limit := i.node.cfg.Timing.TTL
+	switch {
+	case i.neglect.tracker.duration >= limit:
+		return fmt.Errorf("%w: the function passed to Lead does not call QuorumTracker.Step, so no replica can join or leave the quorum", ErrOutOfOrder)
+	case i.neglect.coordinator.duration >= limit:
+		return fmt.Errorf("%w: the function passed to Lead does not call SwitchoverCoordinator.Step, so no switchover is possible", ErrOutOfOrder)
+	}
+	return nil
 }
 
 func errInsideLead(method string) error {
@@ -54,13 +128,13 @@ func (i *Instance) connectTracker() {
 	l.runPieces = i.runPieces
 	coordinatorConfig(l.coordinator).Tracker = i.tracker
 	cfg := trackerConfig(i.tracker)
-	cfg.HoldWidening = l.holdWidening
-	callers := cfg.OnStep
+	cfg.HoldWidening = l.holdWidening // This protects commits against a restored store; see widening.
+	callersOnStep := cfg.OnStep
 	cfg.OnStep = func(info QuorumStepInfo) {
 		l.noteQuorumStep(info)
 		i.noteQuorumStep(info)
-		if callers != nil {
-			callers(info)
+		if callersOnStep != nil {
+			callersOnStep(info)
 		}
 	}
 }
@@ -75,7 +149,8 @@ func (i *Instance) noteQuorumStep(info QuorumStepInfo) {
 	}
 }
 
-// runPieces implements leader.runPieces with the caller's function.
+// runPieces implements leader.runPieces with the caller's function. The step is done early only if
+// the term is being handed over.
 func (i *Instance) runPieces(ctx context.Context, v observation) (done bool, pause time.Duration, err error) {
 	l := i.node.leader
 	term := l.activeTerm
@@ -85,6 +160,8 @@ func (i *Instance) runPieces(ctx context.Context, v observation) (done bool, pau
 	i.changes.recorded = v.recorded()
 
 	err = i.callServe(ctx, v)
+	// Until this call, the write lease and any switchover must allow for each record that was
+	// proposed.
 	if i.tracker.Settled() {
 		term.writeLease.Settle(i.changes.recorded)
 	}
@@ -105,11 +182,22 @@ func (i *Instance) callServe(ctx context.Context, v observation) error {
 	defer cancel()
 	scope, end := context.WithCancelCause(changing)
 	defer end(fmt.Errorf("%w: Primary.Lock was used after Lead had returned", ErrOutOfOrder))
-	return i.serve(ctx, Primary{
+
+	tracker := piece.OfTracker(i.tracker)
+	coordinator := piece.OfCoordinator(l.coordinator)
+	trackerSteps := tracker.Steps
+	coordinatorSteps := coordinator.Steps
+	err := i.serve(ctx, Primary{
 		Switchover: l.switchoverSeen(v.records, v.server),
 		Quorum:     l.quorumSeen(v.records),
 		Lock:       scopedLock{LeaderLock: lease.LeaderLock(), scope: scope},
 	})
+	// An error or a switchover is a reason to leave out the tracker.
+	excused := err != nil || l.switchoverPending(v.records)
+	now := l.cfg.Clock.Now()
+	i.neglect.tracker.note(tracker.Steps == trackerSteps && !excused, now)
+	i.neglect.coordinator.note(coordinator.Steps == coordinatorSteps && err == nil, now)
+	return err
 }
 
 // scopedLock is a LeaderLock that is valid only until its scope is canceled.

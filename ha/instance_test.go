@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/hatest"
 	"github.com/pghad/pghad/ha/leadership"
+	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/role"
 	"github.com/pghad/pghad/pg"
@@ -379,8 +380,8 @@ func TestSwitchoverWaitsForASettledQuorum(t *testing.T) {
 	})
 }
 
-// A cluster's first primary may serve without the store, because no election can succeed without it.
-// That must end as soon as the caller's tracker has added members.
+// A cluster's first primary may serve without the store, because no election can succeed without
+// it. That must end as soon as the caller's tracker has added members.
 func TestInstanceLimitsTheWriteLeaseOnceMembersJoin(t *testing.T) {
 	withInstances(t, func(t *testing.T, c *instances) {
 		for c.Records().Quorum.Value.K == 0 {
@@ -400,6 +401,91 @@ func TestInstanceLeadsAfterItsFirstClone(t *testing.T) {
 		check(c.call(c.a.Close))
 		c.run(15 * time.Second)
 		c.requirePrimary("c", 1)
+	})
+}
+
+func TestInstanceReportsANeglectedPiece(t *testing.T) {
+	for name, serve := range map[string]func(*looper, context.Context, ha.Primary) error{
+		"QuorumTracker": func(l *looper, ctx context.Context, primary ha.Primary) error {
+			_, err := l.cfg.Coordinator.Step(ctx, primary.Switchover)
+			return err
+		},
+		"SwitchoverCoordinator": func(l *looper, ctx context.Context, primary ha.Primary) error {
+			_, err := l.cfg.Tracker.Step(ctx, primary.Lock, primary.Quorum)
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withInstances(t, func(t *testing.T, c *instances) {
+				c.create()
+				lead := func() error {
+					c.observe(c.a, role.Lead)
+					return c.a.Lead(t.Context(), func(ctx context.Context, primary ha.Primary) error { return serve(c.a, ctx, primary) })
+				}
+				require.NoError(t, lead(), "a program may run a piece less often than its loop")
+				c.Advance(ha.DefaultTTL)
+				require.ErrorIs(t, lead(), ha.ErrOutOfOrder)
+				require.Contains(t, c.a.Status().Why, name)
+				require.NoError(t, c.call(c.a.step))
+			})
+		})
+	}
+}
+
+func TestInstanceStepsDownWithoutLead(t *testing.T) {
+	withInstances(t, func(_ *testing.T, c *instances) {
+		c.create()
+		c.a.paused = true
+		for range 20 {
+			must(c.a.Observe(c.t.Context()))
+			c.run(time.Second)
+		}
+		c.requirePrimary("b", 1)
+	})
+}
+
+func TestInstanceEndsTheLoopWithoutItsLocker(t *testing.T) {
+	withInstances(t, func(t *testing.T, c *instances) {
+		c.create()
+		check(c.b.cfg.Locker.Close(t.Context()))
+		require.ErrorIs(t, c.call(c.b.Wait), ha.ErrClosed)
+		require.NoError(t, c.call(c.b.Close))
+		require.Equal(t, pg.ProcessStopped, c.Servers.Server("b").Process)
+	})
+}
+
+// If the store were restored to the previous record, only the nodes that have saved the weaker one
+// would notice.
+func TestInstanceSavesAWeakerQuorumBeforeItApplies(t *testing.T) {
+	withInstances(t, func(t *testing.T, c *instances) {
+		c.create()
+		c.a.cfg.Tracker.Want(quorum.ModeAsync, true)
+		commitsWait := func() bool { return !must(c.a.host.Postgres.Status(t.Context())).Sync.Empty() }
+		for range 5 {
+			check(c.call(c.a.step))
+		}
+		require.Zero(t, c.Records().Quorum.Value.K)
+		require.True(t, commitsWait(), "no replica has run its loop yet")
+		c.run(3 * time.Second)
+		require.False(t, commitsWait())
+	})
+}
+
+// The first clone of a node that has lost the race fails, which must not turn its data into foreign
+// data.
+func TestInstanceJoinsAfterALostRace(t *testing.T) {
+	withInstances(t, func(t *testing.T, c *instances) {
+		c.observe(c.b, role.Bootstrap)
+		check(c.b.CreateCluster(t.Context()))
+		c.b.paused = true
+		c.run(15 * time.Second)
+		check(c.b.host.Memory.Update(func(s *ha.LocalState) { // as before a clone
+			s.SystemID = c.Records().Initialize.Value
+			s.Creating = false
+			s.Copying = true
+		}))
+		c.b.paused = false
+		c.create()
 	})
 }
 
@@ -459,11 +545,14 @@ func TestNewInstanceRejectsMismatchedPieces(t *testing.T) {
 		change(&cfg)
 		return must(ha.NewSwitchoverCoordinator(cfg))
 	}
+	used := piecesOf(f, a)
+	must(ha.NewInstance(used))
 	for problem, change := range map[string]func(*ha.InstanceConfig){
-		"five pieces":     func(c *ha.InstanceConfig) { c.Tracker = nil },
-		"invalid address": func(c *ha.InstanceConfig) { c.Port = 0 },
-		"another Locker":  func(c *ha.InstanceConfig) { c.Locker = other.Locker },
-		"node names":      func(c *ha.InstanceConfig) { c.Tracker = other.Tracker },
+		"another Instance": func(c *ha.InstanceConfig) { c.Elector = used.Elector },
+		"five pieces":      func(c *ha.InstanceConfig) { c.Tracker = nil },
+		"invalid address":  func(c *ha.InstanceConfig) { c.Port = 0 },
+		"another Locker":   func(c *ha.InstanceConfig) { c.Locker = other.Locker },
+		"node names":       func(c *ha.InstanceConfig) { c.Tracker = other.Tracker },
 		"one Memory": func(c *ha.InstanceConfig) {
 			c.Coordinator = coordinator(func(s *ha.SwitchoverConfig) { s.Memory = must(ha.OpenMemory(hatest.NewDisk())) })
 		},

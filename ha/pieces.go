@@ -41,30 +41,32 @@ type (
 	// LockerConfig configures a Locker. Only Store is required. TTL, RenewEvery, Margin, Request and
 	// MaxDrift should be those of the node's Timing. See [lock.LockerConfig] for all fields.
 	LockerConfig = lock.LockerConfig
-	// Lease represents one acquisition of a lock. Its main methods are Context, Check, Token, Guard and
-	// Release; see [lock.Lease].
+	// Lease represents one acquisition of a lock. Its main methods are Context, Check, Token, Guard
+	// and Release; see [lock.Lease].
 	Lease = lock.Lease
 	// HeldError reports who holds a lock that could not be acquired.
 	HeldError = lock.HeldError
 )
 
-// NewLocker validates cfg and returns a Locker. The caller must close it. A program that needs only locks
-// can import package lock instead, which has the same function.
+// NewLocker validates cfg and returns a Locker. The caller must close it. A program that needs only
+// locks can import package lock instead, which has the same function.
 func NewLocker(cfg LockerConfig) (*Locker, error) { return lock.NewLocker(cfg) }
 
 // QuorumTracker keeps the primary's synchronous_standby_names consistent with the quorum recorded
 // in the store, so that the record never claims more copies of a commit than exist. It runs on the
-// leader, where it adds streaming replicas to the quorum and removes failed ones. It also works with a
-// primary that another tool manages. Create one with [NewQuorumTracker].
+// leader, where it adds streaming replicas to the quorum and removes failed ones. It also works
+// with a primary that another tool manages. Create one with [NewQuorumTracker].
 //
 // Its main methods are:
 //
 //   - [syncrep.QuorumTracker.Step] performs the changes that are due. Call it about once a second.
-//   - [syncrep.QuorumTracker.Observe] reads the input of Step. With an [Instance], use [Primary] instead.
+//   - [syncrep.QuorumTracker.Observe] reads the input of Step. With an [Instance], use [Primary]
+//     instead.
 //   - [syncrep.QuorumTracker.Forget] must follow each restart of the server. An Instance calls it.
 //   - [syncrep.QuorumTracker.Want] changes the replication mode.
-//   - [syncrep.QuorumTracker.Confirmed] returns the WAL position that every election preserves. Pass it
-//     to [pg.ConsumerKeeper] to hold back logical replication consumers. An Instance does that.
+//   - [syncrep.QuorumTracker.Confirmed] returns the WAL position that every election preserves.
+//     Pass it to [pg.ConsumerKeeper] to hold back logical replication consumers. An Instance does
+//     that.
 //   - [syncrep.QuorumTracker.Close] ends the work of a term.
 //
 // For details, run "go doc github.com/pghad/pghad/ha/syncrep QuorumTracker", or see
@@ -74,9 +76,9 @@ type QuorumTracker = syncrep.QuorumTracker
 // Types that a [QuorumTracker] uses.
 type (
 	// QuorumTrackerConfig configures a QuorumTracker. Store, Keys, Postgres and Self are required.
-	// Self is Memory.State().Member(name), and an Instance keeps it up to date. Set Strict unless commits
-	// may proceed without any standby. RemovalDelay and Request should be those of the node's Timing. See
-	// [syncrep.QuorumTrackerConfig] for all fields.
+	// Self is Memory.State().Member(name), and an Instance keeps it up to date. Set Strict unless
+	// commits may proceed without any standby. RemovalDelay and Request should be those of the node's
+	// Timing. See [syncrep.QuorumTrackerConfig] for all fields.
 	QuorumTrackerConfig = syncrep.QuorumTrackerConfig
 	// QuorumSeen is the input of a step: the recorded quorum and the available replicas. See
 	// [syncrep.QuorumSeen] for its fields.
@@ -102,13 +104,14 @@ func NewQuorumTracker(cfg QuorumTrackerConfig) (*QuorumTracker, error) {
 //
 // Its main methods are:
 //
-//   - [leadership.Elector.Step] performs one action. Call it with the result of [ReadRecords] while the
-//     cluster has no leader. Its [Outcome] has an [Office] if this node has won.
-//   - [leadership.Elector.Leave] gives up the coordination of an election. Call it when you stop calling
-//     Step.
+//   - [leadership.Elector.Step] performs one action. Call it with the result of [ReadRecords] while
+//     the cluster has no leader. Its [Outcome] has an [Office] if this node has won.
+//   - [leadership.Elector.Leave] gives up the coordination of an election. Call it when you stop
+//     calling Step.
 //   - [leadership.Elector.Reconfigure] changes the priority and the limits.
 //
-// For details, run "go doc github.com/pghad/pghad/ha/leadership Elector", or see [leadership.Elector].
+// For details, run "go doc github.com/pghad/pghad/ha/leadership Elector", or see
+// [leadership.Elector].
 type Elector = leadership.Elector
 
 // ElectorConfig configures an [Elector]. Store, Locker, Keys, Postgres, Memory and Name are
@@ -131,8 +134,8 @@ type ElectorConfig struct {
 	// MinInterval is the minimum time between automatic failovers, unless the leader reports that its
 	// server has stopped. The default is no limit.
 	MinInterval time.Duration
-	// Refuse, if set, returns the reason why this node must not start a failover, or "" to allow it. See
-	// [Policy].Failover.
+	// Refuse, if set, returns the reason why this node must not start a failover, or "" to allow it.
+	// See [Policy].Failover.
 	Refuse func(now record.Cluster) string
 
 	// An [Instance] sets the following four fields.
@@ -209,12 +212,12 @@ func NewElector(cfg ElectorConfig) (*Elector, error) {
 //
 // Its main methods are:
 //
-//   - [leadership.SwitchoverCoordinator.Step] performs one action, or none if no switchover is due. If the
-//     outcome has Again, observe again before doing anything else. If it has HandedOver, release the
-//     leader lock. An [Instance] does that.
-//   - [leadership.SwitchoverCoordinator.Pledged] reports whether the node has already given up its term
-//     when Step has failed. [leadership.SwitchoverCoordinator.Resolve] then finds out whether the handover
-//     took effect. An Instance calls both.
+//   - [leadership.SwitchoverCoordinator.Step] performs one action, or none if no switchover is due.
+//     If the outcome has Again, observe again before doing anything else. If it has HandedOver,
+//     release the leader lock. An [Instance] does that.
+//   - [leadership.SwitchoverCoordinator.Pledged] reports whether the node has already given up its
+//     term when Step has failed. [leadership.SwitchoverCoordinator.Resolve] then finds out whether
+//     the handover took effect. An Instance calls both.
 //   - [leadership.SwitchoverCoordinator.Close] ends the work of a term.
 //
 // For details, run "go doc github.com/pghad/pghad/ha/leadership SwitchoverCoordinator", or see
@@ -234,14 +237,13 @@ type SwitchoverConfig struct {
 	// [NodeConfig] with that name.
 	DrainingClients func() (busy, unconfirmed bool)
 
-	// An [Instance] sets the following two fields.
-
-	// Tracker is the node's QuorumTracker, if it has one. A switchover does not stop the server while a
-	// change of the quorum has an unknown outcome, because that change could make the handover fail.
+	// Tracker is the node's QuorumTracker, if it has one. A switchover does not stop the server while
+	// a change of the quorum has an unknown outcome, because that change could make the handover fail.
+	// An [Instance] sets this field.
 	Tracker *QuorumTracker
-	// OnShutdown, if set, is called before the server is stopped, which can block Step for minutes, and
-	// the function that it returns is called afterward. The shutdown is abandoned if the returned context,
-	// which must be derived from ctx, is canceled.
+	// OnShutdown, if set, is called before the server is stopped, which can block Step for minutes,
+	// and the function that it returns is called afterward. The shutdown is abandoned if the returned
+	// context, which must be derived from ctx, is canceled. An [Instance] sets this field.
 	OnShutdown func(ctx context.Context) (_ context.Context, end func())
 
 	Timing  Timing
@@ -303,8 +305,8 @@ type (
 	OfficeMark = localstate.OfficeMark
 	// Disk stores a LocalState durably. FileDisk returns one.
 	Disk = localstate.Disk
-	// Memory holds a LocalState, which its State method returns, and writes every change to its Disk. All
-	// pieces of a node must share one. OpenMemory returns it.
+	// Memory holds a LocalState, which its State method returns, and writes every change to its Disk.
+	// All pieces of a node must share one. OpenMemory returns it.
 	Memory = localstate.Memory
 )
 
@@ -377,13 +379,14 @@ const (
 //   - Status and WaitChange ([pg.Observer]) report the state of the server.
 //   - Init, StartStandby, StartPrimary and Stop ([pg.Starter]) create, start and stop it.
 //   - Fence and Position ([pg.Fencer]) isolate a standby and read the end of its WAL.
-//   - Promote ([pg.Promoter]) promotes a standby, and OpenGate ([pg.Gatekeeper]) opens client access.
+//   - Promote ([pg.Promoter]) promotes a standby, and OpenGate ([pg.Gatekeeper]) opens client
+//     access.
 //   - Follow ([pg.Follower]) points a standby at its upstream.
 //   - Rewind and Clone ([pg.Rebuilder]) replace the data.
 //   - SetSync ([pg.SyncSetter]) sets synchronous_standby_names.
 //
-// An [Instance] makes these calls in a safe order, so do not change its server directly. For details, run
-// "go doc github.com/pghad/pghad/pg Controller", or see [pg.Controller].
+// An [Instance] makes these calls in a safe order, so do not change its server directly. For
+// details, run "go doc github.com/pghad/pghad/pg Controller", or see [pg.Controller].
 type PostgresController = pg.Controller
 
 // The interfaces that make up a [PostgresController]. Each piece needs only some of them.
@@ -425,9 +428,9 @@ type (
 )
 
 // Timing contains the intervals and timeouts of a node. All nodes of a cluster should use the same
-// values. A zero field selects the default, and the Defaults method fills those in. The fields are TTL,
-// RenewEvery, Margin, Observe, Request, RemovalDelay, ElectionTimeout, Silence and MaxDrift; see
-// [timing.Timing].
+// values. A zero field selects the default, and the Defaults method fills those in. The fields are
+// TTL, RenewEvery, Margin, Observe, Request, RemovalDelay, ElectionTimeout, Silence and MaxDrift;
+// see [timing.Timing].
 type Timing = timing.Timing
 
 // Default values that Timing.Defaults applies.

@@ -49,6 +49,8 @@ func (a lockerAccess) Clocks() leasing.Clocks { return a.clocks }
 func (a lockerAccess) Timing() leasing.Timing { return a.timing }
 func (a lockerAccess) Logger() *slog.Logger   { return a.log }
 
+func (a lockerAccess) Closed() bool { return a.closing.Err() != nil }
+
 func (a lockerAccess) RequireHealth(check func() error) { a.nodeHealth.Store(&check) }
 
 func (a lockerAccess) InForce() dcs.SessionID {

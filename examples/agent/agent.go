@@ -1,5 +1,6 @@
-// Package agent is the small reference daemon. It builds a high availability agent from the five pieces
-// of package ha, and runs them in a control loop of its own. docs/library.md explains it step by step.
+// Package agent is the small reference daemon. It builds a high availability agent from the five
+// pieces of package ha, and runs them in a control loop of its own. docs/library.md explains it
+// step by step.
 //
 // This package contains the loop and the policy, and no safety rule: those are in [ha.Instance]. It
 // imports no store or controller, so the same code runs on real servers (run/main.go) and in the
@@ -185,7 +186,8 @@ func (a *Agent) create(ctx context.Context) error {
 	return a.instance.CreateCluster(ctx)
 }
 
-// serve runs on a healthy primary. It advances a requested switchover, and keeps the quorum up to date.
+// serve runs on a healthy primary. It advances a requested switchover, and keeps the quorum up to
+// date.
 func (a *Agent) serve(ctx context.Context, primary ha.Primary) error {
 	outcome, err := a.coordinator.Step(ctx, primary.Switchover)
 	if err != nil || outcome.Again {
@@ -195,8 +197,8 @@ func (a *Agent) serve(ctx context.Context, primary ha.Primary) error {
 	return err
 }
 
-// follow replicates from the leader. Data that has diverged is rebuilt automatically, but only on one
-// node at a time, to limit the load on the primary.
+// follow replicates from the leader. Data that has diverged is rebuilt automatically, but only on
+// one node at a time, to limit the load on the primary.
 func (a *Agent) follow(ctx context.Context) error {
 	err := a.instance.Follow(ctx)
 	if !errors.Is(err, ha.ErrRebuildNeeded) {

@@ -10,8 +10,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// hastyServer is a controller with a deliberate bug. It turns synchronous replication off when it opens
-// client access, so the first commits of a new primary have only one copy.
+// hastyServer is a controller with a deliberate bug. It turns synchronous replication off when it
+// opens client access, so the first commits of a new primary have only one copy.
 type hastyServer struct{ pg.Wrapper }
 
 func (s hastyServer) OpenGate(ctx context.Context) error {

@@ -17,8 +17,8 @@
 //
 //   - Observe the server first and the store second, and base decisions only on these observations.
 //     A store error does not mean that there is no leader.
-//   - Store a primary's term as the promised term before following that primary, by passing the ID and
-//     the nonce from record.Cluster.InOffice to Memory.Pledge.
+//   - Store a primary's term as the promised term before following that primary, by passing the ID
+//     and the nonce from record.Cluster.InOffice to Memory.Pledge.
 //   - While streaming, hold the lock quorum/members/<host>, whose value names the node's
 //     incarnation. A voter releases that lock but remains a recorded member.
 //   - When a lease ends (Lease.Context), stop the server within Margin, regardless of what the loop

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/internal/drain"
+	"github.com/pghad/pghad/ha/internal/piece"
 	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
@@ -90,7 +91,8 @@ const (
 //
 // A SwitchoverCoordinator is not safe for concurrent use. Call Close when the term ends.
 type SwitchoverCoordinator struct {
-	cfg SwitchoverConfig
+	cfg    SwitchoverConfig
+	handle piece.Handle
 
 	mark    switchoverMark
 	since   time.Time // when the phase was first seen
@@ -188,7 +190,9 @@ func NewSwitchoverCoordinator(cfg SwitchoverConfig) (*SwitchoverCoordinator, err
 	if cfg.OnShutdown == nil {
 		cfg.OnShutdown = func(ctx context.Context) (context.Context, func()) { return ctx, func() {} }
 	}
-	return &SwitchoverCoordinator{cfg: cfg}, nil
+	c := &SwitchoverCoordinator{cfg: cfg}
+	c.handle.Config = &c.cfg
+	return c, nil
 }
 
 // Close abandons any drain, cancels any running CHECKPOINT and waits for it to return. A later Step
@@ -226,6 +230,7 @@ func requested(s record.Switchover) switchover.Request {
 // Step decides on and performs one action. After an error, the outcome of the action is unknown.
 // The caller should observe again and call Step again.
 func (c *SwitchoverCoordinator) Step(ctx context.Context, seen SwitchoverSeen) (SwitchoverOutcome, error) {
+	c.handle.Steps++
 	if c.Idle(seen.Records) {
 		c.drain = drain.Drain{}
 		return SwitchoverOutcome{Plan: switchover.Plan{Action: switchover.Idle}}, nil

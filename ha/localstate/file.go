@@ -18,9 +18,10 @@ const stateFormat = 1
 
 // FileDisk returns a Disk that stores the state in dir/state.json. It creates dir if necessary.
 //
-// The committed position advances every second while clients write, and the rest of the state grows with
-// the cluster's history. If only that position has changed, it is therefore saved in dir/committed.json.
-// Without that file, the state is still valid, but has an earlier committed position.
+// The committed position advances every second while clients write, and the rest of the state grows
+// with the cluster's history. If only that position has changed, it is therefore saved in
+// dir/committed.json. Without that file, the state is still valid, but has an earlier committed
+// position.
 func FileDisk(dir string) (Disk, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // the server's user must be able to traverse it
 		return nil, fmt.Errorf("state directory: %w", err)

@@ -79,7 +79,8 @@ type View struct {
 	Serving    bool // the server is a primary on the timeline of the recorded term
 }
 
-// Action identifies what the node should do.
+// Action identifies what the node should do. The Observe method of ha.Instance returns only Bootstrap,
+// Elect, Lead, Follow and Wait.
 type Action string
 
 const (

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/lock"
+	"github.com/pghad/pghad/ha/internal/piece"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/timing"
@@ -130,7 +131,8 @@ type QuorumReport struct {
 // While the store is unavailable, the tracker writes nothing and the current setting remains in
 // effect.
 type QuorumTracker struct {
-	cfg QuorumTrackerConfig
+	cfg    QuorumTrackerConfig
+	handle piece.Handle
 
 	guard     dcs.Guard // identifies the term that progress belongs to
 	unsettled bool      // a write of the record may still be applied
@@ -166,6 +168,7 @@ func NewQuorumTracker(cfg QuorumTrackerConfig) (*QuorumTracker, error) {
 	}
 	cfg.Clock, _, cfg.Rand, cfg.Logger = defaults.Defaults(cfg.Clock, nil, cfg.Rand, cfg.Logger)
 	t := &QuorumTracker{cfg: cfg, away: map[quorum.Member]time.Time{}}
+	t.handle.Config = &t.cfg
 	t.warnIfRelaxed()
 	return t, nil
 }
@@ -251,6 +254,7 @@ func (t *QuorumTracker) Observe(ctx context.Context) (QuorumSeen, error) {
 // [ErrNotRecordedPrimary], nothing was changed. Store errors are wrapped; after dcs.ErrConflict,
 // reread the record.
 func (t *QuorumTracker) Step(ctx context.Context, lock LeaderLock, seen QuorumSeen) (QuorumReport, error) {
+	t.handle.Steps++
 	t.seen = seen
 	report := QuorumReport{Recorded: seen.Record, Revision: seen.Revision}
 	switch {

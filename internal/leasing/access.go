@@ -27,6 +27,8 @@ type Locker interface {
 	Clocks() Clocks
 	Timing() Timing
 	Logger() *slog.Logger
+	// Closed reports whether the Locker has been closed or abandoned.
+	Closed() bool
 	// RequireHealth sets a check that applies in addition to LockerConfig.HealthCheck. It must not block.
 	RequireHealth(check func() error)
 	// InForce returns the current valid session, or "" if there is none.

@@ -1,5 +1,5 @@
-// Command run runs the reference daemon on a real server, with etcd or ZooKeeper as its store. It starts
-// and stops PostgreSQL with shell commands, and serves health checks over HTTP.
+// Command run runs the reference daemon on a real server, with etcd or ZooKeeper as its store. It
+// starts and stops PostgreSQL with shell commands, and serves health checks over HTTP.
 //
 //	go run ./examples/agent/run -name a -dir /var/lib/agent/a -port 5432 -http 127.0.0.1:8008 -create
 //	curl -i http://127.0.0.1:8008/role

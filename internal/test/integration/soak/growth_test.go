@@ -121,14 +121,14 @@ func sizeOf(dir string) (size int64, err error) {
 // periods is the number of equal parts into which a run is divided.
 const periods = 6
 
-// trend summarizes a resource by its median in each period. A garbage collection or a checkpoint moves
-// single samples, but a leak moves the medians.
+// trend summarizes a resource by its median in each period. A garbage collection or a checkpoint
+// moves single samples, but a leak moves the medians.
 type trend struct {
 	resource
 
 	medians [periods]int64
-	// baseline is the first period after the warm-up. The run is too short for a verdict if that is not
-	// before the last period.
+	// baseline is the first period after the warm-up. The run is too short for a verdict if that is
+	// not before the last period.
 	baseline int
 }
 

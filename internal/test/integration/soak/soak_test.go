@@ -160,8 +160,8 @@ func (s *soak) settle() (begun []record.Term) {
 	return begun
 }
 
-// requireTerms waits for a healthy cluster, and requires that exactly the given changes of the primary
-// have happened. A primary that only resumes its leadership is no change.
+// requireTerms waits for a healthy cluster, and requires that exactly the given changes of the
+// primary have happened. A primary that only resumes its leadership is no change.
 func (s *soak) requireTerms(want ...record.Cause) {
 	s.t.Helper()
 	var causes []record.Cause

@@ -1,0 +1,49 @@
+package main
+
+import (
+	"context"
+	"log/slog"
+
+	"github.com/pghad/pghad/dcs/etcd"
+	"github.com/pghad/pghad/examples/agent"
+	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/pg/pgctl"
+)
+
+// runNode is the shortest program around the agent. Its context ends on SIGTERM.
+func runNode(ctx context.Context, name, host, password string) error {
+	store, err := etcd.Open(ctx, etcd.Config{Endpoints: []string{"http://10.0.0.9:2379"}})
+	if err != nil {
+		return err
+	}
+	defer store.Close()
+	server, err := pgctl.New(pgctl.Config{
+		DataDir:             "/var/lib/agent/data",
+		StateDir:            "/var/lib/agent/server",
+		ListenHost:          host,
+		Port:                5432,
+		ReplicationPassword: password,
+		HBA:                 []string{"host all all samenet scram-sha-256"},
+		Guard:               &pgctl.Guard{},
+	})
+	if err != nil {
+		return err
+	}
+	defer server.Close()
+	disk, err := ha.FileDisk("/var/lib/agent/state")
+	if err != nil {
+		return err
+	}
+	a, err := agent.New(agent.Config{
+		Cluster: "orders", Name: name, Host: host, Port: 5432, Create: name == "db1",
+		Store: store, Postgres: server, Disk: disk, Logger: slog.Default(),
+	})
+	if err != nil {
+		return err
+	}
+	return a.Run(ctx)
+}
+
+func Example() { //nolint:testableexamples // needs etcd and runs until it is stopped
+	_ = runNode(context.Background(), "db1", "10.0.0.1", "secret")
+}
