@@ -105,6 +105,7 @@ postgres:
   #self_check_timeout: 2s     # timeout for the test write on the primary
   #protect_commits: false      # true keeps a canceled commit waiting until it is replicated
   #warm_replicas: false       # true makes the replicas load the primary's buffers
+  #analyze_after_promotion: true # false leaves the statistics of a new primary to autovacuum
   #member_slots_ttl: 168h     # by default, the slot of a departed node is kept indefinitely
   #slots:                     # permanent replication slots
     #barman: physical

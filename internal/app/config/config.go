@@ -117,6 +117,8 @@ type Postgres struct {
 	Archive          Archive
 	CloneCommand     []string // empty to use pg_basebackup
 	Rejoin           Rejoin
+
+	AnalyzeAfterPromotion bool
 }
 
 // Commands holds the commands that control PostgreSQL as a system service. With the zero value,

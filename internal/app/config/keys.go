@@ -439,7 +439,12 @@ func managementKeys() []Key {
 		{
 			Name: "postgres.warm_replicas", scope: bundled, witness: ignored, Cluster: true, Live: true, Default: "false",
 			field: func(c *Config) any { return &c.Postgres.WarmReplicas },
-			Doc:   "makes the replicas load the primary's shared buffers, so that they are fast right after a promotion; creates the extensions pg_buffercache and pg_prewarm",
+			Doc:   "makes the replicas load the primary's shared buffers, so that they are fast right after a promotion; while it is on, each database has a function of pghad's that dumps do not contain",
+		},
+		{
+			Name: "postgres.analyze_after_promotion", scope: bundled, witness: ignored, Cluster: true, Live: true, Default: "true",
+			field: func(c *Config) any { return &c.Postgres.AnalyzeAfterPromotion },
+			Doc:   "makes a new primary run a throttled ANALYZE, so that autovacuum learns of the dead rows from before the promotion",
 		},
 		{
 			Name: "postgres.member_slots_ttl", scope: bundled, pgctl: "MemberSlotsTTL", Cluster: true, Note: "no limit",

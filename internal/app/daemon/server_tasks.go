@@ -22,6 +22,7 @@ func newWarmer(changes *settings, server bootstrapController, logger *slog.Logge
 			cfg := changes.current.Load()
 			return cfg.Postgres.WarmReplicas && !cfg.Witness.Enabled, cfg.Tags.NoWarm || !cfg.Tags.MayWin()
 		},
+		Analyzes: func() bool { return changes.current.Load().Postgres.AnalyzeAfterPromotion },
 		Ask: func(context.Context, ha.Peer, string, string, any, any) error {
 			return errors.New("the REST API is not configured")
 		},

@@ -2,12 +2,13 @@ package warm
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"net/http"
 	"strconv"
 	"sync"
 	"time"
 
+	"github.com/pghad/pghad/internal/httpcommand"
 	"github.com/pghad/pghad/internal/postgres/client"
 )
 
@@ -35,23 +36,29 @@ const (
 func (c chunk) file() [4]uint64     { return [4]uint64(c[:]) }
 func (c chunk) position() [5]uint64 { return [5]uint64(c[:]) }
 
-// viewQuery finds the view of pg_buffercache. The owner of its schema could replace it with one that runs
-// any code as the superuser.
-const viewQuery = `SELECT quote_ident(nspname) || '.pg_buffercache'
-FROM pg_extension, pg_namespace n, pg_database, pg_authid r
-WHERE extname = 'pg_buffercache' AND n.oid = extnamespace AND datname = current_database() AND rolsuper
- AND r.oid = CASE WHEN nspowner = to_regrole('pg_database_owner') THEN datdba ELSE nspowner END`
+// memoryQuery keeps the list out of temporary files. It makes PostgreSQL group the buffers in a hash table
+// instead of sorting them, and allows 256 bytes per buffer. That is enough even if no two buffers share a chunk.
+const memoryQuery = `SET enable_sort = off;
+SELECT set_config('work_mem', greatest(setting::int / 4, 4096)::text, false)
+FROM pg_settings WHERE name = 'shared_buffers'`
 
 // chunksQuery returns the buffers of tables, indexes and their maps, the most used first. It omits templates,
-// on which a session would block CREATE DATABASE.
-const chunksQuery = `SET work_mem = '32MB';
-SELECT reldatabase, reltablespace, relfilenode, relforknumber, relblocknumber / 64,
- bit_or(1::int8 << (relblocknumber %% 64)::int)
-FROM %s
-WHERE relfilenode >= 16384 AND relforknumber < 3
- AND reldatabase IN (SELECT oid FROM pg_database WHERE datallowconn AND NOT datistemplate)
+// on which a session would block CREATE DATABASE. The function is called in a select list, because
+// PostgreSQL would store all of its rows if it were in FROM.
+const chunksQuery = `SELECT (b).database, (b).tablespace, (b).file, (b).fork, (b).block / 64,
+ bit_or(1::int8 << ((b).block %% 64)::int)
+FROM (SELECT %s() AS b) buffers
+WHERE (b).file >= 16384 AND (b).fork < 3
+ AND (b).database = ANY (ARRAY(SELECT oid FROM pg_database WHERE datallowconn AND NOT datistemplate))
 GROUP BY 1, 2, 3, 4, 5
-ORDER BY sum(usagecount)::real / count(*) DESC LIMIT %d`
+ORDER BY sum((b).usage)::real / count(*) DESC LIMIT %d`
+
+// intervalFor returns the time between two lists of the given number of blocks. It grows with large
+// buffers, so that the lists take a bounded share of a core.
+func intervalFor(blocks int) time.Duration {
+	const blocksPerInterval = 1 << 20 // 8 GB
+	return max(interval, interval/blocksPerInterval*time.Duration(blocks))
+}
 
 func listBuffers(ctx context.Context, server client.Server) (chunks []chunk, _ error) {
 	conn, err := server(ctx, "")
@@ -59,11 +66,10 @@ func listBuffers(ctx context.Context, server client.Server) (chunks []chunk, _ e
 		return nil, err
 	}
 	defer conn.Close(ctx) //nolint:errcheck // nothing was written
-	view, err := client.Query(ctx, conn, viewQuery)
-	if len(view) == 0 {
-		return nil, errors.Join(errors.New("the extension pg_buffercache is missing, or its schema does not belong to a superuser"), err)
+	if _, err := client.Query(ctx, conn, memoryQuery); err != nil {
+		return nil, err
 	}
-	results := conn.Exec(ctx, fmt.Sprintf(chunksQuery, view[0][0], maxChunks))
+	results := conn.Exec(ctx, fmt.Sprintf(chunksQuery, listFunction.name, maxChunks))
 	for results.NextResult() {
 		rows := results.ResultReader()
 		for rows.NextRow() {
@@ -95,64 +101,71 @@ func databases(ctx context.Context, server client.Server, chunks []chunk) (map[u
 	return names, err
 }
 
-// These statements create the extensions in schemas that no database owner controls.
-const (
-	createBuffercache = `SET lock_timeout = '1s';
-DO $$BEGIN IF NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_buffercache') THEN
- DROP SCHEMA IF EXISTS pghad_warm;
- CREATE SCHEMA pghad_warm;
- CREATE EXTENSION pg_buffercache SCHEMA pghad_warm;
-END IF; END$$`
-	createPrewarm = "SET lock_timeout = '1s'; CREATE EXTENSION IF NOT EXISTS pg_prewarm SCHEMA pg_catalog"
-)
-
-// bufferList is the primary's last list.
+// bufferList is the primary's last list, and the state of the functions that it has created.
 type bufferList struct {
-	mu     sync.Mutex // held while the list is computed
-	chunks []chunk
-	at     time.Time
-	failed map[string]bool // the databases in which the last attempt to create pg_prewarm failed
+	mu      sync.Mutex // held while the list is computed, and during a cleanup
+	chunks  []chunk
+	expires time.Time
+	failed  map[string]bool // the databases in which the last attempt to create loadFunction failed
+
+	cleaned       cleanup   // the last one that succeeded
+	cleanupFailed time.Time // zero unless the last attempt failed
 }
 
-// installPrewarm creates pg_prewarm in the named databases. It logs only the first of a series of
+// createLoadFunctions creates loadFunction in the named databases. It logs only the first of a series of
 // failures, and the other databases can still be warmed. The caller must hold w.list.mu.
-func (w *Warmer) installPrewarm(ctx context.Context, names map[uint64]string) {
+func (w *Warmer) createLoadFunctions(ctx context.Context, names map[uint64]string) {
 	failed := map[string]bool{}
 	for _, name := range names {
-		_, err := w.Server.Query(ctx, name, createPrewarm)
+		err := loadFunction.create(ctx, w.Server, name)
 		failed[name] = err != nil
 		if failed[name] && !w.list.failed[name] {
-			w.Logger.WarnContext(ctx, "could not create the extension pg_prewarm", "database", name, "error", err)
+			w.Logger.WarnContext(ctx, "could not create the function that warms the replicas", "database", name, "error", err)
 		}
 	}
 	w.list.failed = failed
 }
 
+// refreshList computes the primary's list, and creates the functions with which the replicas load it.
+// The caller must hold w.list.mu.
+func (w *Warmer) refreshList(ctx context.Context) error {
+	started := time.Now()
+	if !w.list.cleaned.on {
+		w.list.cleaned = cleanup{} // The functions must be dropped even if warming is on only briefly.
+	}
+	if err := listFunction.create(ctx, w.Server, ""); err != nil {
+		return fmt.Errorf("could not create the function %s: %w", listFunction.name, err)
+	}
+	chunks, err := listBuffers(ctx, w.Server)
+	if err != nil {
+		return err
+	}
+	names, err := databases(ctx, w.Server, chunks)
+	if err != nil {
+		return err
+	}
+	w.createLoadFunctions(ctx, names)
+	w.list.chunks = chunks
+	w.list.expires = started.Add(intervalFor(count(chunks)))
+	return nil
+}
+
 // Buffers returns a page of the primary's list, which is computed at most once per interval. The last page
 // has fewer than pageChunks entries.
 func (w *Warmer) Buffers(ctx context.Context, page int) (any, error) {
-	if on, _ := w.Settings(); !on || !w.Status().Server.IsPrimary() {
-		return nil, errors.New("this node is not the primary, or postgres.warm_replicas is off")
-	}
 	list := &w.list
 	list.mu.Lock()
 	defer list.mu.Unlock()
-	if page == 0 && time.Since(list.at) >= interval {
-		started := time.Now()
-		if _, err := w.Server.Query(ctx, "", createBuffercache); err != nil {
-			return nil, fmt.Errorf("could not create the extension pg_buffercache: %w", err)
-		}
-		chunks, err := listBuffers(ctx, w.Server)
-		if err != nil {
+	if on, _ := w.Settings(); !on {
+		return nil, httpcommand.Refuse(http.StatusPreconditionFailed, "postgres.warm_replicas is off")
+	}
+	if !w.Status().Server.IsPrimary() {
+		return nil, httpcommand.Refuse(http.StatusPreconditionFailed, "this node is not the primary")
+	}
+	if page == 0 && !time.Now().Before(list.expires) {
+		if err := w.refreshList(ctx); err != nil {
 			return nil, err
 		}
-		names, err := databases(ctx, w.Server, chunks)
-		if err != nil {
-			return nil, err
-		}
-		w.installPrewarm(ctx, names)
-		list.chunks = chunks
-		list.at = started
 	}
 	page = max(0, min(page, maxChunks)) // The page comes from a request, and must not overflow.
 	start := min(page*pageChunks, len(list.chunks))

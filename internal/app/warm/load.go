@@ -2,14 +2,12 @@ package warm
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/bits"
 	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/timectx"
@@ -20,9 +18,8 @@ const (
 	maxLag    = 16 << 20           // reads pause while the replica is this many bytes of WAL behind
 )
 
-// functionQuery finds the C function of pg_prewarm, which only a superuser can have created.
-const functionQuery = `SET lock_timeout = '100ms';
-SELECT oid FROM pg_proc WHERE proname = 'pg_prewarm' AND prosrc = 'pg_prewarm' AND prolang = 13 AND pronargs = 5`
+// loadQuery loads a range of blocks. Its arguments are the function, a relation, a fork and both ends.
+const loadQuery = "SELECT %s('%s', 'buffer', '%s', %d, %d)"
 
 // relationQuery returns no row for a relation that was dropped or is unlogged.
 const relationQuery = `SELECT oid, pg_relation_size(oid, '%s') / current_setting('block_size')::int FROM pg_class
@@ -51,18 +48,20 @@ func (l *loader) load(ctx context.Context, database string, chunks []chunk) erro
 		return err
 	}
 	defer conn.Close(ctx) //nolint:errcheck // nothing was written
-	rows, err := client.Query(ctx, conn, functionQuery)
-	if len(rows) == 0 {
-		return errors.Join(errors.New("the extension pg_prewarm is missing in the database "+database), err)
+	found, err := client.Query(ctx, conn, "SET lock_timeout = '100ms';"+loadFunction.existsQuery())
+	if err != nil {
+		return err
 	}
-	function, err := strconv.ParseUint(rows[0][0], 10, 32)
+	if len(found) == 0 {
+		return fmt.Errorf("the function %s is missing in the database %s", loadFunction.name, database)
+	}
 	for len(chunks) > 0 && err == nil {
 		end := 1
 		for end < len(chunks) && chunks[end].file() == chunks[0].file() {
 			end++
 		}
 		// The session survives a relation that is locked or was just truncated. The next pass tries it again.
-		failed := l.loadFile(ctx, conn, uint32(function), chunks[:end])
+		failed := l.loadFile(ctx, conn, chunks[:end])
 		if conn.IsClosed() || ctx.Err() != nil {
 			err = failed
 		}
@@ -71,7 +70,7 @@ func (l *loader) load(ctx context.Context, database string, chunks []chunk) erro
 	return err
 }
 
-func (l *loader) loadFile(ctx context.Context, conn *pgconn.PgConn, function uint32, chunks []chunk) error {
+func (l *loader) loadFile(ctx context.Context, conn *pgconn.PgConn, chunks []chunk) error {
 	fork := map[uint64]string{0: "main", 1: "fsm", 2: "vm"}[chunks[0][forkNumber]]
 	rows, err := client.Query(ctx, conn, fmt.Sprintf(relationQuery, fork, chunks[0][tablespaceOID], chunks[0][fileNumber]))
 	if err != nil {
@@ -86,9 +85,8 @@ func (l *loader) loadFile(ctx context.Context, conn *pgconn.PgConn, function uin
 	for _, c := range chunks {
 		started := time.Now()
 		for _, blocks := range c.ranges(size) {
-			first := strconv.FormatUint(blocks.first, 10)
-			last := strconv.FormatUint(blocks.last, 10)
-			if err := call(ctx, conn, function, relation, "buffer", fork, first, last); err != nil {
+			load := fmt.Sprintf(loadQuery, loadFunction.name, relation, fork, blocks.first, blocks.last)
+			if _, err := client.Query(ctx, conn, load); err != nil {
 				return err
 			}
 		}
@@ -148,28 +146,4 @@ func (l *loader) lags() bool {
 		return true
 	}
 	return status.Records != nil && status.Records.Status.Value.Nodes[status.Name].Lag > maxLag
-}
-
-// call runs a function by its OID. A database owner could make any name refer to another function, which
-// would then run as the superuser.
-func call(ctx context.Context, conn *pgconn.PgConn, function uint32, arguments ...string) (failure error) {
-	request := &pgproto3.FunctionCall{Function: function}
-	for _, text := range arguments {
-		request.Arguments = append(request.Arguments, []byte(text))
-	}
-	conn.Frontend().Send(request)
-	if err := conn.Frontend().Flush(); err != nil {
-		return err
-	}
-	for {
-		message, err := conn.ReceiveMessage(ctx)
-		switch message := message.(type) {
-		case nil:
-			return err
-		case *pgproto3.ErrorResponse:
-			failure = pgconn.ErrorResponseToPgError(message)
-		case *pgproto3.ReadyForQuery:
-			return failure
-		}
-	}
 }

@@ -37,7 +37,7 @@ func (w *Warmer) Recount(ctx context.Context) {
 		}
 		term, _ := status.Records.History.Value.Find(current)
 		since, err := time.Parse(time.RFC3339, term.At)
-		if err == nil && term.Cause != record.CauseCreated {
+		if err == nil && term.Cause != record.CauseCreated && w.Analyzes() {
 			err = recount(ctx, w.Server, since)
 		}
 		if err == nil {

@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	interval     = time.Minute // between lists, and between passes
+	interval     = time.Minute // the minimum between lists, and between passes
 	pollInterval = time.Second
 )
 
@@ -32,6 +32,8 @@ type Warmer struct {
 	Status func() ha.NodeStatus
 	// Settings returns postgres.warm_replicas, and whether the node's tags limit warming to switchovers.
 	Settings func() (on, onDemand bool)
+	// Analyzes returns postgres.analyze_after_promotion.
+	Analyzes func() bool
 	Ask      func(ctx context.Context, peer ha.Peer, method, path string, body, into any) error
 	Logger   *slog.Logger
 
@@ -82,7 +84,8 @@ func (w *Warmer) situation() situation {
 	}
 }
 
-// Run warms the local replica until ctx is canceled.
+// Run warms the local replica until ctx is canceled. On the primary, it removes what warming no longer
+// needs.
 func (w *Warmer) Run(ctx context.Context) {
 	var (
 		last    situation
@@ -90,6 +93,7 @@ func (w *Warmer) Run(ctx context.Context) {
 		backoff time.Duration
 	)
 	for timectx.Pause(ctx, pollInterval) == nil {
+		w.cleanUpIfDue(ctx)
 		now := w.situation()
 		if now.generation != last.generation {
 			w.percent.Store(0)
@@ -99,13 +103,14 @@ func (w *Warmer) Run(ctx context.Context) {
 		if now == (situation{}) || !changed && time.Now().Before(due) {
 			continue
 		}
-		due = time.Now().Add(interval)
-		err := w.pass(ctx, now)
+		started := time.Now()
+		blocks, err := w.pass(ctx, now)
+		due = started.Add(intervalFor(blocks))
 		if err == nil || w.situation() != now {
 			backoff = 0
 			continue
 		}
-		// At first, the replica may not have replayed the creation of the extensions.
+		// At first, the replica may not have replayed the creation of the functions.
 		logged := backoff == interval
 		backoff = min(2*backoff+pollInterval, interval)
 		if backoff == interval && !logged {
@@ -115,8 +120,9 @@ func (w *Warmer) Run(ctx context.Context) {
 	}
 }
 
-// pass loads the blocks that the primary has and this server lacks.
-func (w *Warmer) pass(ctx context.Context, now situation) error {
+// pass loads the blocks that the primary has and this server lacks. It returns the number of the
+// primary's blocks that fit into this server's buffers.
+func (w *Warmer) pass(ctx context.Context, now situation) (blocks int, _ error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
@@ -131,7 +137,7 @@ func (w *Warmer) pass(ctx context.Context, now situation) error {
 		if ctx.Err() == nil {
 			w.percent.Store(0) // The last figure is no longer evidence.
 		}
-		return err
+		return 0, err
 	}
 	l := loader{Warmer: w, urgent: now.urgent, total: total, missing: count(missing)}
 	l.note(0)
@@ -140,7 +146,7 @@ func (w *Warmer) pass(ctx context.Context, now situation) error {
 		chunks := slices.DeleteFunc(slices.Clone(missing), func(c chunk) bool { return c[databaseOID] != oid })
 		err = errors.Join(err, l.load(ctx, name, chunks)) // The other databases can still be warmed.
 	}
-	return err
+	return total, err
 }
 
 func (w *Warmer) findMissing(ctx context.Context, primary ha.Peer) (missing []chunk, total int, _ error) {

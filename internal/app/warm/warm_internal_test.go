@@ -32,12 +32,16 @@ func TestRanges(t *testing.T) {
 	require.Equal(t, []blockRange{{0, 63}}, chunk{blockMask: 1<<64 - 1}.ranges(100))
 }
 
+func sessionsOf(s *testbed.PostgresServer) client.Server {
+	return func(ctx context.Context, database string) (*pgconn.PgConn, error) {
+		return pgconn.Connect(ctx, fmt.Sprintf("postgres://%s:%s@%s/%s?application_name=pghad", s.Superuser, s.Password, s.Address(), database))
+	}
+}
+
 func startServer(t *testing.T) (_ *testbed.PostgresServer, _ client.Server, query func(sql string) [][]string) {
 	t.Helper()
 	s := testbed.StartPostgres(t, map[string]string{"autovacuum": "on", "autovacuum_naptime": "1h"})
-	server := client.Server(func(ctx context.Context, database string) (*pgconn.PgConn, error) {
-		return pgconn.Connect(ctx, fmt.Sprintf("postgres://%s:%s@%s/%s?application_name=pghad", s.Superuser, s.Password, s.Address(), database))
-	})
+	server := sessionsOf(s)
 	return s, server, func(sql string) [][]string {
 		rows, err := server.Query(t.Context(), "", sql)
 		require.NoError(t, err)
@@ -53,7 +57,7 @@ func TestBuffersStopsAfterAFailedList(t *testing.T) {
 	w := &Warmer{
 		Server: func(ctx context.Context, database string) (*pgconn.PgConn, error) {
 			sessions++
-			if sessions == 2 { // The first session creates the extension, and the second lists the buffers.
+			if sessions == 2 { // The first session creates the function, and the second lists the buffers.
 				return nil, refused
 			}
 			return server(ctx, database)
@@ -71,7 +75,8 @@ func TestBuffersStopsAfterAFailedList(t *testing.T) {
 func TestLoadSkipsChangedRelations(t *testing.T) {
 	t.Parallel()
 	s, server, query := startServer(t)
-	query(createBuffercache + ";" + createPrewarm)
+	require.NoError(t, listFunction.create(t.Context(), server, ""))
+	require.NoError(t, loadFunction.create(t.Context(), server, ""))
 	for _, name := range []string{"dropped", "locked", "shortened", "intact"} {
 		query("CREATE TABLE " + name + " WITH (fillfactor = 10) AS SELECT generate_series(1, 100) AS id, repeat('x', 500)")
 	}
@@ -89,8 +94,8 @@ func TestLoadSkipsChangedRelations(t *testing.T) {
 	missing, total := subtract(wanted, nil, maxChunks)
 	l := loader{Warmer: &Warmer{Server: server, Status: func() ha.NodeStatus { return ha.NodeStatus{} }}, total: total, missing: total}
 	require.NoError(t, l.load(t.Context(), "", missing))
-	require.Equal(t, [][]string{{"intact", "100"}, {"shortened", "30"}}, query(`SELECT relname, count(*) FROM pghad_warm.pg_buffercache
-JOIN pg_class USING (relfilenode) WHERE oid >= 16384 AND relkind = 'r' AND relforknumber = 0 GROUP BY 1 ORDER BY 1`))
+	require.Equal(t, [][]string{{"intact", "100"}, {"shortened", "30"}}, query(`SELECT relname, count(*) FROM pg_toast.pghad_buffers()
+JOIN pg_class ON relfilenode = file WHERE oid >= 16384 AND relkind = 'r' AND fork = 0 GROUP BY 1 ORDER BY 1`))
 	require.InDelta(t, 75, l.percent.Load(), 2, "the locked table does not count as warm")
 }
 

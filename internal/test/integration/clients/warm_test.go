@@ -22,8 +22,7 @@ func TestSwitchoverKeepsSpeed(t *testing.T) {
   autovacuum_vacuum_threshold = 100000, autovacuum_vacuum_insert_threshold = -1);
 INSERT INTO hot SELECT generate_series(1, 1000), repeat('x', 500); DELETE FROM hot WHERE id <= 100;
 CREATE TABLE manual WITH (autovacuum_enabled = off) AS SELECT 1 AS id; ANALYZE hot, manual;
-CREATE UNLOGGED TABLE scratch AS SELECT 1 AS id;
-CREATE FUNCTION pg_prewarm(regclass, text, text, int8, int8) RETURNS int8 LANGUAGE sql AS 'SELECT 0'`)
+CREATE UNLOGGED TABLE scratch AS SELECT 1 AS id`)
 	require.NoError(t, err)
 	require.NoError(t, session.QueryRow(t.Context(), "SELECT pg_relation_filenode('hot')::int").Scan(&file))
 	query := func(node, database, sql string) string {
@@ -36,7 +35,7 @@ CREATE FUNCTION pg_prewarm(regclass, text, text, int8, int8) RETURNS int8 LANGUA
 	c.awaitHealthy()
 	cached := fmt.Sprintf("SELECT count(*) >= 900 FROM pg_buffercache WHERE relfilenode = %d", file)
 	require.Equal(t, "f", query("n2", "postgres", cached))
-	require.Empty(t, query("n1", "orders", "SELECT 1 FROM pg_extension WHERE extname = 'pg_prewarm'"), "warming is off by default")
+	require.Empty(t, query("n1", "orders", "SELECT to_regproc('pg_toast.pghad_prewarm')"), "warming is off by default")
 
 	_, err = session.Exec(t.Context(), "BEGIN; SELECT pg_sleep(2), 'confidential'")
 	require.NoError(t, err)
@@ -56,6 +55,14 @@ CREATE FUNCTION pg_prewarm(regclass, text, text, int8, int8) RETURNS int8 LANGUA
 	c.await("the count of dead rows", func(context.Context) error {
 		if counts := query("n2", "orders", "SELECT relname, n_dead_tup FROM pg_stat_user_tables WHERE analyze_count > 0"); counts != "hot|100" {
 			return fmt.Errorf("the counts are %q", counts)
+		}
+		return nil
+	})
+
+	c.Must("n2", "edit-config", "--yes", "--wait", "--set", "postgres.warm_replicas=false")
+	c.await("the new primary to drop the function", func(context.Context) error {
+		if function := query("n2", "orders", "SELECT to_regproc('pg_toast.pghad_prewarm')"); function != "" {
+			return fmt.Errorf("%s still exists", function)
 		}
 		return nil
 	})

@@ -1,0 +1,155 @@
+package warm
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pghad/pghad/internal/postgres/client"
+)
+
+// function is a C function from one of PostgreSQL's contrib libraries. The primary declares it, and
+// the replicas receive the declaration with the WAL.
+//
+// The libraries' extensions would appear in the user's dumps, which only a superuser could then
+// restore. The functions are therefore declared directly, in the schema pg_toast: pg_dump and
+// pg_upgrade ignore it, and only a superuser can create or replace anything there. The signatures
+// remain valid, because a library must support the declarations of its extension's older versions.
+type function struct {
+	name       string
+	definition string
+}
+
+var (
+	// listFunction exists only in postgres.database. It is created first and dropped last, so it also
+	// records that other databases may have loadFunction.
+	listFunction = function{
+		name: "pg_toast.pghad_buffers",
+		definition: `(OUT id int, OUT file oid, OUT tablespace oid, OUT database oid, OUT fork int2, OUT block int8,
+ OUT dirty bool, OUT usage int2, OUT pins int) RETURNS SETOF record
+LANGUAGE c AS '$libdir/pg_buffercache', 'pg_buffercache_pages'`,
+	}
+	// loadFunction exists in each database that has had blocks in the primary's buffers.
+	loadFunction = function{
+		name:       "pg_toast.pghad_prewarm",
+		definition: "(regclass, text, text, int8, int8) RETURNS int8 LANGUAGE c AS '$libdir/pg_prewarm', 'pg_prewarm'",
+	}
+)
+
+// ddlSettings keeps a statement from waiting for clients, and from firing the user's event triggers.
+const ddlSettings = "SET lock_timeout = '1s'; SET session_replication_role = replica;"
+
+func (f function) existsQuery() string {
+	return "SELECT WHERE to_regproc('" + f.name + "') IS NOT NULL"
+}
+
+// create declares the function in a database, unless it exists.
+func (f function) create(ctx context.Context, server client.Server, database string) error {
+	conn, err := server(ctx, database)
+	if err != nil {
+		return err
+	}
+	defer conn.Close(ctx) //nolint:errcheck // every statement has committed
+	found, err := client.Query(ctx, conn, f.existsQuery())
+	if err != nil || len(found) > 0 {
+		return err
+	}
+	create := "CREATE FUNCTION " + f.name + f.definition + ";"
+	revoke := "REVOKE ALL ON FUNCTION " + f.name + " FROM PUBLIC"
+	_, err = client.Query(ctx, conn, ddlSettings+create+revoke)
+	return err
+}
+
+func (f function) drop(ctx context.Context, server client.Server, database string) error {
+	_, err := server.Query(ctx, database, ddlSettings+"DROP FUNCTION IF EXISTS "+f.name)
+	return err
+}
+
+// cleanup identifies a visit to the databases. It is repeated when the setting changes, and in each
+// term, because another primary may have left it unfinished.
+type cleanup struct {
+	term uint64
+	on   bool
+}
+
+// cleanUpIfDue calls cleanUp on the primary, and retries once per interval after a failure.
+func (w *Warmer) cleanUpIfDue(ctx context.Context) {
+	status := w.Status()
+	if status.Term == 0 || !status.Server.IsPrimary() || !status.Server.GateOpen {
+		return
+	}
+	list := &w.list
+	list.mu.Lock() // Buffers must not create the functions meanwhile.
+	defer list.mu.Unlock()
+	on, _ := w.Settings()
+	due := cleanup{term: status.Term, on: on}
+	if list.cleaned == due || time.Since(list.cleanupFailed) < interval {
+		return
+	}
+	list.expires = time.Time{} // The next request must create the functions again.
+	limited, cancel := context.WithTimeout(ctx, 5*interval)
+	defer cancel()
+	err := w.cleanUp(limited, on)
+	if err == nil {
+		list.cleaned = due
+		list.cleanupFailed = time.Time{}
+		return
+	}
+	isFirstFailure := list.cleanupFailed.IsZero()
+	if isFirstFailure && ctx.Err() == nil {
+		w.Logger.InfoContext(ctx, "could not check the databases for objects that warming no longer needs; retrying later", "error", err)
+	}
+	list.cleanupFailed = time.Now()
+}
+
+const (
+	// formerSchemaQuery finds the schema that earlier versions created for pg_buffercache.
+	formerSchemaQuery = "SELECT FROM pg_namespace WHERE nspname = 'pghad_warm'"
+	// formerObjectsQuery returns the commands that remove what earlier versions may have created.
+	formerObjectsQuery = `SELECT 'DROP EXTENSION ' || extname FROM pg_extension
+WHERE (extname, extnamespace::regnamespace::text) IN (('pg_prewarm', 'pg_catalog'), ('pg_buffercache', 'pghad_warm'));
+SELECT 'DROP SCHEMA pghad_warm' FROM pg_namespace WHERE nspname = 'pghad_warm'`
+	// allDatabasesQuery includes templates, because a database may have become one after it was warmed.
+	allDatabasesQuery = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2"
+)
+
+// cleanUp drops the functions if warming is off, and reports the extensions of earlier versions. It
+// needs only one session in a cluster that has never used warming.
+func (w *Warmer) cleanUp(ctx context.Context, on bool) error {
+	traces, err := w.Server.Query(ctx, "", listFunction.existsQuery()+" UNION ALL "+formerSchemaQuery)
+	if err != nil {
+		return err
+	}
+	if !on && len(traces) == 0 {
+		return nil
+	}
+	rows, err := w.Server.Query(ctx, "", allDatabasesQuery)
+	for _, row := range rows {
+		if failed := w.cleanUpDatabase(ctx, row[0], on); failed != nil {
+			err = errors.Join(err, fmt.Errorf("database %s: %w", row[0], failed))
+		}
+	}
+	if err != nil || on {
+		return err
+	}
+	return listFunction.drop(ctx, w.Server, "")
+}
+
+func (w *Warmer) cleanUpDatabase(ctx context.Context, database string, on bool) error {
+	rows, err := w.Server.Query(ctx, database, formerObjectsQuery)
+	if err != nil {
+		return err
+	}
+	if len(rows) > 0 {
+		// Nothing records who created an extension, and the user may rely on it by now.
+		w.Logger.WarnContext(ctx, "an earlier version of pghad may have created an extension that only a superuser can restore from a dump; "+
+			"unless you use it, run the command in that database", "database", database, "command", strings.Join(slices.Concat(rows...), "; "))
+	}
+	if on {
+		return nil
+	}
+	return loadFunction.drop(ctx, w.Server, database)
+}
