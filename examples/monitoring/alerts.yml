@@ -92,6 +92,28 @@ groups:
           runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#hung-agent
           description: The agent is no longer managing PostgreSQL. A common cause is an unresponsive disk.
 
+      - alert: PghadCertificateExpiresSoon
+        # The second clause spares short-lived certificates that are renewed in time.
+        expr: |
+          min by (scope) (
+            pghad_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+            and pghad_certificate_warning_timestamp_seconds < time()
+          )
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.scope }}: a certificate expires in {{ $value | humanizeDuration }}"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#certificate
+          description: "After that, new connections fail. Run `pghad list` to see the file and how to renew it."
+
+      - alert: PghadCertificateRenewalDue
+        expr: count by (scope) (pghad_certificate_warning_timestamp_seconds < time())
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: a certificate is due for renewal"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#certificate
+          description: "Run `pghad list` to see the file, its expiry and how to renew it."
+
       - alert: PghadNodeDown
         expr: up{job="pghad"} == 0
         for: 2m

@@ -118,6 +118,34 @@ tests:
               runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#store_member_down
               description: Failover is not possible, and the primary accepts writes only while it can reach the other nodes.
 
+  - name: certificates approach their expiry
+    interval: 1m
+    input_series:
+      # The warning of orders starts after 10 minutes, and its last week after 60. The certificate of stock is short-lived.
+      - {series: 'pghad_certificate_warning_timestamp_seconds{scope="orders",name="a",key="dcs.tls.cert_file"}', values: 600x120}
+      - {series: 'pghad_certificate_expiry_timestamp_seconds{scope="orders",name="a",key="dcs.tls.cert_file"}', values: 608400x120}
+      - {series: 'pghad_certificate_warning_timestamp_seconds{scope="stock",name="a",key="dcs.tls.cert_file"}', values: 69120x120}
+      - {series: 'pghad_certificate_expiry_timestamp_seconds{scope="stock",name="a",key="dcs.tls.cert_file"}', values: 86400x120}
+    alert_rule_test:
+      - {alertname: PghadCertificateRenewalDue, eval_time: 9m, exp_alerts: []}
+      - {alertname: PghadCertificateExpiresSoon, eval_time: 59m, exp_alerts: []}
+      - alertname: PghadCertificateRenewalDue
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {scope: orders, severity: warning}
+            exp_annotations:
+              summary: "orders: a certificate is due for renewal"
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#certificate
+              description: "Run `pghad list` to see the file, its expiry and how to renew it."
+      - alertname: PghadCertificateExpiresSoon
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {scope: orders, severity: critical}
+            exp_annotations:
+              summary: "orders: a certificate expires in 6d 23h 0m 0s"
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#certificate
+              description: "After that, new connections fail. Run `pghad list` to see the file and how to renew it."
+
   - name: wraparound and replay lag
     interval: 15s
     input_series:

@@ -38,6 +38,18 @@ func FromInit(cert *x509.Certificate) bool {
 	return slices.Contains(cert.Issuer.Organization, Organization)
 }
 
+// RenewalHint returns the advice for a certificate that has expired or expires soon.
+func RenewalHint(cert *x509.Certificate) string {
+	const manual = "/usr/share/doc/pghad/docs/credentials.md"
+	switch {
+	case !FromInit(cert):
+		return "replace it"
+	case cert.IsCA:
+		return `run pghad rotate ca, and continue with "Replacing the CA" in ` + manual
+	}
+	return "run pghad rotate certificates --ssh on the CA host"
+}
+
 // PredatesWitnessName reports whether a CA may have given a witness a superuser's certificate.
 func PredatesWitnessName(ca *x509.Certificate) bool {
 	return FromInit(ca) && !strings.HasPrefix(ca.Subject.SerialNumber, SerialPrefix)

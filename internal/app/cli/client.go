@@ -18,6 +18,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/embedded"
+	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/app/stores"
 )
 
@@ -171,11 +172,15 @@ func (c *client) storeError(ctx context.Context, err error) error {
 		place = "the store at " + strings.Join(endpoints, ", ")
 		look = "check that the store is running and that dcs.endpoints is correct"
 	}
-	if c.cfg.DCS.Type == config.StoreEmbedded {
+	expired := preflight.ExpiredStoreCertificate(c.cfg)
+	switch {
+	case expired != "":
+		look = expired
+	case c.cfg.DCS.Type == config.StoreEmbedded:
 		look = embedded.Diagnose(ctx, c.cfg)
 	}
 	text := fmt.Sprintf("could not read cluster %s from %s: %s", c.cfg.Cluster, place, reasonOf(err))
-	if !errors.Is(err, dcs.ErrDenied) { // a store that denies access is reachable
+	if expired != "" || !errors.Is(err, dcs.ErrDenied) { // a store that denies access is reachable
 		text += "; " + look
 	}
 	return &rewordedError{text: text, error: err}
@@ -190,8 +195,8 @@ type rewordedError struct {
 func (e *rewordedError) Error() string { return e.text }
 func (e *rewordedError) Unwrap() error { return e.error }
 
-// reasonOf returns the dial error within a store error, or the whole message if there is none. It
-// points out if the address in the dial error is that of a proxy.
+// reasonOf returns the dial or certificate error within a store error, or the whole message if there
+// is none. It points out if the address in the dial error is that of a proxy.
 func reasonOf(err error) string {
 	text := err.Error()
 	if at := strings.LastIndex(text, "dial tcp "); at >= 0 {
@@ -201,6 +206,9 @@ func reasonOf(err error) string {
 			return "could not connect to the proxy in https_proxy or http_proxy: " + reason
 		}
 		return reason
+	}
+	if at := strings.LastIndex(text, "tls: failed to verify certificate: "); at >= 0 {
+		return strings.TrimSuffix(text[at:], `")`) // gRPC quotes the error
 	}
 	return text
 }

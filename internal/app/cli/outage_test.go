@@ -1,6 +1,8 @@
 package cli_test
 
 import (
+	"crypto/x509"
+	"crypto/x509/pkix"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -8,8 +10,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/certs"
 )
 
 // TestWhyWithoutStore verifies that during a store outage the command queries the local node and
@@ -47,6 +52,45 @@ func TestWhyWithoutStore(t *testing.T) {
 			require.Equal(t, 3, got.code)
 			require.Empty(t, got.out)
 			require.True(t, strings.HasPrefix(got.err, tt.want+"could not read cluster orders from the store"), got.err)
+		})
+	}
+}
+
+// TestExpiredCertificateIsNamed verifies that the commands name the file and the command that renews
+// it, instead of blaming the store.
+func TestExpiredCertificateIsNamed(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		caEnd         time.Duration
+		file, command string
+	}{
+		"node": {time.Hour, "node.crt", "pghad rotate certificates"},
+		"CA":   {-time.Hour, "ca.crt", "pghad rotate ca"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			ca, err := certs.Pair{}.Issue(&x509.Certificate{
+				Subject: pkix.Name{Organization: []string{certs.Organization}}, NotAfter: time.Now().Add(tt.caEnd),
+				IsCA: true, BasicConstraintsValid: true,
+			})
+			require.NoError(t, err)
+			node, err := ca.Issue(&x509.Certificate{NotAfter: time.Now().Add(-time.Hour)})
+			require.NoError(t, err)
+			cert, key, err := node.PEM()
+			require.NoError(t, err)
+			dir := t.TempDir()
+			settings := fmt.Sprintf("cluster: orders\ndcs: {type: consul, endpoints: ['https://127.0.0.1:1'], "+
+				"tls: {ca_file: %[1]s/ca.crt, cert_file: %[1]s/node.crt, key_file: %[1]s/node.key}}\n", dir)
+			files := map[string][]byte{"ca.crt": certs.Encode(ca.Cert), "node.crt": cert, "node.key": key, "pghad.yaml": []byte(settings)}
+			for name, content := range files {
+				require.NoError(t, os.WriteFile(filepath.Join(dir, name), content, 0o600))
+			}
+			for _, command := range []string{"why", "list"} {
+				got := pghad(t.Context(), command, "-c", filepath.Join(dir, "pghad.yaml"))
+				require.Equal(t, 3, got.code, got.err)
+				require.Contains(t, got.err, filepath.Join(dir, tt.file))
+				require.Contains(t, got.err, tt.command)
+			}
 		})
 	}
 }

@@ -291,7 +291,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	err = peerAPI.serve(ctx, node,
 		hooks.withPooler,
 		changes.withAdmin(node),
-		withMetrics(logger, collector, certificates.Collector(), cluster),
+		withMetrics(logger, collector, certificates, cluster),
 		withExplain(cfg.Namespace, cluster),
 		opts.Extensions.addRoutes,
 		run.AddRoutes,

@@ -2,16 +2,19 @@ package embedded
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"maps"
 	"net"
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/certs"
 )
 
 // RecoveryHint is the advice for an embedded etcd that has no majority for an unknown reason.
@@ -44,6 +47,7 @@ const (
 	isEmpty       = "without data"
 	isStopped     = "not running"
 	isUnreachable = "unreachable"
+	isExpired     = "with an expired certificate"
 )
 
 // String describes the state. The text is the same for each attempt, so that it is logged only once.
@@ -58,12 +62,27 @@ func (s peerState) String() string {
 		return isStopped
 	case isNetwork && failure.Timeout(), errors.Is(s.err, syscall.EHOSTUNREACH), errors.Is(s.err, syscall.ENETUNREACH):
 		return isUnreachable
+	case s.expiredCertificate() != nil:
+		return isExpired
 	}
 	cause := s.err
 	for errors.Unwrap(cause) != nil { // The wrappers contain the local port.
 		cause = errors.Unwrap(cause)
 	}
 	return "rejecting the connection (" + cause.Error() + ")"
+}
+
+// expiredCertificate returns the member's certificate or its CA, if the probe failed because that has
+// expired. Otherwise it returns nil.
+func (s peerState) expiredCertificate() *x509.Certificate {
+	invalid, ok := errors.AsType[x509.CertificateInvalidError](s.err)
+	if !ok || invalid.Reason != x509.Expired {
+		return nil
+	}
+	if time.Now().Before(invalid.Cert.NotAfter) { // The reason also covers a certificate that is not valid yet.
+		return nil
+	}
+	return invalid.Cert
 }
 
 // describeStates describes the members, and groups those that are in the same state.
@@ -86,6 +105,9 @@ func describeStates(states map[string]peerState) string {
 func advise(cfg *config.Config, states map[string]peerState) string {
 	var running []string
 	for _, node := range slices.Sorted(maps.Keys(states)) {
+		if cert := states[node].expiredCertificate(); cert != nil {
+			return "for the certificate of " + node + ", " + certs.RenewalHint(cert)
+		}
 		if states[node].String() == isRunning {
 			running = append(running, node)
 		}

@@ -3,6 +3,9 @@ package embedded
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
 	"errors"
 	"log/slog"
 	"net"
@@ -16,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/durable"
 )
 
@@ -49,6 +53,19 @@ func TestRepairIsAdvisedOnlyForLostData(t *testing.T) {
 	}
 	require.Equal(t, "members not running: a, c; members rejecting the connection (tls: bad certificate): b",
 		describeStates(map[string]peerState{"a": states["stopped"], "b": states["rejecting"], "c": states["stopped"]}))
+}
+
+// TestExpiredMemberIsNamed covers a host whose own certificate has already been renewed.
+func TestExpiredMemberIsNamed(t *testing.T) {
+	t.Parallel()
+	rejected := func(end time.Duration) peerState {
+		cert := &x509.Certificate{Issuer: pkix.Name{Organization: []string{certs.Organization}}, NotAfter: time.Now().Add(end)}
+		return peerState{err: &tls.CertificateVerificationError{Err: x509.CertificateInvalidError{Cert: cert, Reason: x509.Expired}}}
+	}
+	states := map[string]peerState{"a": {reachable: true}, "b": rejected(-time.Hour), "c": rejected(-time.Hour)}
+	require.Equal(t, isExpired, states["b"].String())
+	require.Contains(t, advise(threeMembers(t), states), "pghad rotate certificates")
+	require.NotEqual(t, isExpired, rejected(time.Hour).String(), "the certificate is not valid yet")
 }
 
 func TestUnstartedMembersAreNamed(t *testing.T) {

@@ -45,6 +45,9 @@ func TestCertificates(t *testing.T) {
 	}{
 		{"a year", of(100, 265), false, ""},
 		{"five days left", of(360, 5), false, "expires at"},
+		{"ten years, seven months left", of(3440, 210), false, ""},
+		{"ten years, five months left", of(3500, 150), false, "expires at"},
+		{"90 days, renewed with 30 left", of(61, 29), false, ""},
 		{"over", of(360, -1), false, "expired at"},
 		{"one-day certificate, half used", of(0.5, 0.5), false, ""},
 		{"one-day certificate, not renewed", of(0.9, 0.1), false, "expires at"},
@@ -58,6 +61,7 @@ func TestCertificates(t *testing.T) {
 	}
 
 	cfg := &config.Config{Cluster: "orders", Node: "a", API: config.API{TLS: config.APITLS{CertFile: with(of(360, 5))}}}
+	cfg.Postgres.Replication.SSLCert = path // A file is reported once.
 	warnings := certificateWarnings(cfg, "")
 	require.Len(t, warnings, 1)
 	require.Equal(t, "api.tls.cert_file", warnings[0].Key)
@@ -69,10 +73,16 @@ func TestCertificates(t *testing.T) {
 	require.Len(t, found, 1)
 	require.Equal(t, "certificate", found[0].Code)
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(check.Collector())
+	registry.MustRegister(check)
 	families, err := registry.Gather()
 	require.NoError(t, err)
 	require.InDelta(t, now.Add(5*24*time.Hour).Unix(), families[0].GetMetric()[0].GetGauge().GetValue(), 1)
+	require.Less(t, families[1].GetMetric()[0].GetGauge().GetValue(), float64(now.Unix()), "the time of the warning has passed")
+	alerts, err := os.ReadFile("../../../examples/monitoring/alerts.yml")
+	require.NoError(t, err)
+	for _, family := range families {
+		require.Contains(t, string(alerts), family.GetName())
+	}
 	with(of(0, 365))
 	found, err = check.Warnings(t.Context())
 	require.NoError(t, err)

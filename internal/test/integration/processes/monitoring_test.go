@@ -146,6 +146,9 @@ var inactiveAlerts = map[string]string{
 	"PghadRestarts":      "PostgreSQL starts at the first attempt",
 	"PghadWarnings":      "there are no warnings",
 	"PghadStoreReadOnly": "the store has free space",
+
+	"PghadCertificateRenewalDue":  "the cluster has no certificates",
+	"PghadCertificateExpiresSoon": "the cluster has no certificates",
 }
 
 // TestPrometheus verifies that a real Prometheus has data for every dashboard panel. Every alert
@@ -223,6 +226,9 @@ func TestPrometheus(t *testing.T) {
 		metrics := metric.FindAllString(rule.Query, -1)
 		require.NotEmpty(t, metrics, rule.Query)
 		for _, name := range metrics {
+			if strings.HasPrefix(name, "pghad_certificate_") { // The tests of package preflight check these names.
+				continue
+			}
 			p.await(fmt.Sprintf("last_over_time(%s[1h])", name), rule.Name)
 		}
 	}
