@@ -66,7 +66,7 @@ func Run(cfg Config) (code int, err error) {
 	g.log = asynclog.New(cfg.Log, journalLines, func(lost int) string { return logLine(strconv.Itoa(lost) + " messages were lost") })
 	defer g.log.Close()
 	if err := lockMemory(); err != nil {
-		g.logMessage("could not lock memory, the guard may be swapped out: " + err.Error())
+		g.logMessage("could not lock memory, the guard may be swapped out: " + err.Error() + "; set LimitMEMLOCK=infinity in the unit")
 	}
 	if g.alarm, err = newAlarm(); err != nil {
 		return 0, err

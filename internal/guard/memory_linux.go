@@ -15,12 +15,20 @@ import (
 const lockUsedPages = 1 | 2 | 4 // MCL_CURRENT, MCL_FUTURE, MCL_ONFAULT
 
 // lockMemory ensures that the guard does not wait for a disk when it has to act. It reads the whole
-// executable into memory, and prevents used pages from being swapped out. A non-root user may lack
-// the permission.
+// executable into memory, and prevents used pages from being swapped out. The second part needs
+// RLIMIT_MEMLOCK to cover all reserved address space, so the first must not depend on it.
 func lockMemory() error {
-	if _, _, errno := syscall.Syscall(syscall.SYS_MLOCKALL, lockUsedPages, 0, 0); errno != 0 {
-		return fmt.Errorf("could not lock used pages: %w", errno)
+	_, _, errno := syscall.Syscall(syscall.SYS_MLOCKALL, lockUsedPages, 0, 0)
+	if err := lockExecutable(); err != nil {
+		return err
 	}
+	if errno != 0 {
+		return fmt.Errorf("only the executable is locked: %w", errno)
+	}
+	return nil
+}
+
+func lockExecutable() error {
 	executable, err := os.Readlink("/proc/self/exe")
 	if err != nil {
 		return fmt.Errorf("could not locate executable: %w", err)

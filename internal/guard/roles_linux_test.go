@@ -30,6 +30,8 @@ type roleOptions struct {
 	Left  time.Duration `json:"left"`  // for the agent role: length of each deadline
 	Every time.Duration `json:"every"` // for the agent role: interval between requests
 	What  string        `json:"what"`  // for the server role: ignore-signals, orphans, zombies
+	// LimitLocks gives the guard role a limit for locked memory that is far below its address space.
+	LimitLocks bool `json:"limit_locks"`
 }
 
 // setup is the serializable part of a guard's Config.
@@ -49,6 +51,9 @@ func TestMain(m *testing.M) {
 	}
 	var o roleOptions
 	err := json.Unmarshal([]byte(os.Getenv(optionsVariable)), &o) //nolint:musttag // internal to the test
+	if err == nil && o.LimitLocks {
+		err = limitLockedMemory()
+	}
 	code := 0
 	if err == nil {
 		switch role {

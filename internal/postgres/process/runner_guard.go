@@ -30,6 +30,7 @@ const Self = "/proc/self/exe"
 const (
 	guardDir     = "guard"     // socket directory, in the state directory
 	guardLogName = "guard.log" // the guard's log, in the state directory
+	maxGuardLog  = 1 << 20     // bytes
 
 	// guardStartStopTimeout limits how long a guard may take to start, or to exit after its server
 	// has exited.
@@ -152,10 +153,20 @@ func (r *guardRunner) Start(ctx context.Context, o Spec) (Process, error) {
 	return p, nil
 }
 
+// openGuardLog opens the log for a new guard, and first rotates it if it is large. That bounds its
+// size, because a guard logs little besides the start and the exit of its one server.
+func openGuardLog(stateDir string) (*os.File, error) {
+	path := filepath.Join(stateDir, guardLogName)
+	if info, err := os.Lstat(path); err == nil && info.Size() > maxGuardLog {
+		_ = os.Rename(path, path+".1") // A large log must not keep PostgreSQL from starting.
+	}
+	const flags = os.O_RDWR | os.O_CREATE | os.O_APPEND | syscall.O_NOFOLLOW
+	return os.OpenFile(path, flags, 0o600) //nolint:gosec // a file in the state directory
+}
+
 // launch starts a guard in its own session and returns once the guard accepts connections.
 func (r *guardRunner) launch(ctx context.Context) (*exec.Cmd, error) {
-	const flags = os.O_RDWR | os.O_CREATE | os.O_APPEND | syscall.O_NOFOLLOW
-	log, err := os.OpenFile(filepath.Join(r.cfg.StateDir, guardLogName), flags, 0o600)
+	log, err := openGuardLog(r.cfg.StateDir)
 	if err != nil {
 		return nil, fmt.Errorf("could not open log: %w", err)
 	}
