@@ -8,13 +8,19 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
 )
 
 // WriteFile atomically creates or replaces a file, so that a crash leaves either the old or the new
-// content. See Create for the file's mode and the prepare functions.
+// content. See Create for the file's mode and the prepare functions. It also removes the temporary
+// files that killed processes have left behind while they wrote the same file.
 func WriteFile(path string, data []byte, prepare ...func(*os.File) error) error {
 	dir := filepath.Dir(path)
-	temporary := filepath.Join(dir, "."+filepath.Base(path)+"-"+rand.Text())
+	prefix := "." + filepath.Base(path) + "-"
+	removeAbandoned(dir, prefix)
+	temporary := filepath.Join(dir, prefix+rand.Text())
 	err := Create(temporary, data, prepare...)
 	if err == nil {
 		err = os.Rename(temporary, path)
@@ -31,6 +37,28 @@ func WriteFile(path string, data []byte, prepare ...func(*os.File) error) error 
 		return &fs.PathError{Op: "replace", Path: path, Err: failed.Err}
 	}
 	return err
+}
+
+// abandonedAfter is the age from which a temporary file cannot belong to a write in progress. If a
+// write does take that long, it fails and leaves the old content.
+const abandonedAfter = 10 * time.Minute
+
+// randomText matches the results of rand.Text, but not a suffix that a person would give a file.
+var randomText = regexp.MustCompile(`^[A-Z2-7]{26,}$`)
+
+// removeAbandoned removes the old temporary files with a prefix. It ignores errors, because the files
+// only take up space.
+func removeAbandoned(dir, prefix string) {
+	entries, _ := os.ReadDir(dir)
+	for _, entry := range entries {
+		suffix, hasPrefix := strings.CutPrefix(entry.Name(), prefix)
+		if !hasPrefix || !randomText.MatchString(suffix) {
+			continue
+		}
+		if info, err := entry.Info(); err == nil && time.Since(info.ModTime()) > abandonedAfter {
+			_ = os.Remove(filepath.Join(dir, entry.Name()))
+		}
+	}
 }
 
 // Create writes and fsyncs a file that must not exist yet. The file has mode 0600. The prepare

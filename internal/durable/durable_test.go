@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -38,4 +39,30 @@ func TestFailedRenameHasAStableMessage(t *testing.T) {
 	err := durable.WriteFile(path, nil)
 	require.ErrorIs(t, err, fs.ErrExist)
 	require.EqualError(t, durable.WriteFile(path, nil), err.Error())
+}
+
+func TestAbandonedFilesAreRemoved(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "state.json")
+	// leave recreates the temporary file of a write, as if the process had been killed.
+	leave := func() (temporary string) {
+		require.NoError(t, durable.WriteFile(path, nil, func(file *os.File) error {
+			temporary = file.Name()
+			return nil
+		}))
+		require.NoError(t, durable.Create(temporary, nil))
+		return temporary
+	}
+	abandoned := leave()
+	inProgress := leave()
+	backup := filepath.Join(filepath.Dir(path), ".state.json-backup")
+	require.NoError(t, durable.Create(backup, nil))
+	for _, old := range []string{abandoned, backup} {
+		require.NoError(t, os.Chtimes(old, time.Time{}, time.Now().Add(-time.Hour)))
+	}
+
+	require.NoError(t, durable.WriteFile(path, nil))
+	require.NoFileExists(t, abandoned)
+	require.FileExists(t, inProgress)
+	require.FileExists(t, backup)
 }
