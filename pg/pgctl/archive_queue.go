@@ -47,7 +47,7 @@ func (q *archiveQueue) observe(timeline pg.Timeline) string {
 		return ""
 	}
 	now := q.clock.Now()
-	since := datadir.WaitingSince(q.cfg.DataDir)
+	since := q.listings.WaitingSince(q.cfg.DataDir)
 	waiting := !since.IsZero() && now.Sub(since) >= archiveCheckInterval
 	q.mu.Lock()
 	if !waiting {

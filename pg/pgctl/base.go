@@ -9,6 +9,7 @@ import (
 
 	"github.com/benbjohnson/clock"
 
+	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -19,6 +20,7 @@ type base struct {
 	clock    clock.Clock
 	log      *slog.Logger
 	programs process.Programs // runs PostgreSQL's tools and the user's commands
+	listings datadir.Listings
 
 	// mu protects the component fields that are documented as protected by mu. It is never held
 	// during a blocking call.

@@ -77,6 +77,7 @@ type Controller struct {
 // the lock on the state directory, or nil for a controller that only runs checks.
 func assemble(cfg Config, lock *os.File) *Controller {
 	b := &base{cfg: cfg, clock: cfg.Clock, log: cfg.Logger, programs: cfg.programs(lock)}
+	b.listings.Clock = cfg.Clock
 	b.commitModule.Store(&cfg.CommitModule)
 	b.archiving.Store(&cfg.Archive)
 	b.lifetime, b.end = context.WithCancel(context.Background())

@@ -269,7 +269,7 @@ func (c *Controller) CheckStream(ctx context.Context, up pg.Upstream, own pg.Pos
 // it. Two servers may return different digests for the same record, so use CompareWAL to compare
 // them. A record that starts more than 2 MB before the position is not found.
 func (c *Controller) Fingerprint(_ context.Context, at pg.Position) (pg.Fingerprint, error) {
-	f, err := datadir.Fingerprint(c.dataPath("pg_wal"), at)
+	f, err := c.listings.Fingerprint(c.dataPath("pg_wal"), at)
 	if err != nil {
 		return pg.Fingerprint{}, fmt.Errorf("could not fingerprint local WAL: %w", err)
 	}

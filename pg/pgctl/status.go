@@ -279,7 +279,7 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 		status.ReceivedValid = true
 	}
 	geometry := wal.Geometry{Segment: row.Segment, Page: row.Page}
-	status.Timeline, err = datadir.TimelineOf(o.dataPath("pg_wal"), geometry, status.Held().LSN)
+	status.Timeline, err = o.listings.TimelineOf(o.dataPath("pg_wal"), geometry, status.Held().LSN)
 	status.Lineage = datadir.LineageOf(o.dataPath("pg_wal"), status.Timeline)
 	return err
 }

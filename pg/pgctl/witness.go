@@ -44,6 +44,7 @@ type Witness struct {
 	lock   *os.File // prevents other controllers from using StateDir
 
 	maxSize, needed atomic.Uint64
+	listings        datadir.Listings
 
 	operation sync.Mutex // serializes the methods that change the server or its files
 
@@ -77,6 +78,7 @@ func NewWitness(config WitnessConfig) (*Witness, error) {
 		cfg:        cfg,
 		peers:      newWitnessPeers(cfg),
 		lock:       lock,
+		listings:   datadir.Listings{Clock: cfg.Clock},
 		ended:      pg.ProcessStopped,
 		generation: 1,
 		changed:    make(chan struct{}),
@@ -310,7 +312,7 @@ func (w *Witness) CheckStream(ctx context.Context, up pg.Upstream, own pg.Positi
 
 // Fingerprint implements pg.WALComparer.
 func (w *Witness) Fingerprint(_ context.Context, at pg.Position) (pg.Fingerprint, error) {
-	return datadir.Fingerprint(walstore.WALDir(w.cfg.DataDir), at)
+	return w.listings.Fingerprint(walstore.WALDir(w.cfg.DataDir), at)
 }
 
 // CompareWAL implements pg.WALComparer.

@@ -32,10 +32,18 @@ func Unarchived(dataDir string, segment uint64, flushed pg.LSN) (from pg.LSN, er
 
 // WaitingSince returns the time at which the oldest file that is waiting for the archive command
 // became ready, or zero if no file is waiting.
-func WaitingSince(dataDir string) (since time.Time) {
+func WaitingSince(dataDir string) time.Time {
 	files, err := Waiting(dataDir)
-	if err != nil || len(files) == 0 {
-		return since // the server logs the cause of an error
+	if err != nil {
+		return time.Time{} // the server logs the cause of an error
+	}
+	return oldestMark(dataDir, files)
+}
+
+// oldestMark returns the time at which the first of the waiting files became ready, or zero.
+func oldestMark(dataDir string, files []string) (since time.Time) {
+	if len(files) == 0 {
+		return since
 	}
 	info, err := os.Stat(filepath.Join(dataDir, archiveStatus, files[0]+".ready"))
 	if err != nil {

@@ -80,6 +80,10 @@ func Fingerprint(directory string, at pg.Position) (pg.Fingerprint, error) {
 	if err != nil {
 		return pg.Fingerprint{}, err
 	}
+	return fingerprintAmong(directory, files, geometry, at)
+}
+
+func fingerprintAmong(directory string, files []segmentFile, geometry wal.Geometry, at pg.Position) (pg.Fingerprint, error) {
 	own, err := ReadLineage(directory, at.Timeline)
 	if err != nil {
 		return pg.Fingerprint{}, err
@@ -127,20 +131,33 @@ func listSegments(directory string) (files []segmentFile, geometry wal.Geometry,
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, geometry, fmt.Errorf("could not list WAL files: %w", err)
 	}
+	if geometry, err = geometryAmong(directory, entries); err != nil {
+		return nil, geometry, err
+	}
+	return segmentsAmong(entries, geometry), geometry, nil
+}
+
+// geometryAmong returns the geometry in the first valid header of a WAL file, or zero.
+func geometryAmong(directory string, entries []os.DirEntry) (wal.Geometry, error) {
 	for _, entry := range entries {
-		_, _, isSegment := SegmentEnd(strings.TrimSuffix(entry.Name(), PartialSuffix), wal.SmallestSegment)
-		if isSegment && geometry.Segment == 0 {
-			if geometry, err = geometryInHeader(filepath.Join(directory, entry.Name())); err != nil {
-				return nil, geometry, err
-			}
+		if _, _, isSegment := SegmentEnd(strings.TrimSuffix(entry.Name(), PartialSuffix), wal.SmallestSegment); !isSegment {
+			continue
+		}
+		geometry, err := geometryInHeader(filepath.Join(directory, entry.Name()))
+		if err != nil || geometry.Segment != 0 {
+			return geometry, err
 		}
 	}
+	return wal.Geometry{}, nil
+}
+
+func segmentsAmong(entries []os.DirEntry, geometry wal.Geometry) (files []segmentFile) {
 	for _, entry := range entries {
 		if timeline, end, ok := SegmentEnd(strings.TrimSuffix(entry.Name(), PartialSuffix), geometry.Segment); ok {
 			files = append(files, segmentFile{name: entry.Name(), timeline: timeline, start: end - pg.LSN(geometry.Segment)})
 		}
 	}
-	return files, geometry, nil
+	return files
 }
 
 // lineageReader reads the WAL of one lineage backward from a position.

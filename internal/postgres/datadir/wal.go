@@ -42,6 +42,10 @@ func TimelineOf(directory string, geometry wal.Geometry, end pg.LSN) (pg.Timelin
 	if err != nil {
 		return 0, fmt.Errorf("could not find WAL before %s: %w", end, err)
 	}
+	return timelineAmong(directory, entries, geometry, end)
+}
+
+func timelineAmong(directory string, entries []os.DirEntry, geometry wal.Geometry, end pg.LSN) (pg.Timeline, error) {
 	timeline, err := fileWith(directory, entries, geometry, end-1, anyTimeline, hasPageOrPadding)
 	if err != nil || timeline == 0 {
 		return 0, err
