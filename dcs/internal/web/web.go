@@ -36,8 +36,8 @@ const (
 
 // Config specifies the servers to connect to.
 type Config struct {
-	// Endpoints lists the http or https URLs of equivalent servers. If a server is unreachable, the
-	// next request goes to the next server in the list.
+	// Endpoints lists the http or https URLs of equivalent servers. If a server is unreachable or
+	// cannot serve a request, the next request goes to the next server in the list.
 	Endpoints []string
 	TLS       *tls.Config // nil means the system defaults
 	// CurrentRoots, if set, supplies the CA certificates for each new connection.
@@ -134,13 +134,16 @@ func (c *Client) Observe(kind string) func(*error) {
 	at := c.at.Load()
 	finish := c.rule.Begin(clock.New(), kind)
 	return func(err *error) {
+		if errors.Is(*err, dcs.ErrUnavailable) { // A server may respond although it is cut off from the store.
+			c.at.CompareAndSwap(at, at+1)
+		}
 		if !finish(*err) {
 			return
 		}
 		if c.cfg.ForgetLogin != nil {
 			c.cfg.ForgetLogin()
 		}
-		c.at.CompareAndSwap(at, at+1) // unless Open has already moved on
+		c.at.CompareAndSwap(at, at+1) // unless the client has already moved on
 		old := c.dialer.Abandon()
 		c.transport.Store(c.newTransport())
 		for _, conn := range old { // This also moves the watches.

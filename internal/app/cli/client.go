@@ -145,7 +145,7 @@ func (a *app) openOperator(ctx context.Context, flags clientFlags) (*client, *ad
 	if err != nil {
 		return nil, nil, err
 	}
-	o, err := c.operator()
+	o, err := c.operator(ctx)
 	if err != nil {
 		c.close()
 		return nil, nil, err
@@ -213,8 +213,11 @@ func reasonOf(err error) string {
 	return text
 }
 
-// operator returns an Operator for the cluster.
-func (c *client) operator() (*admin.Operator, error) {
+// operator returns an Operator for the cluster, on an endpoint of the store that works.
+func (c *client) operator(ctx context.Context) (*admin.Operator, error) {
+	if err := stores.SelectEndpoint(ctx, c.cfg, c.store); err != nil {
+		return nil, c.words(ctx, err)
+	}
 	keys, err := record.NewKeys(c.cfg.Namespace, c.cfg.Cluster)
 	if err != nil {
 		return nil, err

@@ -127,8 +127,7 @@ func (a *app) runFailover(ctx context.Context, flags failoverFlags) error {
 	if err := a.checkCanConfirm(flags.yes); err != nil {
 		return err
 	}
-	// The first store member to answer may be the one on the failing primary's host. Unlike the
-	// operator's requests, this read moves on to another member.
+	// Report an unavailable store at once, instead of waiting for an election.
 	if _, err := c.records(ctx); err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -91,6 +92,31 @@ func TestExpiredCertificateIsNamed(t *testing.T) {
 				require.Contains(t, got.err, filepath.Join(dir, tt.file))
 				require.Contains(t, got.err, tt.command)
 			}
+		})
+	}
+}
+
+// TestCommandsTryEveryEndpoint lists two Consul agents that have lost their servers before one that
+// reaches them.
+func TestCommandsTryEveryEndpoint(t *testing.T) {
+	t.Parallel()
+	for _, command := range []string{"list", "maintenance enable", "switchover --yes", "show-config --record", "promote-cluster --yes"} {
+		t.Run(command, func(t *testing.T) {
+			t.Parallel()
+			var reached atomic.Bool
+			working := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				reached.Store(true)
+				w.WriteHeader(http.StatusForbidden) // This ends the command.
+			}))
+			defer working.Close()
+			cutOff := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				http.Error(w, "No known Consul servers", http.StatusInternalServerError)
+			}))
+			defer cutOff.Close()
+			endpoints := strings.Join([]string{cutOff.URL, cutOff.URL + "/", working.URL}, ",")
+			args := append(strings.Fields(command), "--cluster", "orders", "--dcs-type", "consul", "--dcs-endpoints", endpoints)
+			got := pghad(t.Context(), args...)
+			require.True(t, reached.Load(), got.err)
 		})
 	}
 }

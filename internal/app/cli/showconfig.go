@@ -136,7 +136,7 @@ func (a *app) recordOf(ctx context.Context, cfg *config.Config) (admin.ConfigVie
 	}
 	c := &client{cfg: cfg, store: store}
 	defer c.close()
-	o, err := c.operator()
+	o, err := c.operator(ctx)
 	if err != nil {
 		return admin.ConfigView{}, err
 	}

@@ -24,6 +24,9 @@ func Check(ctx context.Context, cfg *config.Config, logger *slog.Logger) ([]conf
 		return nil, err
 	}
 	defer store.Close() //nolint:errcheck // the store is no longer needed
+	if cfg.DCS.Type != config.StoreEmbedded { // An embedded etcd has often not started yet.
+		_ = stores.SelectEndpoint(ctx, cfg, store) // The checks report an unavailable store.
+	}
 	in := &inspection{occasion: forCommand, cfg: cfg, store: store, logger: logger}
 	warnings, err := in.runAll(ctx, hostChecks)
 	if err != nil {
