@@ -34,8 +34,9 @@ LANGUAGE c AS '$libdir/pg_buffercache', 'pg_buffercache_pages'`,
 	}
 	// loadFunction exists in each database that has had blocks in the primary's buffers.
 	loadFunction = function{
-		name:       "pg_toast.pghad_prewarm",
-		definition: "(regclass, text, text, int8, int8) RETURNS int8 LANGUAGE c AS '$libdir/pg_prewarm', 'pg_prewarm'",
+		name: "pg_toast.pghad_prewarm",
+		definition: `(relation regclass, mode text, fork text, first_block int8, last_block int8) RETURNS int8
+LANGUAGE c AS '$libdir/pg_prewarm', 'pg_prewarm'`,
 	}
 )
 

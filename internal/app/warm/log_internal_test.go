@@ -49,3 +49,29 @@ func TestRepeatedFailuresAreLoggedOnce(t *testing.T) {
 		require.Equal(t, 1, strings.Count(log.String(), "\n"))
 	})
 }
+
+func TestRecountCanBeTurnedOff(t *testing.T) {
+	t.Parallel()
+	for _, on := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			records := new(record.Cluster)
+			records.History.Value = record.History{{ID: 2, At: time.Now().Format(time.RFC3339)}}
+			connected := false
+			w := &Warmer{
+				Server: func(context.Context, string) (*pgconn.PgConn, error) {
+					connected = true
+					return nil, errors.New("refused")
+				},
+				Status: func() ha.NodeStatus {
+					return ha.NodeStatus{Term: 2, Records: records, Server: pg.Status{GateOpen: true}}
+				},
+				Analyzes: func() bool { return on },
+				Logger:   slog.New(slog.DiscardHandler),
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+			defer cancel()
+			w.Recount(ctx)
+			require.Equal(t, on, connected)
+		})
+	}
+}

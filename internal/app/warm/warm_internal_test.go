@@ -78,7 +78,9 @@ func TestLoadSkipsChangedRelations(t *testing.T) {
 	require.NoError(t, listFunction.create(t.Context(), server, ""))
 	require.NoError(t, loadFunction.create(t.Context(), server, ""))
 	for _, name := range []string{"dropped", "locked", "shortened", "intact"} {
-		query("CREATE TABLE " + name + " WITH (fillfactor = 10) AS SELECT generate_series(1, 100) AS id, repeat('x', 500)")
+		// CREATE TABLE AS would add empty blocks on some versions.
+		query("CREATE TABLE " + name + " (id int, pad text) WITH (fillfactor = 10)")
+		query("INSERT INTO " + name + " SELECT generate_series(1, 100), repeat('x', 500)")
 	}
 	wanted, err := listBuffers(t.Context(), server)
 	require.NoError(t, err)
