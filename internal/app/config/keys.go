@@ -263,7 +263,7 @@ func storeKeys() []Key {
 		},
 		{
 			Name: "dcs.endpoints", scope: local, need: forClient, field: func(c *Config) any { return &c.DCS.Endpoints },
-			Doc: "addresses of the store's servers, as http://host:port or https://host:port, or as host[:port] for ZooKeeper; S3 and DynamoDB use only the first",
+			Doc: "addresses of the store's servers, as http://host:port or https://host:port, or as host[:port] for ZooKeeper",
 		},
 		{
 			Name: "dcs.kubeconfig", scope: local, Note: "the pod's service account",

@@ -24,7 +24,8 @@ func Check(ctx context.Context, cfg *config.Config, logger *slog.Logger) ([]conf
 		return nil, err
 	}
 	defer store.Close() //nolint:errcheck // the store is no longer needed
-	if cfg.DCS.Type != config.StoreEmbedded { // An embedded etcd has often not started yet.
+	// An embedded etcd has often not started yet, and the attempts would only delay the checks.
+	if cfg.DCS.Type != config.StoreEmbedded {
 		_ = stores.SelectEndpoint(ctx, cfg, store) // The checks report an unavailable store.
 	}
 	in := &inspection{occasion: forCommand, cfg: cfg, store: store, logger: logger}
