@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestStartRestoresPreciseTimers(t *testing.T) { //nolint:paralleltest // changes the whole process
+func TestStartRestoresPreciseTimers(t *testing.T) {
 	slackOfChild := func(start func(*exec.Cmd) error) string {
 		var out strings.Builder
 		cmd := exec.Command("cat", "/proc/self/timerslack_ns")
