@@ -216,6 +216,9 @@ linters:
       - path: ^ha/leadership/.*_test\.go$
         linters: [staticcheck]
         text: SA1019
+      # This function is quoted in docs/library.md, and defers Close as most programs do.
+      - path: ^examples/agent/run/guide_test\.go$
+        linters: [errcheck]
       # This program is quoted in docs/embedding.md. Its operator chooses the file that it checks.
       - path: ^examples/policy/main\.go$
         linters: [gosec]

@@ -405,6 +405,7 @@ func TestInstanceLeadsAfterItsFirstClone(t *testing.T) {
 }
 
 func TestInstanceReportsANeglectedPiece(t *testing.T) {
+	t.Parallel()
 	for name, serve := range map[string]func(*looper, context.Context, ha.Primary) error{
 		"QuorumTracker": func(l *looper, ctx context.Context, primary ha.Primary) error {
 			_, err := l.cfg.Coordinator.Step(ctx, primary.Switchover)

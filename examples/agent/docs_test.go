@@ -17,7 +17,7 @@ func TestDocsMatchCode(t *testing.T) {
 		require.NoError(t, err)
 		return strings.ReplaceAll(string(text), "\t", "")
 	}
-	source := readWithoutTabs("agent.go") + readWithoutTabs("agent_test.go") + readWithoutTabs("run/example_test.go")
+	source := readWithoutTabs("agent.go") + readWithoutTabs("agent_test.go") + readWithoutTabs("run/guide_test.go")
 	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(readWithoutTabs("../../docs/library.md"), -1)
 	require.NotEmpty(t, blocks)
 	for _, block := range blocks {

@@ -9,6 +9,7 @@ import (
 	"cmp"
 	"context"
 	"flag"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
@@ -48,7 +49,7 @@ var (
 func main() {
 	flag.Parse()
 	if err := run(); err != nil {
-		slog.Error("agent failed", "error", err)
+		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 }

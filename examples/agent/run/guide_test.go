@@ -44,6 +44,5 @@ func runNode(ctx context.Context, name, host, password string) error {
 	return a.Run(ctx)
 }
 
-func Example() { //nolint:testableexamples // needs etcd and runs until it is stopped
-	_ = runNode(context.Background(), "db1", "10.0.0.1", "secret")
-}
+// This file only verifies that the first program in docs/library.md compiles.
+var _ = runNode
