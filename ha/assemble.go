@@ -159,7 +159,9 @@ func (n *Node) connectPieces() {
 	elector.Effects = n.watchdog.wrap(elector.Effects)
 
 	coordinator := coordinatorConfig(n.leader.coordinator)
-	coordinator.OnShutdown = func(ctx context.Context) (context.Context, func()) { return n.superviseStep(ctx, stepShutdown) }
+	coordinator.OnShutdown = func(ctx context.Context) (context.Context, func()) {
+		return n.superviseStep(ctx, stepShutdown)
+	}
 	coordinator.Effects = n.watchdog.wrap(coordinator.Effects)
 }
 

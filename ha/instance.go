@@ -215,7 +215,7 @@ func (i *Instance) Observe(ctx context.Context) (role.Action, error) {
 }
 
 func isCallersRole(action role.Action) bool {
-	return action == role.Bootstrap || action == role.Elect || action == role.Lead || action == role.Follow
+	return slices.Contains([]role.Action{role.Bootstrap, role.Elect, role.Lead, role.Follow}, action)
 }
 
 // CreateCluster creates the cluster, with this node as its primary. It first initializes the data

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/internal/piece"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/role"
@@ -50,6 +51,7 @@ func (i *Instance) Lead(ctx context.Context, serve func(context.Context, Primary
 // StepDown ends this node's term, for example because a health check of your own has failed. Call
 // it in place of [Instance.Lead]. It stops the server immediately, and then releases the leader
 // lock. If the other nodes can elect a leader by themselves, this node stays out of that election.
+// In maintenance mode, StepDown does nothing and returns admin.ErrRefused.
 //
 // Use a switchover for a planned change of the primary; see ha/admin.
 func (i *Instance) StepDown(ctx context.Context, reason string) error {
@@ -62,54 +64,15 @@ func (i *Instance) StepDown(ctx context.Context, reason string) error {
 func (i *Instance) resign(ctx context.Context, reason string) error {
 	n := i.node
 	v := i.step.seen
+	// No election starts in maintenance mode, so the cluster would be left without a primary.
+	if n.memory.State().Maintenance {
+		return fmt.Errorf("%w: the leader does not step down in maintenance mode: %s", admin.ErrRefused, reason)
+	}
 	// This node has the most WAL, so it would usually win again.
 	if v.storeErr == nil && clusterstate.CanElectWithoutPrimary(v.records) {
 		n.isolatedAt = n.cfg.Clock.Now()
 	}
 	return n.leader.stepDown(ctx, v.server, fmt.Errorf("%w: %s", ErrResigned, reason))
-}
-
-// skipLead replaces a call of Lead that the caller has left out. Only Lead notices that the server
-// has failed, so such a leader must not keep the lock.
-func (i *Instance) skipLead(ctx context.Context) error {
-	n := i.node
-	if i.neglect.lead.note(true, n.cfg.Clock.Now()) < n.cfg.Timing.TTL {
-		return nil
-	}
-	i.neglect = neglect{}
-	return i.resign(ctx, "the program has not called Lead for "+n.cfg.Timing.TTL.String())
-}
-
-// neglect tracks the calls that a leader depends on, and that the caller has been leaving out.
-type neglect struct{ lead, tracker, coordinator omission }
-
-// omission is a series of iterations that lacked a call.
-type omission struct {
-	since    time.Time // zero if the last iteration had the call
-	duration time.Duration
-}
-
-// note records an iteration, and returns the duration of the series.
-func (o *omission) note(omitted bool, now time.Time) time.Duration {
-	if !omitted {
-		*o = omission{}
-		return 0
-	}
-	o.since = cmp.Or(o.since, now)
-	o.duration = now.Sub(o.since)
-	return o.duration
-}
-
-// neglectedPiece returns an error if the caller's function has not run a piece for a TTL.
-func (i *Instance) neglectedPiece() error {
-	limit := i.node.cfg.Timing.TTL
-	switch {
-	case i.neglect.tracker.duration >= limit:
-		return fmt.Errorf("%w: the function passed to Lead does not call QuorumTracker.Step, so no replica can join or leave the quorum", ErrOutOfOrder)
-	case i.neglect.coordinator.duration >= limit:
-		return fmt.Errorf("%w: the function passed to Lead does not call SwitchoverCoordinator.Step, so no switchover is possible", ErrOutOfOrder)
-	}
-	return nil
 }
 
 func errInsideLead(method string) error {

@@ -445,6 +445,18 @@ func TestInstanceStepsDownWithoutLead(t *testing.T) {
 	})
 }
 
+func TestInstanceDoesNotStepDownInMaintenance(t *testing.T) {
+	withInstances(t, func(t *testing.T, c *instances) {
+		c.create()
+		operator := must(admin.NewOperator(admin.OperatorConfig{Store: c.Store.Client("operator"), Keys: c.Keys}))
+		check(operator.EnableMaintenance(t.Context(), "test"))
+		c.run(3 * time.Second)
+		c.observe(c.a, role.Lead)
+		require.ErrorIs(t, c.a.StepDown(t.Context(), "test"), admin.ErrRefused)
+		c.requirePrimary("a", 2)
+	})
+}
+
 func TestInstanceEndsTheLoopWithoutItsLocker(t *testing.T) {
 	withInstances(t, func(t *testing.T, c *instances) {
 		c.create()
