@@ -16,6 +16,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/pghad/pghad/internal/watch"
 )
 
 // dialer opens the sockets of one PostgreSQL connection, including those for its cancel requests.
@@ -115,7 +117,7 @@ func (d *dialer) open(ctx context.Context, network, address string) (*socket, er
 			Count:    int(d.timeout.Seconds()) - 1,
 		}
 		_ = tcp.SetKeepAliveConfig(probes) // Some systems do not support all of these settings.
-		setUserTimeout(tcp, d.timeout)
+		watch.SetUserTimeout(tcp, d.timeout)
 	}
 	s := &socket{Conn: conn, dialer: d}
 	s.detach = context.AfterFunc(d.server, func() { _ = conn.Close() })

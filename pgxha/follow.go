@@ -63,6 +63,7 @@ type Cluster struct {
 	log         *slog.Logger
 	hostTimeout time.Duration
 	base        *pgxpool.Config // the configuration before Follow installed its hooks
+	roots       *rootCertificates
 
 	state    atomic.Pointer[state]
 	sessions sync.Map // the open *socket values of the primary pool
@@ -96,6 +97,9 @@ type state struct {
 // with connections of its own. If no agent responds, or the agents are too old to report the
 // primary, the pool tries the hosts of the connection string in order, as it does without Follow.
 //
+// With sslmode=verify-full, new connections read the file sslrootcert again, unless the application
+// has changed the root certificates of the configuration.
+//
 // The pool must connect to PostgreSQL directly, not through a connection pooler.
 func Follow(pool *pgxpool.Config, cfg Config) (*Cluster, error) {
 	if pool == nil || pool.ConnConfig == nil {
@@ -108,6 +112,7 @@ func Follow(pool *pgxpool.Config, cfg Config) (*Cluster, error) {
 		log:         cmp.Or(cfg.Logger, slog.Default()), //nolint:forbidigo // the documented default
 		hostTimeout: cmp.Or(cfg.HostTimeout, defaultHostTimeout),
 		base:        pool.Copy(),
+		roots:       newRootCertificates(pool.ConnString()),
 	}
 
 	var hosts, servers []string
@@ -125,10 +130,19 @@ func Follow(pool *pgxpool.Config, cfg Config) (*Cluster, error) {
 	if len(cfg.Agents) == 0 {
 		cfg.Agents = watch.URLs(hosts, encryption != nil)
 	}
+	encryption = encryption.Clone()
+	agentTLS := func() *tls.Config {
+		current := encryption.Clone()
+		if cfg.AgentTLS == nil {
+			c.roots.reread()
+			c.roots.apply(current)
+		}
+		return current
+	}
 	c.state.Store(&state{changed: make(chan struct{})})
 	watcher, err := watch.Start(watch.Config{
 		URLs:    cfg.Agents,
-		TLS:     encryption.Clone(),
+		TLS:     agentTLS,
 		Dial:    pool.ConnConfig.DialFunc,
 		Login:   c.login,
 		Servers: servers,
@@ -270,6 +284,10 @@ func (c *Cluster) login(ctx context.Context, address string) (watch.Session, err
 // needs. With the keepalives, the server rolls back a transaction that the client abandoned during
 // a network outage, whose locks would otherwise block the retry for hours.
 func (c *Cluster) configure(ctx context.Context, cfg *pgx.ConnConfig) error {
+	c.roots.reread()
+	for _, target := range targets(&cfg.Config) {
+		c.roots.apply(target.TLSConfig) // cfg is the connection's own copy.
+	}
 	if c.base.BeforeConnect != nil {
 		if err := c.base.BeforeConnect(ctx, cfg); err != nil {
 			return err

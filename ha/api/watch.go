@@ -132,6 +132,10 @@ func reportOf(health Health, records *record.Cluster, address string, now time.T
 			State:    watch.Closed,
 		},
 	}
+	if health.Server.Role == pg.RoleStandby && !health.Witness {
+		report.Role = watch.RoleReplica
+	}
+	report.Unconfirmed = health.isUnconfirmedPrimary(now)
 	if records == nil {
 		return report
 	}
@@ -165,14 +169,21 @@ func reportOf(health Health, records *record.Cluster, address string, now time.T
 		report.Primary = report.Server
 		return report
 	}
-	if health.Server.Role == pg.RoleStandby && !health.Witness {
-		report.Role = watch.RoleReplica
-	}
 	report.Primary = recordedPrimary(records)
 	if report.Primary.Node != "" && (report.Primary.Node == health.Name || now.Sub(health.SeenStore) >= health.TTL) {
 		report.Primary.State = watch.Closed // the records are outdated
 	}
 	return report
+}
+
+// isUnconfirmedPrimary reports whether the server accepts writes without a write lease, as it does in
+// maintenance mode while the store is unavailable or empty. Outside that mode, it is about to be fenced.
+func (h Health) isUnconfirmedPrimary(now time.Time) bool {
+	hasWriteLease := now.Before(h.WritableUntil)
+	anotherLeads := h.Leader != "" && h.Leader != h.Name
+	runsAsPrimary := h.Server.Health == pg.HealthAlive && h.Server.Role == pg.RolePrimary
+	openToClients := h.Server.GateOpen && !h.Leaving
+	return h.Maintenance && !hasWriteLease && !anotherLeads && runsAsPrimary && openToClients
 }
 
 // recordedPrimary returns the primary according to the records, or zero if there is no leader.

@@ -18,6 +18,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/api"
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/watch"
@@ -119,6 +120,35 @@ func TestWatchReports(t *testing.T) {
 	}
 }
 
+// TestWatchWithoutAStore verifies what an agent reports about its server if it has no write lease.
+//
+//nolint:bodyclose // get closes the body
+func TestWatchWithoutAStore(t *testing.T) {
+	t.Parallel()
+	n := newWatchedNode(t, 0)
+	for name, c := range map[string]struct {
+		change      func(*ha.NodeStatus)
+		role        string
+		unconfirmed bool
+	}{
+		"primary":            {func(*ha.NodeStatus) {}, watch.RoleNone, true},
+		"empty store":        {func(s *ha.NodeStatus) { s.Records = &record.Cluster{} }, watch.RoleNone, true},
+		"outdated records":   {func(s *ha.NodeStatus) { s.Term, s.Records = 3, ordersRecords() }, watch.RolePrimary, true},
+		"another leader":     {func(s *ha.NodeStatus) { s.Name, s.Records = "b", ordersRecords() }, watch.RoleNone, false},
+		"not in maintenance": {func(s *ha.NodeStatus) { s.Local.Maintenance = false }, watch.RoleNone, false},
+		"stopping":           {func(s *ha.NodeStatus) { s.Leaving = true }, watch.RoleNone, false},
+		"closed to clients":  {func(s *ha.NodeStatus) { s.Server.GateOpen = false }, watch.RoleNone, false},
+		"standby":            {func(s *ha.NodeStatus) { s.Server = standbyStatus().Server }, watch.RoleReplica, false},
+	} {
+		n.set(func(s *ha.NodeStatus) {
+			s.Term, s.WritableUntil, s.Records, s.Local.Maintenance = 0, time.Time{}, nil, true
+			c.change(s)
+		})
+		report := readReport(t, n.get(t, "/watch").Body)
+		require.Equal(t, []any{watch.Closed, c.role, c.unconfirmed}, []any{report.State, report.Role, report.Unconfirmed}, name)
+	}
+}
+
 //nolint:bodyclose // get closes the body
 func TestWatchWaitsAndIsLimited(t *testing.T) {
 	t.Parallel()
@@ -211,7 +241,7 @@ func TestThousandWatchers(t *testing.T) {
 	}
 	for len(watchers) < 1000 {
 		for range 50 {
-			w, err := watch.Start(watch.Config{URLs: []string{n.url}, TLS: n.tls, Dial: dial})
+			w, err := watch.Start(watch.Config{URLs: []string{n.url}, TLS: func() *tls.Config { return n.tls }, Dial: dial})
 			require.NoError(t, err)
 			watchers = append(watchers, w)
 		}

@@ -8,10 +8,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"math/rand/v2"
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"time"
 )
 
@@ -27,6 +29,9 @@ const (
 	// then counts against the connection rate that heartbeats and health checks also use.
 	maxRejectedBackoff = 15 * time.Second
 
+	// reminderInterval is the interval at which a lasting failure of a poll is logged again.
+	reminderInterval = 10 * time.Minute
+
 	// drainTimeout limits Config.Drain. The agent does not wait longer for a confirmation.
 	drainTimeout = time.Second
 )
@@ -38,15 +43,11 @@ var (
 
 // follow polls one agent until ctx is canceled.
 func (w *Watcher) follow(ctx context.Context, base string, a *agent) {
-	transport := &http.Transport{
-		DialContext:         w.cfg.Dial,
-		TLSHandshakeTimeout: 2 * silenceTimeout,
-		TLSClientConfig:     w.tlsConfig(),
-	}
+	transport := &http.Transport{DialContext: w.cfg.Dial, DialTLSContext: w.dialTLS}
 	defer transport.CloseIdleConnections()
 	version := ""
 	backoff := minBackoff
-	failing := false
+	var failures failureLog
 	endpoint := base + Path + "?"
 	if w.cfg.Drain != nil {
 		endpoint += "client=" + cryptorand.Text() + "&"
@@ -57,11 +58,8 @@ func (w *Watcher) follow(ctx context.Context, base string, a *agent) {
 			return
 		}
 		w.update(func() {
-			if err == nil && w.cluster == "" {
-				w.cluster = report.Cluster
-			}
-			if err == nil && report.Cluster != "" && report.Cluster != w.cluster {
-				err = fmt.Errorf("the agent belongs to cluster %q, not %q", report.Cluster, w.cluster)
+			if err == nil {
+				err = w.checkCluster(base, report.Cluster)
 			}
 			a.report = report
 			a.err = err
@@ -79,18 +77,53 @@ func (w *Watcher) follow(ctx context.Context, base string, a *agent) {
 			}
 			version = report.Version
 			backoff = minBackoff
-			failing = false
+			failures.end(ctx, w.cfg.Logger, base)
 			continue
 		}
-		if !failing {
-			w.cfg.Logger.WarnContext(ctx, "could not poll agent; retrying", "url", base, "error", err)
-		}
+		failures.add(ctx, w.cfg.Logger, base, err)
 		transport.CloseIdleConnections()
 		version = ""
 		backoff = nextBackoff(backoff, err)
-		failing = true
 		sleep(ctx, backoff)
 	}
+}
+
+// failureLog logs a series of failed polls of one agent. A restarting agent first refuses connections,
+// and only then shows a lasting problem such as a new certificate, so every kind of failure is logged.
+type failureLog struct {
+	kinds []string // logged since the time below
+	since time.Time
+}
+
+func (l *failureLog) add(ctx context.Context, logger *slog.Logger, base string, err error) {
+	if time.Since(l.since) >= reminderInterval {
+		*l = failureLog{since: time.Now()}
+	}
+	if kind := kindOf(err); !slices.Contains(l.kinds, kind) {
+		l.kinds = append(l.kinds, kind)
+		logger.WarnContext(ctx, "could not poll agent; retrying", "url", base, "error", err)
+	}
+}
+
+func (l *failureLog) end(ctx context.Context, logger *slog.Logger, base string) {
+	if len(l.kinds) > 0 {
+		logger.InfoContext(ctx, "agent responds again", "url", base)
+	}
+	*l = failureLog{}
+}
+
+// kindOf classifies the error of a poll. Its text would not do, because that can contain a port or a time.
+func kindOf(err error) string {
+	if op, ok := errors.AsType[*net.OpError](err); ok {
+		return op.Op // such as "dial", or "remote error" for a rejected client certificate
+	}
+	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		return "certificate"
+	}
+	if errors.Is(err, errSilent) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		return "no response"
+	}
+	return "invalid response"
 }
 
 // nextBackoff returns the delay after a failed poll, given the previous delay.
@@ -105,14 +138,30 @@ func nextBackoff(previous time.Duration, err error) time.Duration {
 	return min(2*previous, maxRejectedBackoff)
 }
 
-// tlsConfig returns a copy of the TLS configuration in which net/http fills in the server name.
-func (w *Watcher) tlsConfig() *tls.Config {
-	cfg := w.cfg.TLS.Clone()
-	if cfg != nil {
-		cfg.ServerName = ""
-		cfg.NextProtos = nil
+// dialTLS connects to an agent with the current TLS configuration.
+func (w *Watcher) dialTLS(ctx context.Context, network, address string) (net.Conn, error) {
+	host, _, err := net.SplitHostPort(address)
+	if err != nil {
+		return nil, err
 	}
-	return cfg
+	cfg := w.cfg.TLS().Clone()
+	if cfg == nil {
+		cfg = &tls.Config{MinVersion: tls.VersionTLS12}
+	}
+	cfg.ServerName = host
+	cfg.NextProtos = nil
+	ctx, cancel := context.WithTimeout(ctx, 2*silenceTimeout) // net/http lets a dial outlive its request.
+	defer cancel()
+	conn, err := w.cfg.Dial(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	encrypted := tls.Client(conn, cfg)
+	if err := encrypted.HandshakeContext(ctx); err != nil {
+		_ = conn.Close()
+		return nil, err
+	}
+	return encrypted, nil
 }
 
 // poll returns the agent's report as soon as it differs from the version in the URL.

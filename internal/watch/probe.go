@@ -6,6 +6,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"syscall"
 	"time"
 )
 
@@ -22,6 +23,11 @@ const (
 	minProbeInterval    = 250 * time.Millisecond
 	maxProbeInterval    = 2 * time.Second
 	maxRejectedInterval = 10 * time.Second
+	// maxPortInterval applies between the checks of a port that responds. It is short, because only a
+	// check that finds the port closed reveals that the server may have become a standby.
+	maxPortInterval = time.Second
+	// maxSilence is the time after which an unresponsive server may have been replaced and restarted.
+	maxSilence = 10 * time.Second
 
 	cannotConnectNow = "57P03" // the SQLSTATE of a server that is starting or stopping
 )
@@ -48,9 +54,19 @@ type probe struct {
 type probeResult int
 
 const (
-	unavailable probeResult = iota // the server does not respond, or is not a primary
+	unavailable probeResult = iota // the server does not respond
+	stopped                        // the server refuses connections, or is not a primary
 	running                        // the server responds, but its role is unknown
 	verified                       // the server is a primary and has accepted a login
+)
+
+// testimony is what the agents currently say about the reported primary, short of confirming it.
+type testimony int
+
+const (
+	unknown testimony = iota // its agent does not respond or does not know, and no other vouches for it
+	vouched                  // its agent sees a primary but has no store, or the store lists it as open
+	denied                   // its agent reports that it is not open
 )
 
 // candidates returns the addresses of all known servers, starting with the likeliest primary.
@@ -63,9 +79,8 @@ func (w *Watcher) candidates() []string {
 }
 
 // findPrimary checks the given servers directly, and returns the primary according to the results so
-// far. The closed argument is true if the agent of the reported primary responds and reports that its
-// server is not open. The caller must hold mu.
-func (w *Watcher) findPrimary(addresses []string, closed bool) Server {
+// far. The caller must hold mu.
+func (w *Watcher) findPrimary(addresses []string, agents testimony) Server {
 	current := w.View().Primary
 	earlierChecked := true
 	for _, address := range addresses {
@@ -75,6 +90,7 @@ func (w *Watcher) findPrimary(addresses []string, closed bool) Server {
 			// precedence. Clients would take the different address for a change of the primary.
 			if found := w.serverAt(address, Open); earlierChecked || found.Node != "" || found == current {
 				w.keepProbes([]string{address})
+				w.steady = address == w.reported.Address
 				return found
 			}
 		}
@@ -84,24 +100,35 @@ func (w *Watcher) findPrimary(addresses []string, closed bool) Server {
 	for _, address := range addresses {
 		switch {
 		case w.probes[address] != nil:
-		case address != w.reported.Address || closed:
+		case address != w.reported.Address || agents == denied:
 			w.startProbe(address, searchDelay, unavailable)
 		case w.draining:
 			w.draining = false
 			w.startProbe(address, stopGrace, unavailable)
 		case current.State == Open && current.Address == address: // it remains open until a check fails
 			w.startProbe(address, 0, running)
+		case current.Address == "" && w.steady: // it was open before the Watcher was restarted
+			w.startProbe(address, 0, running)
 		default:
 			w.startProbe(address, 0, unavailable)
 		}
 	}
-	if p := w.probes[w.reported.Address]; p != nil && p.result == running && !closed {
+	// A server that has stopped may be running again as a standby, whose port responds just the same.
+	stillPrimary := agents == vouched || agents == unknown && w.steady
+	if p := w.probes[w.reported.Address]; p != nil && p.result == running && stillPrimary {
+		w.steady = true
 		return w.serverAt(w.reported.Address, Open)
 	}
 	if current.Term == w.reported.Term && current.Address != "" { // it may be newer than the reports
 		return w.serverAt(current.Address, Closed)
 	}
 	return w.serverAt(w.reported.Address, Closed)
+}
+
+// isUnverified reports whether a primary is open although the last check could not determine its role.
+func (w *Watcher) isUnverified(primary Server) bool {
+	p := w.probes[primary.Address]
+	return primary.State == Open && p != nil && p.checked && p.result == running
 }
 
 // serverAt describes the server at address as the primary, with the given state.
@@ -140,25 +167,60 @@ func (w *Watcher) startProbe(address string, delay time.Duration, assumed probeR
 		if delay > 0 {
 			sleep(ctx, delay)
 		}
-		for interval := minProbeInterval; ctx.Err() == nil; interval *= 2 {
-			session, result := w.check(ctx, address)
-			w.update(func() {
-				p.result = result
-				p.checked = true
-			})
-			switch result {
-			case verified:
-				monitor(ctx, session)
-				w.update(func() { p.result = unavailable })
-				interval = minProbeInterval
-			case running:
-				interval = min(interval, maxRejectedInterval)
-			case unavailable:
-				interval = min(interval, maxProbeInterval)
+		w.runProbe(ctx, p, address)
+	})
+}
+
+// runProbe checks a server until ctx ends.
+func (w *Watcher) runProbe(ctx context.Context, p *probe, address string) {
+	responded := time.Now()
+	publish := func(result probeResult) {
+		if result == running || result == verified {
+			responded = time.Now()
+		}
+		mayHaveRestarted := result == stopped || time.Since(responded) >= maxSilence
+		w.update(func() {
+			p.result = result
+			p.checked = true
+			if mayHaveRestarted && address == w.reported.Address && ctx.Err() == nil {
+				w.steady = false
 			}
+		})
+	}
+	for interval := minProbeInterval; ctx.Err() == nil; interval *= 2 {
+		session, result := w.check(ctx, address)
+		publish(result)
+		switch result {
+		case verified:
+			monitor(ctx, session)
+			responded = time.Now()
+			publish(unavailable)
+			interval = minProbeInterval
+			sleep(ctx, interval)
+		case running:
+			interval = min(interval, maxRejectedInterval)
+			result = w.monitorPort(ctx, address, interval)
+			responded = time.Now()
+			publish(result)
+		case unavailable, stopped:
+			interval = min(interval, maxProbeInterval)
 			sleep(ctx, interval)
 		}
-	})
+	}
+}
+
+// monitorPort checks a server's port for about the given time, or until a check fails.
+func (w *Watcher) monitorPort(ctx context.Context, address string, duration time.Duration) probeResult {
+	end := time.Now().Add(duration)
+	for {
+		sleep(ctx, min(duration, maxPortInterval))
+		if time.Until(end) < maxPortInterval { // The caller's next check is due.
+			return running
+		}
+		if result := w.checkPort(ctx, address); result != running {
+			return result
+		}
+	}
 }
 
 // check checks a server once. It returns a session if the result is verified.
@@ -171,15 +233,12 @@ func (w *Watcher) check(ctx context.Context, address string) (Session, probeResu
 		case err == nil:
 			return session, verified
 		case errors.Is(err, ErrStandby), errors.As(err, &refusal) && refusal.SQLState() == cannotConnectNow:
-			return nil, unavailable
+			return nil, stopped
 		default: // For example, all connection slots are in use. The client's own connections may work.
 			w.cfg.Logger.DebugContext(ctx, "could not log in to check a server's role", "address", address, "error", err)
 		}
 	}
-	if w.responds(ctx, address) {
-		return nil, running
-	}
-	return nil, unavailable
+	return nil, w.checkPort(ctx, address)
 }
 
 // monitor closes the session and returns as soon as the server stops responding or ctx ends.
@@ -195,21 +254,28 @@ func monitor(ctx context.Context, session Session) {
 	_ = session.Close(closing) // The session has no transaction to lose.
 }
 
-// responds reports whether a PostgreSQL server is running at address. The kernel accepts
+// checkPort checks whether a PostgreSQL server is running at address. The kernel accepts
 // connections even for a frozen server, so the check also waits for the server to close a connection
 // on which nothing was sent. PostgreSQL does not log such connections.
-func (w *Watcher) responds(ctx context.Context, address string) bool {
+func (w *Watcher) checkPort(ctx context.Context, address string) probeResult {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
 	conn, err := w.cfg.Dial(ctx, "tcp", address)
-	if err != nil {
-		return false
+	if errors.Is(err, syscall.ECONNREFUSED) {
+		return stopped
+	} else if err != nil {
+		return unavailable
 	}
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
 	tcp, ok := conn.(interface{ CloseWrite() error })
 	if !ok {
-		return true
+		return running
 	}
 	if err = tcp.CloseWrite(); err == nil {
 		_, err = conn.Read(make([]byte, 1))
 	}
-	return err == nil || errors.Is(err, io.EOF)
+	if err == nil || errors.Is(err, io.EOF) {
+		return running
+	}
+	return unavailable
 }

@@ -40,8 +40,17 @@ type Report struct {
 	Cluster string `json:"cluster"`
 	Server
 	Role string `json:"role"`
+	// Unconfirmed is set if the server is running as a primary in maintenance mode, but the agent cannot
+	// confirm with the store that it is the cluster's primary. State is then Closed.
+	Unconfirmed bool `json:"unconfirmed,omitempty"`
 	// Primary is authoritative only in the primary's own report. Other nodes derive it from the
 	// store. It is zero if the node knows of no leader.
 	Primary Server   `json:"primary,omitzero"`
 	Agents  []string `json:"agents"` // the URLs of the running agents
+}
+
+// uninformed reports whether the agent has learned nothing yet, as when it has started without a store.
+// Its state is then Closed, whatever the server does.
+func (r Report) uninformed() bool {
+	return r.Role == RoleNone && len(r.Agents) == 0 && r.Primary == Server{}
 }

@@ -6,6 +6,10 @@
 // a server but not its agent. Unless a primary reports that it is open or draining, the Watcher
 // therefore checks the servers directly.
 //
+// A check without a login cannot tell a primary from a standby. The Watcher relies on it only for the
+// last reported primary, and only if an agent vouches for that server, or if the server has not been
+// seen to stop since it was open. The view is then marked as unverified.
+//
 // The view is advisory. Fencing on the servers, not this package, prevents writes to a former
 // primary. The package imports only the standard library, because applications link it.
 package watch
@@ -38,9 +42,9 @@ var errNoResponse = errors.New("no response yet")
 type Config struct {
 	// URLs lists one or more agents, such as https://10.0.0.11:8008. The others are discovered.
 	URLs []string
-	// TLS is used for https URLs. Its ServerName and NextProtos are ignored. If it is nil, the
-	// system's root certificates are trusted.
-	TLS *tls.Config
+	// TLS returns the configuration for each new connection to an https URL. Its ServerName and
+	// NextProtos are ignored. If TLS or its result is nil, the system's root certificates are trusted.
+	TLS func() *tls.Config
 	// Dial connects to agents and to the servers' ports. The default is net.Dialer.DialContext.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// Login opens a session on the server at address, or returns ErrStandby. If Login is nil or fails
@@ -50,7 +54,11 @@ type Config struct {
 	Servers []string
 	// Drain is called when the primary reports that it is draining. It returns when the client has
 	// stopped using the server, or when ctx ends. The Watcher then confirms the notice to the agent.
-	Drain  func(ctx context.Context)
+	Drain func(ctx context.Context)
+	// Memory is the last value that an earlier Watcher with the same URLs has passed to Save.
+	Memory Memory
+	// Save is called when the memory has changed. Calls do not overlap.
+	Save   func(Memory)
 	Logger *slog.Logger // nil disables logging
 }
 
@@ -75,6 +83,9 @@ type View struct {
 	// Closed. Its address is empty until a primary is known. A primary that was found by a direct check
 	// has the last reported term, and has no node name unless its agent has responded before.
 	Primary Server
+	// Unverified is true if Primary is open only because its port responds. Neither its agent nor a
+	// login has confirmed its role.
+	Unverified bool
 	// Epoch increases each time a primary becomes open, including the same server after a restart.
 	// Connections from an earlier epoch may have been terminated.
 	Epoch uint64
@@ -86,6 +97,24 @@ type View struct {
 	Changed <-chan struct{}
 }
 
+// Problem explains why the primary is not open. It returns "" if it is.
+func (v View) Problem() string {
+	p := v.Primary
+	switch {
+	case p.State == Open:
+		return ""
+	case p.State == Draining:
+		return "the primary at " + p.Address + " is about to stop"
+	case v.Err != nil && p.Address == "":
+		return "no primary is known, and no agent responds: " + v.Err.Error()
+	case v.Err != nil:
+		return "the last primary at " + p.Address + " has stopped or does not respond, and no agent responds: " + v.Err.Error()
+	case p.Address == "":
+		return "the agents report no primary"
+	}
+	return "the last primary at " + p.Address + " does not accept connections, and the agents report no other"
+}
+
 // Watcher maintains a View. It is safe for concurrent use.
 type Watcher struct {
 	cfg       Config
@@ -94,12 +123,17 @@ type Watcher struct {
 	cancel    context.CancelFunc
 	tasks     sync.WaitGroup
 	view      atomic.Pointer[View]
+	unsaved   chan Memory // holds the latest memory until it is saved
 
 	mu       sync.Mutex        // guards the fields below and all agents; never held while blocking
 	agents   map[string]*agent // by URL
 	cluster  string            // the cluster name in the first report
 	reported Server            // the primary according to the best report so far
 	draining bool              // the primary's last own report was Draining, and it is not probed yet
+	steady   bool              // the reported primary was open, and has not been seen to stop or to be replaced
+	starting bool              // no agent has reported a primary, and the first polls have not all finished
+	known    []string          // see Memory.Agents
+	memory   Memory            // the latest one
 	probes   map[string]*probe // by address
 	changed  chan struct{}     // the Changed channel of the current view
 }
@@ -120,6 +154,9 @@ func Start(cfg Config) (*Watcher, error) {
 	if cfg.Dial == nil {
 		cfg.Dial = new(net.Dialer).DialContext
 	}
+	if cfg.TLS == nil {
+		cfg.TLS = func() *tls.Config { return nil }
+	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -129,7 +166,8 @@ func Start(cfg Config) (*Watcher, error) {
 		encrypted: true,
 		agents:    map[string]*agent{},
 		probes:    map[string]*probe{},
-		reported:  Server{State: Closed},
+		starting:  true,
+		unsaved:   make(chan Memory, 1),
 		changed:   make(chan struct{}),
 	}
 	for i, text := range cfg.URLs {
@@ -141,6 +179,10 @@ func Start(cfg Config) (*Watcher, error) {
 	}
 	w.lifetime, w.cancel = context.WithCancel(context.Background())
 	w.view.Store(&View{})
+	w.restore(cfg.Memory)
+	if cfg.Save != nil {
+		w.tasks.Go(func() { w.save(w.lifetime) })
+	}
 	w.update(func() {})
 	return w, nil
 }
@@ -204,6 +246,11 @@ func (w *Watcher) update(change func()) {
 	}
 	old := w.View()
 	next := View{Primary: w.primary(reports), Epoch: old.Epoch, Err: err}
+	next.Unverified = w.isUnverified(next.Primary)
+	if next.Unverified && !old.Unverified {
+		w.cfg.Logger.WarnContext(w.lifetime, "using the last known primary, although its role could not be verified", "address", next.Primary.Address)
+	}
+	w.memorize()
 	for _, r := range reports {
 		if r.Role == RoleReplica && r.State == Open && r.Address != "" {
 			next.Replicas = append(next.Replicas, r.Server)
@@ -211,7 +258,7 @@ func (w *Watcher) update(change func()) {
 	}
 	slices.SortFunc(next.Replicas, func(a, b Server) int { return strings.Compare(a.Node, b.Node) })
 	next.Replicas = slices.CompactFunc(next.Replicas, func(a, b Server) bool { return a.Node == b.Node }) // an agent can have two URLs
-	sameServers := next.Primary == old.Primary && slices.Equal(next.Replicas, old.Replicas)
+	sameServers := next.Primary == old.Primary && next.Unverified == old.Unverified && slices.Equal(next.Replicas, old.Replicas)
 	if sameServers && fmt.Sprint(next.Err) == fmt.Sprint(old.Err) {
 		return
 	}
@@ -223,6 +270,26 @@ func (w *Watcher) update(change func()) {
 	next.Changed = w.changed
 	w.view.Store(&next)
 	close(outdated)
+}
+
+// checkCluster verifies that a report is from the cluster that the Watcher follows. The first report
+// determines that cluster. However, a remembered address may have been given to another cluster, and
+// only a configured agent can overrule the memory.
+func (w *Watcher) checkCluster(base, name string) error {
+	expected := w.cluster
+	if expected == "" && !slices.Contains(w.cfg.URLs, base) {
+		expected = w.memory.Cluster
+	}
+	switch {
+	case name == "":
+		return nil
+	case expected != "" && name != expected:
+		return fmt.Errorf("the agent belongs to cluster %q, not %q", name, expected)
+	case w.memory.Cluster != "" && name != w.memory.Cluster:
+		w.restore(Memory{})
+	}
+	w.cluster = name
+	return nil
 }
 
 // reports returns the reports of the agents that respond. If there are none, it returns the errors.
@@ -245,12 +312,18 @@ func (w *Watcher) reports() ([]Report, error) {
 }
 
 // discover starts polling the agents that are configured or reported, and stops polling unreachable
-// agents that are neither.
+// agents that are neither. While no agent reports any, it polls all that it has ever known.
 func (w *Watcher) discover(reports []Report) {
-	wanted := slices.Clone(w.cfg.URLs)
+	var listed []string
 	for _, r := range reports {
-		wanted = append(wanted, r.Agents...)
+		listed = append(listed, r.Agents...)
 	}
+	if len(listed) > 0 {
+		w.learn(listed)
+	} else {
+		listed = w.known
+	}
+	wanted := slices.Concat(w.cfg.URLs, listed)
 	for _, u := range wanted {
 		dropsEncryption := w.encrypted && !strings.HasPrefix(u, "https:")
 		if w.agents[u] == nil && validURL(u) && !dropsEncryption {
@@ -261,7 +334,7 @@ func (w *Watcher) discover(reports []Report) {
 		}
 	}
 	for u, a := range w.agents {
-		if a.err != nil && len(wanted) > len(w.cfg.URLs) && !slices.Contains(wanted, u) {
+		if a.err != nil && !slices.Contains(wanted, u) {
 			a.stop()
 			delete(w.agents, u)
 		}
@@ -270,6 +343,28 @@ func (w *Watcher) discover(reports []Report) {
 
 // primary determines the primary and its state from the reports.
 func (w *Watcher) primary(reports []Report) Server {
+	best := w.adoptBest(reports)
+	// The remembered primary may have been replaced meanwhile, so the agents get their say first.
+	w.starting = w.starting && best.Address == "" && w.awaitsFirstPoll()
+	if w.starting && w.reported.Address != "" {
+		return Server{State: Closed}
+	}
+	primary := w.reported
+	i := slices.IndexFunc(reports, func(r Report) bool { return r.Node == primary.Node && r.Node != "" })
+	switch {
+	case i >= 0 && reports[i].Unconfirmed:
+		return w.findPrimary(w.candidates(), vouched)
+	case i >= 0 && !reports[i].uninformed():
+		return w.primaryOf(reports[i])
+	case best == primary && best.State == Open: // according to the store
+		return w.findPrimary(w.candidates(), vouched)
+	}
+	return w.findPrimary(w.candidates(), unknown)
+}
+
+// adoptBest returns the primary according to the best of the reports, and makes it the reported one
+// unless it is outdated.
+func (w *Watcher) adoptBest(reports []Report) Server {
 	var (
 		best Server
 		own  bool // best is from the primary's own report
@@ -287,28 +382,42 @@ func (w *Watcher) primary(reports []Report) Server {
 	// lease. That happens after the cluster has been re-created.
 	holdsWriteLease := own && best.State == Open
 	current := best.Term >= w.reported.Term || holdsWriteLease
-	if best.Address != "" && current {
-		if best.Term != w.reported.Term { // a former primary may still accept connections
-			w.draining = false
-			w.keepProbes(nil)
+	if best.Address == "" || !current {
+		return best
+	}
+	if best.Term != w.reported.Term { // a former primary may still accept connections
+		w.draining = false
+		w.keepProbes(nil)
+	}
+	w.steady = w.steady && best.Address == w.reported.Address
+	w.reported = best
+	return best
+}
+
+// awaitsFirstPoll reports whether the first poll of any agent is still in progress.
+func (w *Watcher) awaitsFirstPoll() bool {
+	for _, a := range w.agents {
+		if errors.Is(a.err, errNoResponse) {
+			return true
 		}
-		w.reported = best
 	}
+	return false
+}
+
+// primaryOf determines the primary and its state, given the report of the reported primary's own agent.
+func (w *Watcher) primaryOf(own Report) Server {
 	primary := w.reported
-	i := slices.IndexFunc(reports, func(r Report) bool { return r.Node == primary.Node && r.Node != "" })
-	if i < 0 {
-		return w.findPrimary(w.candidates(), false)
-	}
-	if reports[i].Primary.Node != primary.Node {
+	if own.Primary.Node != primary.Node {
 		primary.State = Closed // the node itself no longer claims to be the primary
 	}
 	w.draining = primary.State == Draining
+	w.steady = primary.State == Open
 	switch {
 	case primary.State != Closed:
 		w.keepProbes(nil)
 		return primary
-	case reports[i].Role == RolePrimary: // it is the leader, so any other primary is a former one
-		return w.findPrimary([]string{primary.Address}, true)
+	case own.Role == RolePrimary: // it is the leader, so any other primary is a former one
+		return w.findPrimary([]string{primary.Address}, denied)
 	}
-	return w.findPrimary(w.candidates(), true)
+	return w.findPrimary(w.candidates(), denied)
 }

@@ -263,8 +263,8 @@ func TestPrimaryIsFoundWithoutAgents(t *testing.T) {
 	awaitPrimary(t, w, b.server(1, Open))
 	b.setLogin(ErrStandby)
 	awaitPrimary(t, w, b.server(1, Closed))
-	a.setLogin(errors.New("too many clients")) // the role of the last reported primary is then assumed
-	awaitPrimary(t, w, a.server(1, Open))
+	a.setLogin(errors.New("too many clients"))
+	require.Equal(t, b.server(1, Closed), awaitRunning(t, w, a).Primary, "a former primary needs a login to be used again")
 }
 
 // TestPrimaryIsFoundWithoutALeader starts in maintenance mode, after the primary's agent has stopped.

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"slices"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -36,7 +37,8 @@ which pgbouncer.ini must name in an %include line at its end. It runs until it i
 stopped, logs to standard error, and retries while PgBouncer or the cluster is down.
 
 While no agent reports an open primary, it checks the servers directly, with a login from
-PgBouncer's auth_file.
+PgBouncer's auth_file. It remembers the agents and the primary across restarts, and rereads
+its TLS files for each connection to an agent.
 
 If transactions are stuck on a frozen former primary, it disconnects their clients.
 PgBouncer versions before 1.24 can only disconnect all clients of a database.`,
@@ -45,7 +47,7 @@ PgBouncer versions before 1.24 can only disconnect all clients of a database.`,
 		RunE:    a.command(func(cmd *cobra.Command) error { return a.drivePgBouncer(cmd.Context(), flags) }),
 	}
 	f := cmd.Flags()
-	flags.add(cmd)
+	flags.add(cmd, "the directory of --file")
 	f.StringArrayVar(&flags.databases, "database", nil, "database `NAME` or '*' for all, or NAME=SETTINGS with PgBouncer settings such as 'orders=pool_size=20'; can be repeated")
 	f.StringVar(&flags.console, "console", "host=/var/run/postgresql port=6432 user=pgbouncer", "connection `STRING` for PgBouncer's admin console")
 	f.StringVar(&flags.file, "file", "/var/lib/pghad-pgbouncer/databases.ini", "`FILE` that pgbouncer.ini includes")
@@ -61,7 +63,7 @@ func (a *app) drivePgBouncer(ctx context.Context, flags pgbouncerFlags) error {
 	var logging daemon.Options
 	defer logging.LogTo(a.Err, config.Log{Level: "info"})()
 	cfg.Logger = logging.Logger
-	agents, err := flags.watchConfig(logging.Logger)
+	agents, err := flags.watchConfig(ctx, filepath.Dir(flags.file), logging.Logger)
 	if err != nil {
 		return err
 	}

@@ -35,13 +35,15 @@ holds new connections while there is no primary, and closes those to a primary t
 replaced. TLS, authentication and cancel requests pass through, and nothing is pooled,
 so every driver and all session features work. A switchover still ends the sessions.
 
-It needs no node configuration and no API password. While no agent can be reached, it
-keeps its connections and the last known primary. pghad dsn --proxy prints the URL.`,
+It needs no node configuration and no API password. It remembers the agents and the
+primary across restarts, and rereads its TLS files for each connection to an agent. While
+no agent can be reached, it uses the last primary, unless it has seen that server stop.
+pghad dsn --proxy prints the URL.`,
 		Example: "  pghad proxy --agents https://10.0.0.11:8008,https://10.0.0.12:8008 --ca-file /etc/pghad/ca.crt",
 		Args:    cobra.NoArgs,
 		RunE:    a.command(func(cmd *cobra.Command) error { return a.runProxy(cmd.Context(), flags, listen, &server) }),
 	}
-	flags.add(cmd)
+	flags.add(cmd, "$STATE_DIRECTORY or ~/.local/state/pghad")
 	cmd.Flags().StringVar(&listen, "listen", proxyHost+":"+strconv.Itoa(proxyPort), "`HOST:PORT` for clients; the server sees all of them as coming from this host")
 	cmd.Flags().IntVar(&server.MaxWaiting, "max-waiting", 4096, "maximum `NUMBER` of connections that wait for a primary")
 	addDuration(cmd.Flags(), &server.MaxWait, "max-wait", time.Minute, "maximum `DURATION` that a connection waits for a primary")
@@ -54,7 +56,7 @@ func (a *app) runProxy(ctx context.Context, flags watcherFlags, listen string, s
 	}
 	var logging daemon.Options
 	defer logging.LogTo(a.Err, config.Log{Level: "info"})()
-	cfg, err := flags.watchConfig(logging.Logger)
+	cfg, err := flags.watchConfig(ctx, defaultStateDir(), logging.Logger)
 	if err != nil {
 		return err
 	}

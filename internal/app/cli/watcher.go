@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -22,11 +23,12 @@ const metricsTimeout = 10 * time.Second
 
 // watcherFlags holds the flags of the commands that follow the primary from an application's host.
 type watcherFlags struct {
-	agents                             []string
-	metrics, caFile, certFile, keyFile string
+	agents                                       []string
+	metrics, caFile, certFile, keyFile, stateDir string
 }
 
-func (f *watcherFlags) add(cmd *cobra.Command) {
+// add defines the flags. The stateDir argument describes the default of --state-dir.
+func (f *watcherFlags) add(cmd *cobra.Command, stateDir string) {
 	set := cmd.Flags()
 	set.StringSliceVar(&f.agents, "agents", nil, "comma-separated `URLS` of the REST API of one or more nodes; the others are discovered")
 	requireFlags(cmd, "agents")
@@ -34,17 +36,25 @@ func (f *watcherFlags) add(cmd *cobra.Command) {
 	set.StringVar(&f.caFile, "ca-file", "", "`FILE` with the cluster's CA certificate; defaults to the system's certificates")
 	set.StringVar(&f.certFile, "cert-file", "", "client certificate `FILE`, if the nodes set api.tls.client_certificates")
 	set.StringVar(&f.keyFile, "key-file", "", "`FILE` with the key for --cert-file")
+	set.StringVar(&f.stateDir, "state-dir", "", "`DIR` in which to remember the agents and the primary; defaults to "+stateDir)
 }
 
-func (f *watcherFlags) watchConfig(logger *slog.Logger) (watch.Config, error) {
-	security, err := f.tlsConfig()
+func (f *watcherFlags) watchConfig(ctx context.Context, defaultStateDir string, logger *slog.Logger) (watch.Config, error) {
+	security, err := reloadingTLS(ctx, f.tlsConfig, logger)
 	if _, _, invalid := net.SplitHostPort(f.metrics); f.metrics != "" && invalid != nil {
 		err = fmt.Errorf("--metrics-listen: invalid address %q: use the form 127.0.0.1:8009", f.metrics)
 	}
 	if err != nil {
 		return watch.Config{}, &usageError{err}
 	}
-	return watch.Config{URLs: f.agents, TLS: security, Logger: logger}, nil
+	file := newMemoryFile(cmp.Or(f.stateDir, defaultStateDir), f.agents, logger)
+	return watch.Config{
+		URLs:   f.agents,
+		TLS:    security,
+		Memory: file.load(ctx),
+		Save:   func(memory watch.Memory) { file.save(ctx, memory) },
+		Logger: logger,
+	}, nil
 }
 
 func (f *watcherFlags) serveMetrics(ctx context.Context, metrics http.Handler) (stop func(), _ error) {

@@ -14,9 +14,9 @@ import (
 type metrics struct {
 	registry *prometheus.Registry
 
-	current, agents, paused     prometheus.Gauge
-	primary                     *prometheus.GaugeVec
-	pauses, disconnects, errors prometheus.Counter
+	current, agents, unverified, paused prometheus.Gauge
+	primary                             *prometheus.GaugeVec
+	pauses, disconnects, errors         prometheus.Counter
 
 	shown watch.Server // the labels of primary
 }
@@ -32,10 +32,11 @@ func newMetrics() *metrics {
 		return with.NewCounter(prometheus.CounterOpts{Name: prefix + name, Help: help})
 	}
 	return &metrics{
-		registry: registry,
-		current:  gauge("up_to_date", "1 if the last attempt to update PgBouncer succeeded."),
-		agents:   gauge("agents_reachable", "1 if at least one agent responds."),
-		paused:   gauge("paused_databases", "The number of managed databases that are paused."),
+		registry:   registry,
+		current:    gauge("up_to_date", "1 if the last attempt to update PgBouncer succeeded."),
+		agents:     gauge("agents_reachable", "1 if at least one agent responds."),
+		unverified: gauge("primary_unverified", "1 if the primary is in use although neither its agent nor a login confirms its role."),
+		paused:     gauge("paused_databases", "The number of managed databases that are paused."),
 		primary: with.NewGaugeVec(prometheus.GaugeOpts{Name: prefix + "primary_info", Help: "The current or last known primary."},
 			[]string{"node", "address", "state"}),
 		pauses:      counter("pauses_total", "The number of times that databases were paused."),
@@ -50,6 +51,7 @@ func (m *metrics) observe(view watch.View, err error) {
 	m.current.Set(value[err == nil])
 	m.errors.Add(value[err != nil])
 	m.agents.Set(value[view.Err == nil])
+	m.unverified.Set(value[view.Unverified])
 	if p := view.Primary; p != m.shown && p.Address != "" {
 		m.shown = p
 		m.primary.Reset()

@@ -4,9 +4,10 @@
 // failing. When a primary opens, it rewrites a file that pgbouncer.ini includes, reloads PgBouncer,
 // disconnects the clients that are stuck on a former primary, and resumes.
 //
-// The driver saves no state. Each pass compares PgBouncer's actual state with the cluster's, so it
-// recovers from its own restart at any point, and from a restart of PgBouncer. A pass continues after
-// an error, so that a database stays paused only while it would lead clients to the wrong server.
+// The driver does not record its progress. Each pass compares PgBouncer's actual state with the
+// cluster's, so it recovers from its own restart at any point, and from a restart of PgBouncer. A pass
+// continues after an error, so that a database stays paused only while it would lead clients to the
+// wrong server.
 package pgbouncer
 
 import (
@@ -32,6 +33,8 @@ const (
 	passTimeout = 5 * time.Second
 	// reminderInterval is the interval at which a lasting error is logged again.
 	reminderInterval = 30 * time.Second
+	// quietHold is the time for which there may be no open primary without a warning in the log.
+	quietHold = time.Second
 	// settleTime is how long to wait for server connections that are about to open or close.
 	settleTime = 200 * time.Millisecond
 	settlePoll = 5 * time.Millisecond
@@ -79,8 +82,15 @@ func (d *Driver) Run(ctx context.Context, cluster interface{ View() watch.View }
 	defer ticker.Stop()
 	logged := ""
 	loggedAt := time.Now()
+	explainAt := time.Now().Add(quietHold)
 	for ctx.Err() == nil {
 		view := cluster.View()
+		if view.Primary.State == watch.Open {
+			explainAt = time.Now().Add(quietHold)
+		} else if time.Now().After(explainAt) {
+			explainAt = time.Now().Add(reminderInterval)
+			d.Logger.WarnContext(ctx, "waiting for a primary", "reason", view.Problem())
+		}
 		err := d.reconcile(ctx, view.Primary)
 		d.metrics.observe(view, err)
 		failed := err != nil && ctx.Err() == nil

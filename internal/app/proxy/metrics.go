@@ -25,6 +25,7 @@ func (p *Proxy) Metrics() http.Handler {
 	}
 	gauge("agents_reachable", "1 if at least one agent responds.", func() float64 { return truth[p.Cluster.View().Err == nil] })
 	gauge("primary_open", "1 if a primary accepts new connections.", func() float64 { return truth[p.Cluster.View().Primary.State == watch.Open] })
+	gauge("primary_unverified", "1 if the primary is in use although its agent does not confirm its role.", func() float64 { return truth[p.Cluster.View().Unverified] })
 	gauge("open_connections", "Connections that are being forwarded.", func() float64 { return float64(p.open.Load()) })
 	gauge("waiting_connections", "Connections that have no server yet.", func() float64 { return float64(p.waiting.Load()) })
 	counter("accepted_total", "Connections from clients.", &p.accepted)

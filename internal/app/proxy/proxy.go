@@ -31,6 +31,10 @@ const (
 
 	retryInterval = 100 * time.Millisecond
 	dialTimeout   = 5 * time.Second
+	// hostTimeout limits the time for which a primary that is not open may leave data unacknowledged.
+	hostTimeout = 5 * time.Second
+	// quietHold is the time for which a connection may wait without a warning in the log.
+	quietHold = time.Second
 )
 
 // dialer uses keepalives to detect connections that were lost when the primary's host rebooted.
@@ -47,6 +51,15 @@ type Proxy struct {
 	Logger     *slog.Logger
 
 	waiting, open, accepted, rejected, replaced atomic.Int64
+
+	lastFailure     atomic.Pointer[failure] // nil if the last attempt to connect has succeeded
+	holds, refusals warning
+}
+
+// failure is a failed attempt to connect to a server.
+type failure struct {
+	address string
+	err     error
 }
 
 // Serve accepts connections until ctx is canceled, and then closes them and the listeners.
@@ -114,6 +127,7 @@ func (p *Proxy) serve(ctx context.Context, client *net.TCPConn) {
 	server, err := p.hold(ctx, client, &early)
 	if refusal, is := errors.AsType[refusalError](err); is {
 		p.rejected.Add(1)
+		p.logRefusal(ctx, refusal)
 		message, _ := (&pgproto3.ErrorResponse{Severity: "FATAL", Code: "57P03", Message: refusal.Error()}).Encode(nil) // It is short.
 		_, _ = client.Write(message)                                                                                    // The client may have left.
 	}
@@ -133,13 +147,28 @@ func (p *Proxy) serve(ctx context.Context, client *net.TCPConn) {
 		_ = forward(client, server, server.reply) // The session ends in any case.
 		cancel()
 	})
-	if p.awaitReplaced(ctx, server.address) {
+	if p.supervise(ctx, server) {
 		p.replaced.Add(1)
 		_ = server.SetLinger(0) // The former primary must not receive the unsent data later.
 	}
 	_ = client.Close()
 	_ = server.Close()
 	copies.Wait()
+}
+
+// supervise is like awaitReplaced, and also makes the connection fail if the server's host is dead.
+// The kernel's timeout for that would also end a COPY that waits for a lock, so it applies only while
+// the primary is closed.
+func (p *Proxy) supervise(ctx context.Context, server *upstream) (replaced bool) {
+	_, replaced = p.until(ctx, func(primary watch.Server) bool {
+		var timeout time.Duration
+		if primary.State == watch.Closed {
+			timeout = hostTimeout
+		}
+		watch.SetUserTimeout(server.TCPConn, timeout)
+		return primary.Address != server.address
+	})
+	return replaced
 }
 
 // forward sends first, and then everything that it reads. It hides the types from io.Copy, whose splice
@@ -183,13 +212,20 @@ func (p *Proxy) hold(ctx context.Context, client *net.TCPConn, early *bytes.Buff
 		reader.Wait()
 		_ = client.SetReadDeadline(time.Time{})
 	}()
+	notice := time.AfterFunc(quietHold, func() { p.logHold(ctx) })
+	defer notice.Stop()
 	for {
 		primary, found := p.until(ctx, func(primary watch.Server) bool { return primary.State == watch.Open })
 		if !found {
 			return nil, context.Cause(ctx)
 		}
-		if server, err := p.connect(ctx, primary.Address, header); err == nil {
+		server, err := p.connect(ctx, primary.Address, header)
+		if err == nil {
+			p.lastFailure.Store(nil)
 			return server, nil
+		}
+		if ctx.Err() == nil {
+			p.lastFailure.Store(&failure{primary.Address, err})
 		}
 		if p.Cluster.View().Primary == primary {
 			_ = timectx.Pause(ctx, retryInterval) // until reports the end of ctx

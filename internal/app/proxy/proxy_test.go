@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -17,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/app/proxy"
+	"github.com/pghad/pghad/internal/test/testlog"
 	"github.com/pghad/pghad/internal/watch"
 )
 
@@ -33,6 +35,7 @@ type fixture struct {
 	front, a, b *net.TCPListener
 	view        atomic.Pointer[watch.View]
 	changed     chan struct{}
+	log         testlog.Buffer
 }
 
 func start(t *testing.T, maxWait time.Duration) *fixture {
@@ -45,7 +48,7 @@ func start(t *testing.T, maxWait time.Duration) *fixture {
 		return listener
 	}
 	f := &fixture{t: t, front: listen(), a: listen(), b: listen(), changed: make(chan struct{})}
-	f.proxy = &proxy.Proxy{Cluster: f, MaxWaiting: 2, MaxWait: maxWait, Logger: slog.New(slog.DiscardHandler)}
+	f.proxy = &proxy.Proxy{Cluster: f, MaxWaiting: 2, MaxWait: maxWait, Logger: slog.New(slog.NewTextHandler(&f.log, nil))}
 	f.report(f.a, watch.Closed, nil)
 	var serving sync.WaitGroup
 	serving.Go(func() { f.proxy.Serve(t.Context(), f.front) })
@@ -151,4 +154,33 @@ func TestWaitingIsBounded(t *testing.T) {
 	f = start(t, 100*time.Millisecond)
 	f.readRest(f.dial(startup))
 	f.awaitMetric("waiting_connections 0")
+}
+
+// awaitLog waits for a line of the log that matches a pattern.
+func (f *fixture) awaitLog(pattern string) {
+	f.t.Helper()
+	require.Eventually(f.t, func() bool { return regexp.MustCompile(pattern).MatchString(f.log.String()) }, time.Minute, time.Millisecond, pattern)
+}
+
+func TestLogExplainsAHold(t *testing.T) {
+	t.Parallel()
+	f := start(t, time.Hour)
+	f.report(f.a, watch.Closed, errors.New("unknown authority"))
+	f.dial(startup)
+	f.awaitLog("WARN.*" + f.a.Addr().String() + ".*unknown authority")
+}
+
+func TestLogExplainsRefusalsAtABoundedRate(t *testing.T) {
+	t.Parallel()
+	f := start(t, time.Hour)
+	f.report(f.a, watch.Open, nil)
+	f.dial(sslRequest)
+	f.dial(sslRequest)
+	f.awaitMetric("waiting_connections 2")
+	began := time.Now()
+	for range 20 {
+		f.readRest(f.dial(""))
+	}
+	f.awaitLog("WARN.*refused.*" + f.a.Addr().String())
+	require.LessOrEqual(t, strings.Count(f.log.String(), "refused"), 1+int(time.Since(began)/(10*time.Second)))
 }

@@ -30,6 +30,7 @@ func NewAppProxy(binary, dir string, agents []string, caFile string) (*AppProxy,
 		Command: func() (*exec.Cmd, error) {
 			cmd := exec.Command(binary, "proxy", "--listen", p.Address, "--agents", strings.Join(agents, ","), "--ca-file="+caFile) //nolint:gosec // the binary under test
 			cmd.Dir = dir
+			cmd.Env = append(os.Environ(), "STATE_DIRECTORY="+dir)
 			return cmd, nil
 		},
 		Serves: func(ctx context.Context) error {

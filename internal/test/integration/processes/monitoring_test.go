@@ -30,7 +30,7 @@ func TestAlertRules(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)
 	program := testbed.Need(t, "promtool", installPrometheus)
-	for _, args := range [][]string{{"check", "rules", "alerts.yml"}, {"test", "rules", "alerts_test.yml"}} {
+	for _, args := range [][]string{{"check", "rules", "alerts.yml"}, {"test", "rules", "alerts_test.yml", "proxy-alerts_test.yml"}} {
 		cmd := exec.CommandContext(t.Context(), program, args...)
 		cmd.Dir = monitoring
 		output, err := cmd.CombinedOutput()
