@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -81,6 +82,37 @@ func TestProxySessions(t *testing.T) {
 	_, err := listener.WaitForNotification(limited)
 	require.Error(t, err)
 	require.NoError(t, limited.Err(), "the session on the former primary must end")
+}
+
+// TestProxyEndsSessionsOnlyOnADeadHost stalls a COPY on a healthy primary, and then kills all hosts,
+// so that no successor ends the sessions.
+func TestProxyEndsSessionsOnlyOnADeadHost(t *testing.T) {
+	prove.Only(t, "applications")
+	c, ctx := startCluster(t), t.Context()
+	url := c.startProxy()("pgx")
+	busy, idle := connect(t, url), connect(t, url)
+	_, err := busy.Exec(ctx, "CREATE TABLE stalled (line text CHECK (line <> 'wait' OR pg_sleep(20) IS NOT NULL))")
+	require.NoError(t, err)
+	rows := "wait\n" + strings.Repeat(strings.Repeat("x", 1000)+"\n", 50_000) // more than the sockets can buffer
+	_, err = busy.PgConn().CopyFrom(ctx, strings.NewReader(rows), "COPY stalled FROM STDIN")
+	require.NoError(t, err)
+
+	limited, cancel := context.WithTimeout(ctx, waitTimeout)
+	defer cancel()
+	running := busy.PgConn().Exec(limited, "SELECT pg_sleep(3600)")
+	c.await("the statement to start", func(context.Context) error {
+		return idle.QueryRow(ctx, "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'").Scan(nil)
+	})
+	primary := c.awaitHealthy()
+	for _, node := range append(replicasOf(primary), primary) {
+		c.killHost(node)
+	}
+	killed := time.Now()
+	require.Error(t, idle.Ping(limited))
+	t.Logf("a new statement failed after %.1f s", time.Since(killed).Seconds())
+	require.Error(t, running.Close())
+	t.Logf("a running statement failed after %.1f s", time.Since(killed).Seconds())
+	require.NoError(t, limited.Err())
 }
 
 // BenchmarkProxy prints the cost of the proxy for docs/benchmarks.md.
