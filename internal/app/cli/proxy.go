@@ -38,7 +38,7 @@ so every driver and all session features work. A switchover still ends the sessi
 It needs no node configuration and no API password. It remembers the agents and the
 primary across restarts, and rereads its TLS files for each connection to an agent. While
 no agent can be reached, it uses the last primary, unless it has seen that server stop.
-pghad dsn --proxy prints the URL.`,
+The application gets its URL from pghad dsn --proxy.`,
 		Example: "  pghad proxy --agents https://10.0.0.11:8008,https://10.0.0.12:8008 --ca-file /etc/pghad/ca.crt",
 		Args:    cobra.NoArgs,
 		RunE:    a.command(func(cmd *cobra.Command) error { return a.runProxy(cmd.Context(), flags, listen, &server) }),
