@@ -53,15 +53,27 @@ func (f function) create(ctx context.Context, server client.Server, database str
 	if err != nil {
 		return err
 	}
-	defer conn.Close(ctx) //nolint:errcheck // every statement has committed
+	defer conn.Close(ctx) //nolint:errcheck // this rolls back an unfinished transaction
 	found, err := client.Query(ctx, conn, f.existsQuery())
 	if err != nil || len(found) > 0 {
 		return err
 	}
-	create := "CREATE FUNCTION " + f.name + f.definition + ";"
-	revoke := "REVOKE ALL ON FUNCTION " + f.name + " FROM PUBLIC"
-	_, err = client.Query(ctx, conn, ddlSettings+create+revoke)
+	// One transaction keeps other sessions from seeing the function with its default privileges.
+	create := "BEGIN; " + ddlSettings + "CREATE FUNCTION " + f.name + f.definition + ";"
+	rows, err := client.Query(ctx, conn, create+f.granteesQuery())
+	if err != nil {
+		return err
+	}
+	grantees := append(slices.Concat(rows...), "PUBLIC")
+	_, err = client.Query(ctx, conn, "REVOKE ALL ON FUNCTION "+f.name+" FROM "+strings.Join(grantees, ", ")+"; COMMIT")
 	return err
+}
+
+// granteesQuery returns the quoted names of the roles that ALTER DEFAULT PRIVILEGES has let use the
+// function.
+func (f function) granteesQuery() string {
+	return "SELECT DISTINCT grantee::regrole FROM pg_proc, aclexplode(proacl) " +
+		"WHERE oid = '" + f.name + "'::regproc AND grantee NOT IN (0, proowner)"
 }
 
 func (f function) drop(ctx context.Context, server client.Server, database string) error {

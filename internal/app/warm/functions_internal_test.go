@@ -46,7 +46,9 @@ func TestWarmingLeavesDatabasesAsTheyWere(t *testing.T) {
 		require.NoError(t, err)
 		return rows
 	}
+	query(`CREATE ROLE "odd, name"; ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO shop, "odd, name" WITH GRANT OPTION`)
 	inShop(`CREATE TABLE item AS SELECT 1 AS id;
+ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO shop;
 CREATE FUNCTION refuse() RETURNS event_trigger LANGUAGE plpgsql AS $$BEGIN RAISE 'no DDL'; END$$;
 CREATE EVENT TRIGGER refuse ON ddl_command_start EXECUTE FUNCTION refuse()`)
 	dump := func() string {
