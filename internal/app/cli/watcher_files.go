@@ -81,13 +81,17 @@ func (f *memoryFile) load(ctx context.Context) watch.Memory {
 	if err == nil {
 		err = json.Unmarshal(content, &memory)
 	}
-	if err == nil {
-		return memory
+	if err != nil {
+		if !errors.Is(err, fs.ErrNotExist) {
+			f.logger.WarnContext(ctx, "could not read the state file; ignoring it", "file", f.path, "error", err)
+		}
+		return watch.Memory{}
 	}
-	if !errors.Is(err, fs.ErrNotExist) {
-		f.logger.WarnContext(ctx, "could not read the state file; ignoring it", "file", f.path, "error", err)
+	// If the file cannot be written, the last process may have seen this primary being replaced.
+	if f.write(memory) != nil {
+		memory.Primary.State = watch.Closed
 	}
-	return watch.Memory{}
+	return memory
 }
 
 func (f *memoryFile) save(ctx context.Context, memory watch.Memory) {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"encoding/json"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -56,4 +57,16 @@ func TestMemoryFile(t *testing.T) {
 		file.save(ctx, memory)
 		require.Equal(t, i+1, strings.Count(log.String(), "--agents"))
 	}
+}
+
+func TestUnwritableMemoryVouchesForNoPrimary(t *testing.T) {
+	t.Parallel()
+	// Even root cannot replace this file, because the name of the temporary file would be too long.
+	file := &memoryFile{path: filepath.Join(t.TempDir(), strings.Repeat("x", 250)), logger: slog.New(slog.DiscardHandler)}
+	memory := watch.Memory{Cluster: "orders", Agents: []string{"c"}, Primary: watch.Server{Node: "c", Address: "c:5432", State: watch.Open}}
+	content, err := json.Marshal(memory)
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(file.path, content, 0o600))
+	memory.Primary.State = watch.Closed
+	require.Equal(t, memory, file.load(t.Context()))
 }
