@@ -38,6 +38,9 @@ func FromInit(cert *x509.Certificate) bool {
 	return slices.Contains(cert.Issuer.Organization, Organization)
 }
 
+// CertificateRenewal is the advice for a node certificate from pghad init.
+const CertificateRenewal = "run pghad rotate certificates --ssh on the CA host"
+
 // RenewalHint returns the advice for a certificate that has expired or expires soon.
 func RenewalHint(cert *x509.Certificate) string {
 	const manual = "/usr/share/doc/pghad/docs/credentials.md"
@@ -47,7 +50,7 @@ func RenewalHint(cert *x509.Certificate) string {
 	case cert.IsCA:
 		return `run pghad rotate ca, and continue with "Replacing the CA" in ` + manual
 	}
-	return "run pghad rotate certificates --ssh on the CA host"
+	return CertificateRenewal
 }
 
 // PredatesWitnessName reports whether a CA may have given a witness a superuser's certificate.

@@ -11,8 +11,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/safeguard"
 )
 
 func (a *app) rotate() *cobra.Command {
@@ -159,7 +162,8 @@ func (a *app) runRound(ctx context.Context, flags bundleFlags, r round) error {
 		}
 	}
 	nodes := issuer.Cluster.Nodes
-	if at := slices.IndexFunc(nodes, func(n setup.Node) bool { return n.Name == records.Leader.Holder }); at >= 0 {
+	primary := cmp.Or(records.Leader.Holder, lastKnownPrimary(place))
+	if at := slices.IndexFunc(nodes, func(n setup.Node) bool { return n.Name == primary }); at >= 0 {
 		issuer.Cluster.Nodes = slices.Concat(nodes[:at], nodes[at+1:], nodes[at:at+1]) // the order of installation
 	}
 	if err := checkBundlePaths(flags.dir, issuer.Cluster.Nodes); err != nil {
@@ -201,6 +205,16 @@ func (a *app) runRound(ctx context.Context, flags bundleFlags, r round) error {
 	return err
 }
 
+// lastKnownPrimary returns the primary according to this node's saved state, or "". It serves when
+// the store cannot be read, as after the certificates have expired.
+func lastKnownPrimary(place setup.Place) string {
+	cfg, err := config.Load(config.Options{File: place.File, Client: true})
+	if err != nil {
+		return ""
+	}
+	return safeguard.Remembered(embedded.NodeState(cfg)).Quorum.Primary.Node
+}
+
 // addRecordedNodes adds the nodes in the store to a cluster description that lacks them. It returns
 // the records, which are empty if they cannot be read.
 func (a *app) addRecordedNodes(ctx context.Context, place setup.Place, cluster *setup.Cluster) record.Cluster {
@@ -216,7 +230,8 @@ func (a *app) addRecordedNodes(ctx context.Context, place setup.Place, cluster *
 	return records
 }
 
-// addMissingNodes adds the recorded nodes to the description, except for the lost ones that it returns.
+// addMissingNodes adds the recorded nodes to the description, except for the lost ones that it
+// returns.
 func addMissingNodes(cluster *setup.Cluster, records record.Cluster) (lost []string) {
 	for _, name := range clusterstate.Nodes(records) {
 		if _, err := cluster.Find(name); err == nil {
@@ -224,7 +239,8 @@ func addMissingNodes(cluster *setup.Cluster, records record.Cluster) (lost []str
 		}
 		member, running := records.Member(name)
 		declaresLost := func(r record.Repair) bool { return slices.Contains(r.Lost, name) }
-		// A lost node that has returned or was replaced is a member of the store again, and was found above.
+		// A lost node that has returned or was replaced is a member of the store again, and was found
+		// above.
 		if !running && slices.ContainsFunc(records.Repairs, declaresLost) {
 			lost = append(lost, name)
 			continue

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"net"
+	"os"
 	"slices"
 	"strings"
 	"syscall"
@@ -99,6 +100,17 @@ func describeStates(states map[string]peerState) string {
 	return strings.Join(clauses, "; ")
 }
 
+// renewalHint returns the advice for a member's expired certificate or CA.
+func renewalHint(cfg *config.Config, expired *x509.Certificate) string {
+	text, _ := os.ReadFile(cfg.DCS.TLS.CAFile) // Without the file, no newer CA is known.
+	isValid := func(ca *x509.Certificate) bool { return time.Now().Before(ca.NotAfter) }
+	// The first step of a replacement of the CA has been done, so the certificates are next.
+	if certs.FromInit(expired) && slices.ContainsFunc(certs.Parse(text), isValid) {
+		return certs.CertificateRenewal
+	}
+	return certs.RenewalHint(expired)
+}
+
 // advise returns the next step for the operator. A repair discards the newest records of the other
 // members and can create a second cluster, so advise suggests it only if enough members report that
 // they have lost their data. A member that does not respond may be intact.
@@ -106,7 +118,7 @@ func advise(cfg *config.Config, states map[string]peerState) string {
 	var running []string
 	for _, node := range slices.Sorted(maps.Keys(states)) {
 		if cert := states[node].expiredCertificate(); cert != nil {
-			return "for the certificate of " + node + ", " + certs.RenewalHint(cert)
+			return "for the certificate of " + node + ", " + renewalHint(cfg, cert)
 		}
 		if states[node].String() == isRunning {
 			running = append(running, node)

@@ -21,6 +21,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/test/testbed"
 )
 
 func threeMembers(t *testing.T) *config.Config {
@@ -66,6 +67,17 @@ func TestExpiredMemberIsNamed(t *testing.T) {
 	require.Equal(t, isExpired, states["b"].String())
 	require.Contains(t, advise(threeMembers(t), states), "pghad rotate certificates")
 	require.NotEqual(t, isExpired, rejected(time.Hour).String(), "the certificate is not valid yet")
+}
+
+func TestExpiredCAIsReplacedOnlyOnce(t *testing.T) {
+	t.Parallel()
+	cfg := threeMembers(t)
+	cfg.DCS.TLS.CAFile = filepath.Join(t.TempDir(), "ca.crt")
+	expired := &x509.Certificate{Issuer: pkix.Name{Organization: []string{certs.Organization}}, IsCA: true}
+	require.Contains(t, renewalHint(cfg, expired), "pghad rotate ca")
+	next := testbed.NewAuthority(t, "next")
+	require.NoError(t, os.WriteFile(cfg.DCS.TLS.CAFile, certs.Encode(next.Cert), 0o600))
+	require.Equal(t, certs.CertificateRenewal, renewalHint(cfg, expired))
 }
 
 func TestUnstartedMembersAreNamed(t *testing.T) {
