@@ -108,7 +108,7 @@ func (d *fileDisk) Save(state LocalState) error {
 // position.
 func (d *fileDisk) differsOnlyInCommitted(state LocalState) bool {
 	state.Committed = d.written.Committed
-	if d.digest == "" || state != d.written {
+	if state != d.written {
 		return false
 	}
 	// A failed write may have replaced the file, and so may another process.

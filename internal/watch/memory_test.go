@@ -158,6 +158,22 @@ func TestStoppedPrimaryIsNotReopened(t *testing.T) {
 	require.Equal(t, a.server(1, Closed), awaitRunning(t, w, a).Primary)
 }
 
+// The new primary's agent never responds, so that server has never been seen open.
+func TestSuccessorIsNotOpenedUnverified(t *testing.T) {
+	t.Parallel()
+	a, b, c := newFakeNode(t, "a"), newFakeNode(t, "b"), newFakeNode(t, "c")
+	b.killAgent()
+	a.reports(a.server(1, Open), a, c)
+	c.reports(a.server(1, Open), a, c)
+	w := startWith(t, Config{URLs: []string{a.agent.URL, c.agent.URL}})
+	awaitPrimary(t, w, a.server(1, Open))
+	a.killAgent()
+	await(t, w, func(v View) bool { return v.Unverified })
+	c.reports(b.server(2, Closed), c)
+	await(t, w, func(v View) bool { return v.Primary.Term == 2 })
+	require.Equal(t, b.server(2, Closed), awaitRunning(t, w, b).Primary)
+}
+
 func TestAgentWithoutAStoreIsNoDenial(t *testing.T) {
 	t.Parallel()
 	a := newFakeNode(t, "a")

@@ -123,3 +123,14 @@ func BenchmarkListings(b *testing.B) {
 		})
 	}
 }
+
+func TestSlowListingIsNotCachedForANewerVersion(t *testing.T) {
+	t.Parallel()
+	var l listing[string]
+	old, next := directoryVersion{inode: 1}, directoryVersion{inode: 2}
+	l.lookUp(old, time.Time{})
+	l.lookUp(next, time.Time{})
+	l.store(old, "outdated")
+	cached, _ := l.lookUp(next, time.Time{})
+	require.Nil(t, cached)
+}
