@@ -131,6 +131,33 @@ func TestImpairedSourceWinsOnlyANewElection(t *testing.T) {
 	require.Equal(t, voter("a"), plan.Winner)
 }
 
+// A candidate that has replayed some WAL counts as advancing until it votes again.
+func TestCatchUpThatStopsHalfwayEndsWithANewElection(t *testing.T) {
+	t.Parallel()
+	former := voteAt("a", 9, election.Vote{Doubt: "crash", Failed: 1})
+	candidate := voteAt("b", 5, election.Vote{Doubt: "reboot", Advancing: true})
+	third := voteAt("c", 1, election.Vote{Doubt: "reboot"})
+	for name, votes := range map[string][]election.Vote{
+		"all members have voted": {former, candidate, third},
+		"a member is missing":    {former, candidate},
+	} {
+		view := electionOfThree(votes...)
+		view.Overdue = time.Hour
+		view.Quiet = time.Hour
+		require.Equal(t, election.CatchUp, election.Choose(view).Action, name)
+		require.Equal(t, election.CodeNotCaughtUp, election.Decide(view).Code, name)
+	}
+}
+
+func TestElectionIsNotReopenedWhileTheFormerPrimaryYields(t *testing.T) {
+	t.Parallel()
+	view := electionOfThree(voteAt("a", 9, election.Vote{Doubt: "crash"}), voteAt("b", 5, election.Vote{}))
+	view.There = nil
+	view.Overdue = time.Hour
+	view.Quiet = view.Deadline + time.Second // the wait for the vote of c is over
+	require.Equal(t, election.CodeCatchingUp, election.Decide(view).Code)
+}
+
 func TestAsyncModeGivesUpOnlyUnreachableWAL(t *testing.T) {
 	t.Parallel()
 	v := electionOfThree(voteAt("a", 9, election.Vote{Unfit: "no sessions"}), voteAt("b", 5, election.Vote{}), voteAt("c", 4, election.Vote{}))
