@@ -580,9 +580,11 @@ func (o *observer) diverged(v observation) (pg.Timeline, error) {
 func (o *observer) hasUnfinishedPromotion() bool {
 	local := o.memory.State()
 	term, led := o.saved().History.Find(local.Office.Term)
-	if !led || promisedLaterTerm(local) {
-		return false
-	}
+	return led && !promisedLaterTerm(local) && awaitsPromotion(term)
+}
+
+// awaitsPromotion reports whether a term starts a timeline whose switch point is not recorded yet.
+func awaitsPromotion(term record.Term) bool {
 	startsTimeline := term.Parent != 0
 	switchRecorded := term.SwitchAt != 0
 	return startsTimeline && !switchRecorded
@@ -592,20 +594,39 @@ func (o *observer) hasUnfinishedPromotion() bool {
 // timeline on which this node was never the leader. It returns the timeline and an explanation,
 // which is "" if that is not the case. The node's saved history is sufficient for this check,
 // because the node saves its own terms before it promotes the server.
-//
-// The control file can show an older timeline than the data is on. The file is therefore ignored if
-// the server stopped during the term in which this node was about to promote it.
 func promotedByHand(server pg.Status, disk pg.OnDisk, history record.History, name string, local LocalState) (pg.Timeline, string) {
 	stoppedAsPrimary := server.Ended() && !disk.Standby && disk.Timeline != 0
-	inOwnTerm := local.Office.Term != 0 && !promisedLaterTerm(local)
 	switch {
 	case len(history) == 0:
 	case server.IsPrimary() && server.Timeline != 0 && !history.Led(name, server.Timeline):
 		return server.Timeline, fmt.Sprintf("the server is a primary on timeline %d, on which this node was never the leader", server.Timeline)
-	case stoppedAsPrimary && !inOwnTerm && !history.Led(name, disk.Timeline):
+	case stoppedAsPrimary && !history.Led(name, disk.Timeline) && !controlFileMayLag(disk, history, name, local):
 		return disk.Timeline, fmt.Sprintf("the server stopped as a primary on timeline %d, on which this node was never the leader", disk.Timeline)
 	}
 	return 0, ""
+}
+
+// controlFileMayLag reports whether the control file may still show the timeline from before this
+// node's own promotion. It does so until the first checkpoint has finished. If that were taken for
+// a manual promotion, the quorum would lose this copy of the data.
+func controlFileMayLag(disk pg.OnDisk, history record.History, name string, local LocalState) bool {
+	if local.Office.Term == 0 {
+		return false
+	}
+	if !promisedLaterTerm(local) {
+		return true // the server stopped during the term in which this node was about to promote it
+	}
+	// A primary also promises later terms while it keeps running, in order to resume its
+	// leadership. Its data returns to an earlier timeline only after it has promised the term of
+	// another primary.
+	var promised record.Term
+	for _, term := range history {
+		if term.ID <= local.Pledge {
+			promised = term
+		}
+	}
+	isOnOwnTimeline := promised.Primary == name && !awaitsPromotion(promised)
+	return isOnOwnTimeline && !disk.Clean && disk.Timeline < promised.Timeline
 }
 
 // onLostBranch checks whether the local data may contain WAL from a timeline that is no longer in

@@ -133,3 +133,37 @@ func TestIdleNodeReportsCurrentRecords(t *testing.T) {
 		require.Equal(t, now.Now(), o.recordsAsOf())
 	}
 }
+
+func TestLaggingControlFileIsNoManualPromotion(t *testing.T) {
+	t.Parallel()
+	created := record.Term{ID: 1, Primary: "a", Timeline: 1}
+	promoting := record.Term{ID: 2, Primary: "b", Timeline: 2, Parent: 1}
+	promoted := record.Term{ID: 2, Primary: "b", Timeline: 2, Parent: 1, SwitchAt: 100}
+	resumed := record.Term{ID: 3, Primary: "b", Timeline: 2}
+	replaced := record.Term{ID: 3, Primary: "a", Timeline: 3, Parent: 2, SwitchAt: 200}
+	later := record.Term{ID: 4, Primary: "a", Timeline: 3, Parent: 2, SwitchAt: 200}
+	for name, c := range map[string]struct {
+		history     record.History
+		promised    uint64
+		controlFile pg.Timeline
+		byHand      bool
+	}{
+		"stopped during its promotion":     {record.History{created, promoting}, 2, 1, false},
+		"resumed its leadership":           {record.History{created, promoted, resumed}, 3, 1, false},
+		"tried to resume its leadership":   {record.History{created, promoted}, 3, 1, false},
+		"was replaced after it resumed":    {record.History{created, promoted, resumed, later}, 3, 1, false},
+		"voted instead of being promoted":  {record.History{created, promoting}, 3, 1, true},
+		"may have been rewound since":      {record.History{created, promoted, replaced}, 3, 1, true},
+		"is on a timeline that nobody led": {record.History{created, promoted, resumed}, 3, 4, true},
+	} {
+		server := pg.Status{Process: pg.ProcessStopped}
+		local := LocalState{Office: OfficeMark{Term: 2}, Pledge: c.promised}
+		_, why := promotedByHand(server, pg.OnDisk{Timeline: c.controlFile}, c.history, "b", local)
+		require.Equal(t, c.byHand, why != "", name)
+	}
+
+	history := record.History{created, promoted, resumed}
+	led := LocalState{Office: OfficeMark{Term: 2}, Pledge: 3}
+	require.False(t, controlFileMayLag(pg.OnDisk{Timeline: 1, Clean: true}, history, "b", led), "a shutdown checkpoint updates the file")
+	require.False(t, controlFileMayLag(pg.OnDisk{Timeline: 1}, history, "b", LocalState{}), "this data has never led")
+}
