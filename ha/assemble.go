@@ -181,7 +181,7 @@ func (n *Node) mayRenewLocks() error {
 func (n *Node) createParts(coordinator *SwitchoverCoordinator) {
 	e := n.env
 	cfg := n.cfg
-	n.server = &server{env: e, writable: true, promoting: true, supervise: n.superviseStep}
+	n.server = &server{env: e, writable: true, promoting: true, agentStart: e.cfg.Clock.Now(), supervise: n.superviseStep}
 	promiser := writelease.NewPromiser(cfg.Clock, cfg.Timing.TTL, cfg.Timing.Promise(), e.notify)
 	// A primary may still rely on a promise not to vote that this node gave before it restarted.
 	// Voting before that promise expires could elect another node while that primary accepts

@@ -233,3 +233,20 @@ func loseLease(t *testing.T, w testLease) {
 	t.Helper()
 	require.NoError(t, w.lease.Release(t.Context()))
 }
+
+// A previous agent may have died before it gave the guard a deadline. The server then stays a
+// standby, and nothing else would end the wait.
+func TestMaintenanceWaitsOneTTLForAnOrphanedPromotion(t *testing.T) {
+	t.Parallel()
+	local, err := OpenMemory(&stateInMemory{LocalState{Incarnation: "1", Maintenance: true}})
+	require.NoError(t, err)
+	clk := clock.NewMock()
+	cfg := NodeConfig{Timing: Timing{}.Defaults(), Clock: clk}
+	e := &env{optional: capabilitiesOf(&guardedServer{}), memory: local, cfg: cfg}
+	l := &leader{env: e, server: &server{env: e, promoting: true, agentStart: clk.Now()}}
+	standby := pg.Status{Process: pg.ProcessRunning, Health: pg.HealthAlive, Role: pg.RoleStandby}
+
+	require.False(t, l.inMaintenance(standby))
+	clk.Add(cfg.Timing.TTL + time.Second)
+	require.True(t, l.inMaintenance(standby))
+}

@@ -28,6 +28,7 @@ type server struct {
 
 	writable    bool          // the server may have been started as a primary, by any program
 	promoting   bool          // a previous agent may have requested a promotion that is still running
+	agentStart  time.Time     // when this agent started
 	stuck       atomic.Bool   // a required stop has not succeeded, so locks are not renewed
 	following   follow.Target // zero if this node has not chosen an upstream
 	starts      starts
@@ -72,6 +73,12 @@ func standbySync(recorded quorum.Config, self string) pg.SyncSetting {
 
 // clearUpstream forgets the upstream after the server was stopped, isolated or reconfigured.
 func (s *server) clearUpstream() { s.following = follow.Target{} }
+
+// mayHavePromotionDeadline reports whether the guard may still enforce the deadline that a previous
+// agent set for a promotion. Such a deadline passes within one TTL.
+func (s *server) mayHavePromotionDeadline() bool {
+	return s.promoting && s.cfg.Clock.Since(s.agentStart) <= s.cfg.Timing.TTL
+}
 
 // errStart indicates that the server did not start as a standby.
 var errStart = errors.New("could not start the server as a standby")
