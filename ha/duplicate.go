@@ -38,6 +38,7 @@ type duplicateDetector struct {
 	free     time.Time   // since when the name has been unused; zero if it is in use
 	barred   bool        // this node may not take the name even if it is unused
 	lostRace bool        // another agent claimed the name first but has not been observed yet
+	corrupt  bool        // the member record could not be decoded at the last observation
 	notice   *lock.Lease // namesakes/<host>, held while this node steps aside
 	idle     string      // the last duplicate agent logged as stepping aside for this node
 
@@ -63,6 +64,11 @@ func (d *duplicateDetector) detect(ctx context.Context, v observation, leads boo
 	d.detectCopy(ctx, records, v.server)
 	h, taken := d.duplicateRecord(records)
 	_, there := records.Member(d.cfg.Name)
+	corrupt := d.recordIsCorrupt(records)
+	if corrupt && !d.corrupt && d.who != "" {
+		d.free = d.cfg.Clock.Now() // the owner may have returned since the last observation
+	}
+	d.corrupt = corrupt
 	switch {
 	case taken:
 		d.who = cmp.Or(h.Value.Place, "another host") + " (" + h.Value.ConnURL + ")"
@@ -75,7 +81,7 @@ func (d *duplicateDetector) detect(ctx context.Context, v observation, leads boo
 	case !there && d.lostRace: // the other agent has already left again
 		d.who = "another host"
 		d.free = d.cfg.Clock.Now()
-	case d.memory.State().Origin == "" && d.recordIsCorrupt(records):
+	case d.memory.State().Origin == "" && corrupt:
 		// A corrupt record hides its owner. A new agent gives the owner one TTL to rewrite it.
 		d.who = cmp.Or(d.who, "another host")
 	}
