@@ -64,11 +64,10 @@ type measurements map[resource][]sample
 func (m measurements) sample(dir string, at time.Duration) error {
 	node := filepath.Join(dir, survivor)
 	processes := map[string]testbed.Footprint{}
-	for _, p := range (testbed.Machine{Dir: node, Data: filepath.Join(node, "data")}).Footprints() {
+	onNode := testbed.Machine{Dir: node, Data: filepath.Join(node, "data")}.Footprints()
+	onClient := testbed.Machine{Dir: filepath.Join(dir, "proxy")}.Footprints()
+	for _, p := range slices.Concat(onNode, onClient) {
 		processes[kindOf(p.Arguments)] = p
-	}
-	for _, p := range (testbed.Machine{Dir: filepath.Join(dir, "proxy")}).Footprints() {
-		processes["proxy"] = p
 	}
 	for _, kind := range []string{"agent", "store member", "guard", "proxy"} {
 		p, found := processes[kind]
@@ -88,15 +87,25 @@ func (m measurements) sample(dir string, at time.Duration) error {
 	return nil
 }
 
+// kinds maps the beginning of a command line to the kind of the process.
+var kinds = map[string]string{
+	"pghad run ":                 "agent",
+	"pghad pghad-helper member ": "store member",
+	"pghad-guard serve ":         "guard",
+	"pghad proxy ":               "proxy",
+}
+
+// kindOf identifies a process by its program and subcommand. Any program that merely names a node's
+// files, such as du, also counts as one of the node's processes, and must not be measured instead.
 func kindOf(arguments []string) string {
-	command := strings.Join(arguments, " ")
-	switch {
-	case strings.Contains(command, "guard"):
-		return "guard"
-	case strings.Contains(command, "member"):
-		return "store member"
-	case slices.Contains(arguments, "run"):
-		return "agent"
+	if len(arguments) == 0 {
+		return "other"
+	}
+	command := filepath.Base(arguments[0]) + " " + strings.Join(arguments[1:], " ")
+	for prefix, kind := range kinds {
+		if strings.HasPrefix(command, prefix) {
+			return kind
+		}
 	}
 	return "other"
 }
@@ -203,4 +212,19 @@ func TestTrends(t *testing.T) {
 	steady := func(minute int64) int64 { return minute * mib }
 	require.False(t, over(2*time.Hour, memoryOf("store member"), steady).isJudged())
 	require.True(t, over(6*time.Hour, memoryOf("store member"), steady).isLeak())
+}
+
+func TestKinds(t *testing.T) {
+	t.Parallel()
+	for command, want := range map[string]string{
+		"/tmp/bin/pghad run -c /tmp/c/pghad.yaml":                 "agent",
+		"/tmp/bin/pghad pghad-helper member -c /tmp/c/pghad.yaml": "store member",
+		"pghad-guard serve --socket /tmp/c/state/guard/socket":    "guard",
+		"/tmp/bin/pghad proxy --listen localhost:6433":            "proxy",
+		"du -s /tmp/c/etcd/member":                                "other",
+		"ls /tmp/c/state/guard":                                   "other",
+		"":                                                        "other",
+	} {
+		require.Equal(t, want, kindOf(strings.Fields(command)), command)
+	}
 }
