@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -20,6 +21,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pgxha"
 )
@@ -160,6 +162,25 @@ func (c *cluster) awaitHealthy() (primary string) {
 		return nil
 	})
 	return primary
+}
+
+// awaitVerifiedWAL waits until no node would cast a doubtful vote. A node that crashed passes its health
+// checks slightly earlier. If the primary fails in between, the election waits for it and reports a
+// possible loss, and the former primary is preserved instead of rejoining.
+func (c *cluster) awaitVerifiedWAL() {
+	c.tb.Helper()
+	c.await("all nodes to verify their WAL", func(context.Context) error {
+		for _, node := range nodes {
+			data, err := os.ReadFile(filepath.Join(c.Dir, node, "data.pghad", "state.json"))
+			require.NoError(c.tb, err)
+			var state localstate.LocalState
+			require.NoError(c.tb, json.Unmarshal(data, &state))
+			if state.Doubt != "" {
+				return fmt.Errorf("%s: %s", node, state.Doubt)
+			}
+		}
+		return nil
+	})
 }
 
 // follow returns a pool that is configured with the defaults of pgxha.

@@ -97,6 +97,7 @@ func (c *cluster) measureWriters(observer *pgxpool.Pool, writers []*writer, free
 	dead, frozen, planned := map[*writer][]float64{}, map[*writer][]float64{}, map[*writer][]float64{}
 	measure := func(results map[*writer][]float64, cause func()) time.Time {
 		c.awaitSettled()
+		c.awaitVerifiedWAL()
 		c.awaitCommits(writers)
 		start := time.Now()
 		cause()

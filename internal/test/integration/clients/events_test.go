@@ -154,7 +154,9 @@ func TestEvents(t *testing.T) {
 	selected := slices.DeleteFunc(slices.Clone(events), func(e event) bool { return !regexp.MustCompile(*only).MatchString(e.name) })
 	for round := 1; round <= *repeats; round++ {
 		for _, e := range selected {
-			primary, start := c.awaitHealthy(), time.Now()
+			primary := c.awaitHealthy()
+			c.awaitVerifiedWAL()
+			start := time.Now()
 			c.awaitProgress(observer)
 			repair := e.cause(c, primary)
 			c.awaitProgress(observer)
