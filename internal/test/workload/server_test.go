@@ -81,7 +81,7 @@ func TestWritersThroughACrash(t *testing.T) {
 	b.acknowledged(t, 100)
 	fault := b.ledger.Now()
 	require.NoError(t, b.server.Kill())
-	// PostgreSQL can recover in less than GapFloor, so it stays down until the outage counts as one.
+	// PostgreSQL can recover in less than GapFloor, so keep it down until the gap counts as an outage.
 	require.Eventually(t, func() bool { return writers.Gaps().Open(b.ledger.Now()) > 0 }, waitTimeout, time.Millisecond)
 	require.False(t, writers.Resumed(fault))
 	require.NoError(t, b.server.Start(b.context(t)))

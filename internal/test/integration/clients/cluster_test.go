@@ -164,9 +164,9 @@ func (c *cluster) awaitHealthy() (primary string) {
 	return primary
 }
 
-// awaitVerifiedWAL waits until no node would cast a doubtful vote. A node that crashed passes its health
-// checks slightly earlier. If the primary fails in between, the election waits for it and reports a
-// possible loss, and the former primary is preserved instead of rejoining.
+// awaitVerifiedWAL waits until no node would cast a doubtful vote. After a crash, a node can pass its
+// health checks before its WAL is verified. If the primary fails in that interval, the election reports
+// a possible loss, and the former primary is preserved instead of rejoining.
 func (c *cluster) awaitVerifiedWAL() {
 	c.tb.Helper()
 	c.await("all nodes to verify their WAL", func(context.Context) error {
