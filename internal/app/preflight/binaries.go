@@ -55,6 +55,13 @@ func NeedsOtherBinaries(cfg *config.Config, now record.Cluster, binDir string) b
 // majorOf returns the cluster's major version as reported by the primary, or else by the last data
 // replacement or any other node. It returns 0 if the version is unknown.
 func majorOf(cfg *config.Config, now record.Cluster) (major int) {
+	replaced := safeguard.LastReplacement(now)
+	replacementKnows := replaced.Major != 0 && !now.Follows()
+	// A member record can outlive its agent, so until a later term begins, even the primary's record
+	// may describe the data that was replaced.
+	if replacementKnows && now.Failover.Value.ID <= replaced.Term {
+		return replaced.Major
+	}
 	for _, h := range now.Members {
 		switch version := h.Value.Server / 10000; {
 		case version == 0 || h.Name == cfg.Node || h.Value.Witness:
@@ -64,9 +71,9 @@ func majorOf(cfg *config.Config, now record.Cluster) (major int) {
 			major = version
 		}
 	}
-	// Right after an upgrade or an undo, the primary is not running and other nodes may have old data.
-	if replaced := safeguard.LastReplacement(now).Major; replaced != 0 && !now.Follows() {
-		return replaced
+	// The primary is not running, and other nodes may still have the data that was replaced.
+	if replacementKnows {
+		return replaced.Major
 	}
 	return major
 }

@@ -46,8 +46,17 @@ func TestBinariesToJoin(t *testing.T) {
 	undone := running(980000)
 	undone.Generation.Value = record.Generation{Number: 2, Term: 4, Node: "d", Major: version / 10000}
 	undone.History.Value = record.History{{ID: 4, Primary: "d", Cause: record.CauseReplaced}}
+	undone.Failover.Value.ID = 5
 	_, err = binariesToJoin(own, undone)
 	require.NoError(t, err, "the last data replacement takes precedence over replicas")
+
+	undone.Quorum.Value.Primary.Node = "b"
+	undone.Failover.Value.ID = 4
+	_, err = binariesToJoin(own, undone)
+	require.NoError(t, err, "the primary's record may predate the replacement")
+	undone.Failover.Value.ID = 5
+	_, err = binariesToJoin(own, undone)
+	require.ErrorContains(t, err, "runs 98", "the primary of a later term takes precedence")
 
 	// The version of existing data takes precedence over that of the other nodes.
 	require.NoError(t, os.Mkdir(filepath.Join(dir, "data"), 0o700))
