@@ -326,8 +326,20 @@ func (s *realServers) PauseReplay(node string) error {
 
 // ResumeReplay implements pgtest.Operator.
 func (s *realServers) ResumeReplay(node string) error {
-	_, err := s.query(node, "SELECT pg_wal_replay_resume()")
-	return err
+	ctx, cancel := context.WithTimeout(s.t.Context(), responseTimeout)
+	defer cancel()
+	c, err := dial(ctx, s.nodes[node], "postgres", nil)
+	if err != nil {
+		return refusal(err)
+	}
+	defer c.close()
+	_, err = c.conn.Exec(ctx, "SELECT pg_wal_replay_resume()").ReadAll()
+	// Resuming can make the server exit before it replies (C29). The recipe checks the effect.
+	exited := c.conn.IsClosed() && ctx.Err() == nil
+	if err != nil && !exited {
+		return refusal(err)
+	}
+	return nil
 }
 
 // HoldReplay implements pgtest.Operator.
