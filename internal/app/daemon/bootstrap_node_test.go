@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"sync"
 	"testing"
 	"time"
 
@@ -32,24 +33,25 @@ func readView(ctx context.Context, store dcs.Store) (clusterview.View, error) {
 	return clusterview.Build("service", "orders", clusterstate.Reading{Cluster: records, At: time.Now()}), nil
 }
 
-// runNodeOf runs a node until the test ends. It returns once the good function returns true for the
-// cluster's records.
-func runNodeOf(t *testing.T, cfg *config.Config, store dcs.Store, good func(clusterview.View) bool) {
+// runNodeOf runs a node until stop is called or the test ends. It returns once the good function
+// returns true for the cluster's records.
+func runNodeOf(t *testing.T, cfg *config.Config, store dcs.Store, good func(clusterview.View) bool) (stop func()) {
 	t.Helper()
-	running, stop := context.WithCancel(context.WithoutCancel(t.Context()))
+	running, cancelRun := context.WithCancel(context.WithoutCancel(t.Context()))
 	ended := make(chan error, 1)
 	go func() { ended <- Run(running, cfg, Options{Logger: quiet, Version: "test"}) }()
-	t.Cleanup(func() {
-		stop()
+	stop = sync.OnceFunc(func() {
+		cancelRun()
 		require.NoError(t, <-ended)
 	})
+	t.Cleanup(stop)
 	ctx, cancel := context.WithTimeout(t.Context(), eventTimeout)
 	defer cancel()
 	news := store.Watch(ctx, "/service/orders/")
 	for {
 		view, err := readView(ctx, store)
 		if err == nil && good(view) {
-			return
+			return stop
 		}
 		select {
 		case _, open := <-news:

@@ -18,7 +18,6 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/metrics"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/embedded"
@@ -277,13 +276,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	changes.publish(start.Problem)
 	hooks := newHooks(cfg, stores.Announcer(cfg, at.Host, at.Port, peerAPI.address(), logger), logger)
 	cluster := &clusterWatch{cfg: cfg, store: store, node: node, logger: logger, storeWarnings: warnings.aboutStore}
-	attached := replace.Node{
-		Node:   node,
-		Config: changes.current.Load,
-		NeedsOtherBinaries: func(now record.Cluster) bool {
-			return preflight.NeedsOtherBinaries(cfg, now, start.binDir)
-		},
-	}
+	attached := replace.Node{Node: node, Config: changes.current.Load}
 	if peerAPI != nil {
 		attached.Peers = peerAPI.client
 	}
@@ -315,6 +308,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	}
 	err = runWithTasks(ctx, running, node, systemd,
 		func(ctx context.Context) { loopbacks.run(ctx, node, run.StopNode) },
+		func(ctx context.Context) { watchBinaries(ctx, start, node, run.StopNode, logger) },
 		func(ctx context.Context) { run.Background(ctx, cfg) },
 		func(ctx context.Context) { watch.run(ctx, node, clusterview.NewAddressBook(cfg)) },
 		func(ctx context.Context) { revokePermit(ctx, cfg, store, logger) },

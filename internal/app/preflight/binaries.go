@@ -1,6 +1,7 @@
 package preflight
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/pghad/pghad/ha/record"
@@ -8,6 +9,7 @@ import (
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/pg/pgctl"
+	pgmajor "github.com/pghad/pghad/pg/pgctl/major"
 )
 
 // binariesToJoin verifies, before a new node is cloned, that its PostgreSQL binaries have the
@@ -38,18 +40,32 @@ func binariesToJoin(cfg *config.Config, now record.Cluster) (binDir string, err 
 	return "", nil
 }
 
-// NeedsOtherBinaries reports whether a node without data must restart in order to use the cluster's
-// major version. That happens if the node started before the version was known. The last argument
-// is the result of binariesToJoin at that time.
-func NeedsOtherBinaries(cfg *config.Config, now record.Cluster, binDir string) bool {
-	wanted, err := binariesToJoin(cfg, now)
-	if err != nil || wanted == "" {
-		return false // the node reports a version that it cannot clone
+// Binaries describes the PostgreSQL binaries that a node has started with.
+type Binaries struct {
+	cfg   *config.Config
+	dir   string // empty if the node's data selected them
+	major int    // 0 if unknown
+}
+
+// BinariesInUse returns the binaries of a node that has just started with Result.BinDir.
+func BinariesInUse(cfg *config.Config, binDir string) Binaries {
+	if ofData, err := pgmajor.Version(cfg.Postgres.DataDir); err == nil {
+		return Binaries{cfg: cfg, major: ofData}
 	}
-	if binDir == "" {
-		binDir, _ = pgctl.ResolveBinDir(cfg.Postgres.BinDir, 0) // cannot fail, because wanted was found
+	// The controller has already verified these binaries.
+	dir, _ := pgctl.ResolveBinDir(cmp.Or(binDir, cfg.Postgres.BinDir), 0)
+	version, _ := pgctl.Version(dir)
+	return Binaries{cfg: cfg, dir: dir, major: version / 10000}
+}
+
+// MustChange reports whether the node has no data, and a restart would give it the binaries of the
+// cluster's major version. That version may have been unknown at the start, or may have changed since.
+func (b Binaries) MustChange(now record.Cluster) bool {
+	if majorOf(b.cfg, now) == b.major {
+		return false
 	}
-	return wanted != binDir
+	wanted, _ := binariesToJoin(b.cfg, now) // the node reports a version that it cannot clone
+	return wanted != "" && wanted != b.dir
 }
 
 // majorOf returns the cluster's major version as reported by the primary, or else by the last data

@@ -28,10 +28,13 @@ func TestBinariesToJoin(t *testing.T) {
 	found, err := binariesToJoin(load(t, dir), running(version))
 	require.NoError(t, err)
 	require.NotEmpty(t, found)
-	require.False(t, NeedsOtherBinaries(load(t, dir), running(version), found))
-	require.True(t, NeedsOtherBinaries(load(t, dir), running(version), "/opt/newer/bin"))
-	require.False(t, NeedsOtherBinaries(load(t, dir), record.Cluster{}, "/opt/newer/bin"))
-	require.False(t, NeedsOtherBinaries(own, running(version), ""))
+	require.False(t, BinariesInUse(load(t, dir), found).MustChange(running(version)))
+	newer := Binaries{cfg: load(t, dir), dir: "/opt/newer/bin", major: 98}
+	require.True(t, newer.MustChange(running(version)))
+	require.False(t, newer.MustChange(record.Cluster{}))
+	require.False(t, newer.MustChange(running(970000)), "a restart would not find that version either")
+	require.False(t, Binaries{cfg: own, major: 98}.MustChange(running(version)), "the directory is fixed")
+	require.False(t, Binaries{cfg: load(t, dir), dir: found}.MustChange(running(version)), "a restart would choose the same directory")
 	_, err = binariesToJoin(load(t, dir), running(980000))
 	require.EqualError(t, err, "postgres.bin_dir: cluster orders runs PostgreSQL 98, which was not found on this host; "+
 		"install that version, or specify the directory of its binaries")
@@ -60,7 +63,13 @@ func TestBinariesToJoin(t *testing.T) {
 
 	// The version of existing data takes precedence over that of the other nodes.
 	require.NoError(t, os.Mkdir(filepath.Join(dir, "data"), 0o700))
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "data", "PG_VERSION"), []byte("15\n"), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "data", "PG_VERSION"), []byte("97\n"), 0o600))
 	_, err = binariesToJoin(own, running(980000))
 	require.NoError(t, err)
+	require.False(t, newer.MustChange(running(version)))
+
+	ofData := BinariesInUse(load(t, dir), "")
+	require.NoError(t, os.Remove(filepath.Join(dir, "data", "PG_VERSION")))
+	require.False(t, ofData.MustChange(running(970000)), "a re-clone must not be interrupted")
+	require.True(t, ofData.MustChange(running(version)), "the cluster's version has changed during a re-clone")
 }

@@ -59,8 +59,6 @@ type Node struct {
 
 	Config func() *config.Config // the configuration in effect
 	Peers  *api.Client           // nil without a REST API
-	// NeedsOtherBinaries reports whether the node has no data and cannot clone the cluster's version.
-	NeedsOtherBinaries func(record.Cluster) bool
 }
 
 // Run serves the requests for an online upgrade or restore during one run of the node. It accepts at

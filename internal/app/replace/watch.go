@@ -76,7 +76,7 @@ func (w replacementWatch) run(ctx context.Context, end func(error)) {
 			step, err := w.update(ctx)
 			claimed := claimHolder(ctx, w.cfg, w.store) != ""
 			mustRetire := err == nil && step.Action == safeguard.Retire
-			if mustRetire || w.mustYield(claimed) || w.hasWrongBinaries(ctx) {
+			if mustRetire || w.mustYield(claimed) {
 				end(ErrReplaced)
 				return
 			}
@@ -113,12 +113,6 @@ func isStandbyWithoutPrimary(status ha.NodeStatus) bool {
 // node with a live primary continues, because the cluster may be accepting commits.
 func (w replacementWatch) mustYield(claimed bool) bool {
 	return claimed && !hasLivePrimary(w.node.Status())
-}
-
-// hasWrongBinaries reports whether the node has no data and cannot clone the new data.
-func (w replacementWatch) hasWrongBinaries(ctx context.Context) bool {
-	now, err := stores.ReadRecords(ctx, w.cfg, w.store)
-	return err == nil && w.node.NeedsOtherBinaries(now)
 }
 
 // update performs the steps that are possible while the node runs.
