@@ -46,8 +46,8 @@ func TolerantTiming() ha.Timing {
 type ClusterConfig struct {
 	// Binary is the path of the pghad executable.
 	Binary string
-	// Dir gets one subdirectory per node for its configuration, data and logs. It must exist and be
-	// searchable by the PostgreSQL user.
+	// Dir gets one subdirectory per node for its configuration, data and logs, and one for the
+	// temporary files of all nodes. It must exist and be searchable by the PostgreSQL user.
 	Dir string
 	// Names lists the nodes. The first one bootstraps the cluster. The default is a, b and c.
 	Names []string
@@ -175,6 +175,9 @@ func NewCluster(cfg ClusterConfig) (*Cluster, error) {
 	c := &Cluster{cfg: cfg, account: account, password: rand.Text(), replication: rand.Text(), api: rand.Text()}
 	if followed := cfg.Follows; followed != nil { // a standby cluster has the roles of its source
 		c.password, c.replication = followed.password, followed.replication
+	}
+	if err := account.MakeDir(c.tempDir()); err != nil {
+		return nil, err
 	}
 	for _, name := range cfg.Names {
 		host, err := cfg.Net.HostOf(name)
@@ -476,7 +479,7 @@ func (c *Cluster) StartNode(name string) error {
 	}
 	defer func() { _ = log.Close() }()                           // the child has its own descriptor
 	cmd := exec.Command(node.binary, "run", "-c", node.config()) //nolint:gosec // the caller's program
-	cmd.Env, cmd.Dir = append(AgentEnv(), c.cfg.Env...), "/"
+	cmd.Env, cmd.Dir = c.environment(), "/"
 	if c.cfg.EnvOf != nil {
 		cmd.Env = append(cmd.Env, c.cfg.EnvOf(name)...)
 	}
@@ -499,6 +502,16 @@ func (c *Cluster) Install(name, binary string) error {
 	node.binary = binary
 	return nil
 }
+
+// environment returns the environment of the cluster's agents and commands.
+func (c *Cluster) environment() []string {
+	return slices.Concat(AgentEnv(), []string{"TMPDIR=" + c.tempDir()}, c.cfg.Env)
+}
+
+// tempDir returns the directory for the temporary files of agents and commands. A killed process
+// cannot remove its files, so they must be removed with the cluster's. The directory belongs to no
+// node, because a fault may fill a node's disk.
+func (c *Cluster) tempDir() string { return filepath.Join(c.cfg.Dir, "tmp") }
 
 // AgentEnv returns this process's environment without the variables that would override a
 // configuration file.

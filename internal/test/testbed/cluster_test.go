@@ -23,8 +23,9 @@ const waitTimeout = 30 * time.Second
 
 // standIn is a fake pghad. "move" prints its arguments and fails. "run" acts as an agent with a
 // child that, like a postmaster, has the data directory as its working directory. The agent adopts
-// an existing child.
+// an existing child. Every command leaves a temporary file.
 const standIn = `#!/bin/sh
+mktemp -t "left-by-$1.XXXXXX" >/dev/null
 case $1 in
 move)
   echo "$@"
@@ -136,6 +137,23 @@ func TestClusterFaults(t *testing.T) {
 		require.ErrorContains(t, err, `no node "d"`)
 	}
 	require.Contains(t, c.LogTail("a"), "agent of a")
+}
+
+// TestTemporaryFiles verifies that the temporary files of a killed agent, and those of a command,
+// are in the cluster's directory.
+func TestTemporaryFiles(t *testing.T) {
+	t.Parallel()
+	c, dir := fakeCluster(t)
+	require.NoError(t, c.StartNode("a"))
+	server(t, c)
+	require.NoError(t, c.KillNode("a"))
+	_, err := c.Command(t.Context(), "check")
+	require.NoError(t, err)
+	for _, command := range []string{"run", "check"} {
+		left, err := filepath.Glob(filepath.Join(dir, "*", "left-by-"+command+".*"))
+		require.NoError(t, err)
+		require.Len(t, left, 1, command)
+	}
 }
 
 // TestOrphanedServerIsTakenOver verifies that a server outlives its agent as a child of this
