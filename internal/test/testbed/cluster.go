@@ -479,7 +479,8 @@ func (c *Cluster) StartNode(name string) error {
 	}
 	defer func() { _ = log.Close() }()                           // the child has its own descriptor
 	cmd := exec.Command(node.binary, "run", "-c", node.config()) //nolint:gosec // the caller's program
-	cmd.Env, cmd.Dir = c.environment(), "/"
+	cmd.Env = c.environment()
+	cmd.Dir = "/"
 	if c.cfg.EnvOf != nil {
 		cmd.Env = append(cmd.Env, c.cfg.EnvOf(name)...)
 	}

@@ -17,7 +17,8 @@ func (c *Cluster) Command(ctx context.Context, name string, args ...string) (str
 	var out, errs bytes.Buffer
 	args = append(append([]string{name}, args...), "-c", c.nodes[0].config())
 	cmd := exec.Command(c.cfg.Binary, args...) //nolint:gosec // the caller's program
-	cmd.Env, cmd.Dir = c.environment(), "/"
+	cmd.Env = c.environment()
+	cmd.Dir = "/"
 	cmd.Stdout, cmd.Stderr = &out, &errs
 	p, err := launchOn(nil, cmd, syscall.SIGKILL)
 	if err != nil {
