@@ -1,6 +1,7 @@
 package preflight
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -70,6 +71,10 @@ func TestBinariesToJoin(t *testing.T) {
 
 	ofData := BinariesInUse(load(t, dir), "")
 	require.NoError(t, os.Remove(filepath.Join(dir, "data", "PG_VERSION")))
-	require.False(t, ofData.MustChange(running(970000)), "a re-clone must not be interrupted")
 	require.True(t, ofData.MustChange(running(version)), "the cluster's version has changed during a re-clone")
+
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "data", "PG_VERSION"), fmt.Appendln(nil, version/10000), 0o600))
+	ofData = BinariesInUse(load(t, dir), "")
+	require.NoError(t, os.Remove(filepath.Join(dir, "data", "PG_VERSION")))
+	require.False(t, ofData.MustChange(running(version)), "a re-clone of the same version must not be interrupted")
 }
