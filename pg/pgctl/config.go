@@ -531,7 +531,7 @@ func (cfg *Config) checkVersion(dir string) error {
 		return &pg.FaultError{
 			Kind: pg.ErrUnsupported, Path: dir,
 			Err:    fmt.Errorf("data is from PostgreSQL %s, but the binaries in %s are version %s", major, cfg.BinDir, want),
-			Remedy: "set Config.BinDir to the binaries of version " + major + ", or upgrade the data",
+			Remedy: "install version " + major + " and make sure that Config.BinDir selects it, or upgrade the data",
 		}
 	}
 	return nil

@@ -334,7 +334,7 @@ func (p *peers) otherVersion(source pg.Upstream, there string) error {
 	return &pg.FaultError{
 		Kind: pg.ErrUnsupported, Path: p.cfg.BinDir, Address: source.Address(),
 		Err:    fmt.Errorf("the binaries in %s are PostgreSQL %d, but the server at %s runs %s", p.cfg.BinDir, p.cfg.version/10000, source.Address(), there),
-		Remedy: "install the cluster's PostgreSQL version, and set Config.BinDir to its binaries",
+		Remedy: "install the cluster's PostgreSQL version, and make sure that Config.BinDir selects it",
 	}
 }
 

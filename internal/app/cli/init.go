@@ -29,7 +29,7 @@ type placeFlags struct{ file, dataDir, binDir string }
 func (f *placeFlags) add(cmd *cobra.Command) {
 	cmd.Flags().StringVarP(&f.file, "config", "c", setup.DefaultFile, "configuration `FILE` to create; certificates and passwords go in a directory next to it, such as /etc/pghad")
 	cmd.Flags().StringVar(&f.dataDir, "data-dir", "", "PostgreSQL data `DIRECTORY`; defaults to a directory named after the cluster in the home of the postgres user; a witness keeps its WAL and state there")
-	cmd.Flags().StringVar(&f.binDir, "bin-dir", "", "`DIRECTORY` of the PostgreSQL binaries, if pghad should not search for them")
+	cmd.Flags().StringVar(&f.binDir, "bin-dir", "", "`DIRECTORY` of the PostgreSQL binaries, if pghad should not search for them; {major} stands for the major version")
 }
 
 // place returns the location of the node that init or join sets up.

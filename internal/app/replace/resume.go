@@ -20,7 +20,7 @@ import (
 
 // ErrReplaced is the reason for stopping a node when another node has replaced the cluster's data
 // or is about to replace it, or when the node needs other binaries to clone that data.
-var ErrReplaced = errors.New("the data of the cluster was replaced")
+var ErrReplaced = errors.New("the node is restarting for a data replacement or a change of binaries")
 
 // Resume resumes a data replacement that was started on this node, or applies a
 // replacement that another node has made; see package journal. It blocks until a pending
