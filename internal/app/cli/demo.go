@@ -39,7 +39,8 @@ on an application. The routes script counts the failed requests of each client r
 With --script, the demo runs one failure scenario unattended and prints a verdict.
 The exit code is 0 only if no acknowledged row was lost, no two nodes accepted writes
 at the same time, and the cluster behaved as expected. The demo stops its processes
-and removes its files when it exits.
+and removes its files when it exits. If it is killed, a helper process does that shortly
+afterward.
 
 Scripts: ` + strings.Join(demo.Scripts(), ", "),
 		Example: "  pghad demo\n  pghad demo --witness\n  pghad demo --script kill-node --json\n  pghad demo --dcs zookeeper --dcs-members 3 --script dcs-outage\n  pghad demo --haproxy --script stop-each",
