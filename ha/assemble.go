@@ -189,7 +189,7 @@ func (n *Node) createParts(coordinator *SwitchoverCoordinator) {
 	if longest := e.memory.State().Promising; longest > 0 {
 		promiser.Bind(longest)
 	}
-	n.observer = &observer{env: e, halt: &haltCheck{env: e}}
+	n.observer = &observer{env: e}
 	n.consumers = &consumerManager{env: e}
 	slots := &slotManager{env: e, consumers: n.consumers}
 	source := &sourceCluster{env: e}

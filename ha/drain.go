@@ -33,7 +33,6 @@ func (n *Node) drainServer(ctx context.Context) {
 // if the clean one makes no progress for the given time.
 func (n *Node) stopPrimary(ctx context.Context, limit time.Duration) error {
 	n.leader.activeTerm.plannedStop = true
-	n.observer.halt.sample(ctx)
 	return n.server.stopPrimary(ctx, limit)
 }
 

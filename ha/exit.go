@@ -174,13 +174,11 @@ func (n *Node) shutdown(ctx context.Context, how Exit) error {
 	// would be promoted, only to be stopped when its write lease expires.
 	if how != ExitPause && n.leader.strandsSuccessor(n.observed) {
 		n.leader.closeTerm(ctx, lock.ErrReleased)
-		n.observer.halt.recordAtExit(ctx)
 		return n.abandonLocks(ctx)
 	}
 	if n.leader.active() {
 		n.leader.endTerm(ctx, true, lock.ErrReleased)
 	}
-	n.observer.halt.recordAtExit(ctx)
 	return n.closeLocker(ctx)
 }
 

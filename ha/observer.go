@@ -27,7 +27,6 @@ type observer struct {
 	*env
 
 	idleCache    idleCache
-	halt         *haltCheck
 	remembered   savedRevisions // revisions of the records that were last saved
 	savedText    string         // the encoded form of savedRecords; see saved
 	savedRecords record.Remembered
@@ -415,15 +414,7 @@ func (o *observer) hasDataOfFormerSystem(v observation) bool {
 
 // rememberDoubts records on disk that the local data may have lost WAL.
 func (o *observer) rememberDoubts(ctx context.Context, v observation, crashed bool) error {
-	disk := v.disk
-	if crashed {
-		intact, err := o.halt.isIntact(ctx, v.server)
-		if err != nil {
-			return err
-		}
-		disk.Clean = intact // Like a shutdown checkpoint, verified WAL shows that a reboot has lost nothing.
-	}
-	doubt, err := o.doubts.Look(o.memory, v.server, disk, v.records.Status.Revision)
+	doubt, err := o.doubts.Look(o.memory, v.server, v.disk, v.records.Status.Revision)
 	if err == nil && (crashed || o.memory.State().Crashed != pg.Position{}) {
 		err = o.rememberCrash(v.recorded())
 	}
@@ -663,13 +654,19 @@ func (o *observer) rememberCrash(recorded quorum.Config) error {
 	}
 	return o.memory.Update(func(s *LocalState) {
 		s.Crashed = crashed
-		// The crash may have damaged WAL that a standby still has, so the vote is doubtful until
-		// the WAL has been compared. Otherwise, after a restart of the agent, the damaged copy
-		// could win an election with its own vote.
-		standbyWasAhead := crashed.LSN != 0
-		verified := s.Halted != pg.Position{} && !standbyWasAhead
-		if waited && !verified {
-			s.Doubt = cmp.Or(s.Doubt, "the node crashed as the primary and its WAL has not been verified")
+		// WAL that a standby still has may be damaged, so the vote is doubtful until the WAL has been
+		// compared. Otherwise the damaged copy could win an election with its own vote. The agent's
+		// own immediate shutdown is no exception: clients commit until the last moment, and without a
+		// shutdown checkpoint, a damaged record looks like the end of the WAL.
+		if waited {
+			s.Doubt = cmp.Or(s.Doubt, "the node stopped as the primary without a clean shutdown, and its WAL has not been verified")
 		}
 	})
+}
+
+// needsCrashRecovery reports whether the server has stopped as a primary without a shutdown
+// checkpoint.
+func needsCrashRecovery(server pg.Status, disk pg.OnDisk) bool {
+	stoppedAsPrimary := server.Ended() && disk.State != "" && !disk.Standby
+	return stoppedAsPrimary && !disk.Clean
 }

@@ -147,13 +147,3 @@ func (e *Elector) Lineage(ctx context.Context, position pg.Position) pg.Lineage 
 	}
 	return pg.Lineage{Timeline: position.Timeline}
 }
-
-// doubt returns the reason why a vote with the given position may lack flushed WAL, or "".
-func (e *Elector) doubt(position pg.Position) string {
-	local := e.cfg.Memory.State()
-	// The WAL may have been damaged between its verification and the recovery, which reports no error.
-	if local.Doubt == "" && position.Compare(local.Halted) < 0 {
-		return "recovery ended before the WAL that the node had when it was stopped"
-	}
-	return local.Doubt
-}

@@ -77,14 +77,10 @@ type LocalState struct {
 	Files string `json:"files,omitempty"`
 	Doubt string `json:"doubt,omitempty"`
 
-	// Crashed is set from a crash of the primary until its WAL has been compared with that of the
-	// other nodes. Its timeline is the one that the primary was writing. Its LSN is zero, unless a
-	// standby was found to hold more WAL than the primary; then it is that standby's position.
+	// Crashed is set from a crash or an immediate shutdown of the primary until its WAL has been
+	// compared with that of the other nodes. Its timeline is the one that the primary was writing. Its
+	// LSN is zero, unless a standby was found to hold more WAL; then it is that standby's position.
 	Crashed pg.Position `json:"crashed,omitzero"`
-	// Halted is the end of the WAL if the agent itself stopped the primary with an immediate shutdown,
-	// and then found the WAL unbroken through the last position that the server had reported. Such a
-	// stop causes no doubt. Halted is zero after any other crash, and once the data is replaced.
-	Halted pg.Position `json:"halted,omitzero"`
 
 	// Ahead means that this standby was found to hold WAL that its upstream lacks on the same
 	// timeline. The data is kept as it is until an operator reinitializes or promotes the node.

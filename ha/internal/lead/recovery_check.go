@@ -11,8 +11,6 @@ import (
 type RecoveryCheck struct {
 	Primary  WALEnd
 	Standbys []WALEnd
-	// Halted is the verified end of the WAL if the agent stopped the primary itself, and otherwise zero.
-	Halted pg.Position
 }
 
 // WALEnd is the end of one node's WAL, or the reason why it is unknown.
@@ -38,11 +36,6 @@ func (c *RecoveryCheck) ahead(timeline pg.Timeline) (best WALEnd, found bool) {
 	return best, found
 }
 
-// isIntact reports whether the primary still has exactly the WAL with which its agent stopped it.
-func (c *RecoveryCheck) isIntact() bool {
-	return c.Halted != pg.Position{} && c.Primary.Err == nil && c.Primary.Position == c.Halted
-}
-
 // decide returns the plan in the start argument if the primary still has all the WAL that it wrote
 // on the given timeline. Otherwise the leader resigns, and an election finds the most advanced copy
 // and begins a new timeline.
@@ -60,7 +53,6 @@ func (c *RecoveryCheck) decide(timeline pg.Timeline, start Plan) Plan {
 	// WAL would diverge from the primary, and no timeline switch would reveal the divergence.
 	for _, node := range append([]WALEnd{c.Primary}, c.Standbys...) {
 		switch {
-		case node.Err != nil && c.isIntact(): // No WAL is missing, so no standby can be ahead.
 		case node.Err != nil:
 			return resign("the WAL position of %s is unknown: %v", node.Node, node.Err)
 		case node.Position.Timeline != timeline:

@@ -20,10 +20,6 @@ func TestRecoveryCheck(t *testing.T) {
 	check := func(primary lead.WALEnd, standbys ...lead.WALEnd) *lead.RecoveryCheck {
 		return &lead.RecoveryCheck{Primary: primary, Standbys: standbys}
 	}
-	halted := func(c *lead.RecoveryCheck) *lead.RecoveryCheck {
-		c.Halted = at(4, 200).Position
-		return c
-	}
 	unknown := lead.WALEnd{Err: errors.New("timeout")}
 	for name, tc := range map[string]struct {
 		async, clean bool
@@ -38,9 +34,6 @@ func TestRecoveryCheck(t *testing.T) {
 		"standbys are ahead":                 {check: check(at(4, 200), at(4, 208), at(4, 300)), want: lead.Resign, written: 300},
 		"one is ahead, one does not answer":  {check: check(at(4, 200), unknown, at(4, 208)), want: lead.Resign, written: 208},
 		"one does not answer":                {check: check(at(4, 200), at(4, 200), unknown), want: lead.Resign},
-		"intact, and one does not answer":    {check: halted(check(at(4, 200), unknown)), want: lead.StartPrimary},
-		"intact, but one is ahead":           {check: halted(check(at(4, 200), at(4, 208))), want: lead.Resign, written: 208},
-		"no longer intact":                   {check: halted(check(at(4, 100), unknown)), want: lead.Resign},
 		"one is on an older timeline":        {check: check(at(4, 200), at(4, 200), at(3, 900)), want: lead.Resign},
 		"the primary's WAL is unreadable":    {check: check(unknown, at(4, 200)), want: lead.Resign},
 		"the primary lost its last timeline": {check: check(at(3, 900), at(4, 200)), want: lead.Resign, written: 200},
