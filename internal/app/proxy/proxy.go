@@ -1,8 +1,8 @@
 // Package proxy implements pghad proxy, which forwards TCP connections to the primary.
 //
-// It holds a new connection until a primary is open, and closes a connection once another server has
-// become the primary. It reads only the length and code of a client's first packet, so TLS and
-// authentication are between the client and the server.
+// It holds a new connection until a primary is open, and resets a connection once another server has
+// become the primary. It reads only the header of a client's first packet and the headers of the
+// server's TLS records, so TLS and authentication are between the client and the server.
 package proxy
 
 import (
@@ -136,15 +136,16 @@ func (p *Proxy) serve(ctx context.Context, client *net.TCPConn) {
 	}
 	p.open.Add(1)
 	defer p.open.Add(-1)
+	s := &session{client: client, server: server}
 	var copies sync.WaitGroup
 	copies.Go(func() {
 		// A client that has only finished sending still gets the server's response.
-		if forward(server, client, early.Bytes()) != nil || server.CloseWrite() != nil {
+		if s.forwardRequests(early.Bytes()) != nil {
 			_ = server.CloseRead() // The other copy delivers what has arrived, such as an error message.
 		}
 	})
 	copies.Go(func() {
-		_ = forward(client, server, server.reply) // The session ends in any case.
+		_ = s.forwardReplies() // The session ends in any case.
 		cancel()
 	})
 	if p.supervise(ctx, server) {
@@ -169,14 +170,6 @@ func (p *Proxy) supervise(ctx context.Context, server *upstream) (replaced bool)
 		return primary.Address != server.address
 	})
 	return replaced
-}
-
-// forward sends first, and then everything that it reads. It hides the types from io.Copy, whose splice
-// would need two more file descriptors.
-func forward(to io.Writer, from io.Reader, first []byte) error {
-	source := io.MultiReader(bytes.NewReader(first), from)
-	_, err := io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{source}, make([]byte, bufferSize))
-	return err
 }
 
 // refusalError is sent to the client.
