@@ -43,7 +43,8 @@ type Subscription struct {
 	Name     string `json:"name"`
 	Database string `json:"database"`
 	// Waits is true if the subscription confirms a change to its publisher only after the synchronous
-	// standbys have flushed it. That is not PostgreSQL's default.
+	// standbys have flushed it. Package pgctl ensures that unless the subscription's
+	// synchronous_commit is local or remote_write.
 	Waits bool `json:"waits,omitempty"`
 }
 

@@ -35,7 +35,7 @@ func TestLogicalStatus(t *testing.T) {
 	a := newPrimary(t, "a", withTemplates, withLogical)
 	a.sql("CREATE DATABASE app")
 	a.sql("SELECT pg_create_logical_replication_slot('own', 'pgoutput')")
-	a.sql("CREATE SUBSCRIPTION s CONNECTION 'host=/nowhere' PUBLICATION p WITH (connect = false)")
+	a.sql("CREATE SUBSCRIPTION s CONNECTION 'host=/nowhere' PUBLICATION p WITH (connect = false, synchronous_commit = local)")
 	a.sql("UPDATE pg_subscription SET subdbid = (SELECT oid FROM pg_database WHERE datname = 'app')")
 	a.sql("CREATE SUBSCRIPTION r CONNECTION 'host=/nowhere' PUBLICATION p WITH (connect = false, synchronous_commit = 'ON')")
 	a.sql("CREATE SUBSCRIPTION w CONNECTION 'host=/nowhere' PUBLICATION p WITH (connect = false, synchronous_commit = remote_write)")

@@ -250,6 +250,7 @@ func assemble(cfg Config, lock *os.File) *Controller {
 		selfChecks:   c.selfChecks,
 		installation: newInstallation(b),
 	}
+	c.observer.subscriptions = &subscriptionKeeper{base: b, sessions: c.sessions}
 	c.fitness = &fitnessChecks{
 		base:     b,
 		server:   c.server,
@@ -264,6 +265,7 @@ func assemble(cfg Config, lock *os.File) *Controller {
 		&c.consumers.work,
 		&c.archiveQueue.work,
 		&c.timelines.work,
+		&c.observer.subscriptions.work,
 	}
 	return c
 }
@@ -434,6 +436,7 @@ func (c *Controller) Close() error {
 	c.consumers.work.End()
 	c.archiveQueue.work.End()
 	c.timelines.work.End()
+	c.observer.subscriptions.work.End()
 	c.tasks.Wait()
 	return errors.Join(c.server.runner.Close(), process.Unlock(c.lock))
 }

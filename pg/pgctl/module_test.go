@@ -297,7 +297,7 @@ func TestCommitModuleHoldsApplyWorkers(t *testing.T) {
 			subscriber := newPrimary(t, "a", withModule(t), configure)
 			publisher.sql("CREATE PUBLICATION p FOR TABLE t")
 			subscriber.sql(fmt.Sprintf("CREATE SUBSCRIPTION s CONNECTION 'host=%s port=%d user=postgres dbname=postgres' PUBLICATION p "+
-				"WITH (two_phase, copy_data = off, synchronous_commit = on)", publisher.cfg.StateDir, publisher.cfg.Port))
+				"WITH (two_phase, copy_data = off)", publisher.cfg.StateDir, publisher.cfg.Port))
 			subscriber.await("two-phase commit", func() bool { return subscriber.sql("SELECT subtwophasestate FROM pg_subscription") == "e" })
 			publisher.sql("BEGIN; INSERT INTO t VALUES (1); PREPARE TRANSACTION 'x'")
 			subscriber.await("the prepared transaction", func() bool { return subscriber.sql("SELECT gid FROM pg_prepared_xacts") != "" })

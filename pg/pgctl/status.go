@@ -32,6 +32,7 @@ type observer struct {
 	archiver       *archiver
 	archiveQueue   *archiveQueue
 	timelines      *timelineKeeper
+	subscriptions  *subscriptionKeeper
 	server         *server
 	sessions       *sessions
 	selfChecks     *selfChecks
@@ -264,6 +265,7 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 		status.Lineage = datadir.LineageOf(o.dataPath("pg_wal"), status.Timeline)
 		status.ArchiveProblem = o.archiveQueue.observe(status.Timeline)
 		o.timelines.observe(o.server.running(), status.Timeline)
+		o.subscriptions.observe(row.Logical)
 		if _, exists := status.SlotsFrom[pg.ArchiveSlot]; exists {
 			if from := o.archiver.noteUnarchived(row.Segment, status.Flushed); from > 0 {
 				status.SlotsFrom[pg.ArchiveSlot] = from
