@@ -30,7 +30,8 @@ type Archive struct {
 	Command string
 	// RestoreCommand is a restore_command that reads the archive, with %f and %p. The controller runs
 	// it for CatchUp, to complete the backup of a CloneCommand, and to check whether a file that
-	// Command refuses is already archived. The server never runs it. Default: none.
+	// Command refuses is already archived. The server never runs it. Default: none, in which case a
+	// refused file blocks archiving unless the former primary has reported it as archived.
 	RestoreCommand string
 	// Resend is the number of bytes of WAL to archive again after a promotion. Default: 1 GiB.
 	Resend uint64
@@ -49,12 +50,22 @@ type archiver struct {
 	// mu.
 	unarchived         pg.LSN
 	upstreamUnarchived pg.LSN // the last primary's unarchived position; zero if unknown; protected by the operation lock
+	// archivedAsPrimary lists the files that this server had archived when it stopped being the
+	// primary. It is protected by the operation lock.
+	archivedAsPrimary []string
+}
+
+// noteFormerPrimary remembers the files that a primary has archived. It must be called before the
+// server becomes a standby, which marks files as archived without archiving them.
+func (a *archiver) noteFormerPrimary() {
+	// If the directory is unreadable, no file counts as archived.
+	a.archivedAsPrimary, _ = datadir.Done(a.cfg.DataDir)
 }
 
 // noteUnarchived records and returns the start of the WAL that a primary has not archived yet. It
 // returns zero if the archive status cannot be read.
-func (a *archiver) noteUnarchived(segment uint64, flushed pg.LSN) pg.LSN {
-	from, err := datadir.Unarchived(a.cfg.DataDir, segment, flushed)
+func (a *archiver) noteUnarchived(segment uint64, timelineBegin, flushed pg.LSN) pg.LSN {
+	from, err := datadir.Unarchived(a.cfg.DataDir, segment, timelineBegin, flushed)
 	if err != nil {
 		a.log.Debug("could not read WAL archive status", "error", err)
 		return 0
@@ -186,6 +197,10 @@ func (a *archiver) resendArchive(timeline pg.Timeline, history pg.History) error
 			a.tasks.Go(func() { a.dismissGap(unsent.Gap, lineage, unsent.SegmentSize) })
 		}
 	}
+	reported := reportedFiles{Timeline: timeline, Names: slices.Concat(unsent.Reported, a.archivedAsPrimary)}
+	if err := a.reportedFile().Write(reported); err != nil {
+		return fmt.Errorf("could not queue pre-promotion WAL for archiving: %w", err)
+	}
 	if err := datadir.SendAgain(a.cfg.account, a.cfg.DataDir, unsent.Files); err != nil {
 		return fmt.Errorf("could not queue pre-promotion WAL for archiving: %w", err)
 	}
@@ -214,6 +229,17 @@ func (a *archiver) gapFile() host.StateFile[datadir.Gap] {
 	return host.NewStateFile[datadir.Gap](a.cfg.account, a.statePath("archive-gap.json"))
 }
 
+// reportedFiles lists the files that the former primary had reported as archived when this server
+// was promoted to Timeline.
+type reportedFiles struct {
+	Timeline pg.Timeline `json:"timeline"`
+	Names    []string    `json:"names"`
+}
+
+func (a *archiver) reportedFile() host.StateFile[reportedFiles] {
+	return host.NewStateFile[reportedFiles](a.cfg.account, a.statePath("archive-reported.json"))
+}
+
 // withSlot adds the slot that retains unarchived WAL to the requested slots. On a primary, its
 // position comes from the archive status. On a standby, the caller supplies the primary's position,
 // which withSlot records so that the standby can archive the remaining WAL after a promotion.
@@ -229,6 +255,7 @@ func (a *archiver) withSlot(asked []pg.Slot) ([]pg.Slot, error) {
 		slot := pg.Slot{Name: pg.ArchiveSlot, Advance: a.unarchived, Absent: a.archiving.Load().Command == ""}
 		return append(slices.Clone(asked), slot), nil
 	}
+	a.archivedAsPrimary = nil // This server follows another primary now.
 	for _, slot := range asked {
 		if slot.Name == pg.ArchiveSlot {
 			a.upstreamUnarchived = slot.Advance

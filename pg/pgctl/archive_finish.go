@@ -40,18 +40,19 @@ func (c *Controller) FinishArchiving(ctx context.Context, lease pg.Warrant) erro
 		if server != nil { // Its archiver could run the command for the same file.
 			return errors.New("PostgreSQL is still running")
 		}
-		standby, err := host.Exists(c.cfg.signalFile())
-		if err != nil {
-			return err
-		}
 		// A server that has not served as the primary might have WAL that the cluster later
 		// discards.
-		servedAsPrimary := !standby && c.settings.current().GateOpen
-		if !servedAsPrimary {
-			return nil
+		if served, err := c.servedAsPrimary(); err != nil || !served {
+			return err
 		}
 		return c.archiveQueue.finish(ctx, lease)
 	})
+}
+
+// servedAsPrimary reports whether the server was last configured as a primary with client access open.
+func (c *Controller) servedAsPrimary() (bool, error) {
+	standby, err := host.Exists(c.cfg.signalFile())
+	return !standby && c.settings.current().GateOpen, err
 }
 
 // finish archives the waiting files of a stopped primary in order. The shutdown has revoked the
@@ -91,19 +92,16 @@ func (q *archiveQueue) finish(ctx context.Context, lease pg.Warrant) error {
 		if !probablyArchived {
 			return err
 		}
-		if err := q.confirmArchived(ctx, name); err != nil {
+		if err := q.confirmArchived(ctx, control.Timeline, name); err != nil {
 			refusal = fmt.Errorf("the archive command refuses %s, which the former primary may have archived: %w", name, err)
 		}
 	}
 	return refusal
 }
 
-// confirmArchived removes a file from the queue if the archive is found to have it.
-func (q *archiveQueue) confirmArchived(ctx context.Context, name string) error {
-	if q.archiving.Load().RestoreCommand == "" {
-		return errors.New("there is no restore command to verify that")
-	}
-	if err := q.compareArchived(ctx, name, walarchive.Serves); err != nil {
+// confirmArchived removes a file from the queue if the archive is known to have it.
+func (q *archiveQueue) confirmArchived(ctx context.Context, timeline pg.Timeline, name string) error {
+	if err := q.requireArchived(ctx, timeline, name); err != nil {
 		return err
 	}
 	return q.markArchived(name)

@@ -98,22 +98,22 @@ func (q *archiveQueue) check(ctx context.Context, timeline pg.Timeline) (failure
 	}
 	others := slices.DeleteFunc(waiting, func(name string) bool { return name == failed || !isInherited(name, timeline) })
 	readable := q.archiving.Load().RestoreCommand != ""
-	switch {
-	case !isInherited(failed, timeline):
+	if isInherited(failed, timeline) {
+		err = q.skipArchived(ctx, timeline, failed, others)
+	} else {
 		// A readable copy does not show that the command has done all of its work, so the file stays.
 		if readable && errors.Is(q.compareArchived(ctx, failed, identical), errArchiveDiffers) {
 			return fmt.Sprintf("the archive already has a file named %s with different content; "+
 				"either a copy was interrupted, or another primary has used timeline %d", failed, timeline), nil
 		}
 		err = walarchive.ErrDeclined
-	case readable:
-		err = q.skipArchived(ctx, failed, others)
-	default:
-		err = q.skipRefused(ctx, session, timeline, failed, others)
 	}
 	switch {
 	case errors.Is(err, errArchiveDiffers):
 		return "the archive already has a file named " + failed + " with different content", err
+	case errors.Is(err, errUnverifiable):
+		return "the archive command fails for " + failed + ", which the former primary may have archived completely, partly or not at all; " +
+			"configure a restore command, so that the archived copy can be verified", err
 	case err != nil:
 		return "the archive command fails for " + failed, err
 	}
@@ -126,13 +126,13 @@ func isInherited(name string, timeline pg.Timeline) bool { return name < timelin
 
 // skipArchived removes the inherited files from the queue that the archive does not need. It returns an
 // error if the failed file is not one of them.
-func (q *archiveQueue) skipArchived(ctx context.Context, failed string, others []string) error {
-	if err := q.compareArchived(ctx, failed, walarchive.Serves); err != nil {
+func (q *archiveQueue) skipArchived(ctx context.Context, timeline pg.Timeline, failed string, others []string) error {
+	if err := q.requireArchived(ctx, timeline, failed); err != nil {
 		return err
 	}
 	archived := []string{failed}
 	for _, name := range others {
-		if q.compareArchived(ctx, name, walarchive.Serves) == nil { // PostgreSQL tries the remaining files itself
+		if q.requireArchived(ctx, timeline, name) == nil { // PostgreSQL tries the remaining files itself
 			archived = append(archived, name)
 		}
 	}
@@ -140,56 +140,23 @@ func (q *archiveQueue) skipArchived(ctx context.Context, failed string, others [
 	return q.markArchived(archived...)
 }
 
-// skipRefused is the equivalent of skipArchived for an archive that cannot be read. The command's
-// exit status does not distinguish an existing file from an outage, so the files are skipped only if
-// they are refused in two successive passes, the second of which archives nothing, and the archive
-// accepts a new segment before and after each pass.
-func (q *archiveQueue) skipRefused(ctx context.Context, session *client.Session, timeline pg.Timeline, failed string, others []string) error {
-	refused := append([]string{failed}, others...)
-	progressed := false
-	for pass := 0; ; pass++ {
-		if err := q.archiveNewSegment(ctx, session, timeline); err != nil {
-			return err
-		}
-		if pass >= 2 && !progressed {
-			break
-		}
-		var again []string
-		for _, name := range refused {
-			switch err := q.archive(ctx, name); {
-			case errors.Is(err, walarchive.ErrDeclined):
-				again = append(again, name)
-			// PostgreSQL does not get past the failed file, so it cannot run the command for another
-			// file at the same time as this function. That ends if the failure was transient.
-			case err != nil, name == failed:
-				return err
-			}
-		}
-		progressed = len(again) < len(refused)
-		refused = again
-	}
-	q.log.Warn("the archive command accepts new WAL but refuses files of the former primary; assuming that they are already archived",
-		"files", len(refused), "first", slices.Min(refused), "last", slices.Max(refused), "hint", "configure a restore command so that their content can be verified")
-	return q.markArchived(refused...)
-}
+// errUnverifiable means that nothing shows whether the archive has a file.
+var errUnverifiable = errors.New("the former primary has not reported the file as archived, and there is no restore command to verify it")
 
-// archiveNewSegment archives a segment of the current timeline. If none is waiting, it completes one.
-func (q *archiveQueue) archiveNewSegment(ctx context.Context, session *client.Session, timeline pg.Timeline) error {
-	for range 2 {
-		waiting, err := datadir.Waiting(q.cfg.DataDir)
-		if err != nil {
-			return err
-		}
-		for _, name := range waiting {
-			if owner, _, isSegment := datadir.SegmentEnd(name, 1); isSegment && owner == timeline {
-				return q.archive(ctx, name)
-			}
-		}
-		if _, err := switchWAL(ctx, session); err != nil {
-			return err
-		}
+// requireArchived returns an error unless an inherited file is known to be archived. That the archive
+// command refuses the file is no evidence, because it also refuses to replace an interrupted copy.
+func (q *archiveQueue) requireArchived(ctx context.Context, timeline pg.Timeline, name string) error {
+	if q.archiving.Load().RestoreCommand != "" {
+		return q.compareArchived(ctx, name, walarchive.Serves)
 	}
-	return errors.New("no WAL segment is waiting after a segment switch")
+	reported, _, err := q.archiver.reportedFile().Read()
+	if err != nil {
+		return err
+	}
+	if reported.Timeline != timeline || !slices.Contains(reported.Names, name) {
+		return errUnverifiable
+	}
+	return nil
 }
 
 // switchWAL completes the current WAL segment and returns its name.
@@ -200,11 +167,6 @@ func switchWAL(ctx context.Context, session *client.Session) (string, error) {
 		return "", fmt.Errorf("could not complete a WAL segment: %w", err)
 	}
 	return rows[0][0], nil
-}
-
-// archive runs the archive command for a waiting file, subject to the same permit as in PostgreSQL.
-func (q *archiveQueue) archive(ctx context.Context, name string) error {
-	return q.archiveWith(ctx, q.archiver.archiveCommand(), name)
 }
 
 // archiveWith runs a command for a waiting file, and then removes the file from the queue.

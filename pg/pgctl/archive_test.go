@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -301,31 +302,106 @@ func TestArchiveCommandThatNeverOverwrites(t *testing.T) {
 			b := newStandby(t, "b", a, strict)
 			a.switchSegment()
 			place.awaitArchived(a, a.switchSegment())
+			b.learnArchivePosition(a)
 			require.NoError(t, os.WriteFile(outage, nil, 0o600))
 			unarchived := a.switchSegment()
 			a.sql("INSERT INTO t VALUES (2)")
 			b.awaitStreaming(a)
 			require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 			b.promoteTo(2)
-			waiting := func() []string {
-				marks, err := filepath.Glob(filepath.Join(b.cfg.DataDir, "pg_wal", "archive_status", "*.ready"))
-				require.NoError(t, err)
-				return marks
-			}
 
-			b.await("the failure is reported", func() bool {
-				require.NoError(t, b.SelfCheck(b.ctx()))
-				for _, mark := range waiting() {
-					_ = os.Chtimes(mark, time.Time{}, time.Now().Add(-time.Minute)) // the file may have been archived
-				}
-				return b.status().ArchiveProblem != ""
-			})
-			require.Contains(t, strings.Join(waiting(), " "), unarchived)
+			b.awaitArchiveFailure()
+			require.Contains(t, b.waitingFiles(), unarchived)
 			require.NoError(t, os.WriteFile(place.path(unarchived+".fail-once"), nil, 0o600))
 			require.NoError(t, os.Remove(outage))
 			own := b.switchSegment()
-			b.await("the queue is empty", func() bool { return b.status().ArchiveProblem == "" && len(waiting()) == 0 })
+			b.await("the queue is empty", func() bool { return b.status().ArchiveProblem == "" && len(b.waitingFiles()) == 0 })
 			require.Subset(t, place.files(t), []string{unarchived, own})
 		})
 	}
+}
+
+// neverOverwrites configures the archive command that PostgreSQL's manual shows.
+func (a archive) neverOverwrites(cfg *pgctl.Config) {
+	cfg.Archive.Command = "test ! -f " + a.path("%f") + " && cp %p " + a.path("%f")
+}
+
+func (n *node) waitingFiles() []string {
+	n.tb.Helper()
+	waiting, err := datadir.Waiting(n.cfg.DataDir)
+	require.NoError(n.tb, err)
+	return waiting
+}
+
+func (n *node) awaitEmptyArchiveQueue() {
+	n.tb.Helper()
+	n.await("the queue is empty", func() bool {
+		require.NoError(n.tb, n.SelfCheck(n.ctx()))
+		return n.status().ArchiveProblem == "" && len(n.waitingFiles()) == 0
+	})
+}
+
+// learnArchivePosition gives a standby the report of a primary that has archived all complete files.
+func (n *node) learnArchivePosition(primary *node) {
+	n.tb.Helper()
+	primary.awaitEmptyArchiveQueue()
+	require.NoError(n.tb, primary.EnsureSlots(n.ctx(), []pg.Slot{{Name: "c"}}))
+	slot := pg.Slot{Name: pg.ArchiveSlot, Advance: primary.status().SlotsFrom[pg.ArchiveSlot]}
+	require.NoError(n.tb, n.EnsureSlots(n.ctx(), []pg.Slot{slot}))
+}
+
+// awaitArchiveFailure ages the waiting files until the status reports a problem.
+func (n *node) awaitArchiveFailure() {
+	n.tb.Helper()
+	n.await("the failure is reported", func() bool {
+		require.NoError(n.tb, n.SelfCheck(n.ctx()))
+		for _, name := range n.waitingFiles() {
+			mark := filepath.Join(n.cfg.DataDir, "pg_wal", "archive_status", name+".ready")
+			_ = os.Chtimes(mark, time.Time{}, time.Now().Add(-time.Minute)) // the file may have been archived
+		}
+		return n.status().ArchiveProblem != ""
+	})
+}
+
+// TestInterruptedCopyIsNotArchived verifies that, without a restore command, a new primary skips only
+// the refused files that the former primary has reported as archived.
+func TestInterruptedCopyIsNotArchived(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	place := newArchive(t)
+	a := newPrimary(t, "a", place.neverOverwrites)
+	b := newStandby(t, "b", a, place.neverOverwrites)
+	complete := a.switchSegment()
+	b.learnArchivePosition(a)
+	interrupted := a.sql("SELECT pg_walfile_name(pg_current_wal_lsn() + 1)")
+	require.NoError(t, os.WriteFile(place.path(interrupted), []byte("the first bytes"), 0o600))
+	require.Equal(t, interrupted, a.switchSegment())
+	a.sql("INSERT INTO t VALUES (2)")
+	b.awaitStreaming(a)
+	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
+	b.promoteTo(2)
+
+	b.awaitArchiveFailure()
+	require.Contains(t, b.waitingFiles(), interrupted)
+	require.NotContains(t, b.waitingFiles(), complete)
+	require.NoError(t, os.Remove(place.path(interrupted)))
+	b.awaitEmptyArchiveQueue()
+	require.FileExists(t, place.path(interrupted))
+}
+
+// TestArchiveAfterAReelection verifies that a primary that is promoted again knows what it has archived,
+// although it has received no report.
+func TestArchiveAfterAReelection(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	place := newArchive(t)
+	a := newPrimary(t, "a", place.neverOverwrites)
+	for _, timeline := range []pg.Timeline{2, 3} {
+		a.switchSegment()
+		a.awaitEmptyArchiveQueue()
+		require.NoError(t, a.Stop(a.ctx(), pg.StopImmediate))
+		require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}))
+		a.promoteTo(timeline)
+	}
+	a.awaitEmptyArchiveQueue()
 }

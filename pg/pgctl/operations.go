@@ -73,6 +73,9 @@ func (c *Controller) TakeOver(ctx context.Context, existing Existing) error {
 // open, subject to Config.HBA, so that the standby can serve reads.
 func (c *Controller) StartStandby(ctx context.Context, up pg.Upstream) error {
 	return c.opLock.run(ctx, "start PostgreSQL as a standby", func(ctx context.Context) error {
+		if served, err := c.servedAsPrimary(); err == nil && served {
+			c.archiver.noteFormerPrimary()
+		}
 		if err := c.launcher.startStandby(ctx, up); err != nil {
 			return fmt.Errorf("could not start PostgreSQL as a standby of %s: %w", up.Address(), err)
 		}

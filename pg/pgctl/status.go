@@ -267,7 +267,7 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 		o.timelines.observe(o.server.running(), status.Timeline)
 		o.subscriptions.observe(row.Logical)
 		if _, exists := status.SlotsFrom[pg.ArchiveSlot]; exists {
-			if from := o.archiver.noteUnarchived(row.Segment, status.Flushed); from > 0 {
+			if from := o.archiver.noteUnarchived(row.Segment, status.Lineage.Begin(status.Timeline), status.Flushed); from > 0 {
 				status.SlotsFrom[pg.ArchiveSlot] = from
 			}
 		}

@@ -111,7 +111,9 @@ CREATE TRIGGER block BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION block(); A
 	require.NoError(t, err)
 	require.NoError(t, <-blocker.result)
 	a.sql(fmt.Sprintf("CREATE SUBSCRIPTION s CONNECTION 'host=%s port=%d user=postgres dbname=postgres' PUBLICATION p", publisher.cfg.StateDir, publisher.cfg.Port))
-	a.await("the copy", func() bool { return a.sql("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'advisory'") == "1" })
+	a.await("the copy", func() bool {
+		return a.sql("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'advisory'") == "1"
+	})
 	a.requireSync("absent")
 	require.NoError(t, blocker.conn.Close(a.ctx()))
 	a.awaitWaitingWorker("pid IN (SELECT pid FROM pg_stat_subscription WHERE relid IS NOT NULL)")
@@ -130,7 +132,9 @@ func TestCommitModuleDelaysWorkersAfterACrash(t *testing.T) {
 	sync := a.status().Sync
 	publisher.sql("INSERT INTO t VALUES (1)")
 	end := publisher.sql("SELECT pg_current_wal_lsn()")
-	confirmed := func() bool { return publisher.sql("SELECT confirmed_flush_lsn >= '"+end+"' FROM pg_replication_slots") == "t" }
+	confirmed := func() bool {
+		return publisher.sql("SELECT confirmed_flush_lsn >= '"+end+"' FROM pg_replication_slots") == "t"
+	}
 	a.awaitWaitingWorker("true")
 	for _, mode := range []pg.StopMode{pg.StopImmediate, pg.StopFast} {
 		require.NoError(t, a.Stop(a.ctx(), mode))

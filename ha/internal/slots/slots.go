@@ -35,6 +35,7 @@ type View struct {
 type State struct {
 	generation uint64
 	role       pg.Role
+	archived   pg.LSN // the primary's archive position
 	at         time.Time
 }
 
@@ -62,6 +63,9 @@ func (s *State) Step(v View) Plan {
 	switch {
 	case s.generation != v.Server.Generation || s.role != v.Server.Role:
 		plan.Why = "not updated yet"
+	// After a promotion, only the files before this position are known to be archived.
+	case plan.Why == "" && v.Server.IsStandby() && s.archived != v.archived():
+		plan.Why = "the primary has archived WAL"
 	case plan.Why == "" && v.Now.Sub(s.at) >= v.Every:
 		plan.Why = "periodic advance"
 	}
@@ -72,9 +76,11 @@ func (s *State) Step(v View) Plan {
 func (s *State) Applied(v View, err error) {
 	*s = State{}
 	if err == nil {
-		*s = State{v.Server.Generation, v.Server.Role, v.Now}
+		*s = State{v.Server.Generation, v.Server.Role, v.archived(), v.Now}
 	}
 }
+
+func (v View) archived() pg.LSN { return v.Records.Status.Value.Slots[pg.ArchiveSlot] }
 
 // lost reports whether a slot exists but no longer retains WAL because it exceeded its limit.
 func (v View) lost(name string) bool {

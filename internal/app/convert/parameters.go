@@ -125,6 +125,9 @@ func (p *Plan) listChanges(after map[string]string) {
 	if len(minor) > 0 {
 		p.other.addf("Replication and failovers need these settings: %s.", strings.Join(minor, ", "))
 	}
+	if p.archiveCommand() != "" && p.Settings["restore_command"] == "" {
+		p.lacking.addf("Set backup.restore_command. Without it, archiving can stop after a change of the primary; see %s/archive.md.", manual)
+	}
 	if p.major() >= 17 && p.Settings["wal_level"] == "logical" {
 		p.noticed.addf("A logical slot with the option failover sends a change only once the replicas have it (synchronized_standby_slots). " +
 			"For that, the replicas turn on sync_replication_slots and hot_standby_feedback.")

@@ -14,14 +14,17 @@ import (
 )
 
 // Unarchived returns the LSN from which a primary's WAL has not been archived. That is the start of
-// the oldest segment that is waiting for the archive command, or else the start of the current
-// segment.
-func Unarchived(dataDir string, segment uint64, flushed pg.LSN) (from pg.LSN, err error) {
+// the oldest segment that is waiting for the archive command, or else of the current segment. The
+// result is beyond timelineBegin only if the history file of the primary's timeline is archived.
+func Unarchived(dataDir string, segment uint64, timelineBegin, flushed pg.LSN) (from pg.LSN, err error) {
 	if segment == 0 {
 		return 0, nil
 	}
 	files, err := Waiting(dataDir)
 	from = flushed - flushed%pg.LSN(segment)
+	if len(files) == 0 && timelineBegin > 0 {
+		from = max(from, timelineBegin+1)
+	}
 	for _, file := range files {
 		if _, end, ok := SegmentEnd(file, segment); ok {
 			from = min(from, end-pg.LSN(segment))
@@ -91,7 +94,13 @@ func IsArchived(dataDir, name string) (bool, error) {
 const archiveStatus = "pg_wal/archive_status"
 
 // Waiting returns the sorted names of the files that are waiting for the archive command.
-func Waiting(dataDir string) (files []string, err error) {
+func Waiting(dataDir string) ([]string, error) { return withStatus(dataDir, ".ready") }
+
+// Done returns the names of the files that are marked as archived. A standby marks every file that
+// it receives, so the result is meaningful only on a primary.
+func Done(dataDir string) ([]string, error) { return withStatus(dataDir, ".done") }
+
+func withStatus(dataDir, suffix string) (files []string, err error) {
 	directory, err := os.Open(filepath.Join(dataDir, archiveStatus)) //nolint:gosec // the path is in the data directory
 	if err != nil {
 		return nil, err
@@ -99,7 +108,7 @@ func Waiting(dataDir string) (files []string, err error) {
 	defer directory.Close() //nolint:errcheck // opened read-only
 	names, err := directory.Readdirnames(-1)
 	for _, name := range names {
-		if file, ready := strings.CutSuffix(name, ".ready"); ready {
+		if file, matches := strings.CutSuffix(name, suffix); matches {
 			files = append(files, file)
 		}
 	}
@@ -110,6 +119,7 @@ func Waiting(dataDir string) (files []string, err error) {
 // ArchiveBacklog lists the WAL that a new primary must archive on behalf of the former primary.
 type ArchiveBacklog struct {
 	Files       []string // complete segments and history files of the ancestor timelines
+	Reported    []string // those of the files that the former primary has reported as archived
 	Gap         Gap
 	SegmentSize uint64
 }
@@ -156,10 +166,17 @@ func FindArchiveBacklog(directory string, lineage pg.Lineage, unarchivedFrom pg.
 			if end > unarchivedFrom && unarchivedFrom > 0 || resend >= size {
 				resend -= min(resend, size)
 				segments = append(segments, name)
+				if end <= unarchivedFrom {
+					found.Reported = append(found.Reported, name)
+				}
 			}
 		case strings.HasSuffix(name, ".history"):
 			if timeline, err := ParseHexTimeline(strings.TrimSuffix(name, ".history")); err == nil && lineage.History.Has(timeline) {
 				found.Files = append(found.Files, name)
+				// A history file is archived before any WAL of its timeline.
+				if lineage.Begin(timeline) < unarchivedFrom {
+					found.Reported = append(found.Reported, name)
+				}
 			}
 		}
 	}

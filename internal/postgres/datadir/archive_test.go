@@ -44,18 +44,29 @@ func TestFindArchiveBacklog(t *testing.T) {
 	found := find(2*size+7, 1)
 	require.Equal(t, []string{one("04"), one("02")}, found.Files)
 	require.Equal(t, datadir.Gap{From: 3 * size, To: 4 * size}, found.Gap)
+
+	require.Empty(t, find(0, 10*size).Reported)
+	require.Equal(t, []string{one("02"), one("01")}, find(4*size, 10*size).Reported)
+	lineage = pg.Lineage{Timeline: 3, History: pg.History{{Timeline: 1, At: 5*size + 100}, {Timeline: 2, At: 5*size + 200}}}
+	require.Empty(t, find(5*size+100, 1).Reported)
+	require.Equal(t, []string{"00000002.history"}, find(5*size+101, 1).Reported)
 }
 
 func TestUnarchived(t *testing.T) {
 	t.Parallel()
 	dir := walFiles(t)
+	var begin pg.LSN
 	from := func() pg.LSN {
-		at, err := datadir.Unarchived(dir, 1024, 7*1024+5)
+		at, err := datadir.Unarchived(dir, 1024, begin, 7*1024+5)
 		require.NoError(t, err)
 		return at
 	}
 	require.Equal(t, pg.LSN(7*1024), from(), "expected the start of the current segment")
 	require.Zero(t, datadir.WaitingSince(dir))
+	begin = 7*1024 + 2
+	require.Greater(t, from(), begin, "the history file is archived")
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "pg_wal", "archive_status", "00000002.history.ready"), nil, 0o600))
+	require.LessOrEqual(t, from(), begin, "the history file is waiting")
 	for _, name := range []string{"000000010000000000000002.done", "000000010000000000000004.ready", "000000010000000000000003.ready", "00000002.history.ready"} {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, "pg_wal", "archive_status", name), nil, 0o600))
 	}
