@@ -145,9 +145,10 @@ type Settings struct {
 	Zone string
 	// Slots lists permanent replication slots, in addition to the slots that the nodes keep for
 	// each other. They are never dropped, and they retain WAL for their consumers. Physical slots
-	// exist on every node and advance with the primary's. Logical slots are created on the primary.
-	// PostgreSQL 17 and later synchronize them to the standbys. On older versions, they are created
-	// again after a failover or switchover. The Advance and Absent fields are ignored.
+	// exist on every node and advance with the primary's. Logical slots are created on the primary,
+	// and PostgreSQL 17 and later synchronize them to the standbys. A logical slot that was lost or
+	// dropped is not created again while it stays in this list, because its consumer would skip
+	// changes. The Advance and Absent fields are ignored.
 	Slots []pg.Slot
 	// Source lists the servers that a standby cluster replicates from. Each entry needs Host and
 	// Port. Slot optionally names the physical replication slot that the server keeps for this

@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/internal/lead"
 	"github.com/pghad/pghad/ha/internal/writelease"
+	"github.com/pghad/pghad/ha/internal/slots"
 	"github.com/pghad/pghad/ha/leadership"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
@@ -122,6 +123,7 @@ func (l *leader) status(records record.Cluster, server pg.Status) (status record
 	if len(server.Logical.Slots)+len(server.Logical.Subscriptions) > 0 {
 		status.Logical = server.Logical
 	}
+	status.CreatedSlots = slots.Created(l.settings.Slots, records.Status.Value, server)
 	status.Spared, status.Beside, open = term.spares.Answer(leadership.SparesSeen{
 		Office: term.Office, Records: records, Server: server, Admitted: term.state.Admitted || server.GateOpen,
 	})

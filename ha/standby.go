@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/ha/internal/follow"
 	"github.com/pghad/pghad/ha/internal/publish"
 	"github.com/pghad/pghad/ha/internal/reach"
+	"github.com/pghad/pghad/ha/internal/slots"
 	"github.com/pghad/pghad/ha/internal/standby"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
@@ -169,6 +170,7 @@ func (s *standbyCluster) publish(ctx context.Context, view publish.View) error {
 		Beside:     map[string]string{},
 		Downstream: downstream(s.cfg.Name, view.Records, view.Server.Senders),
 	}
+	status.CreatedSlots = slots.Created(s.settings.Slots, view.Records.Status.Value, view.Server)
 	err := s.publisher.publishAsLeader(ctx, view, status, holds.Timeline, s.commit)
 	s.publisher.updatePatroniRecords(ctx, view.Records, s.commit)
 	return err

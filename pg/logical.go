@@ -59,6 +59,22 @@ func (l Logical) ValidFailoverSlots() []string {
 	return names
 }
 
+// Has reports whether Slots has a slot with the given name.
+func (l Logical) Has(name string) bool {
+	return slices.ContainsFunc(l.Slots, func(slot LogicalSlot) bool { return slot.Name == name })
+}
+
+// LocalSlots returns the names of the valid slots that no standby can synchronize.
+func (l Logical) LocalSlots() []string {
+	var names []string
+	for _, slot := range l.Slots {
+		if !slot.Failover && !slot.Invalid {
+			names = append(names, slot.Name)
+		}
+	}
+	return names
+}
+
 // Lacking returns the valid failover slots that are not among the given ones.
 func (l Logical) Lacking(names []string) []string {
 	return slices.DeleteFunc(l.ValidFailoverSlots(), func(name string) bool { return slices.Contains(names, name) })

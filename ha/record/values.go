@@ -457,6 +457,10 @@ type Status struct {
 	Slots map[string]pg.LSN `json:"slots,omitempty"`
 	// Logical describes the primary's logical slots and subscriptions. It is zero if there are none.
 	Logical pg.Logical `json:"logical,omitzero"`
+	// CreatedSlots lists the configured logical slots that exist or have existed. No primary creates
+	// them again, because their consumers would skip changes without an error. Each leader takes over
+	// the list of its predecessor.
+	CreatedSlots []string `json:"created_slots,omitempty"`
 	// Source is the upstream server of a standby leader. It is nil in other clusters.
 	Source *Source `json:"source,omitempty"`
 	// Downstream lists the nodes that have streamed from this standby leader since it became the

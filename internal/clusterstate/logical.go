@@ -109,6 +109,12 @@ func (r Reading) checkLogical(h *Health) {
 			warnf(h, warn.Subscription, risk+": commits wait for no standby", s.Name, s.Database)
 		}
 	}
+	for _, name := range report.CreatedSlots {
+		if current && !r.Follows() && !logical.Has(name) {
+			warnf(h, warn.LogicalSlotsLost, "logical slot %s is configured but was lost or dropped; pghad does not create it again, because its consumer would skip changes; "+
+				"create it yourself, and make its consumer copy the data again", name)
+		}
+	}
 	for _, term := range r.History.Value {
 		if at, err := time.Parse(time.RFC3339, term.At); term.LostSlots != "" && err == nil && r.At.Sub(at) < lostSlotsWarning {
 			warnf(h, warn.LogicalSlotsLost, "logical slots were lost when %s became the primary at %s: %s; their consumers must copy the data again, even if they have created new slots",

@@ -27,6 +27,9 @@ func TestLogicalReplication(t *testing.T) {
 			r.History.Value[0].LostSlots, r.History.Value[0].At = "cdc", now.Add(-ago).Format(time.RFC3339)
 		}
 	}
+	created := func(name string) change {
+		return func(r *clusterstate.Reading) { r.Status.Value.CreatedSlots = []string{name} }
+	}
 	unsynced := func(r *clusterstate.Reading) { r.Members[2].Value.SyncedSlots = nil }
 	alone := func(r *clusterstate.Reading) { r.Quorum.Value.K = 0 }
 	for name, c := range map[string]struct {
@@ -48,9 +51,11 @@ func TestLogicalReplication(t *testing.T) {
 			l.StandbySlots, l.Inactive = []string{"pghad_b", "pghad_a"}, []string{"pghad_a"}
 		})}, "", "consumers_stalled"},
 		"the agent's slot stalls":    {[]change{logical(func(l *pg.Logical) { l.Inactive = l.StandbySlots })}, "", "consumers_stalled"},
-		"default subscription":       {[]change{subscription(false)}, "", "subscription"},
+		"local subscription":         {[]change{subscription(false)}, "", "subscription"},
 		"waiting subscription":       {[]change{subscription(true)}, "", ""},
 		"waiting, but for no one":    {[]change{subscription(true), alone}, "no_synchronous_standby", "logical_slot subscription"},
+		"a configured slot exists":   {[]change{created("cdc")}, "", ""},
+		"a configured slot is gone":  {[]change{created("other")}, "", "logical_slots_lost"},
 		"a slot was lost":            {[]change{lost(time.Hour)}, "", "logical_slots_lost"},
 		"a slot was lost a week ago": {[]change{lost(7 * 24 * time.Hour)}, "", ""},
 	} {

@@ -10,7 +10,6 @@ import (
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/host"
-	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/slots"
 )
@@ -52,7 +51,6 @@ func (k *slotKeeper) ensureSlots(ctx context.Context, asked []pg.Slot) error {
 	if err != nil {
 		return err
 	}
-	k.logical.losses.Expect(asked)
 	return k.sessions.with(ctx, &k.sessions.maintenance, func(session *client.Session) error {
 		missing, err := k.keeper.Ensure(ctx, session, asked)
 		return errors.Join(err, k.ensureLogical(missing))
@@ -66,7 +64,7 @@ func (k *slotKeeper) warnings(ctx context.Context) (warnings []pg.Warning, _ err
 		if err != nil {
 			return err
 		}
-		warnings = append(warn.SlotLost.Each(k.logical.losses.Warnings(k.clock.Now())...), found.Warnings(k.clock.Now())...)
+		warnings = found.Warnings(k.clock.Now())
 		if found.Standby || k.archiving.Load().Command == "" {
 			return nil
 		}
@@ -120,15 +118,9 @@ func (k *slotKeeper) makeLogicalSlot(ctx context.Context, slot pg.Slot) error {
 	if k.cfg.version >= conf.SyncedSlotsVersion {
 		arguments += ", failover => true"
 	}
-	err = k.cfg.effects.Run("create logical slot", func() error {
+	return k.cfg.effects.Run("create logical slot", func() error {
 		return s.Exec(ctx, "SELECT pg_create_logical_replication_slot("+arguments+")")
 	})
-	if err == nil {
-		if loss := k.logical.losses.Created(slot.Name, k.clock.Now()); loss != "" {
-			k.log.Warn("logical replication slot was re-created", "problem", loss)
-		}
-	}
-	return err
 }
 
 // logicalSlots creates logical slots in the background. PostgreSQL must wait for all running
@@ -138,6 +130,4 @@ type logicalSlots struct {
 	mu   sync.Mutex // protects the fields below
 	busy bool
 	err  error // result of the last completed attempt
-
-	losses slots.Losses
 }

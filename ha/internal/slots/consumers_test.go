@@ -58,3 +58,31 @@ func TestConsumerPlans(t *testing.T) {
 		require.Equal(t, c.want, state.Step(view), "%s, after a restart", name)
 	}
 }
+
+// TestLogicalSlotIsCreatedOnce follows a configured slot through the records of successive leaders.
+func TestLogicalSlotIsCreatedOnce(t *testing.T) {
+	t.Parallel()
+	cdc := []pg.Slot{{Name: "cdc", Database: "app", Plugin: "pgoutput"}}
+	without := pg.Status{Health: pg.HealthAlive, Role: pg.RolePrimary}
+	with := without
+	with.Logical.Slots = []pg.LogicalSlot{{Name: "cdc"}}
+	standby := pg.Status{Health: pg.HealthAlive, Role: pg.RoleStandby}
+	publish := func(wanted []pg.Slot, last record.Status, server pg.Status) record.Status {
+		return record.Status{CreatedSlots: slots.Created(wanted, last, server)}
+	}
+	creates := func(last record.Status) bool {
+		view := slots.View{Name: "a", Server: without, Wanted: cdc}
+		view.Records.Status.Value = last
+		return len(new(slots.State).Step(view).Slots) > 0
+	}
+
+	status := publish(cdc, record.Status{}, without)
+	require.True(t, creates(status), "a new slot")
+	status = publish(cdc, status, with)
+	require.False(t, creates(status), "after a failover")
+	status = publish(cdc, status, without)
+	require.False(t, creates(status), "after the new primary has published its status")
+	require.True(t, creates(publish(nil, status, without)), "after it was removed from the configuration and added again")
+	require.False(t, creates(record.Status{Logical: with.Logical}), "after a failover from an older version")
+	require.False(t, creates(publish(cdc, record.Status{}, standby)), "after the promotion of a standby cluster")
+}

@@ -126,11 +126,15 @@ func (v View) nodeSlots() []pg.Slot {
 
 // permanentSlots returns the configured slots and the archive slot. On a primary, their consumers
 // advance them. On a standby, physical slots follow the primary's positions and logical slots are
-// dropped.
+// dropped. A logical slot is created only once.
 func (v View) permanentSlots() []pg.Slot {
 	primary := v.Server.IsPrimary()
 	leader := v.Records.Status.Value
 	all := slices.Clone(v.Wanted)
+	if primary {
+		created := Created(v.Wanted, leader, v.Server)
+		all = slices.DeleteFunc(all, func(slot pg.Slot) bool { return slices.Contains(created, slot.Name) })
+	}
 	for i := range all {
 		all[i].Advance = 0
 		all[i].Absent = all[i].Logical() && !primary
@@ -145,6 +149,22 @@ func (v View) permanentSlots() []pg.Slot {
 		all = append(all, pg.Slot{Name: pg.ArchiveSlot, Advance: at, Absent: !archives})
 	}
 	return all
+}
+
+// Created returns the next value of record.Status.CreatedSlots for a leader, given the last status of
+// any leader. A slot is forgotten when it is removed from the configuration.
+func Created(wanted []pg.Slot, last record.Status, server pg.Status) []string {
+	var created []string
+	for _, slot := range wanted {
+		existed := slices.Contains(last.CreatedSlots, slot.Name) ||
+			last.Logical.Has(slot.Name) || // Older versions publish only their current slots.
+			server.Logical.Has(slot.Name) ||
+			server.IsStandby() // The consumers of a standby cluster's slots have read from its source.
+		if slot.Logical() && existed {
+			created = append(created, slot.Name)
+		}
+	}
+	return created
 }
 
 // formerSlots returns the slots that Patroni has left on a standby. Patroni 4 keeps a slot with the

@@ -4,11 +4,13 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/pg"
 )
 
 // MayCreate reports whether this is a disaster recovery in which the store was lost too: the store
@@ -57,6 +59,11 @@ func (n *Node) Create(ctx context.Context, store dcs.Store, keys record.Keys, w 
 	for _, op := range txn.Then {
 		txn.If = append(txn.If, dcs.Guard{Key: op.Key, Absent: true})
 	}
+	// The consumers of the lost cluster must not continue from new slots.
+	if names := n.logicalSlots(); len(names) > 0 {
+		status := record.Status{Format: record.Format, CreatedSlots: names}
+		txn.Then = append(txn.Then, dcs.Op{Key: keys.Status(), Value: record.Encode(status)})
+	}
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Request)
 	defer cancel()
 	if _, err := store.Commit(ctx, txn); err != nil {
@@ -64,4 +71,16 @@ func (n *Node) Create(ctx context.Context, store dcs.Store, keys record.Keys, w 
 	}
 	n.logger.InfoContext(ctx, "created the cluster from the restored data", "system", r.SystemID)
 	return nil
+}
+
+// logicalSlots returns the names of the configured logical slots.
+func (n *Node) logicalSlots() []string {
+	var names []string
+	for name, definition := range n.cfg.Postgres.Slots {
+		if slot, err := pg.ParseSlot(name, definition); err == nil && slot.Logical() {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
 }

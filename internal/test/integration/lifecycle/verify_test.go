@@ -127,6 +127,9 @@ func (c *cluster) verifyRows() {
 	c.sql(primary, "SELECT count(*) FROM scratch; SELECT count(*) FROM pg_stat_statements")
 	c.until("the logical slot to be readable and synchronized", func() error {
 		_, err := c.query(primary, "SELECT count(*) FROM pg_logical_slot_get_changes('cdc', NULL, NULL)")
+		if err != nil {
+			c.replaceLostSlot(primary)
+		}
 		if err == nil && c.major >= firstFailoverSlots {
 			err = c.slotsSurvive() // which requires the slot to advance
 		}
@@ -266,11 +269,24 @@ func (c *cluster) verifyHealth(down int) {
 		view.Health.Warnings = slices.DeleteFunc(view.Health.Warnings, func(w pg.Warning) bool {
 			return w.Code == "logical_slot" && c.major < firstFailoverSlots || w.Code == "logical_slots_lost" && c.oldest < firstFailoverSlots
 		})
-		problems := slices.DeleteFunc(view.Problems, func(text string) bool { return strings.Contains(text, "may have missed changes") })
+		problems := view.Problems
 		warns := len(view.Health.Warnings)+len(problems) > 0
 		if err == nil && (view.Health.Healthy != (tolerated > 0) || view.Health.Tolerated != tolerated || warns != (down > 0)) {
 			err = fmt.Errorf("the health is %+v, and the problems are %q", view.Health, problems)
 		}
 		return err
 	})
+}
+
+// replaceLostSlot creates the logical slot if pghad reports that it will not create it again.
+func (c *cluster) replaceLostSlot(primary *node) {
+	view, err := c.list(primary)
+	if err != nil || !slices.ContainsFunc(view.Health.Warnings, func(w pg.Warning) bool { return w.Code == "logical_slots_lost" }) {
+		return
+	}
+	arguments := "'cdc', 'test_decoding'"
+	if c.major >= firstFailoverSlots {
+		arguments += ", failover => true"
+	}
+	_, _ = c.query(primary, "SELECT pg_create_logical_replication_slot("+arguments+")") // The caller retries.
 }
