@@ -226,6 +226,20 @@ func TestPreviewSwitchover(t *testing.T) {
 	require.EqualError(t, err, "switchover refused: the primary is a, not b")
 }
 
+func TestSwitchoverKeepsLocalSlots(t *testing.T) {
+	t.Parallel()
+	d := newFakeCluster(t)
+	o, _ := d.operator("o")
+	status := d.Records().Status.Value
+	status.Logical.Slots = []pg.LogicalSlot{{Name: "cdc"}, {Name: "invalid", Invalid: true}, {Name: "synced", Failover: true}}
+	d.Put(map[string]any{d.keys.Status(): status})
+	_, err := o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{})
+	require.ErrorIs(t, err, admin.ErrRefused)
+	preview, err := o.PreviewSwitchover(t.Context(), admin.SwitchoverRequest{AbandonSlots: true})
+	require.NoError(t, err)
+	require.Equal(t, []string{"cdc"}, preview.LocalSlots)
+}
+
 // TestPreviewNamesCopies verifies that the preview lists clones from the primary, but not clones
 // from other nodes.
 func TestPreviewNamesCopies(t *testing.T) {

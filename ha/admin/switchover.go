@@ -45,8 +45,9 @@ type SwitchoverRequest struct {
 	// election timeout. A shutdown that makes progress is never interrupted.
 	Timeout time.Duration
 
-	// AbandonSlots allows a target that has not synchronized all failover slots after a brief wait. The
-	// consumers of those slots must then copy the data again.
+	// AbandonSlots allows the loss of logical slots: those that exist only on the primary, and failover
+	// slots that the target has not synchronized after a brief wait. Their consumers must then copy the
+	// data again.
 	AbandonSlots bool
 }
 
@@ -174,10 +175,9 @@ func previewSwitchover(c record.Cluster, req SwitchoverRequest) (SwitchoverPrevi
 	}
 	p.Target = target.Node
 	p.Copies = copiesFrom(c, p.From)
-	for _, slot := range c.Status.Value.Logical.Slots {
-		if !slot.Failover && !slot.Invalid {
-			p.LocalSlots = append(p.LocalSlots, slot.Name)
-		}
+	p.LocalSlots = c.Status.Value.Logical.LocalSlots()
+	if why := (switchover.Request{AbandonSlots: req.AbandonSlots}).SlotProblem(p.LocalSlots); why != "" {
+		return refuse("%s", why)
 	}
 	return p, nil
 }

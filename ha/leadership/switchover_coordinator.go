@@ -341,6 +341,7 @@ func (c *SwitchoverCoordinator) view(seen SwitchoverSeen) switchover.View {
 		Target:      asked.Target,
 		Next:        asked.Next,
 		Candidates:  clusterstate.Candidates(now, seen.Server),
+		LocalSlots:  seen.Server.Logical.LocalSlots(),
 		Maintenance: seen.Maintenance,
 		Busy:        cmp.Or(seen.Busy, c.quorumProblem(), historySizeProblem(now)),
 		Prepared:    c.prepared(elapsed < prepare/2),

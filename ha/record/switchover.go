@@ -61,7 +61,7 @@ type Switchover struct {
 	// admin.SwitchoverRequest.
 	Timeout Duration `json:"timeout,omitempty"`
 
-	// AbandonSlots allows a target that lacks failover slots of the primary.
+	// AbandonSlots allows a target that lacks logical slots of the primary.
 	AbandonSlots bool `json:"abandon_slots,omitempty"`
 
 	Term   uint64        `json:"term,omitempty"`   // the term in which the primary accepted the request

@@ -132,9 +132,19 @@ type Request struct {
 	Destination string        // the target; "" selects the best candidate
 	Due         time.Time     // the scheduled time; zero means immediately
 	Tolerance   time.Duration // how long after Due it may start; 0 means DefaultTolerance
-	// AbandonSlots lets the switchover proceed if the target still lacks failover slots after a brief
-	// wait. Otherwise it fails.
+	// AbandonSlots lets the switchover lose logical slots: those that exist only on the primary, and
+	// failover slots that the target still lacks after a brief wait. Otherwise it fails.
 	AbandonSlots bool
+}
+
+// SlotProblem returns the reason why the request must be refused for the sake of the primary's local
+// slots, or ""; see [pg.Logical.LocalSlots].
+func (r Request) SlotProblem(localSlots []string) string {
+	if r.AbandonSlots || len(localSlots) == 0 {
+		return ""
+	}
+	return "these logical replication slots exist only on the primary and would be lost: " + strings.Join(localSlots, ", ") +
+		"; use failover slots (PostgreSQL 17 and later), or give up the slots with pghad switchover --abandon-slots"
 }
 
 // Waits reports whether the request is not due yet at the wall-clock time now.
@@ -172,6 +182,7 @@ type View struct {
 	Next     uint64        // the target's term, once committed
 
 	Candidates  []Candidate // all other recorded members
+	LocalSlots  []string    // the primary's logical slots that no candidate can have
 	Speed       uint64      // the primary's WAL rate in bytes per second; 0 if unknown
 	Maintenance bool
 	Busy        string // what must finish first, such as a quorum change, or ""
@@ -297,7 +308,7 @@ func decideScheduled(v View) Plan {
 	case v.Maintenance:
 		return Plan{Action: Fail, Why: "cannot switch over in maintenance mode"}
 	}
-	if why := Impossible(v.Self, v.Candidates, r.Destination); why != "" {
+	if why := cmp.Or(Impossible(v.Self, v.Candidates, r.Destination), r.SlotProblem(v.LocalSlots)); why != "" {
 		return Plan{Action: Fail, Why: why}
 	}
 	if target, ok := Choose(v.Candidates, r.Destination); ok {
@@ -314,6 +325,10 @@ func decidePreparing(v View) Plan {
 	target, ok := v.target()
 	if !ok {
 		return Plan{Action: Fail, Why: why}
+	}
+	// A slot may have been created since the request was accepted.
+	if problem := v.Request.SlotProblem(v.LocalSlots); problem != "" {
+		return Plan{Action: Fail, Why: problem}
 	}
 	lacks := target.Member.Node + " has not synchronized these logical replication slots: " + target.MissingSlots
 	timeout := min(v.Prepare/2, slotTimeout)

@@ -186,3 +186,18 @@ func TestMissingSlots(t *testing.T) {
 	v.Request.Destination, v.Candidates[0].MissingSlots, v.Candidates[0].Priority = "", "cdc", 9
 	require.Equal(t, member("c"), switchover.Decide(v).Target, "the best candidate has the slots")
 }
+
+func TestLocalSlots(t *testing.T) {
+	t.Parallel()
+	v := scheduled()
+	v.LocalSlots = []string{"cdc"}
+	require.Equal(t, switchover.Fail, switchover.Decide(v).Action)
+	v.Request.AbandonSlots = true
+	require.Equal(t, switchover.Accept, switchover.Decide(v).Action)
+
+	accepted(switchover.Preparing)(&v)
+	v.Prepared = true
+	require.Equal(t, switchover.Stop, switchover.Decide(v).Action)
+	v.Request.AbandonSlots = false
+	require.Equal(t, switchover.Fail, switchover.Decide(v).Action)
+}

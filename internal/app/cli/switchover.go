@@ -53,8 +53,9 @@ election timeout. With --timeout, the preparation must finish 15 seconds before 
 timeout (with the default timing), and a shutdown without progress is tolerated until
 10 seconds before it.
 
-The primary waits up to 14 seconds for the target to synchronize the logical replication
-slots that have the failover option, and then refuses unless --abandon-slots is given.
+A switchover that would lose a logical replication slot is refused unless --abandon-slots
+is given. Only slots with the failover option (PostgreSQL 17 and later) survive, and the
+primary waits up to 14 seconds for the target to synchronize them.
 
 If --timeout expires or you press Ctrl-C, the switchover is canceled if the primary has
 not started it yet. Otherwise it continues; see pghad why.
@@ -84,7 +85,7 @@ canceled or rolled back (the primary is unchanged); 2 usage or configuration err
 	f.StringVar(&flags.from, "from", "", "only switch over if `NODE` is the current primary")
 	f.BoolVarP(&flags.yes, "yes", "y", false, "do not ask for confirmation")
 	f.BoolVar(&flags.cancel, "cancel", false, "cancel a switchover that has not started yet")
-	f.BoolVar(&flags.abandon, "abandon-slots", false, "switch over even if the target lacks failover slots, whose consumers must then copy the data again")
+	f.BoolVar(&flags.abandon, "abandon-slots", false, "switch over even if that loses logical slots, whose consumers must then copy the data again")
 	addDuration(f, &flags.timeout, "timeout", 0, "maximum `DURATION` to wait, such as 1m; by default, the command waits while there is progress")
 	f.StringVar(&flags.at, "at", "", "schedule the switchover for `TIME`, such as 2026-05-01T03:00:00Z (RFC 3339) or 03:00 (next occurrence in local time)")
 	addDuration(f, &flags.tolerance, "tolerance", 0, "with --at, the maximum `DURATION` by which the start may be late; defaults to 5m")

@@ -190,7 +190,7 @@ func (o *operation) switchOver(ctx context.Context) error {
 			return fmt.Errorf("%s is still the primary", o.primary)
 		}
 		return err
-	}, "switchover", "--yes")
+	}, "switchover", "--yes", "--abandon-slots="+strconv.FormatBool(o.under.consumer))
 }
 
 // maintain stops all agents in maintenance mode, which must leave the servers running.

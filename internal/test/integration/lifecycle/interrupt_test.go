@@ -156,7 +156,7 @@ func (c *cluster) interruptCommand() {
 	command, target := "pghad restart --yes", (*node)(nil)
 	if c.random.IntN(2) == 0 {
 		target = c.pickServer(c.primary())
-		command = "pghad switchover --yes --to " + target.name
+		command = "pghad " + c.switchoverCommand(target)
 	}
 	run := c.interrupt(c.pick(), 3, allInterruptions, strings.Fields(command))
 	succeeded := c.await(run)

@@ -281,7 +281,7 @@ func (r *roundTrip) rebootPrimary() {
 	r.reboot(r.db1)
 	r.awaitCluster()
 	if r.primary() != r.db1 {
-		r.typeLine(r.db1, "sudo pghad switchover --to db1")
+		r.typeLine(r.db1, "sudo pghad switchover --abandon-slots --to db1")
 		r.awaitCluster()
 	}
 	r.awaitWrite()

@@ -113,11 +113,16 @@ func (c *cluster) moveNode() {
 
 func (c *cluster) switchOver() {
 	target := c.pickServer(c.primary())
-	c.pghad(c.pick(), "switchover --yes --to "+target.name)
+	c.pghad(c.pick(), c.switchoverCommand(target))
 	c.check(c.expect(target, "SELECT pg_is_in_recovery()", "f"))
 	if c.major < firstFailoverSlots {
 		c.verifyLostSlot("cdc")
 	}
+}
+
+// switchoverCommand gives up the logical slot if this version of PostgreSQL cannot keep it.
+func (c *cluster) switchoverCommand(target *node) string {
+	return fmt.Sprintf("switchover --yes --abandon-slots=%t --to %s", c.major < firstFailoverSlots, target.name)
 }
 
 // maintain restarts the agent of every node except the primary in maintenance mode. Commits must
