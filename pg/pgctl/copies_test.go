@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -234,4 +235,30 @@ func TestTestingABackup(t *testing.T) {
 	site.follow(page, "pg_dumpall")
 	site.follow(page, "pg_ctl stop")
 	require.NoDirExists(t, site.copy)
+}
+
+// TestExportFromALostHost follows the runbook on a former primary whose publisher has new rows.
+func TestExportFromALostHost(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	publisher := newPublisher(t)
+	a := newPrimary(t, "a")
+	a.subscribe(publisher, "")
+	a.sql("INSERT INTO t VALUES (7)")
+	require.NoError(t, a.Stop(a.ctx(), pg.StopImmediate))
+	publisher.sql("INSERT INTO t VALUES (8)")
+
+	runbooks, err := os.ReadFile("../../docs/runbooks.md")
+	require.NoError(t, err)
+	recipe := regexp.MustCompile("sudo systemctl stop pghad\n[^`]*pg_dump[^`]*").Find(runbooks)
+	site := newCopySite(t, a)
+	site.copy = a.cfg.DataDir
+	// Without recovery, the worker of the subscription would start within seconds.
+	check := "psql -XAt -h " + site.dir + " -p " + site.port + " -c 'SELECT pg_is_in_recovery()' >recovery; pg_dump"
+	site.run(strings.NewReplacer(
+		"sudo systemctl stop pghad", "", "sudo -u postgres pg_dump", check, "sudo -u postgres ", "", "/usr/lib/postgresql/15/bin/", "",
+		"/var/lib/postgresql/orders", site.copy, "55432", site.port, "/tmp", site.dir, "TABLE orders", "t postgres",
+	).Replace(string(recipe)))
+	require.Equal(t, "t", site.run("cat recovery"))
+	require.Equal(t, "7", site.run("grep -x '[78]' rows.sql"))
 }

@@ -379,6 +379,7 @@ func (o *operator) followMajorityLoss() {
 	})
 	o.run(db2, "pghad list")
 	o.run(db2, "systemctl stop")
+	o.run(db2, "standby.signal")
 	o.run(db2, "pg_ctl start")
 	o.run(db2, "pg_dump", "TABLE", "ledger")
 	o.run(db2, "pg_ctl stop")
