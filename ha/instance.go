@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"path"
+	"reflect"
 	"slices"
 	"strconv"
 	"time"
@@ -27,8 +28,8 @@ var (
 
 // InstanceConfig lists the five pieces of an [Instance], and its address. All fields are required.
 //
-// The pieces must be configured for the same store, keys, server, Memory and name, and must not be
-// used by anything else. The Instance takes those values from the Elector, together with Timing,
+// The pieces must be configured for the same store, keys, server, Memory, name and timing, and must
+// not be used by anything else. The Instance takes those values from the Elector, together with
 // Clock, Wall, Rand, Logger and Effects.
 type InstanceConfig struct {
 	Host string // the address at which other nodes and clients reach the server
@@ -171,6 +172,46 @@ func (cfg InstanceConfig) checkPieces() error {
 	case tracker.Self.Node != elector.Name || coordinator.Name != elector.Name:
 		return fmt.Errorf("the pieces have different node names: %q (Elector), %q (Tracker) and %q (Coordinator)",
 			elector.Name, tracker.Self.Node, coordinator.Name)
+	}
+	return cfg.checkTiming()
+}
+
+// checkTiming verifies that the pieces agree with the Elector's Timing. The limits that Timing.Validate
+// enforces between the lease and the other timeouts would not hold otherwise.
+func (cfg InstanceConfig) checkTiming() error {
+	want := electorConfig(cfg.Elector).Timing
+	want.Silence = 0 // An Instance has no fast failover.
+
+	lease := leasing.LockerOf(cfg.Locker).Timing()
+	locker := want
+	locker.TTL = lease.TTL
+	locker.RenewEvery = lease.RenewEvery
+	locker.Margin = lease.Margin
+	locker.Request = lease.Request
+	locker.MaxDrift = lease.MaxDrift
+
+	tracker := want
+	tracker.RemovalDelay = trackerConfig(cfg.Tracker).RemovalDelay
+	tracker.Request = trackerConfig(cfg.Tracker).Request
+
+	coordinator := coordinatorConfig(cfg.Coordinator).Timing
+	coordinator.Silence = 0
+
+	return errors.Join(
+		compareTiming("Locker", locker, want),
+		compareTiming("Tracker", tracker, want),
+		compareTiming("Coordinator", coordinator, want),
+	)
+}
+
+// compareTiming returns an error that names the first field in which a piece differs from the Elector.
+func compareTiming(name string, timing, ofElector Timing) error {
+	got, want := reflect.ValueOf(timing), reflect.ValueOf(ofElector)
+	for i := range got.NumField() {
+		if !got.Field(i).Equal(want.Field(i)) {
+			return fmt.Errorf("the pieces have different timing: %s is %v in the %s, but %v in the Elector; configure all of them from one Timing",
+				got.Type().Field(i).Name, got.Field(i), name, want.Field(i))
+		}
 	}
 	return nil
 }

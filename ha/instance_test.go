@@ -572,6 +572,21 @@ func TestNewInstanceRejectsMismatchedPieces(t *testing.T) {
 		"different Keys": func(c *ha.InstanceConfig) {
 			c.Coordinator = coordinator(func(s *ha.SwitchoverConfig) { s.Keys = must(record.NewKeys("service", "other")) })
 		},
+		"TTL is 1m0s in the Locker": func(c *ha.InstanceConfig) {
+			c.Locker = must(ha.NewLocker(ha.LockerConfig{Store: a.Store, TTL: time.Minute}))
+			t.Cleanup(func() { _ = c.Locker.Close(context.Background()) })
+			c.Elector = must(ha.NewElector(ha.ElectorConfig{
+				Store: a.Store, Locker: c.Locker, Keys: f.Keys, Postgres: a.Postgres, Memory: a.Memory, Name: a.Name,
+			}))
+		},
+		"RemovalDelay is 1m0s in the Tracker": func(c *ha.InstanceConfig) {
+			c.Tracker = must(ha.NewQuorumTracker(ha.QuorumTrackerConfig{
+				Store: a.Store, Keys: f.Keys, Postgres: a.Postgres, Self: a.Memory.State().Member(a.Name), RemovalDelay: time.Minute,
+			}))
+		},
+		"ElectionTimeout is 1m0s in the Coordinator": func(c *ha.InstanceConfig) {
+			c.Coordinator = coordinator(func(s *ha.SwitchoverConfig) { s.Timing.ElectionTimeout = time.Minute })
+		},
 		"another QuorumTracker": func(c *ha.InstanceConfig) {
 			c.Coordinator = coordinator(func(s *ha.SwitchoverConfig) { s.Tracker = other.Tracker })
 		},
