@@ -304,6 +304,12 @@ type OnDisk struct {
 	// Timeline is the timeline of the last checkpoint. After a clean shutdown, it is also the
 	// current timeline of the data.
 	Timeline Timeline
+	// Checkpoint is the position of the last checkpoint, or zero if it is unknown. Every run of a
+	// primary that ends with a clean shutdown changes it.
+	Checkpoint LSN
+	// Unlogged indicates that a primary that was shut down cleanly may have unlogged tables. A start as
+	// a standby would empty them.
+	Unlogged bool
 	// Unreplayed is the number of bytes of WAL that a primary must replay when it starts. It is
 	// zero after a clean shutdown, and if the amount is unknown.
 	Unreplayed uint64

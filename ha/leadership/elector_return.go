@@ -14,8 +14,8 @@ import (
 
 // MayReturn returns nil if this node may resume its leadership without an election. The node must
 // be the recorded primary, and no other node may hold the lock or have won an election. The caller
-// must ensure that the server is still running as the primary, so that it has every commit of its
-// term.
+// must ensure that the server has every commit of its term: it is still running as the primary, or is
+// unchanged since the clean shutdown that ended the term.
 func (e *Elector) MayReturn(now record.Cluster) error {
 	state := now.Failover.Value
 	switch {
@@ -34,7 +34,7 @@ func (e *Elector) MayReturn(now record.Cluster) error {
 	return nil
 }
 
-// Return lets a running primary reacquire the leader lock without an election, for example after a
+// Return lets the recorded primary reacquire the leader lock without an election, for example after a
 // store outage. It uses one transaction, which fails if another node holds the lock or has won an
 // election. The result is a new term on the same timeline. If an election is open, the term takes
 // its ID, so that nodes that are isolated for it can follow again.
@@ -61,7 +61,7 @@ func (e *Elector) Return(ctx context.Context, now record.Cluster) (*Office, erro
 	}
 	state.Phase = record.PhaseTaken
 	state.Winner = e.self()
-	state.Reason = "the recorded primary was still running"
+	state.Reason = "the recorded primary resumed its leadership"
 	err = e.cfg.Effects.Run("office/pledge", func() error {
 		return e.cfg.Memory.Update(func(s *localstate.LocalState) {
 			if open {

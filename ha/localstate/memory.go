@@ -110,6 +110,9 @@ type LocalState struct {
 	// primary. A restarted agent uses it to recognize its own lock.
 	Office OfficeMark `json:"office,omitzero"`
 
+	// Shutdown identifies the last term of this node that ended with a planned, clean shutdown.
+	Shutdown Shutdown `json:"shutdown,omitzero"`
+
 	// Promising is the longest promise not to vote that this node may have given, in nanoseconds,
 	// or zero. A restarted agent waits that long before voting.
 	Promising time.Duration `json:"promising,omitempty"`
@@ -146,6 +149,32 @@ type OfficeMark struct {
 	Term  uint64       `json:"term"`
 	Nonce string       `json:"nonce"`
 	Token dcs.Revision `json:"token"`
+}
+
+// Shutdown records that a term has ended, and the checkpoint with which its primary was shut down. It
+// is saved only after the last run of the server in that term, so data that ends with this checkpoint
+// has every commit of the term, even if it was restored from a snapshot together with this state.
+type Shutdown struct {
+	Term       uint64      `json:"term"`
+	Nonce      string      `json:"nonce"`
+	Checkpoint pg.Position `json:"checkpoint"`
+}
+
+// ShutdownOf returns the record for a term whose server has stopped, or zero if the data is not that
+// of a primary that was shut down cleanly.
+func ShutdownOf(term uint64, nonce string, disk pg.OnDisk) Shutdown {
+	if !disk.Clean || disk.Standby || disk.Checkpoint == 0 {
+		return Shutdown{}
+	}
+	return Shutdown{Term: term, Nonce: nonce, Checkpoint: pg.Position{Timeline: disk.Timeline, LSN: disk.Checkpoint}}
+}
+
+// IsAtShutdown reports whether the data of the stopped server is unchanged since the saved Shutdown.
+func (s LocalState) IsAtShutdown(disk pg.OnDisk) bool {
+	if s.Shutdown == (Shutdown{}) || s.Doubt != "" {
+		return false
+	}
+	return s.Shutdown == ShutdownOf(s.Shutdown.Term, s.Shutdown.Nonce, disk)
 }
 
 // Member returns the current incarnation of the named node.

@@ -48,7 +48,7 @@ const (
 	CauseFailover   Cause = "failover"    // the nodes decided an election
 	CauseOperator   Cause = "operator"    // an operator decided an election
 	CauseSwitchover Cause = "switchover"  // the previous primary handed over
-	CauseReturned   Cause = "returned"    // the recorded primary resumed without having stopped
+	CauseReturned   Cause = "returned"    // the recorded primary resumed without an election
 	CauseRolledBack Cause = "rolled-back" // a switchover was rolled back
 	CausePromoted   Cause = "promoted"    // an operator promoted a standby cluster
 	CauseRebuilt    Cause = "rebuilt"     // the records were rebuilt from the nodes' cached copies

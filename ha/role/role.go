@@ -77,6 +77,12 @@ type View struct {
 	Role       pg.Role
 	Silent     bool // the server is running, but its role is unknown
 	Serving    bool // the server is a primary on the timeline of the recorded term
+
+	// ShutDown is true if the server is unchanged since a clean shutdown that ended a term of this node.
+	ShutDown bool
+	// MayRestart is true if that term is still the last one, and no operator has asked for another primary.
+	MayRestart bool
+	Unlogged   bool // the stopped server may have unlogged tables
 }
 
 // Action identifies what the node should do. The Observe method of ha.Instance returns only Bootstrap,
@@ -86,6 +92,7 @@ type Action string
 const (
 	Stop      Action = "stop"      // immediately stop a server that must not accept writes
 	TakeUp    Action = "take-up"   // resume the term of the running primary
+	Resume    Action = "resume"    // start a new term for the primary that was shut down cleanly
 	Vacate    Action = "vacate"    // give up the node's own leader lock, whose server is gone
 	Keep      Action = "keep"      // maintenance mode: leave the server alone
 	Bootstrap Action = "bootstrap" // create the cluster
@@ -222,9 +229,18 @@ func withoutStore(v View) Plan {
 	}
 	hasClusterData := v.hasJoinedCluster() && v.Data == DataPresent
 	if hasClusterData && v.stopped() && !v.Maintenance {
-		return Plan{Stand, v.storeProblem() + "; serving reads in the meantime"}
+		return v.standBy(v.storeProblem())
 	}
 	return Plan{Wait, v.storeProblem() + "; making no changes until that is resolved"}
+}
+
+// standBy decides for a node that has to wait, and whose server could serve reads in the meantime.
+func (v View) standBy(why string) Plan {
+	// PostgreSQL empties unlogged tables when it starts as a standby.
+	if v.ShutDown && v.Unlogged {
+		return Plan{Wait, why + "; PostgreSQL stays stopped, so that it keeps its unlogged tables if it is still the primary"}
+	}
+	return Plan{Stand, why + "; serving reads in the meantime"}
 }
 
 // withStaleStore decides for a node whose store is stale, and that cannot rebuild the records.
@@ -328,11 +344,13 @@ func member(v View) Plan {
 	case v.ownsLeaderLock():
 		return Plan{Wait, "this node holds the leader lock, but its server is not responding; no other node can lead until the lock expires"}
 	case v.Leader == v.Name:
-		return Plan{Stand, "the leader lock has this node's name but belongs to another session; waiting for it to expire"}
+		return v.standBy("the leader lock has this node's name but belongs to another session, and must expire first")
 	case v.Leader != "" && v.leaderIsSuspected() && v.isRecorded():
 		return Plan{Elect, v.Leader + " is the leader, but enough members suspect that it has failed"}
 	case v.Leader != "":
 		return Plan{Follow, v.Leader + " is the leader"}
+	case v.ShutDown && v.MayRestart && v.mayResumeLeadership():
+		return Plan{Resume, "there is no leader, and this node was shut down cleanly as the recorded primary"}
 	case v.isRecorded():
 		return Plan{Elect, "there is no leader"}
 	case v.hasEstablishedData():

@@ -21,6 +21,12 @@ func replica() role.View {
 // in this process.
 func own(v *role.View) { v.Role, v.Leader, v.Mine, v.Serving = pg.RolePrimary, "a", true, true }
 
+// shutDown makes the server the recorded primary after a clean shutdown, with unlogged tables.
+func shutDown(v *role.View) {
+	v.Leader, v.Process, v.Role = "", pg.ProcessStopped, pg.RoleUnknown
+	v.ShutDown, v.MayRestart, v.MayReturn, v.Unlogged = true, true, true, true
+}
+
 // standbyCluster makes the view that of a standby cluster, which has no leader or recorded primary.
 func standbyCluster(v *role.View) { v.Standby, v.Deposed, v.Leader, v.InD = true, true, "", false }
 
@@ -47,6 +53,16 @@ func TestDecide(t *testing.T) {
 		"own lock, server is a standby":            {func(v *role.View) { v.Leader, v.Mine = "a", true }, role.Vacate},
 		"own lock, server role unknown":            {func(v *role.View) { v.Leader, v.Mine, v.Role = "a", true, pg.RoleUnknown }, role.Wait},
 		"recorded primary, nobody leads":           {func(v *role.View) { own(v); v.Leader, v.Mine, v.MayReturn = "", false, true }, role.TakeUp},
+		"shut down cleanly":                        {shutDown, role.Resume},
+		"shut down, a later term":                  {func(v *role.View) { shutDown(v); v.MayRestart = false }, role.Elect},
+		"shut down, data has changed":              {func(v *role.View) { shutDown(v); v.ShutDown = false }, role.Elect},
+		"shut down, somebody has won":              {func(v *role.View) { shutDown(v); v.MayReturn = false }, role.Elect},
+		"shut down, another leader":                {func(v *role.View) { shutDown(v); v.Leader = "b" }, role.Follow},
+		"shut down, maintenance":                   {func(v *role.View) { shutDown(v); v.Maintenance = true }, role.Keep},
+		"shut down, stale store":                   {func(v *role.View) { shutDown(v); v.Forgotten = "restored" }, role.Wait},
+		"shut down, no store":                      {func(v *role.View) { shutDown(v); v.StoreErr = "timeout" }, role.Wait},
+		"shut down, no store or unlogged tables":   {func(v *role.View) { shutDown(v); v.StoreErr, v.Unlogged = "timeout", false }, role.Stand},
+		"shut down, own name in leader":            {func(v *role.View) { shutDown(v); v.Leader = "a" }, role.Wait},
 		"somebody has won":                         {func(v *role.View) { own(v); v.Leader, v.Mine = "", false }, role.Stop},
 		"maintenance, replica":                     {func(v *role.View) { v.Maintenance = true }, role.Keep},
 		"maintenance, no leader":                   {func(v *role.View) { v.Maintenance, v.Leader = true, "" }, role.Keep},

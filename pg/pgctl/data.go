@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/host"
@@ -14,7 +15,11 @@ import (
 
 // data inspects and prepares the data directory of a stopped server. It checks which cluster the
 // data belongs to and whether it can be started.
-type data struct{ *base }
+type data struct {
+	*base
+
+	unlogged atomic.Pointer[unloggedScan]
+}
 
 // identity records the cluster that this state directory belongs to.
 type identity struct {
@@ -147,19 +152,46 @@ func (d *data) onDisk() (pg.OnDisk, error) {
 		return pg.OnDisk{}, fmt.Errorf("could not inspect data directory: %w", err)
 	}
 	disk := pg.OnDisk{
-		SystemID: control.SystemID(),
-		State:    control.StateName(),
-		Clean:    control.Clean(),
-		Timeline: control.Timeline,
+		SystemID:   control.SystemID(),
+		State:      control.StateName(),
+		Clean:      control.Clean(),
+		Timeline:   control.Timeline,
+		Checkpoint: control.Checkpoint(),
 	}
 	if disk.Version, err = datadir.Major(d.cfg.DataDir); err != nil {
 		return pg.OnDisk{}, err
 	}
 	disk.Standby, err = host.Exists(d.dataPath(datadir.SignalFile))
-	if err == nil && !disk.Standby && !disk.Clean {
+	switch {
+	case err != nil, disk.Standby:
+	case disk.Clean:
+		disk.Unlogged = d.hasUnloggedTables(control)
+	default:
 		_, disk.Unreplayed = datadir.Recovery(d.cfg.DataDir, "")
 	}
 	return disk, err
+}
+
+// unloggedScan is the result of datadir.HasUnlogged for the data of one clean shutdown.
+type unloggedScan struct {
+	systemID   string
+	checkpoint pg.LSN
+	found      bool
+}
+
+// hasUnloggedTables reports whether a server that was shut down cleanly may have unlogged tables. It
+// lists the files of all databases only once per shutdown.
+func (d *data) hasUnloggedTables(control datadir.Control) bool {
+	last := d.unlogged.Load()
+	if last != nil && last.systemID == control.SystemID() && last.checkpoint == control.Checkpoint() {
+		return last.found
+	}
+	found, err := datadir.HasUnlogged(d.cfg.DataDir)
+	if err != nil {
+		return true
+	}
+	d.unlogged.Store(&unloggedScan{systemID: control.SystemID(), checkpoint: control.Checkpoint(), found: found})
+	return found
 }
 
 // checkAdoptable returns an error unless the data belongs to a primary that shut down cleanly.

@@ -408,7 +408,8 @@ func (k *Controller) OnDisk(ctx context.Context) (pg.OnDisk, error) {
 		found = pg.OnDisk{
 			SystemID: d.systemID, Version: fmt.Sprint(k.c.cfg.Version / 10000),
 			Clean: d.clean(), State: d.control.State, Standby: d.signal, Timeline: d.control.Timeline,
-			Kept: d.kept != nil,
+			Checkpoint: d.control.Checkpoint, Kept: d.kept != nil,
+			Unlogged: d.clean() && !d.signal, // The model assumes that every server has such tables.
 		}
 		return nil
 	})
