@@ -22,7 +22,7 @@ node: orders-1
 # disable.
 bootstrap: true
 #initdb:
-  #locale: C                  # C handles only ASCII; C.UTF-8 supports all letters
+  #locale: C.UTF-8
   #encoding: UTF8
   #data_checksums: true
 #bootstrap_from: backup       # initdb, backup or existing

@@ -45,7 +45,7 @@ func (f *bootstrapper) init(ctx context.Context) error {
 }
 
 func (f *bootstrapper) initdb(ctx context.Context) error {
-	if _, err := f.programs.Run(ctx, "", "initdb", f.initArgs(f.cfg.DataDir)...); err != nil {
+	if _, err := f.programs.Run(ctx, "", "initdb", f.initArgs(ctx, f.cfg.DataDir)...); err != nil {
 		return diagnose.ToolFault(f.cfg.DataDir, "", err)
 	}
 	// Write the managed settings before the first start, so that the control file records the
@@ -68,23 +68,6 @@ func (f *bootstrapper) initdb(ctx context.Context) error {
 	}
 	return f.data.identityFile().Write(identity{SystemID: control.SystemID(), InitialCheckpoint: control.Checkpoint()})
 }
-
-// initArgs returns the initdb arguments for a data directory.
-func (f *bootstrapper) initArgs(dir string) []string {
-	args := []string{"-D", dir, "-U", f.cfg.Superuser, "--auth=reject"}
-	for _, argument := range f.cfg.InitArgs {
-		if argument == noChecksums && f.cfg.version < noChecksumsVersion {
-			continue // older versions lack this flag and disable checksums by default
-		}
-		args = append(args, argument)
-	}
-	return args
-}
-
-const (
-	noChecksums        = "--no-data-checksums"
-	noChecksumsVersion = 180000
-)
 
 // beginInit prepares an empty data directory and marks it as unfinished, so that it cannot be
 // started. It first clears anything that an interrupted initdb or restore left behind.
@@ -183,7 +166,7 @@ func CheckInit(config Config) error {
 		if err := c.cfg.account.WriteFile(filepath.Join(full, "file"), nil); err != nil {
 			return err
 		}
-		_, err := c.programs.Run(c.lifetime, "", "initdb", c.bootstrapper.initArgs(full)...)
+		_, err := c.programs.Run(c.lifetime, "", "initdb", c.bootstrapper.initArgs(c.lifetime, full)...)
 		failed, ok := errors.AsType[*process.ToolError](err)
 		if !ok || strings.Contains(failed.Output, "exists but is not empty") {
 			return nil

@@ -221,7 +221,7 @@ func TestCheckInit(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)
 	n := newNode(t, "n", func(cfg *pgctl.Config) {
-		cfg.InitArgs = []string{"--encoding=UTF8", "--locale=C.UTF-8", "--no-data-checksums", "--wal-segsize=1"}
+		cfg.InitArgs = []string{"--no-data-checksums", "--wal-segsize=1"}
 	})
 	require.NoError(t, pgctl.CheckInit(n.cfg))
 	require.NoDirExists(t, n.cfg.DataDir)

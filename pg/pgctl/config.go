@@ -96,7 +96,9 @@ type Config struct {
 	// Ident holds additional pg_ident.conf lines.
 	Ident []string
 	// InitArgs holds additional initdb arguments. --no-data-checksums is accepted with every
-	// PostgreSQL version. Default: --encoding=UTF8 --locale=C --data-checksums.
+	// PostgreSQL version. Unless the arguments choose otherwise, a new cluster has data checksums, the
+	// encoding UTF8 and DefaultLocale. A locale such as de_DE.ISO-8859-1 also chooses its encoding. The
+	// default locale is C with another encoding, and on a host that lacks DefaultLocale.
 	InitArgs []string
 	// InitSQL returns statements that Init runs as the superuser in the new cluster, in order and
 	// each in its own transaction. Default: none.
@@ -308,9 +310,6 @@ func (cfg *Config) defaults() {
 	}
 	if cfg.Archive.Resend == 0 {
 		cfg.Archive.Resend = defaultResend
-	}
-	if cfg.InitArgs == nil {
-		cfg.InitArgs = []string{"--encoding=UTF8", "--locale=C", "--data-checksums"}
 	}
 	if cfg.Clock == nil {
 		cfg.Clock = clock.New()

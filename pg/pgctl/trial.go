@@ -287,7 +287,7 @@ func (f *bootstrapper) tryNewServer(dir string, parameters map[string]string) er
 	if err := f.cfg.account.MakeDir(data, 0o700); err != nil {
 		return err
 	}
-	if _, err := f.programs.Run(f.lifetime, "", "initdb", append(f.initArgs(data), "--no-sync")...); err != nil {
+	if _, err := f.programs.Run(f.lifetime, "", "initdb", append(f.initArgs(f.lifetime, data), "--no-sync")...); err != nil {
 		return nil //nolint:nilerr // CheckInit reports this error
 	}
 	return f.config.tryStart(filepath.Join(dir, "start"), data, parameters)

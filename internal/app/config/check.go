@@ -314,7 +314,10 @@ func (l *loader) rejectUnusedSection(origin string) bool {
 		if !strings.HasPrefix(key.Name, origin+".") || slices.Contains(forRestore, key.Name) {
 			continue
 		}
-		if shown, isSet := l.config.show(key); isSet && shown != key.Default {
+		shown, isSet := l.config.show(key)
+		// The default locale depends on the host, and earlier releases accepted C here.
+		isDefault := shown == key.Default || key.Name == "initdb.locale" && (shown == "C" || shown == pgctl.DefaultLocale)
+		if isSet && !isDefault {
 			l.at(key.Name, fmt.Sprintf("applies only to bootstrap_from %s, but the value is %s; remove the key or set bootstrap_from: %[1]s", origin, l.config.BootstrapFrom))
 			return true
 		}

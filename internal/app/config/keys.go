@@ -150,8 +150,8 @@ func bootstrapKeys() []Key {
 			Doc:   "source of a new cluster's data: an empty database cluster (initdb), a backup restored by backup.command (backup), the data directory of a cleanly stopped server (existing), or a source cluster to replicate from (standby)",
 		},
 		{
-			Name: "initdb.locale", scope: local, Default: "C", field: func(c *Config) any { return &c.Initdb.Locale },
-			Doc: "locale of a new cluster, which must be installed on every node; the C locale handles case and sort order for ASCII only; like all initdb keys, it is used only when the cluster is created",
+			Name: "initdb.locale", scope: local, Note: pgctl.DefaultLocale, field: func(c *Config) any { return &c.Initdb.Locale },
+			Doc: "locale of a new cluster, which must be installed on every node; the default is C if the host lacks C.UTF-8 or the encoding is not UTF8; like all initdb keys, it is used only when the cluster is created",
 		},
 		{
 			Name: "initdb.encoding", scope: local, Default: "UTF8", field: func(c *Config) any { return &c.Initdb.Encoding },

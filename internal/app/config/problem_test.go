@@ -157,7 +157,7 @@ func TestProblems(t *testing.T) {
 		{"owner without a database", minimal + "initdb: {owner: app}\n", nil, "FILE:9:17: initdb.owner: requires an application database; set initdb.database"},
 		{"reserved database name", minimal + "initdb: {database: postgres}\n", nil, `FILE:9:20: initdb.database: "postgres" is a reserved database name or is longer than 63 bytes; choose another name`},
 		{"reserved owner name", minimal + "initdb: {database: replicator}\n", nil, `FILE:9:20: initdb.database: "replicator" is a reserved role name or is longer than 63 bytes; choose another name`},
-		{"initdb locale with existing data", minimal + "bootstrap_from: existing\ninitdb: {locale: C.UTF-8}\n", nil, "FILE:10:18: initdb.locale: applies only to bootstrap_from initdb, but the value is existing; remove the key or set bootstrap_from: initdb"},
+		{"initdb locale with existing data", minimal + "bootstrap_from: existing\ninitdb: {locale: de_DE.UTF-8}\n", nil, "FILE:10:18: initdb.locale: applies only to bootstrap_from initdb, but the value is existing; remove the key or set bootstrap_from: initdb"},
 		{"replication as superuser", minimal + "    user: postgres\n", nil, `FILE:9:11: postgres.replication.user: "postgres" is already used by postgres.superuser; choose another name`},
 		{"open API", minimal + "api:\n  listen: 10.0.0.11:8008\n", nil, "FILE:10:11: api.listen: 10.0.0.11:8008 is reachable from other hosts, " + noAuthMessage},
 		{"API open on all addresses", minimal + "api:\n  listen: 0.0.0.0:8008\n", nil, "FILE:10:11: api.listen: 0.0.0.0:8008 is reachable from other hosts, " + noAuthMessage},

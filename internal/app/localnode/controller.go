@@ -162,11 +162,14 @@ func InitialDatabaseSQL(i config.Initdb) func() ([]string, error) {
 
 // initArgs returns the initdb arguments for a new cluster.
 func initArgs(i config.Initdb) []string {
-	checksums := "--data-checksums"
-	if !i.DataChecksums {
-		checksums = "--no-data-checksums"
+	args := []string{"--encoding=" + i.Encoding}
+	if i.Locale != "" {
+		args = append(args, "--locale="+i.Locale)
 	}
-	return append([]string{"--encoding=" + i.Encoding, "--locale=" + i.Locale, checksums}, i.Arguments...)
+	if !i.DataChecksums {
+		args = append(args, "--no-data-checksums")
+	}
+	return append(args, i.Arguments...)
 }
 
 // WitnessConfig returns the configuration of a witness's controller.

@@ -44,7 +44,7 @@ func OpenIssuer(place Place) (*Issuer, error) {
 		Format: formatComplete, Files: map[string]string{}, Modified: map[string]time.Time{},
 		Settings: cfg.SharedSettings(), PrivateConfig: info.Mode().Perm()&0o004 == 0, Sized: len(cfg.Postgres.Defaults) > 0,
 	}}
-	if cfg.Initdb.Locale != "C" {
+	if cfg.Initdb.Locale != "" && cfg.Initdb.Locale != "C" {
 		i.shared.Needs.Locales = []string{cfg.Initdb.Locale}
 	}
 	i.shared.Needs.Limits = place.InheritedLimits()

@@ -19,6 +19,7 @@ import (
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/procfs"
+	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // These are the files in a node's directory that the code refers to by name.
@@ -34,10 +35,6 @@ const (
 	serverCAFile    = "server-ca.crt"
 	serverRootsFile = "server-roots.crt"
 )
-
-// defaultLocale handles case in all scripts. It sorts by code point, so an update of the operating
-// system does not change the order.
-const defaultLocale = "C.UTF-8"
 
 // nodeFiles lists the files in a node's directory. The value is true if the file is private.
 var nodeFiles = map[string]bool{
@@ -121,7 +118,7 @@ func New(cluster Cluster, opts Options) (self Node, undo func(), err error) {
 		return self, nil, err
 	}
 	own := Bundle{Cluster: cluster, Node: self.Name, Files: files, Sized: true, Settings: []config.Setting{
-		{Key: "initdb.database", Value: database}, {Key: "initdb.locale", Value: cmp.Or(opts.Locale, defaultLocale)},
+		{Key: "initdb.database", Value: database}, {Key: "initdb.locale", Value: cmp.Or(opts.Locale, pgctl.DefaultLocale)},
 	}}
 	if existing := opts.Existing; existing != nil {
 		own.existing = *existing
