@@ -72,6 +72,8 @@ type NodeStatus struct {
 	Diverged bool
 	// ReplayStopped is as in record.Member.
 	ReplayStopped string
+	// CollationProblem is as in record.Fitness.
+	CollationProblem string
 	// Witness is true if the node stores only WAL, so that its server accepts no clients.
 	Witness bool
 
@@ -151,6 +153,7 @@ func (n *Node) announce(ctx context.Context, plan role.Plan, v observation, why 
 	status.Leaving = status.Leaving || n.requests.restarting()
 	status.Diverged = v.stray || n.follower.preservedReason() != ""
 	if !status.Witness {
+		status.CollationProblem = n.fitness.evidence.Record(n.cfg.Clock.Now()).CollationProblem
 		status.ReplayStopped = n.follower.replica.Replay.Observe(n.cfg.Name, v.server, n.cfg.Clock.Now())
 	}
 	before := n.status

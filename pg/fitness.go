@@ -19,6 +19,12 @@ type Fitness struct {
 	ConfigProblem string
 	// Unopened has the error of each database whose most recent test failed.
 	Unopened map[string]string
+	// Miscollated lists the databases whose indexes were built with another version of their collation
+	// than this host has.
+	Miscollated []string
+	// WeakCommits lists the roles and databases for which ALTER ROLE or ALTER DATABASE has set
+	// synchronous_commit so low that a failover can lose commits, such as "role batch in database shop".
+	WeakCommits []string
 	// TLS is true if the server offers TLS to clients.
 	TLS bool
 	// Parameters has a short hash of each value in the user's configuration files that should be equal

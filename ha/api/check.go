@@ -123,7 +123,7 @@ func (h Health) evaluate(now time.Time, l limits) checkResults {
 	acceptsReads := s.Role == pg.RoleStandby && s.GateOpen && !s.NoSessions
 	inService := a.running && !h.Hangs && !h.Leaving
 	followsCluster := !h.Diverged && !h.ReplayStopped
-	standby := acceptsReads && inService && followsCluster
+	standby := acceptsReads && inService && followsCluster && !h.Miscollated
 	lag, known := h.lag(now, false)
 	recordsAreFresh := h.recordsAreFresh(now)
 	a.standby = standby && h.StandbyLeader && recordsAreFresh

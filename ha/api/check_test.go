@@ -69,6 +69,7 @@ func TestChecks(t *testing.T) {
 		{"primary that is about to be stopped for a switchover", healthyPrimary, func(h *Health) { h.Leaving = true }, "/health /liveness"},
 		{"primary whose pooler is being opened", healthyPrimary, func(h *Health) { h.PoolerClosed = true }, "/health /liveness"},
 		{"preserved or stray replica", healthyReplica, func(h *Health) { h.Diverged = true }, "/health /liveness"},
+		{"replica with another collation version", healthyReplica, func(h *Health) { h.Miscollated = true }, "/health /liveness"},
 		{"replica that has stopped replaying", healthyReplica, func(h *Health) { h.ReplayStopped = true }, "/health /liveness"},
 		{"replica that is about to be stopped", healthyReplica, func(h *Health) { h.Leaving = true }, "/health /liveness"},
 		{"primary not yet open to clients", healthyPrimary, func(h *Health) { h.Server.GateOpen = false }, "/health /liveness"},

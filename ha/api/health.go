@@ -53,6 +53,9 @@ type Health struct {
 	// ReplayStopped is true if the server is a standby whose data no longer changes, because it has
 	// stopped replaying WAL. It is then not reported as a replica or as the standby leader.
 	ReplayStopped bool
+	// Miscollated is true if queries can miss rows on this standby but not on the primary, because the
+	// hosts have different collation versions.
+	Miscollated bool
 	// Witness is true if the node stores only WAL. It then passes no health check except /liveness.
 	Witness bool
 	// Hangs is true if the agent is stuck and should be restarted.
@@ -109,6 +112,7 @@ func (n nodeHealth) Health() Health {
 		SeenStore:     status.ReadAt,
 		TTL:           status.Timing.TTL,
 		ReplayStopped: status.ReplayStopped != "",
+		Miscollated:   status.CollationProblem != "",
 		MaxLag:        settings.MaxLag,
 		Tags:          tagsOf(settings.Tags, settings.NoFailover, settings.NoSync, settings.Priority),
 	}

@@ -10,6 +10,13 @@ type Fitness struct {
 	// DatabaseProblem describes a database that a replica repeatedly failed to open although the
 	// primary can open it, or is "". On the primary, the roles are reversed.
 	DatabaseProblem string `json:"database_problem,omitempty"`
+	// CollationProblem describes a database whose queries can miss rows on this replica but not on the
+	// primary, or is "".
+	CollationProblem string `json:"collation_problem,omitempty"`
+	// CollationsMatch is true if a check has found no database with a collation version mismatch.
+	CollationsMatch bool `json:"collations_match,omitempty"`
+	// WeakCommits is as in pg.Fitness, but may be truncated. Only the primary publishes it.
+	WeakCommits []string `json:"weak_commits,omitempty"`
 	// Unopened lists the databases whose last test failed. The other nodes test them next.
 	Unopened []string `json:"unopened,omitempty"`
 	// TLS is true if the server offers TLS to clients.

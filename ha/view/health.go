@@ -49,7 +49,8 @@ type Health struct {
 	// docs/runbooks.md explains their codes: no_writes, maintenance, node_down, standbys,
 	// candidates, store_member_down, store_members, strict_off, config_differs, preserved, stray,
 	// logical_slot, logical_slots_lost, consumers_stalled, subscription, archive, at_risk,
-	// witness_full, zones, wraparound, replay_lag, unfit, cannot_start, store, store_read_only.
+	// witness_full, zones, wraparound, replay_lag, unfit, cannot_start, store, store_read_only,
+	// synchronous_commit.
 	Warnings []pg.Warning `json:"warnings"`
 }
 

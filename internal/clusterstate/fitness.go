@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/warn"
 )
@@ -23,7 +24,7 @@ func Unfit(now record.Cluster, node string) string {
 	case info.NoRoom && !info.Witness:
 		return "its disk is full"
 	}
-	return cmp.Or(info.Fitness.ConfigProblem, info.Fitness.DatabaseProblem, replicationProblem(now, node))
+	return cmp.Or(info.Fitness.ConfigProblem, info.Fitness.DatabaseProblem, info.Fitness.CollationProblem, replicationProblem(now, node))
 }
 
 // replicationProblem describes the failed connections between replicas that count against a node, or
@@ -72,6 +73,9 @@ func (r Reading) checkLeaderFitness(h *Health, leader string, available map[stri
 	info, _ := r.Member(leader)
 	if info.Fitness == nil {
 		return
+	}
+	if scopes := info.Fitness.WeakCommits; len(scopes) > 0 && r.Quorum.Value.Mode != quorum.ModeAsync {
+		warnf(h, warn.SynchronousCommit, "synchronous_commit is lowered for %s, so a failover can lose their latest commits", strings.Join(scopes, ", "))
 	}
 	if problem := info.Fitness.ConfigProblem; problem != "" {
 		warnf(h, warn.Unfit, "leader %s may not survive a reload or restart: %s", leader, problem)

@@ -38,6 +38,8 @@ func TestHealthNeedsEvidence(t *testing.T) {
 		"full disk":            {func(_, b, _ *record.Member) { b.NoRoom = true }, false, true, degraded},
 		"configuration":        {func(_, b, _ *record.Member) { b.Fitness.ConfigProblem = "why" }, false, true, degraded},
 		"database":             {func(_, b, _ *record.Member) { b.Fitness.DatabaseProblem = "why" }, false, true, degraded},
+		"collation":            {func(_, b, _ *record.Member) { b.Fitness.CollationProblem = "why" }, false, true, degraded},
+		"weak commits":         {func(a, _, _ *record.Member) { a.Fitness.WeakCommits = []string{"role x"} }, true, false, "synchronous_commit"},
 		"cannot be followed":   {func(_, _, c *record.Member) { c.CannotFollow = []string{"b"} }, false, true, degraded},
 		"earlier release":      {func(_, b, c *record.Member) { b.Fitness, c.CannotFollow = nil, []string{"b"} }, true, false, ""},
 		"no recent check":      {func(_, b, _ *record.Member) { b.Fitness.Recent = false }, false, false, degraded},

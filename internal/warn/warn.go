@@ -38,6 +38,8 @@ const (
 	CannotStart      Code = "cannot_start"
 	Store            Code = "store"
 	StoreReadOnly    Code = "store_read_only"
+
+	SynchronousCommit Code = "synchronous_commit"
 )
 
 // These codes concern one node or one record.
@@ -74,7 +76,7 @@ func HealthCodes() []Code {
 		NoWrites, Maintenance, NodeDown, Standbys, Candidates, StoreMemberDown, StoreMembers,
 		StrictOff, ConfigDiffers, Preserved, Stray, LogicalSlot, LogicalSlotsLost, ConsumersStalled,
 		Subscription, Archive, AtRisk, WitnessFull, Zones, Wraparound, ReplayLag, Unfit,
-		CannotStart, Store, StoreReadOnly,
+		CannotStart, Store, StoreReadOnly, SynchronousCommit,
 	}
 }
 

@@ -54,7 +54,14 @@ type fitnessChecks struct {
 //
 // A database is not testable while a command such as CREATE DATABASE has locked it against logins. It
 // is dormant if nobody has used it on this primary. A login would make autovacuum visit it from then on.
-const fitnessQuery = `SELECT json_build_object(
+func fitnessQuery(version int) string {
+	miscollated := "NULL"
+	if version >= minVersionCollationTracking {
+		miscollated = "(SELECT json_agg(datname ORDER BY datname) FROM (" + collationQuery + ") mismatches)"
+	}
+	return `SELECT json_build_object(
+ 'miscollated', ` + miscollated + `,
+ 'weak', (` + weakCommitsQuery + `),
  'started', extract(epoch FROM pg_postmaster_start_time())::float8,
  'tls', current_setting('ssl')::bool,
  'file', current_setting('config_file'),
@@ -71,6 +78,15 @@ const fitnessQuery = `SELECT json_build_object(
      WHERE classid = 'pg_database'::regclass AND mode IN ('ShareLock', 'AccessExclusiveLock')) THEN 'locked'
    WHEN NOT pg_is_in_recovery() AND pg_stat_get_db_xact_commit(oid) = 0 THEN 'dormant' ELSE '' END)
   FROM pg_database WHERE datallowconn AND datconnlimit <> -2))`
+}
+
+// weakCommitsQuery returns pg.Fitness.WeakCommits.
+const weakCommitsQuery = `SELECT json_agg(scope ORDER BY scope) FROM (
+ SELECT coalesce(nullif(concat_ws(' in ', 'role ' || quote_ident(rolname), 'database ' || quote_ident(datname)), ''),
+   'all roles') AS scope
+ FROM pg_db_role_setting LEFT JOIN pg_authid r ON r.oid = setrole LEFT JOIN pg_database d ON d.oid = setdatabase,
+   unnest(setconfig) AS setting
+ WHERE setting ~* '^synchronous_commit=(off|false|no|0|local|remote_write)$') scopes`
 
 // fitnessRow is the result of fitnessQuery.
 type fitnessRow struct {
@@ -78,6 +94,8 @@ type fitnessRow struct {
 	TLS          bool              `json:"tls"`
 	Settings     []fileSetting     `json:"settings"` // in order of precedence, lowest first
 	MainFile     string            `json:"file"`
+	Miscollated  []string          `json:"miscollated"`
+	WeakCommits  []string          `json:"weak"`
 	InvalidRules string            `json:"rules"`
 	Databases    map[string]string `json:"databases"` // locked, dormant or "", by name
 }
@@ -88,7 +106,8 @@ func (c *Controller) CheckFitness(ctx context.Context, host string, suspects []s
 	// A login costs more than the query, so the first attempt is also the test of its database. The
 	// primary may have lost that database too, so its failure alone proves nothing.
 	f.round++
-	text, err := f.visit(ctx, testLogin, f.cfg.Database, f.clientSettings(), fitnessQuery)
+	query := fitnessQuery(f.cfg.version)
+	text, err := f.visit(ctx, testLogin, f.cfg.Database, f.clientSettings(), query)
 	if err == nil {
 		f.tested[f.cfg.Database] = f.round
 		delete(f.unopened, f.cfg.Database)
@@ -96,7 +115,7 @@ func (c *Controller) CheckFitness(ctx context.Context, host string, suspects []s
 	}
 	for _, database := range []string{"template1", f.cfg.Database} {
 		if err != nil {
-			text, err = f.visit(ctx, fallbackLogin, database, client.SettingsOf(f.cfg.version, true), fitnessQuery)
+			text, err = f.visit(ctx, fallbackLogin, database, client.SettingsOf(f.cfg.version, true), query)
 		}
 	}
 	var row fitnessRow
@@ -109,7 +128,13 @@ func (c *Controller) CheckFitness(ctx context.Context, host string, suspects []s
 	if err != nil {
 		return pg.Fitness{}, fmt.Errorf("could not check the server's configuration and databases: %w", err)
 	}
-	found := pg.Fitness{Unopened: maps.Clone(f.unopened), TLS: row.TLS, Parameters: f.parameterHashes(row.Settings)}
+	found := pg.Fitness{
+		Unopened:    maps.Clone(f.unopened),
+		Miscollated: row.Miscollated,
+		WeakCommits: row.WeakCommits,
+		TLS:         row.TLS,
+		Parameters:  f.parameterHashes(row.Settings),
+	}
 	problems, err := f.checkConfig(ctx, row, host)
 	if err != nil {
 		return pg.Fitness{}, fmt.Errorf("could not check the server's configuration: %w", err)

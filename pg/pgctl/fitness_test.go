@@ -139,3 +139,20 @@ func TestWaitingCommitIsReported(t *testing.T) {
 	require.NoError(t, a.SetSync(a.ctx(), pg.SyncSetting{}))
 	require.NoError(t, <-done)
 }
+
+func TestFitnessOfCollationsAndRoleSettings(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	a := newPrimary(t, "a", withTemplates)
+	a.sql("CREATE DATABASE shop TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'de' LOCALE 'C'")
+	a.sql("CREATE ROLE batch; ALTER ROLE batch SET synchronous_commit = remote_apply")
+	require.Empty(t, a.fitness().Miscollated)
+	require.Empty(t, a.fitness().WeakCommits)
+
+	a.sql("UPDATE pg_database SET datcollversion = '1' WHERE datname = 'shop'")
+	a.sql("ALTER ROLE batch IN DATABASE shop SET synchronous_commit = 'OFF'")
+	a.sql("ALTER DATABASE shop SET synchronous_commit = local; ALTER ROLE ALL SET synchronous_commit = remote_write")
+	found := a.fitness()
+	require.Equal(t, []string{"shop"}, found.Miscollated)
+	require.Equal(t, []string{"all roles", "database shop", "role batch in database shop"}, found.WeakCommits)
+}

@@ -19,6 +19,8 @@ const (
 	evidenceLifetime = 45 * time.Second
 	// maxUnopened limits the databases that a record lists.
 	maxUnopened = 100
+	// maxWeakCommits limits the roles and databases in record.Fitness.WeakCommits.
+	maxWeakCommits = 10
 )
 
 // Evidence schedules the checks of a pg.FitnessChecker, and derives record.Member.Fitness from their
@@ -65,6 +67,12 @@ func (e *Evidence) Complete(v View, found pg.Fitness) {
 		Unopened:   unopened[:min(len(unopened), maxUnopened)],
 		TLS:        found.TLS,
 		Parameters: found.Parameters,
+
+		CollationProblem: e.collationProblem(v, found),
+		CollationsMatch:  len(found.Miscollated) == 0,
+	}
+	if v.Server.IsPrimary() {
+		next.WeakCommits = found.WeakCommits[:min(len(found.WeakCommits), maxWeakCommits)]
 	}
 	failed := found.ConfigProblem != ""
 	if e.last.ConfigProblem != "" {
@@ -91,6 +99,22 @@ func (e *Evidence) Complete(v View, found pg.Fitness) {
 	}
 	e.last = found
 	e.published = next
+}
+
+// collationProblem returns the value of record.Fitness.CollationProblem. A mismatch that the leader has
+// too does not count, because no other node would be known to do better.
+func (e *Evidence) collationProblem(v View, found pg.Fitness) string {
+	leader, _ := v.Records.Member(v.leader())
+	switch {
+	case len(found.Miscollated) == 0, v.leader() == v.Name:
+		return ""
+	// The finding must outlast the leader's record, because it matters most in the next election.
+	case leader.Fitness == nil || !leader.Fitness.Recent:
+		return e.published.CollationProblem
+	case leader.Fitness.CollationsMatch:
+		return fmt.Sprintf("its host has another collation version than the primary's, so queries in database %q can miss rows", found.Miscollated[0])
+	}
+	return ""
 }
 
 // Record returns the value of record.Member.Fitness.

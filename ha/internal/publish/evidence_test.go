@@ -34,13 +34,13 @@ func TestFailureNeedsTwoChecks(t *testing.T) {
 			return e.Record(v.Now)
 		}
 		broken := pg.Fitness{ConfigProblem: "typo", Unopened: map[string]string{"shop": "damaged"}}
-		require.Equal(t, &record.Fitness{Unopened: []string{"shop"}}, check(broken))
+		require.Equal(t, &record.Fitness{Unopened: []string{"shop"}, CollationsMatch: true}, check(broken))
 		second := check(broken)
 		require.Equal(t, "typo", second.ConfigProblem)
 		require.NotEmpty(t, second.DatabaseProblem)
 		v.Records.Members[other].Value.Fitness.Unopened = []string{"shop"}
 		require.Empty(t, check(broken).DatabaseProblem, "the other node cannot open it either")
-		require.Equal(t, &record.Fitness{Recent: true}, check(pg.Fitness{}))
+		require.Equal(t, &record.Fitness{Recent: true, CollationsMatch: true}, check(pg.Fitness{}))
 		require.False(t, e.Record(v.Now.Add(evidenceLifetime)).Recent)
 		v.Records.Members[other].Value.Fitness.TLS = true
 		require.Equal(t, node == "b", check(pg.Fitness{}).ConfigProblem != "", "a replica needs TLS if the primary has it")
@@ -95,4 +95,21 @@ func TestStaleRecordsAndBlockedCommits(t *testing.T) {
 	require.True(t, s.commitBlocked(v))
 	v.Server.Senders[0].Replay++
 	require.False(t, s.commitBlocked(v))
+}
+
+func TestCollationMismatchCountsOnlyIfTheLeaderHasNone(t *testing.T) {
+	t.Parallel()
+	var e Evidence
+	v := evidenceView("b")
+	isUnfit := func(leader *record.Fitness, miscollated ...string) bool {
+		v.Records.Members[0].Value.Fitness = leader
+		e.Complete(v, pg.Fitness{Miscollated: miscollated})
+		return e.Record(v.Now).CollationProblem != ""
+	}
+	matches := &record.Fitness{Recent: true, CollationsMatch: true}
+	require.False(t, isUnfit(nil, "shop"))
+	require.True(t, isUnfit(matches, "shop"))
+	require.True(t, isUnfit(nil, "shop"), "the leader has failed")
+	require.False(t, isUnfit(&record.Fitness{Recent: true}, "shop"), "the leader has a mismatch, or runs an earlier release")
+	require.False(t, isUnfit(matches))
 }

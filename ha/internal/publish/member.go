@@ -149,7 +149,10 @@ func evidenceChanged(before, next *record.Fitness) bool {
 	if before == nil || next == nil {
 		return false
 	}
-	return before.Recent != next.Recent || !slices.Equal(before.Unopened, next.Unopened)
+	return before.Recent != next.Recent ||
+		before.CollationsMatch != next.CollationsMatch ||
+		before.CollationProblem != next.CollationProblem ||
+		!slices.Equal(before.Unopened, next.Unopened)
 }
 
 // guard returns the condition for the next write of members/<host>.
