@@ -48,9 +48,9 @@ func (a *app) remove() *cobra.Command {
 timing.removal_delay. The other nodes drop their replication slots for it, which
 releases the WAL retained for it. The primary changes the quorum safely, so a commit
 never has fewer copies than the replication mode guarantees. With strict, if no
-replica is running, the node stays in the quorum until one is streaming. The command
-reports that and does not wait. The last replica next to a witness stays too. Commits
-then continue without a second copy, so the command exits with status 3.
+replica is running, the node stays in the quorum until one is streaming, and commits
+wait until then. The last replica next to a witness stays too, and commits then continue
+without a second copy. In both cases, the command does not wait and exits with status 3.
 
 With embedded etcd, the node's etcd member is removed too. No file needs to be edited.
 
@@ -172,19 +172,20 @@ func (a *app) finishRemoval(ctx context.Context, c *client, result removed, hasE
 		}
 	}
 	result.Removed = true
+	if c.json {
+		if err := a.printJSON(result); err != nil {
+			return err
+		}
+	}
 	switch {
 	case result.onWitness:
-		if c.json {
-			if err := a.printJSON(result); err != nil {
-				return err
-			}
-		}
 		return &outcomeError{code: ExitFailed, err: fmt.Errorf("the removal is pending: %s stays in the quorum until another replica is streaming, because a witness cannot replace the primary; "+
 			"until then, commits have only one copy and failover is not possible, so add a database server with pghad bundle", node)}
-	case c.json:
-		return a.printJSON(result)
 	case result.Pending:
-		return a.print(node + " was removed, and will leave the quorum when another replica is streaming; commits wait until then, so add a node\n")
+		return &outcomeError{code: ExitFailed, err: fmt.Errorf("the removal is pending: %s stays in the quorum until another replica is streaming; "+
+			"commits wait until then, so start or add a replica", node)}
+	case c.json:
+		return nil
 	}
 	return a.print(node + " was removed from the quorum; the other nodes will drop their replication slots for it\n")
 }

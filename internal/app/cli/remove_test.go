@@ -41,7 +41,7 @@ func TestRemove(t *testing.T) {
 	// The last member cannot leave the quorum until another replica is streaming.
 	s.Put(map[string]any{s.keys.Member("b"): nil, s.keys.Alive("b"): nil})
 	got = remove("b", "-o", "json")
-	require.Equal(t, 0, got.code, got.err)
+	require.Equal(t, 3, got.code, got.err)
 	require.JSONEq(t, `{"node": "b", "removed": true, "pending": true}`, got.out)
 }
 
