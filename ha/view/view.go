@@ -184,6 +184,8 @@ type Data struct {
 	Earlier string `json:"earlier,omitempty"`
 
 	Command string `json:"-"` // the command whose --finish deletes the previous data
+	// NeedsAll is true if that command needs --all, because some of the data is from the other command.
+	NeedsAll bool `json:"-"`
 }
 
 // Node describes one node, as reported by the node itself and by the leader.

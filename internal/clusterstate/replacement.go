@@ -16,8 +16,8 @@ func DescribePending(p record.PendingReplacement) string {
 		p.What, p.Node, p.At)
 }
 
-// FinishCommand returns "upgrade" or "restore", whichever the operator expects to run with --finish
-// after a data replacement. The two commands have the same effect.
+// FinishCommand returns "upgrade" or "restore", whichever the operator must run with --finish after
+// a data replacement.
 func FinishCommand(g record.Generation) string {
 	undidRestore := g.Cause == record.GenerationUndone && g.Previous != nil && g.Previous.Major <= g.Major
 	if g.Cause == record.GenerationRestored || undidRestore {

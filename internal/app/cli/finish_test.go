@@ -7,6 +7,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/cli"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -15,18 +16,33 @@ func TestFinish(t *testing.T) {
 	server := testbed.StartEtcd(t)
 	restored := record.Generation{Format: record.Format, Number: 3, Nonce: "3", Cause: record.GenerationRestored, What: "third"}
 
-	t.Run("names all unfinished replacements", func(t *testing.T) {
+	t.Run("deletes the other command's data only with --all", func(t *testing.T) {
 		t.Parallel()
 		s := newFakeCluster(t, server, "finishall")
 		g := restored
 		g.Previous = &record.Generation{Number: 2, Cause: record.GenerationUpgraded, What: "second"}
 		g.Previous.Previous = &record.Generation{Number: 1, Cause: record.GenerationRestored, What: "first", Finished: "2026-05-04T02:00:00Z"}
 		s.Put(map[string]any{s.keys.Generation(): g})
-		got := s.run(t.Context(), "restore", "--finish", "--yes")
+		for _, command := range []string{"restore", "upgrade"} {
+			got := s.run(t.Context(), command, "--finish", "--yes")
+			require.Equal(t, cli.ExitRefused, got.code, got.err)
+			require.True(t, s.Records().Generation.Value.Keeps())
+		}
+		got := s.run(t.Context(), "restore", "--finish", "--all", "--yes")
 		require.Equal(t, 0, got.code, got.err)
 		require.Contains(t, got.err, "(third)")
 		require.Contains(t, got.err, "(second)")
 		require.NotContains(t, got.err, "(first)")
+		require.False(t, s.Records().Generation.Value.Keeps())
+	})
+	t.Run("deletes its own data", func(t *testing.T) {
+		t.Parallel()
+		s := newFakeCluster(t, server, "finishown")
+		g := restored
+		g.Previous = &record.Generation{Number: 2, Cause: record.GenerationUpgraded, Finished: "2026-05-04T02:00:00Z"}
+		s.Put(map[string]any{s.keys.Generation(): g})
+		got := s.run(t.Context(), "restore", "--finish", "--yes")
+		require.Equal(t, 0, got.code, got.err)
 		require.False(t, s.Records().Generation.Value.Keeps())
 	})
 	t.Run("an announcement in an empty store can be forgotten", func(t *testing.T) {

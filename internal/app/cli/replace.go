@@ -25,9 +25,9 @@ import (
 // replaceFlags are the flags that upgrade and restore share.
 type replaceFlags struct {
 	clientFlags
-	yes, undo, finish bool
-	allowDataLoss     bool
-	maxPause          time.Duration
+	yes, undo, finish  bool
+	all, allowDataLoss bool
+	maxPause           time.Duration
 }
 
 func (f *replaceFlags) add(cmd *cobra.Command, what string) {
@@ -35,7 +35,8 @@ func (f *replaceFlags) add(cmd *cobra.Command, what string) {
 	flags := cmd.Flags()
 	flags.BoolVarP(&f.yes, "yes", "y", false, "do not ask for confirmation")
 	flags.BoolVar(&f.undo, "undo", false, "return the cluster to this node's data from before "+what+", without the later commits")
-	flags.BoolVar(&f.finish, "finish", false, "delete the data from before every unfinished upgrade and restore, on every node")
+	flags.BoolVar(&f.finish, "finish", false, "delete the data from before every unfinished "+cmd.Name()+", on every node")
+	flags.BoolVar(&f.all, "all", false, "with --finish, delete the data from before both upgrades and restores")
 	addDuration(flags, &f.maxPause, "max-pause", replace.DefaultMaxPause, "roll back if the new data is not in place after clients have waited for this `DURATION`")
 	cmd.MarkFlagsMutuallyExclusive("undo", "finish")
 }
@@ -105,11 +106,14 @@ func endReplacement(ctx context.Context, a *app, flags replaceFlags, upgrade boo
 			return a.print("done; start pghad on this node first, then on the others\n")
 		})
 	}
-	return a.finishReplacement(ctx, flags)
+	if upgrade {
+		return a.finishReplacement(ctx, flags, "upgrade")
+	}
+	return a.finishReplacement(ctx, flags, "restore")
 }
 
-// finishReplacement implements --finish.
-func (a *app) finishReplacement(ctx context.Context, flags replaceFlags) error {
+// finishReplacement implements --finish of the given command.
+func (a *app) finishReplacement(ctx context.Context, flags replaceFlags, command string) error {
 	c, o, err := a.openOperator(ctx, flags.clientFlags)
 	if err != nil {
 		return err
@@ -119,6 +123,12 @@ func (a *app) finishReplacement(ctx context.Context, flags replaceFlags) error {
 	if err != nil {
 		return err
 	}
+	g := records.Generation.Value
+	// A node deletes all of its retained data at once, including what the other command's --undo needs.
+	if other, found := clusterview.UnfinishedByOther(g, command); found && !flags.all {
+		return &outcomeError{code: ExitRefused, err: fmt.Errorf("nothing was deleted, because that would include the data from before %s (%s), which is not from pghad %s; "+
+			"if you no longer need any of the retained data, run pghad %[3]s --finish --all", other.At, other.What, command)}
+	}
 	finish := o.FinishGenerationDiscardingWAL
 	if !flags.allowDataLoss {
 		finish = o.FinishGeneration
@@ -126,7 +136,6 @@ func (a *app) finishReplacement(ctx context.Context, flags replaceFlags) error {
 			return &outcomeError{code: ExitRefused, err: fmt.Errorf("%w; see that node's log for the cause, or add --allow-data-loss to delete the WAL", err)}
 		}
 	}
-	g := records.Generation.Value
 	if g.Keeps() || flags.allowDataLoss && g.Number > 0 {
 		a.sayf("Every node will delete the data that it retains from before:")
 		for _, line := range describeDeletion(g) {

@@ -49,6 +49,9 @@ restore, with pghad stopped on every node.`,
 		Example: "  pghad restore --time '2026-05-04 13:59:00+02'\n  pghad restore --undo\n  pghad restore --finish",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
+			if flags.all && !flags.finish {
+				return &usageError{errors.New("--all requires --finish")}
+			}
 			if flags.allowDataLoss && !flags.finish {
 				return &usageError{errors.New("--allow-data-loss requires --finish")}
 			}

@@ -48,6 +48,9 @@ node, and run --undo on the replica that pghad list names.`,
 		RunE: a.command(func(cmd *cobra.Command) error {
 			request.AllowDataLoss = flags.allowDataLoss
 			given := func(names ...string) bool { return slices.ContainsFunc(names, cmd.Flags().Changed) }
+			if flags.all && !flags.finish {
+				return &usageError{errors.New("--all requires --finish")}
+			}
 			ending := flags.undo || flags.finish
 			offline := request.Copy || request.BinDir != ""
 			hasUpgradeOptions := offline || request.Check || given("to", "max-pause", "allow-single-copy")

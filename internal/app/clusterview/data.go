@@ -24,6 +24,7 @@ func buildData(records record.Cluster) *Data {
 		Void:       g.Void,
 	}
 	data.Command = clusterstate.FinishCommand(g)
+	_, data.NeedsAll = UnfinishedByOther(g, data.Command)
 	var earlier []string
 	for _, unfinished := range UnfinishedBefore(g) {
 		earlier = append(earlier, fmt.Sprintf("%s (at %s)", unfinished.What, unfinished.At))
@@ -44,6 +45,17 @@ func UnfinishedBefore(g record.Generation) (earlier []record.Generation) {
 		earlier = append(earlier, *g.Previous)
 	}
 	return earlier
+}
+
+// UnfinishedByOther returns the newest unfinished replacement that does not belong to the given command,
+// which is "upgrade" or "restore".
+func UnfinishedByOther(newest record.Generation, command string) (record.Generation, bool) {
+	for _, g := range append([]record.Generation{newest}, UnfinishedBefore(newest)...) {
+		if g.Keeps() && clusterstate.FinishCommand(g) != command {
+			return g, true
+		}
+	}
+	return record.Generation{}, false
 }
 
 // dataLines describes the pending replacement, the void replacement and the retained data, as far
@@ -72,6 +84,9 @@ func retainedLine(d *Data) string {
 		where = " (complete copy on " + d.Keeper + ")"
 	}
 	line := fmt.Sprintf("%s (on %s at %s); the previous data is retained%s until you run pghad %s --finish", d.What, d.Node, d.At, where, d.Command)
+	if d.NeedsAll {
+		line += " --all"
+	}
 	if d.Earlier != "" {
 		line += ", which also deletes the data needed to undo: " + d.Earlier
 	}
