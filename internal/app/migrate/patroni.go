@@ -165,24 +165,35 @@ func (c *converter) replicationMode() {
 	mode := c.get("@.synchronous_mode")
 	strict := c.get("@.synchronous_mode_strict")
 	count := c.get("@.synchronous_node_count")
+	// Only a value that someone has written down may give up one of pghad's defaults.
+	synchronous, modeIsChosen := parseBool(mode.text())
 	switch {
 	case strings.EqualFold(mode.text(), "quorum"):
 		c.set("mode", "quorum", mode)
 		c.report("pghad derives the number of standbys that a commit waits for from the number of nodes; see /usr/share/doc/pghad/docs/topologies.md",
 			orDefault(count, "synchronous_node_count"))
-	case c.boolean(mode):
+	case synchronous:
 		c.set("mode", "sync", mode)
 		if n, _ := parseInt(count.text(), nil); n > 1 {
 			c.report(fmt.Sprintf("commits wait for one standby instead of %d; with mode: quorum, that number grows with the number of nodes", n), count)
 		}
 		c.omit("commits wait for one standby in sync mode", count)
-	default:
+	case modeIsChosen:
 		c.set("mode", "async")
-		c.report("is off, so mode is set to async, in which a failover may lose commits; use mode: quorum to prevent that", orDefault(mode, "synchronous_mode"))
+		c.report("is off, so mode is set to async, in which a failover may lose commits; use mode: quorum to prevent that", mode)
+		c.omit("synchronous mode is off", strict, count, c.get("@.maximum_lag_on_syncnode"))
+	default:
+		c.report("is not set or is invalid, so pghad's default applies: every commit waits for a replica, even if none is running; "+
+			"set mode: async to keep Patroni's behavior, in which a failover may lose commits", orDefault(mode, "synchronous_mode"))
 		c.omit("synchronous mode is off", strict, count, c.get("@.maximum_lag_on_syncnode"))
 	}
-	if c.key("mode") != "async" {
-		c.set("strict", c.boolean(strict), strict)
+	if c.key("mode") == "quorum" || synchronous {
+		if value, chosen := parseBool(strict.text()); chosen {
+			c.set("strict", value, strict)
+		} else {
+			c.report("is not set or is invalid, so pghad's default applies: commits wait while no replica is running; "+
+				"set strict: false to keep Patroni's behavior, in which such commits have only one copy", orDefault(strict, "synchronous_mode_strict"))
+		}
 	}
 	lag := c.get("@.maximum_lag_on_failover")
 	if n, valid := parseInt(lag.text(), byteUnits); valid && n >= 0 {

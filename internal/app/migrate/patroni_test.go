@@ -366,3 +366,18 @@ func FuzzFromPatroni(f *testing.F) {
 		}
 	})
 }
+
+func TestOnlyExplicitValuesWeakenDurability(t *testing.T) {
+	t.Parallel()
+	for shared, want := range map[string][2]any{
+		"":                               {nil, nil},
+		"synchronous_mode: maybe":        {nil, nil},
+		"synchronous_mode_strict: false": {nil, nil},
+		"synchronous_mode: false":        {"async", nil},
+		"synchronous_mode: true":         {"sync", nil},
+		"synchronous_mode: quorum, synchronous_mode_strict: false": {"quorum", false},
+	} {
+		result := convert(t, "{scope: shop, name: a, postgresql: {data_dir: /data}, bootstrap: {dcs: {"+shared+"}}}", newSite(t, nil))
+		require.Equal(t, want, [2]any{result.Keys["mode"], result.Keys["strict"]}, shared)
+	}
+}

@@ -29,13 +29,13 @@ api:
   password: "2c7f7edd5529fe19f678d21edcc35fb410bce67681b0e3857fad40a08f3ecdc8"
 mode: quorum
 maximum_lag_on_failover: 1
-strict: false
 
 # environment: no PATRONI_ variables are set; if Patroni's service sets any, run this command with the same variables
 # bootstrap.dcs: holds only the initial settings; later changes made with patronictl edit-config could not be read (open /pgdata/data/patroni.dynamic.json: no such file or directory); run this command on the node, as root
 # namespace (default): pghad keeps its records under /pghad/carts/ instead; allow the store's user to access that prefix, and update tools that read the store, such as vip-manager or confd
 # kubernetes: pghad uses the pod's service account and namespace unless you set dcs.kubeconfig, needs its own RBAC rules, and sets the label role to primary or replica; it does not manage Endpoints, so update your Services as in examples/kubernetes
 # synchronous_node_count (default): pghad derives the number of standbys that a commit waits for from the number of nodes; see /usr/share/doc/pghad/docs/topologies.md
+# synchronous_mode_strict (default): is not set or is invalid, so pghad's default applies: commits wait while no replica is running; set strict: false to keep Patroni's behavior, in which such commits have only one copy
 # bootstrap.dcs.maximum_lag_on_failover: was raised to 1, which is the lowest limit that pghad accepts
 # ttl (default): pghad uses its own timing; see timing in pghad help config, and /usr/share/doc/pghad/docs/failover.md for the duration of a failover
 # failsafe_mode (default): is off in Patroni, but a primary keeps accepting writes during a store outage if it can reach enough replicas

@@ -35,13 +35,12 @@ api:
     key_file: /etc/mail/api.pem
     ca_file: /etc/mail/ca.pem
     client_certificates: true
-mode: async
 
 # environment: no PATRONI_ variables are set; if Patroni's service sets any, run this command with the same variables
 # bootstrap.dcs: holds only the initial settings; later changes made with patronictl edit-config could not be read (open /mail/data/patroni.dynamic.json: no such file or directory); run this command on the node, as root
 # namespace (default): pghad keeps its records under /pghad/mail/ instead; allow the store's user to access that prefix, and update tools that read the store, such as vip-manager or confd
 # zookeeper.set_acls."digest:mail": set dcs.acl to restrict access to pghad's znodes
-# synchronous_mode (default): is off, so mode is set to async, in which a failover may lose commits; use mode: quorum to prevent that
+# synchronous_mode (default): is not set or is invalid, so pghad's default applies: every commit waits for a replica, even if none is running; set mode: async to keep Patroni's behavior, in which a failover may lose commits
 # ttl (default): pghad uses its own timing; see timing in pghad help config, and /usr/share/doc/pghad/docs/failover.md for the duration of a failover
 # failsafe_mode (default): is off in Patroni, but a primary keeps accepting writes during a store outage if it can reach enough replicas
 # check_timeline (default): is off in Patroni, but elections always compare timelines
