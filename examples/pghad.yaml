@@ -70,6 +70,7 @@ postgres:
   replication:
     #user: replicator
     #manage_role: true # if false, you maintain the role and pghad only reports problems
+    #limit_by_hba: false      # true admits the role only from the addresses of the replication rules in hba
     password_file: /etc/pghad/replication-password
     #sslmode: verify-full      # default: prefer; requires the ssl parameters below
     #sslrootcert: /etc/pghad/nodes-ca.pem

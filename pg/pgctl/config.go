@@ -83,6 +83,10 @@ type Config struct {
 	// A rule in HBA then applies to ReplicationUser only if it names that role and precedes all rules
 	// for groups of users.
 	RequireSSL bool
+	// LimitReplication admits the other servers only from this host, and from the addresses that the
+	// rules for replication in HBA allow for ReplicationUser. A rule for groups of users then does not
+	// admit that role to Database. Default: the other servers can connect from any address.
+	LimitReplication bool
 
 	// Parameters holds postgresql.conf settings by name. Managed parameters are rejected; see
 	// Managed.
@@ -434,30 +438,31 @@ func (cfg *Config) runner() process.Config {
 // files returns the settings from which the server's configuration files are generated.
 func (cfg *Config) files(archiveCommand string) conf.Config {
 	return conf.Config{
-		DataDir:         cfg.DataDir,
-		SocketDir:       cfg.SocketDir,
-		ListenHost:      cfg.ListenHost,
-		Port:            cfg.Port,
-		Name:            cfg.Name,
-		Version:         cfg.version,
-		User:            cfg.account,
-		Superuser:       cfg.Superuser,
-		MonitorUser:     cfg.MonitorUser,
-		ReplicationUser: cfg.ReplicationUser,
-		WitnessUser:     cfg.WitnessUser,
-		Database:        cfg.Database,
-		Passfile:        cfg.passfile(),
-		TLS:             cfg.tls(),
-		RequireTLS:      cfg.RequireSSL,
-		Ident:           cfg.Ident,
-		ArchiveCommand:  archiveCommand,
-		ArchiveTimeout:  cfg.Archive.Timeout,
-		Service:         cfg.Commands != nil,
-		ConnectTimeout:  cfg.ConnectTimeout,
-		StreamTimeout:   cfg.StreamTimeout,
-		Logger:          cfg.Logger,
-		ExtraSocketDirs: cfg.ExtraSocketDirs,
-		Defaults:        cfg.Defaults,
+		DataDir:          cfg.DataDir,
+		SocketDir:        cfg.SocketDir,
+		ListenHost:       cfg.ListenHost,
+		Port:             cfg.Port,
+		Name:             cfg.Name,
+		Version:          cfg.version,
+		User:             cfg.account,
+		Superuser:        cfg.Superuser,
+		MonitorUser:      cfg.MonitorUser,
+		ReplicationUser:  cfg.ReplicationUser,
+		WitnessUser:      cfg.WitnessUser,
+		Database:         cfg.Database,
+		Passfile:         cfg.passfile(),
+		TLS:              cfg.tls(),
+		RequireTLS:       cfg.RequireSSL,
+		LimitReplication: cfg.LimitReplication,
+		Ident:            cfg.Ident,
+		ArchiveCommand:   archiveCommand,
+		ArchiveTimeout:   cfg.Archive.Timeout,
+		Service:          cfg.Commands != nil,
+		ConnectTimeout:   cfg.ConnectTimeout,
+		StreamTimeout:    cfg.StreamTimeout,
+		Logger:           cfg.Logger,
+		ExtraSocketDirs:  cfg.ExtraSocketDirs,
+		Defaults:         cfg.Defaults,
 	}
 }
 

@@ -152,6 +152,7 @@ type Replication struct {
 	Password     Secret
 	PasswordFile string
 	ManageRole   bool
+	LimitByHBA   bool
 
 	SSLMode     string // the SSL fields have the same meaning as in libpq
 	SSLRootCert string

@@ -344,6 +344,11 @@ func postgresKeys() []Key {
 			Doc:   "lets pghad create and repair the replication role, including its privileges, password, expiry, connection limit and settings; if false, pghad creates the role in a new cluster and afterwards only reports problems",
 		},
 		{
+			Name: "postgres.replication.limit_by_hba", scope: bundled, witness: ignored, pgctl: "LimitReplication", Default: "false",
+			field: func(c *Config) any { return &c.Postgres.Replication.LimitByHBA },
+			Doc:   "admits the replication role only from the addresses that the replication rules in postgres.hba allow, which must cover every node; pghad migrate sets it",
+		},
+		{
 			Name: "postgres.replication.sslmode", scope: local, pgctl: "RequireSSL SSLMode", Default: "prefer", OneOf: []string{"disable", "allow", "prefer", "require", sslVerifyCA, sslVerifyFull},
 			field: func(c *Config) any { return &c.Postgres.Replication.SSLMode },
 			Doc:   "libpq sslmode for connections between nodes; require or stricter also rejects unencrypted replication connections, and needs ssl, ssl_cert_file and ssl_key_file in postgres.parameters",

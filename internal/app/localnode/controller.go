@@ -45,6 +45,7 @@ func ControllerConfig(cfg *config.Config, at Address, binDir string, logger *slo
 		ReplicationUser:     p.Replication.User,
 		ReplicationPassword: p.Replication.Password.Reveal(),
 		WitnessUser:         witnessUser(cfg),
+		LimitReplication:    p.Replication.LimitByHBA,
 		UnmanagedRole:       !p.Replication.ManageRole,
 		SSLMode:             p.Replication.SSLMode,
 		SSLRootCert:         p.Replication.SSLRootCert,

@@ -43,6 +43,8 @@ func (c *converter) encrypted() bool {
 	return slices.Contains([]string{"require", "verify-ca", "verify-full"}, c.key(replicationKey+"sslmode"))
 }
 
+func (c *converter) limitsReplication() bool { return c.Keys[replicationKey+"limit_by_hba"] == true }
+
 // rules converts pg_hba.conf and pg_ident.conf. All rules are kept, including those for
 // replication, which backup tools and the replicas that Patroni still manages depend on.
 func (c *converter) rules() {
@@ -56,6 +58,10 @@ func (c *converter) rules() {
 	}
 	if len(hba) > 0 {
 		c.set("postgres.hba", hba)
+		// These rules have admitted all of Patroni's members, so they admit pghad's nodes too.
+		c.set(replicationKey+"limit_by_hba", true)
+		c.remark("role "+c.replicationUser(), "can replicate, and connect to the database postgres, only from this host and from the addresses "+
+			"that the replication rules in postgres.hba allow, with scram-sha-256; add a rule there before you add a node")
 	}
 	ident, err := c.ruleFile("pg_ident", "ident_file")
 	if len(ident) > 0 {
@@ -209,7 +215,7 @@ func (c *converter) rulesFor(kind, database, user string) []rule {
 func (c *converter) compareRules(generated []string) {
 	for _, line := range generated {
 		ours := rule(conf.SplitRule(line))
-		if len(ours) < 5 {
+		if len(ours) < 5 || ours.kind() != "local" && c.limitsReplication() { // See rules for that note.
 			continue
 		}
 		kind := "host"

@@ -39,15 +39,16 @@ type Config struct {
 	User       host.User
 	Service    bool // a service starts the server, possibly with its own configuration file
 
-	Superuser       string
-	MonitorUser     string // "" if there is no monitoring role
-	ReplicationUser string
-	WitnessUser     string // "" if witnesses use ReplicationUser
-	Database        string
-	Passfile        string     // file that holds the password of ReplicationUser
-	TLS             client.TLS // for outgoing connections to other servers
-	RequireTLS      bool       // require TLS from other servers, and a client certificate if TLS.Cert is set
-	Ident           []string   // user-supplied pg_ident.conf lines
+	Superuser        string
+	MonitorUser      string // "" if there is no monitoring role
+	ReplicationUser  string
+	WitnessUser      string // "" if witnesses use ReplicationUser
+	Database         string
+	Passfile         string     // file that holds the password of ReplicationUser
+	TLS              client.TLS // for outgoing connections to other servers
+	RequireTLS       bool       // require TLS from other servers, and a client certificate if TLS.Cert is set
+	LimitReplication bool       // see pgctl.Config.LimitReplication
+	Ident            []string   // user-supplied pg_ident.conf lines
 
 	ExtraSocketDirs []string
 	Defaults        map[string]string // see pgctl.Config.Defaults
@@ -249,9 +250,10 @@ func (c *Files) hba(gateOpen bool) string {
 		fmt.Fprintf(&b, "local all %s peer map=%s\n", pg.QuoteIdentifier(c.MonitorUser), identMap)
 	}
 	b.WriteString("\n# Other servers in the cluster: streaming replication, base backups and pg_rewind.\n")
-	kind, method := c.peerRule()
-	fmt.Fprintf(&b, "%s replication %s all %s\n", kind, replication, method)
-	fmt.Fprintf(&b, "%s %s %s all %s\n", kind, pg.QuoteIdentifier(c.Database), replication, method)
+	for _, peer := range c.peerRules() {
+		fmt.Fprintf(&b, "%s replication %s %s %s\n", peer.kind, replication, peer.address, peer.method)
+		fmt.Fprintf(&b, "%s %s %s %s %s\n", peer.kind, pg.QuoteIdentifier(c.Database), replication, peer.address, peer.method)
+	}
 	if c.WitnessUser != "" {
 		witness := pg.QuoteIdentifier(c.WitnessUser)
 		fmt.Fprintf(&b, "\n# Witnesses: only physical replication.\nhostssl replication %s all cert\nhost all,replication %[1]s all reject\n", witness)
@@ -261,12 +263,19 @@ func (c *Files) hba(gateOpen bool) string {
 		return b.String()
 	}
 	b.WriteString("\n# Clients.\n")
-	guarded := !c.clientCertificates()
+	// A rule for all users would admit the replication role with its password alone, and from any address
+	// that clients may use. In Database, that role can read every file of the server.
+	closed := ""
+	switch {
+	case c.clientCertificates():
+		closed = "all,replication"
+	case c.LimitReplication:
+		closed = pg.QuoteIdentifier(c.Database)
+	}
 	for _, line := range c.HBA {
-		// A rule for all users would admit the replication role with its password alone.
-		if !guarded && c.endsExceptions(line) {
-			fmt.Fprintf(&b, "host all,replication %s all reject\n", replication)
-			guarded = true
+		if closed != "" && c.endsExceptions(line) {
+			fmt.Fprintf(&b, "host %s %s all reject\n", closed, replication)
+			closed = ""
 		}
 		b.WriteString(terminated(line))
 	}

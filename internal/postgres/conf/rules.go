@@ -153,7 +153,7 @@ func ReadRules(path string) ([]Rule, error) {
 // ruleReader collects the errors of ReadRules.
 type ruleReader struct{ errs []error }
 
-func (r *ruleReader) read(path string, depth int) (rules []Rule) {
+func (r *ruleReader) read(path string, depth int) []Rule {
 	text, err := os.ReadFile(path) //nolint:gosec // the server's own file
 	if err == nil && depth > maxIncludes {
 		err = errors.New(path + " includes itself")
@@ -162,8 +162,12 @@ func (r *ruleReader) read(path string, depth int) (rules []Rule) {
 		r.errs = append(r.errs, err)
 		return nil
 	}
-	dir := filepath.Dir(path)
-	for _, rule := range SplitRules(string(text)) {
+	return r.expandAll(SplitRules(string(text)), filepath.Dir(path), depth)
+}
+
+// expandAll expands the references to other files in the rules of a file in dir.
+func (r *ruleReader) expandAll(written []Rule, dir string, depth int) (rules []Rule) {
+	for _, rule := range written {
 		if !rule.IsInclude() {
 			if expanded := r.expand(rule, dir, depth); len(expanded) > 0 {
 				rules = append(rules, expanded)

@@ -23,6 +23,7 @@ postgres:
   replication:
     user: replicator
     password: rep-pass
+    limit_by_hba: true
   parameters:
     logging_collector: "on"
     max_connections: "200"
@@ -67,12 +68,11 @@ callbacks:
 # member_slots_ttl (default): pghad keeps the slot of an absent node until it exceeds max_slot_wal_keep_size; set postgres.member_slots_ttl to drop it earlier
 # postgresql.config_dir: pghad moves the configuration into the data directory, so later edits in /etc/postgresql/15/main have no effect
 # role replicator: pghad grants it the functions that pg_rewind needs, which can read the server's files, and resets its password, expiry and settings; see postgres.replication.manage_role
+# role replicator: can replicate, and connect to the database postgres, only from this host and from the addresses that the replication rules in postgres.hba allow, with scram-sha-256; add a rule there before you add a node
 # postgresql.conf: could not be read, so parameters outside Patroni's configuration were not compared; run this command on the node, as root
 # parameter cluster_name: changes from "15-main" to "db1-example-org"
 # parameters: pghad changes these defaults: hot_standby_feedback from off to on, restart_after_crash from on to off, sync_replication_slots from off to on, wal_receiver_status_interval from 10s to 1s, wal_receiver_timeout from 60s to 8000ms, wal_retrieve_retry_interval from 5s to 100ms, wal_sender_timeout from 60s to 8000ms
 # replication: each replica's slot is named pghad_NODE, and its application_name is NODE.INCARNATION; update monitoring that depends on them
-# pg_hba.conf: pghad puts the rule "host replication replicator all scram-sha-256" first, so it takes precedence over "host replication all 10.0.0.0/24 md5"
-# pg_hba.conf: pghad puts the rule "host postgres replicator all scram-sha-256" first, so it takes precedence over "host all all 10.0.0.0/24 md5"
 # restapi: has no authentication, which pghad requires for requests that change something; api.username and api.password were generated, and are the same on all nodes
 # postgresql.callbacks.on_role_change: pghad passes only the roles primary and replica, never master or demoted, and kills a callback after callbacks.timeout (1m)
 # postgresql.create_replica_method, postgresql.pg_clonecluster.command: pghad clones with pg_basebackup and its own options; set postgres.clone_command to use another method

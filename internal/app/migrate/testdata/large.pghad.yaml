@@ -33,6 +33,7 @@ postgres:
   replication:
     user: streamer
     password: secret-0123
+    limit_by_hba: true
     sslmode: verify-full
     sslrootcert: /etc/ledger/ca.pem
     sslcert: /etc/ledger/host.pem
@@ -165,6 +166,7 @@ log:
 # bootstrap.dcs.slots.events.plugin: pghad preserves a logical slot across a failover only on PostgreSQL 17 and later, if the slot has the failover option
 # bootstrap.dcs.slots.reports.type, slots.wal_archiver.type (default): remove a slot from postgres.slots if it belongs to a Patroni member, because pghad's nodes use their own slots and it would retain WAL
 # role streamer: pghad grants it the functions that pg_rewind needs, which can read the server's files, and resets its password, expiry and settings; see postgres.replication.manage_role
+# role streamer: can replicate, and connect to the database postgres, only from this host and from the addresses that the replication rules in postgres.hba allow, with scram-sha-256; add a rule there before you add a node
 # postgresql.recovery_conf.recovery_min_apply_delay: set tags.nosync: true on a delayed replica, so that commits and elections do not wait for it
 # postgresql.recovery_conf.restore_command: replicas stream, and use this command only for WAL that the primary no longer has; pghad restore uses it too
 # postgresql.conf: could not be read, so parameters outside Patroni's configuration were not compared; run this command on the node, as root
@@ -180,8 +182,6 @@ log:
 # parameters: pghad changes these defaults: sync_replication_slots from off to on, wal_retrieve_retry_interval from 5s to 100ms
 # replication: each replica's slot is named pghad_NODE, and its application_name is NODE.INCARNATION; update monitoring that depends on them
 # pg_hba.conf: pghad puts the rule "local all dba peer map=pghad" first, so it takes precedence over "local all dba peer map=operators"
-# pg_hba.conf: pghad puts the rule "hostssl replication streamer all scram-sha-256 clientcert=verify-ca" first, so it takes precedence over "hostssl replication streamer 192.0.2.0/28 scram-sha-256"
-# pg_hba.conf: pghad puts the rule "hostssl postgres streamer all scram-sha-256 clientcert=verify-ca" first, so it takes precedence over "hostssl all @/srv/ledger/data/auditors 192.0.2.64 255.255.255.192 scram-sha-256" and 1 more
 # postgres.hba: refers to other files, whose rules were not compared; keep those files on every node
 # restapi.verify_client: requests that change something now need the API password instead of a client certificate; api.tls.client_certificates would also require a certificate for health checks
 # restapi.allowlist, restapi.allowlist_include_members: Patroni applies the allowlist only to requests that change something, whereas api.allow also applies to health checks, so it was not set; such requests now need only the credentials, unless you list all nodes, load balancers and monitoring hosts in api.allow
