@@ -28,11 +28,11 @@ func HasUnlogged(dataDir string) (bool, error) {
 }
 
 func hasInitFork(database string) (bool, error) {
-	directory, err := os.Open(database)
+	directory, err := os.Open(database) //nolint:gosec // a directory of the server
 	if err != nil {
 		return false, fmt.Errorf("could not list the files of a database: %w", err)
 	}
-	defer directory.Close()
+	defer directory.Close() //nolint:errcheck // only read
 	for {
 		names, err := directory.Readdirnames(1024)
 		switch {
