@@ -179,6 +179,9 @@ func (c *converter) managedParameters(before map[string]string) {
 	archives := on || strings.EqualFold(before["archive_mode"], "always")
 	if archives && before["archive_command"] != "" {
 		c.set("postgres.archive.command", before["archive_command"])
+		if c.key("backup.restore_command") == "" {
+			c.remark("parameter archive_command", "set backup.restore_command too, or archiving can stop after a change of the primary")
+		}
 	}
 }
 

@@ -70,6 +70,7 @@ callbacks:
 # role replicator: pghad grants it the functions that pg_rewind needs, which can read the server's files, and resets its password, expiry and settings; see postgres.replication.manage_role
 # role replicator: can replicate, and connect to the database postgres, only from this host and from the addresses that the replication rules in postgres.hba allow, with scram-sha-256; add a rule there before you add a node
 # postgresql.conf: could not be read, so parameters outside Patroni's configuration were not compared; run this command on the node, as root
+# parameter archive_command: set backup.restore_command too, or archiving can stop after a change of the primary
 # parameter cluster_name: changes from "15-main" to "db1-example-org"
 # parameters: pghad changes these defaults: hot_standby_feedback from off to on, restart_after_crash from on to off, sync_replication_slots from off to on, wal_receiver_status_interval from 10s to 1s, wal_receiver_timeout from 60s to 8000ms, wal_retrieve_retry_interval from 5s to 100ms, wal_sender_timeout from 60s to 8000ms
 # replication: each replica's slot is named pghad_NODE, and its application_name is NODE.INCARNATION; update monitoring that depends on them
