@@ -125,7 +125,7 @@ CREATE TRIGGER block BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION block(); A
 func TestCommitModuleDelaysWorkersAfterACrash(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)
-	a := newPrimary(t, "a", withModule(t))
+	a := newPrimary(t, "a", withModule(t), func(cfg *pgctl.Config) { cfg.Parameters["log_checkpoints"] = "on" })
 	publisher := newPublisher(t)
 	a.subscribe(publisher, ", synchronous_commit = on")
 	a.requireSync("absent")

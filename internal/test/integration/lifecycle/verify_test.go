@@ -269,10 +269,9 @@ func (c *cluster) verifyHealth(down int) {
 		view.Health.Warnings = slices.DeleteFunc(view.Health.Warnings, func(w pg.Warning) bool {
 			return w.Code == "logical_slot" && c.major < firstFailoverSlots || w.Code == "logical_slots_lost" && c.oldest < firstFailoverSlots
 		})
-		problems := view.Problems
-		warns := len(view.Health.Warnings)+len(problems) > 0
+		warns := len(view.Health.Warnings)+len(view.Problems) > 0
 		if err == nil && (view.Health.Healthy != (tolerated > 0) || view.Health.Tolerated != tolerated || warns != (down > 0)) {
-			err = fmt.Errorf("the health is %+v, and the problems are %q", view.Health, problems)
+			err = fmt.Errorf("the health is %+v, and the problems are %q", view.Health, view.Problems)
 		}
 		return err
 	})
