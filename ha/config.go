@@ -56,9 +56,13 @@ type NodeConfig struct {
 	// default, commits wait in that case.
 	Relaxed   bool
 	Bootstrap bool // allows this node to create the cluster; must be set explicitly
+	// SingleNode makes Bootstrap create a cluster whose primary serves alone until a replica joins. By
+	// default, a new cluster admits clients only once a replica has its data.
+	SingleNode bool
 	// Existing makes Bootstrap create the cluster from the existing data directory instead of an
 	// empty one. The data must be that of a cleanly shut down primary. Postgres.Init is called to
-	// adopt it, possibly more than once.
+	// adopt it, possibly more than once. Until a replica joins, commits wait for the standbys in
+	// pg.OnDisk.FormerSync, as they did before.
 	Existing bool
 	// Standby makes Bootstrap create a standby cluster, which replicates from Settings.Source until
 	// an operator promotes it.

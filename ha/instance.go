@@ -34,6 +34,9 @@ var (
 type InstanceConfig struct {
 	Host string // the address at which other nodes and clients reach the server
 	Port int
+	// SingleNode lets the primary of a cluster that this node creates serve without a replica; see
+	// [NodeConfig].
+	SingleNode bool
 
 	Postgres    PostgresController
 	Locker      *Locker
@@ -119,21 +122,22 @@ func (cfg InstanceConfig) newNode() (*Node, error) {
 	timing := shared.Timing
 	timing.Silence = -1 // Fast failover needs heartbeats between the nodes.
 	nodeConfig, err := NodeConfig{
-		Cluster:   path.Base(shared.Keys.Prefix()),
-		Name:      shared.Name,
-		Store:     shared.Store,
-		Postgres:  cfg.Postgres,
-		Host:      cfg.Host,
-		Port:      cfg.Port,
-		Place:     net.JoinHostPort(cfg.Host, strconv.Itoa(cfg.Port)),
-		Timing:    timing,
-		Mode:      trackerConfig(cfg.Tracker).Mode,
-		Bootstrap: true, // The caller decides by calling CreateCluster or not.
-		Clock:     shared.Clock,
-		Wall:      shared.Wall,
-		Rand:      shared.Rand,
-		Logger:    shared.Logger,
-		Effects:   shared.Effects,
+		Cluster:    path.Base(shared.Keys.Prefix()),
+		Name:       shared.Name,
+		Store:      shared.Store,
+		Postgres:   cfg.Postgres,
+		Host:       cfg.Host,
+		Port:       cfg.Port,
+		Place:      net.JoinHostPort(cfg.Host, strconv.Itoa(cfg.Port)),
+		Timing:     timing,
+		Mode:       trackerConfig(cfg.Tracker).Mode,
+		Bootstrap:  true, // The caller decides by calling CreateCluster or not.
+		SingleNode: cfg.SingleNode,
+		Clock:      shared.Clock,
+		Wall:       shared.Wall,
+		Rand:       shared.Rand,
+		Logger:     shared.Logger,
+		Effects:    shared.Effects,
 	}.withDefaults(shared.Keys)
 	if err != nil {
 		return nil, err
@@ -266,8 +270,7 @@ func isCallersRole(action role.Action) bool {
 // the wrong store. If several nodes call it, one succeeds and the others become its replicas. A
 // node that has data, or has ever belonged to a cluster, never gets role.Bootstrap.
 //
-// The first primary accepts commits by itself until a replica has joined its quorum, even if the
-// tracker is strict. Failover is possible once Status().Recorded.K is at least 1.
+// The first primary admits clients once a replica has its data, unless SingleNode is set.
 func (i *Instance) CreateCluster(ctx context.Context) error {
 	if err := i.beginAction("CreateCluster", role.Bootstrap); err != nil {
 		return err
@@ -393,7 +396,7 @@ func (i *Instance) readSettings() {
 	settings.MaxLag = elector.MaxLag
 	settings.MinFailoverInterval = elector.MinInterval
 	settings.Mode = tracker.Mode
-	settings.Relaxed = !tracker.Strict
+	settings.Relaxed = tracker.Relaxed
 }
 
 // announce updates the status before the caller acts. While the role stays the same, so does the

@@ -21,13 +21,13 @@ func ExampleInstance() {
 		Store: a.Store, Locker: a.Locker, Keys: f.Keys, Postgres: a.Postgres, Memory: a.Memory, Name: a.Name, Clock: f.Clock,
 	}))
 	tracker := must(ha.NewQuorumTracker(ha.QuorumTrackerConfig{
-		Store: a.Store, Keys: f.Keys, Postgres: a.Postgres, Self: a.Memory.State().Member(a.Name), Strict: true, Clock: f.Clock,
+		Store: a.Store, Keys: f.Keys, Postgres: a.Postgres, Self: a.Memory.State().Member(a.Name), Clock: f.Clock,
 	}))
 	coordinator := must(ha.NewSwitchoverCoordinator(ha.SwitchoverConfig{
 		Store: a.Store, Keys: f.Keys, Postgres: a.Postgres, Memory: a.Memory, Name: a.Name, Clock: f.Clock,
 	}))
 	instance := must(ha.NewInstance(ha.InstanceConfig{
-		Host: "a", Port: 5432,
+		Host: "a", Port: 5432, SingleNode: true, // Otherwise, clients wait for the first replica.
 		Postgres: a.Postgres, Locker: a.Locker, Elector: elector, Tracker: tracker, Coordinator: coordinator,
 	}))
 	serve := func(ctx context.Context, primary ha.Primary) error {

@@ -54,7 +54,7 @@ func piecesOf(f *hatest.Fixture, n *hatest.FixtureNode) ha.InstanceConfig {
 			Store: n.Store, Locker: n.Locker, Keys: f.Keys, Postgres: n.Postgres, Memory: n.Memory, Name: n.Name, Clock: f.Clock,
 		})),
 		Tracker: must(ha.NewQuorumTracker(ha.QuorumTrackerConfig{
-			Store: n.Store, Keys: f.Keys, Postgres: n.Postgres, Self: n.Memory.State().Member(n.Name), Strict: true, Clock: f.Clock,
+			Store: n.Store, Keys: f.Keys, Postgres: n.Postgres, Self: n.Memory.State().Member(n.Name), Clock: f.Clock,
 		})),
 		Coordinator: must(ha.NewSwitchoverCoordinator(ha.SwitchoverConfig{
 			Store: n.Store, Keys: f.Keys, Postgres: n.Postgres, Memory: n.Memory, Name: n.Name, Clock: f.Clock,
@@ -472,7 +472,7 @@ func TestInstanceEndsTheLoopWithoutItsLocker(t *testing.T) {
 func TestInstanceSavesAWeakerQuorumBeforeItApplies(t *testing.T) {
 	withInstances(t, func(t *testing.T, c *instances) {
 		c.create()
-		c.a.cfg.Tracker.Want(quorum.ModeAsync, true)
+		c.a.cfg.Tracker.Reconfigure(quorum.ModeAsync, false)
 		commitsWait := func() bool { return !must(c.a.host.Postgres.Status(t.Context())).Sync.Empty() }
 		for range 5 {
 			check(c.call(c.a.step))

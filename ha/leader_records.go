@@ -24,21 +24,26 @@ func (l *leader) bootstrap(ctx context.Context, hasData, running bool, disk pg.O
 	if hasData && running {
 		return 0, l.server.stopWithin(ctx, l.cfg.Timing.TTL+l.cfg.Timing.ElectionTimeout)
 	}
+	recorded := quorum.Config{Mode: l.cfg.Mode}
 	switch {
 	case l.cfg.Existing:
-		if err := l.adoptData(ctx); err != nil {
+		former, err := l.adoptData(ctx)
+		if err != nil {
 			return 0, err
 		}
+		recorded.Inherited = former.String()
 	case !hasData:
 		return 0, l.initData(ctx)
+	default:
+		recorded.AwaitReplica = !l.cfg.SingleNode
 	}
 	self := l.self()
+	recorded.Primary = self
 	timeline := max(1, disk.Timeline)
 	nonce, err := defaults.Nonce(l.cfg.Rand)
 	if err != nil {
 		return 0, err
 	}
-	recorded := quorum.Config{Mode: l.cfg.Mode, Primary: self}
 	term := record.Term{
 		ID:       1,
 		Primary:  l.cfg.Name,
@@ -97,12 +102,12 @@ func (l *leader) bootstrap(ctx context.Context, hasData, running bool, disk pg.O
 	return 0, nil
 }
 
-// adoptData takes over an existing data directory. Unlike initData, it does not mark the data as
-// disposable.
-func (l *leader) adoptData(ctx context.Context) error {
+// adoptData takes over an existing data directory, and returns the synchronous setting that its
+// server had. Unlike initData, it does not mark the data as disposable.
+func (l *leader) adoptData(ctx context.Context) (former pg.SyncSetting, err error) {
 	nonce, err := defaults.Nonce(l.cfg.Rand)
 	if err != nil {
-		return err
+		return former, err
 	}
 	err = l.memory.Update(func(s *LocalState) {
 		if s.Incarnation == "" {
@@ -111,12 +116,16 @@ func (l *leader) adoptData(ctx context.Context) error {
 		}
 	})
 	if err != nil {
-		return err
+		return former, err
 	}
 	if err := l.cfg.Effects.Run("bootstrap/init", func() error { return l.cfg.Postgres.Init(ctx) }); err != nil {
-		return fmt.Errorf("could not adopt the data directory: %w", err)
+		return former, fmt.Errorf("could not adopt the data directory: %w", err)
 	}
-	return nil
+	disk, err := l.cfg.Postgres.OnDisk(ctx)
+	if err != nil {
+		return former, err
+	}
+	return pg.ParseSyncSetting(disk.FormerSync)
 }
 
 // initData initializes the data directory, with backoff after failures. Before it creates the data,

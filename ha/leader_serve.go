@@ -197,7 +197,7 @@ func (l *leader) newTracker() (*QuorumTracker, error) {
 		Postgres:     l.cfg.Postgres,
 		Self:         l.self(),
 		Mode:         l.settings.Mode,
-		Strict:       !l.settings.Relaxed,
+		Relaxed:      l.settings.Relaxed,
 		RemovalDelay: l.cfg.Timing.RemovalDelay,
 		Request:      l.cfg.Timing.Request,
 		Clock:        l.cfg.Clock,

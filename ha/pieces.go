@@ -63,7 +63,7 @@ func NewLocker(cfg LockerConfig) (*Locker, error) { return lock.NewLocker(cfg) }
 //   - [syncrep.QuorumTracker.Observe] reads the input of Step. With an [Instance], use [Primary]
 //     instead.
 //   - [syncrep.QuorumTracker.Forget] must follow each restart of the server. An Instance calls it.
-//   - [syncrep.QuorumTracker.Want] changes the replication mode.
+//   - [syncrep.QuorumTracker.Reconfigure] changes the replication mode.
 //   - [syncrep.QuorumTracker.Confirmed] returns the WAL position that every election preserves.
 //     Pass it to [pg.ConsumerKeeper] to hold back logical replication consumers. An Instance does
 //     that.
@@ -76,9 +76,8 @@ type QuorumTracker = syncrep.QuorumTracker
 // Types that a [QuorumTracker] uses.
 type (
 	// QuorumTrackerConfig configures a QuorumTracker. Store, Keys, Postgres and Self are required.
-	// Self is Memory.State().Member(name), and an Instance keeps it up to date. Set Strict unless
-	// commits may proceed without any standby. RemovalDelay and Request should be those of the node's
-	// Timing. See [syncrep.QuorumTrackerConfig] for all fields.
+	// Self is Memory.State().Member(name), and an Instance keeps it up to date.
+	// Take RemovalDelay and Request from the Timing. See [syncrep.QuorumTrackerConfig] for all fields.
 	QuorumTrackerConfig = syncrep.QuorumTrackerConfig
 	// QuorumSeen is the input of a step: the recorded quorum and the available replicas. See
 	// [syncrep.QuorumSeen] for its fields.

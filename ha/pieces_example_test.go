@@ -60,7 +60,7 @@ func ExampleQuorumTracker() {
 	defer f.Close()
 	a := f.Node("a")
 	tracker := must(ha.NewQuorumTracker(ha.QuorumTrackerConfig{
-		Store: a.Store, Keys: f.Keys, Postgres: a.Postgres, Self: a.Member, Strict: true, Clock: f.Clock,
+		Store: a.Store, Keys: f.Keys, Postgres: a.Postgres, Self: a.Member, Clock: f.Clock,
 	}))
 	defer tracker.Close()
 

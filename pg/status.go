@@ -316,6 +316,8 @@ type OnDisk struct {
 	// Kept indicates that this data is a copy made by CloneBeside and that the previous data is
 	// still retained.
 	Kept bool
+	// FormerSync is the synchronous_standby_names that the server had before the controller adopted it.
+	FormerSync string
 }
 
 // Promotion is the result of a promotion.

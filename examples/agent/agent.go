@@ -103,7 +103,6 @@ func New(cfg Config) (*Agent, error) {
 		Postgres:     cfg.Postgres,
 		Self:         memory.State().Member(cfg.Name),
 		Mode:         cfg.Mode,
-		Strict:       true, // Commits wait for a standby even if none is left.
 		RemovalDelay: timing.RemovalDelay,
 		Request:      timing.Request,
 		Clock:        cfg.Clock,

@@ -47,8 +47,8 @@ type Replacement struct {
 	Keeper string `json:"keeper,omitempty"`
 	What   string `json:"what,omitempty"` // description for display
 	By     string `json:"by,omitempty"`
-	// AwaitReplica is copied to record.Generation.
-	AwaitReplica bool `json:"await_replica,omitempty"`
+	// SingleCopy lets the new primary serve before a replica has the new data, even in strict mode.
+	SingleCopy bool `json:"single_copy,omitempty"`
 }
 
 // VoidReason explains why the replacement might discard commits that were made after the operator
@@ -207,7 +207,9 @@ func replacementTxn(now record.Cluster, r Replacement, nonce, at string) (dcs.Tx
 	keys := now.Keys
 	recorded := now.Quorum.Value
 	// The new data is the only recorded node, so no older copy can vote or win an election.
-	next := recorded.Next(nonce, quorum.Config{Mode: recorded.Mode, Primary: r.Member})
+	alone := recorded.Alone(r.Member)
+	alone.AwaitReplica = alone.AwaitReplica && !r.SingleCopy
+	next := recorded.Next(nonce, alone)
 	state := record.FailoverState{
 		Format:     record.Format,
 		ID:         max(now.Failover.Value.ID, now.HighestPledge(), r.Promised) + 1,
@@ -220,20 +222,19 @@ func replacementTxn(now record.Cluster, r Replacement, nonce, at string) (dcs.Tx
 		Reason:     "data replacement: " + r.What,
 	}
 	generation := record.Generation{
-		Format:       record.Format,
-		Number:       max(now.Generation.Value.Number, r.After) + 1,
-		Nonce:        r.Nonce,
-		Cause:        r.Cause,
-		Node:         r.Member.Node,
-		Term:         state.ID,
-		Major:        r.Major,
-		Former:       now.Initialize.Value,
-		Keeper:       r.Keeper,
-		AwaitReplica: r.AwaitReplica,
-		What:         r.What,
-		By:           r.By,
-		At:           at,
-		Previous:     newestGenerations(now.Generation.Value, keptGenerations),
+		Format:   record.Format,
+		Number:   max(now.Generation.Value.Number, r.After) + 1,
+		Nonce:    r.Nonce,
+		Cause:    r.Cause,
+		Node:     r.Member.Node,
+		Term:     state.ID,
+		Major:    r.Major,
+		Former:   now.Initialize.Value,
+		Keeper:   r.Keeper,
+		What:     r.What,
+		By:       r.By,
+		At:       at,
+		Previous: newestGenerations(now.Generation.Value, keptGenerations),
 	}
 	history := now.History.Value.Reused(r.Timeline).With(record.Term{
 		ID:       state.ID,

@@ -246,3 +246,36 @@ func TestForgetCluster(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []dcs.KV{}, append([]dcs.KV{}, kvs...))
 }
+
+func TestReplacedDataAwaitsAReplica(t *testing.T) {
+	t.Parallel()
+	alone := quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0]}
+	for name, c := range map[string]struct {
+		before           *quorum.Config
+		singleCopy, want bool
+	}{
+		"cluster with members": {want: true},
+		"single copy allowed":  {singleCopy: true},
+		"single node":          {before: &alone},
+	} {
+		d := stopped(t, "b", "c")
+		if c.before != nil {
+			d.Put(map[string]any{d.keys.Quorum(): d.Records().Quorum.Value.Next("n", *c.before)})
+		}
+		r := replacement(record.GenerationUpgraded, "a")
+		r.SingleCopy = c.singleCopy
+		_, err := d.newOperator().ReplaceData(t.Context(), r)
+		require.NoError(t, err, name)
+		require.Equal(t, c.want, d.Records().Quorum.Value.WaitsForReplica(false), name)
+	}
+}
+
+// TestEarlierOnlineUpgradeAwaitsAReplica opens the records that earlier releases write.
+func TestEarlierOnlineUpgradeAwaitsAReplica(t *testing.T) {
+	t.Parallel()
+	d := stopped(t, "b", "c")
+	d.Put(map[string]any{d.keys.Quorum(): `{"format":1,"version":20,"nonce":"n","mode":"quorum","primary":"a.new","members":null,"k":0}`})
+	require.False(t, d.Records().Quorum.Value.WaitsForReplica(false), "an upgrade of pghad must not stop a single node")
+	d.Put(map[string]any{d.keys.Generation(): `{"format":1,"number":1,"cause":"upgraded","await_replica":true}`})
+	require.True(t, d.Records().Quorum.Value.WaitsForReplica(false))
+}

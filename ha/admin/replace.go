@@ -54,7 +54,7 @@ func (o *Operator) replace(ctx context.Context, shown FailoverPreview, req Failo
 	keys := o.cfg.Keys
 	winner := shown.Override.Winner
 	recorded := now.Quorum.Value
-	next := recorded.Next(nonce, quorum.Config{Mode: recorded.Mode, Primary: winner})
+	next := recorded.Next(nonce, recorded.Alone(winner))
 	state := record.FailoverState{
 		Format:     record.Format,
 		ID:         nextElectionID(now),

@@ -213,6 +213,11 @@ func initialQuorum(now record.Cluster) (quorum.Config, pg.Timeline, error) {
 	if first.Mode != quorum.ModeAsync {
 		first.K = min(1, len(first.Members))
 	}
+	// A node that is down or still being cloned shows that the cluster is meant to have a replica.
+	hasOtherServer := slices.ContainsFunc(now.Members, func(h record.Host) bool {
+		return h.Name != first.Primary.Node && !h.Value.Witness
+	})
+	first.AwaitReplica = first.K == 0 && hasOtherServer
 	return first, newest, nil
 }
 

@@ -99,7 +99,7 @@ func TestPromoteClusterWithMissingNodes(t *testing.T) {
 		},
 		"one is left": {
 			change: func(d *fakeCluster) { d.Put(map[string]any{d.keys.Alive("a"): nil, d.keys.Alive("c"): nil}) },
-			want:   quorum.Config{Mode: quorum.ModeQuorum, Primary: members[1]},
+			want:   quorum.Config{Mode: quorum.ModeQuorum, Primary: members[1], AwaitReplica: true},
 		},
 		"one has no data": {
 			change: func(d *fakeCluster) {

@@ -165,7 +165,6 @@
 //	F35 corrupt files                lose-history, damage, fail NODE read-wal
 //	    corrupt WAL tail, no reboot  damage-wal NODE BYTES server|agent
 //	    broken startup or login      symptom NODE sessions-fail|sessions-hang|no-start|no-open
-//	    after an online upgrade      upgraded (at 0s)
 //	    records of another cluster   wrong-store NODE young|clone|restored|other
 //	F36 rewind fails                 fail or hang at each step; crash, kill-agent at crash points
 //	F37 clone fails                  as F36, or any incident on the source

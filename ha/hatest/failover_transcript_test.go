@@ -46,19 +46,19 @@ a server  suspend
 c store   members/c: suspects the primary of term 1
 b store   members/b: suspects the primary of term 1
 
-# 4. b becomes the coordinator and deposes a, whose lock has not expired yet.
-b store   epoch_manager: acquire
+# 4. c becomes the coordinator and deposes a, whose lock has not expired yet.
+c store   epoch_manager: acquire
           failover_state: election 2, fencing
           leader: delete
 
 # 5. Each member isolates its server before it votes, so a cannot get another commit acknowledged.
 b server  stop receiving WAL
 c server  stop receiving WAL
-b store   election/2/b: WAL ends at 0/1001290
-c store   election/2/c: WAL ends at 0/1001290
+b store   election/2/b: WAL ends at 0/1001128
+c store   election/2/c: WAL ends at 0/1001128
 
 # 6. Every acknowledged commit is on b or c. Their positions are equal, so the name decides.
-b store   failover_state: election 2, won by b
+c store   failover_state: election 2, won by b
 
 # 7. The winner isolates its server again, in case it has restarted, and then takes the lock.
 b server  stop receiving WAL
@@ -67,14 +67,14 @@ b store   leader: acquire
           quorum: b + ANY 1 (a, c)
           history: term 2 reserves timeline 2
           current_promoting_host: b
+c store   epoch_manager: delete
 
 # 8 to 10. Clients can connect only after c has followed b onto the new timeline.
 b server  promote
-b store   history: timeline 2 begins at 0/1001290
+b store   history: timeline 2 begins at 0/1001128
           timeline: 2
 c server  set the upstream
 b server  open client access
-b store   epoch_manager: delete
 
 # 11. b rewrites the quorum unchanged, so that no earlier write can still apply. Later it removes a.
 b store   quorum: b + ANY 1 (a, c)

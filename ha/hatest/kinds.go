@@ -138,7 +138,6 @@ func init() { //nolint:gochecknoinits // avoids an initialization cycle
 		"spoil": {args: 2, words: true, begin: func(s *simulation, i Incident, _ *host) func() {
 			return s.corruptRecord(i.Args[0], corruptValues[i.Args[1]])
 		}},
-		"upgraded":          {begin: (*simulation).markUpgraded},
 		"wrong-store":       {args: 2, begin: (*simulation).wrongStore},
 		"dcs-kill-member":   {begin: noEffect}, // the remaining store members keep serving
 		"dcs-freeze-member": {begin: noEffect},

@@ -66,12 +66,14 @@ type oracle struct {
 	handover    record.FailoverState // the latest handover, which stays valid if the store then loses its record
 	promises    []promiseGiven
 	fewReplicas map[string]bool   // see trackReplicas
-	upgraded    bool              // see markUpgraded
 	zoned       bool              // see checkZones
 	confirmed   map[string]bool   // nodes that have confirmed maintenance mode
 	gates       map[string]uint64 // by node, the server generation that last opened client access
 	delivered   map[string]bool   // IDs of the commits that the consumer has received
 	seen        map[string]bool   // IDs of unacknowledged commits that became visible to clients
+
+	mayCommitAlone map[string]bool // see noteSingleCopyChoice
+	lastRelaxed    time.Duration   // when the configuration last allowed that on any node
 
 	appeared map[string]time.Duration // when each existing member record was created
 	left     map[string]time.Duration // when each member record was deleted; only tracked with duplicates
@@ -125,6 +127,7 @@ func (o *oracle) init(s *simulation) {
 	o.gates, o.seen, o.delivered = map[string]uint64{}, map[string]bool{}, map[string]bool{}
 	o.elections, o.erased, o.stale = map[uint64]electionFacts{}, map[pgtest.RecordID][]quorum.Member{}, map[string]bool{}
 	o.erasedLate, o.fewReplicas = map[pgtest.RecordID]bool{}, map[string]bool{}
+	o.mayCommitAlone = map[string]bool{}
 	o.useKeys()
 	s.world.OnCommit = append(s.world.OnCommit, s.detectCluster()) // must run before the oracles' hooks
 }
@@ -176,7 +179,7 @@ func (o *oracle) acknowledged(row pgtest.Commit) {
 		o.careless = append(o.careless, row)
 		return
 	}
-	o.checkUpgradedCopies(row)
+	o.checkSecondCopy(row)
 	o.trackOutage()
 	o.counts[tally{"ack", row.Node}]++
 	if o.newest > row.Timeline && o.endedAsync(row.Timeline) && !s.guarded(s.world.host(row.Node)) {
@@ -296,6 +299,7 @@ func (o *oracle) mayPromote(node string, t pg.Timeline) {
 
 func (o *oracle) recordsChanged() {
 	o.dirty = true
+	o.noteSingleCopyChoice()
 	if recorded := o.sim.records.Quorum.Value; recorded.Version > 0 {
 		if o.sim.plan.Witness != "" {
 			o.checkWitnessRecord(recorded.Config)

@@ -77,8 +77,8 @@ func NodeAgent(plan Plan) Agent {
 			Host: env.Address, Port: env.Port, Place: env.Address, Timing: plan.timingOf(env.Name, env.Life), Mode: plan.Mode, Bootstrap: env.Name == "a", Version: "simulated",
 			Relaxed: own.Relaxed, Zone: own.Zone, Priority: own.Priority, NoFailover: own.NoFailover, MinFailoverInterval: own.MinFailoverInterval,
 			Peers: env.Peers, APIURL: env.APIURL, Clock: env.Clock, Wall: env.Wall, Rand: env.Rand, Logger: env.Logger, Effects: env.Effects, Reader: reader,
-			StoreHosts: plan.storeHosts,
-			Events:     ha.Events{Config: applyConfig(env.Clock, env.Name, own, func() *ha.Node { return node })},
+			StoreHosts: plan.storeHosts, SingleNode: plan.Nodes == 1,
+			Events: ha.Events{Config: applyConfig(env.Clock, env.Name, own, func() *ha.Node { return node })},
 		})
 		if err == nil && own.ManualFailover {
 			err = node.Reconfigure(own)

@@ -82,6 +82,15 @@ type Config struct {
 	Primary Member   `json:"primary"`
 	Members []Member `json:"members"` // sorted, without the primary
 	K       int      `json:"k"`       // the number of members that a commit waits for
+
+	// The following fields apply only while K is 0. If neither is set, the primary commits by itself
+	// until a replica joins, as in a cluster that was created with a single node.
+
+	// AwaitReplica keeps a primary in strict mode from serving until K is at least 1.
+	AwaitReplica bool `json:"await_replica,omitempty"`
+	// Inherited is the synchronous_standby_names that an adopted server had before. It stays in effect
+	// until K is at least 1, so that the adoption does not make commits less durable.
+	Inherited string `json:"inherited,omitempty"`
 }
 
 // D returns the members and the primary in sorted order. These are the nodes that vote. The zero
@@ -127,19 +136,21 @@ func (c Config) Setting() pg.SyncSetting {
 // the primary, and the former primary becomes a member with its recorded incarnation. K is
 // unchanged unless there are fewer than K members.
 func (c Config) After(winner Member) Config {
-	next := Config{Mode: c.Mode, Primary: winner, K: c.K}
+	next := c
+	next.Primary = winner
+	next.Members = nil
 	for _, m := range c.recordedNodes() {
 		if m != winner { // as a member too, the winner's copy of each commit would count twice
 			next.Members = append(next.Members, m)
 		}
 	}
-	next.K = min(next.K, len(next.Members))
-	return next
+	return next.withK(min(next.K, len(next.Members)))
 }
 
 // Equal reports whether two configurations are the same.
 func (c Config) Equal(o Config) bool {
-	return c.Mode == o.Mode && c.Primary == o.Primary && c.K == o.K && slices.Equal(c.Members, o.Members)
+	return c.Mode == o.Mode && c.Primary == o.Primary && c.K == o.K && slices.Equal(c.Members, o.Members) &&
+		c.AwaitReplica == o.AwaitReplica && c.Inherited == o.Inherited
 }
 
 // Validate returns an error if the configuration is invalid.
@@ -160,6 +171,9 @@ func (c Config) Validate() error {
 		if c.Members[i] == c.Members[i-1] {
 			return fmt.Errorf("quorum: duplicate member %s", c.Members[i])
 		}
+	}
+	if _, err := pg.ParseSyncSetting(c.Inherited); err != nil {
+		return fmt.Errorf("quorum: %w", err)
 	}
 	return nil
 }

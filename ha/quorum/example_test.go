@@ -21,7 +21,7 @@ func ExampleNext() {
 			},
 		},
 		Candidates: []quorum.Candidate{{Member: b}, {Member: c}},
-		MaxLag:     1 << 20, Strict: true,
+		MaxLag:     1 << 20,
 	}
 	step := quorum.Next(view)
 	fmt.Println(step)

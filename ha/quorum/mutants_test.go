@@ -154,7 +154,7 @@ func swapMember(v View) Step {
 
 // laxUnderStrict releases commits that are waiting for lost members.
 func laxUnderStrict(v View) Step {
-	v.Strict = false
+	v.Relaxed = true
 	return Next(v)
 }
 

@@ -43,7 +43,7 @@ func (v View) next() Step {
 		return goal.write() // commits may be waiting for this change
 	case repairing && !v.settled(v.Recorded):
 		return v.claim(target{record: v.Recorded, narrows: true, why: "an unsafe setting was in effect, or a change was interrupted"})
-	case !v.Sync.Setting.Equal(v.Recorded.Setting()):
+	case !v.Sync.Setting.Equal(v.Recorded.PrimarySetting(v.Relaxed)):
 		return v.follow()
 	case goal.narrows:
 		return v.claim(goal)
@@ -61,7 +61,7 @@ func (v View) set(s pg.SyncSetting, proves bool, why string) Step {
 
 // follow applies the setting of the record, which is always safe.
 func (v View) follow() Step {
-	to := v.Recorded.Setting()
+	to := v.Recorded.PrimarySetting(v.Relaxed)
 	if v.HoldWidening != "" && widens(v.Sync.Setting, to) {
 		return Step{Kind: None, Why: "synchronous_standby_names will change once enough nodes have saved the quorum record", Waits: []string{v.HoldWidening}}
 	}
@@ -86,7 +86,10 @@ func (v View) changeMode() (Step, bool) {
 	to := v.Recorded
 	to.Mode = v.Mode
 	if to.Mode == ModeAsync {
-		to.K = 0
+		to = to.withK(0)
+	} else if v.Recorded.Mode == ModeAsync && len(to.Members) > 0 {
+		to.AwaitReplica = true
+		to.Inherited = ""
 	}
 	if err := to.Validate(); err != nil {
 		return Step{Kind: None, Why: "cannot record the requested mode: " + err.Error()}, true
@@ -182,9 +185,7 @@ func (v View) stay(why string, waits ...string) target {
 }
 
 func (v View) toK(k int, why string) target {
-	to := v.Recorded
-	to.K = k
-	return target{record: to, changes: true, narrows: k > v.Recorded.K, why: why}
+	return target{record: v.Recorded.withK(k), changes: true, narrows: k > v.Recorded.K, why: why}
 }
 
 func (v View) without(m Member, why string) target {
@@ -201,10 +202,15 @@ func (v View) with(m Member) target {
 }
 
 // goal chooses the next change. If fewer than k members remain, it first lowers k. It lowers k to
-// zero only if no standby can be added and Strict is off. Otherwise it removes members, then adds
+// zero only if no standby can be added and Relaxed is set. Otherwise it removes members, then adds
 // members, then adjusts k.
 func (v View) goal() target {
 	now := v.Recorded
+	if now.Inherited != "" && v.InheritedLost && v.Relaxed {
+		now.Inherited = ""
+		now.AwaitReplica = true
+		return target{record: now, changes: true, why: "the server's former synchronous standbys are down"}
+	}
 	leaving := v.leaving()
 	staying := v.staying(leaving)
 	left := len(staying)
@@ -265,6 +271,8 @@ func (v View) adjustK(staying []Member) target {
 	switch {
 	case now.K > want:
 		return v.toK(want, fmt.Sprintf("setting k = %d for %s", want, formatMemberCount(len(now.Members))))
+	case now.K == want && now.WaitsForReplica(v.Relaxed):
+		return v.stay("commits are blocked: no standby is streaming yet, and strict mode does not allow the primary to commit alone")
 	case now.K == want:
 		return v.stay("up to date", v.absent()...)
 	case streaming(v.Sync, now.Members) <= now.K:
@@ -300,7 +308,7 @@ func (v View) wantK(n int) int {
 
 // minK returns the lower limit of k.
 func (v View) minK() int {
-	if v.Strict && v.Recorded.Mode != ModeAsync {
+	if !v.Relaxed && v.Recorded.Mode != ModeAsync {
 		return min(v.Recorded.K, 1)
 	}
 	return 0

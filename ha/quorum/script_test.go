@@ -25,7 +25,7 @@ func TestScripts(t *testing.T) {
 	t.Parallel()
 	script.Stories(t, "testdata/*.txt", func(t *testing.T) func([]string) string {
 		t.Helper()
-		s := &story{view: View{MaxLag: 0x1000}, defined: map[string]string{}}
+		s := &story{view: View{MaxLag: 0x1000, Relaxed: true}, defined: map[string]string{}}
 		return func(words []string) string {
 			if words[0] == "run" {
 				return strings.Join(s.run(), "\n")
@@ -98,7 +98,16 @@ func (s *story) execute(verb string, args []string, rest string) error {
 	case "thawed":
 		delete(s.defined, args[0])
 	case "strict":
-		v.Strict = true
+		v.Relaxed = false
+	case "relaxed":
+		v.Relaxed = true
+	case "awaits":
+		v.Recorded.AwaitReplica = true
+	case "inherited":
+		v.Recorded.Inherited = rest
+		return s.execute("setting", args, rest)
+	case "inherited-lost":
+		v.InheritedLost = true
 	case "wanted":
 		v.Mode = Mode(args[0])
 	case "hold":

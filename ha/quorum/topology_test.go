@@ -21,7 +21,7 @@ type site struct {
 }
 
 func newSite(t *testing.T, mode quorum.Mode, zones bool) *site {
-	s := &site{t: t, view: quorum.View{Recorded: quorum.Config{Mode: mode, Primary: siteMember("a1")}, Strict: true, Zones: map[string]string{}}}
+	s := &site{t: t, view: quorum.View{Recorded: quorum.Config{Mode: mode, Primary: siteMember("a1")}, Zones: map[string]string{}}}
 	s.view.Sync.Flush = 100
 	for node := range strings.FieldsSeq("a1 a2 a3 b1 b2 w") {
 		if zones {
@@ -94,7 +94,7 @@ func TestWitnessIsNeverTheOnlyMember(t *testing.T) {
 	s.view.Removed = []string{"a2"}
 	s.expect("w", "1 of a2 w")
 	s.expect("a3 w", "1 of a3 w")
-	s.view.Strict = false
+	s.view.Relaxed = true
 	s.expect("w", "1 of a3 w")
 	s.expect("", "0 of")
 
@@ -121,7 +121,7 @@ func TestZones(t *testing.T) {
 	for _, record := range append(records, s.expect("a2 a3 b1 w", "1 of b1 w")...) {
 		require.True(t, record.SpansZones(s.view.Zones), "%s", record)
 	}
-	s.view.Strict = false
+	s.view.Relaxed = true
 	s.expect("a2 a3", "1 of a2 a3")
 
 	// One node of a lost zone returns, and takes only one of the two places.

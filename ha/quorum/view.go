@@ -27,6 +27,8 @@ type View struct {
 	// incarnation that a newer one has replaced need not be listed, because Next detects that
 	// itself.
 	Lost []Member
+	// InheritedLost is true if the standbys of Config.Inherited have been down for as long.
+	InheritedLost bool
 	// Removed lists the nodes that an operator has removed. Their members must be in Lost too.
 	Removed []string
 	// Zones maps nodes to their zones. In quorum mode, if every recorded node has a zone, Next
@@ -37,9 +39,9 @@ type View struct {
 
 	// Mode is the desired mode; "" keeps the recorded one.
 	Mode Mode
-	// Strict prevents lowering k from 1 to 0, so that commits wait if there are no members.
-	// Requesting ModeAsync overrides it.
-	Strict bool
+	// Relaxed allows k to drop to 0 when no member is left. Otherwise commits wait, unless ModeAsync
+	// is requested.
+	Relaxed bool
 	// MaxK is an upper limit for k, or 0 for none. In any case, k is at most half of the members,
 	// rounded up.
 	MaxK int

@@ -115,7 +115,7 @@ func (u *universe) lsn(level uint8) pg.LSN { return pg.LSN(level) * 0x100 }
 
 // view returns the tracker's view of a state.
 func (u *universe) view(s state) View {
-	v := View{Recorded: u.records.values[s.rec], Strict: u.strict && !s.lax, Progress: u.progress.values[s.prog]}
+	v := View{Recorded: u.records.values[s.rec], Relaxed: !u.strict || s.lax, Progress: u.progress.values[s.prog]}
 	if len(u.modes) > 0 {
 		v.Mode = u.modes[s.want]
 	}
@@ -397,7 +397,7 @@ func permitted(v View, next Config) bool {
 		return false // this mode was not requested
 	}
 	lowered := now.K > 0 && next.K == 0
-	return changes == 1 && now.Primary == next.Primary && (!lowered || !v.Strict || v.Mode == ModeAsync)
+	return changes == 1 && now.Primary == next.Primary && (!lowered || v.Relaxed || v.Mode == ModeAsync)
 }
 
 func (u *universe) serverMoves(s state, add adder) {

@@ -27,7 +27,7 @@ func (v View) usesZones() bool {
 
 // keepsZones reports whether the quorum spans zones and must continue to do so. The primary's zone
 // has a surplus member while one of its members is being replaced. The other zones must not lose
-// their places meanwhile, so the surplus does not count. It does count without Strict, where a quorum
+// their places meanwhile, so the surplus does not count. It does count with Relaxed, where a quorum
 // that cannot commit moves into the primary's zone on purpose.
 func (v View) keepsZones() bool {
 	if !v.usesZones() {
@@ -37,12 +37,12 @@ func (v View) keepsZones() bool {
 		return true
 	}
 	home := v.Zones[v.Recorded.Primary.Node]
-	return v.Strict && v.layout(v.Recorded.Members).Limit(home) <= v.Recorded.K
+	return !v.Relaxed && v.layout(v.Recorded.Members).Limit(home) <= v.Recorded.K
 }
 
 // holdsPlace reports whether a member that is down stays recorded. The member leaves only if an
 // operator removes it, if a node of its zone can take its place, or if commits are blocked and
-// Strict is off.
+// Relaxed is set.
 func (v View) holdsPlace(m Member) bool {
 	if !v.keepsZones() || slices.Contains(v.Removed, m.Node) {
 		return false
@@ -50,7 +50,7 @@ func (v View) holdsPlace(m Member) bool {
 	// Members are replaced one at a time, because one node cannot take two places.
 	replaces := func(c Member) bool { return v.Zones[c.Node] == v.Zones[m.Node] && (hasData(c) || m.IsWitness()) }
 	replaced := v.inZone(v.Lost, v.Zones[m.Node])[0] == m && slices.ContainsFunc(v.ready(), replaces)
-	return !replaced && (v.Strict || streaming(v.Sync, v.Recorded.Members) >= v.Recorded.K)
+	return !replaced && (!v.Relaxed || streaming(v.Sync, v.Recorded.Members) >= v.Recorded.K)
 }
 
 // layout returns the nodes of the primary and the given members.

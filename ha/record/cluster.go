@@ -149,6 +149,9 @@ func parse(keys Keys, kvs []dcs.KV, cache decodeCache) Cluster {
 		}
 	}
 	slices.SortFunc(c.QuorumMembers, quorum.Member.Compare)
+	if generation := c.Generation.Value; generation.AwaitReplica && generation.Keeps() {
+		c.Quorum.Value.AwaitReplica = c.Quorum.Value.Version > 0 && c.Quorum.Value.K == 0
+	}
 	return c.Cluster
 }
 

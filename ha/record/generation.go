@@ -19,8 +19,7 @@ type Generation struct {
 	What   string `json:"what,omitempty"` // description of the replacement, for display
 	By     string `json:"by,omitempty"`   // the user who requested it
 	At     string `json:"at,omitempty"`   // RFC 3339, for display
-	// AwaitReplica keeps a primary in strict mode from opening client access while commits would have
-	// a single copy. It has no effect once the generation is finished.
+	// AwaitReplica is set by earlier releases only. Parse moves it to the quorum record.
 	AwaitReplica bool `json:"await_replica,omitempty"`
 	// Pending describes a replacement in progress, or is nil. It is for display, except that
 	// pghad does not bootstrap a cluster while it is set.

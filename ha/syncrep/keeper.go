@@ -1,7 +1,6 @@
 package syncrep
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -124,7 +123,6 @@ func (k *Keeper) keep(ctx context.Context, lease *lock.Lease) error {
 		Keys:         k.cfg.Keys,
 		Postgres:     k.cfg.Postgres,
 		Self:         k.self,
-		Strict:       true,
 		RemovalDelay: k.cfg.RemovalDelay,
 		Clock:        k.cfg.Clock,
 		Logger:       k.cfg.Logger,
@@ -183,7 +181,8 @@ func (k *Keeper) step(ctx context.Context, lease *lock.Lease, tracker *QuorumTra
 var errStandby = errors.New("is a standby; promote it first")
 
 // write makes this server the recorded primary. The new record claims no copies on other servers,
-// so it is correct for any value of synchronous_standby_names.
+// so it is correct for any value of synchronous_standby_names. The first record keeps that value until
+// a standby has been added.
 func (k *Keeper) write(ctx context.Context, lease *lock.Lease, before record.Rec[record.Quorum]) error {
 	view, err := k.cfg.Postgres.SyncView(ctx)
 	if err != nil {
@@ -192,7 +191,10 @@ func (k *Keeper) write(ctx context.Context, lease *lock.Lease, before record.Rec
 	if view.Flush == 0 {
 		return fmt.Errorf("%s %w", k.cfg.Self, errStandby)
 	}
-	config := quorum.Config{Mode: cmp.Or(before.Value.Mode, quorum.ModeQuorum), Primary: k.self}
+	config := before.Value.Alone(k.self)
+	if !before.Exists() {
+		config = quorum.Config{Mode: quorum.ModeQuorum, Primary: k.self, Inherited: view.Setting.String()}
+	}
 	key := k.cfg.Keys.Quorum()
 	_, err = k.cfg.Store.Commit(ctx, dcs.Txn{
 		If:   []dcs.Guard{lease.Guard(), before.Guard(key)},
@@ -238,7 +240,7 @@ func (k *Keeper) Prepare(ctx context.Context) error {
 	if len(next.Members) > 0 {
 		next.K = max(next.K, 1)
 	}
-	return k.cfg.Postgres.SetSync(ctx, next.Setting())
+	return k.cfg.Postgres.SetSync(ctx, next.PrimarySetting(false))
 }
 
 // Promoted must be called after another program has promoted this server and the former primary can

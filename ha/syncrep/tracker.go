@@ -69,10 +69,6 @@ type QuorumSeen struct {
 }
 
 // QuorumTrackerConfig configures a [QuorumTracker]. Store, Keys, Postgres and Self are required.
-//
-// You should normally set Strict. Without it, commits stop waiting for standbys once the last one
-// has been down for RemovalDelay, and are then lost if the primary fails. ha.Node sets it unless
-// ha.NodeConfig.Relaxed is set.
 type QuorumTrackerConfig struct {
 	Store    dcs.Store
 	Keys     record.Keys
@@ -80,11 +76,10 @@ type QuorumTrackerConfig struct {
 	Self     quorum.Member // the local server's incarnation, as named in the record
 
 	Mode quorum.Mode // the desired mode; "" keeps the recorded one
-	// Strict prevents k from being lowered from 1 to 0, except in async mode. Without a standby,
-	// commits then wait until one returns. A tracker that is not strict logs a warning when it is
-	// created and whenever it lets commits proceed without a standby.
-	Strict bool
-	MaxK   int // upper limit of k; k never exceeds half of the members, rounded up
+	// Relaxed lets commits proceed without a standby once the last one has been down for RemovalDelay.
+	// They are then lost if the primary fails. By default, they wait until a standby returns.
+	Relaxed bool
+	MaxK    int // upper limit of k; k never exceeds half of the members, rounded up
 
 	RemovalDelay time.Duration // how long a member may be down before it is removed; defaults to timing.DefaultRemovalDelay
 	MaxLag       uint64        // maximum lag in bytes for adding a replica; defaults to DefaultAdmissionLag
@@ -92,7 +87,7 @@ type QuorumTrackerConfig struct {
 
 	Clock  clock.Clock  // defaults to the real clock
 	Rand   io.Reader    // for nonces; defaults to crypto/rand
-	Logger *slog.Logger // if nil, nothing is logged, including the warnings about Strict
+	Logger *slog.Logger // if nil, nothing is logged
 
 	// HoldWidening, if not nil, can delay relaxing the current synchronous setting (inForce) to
 	// match the quorum record (rec). It returns the reason for the delay, or "" to proceed.
@@ -121,9 +116,6 @@ type QuorumReport struct {
 // quorum. It orders the changes so that the record never claims more copies of a commit than exist.
 // The decisions are made by quorum.Next.
 //
-// Commits keep waiting when the last standby is gone only if QuorumTrackerConfig.Strict is set,
-// which is not the default.
-//
 // A tracker needs only a store, a server and a LeaderLock, so it also works with a primary that
 // another program manages. Call Step about once per second while holding the lock, and Close when
 // done. It is not safe for concurrent use.
@@ -139,6 +131,7 @@ type QuorumTracker struct {
 	seen      QuorumSeen
 	progress  quorum.Progress
 	away      map[quorum.Member]time.Time // since when each member has been down; never iterated
+	unserved  time.Time                   // since when commits have waited for the inherited standbys
 	writes    uint64                      // counts setting changes, to detect an outdated job
 	job       *checkpointJob              // nil if none has been started
 	required  requirements                // see Confirmed
@@ -169,32 +162,18 @@ func NewQuorumTracker(cfg QuorumTrackerConfig) (*QuorumTracker, error) {
 	cfg.Clock, _, cfg.Rand, cfg.Logger = defaults.Defaults(cfg.Clock, nil, cfg.Rand, cfg.Logger)
 	t := &QuorumTracker{cfg: cfg, away: map[quorum.Member]time.Time{}}
 	t.handle.Config = &t.cfg
-	t.warnIfRelaxed()
 	return t, nil
-}
-
-// warnIfRelaxed logs a warning if the tracker may let commits proceed without a standby.
-func (t *QuorumTracker) warnIfRelaxed() {
-	if t.cfg.Strict || t.cfg.Mode == quorum.ModeAsync {
-		return
-	}
-	t.cfg.Logger.Warn("strict is off: without a standby, commits will not wait and can be lost if the primary fails",
-		"removal_delay", t.cfg.RemovalDelay)
 }
 
 // Forget discards the tracker's progress. It must be called when the server restarts. Calling it at
 // any other time is safe, because the tracker then repeats its checks.
 func (t *QuorumTracker) Forget() { t.progress = quorum.Progress{} }
 
-// Want changes Mode and Strict, starting with the next Step. An empty mode keeps the recorded one.
-// It must not be called concurrently with Step.
-func (t *QuorumTracker) Want(mode quorum.Mode, strict bool) {
-	changed := mode != t.cfg.Mode || strict != t.cfg.Strict
+// Reconfigure changes Mode and Relaxed, starting with the next Step. An empty mode keeps the recorded
+// one. It must not be called concurrently with Step.
+func (t *QuorumTracker) Reconfigure(mode quorum.Mode, relaxed bool) {
 	t.cfg.Mode = mode
-	t.cfg.Strict = strict
-	if changed {
-		t.warnIfRelaxed()
-	}
+	t.cfg.Relaxed = relaxed
 }
 
 // Settled reports whether no write by Step can still be applied. If so, the record in the last
@@ -210,6 +189,7 @@ func (t *QuorumTracker) Close() {
 		t.job = nil
 	}
 	t.away = nil
+	t.unserved = time.Time{}
 	t.required.clear()
 }
 
@@ -320,13 +300,14 @@ func (t *QuorumTracker) observe(ctx context.Context) (quorum.View, error) {
 	t.required.set(rec.Setting(), sync.Setting)
 	view := quorum.View{
 		Recorded: rec.Config, Sync: sync, Progress: t.progress, Removed: t.seen.Removed, Zones: t.seen.Zones,
-		Mode: t.cfg.Mode, Strict: t.cfg.Strict, MaxK: t.cfg.MaxK, MaxLag: t.cfg.MaxLag,
+		Mode: t.cfg.Mode, Relaxed: t.cfg.Relaxed, MaxK: t.cfg.MaxK, MaxLag: t.cfg.MaxLag,
 	}
 	held := make(map[quorum.Member]bool, len(t.seen.Replicas))
 	for _, r := range t.seen.Replicas {
 		held[r.Member] = true
 		view.Candidates = append(view.Candidates, quorum.Candidate{Member: r.Member, Priority: r.Priority, NoSync: r.NoSync})
 	}
+	view.InheritedLost = t.inheritedLost(rec.Config, sync)
 	view.Lost = t.lost(rec.Members, func(m quorum.Member) bool { return held[m] && quorum.Streams(sync, m) })
 	if t.cfg.HoldWidening != nil {
 		view.HoldWidening = t.cfg.HoldWidening(rec, sync.Setting)
@@ -365,6 +346,25 @@ func (t *QuorumTracker) lost(members []quorum.Member, present func(quorum.Member
 	}
 	t.away = away
 	return lost
+}
+
+// inheritedLost reports whether too few of an adopted server's former synchronous standbys have been
+// streaming for RemovalDelay.
+func (t *QuorumTracker) inheritedLost(rec quorum.Config, sync pg.SyncView) bool {
+	serving := 0
+	for _, sender := range sync.Senders {
+		if sender.State == "streaming" && sender.Priority > 0 {
+			serving++
+		}
+	}
+	if rec.Inherited == "" || serving >= sync.Setting.K {
+		t.unserved = time.Time{}
+		return false
+	}
+	if t.unserved.IsZero() {
+		t.unserved = t.cfg.Clock.Now()
+	}
+	return t.cfg.Clock.Since(t.unserved) >= t.cfg.RemovalDelay
 }
 
 // execute checks the lock again, performs one step, and updates the progress.

@@ -187,7 +187,7 @@ func newTrackerRig(t *testing.T, server *syncServer, first quorum.Config) *track
 	_, err = dcs.Put(t.Context(), r.store, keys.Quorum(), record.Encode(record.Quorum{Format: 1, Version: 1, Nonce: "n", Config: first}))
 	require.NoError(t, err)
 	r.cfg = syncrep.QuorumTrackerConfig{
-		Store: r.store, Keys: keys, Postgres: server, Self: member("a.1"), Strict: true,
+		Store: r.store, Keys: keys, Postgres: server, Self: member("a.1"),
 		Rand: rand.NewChaCha8([32]byte{1}),
 		OnStep: func(info syncrep.QuorumStepInfo) {
 			if info.Done && info.Err == nil {
@@ -551,8 +551,8 @@ func TestQuorumTrackerConfig(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// TestQuorumTrackerWarnsWhenRelaxed verifies that without Strict, k drops to zero when the last
-// standby is gone, and that the tracker warns both when it is created and when that happens.
+// TestQuorumTrackerWarnsWhenRelaxed verifies that k drops to zero when the last standby is gone only
+// if Relaxed is set, that the tracker then warns, and that a return to strict mode blocks commits.
 func TestQuorumTrackerWarnsWhenRelaxed(t *testing.T) {
 	for _, strict := range []bool{false, true} {
 		t.Run(fmt.Sprintf("Strict=%t", strict), func(t *testing.T) {
@@ -561,10 +561,9 @@ func TestQuorumTrackerWarnsWhenRelaxed(t *testing.T) {
 				r := newTrackerRig(t, server, with(1, "b.1"))
 				server.change(func() { server.setting = with(1, "b.1").Setting() })
 				var log bytes.Buffer
-				r.cfg.Strict = strict
+				r.cfg.Relaxed = !strict
 				r.cfg.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 				r.restart()
-				require.Equal(t, !strict, strings.Contains(log.String(), "strict is off"), log.String())
 				r.join("b.1")
 				r.requireIdle(with(1, "b.1"))
 				require.NotContains(t, log.String(), "commits no longer wait for any standby")
@@ -582,13 +581,8 @@ func TestQuorumTrackerWarnsWhenRelaxed(t *testing.T) {
 				}
 				require.Equal(t, want, strings.Count(log.String(), "commits no longer wait for any standby"), log.String())
 
-				log.Reset()
-				r.tracker.Want("", strict)
-				require.Empty(t, log.String(), "nothing has changed")
-				r.tracker.Want(quorum.ModeAsync, false)
-				require.Empty(t, log.String(), "async mode needs no warning")
-				r.tracker.Want("", false)
-				require.Contains(t, log.String(), "strict is off")
+				r.tracker.Reconfigure("", false)
+				require.False(t, r.runUntilIdle().InForce.Empty())
 			})
 		})
 	}
@@ -625,4 +619,26 @@ func TestQuorumTrackerStartsOverAfterClose(t *testing.T) {
 			r.requireIdle(with(1, "b.1", "c.1"))
 		})
 	})
+}
+
+func TestQuorumTrackerKeepsAnInheritedSetting(t *testing.T) {
+	for _, relaxed := range []bool{false, true} {
+		t.Run(fmt.Sprintf("Relaxed=%t", relaxed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				adopted := with(0)
+				adopted.Inherited = `FIRST 1 ("former")`
+				server := newSyncServer("former")
+				r := newTrackerRig(t, server, adopted)
+				r.tracker.Reconfigure("", relaxed)
+				r.runUntilIdle()
+				time.Sleep(timing.DefaultRemovalDelay)
+				require.Equal(t, adopted.Inherited, r.runUntilIdle().InForce.String())
+
+				server.disconnect("former")
+				require.Equal(t, adopted.Inherited, r.runUntilIdle().InForce.String())
+				time.Sleep(timing.DefaultRemovalDelay)
+				require.Equal(t, relaxed, r.runUntilIdle().InForce.Empty())
+			})
+		})
+	}
 }

@@ -36,6 +36,11 @@ type placeholders struct {
 	Files []string    `json:"files"`
 }
 
+// formerSyncFile holds pg.OnDisk.FormerSync.
+func (d *data) formerSyncFile() host.StateFile[string] {
+	return host.NewStateFile[string](d.cfg.account, d.statePath("former-sync.json"))
+}
+
 func (d *data) identityFile() host.StateFile[identity] {
 	return host.NewStateFile[identity](d.cfg.account, d.statePath("identity.json"))
 }
@@ -159,6 +164,9 @@ func (d *data) onDisk() (pg.OnDisk, error) {
 		Checkpoint: control.Checkpoint(),
 	}
 	if disk.Version, err = datadir.Major(d.cfg.DataDir); err != nil {
+		return pg.OnDisk{}, err
+	}
+	if disk.FormerSync, _, err = d.formerSyncFile().Read(); err != nil {
 		return pg.OnDisk{}, err
 	}
 	disk.Standby, err = host.Exists(d.dataPath(datadir.SignalFile))

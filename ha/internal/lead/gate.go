@@ -51,9 +51,9 @@ func (s *State) closed(v View) string {
 	if v.Now.Sub(s.Won) < v.Timing.AskEvery() {
 		return "not accepting connections yet: waiting for an isolated former primary to stop"
 	}
-	// An upgrade leaves no member, so k is 0 even in strict mode, and a commit would have one copy.
+	// New, restored or upgraded data has no member yet, so a commit would have one copy.
 	if v.lacksReplica() {
-		return "not accepting connections until a replica has the upgraded data; to accept commits with a single copy, run sudo pghad edit-config --set strict=false"
+		return "not accepting connections until a replica has the data; start another node, or set strict to false to accept commits with a single copy"
 	}
 	// After a promotion or crash, commits that no standby has acknowledged become visible. A client
 	// could read such a commit, and the next failover could then lose it.
@@ -69,7 +69,7 @@ func (v View) clientAccessIsOpen() bool { return v.Server.GateOpen }
 // servesClients reports whether the server is a primary whose client access is open.
 func (v View) servesClients() bool { return v.Server.IsPrimary() && v.clientAccessIsOpen() }
 
-func (v View) lacksReplica() bool { return v.AwaitReplica && v.Quorum.K == 0 }
+func (v View) lacksReplica() bool { return v.Quorum.WaitsForReplica(v.Relaxed) }
 
 func syncView(server pg.Status) pg.SyncView {
 	return pg.SyncView{Setting: server.Sync, Flush: server.Flushed, Senders: server.Senders}

@@ -69,7 +69,7 @@ func (s *State) startPrimary(v View, why string) Plan {
 	if v.Deserted {
 		return Plan{Action: Wait, Why: "PostgreSQL was shut down, because too few nodes are running to keep the write lease"}
 	}
-	plan := Plan{Action: StartPrimary, Why: why, Setting: v.Quorum.Setting()}
+	plan := Plan{Action: StartPrimary, Why: why, Setting: v.Quorum.PrimarySetting(v.Relaxed)}
 	// Crash recovery stops at the first invalid record. If WAL is damaged, a restart in place would
 	// drop the commits after that record, and the standbys would then overwrite their copies with
 	// the primary's new WAL.

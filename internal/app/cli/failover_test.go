@@ -126,7 +126,7 @@ func TestFailover(t *testing.T) {
 		got = s.run(t.Context(), "failover", "--yes", "--timeout", "300ms", "--allow-data-loss", "--to", "c")
 		require.Equal(t, 4, got.code, "no agent is running to take over: %s", got.err)
 		now := s.Records()
-		require.Equal(t, quorum.Config{Mode: quorum.ModeQuorum, Primary: quorum.Member{Node: "c", Incarnation: "2"}}, now.Quorum.Value.Config)
+		require.Equal(t, quorum.Config{Mode: quorum.ModeQuorum, Primary: quorum.Member{Node: "c", Incarnation: "2"}, AwaitReplica: true}, now.Quorum.Value.Config)
 		require.EqualValues(t, 13, now.Quorum.Value.Version)
 		term, ok := now.History.Value.Find(9)
 		require.True(t, ok)

@@ -27,6 +27,7 @@ type replaceFlags struct {
 	clientFlags
 	yes, undo, finish  bool
 	all, allowDataLoss bool
+	allowSingleCopy    bool
 	maxPause           time.Duration
 }
 
@@ -38,7 +39,9 @@ func (f *replaceFlags) add(cmd *cobra.Command, what string) {
 	flags.BoolVar(&f.finish, "finish", false, "delete the data from before every unfinished "+cmd.Name()+", on every node")
 	flags.BoolVar(&f.all, "all", false, "with --finish, delete the data from before both upgrades and restores")
 	addDuration(flags, &f.maxPause, "max-pause", replace.DefaultMaxPause, "roll back if the new data is not in place after clients have waited for this `DURATION`")
+	flags.BoolVar(&f.allowSingleCopy, "allow-single-copy", false, "accept commits before a replica has the new data")
 	cmd.MarkFlagsMutuallyExclusive("undo", "finish")
+	cmd.MarkFlagsMutuallyExclusive("allow-single-copy", "finish")
 }
 
 // replaceData runs an upgrade, restore or undo on the node of this host, on a console. Unless logName
@@ -63,11 +66,12 @@ func (a *app) replaceData(ctx context.Context, flags replaceFlags, logName strin
 	console := a.openConsole(ctx, log)
 	defer console.close()
 	err = run(cfg, replace.Replacing{
-		Locate: daemon.Locate,
-		By:     a.by(),
-		Say:    func(line string) { a.sayf("%s", line) },
-		Logger: slog.New(slog.DiscardHandler),
-		Hangup: console.lost.Done(),
+		AllowSingleCopy: flags.allowSingleCopy,
+		Locate:          daemon.Locate,
+		By:              a.by(),
+		Say:             func(line string) { a.sayf("%s", line) },
+		Logger:          slog.New(slog.DiscardHandler),
+		Hangup:          console.lost.Done(),
 		Confirm: func(ctx context.Context, question string) error {
 			a.sayf("If this terminal is lost, see %s for the outcome.", log)
 			if flags.yes {

@@ -36,8 +36,9 @@ cannot reach the target. It also fails if the archive does not answer for a minu
 Run it on the primary's host, which needs room for a second copy of the data. It recovers
 the backup with a second server while clients continue, lets you inspect the result, and
 prompts. The cluster does not change before you confirm. It then terminates all sessions,
-switches to the recovered data, and discards every commit after the target. New commits
-have only one copy until a replica has been re-cloned.
+switches to the recovered data, and discards every commit after the target. In strict mode,
+clients can connect again once a replica has been re-cloned, or at once with
+--allow-single-copy.
 
 If pghad is stopped on every node, the restore is offline, which --latest and
 tablespaces require. It then prompts first and continues if its terminal is lost.
@@ -151,6 +152,6 @@ func runOnlineRestore(ctx context.Context, a *app, flags replaceFlags, cfg *conf
 	if err := o.execute(ctx, replace.RestorePath, order); err != nil {
 		return err
 	}
-	return a.print("the cluster accepts writes on the restored data; commits have a single copy until a replica has been re-cloned. " +
+	return a.print("the cluster accepts writes on the restored data. " +
 		"When you no longer need the old data, run sudo pghad restore --finish.\n")
 }

@@ -53,7 +53,7 @@ node, and run --undo on the replica that pghad list names.`,
 			}
 			ending := flags.undo || flags.finish
 			offline := request.Copy || request.BinDir != ""
-			hasUpgradeOptions := offline || request.Check || given("to", "max-pause", "allow-single-copy")
+			hasUpgradeOptions := offline || request.Check || given("to", "max-pause")
 			switch {
 			case ending && hasUpgradeOptions, flags.undo && flags.allowDataLoss:
 				return &usageError{errors.New("--undo and --finish cannot be combined with other upgrade options")}
@@ -65,18 +65,18 @@ node, and run --undo on the replica that pghad list names.`,
 				return &usageError{errors.New("--to and --max-pause must be positive, as in --to 18 --max-pause 45s")}
 			case given("to"):
 				order.AllowDataLoss = request.AllowDataLoss
+				order.AllowSingleCopy = flags.allowSingleCopy
 				order.MaxPause = record.Duration(flags.maxPause)
 				order.By = a.by()
 				return runOnlineUpgrade(cmd.Context(), a, flags, order, request.Check)
-			case given("max-pause", "allow-single-copy"):
-				return &usageError{errors.New("--max-pause and --allow-single-copy require --to")}
+			case given("max-pause"):
+				return &usageError{errors.New("--max-pause requires --to")}
 			}
 			return runUpgrade(cmd.Context(), a, flags, request)
 		}),
 	}
 	flags.add(cmd, "the upgrade")
 	cmd.Flags().IntVar(&order.To, "to", 0, "upgrade the running cluster to this major `VERSION`")
-	cmd.Flags().BoolVar(&order.AllowSingleCopy, "allow-single-copy", false, "accept commits before a replica has the upgraded data")
 	cmd.Flags().StringVar(&request.BinDir, "bin-dir", "", "`DIRECTORY` of the new version's binaries for an offline upgrade (default: postgres.bin_dir, or the newest installed)")
 	cmd.Flags().BoolVar(&request.Check, "check", false, "only rehearse the upgrade, on a temporary copy of the schema")
 	cmd.Flags().BoolVar(&request.Copy, "copy", false, "in an offline upgrade, copy the data files instead of linking them; slower, but this node's old data stays usable")

@@ -18,6 +18,7 @@ type Config struct {
 	Zone                    string
 	Witness                 Witness
 	Bootstrap               bool
+	SingleNode              bool
 	BootstrapFrom           string
 	Initdb                  Initdb
 	Backup                  Backup

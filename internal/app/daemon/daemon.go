@@ -346,6 +346,7 @@ func (a *agent) nodeConfig(cfg *config.Config, peerAPI *peerAPI) ha.NodeConfig {
 		Timing:          cfg.Timing.HA(),
 		Mode:            quorum.Mode(cfg.Mode),
 		Bootstrap:       setup.MayBootstrap(cfg),
+		SingleNode:      cfg.SingleNode,
 		Existing:        cfg.BootstrapFrom == config.FromExisting,
 		Standby:         cfg.BootstrapFrom == config.FromStandby,
 		Version:         a.Version,

@@ -76,19 +76,19 @@ func yieldToReuse(ctx context.Context, cfg *config.Config, store dcs.Store) {
 	}
 	for {
 		now, err := stores.ReadRecords(ctx, cfg, store)
-		if err != nil || ctx.Err() != nil || !clientsAwaitReplica(now) {
+		if err != nil || ctx.Err() != nil || !clientsAwaitReuse(cfg, now) {
 			return
 		}
 		_ = timectx.Pause(ctx, recordPollInterval) // The next iteration notices a cancellation.
 	}
 }
 
-// clientsAwaitReplica reports whether the primary keeps client access closed after a data
-// replacement, because commits would have a single copy.
-func clientsAwaitReplica(now record.Cluster) bool {
+// clientsAwaitReuse reports whether the primary keeps client access closed after an upgrade, until a
+// replica has the new data.
+func clientsAwaitReuse(cfg *config.Config, now record.Cluster) bool {
 	generation := now.Generation.Value
-	hasSyncReplica := now.Quorum.Value.K > 0
-	return generation.AwaitReplica && generation.Keeps() && !hasSyncReplica
+	isUpgrade := generation.Cause == record.GenerationUpgraded && generation.Keeps()
+	return isUpgrade && now.Quorum.Value.WaitsForReplica(!cfg.Strict)
 }
 
 // Grow is the command that clones the primary after a major version upgrade. It reuses the data

@@ -29,6 +29,8 @@ type Replacing struct {
 	Say     func(line string) // prints progress
 	Confirm func(ctx context.Context, question string) error
 	Logger  *slog.Logger
+	// AllowSingleCopy lets the primary serve before a replica has the new data.
+	AllowSingleCopy bool
 	// Hangup, if not nil, is closed when the operator's terminal is lost. That cancels a command
 	// only while clients can still write.
 	Hangup <-chan struct{}
@@ -150,6 +152,7 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, opti
 		return err
 	}
 	work.Back = back.Number
+	work.Replacement.SingleCopy = r.AllowSingleCopy
 	work.UndoesRestore = !upgrade
 	work.Replacement.LastTerm = last
 	return r.replace(ctx, work)

@@ -84,6 +84,7 @@ func Restore(ctx context.Context, cfg *config.Config, request RestoreRequest) er
 		return err
 	}
 	work.Backup = &backup
+	work.Replacement.SingleCopy = r.AllowSingleCopy
 	// The backup probably has the version of the current data. For an empty data directory, the
 	// controller would choose the newest installed binaries.
 	work.Replacement.Major, _ = major.Version(cfg.Postgres.DataDir) // 0 if there is no data

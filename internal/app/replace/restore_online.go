@@ -41,6 +41,8 @@ type stagedRestore struct {
 	Nonce  string       `json:"nonce"`
 	Backup pgctl.Backup `json:"backup"`
 	By     string       `json:"by"`
+	// SingleCopy is Replacing.AllowSingleCopy.
+	SingleCopy bool `json:"single_copy,omitempty"`
 	// Generation and Timeline describe the cluster's data when the recovery started.
 	Generation uint64      `json:"generation"`
 	Timeline   pg.Timeline `json:"timeline"`
@@ -130,6 +132,7 @@ func StageRestore(ctx context.Context, cfg *config.Config, store dcs.Store, clie
 		Nonce:      rand.Text(),
 		Backup:     backup,
 		By:         request.By,
+		SingleCopy: request.AllowSingleCopy,
 		Generation: now.Generation.Value.Number,
 		Timeline:   journal.LastTerm(now.History.Value).Timeline,
 	}
@@ -262,6 +265,7 @@ func (o *Run) switchTo(ctx context.Context, r *replacer, dir string, staged stag
 	work.Phase = journal.Making
 	work.Made = dir
 	work.Backup = &staged.Backup
+	work.Replacement.SingleCopy = staged.SingleCopy
 	r.Say("writing a checkpoint")
 	if _, err := major.Checkpoint(ctx, majorConfig(r.cfg)); err != nil { // The data may be damaged, which is a reason to restore it.
 		o.Logger.WarnContext(ctx, "the shutdown for the restore may be slow", "error", err)

@@ -252,6 +252,7 @@ func (u *upgrader) prepare(ctx context.Context) error {
 	}
 	u.work.Phase = journal.Making
 	u.work.Made = made
+	u.work.Replacement.SingleCopy = u.AllowSingleCopy
 	u.work.Shared = !u.request.Copy
 	if primary := u.records.Quorum.Value.Primary; u.work.Replacement.Before != primary {
 		return refused("upgrade", fmt.Sprintf("the recorded primary is %s, but the data here belongs to %s", primary, u.work.Replacement.Before))
@@ -385,7 +386,7 @@ func (u *upgrader) verifyFiles(context.Context) error {
 	switch {
 	case err == nil:
 		u.work.Unchanged = true
-	case u.work.Replacement.AwaitReplica:
+	case u.work.NeedsReuse:
 		u.work.Damaged = errors.Is(err, major.ErrOldDataDamaged)
 		return fmt.Errorf("%w; stop the extension or program that writes to it, or add --allow-single-copy", err)
 	default:

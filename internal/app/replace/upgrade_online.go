@@ -246,7 +246,8 @@ func (o *Run) prepareUpgrade(ctx context.Context, u *upgrader, order UpgradeOrde
 	if err := u.prepare(ctx); err != nil {
 		return err
 	}
-	u.work.Replacement.AwaitReplica = !order.AllowSingleCopy
+	u.work.Replacement.SingleCopy = order.AllowSingleCopy
+	u.work.NeedsReuse = !order.AllowSingleCopy
 	return nil
 }
 

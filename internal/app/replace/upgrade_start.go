@@ -72,7 +72,7 @@ func ResumePrimary(ctx context.Context, cfg *config.Config, store dcs.Store, dis
 		lease := startupLease(time.Now().Add(handoverTimeout))
 		err = controller.SetDeadline(ctx, func() time.Duration { return time.Until(lease.Until()) })
 		if err == nil || errors.Is(err, errors.ErrUnsupported) {
-			err = controller.StartPrimary(ctx, lease, now.Quorum.Value.Setting())
+			err = controller.StartPrimary(ctx, lease, now.Quorum.Value.PrimarySetting(!cfg.Strict))
 		}
 	}
 	if err != nil && stopped {

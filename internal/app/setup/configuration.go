@@ -30,6 +30,9 @@ witness:
 {{- end}}
 {{- if .Bootstrap}}
 bootstrap: true # this node creates the cluster{{if not .Existing.Listen}} and the application database{{end}}, but only once
+{{- if and .SingleNode (not .Existing.Listen)}}
+single_node: true # the new cluster serves without a replica until one joins
+{{- end}}
 {{- end}}
 
 dcs:
@@ -148,6 +151,11 @@ func (p templateData) DataDir() string { return p.place.dataDir(p.Cluster.Name) 
 
 // Witness reports whether the node is a witness.
 func (p templateData) Witness() bool { return p.Cluster.IsWitness(p.Node.Name) }
+
+// SingleNode reports whether no other node runs PostgreSQL.
+func (p templateData) SingleNode() bool {
+	return !slices.ContainsFunc(p.Cluster.Nodes, func(n Node) bool { return n.Name != p.Node.Name && !p.Cluster.IsWitness(n.Name) })
+}
 
 // StateDir returns the state directory of a witness.
 func (p templateData) StateDir() string { return p.place.witnessDir(p.Cluster.Name) }

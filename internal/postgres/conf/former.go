@@ -91,6 +91,24 @@ func (c *Files) Former(configFile string) (Expanded, error) {
 	return expanded, nil
 }
 
+// FormerSync returns the synchronous_standby_names of a server that pghad does not manage yet. For any
+// other server, unmanaged is false.
+func (c *Files) FormerSync(configFile string) (setting string, unmanaged bool, err error) {
+	main, err := host.ReadIfExists(c.dataPath(MainFile))
+	if err != nil || strings.Contains(main, IncludeLine) {
+		return "", false, err
+	}
+	expanded, err := c.Former(configFile)
+	if err != nil {
+		return "", false, err
+	}
+	auto, err := host.ReadIfExists(c.dataPath(AutoFile))
+	if err != nil {
+		return "", false, err
+	}
+	return SettingsIn(expanded.Text + "\n" + auto)["synchronous_standby_names"], true, nil
+}
+
 // GiveBack undoes KeepFormer and Write. If the original postgresql.conf is outside the data
 // directory, a running server uses it again after its next reload.
 func (c *Files) GiveBack(configFile string) error {

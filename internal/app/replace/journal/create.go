@@ -28,7 +28,8 @@ func (n *Node) MayCreate(now record.Cluster, w Work) bool {
 }
 
 // Create writes the records of a new cluster that has no leader. [Node.Record] then records the
-// data replacement, as it does for a cluster whose store survived.
+// data replacement, as it does for a cluster whose store survived. Nothing shows how many nodes the
+// lost cluster had, so it counts as one with replicas.
 func (n *Node) Create(ctx context.Context, store dcs.Store, keys record.Keys, w Work) error {
 	r := w.Replacement
 	nonce := rand.Text()
@@ -36,7 +37,7 @@ func (n *Node) Create(ctx context.Context, store dcs.Store, keys record.Keys, w 
 		Format:  record.Format,
 		Version: 1,
 		Nonce:   nonce,
-		Config:  quorum.Config{Mode: quorum.Mode(n.cfg.Mode), Primary: r.Member},
+		Config:  quorum.Config{Mode: quorum.Mode(n.cfg.Mode), Primary: r.Member, AwaitReplica: true},
 	}
 	state := record.FailoverState{
 		Format: record.Format, ID: 1, Nonce: nonce, Phase: record.PhaseTaken, Manager: r.Member.Node,

@@ -39,6 +39,8 @@ type Work struct {
 	// true if the new version has written to them, so that the old data must not be used again.
 	Unchanged bool `json:"unchanged,omitempty"`
 	Damaged   bool `json:"damaged,omitempty"`
+	// NeedsReuse is true if the replicas must reuse their files, because clients are waiting for one.
+	NeedsReuse bool `json:"needs_reuse,omitempty"`
 	// Backup is the source of a restore.
 	Backup *pgctl.Backup `json:"backup,omitempty"`
 	// Here is true if an operator has already put the new data in the data directory.
@@ -367,7 +369,7 @@ func (n *Node) Proceed(ctx context.Context, w Work) (Work, error) {
 	}
 	if w.Made != "" && w.Shared {
 		err := n.seed(w)
-		if err != nil && w.Replacement.AwaitReplica { // Clients would wait for a whole clone.
+		if err != nil && w.NeedsReuse { // Clients would wait for a whole clone.
 			return w, err
 		}
 		if err != nil {
