@@ -28,6 +28,7 @@ import (
 func TestExtensions(t *testing.T) {
 	t.Parallel()
 	testbed.NeedPostgres(t)
+	testbed.ProvideModule(t)
 	ports, err := testbed.FreePorts(2)
 	require.NoError(t, err)
 	address := fmt.Sprintf("127.0.0.1:%d", ports[1])

@@ -21,6 +21,7 @@ node: orders-1
 # in time (backup), or the data of a standalone server (existing), which you must first stop and
 # disable.
 bootstrap: true
+#single_node: false           # true lets the new cluster serve before a replica has joined
 #initdb:
   #locale: C.UTF-8
   #encoding: UTF8
@@ -104,7 +105,7 @@ postgres:
 
   #monitor_user: monitor      # non-superuser role for status queries
   #self_check_timeout: 2s     # timeout for the test write on the primary
-  #protect_commits: false      # true keeps a canceled commit waiting until it is replicated
+  #protect_commits: true      # keeps a canceled commit waiting until it is replicated
   #warm_replicas: false       # true makes the replicas load the primary's buffers
   #analyze_after_promotion: true # false leaves the statistics of a new primary to autovacuum
   #member_slots_ttl: 168h     # by default, the slot of a departed node is kept indefinitely
@@ -154,7 +155,7 @@ api:
   #hosts: [10.0.0.11, 10.0.0.12, 10.0.0.13]
   #slot: site_b               # the source cluster needs postgres.slots: {site_b: physical}
 
-# The guard is PostgreSQL's parent process. It stops the primary if the lease expires while pghad is
+# The guard is a small process that stops the primary if the lease expires while pghad is
 # dead or frozen.
 #guard:
   #use: auto                  # auto, always or never; auto uses the guard wherever it is supported

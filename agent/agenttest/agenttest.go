@@ -52,7 +52,7 @@ func Start(tb testing.TB) *Cluster {
 	c, dir := &Cluster{tb: tb}, testbed.Dir(tb)
 	c.nodes, _ = testbed.StartCluster(tb, testbed.ClusterConfig{
 		Binary: prepareProcesses(tb, dir), Dir: dir, BinDir: binDir, Store: &testbed.Store{Kind: testbed.StoreEmbedded},
-		OwnAddresses: true, Timing: testbed.TolerantTiming(),
+		OwnAddresses: true, Timing: testbed.TolerantTiming(), NoCommitModule: true,
 		Parameters: map[string]string{"dynamic_shared_memory_type": "mmap"}, // A killed server would leave files in /dev/shm.
 	})
 	login := c.nodes.Target()

@@ -63,7 +63,6 @@ func (n node) run(ctx context.Context) (err error) {
 	server, err := pgctl.New(pgctl.Config{
 		Name: n.name, DataDir: filepath.Join(n.dir, "data"), StateDir: filepath.Join(n.dir, "state"), ListenHost: "127.0.0.1", Port: n.port,
 		ReplicationPassword: "secret", HBA: []string{"host all all 127.0.0.1/32 trust"}, // suitable only for a local example
-		Guard: &pgctl.Guard{}, // stops the primary if this process is killed
 	})
 	if err != nil {
 		return err

@@ -23,6 +23,7 @@ import (
 func TestNodes(t *testing.T) {
 	t.Parallel()
 	testbed.NeedPostgres(t)
+	testbed.ProvideModule(t)
 	endpoint, dir := testbed.StartEtcd(t).Endpoints()[0], testbed.Dir(t)
 	ports, err := testbed.FreePorts(3)
 	require.NoError(t, err)

@@ -143,14 +143,15 @@ func startPrimary(b *testing.B, timing ha.Timing, step func(time.Duration)) *ha.
 	logger := slog.New(slog.NewTextHandler(b.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 	controller, err := pgctl.New(pgctl.Config{
 		BinDir: bin, DataDir: filepath.Join(home, "data"), StateDir: state, ListenHost: "127.0.0.1", Port: ports[0], Name: "a",
-		ReplicationPassword: "secret", Parameters: map[string]string{"shared_buffers": "16MB"}, Logger: logger,
+		ReplicationPassword: "secret", Parameters: map[string]string{"shared_buffers": "16MB"}, Logger: logger, NoCommitModule: true,
 	})
 	require.NoError(b, err)
 	server := &timedServer{Controller: controller}
 	leads := make(chan struct{})
 	var once sync.Once
 	node, err := ha.NewNode(ha.NodeConfig{
-		Cluster: "bench", Name: "a", Store: memory.New(memory.Config{Clock: clock.New()}).Client("a"), Postgres: server, Disk: disk,
+		SingleNode: true,
+		Cluster:    "bench", Name: "a", Store: memory.New(memory.Config{Clock: clock.New()}).Client("a"), Postgres: server, Disk: disk,
 		Host: "127.0.0.1", Port: ports[0], Timing: timing, Bootstrap: true, Logger: logger,
 		Events: ha.Events{Status: func(s ha.NodeStatus) {
 			step(time.Duration(time.Now().UnixNano() - server.asked.Swap(0)))

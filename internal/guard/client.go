@@ -201,6 +201,14 @@ func (c *Client) Start(ctx context.Context, start Start) (pid int, err error) {
 	return status.Pid, nil
 }
 
+// Watch makes the guard responsible for a server that it has not started.
+func (c *Client) Watch(ctx context.Context, watch Watch) error {
+	if _, err := c.call(ctx, Request{Watch: &watch}); err != nil {
+		return fmt.Errorf("could not put server under guard: %w", err)
+	}
+	return nil
+}
+
 // SetDeadline declares the server writable until a deadline, or changes the deadline. See Deadline.
 func (c *Client) SetDeadline(ctx context.Context, deadline Deadline) (Status, error) {
 	status, err := c.call(ctx, Request{Deadline: &deadline})

@@ -15,6 +15,10 @@
 // guard sends SIGQUIT to the postmaster (an immediate shutdown), and after Config.KillAfter sends
 // SIGKILL to any remaining processes. A deadline that has passed cannot be extended.
 //
+// A guard can also watch a server that a supervisor has started; see Watch. When the deadline passes, it
+// suspends the server's processes, runs the supervisor's stop command, and kills them after
+// Config.KillAfter. Such a server survives its guard, and the agent then starts another one.
+//
 // # Time
 //
 // A deadline is an Instant, which consists of a reading of CLOCK_BOOTTIME (which advances while the

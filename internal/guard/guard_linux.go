@@ -28,6 +28,7 @@ type Guard struct {
 	socket   *socket // nil if not configured
 	agent    *agent  // nil if no agent is connected
 	server   server
+	watched  *watched  // nil unless a supervisor has started the server
 	watchdog *watchdog // nil if not armed
 	alarm    *alarm
 
@@ -143,6 +144,9 @@ func (g *Guard) await() (act func()) {
 
 // ended reports whether the guard should exit.
 func (g *Guard) ended(now Instant) bool {
+	if g.watched != nil && g.watched.released {
+		return true
+	}
 	switch g.state() {
 	case StateGone:
 		return true
@@ -175,6 +179,9 @@ func (g *Guard) status(now Instant) *Status {
 
 // checkTimers performs the actions that are due and sets the alarm for the next one.
 func (g *Guard) checkTimers(now Instant) {
+	if g.watched != nil {
+		g.checkWatched(now)
+	}
 	if g.deadlinePending() && g.server.pid != 0 && g.deadline.Reached(now) {
 		g.expire(now)
 	}
@@ -196,6 +203,9 @@ func (g *Guard) checkTimers(now Instant) {
 	}
 	if g.killScheduled {
 		consider(g.killAt)
+	}
+	if g.watched != nil {
+		consider(now.Add(watchInterval))
 	}
 	if g.watchdog != nil {
 		consider(g.watchdog.feed(now, g.deadline))
@@ -221,6 +231,10 @@ func (g *Guard) expire(now Instant) {
 // fast shutdown may be escalated to an immediate one.
 func (g *Guard) stop(mode StopMode, now Instant) {
 	g.stopping = true
+	if g.watched != nil {
+		g.stopWatched(mode, now)
+		return
+	}
 	if mode == StopFast {
 		g.server.signal(syscall.SIGINT)
 		return
@@ -242,6 +256,10 @@ func (g *Guard) scheduleKill(now Instant) {
 // postmaster may be blocked in the kernel on a failed disk and may not have signaled them. Any
 // grandchildren are adopted by the guard and killed in the next round.
 func (g *Guard) kill() {
+	if g.watched != nil {
+		g.watched.signal(syscall.SIGKILL)
+		return
+	}
 	g.server.signal(syscall.SIGKILL)
 	left := g.server.descendants()
 	if len(left) != g.killed {
@@ -258,6 +276,9 @@ func (g *Guard) kill() {
 // reap reaps exited children, and checks whether the postmaster was among them and whether any
 // process remains.
 func (g *Guard) reap() {
+	if g.watched != nil {
+		return // checkWatched has done that
+	}
 	was := g.server
 	g.server.reap()
 	if g.server.exit != "" && was.exit == "" {
@@ -272,6 +293,10 @@ func (g *Guard) reap() {
 
 // forwardSignal translates a signal sent to the guard into the corresponding action on the server.
 func (g *Guard) forwardSignal(s os.Signal) {
+	if g.watched != nil {
+		g.signalWatched(s)
+		return
+	}
 	switch s {
 	case syscall.SIGHUP:
 		g.server.signal(syscall.SIGHUP)
@@ -343,6 +368,8 @@ func (g *Guard) execute(r Request, now Instant) *Error {
 	switch {
 	case r.Start != nil:
 		return g.start(*r.Start, now)
+	case r.Watch != nil:
+		return g.watch(*r.Watch)
 	case r.Deadline != nil:
 		return g.declare(*r.Deadline, now)
 	case r.Stop != nil:

@@ -27,6 +27,7 @@ type Hello struct {
 type Request struct {
 	ID       uint64    `json:"id"` // echoed in the response
 	Start    *Start    `json:"start,omitempty"`
+	Watch    *Watch    `json:"watch,omitempty"`
 	Deadline *Deadline `json:"deadline,omitempty"`
 	Stop     *Stop     `json:"stop,omitempty"`
 	Status   *struct{} `json:"status,omitempty"`
@@ -43,6 +44,16 @@ type Start struct {
 	Log string `json:"log,omitempty"`
 	// Deadline declares the server writable from startup.
 	Deadline *Deadline `json:"deadline,omitempty"`
+}
+
+// Watch is a request to guard a server that a supervisor has started. It takes the place of Start.
+type Watch struct {
+	Pid int `json:"pid"` // the postmaster
+	// Stop is the command that makes the supervisor stop the server. It starts with the path of the
+	// executable, runs in the environment Env, and is killed after Timeout.
+	Stop    []string `json:"stop"`
+	Env     []string `json:"env"`
+	Timeout Duration `json:"timeout"`
 }
 
 // Credential specifies the user that the server runs as. It requires the guard to run as root.
@@ -222,16 +233,18 @@ func decodeRequest(line []byte) (Request, error) {
 // check validates the request.
 func (r Request) check() error {
 	count := 0
-	for _, is := range []bool{r.Start != nil, r.Deadline != nil, r.Stop != nil, r.Status != nil} {
+	for _, is := range []bool{r.Start != nil, r.Watch != nil, r.Deadline != nil, r.Stop != nil, r.Status != nil} {
 		if is {
 			count++
 		}
 	}
 	switch {
 	case count != 1:
-		return fmt.Errorf("a request must contain exactly one of start, deadline, stop and status; found %d", count)
+		return fmt.Errorf("a request must contain exactly one of start, watch, deadline, stop and status; found %d", count)
 	case r.Start != nil && len(r.Start.Argv) == 0:
 		return errors.New("start: argv is empty; its first element must be the path of the executable")
+	case r.Watch != nil && (r.Watch.Pid <= 0 || len(r.Watch.Stop) == 0 || r.Watch.Timeout <= 0):
+		return errors.New("watch: pid, stop and timeout are required")
 	case r.Start != nil && r.Start.Deadline != nil:
 		return r.Start.Deadline.check()
 	case r.Deadline != nil:

@@ -27,9 +27,9 @@ type base struct {
 	mu     sync.Mutex
 	closed bool // protected by mu
 
-	commitModule atomic.Pointer[[]string] // replaces cfg.CommitModule, because Reconfigure can change it
-	archiving    atomic.Pointer[Archive]  // replaces cfg.Archive, because Reconfigure can change it
-	clientWrites atomic.Uint64            // see pg.Status.Writes
+	wantsModule  atomic.Bool             // replaces cfg.NoCommitModule, because Reconfigure can change it
+	archiving    atomic.Pointer[Archive] // replaces cfg.Archive, because Reconfigure can change it
+	clientWrites atomic.Uint64           // see pg.Status.Writes
 
 	lifetime context.Context // context of background goroutines; canceled by Close
 	end      context.CancelFunc

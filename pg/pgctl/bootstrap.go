@@ -35,6 +35,9 @@ type bootstrapper struct {
 }
 
 func (f *bootstrapper) init(ctx context.Context) error {
+	if err := f.server.requireProtections(ctx, false); err != nil {
+		return err
+	}
 	if err := f.beginInit(ctx, swap.UnfinishedInit); err != nil {
 		return err
 	}
@@ -47,6 +50,9 @@ func (f *bootstrapper) init(ctx context.Context) error {
 func (f *bootstrapper) initdb(ctx context.Context) error {
 	if _, err := f.programs.Run(ctx, "", "initdb", f.initArgs(ctx, f.cfg.DataDir)...); err != nil {
 		return diagnose.ToolFault(f.cfg.DataDir, "", err)
+	}
+	if err := f.server.requireProtections(ctx, true); err != nil {
+		return err
 	}
 	// Write the managed settings before the first start, so that the control file records the
 	// parameter values that standbys are checked against.
@@ -122,6 +128,11 @@ func (f *bootstrapper) adoptData(ctx context.Context, existing Existing) error {
 	if err != nil {
 		return err
 	}
+	if f.settings.isNewNode() {
+		if err := f.server.requireProtections(ctx, true); err != nil {
+			return err
+		}
+	}
 	if err := f.keepFormer(existing); err != nil {
 		return err
 	}
@@ -145,17 +156,30 @@ func (f *bootstrapper) keepFormer(existing Existing) error {
 	if f.cfg.Commands != nil { // each host's service has its own PID file
 		others = append(others, "external_pid_file")
 	}
+	former, unmanaged, err := f.files.FormerSync(existing.ConfigFile)
+	if err != nil {
+		return err
+	}
+	// This is saved first, because writing the managed settings discards the value.
+	if unmanaged {
+		if err := f.data.formerSyncFile().Write(former); err != nil {
+			return err
+		}
+	}
 	return f.files.KeepFormer(existing.ConfigFile, others...)
 }
 
-// CheckInit checks that initdb accepts InitArgs, for example that the locale exists on this host.
-// It makes no changes.
+// CheckInit checks that initdb accepts InitArgs, for example that the locale exists on this host,
+// and that the guard and the commit module are available. It makes no changes.
 func CheckInit(config Config) error {
 	c, err := config.forCheck()
 	if err != nil {
 		return err
 	}
 	defer c.end()
+	if err := c.server.requireProtections(c.lifetime, false); err != nil {
+		return err
+	}
 	return withTempDir("test initdb arguments", func(dir string) error {
 		// initdb checks that the directory is empty after it has validated its arguments and before
 		// it writes anything.
@@ -212,6 +236,8 @@ func CheckExisting(config Config, existing Existing) error {
 	if _, err := c.data.checkAdoptable(); err != nil {
 		return fmt.Errorf("could not take over data in %s: %w", c.cfg.DataDir, err)
 	}
-	_, err = c.files.Former(existing.ConfigFile)
-	return err
+	if _, err := c.files.Former(existing.ConfigFile); err != nil {
+		return err
+	}
+	return c.server.requireProtections(c.lifetime, true)
 }

@@ -65,6 +65,8 @@ func newNode(tb testing.TB, name string, edit ...func(*pgctl.Config)) *node {
 		ReplicationPassword: `s:e\cr'et"`,
 		Parameters:          map[string]string{"shared_buffers": "16MB", "max_connections": "30", "autovacuum": "off"},
 		InitArgs:            usualInitArgs(),
+		NoCommitModule:      true,            // see withModule
+		NoGuard:             true,            // see underGuard
 		ConnectTimeout:      testTimeout / 3, // connecting can be slow on a busy host
 		SelfCheckTimeout:    testTimeout / 3, // a check that must time out uses shortCtx
 		HBA:                 []string{"local all client trust"},

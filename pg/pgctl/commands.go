@@ -12,7 +12,8 @@ import (
 // postgresql.conf in that directory or a file that includes it on its last line. It must name the
 // directory itself, with -D, PGDATA or a data_directory in that other file. The service must
 // never start the server on its own, neither at boot nor after an exit (Restart=no). An immediate
-// shutdown signals the processes directly and runs no command.
+// shutdown signals the processes directly and runs no command. The guard runs Stop if the deadline of a
+// writable server passes.
 type Commands struct {
 	// Start starts the server. It may or may not wait for the server to be ready.
 	Start []string

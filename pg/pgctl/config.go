@@ -110,9 +110,13 @@ type Config struct {
 
 	// CommitModule lists the possible paths of pghad_hold.so, which keeps a canceled commit waiting until
 	// it is replicated. {major} is replaced with the major version, and $libdir works as in PostgreSQL.
-	// The server preloads the first one that it can load. If there is none, it starts without the module,
-	// and pg.Status.ProtectsCommits is false. Default: no module.
+	// The server preloads the first one that it can load. If there is none, no cluster can be created,
+	// and an existing server starts without the module, which pg.Status.Pending then lists.
+	// Default: where package pg/module, make build and the packages install it.
 	CommitModule []string
+	// NoCommitModule runs the server without the module. A failover can then lose a commit that the
+	// client has canceled, for example on a timeout, although the client's driver reported success.
+	NoCommitModule bool
 
 	// Archive configures WAL archiving. Default: disabled.
 	Archive Archive
@@ -198,9 +202,12 @@ type Config struct {
 	// Commands, if set, start and stop the server instead of this process, for example through a
 	// systemd unit.
 	Commands *Commands
-	// Guard, if set, runs the server under pghad-guard, which stops the server when the deadline
-	// from SetDeadline passes.
+	// Guard configures pghad-guard, which stops a writable server when the deadline from SetDeadline
+	// passes. Default: the zero Guard.
 	Guard *Guard
+	// NoGuard runs the server without a guard, so StartPrimary and Promote need no deadline. If this
+	// process dies or hangs, the primary then keeps running after a failover.
+	NoGuard bool
 
 	// Effects holds hooks that are called around each of the controller's side effects. Default: no
 	// hooks.
@@ -210,9 +217,10 @@ type Config struct {
 	// Logger receives the controller's log messages. Default: messages are discarded.
 	Logger *slog.Logger
 
-	account host.User    // resolved User
-	effects host.Effects // converted from Effects
-	version int          // version of BinDir, as server_version_num
+	account   host.User    // resolved User
+	effects   host.Effects // converted from Effects
+	unguarded error        // why the default guard cannot work, or nil
+	version   int          // version of BinDir, as server_version_num
 
 	restoreLimits restoreLimits
 }
@@ -314,6 +322,9 @@ func (cfg *Config) defaults() {
 	}
 	if cfg.Archive.Resend == 0 {
 		cfg.Archive.Resend = defaultResend
+	}
+	if len(cfg.CommitModule) == 0 {
+		cfg.CommitModule = standardModules()
 	}
 	if cfg.Clock == nil {
 		cfg.Clock = clock.New()

@@ -20,7 +20,8 @@ func validConfig(t *testing.T) pgctl.Config {
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(root)) })
 	return pgctl.Config{
-		BinDir: bin, DataDir: filepath.Join(root, "data"), StateDir: filepath.Join(root, "state"), ReplicationPassword: "x",
+		NoCommitModule: true,
+		BinDir:         bin, DataDir: filepath.Join(root, "data"), StateDir: filepath.Join(root, "state"), ReplicationPassword: "x",
 	}
 }
 

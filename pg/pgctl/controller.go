@@ -78,7 +78,7 @@ type Controller struct {
 func assemble(cfg Config, lock *os.File) *Controller {
 	b := &base{cfg: cfg, clock: cfg.Clock, log: cfg.Logger, programs: cfg.programs(lock)}
 	b.listings.Clock = cfg.Clock
-	b.commitModule.Store(&cfg.CommitModule)
+	b.wantsModule.Store(!cfg.NoCommitModule)
 	b.archiving.Store(&cfg.Archive)
 	b.lifetime, b.end = context.WithCancel(context.Background())
 	c := &Controller{base: b, lock: lock}

@@ -57,9 +57,9 @@ func (s *sessions) dialAnyDatabase(ctx context.Context, l login) (*client.Sessio
 	return &client.Session{Conn: conn, Substitute: true}, nil
 }
 
-// mayHoldCommits reports whether the server may be a primary with Config.CommitModule.
+// mayHoldCommits reports whether the server may be a primary with the commit module.
 func (s *sessions) mayHoldCommits() bool {
-	return len(*s.commitModule.Load()) > 0 && !s.server.filesShowStandby()
+	return s.wantsModule.Load() && !s.server.filesShowStandby()
 }
 
 func (s *sessions) findSubstitute(ctx context.Context) (string, error) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"time"
 
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -57,6 +58,10 @@ func ExampleController() { //nolint:testableexamples // requires the PostgreSQL 
 
 	run := func(warrant pg.Warrant) error { // such as a *lock.Lease
 		if err := server.Init(ctx); err != nil {
+			return err
+		}
+		// The guard stops the primary at the deadline, so keep extending it while the lease is valid.
+		if err := server.SetDeadline(ctx, func() time.Duration { return 10 * time.Second }); err != nil {
 			return err
 		}
 		if err := server.StartPrimary(ctx, warrant, pg.SyncSetting{}); err != nil {

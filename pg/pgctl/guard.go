@@ -30,8 +30,9 @@ func init() { //nolint:gochecknoinits // a program that had to call a function c
 }
 
 // Guard configures pghad-guard, which runs as the server's parent and enforces the deadline from
-// Controller.SetDeadline. The guard runs as long as the server does, even without a controller. It
-// is available only on Linux.
+// Controller.SetDeadline. With Config.Commands, it watches the service's server instead, and stops it
+// with the stop command. The guard runs as long as the server does, even without a controller. It is
+// available only on Linux.
 type Guard struct {
 	// Program is the path of pghad-guard. Default: the result of FindGuard. If that finds nothing,
 	// the current executable is started again as the guard. Its main function does not run, but
@@ -50,16 +51,19 @@ type Guard struct {
 
 // completeGuard locates the guard binary and validates the guard's settings.
 func (cfg *Config) completeGuard() error {
-	if cfg.Guard == nil {
+	explicit := cfg.Guard
+	cfg.Guard = nil
+	if cfg.NoGuard {
 		return nil
 	}
-	if cfg.Commands != nil {
-		return errors.New("a guard and Config.Commands cannot be used together; remove one of them")
+	if err := cfg.guardObstacle(); err != nil {
+		if explicit != nil {
+			return err
+		}
+		cfg.unguarded = err // An existing server still has to run; see requireProtections.
+		return nil
 	}
-	if runtime.GOOS != "linux" {
-		return fmt.Errorf("the guard requires Linux: %w", errors.ErrUnsupported)
-	}
-	found := *cfg.Guard
+	found := *cmp.Or(explicit, &Guard{})
 	if found.Program == "" {
 		found.Program = cmp.Or(FindGuard(), process.Self)
 	}
@@ -72,10 +76,18 @@ func (cfg *Config) completeGuard() error {
 	case found.WatchdogTimeout%time.Second != 0 || found.WatchdogTimeout < 0:
 		return fmt.Errorf("invalid Config.Guard.WatchdogTimeout %s: must be a whole number of seconds", found.WatchdogTimeout)
 	}
+	cfg.Guard = &found
+	return nil
+}
+
+// guardObstacle returns the reason why no guard can run, or nil.
+func (cfg *Config) guardObstacle() error {
+	if runtime.GOOS != "linux" {
+		return fmt.Errorf("the guard requires Linux: %w", errors.ErrUnsupported)
+	}
 	if path := process.GuardSocket(cfg.StateDir); len(path) > maxSocketPath {
 		return fmt.Errorf("guard socket path %s is too long (%d bytes, maximum %d); set Config.StateDir to a shorter path", path, len(path), maxSocketPath)
 	}
-	cfg.Guard = &found
 	return nil
 }
 

@@ -75,6 +75,7 @@ func underGuard(tb testing.TB) func(*pgctl.Config) {
 	tb.Helper()
 	program := needGuard(tb)
 	return func(cfg *pgctl.Config) {
+		cfg.NoGuard = false
 		cfg.Guard = &pgctl.Guard{Program: program}
 		socket := filepath.Join(cfg.StateDir, "guard", "socket")
 		tb.Cleanup(func() { // runs after the server is stopped and before its directory is removed
@@ -153,7 +154,7 @@ func TestProgramIsItsOwnGuard(t *testing.T) {
 	if runtime.GOOS != "linux" || pgctl.FindGuard() != "" {
 		testbed.Skipf(t, "requires Linux without an installed pghad-guard")
 	}
-	a := newNode(t, "a", func(cfg *pgctl.Config) { cfg.Guard = &pgctl.Guard{} })
+	a := newNode(t, "a", func(cfg *pgctl.Config) { cfg.NoGuard = false })
 	a.initialize()
 	require.NoError(t, leadGuarded(a.ctx(), a.Controller, agentJob{}))
 	guardPID := a.guardOf()
@@ -585,6 +586,7 @@ func TestServerWithoutItsGuard(t *testing.T) {
 	program := needGuard(t)
 	for _, n := range []*node{a, b} {
 		require.NoError(t, n.Close())
+		n.cfg.NoGuard = false
 		n.cfg.Guard = &pgctl.Guard{Program: program}
 		n.open()
 		require.Equal(t, pg.HealthAlive, n.status().Health)
@@ -634,7 +636,6 @@ func TestGuardConfigIsChecked(t *testing.T) {
 		"no such file":            func(c *pgctl.Config) { c.Guard.Program = "/nowhere/pghad-guard" },
 		"absolute path":           func(c *pgctl.Config) { c.Guard.Program = "." },
 		"whole number of seconds": func(c *pgctl.Config) { c.Guard.WatchdogTimeout = time.Millisecond },
-		"cannot be used together": func(c *pgctl.Config) { c.Commands = &pgctl.Commands{Start: []string{"a"}, Stop: []string{"b"}} },
 		"is too long":             func(c *pgctl.Config) { c.SocketDir = c.StateDir; c.StateDir += "/" + longName },
 	} {
 		wrong := cfg

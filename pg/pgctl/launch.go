@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
@@ -235,10 +236,19 @@ func (l *launcher) launch(ctx context.Context, edit func(*conf.State), lease pg.
 	if err := l.data.placeSignal(lease == nil); err != nil {
 		return err
 	}
-	if _, err := l.config.prepare(func(s *conf.State) { s.Withdrawn = false; edit(s) }); err != nil {
+	module := l.server.moduleForStart(ctx)
+	written, err := l.config.prepare(func(s *conf.State) {
+		s.Withdrawn = false
+		s.Module = ""
+		if l.cfg.Commands != nil {
+			s.Module = module
+		}
+		edit(s)
+	})
+	if err != nil {
 		return err
 	}
-	preload := l.server.moduleOptions(ctx)
+	preload := l.server.moduleOptions(ctx, module)
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
@@ -249,6 +259,14 @@ func (l *launcher) launch(ctx context.Context, edit func(*conf.State), lease pg.
 	server, err := l.server.spawn(ctx, lease != nil, preload)
 	if err != nil {
 		return err
+	}
+	if file, hides := l.hidesLibraries(written, server); hides {
+		// This ends, because the next start knows the file.
+		l.log.Info("starting PostgreSQL again with the libraries from the service's configuration", "file", file)
+		if err := l.server.stop(ctx, pg.StopFast); err != nil {
+			return err
+		}
+		return l.launch(ctx, func(s *conf.State) { s.ServiceFile = file; edit(s) }, lease)
 	}
 	server.noteLimits(limits)
 	l.last = server
@@ -262,6 +280,18 @@ func (l *launcher) launch(ctx context.Context, edit func(*conf.State), lease pg.
 		return l.launch(ctx, edit, lease)
 	}
 	return err
+}
+
+// hidesLibraries reports whether the managed settings have overridden the shared_preload_libraries in the
+// service's configuration file. Only the command line of a server shows which file that is.
+func (l *launcher) hidesLibraries(written conf.State, server *postmaster) (file string, hides bool) {
+	arguments := process.Arguments(server.pid)
+	if written.Module == "" || len(arguments) == 0 {
+		return "", false
+	}
+	actual := written
+	actual.ServiceFile = conf.FileOfArguments(arguments)
+	return actual.ServiceFile, l.config.files.Preload(actual) != l.config.files.Preload(written)
 }
 
 func checkWarrant(lease pg.Warrant) error {

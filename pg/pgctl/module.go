@@ -9,74 +9,126 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg"
 )
 
 // This file preloads the module in pg/module. Only the command line names it, so that a copy of the data
-// starts on any host, and so that the user's files cannot displace it.
+// starts on any host, and so that the user's files cannot displace it. If a service starts the server,
+// the managed settings have to name it instead.
+
+// moduleName is the entry of pg.Status.Pending for a server that has to start again to load or unload
+// the module.
+const moduleName = "pghad_hold"
 
 // moduleTimeout limits the test of the module. The server then starts without it.
 const moduleTimeout = 10 * time.Second
 
-// CheckCommitModule returns the reason why a server would start without Config.CommitModule, or nil. It
-// makes no changes. The data directory must hold data of the version of the binaries.
+// CheckCommitModule returns the reason why a server would start without the module, with the remedy, or
+// nil. It makes no changes. If the data directory holds data of the version of the binaries, it also
+// tests that they can load the module.
 func CheckCommitModule(ctx context.Context, config Config) error {
+	config.NoGuard = true
 	c, err := config.forCheck()
 	if err != nil {
 		return err
 	}
 	defer c.end()
-	return withTempDir("test the module", func(dir string) error {
-		_, err := c.server.findModule(ctx, filepath.Join(dir, "data"))
-		return err
-	})
+	_, noData := datadir.ReadControl(c.cfg.DataDir)
+	return c.server.requireProtections(ctx, noData == nil)
 }
 
-// moduleOptions returns the command-line options that preload the module after the user's libraries.
-// Nothing about the module may keep the server from starting, so a failure is only logged.
-func (p *server) moduleOptions(ctx context.Context) []string {
-	if len(*p.commitModule.Load()) == 0 {
-		return nil
+// standardModules returns the locations that the installer, make build, the archive and the packages
+// use. The installer's build comes first, because it was made for these binaries, which may be a fork of
+// PostgreSQL.
+func standardModules() []string {
+	const file = "{major}/pghad_hold.so"
+	paths := []string{"$libdir/pghad_hold"}
+	if program, err := os.Executable(); err == nil {
+		dir := filepath.Dir(program)
+		paths = append(paths, filepath.Join(dir, "modules", file), filepath.Join(dir, "../lib/pghad", file))
+	}
+	return slices.Compact(append(paths, "/usr/lib/pghad/"+file))
+}
+
+// moduleForStart returns the result of findModule, or "" to start without the module. Nothing about the
+// module may keep the server from starting, so a failure is only logged.
+func (p *server) moduleForStart(ctx context.Context) string {
+	if !p.wantsModule.Load() {
+		return ""
 	}
 	// The protection must not depend on a file system that the server does not need, such as /tmp.
 	module, err := p.findModule(ctx, p.statePath("try-module"))
-	libraries := ""
-	if err == nil {
-		libraries, err = p.configuredValue(ctx, "shared_preload_libraries")
+	if err != nil {
+		p.log.Warn("starting PostgreSQL without protection for canceled commits", "error", err.Error())
 	}
-	switch {
-	case err != nil:
+	return module
+}
+
+// moduleOptions returns the command-line options that preload the module after the user's libraries.
+func (p *server) moduleOptions(ctx context.Context, module string) []string {
+	if module == "" || p.cfg.Commands != nil {
+		return nil
+	}
+	libraries, err := p.configuredValue(ctx, "shared_preload_libraries")
+	if err != nil {
 		p.log.Warn("starting PostgreSQL without protection for canceled commits", "error", err.Error())
 		return nil
-	case strings.Contains(libraries, "pghad_hold"): // A second build would fail to define its parameter.
-		return nil
-	case strings.TrimSpace(libraries) != "":
-		module = libraries + "," + module
 	}
-	return []string{"--shared_preload_libraries=" + module}
+	if all := conf.WithModule(libraries, module); all != libraries {
+		return []string{"--shared_preload_libraries=" + all}
+	}
+	return nil
+}
+
+// moduleCandidates returns the paths of Config.CommitModule that may exist.
+func (p *server) moduleCandidates() (paths []string) {
+	for _, path := range p.cfg.CommitModule {
+		path = strings.ReplaceAll(path, "{major}", strconv.Itoa(p.cfg.version/10000))
+		if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) || !filepath.IsAbs(path) {
+			paths = append(paths, path)
+		}
+	}
+	return paths
+}
+
+// checkModuleExists returns an error if no candidate exists. Unlike findModule, it needs no data.
+func (p *server) checkModuleExists(ctx context.Context) error {
+	for _, path := range p.moduleCandidates() {
+		if filepath.IsAbs(path) {
+			return nil
+		}
+		libDir, err := p.programs.Run(ctx, "", "pg_config", "--pkglibdir")
+		if err != nil { // The installer needs pg_config too.
+			continue
+		}
+		name := strings.TrimSuffix(strings.TrimPrefix(path, "$libdir/"), ".so") + ".so"
+		if _, err := os.Stat(filepath.Join(strings.TrimSpace(libDir), name)); err == nil {
+			return nil
+		}
+	}
+	return p.moduleError(errNotInstalled)
+}
+
+func (p *server) moduleError(cause error) error {
+	return fmt.Errorf("could not load the module pghad_hold for PostgreSQL %d: %w", p.cfg.version/10000, cause)
 }
 
 // findModule returns the first candidate that the binaries can load, quoted for a list of libraries.
 // It creates the scratch directory dir and removes it afterward.
 func (p *server) findModule(ctx context.Context, dir string) (string, error) {
-	if p.cfg.Commands != nil {
-		return "", errors.New("a service starts PostgreSQL, so add pghad_hold to shared_preload_libraries yourself")
-	}
 	ctx, cancel := context.WithTimeout(ctx, moduleTimeout)
 	defer cancel()
 	defer os.RemoveAll(dir) //nolint:errcheck // the next call reuses the directory
 	var failure error
-	major := strconv.Itoa(p.cfg.version / 10000)
-	for _, path := range *p.commitModule.Load() {
-		path = strings.ReplaceAll(path, "{major}", major)
-		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) && filepath.IsAbs(path) {
-			continue
-		}
+	for _, path := range p.moduleCandidates() {
 		err := p.tryModule(ctx, dir, path)
 		if err == nil {
 			return pg.QuoteIdentifier(path), nil
@@ -85,11 +137,11 @@ func (p *server) findModule(ctx context.Context, dir string) (string, error) {
 			failure = cmp.Or(failure, err)
 		}
 	}
-	return "", fmt.Errorf("could not load the module pghad_hold for PostgreSQL %s: %w", major, cmp.Or(failure, fs.ErrNotExist))
+	return "", p.moduleError(cmp.Or(failure, errNotInstalled))
 }
 
-// errNotInstalled indicates a missing candidate whose path only PostgreSQL can resolve.
-var errNotInstalled = errors.New("the module is not installed")
+// errNotInstalled indicates that a candidate does not exist.
+var errNotInstalled = errors.New("it is not installed")
 
 // tryModule loads a module in a scratch postmaster, which then exits because it has nothing to listen on.
 func (p *server) tryModule(ctx context.Context, dir, path string) error {

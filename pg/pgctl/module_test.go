@@ -49,6 +49,7 @@ func withModule(t *testing.T) func(*pgctl.Config) {
 		require.DirExists(t, built, "%s", output)
 	}
 	return func(cfg *pgctl.Config) {
+		cfg.NoCommitModule = false
 		cfg.CommitModule = []string{"/nonexistent/pghad_hold.so", filepath.Join(dir, "{major}", "pghad_hold.so")}
 		cfg.Parameters = maps.Collect(maps.All(cfg.Parameters))
 		cfg.Parameters["max_prepared_transactions"], cfg.Parameters["max_connections"] = "5", "20"
@@ -203,9 +204,13 @@ func TestCommitModuleIsOptional(t *testing.T) {
 	prove.OnlyExhaustive(t)
 	broken := filepath.Join(testbed.Dir(t), "pghad_hold.so")
 	require.NoError(t, os.WriteFile(broken, []byte("not a library"), 0o644))
-	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
-		cfg.CommitModule, cfg.Parameters = []string{"$libdir/missing", broken}, map[string]string{"pghad_hold.active": "on"}
+	a := newPrimary(t, "a", func(cfg *pgctl.Config) { cfg.Parameters = map[string]string{"pghad_hold.active": "on"} })
+	a.reopenWith(func(cfg *pgctl.Config) {
+		cfg.NoCommitModule, cfg.CommitModule = false, []string{"$libdir/missing", broken}
 	})
+	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
+	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
+	require.NoError(t, a.OpenGate(a.ctx()))
 	require.False(t, a.status().ProtectsCommits)
 	require.ErrorContains(t, pgctl.CheckCommitModule(a.ctx(), a.cfg), broken)
 	a.requireSync("absent")
@@ -269,6 +274,7 @@ for dir in .cache/module/*; do mkdir "$0/$dir"; ln -s "$PWD/$dir/debian" "$0/$di
 	output, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", output)
 	a := newPrimary(t, "a", preload, func(cfg *pgctl.Config) {
+		cfg.NoCommitModule = false
 		cfg.CommitModule = []string{filepath.Join(root, "modules", "{major}", "pghad_hold.so")}
 	})
 	require.True(t, a.status().ProtectsCommits)

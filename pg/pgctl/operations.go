@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/pghad/pghad/internal/postgres/datadir"
@@ -14,7 +13,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
 )
 
-// Init implements pg.Starter. An interrupted initdb is restarted from scratch.
+// Init implements pg.Starter. An interrupted initdb is restarted from scratch. Like Adopt and TakeOver,
+// Init returns pg.ErrUnsupported if the commit module or the guard is unavailable, unless Config opts out.
 func (c *Controller) Init(ctx context.Context) error {
 	return c.opLock.run(ctx, "initialize data directory", func(ctx context.Context) error {
 		if err := c.bootstrapper.init(ctx); err != nil {
@@ -487,9 +487,7 @@ func (c *Controller) Reconfigure(ctx context.Context, s Settings) error {
 		if err != nil {
 			return fmt.Errorf("change configuration: %w", err)
 		}
-		if s.CommitModule != nil {
-			c.commitModule.Store(new(slices.Clone(*s.CommitModule)))
-		}
+		c.wantsModule.Store(!s.NoCommitModule)
 		return nil
 	})
 }
@@ -512,6 +510,9 @@ func (c *Controller) Rewind(ctx context.Context, source pg.Upstream) (pg.Positio
 // clone is interrupted before then, the next operation rolls it back.
 func (c *Controller) Clone(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	return runForResult(ctx, c.opLock, "clone", func(ctx context.Context) (pg.Position, error) {
+		if err := c.requireProtectionOf(ctx, source); err != nil {
+			return pg.Position{}, fmt.Errorf("could not clone %s: %w", source.Address(), err)
+		}
 		minRecovery, err := c.copier.clone(ctx, source)
 		if err != nil {
 			return pg.Position{}, fmt.Errorf("could not clone %s: %w", source.Address(), err)

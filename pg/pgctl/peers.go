@@ -465,3 +465,20 @@ func (p *peers) checkSameWAL(ctx context.Context, w *remoteWAL, own pg.Position)
 	}
 	return err
 }
+
+// protectsCommits reports whether another server has loaded the commit module.
+func (p *peers) protectsCommits(ctx context.Context, up pg.Upstream) (bool, error) {
+	ctx, cancel := p.withStatementTimeout(ctx, "query the commit module of "+up.Address())
+	defer cancel()
+	s, _, err := p.openReplication(ctx, up)
+	if err != nil {
+		return false, err
+	}
+	defer s.Close()
+	const undefinedObject = "42704"
+	_, err = s.Row(ctx, "SHOW pghad_hold.active")
+	if refusal, ok := errors.AsType[*pgconn.PgError](err); ok && refusal.Code == undefinedObject {
+		return false, nil
+	}
+	return err == nil, err
+}

@@ -16,9 +16,8 @@ type Settings struct {
 	ReplicationPassword string
 	// Archive replaces Config.Archive, unless it is nil. PostgreSQL turns archiving on or off only
 	// when it restarts.
-	Archive *Archive
-	// CommitModule replaces Config.CommitModule for the next start, unless it is nil.
-	CommitModule *[]string
+	Archive        *Archive
+	NoCommitModule bool // see Config.NoCommitModule; applies from the next start
 	// Reload makes a running server reload its files even if no setting has changed, for example to
 	// pick up renewed certificates.
 	Reload bool

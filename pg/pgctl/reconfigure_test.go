@@ -27,7 +27,7 @@ func TestReconfigure(t *testing.T) {
 	require.NoError(t, a.OpenGate(a.ctx()))
 	shown := func(name string) string { return a.sql("SHOW " + name) }
 	with := func(more map[string]string, hba ...string) pgctl.Settings {
-		s := pgctl.Settings{Parameters: map[string]string{}, HBA: hba}
+		s := pgctl.Settings{Parameters: map[string]string{}, HBA: hba, NoCommitModule: true}
 		maps.Copy(s.Parameters, a.cfg.Parameters)
 		maps.Copy(s.Parameters, more)
 		return s

@@ -241,6 +241,9 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 		status.Pending = append(status.Pending, versionParameter)
 		slices.Sort(status.Pending)
 	}
+	if row.Settings.Protects != o.wantsModule.Load() {
+		status.Pending = append(status.Pending, moduleName)
+	}
 	status.Overridden = slices.Concat(row.Settings.Overridden, o.config.files.Altered())
 	slices.Sort(status.Overridden)
 	status.Overridden = slices.Compact(status.Overridden)

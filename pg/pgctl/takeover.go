@@ -35,8 +35,10 @@ func CheckTakeOver(config Config, existing Existing) error {
 	if _, err := c.data.onDisk(); err != nil {
 		return fmt.Errorf("could not take over data in %s: %w", c.cfg.DataDir, err)
 	}
-	_, err = c.files.Former(existing.ConfigFile)
-	return err
+	if _, err := c.files.Former(existing.ConfigFile); err != nil {
+		return err
+	}
+	return c.server.requireProtections(c.lifetime, true)
 }
 
 // TakeOverPreview describes the configuration of a server before and after TakeOver. The maps hold
@@ -81,6 +83,9 @@ func PreviewTakeOver(config Config, existing Existing) (TakeOverPreview, error) 
 // takeOver stops a server that another agent started. It does the slow work before the shutdown, to
 // keep the downtime short.
 func (f *bootstrapper) takeOver(ctx context.Context, existing Existing) error {
+	if err := f.server.requireProtections(ctx, true); err != nil {
+		return err
+	}
 	server, err := f.server.adopt()
 	if err != nil {
 		return err

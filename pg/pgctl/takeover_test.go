@@ -49,3 +49,17 @@ func TestTakeOver(t *testing.T) {
 	a.open()
 	before.open()
 }
+
+func TestAdoptionRemembersTheSynchronousStandbys(t *testing.T) {
+	t.Parallel()
+	a := newNode(t, "a")
+	require.NoError(t, a.Init(a.ctx()))
+	a.place(filepath.Join(a.cfg.DataDir, "postgresql.conf"), "synchronous_standby_names = 'overridden'\n")
+	a.place(filepath.Join(a.cfg.DataDir, "postgresql.auto.conf"), "synchronous_standby_names = 'ANY 1 (x, y)'\n")
+	for range 2 { // The first call removes the setting from the files.
+		require.NoError(t, a.Adopt(a.ctx(), pgctl.Existing{}))
+		disk, err := a.OnDisk(a.ctx())
+		require.NoError(t, err)
+		require.Equal(t, "ANY 1 (x, y)", disk.FormerSync)
+	}
+}

@@ -24,7 +24,6 @@ func runNode(ctx context.Context, name, host, password string) error {
 		Port:                5432,
 		ReplicationPassword: password,
 		HBA:                 []string{"host all all samenet scram-sha-256"},
-		Guard:               &pgctl.Guard{},
 	})
 	if err != nil {
 		return err

@@ -131,6 +131,7 @@ type cluster struct {
 func newCluster(t *testing.T, flags ...string) *cluster {
 	t.Helper()
 	testbed.NeedPostgres(t)
+	testbed.ProvideModule(t)
 	ports, err := testbed.FreePorts(6)
 	require.NoError(t, err)
 	c, dir := &cluster{t: t}, testbed.Dir(t)

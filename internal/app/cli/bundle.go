@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/osuser"
+	"github.com/pghad/pghad/internal/shellword"
 )
 
 // bundleFlags holds the flags of the commands that write bundles on an existing node.
@@ -144,7 +144,7 @@ func checkBundlePaths(dir string, nodes []setup.Node) error {
 	var found []string
 	for _, node := range nodes {
 		if _, err := osuser.Access(bundlePath(dir, node.Name), os.Lstat); err == nil {
-			found = append(found, shellQuote(bundlePath(dir, node.Name)))
+			found = append(found, shellword.Quote(bundlePath(dir, node.Name)))
 		}
 	}
 	if len(found) == 0 {
@@ -190,26 +190,16 @@ func joinCommands(nodes []setup.Node, paths []string, self string) (commands []s
 // join. It deletes every copy of the bundle, unless it fails and must be repeated.
 func joinCommand(node setup.Node, path, self, options string) string {
 	install := func(path string) string {
-		return "sudo pghad join " + shellQuote(path) + options + " && rm " + shellQuote(path)
+		return "sudo pghad join " + shellword.Quote(path) + options + " && rm " + shellword.Quote(path)
 	}
 	if node.Name == self {
 		return install(path)
 	}
 	target := node.Address + ":"
 	if strings.Contains(node.Address, ":") { // scp treats the text before a colon as the host
-		target = shellQuote("[" + node.Address + "]:")
+		target = shellword.Quote("[" + node.Address + "]:")
 	}
-	return fmt.Sprintf("scp %s %s && ssh -t %s %s && rm %[1]s", shellQuote(path), target, node.Address, shellQuote(install(filepath.Base(path))))
+	return fmt.Sprintf("scp %s %s && ssh -t %s %s && rm %[1]s", shellword.Quote(path), target, node.Address, shellword.Quote(install(filepath.Base(path))))
 }
 
 func indented(commands []string) string { return "  " + strings.Join(commands, "\n  ") + "\n" }
-
-var shellWord = regexp.MustCompile(`^[\w./-]+$`)
-
-// shellQuote returns text as one word of a shell command.
-func shellQuote(text string) string {
-	if shellWord.MatchString(text) {
-		return text
-	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
-}

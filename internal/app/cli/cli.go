@@ -109,7 +109,7 @@ error, 3 failed or unreachable, 4 outcome unknown.`,
 	}
 	root.SetVersionTemplate(versionText())
 	root.AddCommand(
-		a.demo(), a.demoEtcd(), a.run(), a.member(), a.check(),
+		a.demo(), a.demoEtcd(), a.run(), a.member(), a.check(), a.installModule(),
 		a.showConfig(), a.editConfig(),
 		a.list(), a.topology(), a.why(), a.history(), a.report(),
 		a.switchover(), a.restart(), a.reload(), a.reinit(), a.failover(),

@@ -56,7 +56,7 @@ Running nodes apply a change immediately, unless it requires one of these restar
   the agent   timing.*, postgres.member_slots_ttl and postgres.rejoin.*
   PostgreSQL  postgres.protect_commits, and parameters such as shared_buffers
 
-pghad restart --pending covers the parameters, but not postgres.protect_commits.
+pghad restart --pending restarts the servers that need it.
 You can restart the servers in any order. A replica restarts by itself if it must
 raise max_connections or a similar limit to follow the primary.
 
@@ -396,8 +396,6 @@ func (e *configEdit) show(changes []config.Change) {
 			e.app.sayf("Warning: in async mode, a failover may lose acknowledged commits.")
 		case change.Key == "mode" && change.After == "":
 			e.app.sayf("The current mode stays in effect; the mode in a node's file applies only to a new cluster.")
-		case change.Key == "postgres.protect_commits":
-			e.app.sayf("%s takes effect when PostgreSQL restarts; run pghad restart, without --pending.", change.Key)
 		case !change.Live:
 			e.app.sayf("%s takes effect on each node when pghad restarts.", change.Key)
 		}

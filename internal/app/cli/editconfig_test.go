@@ -325,10 +325,6 @@ func TestEditConfigPreventsAccidents(t *testing.T) {
 	}
 	require.Equal(t, 0, s.run(t.Context(), "edit-config", "--yes", "--replace", file("{}\n")).code)
 
-	got = s.run(t.Context(), "edit-config", "--yes", "--set", "postgres.protect_commits=true")
-	require.Equal(t, 0, got.code, got.err)
-	require.Contains(t, got.err, "pghad restart")
-
 	args := []string{"edit-config", "--yes"}
 	for name := range strings.SplitSeq("abcdefghijklmnopq", "") {
 		args = append(args, "--set", "postgres.slots.slot_"+name+"=physical")

@@ -16,7 +16,7 @@ var groups = []struct {
 	{"connect", "Connect to a cluster:", []string{"dsn", "proxy", "pgbouncer", "psql"}},
 	{"work", "Operate a cluster:", []string{"edit-config", "maintenance", "pause", "reinit", "reload", "restart", "resume", "rotate", "switchover", "upgrade"}},
 	{"repair", "Repair or recover a cluster:", []string{"demote-cluster", "failover", "forget", "promote-cluster", "rebuild-records", "remove", "restore", "store"}},
-	{"node", "Run a node:", []string{"check", "migrate", "run", "show-config"}},
+	{"node", "Run a node:", []string{"check", "install-module", "migrate", "run", "show-config"}},
 }
 
 // group assigns the commands to their sections.

@@ -21,6 +21,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/osuser"
+	"github.com/pghad/pghad/internal/shellword"
 )
 
 // placeFlags specify the locations of a new node's files.
@@ -59,6 +60,7 @@ type initFlags struct {
 	ssh                               bool
 	storeUser                         string
 	storeFiles                        map[string]*string // source path by destination file name
+	protectCommits                    bool
 }
 
 func (a *app) initCluster() *cobra.Command {
@@ -117,6 +119,7 @@ To start over after a mistake, run pghad reset.`,
 	set.StringVar(&flags.store, "store", "", "`STORE` for the cluster state: embedded (etcd run by the nodes), http://HOST:2379 (etcd), zookeeper://HOST:2181, consul, s3://BUCKET or dynamodb://TABLE (default embedded)")
 	set.StringVar(&flags.database, "database", "", "`NAME` of the initial database and its owner; defaults to the cluster name, or app if that name is reserved")
 	set.StringVar(&flags.locale, "locale", "", "`LOCALE` of the new cluster, which must be installed on every database server (default C.UTF-8)")
+	set.BoolVar(&flags.protectCommits, "protect-commits", true, "value of postgres.protect_commits; with false, the cluster needs no PostgreSQL module, and a failover can lose canceled commits")
 	flags.addExisting(cmd)
 	set.StringSliceVar(&flags.clients, "clients", nil, "`NETWORKS` that applications connect from, such as 10.0.0.0/24; defaults to each node's own networks")
 	set.StringVar(&flags.bundles, "bundles", ".", "`DIRECTORY` for the join bundles")
@@ -230,6 +233,8 @@ func (a *app) runInit(ctx context.Context, flags initFlags) error {
 		Locale:     flags.locale,
 		StoreFiles: files,
 		Now:        time.Now(),
+
+		NoCommitModule: !flags.protectCommits,
 	}
 	if flags.ssh {
 		if err := a.checkSSH(ctx, place, flags.bundles, cluster.Nodes, self.Name); err != nil {
@@ -258,10 +263,10 @@ func remainingJoins(cluster setup.Cluster, place setup.Place, flags initFlags, s
 			continue
 		}
 		if flags.dataDir != "" && !cluster.IsWitness(node.Name) {
-			options += " --data-dir " + shellQuote(place.DataDir)
+			options += " --data-dir " + shellword.Quote(place.DataDir)
 		}
 		if flags.binDir != "" && !cluster.IsWitness(node.Name) {
-			options += " --bin-dir " + shellQuote(place.BinDir)
+			options += " --bin-dir " + shellword.Quote(place.BinDir)
 		}
 		nodes = append(nodes, node)
 		commands = append(commands, joinCommand(node, path, self.Name, options))
@@ -351,7 +356,7 @@ func nextSteps(place setup.Place, commands []string) string {
 	}
 	file := ""
 	if place.File != setup.DefaultFile {
-		file = " -c " + shellQuote(place.File)
+		file = " -c " + shellword.Quote(place.File)
 	}
 	fmt.Fprintf(&text, "\nTo connect to the running cluster, for example from this host:\n  psql \"$(sudo pghad dsn --url --driver libpq%s)\"\n", file)
 	fmt.Fprintf(&text, "\nBack up %s to a safe place. It is needed to add nodes and renew certificates.\n", filepath.Join(place.Dir(), "authority"))

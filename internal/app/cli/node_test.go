@@ -52,6 +52,7 @@ func newNode(t *testing.T, endpoint, extra string) node {
 	t.Helper()
 	ports, err := testbed.FreePorts(1)
 	require.NoError(t, err)
+	testbed.ProvideModule(t)
 	n := node{dir: testbed.Dir(t), port: ports[0]}
 	n.file = filepath.Join(t.TempDir(), "pghad.yaml")
 	n.config = fmt.Sprintf(`cluster: orders
@@ -272,7 +273,7 @@ func TestRunOneNode(t *testing.T) {
 	store := openStore(t, server)
 	n := newNode(t, server.Endpoints()[0], "")
 	log := filepath.Join(n.dir, "server.log")
-	n.write(t, n.config+"  log: "+log+"\n")
+	n.write(t, n.config+"  log: "+log+"\nsingle_node: true\n")
 
 	running, stop := context.WithCancel(t.Context())
 	ended := make(chan result, 1)

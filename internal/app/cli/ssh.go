@@ -21,6 +21,7 @@ import (
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/osuser"
 	"github.com/pghad/pghad/internal/procfs"
+	"github.com/pghad/pghad/internal/shellword"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -46,7 +47,7 @@ func (a *app) checkSSH(ctx context.Context, place setup.Place, dir string, nodes
 			return &usageError{fmt.Errorf("the user %s could replace the bundles in %q; name your home directory with --bundles", place.Owner.Name, dir)}
 		}
 	}
-	if err := a.runAsCaller(ctx, fmt.Sprintf("mkdir -p %s && test -w %[1]s", shellQuote(dir)), io.Discard); err != nil {
+	if err := a.runAsCaller(ctx, fmt.Sprintf("mkdir -p %s && test -w %[1]s", shellword.Quote(dir)), io.Discard); err != nil {
 		return &usageError{fmt.Errorf("could not write to %q without sudo: %w; name your home directory with --bundles", dir, err)}
 	}
 	for _, node := range nodes {

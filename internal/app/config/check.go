@@ -196,11 +196,9 @@ func (l *loader) checkReplicationTLS() {
 	}
 }
 
-// checkCommands validates postgres.commands. A server that runs as a system service has no guard,
-// so the settings that require the guard are rejected.
+// checkCommands validates postgres.commands.
 func (l *loader) checkCommands() {
 	commands := l.config.Postgres.Commands
-	guard := l.config.Guard
 	if d := commands.Timeout; d <= 0 {
 		l.at("postgres.commands.timeout", fmt.Sprintf("%s is not a valid timeout; use a duration greater than zero", d))
 	}
@@ -214,18 +212,8 @@ func (l *loader) checkCommands() {
 		}
 		return
 	}
-	const without = "cannot be combined with postgres.commands.start, because a system service does not run under the guard; remove one of them"
-	switch {
-	case len(commands.Stop) == 0:
+	if len(commands.Stop) == 0 {
 		l.at(start, "requires a stop command; set postgres.commands.stop")
-	case guard.Use == GuardAlways:
-		l.at("guard.use", "always "+without)
-	case guard.Program != "":
-		l.at("guard.program", without)
-	case guard.Watchdog != "":
-		l.at("guard.watchdog", without)
-	case l.config.OnExit == string(ha.ExitKeep):
-		l.at("on_exit", "keep "+without)
 	}
 }
 

@@ -137,6 +137,10 @@ func identityKeys() []Key {
 			Name: "bootstrap", scope: local, witness: rejected, Default: "false", field: func(c *Config) any { return &c.Bootstrap },
 			Doc: "allows this node to create the cluster if it does not exist in the store; set it on one node only; on a node from pghad init, it works only once",
 		},
+		{
+			Name: "single_node", scope: local, witness: rejected, Default: "false", field: func(c *Config) any { return &c.SingleNode },
+			Doc: "lets a cluster that this node bootstraps serve without a replica until one joins; otherwise, in strict mode, a new cluster accepts connections only once a replica has its data",
+		},
 	}
 }
 
@@ -437,9 +441,9 @@ func managementKeys() []Key {
 			Doc:   "timeout for the periodic test write on the primary; a primary that exceeds it is considered unable to write",
 		},
 		{
-			Name: "postgres.protect_commits", scope: bundled, witness: ignored, pgctl: "CommitModule", Cluster: true, Live: true, Default: "false",
+			Name: "postgres.protect_commits", scope: bundled, witness: ignored, pgctl: "NoCommitModule", Cluster: true, Live: true, Default: "true",
 			field: func(c *Config) any { return &c.Postgres.ProtectCommits },
-			Doc:   "keep a canceled commit waiting until it is replicated, from the next start of PostgreSQL; pghad init turns this on",
+			Doc:   "keep a canceled commit waiting until it is replicated, from the next start of PostgreSQL; requires the module pghad_hold, without which no cluster can be created",
 		},
 		{
 			Name: "postgres.warm_replicas", scope: bundled, witness: ignored, Cluster: true, Live: true, Default: "false",
@@ -645,9 +649,9 @@ func timingKeys() []Key {
 func guardKeys() []Key {
 	return []Key{
 		{
-			Name: "guard.use", scope: local, Default: GuardAuto, OneOf: []string{GuardAuto, GuardAlways, GuardNever},
+			Name: "guard.use", scope: local, pgctl: "NoGuard", Default: GuardAuto, OneOf: []string{GuardAuto, GuardAlways, GuardNever},
 			field: func(c *Config) any { return &c.Guard.Use },
-			Doc:   "whether to run PostgreSQL under the guard, which stops the primary if its lease expires while the agent is dead or hung; auto uses the guard on Linux unless postgres.commands.start is set",
+			Doc:   "whether to run PostgreSQL under the guard, which stops the primary if its lease expires while the agent is dead or hung; with postgres.commands, it uses the stop command; where the guard cannot run, auto lets an existing server start without it, and a new cluster requires never",
 		},
 		{
 			Name: "guard.program", scope: local, pgctl: "Guard.Program", Note: "pghad-guard in the same directory as pghad or in PATH, else pghad itself",

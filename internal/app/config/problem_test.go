@@ -71,11 +71,6 @@ func TestProblems(t *testing.T) {
 			"PGHAD_POSTGRES_COMMANDS_STOP: postgres.commands.stop: requires postgres.commands.start; set it, or remove the postgres.commands section",
 		},
 		{
-			"commands and a guard", minimal,
-			[]string{"PGHAD_POSTGRES_COMMANDS_START=start", "PGHAD_POSTGRES_COMMANDS_STOP=stop", "PGHAD_GUARD_USE=always"},
-			"PGHAD_GUARD_USE: guard.use: always cannot be combined with postgres.commands.start, because a system service does not run under the guard; remove one of them",
-		},
-		{
 			"verify-full without a CA", minimal,
 			[]string{"PGHAD_POSTGRES_REPLICATION_SSLMODE=verify-full"},
 			"PGHAD_POSTGRES_REPLICATION_SSLMODE: postgres.replication.sslmode: verify-full requires a CA to verify the server certificates; set postgres.replication.sslrootcert",

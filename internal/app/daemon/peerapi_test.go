@@ -157,11 +157,12 @@ func TestAPIConfigurationErrors(t *testing.T) {
 // nodeConfig returns the configuration of a node with its own directory and port.
 func nodeConfig(t *testing.T, endpoint string, env ...string) (cfg *config.Config, dir string) {
 	t.Helper()
+	testbed.ProvideModule(t)
 	ports, err := testbed.FreePorts(1)
 	require.NoError(t, err)
 	dir = testbed.Dir(t)
 	return load(t, dir, append([]string{
-		"PGHAD_DCS_ENDPOINTS=" + endpoint, "PGHAD_BOOTSTRAP=true",
+		"PGHAD_DCS_ENDPOINTS=" + endpoint, "PGHAD_BOOTSTRAP=true", "PGHAD_SINGLE_NODE=true",
 		"PGHAD_POSTGRES_LISTEN=127.0.0.1", fmt.Sprintf("PGHAD_POSTGRES_PORT=%d", ports[0]),
 	}, env...)...), dir
 }

@@ -335,7 +335,7 @@ func serverSettings(cfg *config.Config) pgctl.Settings {
 		HBA:                 p.HBA,
 		ReplicationPassword: p.Replication.Password.Reveal(),
 		Archive:             new(localnode.ArchiveOf(cfg)),
-		CommitModule:        new(localnode.CommitModule(cfg)),
+		NoCommitModule:      !cfg.Postgres.ProtectCommits,
 	}
 }
 

@@ -93,6 +93,7 @@ func (s *stage) build(ctx context.Context, o Options) error {
 	s.cluster, err = testbed.NewCluster(testbed.ClusterConfig{
 		Binary: o.Program, Dir: s.dir, Store: s.servers.Store, BinDir: o.BinDir, Timing: timing, Mode: o.Mode,
 		Names: names, Witnesses: s.witnesses, Parameters: map[string]string{"shared_buffers": "32MB"},
+		NoCommitModule: true, // The demo must run without a compiler, and its data does not matter.
 	})
 	if err != nil {
 		return err

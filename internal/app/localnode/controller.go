@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -63,13 +62,14 @@ func ControllerConfig(cfg *config.Config, at Address, binDir string, logger *slo
 		MemberSlotsTTL:      p.MemberSlotsTTL,
 		Archive:             ArchiveOf(cfg),
 		UnusedTimeline:      func(timeline pg.Timeline) bool { return isUnusedTimeline(cfg, timeline) },
-		CommitModule:        CommitModule(cfg),
+		NoCommitModule:      !p.ProtectCommits,
 		CloneCommand:        p.CloneCommand,
 		Rejoin:              rejoin,
 		InitArgs:            initArgs(cfg.Initdb),
 		InitSQL:             InitialDatabaseSQL(cfg.Initdb),
 		Commands:            commandsOf(cfg),
-		Guard:               GuardOf(cfg),
+		Guard:               guardOf(cfg),
+		NoGuard:             cfg.Guard.Use == config.GuardNever,
 		Logger:              logger,
 		// Fence restarts the standby after ten times this duration without progress. That time must
 		// fit into one election attempt (ElectionTimeout).
@@ -84,11 +84,15 @@ func LocalServer(cfg *config.Config) pgctl.Config {
 	return server
 }
 
-// GuardOf returns the configuration of the guard, or nil if PostgreSQL runs without one.
-func GuardOf(cfg *config.Config) *pgctl.Guard {
+// HasGuard reports whether PostgreSQL runs with a guard.
+func HasGuard(cfg *config.Config) bool {
+	return cfg.Guard.Use != config.GuardNever && runtime.GOOS == "linux" && !cfg.Witness.Enabled
+}
+
+// guardOf returns the configuration of the guard, or nil if the user has left it to the defaults.
+func guardOf(cfg *config.Config) *pgctl.Guard {
 	g := cfg.Guard
-	disabled := g.Use == config.GuardNever || g.Use == config.GuardAuto && runtime.GOOS != "linux"
-	if disabled || cfg.Witness.Enabled || cfg.Postgres.Commands.Used() {
+	if g.Use == config.GuardAuto && g.Program == "" && g.Watchdog == "" {
 		return nil
 	}
 	return &pgctl.Guard{Program: g.Program, Watchdog: g.Watchdog, WatchdogTimeout: g.WatchdogTimeout}
@@ -102,22 +106,6 @@ func commandsOf(cfg *config.Config) *pgctl.Commands {
 		return nil
 	}
 	return &pgctl.Commands{Start: c.Start, Stop: c.Stop, Status: c.Status, Timeout: c.Timeout}
-}
-
-// CommitModule returns the value of pgctl.Config.CommitModule. These are the locations that make
-// build, the archive and the packages use. A build from PGXS comes first, because it was made for
-// these binaries, which may be a fork of PostgreSQL.
-func CommitModule(cfg *config.Config) (paths []string) {
-	const file = "{major}/pghad_hold.so"
-	if !cfg.Postgres.ProtectCommits {
-		return nil
-	}
-	paths = []string{"$libdir/pghad_hold"}
-	if program, err := os.Executable(); err == nil {
-		dir := filepath.Dir(program)
-		paths = append(paths, filepath.Join(dir, "modules", file), filepath.Join(dir, "../lib/pghad", file))
-	}
-	return slices.Compact(append(paths, "/usr/lib/pghad/"+file))
 }
 
 // witnessUser returns the value of pgctl.Config.WitnessUser. That role logs in with a certificate

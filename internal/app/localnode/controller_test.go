@@ -36,7 +36,7 @@ func TestEveryFieldHasAKey(t *testing.T) {
 	without := []string{
 		"Name", // the node name
 		"ConnectTimeout", "StatementTimeout", "ReloadTimeout", "KillAfter", "FencePatience", "YieldPatience", "PromoteTimeout", "SourceTimeout", "Poll",
-		"Guard.WatchdogMargin",
+		"Guard.WatchdogMargin", "CommitModule",
 		"WitnessUser", "Archive.Timeout", // derived from the certificate and the versions of the nodes
 		"Effects", "Clock", "Logger", "ReuseCommand", "UnusedTimeline", // supplied by the process
 	}

@@ -1,6 +1,7 @@
 package preflight
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -83,6 +84,10 @@ func checkBootstrap(cfg *config.Config, at localnode.Address, stored storeView, 
 		return cfg.Problem("postgres.replication.sslmode", "mode "+cfg.Postgres.Replication.SSLMode+" requires TLS on every server; set ssl, ssl_cert_file and ssl_key_file in postgres.parameters")
 	case runsInitdb:
 		return checkInitdb(cfg, at, logger)
+	case !hasData:
+		if err := pgctl.CheckCommitModule(context.Background(), localnode.ControllerConfig(cfg, at, "", logger)); err != nil {
+			return cfg.Problem("postgres", config.InKeys(err.Error()))
+		}
 	}
 	return nil
 }

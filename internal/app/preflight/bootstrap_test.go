@@ -15,6 +15,7 @@ import (
 func TestCheckBootstrap(t *testing.T) {
 	t.Parallel()
 	testbed.NeedPostgres(t)
+	testbed.ProvideModule(t)
 	full, empty, ours := testbed.Dir(t), testbed.Dir(t), testbed.Dir(t)
 	for _, dir := range []string{full, ours} {
 		require.NoError(t, os.Mkdir(filepath.Join(dir, "data"), 0o700))

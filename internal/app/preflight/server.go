@@ -19,21 +19,18 @@ import (
 
 // CheckGuard rejects the setting "on_exit: keep" if PostgreSQL runs without a guard.
 func CheckGuard(cfg *config.Config) error {
-	if cfg.OnExit == string(ha.ExitKeep) && localnode.GuardOf(cfg) == nil {
-		return cfg.Problem("on_exit", "keep requires a guard process, which is available only on Linux and without postgres.commands.start; set on_exit: stop")
+	if cfg.OnExit == string(ha.ExitKeep) && !localnode.HasGuard(cfg) {
+		return cfg.Problem("on_exit", "keep requires a guard process, which is available only on Linux; set on_exit: stop")
 	}
 	return nil
 }
 
 // guardWarnings warns if PostgreSQL runs without a guard.
 func guardWarnings(cfg *config.Config) []config.Problem {
-	if localnode.GuardOf(cfg) != nil || cfg.Witness.Enabled {
+	if localnode.HasGuard(cfg) || cfg.Witness.Enabled {
 		return nil
 	}
 	without := "PostgreSQL runs without a guard process (guard.use is never, or the system is not Linux): "
-	if cfg.Postgres.Commands.Used() {
-		without = "PostgreSQL runs without a guard process (postgres.commands.start is set): "
-	}
 	if cfg.Mode == string(quorum.ModeAsync) {
 		return []config.Problem{cfg.Remark("guard.use", without+
 			"if pghad is killed or hangs and another node is promoted, both will accept writes, because nothing else prevents split brain in async mode")}
@@ -49,7 +46,7 @@ const watchdogClass = "/sys/class/watchdog"
 // host whenever the guard closes it, even in a planned shutdown. The class argument is
 // watchdogClass, except in tests.
 func watchdogWarnings(cfg *config.Config, class string) []config.Problem {
-	if cfg.Guard.Watchdog == "" || localnode.GuardOf(cfg) == nil {
+	if cfg.Guard.Watchdog == "" || !localnode.HasGuard(cfg) {
 		return nil
 	}
 	name := filepath.Base(cfg.Guard.Watchdog)
@@ -106,11 +103,11 @@ func protectionWarnings(ctx context.Context, cfg *config.Config, store dcs.Store
 	if !needsProtection || own.ProtectsCommits || !localnode.HoldsData(cfg) {
 		return nil
 	}
-	remedy := "run sudo pghad restart"
+	remedy := "run sudo pghad restart --pending"
 	if !cfg.Postgres.ProtectCommits {
-		remedy = "run sudo pghad edit-config --set postgres.protect_commits=true, and then sudo pghad restart"
+		remedy = "run sudo pghad edit-config --set postgres.protect_commits=true, and then sudo pghad restart --pending"
 	} else if err := pgctl.CheckCommitModule(ctx, localnode.LocalServer(cfg)); err != nil {
-		remedy = err.Error() + `; see "Canceled commits" in /usr/share/doc/pghad/docs/exceptions.md`
+		remedy = err.Error()
 	} else if own.Server == 0 {
 		return nil
 	}

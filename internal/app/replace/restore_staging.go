@@ -51,7 +51,7 @@ func lockStaging(cfg *config.Config, host Host, logger *slog.Logger) (_ *staging
 	s.server.DataDir = made + ".restore"
 	s.server.StateDir = stagingStateDir(cfg)
 	s.server.SocketDir = s.server.StateDir
-	s.server.Guard = nil
+	s.server.NoGuard = true
 	s.server.Commands = nil
 	s.server.Archive = pgctl.Archive{}
 	if s.lock, err = os.OpenFile(s.server.StateDir+".lock", os.O_CREATE|os.O_RDWR, 0o600); err != nil {

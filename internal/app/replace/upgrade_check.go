@@ -55,10 +55,8 @@ func (u *upgrader) check(ctx context.Context) (report UpgradeReport, err error) 
 
 // moduleWarning returns a warning if a server of the new version would not protect canceled commits.
 func moduleWarning(ctx context.Context, upgraded pgctl.Config) string {
-	if len(upgraded.CommitModule) > 0 {
-		if err := pgctl.CheckCommitModule(ctx, upgraded); err != nil {
-			return "on " + upgraded.Name + ", canceled commits will not be protected after the upgrade: " + err.Error()
-		}
+	if err := pgctl.CheckCommitModule(ctx, upgraded); err != nil {
+		return "on " + upgraded.Name + ", canceled commits will not be protected after the upgrade: " + err.Error()
 	}
 	return ""
 }

@@ -69,6 +69,8 @@ type Options struct {
 	Locale     string
 	Existing   *Existing // nil for an empty cluster
 	Now        time.Time
+
+	NoCommitModule bool // turns postgres.protect_commits off
 }
 
 // Existing describes the running server from which the first node creates the cluster.
@@ -130,7 +132,9 @@ func New(cluster Cluster, opts Options) (self Node, undo func(), err error) {
 			files[serverCAFile] = existing.ServerCA
 		}
 	}
-	own.Settings = append(own.Settings, config.Setting{Key: "postgres.protect_commits", Value: "true"})
+	if opts.NoCommitModule {
+		own.Settings = append(own.Settings, config.Setting{Key: "postgres.protect_commits", Value: "false"})
+	}
 	specs, err := opts.Place.files(own, true)
 	if err != nil {
 		return self, nil, err

@@ -86,7 +86,7 @@ func (c *Files) Write(s State) error {
 	}
 	c.warnIgnoredArchiveSetting(user)
 	c.warnIncludedDataDir()
-	if err := c.stripAuto(); err != nil {
+	if err := c.stripAuto(s); err != nil {
 		return err
 	}
 	ident, err := c.ident()
@@ -196,6 +196,9 @@ func (c *Files) managed(s State, chosen map[string]bool) []Setting {
 	}
 	if c.Version >= syncMethodVersion && host.SyncfsReportsErrors() && leftToController(syncMethod) {
 		lines = append(lines, Setting{syncMethod, syncMethodValue})
+	}
+	if libraries := c.Preload(s); libraries != "" {
+		lines = append(lines, Setting{preloadParameter, libraries})
 	}
 	lines = append(lines, c.archiveSettings()...)
 	return append(lines, Setting{RevisionParameter, s.Shown()})
@@ -363,15 +366,17 @@ func (c *Files) warnIgnoredArchiveSetting(user string) {
 
 // stripAuto removes managed settings from postgresql.auto.conf, where they would override the
 // controller's values. They can come from ALTER SYSTEM or from the source of a rewind or clone.
-func (c *Files) stripAuto() error {
+func (c *Files) stripAuto(s State) error {
 	old, damaged, err := c.readUser(AutoFile)
 	if err != nil {
 		return err
 	}
 	stripped, removed := c.stripManaged(old)
+	stripped = withAlteredPreload(stripped, s.Module)
 	if len(removed) > 0 {
 		c.Logger.Warn("removed managed settings from postgresql.auto.conf", "names", removed)
-	} else if !damaged {
+	}
+	if stripped == old && !damaged {
 		return nil
 	}
 	return c.User.WriteFile(c.dataPath(AutoFile), []byte(stripped))
@@ -495,6 +500,10 @@ type State struct {
 	// the failover slots of its upstream.
 	StandbySlots string `json:"standby_slots,omitempty"`
 	SyncSlots    bool   `json:"sync_slots,omitempty"`
+	// Module is the quoted path of the commit module if a service starts the server, and ServiceFile is
+	// the configuration file that the service used last. See Files.Preload.
+	Module      string `json:"module,omitempty"`
+	ServiceFile string `json:"service_file,omitempty"`
 }
 
 // StateOf reconstructs a State from the content of a managed settings file. The result has the

@@ -39,6 +39,15 @@ func CheckServiceFile(file, dataDir string) error {
 // CheckArguments calls CheckServiceFile for the configuration file that a postmaster's command line
 // selects.
 func CheckArguments(arguments []string, dataDir string) error {
+	file := FileOfArguments(arguments)
+	if file == "" { // the server uses PGDATA, which points to the data directory
+		return nil
+	}
+	return CheckServiceFile(file, dataDir)
+}
+
+// FileOfArguments returns the configuration file that a postmaster's command line selects, or "".
+func FileOfArguments(arguments []string) string {
 	file := ""
 	for i, argument := range arguments {
 		next := ""
@@ -58,13 +67,10 @@ func CheckArguments(arguments []string, dataDir string) error {
 		}
 		name, value, _ := strings.Cut(setting, "=")
 		if setting != argument && strings.ReplaceAll(name, "-", "_") == "config_file" {
-			return CheckServiceFile(value, dataDir)
+			return value
 		}
 	}
-	if file == "" { // the server uses PGDATA, which points to the data directory
-		return nil
-	}
-	return CheckServiceFile(file, dataDir)
+	return file
 }
 
 // IsHBAFile reports whether path is the pg_hba.conf that Write generates.

@@ -73,6 +73,8 @@ type Config struct {
 // New returns the runner selected by cfg.
 func New(cfg Config) Runner {
 	switch {
+	case cfg.Commands != nil && cfg.Guard != nil:
+		return watchRunner{guardRunner: newGuardRunner(cfg), service: newCommandRunner(cfg)}
 	case cfg.Commands != nil:
 		return newCommandRunner(cfg)
 	case cfg.Guard != nil:
@@ -116,3 +118,6 @@ func (p *adopted) Wait(ctx context.Context) (string, error) {
 func signalError(s syscall.Signal, pid int, err error) error {
 	return fmt.Errorf("could not send %v to postmaster %d: %w", s, pid, err)
 }
+
+// Arguments returns the command line of a process, or nil if it is unknown.
+func Arguments(pid int) []string { return arguments(pid) }

@@ -33,6 +33,13 @@ type Commands struct {
 	Timeout time.Duration
 }
 
+func (c Commands) timeout() time.Duration {
+	if c.Timeout <= 0 {
+		return time.Minute
+	}
+	return c.Timeout
+}
+
 // commandRunner runs the server through user-supplied commands.
 type commandRunner struct {
 	cfg       Config
@@ -51,9 +58,7 @@ type startCommand struct {
 
 func newCommandRunner(cfg Config) *commandRunner {
 	r := &commandRunner{cfg: cfg, commands: *cfg.Commands}
-	if r.commands.Timeout <= 0 {
-		r.commands.Timeout = time.Minute
-	}
+	r.commands.Timeout = r.commands.timeout()
 	r.lifetime, r.end = context.WithCancel(context.Background())
 	return r
 }

@@ -83,7 +83,7 @@ func (r *guardRunner) MustHaveDeadline() error {
 // checkDeadline returns an error unless the deadline is in the future. The caller must hold r.sem.
 func (r *guardRunner) checkDeadline() error {
 	if r.deadline == nil {
-		return fmt.Errorf("%w: no deadline has been set for the guard", pg.ErrNoWarrant)
+		return fmt.Errorf("%w: no deadline has been set for the guard; call SetDeadline first, or set NoGuard", pg.ErrNoWarrant)
 	}
 	if left := r.deadline.Ahead(guard.Now()); left <= 0 {
 		return fmt.Errorf("%w: the deadline passed %s ago", pg.ErrNoWarrant, -left.Round(time.Millisecond))
@@ -124,6 +124,11 @@ func (r *guardRunner) serverRunning() bool {
 func (r *guardRunner) requireGuard(ctx context.Context) error {
 	err := r.connect(ctx)
 	if errors.Is(err, guard.ErrNoGuard) {
+		if r.cfg.Commands != nil {
+			if err = r.attach(ctx); err == nil {
+				return nil
+			}
+		}
 		return fmt.Errorf("%w (process %d): %w: %w", pg.ErrUnguarded, r.served.pid, errors.ErrUnsupported, err)
 	}
 	return err

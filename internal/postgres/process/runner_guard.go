@@ -405,10 +405,18 @@ func (r *guardRunner) handleDisconnect(server *serverState) error {
 	default:
 	}
 	ctx, cancel := timectx.With(r.lifetime, r.cfg.Clock, guardRequestTimeout, "request to the guard process")
+	defer cancel()
 	err = r.connect(ctx)
-	cancel()
 	if !errors.Is(err, guard.ErrNoGuard) {
 		return err
+	}
+	if r.cfg.Commands != nil { // The server has survived its guard, and gets another one.
+		if !server.declared || r.deadline == nil {
+			return nil
+		}
+		if err := r.sendDeadline(ctx); !errors.Is(err, guard.ErrPassed) {
+			return err
+		}
 	}
 	for limit := r.cfg.Clock.Now().Add(guardRequestTimeout); r.hasGuardParent(server.pid); { // a dying guard closes its socket first
 		if !r.cfg.Clock.Now().Before(limit) {

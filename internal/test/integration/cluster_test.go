@@ -83,7 +83,7 @@ func newCluster(t *testing.T, names ...string) *cluster {
 			BinDir: bin, DataDir: filepath.Join(home, "data"), StateDir: state, ListenHost: "127.0.0.1", Port: ports[i], Name: name,
 			ReplicationPassword: "secret", HBA: []string{"host all all 127.0.0.1/32 trust"},
 			Parameters: map[string]string{"shared_buffers": "16MB", "max_connections": "40", "fsync": "on", "wal_level": "logical"},
-			Logger:     logger(t, name+"/pg"),
+			Logger:     logger(t, name+"/pg"), NoCommitModule: true, NoGuard: true,
 		})
 		require.NoError(t, err)
 		n := &node{name: name, port: ports[i], controller: controller, disk: disk}

@@ -39,6 +39,7 @@ var unchecked = map[string]struct{ calls, reason string }{
 	"internal/app/cli":             {"Undo:1", "removes the configuration files that a failed join has just written"},
 	"internal/durable":             {"Rename:1", "replaces a single file"},
 	"internal/postgres/process":    {"Rename:1", "the guard's log"},
+	"pg/module":                    {"RemoveAll:1 Rename:1", "its own scratch directory; replaces the module's file"},
 	"examples/store":               {"Rename:1", "the example's own file"},
 
 	// These packages implement the destructive methods; their callers perform the check.

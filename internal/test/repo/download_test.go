@@ -102,7 +102,34 @@ func TestGoGet(t *testing.T) {
 	u.run("go", "build", "-mod=mod", "-o", "bin/", "./policy", "./daemon/run")
 	require.Contains(t, u.run(filepath.Join(u.dir, "bin", "policy"), "--help"), "Usage")
 	require.FileExists(t, filepath.Join(u.dir, "bin", "run"))
+
+	// The library refuses to create a cluster without the module, and shows the command that installs it.
+	binDir := testbed.CopyPostgres(t)
+	u.run("mkdir", "check")
+	require.NoError(t, os.WriteFile(filepath.Join(u.dir, "check", "main.go"), []byte(checkProgram), 0o600))
+	check := func() string { return u.run("go", "run", "-mod=mod", "./check", binDir, u.dir) }
+	_, command, found := strings.Cut(check(), "on every database host: ")
+	require.True(t, found)
+	u.run("sh", "-c", strings.Replace(command, "-exec sudo ", "", 1))
+	require.Equal(t, "<nil>", check())
 }
+
+// checkProgram prints the error with which a program would refuse to create a cluster.
+const checkProgram = `package main
+
+import (
+	"fmt"
+	"os"
+
+	"github.com/pghad/pghad/pg/pgctl"
+)
+
+func main() {
+	fmt.Println(pgctl.CheckInit(pgctl.Config{
+		BinDir: os.Args[1], DataDir: os.Args[2] + "/data", StateDir: os.Args[2] + "/state", ReplicationPassword: "x",
+	}))
+}
+`
 
 // TestGoInstall runs a failover with an installed pghad, which has no file of the checkout.
 func TestGoInstall(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"sync"
 	"testing"
 )
 
@@ -80,4 +81,50 @@ func BuildRelease(tb testing.TB, released string) string {
 		tb.Fatal(err)
 	}
 	return binary
+}
+
+// ProvideModule puts the commit module beside the running test binary, for a test whose agents run in
+// that binary. It lets PostgreSQL's user enter the go command's temporary directory.
+func ProvideModule(tb testing.TB) {
+	tb.Helper()
+	if err := provideModule(); err != nil {
+		tb.Fatal(err)
+	}
+}
+
+var provideModule = sync.OnceValue(func() error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	dir := filepath.Dir(self)
+	if output, err := exec.Command("chmod", "o+x", dir, filepath.Dir(dir)).CombinedOutput(); err != nil { //nolint:gosec,noctx // our own directories
+		return fmt.Errorf("could not open the test's directory to PostgreSQL: %w: %s", err, output)
+	}
+	return BuildModules(context.Background(), filepath.Join(dir, "modules"))
+})
+
+// CopyPostgres returns the binary directory of a private copy of PostgreSQL that has the server headers,
+// but no commit module.
+func CopyPostgres(tb testing.TB) string {
+	tb.Helper()
+	bin := NeedPostgres(tb)
+	if _, err := os.Stat("/usr/lib/pghad"); err == nil {
+		Skipf(tb, "the package of pghad provides the commit module for every copy of PostgreSQL")
+	}
+	// PostgreSQL finds its other directories relative to the binaries. The headers come from the cache of
+	// scripts/module unless they are installed.
+	const script = `root=$0 config=$1/pg_config
+		place() { mkdir -p "$root$(dirname "$1")"; }
+		for dir in "$1" "$("$config" --pkglibdir)"; do place "$dir"; cp -a "$dir" "$root$dir"; done
+		rm -f "$root$dir/pghad_hold.so"
+		dir=$("$config" --sharedir); place "$dir"; ln -s "$dir" "$root$dir"
+		dir=$("$config" --includedir-server); place "$dir"
+		test -e "$dir/postgres.h" && from=$dir || from=$(echo "$(dirname "$(go env GOMOD)")"/.cache/module/*/debian"$dir")
+		test -e "$from/postgres.h"; ln -s "$from" "$root$dir"`
+	root := Dir(tb)
+	if output, err := exec.CommandContext(tb.Context(), "sh", "-exc", script, root, bin).CombinedOutput(); err != nil { //nolint:gosec // our own script
+		tb.Fatalf("could not copy PostgreSQL and its headers: %v: %s", err, output)
+	}
+	return root + bin
 }

@@ -54,6 +54,8 @@ type ClusterConfig struct {
 	// Witnesses lists the nodes in Names that are witnesses. A witness keeps its WAL where another
 	// node has its data directory.
 	Witnesses []string
+	// NoCommitModule sets postgres.protect_commits to false, for hosts that may have no compiler.
+	NoCommitModule bool
 	// Zones holds the nodes' zones by name.
 	Zones map[string]string
 	// Init creates the certificates and configuration files with `pghad init` and `pghad join`, so
@@ -274,6 +276,12 @@ func (c *Cluster) settings(node *clusterNode, first bool) yaml.MapSlice {
 			return slices.Contains([]any{"bin_dir", "data_dir", "socket_dir", "log"}, item.Key)
 		}))
 		settings = append(settings, yaml.MapItem{Key: "witness", Value: yaml.MapSlice{{Key: "enabled", Value: true}, {Key: "dir", Value: node.data()}}})
+	}
+	if len(c.cfg.Names) == 1 {
+		settings = append(settings, yaml.MapItem{Key: "single_node", Value: true})
+	}
+	if c.cfg.NoCommitModule {
+		setItem(settings, "postgres", append(sectionOf(settings, "postgres"), yaml.MapItem{Key: "protect_commits", Value: false}))
 	}
 	if zone := c.cfg.Zones[node.name]; zone != "" {
 		settings = append(settings, yaml.MapItem{Key: "zone", Value: zone})

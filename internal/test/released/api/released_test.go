@@ -2263,7 +2263,6 @@ func _(v *admin.Replacement) {
 	var _ *string = &v.Keeper
 	var _ *string = &v.What
 	var _ *string = &v.By
-	var _ *bool = &v.AwaitReplica
 	var _ map[admin.Replacement]bool
 	var _ func(admin.Replacement, record.Cluster) string = admin.Replacement.VoidReason
 }
@@ -3865,7 +3864,6 @@ func _(v *quorum.View) {
 	var _ *map[string]string = &v.Zones
 	var _ *quorum.Progress = &v.Progress
 	var _ *quorum.Mode = &v.Mode
-	var _ *bool = &v.Strict
 	var _ *int = &v.MaxK
 	var _ *uint64 = &v.MaxLag
 	var _ *string = &v.HoldWidening
@@ -5314,7 +5312,6 @@ func _(v *syncrep.QuorumTracker) {
 	var _ func(*syncrep.QuorumTracker, context.Context) (syncrep.QuorumSeen, error) = (*syncrep.QuorumTracker).Observe
 	var _ func(*syncrep.QuorumTracker) bool = (*syncrep.QuorumTracker).Settled
 	var _ func(*syncrep.QuorumTracker, context.Context, syncrep.LeaderLock, syncrep.QuorumSeen) (syncrep.QuorumReport, error) = (*syncrep.QuorumTracker).Step
-	var _ func(*syncrep.QuorumTracker, quorum.Mode, bool) = (*syncrep.QuorumTracker).Want
 }
 
 func _(v *syncrep.QuorumTrackerConfig) {
@@ -5323,7 +5320,6 @@ func _(v *syncrep.QuorumTrackerConfig) {
 	var _ *pg.SyncSetter = &v.Postgres
 	var _ *quorum.Member = &v.Self
 	var _ *quorum.Mode = &v.Mode
-	var _ *bool = &v.Strict
 	var _ *int = &v.MaxK
 	var _ *time.Duration = &v.RemovalDelay
 	var _ *uint64 = &v.MaxLag
@@ -7190,7 +7186,6 @@ func _(v *pgctl.Settings) {
 	var _ *bool = &v.SyncSlots
 	var _ *string = &v.ReplicationPassword
 	var _ **pgctl.Archive = &v.Archive
-	var _ **[]string = &v.CommitModule
 	var _ *bool = &v.Reload
 }
 

@@ -1,0 +1,17 @@
+// Package shellword quotes text for the shell commands that messages suggest.
+package shellword
+
+import (
+	"regexp"
+	"strings"
+)
+
+var plain = regexp.MustCompile(`^[\w./-]+$`)
+
+// Quote returns text as one word of a shell command.
+func Quote(text string) string {
+	if plain.MatchString(text) {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}
