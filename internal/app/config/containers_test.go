@@ -10,10 +10,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/localnode"
 )
 
 // TestContainerExamples verifies that the environment variables in the Compose and Kubernetes
-// examples form a valid configuration without a file.
+// examples form a valid and safe configuration without a file.
 func TestContainerExamples(t *testing.T) {
 	t.Parallel()
 	var compose struct {
@@ -31,6 +32,7 @@ func TestContainerExamples(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, node, cfg.Node)
 		require.Equal(t, node == "n1", cfg.Bootstrap)
+		requireProtections(t, cfg)
 	}
 
 	var set struct {
@@ -66,6 +68,17 @@ func TestContainerExamples(t *testing.T) {
 	cfg, err := config.Load(config.Options{Env: env})
 	require.NoError(t, err)
 	require.Equal(t, "orders-0", cfg.Node)
+	requireProtections(t, cfg)
+}
+
+func requireProtections(t *testing.T, cfg *config.Config) {
+	t.Helper()
+	require.Equal(t, "quorum", cfg.Mode)
+	require.True(t, cfg.Strict)
+	require.False(t, cfg.SingleNode)
+	server := localnode.LocalServer(cfg)
+	require.False(t, server.NoCommitModule)
+	require.False(t, server.NoGuard)
 }
 
 func decode(t *testing.T, name string, into any) {
