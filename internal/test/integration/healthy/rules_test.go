@@ -63,10 +63,10 @@ func (c cell) asksForSwitchover() bool {
 	return c.action.switchover || c.action.agents && c.includesPrimary()
 }
 
-// needsElection reports whether the primary's agent stops without a successor that could keep running.
+// needsElection reports whether the primary's agent stops without a successor that could keep running,
+// or its server needs an immediate shutdown while no replica can confirm that its WAL is complete.
 func (c cell) needsElection() bool {
-	hasNoSuccessor := c.action.agents && c.includesPrimary() && c.under.heldCommit
-	return c.losesMajority() || hasNoSuccessor
+	return c.losesMajority() || c.includesPrimary() && c.under.heldCommit
 }
 
 // isFeasible reports whether the action can succeed without harm while the condition lasts.
@@ -204,7 +204,8 @@ func TestRules(t *testing.T) {
 		{"stop-replica/none", evidence{starts: starts{"a": {cleanPrimary}}}, []int{rulePrimary}},
 		{"stop-replica/replica-down", evidence{starts: starts{"a": {cleanPrimary}}, terms: []term{election}, after: onA}, nil},
 		{"restart-primary/slow-start", evidence{terms: []term{election}}, []int{rulePrimary}},
-		{"restart-primary/waiting-commit", evidence{terms: []term{election}}, []int{rulePrimary}},
+		{"restart-primary/waiting-commit", evidence{terms: []term{election}}, nil},
+		{"restart-replica/waiting-commit", evidence{terms: []term{election}}, []int{rulePrimary}},
 		{"restart-primary/none", evidence{terms: []term{switchover}}, []int{rulePrimary}},
 		{"restart-primary/none", evidence{after: onA}, []int{rulePrimary}},
 		{"stop-primary/none", evidence{}, []int{rulePrimary}},
