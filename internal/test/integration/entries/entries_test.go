@@ -62,6 +62,7 @@ type site struct {
 	t      *testing.T
 	binDir string
 	store  *testbed.Store // nil for the embedded store
+	sync   bool           // the cluster is in sync mode
 	login  string         // connection parameters other than the host
 }
 
@@ -84,7 +85,7 @@ func (s *site) host(node string) *testbed.Host {
 }
 
 func (s *site) judge() {
-	c := entries.Cluster{Servers: map[string]*pgconn.Config{}}
+	c := entries.Cluster{Servers: map[string]*pgconn.Config{}, SyncMode: s.sync}
 	for _, node := range nodes {
 		config, err := pgconn.ParseConfig("host=" + s.host(node).Address() + " " + s.login)
 		require.NoError(s.t, err)
@@ -190,6 +191,7 @@ func (s *site) writeLibraryFiles() {
 func (s *site) migrate() {
 	const patroni = "/usr/bin/patroni" // Another Python earlier in PATH may lack Patroni's modules.
 	testbed.Need(s.t, patroni, "scripts/install-deps patroni")
+	s.sync = true
 	s.startStore()
 	file := func(node string) string { return filepath.Join(s.Dir, node, "patroni.yml") }
 	agents := map[string]*testbed.Child{}

@@ -31,6 +31,8 @@ const (
 type Cluster struct {
 	// Servers holds, by node, a login that may create a table.
 	Servers map[string]*pgconn.Config
+	// SyncMode is true if commits wait for one particular standby instead of for either.
+	SyncMode bool
 	// Isolate cuts a node off from the other nodes and the store, but not from the clients.
 	Isolate func(node string) (heal func())
 	// KillAgent kills a node's agent, and nothing else.
@@ -104,10 +106,14 @@ func (c Cluster) state(ctx context.Context, node string) (isPrimary bool, standb
 	return string(result.Rows[0][0]) == "f", string(result.Rows[0][1]), nil
 }
 
-// awaitQuorum returns the primary once all servers run and either standby can acknowledge a commit.
+// awaitQuorum returns the primary once all servers run and its quorum is complete.
 func (c Cluster) awaitQuorum(t *testing.T) (primary string) {
 	t.Helper()
-	c.await(t, "a primary with two standbys", func(ctx context.Context) error {
+	members := 2
+	if c.SyncMode {
+		members = 1
+	}
+	c.await(t, "a complete quorum", func(ctx context.Context) error {
 		primary = ""
 		for node := range c.Servers {
 			isPrimary, standbys, err := c.state(ctx, node)
@@ -115,7 +121,7 @@ func (c Cluster) awaitQuorum(t *testing.T) (primary string) {
 			case err != nil:
 				return err
 			case !isPrimary:
-			case !strings.HasPrefix(standbys, "ANY 1") || strings.Count(standbys, ",") != 1:
+			case !strings.HasPrefix(standbys, "ANY 1") || strings.Count(standbys, ",")+1 != members:
 				return fmt.Errorf("%s waits for %q", node, standbys)
 			default:
 				primary = node
