@@ -2,6 +2,7 @@ package pgctl_test
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"testing"
 
@@ -36,4 +37,29 @@ func TestStandbyWithMissingWAL(t *testing.T) {
 		require.ErrorIs(t, b.StartStandby(b.ctx(), pg.Upstream{}), pg.ErrCorrupt, lost)
 		require.True(t, b.status().Ended())
 	}
+}
+
+// TestStandbyWithWALFromBeforeItsRewind covers a WAL volume that has lost its recent writes. Its WAL
+// extends beyond the minimum recovery point, but on the former timeline.
+func TestStandbyWithWALFromBeforeItsRewind(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	a := newPrimary(t, "a", fullSegments)
+	b := newStandby(t, "b", a)
+	require.NoError(t, b.Fence(b.ctx()))
+	_, err := b.Promote(b.ctx(), warrant{}, 2, pg.Position{})
+	require.NoError(t, err)
+	b.sql("CHECKPOINT")
+	a.sql("INSERT INTO t SELECT generate_series(1, 100000)")
+	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
+	wal, saved := filepath.Join(a.cfg.DataDir, "pg_wal"), filepath.Join(a.cfg.StateDir, "saved")
+	require.NoError(t, exec.Command("cp", "-a", wal, saved).Run())
+
+	_, err = a.Rewind(a.ctx(), b.up("a"))
+	require.NoError(t, err)
+	require.NoError(t, a.StartStandby(a.ctx(), b.up("a")))
+	require.NoError(t, a.Stop(a.ctx(), pg.StopImmediate))
+	require.NoError(t, os.RemoveAll(wal))
+	require.NoError(t, os.Rename(saved, wal))
+	require.ErrorIs(t, a.StartStandby(a.ctx(), pg.Upstream{}), pg.ErrCorrupt)
 }

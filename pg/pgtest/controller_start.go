@@ -201,7 +201,7 @@ func (k *Controller) awaitReady(ctx context.Context, warrant pg.Warrant) error {
 	lacksWAL := func() bool { // an isolated standby has replayed all its WAL and is not consistent
 		p := k.s.proc
 		return k.s.running() && p.starting() && p.startup != nil && p.startup.state == startupSleeping &&
-			k.s.disk.wanted.Upstream.IsZero() && k.s.disk.wal.end() < k.s.disk.control.Minimum
+			k.s.disk.wanted.Upstream.IsZero() && p.replayed < k.s.disk.control.Minimum
 	}
 	err := k.await(ctx, "the end of recovery", func() bool {
 		return !k.s.running() || k.s.proc.ready() || check(warrant) != nil || lacksWAL()

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/postgres/wal"
@@ -78,11 +79,21 @@ func FindMissingWAL(ctx context.Context, dataDir string, isolated bool) error {
 		return corrupt("the last checkpoint record, at %s, is missing or damaged", control.checkpoint)
 	case !isolated || control.minRecovery == 0:
 		return nil
+	case !hasTimeline(entries, control.minRecoveryTimeline): // The WAL of an earlier timeline may well be longer.
+		return corrupt("there is no WAL of timeline %d, which has the minimum recovery point", control.minRecoveryTimeline)
 	}
 	if end, err := CrashRecoveryEnd(ctx, dataDir); err == nil && end.LSN < control.minRecovery {
 		return corrupt("WAL ends at %s, before the minimum recovery point %s", end.LSN, control.minRecovery)
 	}
 	return nil
+}
+
+// hasTimeline reports whether any WAL file belongs to the given timeline or a later one.
+func hasTimeline(entries []os.DirEntry, timeline pg.Timeline) bool {
+	return slices.ContainsFunc(entries, func(entry os.DirEntry) bool {
+		found, _, isSegment := SegmentEnd(entry.Name(), wal.SmallestSegment)
+		return isSegment && found >= timeline
+	})
 }
 
 // hasCheckpoint reports whether the WAL file of any timeline may contain the last checkpoint record.

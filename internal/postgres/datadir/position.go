@@ -76,8 +76,9 @@ func (s *Scanner) scanFrom(ctx context.Context, dataDir string, control Control)
 	}
 	timeline, errTimeline := TimelineOf(directory, geometry, end)
 	unstartedBackup, errLabel := host.Exists(filepath.Join(dataDir, "backup_label"))
-	// The data files may contain changes up to the checkpoint and the minimum recovery point.
-	coversDataFiles := end >= checkpoint.End && end >= control.minRecovery
+	// The data files may contain changes up to the checkpoint and the minimum recovery point. WAL
+	// that ends on an earlier timeline lacks those changes, however long it is.
+	coversDataFiles := end >= checkpoint.End && end >= control.minRecovery && timeline >= control.minRecoveryTimeline
 	// A base backup is consistent only after recovery has reached the end of the backup.
 	inBackup := control.backupStart != 0 || unstartedBackup
 	return WALEnd{
