@@ -118,6 +118,7 @@ func (l *leader) status(records record.Cluster, server pg.Status) (status record
 		CannotCommit:  cmp.Or(term.cannotCommit, server.WritesRefused),
 		WritesRefused: server.WritesRefused,
 	}
+	status.LacksStandbys = records.Quorum.Value.K == 0 && quorum.LacksStandbys(pg.SyncView{Setting: server.Sync, Senders: server.Senders})
 	status.Committed = l.observer.committed(records)
 	status.ProtectsCommits = term.state.Served.ProtectsCommits
 	if len(server.Logical.Slots)+len(server.Logical.Subscriptions) > 0 {

@@ -28,6 +28,18 @@ func (c Config) PrimarySetting(relaxed bool) pg.SyncSetting {
 	}
 }
 
+// LacksStandbys reports whether too few standbys are streaming for the primary's current setting. Unlike
+// the record, that setting can name standbys that are not members.
+func LacksStandbys(view pg.SyncView) bool {
+	serving := 0
+	for _, sender := range view.Senders {
+		if sender.State == "streaming" && sender.Priority > 0 {
+			serving++
+		}
+	}
+	return serving < view.Setting.K
+}
+
 // Alone returns the quorum in which the data of one node replaces all other copies. The node must
 // wait for a replica, unless the cluster has never relied on one.
 func (c Config) Alone(primary Member) Config {

@@ -442,6 +442,8 @@ type Status struct {
 	// Stalled means that commits are waiting and too few members flush WAL. It prompts the replicas
 	// to probe the primary; see Member.Unreachable.
 	Stalled bool `json:"stalled,omitempty"`
+	// LacksStandbys means that commits are blocked although k is 0; see quorum.Config.PrimarySetting.
+	LacksStandbys bool `json:"lacks_standbys,omitempty"`
 	// CannotCommit is the reason why the primary has been unable to commit for half a TTL, or "".
 	CannotCommit string `json:"cannot_commit,omitempty"`
 	// WritesRefused is the primary's pg.Status.WritesRefused. Unless there is another reason,

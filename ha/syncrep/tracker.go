@@ -351,13 +351,7 @@ func (t *QuorumTracker) lost(members []quorum.Member, present func(quorum.Member
 // inheritedLost reports whether too few of an adopted server's former synchronous standbys have been
 // streaming for RemovalDelay.
 func (t *QuorumTracker) inheritedLost(rec quorum.Config, sync pg.SyncView) bool {
-	serving := 0
-	for _, sender := range sync.Senders {
-		if sender.State == "streaming" && sender.Priority > 0 {
-			serving++
-		}
-	}
-	if rec.Inherited == "" || serving >= sync.Setting.K {
+	if rec.Inherited == "" || !quorum.LacksStandbys(sync) {
 		t.unserved = time.Time{}
 		return false
 	}

@@ -69,6 +69,10 @@ type Quorum struct {
 	// K is the number of members that must acknowledge each commit. Including the primary, a commit
 	// has K + 1 copies.
 	K int `json:"k"`
+	// Inherited is the synchronous_standby_names that an adopted server keeps while K is 0.
+	Inherited string `json:"inherited,omitempty"`
+	// AwaitsReplica is true if K is 0 and the primary does not serve until a replica has its data.
+	AwaitsReplica bool `json:"awaits_replica,omitempty"`
 	// Votes is the number of votes required to elect a primary. That number does not apply if the
 	// primary in the quorum record is among the voters.
 	Votes int `json:"votes_needed"`

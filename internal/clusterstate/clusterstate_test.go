@@ -158,3 +158,14 @@ func TestLagOfNewlyConnectedReplica(t *testing.T) {
 	lag, _ = clusterstate.Lag(now, "b")
 	require.Equal(t, uint64(0x100), lag)
 }
+
+func TestVerdictWithoutMembers(t *testing.T) {
+	t.Parallel()
+	now := clusterWithLeader(0)
+	now.Quorum.Value.Inherited = `FIRST 1 ("former")`
+	verdict := clusterstate.Reading{Cluster: now}.Judge()
+	require.Equal(t, clusterstate.Accepting, verdict.Code)
+	require.Contains(t, verdict.Text, now.Quorum.Value.Inherited)
+	now.Status.Value.LacksStandbys = true
+	require.Equal(t, clusterstate.Stalled, clusterstate.Reading{Cluster: now}.Judge().Code)
+}

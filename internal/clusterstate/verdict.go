@@ -154,6 +154,11 @@ func (r Reading) withLeader(term record.Term) Verdict {
 		}
 	case recorded.Version == 0:
 		return Verdict{Code: Disagree, Text: "Probably accepting writes on " + primaryText + ", but the quorum record is missing."}
+	case report.LacksStandbys:
+		return Verdict{
+			Code: Stalled, Text: "Commits are blocked: " + primaryText + " has too few synchronous standbys.",
+			Details: append([]string{"Commits wait for " + cmp.Or(formerStandbys(recorded.Config), FirstReplica) + ". Reads still work."}, r.startReplicaHint()...),
+		}
 	case len(streaming) < recorded.K:
 		return Verdict{
 			Code: Stalled, Since: r.stalledSince(streaming), Text: "Commits are blocked: " + primaryText + " has too few synchronous standbys.",
@@ -216,7 +221,7 @@ func (r Reading) startReplicaHint() []string {
 			present++
 		}
 	}
-	if present >= recorded.K {
+	if present >= recorded.K && (present > 0 || !r.Status.Value.LacksStandbys) {
 		return nil
 	}
 	return []string{"Start a replica. If none can be started soon, pghad edit-config --set strict=false lets the primary commit alone; those commits are lost if the primary is lost."}
@@ -589,9 +594,20 @@ func anyOf(k int, members []quorum.Member) string {
 // WaitsFor describes the standbys that must acknowledge each commit.
 func WaitsFor(c quorum.Config) string {
 	if c.K == 0 {
-		return "no standby"
+		return cmp.Or(formerStandbys(c), "no standby")
 	}
 	return anyOf(c.K, c.Members)
+}
+
+// FirstReplica describes what the commits of a strict primary wait for while k is 0.
+const FirstReplica = "the first replica"
+
+// formerStandbys describes the standbys that an adopted server still waits for, or returns "".
+func formerStandbys(c quorum.Config) string {
+	if c.Inherited == "" || c.Mode == quorum.ModeAsync {
+		return ""
+	}
+	return "the server's former standbys, " + c.Inherited
 }
 
 // ShortNames returns a Replacer that removes the incarnation suffix from the member names in a

@@ -53,7 +53,7 @@ func (s *State) closed(v View) string {
 	}
 	// New, restored or upgraded data has no member yet, so a commit would have one copy.
 	if v.lacksReplica() {
-		return "not accepting connections until a replica has the data; start another node, or set strict to false to accept commits with a single copy"
+		return "not accepting connections until a replica has the data, because strict mode allows no commit with a single copy"
 	}
 	// After a promotion or crash, commits that no standby has acknowledged become visible. A client
 	// could read such a commit, and the next failover could then lose it.

@@ -159,6 +159,9 @@ func buildQuorum(records record.Cluster) *Quorum {
 		Members: []Member{},
 		K:       recorded.K,
 		Votes:   recorded.R(),
+
+		Inherited:     recorded.Inherited,
+		AwaitsReplica: recorded.AwaitReplica && records.Status.Value.LacksStandbys,
 	}
 	for _, m := range recorded.Members {
 		q.Members = append(q.Members, Member(m))

@@ -182,7 +182,11 @@ func zonesLine(survives bool) string {
 }
 
 func quorumLine(q *Quorum) string {
-	text := fmt.Sprintf("commits wait for %s (%s mode)", clusterstate.WaitsFor(quorumConfig(q)), q.Mode)
+	standbys := clusterstate.WaitsFor(quorumConfig(q))
+	if q.AwaitsReplica {
+		standbys = clusterstate.FirstReplica
+	}
+	text := fmt.Sprintf("commits wait for %s (%s mode)", standbys, q.Mode)
 	if q.Tracker != "" {
 		text += "; changes: " + q.Tracker
 	}
@@ -254,7 +258,7 @@ func maintenanceLine(m *Maintenance) string {
 }
 
 func quorumConfig(q *Quorum) quorum.Config {
-	c := quorum.Config{Primary: quorum.Member(q.Primary), K: q.K}
+	c := quorum.Config{Primary: quorum.Member(q.Primary), K: q.K, Mode: quorum.Mode(q.Mode), Inherited: q.Inherited}
 	for _, m := range q.Members {
 		c.Members = append(c.Members, quorum.Member(m))
 	}
