@@ -95,7 +95,7 @@ func findTools(ctx context.Context, binDir string) (tools, error) {
 // missing returns an error that names the first missing prerequisite, or nil.
 func (t tools) missing() error {
 	if _, err := exec.LookPath(t.compiler); err != nil {
-		return fmt.Errorf("there is no C compiler: %w", err)
+		return fmt.Errorf("there is no C compiler ($CC, or else cc): %w", err)
 	}
 	if _, err := os.Stat(filepath.Join(t.headers, "postgres.h")); t.headers == "" || err != nil {
 		return fmt.Errorf("the server headers of PostgreSQL %s are not installed", t.major)
@@ -126,7 +126,7 @@ func (t tools) compile(ctx context.Context, output string) error {
 		"-isystem", t.headers, "-idirafter", t.publicHeaders, "-idirafter", stubs, "-o", output, "-x", "c", "-")
 	cmd.Stdin = strings.NewReader(source)
 	if messages, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("could not compile the module: %w\n%s", err, messages)
+		return fmt.Errorf("could not compile the module with %s: %w\n%s", t.compiler, err, messages)
 	}
 	return nil
 }

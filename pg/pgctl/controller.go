@@ -384,6 +384,9 @@ func CheckUpstream(ctx context.Context, config Config, up pg.Upstream) error {
 		return err
 	}
 	if _, err := datadir.Major(c.cfg.DataDir); err != nil {
+		if err := c.requireProtectionOf(ctx, up); err != nil {
+			return err
+		}
 		plan, err := c.copier.plan(ctx, up)
 		if err != nil {
 			return err

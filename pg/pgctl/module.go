@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/pghad/pghad/internal/postgres/conf"
@@ -92,7 +93,9 @@ func (p *server) moduleOptions(ctx context.Context, module string) []string {
 func (p *server) moduleCandidates() (paths []string) {
 	for _, path := range p.cfg.CommitModule {
 		path = strings.ReplaceAll(path, "{major}", strconv.Itoa(p.cfg.version/10000))
-		if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) || !filepath.IsAbs(path) {
+		_, err := os.Stat(path)
+		isAbsent := errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
+		if !isAbsent || !filepath.IsAbs(path) {
 			paths = append(paths, path)
 		}
 	}
@@ -102,15 +105,15 @@ func (p *server) moduleCandidates() (paths []string) {
 // checkModuleExists returns an error if no candidate exists. Unlike findModule, it needs no data.
 func (p *server) checkModuleExists(ctx context.Context) error {
 	for _, path := range p.moduleCandidates() {
-		if filepath.IsAbs(path) {
-			return nil
+		if !filepath.IsAbs(path) {
+			libDir, err := p.programs.Run(ctx, "", "pg_config", "--pkglibdir")
+			if err != nil { // The installer needs pg_config too.
+				continue
+			}
+			name := strings.TrimSuffix(strings.TrimPrefix(path, "$libdir/"), ".so") + ".so"
+			path = filepath.Join(strings.TrimSpace(libDir), name)
 		}
-		libDir, err := p.programs.Run(ctx, "", "pg_config", "--pkglibdir")
-		if err != nil { // The installer needs pg_config too.
-			continue
-		}
-		name := strings.TrimSuffix(strings.TrimPrefix(path, "$libdir/"), ".so") + ".so"
-		if _, err := os.Stat(filepath.Join(strings.TrimSpace(libDir), name)); err == nil {
+		if _, err := os.Stat(path); err == nil {
 			return nil
 		}
 	}

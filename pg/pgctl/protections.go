@@ -17,12 +17,18 @@ import (
 
 const modulePath = "github.com/pghad/pghad"
 
+// unprotectedError is the kind of these refusals. It matches pg.ErrUnsupported, whose text would mislead.
+type unprotectedError struct{}
+
+func (unprotectedError) Error() string { return "a required protection is missing" }
+func (unprotectedError) Unwrap() error { return pg.ErrUnsupported }
+
 // requireProtections returns an error if a server would run without the guard or the module, and the
 // configuration does not opt out. The module can be loaded on trial only if hasData is true.
 func (p *server) requireProtections(ctx context.Context, hasData bool) error {
 	if reason := p.cfg.unguarded; reason != nil {
 		return &pg.FaultError{
-			Kind: pg.ErrUnsupported, Err: reason,
+			Kind: unprotectedError{}, Err: reason,
 			Remedy: "to accept that the primary keeps running if its agent dies, set guard.use: never (in Go, NoGuard)",
 		}
 	}
@@ -49,10 +55,9 @@ func (p *server) moduleFault(ctx context.Context, reason error) error {
 		command = first + " && " + command
 	}
 	return &pg.FaultError{
-		Kind: pg.ErrUnsupported, Err: reason,
-		Remedy: "to accept that a failover can lose canceled commits, set postgres.protect_commits: false " +
-			"(pghad init --protect-commits=false, or NoCommitModule in Go); " +
-			"otherwise run this on every database host: " + command,
+		Kind: unprotectedError{}, Err: reason,
+		Remedy: "run `" + command + "` on every database host, or accept that a failover can lose canceled commits " +
+			"with postgres.protect_commits: false (pghad init --protect-commits=false, or NoCommitModule in Go)",
 	}
 }
 

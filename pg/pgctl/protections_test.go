@@ -21,7 +21,7 @@ import (
 // missingModule asks for the module on a host that lacks it.
 func missingModule(cfg *pgctl.Config) {
 	cfg.NoCommitModule = false
-	cfg.CommitModule = []string{"/nonexistent/pghad_hold.so", "$libdir/missing"}
+	cfg.CommitModule = []string{"/nonexistent/pghad_hold.so", os.DevNull + "/pghad_hold.so", "$libdir/missing"}
 }
 
 // reopenWith opens the node's controller again with another configuration.
@@ -84,6 +84,7 @@ func TestExistingServerGetsTheModuleAtItsNextStart(t *testing.T) {
 	require.Empty(t, a.status().Pending)
 
 	d := newNode(t, "d", missingModule)
+	require.ErrorIs(t, pgctl.CheckUpstream(d.ctx(), d.cfg, a.up("d")), pg.ErrUnsupported)
 	_, err := d.Clone(d.ctx(), a.up("d"))
 	require.ErrorIs(t, err, pg.ErrUnsupported, "a new node must not weaken a protected cluster")
 	require.NoError(t, b.Stop(b.ctx(), pg.StopFast))

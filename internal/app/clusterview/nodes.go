@@ -226,6 +226,9 @@ func (v View) notes(n *Node) []string {
 	if len(settings) > 0 {
 		texts = append(texts, "PostgreSQL restart required to apply "+strings.Join(settings, ", "))
 	}
+	if slices.Contains(settings, "pghad_hold") && !n.ProtectsCommits {
+		texts = append(texts, "pghad check on this node shows whether that module is installed")
+	}
 	if len(settings) < len(n.Pending) {
 		texts = append(texts, "PostgreSQL restart required, because another minor version has been installed")
 	}

@@ -443,7 +443,7 @@ func managementKeys() []Key {
 		{
 			Name: "postgres.protect_commits", scope: bundled, witness: ignored, pgctl: "NoCommitModule", Cluster: true, Live: true, Default: "true",
 			field: func(c *Config) any { return &c.Postgres.ProtectCommits },
-			Doc:   "keep a canceled commit waiting until it is replicated, from the next start of PostgreSQL; requires the module pghad_hold, without which no cluster can be created",
+			Doc:   "keep a canceled commit waiting until it is replicated, from the next start of PostgreSQL; while this is true, no cluster can be created without the module pghad_hold",
 		},
 		{
 			Name: "postgres.warm_replicas", scope: bundled, witness: ignored, Cluster: true, Live: true, Default: "false",

@@ -137,6 +137,9 @@ func adoptionWarnings(cfg *config.Config, at localnode.Address, stored storeView
 	for _, change := range changesForClients(preview.Files, preview.Altered, preview.After) {
 		warnings = append(warnings, cfg.Remark("bootstrap_from", change))
 	}
+	if change := changeForStandbys(preview.Files, preview.Altered, preview.After); change != "" {
+		warnings = append(warnings, cfg.Remark("bootstrap_from", change))
+	}
 	return append(warnings, cfg.Remark("postgres.replication.user", "if the server already has a role named "+cfg.Postgres.Replication.User+
 		", pghad replaces its password; choose an unused name in that case"))
 }
@@ -151,6 +154,22 @@ func changesForClients(files, altered, after map[string]string) (changes []strin
 		}
 	}
 	return changes
+}
+
+// changeForStandbys describes what a takeover means for the synchronous standbys that the server already
+// has, or returns "" if it has none. The arguments are those of changesForClients.
+func changeForStandbys(files, altered, after map[string]string) string {
+	const limit = "max_wal_senders"
+	before := conf.Effective(map[string]string{limit: "10"}, files, altered)
+	standbys := before["synchronous_standby_names"]
+	if standbys == "" {
+		return ""
+	}
+	change := fmt.Sprintf("commits keep waiting for %s until a replica has joined", standbys)
+	if after[limit] != "" && after[limit] != before[limit] {
+		change += fmt.Sprintf("; first set %s to %s on those standbys and restart them, because they would otherwise stop replaying", limit, after[limit])
+	}
+	return change
 }
 
 // debianConfigurations matches the postgresql.conf files on Debian and Ubuntu.

@@ -86,3 +86,12 @@ func TestChangesForClients(t *testing.T) {
 	require.Equal(t, []string{`listen_addresses changes from "" to "localhost"`},
 		changesForClients(map[string]string{"listen_addresses": ""}, nil, after))
 }
+
+func TestChangeForStandbys(t *testing.T) {
+	t.Parallel()
+	after := map[string]string{"max_wal_senders": "16"}
+	require.Empty(t, changeForStandbys(nil, nil, after))
+	altered := map[string]string{"synchronous_standby_names": "mine"}
+	require.Contains(t, changeForStandbys(nil, altered, after), "max_wal_senders")
+	require.NotContains(t, changeForStandbys(after, altered, after), "max_wal_senders")
+}

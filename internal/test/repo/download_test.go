@@ -108,9 +108,9 @@ func TestGoGet(t *testing.T) {
 	u.run("mkdir", "check")
 	require.NoError(t, os.WriteFile(filepath.Join(u.dir, "check", "main.go"), []byte(checkProgram), 0o600))
 	check := func() string { return u.run("go", "run", "-mod=mod", "./check", binDir, u.dir) }
-	_, command, found := strings.Cut(check(), "on every database host: ")
-	require.True(t, found)
-	u.run("sh", "-c", strings.Replace(command, "-exec sudo ", "", 1))
+	refusal := strings.Split(check(), "`")
+	require.Len(t, refusal, 3)
+	u.run("sh", "-c", strings.Replace(refusal[1], "-exec sudo ", "", 1))
 	require.Equal(t, "<nil>", check())
 }
 

@@ -125,7 +125,7 @@ func (s *site) goInstall() {
 	s.binDir = testbed.CopyPostgres(s.t)
 	refusal := s.Init(s.layout())
 	require.ErrorContains(s.t, refusal, "postgres.protect_commits: false")
-	command := regexp.MustCompile(`sudo (\S+ install-module .*)`).FindStringSubmatch(refusal.Error())
+	command := regexp.MustCompile("run `sudo ([^`]*)`").FindStringSubmatch(refusal.Error())
 	require.NotNil(s.t, command, refusal)
 	output, err := exec.CommandContext(s.t.Context(), "sh", "-c", command[1]).CombinedOutput()
 	require.NoError(s.t, err, "%s", output)
