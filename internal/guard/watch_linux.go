@@ -87,7 +87,7 @@ func (g *Guard) stopWatched(mode StopMode, now Instant) {
 		return
 	}
 	w.stopped = true
-	cmd := exec.Command(w.request.Stop[0], w.request.Stop[1:]...) //nolint:gosec,noctx // requested by the agent; checkWatched enforces the timeout
+	cmd := exec.Command(w.request.Stop[0], w.request.Stop[1:]...) //nolint:gosec // requested by the agent; checkWatched enforces the timeout
 	cmd.Env = w.request.Env
 	cmd.Dir = "/"
 	cmd.Stdout = os.Stderr

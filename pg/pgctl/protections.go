@@ -71,13 +71,13 @@ func installCommand(binDir string) string {
 	if program, err := os.Executable(); err == nil && info.Path == modulePath+"/cmd/pghad" {
 		return fmt.Sprintf("sudo %s install-module --bin-dir %s", shellword.Quote(program), shellword.Quote(binDir))
 	}
-	installer := modulePath + "/pg/module/install"
+	version := ""
 	for _, dependency := range info.Deps {
 		if dependency.Path == modulePath && dependency.Replace == nil { // This form works in any directory.
-			installer += "@" + dependency.Version
+			version = "@" + dependency.Version
 		}
 	}
-	return fmt.Sprintf("go run -exec sudo %s %s", installer, shellword.Quote(binDir))
+	return fmt.Sprintf("go run -exec sudo %s/pg/module/install%s %s", modulePath, version, shellword.Quote(binDir))
 }
 
 // requireProtectionOf refuses the first clone of a node that would lack the module although its source
@@ -99,4 +99,4 @@ func (c *Controller) requireProtectionOf(ctx context.Context, source pg.Upstream
 
 // isNewNode reports whether the controller has never configured a server. Missing protections must not
 // block the upgrade, the restore or the re-clone of an existing node.
-func (s *settingsRecord) isNewNode() bool { return s.current().Revision == 0 }
+func (r *settingsRecord) isNewNode() bool { return r.current().Revision == 0 }

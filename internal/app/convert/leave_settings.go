@@ -163,7 +163,7 @@ func (d *departure) planSettings(wanted map[string]string) error {
 	if len(changes) > 0 {
 		d.changed.addf("These parameters change: %s.", describeSettings(changes))
 	}
-	d.changed.addf("The module pghad_hold, with its parameter pghad_hold.active, is removed from shared_preload_libraries.")
+	d.changed.addf("The module pghad_hold, with its parameters pghad_hold.active and pghad_hold.subscriptions, is removed from shared_preload_libraries.")
 	if remaining := differences(earlier, wanted, d.defaults); len(remaining) > 0 {
 		d.remaining.addf("These parameters keep the values that you or pghad have set: %s.", describeSettings(remaining))
 	}

@@ -133,7 +133,7 @@ func (p *Plan) listChanges(after map[string]string) {
 			"For that, the replicas turn on sync_replication_slots and hot_standby_feedback.")
 	}
 	p.other.addf("pghad sets primary_conninfo, primary_slot_name, restore_command, max_standby_streaming_delay, max_standby_archive_delay " +
-		"and wal_retrieve_retry_interval for each node's role. It adds its module to shared_preload_libraries, with the parameter pghad_hold.active.")
+		"and wal_retrieve_retry_interval for each node's role. It adds its module to shared_preload_libraries, with the parameters pghad_hold.active and pghad_hold.subscriptions.")
 }
 
 // checkSettings refuses settings that would prolong the downtime or that pghad cannot make safe.

@@ -98,7 +98,7 @@ var provideModule = sync.OnceValue(func() error {
 		return err
 	}
 	dir := filepath.Dir(self)
-	if output, err := exec.Command("chmod", "o+x", dir, filepath.Dir(dir)).CombinedOutput(); err != nil { //nolint:gosec,noctx // our own directories
+	if output, err := exec.Command("chmod", "o+x", dir, filepath.Dir(dir)).CombinedOutput(); err != nil { //nolint:gosec // our own directories
 		return fmt.Errorf("could not open the test's directory to PostgreSQL: %w: %s", err, output)
 	}
 	return BuildModules(context.Background(), filepath.Join(dir, "modules"))

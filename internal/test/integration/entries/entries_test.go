@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -220,7 +221,7 @@ postgresql:
 		agent, err := s.host(node).StartChild(cmd, syscall.SIGKILL)
 		require.NoError(s.t, err)
 		agents[node] = agent
-		s.awaitTrue(node, "SELECT pg_is_in_recovery() = "+fmt.Sprint(node != first))
+		s.awaitTrue(node, "SELECT pg_is_in_recovery() = "+strconv.FormatBool(node != first))
 	}
 	s.awaitTrue(first, "SELECT count(*) = 2 AND bool_or(sync_state = 'sync') FROM pg_stat_replication WHERE state = 'streaming'")
 	for _, node := range nodes {

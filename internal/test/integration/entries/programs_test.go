@@ -32,8 +32,10 @@ func TestMain(m *testing.M) {
 
 // libraryConfig is the configuration file of the programs that use package ha.
 type libraryConfig struct {
-	Name, Host, BinDir string
-	Store              []string
+	Name   string   `json:"name"`
+	Host   string   `json:"host"`
+	BinDir string   `json:"bin_dir"`
+	Store  []string `json:"store"`
 }
 
 func runProgram(ctx context.Context, program, file string) error {
@@ -49,6 +51,7 @@ func runProgram(ctx context.Context, program, file string) error {
 		return err
 	}
 	dir := filepath.Dir(file)
+	logger := slog.New(slog.NewTextHandler(os.Stderr, nil))
 	store, err := etcd.Open(ctx, etcd.Config{Endpoints: cfg.Store})
 	if err != nil {
 		return err
@@ -67,7 +70,7 @@ func runProgram(ctx context.Context, program, file string) error {
 	if program == "ha.Instance" {
 		instance, err := reference.New(reference.Config{
 			Cluster: cluster, Name: cfg.Name, Host: cfg.Host, Port: 5432, Create: cfg.Name == first,
-			Store: store, Postgres: server, Disk: disk, Logger: slog.Default(),
+			Store: store, Postgres: server, Disk: disk, Logger: logger,
 		})
 		if err != nil {
 			return err
@@ -76,7 +79,7 @@ func runProgram(ctx context.Context, program, file string) error {
 	}
 	node, err := ha.NewNode(ha.NodeConfig{
 		Cluster: cluster, Name: cfg.Name, Host: cfg.Host, Port: 5432, Bootstrap: cfg.Name == first,
-		Store: store, Postgres: server, Disk: disk, Logger: slog.Default(),
+		Store: store, Postgres: server, Disk: disk, Logger: logger,
 	})
 	if err != nil {
 		return err
