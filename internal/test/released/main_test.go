@@ -68,7 +68,7 @@ func TestIncompatibleChangesAreNamed(t *testing.T) {
 		}
 		return string(out)
 	}
-	put("go.mod", "module example.com/lib\n\ngo 1.26\n")
+	put("go.mod", "module example.com/lib\n\ngo 1.27\n")
 	put("lib.go", released)
 	text, err := write(dir, "v1")
 	require.NoError(t, err)

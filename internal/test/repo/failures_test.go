@@ -15,7 +15,7 @@ import (
 func TestFailureSummary(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "go.mod"), []byte("module "+module+"\n\ngo 1.26\n"), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "go.mod"), []byte("module "+module+"\n\ngo 1.27\n"), 0o600))
 	for name, tests := range map[string]string{
 		"a": `func TestOne(t *testing.T) { t.Run("x y", func(t *testing.T) { t.Fail() }); t.Run("z", func(*testing.T) {}) }
 			func TestPasses(*testing.T) {}
