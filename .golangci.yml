@@ -22,6 +22,7 @@ linters:
 
     # These conflict with the project's conventions.
     - exhaustruct_v5 # a zero field in a Config selects the default, so omitting fields is intended
+    - errchkjson # errcheck already reports these errors, and accepts that a handler discards one explicitly
     - err113 # sentinel errors exist only where callers need to distinguish an error
     - wrapcheck # errors are wrapped where there is context to add, not at every package boundary
     - ireturn # dcs.Store and dcs.Session are returned as interfaces so that implementations are interchangeable

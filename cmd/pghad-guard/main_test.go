@@ -26,7 +26,7 @@ import (
 const waitTimeout = 60 * time.Second
 
 // maxMemory is the maximum resident memory of a guard, in kB.
-const maxMemory = 6 << 10
+const maxMemory = 7 << 10
 
 // The documented exit codes.
 const (

@@ -166,7 +166,7 @@ func (k *kubeconfig) access(context string, at func(string) string) (Access, err
 		}
 		a.Server = c.Cluster.Server
 		a.TLS.ServerName = c.Cluster.Name
-		a.TLS.InsecureSkipVerify = c.Cluster.Insecure
+		a.TLS.InsecureSkipVerify = c.Cluster.Insecure //nolint:gosec // the user's kubeconfig asks for it
 		if c.Cluster.CA != "" {
 			a.CurrentRoots = fileRoots(at(c.Cluster.CA))
 		}

@@ -79,7 +79,7 @@ func (h *hosts) wait() time.Duration {
 		return 0
 	default:
 		wait := min(minDialWait<<min(h.rounds-1, 10), maxDialWait)
-		return wait/2 + rand.N(wait) //nolint:gosec // not security-sensitive
+		return wait/2 + rand.N(wait)
 	}
 }
 

@@ -48,7 +48,7 @@ func (s *throttledLog) warn(ctx context.Context, attributes ...any) {
 	s.lastLogged = now
 	s.skipped = 0
 	s.mu.Unlock()
-	s.logger.WarnContext(ctx, s.message, append(attributes, "others_not_logged", skipped)...) //nolint:sloglint // every caller sets message to a constant
+	s.logger.WarnContext(ctx, s.message, append(attributes, "others_not_logged", skipped)...) //nolint:sloglint,gosec // every caller sets message to a constant
 }
 
 // Write implements io.Writer for http.Server.ErrorLog, which reports failed connections.

@@ -57,7 +57,7 @@ func commandPages(cmd *cobra.Command) []page {
 	name := strings.ReplaceAll(cmd.CommandPath(), " ", "-")
 	own := page{
 		name: name, command: cmd.CommandPath(), section: 1, short: cmd.Short, synopsis: cmd.UseLine(), text: cmp.Or(cmd.Long, cmd.Short),
-		options: flagItems(cmd.LocalFlags().FlagUsages()), examples: cmd.Example,
+		options: flagItems(strings.ReplaceAll(cmd.LocalFlags().FlagUsages(), "[=true|false]", "")), examples: cmd.Example,
 	}
 	if cmd.HasParent() {
 		own.seeAlso = append(own.seeAlso, strings.ReplaceAll(cmd.Parent().CommandPath(), " ", "-")+"(1)")

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -75,12 +74,8 @@ func explainFlagError(cmd *cobra.Command, err error) error {
 		}
 	}
 	invalid, isInvalid := errors.AsType[*pflag.InvalidValueError](err)
-	if isInvalid && invalid.GetFlag().Value.Type() == "int" && errors.Is(err, strconv.ErrSyntax) {
-		expected := "a whole number"
-		if cmd.Name() == "upgrade" {
-			expected = "a major version, such as 18"
-		}
-		err = fmt.Errorf("invalid --%s %q: expected %s", invalid.GetFlag().Name, invalid.GetValue(), expected)
+	if isInvalid && cmd.Name() == "upgrade" && invalid.GetFlag().Name == "to" {
+		err = fmt.Errorf("invalid --to %q: expected a major version, such as 18", invalid.GetValue())
 	}
 	return &rewordedError{&usageError{err}, fmt.Sprintf("%v; see %s --help", err, cmd.CommandPath())}
 }

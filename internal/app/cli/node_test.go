@@ -303,6 +303,7 @@ func TestRunWithBlockedLog(t *testing.T) {
 	testbed.NeedPostgres(t)
 	server := testbed.StartEtcd(t)
 	n := newNode(t, server.Endpoints()[0], "")
+	n.write(t, n.config+"single_node: true\n")
 	reader, log := io.Pipe()
 	running, stop := context.WithCancel(t.Context())
 	ended := make(chan result, 1)

@@ -133,7 +133,7 @@ func inquire(ctx context.Context, cfg *config.Config, list membershipList, node 
 			return Report{Refused: true}, nil
 		case seen.successor && !seen.trusted: // the replacement of the CA is not finished
 			verified = false
-			options.TLS.InsecureSkipVerify = true
+			options.TLS.InsecureSkipVerify = true //nolint:gosec // see above
 		}
 	}
 	data, _ := os.Stat(filepath.Join(cfg.DCS.Embedded.DataDir, "member")) // nil if there is none

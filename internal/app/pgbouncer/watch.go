@@ -100,7 +100,7 @@ func chooseLogin(ctx context.Context, c *console, authFile string) (url.Values, 
 	}
 	passwords := readPasswords(authFile)
 	// The server may reject some pools, such as one with a mistyped database, so vary the choice.
-	rand.Shuffle(len(pools), func(i, j int) { pools[i], pools[j] = pools[j], pools[i] }) //nolint:gosec // not a secret
+	rand.Shuffle(len(pools), func(i, j int) { pools[i], pools[j] = pools[j], pools[i] })
 	pool := pools[max(0, slices.IndexFunc(pools, func(pool row) bool { return passwords[pool["user"]] != "" }))]
 	parameters := url.Values{"user": {pool["user"]}}
 	if password := passwords[pool["user"]]; password != "" {
