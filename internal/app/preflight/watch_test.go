@@ -110,6 +110,7 @@ func TestStartWatchFindsEachCause(t *testing.T) {
 	prove.OnlyExhaustive(t)
 	t.Parallel()
 	testbed.NeedPostgres(t)
+	testbed.ProvideModule(t)
 	dir := testbed.Dir(t)
 	at := func(name string) string { return filepath.Join(dir, name) }
 	installed, err := pgctl.FindBinDir()

@@ -65,7 +65,7 @@ func (r *Redactor) add(secrets ...string) {
 			continue
 		}
 		quoted := strconv.Quote(secret)
-		encoded, _ := json.Marshal(secret) //nolint:errchkjson // a string is always encodable
+		encoded, _ := json.Marshal(secret) // a string is always encodable
 		r.secrets = append(r.secrets,
 			secret,
 			url.QueryEscape(secret),

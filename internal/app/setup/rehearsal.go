@@ -47,7 +47,7 @@ ExecStopPost=
 
 // Argument encodes the needs for the command line of pghad check-host.
 func (n Needs) Argument() string {
-	encoded, _ := json.Marshal(n) //nolint:errchkjson // only strings and numbers
+	encoded, _ := json.Marshal(n) // only strings and numbers
 	return base64.StdEncoding.EncodeToString(encoded)
 }
 

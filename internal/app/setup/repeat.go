@@ -15,7 +15,7 @@ const completedInit = "init.sha256"
 
 // digest must return the same result for the same arguments in later versions.
 func (o Options) digest(cluster Cluster) string {
-	text, _ := json.Marshal([]any{cluster, o.Place.dataDir(cluster.Name), o.Place.BinDir, o.Database, o.StoreFiles}) //nolint:errchkjson // only strings
+	text, _ := json.Marshal([]any{cluster, o.Place.dataDir(cluster.Name), o.Place.BinDir, o.Database, o.StoreFiles}) // only strings
 	return fmt.Sprintf("%x\n", sha256.Sum256(append(text, o.Locale...)))
 }
 

@@ -100,7 +100,7 @@ func TestGoGet(t *testing.T) {
 	u.run("find", "daemon", "-name", "*_test.go", "-delete")
 	u.run("sed", "-i", "s,"+module+"/examples/agent,app/daemon,", "daemon/run/main.go")
 	u.run("go", "build", "-mod=mod", "-o", "bin/", "./policy", "./daemon/run")
-	require.Contains(t, u.run(filepath.Join(u.dir, "bin", "policy"), "--help"), "Usage")
+	require.Contains(t, u.run("sh", "-c", "bin/policy --help 2>&1"), "Usage")
 	require.FileExists(t, filepath.Join(u.dir, "bin", "run"))
 
 	// The library refuses to create a cluster without the module, and shows the command that installs it.

@@ -27,6 +27,7 @@ func TestEmbeddedAgent(t *testing.T) {
 	agent, freeze := filepath.Join(dir, "policy"), filepath.Join(dir, "freeze")
 	output, err := exec.Command("go", "build", "-ldflags=-s -w", "-o", agent, "github.com/pghad/pghad/examples/policy").CombinedOutput()
 	require.NoError(t, err, "%s", output)
+	require.NoError(t, testbed.BuildModules(t.Context(), filepath.Join(dir, "modules")))
 	t.Setenv("FREEZE_FILE", freeze)
 	// The failover in this test follows the expiry of the lease. Fast failover would only replace a
 	// primary that a busy host delays.
