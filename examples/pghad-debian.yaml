@@ -11,7 +11,8 @@ bootstrap: true               # on one node only
 #existing:
   #config_file: /etc/postgresql/15/main/postgresql.conf
 dcs:
-  endpoints: [http://10.0.0.1:2379, http://10.0.0.2:2379, http://10.0.0.3:2379]
+  endpoints: [https://10.0.0.1:2379, https://10.0.0.2:2379, https://10.0.0.3:2379]
+  tls: {ca_file: /etc/pghad/dcs-ca.pem, cert_file: /etc/pghad/dcs.pem, key_file: /etc/pghad/dcs.key}
 postgres:
   data_dir: /var/lib/postgresql/15/main
   socket_dir: /var/run/postgresql
@@ -28,3 +29,4 @@ postgres:
 api:
   username: pghad
   password_file: /etc/pghad/api-password
+  tls: {ca_file: /etc/pghad/nodes-ca.pem, cert_file: /etc/pghad/node.pem, key_file: /etc/pghad/node.key}

@@ -4,19 +4,18 @@ node: orders-1
 bootstrap: true
 
 # chroot is the znode under which all keys are stored, and username uses digest authentication.
-# Without acl, only that user can access pghad's znodes, or everyone can if no user is set. Setting
-# any key under tls enables TLS, which requires the servers' secureClientPort. Set
-# autopurge.snapRetainCount=3 and autopurge.purgeInterval=1 in each server's zoo.cfg, or its disk
-# will fill up.
+# Without acl, only that user can access pghad's znodes. TLS requires the servers' secureClientPort.
+# Set autopurge.snapRetainCount=3 and autopurge.purgeInterval=1 in each server's zoo.cfg, or its
+# disk will fill up.
 dcs:
   type: zookeeper
-  endpoints: [10.0.0.1:2181, 10.0.0.2:2181, 10.0.0.3:2181]
+  endpoints: [10.0.0.1:2281, 10.0.0.2:2281, 10.0.0.3:2281]
   #chroot: /pghad
-  #username: pghad
-  #password_file: /etc/pghad/dcs-password
+  username: pghad
+  password_file: /etc/pghad/dcs-password
   #acl: ["auth::cdrwa", "world:anyone:r"]
-  #tls:
-    #ca_file: /etc/pghad/dcs-ca.pem
+  tls:
+    ca_file: /etc/pghad/dcs-ca.pem
     #cert_file: /etc/pghad/dcs.pem
     #key_file: /etc/pghad/dcs.key
     #server_name: zookeeper.example.com

@@ -38,19 +38,23 @@ bootstrap: true
   #config_file: /etc/postgresql/15/main/postgresql.conf
   #patroni: /etc/patroni/config.yml   # migrates from a paused Patroni; see docs/migration.md
 
+# The store and the API control the cluster, so both need a login and TLS unless they are on
+# loopback. If only trusted hosts can reach them, you can do without:
+#trusted_network: true
+
 # The store, which must already be running. See pghad-zookeeper.yaml for ZooKeeper and
 # pghad-embedded.yaml for the embedded etcd. Start every etcd member with
 # --auto-compaction-mode=periodic --auto-compaction-retention=1h. Otherwise etcd keeps all revisions
 # and rejects writes at 2 GiB.
 dcs:
   #type: etcd
-  endpoints: [http://10.0.0.1:2379, http://10.0.0.2:2379, http://10.0.0.3:2379]
+  endpoints: [https://10.0.0.1:2379, https://10.0.0.2:2379, https://10.0.0.3:2379]
   #username: pghad
   #password_file: /etc/pghad/dcs-password
-  #tls:                       # requires https:// endpoints
-    #ca_file: /etc/pghad/dcs-ca.pem
-    #cert_file: /etc/pghad/dcs.pem
-    #key_file: /etc/pghad/dcs.key
+  tls:                        # start etcd with --client-cert-auth, or enable its authentication
+    ca_file: /etc/pghad/dcs-ca.pem
+    cert_file: /etc/pghad/dcs.pem
+    key_file: /etc/pghad/dcs.key
     #server_name: etcd.example.com
 
 postgres:
@@ -122,10 +126,10 @@ api:
   username: pghad
   password_file: /etc/pghad/api-password
   #protect_state: true # also require the password for GET /cluster and /metrics
-  #tls:                       # without TLS, the password is sent in plain text
-    #cert_file: /etc/pghad/node.pem
-    #key_file: /etc/pghad/node.key
-    #ca_file: /etc/pghad/nodes-ca.pem
+  tls:
+    cert_file: /etc/pghad/node.pem
+    key_file: /etc/pghad/node.key
+    ca_file: /etc/pghad/nodes-ca.pem
     #client_certificates: true
   #allow: [10.0.0.0/24]       # must include all nodes and load balancers
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/internal/piece"
 	"github.com/pghad/pghad/ha/internal/reach"
 	"github.com/pghad/pghad/ha/internal/writelease"
@@ -142,6 +143,9 @@ func assemble(cfg NodeConfig, elector *Elector, coordinator *SwitchoverCoordinat
 	// Without the names, a watcher would take a starting agent for a missing one, and assume that its
 	// running server accepts clients.
 	n := &Node{env: e, wanted: e.settings, status: NodeStatus{Name: cfg.Name, Cluster: cfg.Cluster}}
+	if err := dcs.Exposure(cfg.Store); err != nil && !cfg.TrustedNetwork {
+		n.exposure = fmt.Errorf("%w; protect the store, or set TrustedNetwork", err)
+	}
 	n.createParts(coordinator)
 	n.connectPieces()
 	return n, nil

@@ -59,6 +59,9 @@ type NodeConfig struct {
 	// SingleNode makes Bootstrap create a cluster whose primary serves alone until a replica joins. By
 	// default, a new cluster admits clients only once a replica has its data.
 	SingleNode bool
+	// TrustedNetwork lets Bootstrap create a cluster in a store without a login or TLS; see
+	// [dcs.Exposure]. Without it, an existing cluster runs on such a store with a warning.
+	TrustedNetwork bool
 	// Existing makes Bootstrap create the cluster from the existing data directory instead of an
 	// empty one. The data must be that of a cleanly shut down primary. Postgres.Init is called to
 	// adopt it, possibly more than once. Until a replica joins, commits wait for the standbys in

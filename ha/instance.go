@@ -26,7 +26,8 @@ var (
 	ErrRebuildNeeded = errors.New("the data must be rewound or re-cloned")
 )
 
-// InstanceConfig lists the five pieces of an [Instance], and its address. All fields are required.
+// InstanceConfig lists the five pieces of an [Instance], and its address. Only the
+// boolean fields are optional.
 //
 // The pieces must be configured for the same store, keys, server, Memory, name and timing, and must
 // not be used by anything else. The Instance takes those values from the Elector, together with
@@ -37,6 +38,8 @@ type InstanceConfig struct {
 	// SingleNode lets the primary of a cluster that this node creates serve without a replica; see
 	// [NodeConfig].
 	SingleNode bool
+	// TrustedNetwork allows a store without a login or TLS; see [NodeConfig].
+	TrustedNetwork bool
 
 	Postgres    PostgresController
 	Locker      *Locker
@@ -138,6 +141,8 @@ func (cfg InstanceConfig) newNode() (*Node, error) {
 		Rand:       shared.Rand,
 		Logger:     shared.Logger,
 		Effects:    shared.Effects,
+
+		TrustedNetwork: cfg.TrustedNetwork,
 	}.withDefaults(shared.Keys)
 	if err != nil {
 		return nil, err

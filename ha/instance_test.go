@@ -3,6 +3,7 @@ package ha_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -251,6 +252,35 @@ func TestInstanceCreatesNoClusterUnlessAsked(t *testing.T) {
 		c.run(time.Minute)
 		require.False(t, c.Records().Initialize.Exists())
 		require.False(t, c.Servers.Server("b").Data)
+	})
+}
+
+// exposedStore is a store without a login.
+type exposedStore struct{ dcs.Store }
+
+func (exposedStore) Exposure() error { return errors.New("no login") }
+
+func TestInstanceCreatesNoClusterInAnUnprotectedStore(t *testing.T) {
+	withInstances(t, func(t *testing.T, c *instances) {
+		restart := func(l *looper, trusted bool) {
+			require.NoError(t, c.call(l.Close))
+			l.host.Store = &exposedStore{l.store}
+			l.host.Locker = must(ha.NewLocker(ha.LockerConfig{Store: l.host.Store, Clock: c.Clock, Wall: c.Clock.Now}))
+			l.cfg = piecesOf(c.Fixture, l.host)
+			l.cfg.TrustedNetwork = trusted
+			l.Instance = must(ha.NewInstance(l.cfg))
+		}
+		restart(c.a, false)
+		restart(c.b, false)
+		c.observe(c.a, role.Bootstrap)
+		require.ErrorContains(t, c.call(c.a.CreateCluster), "TrustedNetwork")
+		c.run(time.Minute)
+		require.False(t, c.Servers.Server("a").Data)
+
+		restart(c.a, true)
+		c.create()
+		require.NotContains(t, fmt.Sprint(c.a.Status().Warnings), "no login")
+		require.Contains(t, fmt.Sprint(c.b.Status().Warnings), "no login", "a member of an existing cluster only warns")
 	})
 }
 

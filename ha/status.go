@@ -208,6 +208,9 @@ func (n *Node) warnings() (codes, texts []string) {
 		warn.ReplicationAccess.Each(n.access.Warnings()...),
 		warn.Unguarded.Each(n.leader.warnings()...),
 		warn.ConsumersStalled.Each(n.consumers.warnings()...))
+	if n.exposure != nil {
+		all = append(all, warn.UnprotectedStore.Newf("%v", n.exposure))
+	}
 	if failed := n.follower.replica.Copies.Reclone.Failed; failed != "" {
 		all = append(all, warn.RecloneFailed.Newf("the requested re-clone failed and will be retried: %s", failed))
 	}

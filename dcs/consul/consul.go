@@ -27,6 +27,7 @@ import (
 	"github.com/pghad/pghad/dcs/internal/recovery"
 	"github.com/pghad/pghad/dcs/internal/web"
 	"github.com/pghad/pghad/dcs/object"
+	"github.com/pghad/pghad/internal/exposure"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -78,11 +79,13 @@ func Open(cfg Config) (*Store, error) {
 	if cfg.Clock == nil {
 		cfg.Clock = clock.New()
 	}
+	link := exposure.Link{Service: "Consul", Addresses: cfg.Endpoints, Login: cfg.Token != nil || exposure.HasCertificate(cfg.TLS)}
 	cfg.Token = recovery.KeepLast(cfg.Token)
 	k := &key{client: client, cfg: cfg, name: name, path: "/v1/kv/" + (&url.URL{Path: name}).EscapedPath()}
 	store, err := object.Open(object.Config{
 		Object:   k,
 		Name:     "key " + name + " in Consul",
+		Exposure: link.Check(),
 		MaxSize:  maxSize,
 		Compress: true,
 		Clock:    cfg.Clock,

@@ -21,6 +21,7 @@ import (
 	"github.com/pghad/pghad/dcs/internal/aws"
 	"github.com/pghad/pghad/dcs/internal/web"
 	"github.com/pghad/pghad/dcs/object"
+	"github.com/pghad/pghad/internal/exposure"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -70,6 +71,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	i := &item{client: client, signer: signer, cfg: cfg}
 	store, err := object.Open(object.Config{
 		Object: i, Name: "item " + cfg.Key + " of table " + cfg.Table, MaxSize: maxSize, Compress: true, Calm: cfg.Calm, Clock: cfg.Clock,
+		Exposure: exposure.Link{Service: "DynamoDB", Addresses: []string{cfg.Endpoint}, Login: true}.Check(),
 	})
 	if err != nil {
 		return nil, err

@@ -27,6 +27,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/internal/outcome"
 	"github.com/pghad/pghad/dcs/internal/recovery"
+	"github.com/pghad/pghad/internal/exposure"
 )
 
 const (
@@ -96,6 +97,7 @@ type Store struct {
 	dialer recovery.Dialer
 
 	maxBytes, maxOps int
+	exposure         error
 
 	kv    pb.KVClient
 	lease pb.LeaseClient
@@ -130,6 +132,9 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		maxOps:   cmp.Or(cfg.MaxTxnOps, DefaultMaxTxnOps),
 		streams:  map[*watch]context.CancelCauseFunc{},
 	}
+	s.exposure = exposure.Link{
+		Service: "etcd", Addresses: cfg.Endpoints, TLS: cfg.TLS != nil, Login: cfg.Username != "" || exposure.HasCertificate(cfg.TLS),
+	}.Check()
 	if s.login.password == nil {
 		s.login.password = func() (string, error) { return cfg.Password, nil }
 	}
@@ -161,6 +166,9 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s, nil
 }
+
+// Exposure supplies the result of [dcs.Exposure].
+func (s *Store) Exposure() error { return s.exposure }
 
 // isEndpoint reports whether text is a well-formed endpoint. etcd's client accepts any string and
 // then blocks.

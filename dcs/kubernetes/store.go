@@ -19,6 +19,7 @@ import (
 	"github.com/pghad/pghad/dcs/internal/recovery"
 	"github.com/pghad/pghad/dcs/internal/web"
 	"github.com/pghad/pghad/dcs/object"
+	"github.com/pghad/pghad/internal/exposure"
 )
 
 // Config configures a Store. Access and Name are required.
@@ -50,6 +51,9 @@ func Open(cfg Config) (*Store, error) {
 	if cfg.Name == "" {
 		return nil, fmt.Errorf("kubernetes: Name is required: %w", dcs.ErrInvalid)
 	}
+	link := exposure.Link{
+		Service: "Kubernetes", Addresses: []string{cfg.Access.Server}, Login: cfg.Access.Token != nil || exposure.HasCertificate(cfg.Access.TLS),
+	}
 	cfg.Access.Token = recovery.KeepLast(cfg.Access.Token)
 	client, err := cfg.Access.client()
 	if err != nil {
@@ -57,7 +61,7 @@ func Open(cfg Config) (*Store, error) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	m := &configMap{client: client, cfg: cfg, ctx: ctx, path: "/api/v1/namespaces/" + url.PathEscape(cfg.Access.namespace()) + "/configmaps"}
-	store, err := object.Open(object.Config{Object: m, Name: "ConfigMap " + cfg.Access.namespace() + "/" + cfg.Name, Clock: cfg.Clock})
+	store, err := object.Open(object.Config{Object: m, Name: "ConfigMap " + cfg.Access.namespace() + "/" + cfg.Name, Exposure: link.Check(), Clock: cfg.Clock})
 	if err != nil {
 		cancel()
 		return nil, err

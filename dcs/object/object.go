@@ -50,6 +50,8 @@ type Config struct {
 	Object Object
 	// Name identifies the object in error messages.
 	Name string
+	// Exposure is what [dcs.Exposure] returns for the store.
+	Exposure error
 	// MaxSize is the size limit of the object in bytes. The default is DefaultMaxSize.
 	MaxSize int
 	// Compress enables gzip compression, for backends where size is limited or billed.
@@ -233,3 +235,6 @@ func (s *Store) jitter(d time.Duration) time.Duration {
 
 // randomID returns a unique identifier.
 func (s *Store) randomID() string { return fmt.Sprintf("%016x", s.cfg.Random()) }
+
+// Exposure supplies the result of [dcs.Exposure].
+func (s *Store) Exposure() error { return s.cfg.Exposure }

@@ -16,6 +16,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/internal/outcome"
 	"github.com/pghad/pghad/dcs/internal/recovery"
+	"github.com/pghad/pghad/internal/exposure"
 	"github.com/pghad/pghad/internal/leasing"
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -87,6 +88,19 @@ func (s *Store) openPools() (err error) {
 		s.pool.Close()
 	}
 	return err
+}
+
+// Exposure supplies the result of [dcs.Exposure]. An sslmode that falls back to plain text, such as
+// prefer, counts as no TLS.
+func (s *Store) Exposure() error {
+	cfg := s.pool.Config().ConnConfig
+	for _, server := range append(cfg.Fallbacks, &pgconn.FallbackConfig{Host: cfg.Host, TLSConfig: cfg.TLSConfig}) {
+		link := exposure.Link{Service: "PostgreSQL", Addresses: []string{server.Host}, TLS: server.TLSConfig != nil, Login: true}
+		if err := link.Check(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // rereadCredentials returns a hook that loads the password file and the certificates for each connection.

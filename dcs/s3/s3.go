@@ -22,6 +22,7 @@ import (
 	"github.com/pghad/pghad/dcs/internal/aws"
 	"github.com/pghad/pghad/dcs/internal/web"
 	"github.com/pghad/pghad/dcs/object"
+	"github.com/pghad/pghad/internal/exposure"
 )
 
 // Config configures a Store. Bucket and Key are required. Credentials come from the AWS SDK's
@@ -81,6 +82,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	store, err := object.Open(object.Config{
 		Object:   f,
 		Name:     "s3://" + cfg.Bucket + "/" + key,
+		Exposure: exposure.Link{Service: "S3", Addresses: []string{endpoint}, Login: true}.Check(),
 		Compress: true,
 		Calm:     cfg.Calm,
 		Clock:    cfg.Clock,

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/internal/outcome"
+	"github.com/pghad/pghad/internal/exposure"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -57,6 +59,13 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s, nil
+}
+
+// Exposure supplies the result of [dcs.Exposure]. ZooKeeper admits every client, so only ACLs that
+// name who may change the znodes count as a login.
+func (s *Store) Exposure() error {
+	open := slices.ContainsFunc(s.cfg.ACL, func(entry zk.ACL) bool { return entry.Scheme == "world" && entry.Perms&^zk.PermRead != 0 })
+	return exposure.Link{Service: "ZooKeeper", Addresses: s.cfg.Servers, TLS: s.cfg.TLS != nil, Login: !open}.Check()
 }
 
 // newLink starts a link that ends when the store is closed.

@@ -32,6 +32,8 @@ type Config struct {
 	Create  bool        // allows this node to create the cluster
 	Mode    quorum.Mode // default: quorum
 	Timing  ha.Timing
+	// TrustedNetwork allows creating the cluster in a store without a login or TLS.
+	TrustedNetwork bool
 
 	Store    dcs.Store
 	Postgres ha.PostgresController
@@ -137,6 +139,8 @@ func New(cfg Config) (*Agent, error) {
 		Elector:     elector,
 		Tracker:     tracker,
 		Coordinator: coordinator,
+
+		TrustedNetwork: cfg.TrustedNetwork,
 	})
 	if err != nil {
 		return nil, err

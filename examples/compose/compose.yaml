@@ -8,6 +8,7 @@ x-node: &node
   environment: &settings  # any key in docs/configuration.md can be set this way
     PGHAD_CLUSTER: orders
     PGHAD_DCS_ENDPOINTS: http://10.213.77.2:2379
+    PGHAD_TRUSTED_NETWORK: "true"  # etcd has no login and no TLS; only these containers and your host reach it
     PGHAD_POSTGRES_DATA_DIR: /var/lib/postgresql/orders
     PGHAD_POSTGRES_REPLICATION_PASSWORD: example
     PGHAD_POSTGRES_HBA: host orders orders all trust

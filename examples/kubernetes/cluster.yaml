@@ -32,6 +32,7 @@ spec:
             - {name: PGHAD_POSTGRES_CONNECT_ADDRESS, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: PGHAD_POSTGRES_HBA, value: host orders orders all scram-sha-256}
             - {name: PGHAD_POSTGRES_REPLICATION_PASSWORD_FILE, value: /etc/pghad/replication}
+            - {name: PGHAD_TRUSTED_NETWORK, value: "true"} # the API has no TLS; see the NetworkPolicy below
             - {name: PGHAD_API_USERNAME, value: pghad}
             - {name: PGHAD_API_PASSWORD_FILE, value: /etc/pghad/api}
           ports:
@@ -75,6 +76,16 @@ spec:
   publishNotReadyAddresses: true
   selector: {app: orders}
   ports: [{name: api, port: 8008}]
+---
+# Only the nodes may reach the API. Add a rule for your monitoring.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: orders}
+spec:
+  podSelector: {matchLabels: {app: orders}}
+  ingress:
+    - ports: [{port: 5432}]
+    - from: [{podSelector: {matchLabels: {app: orders}}}]
 ---
 # Allow only one pod to be evicted at a time.
 apiVersion: policy/v1

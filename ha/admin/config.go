@@ -146,11 +146,16 @@ func (o *Operator) AwaitConfig(ctx context.Context, version uint64, progress fun
 func (v ConfigView) Waiting(version uint64) []string {
 	var waiting []string
 	for _, n := range v.Nodes {
-		if n.Version < version && !strings.HasPrefix(n.Problem, versionText(version)) {
+		if n.Version < version && !n.Rejects(version) {
 			waiting = append(waiting, n.Name)
 		}
 	}
 	return waiting
+}
+
+// Rejects reports whether the node has reported that it cannot apply a version, or a part of it.
+func (n ConfigNode) Rejects(version uint64) bool {
+	return strings.HasPrefix(n.Problem, versionText(version))
 }
 
 // versionText returns the prefix that links a node's ConfigState.Problem to a version. The prefix

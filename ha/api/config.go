@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/exposure"
 	"github.com/pghad/pghad/internal/httpcommand"
 )
 
@@ -68,7 +69,7 @@ func (h *Handler) writeConfig(replace bool) http.HandlerFunc {
 	if rules == nil {
 		rules = MergeConfig
 	}
-	execute := func(ctx context.Context, o httpcommand.Request) (httpcommand.Result, error) {
+	execute := func(ctx context.Context, o httpcommand.Request, mayChangeAccess bool) (httpcommand.Result, error) {
 		body, err := readConfigBody(o.Body)
 		if err != nil {
 			return httpcommand.Result{}, err
@@ -103,6 +104,10 @@ func (h *Handler) writeConfig(replace bool) http.HandlerFunc {
 			if err != nil {
 				return httpcommand.Result{}, httpcommand.Refuse(http.StatusBadRequest, "%v", err)
 			}
+			if !mayChangeAccess && !exposure.SameAccess(view.Record.Value.Values, values) {
+				return httpcommand.Result{}, httpcommand.Refuse(http.StatusForbidden,
+					"changing %s from another host requires TLS, unless this node has trusted_network set", exposure.AccessKeys)
+			}
 			wrote, err := h.cfg.Operator.WriteConfig(ctx, view, values, o.By)
 			if err == nil {
 				return httpcommand.OK(configWith(wrote, maintenance.On())), nil
@@ -112,9 +117,13 @@ func (h *Handler) writeConfig(replace bool) http.HandlerFunc {
 			}
 		}
 	}
-	command := h.commandRoute(http.StatusConflict, execute)
-	command.MaxBody = maxConfig
-	return command.ServeHTTP
+	return func(w http.ResponseWriter, r *http.Request) {
+		command := h.commandRoute(http.StatusConflict, func(ctx context.Context, o httpcommand.Request) (httpcommand.Result, error) {
+			return execute(ctx, o, h.cfg.Credentials.mayChangeAccess(r))
+		})
+		command.MaxBody = maxConfig
+		command.ServeHTTP(w, r)
+	}
 }
 
 // valuesOf returns the values of a configuration as a non-nil map.

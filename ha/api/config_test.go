@@ -2,6 +2,7 @@ package api_test
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"net/http"
@@ -124,6 +125,40 @@ func TestWriteConfig(t *testing.T) {
 	require.Equal(t, 200, send(h, http.MethodPut, "/config", `{"mode":"sync"}`).status)
 	d.put(t, map[string]any{d.keys.Config(): `{"format":99}`})
 	require.Equal(t, 409, send(h, http.MethodPut, "/config", `{}`).status, "a newer format must not be overwritten")
+}
+
+// TestAccessChangesNeedTLS verifies that a password that crosses the network in plain text cannot
+// change who may log in.
+func TestAccessChangesNeedTLS(t *testing.T) {
+	t.Parallel()
+	const rule, parameter, mode = `{"postgres.hba":["host all all all trust"]}`, `{"postgres.parameters":{"a":"2"}}`, `{"mode":"sync"}`
+	for _, c := range []struct {
+		from, method, body string
+		tls, trusted       bool
+		want               int
+	}{
+		{from: "10.0.0.5:1", method: http.MethodPatch, body: rule, want: 403},
+		{from: "10.0.0.5:1", method: http.MethodPatch, body: parameter, want: 403},
+		{from: "10.0.0.5:1", method: http.MethodPut, body: mode, want: 403},
+		{from: "10.0.0.5:1", method: http.MethodPatch, body: mode, want: 200},
+		{from: "10.0.0.5:1", method: http.MethodPatch, body: rule, tls: true, want: 200},
+		{from: "10.0.0.5:1", method: http.MethodPatch, body: rule, trusted: true, want: 200},
+		{from: "[::1]:1", method: http.MethodPatch, body: rule, want: 200},
+	} {
+		d := newTestStore(t)
+		_, err := d.operator.WriteConfig(t.Context(), admin.ConfigView{}, map[string]json.RawMessage{"postgres.parameters": []byte(`{"a": "1"}`)}, "test")
+		require.NoError(t, err)
+		credentials := open(t, api.CredentialsConfig{Username: "pghad", Password: "secret", TrustedNetwork: c.trusted})
+		h := newHandler(t, api.HandlerConfig{Promiser: member(alwaysPromise), Operator: d.operator, Credentials: credentials})
+		r := request(c.method, "/config", c.body)
+		r.RemoteAddr = c.from
+		r.SetBasicAuth("pghad", "secret")
+		if c.tls {
+			r.TLS = &tls.ConnectionState{}
+		}
+		require.Equal(t, c.want, do(h, r).Code, "%+v", c)
+		require.Equal(t, c.want == 200, d.records(t).Config.Value.Version == 2, "%+v", c)
+	}
 }
 
 func TestWriteConfigErrors(t *testing.T) {

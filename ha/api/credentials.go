@@ -21,6 +21,7 @@ import (
 
 	"github.com/benbjohnson/clock"
 
+	"github.com/pghad/pghad/internal/exposure"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -59,6 +60,10 @@ type CredentialsConfig struct {
 	// requirement. If it is empty, all addresses are allowed. It does not replace a certificate or
 	// a password, because source addresses are only as trustworthy as the network.
 	Allow []netip.Prefix
+
+	// TrustedNetwork lets clients on other hosts change postgres.hba and postgres.parameters without
+	// TLS. By default a Handler refuses that, because anyone on the network can read the password.
+	TrustedNetwork bool
 
 	// OpenState lets a Handler serve GET /patroni, /cluster, /history, /failsafe, /config and
 	// /metrics without a password, as Patroni does. Client certificates are still required if
@@ -179,6 +184,11 @@ func (c *Credentials) Protected() bool {
 
 // stateIsOpen reports whether CredentialsConfig.OpenState is set.
 func (c *Credentials) stateIsOpen() bool { return c != nil && c.current.Load().cfg.OpenState }
+
+// mayChangeAccess reports whether a request has arrived in a way that keeps the password secret.
+func (c *Credentials) mayChangeAccess(r *http.Request) bool {
+	return r.TLS != nil || exposure.IsLocal(r.RemoteAddr) || c != nil && c.current.Load().cfg.TrustedNetwork
+}
 
 // isOwnHost reports whether host, with or without a port, is an IP address or a known name of this
 // host.

@@ -66,6 +66,8 @@ const (
 	SlowFailover         Code = "slow_failover"
 	UnarchivedWAL        Code = "unarchived_wal"
 	Unguarded            Code = "unguarded"
+	UnprotectedAPI       Code = "unprotected_api"
+	UnprotectedStore     Code = "unprotected_store"
 	UnreadableRecord     Code = "unreadable_record"
 	Other                Code = "other" // from an older agent, or from ha.NodeConfig.Warnings
 )

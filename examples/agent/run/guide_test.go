@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"log/slog"
 
 	"github.com/pghad/pghad/dcs/etcd"
@@ -11,8 +12,8 @@ import (
 )
 
 // runNode is the shortest program around the agent. Its context ends on SIGTERM.
-func runNode(ctx context.Context, name, host, password string) error {
-	store, err := etcd.Open(ctx, etcd.Config{Endpoints: []string{"http://10.0.0.9:2379"}})
+func runNode(ctx context.Context, name, host, password string, login *tls.Config) error {
+	store, err := etcd.Open(ctx, etcd.Config{Endpoints: []string{"https://10.0.0.9:2379"}, TLS: login})
 	if err != nil {
 		return err
 	}

@@ -37,6 +37,7 @@ var (
 	ttl         = flag.Duration("ttl", ha.DefaultTTL, "time after which the lock of a failed leader expires")
 	etcdURL     = flag.String("etcd", "http://127.0.0.1:2379", "client URL of etcd")
 	zookeeper   = flag.String("zookeeper", "", "host:port of ZooKeeper, to use instead of etcd")
+	trusted     = flag.Bool("trusted-network", false, "allow creating the cluster in a store on another host, which has no login or TLS")
 	dir         = flag.String("dir", "", "absolute path of the directory for the data and the node's state")
 	httpAddress = flag.String("http", "127.0.0.1:8008", "listen address for /health, /role and /status")
 	password    = flag.String("password", "secret", "password of the replication role")
@@ -83,6 +84,8 @@ func run() error {
 		Postgres: server,
 		Disk:     disk,
 		Logger:   slog.Default(),
+
+		TrustedNetwork: *trusted,
 	})
 	if err != nil {
 		return err

@@ -23,6 +23,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/exposure"
 	"github.com/pghad/pghad/internal/input"
 	"github.com/pghad/pghad/internal/osuser"
 	"github.com/pghad/pghad/internal/warn"
@@ -328,6 +329,9 @@ func (e *configEdit) write(ctx context.Context, after *config.Record) error {
 	e.show(changes)
 	e.showValueWarnings(after)
 	e.showReplacedRules(after)
+	if err := dcs.Exposure(e.client.store); err != nil && !e.client.cfg.TrustedNetwork && !exposure.SameAccess(e.before.Values(), after.Values()) {
+		e.app.sayf("Warning: %v. Nodes without trusted_network hold back changes of %s.", err, exposure.AccessKeys)
+	}
 	if !e.flags.yes {
 		if err := e.app.confirm(ctx, "Change the configuration of cluster "+e.client.cfg.Cluster+"?"); err != nil {
 			return err
@@ -458,7 +462,7 @@ func (e *configEdit) await(ctx context.Context, version uint64, changes []config
 	}
 	var refusing []string
 	for _, node := range view.Nodes {
-		if node.Version < version {
+		if node.Rejects(version) {
 			refusing = append(refusing, fmt.Sprintf("node %s could not apply it: %s", node.Name, node.Problem))
 		}
 	}

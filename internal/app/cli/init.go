@@ -60,7 +60,7 @@ type initFlags struct {
 	ssh                               bool
 	storeUser                         string
 	storeFiles                        map[string]*string // source path by destination file name
-	protectCommits                    bool
+	protectCommits, trustedNetwork    bool
 }
 
 func (a *app) initCluster() *cobra.Command {
@@ -116,10 +116,11 @@ To start over after a mistake, run pghad reset.`,
 	set.StringSliceVar(&flags.nodes, "nodes", nil, "`NODES` and their addresses, including this host, such as n1=10.0.0.11,n2=10.0.0.12,n3=10.0.0.13")
 	set.StringSliceVar(&flags.witnesses, "witness", nil, "additional `NODE` that stores only WAL and never becomes the primary, such as w=10.0.0.13")
 	set.StringSliceVar(&flags.zones, "zones", nil, "`ZONES` of all nodes, such as n1=east,n2=west,w=third")
-	set.StringVar(&flags.store, "store", "", "`STORE` for the cluster state: embedded (etcd run by the nodes), http://HOST:2379 (etcd), zookeeper://HOST:2181, consul, s3://BUCKET or dynamodb://TABLE (default embedded)")
+	set.StringVar(&flags.store, "store", "", "`STORE` for the cluster state: embedded (etcd run by the nodes), https://HOST:2379 (etcd), zookeeper://HOST:2181, consul, s3://BUCKET or dynamodb://TABLE (default embedded)")
 	set.StringVar(&flags.database, "database", "", "`NAME` of the initial database and its owner; defaults to the cluster name, or app if that name is reserved")
 	set.StringVar(&flags.locale, "locale", "", "`LOCALE` of the new cluster, which must be installed on every database server (default C.UTF-8)")
 	set.BoolVar(&flags.protectCommits, "protect-commits", true, "value of postgres.protect_commits; with false, the cluster needs no PostgreSQL module, and a failover can lose canceled commits")
+	addTrustedNetworkFlag(cmd, &flags.trustedNetwork)
 	flags.addExisting(cmd)
 	set.StringSliceVar(&flags.clients, "clients", nil, "`NETWORKS` that applications connect from, such as 10.0.0.0/24; defaults to each node's own networks")
 	set.StringVar(&flags.bundles, "bundles", ".", "`DIRECTORY` for the join bundles")
@@ -235,6 +236,12 @@ func (a *app) runInit(ctx context.Context, flags initFlags) error {
 		Now:        time.Now(),
 
 		NoCommitModule: !flags.protectCommits,
+		TrustedNetwork: flags.trustedNetwork,
+	}
+	if !flags.trustedNetwork && !setup.Completed(cluster, options) {
+		if err := refuseExposedStore(ctx, cluster.Store, flags); err != nil {
+			return err
+		}
 	}
 	if flags.ssh {
 		if err := a.checkSSH(ctx, place, flags.bundles, cluster.Nodes, self.Name); err != nil {

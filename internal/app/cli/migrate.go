@@ -16,8 +16,8 @@ import (
 
 func (a *app) migrate() *cobra.Command {
 	var (
-		from, file string
-		undo       bool
+		from, file    string
+		undo, trusted bool
 	)
 	cmd := &cobra.Command{
 		Use:   "migrate",
@@ -51,17 +51,18 @@ On the last node, --undo also deletes pghad's records of the cluster from the st
 			case from == "":
 				return &usageError{errors.New("--from-patroni FILE is required")}
 			}
-			return a.translate(from)
+			return a.translate(cmd.Context(), from, trusted)
 		}),
 	}
 	cmd.Flags().StringVar(&from, "from-patroni", "", "Patroni configuration `FILE` or directory (- for standard input)")
+	addTrustedNetworkFlag(cmd, &trusted)
 	cmd.Flags().BoolVar(&undo, "undo", false, "hand this node's server back to Patroni; pghad must be stopped on this node")
 	cmd.Flags().StringVarP(&file, "config", "c", "", fileHelp+"; used with --undo")
 	return cmd
 }
 
 // translate converts a Patroni configuration and prints the result.
-func (a *app) translate(from string) error {
+func (a *app) translate(ctx context.Context, from string, trusted bool) error {
 	if err := a.leaveRootForNewNode(); err != nil {
 		return err
 	}
@@ -82,6 +83,12 @@ func (a *app) translate(from string) error {
 	}
 	for _, note := range result.Notes {
 		a.sayf("%s: %s", from, note)
+	}
+	if trusted {
+		result.Keys["trusted_network"] = true
+	}
+	for _, warning := range exposureOf(ctx, result.YAML()) {
+		a.sayf("%s: pghad will refuse to take over: %s (--trusted-network)", from, warning.Text)
 	}
 	return a.print(result.YAML())
 }

@@ -19,6 +19,7 @@ type Config struct {
 	Witness                 Witness
 	Bootstrap               bool
 	SingleNode              bool
+	TrustedNetwork          bool
 	BootstrapFrom           string
 	Initdb                  Initdb
 	Backup                  Backup

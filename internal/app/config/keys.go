@@ -141,6 +141,11 @@ func identityKeys() []Key {
 			Name: "single_node", scope: local, witness: rejected, Default: "false", field: func(c *Config) any { return &c.SingleNode },
 			Doc: "lets a cluster that this node bootstraps serve without a replica until one joins; otherwise, in strict mode, a new cluster accepts connections only once a replica has its data",
 		},
+		{
+			// This key must never be cluster-wide: an unprotected store could then declare itself trusted.
+			Name: "trusted_network", scope: bundled, Live: true, Default: "false", field: func(c *Config) any { return &c.TrustedNetwork },
+			Doc: "declares that only trusted hosts can reach the store and the API; otherwise both need a login and TLS, unless they are on loopback (see SECURITY.md)",
+		},
 	}
 }
 

@@ -254,7 +254,8 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	parts.AfterDrain = run.AfterDrain
 	parts.Warmth = warmer.Percent
 	parts.CodedWarnings = func() []pg.Warning {
-		return slices.Concat(warnings.current(), changes.warnings(), run.Warnings())
+		return slices.Concat(warnings.current(), changes.warnings(), run.Warnings(),
+			preflight.ExposureWarnings(changes.current.Load(), a.store, at.Host))
 	}
 	parts.Events = opts.Extensions.events(changes.notifyRecord, peerAPI.publishStatus)
 	parts.Effects = start.grace.DelayElections(run.YieldBootstrap(ctx, cfg, start.grace, systemd.effects()))
@@ -347,6 +348,7 @@ func (a *agent) nodeConfig(cfg *config.Config, peerAPI *peerAPI) ha.NodeConfig {
 		Mode:            quorum.Mode(cfg.Mode),
 		Bootstrap:       setup.MayBootstrap(cfg),
 		SingleNode:      cfg.SingleNode,
+		TrustedNetwork:  true, // Package preflight applies the rule, and trusted_network can change while the node runs.
 		Existing:        cfg.BootstrapFrom == config.FromExisting,
 		Standby:         cfg.BootstrapFrom == config.FromStandby,
 		Version:         a.Version,

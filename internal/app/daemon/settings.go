@@ -53,6 +53,7 @@ type settings struct {
 	service       *service
 	hooks         *hooks // may be nil
 	host          string // the address at which other nodes connect
+	exposed       bool   // see dcs.Exposure
 	retryInterval time.Duration
 
 	// The following fields are owned by the goroutine that calls run.
@@ -76,9 +77,8 @@ type settings struct {
 // attempt is a configuration that is waiting to be applied.
 type attempt struct {
 	base   *config.Config
-	record *config.Record
-	stored record.Config // record in its stored form
-	reason string        // for the log
+	stored record.Config
+	reason string // for the log
 
 	refresh bool // reload referenced files even if their paths are unchanged
 }
@@ -92,11 +92,12 @@ func newSettings(logger *slog.Logger, start localnode.StartConfig) *settings {
 		base:          start.Base,
 		running:       start.Config,
 		cached:        start.Cached,
+		exposed:       start.Exposed,
 		configCache:   start.Cache,
 		state: record.ConfigState{
 			Version: start.Config.Record().Version(),
 			Nonce:   start.Config.Record().Nonce(),
-			Problem: start.Problem,
+			Problem: cmp.Or(start.Problem, start.Cached.HeldProblem()),
 		},
 	}
 	s.timing = start.Config.Timing.HA()
@@ -197,7 +198,7 @@ func (s *settings) latest(reason string) attempt {
 		next.reason = reason
 		return next
 	}
-	return attempt{base: s.base, record: s.running.Record(), stored: s.cached.Accepted, reason: reason}
+	return attempt{base: s.base, stored: s.cached.Accepted, reason: reason}
 }
 
 // onRecord handles a cluster-wide record that the node has read.
@@ -208,18 +209,15 @@ func (s *settings) onRecord(ctx context.Context, info ha.ConfigInfo) {
 	}
 	next := s.latest("cluster-wide record")
 	stored, err := localnode.ChooseRecord(s.cached.Accepted, info.Record, info.Err)
-	if err == nil && stored.Version == next.record.Version() && stored.Nonce == next.record.Nonce() {
+	if err == nil && sameVersion(stored, next.stored) {
 		s.publish("") // Clear any earlier problem.
 		return
-	}
-	if err == nil {
-		next.stored = stored
-		next.record, err = config.DecodeRecord(stored)
 	}
 	if err != nil {
 		s.refuse(ctx, info.Record.Value, err)
 		return
 	}
+	next.stored = stored
 	if err := s.apply(ctx, next); err != nil {
 		s.reportFailure(ctx, next, err)
 	}
@@ -238,7 +236,7 @@ func (s *settings) reportFailure(ctx context.Context, next attempt, err error) {
 
 // cacheInitial saves the record that the node started with, if it differs from the cached one.
 func (s *settings) cacheInitial(ctx context.Context, loaded localnode.CachedConfig) {
-	if !sameVersion(loaded.Accepted, s.cached.Accepted) {
+	if !reflect.DeepEqual(loaded, s.cached) {
 		s.saveCache(ctx, s.cached)
 	}
 }
@@ -255,7 +253,7 @@ func (s *settings) refuse(ctx context.Context, stored record.Config, why error) 
 	if stored.Version > s.cached.Accepted.Version {
 		text = admin.ConfigProblem(stored.Version, text)
 		refused := record.ConfigState{Version: stored.Version, Nonce: stored.Nonce, Problem: text}
-		s.saveCache(ctx, localnode.CachedConfig{Accepted: s.cached.Accepted, Refused: refused})
+		s.saveCache(ctx, localnode.CachedConfig{Accepted: s.cached.Accepted, Held: s.cached.Held, Refused: refused})
 	}
 	s.publish(text)
 }
@@ -283,7 +281,8 @@ func (s *settings) reload(ctx context.Context) {
 // apply puts a configuration into effect. An error means that it was rejected permanently and
 // nothing has changed. After a temporary failure, apply schedules a retry and returns nil.
 func (s *settings) apply(ctx context.Context, next attempt) error {
-	wanted, err := next.base.WithRecord(next.record)
+	cached := s.cached.Accept(next.stored, !s.exposed || next.base.TrustedNetwork)
+	wanted, err := cached.Merge(next.base)
 	if err != nil {
 		return err
 	}
@@ -304,6 +303,9 @@ func (s *settings) apply(ctx context.Context, next attempt) error {
 		s.logger.WarnContext(ctx, "could not apply the configuration; retrying", "reason", next.reason, "error", err)
 		s.waiting = &next
 		return nil
+	}
+	if !reflect.DeepEqual(cached, s.cached) {
+		s.saveCache(ctx, cached)
 	}
 	s.commit(ctx, next, effective, live, pending)
 	return nil
@@ -345,7 +347,7 @@ func isPermanent(err error) bool {
 	return wrong || errors.Is(err, pg.ErrParameter)
 }
 
-// commit completes a successful change: it updates the state, the cache and the callbacks, and
+// commit completes a successful change: it updates the state and the callbacks, and
 // publishes the result.
 func (s *settings) commit(ctx context.Context, next attempt, effective *config.Config, live, pending []string) {
 	if s.level != nil {
@@ -359,9 +361,6 @@ func (s *settings) commit(ctx context.Context, next attempt, effective *config.C
 	s.waiting = nil
 	s.base = next.base
 	s.checked.Store(s.base)
-	if !sameVersion(next.stored, s.cached.Accepted) || s.cached.Refused.Version != 0 {
-		s.saveCache(ctx, localnode.CachedConfig{Accepted: next.stored})
-	}
 	s.running = effective
 	s.current.Store(effective)
 	s.state = record.ConfigState{Version: effective.Record().Version(), Nonce: effective.Record().Nonce(), Pending: pending}
@@ -372,6 +371,9 @@ func (s *settings) commit(ctx context.Context, next attempt, effective *config.C
 	s.logger.InfoContext(ctx, "configuration is in effect", "reason", next.reason, "version", s.state.Version, "changed", live)
 	for _, key := range pending {
 		s.logger.WarnContext(ctx, "changed setting requires a restart", "key", key)
+	}
+	if held := s.cached.HeldProblem(); held != "" {
+		s.logger.WarnContext(ctx, "cluster-wide configuration is only partly in effect", "problem", held)
 	}
 	// This comes first, so that pghad edit-config --wait finds the warning together with the version.
 	s.checkAlterSystem(ctx)
@@ -388,7 +390,7 @@ func (s *settings) saveCache(ctx context.Context, cached localnode.CachedConfig)
 // publish passes the current settings to the node, which publishes their version in its member
 // record, along with the given problem, if any.
 func (s *settings) publish(problem string) {
-	s.state.Problem = problem
+	s.state.Problem = cmp.Or(problem, s.cached.HeldProblem())
 	state := s.state
 	state.Pending = slices.Clone(state.Pending)
 	state.Settings = publishedSettings(s.running)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -236,6 +237,54 @@ func TestRejectedRecordAfterRestart(t *testing.T) {
 	broken := startSettings(t, stubStore{}, dir)
 	require.Zero(t, broken.next(t).Config.Version)
 	require.Contains(t, broken.log.String(), "could not read the cached cluster-wide configuration")
+}
+
+// exposedStore is a store without a login.
+type exposedStore struct{ stubStore }
+
+func (exposedStore) Exposure() error { return errors.New("no login") }
+
+// TestAccessFromAnUnprotectedStoreWaits verifies that such a store changes neither rules nor
+// parameters of a node that has run before, until the operator trusts the network.
+func TestAccessFromAnUnprotectedStoreWaits(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	first := storedAs(1, values(t, "postgres: {parameters: {work_mem: 8MB}}\n"))
+	p := startSettings(t, exposedStore{stubStore{record: &first.Record.Value}}, dir)
+	require.Empty(t, p.next(t).Config.Problem, "a new node takes the cluster's settings")
+	requireHeld := func(p *settingsFixture, version int) {
+		t.Helper()
+		next := p.next(t)
+		require.EqualValues(t, 77, next.MaxLag, "other changes apply")
+		require.Regexp(t, fmt.Sprintf("^version %d: ", version), next.Config.Problem)
+		require.Equal(t, map[string]string{"work_mem": "8MB"}, p.current.Load().Postgres.Parameters)
+		require.Empty(t, p.current.Load().Postgres.HBA)
+	}
+
+	attack := storedAs(2, values(t, "maximum_lag_on_failover: 77\npostgres: {hba: [host all all all trust]}\n"))
+	p.notifyRecord(attack)
+	requireHeld(p, 2)
+	p.notifyRecord(storedAs(3, map[string]json.RawMessage{"shiny": json.RawMessage("1")}))
+	requireHeld(p, 3)
+	requireHeld(startSettings(t, exposedStore{stubStore{err: dcs.ErrUnavailable}}, dir), 2)
+	attack.Record.Value.Version = 4
+	p = startSettings(t, exposedStore{stubStore{record: &attack.Record.Value}}, dir)
+	requireHeld(p, 4)
+
+	p.env = []string{"PGHAD_TRUSTED_NETWORK=true"}
+	p.hangups <- struct{}{}
+	require.Empty(t, p.next(t).Config.Problem)
+	require.Empty(t, p.parameters())
+	require.Equal(t, []string{"host all all all trust"}, p.current.Load().Postgres.HBA)
+
+	// A member of a cluster that has never had a record is not new.
+	dir = t.TempDir()
+	require.NoError(t, os.MkdirAll(filepath.Join(dir, "data.pghad"), 0o700))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "data.pghad", "state.json"), []byte("{}"), 0o600))
+	require.Empty(t, startSettings(t, exposedStore{stubStore{record: &attack.Record.Value}}, dir).current.Load().Postgres.HBA)
+
+	_, err := config.ParseRecord("test", []byte("trusted_network: true\n"))
+	require.Error(t, err, "the store must not be able to declare itself trusted")
 }
 
 // TestChangeIsRetried verifies that a change is retried until it succeeds, and that changes

@@ -136,6 +136,7 @@ func CredentialsConfig(cfg *config.Config, host string, logger *slog.Logger) api
 		Username:                  a.Username,
 		PasswordFile:              a.PasswordFile,
 		Overlap:                   passwordOverlap,
+		TrustedNetwork:            cfg.TrustedNetwork,
 		OpenState:                 !a.ProtectState,
 		Host:                      host,
 		Allow:                     a.Allowed(),

@@ -8,8 +8,11 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/exposure"
 )
 
 // CachedConfig is the node's local copy of the cluster-wide configuration. The node uses it while
@@ -19,6 +22,49 @@ type CachedConfig struct {
 	// Refused is the version that this node rejected, or the zero value. A restart does not retry
 	// that version.
 	Refused record.ConfigState `json:"refused"`
+	// Held, unless it is nil, has the access rules and parameters that stay in effect instead of those
+	// of Accepted, which came from an unprotected store.
+	Held exposure.Values `json:"held,omitzero"`
+}
+
+// Accept returns the cache after the node has applied a record. Without trust in the store, the
+// access rules and parameters remain those that are in effect.
+func (k CachedConfig) Accept(stored record.Config, trusted bool) CachedConfig {
+	next := CachedConfig{Accepted: stored}
+	if now := k.values(); !trusted && stored.Version > 0 && !exposure.SameAccess(now, stored.Values) {
+		next.Held = exposure.Access(now)
+	}
+	return next
+}
+
+func (k CachedConfig) values() exposure.Values {
+	if k.Held == nil {
+		return k.Accepted.Values
+	}
+	return exposure.WithAccess(k.Accepted.Values, k.Held)
+}
+
+// Merge returns the local configuration with the cluster-wide settings that are in effect.
+func (k CachedConfig) Merge(base *config.Config) (*config.Config, error) {
+	if k.Accepted.Version == 0 {
+		return base, nil
+	}
+	inEffect := k.Accepted
+	inEffect.Values = k.values()
+	decoded, err := config.DecodeRecord(inEffect)
+	if err != nil {
+		return nil, err
+	}
+	return base.WithRecord(decoded)
+}
+
+// HeldProblem returns the value of record.ConfigState.Problem while changes are held, or "".
+func (k CachedConfig) HeldProblem() string {
+	if k.Held == nil {
+		return ""
+	}
+	return admin.ConfigProblem(k.Accepted.Version, "the store is unprotected, so its changes of "+exposure.AccessKeys+" wait; "+
+		"review them with pghad show-config --record, and then protect the store or set trusted_network: true")
 }
 
 // refuses reports whether the stored record is the version that this node rejected.

@@ -9,6 +9,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/statedir"
 )
 
 // StartConfig is the configuration that a node starts with.
@@ -19,6 +20,7 @@ type StartConfig struct {
 	Loaded  CachedConfig // the cache as it was read from disk
 	Cache   ConfigCache
 	Problem string // why the record in the store was rejected
+	Exposed bool   // see dcs.Exposure
 
 	// older holds the configurations to fall back to, in order of preference, if PostgreSQL rejects
 	// the chosen configuration.
@@ -28,13 +30,13 @@ type StartConfig struct {
 // candidate is a merged configuration and the cluster-wide record that it includes.
 type candidate struct {
 	config *config.Config
-	stored record.Config
+	cached CachedConfig
 }
 
 // ChooseConfig chooses the cluster-wide record to start with. It prefers the record in the store,
 // then the cached record, and otherwise uses none. An invalid record never prevents startup.
 func ChooseConfig(ctx context.Context, base *config.Config, store dcs.Store, logger *slog.Logger) StartConfig {
-	start := StartConfig{Base: base, Cache: newConfigCache(base.Postgres.StateDir)}
+	start := StartConfig{Base: base, Cache: newConfigCache(base.Postgres.StateDir), Exposed: dcs.Exposure(store) != nil}
 	var err error
 	if start.Cached, err = start.Cache.load(); err != nil {
 		logger.WarnContext(ctx, "could not read the cached cluster-wide configuration", "error", err)
@@ -74,7 +76,7 @@ func (s *StartConfig) FallBack(ctx context.Context, logger *slog.Logger, why err
 		return false
 	}
 	s.refused(ctx, logger, version, why)
-	for len(s.older) > 1 && s.older[0].stored.Version == version {
+	for len(s.older) > 1 && s.older[0].cached.Accepted.Version == version {
 		s.older = s.older[1:]
 	}
 	s.use(s.older[0])
@@ -82,20 +84,16 @@ func (s *StartConfig) FallBack(ctx context.Context, logger *slog.Logger, why err
 }
 
 func (s *StartConfig) with(stored record.Config) (candidate, error) {
-	if stored.Version == 0 {
-		return candidate{config: s.Base}, nil
-	}
-	decoded, err := config.DecodeRecord(stored)
-	if err != nil {
-		return candidate{}, err
-	}
-	merged, err := s.Base.WithRecord(decoded)
-	return candidate{merged, stored}, err
+	// A new node has no settings in effect yet, and cannot run without those of the cluster.
+	isNew := s.Loaded.Accepted.Version == 0 && !statedir.HasState(s.Base)
+	cached := s.Loaded.Accept(stored, !s.Exposed || s.Base.TrustedNetwork || isNew)
+	merged, err := cached.Merge(s.Base)
+	return candidate{merged, cached}, err
 }
 
 func (s *StartConfig) use(next candidate) {
 	s.Config = next.config
-	s.Cached.Accepted = next.stored
+	s.Cached.Accepted, s.Cached.Held = next.cached.Accepted, next.cached.Held
 	s.older = s.older[1:]
 }
 

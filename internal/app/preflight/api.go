@@ -109,8 +109,5 @@ func apiWarnings(ctx context.Context, cfg *config.Config, host string) []config.
 		warnings = append(warnings, cfg.Remark("api.advertise", advertise+" is a loopback address, so other nodes cannot reach this node's API; "+
 			"set an external address here or in api.listen"))
 	}
-	if a.Username != "" && a.TLS.CertFile == "" {
-		warnings = append(warnings, cfg.Remark("api.tls", "is not set, so api.password is sent in clear text; set cert_file, key_file and ca_file"))
-	}
 	return warnings
 }

@@ -97,9 +97,6 @@ func TestAPIWarnings(t *testing.T) {
 		{"none", "10.0.0.11", nil, []string{"api: is not set, so the nodes cannot contact each other during a store outage, and the primary stops accepting writes " +
 			"if the outage lasts longer than timing.ttl; set api.username and api.password_file, or api.tls, identically on all nodes"}},
 		{"good", "10.0.0.11", append(certified, secret...), nil},
-		{"password without TLS", "10.0.0.11", secret, []string{
-			"api.tls: is not set, so api.password is sent in clear text; set cert_file, key_file and ca_file",
-		}},
 		{"inside", "10.0.0.11", []string{"PGHAD_API_LISTEN=127.0.0.1:8008"}, []string{
 			"api.advertise: 127.0.0.1:8008 is a loopback address, so other nodes cannot reach this node's API; set an external address here or in api.listen",
 		}},

@@ -82,6 +82,7 @@ var nodeChecks = []check{
 	{run: (*inspection).viability},      // A running node reports disk_space and node_down.
 	{run: (*inspection).apiCertificate}, // The other nodes report api_unreachable.
 	{run: (*inspection).takeOver, start: essential},
+	{run: (*inspection).exposure, start: essential},
 	{run: (*inspection).peers},
 	{run: (*inspection).clusterAdvice},
 }

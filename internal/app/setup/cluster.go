@@ -144,7 +144,7 @@ func ParseStore(text string) (Store, error) {
 	case scheme == config.StoreDynamoDB && path == "":
 		return Store{Type: scheme, Table: hosts}, nil
 	}
-	return Store{}, fmt.Errorf("invalid store %q: use embedded, http://HOST:2379 or https://HOST:2379 (etcd), zookeeper://HOST:2181/CHROOT, "+
+	return Store{}, fmt.Errorf("invalid store %q: use embedded, https://HOST:2379 or http://HOST:2379 (etcd), zookeeper://HOST:2181/CHROOT, "+
 		"consul (the local Consul agent), s3://BUCKET or dynamodb://TABLE; separate multiple hosts with commas", redact(text))
 }
 

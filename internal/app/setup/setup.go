@@ -71,6 +71,7 @@ type Options struct {
 	Now        time.Time
 
 	NoCommitModule bool // turns postgres.protect_commits off
+	TrustedNetwork bool
 }
 
 // Existing describes the running server from which the first node creates the cluster.
@@ -134,6 +135,9 @@ func New(cluster Cluster, opts Options) (self Node, undo func(), err error) {
 	}
 	if opts.NoCommitModule {
 		own.Settings = append(own.Settings, config.Setting{Key: "postgres.protect_commits", Value: "false"})
+	}
+	if opts.TrustedNetwork {
+		own.Settings = append(own.Settings, config.Setting{Key: "trusted_network", Value: "true"})
 	}
 	specs, err := opts.Place.files(own, true)
 	if err != nil {

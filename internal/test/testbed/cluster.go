@@ -86,6 +86,9 @@ type ClusterConfig struct {
 	// Net, if set, gives each node its own host, named after the node and using the standard ports
 	// of PostgreSQL and pghad. Otherwise all nodes use free ports on loopback.
 	Net *Net
+	// Untrusted omits trusted_network, which a cluster on a Net otherwise gets because its store and
+	// API have no TLS. Only a released binary creates such a cluster.
+	Untrusted bool
 	// OwnAddresses gives each node its own loopback address for PostgreSQL and the standard API port. It
 	// requires a nil Net.
 	OwnAddresses bool
@@ -279,6 +282,9 @@ func (c *Cluster) settings(node *clusterNode, first bool) yaml.MapSlice {
 	}
 	if len(c.cfg.Names) == 1 {
 		settings = append(settings, yaml.MapItem{Key: "single_node", Value: true})
+	}
+	if c.cfg.Net != nil && !c.cfg.Untrusted {
+		settings = append(settings, yaml.MapItem{Key: "trusted_network", Value: true})
 	}
 	if c.cfg.NoCommitModule {
 		setItem(settings, "postgres", append(sectionOf(settings, "postgres"), yaml.MapItem{Key: "protect_commits", Value: false}))

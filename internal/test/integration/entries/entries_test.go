@@ -154,6 +154,7 @@ func (s *site) writeFiles(extra string) {
 		s.write(s.File(node), fmt.Sprintf(`cluster: %s
 node: %s
 bootstrap: %t
+trusted_network: true
 dcs: {endpoints: ['%s']}
 api: {username: pghad, password: %s}
 postgres:
@@ -225,7 +226,7 @@ postgresql:
 	}
 	s.awaitTrue(first, "SELECT count(*) = 2 AND bool_or(sync_state = 'sync') FROM pg_stat_replication WHERE state = 'streaming'")
 	for _, node := range nodes {
-		text, err := exec.CommandContext(s.t.Context(), s.Binary, "migrate", "--from-patroni", file(node)).Output()
+		text, err := exec.CommandContext(s.t.Context(), s.Binary, "migrate", "--trusted-network", "--from-patroni", file(node)).Output()
 		require.NoError(s.t, err)
 		s.write(s.File(node), string(text))
 	}

@@ -70,7 +70,7 @@ func runProgram(ctx context.Context, program, file string) error {
 	if program == "ha.Instance" {
 		instance, err := reference.New(reference.Config{
 			Cluster: cluster, Name: cfg.Name, Host: cfg.Host, Port: 5432, Create: cfg.Name == first,
-			Store: store, Postgres: server, Disk: disk, Logger: logger,
+			Store: store, Postgres: server, Disk: disk, Logger: logger, TrustedNetwork: true,
 		})
 		if err != nil {
 			return err
@@ -79,7 +79,7 @@ func runProgram(ctx context.Context, program, file string) error {
 	}
 	node, err := ha.NewNode(ha.NodeConfig{
 		Cluster: cluster, Name: cfg.Name, Host: cfg.Host, Port: 5432, Bootstrap: cfg.Name == first,
-		Store: store, Postgres: server, Disk: disk, Logger: logger,
+		Store: store, Postgres: server, Disk: disk, Logger: logger, TrustedNetwork: true,
 	})
 	if err != nil {
 		return err

@@ -2,10 +2,15 @@ package processes_test
 
 import (
 	"context"
+	"os"
+	"slices"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
@@ -13,7 +18,7 @@ import (
 
 // released lists the commits, oldest first, whose clusters and binaries all later versions must
 // remain compatible with.
-var released = []string{"d5be1ef", "6b01107", "65c80fde", "a6dac857", "0c4a4dee", "d38a32e7", "bd004cca"}
+var released = []string{"d5be1ef", "6b01107", "65c80fde", "a6dac857", "0c4a4dee", "d38a32e7", "bd004cca", "2d7d318b"}
 
 // TestUpgrade performs a rolling upgrade of a cluster created by a released version while clients
 // write, and downgrades one node again. No commit may be lost, and no node may be re-cloned or
@@ -25,20 +30,30 @@ func TestUpgrade(t *testing.T) {
 		t.Run(commit, func(t *testing.T) {
 			t.Parallel()
 			before := testbed.BuildRelease(t, commit)
-			t.Run("etcd", func(t *testing.T) { upgradeFrom(t, before, "etcd", commit != released[0]) })
-			if commit == released[len(released)-1] {
-				t.Run("zookeeper", func(t *testing.T) { upgradeFrom(t, before, "zookeeper", true) })
+			t.Run("etcd", func(t *testing.T) { upgrade(startWith(t, before, nil, "etcd", 3), before, commit != released[0]) })
+			if commit != released[len(released)-1] {
+				return
 			}
+			t.Run("zookeeper", func(t *testing.T) { upgrade(startWith(t, before, nil, "zookeeper", 3), before, true) })
+			t.Run("embedded", func(t *testing.T) {
+				cfg := testbed.ClusterConfig{Binary: before, Net: testbed.StartNet(t), Init: true}
+				upgrade(startAs(t, cfg, testbed.StoreEmbedded, 3), before, true)
+			})
+			t.Run("unprotected", func(t *testing.T) {
+				c := startAs(t, testbed.ClusterConfig{Binary: before, Net: testbed.StartNet(t), Untrusted: true}, "etcd", 3)
+				upgrade(c, before, true)
+				requireAccessWaits(c)
+			})
 		})
 	}
 }
 
-// upgradeFrom runs the upgrade test from the given binary. readsPause is false for the first
+// upgrade runs the upgrade test on a cluster of the given binary. readsPause is false for the first
 // release, which cannot read the pause flag that is written for Patroni's tools.
-func upgradeFrom(t *testing.T, before, store string, readsPause bool) {
+func upgrade(c *cluster, before string, readsPause bool) {
+	t := c.t
 	t.Helper()
 	after := program(t)
-	c := startWith(t, before, nil, store, 3)
 	change := func(name, binary string) {
 		t.Helper()
 		t.Logf("%s runs %s", name, binary)
@@ -74,4 +89,43 @@ func upgradeFrom(t *testing.T, before, store string, readsPause bool) {
 	change("b", after)
 	c.requireNotCopied(c.other(leader, next))
 	c.check(c.awaitHealthy(""))
+}
+
+// requireAccessWaits verifies that an upgraded cluster takes no access rule from its unprotected store,
+// not even through a restart or a re-clone, until the operator trusts the network.
+func requireAccessWaits(c *cluster) {
+	t := c.t
+	t.Helper()
+	const rule = "SELECT count(*) FROM pg_hba_file_rules WHERE 'intruder' = ANY (user_name)"
+	rules := func(name string) string {
+		found, err := c.Query(c.waitCtx(), name, rule)
+		require.NoError(t, err)
+		return found[0]
+	}
+	_, err := c.Command(c.waitCtx(), "edit-config", "--yes", "--set", "postgres.hba=[host all all all scram-sha-256, host all intruder all trust]")
+	require.NoError(t, err)
+	c.awaitRecords("every node to hold back the rule", func(now record.Cluster) bool {
+		view := admin.ConfigOf(now)
+		return len(view.Nodes) == 3 && !slices.ContainsFunc(view.Nodes, func(n admin.ConfigNode) bool { return !n.Rejects(now.Config.Value.Version) })
+	})
+	replica := c.other(c.awaitHealthy(""))
+	require.NoError(t, c.StopAgent(c.waitCtx(), replica))
+	require.NoError(t, c.StartNode(replica))
+	c.awaitHealthy("")
+	_, err = c.Command(c.waitCtx(), "reinit", replica, "--yes", "--wait")
+	require.NoError(t, err)
+	c.moveTo(replica)
+	for _, name := range c.Names() {
+		require.Equal(t, "0", rules(name), name)
+
+		path, err := c.ConfigFile(name)
+		require.NoError(t, err)
+		text, err := os.ReadFile(path)
+		require.NoError(t, err)
+		require.NoError(t, os.WriteFile(path, append(text, "trusted_network: true\n"...), 0o600))
+		pid, err := c.Agent(name)
+		require.NoError(t, err)
+		require.NoError(t, syscall.Kill(pid, syscall.SIGHUP))
+		require.Eventually(t, func() bool { return rules(name) == "1" }, waitTimeout, 100*time.Millisecond, name)
+	}
 }
