@@ -2,7 +2,6 @@ package ha
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 
@@ -163,9 +162,7 @@ func (n *Node) connectPieces() {
 	elector.Effects = n.watchdog.wrap(elector.Effects)
 
 	coordinator := coordinatorConfig(n.leader.coordinator)
-	coordinator.OnShutdown = func(ctx context.Context) (context.Context, func()) {
-		return n.superviseStep(ctx, stepShutdown)
-	}
+	coordinator.OnShutdown = n.superviseYield
 	coordinator.Effects = n.watchdog.wrap(coordinator.Effects)
 }
 

@@ -142,6 +142,19 @@ func (n *Node) handOverAtExit(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
+// superviseYield supervises the primary's shutdown in a switchover.
+func (n *Node) superviseYield(ctx context.Context) (_ context.Context, end func()) {
+	ctx, endStep := n.superviseStep(ctx, stepShutdown)
+	return ctx, func() {
+		endStep()
+		// Another node has begun to exit during this node's own exit. The whole cluster is probably
+		// being stopped, and the target would then never archive the last WAL.
+		if n.leader.exitSwitchover != "" && n.leader.activeTerm.departures.Waiting() {
+			n.finishArchiving()
+		}
+	}
+}
+
 // cancelHandOver withdraws the switchover of handOverAtExit. One that has already started cannot be
 // canceled, and is closed by the next leader.
 func (n *Node) cancelHandOver(ctx context.Context, operator *admin.Operator) {
