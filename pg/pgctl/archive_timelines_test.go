@@ -97,6 +97,7 @@ func TestDefaultRecoveryCrossesSkippedTimelines(t *testing.T) {
 			a.sql("INSERT INTO t VALUES (10)")
 			place.awaitArchived(a, a.switchSegment())
 			b.awaitStreaming(a)
+			b.learnArchivePosition(a) // Without a restore command, b has no other evidence of a's files.
 			require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 
 			require.NoError(t, os.WriteFile(place.path("00000004.history.refuse"), nil, 0o600))

@@ -37,8 +37,8 @@ func TestStandbyKeepsRequiredParameters(t *testing.T) {
 	} {
 		require.Equal(t, want, b.sql("SHOW "+name))
 	}
-	lower := pgctl.Settings{Parameters: map[string]string{"shared_buffers": "16MB", "max_connections": "30", "autovacuum": "off"}}
-	higher := pgctl.Settings{Parameters: map[string]string{"shared_buffers": "16MB", "max_connections": "60", "autovacuum": "off"}}
+	lower := pgctl.Settings{NoCommitModule: true, Parameters: map[string]string{"shared_buffers": "16MB", "max_connections": "30", "autovacuum": "off"}}
+	higher := pgctl.Settings{NoCommitModule: true, Parameters: map[string]string{"shared_buffers": "16MB", "max_connections": "60", "autovacuum": "off"}}
 	restart := func(n *node, standby bool) {
 		require.NoError(t, n.Stop(n.ctx(), pg.StopFast))
 		if standby {
