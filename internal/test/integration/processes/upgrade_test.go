@@ -112,8 +112,9 @@ func requireAccessWaits(c *cluster) {
 	require.NoError(t, c.StopAgent(c.waitCtx(), replica))
 	require.NoError(t, c.StartNode(replica))
 	c.awaitHealthy("")
-	_, err = c.Command(c.waitCtx(), "reinit", replica, "--yes", "--wait")
+	_, err = c.Command(c.waitCtx(), "reinit", replica, "--yes")
 	require.NoError(t, err)
+	c.awaitHealthy("")
 	c.moveTo(replica)
 	for _, name := range c.Names() {
 		require.Equal(t, "0", rules(name), name)
