@@ -15,7 +15,7 @@ func ExampleOpen() {
 		Servers:  []string{"zk1.example.com", "zk2.example.com", "zk3.example.com:2281"},
 		Chroot:   "/pghad",
 		Username: "pghad",
-		Password: "secret",
+		Password: "PASSWORD",
 		TLS:      &tls.Config{MinVersion: tls.VersionTLS12},
 	})
 	if err != nil {

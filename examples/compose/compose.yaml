@@ -10,10 +10,10 @@ x-node: &node
     PGHAD_DCS_ENDPOINTS: http://10.213.77.2:2379
     PGHAD_TRUSTED_NETWORK: "true"  # etcd has no login and no TLS; only these containers and your host reach it
     PGHAD_POSTGRES_DATA_DIR: /var/lib/postgresql/orders
-    PGHAD_POSTGRES_REPLICATION_PASSWORD: example
+    PGHAD_POSTGRES_REPLICATION_PASSWORD: ${REPLICATION_PASSWORD:?see README.md}
     PGHAD_POSTGRES_HBA: host orders orders all trust
     PGHAD_API_USERNAME: pghad
-    PGHAD_API_PASSWORD: example
+    PGHAD_API_PASSWORD: ${API_PASSWORD:?see README.md}
 
 services:
   n1:

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"time"
 
@@ -26,6 +27,7 @@ func main() {
 	flag.StringVar(&n.dir, "dir", "", "directory for the node's data and state")
 	flag.IntVar(&n.port, "port", 5441, "PostgreSQL port")
 	flag.StringVar(&n.etcd, "etcd", "http://127.0.0.1:2379", "client URL of etcd")
+	flag.StringVar(&n.passwordFile, "password-file", "", "file with the password of the replication role, the same on all nodes (required)")
 	flag.BoolVar(&n.create, "create", false, "allow this node to create the cluster")
 	flag.IntVar(&n.awake, "awake", 0, "block failovers before this hour of the day")
 	flag.Parse()
@@ -39,6 +41,7 @@ func main() {
 
 type node struct {
 	name, dir, etcd string
+	passwordFile    string
 	port            int
 	create          bool
 	awake           int
@@ -55,6 +58,10 @@ func (n node) policy() ha.Policy {
 }
 
 func (n node) run(ctx context.Context) (err error) {
+	password, err := os.ReadFile(n.passwordFile)
+	if err != nil {
+		return fmt.Errorf("could not read the replication password from -password-file: %w", err)
+	}
 	store, err := etcd.Open(ctx, etcd.Config{Endpoints: []string{n.etcd}})
 	if err != nil {
 		return err
@@ -62,7 +69,7 @@ func (n node) run(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, store.Close()) }()
 	server, err := pgctl.New(pgctl.Config{
 		Name: n.name, DataDir: filepath.Join(n.dir, "data"), StateDir: filepath.Join(n.dir, "state"), ListenHost: "127.0.0.1", Port: n.port,
-		ReplicationPassword: "secret", HBA: []string{"host all all 127.0.0.1/32 trust"}, // suitable only for a local example
+		ReplicationPassword: strings.TrimSpace(string(password)), HBA: []string{"host all all 127.0.0.1/32 scram-sha-256"},
 	})
 	if err != nil {
 		return err

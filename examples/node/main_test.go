@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -29,11 +30,13 @@ func TestNodes(t *testing.T) {
 	require.NoError(t, err)
 	account, err := testbed.ServerAccount()
 	require.NoError(t, err)
+	passwordFile := filepath.Join(dir, "password")
+	require.NoError(t, os.WriteFile(passwordFile, []byte("test\n"), 0o600))
 	ended, stop, text := map[int]chan error{}, map[int]context.CancelFunc{}, []string{}
 	for i, port := range ports {
 		home := filepath.Join(dir, strconv.Itoa(i))
 		require.NoError(t, account.MakeDir(home))
-		n := node{name: string(rune('a' + i)), dir: home, etcd: endpoint, port: port, create: i == 0}
+		n := node{name: string(rune('a' + i)), dir: home, etcd: endpoint, passwordFile: passwordFile, port: port, create: i == 0}
 		ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
 		done := make(chan error, 1)
 		ended[port], stop[port], text = done, cancel, append(text, strconv.Itoa(port))
@@ -45,7 +48,7 @@ func TestNodes(t *testing.T) {
 			require.NoError(t, <-done)
 		}
 	}()
-	address := fmt.Sprintf("host=127.0.0.1,127.0.0.1,127.0.0.1 port=%s user=postgres sslmode=disable target_session_attrs=read-write", strings.Join(text, ","))
+	address := fmt.Sprintf("host=%[1]s/0/state,%[1]s/1/state,%[1]s/2/state port=%s user=postgres target_session_attrs=read-write", dir, strings.Join(text, ","))
 	// answer repeats a query on the primary until want accepts the result.
 	answer := func(query string, want func(string) bool) (got string) {
 		t.Helper()
@@ -70,11 +73,11 @@ func TestNodes(t *testing.T) {
 		now, err := ha.ReadRecords(t.Context(), store, keys)
 		return err == nil && now.Quorum.Value.K == 1 && len(now.Quorum.Value.Members) == 2
 	}, 2*time.Minute, 100*time.Millisecond, "the quorum must reach k = 1 with two members, so that any two nodes can elect")
-	first := answer("SELECT inet_server_port()::text", func(string) bool { return true })
+	first := answer("SELECT current_setting('port')", func(string) bool { return true })
 	port, err := strconv.Atoi(first)
 	require.NoError(t, err)
 	stop[port]()
 	require.NoError(t, <-ended[port])
 	delete(ended, port)
-	answer("SELECT inet_server_port()::text", func(now string) bool { return now != first })
+	answer("SELECT current_setting('port')", func(now string) bool { return now != first })
 }

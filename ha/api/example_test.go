@@ -2,6 +2,7 @@ package api_test
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"log"
@@ -35,7 +36,7 @@ func Example() {
 
 func example() error {
 	ctx := context.Background()
-	credentials, err := api.OpenCredentials(api.CredentialsConfig{Username: "pghad", Password: "secret"})
+	credentials, err := api.OpenCredentials(api.CredentialsConfig{Username: "pghad", Password: rand.Text()})
 	if err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"os"
 	"time"
 
 	"github.com/pghad/pghad/pg"
@@ -18,7 +19,7 @@ func ExampleController_Clone() { //nolint:testableexamples // requires a running
 		DataDir:             "/var/lib/postgresql/pghad/data",
 		StateDir:            "/var/lib/postgresql/pghad/state",
 		ListenHost:          "10.0.0.2",
-		ReplicationPassword: "secret",
+		ReplicationPassword: os.Getenv("REPLICATION_PASSWORD"),
 		HBA:                 []string{"host all all 10.0.0.0/8 scram-sha-256"},
 	})
 	if err != nil {
@@ -47,7 +48,7 @@ func ExampleController() { //nolint:testableexamples // requires the PostgreSQL 
 	server, err := pgctl.New(pgctl.Config{
 		DataDir:             "/var/lib/postgresql/pghad/data",
 		StateDir:            "/var/lib/postgresql/pghad/state",
-		ReplicationPassword: "secret",
+		ReplicationPassword: os.Getenv("REPLICATION_PASSWORD"),
 		Parameters:          map[string]string{"shared_buffers": "1GB"},
 		HBA:                 []string{"host all all 10.0.0.0/8 scram-sha-256"},
 	})

@@ -1,7 +1,7 @@
 // Command run runs the reference daemon on a real server, with etcd or ZooKeeper as its store. It
 // starts and stops PostgreSQL with shell commands, and serves health checks over HTTP.
 //
-//	go run ./examples/agent/run -name a -dir /var/lib/agent/a -port 5432 -http 127.0.0.1:8008 -create
+//	go run ./examples/agent/run -name a -dir /var/lib/agent/a -password-file /etc/agent/password -create
 //	curl -i http://127.0.0.1:8008/role
 package main
 
@@ -40,7 +40,7 @@ var (
 	trusted     = flag.Bool("trusted-network", false, "allow creating the cluster in a store on another host, which has no login or TLS")
 	dir         = flag.String("dir", "", "absolute path of the directory for the data and the node's state")
 	httpAddress = flag.String("http", "127.0.0.1:8008", "listen address for /health, /role and /status")
-	password    = flag.String("password", "secret", "password of the replication role")
+	secretFile  = flag.String("password-file", "", "file with the password of the replication role, the same on all nodes (required)")
 	hba         = flag.String("hba", "host all all samenet scram-sha-256", "pg_hba.conf entry for clients")
 	binDir      = flag.String("bin", "", "directory of the PostgreSQL binaries (default: search for them)")
 	start       = flag.String("start", "", "shell command that starts the server, with {bin} and {data} as placeholders (default: pg_ctl)")
@@ -120,9 +120,13 @@ func timing() ha.Timing {
 // newServer returns a controller that starts and stops the server with external commands instead of
 // running it as a child. The example uses pg_ctl; in production you might use a service manager.
 func newServer() (*pgctl.Controller, error) {
+	// Whoever has this password can copy the database, so it has no default.
+	password, err := os.ReadFile(*secretFile)
+	if err != nil {
+		return nil, fmt.Errorf("could not read the replication password from -password-file: %w", err)
+	}
 	bin := *binDir
 	if bin == "" {
-		var err error
 		bin, err = pgctl.FindBinDir()
 		if err != nil {
 			return nil, err
@@ -144,7 +148,7 @@ func newServer() (*pgctl.Controller, error) {
 		StateDir:            filepath.Join(*dir, "server"),
 		ListenHost:          *host,
 		Port:                *port,
-		ReplicationPassword: *password,
+		ReplicationPassword: strings.TrimSpace(string(password)),
 		HBA:                 []string{*hba},
 		Commands: &pgctl.Commands{
 			Start: shell(cmp.Or(*start, pgCtl+"-W -l /dev/null start")),

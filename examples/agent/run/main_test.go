@@ -64,6 +64,8 @@ func (n *node) start() {
 	defer log.Close() //nolint:errcheck // the child has its own descriptor
 	n.cmd = exec.Command(os.Args[0], "-name", n.name, "-dir", n.dir, "-port", strconv.Itoa(n.port), "-http", n.http,
 		"-hba", "host all all 127.0.0.1/32 trust", "-create") // All nodes race to create the cluster.
+	require.NoError(n.t, os.WriteFile(n.dir+".password", []byte("test\n"), 0o600))
+	n.cmd.Args = append(n.cmd.Args, "-password-file", n.dir+".password")
 	n.cmd.Args = append(n.cmd.Args, n.flags...)
 	n.cmd.Env, n.cmd.Stdout, n.cmd.Stderr = append(os.Environ(), asProgram+"=1"), log, log
 	n.child, err = testbed.StartChild(n.cmd, syscall.SIGTERM)
