@@ -132,6 +132,7 @@ api:
     ca_file: /etc/pghad/nodes-ca.pem
     #client_certificates: true
   #allow: [10.0.0.0/24]       # must include all nodes and load balancers
+  #allow_changes: [10.0.0.5]  # only these hosts and the nodes can change something
 
 # Intervals and timeouts. margin + 2 × renew must be less than ttl.
 #timing:

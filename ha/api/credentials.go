@@ -60,6 +60,9 @@ type CredentialsConfig struct {
 	// requirement. If it is empty, all addresses are allowed. It does not replace a certificate or
 	// a password, because source addresses are only as trustworthy as the network.
 	Allow []netip.Prefix
+	// AllowChanges is like Allow, but applies only to requests that change something, other than
+	// heartbeats. The hosts of the nodes that HandlerConfig.Cluster reports are always allowed.
+	AllowChanges []netip.Prefix
 
 	// TrustedNetwork lets clients on other hosts change postgres.hba and postgres.parameters without
 	// TLS. By default a Handler refuses that, because anyone on the network can read the password.

@@ -270,6 +270,9 @@ func withinRateLimit(w http.ResponseWriter, r *http.Request, limiter *limiter) b
 // admits reports whether a request is authorized. If it is not, it sends the error response.
 func (h *Handler) admits(w http.ResponseWriter, r *http.Request, to access) bool {
 	d := h.admit(r, to)
+	if d == nil {
+		d = h.admitChange(r)
+	}
 	if d != nil {
 		h.deny(w, r, d)
 	}

@@ -30,9 +30,14 @@ func (a API) Addresses(host string) (listen, advertise string) {
 }
 
 // Allowed returns the networks in api.allow. The configuration must have been validated.
-func (a API) Allowed() []netip.Prefix {
+func (a API) Allowed() []netip.Prefix { return parseNetworks(a.Allow) }
+
+// AllowedChanges is like Allowed, for api.allow_changes.
+func (a API) AllowedChanges() []netip.Prefix { return parseNetworks(a.AllowChanges) }
+
+func parseNetworks(list []string) []netip.Prefix {
 	var networks []netip.Prefix
-	for _, text := range a.Allow {
+	for _, text := range list {
 		if network, err := parseNetwork(text); err == nil {
 			networks = append(networks, network)
 		}
@@ -53,13 +58,18 @@ func parseNetwork(text string) (netip.Prefix, error) {
 	return network, nil
 }
 
-func (l *loader) checkAPI() {
-	a := l.config.API
-	for _, text := range a.Allow {
+func (l *loader) checkNetworks(key string, list []string) {
+	for _, text := range list {
 		if _, err := parseNetwork(text); err != nil {
-			l.at("api.allow", err.Error())
+			l.at(key, err.Error())
 		}
 	}
+}
+
+func (l *loader) checkAPI() {
+	a := l.config.API
+	l.checkNetworks("api.allow", a.Allow)
+	l.checkNetworks("api.allow_changes", a.AllowChanges)
 	l.checkAPIAddresses()
 	switch {
 	case !a.Password.IsZero() && a.Username == "":

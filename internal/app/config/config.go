@@ -183,6 +183,7 @@ type API struct {
 	Password     Secret
 	PasswordFile string
 	Allow        []string // addresses and networks; see Allowed
+	AllowChanges []string // see AllowedChanges
 	ProtectState bool     // require the password for GET /cluster and similar endpoints
 }
 

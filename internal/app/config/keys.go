@@ -590,6 +590,10 @@ func apiKeys() []Key {
 			Doc: "addresses and networks that may use the API, such as 10.0.0.11 or 10.0.0.0/24, which must include all nodes and load balancers; other addresses are rejected even with valid credentials",
 		},
 		{
+			Name: "api.allow_changes", scope: bundled, Live: true, Note: "all", field: func(c *Config) any { return &c.API.AllowChanges },
+			Doc: "addresses and networks that may send requests that change something, in addition to the nodes; does not affect health checks and other reads",
+		},
+		{
 			Name: "api.username", scope: bundled, Live: true, field: func(c *Config) any { return &c.API.Username },
 			Doc: "user name for the API, which must be the same on all nodes; health checks do not require it",
 		},

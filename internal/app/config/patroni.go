@@ -99,7 +99,7 @@ var patroniKeys = map[string]string{
 	"restapi.cafile":                         "set api.tls.ca_file",
 	"restapi.verify_client":                  "set api.tls.client_certificates",
 	"restapi.authentication":                 "set api.username and api.password_file",
-	"restapi.allowlist":                      "set api.allow",
+	"restapi.allowlist":                      "set api.allow_changes",
 	"etcd":                                   "set dcs.endpoints",
 	"etcd3":                                  "set dcs.endpoints",
 	"zookeeper":                              "set dcs.type: zookeeper and dcs.endpoints",

@@ -140,6 +140,7 @@ func CredentialsConfig(cfg *config.Config, host string, logger *slog.Logger) api
 		OpenState:                 !a.ProtectState,
 		Host:                      host,
 		Allow:                     a.Allowed(),
+		AllowChanges:              a.AllowedChanges(),
 		Logger:                    logger,
 	}
 	if a.PasswordFile == "" {
