@@ -83,9 +83,9 @@ type Config struct {
 	// A rule in HBA then applies to ReplicationUser only if it names that role and precedes all rules
 	// for groups of users.
 	RequireSSL bool
-	// LimitReplication admits the other servers only from this host, and from the addresses that the
-	// rules for replication in HBA allow for ReplicationUser. A rule for groups of users then does not
-	// admit that role to Database. Default: the other servers can connect from any address.
+	// LimitReplication admits the other servers only from this host, and as the rules for replication in
+	// HBA admit ReplicationUser, up to the first rule for a group or a regular expression. No other rule
+	// then admits that role to Database over TCP. Default: the other servers can connect from any address.
 	LimitReplication bool
 
 	// Parameters holds postgresql.conf settings by name. Managed parameters are rejected; see

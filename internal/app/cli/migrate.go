@@ -24,8 +24,8 @@ func (a *app) migrate() *cobra.Command {
 		Short: "Migrate a cluster from Patroni to pghad",
 		Long: `migrate converts a node's Patroni configuration to a pghad configuration and writes it
 to standard output. Every Patroni setting is either converted or reported on standard
-error, as is every PostgreSQL parameter and access rule whose effect would change. Run
-it on the node as root, with Patroni's PATRONI_ environment variables if there are any.
+error, as is every PostgreSQL parameter whose effect would change. Run it on the node
+as root, with Patroni's PATRONI_ environment variables if there are any.
 The conversion changes nothing.
 
 When you start pghad with that configuration while Patroni is paused, it takes over

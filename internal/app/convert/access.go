@@ -13,14 +13,12 @@ import (
 	"github.com/pghad/pghad/internal/postgres/conf"
 )
 
-// These are the positions of the fields in a rule of pg_hba.conf. A local rule has no address, so
-// its method comes one field earlier.
+// These are the positions of the fields in a local rule of pg_hba.conf.
 const (
 	typeField = iota
 	databaseField
 	userField
 	localMethodField
-	hostMethodField
 )
 
 // planAccess moves the access rules into pghad's configuration. It expands the references to other
@@ -32,6 +30,7 @@ func (p *Plan) planAccess() error {
 		errIdent = nil // PostgreSQL starts without that file.
 	}
 	rules = p.withoutFormerCluster(rules)
+	rules = p.withoutDormant(rules)
 	for _, rule := range rules {
 		// A server has one list of issuers, and any of them could issue a certificate for the
 		// superuser.
@@ -82,17 +81,9 @@ func linesOf(rules []conf.Rule) (lines []string) {
 	return lines
 }
 
-// usesClientCertificates reports whether a rule's method or one of its options verifies a
-// certificate. PostgreSQL also accepts options in a comma-separated list.
 func usesClientCertificates(rule conf.Rule) bool {
-	if len(rule) <= hostMethodField {
-		return false
-	}
-	return slices.ContainsFunc(slices.Concat(rule[hostMethodField:]...), func(token conf.Token) bool {
-		return token.Value == "cert" ||
-			token.Value == "clientcert=1" ||
-			strings.HasPrefix(token.Value, "clientcert=verify")
-	})
+	host, isHost := rule.Host()
+	return isHost && host.VerifiesCertificate()
 }
 
 // admitNodes returns the rules with which pghad psql logs in from the database servers. They precede
@@ -123,14 +114,19 @@ func (p *Plan) admitNodes() (lines []string) {
 }
 
 // keepLocalSuperuser returns entries for the user name map of pghad's own rule, which comes first and
-// applies to every login of the superuser on the socket. The entries admit the same system users
-// as the rule that has applied so far.
+// applies to every login of the superuser on the socket. The entries admit the system users
+// that could log in to every database so far.
 func (p *Plan) keepLocalSuperuser(rules, ident []conf.Rule) (entries []string) {
 	var current conf.Rule
 	method := ""
 	if at := slices.IndexFunc(rules, coversLocalSuperuser); at >= 0 {
 		current = rules[at]
-		method = current[localMethodField].Value()
+		differs := func(earlier conf.Rule) bool {
+			return mayCoverLocalSuperuser(earlier) && earlier[localMethodField:].String() != current[localMethodField:].String()
+		}
+		if !slices.ContainsFunc(rules[:at], differs) {
+			method = current[localMethodField].Value()
+		}
 	}
 	switch method {
 	case "trust":
@@ -156,4 +152,13 @@ func coversLocalSuperuser(rule conf.Rule) bool {
 	}
 	coversRole := rule[userField].HasKeyword("all") || rule[userField].Contains(superuser)
 	return coversRole && rule[databaseField].HasKeyword("all")
+}
+
+// mayCoverLocalSuperuser reports whether a rule may apply to one of the superuser's SQL sessions on
+// the socket.
+func mayCoverLocalSuperuser(rule conf.Rule) bool {
+	if len(rule) <= localMethodField || rule[typeField].Value() != "local" || rule[databaseField].String() == "replication" {
+		return false
+	}
+	return rule[userField].MayCover(superuser)
 }

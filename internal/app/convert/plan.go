@@ -38,6 +38,7 @@ type Plan struct {
 
 	server
 	needs      setup.Needs
+	reach      *reach            // nil if the server already listens on the node's address
 	parameters map[string]string // postgres.parameters
 	written    map[string]string // the parameters in the server's files and on its command line
 	altered    []string          // see origin.Altered
@@ -123,6 +124,9 @@ func (j *Journal) Inspect(ctx context.Context, request Request) (_ *Plan, err er
 		j.Role, certs.WitnessName, listOf(j.Slots))
 	p.other.addf("The node keeps its state in %s, and the socket of its guard in %[1]s/guard.", j.StateDir)
 	p.set("postgres.replication.user", j.Role)
+	if err := p.planListen(ctx); err != nil {
+		return nil, err
+	}
 	p.planAddresses()
 	p.planReplication(nodes)
 	p.planCertificate()
@@ -163,20 +167,41 @@ func (p *Plan) checkFormerNode(j *Journal) {
 	}
 }
 
-// planAddresses keeps the addresses, port and sockets that clients use, and adds the node's address.
-func (p *Plan) planAddresses() {
+// planListen keeps the addresses that the server listens on, and adds the node's address.
+func (p *Plan) planListen(ctx context.Context) error {
 	listen := splitList(p.Settings["listen_addresses"])
+	p.Existing.Listen = listen
 	wildcard := "0.0.0.0"
 	if strings.Contains(p.Self.Address, ":") {
 		wildcard = "::"
 	}
-	p.Cluster.Inherited.ListenOnAll = slices.Contains(listen, "*") || slices.Contains(listen, wildcard)
-	if !p.Cluster.Inherited.ListenOnAll && !slices.Contains(listen, p.Self.Address) {
-		listen = append(listen, p.Self.Address)
-		p.noticed.addf("listen_addresses also includes %s, for the other nodes.", p.Self.Address)
+	switch {
+	case slices.Contains(listen, "*"), slices.Contains(listen, "0.0.0.0") && slices.Contains(listen, "::"):
+		p.Cluster.Inherited.ListenOnAll = true
+		return nil
+	case slices.Contains(listen, wildcard):
+		// With *, the rules for the other address family would take effect on the replicas.
+		p.Cluster.Inherited.Wildcard = wildcard
+		return nil
+	case slices.Contains(listen, p.Self.Address):
+		return nil
 	}
+	before, err := findReach(ctx, listen)
+	if err != nil {
+		return err
+	}
+	if !before.listensOn(ctx, p.Self.Address) {
+		p.reach = before
+	}
+	p.Existing.Listen = append(p.Existing.Listen, p.Self.Address)
+	p.noticed.addf("listen_addresses also includes %s, for the other nodes.", p.Self.Address)
+	return nil
+}
+
+// planAddresses keeps the port and the sockets that clients use, and reports the other addresses.
+func (p *Plan) planAddresses() {
 	onEveryNode := []string{"*", "0.0.0.0", "::", "localhost", "127.0.0.1", "::1", p.Self.Address}
-	for _, address := range listen {
+	for _, address := range p.Existing.Listen {
 		if !slices.Contains(onEveryNode, address) {
 			p.lacking.addf("Only this host listens on %s. Give the other nodes such an address with postgres.listen.", address)
 		}
@@ -196,7 +221,6 @@ func (p *Plan) planAddresses() {
 			p.other.addf("%s is written without spaces.", name)
 		}
 	}
-	p.Existing.Listen = listen
 	p.Cluster.Inherited.SocketDir = sockets[0]
 	p.set("postgres.port", p.Settings["port"])
 	p.setList("postgres.extra_socket_dirs", sockets[1:])

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
-	"net/netip"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -43,25 +42,17 @@ func (c *converter) encrypted() bool {
 	return slices.Contains([]string{"require", "verify-ca", "verify-full"}, c.key(replicationKey+"sslmode"))
 }
 
-func (c *converter) limitsReplication() bool { return c.Keys[replicationKey+"limit_by_hba"] == true }
-
 // rules converts pg_hba.conf and pg_ident.conf. All rules are kept, including those for
 // replication, which backup tools and the replicas that Patroni still manages depend on.
-func (c *converter) rules() {
+func (c *converter) rules() error {
+	// The rules in bootstrap.pg_hba are no substitute for the file, which may have become stricter.
 	hba, err := c.ruleFile("pg_hba", "hba_file")
 	if err != nil {
-		initial, lines := c.list("bootstrap.pg_hba")
-		hba = cleanRules(lines, c.configDir())
-		markHandled(initial)
-		c.remark("postgresql.pg_hba", fmt.Sprintf("the server's pg_hba.conf could not be read (%s), so postgres.hba has only the rules from bootstrap.pg_hba, "+
-			"if any; copy the file's rules there, or clients will be rejected", firstLine(err.Error())))
+		c.remark("postgresql.pg_hba", fmt.Sprintf("the server's pg_hba.conf could not be read (%s); "+
+			"copy its rules to postgres.hba, or clients and replicas will be rejected", firstLine(err.Error())))
 	}
 	if len(hba) > 0 {
 		c.set("postgres.hba", hba)
-		// These rules have admitted all of Patroni's members, so they admit pghad's nodes too.
-		c.set(replicationKey+"limit_by_hba", true)
-		c.remark("role "+c.replicationUser(), "can replicate, and connect to the database postgres, only from this host and from the addresses "+
-			"that the replication rules in postgres.hba allow, with scram-sha-256; add a rule there before you add a node")
 	}
 	ident, err := c.ruleFile("pg_ident", "ident_file")
 	if len(ident) > 0 {
@@ -70,13 +61,42 @@ func (c *converter) rules() {
 	if err != nil && (!errors.Is(err, fs.ErrNotExist) || strings.Contains(strings.Join(hba, " "), "map=")) {
 		c.remark("postgresql.pg_ident", fmt.Sprintf("the server's pg_ident.conf could not be read (%s); copy its entries to postgres.ident", firstLine(err.Error())))
 	}
-	remote := slices.DeleteFunc(c.rulesFor("host", "replication", c.replicationUser()), rule.localOnly)
-	acceptsPlain := slices.ContainsFunc(remote, func(r rule) bool { return r.kind() != "hostssl" })
+	for _, key := range []string{"postgres.hba", "postgres.ident"} {
+		lines, _ := c.Keys[key].([]string)
+		if slices.ContainsFunc(lines, refersToFile) {
+			c.remark(key, "refers to other files; keep those files on every node")
+		}
+	}
+	c.remark("pg_hba.conf", "on the Unix socket, only the server's system user can log in as the superuser, and it needs no password")
+	return c.replicationRules(conf.SplitRules(strings.Join(hba, "\n")))
+}
+
+// errUncertainRules means that pghad cannot derive the nodes' access from the rules for replication.
+var errUncertainRules = errors.New("could not determine which addresses may replicate")
+
+// replicationRules limits pghad's rules for the other nodes to Patroni's rules for replication. Those
+// have admitted all of Patroni's members, so they admit pghad's nodes too.
+func (c *converter) replicationRules(hba []conf.Rule) error {
+	role := c.replicationUser()
+	c.set(replicationKey+"limit_by_hba", true)
+	c.remark("role "+role, "can replicate, and connect to the database postgres, only from this host and as the replication rules "+
+		"in postgres.hba allow, with at least scram-sha-256; add a rule there before you add a node")
+	certain, uncertain := conf.RulesForReplication(hba, role)
+	remote := slices.DeleteFunc(certain, func(r conf.HostRule) bool { return r.Rejects() || r.IsLocal() })
+	if uncertain != nil && len(remote) == 0 {
+		return fmt.Errorf("%w: the rule %q may or may not cover the role %s; in Patroni's pg_hba, put rules that admit this role "+
+			"from all nodes before it", errUncertainRules, uncertain, role)
+	}
+	if uncertain != nil {
+		c.remark("role "+role, fmt.Sprintf("the replication rules before %q must admit all nodes, because pghad cannot tell whether that rule covers the role", uncertain))
+	}
+	acceptsPlain := slices.ContainsFunc(remote, func(r conf.HostRule) bool { return r.Type != "hostssl" })
 	if len(remote) > 0 && !c.encrypted() && !acceptsPlain {
 		c.set(replicationKey+"sslmode", "require")
 		c.report("was set to require, because pg_hba.conf accepts replication from other hosts only with TLS",
 			orDefault(c.get("postgresql.authentication.replication.sslmode"), "postgresql.authentication.replication.sslmode"))
 	}
+	return nil
 }
 
 // ruleFile returns the rules that the server uses. Patroni writes its list to the file only if the
@@ -99,8 +119,10 @@ func (c *converter) ruleFile(key, parameter string) ([]string, error) {
 	}
 	markHandled(from)
 	rules := cleanRules(lines, filepath.Dir(path))
-	if err == nil && !slices.Equal(inFile, rules) {
-		c.report("was converted, but "+path+" has different rules, which were not; compare them", from)
+	// After a takeover, the file also has pghad's own rules.
+	if err == nil && !slices.Equal(inFile, rules) && !strings.HasPrefix(string(text), conf.GeneratedBy) {
+		c.report("was not converted, because the server uses different rules, which were copied from "+path+"; compare them", from)
+		return inFile, nil
 	}
 	return rules, nil
 }
@@ -134,118 +156,6 @@ func pathToken(prefix, path string) conf.Token {
 	return conf.Token{Text: prefix + text, Value: prefix + path}
 }
 
-// rule holds the fields of a line of pg_hba.conf: the type, databases and users, then an address
-// unless the type is local, and then the method and its options.
-type rule conf.Rule
-
-func (r rule) kind() string { return r[0].Value() }
-
-// afterUsers returns the values of the address, the method and the options.
-func (r rule) afterUsers() (values []string) {
-	for _, field := range r[3:] {
-		values = append(values, field.Value())
-	}
-	return values
-}
-
-// localOnly reports whether a host rule accepts no connections from other hosts.
-func (r rule) localOnly() bool {
-	values := r.afterUsers()
-	if slices.Contains(values[1:], "reject") {
-		return true
-	}
-	address, _, _ := strings.Cut(values[0], "/")
-	ip, _ := netip.ParseAddr(address) // the zero address is not a loopback address
-	return ip.IsLoopback() || address == "localhost" || address == "samehost"
-}
-
-// String returns the rule without its options, which may contain a password.
-func (r rule) String() string {
-	shown := slices.DeleteFunc(slices.Clone(r), func(field conf.Field) bool {
-		option, _, isOption := strings.Cut(field.Value(), "=")
-		return isOption && option != "clientcert" && option != "map"
-	})
-	return conf.Rule(shown).String()
-}
-
-// mayApply reports whether the rule may apply to a connection. The kind is local or host.
-func (r rule) mayApply(kind, database, user string) bool {
-	if len(r) < 4 || !strings.HasPrefix(r.kind(), kind) {
-		return false
-	}
-	databases := r[1]
-	users := r[2]
-	// Not even the keyword all covers replication connections.
-	coversDatabase := databases.Contains(database) || database != "replication" && mayCoverOthers(databases)
-	coversUser := users.Contains(user) || mayCoverOthers(users)
-	return coversDatabase && coversUser
-}
-
-// mayCoverOthers reports whether a field may cover names that it does not list, through the keyword
-// all, a group (+), a file (@) or a regular expression (/), which may be quoted.
-func mayCoverOthers(field conf.Field) bool {
-	return field.HasKeyword("all") || slices.ContainsFunc(field, func(token conf.Token) bool {
-		return strings.ContainsAny(token.Text[:1], "+@") || strings.HasPrefix(token.Value, "/")
-	})
-}
-
-// hasEffectOf reports whether a user's rule authenticates like one that pghad generates.
-func (r rule) hasEffectOf(generated rule) bool {
-	if r.kind() != generated.kind() {
-		return false
-	}
-	own := r.afterUsers()
-	return slices.Equal(own, generated.afterUsers()) || slices.Equal(own, []string{"peer"})
-}
-
-// rulesFor returns the converted rules that may apply to a connection. The kind is local or host.
-func (c *converter) rulesFor(kind, database, user string) []rule {
-	lines, _ := c.Keys["postgres.hba"].([]string)
-	var found []rule
-	for _, line := range lines {
-		if r := rule(conf.SplitRule(line)); r.mayApply(kind, database, user) {
-			found = append(found, r)
-		}
-	}
-	return found
-}
-
-// compareRules reports how the rules that pghad puts first in pg_hba.conf change the access of the
-// superuser and the replication role.
-func (c *converter) compareRules(generated []string) {
-	for _, line := range generated {
-		ours := rule(conf.SplitRule(line))
-		if len(ours) < 5 || ours.kind() != "local" && c.limitsReplication() { // See rules for that note.
-			continue
-		}
-		kind := "host"
-		database := ours[1].Value()
-		if ours.kind() == "local" {
-			kind = "local"
-			database = "postgres"
-		}
-		theirs := c.rulesFor(kind, database, ours[2].Value())
-		if len(theirs) > 0 && theirs[0].hasEffectOf(ours) {
-			continue
-		}
-		effect := "and allows connections that were rejected before"
-		if len(theirs) > 0 {
-			effect = fmt.Sprintf("so it takes precedence over %q", theirs[0])
-		}
-		if len(theirs) > 1 {
-			effect += fmt.Sprintf(" and %d more", len(theirs)-1)
-		}
-		unquoted := strings.ReplaceAll(ours.String(), `"`, "")
-		c.remark("pg_hba.conf", fmt.Sprintf("pghad puts the rule %q first, %s", unquoted, effect))
-	}
-	for _, key := range []string{"postgres.hba", "postgres.ident"} {
-		lines, _ := c.Keys[key].([]string)
-		if slices.ContainsFunc(lines, refersToFile) {
-			c.remark(key, "refers to other files, whose rules were not compared; keep those files on every node")
-		}
-	}
-}
-
 func refersToFile(line string) bool {
 	r := conf.SplitRule(line)
 	return r.IsInclude() || slices.ContainsFunc(slices.Concat(r...), func(token conf.Token) bool {
@@ -272,13 +182,35 @@ func (c *converter) api() {
 		c.set("api.password", password, c.get("restapi.auth"))
 	}
 	c.apiTLS()
-	c.report("Patroni applies the allowlist only to requests that change something, whereas api.allow also applies to health checks, so it was not set; "+
-		"such requests now need only the credentials, unless you list all nodes, load balancers and monitoring hosts in api.allow",
-		c.below("restapi.allowlist", "restapi.allowlist_include_members")...)
+	c.apiAllowlist()
 	if c.key("api.username") == "" && c.Keys["api.tls.client_certificates"] == nil {
 		c.agentPassword()
 	}
 	c.omit("pghad's commands use the api keys", c.below("ctl")...)
+}
+
+// apiAllowlist converts the limits on requests that change something. pghad always accepts those from
+// the nodes, so a list with only the loopback address excludes all other hosts.
+func (c *converter) apiAllowlist() {
+	const key = "api.allow_changes"
+	onlyNodes := []string{"127.0.0.1"}
+	list, addresses := c.list("restapi.allowlist")
+	members := c.get("restapi.allowlist_include_members")
+	verify := c.get("restapi.verify_client")
+	switch {
+	case strings.EqualFold(verify.text(), "optional") && c.key("api.tls.cert_file") != "":
+		c.set(key, onlyNodes)
+		c.report("pghad cannot require a client certificate only for requests that change something, so it accepts those only from the nodes, "+
+			"with the API password; add other hosts to "+key, verify, list, members)
+	case len(addresses) > 0:
+		c.set(key, addresses, list)
+		c.omit("the nodes can always request changes", members)
+	case members.isTruthy():
+		c.set(key, onlyNodes, members)
+		c.omit("the list is empty", list)
+	default:
+		c.omit("all addresses can request changes", list, members)
+	}
 }
 
 // apiTLS converts the TLS settings of the REST API.
@@ -298,31 +230,40 @@ func (c *converter) apiTLS() {
 		c.report("pghad always verifies the other nodes' certificates, which must cover api.advertise and be signed by api.tls.ca_file", insecure)
 	}
 	c.report("pghad cannot read an encrypted key; remove the passphrase from the key file", c.get("restapi.keyfile_password"))
-	switch verify.text() {
+	switch strings.ToLower(verify.text()) {
 	case "required":
 		c.set("api.tls.client_certificates", true, verify)
 		if cert := c.get("ctl.certfile"); cert.text() != c.key("api.tls.cert_file") {
 			c.report("pghad presents api.tls.cert_file to other nodes, so that certificate must also allow client authentication", cert)
 		}
-	case "optional":
-		c.report("requests that change something now need the API password instead of a client certificate; "+
-			"api.tls.client_certificates would also require a certificate for health checks", verify)
 	case "none":
 		c.omit("client certificates are not required by default", verify)
 	}
 }
 
-// agentPassword sets the API password with which the nodes authenticate each other. It is derived
-// from the replication password, so that every node computes the same value.
+// apiPasswordFile is where the operator puts an API password that cannot be derived.
+const apiPasswordFile = "/etc/pghad/api-password" //nolint:gosec // a path
+
+// agentPassword sets the API password with which the nodes authenticate each other. Every node must
+// get the same value. That password can change the access rules, so it is derived only from a secret
+// that is as powerful: the superuser's password.
 func (c *converter) agentPassword() {
-	secret := c.key(replicationKey + "password")
-	if secret == "" || c.key("api.listen") == "" {
+	const missing = "has no authentication, which pghad requires for requests that change something; "
+	if c.key("api.listen") == "" {
 		return
 	}
-	code := hmac.New(sha256.New, []byte(secret))
-	code.Write([]byte("agents of cluster " + c.get("scope").text()))
 	c.set("api.username", "pghad")
+	superuser := c.get("postgresql.authentication.superuser.password").text()
+	if superuser == "" {
+		c.set("api.password_file", apiPasswordFile)
+		c.remark("restapi", missing+"create a password with openssl rand -hex 16 | sudo install -D -m 600 -o postgres /dev/stdin "+
+			apiPasswordFile+", and copy that file to all nodes")
+		return
+	}
+	// The replication password makes it harder to guess the superuser's from the result.
+	code := hmac.New(sha256.New, []byte(superuser+"\x00"+c.key(replicationKey+"password")))
+	code.Write([]byte("agents of cluster " + c.get("scope").text()))
 	c.set("api.password", hex.EncodeToString(code.Sum(nil)))
-	c.remark("restapi", "has no authentication, which pghad requires for requests that change something; "+
-		"api.username and api.password were generated, and are the same on all nodes")
+	c.remark("restapi", missing+"api.username and api.password were generated, and are the same on all nodes that have the same "+
+		"superuser and replication passwords")
 }

@@ -2,8 +2,8 @@
 // can be taken over.
 //
 // Two mechanisms keep the conversion from changing anything silently. Every Patroni setting is
-// either converted or named in a note (see setting). In addition, the server's parameters and access
-// rules are compared with those that pghad would write for the converted configuration.
+// either converted or named in a note (see setting). In addition, the server's parameters are
+// compared with those that pghad would write for the converted configuration.
 package migrate
 
 import (
@@ -79,7 +79,9 @@ func FromPatroni(files [][]byte, site Site) (Result, error) {
 	c.slots()
 	c.server()
 	c.roles()
-	c.rules()
+	if err := c.rules(); err != nil {
+		return Result{}, err
+	}
 	c.parameters()
 	c.api()
 	c.tags()

@@ -88,7 +88,6 @@ func (c *converter) parameters() {
 	c.keepFileParameters(files.Files, before)
 	after, _ := c.preview(c.convertedParameters()) // the error was reported above
 	c.compareParameters(before, after.After, files.Altered, configured)
-	c.compareRules(after.HBA)
 }
 
 // alwaysWritten reports whether the absence of a configured parameter from Patroni's postgresql.conf
@@ -280,20 +279,19 @@ func (c *converter) preview(parameters map[string]string) (pgctl.TakeOverPreview
 	const streamTimeout = 8 * time.Second // with the default timing
 	isLogical := func(slot string) bool { return slot != "physical" }
 	server := pgctl.Config{
-		DataDir:          c.path(c.key("postgres.data_dir")),
-		SocketDir:        c.key("postgres.socket_dir"),
-		Name:             c.key("node"),
-		Database:         "postgres",
-		Superuser:        cmp.Or(c.key("postgres.superuser"), "postgres"),
-		ReplicationUser:  c.replicationUser(),
-		RequireSSL:       c.encrypted(),
-		LimitReplication: c.limitsReplication(),
-		SSLCert:          c.key(replicationKey + "sslcert"),
-		SSLRootCert:      c.key(replicationKey + "sslrootcert"),
-		Parameters:       parameters,
-		Archive:          pgctl.Archive{Command: c.key("postgres.archive.command")},
-		StreamTimeout:    streamTimeout,
-		SyncSlots:        slices.ContainsFunc(slices.Collect(maps.Values(slots)), isLogical),
+		DataDir:         c.path(c.key("postgres.data_dir")),
+		SocketDir:       c.key("postgres.socket_dir"),
+		Name:            c.key("node"),
+		Database:        "postgres",
+		Superuser:       cmp.Or(c.key("postgres.superuser"), "postgres"),
+		ReplicationUser: c.replicationUser(),
+		RequireSSL:      c.encrypted(),
+		SSLCert:         c.key(replicationKey + "sslcert"),
+		SSLRootCert:     c.key(replicationKey + "sslrootcert"),
+		Parameters:      parameters,
+		Archive:         pgctl.Archive{Command: c.key("postgres.archive.command")},
+		StreamTimeout:   streamTimeout,
+		SyncSlots:       slices.ContainsFunc(slices.Collect(maps.Values(slots)), isLogical),
 	}
 	return osuser.Access(server.DataDir, func(string) (pgctl.TakeOverPreview, error) {
 		return pgctl.PreviewTakeOver(server, existing)

@@ -36,6 +36,8 @@ type Cluster struct {
 type Inherited struct {
 	ListenOnAll bool   `json:"listen_on_all,omitempty"`
 	SocketDir   string `json:"socket_dir,omitempty"`
+	// Wildcard is 0.0.0.0 or :: if the server listens on all addresses of only one family.
+	Wildcard string `json:"wildcard,omitempty"`
 	// VerifyCA is true if the server's own certificate does not name the node's address.
 	VerifyCA bool `json:"verify_ca,omitempty"`
 }

@@ -87,6 +87,8 @@ postgres:
   connect_address: {{q .Node.Address}}
 {{- if .Existing.Listen}}
   listen: {{list .Existing.Listen}}
+{{- else if .Cluster.Inherited.Wildcard}}
+  listen: {{q .Cluster.Inherited.Wildcard}}
 {{- else if or .ListenOnAll .Cluster.Inherited.ListenOnAll}}
   listen: '*'
 {{- else if not (or .Loopback .Witness)}}

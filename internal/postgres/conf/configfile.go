@@ -260,25 +260,34 @@ func (c *Files) hba(gateOpen bool) string {
 	if c.WitnessUser != "" {
 		witness := pg.QuoteIdentifier(c.WitnessUser)
 		fmt.Fprintf(&b, "\n# Witnesses: only physical replication.\nhostssl replication %s all cert\nhost all,replication %[1]s all reject\n", witness)
+		fmt.Fprintf(&b, "local all,replication %s reject\n", witness)
 	}
 	if !gateOpen {
 		b.WriteString("\n# Client access is closed: all other connections are rejected.\n")
 		return b.String()
 	}
 	b.WriteString("\n# Clients.\n")
-	// A rule for all users would admit the replication role with its password alone, and from any address
-	// that clients may use. In Database, that role can read every file of the server.
-	closed := ""
-	switch {
-	case c.clientCertificates():
-		closed = "all,replication"
-	case c.LimitReplication:
-		closed = pg.QuoteIdentifier(c.Database)
+	// In Database, the replication role can read every file of the server. That must take no less than a
+	// base backup does.
+	database := pg.QuoteIdentifier(c.Database)
+	closeOnSocket := ""
+	if c.LimitReplication {
+		fmt.Fprintf(&b, "host %s %s all reject\n", database, replication)
+		closeOnSocket = database
+	}
+	// A rule for all users would admit the role without a certificate, or even without its password.
+	closeTCP := c.clientCertificates()
+	if closeTCP {
+		closeOnSocket = "all"
 	}
 	for _, line := range c.HBA {
-		if closed != "" && c.endsExceptions(line) {
-			fmt.Fprintf(&b, "host %s %s all reject\n", closed, replication)
-			closed = ""
+		if closeTCP && c.endsExceptions(line) {
+			fmt.Fprintf(&b, "host all,replication %s all reject\n", replication)
+			closeTCP = false
+		}
+		if closeOnSocket != "" && c.endsLocalExceptions(line) {
+			fmt.Fprintf(&b, "local %s %s reject\n", closeOnSocket, replication)
+			closeOnSocket = ""
 		}
 		b.WriteString(terminated(line))
 	}

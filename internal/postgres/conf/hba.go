@@ -128,6 +128,18 @@ func (cfg *Config) endsExceptions(line string) bool {
 	})
 }
 
+// endsLocalExceptions is like endsExceptions, but for logins on the socket.
+func (cfg *Config) endsLocalExceptions(line string) bool {
+	rule := SplitRule(line)
+	if rule.IsInclude() {
+		return true
+	}
+	if len(rule) < 3 || rule[0].Value() != "local" {
+		return false
+	}
+	return !rule[2].Contains(cfg.ReplicationUser) && rule[2].MayCover(cfg.ReplicationUser)
+}
+
 // ReplicationRules implements pgctl.CheckReplicationRules.
 func (c *Files) ReplicationRules() (open, ignored []string) {
 	ended := false

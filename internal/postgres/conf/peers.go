@@ -9,7 +9,7 @@ import (
 type peerAccess struct{ kind, address, method string }
 
 // peerRules returns the rules for the other servers in the cluster, in order. With LimitReplication,
-// they admit and reject the same addresses as the user's rules for replication.
+// they admit nobody on another host whom the user's rules for replication reject.
 func (c *Files) peerRules() []peerAccess {
 	kind, method := c.peerRule()
 	if !c.LimitReplication {
@@ -17,14 +17,9 @@ func (c *Files) peerRules() []peerAccess {
 	}
 	rules := []peerAccess{{kind, "samehost", method}}
 	var reader ruleReader // PostgreSQL reports the files that cannot be read.
-	for _, rule := range reader.expandAll(SplitRules(strings.Join(c.HBA, "\n")), c.DataDir, 0) {
-		peer, applies := c.replicationAccess(rule)
-		if !applies {
-			continue
-		}
-		if peer.method != "reject" {
-			peer.method = method
-		}
+	own, _ := RulesForReplication(reader.expandAll(SplitRules(strings.Join(c.HBA, "\n")), c.DataDir, 0), c.ReplicationUser)
+	for _, rule := range own {
+		peer := peerAccess{rule.Type, rule.Address.String(), c.peerMethod(rule)}
 		if c.RequireTLS {
 			if peer.kind == "hostnossl" || peer.kind == "hostgssenc" { // It matches no TLS connection.
 				continue
@@ -38,25 +33,38 @@ func (c *Files) peerRules() []peerAccess {
 	return rules
 }
 
-// replicationAccess parses a rule that applies to replication connections of the replication role over
-// TCP. It returns false for any other rule.
-func (cfg *Config) replicationAccess(rule Rule) (peerAccess, bool) {
-	const addressField = 3
-	if len(rule) <= addressField || !strings.HasPrefix(rule[0].Value(), "host") || !rule[1].HasKeyword("replication") {
-		return peerAccess{}, false
+// peerMethod returns the method and options that demand what a user's rule demands, and at least
+// what the other servers always present.
+func (cfg *Config) peerMethod(rule HostRule) string {
+	if rule.Rejects() {
+		return "reject"
 	}
-	rest, err := skipAddress(rule[addressField:])
-	if err != nil || len(rest) == 0 {
-		return peerAccess{}, false
+	method := slices.Clone(rule.Method)
+	if slices.Contains([]string{"trust", "password", "md5"}, method[0].Value()) {
+		method[0] = SplitRule("scram-sha-256")[0]
 	}
-	peer := peerAccess{kind: rule[0].Value(), address: rule[addressField : len(rule)-len(rest)].String(), method: rest[0].Value()}
-	users := rule[2]
-	if users.Contains(cfg.ReplicationUser) || users.HasKeyword("all") {
-		return peer, true
+	if cfg.clientCertificates() && !rule.VerifiesCertificate() {
+		method = append(method, SplitRule("clientcert=verify-ca")...)
 	}
-	// A group (+) or a regular expression (/) may cover the role. A wrong guess must not stop replication.
-	mayCover := slices.ContainsFunc(users, func(user Token) bool {
+	return method.String()
+}
+
+// RulesForReplication returns the rules that decide on a role's replication connections over TCP. They
+// end before the first rule for a group or a regular expression, which is also returned: only the
+// server knows whether that rule covers the role, and thus whether later rules apply.
+func RulesForReplication(rules []Rule, role string) (certain []HostRule, uncertain *HostRule) {
+	isPattern := func(user Token) bool {
 		return strings.HasPrefix(user.Text, "+") || strings.HasPrefix(user.Value, "/")
-	})
-	return peer, mayCover && peer.method != "reject"
+	}
+	for _, rule := range rules {
+		host, isHost := rule.Host()
+		switch {
+		case !isHost || !host.Databases.HasKeyword("replication"):
+		case host.Users.Contains(role) || host.Users.HasKeyword("all"):
+			certain = append(certain, host)
+		case slices.ContainsFunc(host.Users, isPattern):
+			return certain, &host
+		}
+	}
+	return certain, nil
 }

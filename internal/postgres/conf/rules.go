@@ -59,6 +59,14 @@ func (f Field) HasKeyword(keyword string) bool {
 	return slices.ContainsFunc(f, func(t Token) bool { return t.Value == keyword && !t.Quoted() })
 }
 
+// MayCover reports whether a field of users may cover a role, by its name or through the keyword all,
+// a group (+), a file (@) or a regular expression (/).
+func (f Field) MayCover(role string) bool {
+	return f.Contains(role) || f.HasKeyword("all") || slices.ContainsFunc(f, func(t Token) bool {
+		return strings.ContainsAny(t.Text[:1], "+@") || strings.HasPrefix(t.Value, "/")
+	})
+}
+
 // Quoted reports whether the token starts with a quote, which removes its special meaning.
 func (t Token) Quoted() bool { return strings.HasPrefix(t.Text, `"`) }
 

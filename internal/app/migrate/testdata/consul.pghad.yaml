@@ -24,15 +24,10 @@ postgres:
     user: standby
     password: secret-standby
     limit_by_hba: true
-    sslmode: require
   parameters:
     max_replication_slots: "10"
     max_wal_senders: "10"
     wal_level: replica
-  hba:
-    - hostssl replication standby 198.51.100.0/24 md5
-    - host replication standby 127.0.0.1/32 trust
-    - host all all all md5
 api:
   listen: 198.51.100.5:8008
   username: admin
@@ -55,9 +50,9 @@ tags:
 # postgresql.remove_data_directory_on_rewind_failure (default), postgresql.remove_data_directory_on_diverged_timelines (default): is off in Patroni, but pghad re-clones a node that cannot be rewound; see postgres.rejoin.then
 # member_slots_ttl (default): pghad keeps the slot of an absent node until it exceeds max_slot_wal_keep_size; set postgres.member_slots_ttl to drop it earlier
 # role standby: pghad grants it the functions that pg_rewind needs, which can read the server's files, and resets its password, expiry and settings; see postgres.replication.manage_role
-# postgresql.pg_hba: the server's pg_hba.conf could not be read (open /var/lib/postgresql/16/main/pg_hba.conf: no such file or directory), so postgres.hba has only the rules from bootstrap.pg_hba, if any; copy the file's rules there, or clients will be rejected
-# role standby: can replicate, and connect to the database postgres, only from this host and from the addresses that the replication rules in postgres.hba allow, with scram-sha-256; add a rule there before you add a node
-# postgresql.authentication.replication.sslmode (default): was set to require, because pg_hba.conf accepts replication from other hosts only with TLS
+# postgresql.pg_hba: the server's pg_hba.conf could not be read (open /var/lib/postgresql/16/main/pg_hba.conf: no such file or directory); copy its rules to postgres.hba, or clients and replicas will be rejected
+# pg_hba.conf: on the Unix socket, only the server's system user can log in as the superuser, and it needs no password
+# role standby: can replicate, and connect to the database postgres, only from this host and as the replication rules in postgres.hba allow, with at least scram-sha-256; add a rule there before you add a node
 # bootstrap.dcs.postgresql.parameters.max_connections: was not converted, because Patroni ignores this value
 # postgresql.conf: could not be read, so parameters outside Patroni's configuration were not compared; run this command on the node, as root
 # bootstrap.dcs.postgresql.parameters.archive_command: is no longer run
@@ -66,10 +61,10 @@ tags:
 # parameter unix_socket_directories: changes from the default directory to a private directory; set postgres.socket_dir to the directory that local clients use
 # parameters: pghad changes these defaults: restart_after_crash from on to off, wal_receiver_status_interval from 10s to 1s, wal_receiver_timeout from 60s to 8000ms, wal_retrieve_retry_interval from 5s to 100ms, wal_sender_timeout from 60s to 8000ms
 # replication: each replica's slot is named pghad_NODE, and its application_name is NODE.INCARNATION; update monitoring that depends on them
-# pg_hba.conf: pghad puts the rule "local all postgres peer map=pghad" first, and allows connections that were rejected before
 # tags.nofailover: was converted to true, because Patroni treats any value other than an unquoted false as true
 # tags.sync_priority: pghad also does not elect a node with tags.nosync
 # consul.dc, consul.service_tags: was not converted, because pghad has no equivalent or the value is invalid
 # not needed (synchronous mode is off): bootstrap.dcs.synchronous_mode_strict
 # not needed (pghad sets the same value): bootstrap.dcs.postgresql.parameters.archive_mode
 # not needed (the watchdog is off or its device does not exist): watchdog.mode
+# not needed (used only to create a cluster): bootstrap.pg_hba

@@ -49,7 +49,7 @@ postgresql:
   pgpass: /var/lib/postgresql/15-main.pgpass
   authentication:
     replication: {username: replicator, password: rep-pass}
-    superuser: {username: postgres, password: }
+    superuser: {username: postgres, password: secret-super}
   parameters:
     unix_socket_directories: '/var/run/postgresql/'
     logging_collector: 'on'

@@ -43,7 +43,7 @@ api:
   listen: 10.0.0.11:8008
   advertise: 10.0.0.11:8008
   username: pghad
-  password: b14ef5a8798fbca3e54a432eaed401e5462da11154389dd1c427ae815e56cf16
+  password: "6f5d5f67e31e92c6da637d35a682d15b2e35be831498e2ecd001f532ec1a1eb7"
 mode: sync
 maximum_lag_on_failover: 1048576
 strict: false
@@ -68,17 +68,19 @@ callbacks:
 # member_slots_ttl (default): pghad keeps the slot of an absent node until it exceeds max_slot_wal_keep_size; set postgres.member_slots_ttl to drop it earlier
 # postgresql.config_dir: pghad moves the configuration into the data directory, so later edits in /etc/postgresql/15/main have no effect
 # role replicator: pghad grants it the functions that pg_rewind needs, which can read the server's files, and resets its password, expiry and settings; see postgres.replication.manage_role
-# role replicator: can replicate, and connect to the database postgres, only from this host and from the addresses that the replication rules in postgres.hba allow, with scram-sha-256; add a rule there before you add a node
+# pg_hba.conf: on the Unix socket, only the server's system user can log in as the superuser, and it needs no password
+# role replicator: can replicate, and connect to the database postgres, only from this host and as the replication rules in postgres.hba allow, with at least scram-sha-256; add a rule there before you add a node
 # postgresql.conf: could not be read, so parameters outside Patroni's configuration were not compared; run this command on the node, as root
 # parameter archive_command: set backup.restore_command too, or archiving can stop after a change of the primary
 # parameter cluster_name: changes from "15-main" to "db1-example-org"
 # parameters: pghad changes these defaults: hot_standby_feedback from off to on, restart_after_crash from on to off, sync_replication_slots from off to on, wal_receiver_status_interval from 10s to 1s, wal_receiver_timeout from 60s to 8000ms, wal_retrieve_retry_interval from 5s to 100ms, wal_sender_timeout from 60s to 8000ms
 # replication: each replica's slot is named pghad_NODE, and its application_name is NODE.INCARNATION; update monitoring that depends on them
-# restapi: has no authentication, which pghad requires for requests that change something; api.username and api.password were generated, and are the same on all nodes
+# restapi: has no authentication, which pghad requires for requests that change something; api.username and api.password were generated, and are the same on all nodes that have the same superuser and replication passwords
 # postgresql.callbacks.on_role_change: pghad passes only the roles primary and replica, never master or demoted, and kills a callback after callbacks.timeout (1m)
 # postgresql.create_replica_method, postgresql.pg_clonecluster.command: pghad clones with pg_basebackup and its own options; set postgres.clone_command to use another method
 # postgresql.pgpass: pghad does not update this file; it keeps its own in postgres.state_dir
 # not needed (always on in pghad): bootstrap.dcs.check_timeline, bootstrap.dcs.postgresql.use_pg_rewind, bootstrap.dcs.postgresql.use_slots
+# not needed (pghad connects as the superuser only over the Unix socket): postgresql.authentication.superuser.password
 # not needed (pghad sets the same value): postgresql.parameters.archive_command, postgresql.parameters.archive_mode, postgresql.parameters.unix_socket_directories
 # not needed (the watchdog is off or its device does not exist): watchdog.mode
 # not needed (used only to create a cluster): bootstrap.method, bootstrap.pg_createcluster.command

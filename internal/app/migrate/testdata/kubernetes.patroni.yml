@@ -13,5 +13,5 @@ postgresql:
   listen: '*:5432'
   connect_address: 203.0.113.7:5432
   data_dir: /pgdata/data
-  authentication: {replication: {username: standby, password: secret-standby}}
+  authentication: {replication: {username: standby, password: secret-standby}, superuser: {password: secret-super}}
   pg_hba: [local all all peer, host replication standby all scram-sha-256]

@@ -27,7 +27,7 @@ api:
   listen: 0.0.0.0:8008
   advertise: 203.0.113.7:8008
   username: pghad
-  password: "2c7f7edd5529fe19f678d21edcc35fb410bce67681b0e3857fad40a08f3ecdc8"
+  password: "03b0e4318bc7c5b30875a98c2416c44aa7a460a725ae5b4ba8d4abee04a53bca"
 mode: quorum
 maximum_lag_on_failover: 1
 
@@ -45,11 +45,13 @@ maximum_lag_on_failover: 1
 # postgresql.remove_data_directory_on_rewind_failure (default), postgresql.remove_data_directory_on_diverged_timelines (default): is off in Patroni, but pghad re-clones a node that cannot be rewound; see postgres.rejoin.then
 # member_slots_ttl (default): pghad keeps the slot of an absent node until it exceeds max_slot_wal_keep_size; set postgres.member_slots_ttl to drop it earlier
 # role standby: pghad grants it the functions that pg_rewind needs, which can read the server's files, and resets its password, expiry and settings; see postgres.replication.manage_role
-# role standby: can replicate, and connect to the database postgres, only from this host and from the addresses that the replication rules in postgres.hba allow, with scram-sha-256; add a rule there before you add a node
+# pg_hba.conf: on the Unix socket, only the server's system user can log in as the superuser, and it needs no password
+# role standby: can replicate, and connect to the database postgres, only from this host and as the replication rules in postgres.hba allow, with at least scram-sha-256; add a rule there before you add a node
 # postgresql.conf: could not be read, so parameters outside Patroni's configuration were not compared; run this command on the node, as root
 # parameter cluster_name: changes from "carts" to "carts-0"
 # parameter unix_socket_directories: changes from the default directory to a private directory; set postgres.socket_dir to the directory that local clients use
 # parameters: pghad changes these defaults: restart_after_crash from on to off, wal_receiver_status_interval from 10s to 1s, wal_receiver_timeout from 60s to 8000ms, wal_retrieve_retry_interval from 5s to 100ms, wal_sender_timeout from 60s to 8000ms
 # replication: each replica's slot is named pghad_NODE, and its application_name is NODE.INCARNATION; update monitoring that depends on them
-# restapi: has no authentication, which pghad requires for requests that change something; api.username and api.password were generated, and are the same on all nodes
+# restapi: has no authentication, which pghad requires for requests that change something; api.username and api.password were generated, and are the same on all nodes that have the same superuser and replication passwords
 # kubernetes.labels.application, kubernetes.namespace, kubernetes.ports, kubernetes.role_label, kubernetes.use_endpoints: was not converted, because pghad has no equivalent or the value is invalid
+# not needed (pghad connects as the superuser only over the Unix socket): postgresql.authentication.superuser.password

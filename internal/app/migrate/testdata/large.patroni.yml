@@ -32,7 +32,7 @@ restapi:
   ciphers: ECDHE+AESGCM
   verify_client: optional
   authentication: {username: operator, password: secret-api}
-  allowlist: [192.0.2.0/28, admin.example.org]
+  allowlist: [192.0.2.0/28, 192.0.2.77]
   allowlist_include_members: yes
   http_extra_headers: {X-Frame-Options: DENY}
   request_queue_size: 32

@@ -130,6 +130,8 @@ api:
     cert_file: /etc/ledger/host.pem
     key_file: /etc/ledger/host.key
     ca_file: /etc/ledger/ca.pem
+  allow_changes:
+    - 127.0.0.1
   username: operator
   password: secret-api
 mode: sync
@@ -166,7 +168,9 @@ log:
 # bootstrap.dcs.slots.events.plugin: pghad preserves a logical slot across a failover only on PostgreSQL 17 and later, if the slot has the failover option
 # bootstrap.dcs.slots.reports.type, slots.wal_archiver.type (default): remove a slot from postgres.slots if it belongs to a Patroni member, because pghad's nodes use their own slots and it would retain WAL
 # role streamer: pghad grants it the functions that pg_rewind needs, which can read the server's files, and resets its password, expiry and settings; see postgres.replication.manage_role
-# role streamer: can replicate, and connect to the database postgres, only from this host and from the addresses that the replication rules in postgres.hba allow, with scram-sha-256; add a rule there before you add a node
+# postgres.hba: refers to other files; keep those files on every node
+# pg_hba.conf: on the Unix socket, only the server's system user can log in as the superuser, and it needs no password
+# role streamer: can replicate, and connect to the database postgres, only from this host and as the replication rules in postgres.hba allow, with at least scram-sha-256; add a rule there before you add a node
 # postgresql.recovery_conf.recovery_min_apply_delay: set tags.nosync: true on a delayed replica, so that commits and elections do not wait for it
 # postgresql.recovery_conf.restore_command: replicas stream, and use this command only for WAL that the primary no longer has; pghad restore uses it too
 # postgresql.conf: could not be read, so parameters outside Patroni's configuration were not compared; run this command on the node, as root
@@ -181,10 +185,7 @@ log:
 # bootstrap.dcs.postgresql.parameters.wal_receiver_timeout: changes from "45s" to "8000ms"
 # parameters: pghad changes these defaults: sync_replication_slots from off to on, wal_retrieve_retry_interval from 5s to 100ms
 # replication: each replica's slot is named pghad_NODE, and its application_name is NODE.INCARNATION; update monitoring that depends on them
-# pg_hba.conf: pghad puts the rule "local all dba peer map=pghad" first, so it takes precedence over "local all dba peer map=operators"
-# postgres.hba: refers to other files, whose rules were not compared; keep those files on every node
-# restapi.verify_client: requests that change something now need the API password instead of a client certificate; api.tls.client_certificates would also require a certificate for health checks
-# restapi.allowlist, restapi.allowlist_include_members: Patroni applies the allowlist only to requests that change something, whereas api.allow also applies to health checks, so it was not set; such requests now need only the credentials, unless you list all nodes, load balancers and monitoring hosts in api.allow
+# restapi.verify_client, restapi.allowlist, restapi.allowlist_include_members: pghad cannot require a client certificate only for requests that change something, so it accepts those only from the nodes, with the API password; add other hosts to api.allow_changes
 # tags.replicatefrom: "Ledger.3" was renamed to "ledger-3", because names may contain only a-z, 0-9, - and _
 # tags.replicatefrom: pghad never elects a cascading replica
 # tags.sync_priority: was not converted, because pghad does not rank synchronous standbys

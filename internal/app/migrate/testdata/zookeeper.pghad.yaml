@@ -49,10 +49,10 @@ api:
 # postgresql.remove_data_directory_on_rewind_failure (default), postgresql.remove_data_directory_on_diverged_timelines (default): is off in Patroni, but pghad re-clones a node that cannot be rewound; see postgres.rejoin.then
 # member_slots_ttl (default): pghad keeps the slot of an absent node until it exceeds max_slot_wal_keep_size; set postgres.member_slots_ttl to drop it earlier
 # role standby: pghad grants it the functions that pg_rewind needs, which can read the server's files, and resets its password, expiry and settings; see postgres.replication.manage_role
-# role standby: can replicate, and connect to the database postgres, only from this host and from the addresses that the replication rules in postgres.hba allow, with scram-sha-256; add a rule there before you add a node
+# pg_hba.conf: on the Unix socket, only the server's system user can log in as the superuser, and it needs no password
+# role standby: can replicate, and connect to the database postgres, only from this host and as the replication rules in postgres.hba allow, with at least scram-sha-256; add a rule there before you add a node
 # postgresql.conf: could not be read, so parameters outside Patroni's configuration were not compared; run this command on the node, as root
 # parameter cluster_name: changes from "mail" to "mx1"
 # parameter unix_socket_directories: changes from the default directory to a private directory; set postgres.socket_dir to the directory that local clients use
 # parameters: pghad changes these defaults: restart_after_crash from on to off, wal_receiver_status_interval from 10s to 1s, wal_receiver_timeout from 60s to 8000ms, wal_retrieve_retry_interval from 5s to 100ms, wal_sender_timeout from 60s to 8000ms
 # replication: each replica's slot is named pghad_NODE, and its application_name is NODE.INCARNATION; update monitoring that depends on them
-# pg_hba.conf: pghad puts the rule "local all postgres peer map=pghad" first, and allows connections that were rejected before

@@ -55,8 +55,9 @@ type machine struct {
 
 func (m *machine) path(name string) string { return filepath.Join(m.dir, name) }
 
-// newSite starts a three-node Patroni cluster in which node a is the primary.
-func newSite(t *testing.T) *site {
+// newSite starts a three-node Patroni cluster in which node a is the primary. The adjust functions
+// can change the sections postgresql and restapi of each node's configuration.
+func newSite(t *testing.T, adjust ...func(server, api map[string]any)) *site {
 	t.Helper()
 	if _, err := os.Stat(patroniProgram); err != nil {
 		testbed.Need(t, "patroni", "apt-get install patroni python3-etcd")
@@ -80,7 +81,7 @@ func newSite(t *testing.T) *site {
 		s.write(m, "bin", 0o600, "bin="+bin+"\n")
 		s.write(m, "create", 0o755, createScript)
 		s.write(m, "clone", 0o755, cloneScript)
-		text, err := yaml.Marshal(s.patroni(m))
+		text, err := yaml.Marshal(s.patroni(m, adjust))
 		require.NoError(t, err)
 		s.write(m, "patroni.yml", 0o600, string(text))
 		s.startPatroni(m)
@@ -114,7 +115,7 @@ echo "data_directory = '$data'" > "$here/etc/postgresql.conf" && touch "$here/et
 )
 
 // patroni returns the Patroni configuration of a node.
-func (s *site) patroni(m *machine) map[string]any {
+func (s *site) patroni(m *machine, adjust []func(server, api map[string]any)) map[string]any {
 	login := func(user string) map[string]string { return map[string]string{"username": user, "password": password} }
 	server := map[string]any{
 		"listen": address(m.port), "connect_address": address(m.port), "data_dir": m.path("data"), "bin_dir": s.bin, "pgpass": m.path("pgpass"),
@@ -132,9 +133,13 @@ func (s *site) patroni(m *machine) map[string]any {
 		},
 		"method": "apart", "apart": map[string]any{"command": m.path("create")},
 	}
+	api := map[string]any{"listen": address(m.api), "connect_address": address(m.api)}
+	for _, change := range adjust {
+		change(server, api)
+	}
 	return map[string]any{
 		"scope": "orders", "name": m.name, "bootstrap": bootstrap, "postgresql": server,
-		"restapi": map[string]any{"listen": address(m.api), "connect_address": address(m.api)},
+		"restapi": api,
 		"etcd3":   map[string]any{"hosts": strings.TrimPrefix(s.etcd, "http://")},
 	}
 }
