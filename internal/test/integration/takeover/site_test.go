@@ -202,8 +202,8 @@ func (s *site) cleanup() {
 			<-m.done
 		}
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
-	defer cancel()
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel() // A server without its agent never exits by itself.
 	if err := testbed.Sweep(ctx, s.dir); err != nil {
 		s.t.Error(err)
 	}
