@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/procfs"
+	"github.com/pghad/pghad/internal/shellword"
 )
 
 // watchInterval is how often the guard checks on a server that is not its child.
@@ -89,6 +90,7 @@ func (g *Guard) stopWatched(mode StopMode, now Instant) {
 	w.stopped = true
 	cmd := exec.Command(w.request.Stop[0], w.request.Stop[1:]...) //nolint:gosec // requested by the agent; checkWatched enforces the timeout
 	cmd.Env = w.request.Env
+	shellword.HideScript(cmd)
 	cmd.Dir = "/"
 	cmd.Stdout = os.Stderr
 	cmd.Stderr = os.Stderr

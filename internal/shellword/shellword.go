@@ -1,4 +1,4 @@
-// Package shellword quotes text for the shell commands that messages suggest.
+// Package shellword quotes text for shell commands, and keeps scripts out of the process list.
 package shellword
 
 import (

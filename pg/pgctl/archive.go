@@ -81,7 +81,7 @@ func (a *archiver) noteUnarchived(segment uint64, timelineBegin, flushed pg.LSN)
 func (a *archiver) archivePermit() string { return a.statePath("archive.permit") }
 
 // archiveCommand returns the archive_command, which checks the working directory and the permit, and
-// then runs the user's command. Literal percent signs are doubled, as archive_command requires. It
+// then runs the archiveScript. Literal percent signs are doubled, as archive_command requires. It
 // returns "" if archiving is disabled.
 func (a *archiver) archiveCommand() string {
 	if a.archiving.Load().Command == "" {
@@ -90,10 +90,34 @@ func (a *archiver) archiveCommand() string {
 	escape := strings.NewReplacer("%", "%%", "'", `'\''`)
 	dataDir := "'" + escape.Replace(a.cfg.DataDir) + "'"
 	permit := "'" + escape.Replace(a.archivePermit()) + "'"
+	script := "'" + escape.Replace(a.statePath(archiveScript)) + "'"
 	// A copy of the data inherits this command, and finds the primary's permit on the same host. The
 	// test -ef compares inodes, so the path may contain symbolic links.
-	return fmt.Sprintf(`[ . -ef %s ] && p=$(cat %s 2>/dev/null) && { [ "$p" = %s ] || [ "$p" -gt "$(date +%%%%s)" ]; } || exit %d`+"\n%s",
-		dataDir, permit, archiveOpen, notPermitted, a.archiving.Load().Command)
+	return fmt.Sprintf(`[ . -ef %s ] && p=$(cat %s 2>/dev/null) && { [ "$p" = %s ] || [ "$p" -gt "$(date +%%%%s)" ]; } || exit %d`+"\npghad_path='%%p' pghad_file='%%f'; . %s",
+		dataDir, permit, archiveOpen, notPermitted, script)
+}
+
+// archiveScript is the file in the state directory that has the user's archive command. The command may
+// contain a credential, and archive_command is visible to every role, in the process list and in the log.
+const archiveScript = "archive.sh"
+
+// scriptFor returns the content of the archiveScript. Like PostgreSQL, it substitutes the placeholders
+// before the shell parses the command, so that they also work in quotes.
+func scriptFor(command string) string {
+	return "eval '" + strings.NewReplacer("'", `'\''`, "%%", "%", "%p", `'"$pghad_path"'`, "%f", `'"$pghad_file"'`).Replace(command) + "'\n"
+}
+
+// writeScript updates the archiveScript. If it is missing, archiving fails and PostgreSQL retries.
+func (a *archiver) writeScript() error {
+	command := a.archiving.Load().Command
+	path := a.statePath(archiveScript)
+	if command == "" {
+		return host.RemoveIfExists(path)
+	}
+	if old, err := host.ReadIfExists(path); err == nil && old == scriptFor(command) {
+		return nil
+	}
+	return a.cfg.account.WriteFile(path, []byte(scriptFor(command)))
 }
 
 // permitPrimary writes the permit file that enables archiving, unless the server is a standby or is

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -85,12 +86,18 @@ func CheckPassword(ctx context.Context, config Config, role, password string) er
 func CheckArchive(ctx context.Context, config Config) (segment string, err error) {
 	err = withRunningServer(ctx, config, func(c *Controller, session *client.Session) error {
 		row, err := session.Row(ctx, "SELECT pg_is_in_recovery(), current_setting('archive_mode'), reset_val, now() FROM pg_settings WHERE name = 'archive_command'")
+		if err != nil {
+			return err
+		}
+		script, err := host.ReadIfExists(c.statePath(archiveScript))
+		usesScript := strings.HasSuffix(row[2], archiveScript+"'") && script == scriptFor(config.Archive.Command)
+		isInline := strings.HasSuffix(row[2], "\n"+config.Archive.Command) // The agent is from an earlier release.
 		switch {
 		case err != nil:
 			return err
 		case row[0] == "t":
 			return notReadyError("this node is a replica, and only the primary archives; run the command on the primary")
-		case !strings.HasSuffix(row[2], "\n"+config.Archive.Command): // Each release has its own checks in front of it.
+		case !usesScript && !isInline:
 			return notReadyError("PostgreSQL does not use the configured archive command yet; run sudo pghad reload")
 		case row[1] == "off":
 			return notReadyError("PostgreSQL must restart before it archives; run sudo pghad restart --pending")

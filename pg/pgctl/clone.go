@@ -291,7 +291,7 @@ func (c *copier) copyBase(ctx context.Context, plan copyPlan) error {
 }
 
 func (c *copier) runCloneTool(ctx context.Context, argv []string, dir string) error {
-	if err := c.runCopyTool(ctx, process.Tool{Argv: argv, Line: c.copies.line}); err != nil {
+	if err := c.runCopyTool(ctx, process.Tool{Argv: argv, Configured: c.cfg.CloneCommand, Line: c.copies.line}); err != nil {
 		return err
 	}
 	// pg_basebackup applies the source's group access to everything except the existing directory,

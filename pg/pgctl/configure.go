@@ -61,10 +61,18 @@ func (c *configuration) reload(server *postmaster) error {
 
 // rewrite writes the files for unchanged settings again, and reloads them. It does not wait.
 func (c *configuration) rewrite(server *postmaster, s conf.State) error {
-	if err := c.files.Write(s); err != nil {
+	if err := c.writeFiles(s); err != nil {
 		return err
 	}
 	return c.reload(server)
+}
+
+// writeFiles writes the configuration files, after the script that they refer to.
+func (c *configuration) writeFiles(s conf.State) error {
+	if err := c.archiver.writeScript(); err != nil {
+		return err
+	}
+	return c.files.Write(s)
 }
 
 // prepare writes a change to the settings without reloading.
@@ -76,7 +84,7 @@ func (c *configuration) prepare(edit func(*conf.State)) (conf.State, error) {
 	if err := c.settings.remember(s); err != nil {
 		return s, err
 	}
-	if err := c.files.Write(s); err != nil || !s.GateOpen {
+	if err := c.writeFiles(s); err != nil || !s.GateOpen {
 		return s, err
 	}
 	return s, c.archiver.permitPrimary(c.server.serving)

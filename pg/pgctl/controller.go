@@ -309,6 +309,11 @@ func New(config Config) (*Controller, error) {
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
+	if c.server.running() != nil { // An earlier release has started the server without the script.
+		if err := c.archiver.writeScript(); err != nil {
+			c.log.Warn("could not write the archive script", "error", err.Error())
+		}
+	}
 	c.launcher.scheduleZeroFill()
 	if c.settings.current().NoRecycle && c.server.running() != nil {
 		c.promoter.scheduleCheckpoint(true)

@@ -18,7 +18,7 @@ import (
 // This file connects the controller's components to package walarchive.
 
 func (b *base) shell() walarchive.Shell {
-	return walarchive.Shell{User: b.cfg.account, DataDir: b.cfg.DataDir}
+	return walarchive.Shell{User: b.cfg.account, DataDir: b.cfg.DataDir, ArchiveCommand: b.archiving.Load().Command}
 }
 
 // newArchiveReader returns a reader that does not retry. The archive should have one of the expected files.

@@ -97,7 +97,7 @@ func (f *bootstrapper) copyBackup(ctx context.Context, backup Backup) error {
 	}
 	backup.reportf("restoring the base backup with %s", filepath.Base(argv[0]))
 	stop := f.reportPeriodically(ctx, backup, func() string { return fmt.Sprintf("restored %d MB", directorySize(f.cfg.DataDir)>>20) })
-	_, err := f.programs.Execute(ctx, process.Tool{Argv: argv})
+	_, err := f.programs.Execute(ctx, process.Tool{Argv: argv, Configured: backup.Command})
 	stop()
 	if err != nil {
 		return diagnose.ToolFault(f.cfg.DataDir, "", err)

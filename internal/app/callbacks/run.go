@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/priority"
+	"github.com/pghad/pghad/internal/redact"
+	"github.com/pghad/pghad/internal/shellword"
 )
 
 // maxOutput is the number of bytes of a command's output that are logged.
@@ -40,6 +42,7 @@ func (r *Runner) run(ctx context.Context, timeout time.Duration, action string, 
 	}()
 	output := &tail{}
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...) //nolint:gosec // the command comes from the configuration
+	shellword.HideScript(cmd)
 	cmd.Stdout = output
 	cmd.Stderr = output
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -62,11 +65,12 @@ func (r *Runner) run(ctx context.Context, timeout time.Duration, action string, 
 	took := time.Since(begun).Round(time.Millisecond).String()
 	switch {
 	case err == nil:
-		r.logger.InfoContext(ctx, "callback succeeded", "for", action, "command", command, "took", took)
+		r.logger.InfoContext(ctx, "callback succeeded", "for", action, "command", command[0], "took", took)
 	case errors.Is(err, errOutdated), errors.Is(err, context.Canceled):
-		r.logger.InfoContext(ctx, "callback was killed", "for", action, "command", command, "took", took, "reason", err)
+		r.logger.InfoContext(ctx, "callback was killed", "for", action, "command", command[0], "took", took, "reason", err)
 	default:
-		r.logger.WarnContext(ctx, "callback failed", "for", action, "command", command, "took", took, "error", err, "output", output.String())
+		r.logger.WarnContext(ctx, "callback failed", "for", action, "command", command[0], "took", took, "error", err,
+			"output", redact.Output(output.String(), command...))
 	}
 	return err
 }

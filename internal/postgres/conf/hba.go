@@ -86,6 +86,7 @@ func checkMethod(kind string, fields []Field) error {
 	method := fields[0].Value()
 	switch {
 	case !slices.Contains(ruleMethods, method):
+		method, _, _ = strings.Cut(method, "=") // It may be an option with a password.
 		return fmt.Errorf("invalid authentication method %q; use one of %s", method, strings.Join(ruleMethods, ", "))
 	case method == "peer" && kind != "local":
 		return errors.New("peer authentication works only for local connections; use scram-sha-256, or use local instead of " + kind)
@@ -94,9 +95,13 @@ func checkMethod(kind string, fields []Field) error {
 	case method == "gss" && kind == "local":
 		return errors.New("gss authentication does not work for local connections; use peer or scram-sha-256")
 	}
-	for _, option := range fields[1:] {
-		for _, token := range option {
-			if !strings.Contains(token.Value, "=") {
+	for i, option := range fields[1:] {
+		for j, token := range option {
+			switch {
+			case strings.Contains(token.Value, "="):
+			case i > 0 || j > 0: // The token may be the rest of a password.
+				return errors.New("an option is not in the form NAME=VALUE; put a value that contains a space or a comma in double quotes")
+			default:
 				return fmt.Errorf("unexpected %q after method %s, where only options such as map=NAME are allowed; remove it, or put the fields in this order: "+
 					"type, database, user, address, method", token.Value, method)
 			}

@@ -14,6 +14,8 @@ import (
 
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/priority"
+	"github.com/pghad/pghad/internal/redact"
+	"github.com/pghad/pghad/internal/shellword"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -237,6 +239,7 @@ func (r *commandRunner) Run(ctx context.Context, name string, command []string) 
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Stdout = output
 	cmd.Stderr = output
+	shellword.HideScript(cmd)
 	if err := priority.Start(cmd); err != nil {
 		return fmt.Errorf("%s command: %w", name, err)
 	}
@@ -248,7 +251,7 @@ func (r *commandRunner) Run(ctx context.Context, name string, command []string) 
 		return cause
 	}
 	if err != nil {
-		return &ToolError{tool: name + " command " + command[0], Output: ReadTail(output, from), err: err}
+		return &ToolError{tool: name + " command " + command[0], Output: redact.Output(ReadTail(output, from), command...), err: err}
 	}
 	return nil
 }

@@ -19,6 +19,8 @@ import (
 
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/priority"
+	"github.com/pghad/pghad/internal/redact"
+	"github.com/pghad/pghad/internal/shellword"
 )
 
 // Tool is a program that operates on the data directory while the server is stopped. It is either a
@@ -26,6 +28,10 @@ import (
 type Tool struct {
 	Argv  []string
 	Stdin string
+	// Env holds additional NAME=value variables.
+	Env []string
+	// Configured is the user's command from which Argv was derived. Errors do not repeat its arguments.
+	Configured []string
 	// Dir is the working directory. The default is /.
 	Dir string
 	// Line, if set, is called with each line of output as it arrives.
@@ -94,7 +100,8 @@ func (p Programs) Execute(ctx context.Context, t Tool) (string, error) {
 	name := filepath.Base(t.Argv[0])
 	defer p.Effects.Begin("run " + name)()
 	cmd := exec.Command(t.Argv[0], t.Argv[1:]...) //nolint:gosec // runs a configured binary or command; cancellation kills the whole process group below
-	cmd.Env = environment(p.User, "LC_ALL=C", "LANGUAGE=C")
+	cmd.Env = append(environment(p.User, "LC_ALL=C", "LANGUAGE=C"), t.Env...)
+	shellword.HideScript(cmd)
 	cmd.Dir = cmp.Or(t.Dir, "/")
 	cmd.SysProcAttr = p.User.Attributes()
 	if p.Lock != nil {
@@ -144,7 +151,7 @@ func (p Programs) Execute(ctx context.Context, t Tool) (string, error) {
 		return output.String(), fmt.Errorf("could not run %s: %w", name, cause)
 	}
 	if err != nil {
-		return output.String(), &ToolError{tool: name, Output: output.String(), err: err}
+		return output.String(), &ToolError{tool: name, Output: redact.Output(output.String(), t.Configured...), err: err}
 	}
 	return output.String(), nil
 }

@@ -138,8 +138,12 @@ func (k *Keeper) archiveData(ctx context.Context, n moveState, command, restoreC
 	run := func(command, name, path string) error {
 		ctx, cancel := context.WithTimeout(ctx, process.FileCommandTimeout)
 		defer cancel()
-		environment := []string{"env", "PGBACKREST_PG1_PATH=" + view, "PGBACKREST_ARCHIVE_ASYNC=n"}
-		tool := process.Tool{Argv: append(environment, process.FileCommand(command, name, path)...), Dir: k.cfg.DataDir}
+		tool := process.Tool{
+			Argv:       process.FileCommand(command, name, path),
+			Env:        []string{"PGBACKREST_PG1_PATH=" + view, "PGBACKREST_ARCHIVE_ASYNC=n"},
+			Configured: []string{command},
+			Dir:        k.cfg.DataDir,
+		}
 		_, err := process.Programs{User: k.user}.Execute(ctx, tool)
 		return err
 	}

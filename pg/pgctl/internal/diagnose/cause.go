@@ -4,6 +4,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/pghad/pghad/internal/redact"
 )
 
 // crashReport matches the postmaster's report about a process whose exit shuts the server down. Other
@@ -12,6 +14,8 @@ var crashReport = regexp.MustCompile(`LOG:  (?:startup process \(PID (\d+)\) exi
 
 var prefixPID = regexp.MustCompile(`\[\d+\]`)
 
+var messageStart = regexp.MustCompile(`^[^\t]*\b(LOG|WARNING|ERROR|FATAL):  `)
+
 // Cause returns the message in the log of one server run that best explains why the server exited. It
 // strips the timestamp and PID prefix from an error, so that repeated failures have the same text.
 //
@@ -19,7 +23,12 @@ var prefixPID = regexp.MustCompile(`\[\d+\]`)
 // a WAL receiver whose primary failed. The cause is therefore the last error before the shutdown began.
 func Cause(log string) string {
 	lines := strings.Split(strings.TrimSpace(log), "\n")
-	fallback := lines[len(lines)-1]
+	fallback := ""
+	for _, line := range lines {
+		if !redact.IsClientMessage(line) { // The result is published, so it must not quote a row.
+			fallback = line
+		}
+	}
 	if i := slices.IndexFunc(lines, crashReport.MatchString); i >= 0 {
 		report := crashReport.FindStringSubmatch(lines[i])
 		prefix, message, _ := strings.Cut(lines[i], "LOG:")
@@ -35,12 +44,14 @@ func Cause(log string) string {
 			return line[at:]
 		}
 	}
+	hasStatement := false // The message that is being read ends with a client's statement.
 	for _, line := range slices.Backward(lines) {
-		if at := strings.Index(line, "FATAL:"); at >= 0 {
+		if at := strings.Index(line, "FATAL:"); at >= 0 && !hasStatement && !strings.HasPrefix(line, "\t") {
 			if _, survived := Find(line, SessionPatterns); !survived {
 				return line[at:]
 			}
 		}
+		hasStatement = strings.Contains(line, "STATEMENT:  ") || hasStatement && !messageStart.MatchString(line)
 	}
 	return fallback
 }

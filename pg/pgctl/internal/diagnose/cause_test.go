@@ -25,6 +25,8 @@ func TestCause(t *testing.T) {
 		},
 		"postmaster":        {"[10] FATAL:  could not create any TCP/IP sockets\n[10] LOG:  database system is shut down", "FATAL:  could not create any TCP/IP sockets"},
 		"only the receiver": {"[20] FATAL:  could not connect to the primary server: refused\n[11] LOG:  received promote request", "[11] LOG:  received promote request"},
+		"a client was last": {"[11] LOG:  redo starts at 0/1\n[30] ERROR:  invalid row\n[30] STATEMENT:  SELECT\n\trow", "[11] LOG:  redo starts at 0/1"},
+		"a client's FATAL":  {"[10] FATAL:  cause\n[30] FATAL:  invalid row\n[30] DETAIL:  row\n[30] STATEMENT:  SELECT\n\t'FATAL:  row'", "FATAL:  cause"},
 		"empty":             {"", ""},
 	} {
 		require.Equal(t, c.want, Cause(c.log), name)

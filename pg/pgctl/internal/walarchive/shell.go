@@ -47,12 +47,19 @@ func exitStatus(err error) int {
 type Shell struct {
 	User    host.User
 	DataDir string
+	// ArchiveCommand is the user's command, which the one passed to Run may call. Errors do not repeat it.
+	ArchiveCommand string
 }
 
 // Run runs a command for one file.
 func (s Shell) Run(ctx context.Context, command, name, path string) error {
 	// The command does not inherit the controller's lock, because it may leave a prefetching process behind.
-	tool := process.Tool{Argv: process.FileCommand(command, name, path), Dir: s.DataDir, LeavesProcesses: true}
+	tool := process.Tool{
+		Argv:            process.FileCommand(command, name, path),
+		Configured:      []string{command, s.ArchiveCommand},
+		Dir:             s.DataDir,
+		LeavesProcesses: true,
+	}
 	_, err := process.Programs{User: s.User}.Execute(ctx, tool)
 	if cause := context.Cause(ctx); err != nil && cause != nil {
 		return fmt.Errorf("the command did not finish: %w", cause)
