@@ -42,6 +42,14 @@ type clusterBody struct {
 	Absent  []absentMember       `json:"absent,omitempty"`
 }
 
+// omitMessages removes the fields that can quote PostgreSQL, the store or a user's command.
+func (b *clusterBody) omitMessages() {
+	b.Verdict = clusterstate.Verdict{Code: b.Verdict.Code, Text: b.Verdict.Text, Since: b.Verdict.Since, Details: []string{}}
+	for i := range b.Absent {
+		b.Absent[i].Why = "offline"
+	}
+}
+
 // absentMember describes a node that is not publishing its status and has not been removed.
 type absentMember struct {
 	Name     string    `json:"name"`
@@ -199,14 +207,14 @@ const noRecordsYet = "the cluster records have not been read yet; retry when the
 
 // cluster returns a handler that passes the most recently read records to the body function and
 // sends the result as the response.
-func (h *Handler) cluster(body func(ctx context.Context, name string, records *record.Cluster, read time.Time) (any, error)) http.HandlerFunc {
+func (h *Handler) cluster(body func(r *http.Request, name string, records *record.Cluster, read time.Time) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		name, records, read := h.cfg.Cluster.Cluster()
 		if records == nil {
 			fail(w, http.StatusServiceUnavailable, noRecordsYet)
 			return
 		}
-		answer, err := body(r.Context(), name, records, read)
+		answer, err := body(r, name, records, read)
 		if err != nil {
 			fail(w, http.StatusServiceUnavailable, err.Error())
 			return
@@ -215,7 +223,13 @@ func (h *Handler) cluster(body func(ctx context.Context, name string, records *r
 	}
 }
 
-// stateRoutes returns the Patroni-compatible endpoints that describe the node and its cluster.
+// readConfig is the body function of GET /config.
+func readConfig(_ *http.Request, _ string, records *record.Cluster, _ time.Time) (any, error) {
+	return configWith(records.Config.Value, records.Maintenance.On()), records.ConfigErr
+}
+
+// stateRoutes returns the Patroni-compatible endpoints that describe the node and its cluster. They may
+// be open to anyone, so they show only names, addresses, states and figures without a login.
 func (h *Handler) stateRoutes() map[string]http.HandlerFunc {
 	routes := map[string]http.HandlerFunc{}
 	if h.cfg.Health != nil {
@@ -228,27 +242,19 @@ func (h *Handler) stateRoutes() map[string]http.HandlerFunc {
 		routes["/metrics"] = h.cfg.Metrics.ServeHTTP
 	}
 	if h.cfg.Cluster != nil {
-		routes["/cluster"] = h.cluster(func(ctx context.Context, name string, records *record.Cluster, read time.Time) (any, error) {
-			return h.clusterOf(ctx, name, records, read), nil
+		routes["/cluster"] = h.cluster(func(r *http.Request, name string, records *record.Cluster, read time.Time) (any, error) {
+			body := h.clusterOf(r.Context(), name, records, read)
+			if h.admit(r, accessProtected) != nil {
+				body.omitMessages()
+			}
+			return body, nil
 		})
-		routes["/history"] = h.cluster(func(_ context.Context, _ string, records *record.Cluster, _ time.Time) (any, error) {
+		routes["/history"] = h.cluster(func(_ *http.Request, _ string, records *record.Cluster, _ time.Time) (any, error) {
 			return historyOf(records.History.Value), nil
 		})
-		routes["/failsafe"] = h.cluster(func(_ context.Context, _ string, records *record.Cluster, _ time.Time) (any, error) {
+		routes["/failsafe"] = h.cluster(func(_ *http.Request, _ string, records *record.Cluster, _ time.Time) (any, error) {
 			return failsafeOf(records), nil
 		})
-		config := h.cluster(func(_ context.Context, _ string, records *record.Cluster, _ time.Time) (any, error) {
-			return configWith(records.Config.Value, records.Maintenance.On()), records.ConfigErr
-		})
-		routes["/config"] = func(w http.ResponseWriter, r *http.Request) {
-			if _, records, _ := h.cfg.Cluster.Cluster(); records != nil && holdsPassword(records.Config.Value) {
-				if d := h.admit(r, accessProtected); d != nil {
-					h.deny(w, r, d)
-					return
-				}
-			}
-			config(w, r)
-		}
 	}
 	return routes
 }

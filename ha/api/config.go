@@ -1,14 +1,12 @@
 package api
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"net/http"
-	"regexp"
 	"time"
 
 	"github.com/pghad/pghad/dcs"
@@ -132,21 +130,4 @@ func valuesOf(config record.Config) map[string]json.RawMessage {
 		return map[string]json.RawMessage{}
 	}
 	return config.Values
-}
-
-// passwordOption matches the pg_hba.conf options that contain an LDAP or RADIUS password.
-// It has no word boundary, because JSON encodes a preceding tab as \t, which ends in a letter.
-var passwordOption = regexp.MustCompile(`(ldapbindpasswd|radiussecrets)=`)
-
-// holdsPassword reports whether a configuration contains a password, so that reading it requires
-// authentication.
-func holdsPassword(config record.Config) bool {
-	for _, value := range config.Values {
-		// PostgreSQL ignores quotes in the name of an option.
-		unquoted := bytes.ReplaceAll(value, []byte(`\"`), nil)
-		if passwordOption.Match(unquoted) {
-			return true
-		}
-	}
-	return false
 }

@@ -68,9 +68,9 @@ type CredentialsConfig struct {
 	// TLS. By default a Handler refuses that, because anyone on the network can read the password.
 	TrustedNetwork bool
 
-	// OpenState lets a Handler serve GET /patroni, /cluster, /history, /failsafe, /config and
-	// /metrics without a password, as Patroni does. Client certificates are still required if
-	// configured.
+	// OpenState lets a Handler serve GET /patroni, /cluster, /history, /failsafe and /metrics
+	// without a password, as Patroni does. /cluster then omits the nodes' messages. Client
+	// certificates are still required if configured.
 	OpenState bool
 
 	// Host is the name or address that other nodes use to reach this node. It may be empty. If it

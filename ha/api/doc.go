@@ -76,7 +76,8 @@
 // to start (ErrUnprotected), and a Handler in that situation serves only health checks. Health
 // checks need neither a password nor a client certificate, unless RequireClientCertificates rejects
 // the connection first, but CredentialsConfig.Allow applies to them. CredentialsConfig.OpenState
-// extends the same treatment to the endpoints that Patroni serves without a password.
+// extends the same treatment to the endpoints that Patroni serves without a password, except for
+// GET /config.
 //
 // To shed excess load cheaply, the package limits connections and request rates (per address and in
 // total), sizes, durations and concurrent requests.

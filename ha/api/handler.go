@@ -170,6 +170,10 @@ func NewHandler(cfg HandlerConfig) (*Handler, error) {
 	for path, serve := range h.stateRoutes() {
 		h.routes[path] = route{http.MethodGet: {accessState, serve}, http.MethodHead: {accessState, serve}}
 	}
+	if cfg.Cluster != nil { // Any parameter or access rule can contain a credential.
+		h.add(http.MethodGet, "/config", h.cluster(readConfig))
+		h.add(http.MethodHead, "/config", h.cluster(readConfig))
+	}
 	if cfg.Feed != nil {
 		h.add(http.MethodGet, "/events", h.events)
 	}

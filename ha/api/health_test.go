@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha"
@@ -198,8 +197,7 @@ func TestSummary(t *testing.T) {
 }
 
 // TestStateNeedsNoPassword verifies that OpenState serves the state endpoints without a password,
-// which tools written for Patroni cannot send. Commands still require it, as does a configuration
-// that contains a password.
+// which tools written for Patroni cannot send. Commands still require it, as does the configuration.
 func TestStateNeedsNoPassword(t *testing.T) {
 	t.Parallel()
 	metrics := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "up 1\n") })
@@ -225,19 +223,30 @@ func TestStateNeedsNoPassword(t *testing.T) {
 	}
 	require.Equal(t, map[string]int{"/cluster": 401, "/config": 401, "/failsafe": 401, "/history": 401, "/metrics": 401, "/patroni": 401},
 		answers(api.CredentialsConfig{}))
-	require.Equal(t, map[string]int{"/cluster": 200, "/config": 200, "/failsafe": 200, "/history": 200, "/metrics": 200, "/patroni": 200},
+	require.Equal(t, map[string]int{"/cluster": 200, "/config": 401, "/failsafe": 200, "/history": 200, "/metrics": 200, "/patroni": 200},
 		answers(api.CredentialsConfig{OpenState: true}))
-	for _, method := range []string{
-		`ldap ldapserver=x ldapbinddn=y ldapbindpasswd=z`,
-		`ldap ldapserver=x ldapbinddn=y\tldapbindpasswd=z`,
-		`ldap ldapserver=x ldapbinddn=y \"ldapbindpasswd\"=z`,
-		`radius radiusservers=x\tradiussecrets=z`,
-	} {
-		status.Records.Config.Value.Values = map[string]json.RawMessage{
-			"postgres": json.RawMessage(`{"hba":["host all all all ` + method + `"]}`),
-		}
-		assert.Equal(t, 401, answers(api.CredentialsConfig{OpenState: true})["/config"], method)
-	}
+}
+
+// TestMessagesNeedPassword verifies that /cluster quotes what the nodes report only after a login.
+func TestMessagesNeedPassword(t *testing.T) {
+	t.Parallel()
+	status := primaryStatus()
+	status.Records = ordersRecords()
+	status.Records.Status.Value.Nodes = map[string]record.NodeStatus{"gone": {Said: "LEAK of an absent node"}}
+	node := statusFunc(func() ha.NodeStatus { return status })
+	h := newHandler(t, api.HandlerConfig{
+		Promiser: member(alwaysPromise), Health: api.NodeHealth(node), Cluster: api.NodeCluster(node),
+		Credentials: open(t, api.CredentialsConfig{Username: "pghad", Password: "x", OpenState: true}),
+	})
+	r := request(http.MethodGet, "/cluster", "")
+	require.Contains(t, do(h, r).Body.String(), `"gone"`)
+	require.Contains(t, do(h, r).Body.String(), `"details":[]`)
+	require.NotContains(t, do(h, r).Body.String(), "LEAK")
+	r.SetBasicAuth("pghad", "wrong")
+	require.NotContains(t, do(h, r).Body.String(), "LEAK")
+	r.SetBasicAuth("pghad", "x")
+	require.NotContains(t, do(h, r).Body.String(), `"details":[]`)
+	require.Contains(t, do(h, r).Body.String(), "LEAK of an absent node")
 }
 
 // TestUnknownHost verifies that, without a password, browser requests for an unknown host name are

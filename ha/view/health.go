@@ -9,6 +9,7 @@ import (
 type Verdict struct {
 	// Code is [Accepting] if clients can write, and otherwise another constant of its group.
 	Code string `json:"code"`
+	// Text never quotes another program, because the REST API shows it without a login.
 	Text string `json:"text"`
 	// Since is when this state began (RFC 3339), or "" if unknown.
 	Since   string   `json:"since"`

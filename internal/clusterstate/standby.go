@@ -22,7 +22,8 @@ func StandbyClusterVerdict(now record.Cluster) Verdict {
 	case source == nil || now.Status.Value.Leader != leader:
 		v.Text = standby + leader + " is connecting to the source cluster."
 	case !source.Streams && source.Trouble != "":
-		v.Text = sentence(fmt.Sprintf("%s%s is not receiving WAL: %s", standby, leader, source.Trouble))
+		v.Text = standby + leader + " is not receiving WAL."
+		v.Details = append(v.Details, "Reason: "+sentence(source.Trouble))
 	case !source.Streams:
 		v.Text = fmt.Sprintf("%s%s is not receiving WAL from the source cluster%s.", standby, leader, lastSource(source.Address))
 	default:
