@@ -50,8 +50,6 @@ type Bundle struct {
 	// Authorities holds the current and former CAs in PEM format. They identify the cluster.
 	Authorities string           `json:"authorities,omitempty"`
 	Settings    []config.Setting `json:"settings,omitempty"`
-	// PrivateConfig is true if the settings come from a file that is not world-readable.
-	PrivateConfig bool `json:"private_config,omitempty"`
 	// Initial is true if the bundle was created together with the cluster.
 	Initial bool `json:"initial,omitempty"`
 	// SetsZone is true if the node's zone in Cluster replaces the one in its configuration file.

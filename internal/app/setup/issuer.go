@@ -36,13 +36,9 @@ func OpenIssuer(place Place) (*Issuer, error) {
 	if err != nil {
 		return nil, err
 	}
-	info, err := os.Stat(place.File)
-	if err != nil {
-		return nil, err
-	}
 	i := &Issuer{place: place, cfg: cfg, shared: Bundle{
 		Format: formatComplete, Files: map[string]string{}, Modified: map[string]time.Time{},
-		Settings: cfg.SharedSettings(), PrivateConfig: info.Mode().Perm()&0o004 == 0, Sized: len(cfg.Postgres.Defaults) > 0,
+		Settings: cfg.SharedSettings(), Sized: len(cfg.Postgres.Defaults) > 0,
 	}}
 	if cfg.Initdb.Locale != "" && cfg.Initdb.Locale != "C" {
 		i.shared.Needs.Locales = []string{cfg.Initdb.Locale}

@@ -130,7 +130,7 @@ func (b Bundle) updateZone(place Place, cfg *config.Config, done *Joined) error 
 		return nil
 	}
 	done.Zone = zone
-	return place.editConfig(false, func(text string) string {
+	return place.editConfig(func(text string) string {
 		return strings.Join(setKey(strings.Split(strings.TrimRight(text, "\n"), "\n"), "", quote(zone), "zone"), "\n") + "\n"
 	})
 }
@@ -196,7 +196,7 @@ func (b Bundle) updateSettings(place Place, cfg *config.Config, done *Joined) er
 	if len(missing) == 0 {
 		return nil
 	}
-	err := place.editConfig(b.PrivateConfig, func(text string) string { return config.AddSettings(text, missing) })
+	err := place.editConfig(func(text string) string { return config.AddSettings(text, missing) })
 	if _, invalid := errors.AsType[*config.Error](err); invalid { // The user must add them.
 		done.Different = append(done.Different, names...)
 		return nil
@@ -208,7 +208,7 @@ func (b Bundle) updateSettings(place Place, cfg *config.Config, done *Joined) er
 }
 
 // editConfig changes the text of the configuration file, provided that the result is valid.
-func (p Place) editConfig(private bool, edit func(string) string) error {
+func (p Place) editConfig(edit func(string) string) error {
 	path, err := filepath.EvalSymlinks(p.File)
 	if err != nil {
 		return err
@@ -224,9 +224,7 @@ func (p Place) editConfig(private bool, edit func(string) string) error {
 		p.Owner.gid = int(status.Gid)
 	} else {
 		file.root = true
-	}
-	if private && file.root {
-		file.mode = 0o640
+		file.mode = configMode
 	}
 	draft := file.path
 	defer osuser.AsRoot(func() error { return os.Remove(draft) }) //nolint:errcheck // a leftover file is harmless

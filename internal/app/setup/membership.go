@@ -121,7 +121,7 @@ func (b Bundle) Move(place Place) error {
 	if err != nil {
 		return err
 	}
-	if err := place.editConfig(false, func(text string) string { return wanted.readdress(text, cfg) }); err != nil {
+	if err := place.editConfig(func(text string) string { return wanted.readdress(text, cfg) }); err != nil {
 		return fmt.Errorf("could not update the addresses in %s; set postgres.connect_address, dcs.endpoints and dcs.embedded manually: %w", place.File, err)
 	}
 	return nil

@@ -127,7 +127,6 @@ func New(cluster Cluster, opts Options) (self Node, undo func(), err error) {
 		own.existing = *existing
 		own.Settings = slices.Clone(existing.Settings)
 		own.Sized = false
-		own.PrivateConfig = true // Access rules and archive commands can contain passwords.
 		delete(files, databasePassword)
 		if existing.ServerCA != "" {
 			files[serverCAFile] = existing.ServerCA
@@ -201,12 +200,12 @@ func (p Place) files(b Bundle, bootstrap bool) ([]fileSpec, error) {
 	}
 	settings := slices.Concat(p.settings(b), p.sizeSettings(b))
 	text, err := templateData{&b.Cluster, node, bootstrap, b.existing, p, b.Files, settings}.write()
-	file := fileSpec{path: p.File, content: text, mode: 0o644, root: true}
-	if b.PrivateConfig {
-		file.mode = 0o640
-	}
-	return append(specs, file), err
+	return append(specs, fileSpec{path: p.File, content: text, mode: configMode, root: true}), err
 }
+
+// configMode is the mode of the configuration file. Its commands, parameters and access rules can
+// contain credentials.
+const configMode = 0o640
 
 // settings returns the bundle's settings, and the setting that refers to the application's password.
 func (p Place) settings(b Bundle) []config.Setting {

@@ -50,7 +50,7 @@ func (p Place) removeServerSecrets(done *Joined) error {
 			continue
 		}
 		reference := regexp.MustCompile(`(?m)^ +password_file: .*/` + name + `\b.*\n`)
-		if err := p.editConfig(false, func(text string) string { return reference.ReplaceAllString(text, "") }); err != nil {
+		if err := p.editConfig(func(text string) string { return reference.ReplaceAllString(text, "") }); err != nil {
 			return err
 		}
 		cfg, err := config.Load(config.Options{File: p.File, Client: true})
