@@ -2,9 +2,11 @@ package kubernetes_test
 
 import (
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -18,13 +20,14 @@ import (
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
-// start starts an API server whose clients have the permissions in examples/kubernetes/rbac.yaml.
-func start(t *testing.T) *testbed.Store {
+// start starts an API server whose clients have the permissions in examples/kubernetes/rbac.yaml,
+// with the given names of ConfigMaps. Without names, they may use every ConfigMap.
+func start(t *testing.T, names string) *testbed.Store {
 	t.Helper()
 	server := testbed.StartStore(t, testbed.StoreConfig{Kind: testbed.StoreKubernetes})
 	manifest, err := os.ReadFile("../../examples/kubernetes/rbac.yaml")
 	require.NoError(t, err)
-	require.NoError(t, server.Apply(t.Context(), string(manifest)))
+	require.NoError(t, server.Apply(t.Context(), strings.Replace(string(manifest), "service.orders", names, 1)))
 	require.NoError(t, server.KubernetesUser(testbed.KubernetesAccount))
 	return server
 }
@@ -32,7 +35,32 @@ func start(t *testing.T) *testbed.Store {
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "object-stores")
-	storetest.Run(t, start(t))
+	storetest.Run(t, start(t, ""))
+}
+
+// TestExampleRoleIsNarrow verifies that the example's pods can change only their own objects.
+func TestExampleRoleIsNarrow(t *testing.T) {
+	t.Parallel()
+	prove.Only(t, "object-stores")
+	server := start(t, "service.orders")
+	for _, c := range []struct {
+		verb, resource, name string
+		allowed              bool
+	}{
+		{"patch", "configmaps", "service.orders", true},
+		{"patch", "pods", "orders-2", true},
+		{"get", "configmaps", "other", false},
+		{"watch", "configmaps", "", false},
+		{"patch", "configmaps", "other", false},
+		{"patch", "pods", "other", false},
+	} {
+		review := fmt.Appendf(nil, `{"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": {"user": "system:serviceaccount:default:pghad",
+			"resourceAttributes": {"namespace": "default", "verb": %q, "resource": %q, "name": %q}}}`, c.verb, c.resource, c.name)
+		require.Eventually(t, func() bool { // The authorizer learns of the role asynchronously.
+			answer, err := server.KubernetesRequest(t.Context(), http.MethodPost, "/apis/authorization.k8s.io/v1/subjectaccessreviews", review)
+			return err == nil && strings.Contains(string(answer), fmt.Sprintf(`"allowed":%t`, c.allowed))
+		}, time.Minute, 100*time.Millisecond, "%v", c)
+	}
 }
 
 // TestExternalInterference verifies that throttling, quotas, manual edits and missing permissions

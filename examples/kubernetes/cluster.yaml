@@ -3,7 +3,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: orders}
 spec:
-  replicas: 3
+  replicas: 3 # rbac.yaml names each pod
   serviceName: orders-nodes
   podManagementPolicy: Parallel # after an outage, no node can become ready without the others
   selector: {matchLabels: {app: orders}}

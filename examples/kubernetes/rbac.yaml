@@ -1,5 +1,6 @@
 # The minimum permissions for a cluster's pods. They store the records in a ConfigMap and set the
-# role label that Services use to find the primary.
+# role label that Services use to find the primary. If you rename the cluster or add a pod, change
+# resourceNames.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: pghad}
@@ -10,10 +11,19 @@ metadata: {name: pghad}
 rules:
   - apiGroups: [""]
     resources: [configmaps]
-    verbs: [get, watch, create, patch]
+    resourceNames: [service.orders] # NAMESPACE.CLUSTER in pghad's configuration, with a dot for each underscore
+    verbs: [get, watch, patch]
   - apiGroups: [""]
     resources: [pods]
-    verbs: [list, patch]
+    resourceNames: [orders-0, orders-1, orders-2]
+    verbs: [patch]
+  # Kubernetes cannot limit these two verbs by name. Neither changes an existing object.
+  - apiGroups: [""]
+    resources: [configmaps]
+    verbs: [create]
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -26,7 +26,8 @@ func TestPodsFollowTheCluster(t *testing.T) {
 	for _, name := range []string{"rbac.yaml", "cluster.yaml"} {
 		manifest, err := os.ReadFile("../../../../examples/kubernetes/" + name)
 		require.NoError(t, err)
-		require.NoError(t, store.Apply(t.Context(), string(manifest)))
+		ownNames := strings.NewReplacer("[service.orders]", "[service.demo]", "[orders-0, orders-1, orders-2]", "[a, b, c]")
+		require.NoError(t, store.Apply(t.Context(), ownNames.Replace(string(manifest))))
 	}
 	require.NoError(t, store.KubernetesUser(testbed.KubernetesAccount))
 	for _, name := range []string{"a", "b", "c"} {
