@@ -11,6 +11,7 @@ import (
 
 	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/redact"
 )
 
 // These are the positions of the fields in a local rule of pg_hba.conf.
@@ -36,7 +37,7 @@ func (p *Plan) planAccess() error {
 		// superuser.
 		if usesClientCertificates(rule) {
 			p.refusef("the rule %q uses client certificates, but only the nodes' certificates can log in to a cluster from pghad init; "+
-				"see \"Bootstrapping a cluster\" in /usr/share/doc/pghad/docs/configuration.md", rule.String())
+				"see \"Bootstrapping a cluster\" in /usr/share/doc/pghad/docs/configuration.md", redact.Rule(rule.String()))
 		}
 	}
 

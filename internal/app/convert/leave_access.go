@@ -9,6 +9,7 @@ import (
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/host"
+	"github.com/pghad/pghad/internal/redact"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -98,8 +99,7 @@ func (d *departure) stageRules(name, text string) {
 func summarizeRules(lines []string) string {
 	var summaries []string
 	for _, rule := range conf.SplitRules(strings.Join(lines, "\n")) {
-		withoutOptions := slices.DeleteFunc(rule, func(field conf.Field) bool { return strings.Contains(field.Value(), "=") })
-		summaries = append(summaries, withoutOptions.String())
+		summaries = append(summaries, redact.Rule(rule.String()))
 	}
 	return strings.Join(summaries, "; ")
 }

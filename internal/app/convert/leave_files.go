@@ -17,6 +17,7 @@ import (
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/host"
+	"github.com/pghad/pghad/internal/redact"
 )
 
 // This file prepares the files of the plain server while the cluster runs.
@@ -112,14 +113,28 @@ func (d *departure) stageSettings(scratch string) error {
 	maps.Copy(wanted, d.locations(base))
 
 	added := differences(base, wanted, d.defaults)
+	public := maps.Clone(added)
+	private := map[string]string{}
+	for name, value := range added {
+		// Outside the data directory, postgresql.conf is usually world-readable.
+		if configDir != d.DataDir && redact.Parameter(name, value) != value {
+			private[name] = value
+			delete(public, name)
+		}
+	}
 	if len(added) > 0 {
 		// Each setting appears once in this file, so that a later edit takes effect.
 		text = conf.CommentOut(text, slices.Collect(maps.Keys(added))...)
-		text += "\n# Added by pghad leave. These settings take precedence over the included files.\n" + conf.Lines(added)
+		text += "\n# Added by pghad leave. These settings take precedence over the included files.\n" + conf.Lines(public)
 	}
-	d.staged[trialFile] = conf.WithAbsoluteIncludes(text, configDir)
+	d.staged[trialFile] = conf.WithAbsoluteIncludes(text, configDir) + conf.Lines(private)
 	if d.mayChange(conf.MainFile) {
 		d.staged[conf.MainFile] = text
+		if len(private) > 0 {
+			d.staged[alteredFile] = conf.Lines(private)
+			d.remaining.addf("These parameters could contain a credential, so they go into %s, which other users cannot read: %s.",
+				conf.AutoFile, listOf(slices.Sorted(maps.Keys(private))))
+		}
 		return nil
 	}
 	d.Untouched = append(d.Untouched, conf.MainFile)

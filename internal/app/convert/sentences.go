@@ -3,6 +3,8 @@ package convert
 import (
 	"fmt"
 	"strings"
+
+	"github.com/pghad/pghad/internal/redact"
 )
 
 // manual is the directory of the packaged documentation.
@@ -32,7 +34,7 @@ func listOf(names []string) string {
 
 // describeSetting formats a parameter for a plan. It omits a value that may contain a password.
 func describeSetting(name, value string) string {
-	if strings.HasSuffix(name, "_command") || strings.HasSuffix(name, "conninfo") {
+	if redact.Parameter(name, value) != value {
 		return name + " (value not shown)"
 	}
 	return fmt.Sprintf("%s = '%s'", name, value)

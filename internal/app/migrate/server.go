@@ -12,6 +12,7 @@ import (
 
 	"github.com/pghad/pghad/internal/osuser"
 	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/redact"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -234,7 +235,7 @@ func (c *converter) compareParameters(before, after, altered map[string]string, 
 		}
 		_, isAltered := altered[name]
 		isOverridden := isAltered && s != nil && !conf.SameValue(parameterValue(name, s), old)
-		text := fmt.Sprintf("changes from %q to %q", old, now)
+		text := fmt.Sprintf("changes from %q to %q", redact.Parameter(name, old), redact.Parameter(name, now))
 		switch err := pgctl.CheckSettings(pgctl.Settings{Parameters: map[string]string{name: old}}); {
 		case c.dependsOnRole(name):
 			c.report("pghad manages this parameter", s)
@@ -246,7 +247,7 @@ func (c *converter) compareParameters(before, after, altered map[string]string, 
 			c.omit("pghad sets the same value", s)
 			continue
 		case name == "archive_command" || name == "restore_command":
-			text = "is no longer run" // the command may contain a password
+			text = "is no longer run"
 		case name == "unix_socket_directories":
 			text = fmt.Sprintf("changes from %s to %s; set postgres.socket_dir to the directory that local clients use", old, cmp.Or(now, "a private directory"))
 		case err != nil && !pgctl.Managed(name):
