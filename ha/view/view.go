@@ -54,9 +54,10 @@ type View struct {
 	// CodedProblems has the same entries as Problems, with their codes.
 	// These are the codes of [Health.Warnings], and api_unreachable, app_password, archive_gap,
 	// archive_timelines, certificate, collation, config_rejected, controller_incomplete,
-	// discarded_data, disk_space, duplicate_node, late_heartbeats, no_sessions, prepared_transaction,
-	// reclone_failed, replication_access, slot_inactive, slot_lost, slots_exhausted, slow_failover,
-	// unarchived_wal, unguarded, unreadable_record, other.
+	// discarded_data, disk_space, duplicate_node, hba_overridden, late_heartbeats, no_sessions,
+	// prepared_transaction, reclone_failed, replication_access, slot_inactive, slot_lost,
+	// slots_exhausted, slow_failover, unarchived_wal, unguarded, unprotected_api,
+	// unprotected_store, unreadable_record, other.
 	CodedProblems []pg.Warning `json:"coded_problems"`
 }
 

@@ -55,6 +55,7 @@ const (
 	DiscardedData        Code = "discarded_data"
 	DiskSpace            Code = "disk_space"
 	DuplicateNode        Code = "duplicate_node"
+	HBAOverridden        Code = "hba_overridden"
 	LateHeartbeats       Code = "late_heartbeats"
 	NoSessions           Code = "no_sessions"
 	PreparedTransaction  Code = "prepared_transaction"

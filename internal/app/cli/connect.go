@@ -67,9 +67,10 @@ If the nodes verify each other's certificates, the client is set up to do the sa
 copy the sslrootcert file to the client's host.
 
 A URL includes the database from initdb.database, its owner and the owner's password,
-so treat it as a secret. Otherwise the client supplies its own user, database and
-password.`,
-		Example: "  psql \"$(pghad dsn --driver libpq) dbname=orders user=app\"\n  pghad dsn --driver libpq --role replica\n  psql \"$(sudo pghad dsn --url --driver libpq)\"\n  sudo pghad dsn --driver jdbc",
+so treat it as a secret. Do not pass it in a command's arguments, which other local users
+can read; for psql, use pghad psql --app. Without a URL, the client supplies its own user,
+database and password.`,
+		Example: "  psql \"$(pghad dsn --driver libpq) dbname=orders user=app\"\n  pghad dsn --driver libpq --role replica\n  sudo pghad dsn --url --driver libpq\n  sudo pghad dsn --driver jdbc",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
 			driver := cmp.Or(driverAliases[driver], driver)

@@ -26,6 +26,7 @@ import (
 	"github.com/pghad/pghad/internal/exposure"
 	"github.com/pghad/pghad/internal/input"
 	"github.com/pghad/pghad/internal/osuser"
+	"github.com/pghad/pghad/internal/redact"
 	"github.com/pghad/pghad/internal/warn"
 )
 
@@ -51,6 +52,10 @@ The command validates the new configuration, shows the changes and asks for
 confirmation. On a database server, it tests PostgreSQL parameters with a scratch
 postmaster, as pghad check does. If someone else changes the configuration in the
 meantime, nothing is written.
+
+The changes are shown without values that could contain a credential. Other local users
+can read a command's arguments, so set such a value in the editor or with --replace. In
+that file, a value that show-config has redacted stands for the current one.
 
 Running nodes apply a change immediately, unless it requires one of these restarts:
 
@@ -229,7 +234,7 @@ func (e *configEdit) fromFile(name string) (*config.Record, error) {
 	if removesAll && e.flags.replace != "" && !emptyMap.Match(data) {
 		return nil, &usageError{fmt.Errorf("--replace: %s contains no settings; to remove the whole cluster-wide configuration, provide {}", name)}
 	}
-	return after, nil
+	return after.WithSecretsOf(e.before), nil
 }
 
 var emptyMap = regexp.MustCompile(`(?m)^\s*\{\s*\}`)
@@ -427,17 +432,13 @@ func (e *configEdit) showReplacedRules(after *config.Record) {
 	if err != nil || e.before.Sets(key) || !after.Sets(key) {
 		return
 	}
-	kept := slices.Sorted(slices.Values(cfg.Postgres.HBA))
-	lost := slices.DeleteFunc(slices.Clone(e.client.cfg.Postgres.HBA), func(rule string) bool {
-		_, found := slices.BinarySearch(kept, rule)
-		return found
-	})
+	lost := cfg.OverriddenRules()
 	for _, rule := range lost {
-		e.app.sayf("- %s: %s", key, rule)
+		e.app.sayf("- %s: %s", key, redact.Rule(rule))
 	}
 	if len(lost) > 0 || e.client.cfg.File() == "" {
 		e.app.sayf("Warning: the new list replaces %s in the file of every node, so clients that rely on those rules can no longer connect. "+
-			"Include the rules that you still need, or use --unset %[1]s to return to the files.", key)
+			"Include the rules that you still need and delete the others from the files, or use --unset %[1]s to return to the files.", key)
 	}
 }
 

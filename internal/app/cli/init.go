@@ -365,7 +365,8 @@ func nextSteps(place setup.Place, commands []string) string {
 	if place.File != setup.DefaultFile {
 		file = " -c " + shellword.Quote(place.File)
 	}
-	fmt.Fprintf(&text, "\nTo connect to the running cluster, for example from this host:\n  psql \"$(sudo pghad dsn --url --driver libpq%s)\"\n", file)
+	fmt.Fprintf(&text, "\nTo connect to the running cluster, for example from this host:\n  sudo pghad psql --app%s\n", file)
+	fmt.Fprintf(&text, "\nTo print the URL for your application:\n  sudo pghad dsn --url --driver libpq%s\n", file)
 	fmt.Fprintf(&text, "\nBack up %s to a safe place. It is needed to add nodes and renew certificates.\n", filepath.Join(place.Dir(), "authority"))
 	return text.String()
 }

@@ -48,8 +48,9 @@ func (a *app) reload() *cobra.Command {
 systemctl reload pghad. PostgreSQL parameters that require a restart appear as pending
 in pghad list. pghad settings that require a restart are listed in the node's log.
 
-The command stops at the first node whose file is invalid. It does not wait for a node to
-apply the change, so check the node's log for the result.`,
+The command stops at the first node whose file is invalid, or has a new access rule that
+the cluster-wide postgres.hba overrides. It does not wait for a node to apply the change,
+so check the node's log for the result.`,
 		Example: "  pghad reload\n  pghad reload orders-2",
 		RunE: a.onNodes(&flags, func(ctx context.Context, r *nodeRun) error {
 			for _, node := range r.nodes {

@@ -24,6 +24,7 @@ func (a *app) psql() *cobra.Command {
 	var (
 		flags    connectFlags
 		commands []string
+		asApp    bool
 	)
 	cmd := &cobra.Command{
 		Use:   "psql [-- ARGUMENTS]",
@@ -33,9 +34,12 @@ func (a *app) psql() *cobra.Command {
 psql's usual rules. On a node, the postgres user needs no password. Under plain sudo,
 psql runs as that user, so pass a file that only root can read on standard input.
 
+With --app, psql connects to initdb.database as its owner. It gets the password in its
+environment, whereas other local users could read a URL in its arguments.
+
 A value of -c that contains a space and is not the name of a file is passed to psql
 as a command. If psql fails, the command exits with psql's own exit code.`,
-		Example: "  pghad psql\n  pghad psql --node orders-2 -- -U app -d orders -c 'select 1'",
+		Example: "  pghad psql\n  sudo pghad psql --app\n  pghad psql --node orders-2 -- -U app -d orders -c 'select 1'",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 && cmd.ArgsLenAtDash() != 0 {
 				return errors.New("arguments for psql must follow --")
@@ -50,6 +54,9 @@ as a command. If psql fails, the command exits with psql's own exit code.`,
 			return err
 		}
 		args = append(commands, args...)
+		if asApp {
+			return a.runPsqlAsApp(c.cfg, servers, args)
+		}
 		if a.isSuperuser(c.cfg, args) {
 			servers = servers.bySocket(c.cfg)
 		}
@@ -60,9 +67,28 @@ as a command. If psql fails, the command exits with psql's own exit code.`,
 		return a.runPsql(c.cfg.Postgres.BinDir, servers, args, env...)
 	}
 	flags.add(cmd)
+	cmd.Flags().BoolVar(&asApp, "app", false, "connect with the application's database, user and password")
 	file := cmd.Flags().Lookup("config")
 	file.Value = fileOrCommand{file.Value, &commands}
 	return cmd
+}
+
+// runPsqlAsApp runs psql with the credentials that pghad dsn --url prints.
+func (a *app) runPsqlAsApp(cfg *config.Config, s servers, args []string) error {
+	first := cfg.Initdb
+	if first.PasswordFile == "" {
+		return &usageError{errors.New("--app requires initdb.password_file, which is not set on this node; name the user and database instead, as in pghad psql -- -U USER DATABASE")}
+	}
+	password, err := config.ReadSecretFile(first.PasswordFile)
+	if err != nil {
+		return fmt.Errorf("could not read the password of role %s: %w", first.Role(), err)
+	}
+	// These come last, so that they override the user's variables.
+	a.Env = append(slices.Clip(a.Env), "PGDATABASE="+first.Database, "PGUSER="+first.Role(), "PGPASSWORD="+password.Reveal())
+	if s.SSLMode != "" {
+		return a.runPsql(cfg.Postgres.BinDir, s, args, "PGSSLMODE="+s.SSLMode, "PGSSLROOTCERT="+s.SSLRootCert)
+	}
+	return a.runPsql(cfg.Postgres.BinDir, s, args)
 }
 
 // fileOrCommand implements -c, which means a configuration file to pghad and a command to psql.

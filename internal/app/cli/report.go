@@ -29,9 +29,10 @@ func (a *app) report() *cobra.Command {
 records, and this host's configuration, versions and recent logs. It also works while
 the store is down, and names the parts that it could not collect.
 
-It removes passwords, keys, the arguments of configured commands, and the SQL statements
-in PostgreSQL's log. Names and addresses remain, and an error message can quote data, so
-read the files before you share them.`,
+The configuration is redacted as in show-config. Of PostgreSQL's log, only the text of
+known messages about the server itself remains, so that no statement or row is included.
+Names and addresses remain, as does the last output of a failed command, so read the
+files before you share them.`,
 		Example: "  sudo pghad report",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -70,7 +71,7 @@ func (a *app) runReport(ctx context.Context, file, path string) error {
 		})
 	}
 	collect("records.txt", func(ctx context.Context, out *strings.Builder) error {
-		return a.writeRecords(ctx, out, file, &r.Redactor)
+		return a.writeRecords(ctx, out, file, &r)
 	})
 	collect("versions.txt", func(ctx context.Context, out *strings.Builder) error { return writeVersions(ctx, out, cfg) })
 	collect("pghad.log", func(ctx context.Context, out *strings.Builder) error {
@@ -78,7 +79,9 @@ func (a *app) runReport(ctx context.Context, file, path string) error {
 		if !place.Managed(ctx) {
 			return errors.New("pghad.service does not run this node; attach the agent's log yourself")
 		}
-		return place.Run(ctx, false, out, "journalctl", "--unit=pghad.service", "--lines=10000", "--output=short-iso-precise", "--no-pager")
+		// With log_destination = syslog, the unit also has PostgreSQL's messages.
+		return place.Run(ctx, false, out, "journalctl", "--unit=pghad.service", "--identifier=pghad", "--identifier=systemd",
+			"--lines=10000", "--output=short-iso-precise", "--no-pager")
 	})
 	if cfg.Postgres.StateDir != "" {
 		r.AddState(cfg.Postgres.StateDir)
@@ -102,7 +105,7 @@ func (a *app) runReport(ctx context.Context, file, path string) error {
 }
 
 // writeRecords writes the cluster's keys and values, and learns the secrets in its configuration.
-func (a *app) writeRecords(ctx context.Context, out *strings.Builder, file string, redactor *bugreport.Redactor) error {
+func (a *app) writeRecords(ctx context.Context, out *strings.Builder, file string, r *bugreport.Report) error {
 	c, err := a.open(ctx, clientFlags{file: file, output: "table"})
 	if err != nil {
 		return err
@@ -114,7 +117,7 @@ func (a *app) writeRecords(ctx context.Context, out *strings.Builder, file strin
 	}
 	if set, err := config.DecodeRecord(records.Config.Value); err == nil {
 		if merged, err := c.cfg.WithRecord(set); err == nil {
-			redactor.Learn(merged)
+			r.Learn(merged)
 		}
 	}
 	all, err := c.store.List(ctx, records.Keys.Prefix())

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,6 +22,7 @@ import (
 type showConfigFlags struct {
 	clientFlags
 	explain, local, record bool
+	secrets                bool
 }
 
 func (a *app) showConfig() *cobra.Command {
@@ -29,16 +31,17 @@ func (a *app) showConfig() *cobra.Command {
 		Use:   "show-config",
 		Short: "Show the effective configuration of a node",
 		Long: `show-config loads the configuration in the same way as pghad run and prints it as an
-equivalent configuration file. It hides the values of the password keys, but not a
-password inside a command, a parameter or an access rule.
+equivalent configuration file. Values that could contain a credential, such as the
+arguments of commands and an application's own parameters, appear as [redacted]. To save
+a complete copy, use --show-secrets. Even then, the password keys are omitted.
 
 With --explain, it lists every key with its description and the source of its value:
 the cluster-wide configuration (which takes precedence), an environment variable, a
 line in the file, or the default. It also marks the values that the running node will
 not apply until it restarts.
 
-With --record, it shows only the cluster-wide configuration, as edit-config would open
-it, and the version that each node has applied.`,
+With --record, it shows only the cluster-wide configuration, and the version that each
+node has applied.`,
 		Example: `  pghad show-config --explain
   pghad show-config --record --cluster orders --dcs-endpoints http://10.0.0.1:2379`,
 		Args: cobra.NoArgs,
@@ -47,7 +50,7 @@ it, and the version that each node has applied.`,
 			case flags.record && (flags.local || flags.explain):
 				return &usageError{errors.New("--record cannot be combined with --local or --explain")}
 			case flags.record:
-				return a.showRecord(cmd.Context(), flags.clientFlags)
+				return a.showRecord(cmd.Context(), flags)
 			case flags.output != "table":
 				return &usageError{errors.New("--output requires --record")}
 			}
@@ -58,7 +61,20 @@ it, and the version that each node has applied.`,
 	cmd.Flags().BoolVar(&flags.explain, "explain", false, "show each key's description and the source of its value")
 	cmd.Flags().BoolVar(&flags.local, "local", false, "do not contact the store; omit the cluster-wide configuration")
 	cmd.Flags().BoolVar(&flags.record, "record", false, "show the cluster-wide configuration and which nodes have applied it")
+	cmd.Flags().BoolVar(&flags.secrets, "show-secrets", false, "do not redact commands, parameters and access rules")
 	return cmd
+}
+
+// redactedNote tells the user that the output is not a complete copy.
+const redactedNote = "note: some values are redacted; to save a complete copy, add --show-secrets"
+
+// writeConfig prints a node's configuration.
+func (a *app) writeConfig(cfg *config.Config, flags showConfigFlags, pending ...string) error {
+	if !flags.secrets && len(cfg.RedactedValues()) > 0 {
+		a.sayf(redactedNote)
+		cfg = cfg.Redacted()
+	}
+	return cfg.Write(a.Out, flags.explain, pending...)
 }
 
 func (a *app) showNodeConfig(ctx context.Context, flags showConfigFlags) error {
@@ -68,7 +84,7 @@ func (a *app) showNodeConfig(ctx context.Context, flags showConfigFlags) error {
 	}
 	if flags.local {
 		a.showWarnings(cfg)
-		return cfg.Write(a.Out, flags.explain)
+		return a.writeConfig(cfg, flags)
 	}
 	view, err := a.recordOf(ctx, cfg)
 	merged := cfg
@@ -78,7 +94,7 @@ func (a *app) showNodeConfig(ctx context.Context, flags showConfigFlags) error {
 	if err != nil {
 		//nolint:errorlint // must not be reported as an error in the local configuration
 		err = &outcomeError{code: ExitFailed, err: fmt.Errorf("could not include the cluster-wide configuration: %v", err)}
-		return errors.Join(cfg.Write(a.Out, flags.explain), err)
+		return errors.Join(a.writeConfig(cfg, flags), err)
 	}
 	a.showWarnings(merged)
 	if mode := string(view.Mode); mode != "" && mode != merged.Mode {
@@ -99,11 +115,11 @@ func (a *app) showNodeConfig(ctx context.Context, flags showConfigFlags) error {
 		a.sayf("warning: node %s has applied version %d of the cluster-wide configuration, but the current version is %d: %s",
 			own.Name, own.Version, view.Record.Value.Version, cmp.Or(own.Problem, "the node has not read it yet"))
 	}
-	return merged.Write(a.Out, flags.explain, own.Pending...)
+	return a.writeConfig(merged, flags, own.Pending...)
 }
 
 func (a *app) showWarnings(cfg *config.Config) {
-	for _, warning := range cfg.Warnings() {
+	for _, warning := range slices.Concat(cfg.Warnings(), cfg.OverriddenRuleWarnings()) {
 		a.sayf("warning: %s", warning)
 	}
 }
@@ -155,8 +171,8 @@ type recordResult struct {
 	Nodes   []admin.ConfigNode         `json:"nodes"`
 }
 
-func (a *app) showRecord(ctx context.Context, flags clientFlags) error {
-	c, o, err := a.openOperator(ctx, flags)
+func (a *app) showRecord(ctx context.Context, flags showConfigFlags) error {
+	c, o, err := a.openOperator(ctx, flags.clientFlags)
 	if err != nil {
 		return err
 	}
@@ -168,6 +184,10 @@ func (a *app) showRecord(ctx context.Context, flags clientFlags) error {
 	decoded, err := decodeRecord(view)
 	if err != nil {
 		return &outcomeError{code: ExitFailed, err: err}
+	}
+	if safe := decoded.Redacted(); !flags.secrets && safe.YAML() != decoded.YAML() {
+		a.sayf(redactedNote)
+		decoded = safe
 	}
 	if !c.json {
 		return a.print(recordHeader(view) + nodeLines(view) + decoded.YAML())

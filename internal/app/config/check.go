@@ -10,6 +10,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/redact"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -44,6 +45,7 @@ func (l *loader) check() {
 	l.checkTiming()
 	l.checkPaths()
 	l.checkSettings()
+	l.checkNotRedacted()
 	l.checkManagement()
 	l.checkStandby()
 	if !l.opts.Client {
@@ -235,7 +237,7 @@ func (l *loader) checkSettings() {
 	}
 	for _, line := range pg.HBA {
 		if err := pgctl.CheckHBA(line); err != nil {
-			l.at("postgres.hba", fmt.Sprintf("invalid pg_hba.conf entry %q: %v", line, err))
+			l.at("postgres.hba", fmt.Sprintf("invalid pg_hba.conf entry %q: %v", redact.Rule(line), err))
 		}
 	}
 }

@@ -600,7 +600,7 @@ func apiKeys() []Key {
 		{
 			Name: "api.protect_state", scope: bundled, Live: true, Default: "false",
 			field: func(c *Config) any { return &c.API.ProtectState },
-			Doc:   "also requires the password for the endpoints that Patroni serves without one: GET /cluster, /config, /failsafe, /history, /metrics and /patroni",
+			Doc:   "also requires the password for GET /cluster, /failsafe, /history, /metrics and /patroni",
 		},
 		{
 			Name: "api.password", scope: local, Live: true, field: func(c *Config) any { return &c.API.Password },

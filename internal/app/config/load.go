@@ -161,7 +161,7 @@ func fileProblem(err error) string {
 	case errors.Is(err, fs.ErrNotExist):
 		return "no such file"
 	case errors.Is(err, fs.ErrPermission):
-		return "permission denied; make the file readable by the user that runs pghad"
+		return "permission denied; use sudo, or make the file readable by the user that runs pghad"
 	}
 	if path, ok := errors.AsType[*fs.PathError](err); ok {
 		return path.Err.Error()

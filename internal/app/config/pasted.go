@@ -8,6 +8,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/pghad/pghad/internal/redact"
 )
 
 // This file finds the mistakes that come from pasting text out of a web page, a chat or
@@ -106,7 +108,6 @@ var (
 	valuePrefix = regexp.MustCompile(`^[ \t]*(- +)*([\w."'-]+:([ \t]+|$))?`)
 	assignment  = regexp.MustCompile(`^([A-Za-z_][\w.]*)[ \t]*=[ \t]*(.*)`)
 	simpleValue = regexp.MustCompile(`^([\w.-]+|'[\w.-]+')$`)
-	secretName  = regexp.MustCompile(`(?i)pass|secret|token|key`)
 	// unspacedEntry matches an entry that lacks the space after its colon.
 	unspacedEntry = regexp.MustCompile(`^ *[A-Za-z_][\w.]*:[^\s/]`)
 	// shellText matches the start of a prompt, a command or the delimiter of a here-document.
@@ -185,8 +186,8 @@ func describeSyntax(prefix, rest string) string {
 	if parts := assignment.FindStringSubmatch(rest); parts != nil && !hasKeyOrDash {
 		name := parts[1]
 		shown := parts[2]
-		if !simpleValue.MatchString(shown) || secretName.MatchString(name) {
-			shown = "VALUE" // A command or a connection string can contain a password.
+		if !simpleValue.MatchString(shown) || redact.Parameter(name, strings.Trim(shown, "'")) == redact.Mark {
+			shown = "VALUE"
 		}
 		return fmt.Sprintf("found an equals sign, but YAML requires a colon; write %s: %s", name, shown)
 	}

@@ -353,18 +353,21 @@ type Change struct {
 	Live   bool   `json:"live"`   // false if the change requires a restart of the agent
 }
 
-// Changes returns the differences between two records, in the order of [Keys].
+// Changes returns the differences between two records, in the order of [Keys]. Their values are
+// redacted, so Before and After can be equal.
 func Changes(from, to *Record) []Change {
 	changes := []Change{}
 	before := from.shown()
 	after := to.shown()
+	safeBefore := from.Redacted().shown()
+	safeAfter := to.Redacted().shown()
 	names := slices.Concat(from.names(), to.names())
 	slices.SortStableFunc(names, func(a, b shownName) int {
 		return cmp.Or(cmp.Compare(a.order, b.order), cmp.Compare(a.name, b.name))
 	})
 	for _, n := range slices.Compact(names) {
 		if before[n.name] != after[n.name] {
-			changes = append(changes, Change{Key: n.name, Before: before[n.name], After: after[n.name], Live: n.live})
+			changes = append(changes, Change{Key: n.name, Before: safeBefore[n.name], After: safeAfter[n.name], Live: n.live})
 		}
 	}
 	return changes

@@ -145,7 +145,7 @@ func TestEdits(t *testing.T) {
 		return e
 	}
 	after, err := before.With([]config.Edit{
-		edit("mode=quorum"), edit("postgres.parameters.work_mem=8MB"), edit("postgres.parameters.jit=a=b"), edit("timing.renew=4s"),
+		edit("mode=quorum"), edit("postgres.parameters.work_mem=8MB"), edit("postgres.parameters.log_line_prefix=a=b"), edit("timing.renew=4s"),
 		{Key: "postgres.parameters.max_connections", Unset: true},
 		{Key: "strict", Unset: true},
 		{Key: "timing.margin", Unset: true},
@@ -153,7 +153,7 @@ func TestEdits(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []config.Change{
 		{Key: "postgres.parameters.Work_Mem", Before: `"64MB"`, After: "", Live: true},
-		{Key: "postgres.parameters.jit", Before: "", After: `"a=b"`, Live: true},
+		{Key: "postgres.parameters.log_line_prefix", Before: "", After: `"a=b"`, Live: true},
 		{Key: "postgres.parameters.max_connections", Before: `"50"`, After: "", Live: true},
 		{Key: "postgres.parameters.work_mem", Before: "", After: `"8MB"`, Live: true},
 		{Key: "timing.renew", Before: "", After: "4s", Live: false},

@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+
+	"github.com/pghad/pghad/internal/redact"
 )
 
-const redacted = "[redacted]"
+const redacted = redact.Mark
 
 // Secret is a string that is redacted whenever it is formatted, logged or encoded. The zero value
 // is an unset secret.

@@ -11,8 +11,9 @@ import (
 	"time"
 )
 
-// Write writes the effective configuration as an equivalent YAML file, omitting secrets and unset
-// keys. If explain is true, it includes every key along with its description and source.
+// Write writes the effective configuration as an equivalent YAML file, omitting passwords and unset
+// keys. Call it on the result of [Config.Redacted], unless the user has asked for secrets. If explain is
+// true, it includes every key along with its description and source.
 //
 // The keys in the pending argument are marked as requiring a restart.
 func (c *Config) Write(w io.Writer, explain bool, pending ...string) error {

@@ -3,6 +3,7 @@ package daemon
 import (
 	"encoding/json"
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/pghad/pghad/dcs"
@@ -36,17 +37,23 @@ func (s *settings) withAdmin(node api.ServerKeeper) func(*api.HandlerConfig) err
 	}
 }
 
-// checkFile returns the error that a reload of the configuration file would report.
+// checkFile returns the error that a reload of the configuration file would report. It also returns
+// one for a new access rule that would have no effect, because the user expects the reload to apply it.
 func (s *settings) checkFile() error {
 	if s.read == nil {
 		return nil
 	}
-	base, err := s.read()
+	running := s.current.Load()
+	wanted, err := s.read()
 	if err == nil {
-		_, err = base.WithRecord(s.current.Load().Record())
+		wanted, err = wanted.WithRecord(running.Record())
 	}
 	if err != nil {
 		return errors.New(strings.ReplaceAll(err.Error(), "\n", "; "))
+	}
+	known := running.OverriddenRules()
+	if slices.ContainsFunc(wanted.OverriddenRules(), func(rule string) bool { return !slices.Contains(known, rule) }) {
+		return &config.Error{Problems: wanted.OverriddenRuleWarnings()}
 	}
 	return nil
 }

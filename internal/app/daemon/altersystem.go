@@ -27,18 +27,21 @@ func (s *settings) checkAlterSystem(ctx context.Context) {
 		found = append(found, warn.ConfigDiffers.Newf("ALTER SYSTEM overrides the cluster-wide value of %s; "+
 			"on that node, run ALTER SYSTEM RESET for each parameter, and then SELECT pg_reload_conf()", strings.Join(names, ", ")))
 	}
-	if len(found) > 0 && !slices.Equal(found, s.warnings()) {
+	if len(found) > 0 && !slices.Contains(s.warnings(), found[0]) {
 		s.logger.WarnContext(ctx, "problem detected", "code", found[0].Code, "problem", found[0].Text)
 	}
 	s.altered.Store(&found)
 }
 
-// warnings returns the warning about the cluster-wide parameters that have no effect on this node.
-func (s *settings) warnings() []pg.Warning {
+// warnings returns the warnings about the settings that have no effect on this node.
+func (s *settings) warnings() (warnings []pg.Warning) {
 	if found := s.altered.Load(); found != nil {
-		return *found
+		warnings = slices.Clone(*found)
 	}
-	return nil
+	for _, problem := range s.current.Load().OverriddenRuleWarnings() {
+		warnings = append(warnings, warn.HBAOverridden.Newf("%s", problem))
+	}
+	return warnings
 }
 
 // alteredParameters returns the cluster-wide parameters to which postgresql.auto.conf assigns another

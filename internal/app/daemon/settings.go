@@ -358,6 +358,7 @@ func (s *settings) commit(ctx context.Context, next attempt, effective *config.C
 			preflight.LogWarnings(ctx, s.logger, []config.Problem{warning})
 		}
 	}
+	preflight.LogWarnings(ctx, s.logger, effective.OverriddenRuleWarnings())
 	s.waiting = nil
 	s.base = next.base
 	s.checked.Store(s.base)

@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/certs"
+	"github.com/pghad/pghad/internal/redact"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -33,19 +34,22 @@ func privilegeWarnings(cfg *config.Config, server pgctl.Config, hasWitness bool)
 	open, ignored := pgctl.CheckReplicationRules(server)
 	for _, rule := range open {
 		warnings = append(warnings, cfg.Remark("postgres.hba", fmt.Sprintf("the rule %q admits the replication role without a certificate; "+
-			"remove it, or use hostssl with clientcert=verify-ca", rule)))
+			"remove it, or use hostssl with clientcert=verify-ca", redact.Rule(rule))))
 	}
 	for _, rule := range ignored {
 		warnings = append(warnings, cfg.Remark("postgres.hba", fmt.Sprintf("the rule %q has no effect for the replication role; "+
-			"give that client its own role, or move the rule to the top of the list", rule)))
+			"give that client its own role, or move the rule to the top of the list", redact.Rule(rule))))
 	}
 	return warnings
 }
 
-// passwordFileWarnings warns about world-readable password files and about passwords with
+// passwordFileWarnings warns about world-readable files with secrets and about passwords with
 // surrounding whitespace.
 func passwordFileWarnings(cfg *config.Config) []config.Problem {
 	var warnings []config.Problem
+	if key := cfg.SecretKeyInFile(); key != "" && isWorldReadable(cfg.File()) {
+		warnings = append(warnings, cfg.Remark(key, "may contain a credential, and the file is world-readable; give the file the group of pghad's user, and mode 0640"))
+	}
 	for _, file := range []struct {
 		key, path string
 		secret    config.Secret
@@ -57,7 +61,7 @@ func passwordFileWarnings(cfg *config.Config) []config.Problem {
 		if file.path == "" {
 			continue
 		}
-		if info, err := os.Stat(file.path); err == nil && info.Mode().IsRegular() && info.Mode().Perm()&0o004 != 0 {
+		if isWorldReadable(file.path) {
 			warnings = append(warnings, cfg.Remark(file.key, fmt.Sprintf("%s is world-readable; remove that permission with chmod o-r", file.path)))
 		}
 		if text := file.secret.Reveal(); strings.TrimSpace(text) != text {
@@ -65,6 +69,11 @@ func passwordFileWarnings(cfg *config.Config) []config.Problem {
 		}
 	}
 	return warnings
+}
+
+func isWorldReadable(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode().IsRegular() && info.Mode().Perm()&0o004 != 0
 }
 
 // PasswordWarnings warns if the application's role does not have the password that pghad dsn

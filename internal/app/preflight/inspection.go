@@ -195,6 +195,7 @@ func (in *inspection) configurationAdvice(ctx context.Context) ([]config.Problem
 	cfg := in.cfg
 	return slices.Concat(
 		cfg.Warnings(),
+		cfg.OverriddenRuleWarnings(),
 		permitWarnings(cfg, in.stored),
 		bootstrapWarnings(cfg, in.stored, debianConfigurations),
 		adoptionWarnings(cfg, in.at, in.stored),

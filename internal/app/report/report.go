@@ -15,17 +15,20 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/redact"
 )
 
 // maxFile is the number of bytes that are kept of the end of a file.
 const maxFile = 2 << 20
 
+const serverLog = "postgresql.log"
+
 // Report collects the files of an archive. The zero value is empty.
 type Report struct {
-	Redactor
 	// Incomplete lists the files that could not be collected completely. Each ends with the error.
 	Incomplete []string
 	files      []file
+	filter     redact.Filter
 }
 
 type file struct{ name, text string }
@@ -41,9 +44,13 @@ func (r *Report) Add(name, text string, err error) {
 
 // AddState adds the logs and the state that exist in a node's state directory.
 func (r *Report) AddState(dir string) {
-	for _, name := range []string{statedir.StateFile, "committed.json", "postgresql.log", "restore.log", "upgrade.log"} {
-		if text, err := readEnd(filepath.Join(dir, name)); !errors.Is(err, fs.ErrNotExist) {
-			r.Add(name, withoutStatements(text), err)
+	for _, name := range []string{statedir.StateFile, "committed.json", serverLog, "restore.log", "upgrade.log"} {
+		text, err := readEnd(filepath.Join(dir, name))
+		if name == serverLog {
+			text = redact.ServerLog(text)
+		}
+		if !errors.Is(err, fs.ErrNotExist) {
+			r.Add(name, text, err)
 		}
 	}
 }
@@ -76,7 +83,7 @@ func (r *Report) Archive(path string, now time.Time) ([]byte, error) {
 	archive := tar.NewWriter(compressed)
 	dir := strings.TrimSuffix(filepath.Base(path), ".tar.gz")
 	for _, f := range r.files {
-		text := r.Clean(f.text)
+		text := r.clean(f.text)
 		err := archive.WriteHeader(&tar.Header{
 			Name:    dir + "/" + f.name,
 			Mode:    0o600,

@@ -31,10 +31,10 @@ postgres:
 `)})
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(dir+"/postgresql.log", []byte("STATEMENT:  SELECT\n"+strings.Repeat("\tLEAK7\n", maxFile/5)+
-		"LOG:  parameter \"app.old\" changed to \"LEAK\"\nERROR:  duplicate key\nDETAIL:  Key (a)=(LEAK8) exists.\nSTATEMENT:  INSERT\n\t'LEAK9'\nLOG:  duration: 1 ms  execute s1: LEAK\nLOG:  checkpoint starting\n"), 0o600))
+		"LOG:  parameter \"app.old\" changed to \"LEAK\"\nERROR:  invalid LEAK\nDETAIL:  Key (a)=(LEAK8) exists.\nSTATEMENT:  INSERT\n\t'LEAK9'\nLOG:  duration: 1 ms  execute s1: LEAK\nLOG:  checkpoint starting\n"), 0o600))
 	var r Report
 	var shown strings.Builder
-	require.NoError(t, cfg.Write(&shown, false))
+	require.NoError(t, cfg.Redacted().Write(&shown, false))
 	r.Add("config", shown.String(), nil)
 	r.Add("log", `error="a\"LEAK1" upload -u me:LEAK3 pg_wal/0001 postgres://app:LEAK@db/shop password=LEAK --repo1-s3-key-secret=LEAK PASSWORD 'LE''AK LEAK'`,
 		errors.New("-----BEGIN PRIVATE KEY-----\nLEAK\n-----END PRIVATE KEY-----"))
@@ -48,7 +48,7 @@ postgres:
 	require.NoError(t, err)
 	content := strings.ReplaceAll(string(text), "\x00", "")
 	require.NotContains(t, content, "LEAK")
-	for _, kept := range []string{"report/postgresql.log", "64MB", "/bin/notify", "duplicate key", "checkpoint starting", "@db/shop"} {
+	for _, kept := range []string{"report/postgresql.log", "64MB", "/bin/notify", "ERROR:  [redacted]", "checkpoint starting", "@db/shop"} {
 		require.Contains(t, content, kept)
 	}
 	require.Equal(t, []string{"log"}, r.Incomplete)
