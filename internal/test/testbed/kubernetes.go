@@ -179,7 +179,8 @@ func (s *Store) Apply(ctx context.Context, manifest string) error {
 		if err != nil {
 			return fmt.Errorf("manifest: %w", err)
 		}
-		if _, err := s.KubernetesRequest(ctx, http.MethodPost, group+"/namespaces/default/"+strings.ToLower(kind)+"s?fieldValidation=Strict", body); err != nil {
+		resource := strings.Replace(strings.ToLower(kind)+"s", "policys", "policies", 1)
+		if _, err := s.KubernetesRequest(ctx, http.MethodPost, group+"/namespaces/default/"+resource+"?fieldValidation=Strict", body); err != nil {
 			return err
 		}
 	}
