@@ -8,6 +8,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
@@ -110,6 +111,13 @@ type Cluster struct {
 	// Ignored holds the errors for unreadable records that do not block the cluster, such as a
 	// node's own records. Such a node is treated as if it had published nothing.
 	Ignored []error
+
+	// RemovedAt holds the times of the Removals whose records are readable.
+	RemovedAt map[string]time.Time
+	// CertificatesErr is set if `certificates` is in a newer format. A corrupt record counts as empty,
+	// because the agents restore it from their copies.
+	Certificates    Rec[Certificates]
+	CertificatesErr error
 }
 
 // HeldVote is a stored vote with the key and revision that are needed to delete it.
@@ -224,6 +232,8 @@ func (c *parser) add(kv dcs.KV) error {
 		c.Config.Revision = kv.Revision
 		c.Config.Value, _ = config.value.(Config)
 		c.ConfigErr = withHint(c.Keys, kv.Key, config.err)
+	case "certificates":
+		c.CertificatesErr = c.ignoreCorrupt(kv.Key, decodeInto(c.cache, &c.Certificates, kv))
 	case "demotion":
 		if err := decodeInto(c.cache, &c.Demotion, kv); err != nil {
 			c.Ignored = append(c.Ignored, withHint(c.Keys, kv.Key, err))
@@ -316,7 +326,7 @@ func (c *parser) addChild(name string, kv dcs.KV) error {
 	case folder == "alive":
 		c.Alive = append(c.Alive, host)
 	case folder == "removed":
-		c.Removals = append(c.Removals, host)
+		c.addRemoval(host, kv)
 	case folder == "repairs":
 		return c.addRepair(host, kv)
 	case folder == "quorum/members":
@@ -355,6 +365,19 @@ func (c *parser) addChild(name string, kv dcs.KV) error {
 		c.Votes = append(c.Votes, HeldVote{Key: kv.Key, Revision: kv.Revision, Vote: vote})
 	}
 	return nil
+}
+
+// addRemoval adds a removal, which counts even if its value is unreadable.
+func (c *parser) addRemoval(host string, kv dcs.KV) {
+	c.Removals = append(c.Removals, host)
+	removal, err := decodeValue[Removal](c.cache, kv)
+	if err != nil || removal.At.IsZero() {
+		return
+	}
+	if c.RemovedAt == nil {
+		c.RemovedAt = map[string]time.Time{}
+	}
+	c.RemovedAt[host] = removal.At
 }
 
 func decodeInto[T any](cache decodeCache, target *Rec[T], kv dcs.KV) error {

@@ -112,4 +112,6 @@ type ConfigState struct {
 	// Settings identifies the values of the settings that should be equal on all nodes, by key. Most
 	// values are hashes. It is nil if the node does not publish its settings.
 	Settings map[string]string `json:"settings,omitempty"`
+	// Certificate is nil unless the node has a certificate from pghad init and enforces revocations.
+	Certificate *NodeCertificate `json:"certificate,omitempty"`
 }

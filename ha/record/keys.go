@@ -95,6 +95,7 @@ func (k Keys) Maintenance() string          { return k.prefix + "maintenance" }
 func (k Keys) MaintenanceTS() string        { return k.prefix + "maintenance/ts" }
 func (k Keys) MaintenanceMaster() string    { return k.prefix + "maintenance/master" }
 func (k Keys) Config() string               { return k.prefix + "config" }
+func (k Keys) Certificates() string         { return k.prefix + "certificates" }
 func (k Keys) Member(host string) string    { return k.prefix + "members/" + host }
 func (k Keys) Removed(host string) string   { return k.prefix + "removed/" + host }
 func (k Keys) Repair(id string) string      { return k.prefix + "repairs/" + id }

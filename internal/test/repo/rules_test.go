@@ -167,7 +167,7 @@ var rules = []rule{
 		only: []string{
 			"std", "./dcs", "./dcs/lock", "./dcs/internal/...", "./pg", "./ha/...",
 			"./internal/clusterstate", "./internal/durable", "./internal/defaults", "./internal/leasing", "./internal/safeguard", "./internal/timectx",
-			"./internal/warn", "./internal/zones", "github.com/benbjohnson/clock",
+			"./internal/certs", "./internal/warn", "./internal/zones", "github.com/benbjohnson/clock",
 		},
 	},
 	{
