@@ -116,6 +116,10 @@ func (c *Credentials) serverTLS(cfg CredentialsConfig, certificate *tls.Certific
 		// A resumed session would keep using the certificates from before a change.
 		SessionTicketsDisabled: true,
 	}
+	if cfg.Revoked != nil {
+		security.ClientAuth = tls.RequestClientCert
+		security.ClientCAs = authorities // A browser without a certificate from these CAs does not prompt for one.
+	}
 	if cfg.RequireClientCertificates {
 		security.ClientAuth = tls.RequireAndVerifyClientCert
 		security.ClientCAs = authorities

@@ -21,6 +21,7 @@ import (
 
 	"github.com/benbjohnson/clock"
 
+	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/exposure"
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -43,6 +44,10 @@ type CredentialsConfig struct {
 	CAFile string
 	// RequireClientCertificates accepts only clients with a certificate signed by a CA in CAFile.
 	RequireClientCertificates bool
+	// Revoked, if not nil, reports whether a client certificate is revoked. The Server then asks all
+	// clients for a certificate, and denies those with a revoked one even if they have the password. It
+	// is called concurrently, for every request that needs credentials.
+	Revoked func(*x509.Certificate) bool
 
 	// Username enables HTTP basic authentication. The Client sends it with the password, and the
 	// Handler requires both.
@@ -284,8 +289,12 @@ func (c *Credentials) admit(r *http.Request) *denial {
 		return d
 	}
 	m := c.current.Load()
+	hasCertificate := r.TLS != nil && len(r.TLS.PeerCertificates) > 0
+	if hasCertificate && m.cfg.Revoked != nil && m.cfg.Revoked(r.TLS.PeerCertificates[0]) {
+		return &denial{status: http.StatusForbidden, reason: certs.ErrRevoked.Error()}
+	}
 	if m.cfg.RequireClientCertificates {
-		if r.TLS == nil || len(r.TLS.PeerCertificates) == 0 {
+		if !hasCertificate {
 			return &denial{status: http.StatusForbidden, reason: "a client certificate is required"}
 		}
 		chain := r.TLS.PeerCertificates

@@ -310,6 +310,9 @@ func (h *Handler) deny(w http.ResponseWriter, r *http.Request, d *denial) {
 	if d.status == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", `Basic realm="pghad", charset="UTF-8"`)
 	}
+	if d.status == http.StatusForbidden { // A client can present a renewed certificate only on a new connection.
+		w.Header().Set("Connection", "close")
+	}
 	fail(w, d.status, d.reason)
 }
 

@@ -450,6 +450,7 @@ func (cfg *Config) runner() process.Config {
 func (cfg *Config) files(archiveCommand string) conf.Config {
 	return conf.Config{
 		DataDir:          cfg.DataDir,
+		StateDir:         cfg.StateDir,
 		SocketDir:        cfg.SocketDir,
 		ListenHost:       cfg.ListenHost,
 		Port:             cfg.Port,

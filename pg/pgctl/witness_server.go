@@ -80,6 +80,7 @@ func startWitnessServer(ctx context.Context, w *Witness) (*witnessServer, error)
 		Receives:  s.receives,
 		Logger:    w.cfg.Logger,
 		Certify:   w.certify,
+		Revoked:   (&certs.RevocationCache{StateDir: w.cfg.StateDir}).Revokes,
 	}
 	for name := range strings.SplitSeq(w.cfg.ListenHost, ",") {
 		address := net.JoinHostPort(strings.Trim(name, " *"), strconv.Itoa(w.cfg.Port))

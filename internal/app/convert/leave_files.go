@@ -213,6 +213,9 @@ func (d *departure) stageCertificates(settings map[string]string) error {
 		if err != nil {
 			return err
 		}
+		if text, err = d.withRevocations(parameter, text); err != nil {
+			return err
+		}
 		name := "pghad-" + filepath.Base(source)
 		d.staged[name] = string(text)
 		d.Targets[name] = filepath.Join(dir, name)
@@ -223,6 +226,22 @@ func (d *departure) stageCertificates(settings map[string]string) error {
 		}
 	}
 	return nil
+}
+
+// withRevocations returns the content of a TLS file with which the plain server continues to reject the
+// revoked certificates.
+func (d *departure) withRevocations(parameter string, text []byte) ([]byte, error) {
+	revoked, err := certs.ReadRevocations(d.StateDir)
+	switch {
+	case err != nil || len(revoked.Before) == 0:
+		return text, err
+	case parameter == "ssl_ca_file":
+		return revoked.RestrictCAs(text)
+	case parameter == "ssl_cert_file":
+		trusted, err := os.ReadFile(d.controller.SSLRootCert)
+		return certs.WithIssuer(text, trusted), err
+	}
+	return text, nil
 }
 
 // stageEnvironment keeps the variables of pghad's unit, which may be credentials for the archive.

@@ -32,6 +32,11 @@ func Diagnose(ctx context.Context, cfg *config.Config) string {
 	if err != nil || len(states) == 0 || ctx.Err() != nil {
 		return RecoveryHint
 	}
+	for _, state := range states {
+		if state.refuses {
+			return certs.ErrRevoked.Error()
+		}
+	}
 	if saved && list.Peers[cfg.Node] == "" { // This node is not a member, so it has lost no data.
 		delete(states, cfg.Node)
 	}

@@ -44,3 +44,14 @@ func (l localRecords) leader(ctx context.Context) string {
 	}
 	return string(found.KVs[0].Value)
 }
+
+// certificates returns the record of that name, or the zero value after an error.
+func (l localRecords) certificates(ctx context.Context) record.Certificates {
+	key := l.reader.Keys().Certificates()
+	found, err := l.server.KV().Range(ctx, []byte(key), nil, mvcc.RangeOptions{})
+	if err != nil || len(found.KVs) != 1 {
+		return record.Certificates{}
+	}
+	value, _ := record.Decode[record.Certificates](key, found.KVs[0].Value) // The agent reports the error.
+	return value
+}

@@ -34,6 +34,7 @@ type emptyMemberInfo struct {
 type peerState struct {
 	reachable bool
 	err       error // why the member is not reachable
+	refuses   bool  // it has revoked this node's certificate
 	empty     bool
 	identity  string // set if the member is empty
 	members   string // set if the member is empty
@@ -132,6 +133,9 @@ func probePeer(ctx context.Context, client *http.Client, peer string, want empty
 	want.Members = got.Members
 	if status == http.StatusOK && got == want {
 		return peerState{reachable: true, empty: true, identity: got.Identity, members: got.Members}
+	}
+	if status == statusRevoked {
+		return peerState{reachable: true, refuses: true}
 	}
 	_, header, err := get(ctx, client, peer+"/members", nil)
 	if err != nil {

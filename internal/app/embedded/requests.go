@@ -2,12 +2,15 @@ package embedded
 
 import (
 	"context"
+	"log/slog"
 	"sync/atomic"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.etcd.io/etcd/server/v3/etcdserver"
 	"google.golang.org/grpc"
+
+	"github.com/pghad/pghad/internal/app/config"
 )
 
 // startEtcd starts a server that refuses requests once it is stopping or has been removed.
@@ -15,14 +18,14 @@ import (
 // etcd keeps serving open connections after it has closed its database, and some of its handlers
 // then panic (etcd issues 21966 and 22189). The process would exit before it has recorded a removal,
 // and the panic would count as a sign of damaged data; see countCrashes.
-func startEtcd(settings *embed.Config) (*embed.Etcd, error) {
+func startEtcd(ctx context.Context, cfg *config.Config, settings *embed.Config, logger *slog.Logger) (*runningMember, error) {
 	var gate requestGate
 	// Unlike chained interceptors, these run before etcd's own, which can panic too.
 	settings.GRPCAdditionalServerOptions = []grpc.ServerOption{
 		grpc.UnaryInterceptor(gate.unary),
 		grpc.StreamInterceptor(gate.stream),
 	}
-	server, err := embed.StartEtcd(settings)
+	server, err := startListening(ctx, cfg, *settings, logger)
 	if err == nil {
 		gate.server.Store(server.Server)
 	}

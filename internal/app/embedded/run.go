@@ -73,7 +73,7 @@ func startAndServe(ctx context.Context, cfg *config.Config, settings *embed.Conf
 
 // start starts the member. A member without data retries until it has joined, because a newly
 // created cluster rejects membership changes at first.
-func start(ctx context.Context, cfg *config.Config, settings *embed.Config, logger *slog.Logger) (*embed.Etcd, error) {
+func start(ctx context.Context, cfg *config.Config, settings *embed.Config, logger *slog.Logger) (*runningMember, error) {
 	for {
 		if err := installRestored(cfg); err != nil {
 			return nil, err
@@ -89,7 +89,7 @@ func start(ctx context.Context, cfg *config.Config, settings *embed.Config, logg
 			return nil, err
 		}
 		settings.ForceNewCluster = wantsRepair(cfg) && (there || settings.InitialCluster == onlyMember(cfg))
-		server, err := startEtcd(settings)
+		server, err := startEtcd(ctx, cfg, settings, logger)
 		if err == nil && settings.ForceNewCluster {
 			go finishRepair(ctx, cfg, server.Server, logger)
 		}
@@ -108,7 +108,7 @@ func start(ctx context.Context, cfg *config.Config, settings *embed.Config, logg
 
 // serve runs the member until ctx is canceled, the member fails, or a repair or restore is
 // requested.
-func serve(ctx context.Context, cfg *config.Config, server *embed.Etcd, logger *slog.Logger) error {
+func serve(ctx context.Context, cfg *config.Config, server *runningMember, logger *slog.Logger) error {
 	background, stop := context.WithCancel(ctx)
 	defer stop()
 	go promote(background, server.Server, logger)
@@ -124,7 +124,7 @@ func serve(ctx context.Context, cfg *config.Config, server *embed.Etcd, logger *
 		shutdown(server)
 		return errors.New("embedded etcd member is restarting for a requested repair or restore")
 	case <-ctx.Done():
-	case err := <-server.Err():
+	case err := <-server.failed:
 		stop()
 		server.Close()
 		return handleUnexpectedStop(ctx, cfg, uint64(server.Server.MemberID()), err)
@@ -144,7 +144,7 @@ const closeTimeout = time.Second
 
 // shutdown stops the member, which first transfers its etcd leadership. Connections that are still
 // open after closeTimeout are closed when the process exits.
-func shutdown(server *embed.Etcd) {
+func shutdown(server *runningMember) {
 	// The transfer cannot finish if the other members are stopping too, and etcd would wait for 7 s.
 	waitAtMost(transferTimeout, func() { _ = server.Server.TryTransferLeadershipOnShutdown() })
 	server.Server.HardStop()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"strconv"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/certs"
 )
 
 // passwordOverlap is how long the previous API password remains in use after a change, so that the
@@ -142,6 +144,9 @@ func CredentialsConfig(cfg *config.Config, host string, logger *slog.Logger) api
 		Allow:                     a.Allowed(),
 		AllowChanges:              a.AllowedChanges(),
 		Logger:                    logger,
+	}
+	if slices.ContainsFunc(CertificatesIn(a.TLS.CertFile), certs.FromInit) {
+		credentials.Revoked = (&certs.RevocationCache{StateDir: cfg.Postgres.StateDir}).Revokes
 	}
 	if a.PasswordFile == "" {
 		credentials.Password = a.Password.Reveal()

@@ -31,6 +31,7 @@ const (
 // Config holds the inputs of a server's configuration files.
 type Config struct {
 	DataDir    string
+	StateDir   string // may have a list of revoked certificates; see certs.RevocationsPath
 	SocketDir  string
 	ListenHost string
 	Port       int
@@ -93,10 +94,14 @@ func (c *Files) Write(s State) error {
 	if err != nil {
 		return err
 	}
+	revocations, err := c.writeRevocations(user)
+	if err != nil {
+		return err
+	}
 	for _, file := range []struct{ name, content string }{
 		{IdentFile, ident},
 		{HBAFile, c.hba(s.GateOpen)},
-		{ManagedFile, c.conf(s, user)}, // written last, because its revision number also covers the other two files
+		{ManagedFile, c.conf(s, user) + revocations}, // written last, because its revision number also covers the other two files
 	} {
 		old, err := os.ReadFile(c.dataPath(file.name))
 		if err == nil && string(old) == file.content {

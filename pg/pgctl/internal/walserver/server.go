@@ -18,6 +18,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"github.com/pghad/pghad/internal/certs"
+	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/pg/pgctl/internal/walstore"
 )
 
@@ -42,7 +44,9 @@ type Server struct {
 	TLS       *tls.Config     // if not nil, connections must use TLS
 	// Certify, if not nil, checks the client's certificates, and reports whether they make a password
 	// unnecessary.
-	Certify  func(user string, chain []*x509.Certificate) (suffices bool, err error)
+	Certify func(user string, chain []*x509.Certificate) (suffices bool, err error)
+	// Revoked, if not nil, reports whether a client's certificate is revoked. It also ends open sessions.
+	Revoked  func(*x509.Certificate) bool
 	Receives func() bool
 	Logger   *slog.Logger
 
@@ -103,7 +107,26 @@ func (c *session) use(conn net.Conn) {
 	c.backend.SetMaxBodyLen(maxMessageSize)
 }
 
+// send sends messages, unless the client's certificate is revoked. In that case it reports the refusal
+// to the client instead, and returns an error.
 func (c *session) send(messages ...pgproto3.BackendMessage) error {
+	if c.isRevoked() {
+		refusal := &protocolError{client.NotAdmitted, certs.ErrRevoked.Error()}
+		return errors.Join(certs.ErrRevoked, c.write(refusal.response("FATAL")))
+	}
+	return c.write(messages...)
+}
+
+func (c *session) isRevoked() bool {
+	conn, encrypted := c.conn.(*tls.Conn)
+	if !encrypted || c.Revoked == nil {
+		return false
+	}
+	chain := conn.ConnectionState().PeerCertificates
+	return len(chain) > 0 && c.Revoked(chain[0])
+}
+
+func (c *session) write(messages ...pgproto3.BackendMessage) error {
 	for _, message := range messages {
 		c.backend.Send(message)
 	}

@@ -1,0 +1,145 @@
+package embedded
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/transport"
+	"go.etcd.io/etcd/server/v3/embed"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/etcdhttp"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3rpc"
+
+	"github.com/pghad/pghad/internal/app/config"
+)
+
+const (
+	// readTimeout is etcd's limit for reading a request.
+	readTimeout = 5 * time.Minute
+	// drainTimeout lets requests finish before their connections are closed.
+	drainTimeout = closeTimeout / 2
+)
+
+// runningMember is a started etcd server with its listeners.
+type runningMember struct {
+	*embed.Etcd
+	failed        <-chan error // receives the error of a listener
+	stopListeners func()
+}
+
+// Close stops the listeners and the server.
+func (m *runningMember) Close() {
+	m.stopListeners()
+	m.Etcd.Close()
+}
+
+// startListening starts etcd. With client certificates, pghad serves both ports in place of etcd, whose
+// own listeners can reject only known serial numbers, and never close a connection that they have
+// accepted.
+func startListening(ctx context.Context, cfg *config.Config, settings embed.Config, logger *slog.Logger) (*runningMember, error) {
+	client, peer := settings.ListenClientUrls[0], settings.ListenPeerUrls[0]
+	if !settings.ClientTLSInfo.ClientCertAuth || client.Scheme != "https" || peer.Scheme != "https" {
+		server, err := embed.StartEtcd(&settings)
+		if err != nil {
+			return nil, err
+		}
+		return &runningMember{Etcd: server, failed: server.Err(), stopListeners: func() {}}, nil
+	}
+
+	peers, err := transport.NewListenerWithOpts(peer.Host, peer.Scheme,
+		transport.WithTLSInfo(&settings.PeerTLSInfo), transport.WithTimeout(rafthttp.ConnReadTimeout, rafthttp.ConnWriteTimeout))
+	if err != nil {
+		return nil, fmt.Errorf("could not listen on %s: %w", peer.Host, err)
+	}
+	clients, err := new(net.ListenConfig).Listen(ctx, "tcp", client.Host)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("could not listen on %s: %w", client.Host, err), peers.Close())
+	}
+	settings.ListenClientUrls = nil
+	settings.ListenPeerUrls = nil
+	server, err := embed.StartEtcd(&settings)
+	if err != nil {
+		return nil, errors.Join(err, peers.Close(), clients.Close())
+	}
+	return serveListeners(ctx, newAccessControl(cfg, server.Server, logger), server, peers, clients), nil
+}
+
+// serveListeners serves the peer and the client port until the member is closed. The client listener is
+// not encrypted yet.
+func serveListeners(ctx context.Context, access *accessControl, server *embed.Etcd, peers, clients net.Listener) *runningMember {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx)) // A member hands over its leadership first.
+	settings := server.Config()
+	peerServer := access.newServer(etcdhttp.NewPeerHandler(server.GetLogger(), server.Server))
+	peerServer.ReadTimeout = readTimeout
+	clientServer := access.newServer(clientHandler(server))
+	access.learn(ctx)
+
+	failed := make(chan error, 2)
+	var tasks sync.WaitGroup
+	tasks.Go(func() { access.run(ctx) })
+	tasks.Go(func() { failed <- peerServer.Serve(peers) })
+	tasks.Go(func() {
+		select { // As with etcd's listener, a handshake succeeds only once the member can serve requests.
+		case <-server.Server.ReadyNotify():
+		case <-ctx.Done():
+			_ = clients.Close() // It was never used.
+			return
+		}
+		encrypted, err := transport.NewTLSListener(clients, &settings.ClientTLSInfo)
+		if err != nil {
+			failed <- errors.Join(err, clients.Close())
+			return
+		}
+		failed <- clientServer.Serve(encrypted)
+	})
+	return &runningMember{Etcd: server, failed: failed, stopListeners: func() {
+		cancel()
+		draining, stop := context.WithTimeout(context.WithoutCancel(ctx), drainTimeout)
+		defer stop()
+		for _, s := range []*http.Server{clientServer, peerServer} {
+			_ = s.Shutdown(draining) // Watches never finish.
+			_ = s.Close()
+		}
+		tasks.Wait()
+	}}
+}
+
+// clientHandler returns the services of etcd's client port, without the JSON gateway.
+func clientHandler(server *embed.Etcd) http.Handler {
+	rpc := v3rpc.Server(server.Server, nil, nil, server.Config().GRPCAdditionalServerOptions...)
+	other := http.NewServeMux()
+	etcdhttp.HandleVersion(other, server.Server)
+	etcdhttp.HandleMetrics(other)
+	etcdhttp.HandleHealth(server.GetLogger(), other, server.Server)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if isGRPC(r) {
+			rpc.ServeHTTP(w, r)
+		} else {
+			other.ServeHTTP(w, r)
+		}
+	})
+}
+
+func isGRPC(r *http.Request) bool {
+	return r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc")
+}
+
+// newServer returns a server that passes only requests with a valid certificate to the handler.
+func (a *accessControl) newServer(handler http.Handler) *http.Server {
+	return &http.Server{
+		Handler:           a.guard(handler),
+		ConnContext:       a.register,
+		ConnState:         a.unregister,
+		ReadHeaderTimeout: readTimeout,
+		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: math.MaxInt32},
+		ErrorLog:          slog.NewLogLogger(slog.DiscardHandler, slog.LevelError), // These are the clients' errors.
+	}
+}
