@@ -100,6 +100,7 @@ func (a *app) runBundle(ctx context.Context, flags bundleFlags, topology topolog
 		}
 	}
 	records, readErr := a.nodeRecords(ctx, place)
+	issuer.LearnRevocations(records)
 	layout, err := topology.apply(&issuer.Cluster, node.Name, records, readErr)
 	if err != nil {
 		return err

@@ -180,7 +180,8 @@ func (c *client) storeError(ctx context.Context, err error) error {
 		look = embedded.Diagnose(ctx, c.cfg)
 	}
 	text := fmt.Sprintf("could not read cluster %s from %s: %s", c.cfg.Cluster, place, reasonOf(err))
-	if expired != "" || !errors.Is(err, dcs.ErrDenied) { // a store that denies access is reachable
+	needsHint := expired != "" || !errors.Is(err, dcs.ErrDenied) // a store that denies access is reachable
+	if needsHint && !strings.HasSuffix(text, look) {             // The store's error may end with the same advice.
 		text += "; " + look
 	}
 	return &rewordedError{text: text, error: err}

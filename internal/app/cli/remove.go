@@ -24,8 +24,9 @@ import (
 // removeFlags holds the flags of remove.
 type removeFlags struct {
 	clientFlags
-	yes     bool
-	timeout time.Duration // 0 selects a timeout that suits a healthy primary
+	yes          bool
+	abandonCAKey bool
+	timeout      time.Duration // 0 selects a timeout that suits a healthy primary
 }
 
 // removed is the output of remove -o json. The JSON format is stable.
@@ -34,6 +35,10 @@ type removed struct {
 	Removed bool   `json:"removed"`
 	// Pending is true if the node stays in the quorum until another replica is streaming.
 	Pending bool `json:"pending,omitempty"`
+	// Revoked is true if the node's certificates were revoked.
+	Revoked bool `json:"revoked,omitempty"`
+	// KnownPasswords names the shared passwords on the node's host: api, replication, application, store.
+	KnownPasswords []string `json:"known_passwords,omitempty"`
 
 	onWitness bool // a witness acknowledges the commits while the removal is pending
 }
@@ -54,11 +59,16 @@ without a second copy. In both cases, the command does not wait and exits with s
 
 With embedded etcd, the node's etcd member is removed too. No file needs to be edited.
 
+In a cluster from pghad init, the command also revokes the node's certificates, and the
+other nodes reject them within seconds. It lists the shared passwords that the host still
+knows, which you should change. It refuses to remove the node that has the only known
+copy of the CA key, unless you specify --abandon-ca-key.
+
 To remove a running node, run the command as root on that node. It stops and disables
 pghad.service, which also stops PostgreSQL, provided that the cluster can survive the loss
 of a host. On any other host, the command refuses to remove a running node. The node's
 data directory is not deleted. If pghad is started there again, the node rejoins and may
-be re-cloned.
+be re-cloned. In a cluster from pghad init, it first needs a new bundle.
 
 If the command is interrupted, run it again.`,
 		Args: cobra.ExactArgs(1),
@@ -68,6 +78,7 @@ If the command is interrupted, run it again.`,
 	}
 	flags.add(cmd)
 	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask for confirmation")
+	cmd.Flags().BoolVar(&flags.abandonCAKey, "abandon-ca-key", false, "remove the node even if it has the only known copy of the CA key")
 	addDuration(cmd.Flags(), &flags.timeout, "timeout", 0, "maximum `DURATION` to wait for the removal, such as 1m; defaults to the TTL plus the election timeout")
 	return cmd
 }
@@ -95,6 +106,11 @@ func (a *app) runRemove(ctx context.Context, flags removeFlags, node string) err
 	if stops && running && !reading.Health().Healthy {
 		return &outcomeError{code: ExitRefused, err: fmt.Errorf("cannot remove %s while it is running, because the cluster cannot survive the loss of a host; see pghad list", node)}
 	}
+	credentials := credentialsOf(c.cfg, records, node)
+	isRepeated := slices.Contains(records.Removed(), node)
+	if err := credentials.checkCAKey(); err != nil && !flags.abandonCAKey && !isRepeated {
+		return err
+	}
 	if !flags.yes {
 		a.sayf("%s will be removed from the cluster, and the other nodes will drop their replication slots for it.", node)
 		question := "Is the node permanently down?"
@@ -114,7 +130,7 @@ func (a *app) runRemove(ctx context.Context, flags removeFlags, node string) err
 	isDownMember := func(m clusterstate.StoreMember) bool { return m.Node == node && !m.Responds }
 	hasDownMember := reading.Store != nil && slices.ContainsFunc(reading.Store.Members, isDownMember)
 	if hasDownMember && !slices.Contains(clusterstate.Nodes(records), node) {
-		return a.finishRemoval(ctx, c, removed{Node: node}, true) // The node has joined only the store.
+		return a.finishRemoval(ctx, c, o, removed{Node: node}, credentials, true) // The node has joined only the store.
 	}
 	err = o.RemoveNode(ctx, node, a.by())
 	// The records of a node that was just stopped can outlive it, and a failover may be in progress.
@@ -138,7 +154,7 @@ func (a *app) runRemove(ctx context.Context, flags removeFlags, node string) err
 	if err != nil {
 		return c.words(ctx, err)
 	}
-	return a.finishRemoval(ctx, c, result, reading.Store != nil)
+	return a.finishRemoval(ctx, c, o, result, credentials, reading.Store != nil)
 }
 
 // ownService reports whether the node is this host's pghad.service, and the user may stop it.
@@ -163,15 +179,25 @@ func (a *app) awaitRemoval(ctx context.Context, c *client, o *admin.Operator, no
 	return err
 }
 
-// finishRemoval removes the node's member of the embedded etcd, if any, and reports the result.
-func (a *app) finishRemoval(ctx context.Context, c *client, result removed, hasEtcdMember bool) error {
+// finishRemoval removes the node's member of the embedded etcd, if any, revokes its certificates, and
+// reports the result.
+func (a *app) finishRemoval(ctx context.Context, c *client, o *admin.Operator, result removed, credentials hostCredentials, hasEtcdMember bool) error {
 	node := result.Node
 	if hasEtcdMember {
 		if err := embedded.Remove(ctx, c.cfg, node); err != nil && !errors.Is(err, embedded.ErrNoMember) {
 			return &outcomeError{code: ExitFailed, err: fmt.Errorf("removed %s from the quorum, but not from the embedded etcd: %w; then run pghad remove %[1]s again", node, err)}
 		}
 	}
+	// This comes last, because on the node's own host it ends this command's access to the store.
+	if credentials.revocable {
+		if err := o.RevokeCertificates(ctx, node); err != nil {
+			return &outcomeError{code: ExitFailed, err: fmt.Errorf("removed %s, but could not revoke its certificates: %w; run pghad remove %[1]s again on another node", node, err)}
+		}
+	}
+	a.reportCredentials(credentials)
 	result.Removed = true
+	result.Revoked = credentials.revocable
+	result.KnownPasswords = credentials.passwords
 	if c.json {
 		if err := a.printJSON(result); err != nil {
 			return err

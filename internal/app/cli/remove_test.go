@@ -33,16 +33,18 @@ func TestRemove(t *testing.T) {
 	})
 	got = remove("c")
 	wait()
-	require.Equal(t, result{0, "c was removed from the quorum; the other nodes will drop their replication slots for it\n", ""}, got)
+	require.Equal(t, result{0, "c was removed from the quorum; the other nodes will drop their replication slots for it\n", got.err}, got)
+	require.Contains(t, got.err, "shared passwords: replication")
+	require.False(t, s.Records().Certificates.Exists(), "the cluster is not from pghad init")
 	got = remove("c", "-o", "json")
 	require.Equal(t, 0, got.code, got.err)
-	require.JSONEq(t, `{"node": "c", "removed": true}`, got.out)
+	require.JSONEq(t, `{"node": "c", "removed": true, "known_passwords": ["replication"]}`, got.out)
 
 	// The last member cannot leave the quorum until another replica is streaming.
 	s.Put(map[string]any{s.keys.Member("b"): nil, s.keys.Alive("b"): nil})
 	got = remove("b", "-o", "json")
 	require.Equal(t, 3, got.code, got.err)
-	require.JSONEq(t, `{"node": "b", "removed": true, "pending": true}`, got.out)
+	require.JSONEq(t, `{"node": "b", "removed": true, "pending": true, "known_passwords": ["replication"]}`, got.out)
 }
 
 // TestRemoveWithItsMember verifies that removing a node also removes its embedded etcd member, and
@@ -64,7 +66,7 @@ func TestRemoveWithItsMember(t *testing.T) {
 	wait := s.when(func(now record.Cluster) bool { return len(now.Removed()) == 1 }, func() { s.Put(quorumOf(14, "b")) })
 	got := s.run(t.Context(), "remove", "--yes", "etcd3")
 	wait()
-	require.Equal(t, result{0, "etcd3 was removed from the quorum; the other nodes will drop their replication slots for it\n", ""}, got)
+	require.Equal(t, result{0, "etcd3 was removed from the quorum; the other nodes will drop their replication slots for it\n", got.err}, got)
 
 	file := filepath.Join(t.TempDir(), "pghad.yaml")
 	require.NoError(t, os.WriteFile(file, fmt.Appendf(nil, "cluster: orders\ndcs: {type: embedded, endpoints: [%q]}\n", s.address), 0o600))
@@ -88,5 +90,39 @@ func TestRemoveNextToAWitness(t *testing.T) {
 	})
 	got := s.run(t.Context(), "remove", "--yes", "b", "-o", "json")
 	require.Equal(t, 3, got.code, got.err)
-	require.JSONEq(t, `{"node": "b", "removed": true, "pending": true}`, got.out)
+	require.JSONEq(t, `{"node": "b", "removed": true, "pending": true, "known_passwords": ["replication"]}`, got.out)
+}
+
+// TestRemoveTheCAHost verifies that the removal of a node from pghad init revokes its certificates, and
+// needs a flag if no other node has the CA key.
+func TestRemoveTheCAHost(t *testing.T) {
+	t.Parallel()
+	s := newFakeCluster(t, testbed.StartEtcd(t), "orders")
+	members := []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}}
+	withCAHosts := func(hosts ...string) {
+		s.Put(map[string]any{
+			s.keys.Certificates(): record.Certificates{Format: 1, CAHosts: hosts},
+			s.keys.Quorum():       record.Quorum{Version: 12}.Next("r", quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0], Members: members[1:], K: 1}),
+			s.keys.Status():       record.Status{Format: 1, Leader: "a", Nodes: map[string]record.NodeStatus{"c": {}}},
+			s.keys.Member("c"):    nil, s.keys.Removed("c"): nil, s.keys.Removed("gone"): record.Removal{Format: 1},
+		})
+	}
+	remove := func(args ...string) result {
+		return s.run(t.Context(), append([]string{"remove", "--yes", "c", "-o", "json"}, args...)...)
+	}
+
+	withCAHosts("c", "gone")
+	got := remove()
+	require.Equal(t, 1, got.code)
+	require.Contains(t, got.err, "--abandon-ca-key")
+	require.NotContains(t, s.Records().Removed(), "c")
+
+	got = remove("--abandon-ca-key")
+	require.Equal(t, 0, got.code, got.err)
+	require.JSONEq(t, `{"node": "c", "removed": true, "revoked": true, "known_passwords": ["api", "replication"]}`, got.out)
+	require.Contains(t, s.Records().Certificates.Value.RevokedBefore, "c")
+	require.Equal(t, 0, remove().code, "a repeated command needs no flag")
+
+	withCAHosts("b", "c")
+	require.Equal(t, 0, remove().code)
 }

@@ -155,6 +155,7 @@ func (a *app) runRound(ctx context.Context, flags bundleFlags, r round) error {
 	}
 	refreshMembers(ctx, place, &issuer.Cluster)
 	records := a.addRecordedNodes(ctx, place, &issuer.Cluster)
+	issuer.LearnRevocations(records)
 	isWitness := func(n setup.Node) bool { return issuer.Cluster.IsWitness(n.Name) }
 	if r.name != passwords && slices.ContainsFunc(issuer.Cluster.Nodes, isWitness) {
 		if err := checkWitnessRole(records); err != nil {
@@ -224,6 +225,7 @@ func (a *app) addRecordedNodes(ctx context.Context, place setup.Place, cluster *
 		return record.Cluster{}
 	}
 	cluster.Learn(records)
+	cluster.DropRemoved(records)
 	for _, name := range addMissingNodes(cluster, records) {
 		a.sayf("%s gets no bundle, because pghad store repair has declared it lost; to replace it, run pghad bundle %[1]s", name)
 	}

@@ -172,6 +172,11 @@ func (a *agent) runOnce(ctx context.Context, base *config.Config, run *replace.R
 	if err != nil {
 		return err
 	}
+	if !checks.Resumes && checked.StoreErr == nil {
+		if err := checkNotRemoved(ctx, cfg, a.store); err != nil {
+			return err
+		}
+	}
 	preflight.LogWarnings(ctx, logger, slices.Concat(a.warnings, checked.Warnings))
 	a.postponed = checked.Postponed
 	start.takesOver = checked.TakesOver
@@ -300,6 +305,10 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 		"api", cmp.Or(peerAPI.address(), "none"))
 	changes.hooks = hooks
 	loopbacks := &loopbackWatch{cfg: cfg, at: at, store: store, logger: logger}
+	revocations := &revocationWatch{settings: changes, status: node.Status, store: store, logger: logger}
+	if hasData {
+		revocations.server = server.Connect
+	}
 	// This comes last, because clients cannot write from here until the node becomes the leader.
 	if err := a.takeOver(ctx, start, server); err != nil {
 		return fmt.Errorf("node %s: %w", cfg.Node, err)
@@ -315,6 +324,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 		func(ctx context.Context) { revokePermit(ctx, cfg, store, logger) },
 		warnings.run,
 		cluster.run,
+		revocations.run,
 		warmer.Run,
 		func(ctx context.Context) {
 			run.CollectStatistics(ctx, cfg)

@@ -20,6 +20,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/preflight"
+	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -62,6 +63,8 @@ type settings struct {
 	cached  localnode.CachedConfig
 	state   record.ConfigState
 	waiting *attempt // a change that must be retried
+	// certificate is the one that all components have loaded. Publishing it revokes its predecessors.
+	certificate *record.NodeCertificate
 
 	timing  ha.Timing                     // the timing that the node started with
 	checked atomic.Pointer[config.Config] // the base field, for validating records in other goroutines
@@ -70,6 +73,7 @@ type settings struct {
 
 	recordChanged chan struct{} // signals a changed record; capacity 1
 	reloads       chan struct{} // signals a reload requested through the API; capacity 1
+	calls         chan func()   // see inLoop
 	mu            sync.Mutex    // protects info
 	info          *ha.ConfigInfo
 }
@@ -89,6 +93,8 @@ func newSettings(logger *slog.Logger, start localnode.StartConfig) *settings {
 		retryInterval: settingsRetryInterval,
 		recordChanged: make(chan struct{}, 1),
 		reloads:       make(chan struct{}, 1),
+		calls:         make(chan func()),
+		certificate:   setup.CertificateInUse(start.Config),
 		base:          start.Base,
 		running:       start.Config,
 		cached:        start.Cached,
@@ -134,6 +140,8 @@ func (s *settings) run(ctx context.Context, hangups <-chan struct{}) {
 		case <-s.reloads:
 			s.reload(ctx)
 			s.recheckRecord()
+		case call := <-s.calls:
+			call()
 		case <-timer.C:
 			s.checkAlterSystem(ctx)
 			if s.waiting == nil && !s.archiveDefaultChanged(ctx) {
@@ -316,6 +324,7 @@ func (s *settings) apply(ctx context.Context, next attempt) error {
 func (s *settings) reconfigure(ctx context.Context, effective *config.Config, refresh bool) error {
 	ctx, cancel := context.WithTimeout(ctx, settingsTimeout)
 	defer cancel()
+	certificate := setup.CertificateInUse(effective) // read first, so that it is not newer than the loaded one
 	wanted := serverSettings(effective)
 	wanted.Reload = refresh
 	if err := s.controller.Reconfigure(ctx, wanted); err != nil {
@@ -326,6 +335,9 @@ func (s *settings) reconfigure(ctx context.Context, effective *config.Config, re
 			return fmt.Errorf("%s; could not revert the PostgreSQL settings yet: %w", err.Error(), revertErr)
 		}
 		return err
+	}
+	if refresh {
+		s.certificate = certificate
 	}
 	return nil
 }
@@ -395,6 +407,7 @@ func (s *settings) publish(problem string) {
 	state := s.state
 	state.Pending = slices.Clone(state.Pending)
 	state.Settings = publishedSettings(s.running)
+	state.Certificate = s.certificate
 	if err := s.node.Reconfigure(nodeSettings(s.running, &state)); err != nil {
 		s.logger.Error("could not apply the settings to the node", "error", err) // The settings have already been validated.
 	}

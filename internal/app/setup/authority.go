@@ -66,24 +66,24 @@ func readAuthority(trusted, keys string) (authority, error) {
 }
 
 // issue creates a new key and a certificate for a node, valid for both server and client
-// authentication.
-func (a authority) issue(cluster *Cluster, node Node, now time.Time) (certificate, key string, err error) {
+// authentication. The certificate succeeds the revoked ones.
+func (a authority) issue(cluster *Cluster, node Node, revoked certs.Revocations, now time.Time) (certificate, key string, err error) {
 	if now.After(a.Cert.NotAfter) {
 		return "", "", errors.New("the CA has expired; replace it with pghad rotate ca")
 	}
 	template := &x509.Certificate{
-		Subject: pkix.Name{
-			Organization:       []string{cluster.Name},
-			OrganizationalUnit: []string{node.Name},
-			CommonName:         certs.ServerName,
-		},
 		// libpq 13 and 14 match IP addresses against the DNS names.
 		DNSNames: []string{node.Address, "localhost"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback},
 		NotBefore: now.Add(-clockSkew), NotAfter: now.AddDate(nodeYears, 0, 0), KeyUsage: x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}
+	role := certs.ServerName
 	if cluster.IsWitness(node.Name) {
-		template.Subject.CommonName = certs.WitnessName
+		role = certs.WitnessName
+	}
+	identity := certs.Identity{Cluster: cluster.Name, Node: node.Name, Issued: revoked.NextIssue(node.Name, now)}
+	if err := identity.Label(template, role); err != nil {
+		return "", "", err
 	}
 	if ip := net.ParseIP(node.Address); ip != nil {
 		template.IPAddresses = append(template.IPAddresses, ip)

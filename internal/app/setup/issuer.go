@@ -13,7 +13,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/certs"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/osuser"
 )
 
@@ -27,6 +30,7 @@ type Issuer struct {
 	shared  Bundle // the content that all complete bundles have in common
 	keys    string // the CA keys; empty unless this is the CA host
 	retired string
+	revoked certs.Revocations
 }
 
 // OpenIssuer reads the files of the local node. On a host without the cluster description, it
@@ -64,6 +68,7 @@ func OpenIssuer(place Place) (*Issuer, error) {
 			return nil, err
 		}
 	}
+	i.revoked, _ = certs.ReadRevocations(cfg.Postgres.StateDir) // It matters only if the store is unavailable too.
 	i.shared.Authorities = i.shared.Files[caFile] + i.retired
 	if plan == "" {
 		i.Cluster = describe(cfg)
@@ -115,6 +120,11 @@ func describe(cfg *config.Config) Cluster {
 	c.SetWitness(cfg.Node, cfg.Witness.Enabled)
 	c.SetZone(cfg.Node, cfg.Zone)
 	return c
+}
+
+// LearnRevocations makes new certificates succeed those that the records revoke or show in use.
+func (i *Issuer) LearnRevocations(records record.Cluster) {
+	i.revoked = clusterstate.Revocations(records, i.revoked, time.Now())
 }
 
 // Node returns the name of the local node.
@@ -197,7 +207,7 @@ func (i *Issuer) issue(signer authority, nodes []Node, now time.Time) ([]Bundle,
 		b.Modified[certFile] = now
 		b.Modified[keyFile] = now
 		var err error
-		if b.Files[certFile], b.Files[keyFile], err = signer.issue(&i.Cluster, node, now); err != nil {
+		if b.Files[certFile], b.Files[keyFile], err = signer.issue(&i.Cluster, node, i.revoked, now); err != nil {
 			return nil, err
 		}
 		if err := b.check(); err != nil {

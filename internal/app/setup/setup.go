@@ -16,6 +16,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/procfs"
@@ -113,7 +114,7 @@ func New(cluster Cluster, opts Options) (self Node, undo func(), err error) {
 		databasePassword:    password(),
 	}
 	maps.Copy(files, opts.StoreFiles)
-	if files[certFile], files[keyFile], err = signer.issue(&cluster, self, opts.Now); err != nil {
+	if files[certFile], files[keyFile], err = signer.issue(&cluster, self, certs.Revocations{}, opts.Now); err != nil {
 		return self, nil, err
 	}
 	plan, err := opts.Place.planFile(cluster)

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/certs"
 )
 
 func TestParseNodes(t *testing.T) {
@@ -120,7 +121,7 @@ func TestCertificates(t *testing.T) {
 	require.NoError(t, err)
 	other, err := newAuthority("orders", now)
 	require.NoError(t, err)
-	text, _, err := ours.issue(&Cluster{Name: "orders"}, Node{"n1", "10.0.0.11"}, now)
+	text, _, err := ours.issue(&Cluster{Name: "orders"}, Node{"n1", "10.0.0.11"}, certs.Revocations{}, now)
 	require.NoError(t, err)
 	cert, err := readCertificate(text)
 	require.NoError(t, err)

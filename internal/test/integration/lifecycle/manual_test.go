@@ -363,9 +363,6 @@ func (o *operator) followMajorityLoss() {
 	o.updateClient()
 	o.awaitWrite()
 	o.run(db1, "strict=true")
-	for _, n := range lost {
-		o.pghad(db1, "remove --yes "+n.name)
-	}
 
 	o = o.in("runbooks.md: If a lost host returns")
 	site, _ := o.site.(*containers) // the manual needs systemd
@@ -385,6 +382,9 @@ func (o *operator) followMajorityLoss() {
 	o.run(db2, "pg_ctl stop")
 	o.contains(o.must(db2, "cat", "/home/admin/rows.sql"), "\n-7\n")
 	o.runOn(lost, "pghad reset")
+	for _, n := range lost { // An earlier removal would have kept them from registering as strays.
+		o.pghad(db1, "remove --yes "+n.name)
+	}
 	for _, n := range lost {
 		o.enroll(n)
 	}

@@ -2,6 +2,7 @@ package processes_test
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -13,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/view"
+	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -100,7 +102,8 @@ func TestLostHostsReturn(t *testing.T) {
 
 	t.Log("the remedy in the manual works")
 	s.Kill("n1", "n2")
-	s.Must("n3", "remove", "n1", "--yes")
+	_, err := s.Run("n3", "remove", "n1", "--yes", "--abandon-ca-key")
+	require.ErrorContains(t, err, "exit status 3", "the removal is pending until a replica streams")
 	s.Must("n3", "rotate", "ca")
 	s.Join("n3", "n3")
 	s.Must("n2", "reset", "--yes")
@@ -110,6 +113,35 @@ func TestLostHostsReturn(t *testing.T) {
 	s.Start("n2")
 	s.awaitCommit("n3", "INSERT INTO orders VALUES (2) ON CONFLICT DO NOTHING")
 	require.Equal(t, "2", s.Must("n3", psql("SELECT sum(id) FROM orders")...))
+}
+
+// TestLostHostsReturnAfterTheirRemoval verifies that lost hosts give up their primary although the
+// survivor has revoked their certificates.
+func TestLostHostsReturnAfterTheirRemoval(t *testing.T) {
+	prove.Only(t, "faults")
+	t.Parallel()
+	s := startHosts(t, "127.78.42")
+	s.Kill("n1", "n2")
+	s.recoverOn("n3")
+	for _, lost := range []string{"n1", "n2"} {
+		s.until("the revocation for "+lost, func() error {
+			_, _ = s.Run("n3", "remove", lost, "--yes", "--abandon-ca-key") // It fails if the removal is pending.
+			return s.checkRequest(s.certificateOf(lost), false, 3, "2380/members")
+		})
+	}
+	s.fork()
+	for i, lost := range []string{"n1", "n2"} {
+		s.until(lost+" to leave the old store and to be no primary", func() error {
+			if _, err := s.Run(lost, "list"); err == nil || !strings.Contains(err.Error(), certs.ErrRevoked.Error()) {
+				return fmt.Errorf("unexpected result: %w", err)
+			}
+			conn, err := s.connect(s.certificateOf(lost), i+1, "user=postgres target_session_attrs=primary")
+			if err == nil {
+				return errors.Join(errors.New("it is a primary"), conn.Close(t.Context()))
+			}
+			return nil
+		})
+	}
 }
 
 // TestLostHostsReturnAfterANewCA verifies that lost hosts stop although they cannot authenticate the
