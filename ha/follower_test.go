@@ -75,7 +75,7 @@ func TestTargets(t *testing.T) {
 		member.SetAddress(name, 5432)
 		records.Members = append(records.Members, record.Host{Name: name, Rec: record.Rec[record.Member]{Value: member}})
 	}
-	targets := f.targets(records, followedTerm{Term: record.Term{Primary: "b"}})
+	targets := f.targets(records, followedTerm{Primary: "b"})
 	require.Len(t, targets, 2)
 	require.Equal(t, "b", targets[0].Node)
 	require.True(t, targets[0].Primary)

@@ -57,12 +57,12 @@ func TestOutage(t *testing.T) {
 			l.cfg.Events.Gate = func(info GateInfo) { reported = append(reported, info) }
 			for i, v := range test.observations {
 				if i >= test.leads {
-					l.activeTerm = &activeTerm{Office: Office{Term: 7}}
+					l.activeTerm = &activeTerm{Term: 7}
 				}
 				l.noteOutage(v)
 				clk.Add(time.Second)
 			}
-			l.activeTerm = &activeTerm{Office: Office{Term: 7}}
+			l.activeTerm = &activeTerm{Term: 7}
 			l.reportOpen(t.Context(), 1)
 			require.Equal(t, []GateInfo{{Term: 7, Barrier: 1, Outage: test.outage}}, reported)
 		})
@@ -111,11 +111,13 @@ func TestExitWhileServerIsStarting(t *testing.T) {
 
 func TestNodesWithoutRecord(t *testing.T) {
 	t.Parallel()
-	rec := record.Quorum{Version: 13, Nonce: "n", Config: quorum.Config{Primary: quorum.Member{Node: "a", Incarnation: "1"}}}
+	rec := record.Quorum{Version: 13, Nonce: "n", Primary: quorum.Member{Node: "a", Incarnation: "1"}}
 	primary := LocalState{SeenQuorum: 13, SeenQuorumNonce: "n"}
 	host := func(name, incarnation string, version uint64, nonce string) record.Host {
-		h := record.Host{Name: name}
-		h.Value = record.Member{Incarnation: incarnation, SeenQuorum: version, SeenQuorumNonce: nonce}
+		h := record.Host{
+			Name:  name,
+			Value: record.Member{Incarnation: incarnation, SeenQuorum: version, SeenQuorumNonce: nonce},
+		}
 		return h
 	}
 	inForce := pg.SyncSetting{Method: pg.SyncAny, K: 2, Names: []string{"b.1", "c.1", "d.1"}}

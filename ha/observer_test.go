@@ -54,7 +54,7 @@ func TestObservingWritesNothing(t *testing.T) {
 	txn := dcs.Txn{}
 	for key, value := range map[string][]byte{
 		keys.Initialize():    []byte("7300"),
-		keys.Quorum():        record.Encode(record.Quorum{Format: 1, Version: 13, Nonce: "q", Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: a, Members: []quorum.Member{b}, K: 1}}),
+		keys.Quorum():        record.Encode(record.Quorum{Format: 1, Version: 13, Nonce: "q", Mode: quorum.ModeQuorum, Primary: a, Members: []quorum.Member{b}, K: 1}),
 		keys.FailoverState(): record.Encode(record.FailoverState{Format: 1, ID: 8, Nonce: "e", Phase: record.PhaseTaken, Winner: a}),
 		keys.History():       record.Encode(record.History{{ID: 8, Primary: "a", Timeline: 4}}),
 	} {

@@ -90,7 +90,7 @@ func (n *Node) CancelRestart(ctx context.Context) error {
 // record.Member.Preserved), and keeps that data if the controller is a pg.Retainer. If there is no
 // room for that, the error wraps both admin.ErrRefused and pg.ErrDiskFull.
 func (n *Node) Reinitialize(ctx context.Context, req ReinitializeRequest) error {
-	return n.requests.submit(ctx, &operatorRequest{Request: requests.Request{Copy: true}, reclone: req}, n.notify)
+	return n.requests.submit(ctx, &operatorRequest{Copy: true, reclone: req}, n.notify)
 }
 
 // nextRequest updates the scheduled restart and returns the pending operator request, or nil.

@@ -270,7 +270,7 @@ func (s *standbyCluster) bootstrap(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 	keys := s.keys
-	none := record.Quorum{Config: quorum.Config{Mode: s.cfg.Mode}}
+	none := record.Quorum{Mode: s.cfg.Mode}
 	created := record.Standby{Since: s.cfg.Wall().UTC().Format(time.RFC3339), By: s.cfg.Name}
 	txn := dcs.Txn{Then: []dcs.Op{
 		{Key: keys.Initialize(), Value: []byte(source.Remote.SystemID)},

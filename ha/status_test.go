@@ -57,7 +57,7 @@ func TestStatusIsCurrentBetweenSteps(t *testing.T) {
 		timing := Timing{}.Defaults()
 		n := statusNode(slog.DiscardHandler)
 		require.Zero(t, n.Status().WritableUntil)
-		n.leader.activeTerm = &activeTerm{writeLease: w.Lease, Office: Office{Term: 7, Lease: w.lease}}
+		n.leader.activeTerm = &activeTerm{writeLease: w.Lease, Term: 7, Lease: w.lease}
 		n.announce(t.Context(), role.Plan{Action: role.Lead}, observation{}, "")
 		require.Equal(t, w.Until(), n.Status().WritableUntil)
 		require.True(t, n.Status().WritableUntil.After(time.Now()))

@@ -153,9 +153,9 @@ func splitHosts(authority string) (hosts, ports string, err error) {
 				return "", "", fmt.Errorf("invalid connection URI: an IPv6 address must have the form [address] or [address]:port")
 			}
 			port = strings.TrimPrefix(port, ":")
-		} else if at := strings.LastIndexByte(part, ':'); at >= 0 {
-			host = part[:at]
-			port = part[at+1:]
+		} else if before, after, ok := strings.CutLast(part, ":"); ok {
+			host = before
+			port = after
 		}
 		hostList = append(hostList, host)
 		portList = append(portList, port)

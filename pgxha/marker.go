@@ -106,7 +106,7 @@ func nextMarker(ctx context.Context, conn *pgx.Conn) (*markerRow, error) {
 			return nil, fmt.Errorf("pgxha: could not create a row in pghad.commit_markers: %w", err)
 		}
 		m = &markerRow{
-			marker:      marker{id: id},
+			id:          id,
 			created:     time.Now(),
 			user:        sessionUser(conn),
 			role:        row[0],

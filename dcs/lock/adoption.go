@@ -47,8 +47,8 @@ import (
 // ErrLockLost or dcs.ErrSessionLost.
 func (l *Locker) Adopt(ctx context.Context, key string, token dcs.Revision, value []byte, with dcs.Txn) (*Lease, error) {
 	a := &adoption{
-		acquisition: acquisition{locker: l, key: key, value: slices.Clone(value), with: with},
-		token:       token,
+		locker: l, key: key, value: slices.Clone(value), with: with,
+		token: token,
 	}
 	return l.take(ctx, "adopt "+key, a.txn(dcs.Held(key, token), ""), a.run)
 }

@@ -107,7 +107,7 @@ func (h *hosts) resolve(ctx context.Context) error {
 			found = append(found, target{address: net.JoinHostPort(address, port), host: host})
 		}
 	}
-	rand.Shuffle(len(found), func(i, j int) { found[i], found[j] = found[j], found[i] }) //nolint:gosec // not security-sensitive
+	rand.Shuffle(len(found), func(i, j int) { found[i], found[j] = found[j], found[i] })
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if i := slices.Index(found, h.abandoned); i >= 0 {

@@ -25,7 +25,7 @@ func ExampleOperator() {
 	// Write the record that the cluster's nodes would have written.
 	a := quorum.Member{Node: "a", Incarnation: "1"}
 	_, err = dcs.Put(ctx, store, keys.Quorum(), record.Encode(record.Quorum{
-		Format: record.Format, Version: 1, Nonce: "n", Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: a},
+		Format: record.Format, Version: 1, Nonce: "n", Mode: quorum.ModeQuorum, Primary: a,
 	}))
 	if err != nil {
 		fmt.Println(err)

@@ -125,12 +125,10 @@ func (h *Handler) watch(w http.ResponseWriter, r *http.Request) {
 func reportOf(health Health, records *record.Cluster, address string, now time.Time) watch.Report {
 	report := watch.Report{
 		Cluster: health.Cluster, Role: watch.RoleNone, Agents: []string{},
-		Server: watch.Server{
-			Node:     health.Name,
-			Address:  address,
-			Timeline: uint32(health.Server.Timeline),
-			State:    watch.Closed,
-		},
+		Node:     health.Name,
+		Address:  address,
+		Timeline: uint32(health.Server.Timeline),
+		State:    watch.Closed,
 	}
 	if health.Server.Role == pg.RoleStandby && !health.Witness {
 		report.Role = watch.RoleReplica

@@ -102,7 +102,7 @@ func (c *copies) init(w *world) error {
 		c.sites[i] = s
 	}
 	c.sites[0].other, c.sites[1].other = c.sites[1], c.sites[0]
-	c.spare = &siteNode{host: w.host(spareHost), nodeSettings: nodeSettings{site: c.sites[0]}, home: c.sites[0]}
+	c.spare = &siteNode{host: w.host(spareHost), site: c.sites[0], home: c.sites[0]}
 	c.nodes = slices.Concat(c.sites[0].nodes, c.sites[1].nodes, []*siteNode{c.spare})
 	isStatusKey := func(key string) bool {
 		return key == c.sites[0].mount+c.sites[0].keys.Status() || key == c.sites[1].mount+c.sites[1].keys.Status()

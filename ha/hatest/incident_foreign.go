@@ -126,7 +126,7 @@ func (s *simulation) foreignRecords(kind string) []dcs.KV {
 			Format: record.Format, Number: 3, Nonce: nonce, Cause: record.GenerationRestored, Node: "a", Term: term, Former: system, At: at, Finished: at,
 		})})
 	}
-	recorded := record.Quorum{Format: record.Format, Version: term, Nonce: nonce, Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: primary}}
+	recorded := record.Quorum{Format: record.Format, Version: term, Nonce: nonce, Mode: quorum.ModeQuorum, Primary: primary}
 	election := record.FailoverState{Format: record.Format, ID: term, Nonce: nonce, Phase: record.PhaseTaken, Electorate: recorded.D(), Winner: primary}
 	return append(kvs,
 		dcs.KV{Key: s.keys.Initialize(), Value: []byte(system)},

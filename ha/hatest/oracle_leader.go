@@ -323,8 +323,8 @@ func (o *oracle) mayServe(node string) {
 func (o *oracle) marked(a *simworld.Agent, point string) {
 	if point == "after bootstrap/init" {
 		o.sim.world.Arrive(&simworld.Arrival{
-			Identity: simworld.Identity{Host: a.Host.Name, Life: a.Life, Kind: "oracle", Key: "init"},
-			Enter:    func(digest) { o.copied[a.Host.Name] = true },
+			Host: a.Host.Name, Life: a.Life, Kind: "oracle", Key: "init",
+			Enter: func(digest) { o.copied[a.Host.Name] = true },
 		})
 	}
 	how, ok := strings.CutPrefix(point, "before rejoin/")
@@ -333,8 +333,8 @@ func (o *oracle) marked(a *simworld.Agent, point string) {
 	}
 	name := a.Host.Name
 	o.sim.world.Arrive(&simworld.Arrival{
-		Identity: simworld.Identity{Host: name, Life: a.Life, Kind: "oracle", Key: how},
-		Enter:    func(digest) { o.rebuilt(name, how) },
+		Host: name, Life: a.Life, Kind: "oracle", Key: how,
+		Enter: func(digest) { o.rebuilt(name, how) },
 	})
 }
 

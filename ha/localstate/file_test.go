@@ -13,7 +13,7 @@ import (
 )
 
 func committedAt(lsn pg.LSN) localstate.Committed {
-	return localstate.Committed{Term: 1, Fingerprint: pg.Fingerprint{Position: pg.Position{Timeline: 1, LSN: lsn}, Digest: "d"}}
+	return localstate.Committed{Term: 1, Position: pg.Position{Timeline: 1, LSN: lsn}, Digest: "d"}
 }
 
 // stateDir is a directory with a large state whose committed position has advanced to 200.

@@ -139,7 +139,7 @@ func (c Cluster) Removed() []string {
 func Parse(keys Keys, kvs []dcs.KV) Cluster { return parse(keys, kvs, nil) }
 
 func parse(keys Keys, kvs []dcs.KV, cache decodeCache) Cluster {
-	c := parser{Cluster: Cluster{Keys: keys}, cache: cache}
+	c := parser{Keys: keys, cache: cache}
 	members := 0
 	folder := keys.Member("")
 	for _, kv := range kvs {

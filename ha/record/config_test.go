@@ -74,7 +74,7 @@ func TestConfigPause(t *testing.T) {
 
 func TestShowsPause(t *testing.T) {
 	t.Parallel()
-	supported, unable := Host{Rec: Rec[Member]{Value: Member{Pause: new(bool)}}}, Host{}
+	supported, unable := Host{Value: Member{Pause: new(bool)}}, Host{}
 	for _, test := range []struct {
 		mode    MaintenanceMode
 		members []Host

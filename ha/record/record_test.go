@@ -30,7 +30,7 @@ func TestRoundTrips(t *testing.T) {
 	t.Parallel()
 	requireRoundTrip(t, record.Quorum{
 		Format: record.Format, Version: 12, Nonce: "ab",
-		Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: member("a"), Members: []quorum.Member{member("b"), member("c-1")}, K: 1},
+		Mode: quorum.ModeQuorum, Primary: member("a"), Members: []quorum.Member{member("b"), member("c-1")}, K: 1,
 	})
 	requireRoundTrip(t, record.FailoverState{
 		Format: record.Format, ID: 8, Nonce: "cd", Phase: record.PhaseWon, Manager: "b", Electorate: []quorum.Member{member("b")},
@@ -318,7 +318,7 @@ func FuzzSlotName(f *testing.F) {
 // FuzzDecode verifies that decoding terminates for any input, and that any accepted value survives
 // a round trip.
 func FuzzDecode(f *testing.F) {
-	f.Add(record.Encode(record.Quorum{Format: 1, Config: quorum.Config{Primary: member("a"), Members: []quorum.Member{member("b")}}}))
+	f.Add(record.Encode(record.Quorum{Format: 1, Primary: member("a"), Members: []quorum.Member{member("b")}}))
 	f.Add(record.Encode(record.FailoverState{Format: 1, Deadline: 1, Electorate: []quorum.Member{{}}}))
 	f.Add(record.Encode(history()))
 	f.Add([]byte(`{"format": 9}`))

@@ -28,8 +28,10 @@ type Standby struct {
 // Follow returns the next version of the quorum record, marked as belonging to a standby cluster.
 // It keeps the replication mode, which takes effect when the cluster is promoted.
 func (q Quorum) Follow(nonce string, standby Standby) Quorum {
-	next := Quorum{Format: StandbyFormat, Version: q.Version + 1, Nonce: nonce, Standby: &standby}
-	next.Mode = q.Mode
+	next := Quorum{
+		Format: StandbyFormat, Version: q.Version + 1, Nonce: nonce, Standby: &standby,
+		Mode: q.Mode,
+	}
 	return next
 }
 

@@ -17,7 +17,7 @@ func TestStandbyRecord(t *testing.T) {
 	t.Parallel()
 	keys, err := record.NewKeys("service", "demo")
 	require.NoError(t, err)
-	before := record.Quorum{Format: record.Format, Version: 7, Nonce: "x", Config: quorum.Config{Mode: quorum.ModeSync, Primary: quorum.Member{Node: "a", Incarnation: "1"}}}
+	before := record.Quorum{Format: record.Format, Version: 7, Nonce: "x", Mode: quorum.ModeSync, Primary: quorum.Member{Node: "a", Incarnation: "1"}}
 	next := before.Follow("y", record.Standby{Since: "2026-01-01T00:00:00Z", By: "me"})
 	parse := func(value []byte) record.Cluster {
 		return record.Parse(keys, []dcs.KV{{Key: keys.Quorum(), Value: value, Revision: 5, Created: 5}})

@@ -521,7 +521,7 @@ func TestQuorumTrackerRefusesOtherServers(t *testing.T) {
 		r := newTrackerRig(t, newSyncServer(), alone())
 		_, err := r.tracker.Step(t.Context(), r.fence, syncrep.QuorumSeen{})
 		require.ErrorIs(t, err, syncrep.ErrNoQuorumRecord)
-		other := record.Quorum{Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: member("b.1")}}
+		other := record.Quorum{Mode: quorum.ModeQuorum, Primary: member("b.1")}
 		_, err = r.tracker.Step(t.Context(), r.fence, syncrep.QuorumSeen{Record: other, Revision: 7})
 		require.ErrorIs(t, err, syncrep.ErrNotRecordedPrimary)
 		require.Empty(t, r.steps)

@@ -65,7 +65,7 @@ func TestReadingElection(t *testing.T) {
 		{ID: 1, Primary: "a", Timeline: 1},
 		{ID: 2, Primary: "b", Timeline: 2, Parent: 1}, // never promoted
 	}
-	r.Votes = []record.HeldVote{{Vote: record.Vote{ID: 3, Nonce: "n", Member: b, HasPosition: true, MayWin: true}}, {Vote: record.Vote{ID: 3, Nonce: "m", Member: a}}}
+	r.Votes = []record.HeldVote{{ID: 3, Nonce: "n", Member: b, HasPosition: true, MayWin: true}, {ID: 3, Nonce: "m", Member: a}}
 	view := r.Election()
 	require.Equal(t, time.Minute, view.Overdue)
 	require.Equal(t, time.Second, view.Deadline)
@@ -82,7 +82,7 @@ func clusterWithLeader(k int, others ...record.Host) record.Cluster {
 	now.Failover.Value = record.FailoverState{ID: 7, Phase: record.PhaseTaken, Winner: a}
 	now.History.Value = record.History{{ID: 7, Primary: "a", Timeline: 1}}
 	now.Status.Value = record.Status{Term: 7, Leader: "a", Gate: "open", Flushed: 0x4000000, Nodes: map[string]record.NodeStatus{}}
-	now.Quorum.Value = record.Quorum{Version: 1, Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: a, K: k}}
+	now.Quorum.Value = record.Quorum{Version: 1, Mode: quorum.ModeQuorum, Primary: a, K: k}
 	for _, h := range others {
 		now.Status.Value.Nodes[h.Name] = record.NodeStatus{Stream: "streaming"}
 		now.Quorum.Value.Members = append(now.Quorum.Value.Members, quorum.Member{Node: h.Name, Incarnation: h.Value.Incarnation})

@@ -22,8 +22,8 @@ func TestExpiredWaitDoesNotHideDivergence(t *testing.T) {
 	}
 	voters := r.Quorum.Value.Members
 	r.Votes = []record.HeldVote{
-		{Vote: record.Vote{ID: 9, Member: voters[0], Position: pg.Position{Timeline: 1, LSN: 200}, HasPosition: true, MayWin: true, Doubt: "rebooted"}},
-		{Vote: record.Vote{ID: 9, Member: voters[1], Position: pg.Position{Timeline: 2, LSN: 300}, HasPosition: true, Whole: true}},
+		{ID: 9, Member: voters[0], Position: pg.Position{Timeline: 1, LSN: 200}, HasPosition: true, MayWin: true, Doubt: "rebooted"},
+		{ID: 9, Member: voters[1], Position: pg.Position{Timeline: 2, LSN: 300}, HasPosition: true, Whole: true},
 	}
 	r.At = opened.Add(time.Second)
 	require.Equal(t, election.CodeInDoubt, election.Choose(r.Election()).Code)

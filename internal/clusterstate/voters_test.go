@@ -12,8 +12,10 @@ import (
 // embeddedNodes returns running nodes whose zone is the first letter of their name.
 func embeddedNodes(names string) (now record.Cluster) {
 	for name := range strings.FieldsSeq(names) {
-		h := record.Host{Name: name}
-		h.Value = record.Member{Zone: name[:1], Witness: name == "x", Config: &record.ConfigState{Settings: map[string]string{SettingEmbedded: "true"}}}
+		h := record.Host{
+			Name:  name,
+			Value: record.Member{Zone: name[:1], Witness: name == "x", Config: &record.ConfigState{Settings: map[string]string{SettingEmbedded: "true"}}},
+		}
 		now.Members = append(now.Members, h)
 	}
 	return now

@@ -316,11 +316,11 @@ func (g *Guard) accept(conn *net.UnixConn) {
 	switch {
 	case err != nil || uid != os.Geteuid() && uid != 0:
 		g.logMessage("connection from user " + strconv.Itoa(uid) + " rejected")
-		newcomer.send(message{Response: Response{Error: newError(ErrDenied, "this guard accepts only user "+strconv.Itoa(os.Geteuid())+" and root")}})
+		newcomer.send(message{Error: newError(ErrDenied, "this guard accepts only user "+strconv.Itoa(os.Geteuid())+" and root")})
 		newcomer.close()
 		return
 	case g.agent != nil:
-		newcomer.send(message{Response: Response{Error: newError(ErrBusy, "another agent is connected to this guard")}})
+		newcomer.send(message{Error: newError(ErrBusy, "another agent is connected to this guard")})
 		newcomer.close()
 		return
 	}
@@ -347,7 +347,7 @@ func (g *Guard) answer(a incoming) {
 		return
 	case a.err != nil:
 		g.logMessage("disconnecting agent: " + a.err.Error())
-		g.send(message{Response: Response{ID: a.request.ID, Error: newError(ErrRequest, a.err.Error())}})
+		g.send(message{ID: a.request.ID, Error: newError(ErrRequest, a.err.Error())})
 		if g.agent != nil {
 			g.disconnect()
 		}

@@ -34,7 +34,7 @@ func cluster(name string, causes ...record.Cause) record.Cluster {
 		primary := quorum.Member{Node: "a", Incarnation: nonce}
 		now.History.Value = append(now.History.Value, record.Term{ID: id, Primary: "a", Timeline: 1, At: nonce, Cause: cause})
 		now.Failover.Value = record.FailoverState{ID: id, Nonce: nonce, Phase: record.PhaseTaken, Winner: primary}
-		now.Quorum.Value = record.Quorum{Version: id, Nonce: nonce, Config: quorum.Config{Primary: primary}}
+		now.Quorum.Value = record.Quorum{Version: id, Nonce: nonce, Primary: primary}
 		if cause == record.CauseReplaced {
 			now.Generation.Value = record.Generation{Number: now.Generation.Value.Number + 1, Term: id, Node: "a", At: nonce, Former: "7", Keeper: "c"}
 		}

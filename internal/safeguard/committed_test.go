@@ -17,7 +17,7 @@ func at(timeline pg.Timeline, lsn pg.LSN) pg.Position {
 }
 
 func committedAt(term uint64, p pg.Position) localstate.Committed {
-	return localstate.Committed{Term: term, Fingerprint: pg.Fingerprint{Position: p, Digest: "digest"}}
+	return localstate.Committed{Term: term, Position: p, Digest: "digest"}
 }
 
 // formerPrimary returns the facts of a node that wrote timeline 1 up to 300 in term 2, and knows that

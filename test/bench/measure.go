@@ -139,7 +139,7 @@ func (b *bench) measureAll(ctx context.Context) error {
 }
 
 func (b *bench) newCluster(c contender) *cluster {
-	return &cluster{contender: c, place: place{pghad: b.program, patroni: b.patroni, size: b.size}, parent: b.dir, logs: b.logs}
+	return &cluster{contender: c, pghad: b.program, patroni: b.patroni, size: b.size, parent: b.dir, logs: b.logs}
 }
 
 // measureContender runs a contender's scenarios in turn until each has enough runs. A cluster is

@@ -46,11 +46,11 @@ func TestExplain(t *testing.T) {
 	t.Parallel()
 	second := func(n float64) time.Duration { return time.Duration(n * float64(time.Second)) }
 	injected := func(verb string, from, to float64) *injection {
-		return &injection{Incident: hatest.Incident{Verb: verb}, begun: second(from), ended: second(to)}
+		return &injection{Verb: verb, begun: second(from), ended: second(to)}
 	}
 	crash, kill := injected("crash", 10, 20), injected("kill-server", 50, 50)
 	r := &runner{injections: []*injection{
-		crash, kill, injected("load", 50.1, 50.2), {Incident: hatest.Incident{Verb: "freeze"}, begun: second(80), err: errors.New("no target")},
+		crash, kill, injected("load", 50.1, 50.2), {Verb: "freeze", begun: second(80), err: errors.New("no target")},
 	}}
 	for _, test := range []struct {
 		name     string
@@ -88,7 +88,7 @@ func TestEvaluate(t *testing.T) {
 	require.Equal(t, verdictIncomplete, judge(r, result{Injections: map[string]int{"cut": 0}}, workload.Report{}).Verdict)
 	lost := workload.Report{Lost: []workload.Loss{{ID: 7, Node: "a"}}}
 	require.Equal(t, string(workload.VerdictLost), judge(r, result{Lost: 1, Injections: map[string]int{"cut": 0}}, lost).Verdict)
-	gap := outage{Gap: workload.Gap{From: time.Second, To: 3 * time.Second}}
+	gap := outage{From: time.Second, To: 3 * time.Second}
 	require.Equal(t, verdictSlow, judge(r, result{}, workload.Report{}, gap).Verdict)
 	gap.cause = &injection{}
 	require.Equal(t, verdictOK, judge(r, result{}, workload.Report{}, gap).Verdict)

@@ -17,8 +17,10 @@ func evidenceView(name string) View {
 	v.Server = pg.Status{Health: pg.HealthAlive, Role: pg.RolePrimary, GateOpen: true}
 	v.Records.Quorum.Value.Primary.Node = "a"
 	for _, node := range []string{"a", "b"} {
-		h := record.Host{Name: node}
-		h.Value = record.Member{Fitness: &record.Fitness{Recent: true}, TTL: record.Duration(v.Timing.TTL)}
+		h := record.Host{
+			Name:  node,
+			Value: record.Member{Fitness: &record.Fitness{Recent: true}, TTL: record.Duration(v.Timing.TTL)},
+		}
 		v.Records.Members = append(v.Records.Members, h)
 	}
 	return v

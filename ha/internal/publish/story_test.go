@@ -52,9 +52,10 @@ func TestStories(t *testing.T) {
 			Own: record.Member{Format: record.Format, Incarnation: "1", Pledge: 1, Pause: new(bool)},
 		}
 		s.newSession()
-		s.write(keys.Quorum(), record.Encode(record.Quorum{Format: record.Format, Version: 1, Nonce: "x", Config: quorum.Config{
+		s.write(keys.Quorum(), record.Encode(record.Quorum{
+			Format: record.Format, Version: 1, Nonce: "x",
 			Mode: quorum.ModeQuorum, K: 1, Primary: quorum.Member{Node: "b", Incarnation: "1"}, Members: []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "c", Incarnation: "1"}},
-		}}))
+		}))
 		s.follows()
 		return func(content []string) string {
 			output, err := s.execute(content)

@@ -13,8 +13,10 @@ import (
 func TestBundleTopology(t *testing.T) {
 	t.Parallel()
 	host := func(name, zone string, witnesses bool) record.Host {
-		h := record.Host{Name: name}
-		h.Value = record.Member{Zone: zone, Witnesses: witnesses, Level: 1, Witness: name == "w"}
+		h := record.Host{
+			Name:  name,
+			Value: record.Member{Zone: zone, Witnesses: witnesses, Level: 1, Witness: name == "w"},
+		}
 		return h
 	}
 	a, b, w := host("a", "east", true), host("b", "west", true), host("w", "third", true)

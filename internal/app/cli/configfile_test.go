@@ -13,7 +13,7 @@ import (
 func TestConfigFile(t *testing.T) {
 	t.Parallel()
 	defaultFile := filepath.Join(t.TempDir(), "pghad.yaml")
-	with := func(env ...string) *app { return &app{defaultFile: defaultFile, Streams: Streams{Env: env}} }
+	with := func(env ...string) *app { return &app{defaultFile: defaultFile, Env: env} }
 	bare, named := with(), with("PGHAD_CONFIG=other.yaml")
 	cluster, store := config.Flag{Key: "cluster", Text: "orders"}, config.Flag{Key: "dcs.endpoints", Text: "http://127.0.0.1:1"}
 	require.Empty(t, bare.configFile(""), "the default file does not exist")

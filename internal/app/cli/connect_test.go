@@ -145,7 +145,7 @@ func TestExamplesNameADriver(t *testing.T) {
 func TestPsql(t *testing.T) {
 	t.Parallel()
 	var out, errs strings.Builder
-	a := &app{Streams: Streams{Out: &out, Err: &errs, Env: []string{"PGHOST=elsewhere", "PGUSER=app"}}}
+	a := &app{Out: &out, Err: &errs, Env: []string{"PGHOST=elsewhere", "PGUSER=app"}}
 	dir := t.TempDir()
 	program := "#!/bin/sh\necho \"$PGHOST $PGPORT $PGTARGETSESSIONATTRS $PGUSER $PGCONNECT_TIMEOUT $*\"; exit 3\n"
 	require.NoError(t, testbed.WriteExecutable(dir+"/psql", []byte(program)))
@@ -195,10 +195,10 @@ func TestIsSuperuser(t *testing.T) {
 		"orders": true, "orders app": false, "-X orders": true, "-c x orders": true, "-c x orders app": false, "-d user=app": false,
 		"postgresql://app@/orders": false, "-h elsewhere": false, "--frobnicate": false, "-v a=b -f x": true,
 	} {
-		a := &app{Streams: Streams{Env: []string{"PGUSER=postgres"}}}
+		a := &app{Env: []string{"PGUSER=postgres"}}
 		require.Equal(t, want, a.isSuperuser(&cfg, strings.Fields(line)), line)
 	}
-	require.False(t, (&app{Streams: Streams{Env: []string{"PGUSER=app"}}}).isSuperuser(&cfg, nil))
+	require.False(t, (&app{Env: []string{"PGUSER=app"}}).isSuperuser(&cfg, nil))
 }
 
 func TestPsqlCommandFlag(t *testing.T) {

@@ -19,7 +19,7 @@ func TestConsoleOutlivesItsOutput(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, reader.Close())
 	t.Cleanup(func() { require.NoError(t, writer.Close()) })
-	a, log := &app{Streams: Streams{Out: writer, Err: writer}}, filepath.Join(t.TempDir(), "log")
+	a, log := &app{Out: writer, Err: writer}, filepath.Join(t.TempDir(), "log")
 	c := a.openConsole(t.Context(), log)
 	defer c.close()
 	a.sayf("progress")
@@ -32,7 +32,7 @@ func TestConsoleOutlivesItsOutput(t *testing.T) {
 
 // The test is not parallel, because the signal reaches every console in the process.
 func TestHangupCancelsPrompt(t *testing.T) {
-	a := &app{Streams: Streams{Out: new(strings.Builder), Err: new(strings.Builder)}}
+	a := &app{Out: new(strings.Builder), Err: new(strings.Builder)}
 	c := a.openConsole(t.Context(), "")
 	defer c.close()
 	later := time.Now().Add(time.Hour)

@@ -35,7 +35,7 @@ func refuseExposedStore(ctx context.Context, wanted setup.Store, flags initFlags
 	}
 	store, err := stores.Open(ctx, cfg, slog.New(slog.DiscardHandler))
 	if err != nil {
-		return nil //nolint:nilerr // see above
+		return nil
 	}
 	defer store.Close() //nolint:errcheck // it has sent nothing
 	if err := dcs.Exposure(store); err != nil {

@@ -27,7 +27,7 @@ func TestScheduledRestarts(t *testing.T) {
 
 	var out bytes.Buffer
 	var asked []string
-	r := &nodeRun{app: &app{Streams: Streams{Out: &out, Err: &out}}, send: func(_ context.Context, peer ha.Peer, method, path string, body, _ any) error {
+	r := &nodeRun{app: &app{Out: &out, Err: &out}, send: func(_ context.Context, peer ha.Peer, method, path string, body, _ any) error {
 		asked = append(asked, fmt.Sprint(peer.Name, " ", method, " ", path, " ", body))
 		if method == http.MethodDelete && peer.Name == "c" {
 			return &api.StatusError{Status: http.StatusNotFound}

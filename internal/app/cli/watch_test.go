@@ -31,7 +31,7 @@ func TestWatchInterval(t *testing.T) {
 func TestRepeat(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
-	a := &app{Streams: Streams{Out: &out}}
+	a := &app{Out: &out}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	looks := 0

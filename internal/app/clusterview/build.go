@@ -21,20 +21,22 @@ import (
 func Build(namespace, cluster string, reading clusterstate.Reading) View {
 	reading.Cluster = withConfigKeys(reading.Cluster)
 	records := reading.Cluster
-	v := View{unverified: reading.Probes.Inconclusive(), shortNames: clusterstate.ShortNames(records)}
-	v.View = view.View{
-		Namespace:    namespace,
-		Cluster:      cluster,
-		SystemID:     records.Initialize.Value,
-		Leader:       records.Leader.Holder,
-		Timeline:     records.Timeline.Value,
-		Quorum:       buildQuorum(records),
-		Election:     buildElection(records),
-		Switchover:   buildSwitchover(records),
-		Maintenance:  buildMaintenance(records),
-		Data:         buildData(records),
-		Nodes:        []Node{},
-		LogicalSlots: clusterstate.LogicalSlots(records),
+	v := View{
+		unverified: reading.Probes.Inconclusive(), shortNames: clusterstate.ShortNames(records),
+		View: view.View{
+			Namespace:    namespace,
+			Cluster:      cluster,
+			SystemID:     records.Initialize.Value,
+			Leader:       records.Leader.Holder,
+			Timeline:     records.Timeline.Value,
+			Quorum:       buildQuorum(records),
+			Election:     buildElection(records),
+			Switchover:   buildSwitchover(records),
+			Maintenance:  buildMaintenance(records),
+			Data:         buildData(records),
+			Nodes:        []Node{},
+			LogicalSlots: clusterstate.LogicalSlots(records),
+		},
 	}
 	v.Verdict, v.Health = assess(reading)
 	v.Problems, v.CodedProblems = problems(records, reading.Problems...)

@@ -13,12 +13,12 @@ import (
 func TestTopology(t *testing.T) {
 	t.Parallel()
 	none, some := uint64(0), uint64(4096)
-	view := clusterview.View{View: view.View{Cluster: "orders", Leader: "b", Nodes: []clusterview.Node{
+	view := clusterview.View{Cluster: "orders", Leader: "b", Nodes: []clusterview.Node{
 		{Name: "a", Role: "replica", State: "streaming", Lag: &none},
 		{Name: "b", Leader: true, Role: "primary", State: "running"},
 		{Name: "c", Role: "replica", State: "streaming", Upstream: "a", Lag: &some},
 		{Name: "d", Role: "unknown", State: "absent"},
-	}}}
+	}}
 	var text strings.Builder
 	require.NoError(t, clusterview.WriteTopology(&text, view))
 	require.Equal(t, `orders

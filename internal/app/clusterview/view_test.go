@@ -218,7 +218,7 @@ func compare(t *testing.T, file string, got []byte) {
 
 func TestNode(t *testing.T) {
 	t.Parallel()
-	view := clusterview.View{View: view.View{Nodes: []clusterview.Node{{Name: "a"}, {Name: "b", Leader: true}}}}
+	view := clusterview.View{Nodes: []clusterview.Node{{Name: "a"}, {Name: "b", Leader: true}}}
 	node, ok := view.Node("b")
 	require.True(t, ok)
 	require.True(t, node.Leader)

@@ -15,7 +15,7 @@ import (
 func TestLockTracker(t *testing.T) {
 	t.Parallel()
 	const none = -1
-	a, b := clusterview.View{View: view.View{Leader: "a", Term: 1}}, clusterview.View{View: view.View{Leader: "b", Term: 2}}
+	a, b := clusterview.View{Leader: "a", Term: 1}, clusterview.View{Leader: "b", Term: 2}
 	down := errors.New("no answer")
 	type observation struct {
 		view clusterview.View

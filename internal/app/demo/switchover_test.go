@@ -28,7 +28,7 @@ func TestRoute(t *testing.T) {
 			t.Parallel()
 			r := route{first: test.leaders[0]}
 			for i, leader := range test.leaders {
-				require.Equal(t, test.targets[i], r.next(clusterview.View{View: view.View{Leader: leader}}, names), "step %d", i+1)
+				require.Equal(t, test.targets[i], r.next(clusterview.View{Leader: leader}, names), "step %d", i+1)
 			}
 		})
 	}

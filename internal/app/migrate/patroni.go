@@ -64,7 +64,7 @@ func FromPatroni(files [][]byte, site Site) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	c := &converter{Result: Result{Keys: map[string]any{}}, site: site, effective: map[string]*setting{}}
+	c := &converter{Keys: map[string]any{}, site: site, effective: map[string]*setting{}}
 	c.load(local)
 	if c.get("scope").text() == "" || c.get("postgresql.data_dir").text() == "" {
 		return Result{}, errors.New("not a Patroni node configuration: scope or postgresql.data_dir is missing; " +

@@ -65,9 +65,11 @@ func TestExposure(t *testing.T) {
 			problems, err := in.exposure(t.Context())
 			require.Equal(t, refuses && want != "", err != nil, "%s: %v", settings, err)
 			var keys string
+			var keysSb68 strings.Builder
 			for _, problem := range append(problems, problemsOf(err)...) {
-				keys += problem.Key
+				keysSb68.WriteString(problem.Key)
 			}
+			keys += keysSb68.String()
 			require.Equal(t, want, keys, settings)
 		}
 		judge(true)

@@ -30,8 +30,10 @@ func upgraderWith(t *testing.T, reuse string, agents ...http.HandlerFunc) *upgra
 		}
 		server.Start()
 		t.Cleanup(server.Close)
-		member := record.Host{Name: name}
-		member.Value = record.Member{APIURL: server.URL, Received: 100, Replayed: 100}
+		member := record.Host{
+			Name:  name,
+			Value: record.Member{APIURL: server.URL, Received: 100, Replayed: 100},
+		}
 		u.records.Members = append(u.records.Members, member)
 		u.records.Quorum.Value.Members = append(u.records.Quorum.Value.Members, quorum.Member{Node: name})
 		u.nodes[name] = Readiness{Reuse: reuse}

@@ -67,7 +67,7 @@ func Detach(user host.User, dir string) error {
 	}
 	var b strings.Builder
 	b.WriteString(WithoutLocations(text) + detachedMark)
-	files := Files{Config: Config{DataDir: dir}}
+	files := Files{DataDir: dir}
 	for _, setting := range append(files.locationOverrides(), []Setting{
 		{"listen_addresses", ""},
 		{"port", "55432"},

@@ -40,7 +40,7 @@ func TestOverride(t *testing.T) {
 		{"post_auth_delay", "0s", ""},
 		{"pre_auth_delay", "1min", "0"},
 	} {
-		c := &Files{Config: Config{Version: 190000, StreamTimeout: 8 * time.Second, Logger: slog.New(slog.DiscardHandler)}, Parameters: map[string]string{strings.ToUpper(tc.name): tc.value}}
+		c := &Files{Version: 190000, StreamTimeout: 8 * time.Second, Logger: slog.New(slog.DiscardHandler), Parameters: map[string]string{strings.ToUpper(tc.name): tc.value}}
 		written := func(file string) string {
 			for _, line := range c.override(file) {
 				if line.Name == tc.name {

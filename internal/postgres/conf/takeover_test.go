@@ -10,7 +10,7 @@ import (
 
 func TestKeepParameters(t *testing.T) {
 	t.Parallel()
-	c := &Files{Config: Config{DataDir: t.TempDir(), Version: 150000, Logger: slog.New(slog.DiscardHandler)}}
+	c := &Files{DataDir: t.TempDir(), Version: 150000, Logger: slog.New(slog.DiscardHandler)}
 	included := map[string]string{
 		"wal_keep_size":          "1GB",   // a default would replace it
 		"work_mem":               "8MB",   // it survives anyway

@@ -47,7 +47,7 @@ func TestCheckTLS(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			files := Files{Config: Config{DataDir: t.TempDir(), Version: tt.version * 10000, TLS: tt.tls, RequireTLS: true}, Parameters: tt.parameters}
+			files := Files{DataDir: t.TempDir(), Version: tt.version * 10000, TLS: tt.tls, RequireTLS: true, Parameters: tt.parameters}
 			if tt.file != "" {
 				require.NoError(t, os.WriteFile(filepath.Join(files.DataDir, MainFile), []byte(tt.file), 0o600))
 			}

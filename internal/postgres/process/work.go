@@ -49,10 +49,10 @@ func childrenOf(postmaster int) (children []titled) {
 		if p.Parent != postmaster || !p.Alive() {
 			continue
 		}
-		found := titled{Auxiliary: Auxiliary{PID: p.PID, Asleep: p.State == 'S'}}
+		found := titled{PID: p.PID, Asleep: p.State == 'S'}
 		title := strings.Join(procfs.Arguments(p.PID), " ") // "postgres: [cluster_name: ]kind [activity]"
-		if at := strings.LastIndex(title, ": "); at >= 0 {
-			kind, activity, _ := strings.Cut(title[at+2:], " ")
+		if _, after, ok := strings.CutLast(title, ": "); ok {
+			kind, activity, _ := strings.Cut(after, " ")
 			found.kind = kind
 			found.Activity = strings.TrimSpace(activity)
 		}

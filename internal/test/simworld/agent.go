@@ -118,8 +118,8 @@ func (a *Agent) Exchange(ctx context.Context, kind, key string, begin func(t *Ta
 	a.tasks = append(a.tasks, t)
 	w.Mu.Unlock()
 	w.Arrive(&Arrival{
-		Identity: Identity{Host: a.Host.Name, Life: a.Life, Kind: kind, Key: key},
-		Enter:    func(id ID) { begin(t, id) },
+		Host: a.Host.Name, Life: a.Life, Kind: kind, Key: key,
+		Enter: func(id ID) { begin(t, id) },
 	})
 	select {
 	case <-t.done:

@@ -117,7 +117,7 @@ func (c *Clock) arm(d time.Duration, what string, fire func()) *clock.Timer {
 	handle := c.base.AfterFunc(Never, func() {})
 	mono, _ := c.elapsed()
 	t := &timer{host: c.host, after: d, deadline: mono + d, handle: handle, fire: fire}
-	a := &Arrival{Identity: Identity{Host: c.host.Name, Kind: kindTimer, Key: what, after: d}}
+	a := &Arrival{Host: c.host.Name, Kind: kindTimer, Key: what, after: d}
 	if c.agent != nil {
 		a.Life = c.agent.Life
 	}

@@ -120,7 +120,7 @@ func (t *Injector) Hook(a *Agent, point string) {
 			continue
 		}
 		t.world.Arrive(&Arrival{
-			Identity: Identity{Host: a.Host.Name, Life: a.Life, Kind: "incident", Key: strike.Verb, Nth: k},
+			Host: a.Host.Name, Life: a.Life, Kind: "incident", Key: strike.Verb, Nth: k,
 			Enter: func(id ID) {
 				t.world.After(0, id, func() string { return fmt.Sprintf("--- %s", strike) }, func() { t.Strike(strike) })
 			},
@@ -132,7 +132,7 @@ func (t *Injector) Hook(a *Agent, point string) {
 func (t *Injector) restart(h *Host, i Incident) {
 	w := t.world
 	w.Arrive(&Arrival{
-		Identity: Identity{Host: h.Name, Kind: "incident", Key: "restart"},
+		Host: h.Name, Kind: "incident", Key: "restart",
 		Enter: func(id ID) {
 			w.Printf("--- %s (here)", i)
 			n := t.register(t.scene.Note(i, i, h.Start))

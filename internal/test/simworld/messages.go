@@ -96,7 +96,7 @@ func (m *Message) deliver(to *Agent) {
 	go func() {
 		m.Answer(to)
 		w.Arrive(&Arrival{
-			Identity: Identity{Host: to.Host.Name, Life: to.Life, Kind: "peer answer", Key: m.sender.Name},
+			Host: to.Host.Name, Life: to.Life, Kind: "peer answer", Key: m.sender.Name,
 			Enter: func(ID) {
 				if to.dead {
 					return

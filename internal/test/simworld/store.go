@@ -377,7 +377,7 @@ func (s *store) Watch(ctx context.Context, prefix string) <-chan dcs.Update {
 	w := s.agent.world
 	watch := &watch{store: s, prefix: prefix, ch: make(chan dcs.Update, 1)}
 	w.Arrive(&Arrival{
-		Identity: Identity{Host: s.agent.Host.Name, Life: s.agent.Life, Kind: "dcs watch", Key: prefix},
+		Host: s.agent.Host.Name, Life: s.agent.Life, Kind: "dcs watch", Key: prefix,
 		Enter: func(id ID) {
 			watch.id = id
 			if !watch.closed {

@@ -21,7 +21,7 @@ type turn struct {
 // mutex.
 func (a *Agent) AwaitTurn(kind, key string) {
 	w := a.world
-	t := &turn{Identity: Identity{Host: a.Host.Name, Life: a.Life, Kind: kind, Key: key}, resume: make(chan struct{})}
+	t := &turn{Host: a.Host.Name, Life: a.Life, Kind: kind, Key: key, resume: make(chan struct{})}
 	runtime.Callers(2, t.stack[:])
 	w.Mu.Lock()
 	if a.dead { // a killed agent cannot affect the run, and the driver may have finished

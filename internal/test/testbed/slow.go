@@ -46,7 +46,7 @@ func (n *Net) Slow(ctx context.Context, by, jitter time.Duration, cuts ...Cut) (
 		if err != nil {
 			return nil, fmt.Errorf("slow links: %w", err)
 		}
-		added = append(added, &delayRule{lag: lag{by: by, jitter: jitter, ports: c.Ports}, routes: routes(from, to, c.OneWay)})
+		added = append(added, &delayRule{by: by, jitter: jitter, ports: c.Ports, routes: routes(from, to, c.OneWay)})
 	}
 	n.slow = append(n.slow, added...)
 	if err := n.rewire(ctx); err != nil {

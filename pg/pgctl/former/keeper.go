@@ -66,7 +66,7 @@ func New(cfg Config) (*Keeper, error) {
 	if err != nil {
 		return nil, err
 	}
-	files := &conf.Files{Config: conf.Config{DataDir: cfg.DataDir, User: user, Logger: cfg.Logger}}
+	files := &conf.Files{DataDir: cfg.DataDir, User: user, Logger: cfg.Logger}
 	directory := swap.New(swap.Config{DataDir: cfg.DataDir, StateDir: cfg.StateDir, User: user, Logger: cfg.Logger}, files)
 	return &Keeper{cfg: cfg, user: user, swap: directory}, nil
 }

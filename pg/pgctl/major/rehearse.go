@@ -179,9 +179,9 @@ func (r *rehearsal) isolate(dir string, version int) error {
 
 // files returns the generator of the configuration files in a data directory.
 func (r *rehearsal) files(dir string, version int) *conf.Files {
-	return &conf.Files{Config: conf.Config{
+	return &conf.Files{
 		DataDir: dir, Version: version, User: r.user, Superuser: r.cfg.Superuser, Logger: slog.New(slog.DiscardHandler),
-	}}
+	}
 }
 
 // ownFiles returns the component that carries the node's configuration files and certificates from

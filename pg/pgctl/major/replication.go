@@ -53,7 +53,7 @@ func querySlots(ctx context.Context, s *client.Session) ([]slot, error) {
 		}
 		slots[i] = slot{
 			name: row[0], database: row[1], plugin: row[2], active: row[3] == "t", invalid: row[4] == "t",
-			Slot: wal.Slot{Database: uint32(database), Restart: restart, Confirmed: confirmed},
+			Database: uint32(database), Restart: restart, Confirmed: confirmed,
 		}
 	}
 	return slots, nil

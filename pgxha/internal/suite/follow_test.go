@@ -174,7 +174,7 @@ func TestPrimaryIsFoundWithoutALeader(t *testing.T) {
 	f.announce(agent, f.server, 1, watch.Draining)
 	held := f.startQuery()
 	f.awaitWaiting(1)
-	agent.set(watch.Report{Server: watch.Server{Node: "replica"}})
+	agent.set(watch.Report{Node: "replica"})
 	require.Equal(t, f.server.Port(), <-held)
 }
 
@@ -192,7 +192,7 @@ func TestReadIsNeverStale(t *testing.T) {
 	require.NoError(t, err)
 	after, err := f.insert(ctx, 2)
 	require.NoError(t, err)
-	second.set(watch.Report{Server: watch.Server{Node: "r", Address: diverged.Address(), State: watch.Open}, Role: watch.RoleReplica})
+	second.set(watch.Report{Node: "r", Address: diverged.Address(), State: watch.Open, Role: watch.RoleReplica})
 	f.awaitStat("the replica", func(stat pgxha.Stat) bool { return stat.Replicas == 1 })
 
 	read := func(ctx context.Context, token pgxha.Token) (port int, err error) {

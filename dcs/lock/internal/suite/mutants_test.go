@@ -57,9 +57,9 @@ func runPattern(names []string) string {
 
 // cutLast splits a test name at its last slash.
 func cutLast(name string) (before, after string, found bool) {
-	i := strings.LastIndexByte(name, '/')
-	if i < 0 {
+	before, after, ok := strings.CutLast(name, "/")
+	if !ok {
 		return name, "", false
 	}
-	return name[:i], name[i+1:], true
+	return before, after, true
 }

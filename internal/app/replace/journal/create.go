@@ -37,7 +37,7 @@ func (n *Node) Create(ctx context.Context, store dcs.Store, keys record.Keys, w 
 		Format:  record.Format,
 		Version: 1,
 		Nonce:   nonce,
-		Config:  quorum.Config{Mode: quorum.Mode(n.cfg.Mode), Primary: r.Member, AwaitReplica: true},
+		Mode:    quorum.Mode(n.cfg.Mode), Primary: r.Member, AwaitReplica: true,
 	}
 	state := record.FailoverState{
 		Format: record.Format, ID: 1, Nonce: nonce, Phase: record.PhaseTaken, Manager: r.Member.Node,

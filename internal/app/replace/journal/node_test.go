@@ -102,7 +102,7 @@ func records(t *testing.T, cluster string, restores uint64, finished string) rec
 	now := record.Cluster{Keys: keys}
 	now.Initialize.Value = "7"
 	now.Failover.Value = record.FailoverState{ID: term, Nonce: nonce}
-	now.Quorum.Value = record.Quorum{Version: term, Nonce: nonce, Config: quorum.Config{Primary: quorum.Member{Node: "a", Incarnation: nonce}}}
+	now.Quorum.Value = record.Quorum{Version: term, Nonce: nonce, Primary: quorum.Member{Node: "a", Incarnation: nonce}}
 	now.History.Value = record.History{{ID: 1, Primary: "a", Timeline: 1, At: cluster, Cause: record.CauseCreated}}
 	for id := uint64(2); id <= term; id++ {
 		now.History.Value = now.History.Value.With(record.Term{ID: id, Primary: "a", Timeline: 1, At: cluster, Cause: record.CauseReplaced})

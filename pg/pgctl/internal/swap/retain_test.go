@@ -36,7 +36,7 @@ func newRetainFixture(t *testing.T, inside bool) (d *Directory, disks string) {
 		put(t, insidePath(cfg.DataDir, "earlier"), map[string]string{"PG_VERSION": "14"})
 		put(t, insidePath(filepath.Join(disks, "wal"), "earlier"), map[string]string{"00": "earlier"})
 	}
-	return New(cfg, &conf.Files{Config: conf.Config{DataDir: cfg.DataDir, Logger: cfg.Logger}}), disks
+	return New(cfg, &conf.Files{DataDir: cfg.DataDir, Logger: cfg.Logger}), disks
 }
 
 // TestInterruptedRetain crashes the controller before each side effect of Retain. After a repair,
