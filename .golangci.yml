@@ -106,6 +106,7 @@ linters:
     gosec:
       excludes:
         - G104 # errcheck already reports unhandled errors, with better exceptions
+        - G404 # math/rand serves only jitter and simulations, and gosec reports it inconsistently between runs
     govet:
       enable-all: true
       disable:
