@@ -7,7 +7,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/hatest"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/internal/test/workload"
 )
