@@ -47,8 +47,8 @@ type settings struct {
 	node interface {
 		Reconfigure(s ha.Settings) error
 	}
-	status        func() ha.NodeStatus // may be nil
-	operator      *admin.Operator      // writes the cluster-wide record
+	status        func() ha.NodeStatus
+	operator      *admin.Operator // writes the cluster-wide record
 	peerAPI       *peerAPI
 	configCache   localnode.ConfigCache
 	service       *service
@@ -58,11 +58,12 @@ type settings struct {
 	retryInterval time.Duration
 
 	// The following fields are owned by the goroutine that calls run.
-	base    *config.Config // the last accepted file, environment and flags
-	running *config.Config // the configuration in effect
-	cached  localnode.CachedConfig
-	state   record.ConfigState
-	waiting *attempt // a change that must be retried
+	base      *config.Config // the last accepted file, environment and flags
+	running   *config.Config // the configuration in effect
+	cached    localnode.CachedConfig
+	state     record.ConfigState
+	waiting   *attempt // a change that must be retried
+	postponed bool     // a rejected record waits for the server to run
 	// certificate is the one that all components have loaded. Publishing it revokes its predecessors.
 	certificate *record.NodeCertificate
 
@@ -144,6 +145,10 @@ func (s *settings) run(ctx context.Context, hangups <-chan struct{}) {
 			call()
 		case <-timer.C:
 			s.checkAlterSystem(ctx)
+			if s.postponed && s.serverRuns() {
+				s.postponed = false
+				s.recheckRecord()
+			}
 			if s.waiting == nil && !s.archiveDefaultChanged(ctx) {
 				break
 			}
@@ -188,9 +193,6 @@ func sameVersion(a, b record.Config) bool { return a.Version == b.Version && a.N
 
 // archiveDefaultChanged calls localnode.UpdateArchiveMark.
 func (s *settings) archiveDefaultChanged(ctx context.Context) bool {
-	if s.status == nil {
-		return false
-	}
 	changed, err := localnode.UpdateArchiveMark(s.running, s.status())
 	if err != nil {
 		s.logger.WarnContext(ctx, "could not update the default of archive_timeout", "error", err)
@@ -225,11 +227,19 @@ func (s *settings) onRecord(ctx context.Context, info ha.ConfigInfo) {
 		s.refuse(ctx, info.Record.Value, err)
 		return
 	}
+	// Only a running server can validate access rules, and invalid rules keep it from starting.
+	if s.cached.Refuses(stored) && !s.serverRuns() {
+		s.postponed = true
+		s.publish(s.cached.Refused.Problem)
+		return
+	}
 	next.stored = stored
 	if err := s.apply(ctx, next); err != nil {
 		s.reportFailure(ctx, next, err)
 	}
 }
+
+func (s *settings) serverRuns() bool { return s.status().Server.Process == pg.ProcessRunning }
 
 // reportFailure reports a configuration that was rejected permanently.
 func (s *settings) reportFailure(ctx context.Context, next attempt, err error) {

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -80,6 +81,7 @@ type settingsFixture struct {
 	dir      string
 	env      []string
 	log      *testlog.Buffer
+	stopped  atomic.Bool // the server is not running
 }
 
 // startSettings starts a fixture with the configuration from env and the record in store.
@@ -91,6 +93,12 @@ func startSettings(t *testing.T, store dcs.Store, dir string, env ...string) *se
 	start := localnode.ChooseConfig(t.Context(), load(t, dir, env...), store, logger)
 	p.settings = newSettings(logger, start)
 	p.controller, p.node, p.retryInterval = recordedServer{p.recorder}, recordedNode{p.recorder, p.received}, time.Millisecond
+	p.status = func() (status ha.NodeStatus) {
+		if !p.stopped.Load() {
+			status.Server.Process = pg.ProcessRunning
+		}
+		return status
+	}
 	p.service = newService(logger, ha.Timing{}.Defaults())
 	p.read = func() (*config.Config, error) { return load(t, dir, p.env...), nil }
 	p.cacheInitial(t.Context(), start.Loaded)
@@ -217,8 +225,8 @@ func TestRejectedRecord(t *testing.T) {
 	require.EqualValues(t, 99, startSettings(t, stubStore{err: dcs.ErrUnavailable}, dir).next(t).MaxLag, "the record read at startup is cached too")
 }
 
-// TestRejectedRecordAfterRestart verifies that a restart does not retry a rejected record, and that
-// a corrupt cache file does not prevent startup.
+// TestRejectedRecordAfterRestart verifies that a restart retries a rejected record only on a running
+// server, and that a corrupt cache file does not prevent startup.
 func TestRejectedRecordAfterRestart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -228,9 +236,16 @@ func TestRejectedRecordAfterRestart(t *testing.T) {
 	p.next(t)
 	p.notifyRecord(bad)
 	require.Regexp(t, "^version 4: ", p.next(t).Config.Problem)
-	again := startSettings(t, stubStore{record: &bad.Record.Value}, dir).next(t)
-	require.EqualValues(t, 1<<20, again.MaxLag)
-	require.Regexp(t, "^version 4: ", again.Config.Problem)
+	p = startSettings(t, stubStore{record: &bad.Record.Value}, dir)
+	p.stopped.Store(true) // A stopped server accepts any access rule.
+	p.notifyRecord(bad)
+	for range 2 { // at the start, and after the node has read the record
+		again := p.next(t)
+		require.EqualValues(t, 1<<20, again.MaxLag)
+		require.Regexp(t, "^version 4: ", again.Config.Problem)
+	}
+	p.stopped.Store(false)
+	require.EqualValues(t, 88, p.next(t).MaxLag, "a newer pghad or PostgreSQL may accept the record")
 
 	path := filepath.Join(dir, "data.pghad", "cluster-config.json")
 	require.NoError(t, os.WriteFile(path, []byte("{"), 0o600))

@@ -19,8 +19,8 @@ import (
 // the store is unavailable, even after a restart.
 type CachedConfig struct {
 	Accepted record.Config `json:"accepted"`
-	// Refused is the version that this node rejected, or the zero value. A restart does not retry
-	// that version.
+	// Refused is the version that this node rejected, or the zero value. After a restart, the node
+	// retries that version only once its server runs.
 	Refused record.ConfigState `json:"refused"`
 	// Held, unless it is nil, has the access rules and parameters that stay in effect instead of those
 	// of Accepted, which came from an unprotected store.
@@ -64,11 +64,11 @@ func (k CachedConfig) HeldProblem() string {
 		return ""
 	}
 	return admin.ConfigProblem(k.Accepted.Version, "the store is unprotected, so its changes of "+exposure.AccessKeys+" wait; "+
-		"review them with pghad show-config --record, and then protect the store or set trusted_network: true")
+		"review them with pghad show-config --record --show-secrets, and then protect the store or set trusted_network: true")
 }
 
-// refuses reports whether the stored record is the version that this node rejected.
-func (k CachedConfig) refuses(stored record.Config) bool {
+// Refuses reports whether the stored record is the version that this node rejected.
+func (k CachedConfig) Refuses(stored record.Config) bool {
 	return stored.Version == k.Refused.Version && stored.Nonce == k.Refused.Nonce && stored.Version > 0
 }
 

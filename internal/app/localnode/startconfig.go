@@ -50,7 +50,7 @@ func ChooseConfig(ctx context.Context, base *config.Config, store dcs.Store, log
 	} else {
 		stored, readErr = ChooseRecord(start.Cached.Accepted, read, readErr)
 	}
-	if readErr == nil && start.Cached.refuses(stored) {
+	if readErr == nil && start.Cached.Refuses(stored) {
 		readErr = errors.New(start.Cached.Refused.Problem)
 		stored = start.Cached.Accepted
 	}
