@@ -463,7 +463,10 @@ func (e *configEdit) await(ctx context.Context, version uint64, changes []config
 	}
 	var refusing []string
 	for _, node := range view.Nodes {
-		if node.Rejects(version) {
+		switch {
+		case node.Rejects(version) && node.Version == version:
+			refusing = append(refusing, "node "+node.Name+" has applied it only in part")
+		case node.Rejects(version):
 			refusing = append(refusing, fmt.Sprintf("node %s could not apply it: %s", node.Name, node.Problem))
 		}
 	}

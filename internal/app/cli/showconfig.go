@@ -111,7 +111,9 @@ func (a *app) showNodeConfig(ctx context.Context, flags showConfigFlags) error {
 	if flags.explain {
 		fmt.Fprintf(a.Out, "%s%s", recordHeader(view), nodeLines(view))
 	}
-	if own.Name != "" && (own.Version != view.Record.Value.Version || own.Problem != "") {
+	if own.Version == view.Record.Value.Version && own.Problem != "" {
+		a.sayf("warning: some of the following values are not in effect on node %s: %s", own.Name, own.Problem)
+	} else if own.Name != "" && own.Version != view.Record.Value.Version {
 		a.sayf("warning: node %s has applied version %d of the cluster-wide configuration, but the current version is %d: %s",
 			own.Name, own.Version, view.Record.Value.Version, cmp.Or(own.Problem, "the node has not read it yet"))
 	}
@@ -223,6 +225,9 @@ func nodeLines(view admin.ConfigView) string {
 	var text strings.Builder
 	for _, n := range view.Nodes {
 		fmt.Fprintf(&text, "# node %s has applied version %d", n.Name, n.Version)
+		if n.Rejects(n.Version) {
+			text.WriteString(" in part")
+		}
 		if n.Problem != "" {
 			fmt.Fprintf(&text, "; %s", strings.Join(strings.Fields(n.Problem), " "))
 		}

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strings"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/certs"
 )
 
 // ErrStoreUnavailable is returned by Check if it found no problem except that the store is
@@ -51,7 +53,7 @@ func Check(ctx context.Context, cfg *config.Config, logger *slog.Logger) ([]conf
 func describeStoreFailure(cfg *config.Config, cause error) (config.Problem, error) {
 	const key = "dcs.endpoints"
 	switch {
-	case errors.Is(cause, dcs.ErrDenied):
+	case errors.Is(cause, dcs.ErrDenied), strings.Contains(cause.Error(), certs.ErrRevoked.Error()): // etcd passes on only the text
 		return cfg.Remark(key, "the store denied access to this node: "+cause.Error()), ErrStoreUnavailable
 	case cfg.DCS.Type == config.StoreEmbedded:
 		return cfg.Remark(key, "embedded etcd is not responding, which is expected until pghad runs on a majority of its members: "+cause.Error()), nil

@@ -1,6 +1,7 @@
 package preflight
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -208,4 +210,14 @@ func TestCheckOthers(t *testing.T) {
 	require.Len(t, warnings, 2)
 	require.Contains(t, warnings[0].String()+warnings[1].String(), "already running on db7:/var/lib/pghad")
 	require.Contains(t, warnings[0].String()+warnings[1].String(), "1m0s on other")
+}
+
+func TestRevokedNodeFailsTheCheck(t *testing.T) {
+	t.Parallel()
+	cfg := load(t, t.TempDir())
+	cfg.DCS.Type = config.StoreEmbedded
+	_, err := describeStoreFailure(cfg, dcs.ErrUnavailable)
+	require.NoError(t, err, "the embedded etcd may not have been started yet")
+	_, err = describeStoreFailure(cfg, fmt.Errorf("%w: %s", dcs.ErrUnavailable, certs.ErrRevoked.Error()))
+	require.ErrorIs(t, err, ErrStoreUnavailable)
 }
