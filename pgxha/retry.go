@@ -102,5 +102,5 @@ func sqlState(err error) string {
 // backoff waits for a random time whose limit doubles with each try, from 4 ms to 256 ms. It returns
 // false if ctx ends first.
 func backoff(ctx context.Context, try int) bool {
-	return sleep(ctx, rand.N(4*time.Millisecond<<min(try, 6))) //nolint:gosec // jitter
+	return sleep(ctx, rand.N(4*time.Millisecond<<min(try, 6)))
 }

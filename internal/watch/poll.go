@@ -209,7 +209,7 @@ func (r activityReader) Read(p []byte) (int, error) {
 
 // sleep waits for a random time between d/2 and d, so that watchers do not act in lockstep.
 func sleep(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d/2 + rand.N(d/2)) //nolint:gosec // jitter needs no secure source
+	timer := time.NewTimer(d/2 + rand.N(d/2))
 	defer timer.Stop()
 	select {
 	case <-timer.C:

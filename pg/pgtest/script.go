@@ -33,7 +33,7 @@ type script struct {
 // drawScript generates the script for a seed. The result is deterministic.
 func drawScript(seed uint64) (*recipe, error) {
 	s := &script{
-		rand:  rand.New(rand.NewPCG(seed, 0)), //nolint:gosec // deterministic by design
+		rand:  rand.New(rand.NewPCG(seed, 0)),
 		names: []string{"n1", "n2", "n3"},
 	}
 	s.lines = []string{fmt.Sprintf("# Random script %d.", seed), "servers " + strings.Join(s.names, " ")}

@@ -31,7 +31,7 @@ func (v verdict) String() string {
 // one seed per step. Each attempt takes the best schedule so far and picks new seeds starting a
 // random number of steps before its first mismatch.
 func explain(t *trace, without []Rule, budget int) verdict {
-	r := rand.New(rand.NewPCG(1, 2)) //nolint:gosec // deterministic by design
+	r := rand.New(rand.NewPCG(1, 2))
 	seeds := make([]uint64, len(t.seen))
 	var v verdict
 	furthest := -1

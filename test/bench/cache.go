@@ -173,7 +173,7 @@ func (c *cluster) startReaders(ctx context.Context) (*readers, error) {
 func (r *readers) request(ctx context.Context) {
 	ids := make([]int, rowsPerRead)
 	for i := range ids {
-		ids[i] = rand.N(hotRows) //nolint:gosec // not a secret
+		ids[i] = rand.N(hotRows)
 	}
 	_, err := r.pool.Exec(ctx, "SELECT sum(n) FROM item WHERE id = ANY($1)", ids)
 	var commits []time.Duration

@@ -60,7 +60,7 @@ func (p *play) perform(ctx context.Context, s scenario, every time.Duration) (er
 // awaitRandomPhase lets the clients write for a random time, so that the next fault is not
 // synchronized with the agents' timers.
 func (c *cluster) awaitRandomPhase(ctx context.Context) error {
-	return timectx.Pause(ctx, steady+rand.N(c.loop)) //nolint:gosec // not used for security
+	return timectx.Pause(ctx, steady+rand.N(c.loop))
 }
 
 // recordOutage records the downtime observed so far. Later interruptions are not counted.

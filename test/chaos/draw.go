@@ -61,7 +61,7 @@ func newPlan(o options, families []string) hatest.Plan {
 		Retry: 200 * time.Millisecond, Timing: timingOn(o.store), Mode: o.mode, Guard: true,
 		Network: hatest.Network{LatencyMin: 100 * time.Microsecond, LatencyMax: 2 * time.Millisecond, Tail: 50 * time.Millisecond},
 	}
-	d := &draw{Rand: rand.New(rand.NewPCG(o.seed, 0)), plan: &p} //nolint:gosec // the plan must be reproducible from its seed
+	d := &draw{Rand: rand.New(rand.NewPCG(o.seed, 0)), plan: &p}
 	faulty := o.duration - warmUp - calmTime*time.Duration(len(families)/faultsPerRound)
 	every := min(max(faulty/time.Duration(max(len(families), 1)), minFaultInterval), faultInterval)
 	var deck []string

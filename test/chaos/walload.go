@@ -23,7 +23,7 @@ const (
 
 // writeWAL runs rounds of the WAL load until ctx is done. Faults interrupt many of them.
 func (r *runner) writeWAL(ctx context.Context) {
-	random := rand.New(rand.NewPCG(r.plan.Seed, 0)) //nolint:gosec // reproducible by design
+	random := rand.New(rand.NewPCG(r.plan.Seed, 0))
 	for ctx.Err() == nil {
 		_ = r.walRound(ctx, random) // the load remembers what was acknowledged
 		pause(ctx, roundPause)

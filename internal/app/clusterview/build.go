@@ -10,7 +10,6 @@ import (
 
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/warn"
@@ -23,20 +22,18 @@ func Build(namespace, cluster string, reading clusterstate.Reading) View {
 	records := reading.Cluster
 	v := View{
 		unverified: reading.Probes.Inconclusive(), shortNames: clusterstate.ShortNames(records),
-		View: view.View{
-			Namespace:    namespace,
-			Cluster:      cluster,
-			SystemID:     records.Initialize.Value,
-			Leader:       records.Leader.Holder,
-			Timeline:     records.Timeline.Value,
-			Quorum:       buildQuorum(records),
-			Election:     buildElection(records),
-			Switchover:   buildSwitchover(records),
-			Maintenance:  buildMaintenance(records),
-			Data:         buildData(records),
-			Nodes:        []Node{},
-			LogicalSlots: clusterstate.LogicalSlots(records),
-		},
+		Namespace:    namespace,
+		Cluster:      cluster,
+		SystemID:     records.Initialize.Value,
+		Leader:       records.Leader.Holder,
+		Timeline:     records.Timeline.Value,
+		Quorum:       buildQuorum(records),
+		Election:     buildElection(records),
+		Switchover:   buildSwitchover(records),
+		Maintenance:  buildMaintenance(records),
+		Data:         buildData(records),
+		Nodes:        []Node{},
+		LogicalSlots: clusterstate.LogicalSlots(records),
 	}
 	v.Verdict, v.Health = assess(reading)
 	v.Problems, v.CodedProblems = problems(records, reading.Problems...)

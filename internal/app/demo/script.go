@@ -170,7 +170,7 @@ func (p *play) perform(ctx context.Context, o Options) error {
 		return err
 	}
 	// The random delay keeps the phase of the nodes' timers from biasing the measurement.
-	if err := timectx.Pause(ctx, p.steady()+rand.N(p.timing.RenewEvery)); err != nil { //nolint:gosec // not used for security
+	if err := timectx.Pause(ctx, p.steady()+rand.N(p.timing.RenewEvery)); err != nil {
 		return err
 	}
 	if err := p.sabotage(ctx, o); err != nil {

@@ -50,7 +50,7 @@ func Free(n int) ([]int, error) {
 	ports := make([]int, 0, n)
 	var last error
 	for tries := 0; len(ports) < n && tries < 1000; tries++ {
-		port := lowestPort + rand.IntN(end-lowestPort) //nolint:gosec // not a secret
+		port := lowestPort + rand.IntN(end-lowestPort)
 		if _, given := handedOut.ports[port]; given {
 			continue
 		}

@@ -29,7 +29,7 @@ func NoiseStream(seed uint64, purpose string) Noise { return newNoise(streamSeed
 // Rand returns a sequential generator for one purpose, such as generating a plan.
 func Rand(seed uint64, purpose string) *rand.Rand {
 	first := streamSeed(seed, purpose)
-	return rand.New(rand.NewPCG(first, splitMix(first))) //nolint:gosec // must be reproducible
+	return rand.New(rand.NewPCG(first, splitMix(first)))
 }
 
 func streamSeed(seed uint64, purpose string) uint64 {

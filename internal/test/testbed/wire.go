@@ -83,7 +83,7 @@ func (w *wire) delay(f flow) time.Duration {
 		}
 		delay += lag.by
 		if lag.jitter > 0 {
-			delay += rand.N(lag.jitter) //nolint:gosec // not a secret
+			delay += rand.N(lag.jitter)
 		}
 	}
 	return delay

@@ -76,7 +76,7 @@ func (t *Traffic) write(running context.Context, client int, route string, pool 
 	defer ticker.Stop()
 	for last := time.Now(); running.Err() == nil; <-ticker.C {
 		ctx, cancel := context.WithTimeout(t.tb.Context(), requestTimeout)
-		id, began := rand.Int64(), time.Now() //nolint:gosec // not a secret
+		id, began := rand.Int64(), time.Now()
 		_, err := pool.Exec(ctx, "INSERT INTO traffic VALUES ($1)", pgx.QueryExecModeExec, id)
 		cancel()
 		t.mu.Lock()
