@@ -232,10 +232,10 @@ func (c *busyCluster) event(perform func(*traffic.Traffic)) error {
 	return failures
 }
 
-// finish runs --finish, and waits until no old data is left on any volume.
-func (c *cluster) finish(options ...string) {
+// finish runs a command with --finish, and waits until no old data is left on any volume.
+func (c *cluster) finish(command string, options ...string) {
 	c.tb.Helper()
-	c.Must("n1", append([]string{"upgrade", "--finish", "--yes"}, options...)...)
+	c.Must("n1", append([]string{command, "--finish", "--yes"}, options...)...)
 	current := c.tool("cat", "data/PG_VERSION")
 	c.await("the old data to be deleted", func(context.Context) error {
 		const script = `find ../n? -name '*former-*' -o -name '*.made*' -o -name '*.seed' -o -name 'PG_1*' ! -name "PG_$0_*" 2>/dev/null | head -n 5`

@@ -62,7 +62,7 @@ func TestUpgradeKeepsEverything(t *testing.T) {
 			t.Run(fmt.Sprint(major, "-", i), func(t *testing.T) {
 				c := startBusy(t, layout{major: major})
 				c.upgradeOnline()
-				c.finish()
+				c.finish("upgrade")
 			})
 		}
 	}
@@ -84,7 +84,7 @@ func TestUpgradeAfterUndo(t *testing.T) {
 		c.sql("SELECT pg_logical_emit_message(false, 'test', ''), pg_switch_wal()")
 	}
 	c.undo()
-	c.finish()
+	c.finish("upgrade")
 	c.upgradeOnline()
 }
 
@@ -93,7 +93,7 @@ func TestUpgradeWithPgBackRest(t *testing.T) {
 	c := startBusy(t, layout{major: 17, pgBackRest: true, cloneCommand: true})
 	c.upgradeOnline()
 	c.undo()
-	c.finish()
+	c.finish("upgrade")
 }
 
 // TestUpgradeDetectsWrites modifies a table while pg_upgrade runs the old version, and then the new one.
@@ -168,7 +168,7 @@ func TestUpgradeChecksEveryNode(t *testing.T) {
 	_, err := c.Run("n2", "upgrade", "--finish", "--yes")
 	c.requireExit(1, err)
 	require.Contains(t, c.Must("n2", "list"), "unarchived_wal")
-	c.finish("--allow-data-loss")
+	c.finish("upgrade", "--allow-data-loss")
 	c.awaitOldWAL()
 }
 
@@ -192,7 +192,7 @@ func TestUpgradeOfEarlierRelease(t *testing.T) {
 				c.Must(first, "upgrade", "--undo", "--yes")
 			}
 			c.startAll(first)
-			c.finish()
+			c.finish("upgrade")
 			c.requireVersion(version)
 			clients.RequireDurable()
 			c.requireRecoverable(old, clients.Acknowledged(time.Time{}, time.Now()))
@@ -228,7 +228,7 @@ func TestRestoreKeepsEverything(t *testing.T) {
 			require.NoError(t, errors.Join(err, p.Wait()))
 			repair(c, p.output)
 		}))
-		c.finish()
+		c.finish("restore")
 	})
 	t.Run("offline", func(t *testing.T) {
 		c := startBusy(t, layout{major: 17})
@@ -247,6 +247,6 @@ func TestRestoreKeepsEverything(t *testing.T) {
 			c.startAll(primary)
 			repair(c, output)
 		})
-		c.finish()
+		c.finish("restore")
 	})
 }
