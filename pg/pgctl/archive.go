@@ -91,10 +91,14 @@ func (a *archiver) archiveCommand() string {
 	dataDir := "'" + escape.Replace(a.cfg.DataDir) + "'"
 	permit := "'" + escape.Replace(a.archivePermit()) + "'"
 	script := "'" + escape.Replace(a.statePath(archiveScript)) + "'"
+	tool := ""
+	if strings.Contains(a.archiving.Load().Command, "pgbackrest") {
+		tool = ": pgbackrest; " // It refuses to take a backup unless archive_command contains its name.
+	}
 	// A copy of the data inherits this command, and finds the primary's permit on the same host. The
 	// test -ef compares inodes, so the path may contain symbolic links.
-	return fmt.Sprintf(`[ . -ef %s ] && p=$(cat %s 2>/dev/null) && { [ "$p" = %s ] || [ "$p" -gt "$(date +%%%%s)" ]; } || exit %d`+"\npghad_path='%%p' pghad_file='%%f'; . %s",
-		dataDir, permit, archiveOpen, notPermitted, script)
+	return fmt.Sprintf(`[ . -ef %s ] && p=$(cat %s 2>/dev/null) && { [ "$p" = %s ] || [ "$p" -gt "$(date +%%%%s)" ]; } || exit %d`+"\n%spghad_path='%%p' pghad_file='%%f'; . %s",
+		dataDir, permit, archiveOpen, notPermitted, tool, script)
 }
 
 // archiveScript is the file in the state directory that has the user's archive command. The command may

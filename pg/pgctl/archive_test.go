@@ -405,3 +405,18 @@ func TestArchiveAfterAReelection(t *testing.T) {
 	}
 	a.awaitEmptyArchiveQueue()
 }
+
+// TestArchiveCommandNamesPgBackRest verifies that pgBackRest finds its name in archive_command, which
+// its commands check and backup require, and that the setting reveals nothing else.
+func TestArchiveCommandNamesPgBackRest(t *testing.T) {
+	t.Parallel()
+	place := newArchive(t)
+	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
+		place.command(cfg)
+		cfg.Archive.Command = ": pgbackrest --key=secret; " + cfg.Archive.Command
+	})
+	shown := a.sql("SHOW archive_command")
+	require.Contains(t, shown, "pgbackrest")
+	require.NotContains(t, shown, "secret")
+	place.awaitArchived(a, a.switchSegment())
+}
