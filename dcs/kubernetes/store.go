@@ -61,7 +61,12 @@ func Open(cfg Config) (*Store, error) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	m := &configMap{client: client, cfg: cfg, ctx: ctx, path: "/api/v1/namespaces/" + url.PathEscape(cfg.Access.namespace()) + "/configmaps"}
-	store, err := object.Open(object.Config{Object: m, Name: "ConfigMap " + cfg.Access.namespace() + "/" + cfg.Name, Exposure: link.Check(), Clock: cfg.Clock})
+	store, err := object.Open(object.Config{
+		Object:   m,
+		Name:     "ConfigMap " + cfg.Access.namespace() + "/" + cfg.Name,
+		Exposure: link.Check(),
+		Clock:    cfg.Clock,
+	})
 	if err != nil {
 		cancel()
 		return nil, err

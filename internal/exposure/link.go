@@ -23,12 +23,14 @@ type Link struct {
 // Check returns an error that names the first unprotected address and what it lacks.
 func (l Link) Check() error {
 	for _, address := range l.Addresses {
-		host, encrypted := address, l.TLS
+		host := address
+		encrypted := l.TLS
 		if u, err := url.Parse(address); err == nil && strings.Contains(address, "://") {
-			host, encrypted = u.Host, u.Scheme == "https"
 			if strings.HasPrefix(u.Scheme, "unix") {
 				continue
 			}
+			host = u.Host
+			encrypted = u.Scheme == "https"
 		}
 		var lacks []string
 		if !l.Login {

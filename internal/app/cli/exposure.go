@@ -15,8 +15,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// This file tells the user early what the start of a new cluster would refuse. It leaves any other
-// problem with the store to pghad check.
+// This file lets init and migrate report an unprotected store before any node starts. pghad check
+// reports all other problems with the store.
 
 func addTrustedNetworkFlag(cmd *cobra.Command, trusted *bool) {
 	cmd.Flags().BoolVar(trusted, "trusted-network", false, "set trusted_network: only trusted hosts can reach the store and the API, so they need no login or TLS")

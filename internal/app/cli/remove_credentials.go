@@ -70,7 +70,7 @@ func (h hostCredentials) checkCAKey() error {
 		"or specify --abandon-ca-key and then create a new CA with pghad rotate ca", h.node)}
 }
 
-// reportCredentials tells the operator which access a removed host still has, and how to end it.
+// reportCredentials prints the credentials that a removed host still has, and how to change them.
 func (a *app) reportCredentials(h hostCredentials) {
 	const manual = "/usr/share/doc/pghad/docs/credentials.md"
 	known := strings.Replace(strings.Join(h.passwords, ", "), "api", "API", 1)

@@ -65,7 +65,7 @@ node has applied.`,
 	return cmd
 }
 
-// redactedNote tells the user that the output is not a complete copy.
+// redactedNote warns that the output is incomplete.
 const redactedNote = "note: some values are redacted; to save a complete copy, add --show-secrets"
 
 // writeConfig prints a node's configuration.

@@ -45,7 +45,8 @@ func (m *runningMember) Close() {
 // own listeners can reject only known serial numbers, and never close a connection that they have
 // accepted.
 func startListening(ctx context.Context, cfg *config.Config, settings embed.Config, logger *slog.Logger) (*runningMember, error) {
-	client, peer := settings.ListenClientUrls[0], settings.ListenPeerUrls[0]
+	client := settings.ListenClientUrls[0]
+	peer := settings.ListenPeerUrls[0]
 	if !settings.ClientTLSInfo.ClientCertAuth || client.Scheme != "https" || peer.Scheme != "https" {
 		server, err := embed.StartEtcd(&settings)
 		if err != nil {
