@@ -60,6 +60,7 @@ func TestAdoptionRequiresTheModule(t *testing.T) {
 	require.ErrorIs(t, a.TakeOver(a.ctx(), pgctl.Existing{}), pg.ErrUnsupported)
 	require.Equal(t, pg.HealthAlive, former.status().Health, "a refusal must not stop the server")
 	require.NoError(t, former.Stop(former.ctx(), pg.StopFast))
+	a.reopenWith(missingModule) // The first controller may not have noticed the exit yet.
 	require.ErrorIs(t, a.Adopt(a.ctx(), pgctl.Existing{}), pg.ErrUnsupported)
 }
 
