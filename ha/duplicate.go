@@ -53,7 +53,7 @@ type duplicateDetector struct {
 func (d *duplicateDetector) detect(ctx context.Context, v observation, leads bool) {
 	records := v.records
 	d.free = cmp.Or(d.free, d.cfg.Clock.Now())
-	if v.storeErr != nil {
+	if v.storeErr != nil || v.mayNotBeStray() {
 		d.free = time.Time{} // the previous owner may reconnect first
 		return
 	}

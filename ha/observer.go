@@ -62,6 +62,10 @@ func (v observation) storeIsStale() bool { return v.staleReason != "" }
 // storeIsCurrent reports whether the store is available and not stale.
 func (v observation) storeIsCurrent() bool { return v.storeErr == nil && !v.storeIsStale() }
 
+// mayNotBeStray reports whether the node counts as a stray although a record could not be decoded.
+// The other records may then look like those of another cluster, even if they are the node's own.
+func (v observation) mayNotBeStray() bool { return v.stray && len(v.records.Errs) > 0 }
+
 // silent reports whether the server may be running, but has not reported its role. That includes a
 // server that is shutting down, because any shutdown can hang, and sessions can still commit during
 // a smart shutdown.
