@@ -46,15 +46,15 @@
 // The other public packages are low-level. They stay compatible too, but a program needs them only
 // for these tasks:
 //
-//   - Managing a server without Instance or Node: ha/cascade, ha/election, ha/quorum, ha/rejoin,
-//     ha/role and ha/switchover contain the decision rules. ha/leadership, ha/localstate,
-//     ha/syncrep and ha/timing implement the types that package ha exports.
+//   - Managing a server without Instance or Node: internal/decide/cascade, internal/decide/election, ha/quorum, internal/decide/rejoin,
+//     ha/role and internal/decide/switchover contain the decision rules. ha/leadership, internal/localstate,
+//     ha/syncrep and internal/timing implement the types that package ha exports.
 //   - Sending operator commands, such as a switchover request: ha/admin.
 //   - Adding the REST API or Prometheus metrics to a Node: ha/api and ha/metrics.
 //   - Tracking the quorum of servers that another tool manages: ha/quorum, ha/syncrep and
 //     pg/pgremote.
-//   - Upgrading and replacing data directories: pg/pgctl/major and pg/pgctl/former.
-//   - Implementing a store: dcs/object builds one on a single versioned object, and dcs/dcstest is
+//   - Upgrading and replacing data directories: internal/postgres/major and internal/postgres/former.
+//   - Implementing a store: internal/object builds one on a single versioned object, and dcs/dcstest is
 //     the conformance suite.
 //   - Simulating a program that only uses locks, or PostgreSQL alone: dcs/sim and pg/pgtest.
 package pghad

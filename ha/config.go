@@ -16,7 +16,7 @@ import (
 	"github.com/pghad/pghad/ha/leadership"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/ha/rejoin"
+	"github.com/pghad/pghad/internal/decide/rejoin"
 	"github.com/pghad/pghad/pg"
 )
 

@@ -15,11 +15,11 @@ import (
 	"github.com/pghad/pghad/dcs/lock"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/internal/follow"
-	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/internal/leasing"
+	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )

@@ -3,8 +3,8 @@ package ha
 import (
 	"context"
 
-	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/internal/timectx"
 )
 

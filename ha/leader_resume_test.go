@@ -5,8 +5,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/pg"
 )
 

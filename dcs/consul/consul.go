@@ -26,8 +26,8 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/internal/recovery"
 	"github.com/pghad/pghad/dcs/internal/web"
-	"github.com/pghad/pghad/dcs/object"
 	"github.com/pghad/pghad/internal/exposure"
+	"github.com/pghad/pghad/internal/object"
 	"github.com/pghad/pghad/internal/timectx"
 )
 

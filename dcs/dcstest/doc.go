@@ -8,9 +8,6 @@
 //		})
 //	}
 //
-// This low-level package stays compatible, but most programs need only an existing store, such as
-// [github.com/pghad/pghad/dcs/etcd].
-//
 // Each case tests one clause of the contract in package dcs. A failing case explains the
 // consequence for users in one sentence. The suite avoids false alarms but can miss a defect, so
 // run it repeatedly and with -race.

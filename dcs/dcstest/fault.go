@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/dcs/internal/outcome"
+	"github.com/pghad/pghad/internal/outcome"
 )
 
 // Kind is the type of a call to a Faulty store.

@@ -10,7 +10,7 @@ import (
 	"github.com/benbjohnson/clock"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/dcs/internal/outcome"
+	"github.com/pghad/pghad/internal/outcome"
 	"github.com/pghad/pghad/internal/timectx"
 )
 

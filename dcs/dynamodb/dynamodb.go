@@ -20,8 +20,8 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/internal/aws"
 	"github.com/pghad/pghad/dcs/internal/web"
-	"github.com/pghad/pghad/dcs/object"
 	"github.com/pghad/pghad/internal/exposure"
+	"github.com/pghad/pghad/internal/object"
 	"github.com/pghad/pghad/internal/timectx"
 )
 

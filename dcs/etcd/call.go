@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/stats"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/dcs/internal/outcome"
+	"github.com/pghad/pghad/internal/outcome"
 )
 
 // healthCall names the calls that may fail on a healthy connection.

@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/dcs/internal/outcome"
+	"github.com/pghad/pghad/internal/outcome"
 )
 
 // session implements dcs.Session with an etcd lease.

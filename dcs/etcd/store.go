@@ -25,9 +25,9 @@ import (
 	"google.golang.org/grpc/backoff"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/dcs/internal/outcome"
 	"github.com/pghad/pghad/dcs/internal/recovery"
 	"github.com/pghad/pghad/internal/exposure"
+	"github.com/pghad/pghad/internal/outcome"
 )
 
 const (

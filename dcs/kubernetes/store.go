@@ -18,8 +18,8 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/internal/recovery"
 	"github.com/pghad/pghad/dcs/internal/web"
-	"github.com/pghad/pghad/dcs/object"
 	"github.com/pghad/pghad/internal/exposure"
+	"github.com/pghad/pghad/internal/object"
 )
 
 // Config configures a Store. Access and Name are required.

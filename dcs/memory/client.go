@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/dcs/internal/outcome"
+	"github.com/pghad/pghad/internal/outcome"
 )
 
 // client is one connection to a cluster.

@@ -14,10 +14,10 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/dcs/internal/outcome"
 	"github.com/pghad/pghad/dcs/internal/recovery"
 	"github.com/pghad/pghad/internal/exposure"
 	"github.com/pghad/pghad/internal/leasing"
+	"github.com/pghad/pghad/internal/outcome"
 	"github.com/pghad/pghad/internal/timectx"
 )
 

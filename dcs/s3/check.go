@@ -13,7 +13,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/internal/web"
-	"github.com/pghad/pghad/dcs/object"
+	"github.com/pghad/pghad/internal/object"
 )
 
 // Problems that Check can report.

@@ -21,8 +21,8 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/internal/aws"
 	"github.com/pghad/pghad/dcs/internal/web"
-	"github.com/pghad/pghad/dcs/object"
 	"github.com/pghad/pghad/internal/exposure"
+	"github.com/pghad/pghad/internal/object"
 )
 
 // Config configures a Store. Bucket and Key are required. Credentials come from the AWS SDK's

@@ -13,9 +13,6 @@
 //		})
 //	}
 //
-// This low-level package stays compatible, but most programs need only
-// [github.com/pghad/pghad/dcs/memory].
-//
 // [Check] runs the production code on a few simulated nodes with a simulated store, and injects
 // faults: crashes, pauses, network partitions, lost disks, store outages and writes with unknown
 // outcomes. It repeats this for many seeds, each of which takes milliseconds. A [Simulation]

@@ -8,7 +8,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/dcs/internal/outcome"
+	"github.com/pghad/pghad/internal/outcome"
 )
 
 // call describes an operation for error messages.

@@ -11,8 +11,8 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/dcs/internal/outcome"
 	"github.com/pghad/pghad/internal/exposure"
+	"github.com/pghad/pghad/internal/outcome"
 	"github.com/pghad/pghad/internal/timectx"
 )
 

@@ -5,9 +5,9 @@ import (
 	"fmt"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/election"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/decide/election"
 )
 
 // previewDeposition completes the preview of a failover that replaces a running leader.

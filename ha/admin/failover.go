@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/election"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/decide/election"
 	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"

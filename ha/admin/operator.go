@@ -13,10 +13,10 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/ha/timing"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/internal/timing"
 )
 
 // Sentinel errors of an Operator, in addition to those of package dcs. Test for them with

@@ -17,10 +17,10 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/ha/switchover"
-	"github.com/pghad/pghad/ha/timing"
+	"github.com/pghad/pghad/internal/decide/switchover"
 	"github.com/pghad/pghad/internal/test/records"
 	"github.com/pghad/pghad/internal/test/storefault"
+	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
 

@@ -6,10 +6,10 @@ import (
 	"fmt"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/election"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/decide/election"
 	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/pg"
 )

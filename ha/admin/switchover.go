@@ -14,8 +14,8 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/ha/switchover"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/decide/switchover"
 	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/pg"
 )

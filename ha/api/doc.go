@@ -2,9 +2,6 @@
 // operators, and requests between nodes. It provides a Handler, a Server that runs the Handler, and
 // a Client that implements ha.Peers.
 //
-// This low-level package stays compatible, but most programs need only
-// [github.com/pghad/pghad/agent].
-//
 // Health checks and requests between nodes work without the store. During a store outage, a primary
 // stays writable as long as its quorum members promise not to elect another node, and load
 // balancers can still find it.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/localstate"
+	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgtest"
 )

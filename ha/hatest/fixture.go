@@ -13,9 +13,9 @@ import (
 	"github.com/pghad/pghad/dcs/memory"
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/leadership"
-	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgtest"
 )

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/localstate"
+	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/internal/test/simworld"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/localstate"
+	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/internal/test/simworld"
 )
 

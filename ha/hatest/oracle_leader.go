@@ -6,9 +6,9 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/election"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/decide/election"
 	"github.com/pghad/pghad/internal/test/simworld"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgtest"

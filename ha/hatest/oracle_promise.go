@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/localstate"
 )
 
 // promiseGiven is a member's promise not to vote, as received by the primary. Its times are in true

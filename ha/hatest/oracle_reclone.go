@@ -1,7 +1,7 @@
 package hatest
 
 import (
-	"github.com/pghad/pghad/ha/rejoin"
+	"github.com/pghad/pghad/internal/decide/rejoin"
 	"github.com/pghad/pghad/pg/pgtest"
 )
 

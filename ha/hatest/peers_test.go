@@ -10,8 +10,8 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/hatest"
-	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/internal/localstate"
 )
 
 // answer is the result of one promise request.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/localstate"
+	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/internal/test/simworld"
 	"github.com/pghad/pghad/pg/pgtest"
 )

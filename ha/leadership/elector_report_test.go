@@ -9,10 +9,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs/lock"
-	"github.com/pghad/pghad/ha/election"
 	"github.com/pghad/pghad/ha/leadership"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/decide/election"
 	"github.com/pghad/pghad/pg"
 )
 

@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/pghad/pghad/ha/election"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/ha/rejoin"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/decide/election"
+	"github.com/pghad/pghad/internal/decide/rejoin"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )

@@ -9,9 +9,9 @@ import (
 	"github.com/benbjohnson/clock"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/pg"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/ha/rejoin"
+	"github.com/pghad/pghad/internal/decide/rejoin"
 )
 
 // causeRestart is the cause label for an outage that ended because the same primary restarted

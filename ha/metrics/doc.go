@@ -1,8 +1,5 @@
 // Package metrics exports Prometheus metrics for an ha.Node.
 //
-// This low-level package stays compatible, but most programs need only
-// [github.com/pghad/pghad/agent].
-//
 // NewNode is like ha.NewNode, but also returns a Collector:
 //
 //	node, collector, err := metrics.NewNode(cfg)

@@ -3,8 +3,6 @@
 // The package uses no clock, store, SQL, goroutines or randomness; syncrep.QuorumTracker executes
 // the steps.
 //
-// This low-level package stays compatible, but most programs need only [github.com/pghad/pghad/ha].
-//
 // # Invariant
 //
 // Let D be the recorded members and the primary, k the recorded number of acknowledgments, and w =

@@ -2,8 +2,6 @@
 // bootstrap, stop, or wait. It performs no I/O and has no state, so the same view always gives the
 // same plan. ha.Node calls it in every reconcile step.
 //
-// This low-level package stays compatible, but most programs need only [github.com/pghad/pghad/ha].
-//
 // The rules are evaluated in order of priority. The first is the agent's main safety rule: a server
 // that accepts writes without a write lease is stopped immediately, unless the node can get the
 // lease back from the store right away. There are two exceptions: the server is not responding

@@ -2,8 +2,6 @@
 // the store, so that the record never claims more copies of a commit than exist. An election can
 // then determine how many votes it needs to find every acknowledged commit.
 //
-// This low-level package stays compatible, but most programs need only [github.com/pghad/pghad/ha].
-//
 // [Keeper] does this for servers that another program, such as repmgr, manages. It also checks
 // whether a standby may be promoted. See examples/quorum.
 //

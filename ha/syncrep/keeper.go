@@ -15,8 +15,8 @@ import (
 	"github.com/pghad/pghad/dcs/lock"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/ha/timing"
 	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
 

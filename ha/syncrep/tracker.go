@@ -16,9 +16,9 @@ import (
 	"github.com/pghad/pghad/ha/internal/piece"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/ha/timing"
 	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
 

@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/ha/switchover"
+	"github.com/pghad/pghad/internal/decide/switchover"
 	"github.com/pghad/pghad/pg"
 )
 

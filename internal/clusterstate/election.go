@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pghad/pghad/ha/election"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/decide/election"
 	"github.com/pghad/pghad/pg"
 )
 

@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/ha/switchover"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/decide/switchover"
 	"github.com/pghad/pghad/pg"
 )
 

@@ -3,8 +3,8 @@ package clusterstate
 import (
 	"time"
 
-	"github.com/pghad/pghad/ha/election"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/decide/election"
 	"github.com/pghad/pghad/pg"
 )
 

@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/pg"
 )
 

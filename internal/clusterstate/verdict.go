@@ -7,11 +7,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pghad/pghad/ha/election"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/ha/switchover"
 	"github.com/pghad/pghad/ha/view"
+	"github.com/pghad/pghad/internal/decide/election"
+	"github.com/pghad/pghad/internal/decide/switchover"
 )
 
 //nolint:revive // Package view documents these types.

@@ -4,10 +4,10 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/ha/rejoin"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/decide/rejoin"
+	"github.com/pghad/pghad/internal/localstate"
 )
 
 // Action is a way to destroy data. Its value completes the sentence "refusing to ...".

@@ -3,8 +3,8 @@ package safeguard
 import (
 	"slices"
 
-	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/localstate"
 )
 
 // Marker records which data generation a node's data belongs to. It is stored as generation.json.

@@ -3,9 +3,9 @@ package safeguard
 import (
 	"fmt"
 
-	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/localstate"
 )
 
 // Remembered returns the records that a node last accepted, together with its committed position,

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/localstate"
 )
 
 // ErrLost means that an operator has declared a node lost, and that the cluster has continued

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/postgres/diagnose"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
 )
 
 // replicationRole maintains the role with which the servers of the cluster connect to each other.

@@ -9,9 +9,9 @@ import (
 
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/host"
+	"github.com/pghad/pghad/internal/postgres/walarchive"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/walarchive"
 )
 
 var _ pg.ArchiveFinisher = (*Controller)(nil)

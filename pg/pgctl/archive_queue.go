@@ -10,9 +10,9 @@ import (
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/process"
+	"github.com/pghad/pghad/internal/postgres/walarchive"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/walarchive"
 )
 
 // archiveQueue monitors the files that a primary has not archived yet.

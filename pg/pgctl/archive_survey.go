@@ -6,8 +6,8 @@ import (
 
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/wal"
+	"github.com/pghad/pghad/internal/postgres/walarchive"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/walarchive"
 )
 
 // ArchiveSurvey describes what a WAL archive has beyond a position.

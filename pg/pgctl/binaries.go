@@ -12,8 +12,8 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/swap"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/swap"
 )
 
 // minVersion is the oldest supported major version. PostgreSQL 13 introduced the wait event that

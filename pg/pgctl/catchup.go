@@ -9,11 +9,11 @@ import (
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/diagnose"
 	"github.com/pghad/pghad/internal/postgres/wal"
+	"github.com/pghad/pghad/internal/postgres/walarchive"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
-	"github.com/pghad/pghad/pg/pgctl/internal/walarchive"
 )
 
 // walFetcher fills the gap between the local WAL and the oldest WAL of an upstream from the archive.

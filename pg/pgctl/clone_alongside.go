@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
+	"github.com/pghad/pghad/internal/postgres/swap"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/swap"
 )
 
 // besideCloner clones another server alongside the existing data, and retains the old data until

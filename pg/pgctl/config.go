@@ -112,7 +112,7 @@ type Config struct {
 	// it is replicated. {major} is replaced with the major version, and $libdir works as in PostgreSQL.
 	// The server preloads the first one that it can load. If there is none, no cluster can be created,
 	// and an existing server starts without the module, which pg.Status.Pending then lists.
-	// Default: where package pg/module, make build and the packages install it.
+	// Default: where pg/module/install, make build and the packages install it.
 	CommitModule []string
 	// NoCommitModule runs the server without the module. A failover can then lose a commit that the
 	// client has canceled, for example on a timeout, although the client's driver reported success.

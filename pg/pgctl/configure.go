@@ -14,11 +14,11 @@ import (
 	"syscall"
 
 	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/postgres/diagnose"
 	"github.com/pghad/pghad/internal/postgres/process"
+	"github.com/pghad/pghad/internal/postgres/swap"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
-	"github.com/pghad/pghad/pg/pgctl/internal/swap"
 )
 
 // configuration applies settings to the server and verifies that they have taken effect.

@@ -3,8 +3,8 @@ package pgctl
 import (
 	"sync"
 
+	"github.com/pghad/pghad/internal/postgres/diagnose"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
 )
 
 // These are the kinds of copy, as reported in pg.Copying.How.

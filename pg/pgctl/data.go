@@ -9,8 +9,8 @@ import (
 
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/host"
+	"github.com/pghad/pghad/internal/postgres/swap"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/swap"
 )
 
 // data inspects and prepares the data directory of a stopped server. It checks which cluster the

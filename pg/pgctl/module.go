@@ -21,7 +21,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// This file preloads the module in pg/module. Only the command line names it, so that a copy of the data
+// This file preloads the module in internal/postgres/module. Only the command line names it, so that a copy of the data
 // starts on any host, and so that the user's files cannot displace it. If a service starts the server,
 // the managed settings have to name it instead.
 

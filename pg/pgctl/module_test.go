@@ -263,9 +263,9 @@ func TestCommitModuleWithAnotherLayout(t *testing.T) {
 	preload := withModule(t) // also downloads the headers
 	root := testbed.Dir(t)
 	const build = `set -e
-mkdir -p "$0/scripts" "$0/pg/module" "$0/.cache/module"
+mkdir -p "$0/scripts" "$0/internal/postgres/module" "$0/.cache/module"
 cp scripts/module "$0/scripts"
-sed 's/MyProc->syncRepState/MyProc->tempNamespaceId/' pg/module/pghad_hold.c >"$0/pg/module/pghad_hold.c"
+sed 's/MyProc->syncRepState/MyProc->tempNamespaceId/' internal/postgres/module/pghad_hold.c >"$0/internal/postgres/module/pghad_hold.c"
 ln -s "$PWD/.cache/postgres" "$0/.cache"
 for dir in .cache/module/*; do mkdir "$0/$dir"; ln -s "$PWD/$dir/debian" "$0/$dir"; done
 "$0/scripts/module" --offline "$0/modules"`

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/diagnose"
 	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
 )
 
 // Init implements pg.Starter. An interrupted initdb is restarted from scratch. Like Adopt and TakeOver,

@@ -14,11 +14,11 @@ import (
 
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/diagnose"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
 	"github.com/pghad/pghad/pg/pgctl/internal/walserver"
 )
 

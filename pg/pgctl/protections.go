@@ -7,9 +7,9 @@ import (
 	"path/filepath"
 	"runtime/debug"
 
+	"github.com/pghad/pghad/internal/postgres/module"
 	"github.com/pghad/pghad/internal/shellword"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/module"
 )
 
 // This file refuses to create a cluster without the protections that are on by default. An existing

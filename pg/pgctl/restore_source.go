@@ -12,8 +12,8 @@ import (
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/postgres/wal"
+	"github.com/pghad/pghad/internal/postgres/walarchive"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/walarchive"
 )
 
 // restoreRetryTime is how long a restore retries a request that the archive does not answer.

@@ -10,12 +10,12 @@ import (
 	"unicode/utf8"
 
 	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/postgres/diagnose"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/postgres/process"
+	"github.com/pghad/pghad/internal/postgres/swap"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
-	"github.com/pghad/pghad/pg/pgctl/internal/swap"
 )
 
 // rewinder rewinds the data to another server's timeline history.

@@ -7,11 +7,11 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/diagnose"
+	"github.com/pghad/pghad/internal/postgres/swap"
 	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
-	"github.com/pghad/pghad/pg/pgctl/internal/swap"
 )
 
 var _ pg.BesideRewinder = (*Controller)(nil)

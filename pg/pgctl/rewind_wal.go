@@ -9,10 +9,10 @@ import (
 	"syscall"
 
 	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/diagnose"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
 )
 
 // commonWAL is the WAL that a rewound server replays before it reaches the divergence point. The

@@ -5,9 +5,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/major"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg/pgctl"
-	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
 // TestUpgradeFindsUnreadChanges verifies that an upgrade reports as unread exactly the changes that

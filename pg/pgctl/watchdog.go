@@ -6,10 +6,10 @@ import (
 	"regexp"
 	"sync/atomic"
 
+	"github.com/pghad/pghad/internal/postgres/diagnose"
 	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/internal/timectx"
-	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
 )
 
 // silentWorkFactor times Config.SourceTimeout is how long a tool may wait for work that this host

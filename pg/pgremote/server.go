@@ -1,9 +1,6 @@
 // Package pgremote accesses a PostgreSQL server that is started, stopped and promoted by something
 // else, such as repmgr, Patroni or an operator. It implements the operations that ha/syncrep needs
 // using only SQL.
-//
-// This low-level package stays compatible, but most programs need only
-// [github.com/pghad/pghad/pg/pgctl].
 package pgremote
 
 import (

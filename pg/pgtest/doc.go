@@ -3,9 +3,6 @@
 // against the model under any schedule, suspend or kill any process between any two steps, and then
 // inspect the true state of every server.
 //
-// This low-level package stays compatible, but most programs need only
-// [github.com/pghad/pghad/ha/hatest].
-//
 // # Deterministic execution
 //
 // A [Cluster] is passive. It has no goroutines, clock, or randomness, and it never depends on map

@@ -12,7 +12,7 @@ import (
 
 	"github.com/pghad/pghad/dcs/memory"
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/localstate"
+	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/pg/pgtest"
 )
 

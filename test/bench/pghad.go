@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/workload"
 )

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/pghad/pghad/ha/rejoin"
 	"github.com/pghad/pghad/ha/role"
+	"github.com/pghad/pghad/internal/decide/rejoin"
 	"github.com/pghad/pghad/pg"
 )
 

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/internal/retry"
-	"github.com/pghad/pghad/ha/rejoin"
-	"github.com/pghad/pghad/ha/timing"
+	"github.com/pghad/pghad/internal/decide/rejoin"
+	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/pghad/pghad/ha/internal/follow"
 	"github.com/pghad/pghad/ha/role"
-	"github.com/pghad/pghad/ha/timing"
+	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
 

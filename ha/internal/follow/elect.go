@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/pghad/pghad/ha/rejoin"
+	"github.com/pghad/pghad/internal/decide/rejoin"
 )
 
 // Leaderless is the decision input while the cluster has no working leader.

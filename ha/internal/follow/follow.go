@@ -28,9 +28,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pghad/pghad/ha/rejoin"
 	"github.com/pghad/pghad/ha/role"
-	"github.com/pghad/pghad/ha/timing"
+	"github.com/pghad/pghad/internal/decide/rejoin"
+	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
 

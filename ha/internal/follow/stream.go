@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/internal/lead"
-	"github.com/pghad/pghad/ha/rejoin"
 	"github.com/pghad/pghad/ha/role"
-	"github.com/pghad/pghad/ha/timing"
+	"github.com/pghad/pghad/internal/decide/rejoin"
+	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
 

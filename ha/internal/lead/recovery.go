@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/switchover"
+	"github.com/pghad/pghad/internal/decide/switchover"
 )
 
 // LongReplay is the amount of WAL, in bytes, that takes longer to replay than a failover.

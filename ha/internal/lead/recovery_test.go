@@ -7,7 +7,7 @@ import (
 
 	"github.com/pghad/pghad/ha/internal/lead"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/switchover"
+	"github.com/pghad/pghad/internal/decide/switchover"
 )
 
 // TestSuccessor verifies that another node takes over only if the members have enough votes and

@@ -22,7 +22,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/role"
-	"github.com/pghad/pghad/ha/timing"
+	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
 

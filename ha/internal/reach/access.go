@@ -11,8 +11,8 @@ import (
 
 	"github.com/benbjohnson/clock"
 
-	"github.com/pghad/pghad/ha/timing"
 	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
 

@@ -12,8 +12,8 @@ import (
 	"github.com/benbjohnson/clock"
 
 	"github.com/pghad/pghad/ha/leadership"
-	"github.com/pghad/pghad/ha/timing"
 	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/internal/timing"
 )
 
 // probeEvery is how often a node probes its connection to each other node.

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/role"
-	"github.com/pghad/pghad/ha/switchover"
-	"github.com/pghad/pghad/ha/timing"
+	"github.com/pghad/pghad/internal/decide/switchover"
+	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"github.com/pghad/pghad/ha/internal/requests"
 	"github.com/pghad/pghad/ha/role"
-	"github.com/pghad/pghad/ha/timing"
 	"github.com/pghad/pghad/internal/test/script"
+	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
 

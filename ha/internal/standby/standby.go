@@ -15,7 +15,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pghad/pghad/ha/timing"
+	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/pghad/pghad/ha/internal/standby"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/timing"
 	"github.com/pghad/pghad/internal/test/script"
+	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
 

@@ -14,10 +14,10 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/admin"
-	"github.com/pghad/pghad/ha/election"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/decide/election"
 	"github.com/pghad/pghad/internal/manualfailover"
 	"github.com/pghad/pghad/pg"
 )

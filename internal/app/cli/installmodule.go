@@ -3,7 +3,7 @@ package cli
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/pghad/pghad/pg/module"
+	"github.com/pghad/pghad/internal/postgres/module"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 

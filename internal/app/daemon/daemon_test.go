@@ -15,8 +15,8 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/localstate"
 )
 
 // load returns a minimal node configuration with the overrides in env.

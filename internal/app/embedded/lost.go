@@ -23,12 +23,12 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/timectx"
 )

@@ -7,9 +7,9 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
+	pgmajor "github.com/pghad/pghad/internal/postgres/major"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/pg/pgctl"
-	pgmajor "github.com/pghad/pghad/pg/pgctl/major"
 )
 
 // binariesToJoin verifies, before a new node is cloned, that its PostgreSQL binaries have the

@@ -11,8 +11,8 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/shell"
+	"github.com/pghad/pghad/internal/postgres/major"
 	"github.com/pghad/pghad/pg/pgctl"
-	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
 // startInputs describes everything that the expensive startup checks depend on, without reading a

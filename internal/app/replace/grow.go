@@ -19,8 +19,8 @@ import (
 	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/postgres/major"
 	"github.com/pghad/pghad/internal/timectx"
-	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
 // PrepareClone returns the command that reuses the node's retired data after an upgrade, or nil.

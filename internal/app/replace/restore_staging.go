@@ -12,10 +12,10 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/replace/journal"
+	"github.com/pghad/pghad/internal/postgres/former"
+	"github.com/pghad/pghad/internal/postgres/major"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg/pgctl"
-	"github.com/pghad/pghad/pg/pgctl/former"
-	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
 // staging is the place in which an online restore recovers a backup alongside the running server. It

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/postgres/major"
 	"github.com/pghad/pghad/pg/pgctl"
-	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
 // errHangup cancels an upgrade or restore that has not stopped PostgreSQL yet, because nobody would

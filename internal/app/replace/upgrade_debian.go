@@ -5,7 +5,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/setup"
-	"github.com/pghad/pghad/pg/pgctl/major"
+	"github.com/pghad/pghad/internal/postgres/major"
 )
 
 // unregisterOldVersion makes it safe to purge Debian's package of the version from before an upgrade.

@@ -7,9 +7,9 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/postgres/major"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg/pgctl"
-	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
 // statisticsFile returns the path of a file that holds the nonce of an online upgrade until its

@@ -10,7 +10,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/rejoin"
+	"github.com/pghad/pghad/internal/decide/rejoin"
 )
 
 // TestPolicy verifies that a node leaves its data directory alone while the policy forbids a clone,

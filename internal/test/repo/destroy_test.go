@@ -39,17 +39,17 @@ var unchecked = map[string]struct{ calls, reason string }{
 	"internal/app/cli":             {"Undo:1", "removes the configuration files that a failed join has just written"},
 	"internal/durable":             {"Rename:1", "replaces a single file"},
 	"internal/postgres/process":    {"Rename:1", "the guard's log"},
-	"pg/module":                    {"RemoveAll:1 Rename:1", "its own scratch directory; replaces the module's file"},
+	"internal/postgres/module":     {"RemoveAll:1 Rename:1", "its own scratch directory; replaces the module's file"},
 	"examples/store":               {"Rename:1", "the example's own file"},
 
 	// These packages implement the destructive methods; their callers perform the check.
 	"pg":                           {"Clone:1 CloneBeside:1 GiveUp:1 Rewind:1 RewindBeside:1 TakeBack:1", "Trace only forwards the calls"},
 	"pg/pgctl":                     {"Clone:1 RemoveAll:7 Rename:8 Rewind:1", "Rewind and Clone, also of a witness; scratch directories; saved diverged WAL; fetched WAL"},
-	"pg/pgctl/former":              {"DeleteTablespaceVersion:1 MoveContent:1 RemoveAll:5 RemoveContent:2 Rename:2", "former.Keeper"},
+	"internal/postgres/former":     {"DeleteTablespaceVersion:1 MoveContent:1 RemoveAll:5 RemoveContent:2 Rename:2", "former.Keeper"},
 	"internal/postgres/host":       {"RemoveAll:2 RemoveContent:1 Rename:3", "file operations"},
-	"pg/pgctl/internal/swap":       {"MoveContent:4 RemoveAll:8 RemoveContent:2 Rename:8", "the directory swap of a clone; the merge of a rewound outline; Retain; the move of new WAL to its volume"},
-	"pg/pgctl/major":               {"RemoveAll:5", "the scratch, log, seed and target directories of an upgrade"},
-	"pg/pgctl/internal/walarchive": {"RemoveAll:1", "the scratch directory of one request"},
+	"internal/postgres/swap":       {"MoveContent:4 RemoveAll:8 RemoveContent:2 Rename:8", "the directory swap of a clone; the merge of a rewound outline; Retain; the move of new WAL to its volume"},
+	"internal/postgres/major":      {"RemoveAll:5", "the scratch, log, seed and target directories of an upgrade"},
+	"internal/postgres/walarchive": {"RemoveAll:1", "the scratch directory of one request"},
 	"pg/pgctl/internal/walstore":   {"Rename:3", "the segments of a witness that pg.Witness.KeepWAL has released"},
 }
 

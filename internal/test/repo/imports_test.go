@@ -90,7 +90,7 @@ func TestRulesFindViolations(t *testing.T) {
 		"ha may depend":         indirect("ha/api", "golang.org/x/sys/unix"),
 		"ha/hatest and":         indirect("ha/hatest", "github.com/jackc/pgx/v5"),
 		"only ha/metrics":       indirect("ha", "github.com/prometheus/client_golang/prometheus"),
-		"a pure leaf may":       direct("ha/election", ours+"ha/record"),
+		"a pure leaf may":       direct("internal/decide/election", ours+"ha/record"),
 		"other pure packages":   direct("ha/internal/follow", ours+"ha/record"),
 		"a pure package must":   direct("ha/quorum", "math/rand/v2"),
 		"publish and slots":     direct("ha/internal/publish", ours+"dcs/lock"),
@@ -111,7 +111,7 @@ func TestRulesFindViolations(t *testing.T) {
 		"cmd/pghad-guard may":   indirect("cmd/pghad-guard", "golang.org/x/sys/unix"),
 	}
 	allowed := []listed{
-		direct("dcs", "context", ours+"dcs/internal/outcome"),
+		direct("dcs", "context", ours+"internal/outcome"),
 		direct("dcs/etcd", ours+"dcs", "go.etcd.io/etcd/client/v3", "google.golang.org/grpc/codes"),
 		direct("pg/pgctl", ours+"pg", "github.com/jackc/pgx/v5"),
 		direct("dcs/lock", ours+"dcs", ours+"internal/leasing"),

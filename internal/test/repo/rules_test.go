@@ -35,7 +35,7 @@ var (
 // Pure packages only make decisions; they neither block nor have side effects. Some of them combine
 // the decisions of the leaf packages.
 var (
-	pureLeaves = []string{"./ha/quorum", "./ha/election", "./ha/switchover", "./ha/rejoin", "./ha/role", "./ha/cascade", "./ha/internal/retry", "./internal/zones"}
+	pureLeaves = []string{"./ha/quorum", "./internal/decide/election", "./internal/decide/switchover", "./internal/decide/rejoin", "./ha/role", "./internal/decide/cascade", "./ha/internal/retry", "./internal/zones"}
 	onRecords  = []string{"./ha/internal/publish", "./ha/internal/slots"}
 	pure       = slices.Concat(pureLeaves, onRecords, []string{"./ha/internal/lead", "./ha/internal/follow", "./ha/internal/requests", "./ha/internal/standby"})
 )
@@ -102,15 +102,15 @@ var rules = []rule{
 		onlyDirectly: []string{"std", "./pg", "./ha/quorum", "./internal/zones"},
 	},
 	{
-		description:  "other pure packages may also import pure packages and ha/timing",
+		description:  "other pure packages may also import pure packages and internal/timing",
 		from:         pure,
 		except:       onRecords,
-		onlyDirectly: append(slices.Clone(pure), "std", "./pg", "./ha/timing"),
+		onlyDirectly: append(slices.Clone(pure), "std", "./pg", "./internal/timing"),
 	},
 	{
 		description:  "publish and slots may also import the packages for records and transactions",
 		from:         onRecords,
-		onlyDirectly: append(slices.Clone(pure), "std", "./pg", "./ha/timing", "./ha/record", "./dcs", "./internal/leasing"),
+		onlyDirectly: append(slices.Clone(pure), "std", "./pg", "./internal/timing", "./ha/record", "./dcs", "./internal/leasing"),
 	},
 	{
 		description:   "a pure package must not use locks, contexts, randomness or I/O",

@@ -16,7 +16,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/memory"
-	"github.com/pghad/pghad/dcs/object"
+	"github.com/pghad/pghad/internal/object"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -28,7 +28,7 @@ type authority interface {
 	Close()
 }
 
-// cell is the object of a single-object store. Each client runs its own dcs/object store on top of
+// cell is the object of a single-object store. Each client runs its own internal/object store on top of
 // the object, and sessions expire according to the clients' clocks.
 type cell struct {
 	world *World

@@ -10,8 +10,8 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/host"
+	"github.com/pghad/pghad/internal/postgres/major"
 	"github.com/pghad/pghad/pg/pgctl"
-	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
 // endFile holds the counters that NoteEnd saves.

@@ -11,8 +11,8 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/postgres/major"
 	"github.com/pghad/pghad/internal/safeguard"
-	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
 // Peek returns the next step that the node must take to apply a data replacement. It neither

@@ -14,9 +14,10 @@ import (
 	"github.com/benbjohnson/clock"
 
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/postgres/former"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/procfs"
@@ -24,7 +25,6 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
-	"github.com/pghad/pghad/pg/pgctl/former"
 )
 
 // lockFile is the file in the state directory that Node.Lock locks.

@@ -15,12 +15,12 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/former"
+	"github.com/pghad/pghad/internal/postgres/major"
 	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
-	"github.com/pghad/pghad/pg/pgctl/former"
-	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
 // Work describes a replacement that is in progress on this node.

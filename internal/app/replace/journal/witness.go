@@ -12,8 +12,8 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/postgres/former"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/former"
 )
 
 // WitnessDir returns the directory of a witness's current WAL. It is a subdirectory of witness.dir,

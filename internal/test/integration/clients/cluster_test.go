@@ -21,7 +21,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/localstate"
+	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pgxha"
 )

@@ -9,9 +9,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pghad/pghad/ha/timing"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/internal/timing"
 )
 
 // task is a procedure from the manual, with the failure that calls for it.

@@ -1,6 +1,0 @@
-// Package major upgrades a data directory to a new major version of PostgreSQL with pg_upgrade, and
-// builds replicas of the upgraded data from their old files.
-//
-// This low-level package stays compatible, but most programs need only
-// [github.com/pghad/pghad/pg/pgctl].
-package major
