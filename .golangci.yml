@@ -215,7 +215,7 @@ linters:
       - path: ^dcs/postgres/statements\.go$
         linters: [dupword, unqueryvet]
       # The tests of a package may use the constructors that are deprecated in favor of those in package ha.
-      - path: ^ha/leadership/.*_test\.go$
+      - path: ^ha/.*_test\.go$
         linters: [staticcheck]
         text: SA1019
       # This function is quoted in docs/library.md, and defers Close as most programs do.

@@ -6,14 +6,13 @@ import (
 	"fmt"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/internal/piece"
 	"github.com/pghad/pghad/ha/internal/reach"
 	"github.com/pghad/pghad/ha/internal/writelease"
-	"github.com/pghad/pghad/ha/leadership"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/internal/leasing"
+	"github.com/pghad/pghad/internal/peer"
 )
 
 // NewNode validates cfg, loads the local state, and returns a node that is ready to run.
@@ -123,7 +122,7 @@ func (cfg NodeConfig) withDefaults(keys record.Keys) (NodeConfig, error) {
 
 // assemble builds a node around its pieces. The node shares the elector's Locker, Memory and Keys.
 func assemble(cfg NodeConfig, elector *Elector, coordinator *SwitchoverCoordinator) (*Node, error) {
-	shared := electorConfig(elector)
+	shared := elector.cfg
 	e := &env{
 		cfg:      cfg,
 		optional: capabilitiesOf(cfg.Postgres),
@@ -154,16 +153,17 @@ func assemble(cfg NodeConfig, elector *Elector, coordinator *SwitchoverCoordinat
 func (n *Node) connectPieces() {
 	leasing.LockerOf(n.locker).RequireHealth(n.mayRenewLocks)
 
-	elector := electorConfig(n.elector)
-	elector.Upstream = n.catchUpSource
-	elector.Promised = n.promises.promiser.Bound
-	elector.Delayed = func() bool { return n.server.delayed }
-	elector.Failed = func() int { return len(n.follower.unopened) }
-	elector.Effects = n.watchdog.wrap(elector.Effects)
+	n.elector.node = nodeFacts{
+		upstream: n.catchUpSource,
+		promised: n.promises.promiser.Bound,
+		delayed:  func() bool { return n.server.delayed },
+		failed:   func() int { return len(n.follower.unopened) },
+	}
+	n.elector.cfg.Effects = n.watchdog.wrap(n.elector.cfg.Effects)
 
-	coordinator := coordinatorConfig(n.leader.coordinator)
-	coordinator.OnShutdown = n.superviseYield
-	coordinator.Effects = n.watchdog.wrap(coordinator.Effects)
+	coordinator := n.leader.coordinator
+	coordinator.onShutdown = n.superviseYield
+	coordinator.cfg.Effects = n.watchdog.wrap(coordinator.cfg.Effects)
 }
 
 // mayRenewLocks returns an error if the node must let its locks expire, so that another node can
@@ -194,7 +194,7 @@ func (n *Node) createParts(coordinator *SwitchoverCoordinator) {
 	n.consumers = &consumerManager{env: e}
 	slots := &slotManager{env: e, consumers: n.consumers}
 	source := &sourceCluster{env: e}
-	prober, _ := cfg.Peers.(PeerProber)
+	prober, _ := cfg.Peers.(peer.Prober)
 	n.access = &reach.Access{Keeper: e.optional.accessKeeper, Timing: cfg.Timing, Clock: cfg.Clock, Logger: cfg.Logger}
 	n.peers = &reach.Peers{
 		Prober: prober,
@@ -249,19 +249,4 @@ func (n *Node) createParts(coordinator *SwitchoverCoordinator) {
 		Clock:     cfg.Clock,
 		AwaitTurn: e.awaitTurn,
 	}
-}
-
-//nolint:forcetypeassert,errcheck,staticcheck // see package piece
-func electorConfig(elector *Elector) *leadership.ElectorConfig {
-	return piece.OfElector(elector).Config.(*leadership.ElectorConfig)
-}
-
-//nolint:forcetypeassert,errcheck,staticcheck // see package piece
-func coordinatorConfig(coordinator *SwitchoverCoordinator) *leadership.SwitchoverConfig {
-	return piece.OfCoordinator(coordinator).Config.(*leadership.SwitchoverConfig)
-}
-
-//nolint:forcetypeassert,errcheck // see package piece
-func trackerConfig(tracker *QuorumTracker) *QuorumTrackerConfig {
-	return piece.OfTracker(tracker).Config.(*QuorumTrackerConfig)
 }

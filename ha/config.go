@@ -13,7 +13,6 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/admin"
-	"github.com/pghad/pghad/ha/leadership"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/decide/rejoin"
@@ -240,7 +239,7 @@ func (n *Node) applySettings() {
 		s.Tags.ReplicateFrom = ""
 	}
 	n.settings = s
-	n.elector.Reconfigure(leadership.ElectorSettings{
+	n.elector.Reconfigure(ElectorSettings{
 		Priority:       s.Priority,
 		NoFailover:     s.NoFailover,
 		MaxLag:         s.MaxLag,

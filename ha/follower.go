@@ -385,7 +385,7 @@ func (f *follower) execute(ctx context.Context, term followedTerm, plan follow.P
 	case follow.MarkConsistent:
 		return 0, f.markConsistent()
 	case follow.Refuse:
-		return f.cfg.Timing.Observe, fmt.Errorf("%w: %s", ErrPledged, plan.Why)
+		return f.cfg.Timing.Observe, fmt.Errorf("%w: %s", localstate.ErrPledged, plan.Why)
 	case follow.NewIncarnation: // the data's incarnation and promised term are unknown
 		return 0, f.beginIncarnation(ctx, term, 0, errors.New(plan.Why))
 	case follow.Preserve:

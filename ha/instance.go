@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/pghad/pghad/ha/internal/piece"
 	"github.com/pghad/pghad/ha/role"
 	"github.com/pghad/pghad/internal/leasing"
 )
@@ -111,9 +110,9 @@ func NewInstance(cfg InstanceConfig) (*Instance, error) {
 	node.follower.postponeCopy = i.postponeRebuild
 	node.follower.preservedRemedy = "stop the agent, move its data directory and its state away, and start it again"
 	i.connectTracker()
-	for _, handle := range cfg.handles() {
-		handle.Connected = true
-	}
+	cfg.Elector.connected = true
+	cfg.Tracker.connected = true
+	cfg.Coordinator.connected = true
 	return i, nil
 }
 
@@ -121,7 +120,7 @@ func (cfg InstanceConfig) newNode() (*Node, error) {
 	if err := cfg.checkPieces(); err != nil {
 		return nil, err
 	}
-	shared := electorConfig(cfg.Elector)
+	shared := cfg.Elector.cfg
 	timing := shared.Timing
 	timing.Silence = -1 // Fast failover needs heartbeats between the nodes.
 	nodeConfig, err := NodeConfig{
@@ -133,7 +132,7 @@ func (cfg InstanceConfig) newNode() (*Node, error) {
 		Port:       cfg.Port,
 		Place:      net.JoinHostPort(cfg.Host, strconv.Itoa(cfg.Port)),
 		Timing:     timing,
-		Mode:       trackerConfig(cfg.Tracker).Mode,
+		Mode:       cfg.Tracker.cfg.Mode,
 		Bootstrap:  true, // The caller decides by calling CreateCluster or not.
 		SingleNode: cfg.SingleNode,
 		Clock:      shared.Clock,
@@ -150,10 +149,6 @@ func (cfg InstanceConfig) newNode() (*Node, error) {
 	return assemble(nodeConfig, cfg.Elector, cfg.Coordinator)
 }
 
-func (cfg InstanceConfig) handles() []*piece.Handle {
-	return []*piece.Handle{piece.OfElector(cfg.Elector), piece.OfTracker(cfg.Tracker), piece.OfCoordinator(cfg.Coordinator)}
-}
-
 // checkPieces verifies that all pieces are present and belong to the same node.
 func (cfg InstanceConfig) checkPieces() error {
 	switch {
@@ -162,11 +157,11 @@ func (cfg InstanceConfig) checkPieces() error {
 	case capabilitiesOf(cfg.Postgres).witness != nil:
 		return errors.New("a witness cannot run as an Instance; use NewNode")
 	}
-	elector := electorConfig(cfg.Elector)
-	tracker := trackerConfig(cfg.Tracker)
-	coordinator := coordinatorConfig(cfg.Coordinator)
+	elector := cfg.Elector.cfg
+	tracker := cfg.Tracker.cfg
+	coordinator := cfg.Coordinator.cfg
 	switch {
-	case slices.ContainsFunc(cfg.handles(), func(h *piece.Handle) bool { return h.Connected }):
+	case cfg.Elector.connected, cfg.Tracker.connected, cfg.Coordinator.connected:
 		return errors.New("a piece already belongs to another Instance; create new pieces")
 	case coordinator.Tracker != nil && coordinator.Tracker != cfg.Tracker:
 		return errors.New("the Coordinator was created for another QuorumTracker")
@@ -188,7 +183,7 @@ func (cfg InstanceConfig) checkPieces() error {
 // checkTiming verifies that the pieces agree with the Elector's Timing. The limits that Timing.Validate
 // enforces between the lease and the other timeouts would not hold otherwise.
 func (cfg InstanceConfig) checkTiming() error {
-	want := electorConfig(cfg.Elector).Timing
+	want := cfg.Elector.cfg.Timing
 	want.Silence = 0 // An Instance has no fast failover.
 
 	lease := leasing.LockerOf(cfg.Locker).Timing()
@@ -200,10 +195,10 @@ func (cfg InstanceConfig) checkTiming() error {
 	locker.MaxDrift = lease.MaxDrift
 
 	tracker := want
-	tracker.RemovalDelay = trackerConfig(cfg.Tracker).RemovalDelay
-	tracker.Request = trackerConfig(cfg.Tracker).Request
+	tracker.RemovalDelay = cfg.Tracker.cfg.RemovalDelay
+	tracker.Request = cfg.Tracker.cfg.Request
 
-	coordinator := coordinatorConfig(cfg.Coordinator).Timing
+	coordinator := cfg.Coordinator.cfg.Timing
 	coordinator.Silence = 0
 
 	return errors.Join(
@@ -393,8 +388,8 @@ func (i *Instance) start(ctx context.Context) {
 
 // readSettings takes the node's settings from the pieces, which the caller may have reconfigured.
 func (i *Instance) readSettings() {
-	elector := electorConfig(i.node.elector)
-	tracker := trackerConfig(i.tracker)
+	elector := i.node.elector.cfg
+	tracker := i.tracker.cfg
 	settings := &i.node.settings
 	settings.Priority = elector.Priority
 	settings.NoFailover = elector.NoFailover

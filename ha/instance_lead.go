@@ -8,7 +8,6 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/admin"
-	"github.com/pghad/pghad/ha/internal/piece"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/role"
 	"github.com/pghad/pghad/internal/clusterstate"
@@ -89,9 +88,9 @@ type quorumChanges struct {
 func (i *Instance) connectTracker() {
 	l := i.node.leader
 	l.runPieces = i.runPieces
-	coordinatorConfig(l.coordinator).Tracker = i.tracker
-	cfg := trackerConfig(i.tracker)
-	cfg.HoldWidening = l.holdWidening // This protects commits against a restored store; see widening.
+	l.coordinator.cfg.Tracker = i.tracker
+	cfg := &i.tracker.cfg
+	i.tracker.holdWidening = l.holdWidening // This protects commits against a restored store; see widening.
 	callersOnStep := cfg.OnStep
 	cfg.OnStep = func(info QuorumStepInfo) {
 		l.noteQuorumStep(info)
@@ -117,7 +116,7 @@ func (i *Instance) noteQuorumStep(info QuorumStepInfo) {
 func (i *Instance) runPieces(ctx context.Context, v observation) (done bool, pause time.Duration, err error) {
 	l := i.node.leader
 	term := l.activeTerm
-	trackerConfig(i.tracker).Self = l.self() // A re-clone since the last term has changed the incarnation.
+	i.tracker.cfg.Self = l.self() // A re-clone since the last term has changed the incarnation.
 	term.tracker = i.tracker
 	l.prepareTracker(ctx, v)
 	i.changes.recorded = v.recorded()
@@ -146,10 +145,8 @@ func (i *Instance) callServe(ctx context.Context, v observation) error {
 	scope, end := context.WithCancelCause(changing)
 	defer end(fmt.Errorf("%w: Primary.Lock was used after Lead had returned", ErrOutOfOrder))
 
-	tracker := piece.OfTracker(i.tracker)
-	coordinator := piece.OfCoordinator(l.coordinator)
-	trackerSteps := tracker.Steps
-	coordinatorSteps := coordinator.Steps
+	trackerSteps := i.tracker.steps
+	coordinatorSteps := l.coordinator.steps
 	err := i.serve(ctx, Primary{
 		Switchover: l.switchoverSeen(v.records, v.server),
 		Quorum:     l.quorumSeen(v.records),
@@ -158,8 +155,8 @@ func (i *Instance) callServe(ctx context.Context, v observation) error {
 	// An error or a switchover is a reason to leave out the tracker.
 	excused := err != nil || l.switchoverPending(v.records)
 	now := l.cfg.Clock.Now()
-	i.neglect.tracker.note(tracker.Steps == trackerSteps && !excused, now)
-	i.neglect.coordinator.note(coordinator.Steps == coordinatorSteps && err == nil, now)
+	i.neglect.tracker.note(i.tracker.steps == trackerSteps && !excused, now)
+	i.neglect.coordinator.note(l.coordinator.steps == coordinatorSteps && err == nil, now)
 	return err
 }
 

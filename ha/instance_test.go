@@ -14,7 +14,6 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/hatest"
-	"github.com/pghad/pghad/ha/leadership"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/role"
@@ -424,7 +423,7 @@ func TestInstanceLimitsTheWriteLeaseOnceMembersJoin(t *testing.T) {
 func TestInstanceLeadsAfterItsFirstClone(t *testing.T) {
 	withInstances(t, func(t *testing.T, c *instances) {
 		c.create() // The trackers of b and c were created before those nodes had an incarnation.
-		c.b.cfg.Elector.Reconfigure(leadership.ElectorSettings{NoFailover: true})
+		c.b.cfg.Elector.Reconfigure(ha.ElectorSettings{NoFailover: true})
 		c.run(5 * time.Second)
 		published, _ := c.Records().Member("b")
 		require.True(t, published.NoFailover)

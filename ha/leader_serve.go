@@ -13,7 +13,6 @@ import (
 	"github.com/pghad/pghad/ha/internal/lead"
 	"github.com/pghad/pghad/ha/internal/slots"
 	"github.com/pghad/pghad/ha/internal/writelease"
-	"github.com/pghad/pghad/ha/leadership"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
@@ -125,7 +124,7 @@ func (l *leader) status(records record.Cluster, server pg.Status) (status record
 		status.Logical = server.Logical
 	}
 	status.CreatedSlots = slots.Created(l.settings.Slots, records.Status.Value, server)
-	status.Spared, status.Beside, open = term.spares.Answer(leadership.SparesSeen{
+	status.Spared, status.Beside, open = term.spares.Answer(sparesSeen{
 		Office: term.Office, Records: records, Server: server, Admitted: term.state.Admitted || server.GateOpen,
 	})
 	return status, open
@@ -137,9 +136,9 @@ func (l *leader) stalled() bool {
 }
 
 // newSpares returns the state for answering, in a new term, whether members may discard their data.
-func (l *leader) newSpares() leadership.Spares {
+func (l *leader) newSpares() spares {
 	t := l.cfg.Timing
-	return leadership.Spares{Clock: l.cfg.Clock, Patience: t.RemovalDelay + t.ElectionTimeout}
+	return spares{Clock: l.cfg.Clock, Patience: t.RemovalDelay + t.ElectionTimeout}
 }
 
 // quorumSeen builds the input of the quorum tracker.
@@ -204,12 +203,12 @@ func (l *leader) newTracker() (*QuorumTracker, error) {
 		Clock:        l.cfg.Clock,
 		Rand:         l.cfg.Rand,
 		Logger:       l.cfg.Logger,
-		HoldWidening: l.holdWidening,
 		OnStep:       l.noteQuorumStep,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("quorum tracker: %w", err)
 	}
+	tracker.holdWidening = l.holdWidening
 	return tracker, nil
 }
 
@@ -222,7 +221,7 @@ func (l *leader) noteQuorumStep(info QuorumStepInfo) {
 	l.cfg.Effects.Mark("quorum/"+string(info.Step.Kind), info.Done)
 }
 
-// holdWidening is the tracker's HoldWidening.
+// holdWidening is the tracker's holdWidening.
 func (l *leader) holdWidening(rec record.Quorum, inForce pg.SyncSetting) string {
 	term := l.activeTerm
 	if term == nil {

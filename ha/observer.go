@@ -16,6 +16,7 @@ import (
 	"github.com/pghad/pghad/ha/role"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/leasing"
+	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -188,10 +189,10 @@ func (o *observer) inRecovery(ctx context.Context) bool {
 // node. The acquisition belongs to this node if it is saved in the local state, or if the node
 // acquired the lock in a transaction whose response was lost. The node recognizes the second case
 // by the term's number and nonce, which it chose itself.
-func ownLock(records record.Cluster, local LocalState, name string) (OfficeMark, bool) {
+func ownLock(records record.Cluster, local LocalState, name string) (localstate.OfficeMark, bool) {
 	leader := records.Leader
 	state := records.Failover.Value
-	current := OfficeMark{Term: state.ID, Nonce: state.Nonce, Token: leader.Created}
+	current := localstate.OfficeMark{Term: state.ID, Nonce: state.Nonce, Token: leader.Created}
 	if !leader.Held() || leader.Holder != name || state.Winner != local.Member(name) {
 		return current, false // the node may have chosen the number for a term that it handed over
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/dcs/memory"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -157,13 +158,13 @@ func TestLaggingControlFileIsNoManualPromotion(t *testing.T) {
 		"is on a timeline that nobody led": {record.History{created, promoted, resumed}, 3, 4, true},
 	} {
 		server := pg.Status{Process: pg.ProcessStopped}
-		local := LocalState{Office: OfficeMark{Term: 2}, Pledge: c.promised}
+		local := LocalState{Office: localstate.OfficeMark{Term: 2}, Pledge: c.promised}
 		_, why := promotedByHand(server, pg.OnDisk{Timeline: c.controlFile}, c.history, "b", local)
 		require.Equal(t, c.byHand, why != "", name)
 	}
 
 	history := record.History{created, promoted, resumed}
-	led := LocalState{Office: OfficeMark{Term: 2}, Pledge: 3}
+	led := LocalState{Office: localstate.OfficeMark{Term: 2}, Pledge: 3}
 	require.False(t, controlFileMayLag(pg.OnDisk{Timeline: 1, Clean: true}, history, "b", led), "a shutdown checkpoint updates the file")
 	require.False(t, controlFileMayLag(pg.OnDisk{Timeline: 1}, history, "b", LocalState{}), "this data has never led")
 }

@@ -47,7 +47,7 @@ type NodeStatus struct {
 	// explains how to resolve the conflict. It is "" if there is no duplicate.
 	Namesake string
 	// Warnings lists problems that do not affect service yet, such as nodes that this node could
-	// not request promises from (see PeerProber) or could not replicate from (see AccessKeeper).
+	// not request promises from or could not replicate from (see AccessKeeper).
 	Warnings []string
 
 	// WritableUntil is when the write lease expires unless it is extended by the leader lock, by

@@ -84,7 +84,7 @@ func (l Logical) Lacking(names []string) []string {
 type Consumers struct {
 	// Confirmed returns the position up to which a primary may send changes to consumers, or zero if
 	// there is none. The controller calls it from its own goroutine after every sample, for as long as
-	// the server runs. It must not block. See syncrep.QuorumTracker.Confirmed.
+	// the server runs. It must not block. See ha.QuorumTracker.Confirmed.
 	Confirmed func(SyncView) LSN
 	// StandbySlots is used if Confirmed is nil. It lists the physical slots that consumers wait for
 	// while no program is running that could confirm positions.

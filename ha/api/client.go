@@ -22,6 +22,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/internal/httpcommand"
+	"github.com/pghad/pghad/internal/peer"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -57,8 +58,8 @@ type Client struct {
 }
 
 var (
-	_ ha.Peers      = (*Client)(nil)
-	_ ha.PeerProber = (*Client)(nil)
+	_ ha.Peers    = (*Client)(nil)
+	_ peer.Prober = (*Client)(nil)
 )
 
 // NewClient returns a Client. It does not open any connection.
@@ -124,7 +125,7 @@ func (c *Client) AskPromise(ctx context.Context, peer ha.Peer, ask ha.PromiseReq
 	return promise, nil
 }
 
-// ProbePeer implements ha.PeerProber. It requests a promise for a term and a member that do not
+// ProbePeer implements peer.Prober. It requests a promise for a term and a member that do not
 // exist, which every node refuses. This works with nodes of any version and exercises the whole
 // request path, from the certificate to the name of the responding node.
 func (c *Client) ProbePeer(ctx context.Context, peer ha.Peer, cluster string) error {

@@ -55,7 +55,7 @@
 // cannot respond.
 //
 // A node depends on its connections to other nodes only when the store or the primary fails, so it
-// probes them continuously (ha.PeerProber). A probe requests a promise for a nonexistent term,
+// probes them continuously. A probe requests a promise for a nonexistent term,
 // which every node refuses.
 //
 // # Response validation

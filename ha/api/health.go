@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/leadership"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/pg"
@@ -117,7 +116,7 @@ func (n nodeHealth) Health() Health {
 		Tags:          tagsOf(settings.Tags, settings.NoFailover, settings.NoSync, settings.Priority),
 	}
 	if health.MaxLag == 0 {
-		health.MaxLag = leadership.DefaultMaxLag
+		health.MaxLag = ha.DefaultMaxLag
 	}
 	if records := status.Records; records != nil {
 		recorded := records.Quorum.Value.Config

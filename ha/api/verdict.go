@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/leadership"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/timectx"
@@ -23,7 +22,7 @@ func (h *Handler) verdict(ctx context.Context, records *record.Cluster, read tim
 	if h.cfg.Health != nil {
 		health = h.cfg.Health.Health()
 	}
-	reading := clusterstate.Reading{Cluster: *records, At: now, MaxLag: cmp.Or(health.MaxLag, leadership.DefaultMaxLag)}
+	reading := clusterstate.Reading{Cluster: *records, At: now, MaxLag: cmp.Or(health.MaxLag, ha.DefaultMaxLag)}
 	if now.Sub(read) >= cmp.Or(health.TTL, ha.DefaultTTL) {
 		reading.Stale = read
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/pghad/pghad/dcs/lock"
 	"github.com/pghad/pghad/dcs/memory"
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/leadership"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/localstate"
@@ -43,9 +42,9 @@ type FixtureConfig struct {
 type Fixture struct {
 	Clock   *clock.Mock
 	Store   *memory.Cluster
-	Servers *pgtest.Cluster   // for injecting faults and running client sessions
-	Keys    record.Keys       // of the cluster "fixture" in the namespace "service"
-	Office  leadership.Office // the leadership of the initial primary
+	Servers *pgtest.Cluster // for injecting faults and running client sessions
+	Keys    record.Keys     // of the cluster "fixture" in the namespace "service"
+	Office  ha.Office       // the leadership of the initial primary
 
 	nodes []*FixtureNode
 }
@@ -143,7 +142,7 @@ func (f *Fixture) bootstrap(ctx context.Context, primary *FixtureNode, recorded 
 		{Key: f.Keys.FailoverState(), Value: record.Encode(election)},
 		{Key: f.Keys.History(), Value: record.Encode(record.History{{ID: 1, Primary: primary.Name, Timeline: 1}})},
 	}}))
-	f.Office = leadership.Office{Term: 1, Nonce: fixtureNonce, Timeline: 1, Recorded: recorded, Lease: lease}
+	f.Office = ha.Office{Term: 1, Nonce: fixtureNonce, Timeline: 1, Recorded: recorded, Lease: lease}
 	panicOn(primary.Postgres.StartPrimary(ctx, lease, recorded.Setting()))
 }
 

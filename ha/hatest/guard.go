@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgtest"
 )
@@ -32,14 +31,14 @@ type guard struct {
 const guardDelay = 50 * time.Millisecond
 
 var (
-	_ ha.DeadlineSetter    = (*controller)(nil)
-	_ ha.DeadlineShortener = (*controller)(nil)
+	_ pg.DeadlineSetter    = (*controller)(nil)
+	_ pg.DeadlineShortener = (*controller)(nil)
 )
 
 // errUnguarded is returned by the deadline methods if the host has no guard.
 var errUnguarded = fmt.Errorf("the server has no guard: %w", errors.ErrUnsupported)
 
-// SetDeadline implements ha.DeadlineSetter.
+// SetDeadline implements pg.DeadlineSetter.
 func (c *controller) SetDeadline(ctx context.Context, left func() time.Duration) error {
 	g := c.agent.host.guard
 	if g == nil {
@@ -50,7 +49,7 @@ func (c *controller) SetDeadline(ctx context.Context, left func() time.Duration)
 	})
 }
 
-// ShortenDeadline implements ha.DeadlineShortener.
+// ShortenDeadline implements pg.DeadlineShortener.
 func (c *controller) ShortenDeadline(ctx context.Context, left func() time.Duration) error {
 	g := c.agent.host.guard
 	if g == nil {

@@ -4,9 +4,9 @@ import (
 	"slices"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/leadership"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgtest"
 )
@@ -144,7 +144,7 @@ func (s *simulation) watchLastCopies() {
 
 // mayDiscard reports whether async mode or an operator's decision permits the loss of a commit.
 func (s *simulation) mayDiscard(row *ackedCommit) bool {
-	if (row.async || s.oracle.endedAsync(row.Timeline)) && row.withinLag(leadership.DefaultMaxLag) {
+	if (row.async || s.oracle.endedAsync(row.Timeline)) && row.withinLag(clusterstate.DefaultMaxLag) {
 		return true
 	}
 	return slices.ContainsFunc(s.records.History.Value, func(term record.Term) bool { return s.decidesLoss(term, row.Commit) })

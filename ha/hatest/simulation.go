@@ -13,7 +13,6 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/memory"
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/leadership"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/test/simworld"
@@ -547,7 +546,7 @@ func (s *simulation) blockedByMaxLag() string {
 	if best.Timeline < published.Timeline {
 		return fmt.Sprintf("size of the loss is unknown: %s published timeline %d, which no remaining voter has", primary, published.Timeline)
 	}
-	if best.Timeline == published.Timeline && best.LSN+leadership.DefaultMaxLag < published.LSN {
+	if best.Timeline == published.Timeline && best.LSN+ha.DefaultMaxLag < published.LSN {
 		return fmt.Sprintf("loss is too large: %s published %s, but the remaining voters have at most %s", primary, published, best)
 	}
 	return ""

@@ -1,6 +1,6 @@
 // Package quorum decides how to change synchronous replication safely. [Next] takes the recorded
 // quorum, the primary's current setting and the state of its walsenders, and returns the next step.
-// The package uses no clock, store, SQL, goroutines or randomness; syncrep.QuorumTracker executes
+// The package uses no clock, store, SQL, goroutines or randomness; ha.QuorumTracker executes
 // the steps.
 //
 // # Invariant

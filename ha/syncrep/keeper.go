@@ -13,6 +13,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/lock"
+	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/timectx"
@@ -26,6 +27,12 @@ type Server interface {
 	// Started returns the postmaster's start time.
 	Started(ctx context.Context) (time.Time, error)
 }
+
+// QuorumReport describes what a Keeper observed and did in one step.
+type QuorumReport = ha.QuorumReport
+
+// ErrNotRecordedPrimary indicates that the record names another primary.
+var ErrNotRecordedPrimary = ha.ErrNotRecordedPrimary
 
 // KeeperConfig configures a Keeper. Store, Keys, Postgres, Self and Standbys are required.
 type KeeperConfig struct {
@@ -118,7 +125,7 @@ func (k *Keeper) withLock(ctx context.Context, hold lockMethod, work func(contex
 func (k *Keeper) Run(ctx context.Context) error { return k.withLock(ctx, (*lock.Locker).Run, k.keep) }
 
 func (k *Keeper) keep(ctx context.Context, lease *lock.Lease) error {
-	tracker, err := NewQuorumTracker(QuorumTrackerConfig{
+	tracker, err := ha.NewQuorumTracker(ha.QuorumTrackerConfig{
 		Store:        k.cfg.Store,
 		Keys:         k.cfg.Keys,
 		Postgres:     k.cfg.Postgres,
@@ -134,7 +141,7 @@ func (k *Keeper) keep(ctx context.Context, lease *lock.Lease) error {
 	var started time.Time
 	for ctx.Err() == nil {
 		report, err := k.step(ctx, lease, tracker, &started)
-		if errors.Is(err, ErrNoQuorumRecord) {
+		if errors.Is(err, ha.ErrNoQuorumRecord) {
 			err = k.write(ctx, lease, record.Rec[record.Quorum]{})
 		}
 		if k.cfg.OnReport != nil {
@@ -156,7 +163,7 @@ func (k *Keeper) keep(ctx context.Context, lease *lock.Lease) error {
 const shortPause = 50 * time.Millisecond
 
 // step reads the tracker's input and runs the tracker.
-func (k *Keeper) step(ctx context.Context, lease *lock.Lease, tracker *QuorumTracker, started *time.Time) (QuorumReport, error) {
+func (k *Keeper) step(ctx context.Context, lease *lock.Lease, tracker *ha.QuorumTracker, started *time.Time) (QuorumReport, error) {
 	seen, err := tracker.Observe(ctx)
 	if err != nil {
 		return QuorumReport{}, err
@@ -165,7 +172,7 @@ func (k *Keeper) step(ctx context.Context, lease *lock.Lease, tracker *QuorumTra
 	// streams.
 	seen.Replicas = nil
 	for _, m := range k.all[1:] {
-		seen.Replicas = append(seen.Replicas, Replica{Member: m})
+		seen.Replicas = append(seen.Replicas, ha.Replica{Member: m})
 	}
 	now, err := k.cfg.Postgres.Started(ctx)
 	if err != nil {
@@ -210,7 +217,7 @@ func (k *Keeper) write(ctx context.Context, lease *lock.Lease, before record.Rec
 func (k *Keeper) recorded(ctx context.Context) (rec record.Rec[record.Quorum], err error) {
 	kv, err := k.cfg.Store.Get(ctx, k.cfg.Keys.Quorum())
 	if errors.Is(err, dcs.ErrNotFound) {
-		return rec, ErrNoQuorumRecord
+		return rec, ha.ErrNoQuorumRecord
 	}
 	if err != nil {
 		return rec, err
@@ -250,7 +257,7 @@ func (k *Keeper) Promoted(ctx context.Context) error {
 	return k.withLock(ctx, (*lock.Locker).Hold, func(ctx context.Context, lease *lock.Lease) error {
 		rec, err := k.recorded(ctx)
 		switch {
-		case err != nil && !errors.Is(err, ErrNoQuorumRecord):
+		case err != nil && !errors.Is(err, ha.ErrNoQuorumRecord):
 			return err
 		case rec.Exists() && rec.Value.Primary == k.self:
 			return nil

@@ -11,7 +11,7 @@ import (
 
 	"github.com/benbjohnson/clock"
 
-	"github.com/pghad/pghad/ha/leadership"
+	"github.com/pghad/pghad/internal/peer"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/timing"
 )
@@ -22,11 +22,11 @@ const probeEvery = 30 * time.Second
 // Peers probes the connections to the other agents. The primary needs these connections to survive
 // a store outage, so problems such as a wrong password must be found before an outage.
 type Peers struct {
-	Prober leadership.PeerProber // nil disables probing
-	Prefix string                // the prefix of the cluster's keys
+	Prober peer.Prober // nil disables probing
+	Prefix string      // the prefix of the cluster's keys
 	// Others returns the other nodes in the store. It returns false if the store is unavailable or
 	// has not been read yet.
-	Others func() ([]leadership.Peer, bool)
+	Others func() ([]peer.Peer, bool)
 
 	Timing timing.Timing
 	Clock  clock.Clock
@@ -74,17 +74,17 @@ func (p *Peers) probeAll(ctx context.Context) (pause time.Duration) {
 		return 0
 	}
 	for name := range p.failed {
-		if !slices.ContainsFunc(peers, func(peer leadership.Peer) bool { return peer.Name == name }) {
+		if !slices.ContainsFunc(peers, func(other peer.Peer) bool { return other.Name == name }) {
 			p.restored(ctx, name, "the node has left the cluster")
 		}
 	}
 	var texts []string
-	for i, peer := range peers {
+	for i, other := range peers {
 		if errs[i] == nil {
-			p.restored(ctx, peer.Name, "it responds")
+			p.restored(ctx, other.Name, "it responds")
 			continue
 		}
-		text := p.fails(ctx, peer.Name, errs[i])
+		text := p.fails(ctx, other.Name, errs[i])
 		if text == "" {
 			pause = min(pause, p.gracePeriod())
 			continue
@@ -97,13 +97,13 @@ func (p *Peers) probeAll(ctx context.Context) (pause time.Duration) {
 }
 
 // probe probes all peers concurrently and returns their errors in the same order.
-func (p *Peers) probe(ctx context.Context, peers []leadership.Peer) []error {
+func (p *Peers) probe(ctx context.Context, peers []other.Peer) []error {
 	errs := make([]error, len(peers))
 	asked, cancel := timectx.With(ctx, p.Clock, p.Timing.Request, "probing the connections to other nodes")
 	defer cancel()
 	var wait sync.WaitGroup
-	for i, peer := range peers {
-		wait.Go(func() { errs[i] = p.Prober.ProbePeer(asked, peer, p.Prefix) })
+	for i, other := range peers {
+		wait.Go(func() { errs[i] = p.Prober.ProbePeer(asked, other, p.Prefix) })
 	}
 	wait.Wait()
 	return errs

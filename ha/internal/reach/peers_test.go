@@ -15,22 +15,22 @@ import (
 	"github.com/benbjohnson/clock"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/leadership"
+	"github.com/pghad/pghad/internal/peer"
 	"github.com/pghad/pghad/internal/timing"
 )
 
-// fakeProber is a PeerProber whose connections can be made to fail.
+// fakeProber is a Prober whose connections can be made to fail.
 type fakeProber struct {
 	mu     sync.Mutex
 	broken map[string]bool
 	probes int
 }
 
-func (p *fakeProber) ProbePeer(_ context.Context, peer leadership.Peer, cluster string) error {
+func (p *fakeProber) ProbePeer(_ context.Context, to peer.Peer, cluster string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.probes++
-	if cluster != "/service/orders/" || p.broken[peer.Name] {
+	if cluster != "/service/orders/" || p.broken[to.Name] {
 		return errors.New("password is wrong")
 	}
 	return nil
@@ -56,10 +56,10 @@ func TestBrokenPeerConnectionIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		peers := &fakeProber{broken: map[string]bool{"b": true, "d": true}}
-		var shown atomic.Pointer[[]leadership.Peer]
+		var shown atomic.Pointer[[]peer.Peer]
 		p := &Peers{
 			Prober: peers, Prefix: "/service/orders/", Timing: timing.Timing{}.Defaults(), Clock: clock.New(), Logger: slog.New(slog.NewTextHandler(&log, nil)),
-			Others: func() ([]leadership.Peer, bool) {
+			Others: func() ([]peer.Peer, bool) {
 				if now := shown.Load(); now != nil {
 					return *now, true
 				}
@@ -67,9 +67,9 @@ func TestBrokenPeerConnectionIsReported(t *testing.T) {
 			},
 		}
 		shows := func(names ...string) {
-			var now []leadership.Peer
+			var now []peer.Peer
 			for _, name := range names {
-				now = append(now, leadership.Peer{Name: name, APIURL: "http://" + name})
+				now = append(now, peer.Peer{Name: name, APIURL: "http://" + name})
 			}
 			shown.Store(&now)
 		}
@@ -100,13 +100,13 @@ func TestBrokenPeerConnectionIsReported(t *testing.T) {
 	})
 }
 
-// hungProber is a PeerProber whose probes never return, not even after their timeout.
+// hungProber is a Prober whose probes never return, not even after their timeout.
 type hungProber struct {
 	release <-chan struct{}
 	probes  atomic.Int64
 }
 
-func (p *hungProber) ProbePeer(context.Context, leadership.Peer, string) error {
+func (p *hungProber) ProbePeer(context.Context, peer.Peer, string) error {
 	p.probes.Add(1)
 	<-p.release
 	return nil
@@ -118,10 +118,10 @@ func TestHungProbesDoNotAccumulate(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		prober := &hungProber{release: ctx.Done()}
-		others := []leadership.Peer{{Name: "b"}, {Name: "c"}}
+		others := []peer.Peer{{Name: "b"}, {Name: "c"}}
 		p := &Peers{
 			Prober: prober,
-			Others: func() ([]leadership.Peer, bool) { return others, true },
+			Others: func() ([]peer.Peer, bool) { return others, true },
 			Timing: timing.Timing{}.Defaults(),
 			Clock:  clock.New(),
 			Logger: slog.New(slog.DiscardHandler),

@@ -7,8 +7,8 @@ import (
 	"github.com/benbjohnson/clock"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/leadership"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/peer"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/timing"
 )
@@ -18,7 +18,7 @@ import (
 // waiver (see Lease.Waive), so that the lock's lease counts again. It is safe for concurrent use.
 type Heartbeat struct {
 	Lease  *Lease
-	Peers  leadership.Peers // if nil, no heartbeats are sent and the lease is never waived
+	Peers  peer.Peers // if nil, no heartbeats are sent and the lease is never waived
 	Store  dcs.Store
 	Key    string       // the key of the quorum record
 	Hangs  func() error // returns an error if the node's loop is hung; heartbeats then stop

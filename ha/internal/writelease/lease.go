@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/dcs/lock"
-	"github.com/pghad/pghad/ha/leadership"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/internal/leasing"
+	"github.com/pghad/pghad/internal/peer"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -35,12 +35,12 @@ type Lease struct {
 
 	mu      sync.Mutex // never held while blocking
 	lease   *lock.Lease
-	request leadership.PromiseRequest // the template for promise requests, without Member
+	request peer.PromiseRequest // the template for promise requests, without Member
 	// claims lists the quorum records that may be in effect. There is more than one while a write
 	// has an unknown outcome.
 	claims      []quorum.Config
 	promises    map[quorum.Member]promised
-	peers       []leadership.Peer
+	peers       []peer.Peer
 	healthy     bool // the server was healthy at the last observation
 	maintenance bool
 	waiver      waiver
@@ -68,7 +68,7 @@ var (
 // New returns the write lease of a term that starts with the given lease of the leader lock. The
 // request argument is the template for promise requests. The brief argument is the length of a
 // heartbeat promise, or zero if there are no heartbeats.
-func New(locker *lock.Locker, lease *lock.Lease, recorded quorum.Config, request leadership.PromiseRequest, brief time.Duration) *Lease {
+func New(locker *lock.Locker, lease *lock.Lease, recorded quorum.Config, request peer.PromiseRequest, brief time.Duration) *Lease {
 	l := leasing.LockerOf(locker)
 	w := &Lease{
 		clocks:     l.Clocks(),
@@ -86,7 +86,7 @@ func New(locker *lock.Locker, lease *lock.Lease, recorded quorum.Config, request
 
 // Renewed bases the write lease on a new lock lease, in the same term or in a new term of the same
 // primary. A new term invalidates all earlier promises.
-func (w *Lease) Renewed(lease *lock.Lease, recorded quorum.Config, request leadership.PromiseRequest) {
+func (w *Lease) Renewed(lease *lock.Lease, recorded quorum.Config, request peer.PromiseRequest) {
 	w.mu.Lock()
 	if request.Term != w.request.Term {
 		clear(w.promises)
@@ -282,7 +282,7 @@ func (w *Lease) Settled() (quorum.Config, bool) {
 
 // Seen updates the write lease from the latest observation. If the peers argument is nil, the
 // previous list is kept.
-func (w *Lease) Seen(healthy, maintenance bool, peers []leadership.Peer) {
+func (w *Lease) Seen(healthy, maintenance bool, peers []peer.Peer) {
 	w.mu.Lock()
 	changed := w.maintenance != maintenance
 	w.healthy = healthy
@@ -298,7 +298,7 @@ func (w *Lease) Seen(healthy, maintenance bool, peers []leadership.Peer) {
 
 // Ask requests promises from all members of the quorum records that may be in effect. It returns
 // when all have responded or ctx is done.
-func (w *Lease) Ask(ctx context.Context, peers leadership.Peers) {
+func (w *Lease) Ask(ctx context.Context, peers peer.Peers) {
 	var wait sync.WaitGroup
 	for _, q := range w.requests(false) {
 		wait.Go(func() {
@@ -315,7 +315,7 @@ func (w *Lease) Ask(ctx context.Context, peers leadership.Peers) {
 // the given timeout. The resulting promises extend the guard's deadline only when the renewal of
 // the lock is overdue. They are needed then because the members may not be ready to give longer
 // promises until the lock's lease expires.
-func (w *Lease) AskBriefly(ctx context.Context, peers leadership.Peers, timeout time.Duration, run func(func())) {
+func (w *Lease) AskBriefly(ctx context.Context, peers peer.Peers, timeout time.Duration, run func(func())) {
 	for _, q := range w.requests(true) {
 		q.ask.For = w.brief
 		run(func() {
@@ -331,7 +331,7 @@ func (w *Lease) AskBriefly(ctx context.Context, peers leadership.Peers, timeout 
 
 // ask requests a promise from one member and reports whether the member's promise was extended. The
 // window argument is the validity of the promise.
-func (w *Lease) ask(ctx context.Context, peers leadership.Peers, q peerRequest, window time.Duration) bool {
+func (w *Lease) ask(ctx context.Context, peers peer.Peers, q peerRequest, window time.Duration) bool {
 	m := q.ask.Member
 	// The promise is measured from before the request. Measured from the response, it would expire
 	// on the member first, and another node could be elected while this one still accepts writes.
@@ -364,8 +364,8 @@ func (w *Lease) count(term uint64, m quorum.Member, p promised) (longer bool) {
 }
 
 type peerRequest struct {
-	peer leadership.Peer
-	ask  leadership.PromiseRequest
+	peer peer.Peer
+	ask  peer.PromiseRequest
 }
 
 // requests returns the promise requests to send. A primary that is not serving clients sends none,
@@ -401,7 +401,7 @@ func (w *Lease) toMembers() []peerRequest {
 	slices.SortFunc(all, quorum.Member.Compare)
 	var requests []peerRequest
 	for _, m := range slices.Compact(all) {
-		if i := slices.IndexFunc(w.peers, func(p leadership.Peer) bool { return p.Name == m.Node }); i >= 0 {
+		if i := slices.IndexFunc(w.peers, func(p peer.Peer) bool { return p.Name == m.Node }); i >= 0 {
 			ask := w.request
 			ask.Member = m
 			requests = append(requests, peerRequest{peer: w.peers[i], ask: ask})

@@ -7,8 +7,8 @@ import (
 
 	"github.com/benbjohnson/clock"
 
-	"github.com/pghad/pghad/ha/leadership"
 	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/internal/peer"
 )
 
 // Promiser gives promises on behalf of a member: the member will not isolate its standby, and
@@ -130,11 +130,11 @@ func (p *Promiser) Waiting() (waiting, armed bool) {
 }
 
 // Promise answers a request.
-func (p *Promiser) Promise(ask leadership.PromiseRequest) leadership.Promise {
+func (p *Promiser) Promise(ask peer.PromiseRequest) peer.Promise {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	no := func(format string, args ...any) leadership.Promise {
-		return leadership.Promise{Member: p.self, Why: fmt.Sprintf(format, args...)}
+	no := func(format string, args ...any) peer.Promise {
+		return peer.Promise{Member: p.self, Why: fmt.Sprintf(format, args...)}
 	}
 	promisedThisTerm := ask.Term == p.given.term && ask.Nonce == p.given.nonce
 	switch {
@@ -142,7 +142,7 @@ func (p *Promiser) Promise(ask leadership.PromiseRequest) leadership.Promise {
 	case ask.Ended && ask.Member == p.self && promisedThisTerm:
 		p.given.until = time.Time{}
 		p.ask()
-		return leadership.Promise{Given: true, Member: p.self}
+		return peer.Promise{Given: true, Member: p.self}
 	case ask.Ended:
 		return no("this node has given no promise for term %d", ask.Term)
 	case p.term == 0:
@@ -174,5 +174,5 @@ func (p *Promiser) Promise(ask leadership.PromiseRequest) leadership.Promise {
 	if until := now.Add(ask.For); until.After(p.given.until) {
 		p.given.until = until
 	}
-	return leadership.Promise{Given: true, Member: p.self}
+	return peer.Promise{Given: true, Member: p.self}
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/lock"
-	"github.com/pghad/pghad/ha/leadership"
+	"github.com/pghad/pghad/internal/peer"
 )
 
 // ErrWaived indicates that the lock's lease does not count because the leader has waived it.
@@ -119,17 +119,17 @@ func (w *Lease) noteLatency() {
 // waived, because the changed quorum could require promises that no member has given.
 func (w *Lease) LeaderLock() *LeaderLock { return &LeaderLock{w} }
 
-// LeaderLock implements syncrep.LeaderLock.
+// LeaderLock implements ha.LeaderLock.
 type LeaderLock struct{ owner *Lease }
 
-// Guard implements syncrep.LeaderLock.
+// Guard implements ha.LeaderLock.
 func (r *LeaderLock) Guard() dcs.Guard {
 	r.owner.mu.Lock()
 	defer r.owner.mu.Unlock()
 	return r.owner.lease.Guard()
 }
 
-// Check implements syncrep.LeaderLock.
+// Check implements ha.LeaderLock.
 func (r *LeaderLock) Check() error {
 	r.owner.mu.Lock()
 	defer r.owner.mu.Unlock()
@@ -139,7 +139,7 @@ func (r *LeaderLock) Check() error {
 	return r.owner.lease.Check()
 }
 
-func (w *Lease) notifyEnded(ctx context.Context, peers leadership.Peers) {
+func (w *Lease) notifyEnded(ctx context.Context, peers peer.Peers) {
 	w.mu.Lock()
 	requests := w.toMembers()
 	w.mu.Unlock()

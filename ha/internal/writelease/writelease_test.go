@@ -15,9 +15,9 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/lock"
 	"github.com/pghad/pghad/dcs/memory"
-	"github.com/pghad/pghad/ha/leadership"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/peer"
 	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
@@ -35,8 +35,8 @@ func newPromiser(clk clock.Clock, asked *int) *Promiser {
 	return p
 }
 
-func request(change func(*leadership.PromiseRequest)) leadership.PromiseRequest {
-	ask := leadership.PromiseRequest{Term: 7, Nonce: "x", Primary: testMember("a"), Member: testMember("b"), For: 10 * time.Second}
+func request(change func(*peer.PromiseRequest)) peer.PromiseRequest {
+	ask := peer.PromiseRequest{Term: 7, Nonce: "x", Primary: testMember("a"), Member: testMember("b"), For: 10 * time.Second}
 	if change != nil {
 		change(&ask)
 	}
@@ -47,15 +47,15 @@ func TestPromiser(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		prepare func(*Promiser)
-		ask     func(*leadership.PromiseRequest)
+		ask     func(*peer.PromiseRequest)
 		why     string // "" if the promise is given
 	}{
 		"given":               {nil, nil, ""},
-		"another incarnation": {nil, func(r *leadership.PromiseRequest) { r.Member.Incarnation = "2" }, "this node is b.1, but the request is for b.2"},
-		"another term":        {nil, func(r *leadership.PromiseRequest) { r.Term = 6 }, "follows term 7"},
-		"another nonce":       {nil, func(r *leadership.PromiseRequest) { r.Nonce = "y" }, "follows term 7"},
-		"too long":            {nil, func(r *leadership.PromiseRequest) { r.For = 11 * time.Second }, "the maximum is 10s"},
-		"zero length":         {nil, func(r *leadership.PromiseRequest) { r.For = 0 }, "the maximum is 10s"},
+		"another incarnation": {nil, func(r *peer.PromiseRequest) { r.Member.Incarnation = "2" }, "this node is b.1, but the request is for b.2"},
+		"another term":        {nil, func(r *peer.PromiseRequest) { r.Term = 6 }, "follows term 7"},
+		"another nonce":       {nil, func(r *peer.PromiseRequest) { r.Nonce = "y" }, "follows term 7"},
+		"too long":            {nil, func(r *peer.PromiseRequest) { r.For = 11 * time.Second }, "the maximum is 10s"},
+		"zero length":         {nil, func(r *peer.PromiseRequest) { r.For = 0 }, "the maximum is 10s"},
 		"not following":       {func(p *Promiser) { p.Deny("this node is not following a primary") }, nil, "not following a primary"},
 		"sees an election":    {func(p *Promiser) { p.Deny("this node sees election 8 (fencing)") }, nil, "election 8"},
 		"not durable yet":     {func(p *Promiser) { p.Arm(0) }, nil, "not ready yet"},
@@ -85,7 +85,7 @@ func TestPromiseOutlivesDeny(t *testing.T) {
 	clk.Add(9 * time.Second)
 	require.Equal(t, time.Second, p.Bound())
 	require.False(t, p.Disarm(), "the promise is still in effect")
-	shorter := request(func(r *leadership.PromiseRequest) { r.For = time.Millisecond })
+	shorter := request(func(r *peer.PromiseRequest) { r.For = time.Millisecond })
 	p.Allow(testMember("b"), 7, "x")
 	require.True(t, p.Promise(shorter).Given)
 	require.Equal(t, time.Second, p.Bound(), "a later, shorter promise must not shorten it")
@@ -118,12 +118,12 @@ func TestRestartedPromiserWaitsOutTheLongestPromise(t *testing.T) {
 // fakePeers gives promises for all members except those in the map, which do not respond.
 type fakePeers map[string]bool
 
-func (silent fakePeers) AskPromise(ctx context.Context, peer leadership.Peer, ask leadership.PromiseRequest) (leadership.Promise, error) {
-	if silent[peer.Name] {
+func (silent fakePeers) AskPromise(ctx context.Context, to peer.Peer, ask peer.PromiseRequest) (peer.Promise, error) {
+	if silent[to.Name] {
 		<-ctx.Done()
-		return leadership.Promise{}, errors.New("no answer")
+		return peer.Promise{}, errors.New("no answer")
 	}
-	return leadership.Promise{Given: true, Member: ask.Member}, nil
+	return peer.Promise{Given: true, Member: ask.Member}, nil
 }
 
 // newTestLease returns a write lease for a quorum with the members b and c and the given k.
@@ -136,7 +136,7 @@ func newTestLease(t *testing.T, k int) (*Lease, *memory.Cluster) {
 	require.NoError(t, err)
 	recorded := quorum.Config{Mode: quorum.ModeQuorum, Primary: testMember("a"), Members: []quorum.Member{testMember("b"), testMember("c")}, K: k}
 	w := New(locker, lease, recorded, request(nil), brief)
-	w.Seen(true, false, []leadership.Peer{{Name: "b", APIURL: "b"}, {Name: "c", APIURL: "c"}})
+	w.Seen(true, false, []peer.Peer{{Name: "b", APIURL: "b"}, {Name: "c", APIURL: "c"}})
 	t.Cleanup(func() { require.NoError(t, locker.Close(context.WithoutCancel(t.Context()))) })
 	return w, store
 }
@@ -219,7 +219,7 @@ func TestNewTermDiscardsOldPromises(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := newTestLease(t, 1)
 		w.Ask(t.Context(), fakePeers{})
-		next := request(func(r *leadership.PromiseRequest) { r.Term = 8 })
+		next := request(func(r *peer.PromiseRequest) { r.Term = 8 })
 		w.Renewed(w.lease, w.claims[0], next)
 		loseLease(t, w)
 		require.Error(t, w.Check())
@@ -295,7 +295,7 @@ func TestProbeIsNotAPromiseRequest(t *testing.T) {
 		if following {
 			p.Allow(testMember("b"), 7, "nonce")
 		}
-		answer := p.Promise(leadership.PromiseRequest{Cluster: "c", Term: 1<<64 - 1, Nonce: "probe", Member: testMember("b"), Primary: testMember("a"), For: 1})
+		answer := p.Promise(peer.PromiseRequest{Cluster: "c", Term: 1<<64 - 1, Nonce: "probe", Member: testMember("b"), Primary: testMember("a"), For: 1})
 		require.False(t, answer.Given)
 		require.Zero(t, p.Bound())
 		require.Zero(t, p.asked)
@@ -308,8 +308,8 @@ func TestPromiserIsFreedOfOneTermOnly(t *testing.T) {
 	t.Parallel()
 	clk, asked := clock.NewMock(), 0
 	p := newPromiser(clk, &asked)
-	ended := func(term uint64) leadership.PromiseRequest {
-		return request(func(r *leadership.PromiseRequest) { r.Term, r.For, r.Ended = term, 1, true })
+	ended := func(term uint64) peer.PromiseRequest {
+		return request(func(r *peer.PromiseRequest) { r.Term, r.For, r.Ended = term, 1, true })
 	}
 	require.False(t, p.Promise(ended(7)).Given, "nothing was promised")
 	require.True(t, p.Promise(request(nil)).Given)
@@ -317,7 +317,7 @@ func TestPromiserIsFreedOfOneTermOnly(t *testing.T) {
 	require.Equal(t, 10*time.Second, p.Bound())
 
 	p.Allow(testMember("b"), 8, "x")
-	require.True(t, p.Promise(request(func(r *leadership.PromiseRequest) { r.Term, r.For = 8, time.Second })).Given)
+	require.True(t, p.Promise(request(func(r *peer.PromiseRequest) { r.Term, r.For = 8, time.Second })).Given)
 	require.False(t, p.Promise(ended(7)).Given, "the notification is late")
 	require.True(t, p.Promise(ended(8)).Given)
 	require.Equal(t, 10*time.Second, p.Bound(), "the promise to term 7 remains in effect")
@@ -332,7 +332,7 @@ func TestBriefPromisesNeedNoPreparation(t *testing.T) {
 	p := newPromiser(clk, &asked)
 	p.brief = brief
 	p.Arm(brief)
-	briefly := request(func(r *leadership.PromiseRequest) { r.For = brief })
+	briefly := request(func(r *peer.PromiseRequest) { r.For = brief })
 	for range 20 {
 		require.True(t, p.Promise(briefly).Given)
 		clk.Add(time.Second)

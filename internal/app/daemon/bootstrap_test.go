@@ -2,10 +2,11 @@ package daemon
 
 import (
 	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/pg"
 )
 
 var (
 	_ ha.PostgresController = bootstrapController{}
-	_ ha.DeadlineSetter     = bootstrapController{}
-	_ ha.DeadlineShortener  = bootstrapController{}
+	_ pg.DeadlineSetter     = bootstrapController{}
+	_ pg.DeadlineShortener  = bootstrapController{}
 )

@@ -14,7 +14,6 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/etcd"
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/leadership"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/embedded"
@@ -60,7 +59,7 @@ func (w *clusterWatch) reading(status ha.NodeStatus) clusterstate.Reading {
 	reading := clusterstate.Reading{
 		Cluster: *status.Records,
 		At:      now,
-		MaxLag:  cmp.Or(status.Settings.MaxLag, leadership.DefaultMaxLag),
+		MaxLag:  cmp.Or(status.Settings.MaxLag, ha.DefaultMaxLag),
 		Store:   w.embedded.Load(),
 	}
 	if w.storeWarnings != nil {

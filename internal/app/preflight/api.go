@@ -46,7 +46,9 @@ func checkPeers(ctx context.Context, cfg *config.Config, host string, store dcs.
 	var wait sync.WaitGroup
 	for i, h := range now.Members {
 		if h.Name != cfg.Node {
-			wait.Go(func() { errs[i] = client.ProbePeer(ctx, ha.Peer{Name: h.Name, APIURL: h.Value.APIURL}, keys.Prefix()) })
+			wait.Go(func() {
+				errs[i] = client.ProbePeer(ctx, ha.Peer{Name: h.Name, APIURL: h.Value.APIURL}, keys.Prefix())
+			})
 		}
 	}
 	wait.Wait()

@@ -1,6 +1,6 @@
 // Package election decides what a node does while its cluster has no leader: open an election,
 // isolate its server and vote, name a winner, take the leadership, or wait for other nodes. It
-// performs no I/O; leadership.Elector executes the plan.
+// performs no I/O; ha.Elector executes the plan.
 //
 // Let D be the recorded primary and members. Every acknowledged commit is on W = k+1 of them. Any R
 // = |D|-W+1 nodes overlap every such set, so the most advanced of R isolated voters has every

@@ -164,8 +164,8 @@ func (v View) keepData() Plan {
 	plan := Plan{Ask, why + "; keeping this node's data until enough other members have caught up with the primary"}
 	switch {
 	case !v.mustCloneAlongside() && !v.canAskPrimary():
-		plan.Why += "; if all members have diverged, this wait ends only if the program publishes leadership.NewQuestion in Member.Rejoin, " +
-			"answers with leadership.Spares, and sets View.Spared; see UPGRADING.md#go-programs"
+		plan.Why += "; if all members have diverged, this wait ends only if the program publishes ha.NewQuestion in Member.Rejoin, " +
+			"answers with ha.Spares, and sets View.Spared; see UPGRADING.md#go-programs"
 	case !v.mustCloneAlongside():
 	case v.alongsideCloneProblem() != "":
 		plan.Why += "; no other node can acknowledge commits in its place, and cloning alongside the data is not possible: " + v.alongsideCloneProblem()

@@ -81,8 +81,8 @@ func TestForeseen(t *testing.T) {
 
 func TestProgramThatNeverAsksLearnsHow(t *testing.T) {
 	view := former(0x5000149)
-	require.NotContains(t, rejoin.Decide(view).Why, "leadership.Spares")
+	require.NotContains(t, rejoin.Decide(view).Why, "ha.Spares")
 	view.Asks = false
 	require.Equal(t, rejoin.Ask, rejoin.Decide(view).Action)
-	require.Contains(t, rejoin.Decide(view).Why, "leadership.Spares")
+	require.Contains(t, rejoin.Decide(view).Why, "ha.Spares")
 }

@@ -1,6 +1,6 @@
 // Package switchover decides the steps of a planned change of the primary: accept the request, wait
 // for the target to catch up, stop, and hand over, or fail and continue as before. It performs no
-// I/O; leadership.SwitchoverCoordinator executes the plan.
+// I/O; ha.SwitchoverCoordinator executes the plan.
 //
 // Each phase is recorded before its work is done, so that the next leader can continue from it.
 // Before the commit point, a switchover can be rolled back and the cluster keeps its primary. After

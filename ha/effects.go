@@ -1,4 +1,4 @@
-package leadership
+package ha
 
 // Effects contains hooks that are called before and after each action with an external effect, such
 // as a store transaction, a promised term, a start, a stop, a promotion or a rewind. Tests use them

@@ -1,4 +1,4 @@
-package syncrep
+package ha
 
 import (
 	"sync"

@@ -1,4 +1,4 @@
-package syncrep_test
+package ha_test
 
 import (
 	"bytes"
@@ -18,9 +18,9 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/memory"
+	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/ha/syncrep"
 	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
@@ -161,8 +161,8 @@ type trackerRig struct {
 	server  *syncServer
 	fence   *testFence
 	keys    record.Keys
-	tracker *syncrep.QuorumTracker
-	cfg     syncrep.QuorumTrackerConfig
+	tracker *ha.QuorumTracker
+	cfg     ha.QuorumTrackerConfig
 	steps   []string
 }
 
@@ -186,10 +186,10 @@ func newTrackerRig(t *testing.T, server *syncServer, first quorum.Config) *track
 	r.fence = &testFence{key: keys.Leader(), token: token}
 	_, err = dcs.Put(t.Context(), r.store, keys.Quorum(), record.Encode(record.Quorum{Format: 1, Version: 1, Nonce: "n", Config: first}))
 	require.NoError(t, err)
-	r.cfg = syncrep.QuorumTrackerConfig{
+	r.cfg = ha.QuorumTrackerConfig{
 		Store: r.store, Keys: keys, Postgres: server, Self: member("a.1"),
 		Rand: rand.NewChaCha8([32]byte{1}),
-		OnStep: func(info syncrep.QuorumStepInfo) {
+		OnStep: func(info ha.QuorumStepInfo) {
 			if info.Done && info.Err == nil {
 				r.steps = append(r.steps, string(info.Step.Kind))
 			}
@@ -206,7 +206,7 @@ func (r *trackerRig) restart() {
 	if r.tracker != nil {
 		r.tracker.Close()
 	}
-	tracker, err := syncrep.NewQuorumTracker(r.cfg)
+	tracker, err := ha.NewQuorumTracker(r.cfg)
 	require.NoError(r.t, err)
 	r.tracker = tracker
 }
@@ -225,7 +225,7 @@ func (r *trackerRig) leave(name string) {
 	require.NoError(r.t, err)
 }
 
-func (r *trackerRig) step() (syncrep.QuorumReport, error) {
+func (r *trackerRig) step() (ha.QuorumReport, error) {
 	r.t.Helper()
 	seen, err := r.tracker.Observe(r.t.Context())
 	require.NoError(r.t, err)
@@ -233,7 +233,7 @@ func (r *trackerRig) step() (syncrep.QuorumReport, error) {
 }
 
 // runUntilIdle steps the tracker once per second until it has nothing to do.
-func (r *trackerRig) runUntilIdle() syncrep.QuorumReport {
+func (r *trackerRig) runUntilIdle() ha.QuorumReport {
 	r.t.Helper()
 	for range 30 {
 		report, err := r.step()
@@ -244,7 +244,7 @@ func (r *trackerRig) runUntilIdle() syncrep.QuorumReport {
 		time.Sleep(time.Second)
 	}
 	require.Fail(r.t, "the tracker never became idle")
-	return syncrep.QuorumReport{}
+	return ha.QuorumReport{}
 }
 
 func alone() quorum.Config { return quorum.Config{Mode: quorum.ModeQuorum, Primary: member("a.1")} }
@@ -258,7 +258,7 @@ func with(k int, names ...string) quorum.Config {
 	return c
 }
 
-func (r *trackerRig) requireIdle(want quorum.Config) syncrep.QuorumReport {
+func (r *trackerRig) requireIdle(want quorum.Config) ha.QuorumReport {
 	r.t.Helper()
 	report := r.runUntilIdle()
 	require.Equal(r.t, want.String(), report.Recorded.Config.String())
@@ -407,7 +407,7 @@ func TestQuorumTrackerCrashAtEveryStep(t *testing.T) {
 			r := newTrackerRig(t, server, alone())
 			crashed := errors.New("crashed")
 			count := 0
-			r.cfg.OnStep = func(syncrep.QuorumStepInfo) {
+			r.cfg.OnStep = func(ha.QuorumStepInfo) {
 				if count++; count == crash {
 					panic(crashed)
 				}
@@ -477,7 +477,7 @@ func TestQuorumTrackerReportsRecordIfServerExits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newSyncServer("b.1")
 		r := newTrackerRig(t, server, alone())
-		r.cfg.OnStep = func(info syncrep.QuorumStepInfo) {
+		r.cfg.OnStep = func(info ha.QuorumStepInfo) {
 			if info.Done && info.Step.Kind == quorum.WriteRecord && info.Step.Record.K == 1 {
 				server.change(func() { server.ended = pg.ErrNotRunning })
 			}
@@ -505,8 +505,7 @@ func TestQuorumTrackerHoldsWideningBack(t *testing.T) {
 		server.setting = with(1, "b.1").Setting()
 		r := newTrackerRig(t, server, with(1, "b.1"))
 		held := "too few nodes remember it"
-		r.cfg.HoldWidening = func(record.Quorum, pg.SyncSetting) string { return held }
-		r.restart()
+		r.tracker.HoldWidening(func() string { return held })
 		r.join("b.1", "c.1")
 		report := r.runUntilIdle()
 		require.Equal(t, []string{held}, report.Step.Waits)
@@ -519,11 +518,11 @@ func TestQuorumTrackerHoldsWideningBack(t *testing.T) {
 func TestQuorumTrackerRefusesOtherServers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTrackerRig(t, newSyncServer(), alone())
-		_, err := r.tracker.Step(t.Context(), r.fence, syncrep.QuorumSeen{})
-		require.ErrorIs(t, err, syncrep.ErrNoQuorumRecord)
+		_, err := r.tracker.Step(t.Context(), r.fence, ha.QuorumSeen{})
+		require.ErrorIs(t, err, ha.ErrNoQuorumRecord)
 		other := record.Quorum{Mode: quorum.ModeQuorum, Primary: member("b.1")}
-		_, err = r.tracker.Step(t.Context(), r.fence, syncrep.QuorumSeen{Record: other, Revision: 7})
-		require.ErrorIs(t, err, syncrep.ErrNotRecordedPrimary)
+		_, err = r.tracker.Step(t.Context(), r.fence, ha.QuorumSeen{Record: other, Revision: 7})
+		require.ErrorIs(t, err, ha.ErrNotRecordedPrimary)
 		require.Empty(t, r.steps)
 	})
 }
@@ -532,22 +531,22 @@ func TestQuorumTrackerConfig(t *testing.T) {
 	t.Parallel()
 	keys, err := record.NewKeys("service", "test")
 	require.NoError(t, err)
-	good := syncrep.QuorumTrackerConfig{
+	good := ha.QuorumTrackerConfig{
 		Store: memory.New(memory.Config{}).Client("a"), Keys: keys, Postgres: newSyncServer(), Self: member("a.1"),
 	}
-	for name, spoil := range map[string]func(*syncrep.QuorumTrackerConfig){
-		"Store":        func(c *syncrep.QuorumTrackerConfig) { c.Store = nil },
-		"Postgres":     func(c *syncrep.QuorumTrackerConfig) { c.Postgres = nil },
-		"Keys":         func(c *syncrep.QuorumTrackerConfig) { c.Keys = record.Keys{} },
-		"Self":         func(c *syncrep.QuorumTrackerConfig) { c.Self = quorum.Member{} },
-		"RemovalDelay": func(c *syncrep.QuorumTrackerConfig) { c.RemovalDelay = -1 },
+	for name, spoil := range map[string]func(*ha.QuorumTrackerConfig){
+		"Store":        func(c *ha.QuorumTrackerConfig) { c.Store = nil },
+		"Postgres":     func(c *ha.QuorumTrackerConfig) { c.Postgres = nil },
+		"Keys":         func(c *ha.QuorumTrackerConfig) { c.Keys = record.Keys{} },
+		"Self":         func(c *ha.QuorumTrackerConfig) { c.Self = quorum.Member{} },
+		"RemovalDelay": func(c *ha.QuorumTrackerConfig) { c.RemovalDelay = -1 },
 	} {
 		cfg := good
 		spoil(&cfg)
-		_, err := syncrep.NewQuorumTracker(cfg)
+		_, err := ha.NewQuorumTracker(cfg)
 		require.ErrorContains(t, err, name)
 	}
-	_, err = syncrep.NewQuorumTracker(good)
+	_, err = ha.NewQuorumTracker(good)
 	require.NoError(t, err)
 }
 

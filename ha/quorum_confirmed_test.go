@@ -1,4 +1,4 @@
-package syncrep_test
+package ha_test
 
 import (
 	"testing"

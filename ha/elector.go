@@ -1,4 +1,4 @@
-package leadership
+package ha
 
 import (
 	"cmp"
@@ -14,7 +14,6 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/lock"
-	"github.com/pghad/pghad/ha/internal/piece"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
@@ -23,7 +22,6 @@ import (
 	"github.com/pghad/pghad/internal/leasing"
 	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/internal/timectx"
-	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -38,25 +36,21 @@ type Voter interface {
 	Stop(ctx context.Context, mode pg.StopMode) error
 }
 
-// Streamer is an optional interface of a Voter. It lets the node stream missing WAL from another
-// voter during an election. See ElectorConfig.Upstream.
-type Streamer interface {
-	// Status and Follow are as in pg.Observer and pg.Follower.
+// streamer is a Voter that can stream missing WAL from another voter during an election.
+type streamer interface {
 	Status(ctx context.Context) (pg.Status, error)
 	Follow(ctx context.Context, up pg.Upstream) error
 }
 
 // ElectorConfig configures an [Elector]. Store, Locker, Keys, Postgres, Memory and Name are
 // required.
-//
-// Deprecated: use ha.ElectorConfig, whose Events.Election replaces OnStep.
 type ElectorConfig struct {
 	Store    dcs.Store
-	Locker   *lock.Locker // holds `epoch_manager` and, after a win, `leader`
+	Locker   *Locker // holds `epoch_manager` and, after a win, `leader`
 	Keys     record.Keys
 	Postgres Voter
-	Memory   *localstate.Memory // the node's durable state; not safe for concurrent use
-	Name     string             // this node's name
+	Memory   *Memory
+	Name     string // of this node
 
 	Priority   int  // the higher priority wins among equally advanced nodes
 	NoFailover bool // this node votes but never wins
@@ -64,7 +58,6 @@ type ElectorConfig struct {
 	// this many bytes of WAL behind the primary's last published position. Zero means
 	// DefaultMaxLag.
 	MaxLag uint64
-
 	// MinInterval is the minimum time between two automatic failovers. It does not apply if the
 	// primary's agent reports that its server has exited. Zero disables the limit.
 	MinInterval time.Duration
@@ -73,27 +66,30 @@ type ElectorConfig struct {
 	// result is ignored if there is no leader and this node is the recorded primary. It does not
 	// affect an election that is already in progress, including one that an operator has started.
 	Refuse func(now record.Cluster) string
-	// Upstream returns the connection details for streaming from a node. This node needs them to
-	// catch up from a more advanced node that is not eligible to win. If Upstream is nil, or
-	// Postgres is not a Streamer, this node cannot catch up and does not win such an election.
-	Upstream func(now record.Cluster, node string) (pg.Upstream, error)
 
-	// Promised, if not nil, returns the remaining time of this node's promise not to vote.
-	Promised func() time.Duration
-	// Delayed, if not nil, reports whether the server has WAL whose replay is delayed by
-	// recovery_min_apply_delay. If so, this node wins only if no other node can.
-	Delayed func() bool
-	// Failed, if not nil, returns the number of elections that this node has won since the cluster
-	// last accepted connections. Without it, only unfinished promotions count against the node.
-	Failed func() int
-
-	Timing  timing.Timing
-	Clock   clock.Clock      // defaults to the real clock
-	Wall    func() time.Time // for timestamps and MinInterval; defaults to time.Now
-	Rand    io.Reader        // for nonces; defaults to crypto/rand
-	Logger  *slog.Logger     // if nil, nothing is logged
+	Timing  Timing
+	Clock   clock.Clock      // default: the system clock
+	Wall    func() time.Time // for timestamps and MinInterval; default: the system clock
+	Rand    io.Reader        // for nonces; default: crypto/rand
+	Logger  *slog.Logger     // default: discard
+	Events  Events           // only Events.Election is called
 	Effects Effects
-	OnStep  func(ElectionInfo) // optional; called for each election step of this node
+}
+
+// nodeFacts gives an Elector what only its node knows. The functions are nil if the Elector is used
+// by itself.
+type nodeFacts struct {
+	// upstream returns the connection details for streaming from a node. Without them, this node cannot
+	// catch up from a more advanced node that is not eligible, and does not win such an election.
+	upstream func(now record.Cluster, node string) (pg.Upstream, error)
+	// promised returns the remaining time of this node's promise not to vote.
+	promised func() time.Duration
+	// delayed reports whether the server has WAL whose replay is delayed by recovery_min_apply_delay. If
+	// so, this node wins only if no other node can.
+	delayed func() bool
+	// failed returns the number of elections that this node has won since the cluster last accepted
+	// connections. Without it, only unfinished promotions count against the node.
+	failed func() int
 }
 
 // Elector takes part in a cluster's elections on behalf of one node. When there is no leader, it
@@ -102,10 +98,15 @@ type ElectorConfig struct {
 // different lineages, and never counts a position that was read before the voter was isolated.
 //
 // An Elector has no goroutine of its own. The caller reads the records and calls Step until some
-// node is the leader. It is not safe for concurrent use.
+// node is the leader, and then Leave. [Instance.Vote] does that, and begins the term after a win. An
+// Elector is not safe for concurrent use.
+//
+// No piece creates the cluster's records, so an Elector does nothing in an empty store.
+// [Instance.CreateCluster] creates them, and so does NewFixture of package ha/hatest in a test.
 type Elector struct {
 	cfg             ElectorConfig
-	handle          piece.Handle
+	node            nodeFacts
+	connected       bool // an Instance uses the Elector
 	coordinatorLock *lock.Lease
 	manual          bool // see ElectorSettings.ManualFailover
 
@@ -121,7 +122,7 @@ type Elector struct {
 	catching     electionMark
 	catchingFrom quorum.Member
 	salvage      salvage
-	reportedWait ElectionInfo // the last wait that was reported to OnStep
+	reportedWait ElectionInfo // the last wait that was reported to Events.Election
 }
 
 type electionMark struct {
@@ -164,8 +165,6 @@ type Outcome struct {
 }
 
 // NewElector validates cfg and returns an Elector.
-//
-// Deprecated: use ha.NewElector.
 func NewElector(cfg ElectorConfig) (*Elector, error) {
 	switch {
 	case cfg.Store == nil || cfg.Locker == nil || cfg.Postgres == nil || cfg.Memory == nil:
@@ -187,9 +186,7 @@ func NewElector(cfg ElectorConfig) (*Elector, error) {
 		return nil, fmt.Errorf("elector: %w", err)
 	}
 	cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger = defaults.Defaults(cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger)
-	e := &Elector{cfg: cfg}
-	e.handle.Config = &e.cfg
-	return e, nil
+	return &Elector{cfg: cfg}, nil
 }
 
 // ElectorSettings contains the options that can be changed on an existing Elector. See
@@ -312,8 +309,8 @@ func (e *Elector) view(now record.Cluster) election.View {
 	if local.PledgeOwn && !local.Bars(state.ID, state.Nonce) {
 		view.Pledge = min(local.Pledge, state.ID)
 	}
-	if e.cfg.Promised != nil {
-		view.Promised = e.cfg.Promised()
+	if e.node.promised != nil {
+		view.Promised = e.node.promised()
 	}
 	view.Held, view.HeldUntil = e.heldBack(now)
 	if e.cfg.Refuse != nil {
@@ -495,15 +492,15 @@ func (e *Elector) vote(ctx context.Context, now record.Cluster, plan election.Pl
 		Doubt:       e.cfg.Memory.State().Doubt,
 	}
 	vote.Whole = vote.Doubt == ""
-	if server, ok := pg.As[Streamer](e.cfg.Postgres); ok && vote.Member.IsWitness() {
+	if server, ok := pg.As[streamer](e.cfg.Postgres); ok && vote.Member.IsWitness() {
 		status, err := server.Status(ctx)
 		if err != nil {
 			return fmt.Errorf("could not read the status of the witness: %w", err)
 		}
 		vote.OldestWAL = status.OldestWAL
 	}
-	if e.cfg.Failed != nil {
-		vote.Failed = e.cfg.Failed()
+	if e.node.failed != nil {
+		vote.Failed = e.node.failed()
 	}
 	if counts {
 		if err := e.cfg.Memory.Update(func(s *localstate.LocalState) { s.Published = position }); err != nil {
@@ -531,7 +528,7 @@ func (e *Elector) vote(ctx context.Context, now record.Cluster, plan election.Pl
 	return nil
 }
 
-func (e *Elector) hasDelayedWAL() bool { return e.cfg.Delayed != nil && e.cfg.Delayed() }
+func (e *Elector) hasDelayedWAL() bool { return e.node.delayed != nil && e.node.delayed() }
 
 // catchUp streams the missing WAL from another voter of the same election and then votes again. It
 // does not wait for the WAL; the next Step checks again. The WAL comes from the failed primary, or
@@ -539,8 +536,8 @@ func (e *Elector) hasDelayedWAL() bool { return e.cfg.Delayed != nil && e.cfg.De
 // not count toward any commit, unless it streams under its member name and the source itself wins,
 // for example by an operator's decision. This node is then an ordinary standby of its promised term.
 func (e *Elector) catchUp(ctx context.Context, now record.Cluster, plan election.Plan) (again bool, err error) {
-	server, ok := pg.As[Streamer](e.cfg.Postgres)
-	if !ok || e.cfg.Upstream == nil {
+	server, ok := pg.As[streamer](e.cfg.Postgres)
+	if !ok || e.node.upstream == nil {
 		return false, errors.New("this node is behind, but its controller cannot stream from another standby")
 	}
 	ctx, cancel := timectx.With(ctx, e.cfg.Clock, e.cfg.Timing.ElectionTimeout, "catching up")
@@ -561,7 +558,7 @@ func (e *Elector) catchUp(ctx context.Context, now record.Cluster, plan election
 	if status.Upstream != "" && e.catching == e.mark && e.catchingFrom == plan.Source {
 		return false, nil // already streaming or connecting
 	}
-	up, err := e.cfg.Upstream(now, plan.Source.Node)
+	up, err := e.node.upstream(now, plan.Source.Node)
 	if err != nil {
 		return false, err
 	}
@@ -759,7 +756,7 @@ func wasProtected(now record.Cluster) bool {
 	return status.ProtectsCommits && !slices.ContainsFunc(now.History.Value, promotedLater)
 }
 
-// reportWait calls OnStep when the election's reason for waiting changes.
+// reportWait calls Events.Election when the election's reason for waiting changes.
 func (e *Elector) reportWait(plan election.Plan) {
 	wait := ElectionInfo{ID: plan.ID, Step: "waits", Code: plan.Code}
 	if plan.Action != election.Wait {
@@ -779,7 +776,7 @@ func (e *Elector) reportWait(plan election.Plan) {
 func (e *Elector) wallText() string { return e.cfg.Wall().UTC().Format(time.RFC3339) }
 
 func (e *Elector) report(info ElectionInfo) {
-	if e.cfg.OnStep != nil {
-		e.cfg.OnStep(info)
+	if e.cfg.Events.Election != nil {
+		e.cfg.Events.Election(info)
 	}
 }

@@ -1,4 +1,4 @@
-package leadership
+package ha
 
 import (
 	"io"
@@ -16,27 +16,27 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// NewQuestion returns the ID for a question: a member's request to the primary of a term for
+// newQuestion returns the ID for a question: a member's request to the primary of a term for
 // permission to discard its data. The member publishes the ID as record.Member.Rejoin when it
 // cannot follow that primary. The member's server must already be isolated, so that it cannot have
 // received any WAL position that the primary reads afterward. The primary responds with the same ID
 // in record.Status.Spared or Beside.
-func NewQuestion(term uint64, random io.Reader) (string, error) {
+func newQuestion(term uint64, random io.Reader) (string, error) {
 	nonce, err := defaults.Nonce(random)
 	return questionPrefix(term) + nonce, err
 }
 
-// Asks reports whether a question (see [NewQuestion]) is addressed to the primary of the given
+// isQuestionFor reports whether a question (see [newQuestion]) is addressed to the primary of the given
 // term. A question to an earlier primary may already have been answered.
-func Asks(question string, term uint64) bool {
+func isQuestionFor(question string, term uint64) bool {
 	return strings.HasPrefix(question, questionPrefix(term))
 }
 
 func questionPrefix(term uint64) string { return strconv.FormatUint(term, 10) + "-" }
 
-// Spares runs on the primary and decides whether members may discard their data when they request
-// it. See rejoin.Spared. Use a new Spares for each term, and set only its exported fields.
-type Spares struct {
+// spares runs on the primary and decides whether members may discard their data when they request
+// it. See rejoin.Spared. Use a new spares for each term, and set only its exported fields.
+type spares struct {
 	Clock clock.Clock
 	// Patience is how long to wait for running members that are not streaming before telling a
 	// member to clone alongside its data.
@@ -46,8 +46,8 @@ type Spares struct {
 	asked      map[string]discardRequest // by node name
 }
 
-// SparesSeen is the input of [Spares.Answer].
-type SparesSeen struct {
+// sparesSeen is the input of [spares.Answer].
+type sparesSeen struct {
 	Office   Office
 	Records  record.Cluster
 	Server   pg.Status
@@ -67,7 +67,7 @@ type discardRequest struct {
 // Answer returns the members that may discard their data and those that should clone alongside it.
 // Both maps go from node name to question ID, as in record.Status. The third result is true if any
 // member is still waiting for permission to discard its data.
-func (s *Spares) Answer(v SparesSeen) (spared, beside map[string]string, open bool) {
+func (s *spares) Answer(v sparesSeen) (spared, beside map[string]string, open bool) {
 	if v.Admitted {
 		s.rebuilding = ""
 	}
@@ -100,7 +100,7 @@ func (s *Spares) Answer(v SparesSeen) (spared, beside map[string]string, open bo
 
 // isSpared reports whether a member may discard its data. A positive answer is final, and so is the
 // instruction to clone alongside the data.
-func (s *Spares) isSpared(v SparesSeen, host string) bool {
+func (s *spares) isSpared(v sparesSeen, host string) bool {
 	question := s.asked[host]
 	if question.answered {
 		return true
@@ -154,7 +154,7 @@ func (s *Spares) isSpared(v SparesSeen, host string) bool {
 
 // isRebuilt reports whether a running node other than host is being rewound or re-cloned, or is
 // about to be.
-func (s *Spares) isRebuilt(v SparesSeen, host string) bool {
+func (s *spares) isRebuilt(v sparesSeen, host string) bool {
 	return slices.ContainsFunc(v.Records.Members, func(m record.Host) bool {
 		if m.Name == host || !slices.Contains(v.Records.Alive, m.Name) {
 			return false
@@ -168,14 +168,14 @@ func (s *Spares) isRebuilt(v SparesSeen, host string) bool {
 // this term. The member has those commits if it was the former primary, or has the WAL up to this
 // term's switch point. It isolated itself before it asked in this term to discard its data, and it
 // does not change the data until it gets a response.
-func (s *Spares) isIsolatedCopy(v SparesSeen, m quorum.Member) bool {
+func (s *spares) isIsolatedCopy(v sparesSeen, m quorum.Member) bool {
 	published, ok := v.Records.Member(m.Node)
 	switch {
 	case !ok || published.Incarnation != m.Incarnation:
 		return false
 	case published.Floor != nil: // data below its minimum recovery point is not consistent
 		return false
-	case !Asks(published.Rejoin, v.Office.Term): // an earlier primary may have let it discard its data
+	case !isQuestionFor(published.Rejoin, v.Office.Term): // an earlier primary may have let it discard its data
 		return false
 	case s.asked[m.Node].answered: // its data may already be gone
 		return false

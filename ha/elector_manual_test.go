@@ -1,4 +1,4 @@
-package leadership_test
+package ha_test
 
 import (
 	"encoding/json"
@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/leadership"
+	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/pg"
 )
@@ -19,7 +19,7 @@ func TestManualFailoverWithoutMemberRecords(t *testing.T) {
 	for name, set := range map[string]func(b *bench, mode string){
 		"local setting": func(b *bench, mode string) {
 			for _, elector := range b.electors {
-				elector.Reconfigure(leadership.ElectorSettings{ManualFailover: mode == "manual"})
+				elector.Reconfigure(ha.ElectorSettings{ManualFailover: mode == "manual"})
 			}
 		},
 		"cluster-wide setting": func(b *bench, mode string) {

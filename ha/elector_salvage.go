@@ -1,4 +1,4 @@
-package leadership
+package ha
 
 import (
 	"context"
@@ -41,8 +41,8 @@ func isForced(now record.Cluster) bool {
 // operator loses no more commits than necessary. It returns that voter, or "" if nothing more can be
 // gained. Errors count only as a lack of progress, because a forced failover is the last resort.
 func (e *Elector) salvageWAL(ctx context.Context, now record.Cluster) string {
-	server, ok := pg.As[Streamer](e.cfg.Postgres)
-	if !isForced(now) || !ok || e.cfg.Upstream == nil {
+	server, ok := pg.As[streamer](e.cfg.Postgres)
+	if !isForced(now) || !ok || e.node.upstream == nil {
 		return ""
 	}
 	s := &e.salvage
@@ -122,10 +122,10 @@ func forcedBallots(now record.Cluster) []record.Ballot {
 }
 
 // streamFrom points the server at another voter, and reports whether that has succeeded.
-func (e *Elector) streamFrom(ctx context.Context, server Streamer, now record.Cluster, source string, held pg.Position) bool {
+func (e *Elector) streamFrom(ctx context.Context, server streamer, now record.Cluster, source string, held pg.Position) bool {
 	ctx, cancel := timectx.With(ctx, e.cfg.Clock, e.cfg.Timing.ElectionTimeout/2, "catching up")
 	defer cancel()
-	up, err := e.cfg.Upstream(now, source)
+	up, err := e.node.upstream(now, source)
 	if err == nil {
 		err = e.checkSameWAL(ctx, up, held)
 	}

@@ -1,4 +1,4 @@
-package leadership
+package ha
 
 import (
 	"cmp"
@@ -51,9 +51,9 @@ func (e *Elector) fencedPosition(ctx context.Context, now record.Cluster) (posit
 	return position, true, nil
 }
 
-// status returns the server's status, or errors.ErrUnsupported if the controller is not a Streamer.
+// status returns the server's status, or errors.ErrUnsupported if the controller is not a streamer.
 func (e *Elector) status(ctx context.Context) (pg.Status, error) {
-	server, ok := pg.As[Streamer](e.cfg.Postgres)
+	server, ok := pg.As[streamer](e.cfg.Postgres)
 	if !ok {
 		return pg.Status{}, errors.ErrUnsupported
 	}
@@ -140,7 +140,7 @@ func (e *Elector) checkPosition(now record.Cluster, position pg.Position, lineag
 // Lineage returns the timeline history for a position of the local server, as far as the server
 // reports it. Timeline 1 has no history.
 func (e *Elector) Lineage(ctx context.Context, position pg.Position) pg.Lineage {
-	if server, ok := pg.As[Streamer](e.cfg.Postgres); ok && position.Timeline > 1 {
+	if server, ok := pg.As[streamer](e.cfg.Postgres); ok && position.Timeline > 1 {
 		if status, err := server.Status(ctx); err == nil && status.Timeline == position.Timeline {
 			return status.Lineage
 		}

@@ -1,4 +1,4 @@
-package leadership_test
+package ha_test
 
 import (
 	"testing"

@@ -1,4 +1,4 @@
-package leadership
+package ha
 
 import (
 	"context"
@@ -14,7 +14,7 @@ import (
 // unobservedVoter is a running server whose health is unknown.
 type unobservedVoter struct {
 	Voter
-	Streamer
+	streamer
 	pg.FileReader
 
 	noSessions bool

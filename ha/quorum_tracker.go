@@ -1,4 +1,4 @@
-package syncrep
+package ha
 
 import (
 	"context"
@@ -13,7 +13,6 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/lock"
-	"github.com/pghad/pghad/ha/internal/piece"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/defaults"
@@ -73,7 +72,7 @@ type QuorumTrackerConfig struct {
 	Store    dcs.Store
 	Keys     record.Keys
 	Postgres pg.SyncSetter
-	Self     quorum.Member // the local server's incarnation, as named in the record
+	Self     quorum.Member // Memory.State().Member(name); an Instance keeps it up to date
 
 	Mode quorum.Mode // the desired mode; "" keeps the recorded one
 	// Relaxed lets commits proceed without a standby once the last one has been down for RemovalDelay.
@@ -89,9 +88,6 @@ type QuorumTrackerConfig struct {
 	Rand   io.Reader    // for nonces; defaults to crypto/rand
 	Logger *slog.Logger // if nil, nothing is logged
 
-	// HoldWidening, if not nil, can delay relaxing the current synchronous setting (inForce) to
-	// match the quorum record (rec). It returns the reason for the delay, or "" to proceed.
-	HoldWidening func(rec record.Quorum, inForce pg.SyncSetting) string
 	// OnStep, if not nil, is called from Step's goroutine before and after each change.
 	OnStep func(QuorumStepInfo)
 }
@@ -120,11 +116,18 @@ type QuorumReport struct {
 // another program manages. Call Step about once per second while holding the lock, and Close when
 // done. It is not safe for concurrent use.
 //
+// No piece creates the cluster's records. [Instance.CreateCluster] does, and so does NewFixture of
+// package ha/hatest in a test. Package ha/syncrep creates them for another program's cluster.
+//
 // While the store is unavailable, the tracker writes nothing and the current setting remains in
 // effect.
 type QuorumTracker struct {
-	cfg    QuorumTrackerConfig
-	handle piece.Handle
+	cfg QuorumTrackerConfig
+	// holdWidening, if not nil, can delay relaxing the current synchronous setting (inForce) to
+	// match the quorum record (rec). It returns the reason for the delay, or "" to proceed.
+	holdWidening func(rec record.Quorum, inForce pg.SyncSetting) string
+	connected    bool   // an Instance uses the tracker
+	steps        uint64 // the number of calls of Step
 
 	guard     dcs.Guard // identifies the term that progress belongs to
 	unsettled bool      // a write of the record may still be applied
@@ -160,9 +163,7 @@ func NewQuorumTracker(cfg QuorumTrackerConfig) (*QuorumTracker, error) {
 		cfg.Request = timing.DefaultRequest
 	}
 	cfg.Clock, _, cfg.Rand, cfg.Logger = defaults.Defaults(cfg.Clock, nil, cfg.Rand, cfg.Logger)
-	t := &QuorumTracker{cfg: cfg, away: map[quorum.Member]time.Time{}}
-	t.handle.Config = &t.cfg
-	return t, nil
+	return &QuorumTracker{cfg: cfg, away: map[quorum.Member]time.Time{}}, nil
 }
 
 // Forget discards the tracker's progress. It must be called when the server restarts. Calling it at
@@ -234,7 +235,7 @@ func (t *QuorumTracker) Observe(ctx context.Context) (QuorumSeen, error) {
 // [ErrNotRecordedPrimary], nothing was changed. Store errors are wrapped; after dcs.ErrConflict,
 // reread the record.
 func (t *QuorumTracker) Step(ctx context.Context, lock LeaderLock, seen QuorumSeen) (QuorumReport, error) {
-	t.handle.Steps++
+	t.steps++
 	t.seen = seen
 	report := QuorumReport{Recorded: seen.Record, Revision: seen.Revision}
 	switch {
@@ -309,8 +310,8 @@ func (t *QuorumTracker) observe(ctx context.Context) (quorum.View, error) {
 	}
 	view.InheritedLost = t.inheritedLost(rec.Config, sync)
 	view.Lost = t.lost(rec.Members, func(m quorum.Member) bool { return held[m] && quorum.Streams(sync, m) })
-	if t.cfg.HoldWidening != nil {
-		view.HoldWidening = t.cfg.HoldWidening(rec, sync.Setting)
+	if t.holdWidening != nil {
+		view.HoldWidening = t.holdWidening(rec, sync.Setting)
 	}
 	return view, nil
 }

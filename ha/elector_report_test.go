@@ -1,4 +1,4 @@
-package leadership_test
+package ha_test
 
 import (
 	"context"
@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs/lock"
-	"github.com/pghad/pghad/ha/leadership"
+	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/decide/election"
@@ -35,9 +35,9 @@ func (s *streamer) Follow(_ context.Context, up pg.Upstream) error {
 }
 
 // withElector replaces a node's Elector with one that has a modified configuration.
-func (b *bench) withElector(name string, change func(*leadership.ElectorConfig)) {
+func (b *bench) withElector(name string, change func(*ha.ElectorConfig)) {
 	b.t.Helper()
-	cfg := leadership.ElectorConfig{
+	cfg := ha.ElectorConfig{
 		Store: b.store, Keys: b.keys, Postgres: b.voters[name], Memory: b.memories[name], Name: name,
 	}
 	locker, err := lock.NewLocker(lock.LockerConfig{Store: b.store})
@@ -45,7 +45,7 @@ func (b *bench) withElector(name string, change func(*leadership.ElectorConfig))
 	b.lockers = append(b.lockers, locker)
 	cfg.Locker = locker
 	change(&cfg)
-	b.electors[name], err = leadership.NewElector(cfg)
+	b.electors[name], err = ha.NewElector(cfg)
 	require.NoError(b.t, err)
 }
 
@@ -58,15 +58,13 @@ func TestLaggingCandidateCatchesUp(t *testing.T) {
 		b := newBench(t, recordedABC(), map[string]pg.LSN{"b": 0x5000148, "c": 0x50000D8})
 		defer b.close()
 		c := &streamer{voter: b.voters["c"]}
-		var reportedWait []leadership.ElectionInfo
-		b.withElector("b", func(cfg *leadership.ElectorConfig) { cfg.NoFailover = true })
-		b.withElector("c", func(cfg *leadership.ElectorConfig) {
+		var reportedWait []ha.ElectionInfo
+		b.withElector("b", func(cfg *ha.ElectorConfig) { cfg.NoFailover = true })
+		b.withElector("c", func(cfg *ha.ElectorConfig) {
 			cfg.Postgres = c
-			cfg.Upstream = func(_ record.Cluster, node string) (pg.Upstream, error) {
-				return pg.Upstream{Host: node, Port: 5432, Name: "c.1"}, nil
-			}
-			cfg.OnStep = func(info leadership.ElectionInfo) { reportedWait = append(reportedWait, info) }
+			cfg.Events.Election = func(info ha.ElectionInfo) { reportedWait = append(reportedWait, info) }
 		})
+		b.electors["c"].SetUpstream(func(node string) pg.Upstream { return pg.Upstream{Host: node, Port: 5432, Name: "c.1"} })
 		winner, _ := b.play("b", "c")
 		require.Empty(t, winner)
 		require.Equal(t, "b", c.up.Host)
@@ -104,7 +102,7 @@ func TestCatchUpTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t, recordedABC(), map[string]pg.LSN{"b": 0x5000148, "c": 0x50000D8})
 		defer b.close()
-		b.withElector("b", func(cfg *leadership.ElectorConfig) { cfg.NoFailover = true })
+		b.withElector("b", func(cfg *ha.ElectorConfig) { cfg.NoFailover = true })
 		for range 4 {
 			_, _ = b.step("b")
 			_, _ = b.step("c")
@@ -133,7 +131,7 @@ func TestAutomaticFailoversKeepAnInterval(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := failedOver(t, at(time.Now()).UTC().Format(time.RFC3339))
 			defer b.close()
-			b.withElector("b", func(cfg *leadership.ElectorConfig) { cfg.MinInterval = time.Minute })
+			b.withElector("b", func(cfg *ha.ElectorConfig) { cfg.MinInterval = time.Minute })
 			out, err := b.step("b")
 			require.NoError(t, err)
 			require.Equal(t, election.CodeMinInterval, out.Plan.Code, out.Plan)
@@ -170,7 +168,7 @@ func TestRefusedFailover(t *testing.T) {
 		b := failedOver(t, "")
 		defer b.close()
 		why := "quiet hours"
-		b.withElector("b", func(cfg *leadership.ElectorConfig) { cfg.Refuse = func(record.Cluster) string { return why } })
+		b.withElector("b", func(cfg *ha.ElectorConfig) { cfg.Refuse = func(record.Cluster) string { return why } })
 		out, err := b.step("b")
 		require.NoError(t, err)
 		require.Equal(t, election.CodeRefused, out.Plan.Code)
@@ -200,7 +198,7 @@ func TestADeadPrimaryIsNotWaitedFor(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := failedOver(t, time.Now().UTC().Format(time.RFC3339))
 				defer b.close()
-				b.withElector("b", func(cfg *leadership.ElectorConfig) { cfg.MinInterval = time.Minute })
+				b.withElector("b", func(cfg *ha.ElectorConfig) { cfg.MinInterval = time.Minute })
 				b.write(b.keys.Member("a"), published.member)
 				out, err := b.step("b")
 				require.NoError(t, err)

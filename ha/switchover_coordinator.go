@@ -1,4 +1,4 @@
-package leadership
+package ha
 
 import (
 	"cmp"
@@ -13,17 +13,14 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/internal/drain"
-	"github.com/pghad/pghad/ha/internal/piece"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/ha/syncrep"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/decide/switchover"
 	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/internal/leasing"
 	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/internal/timectx"
-	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -37,30 +34,28 @@ type Leaver interface {
 
 // SwitchoverConfig configures a [SwitchoverCoordinator]. Store, Keys, Postgres, Memory and Name are
 // required.
-//
-// Deprecated: use ha.SwitchoverConfig, whose Events.Switchover replaces OnPhase.
 type SwitchoverConfig struct {
 	Store    dcs.Store
 	Keys     record.Keys
 	Postgres Leaver
-	Memory   *localstate.Memory // the node's durable state; not safe for concurrent use
-	Name     string             // this node's name
+	Memory   *Memory
+	Name     string // of this node
 
-	Timing  timing.Timing
-	Clock   clock.Clock      // defaults to the real clock
-	Wall    func() time.Time // for scheduled switchovers and timestamps; defaults to time.Now
-	Rand    io.Reader        // for nonces; defaults to crypto/rand
-	Logger  *slog.Logger     // if nil, nothing is logged
-	Effects Effects
-	OnPhase func(SwitchoverInfo) // optional; called when this node advances a switchover
-	// DrainingClients is optional; see the field of ha.NodeConfig with that name.
+	// DrainingClients, if set, lets the wait for open transactions end early. See the field of
+	// [NodeConfig] with that name.
 	DrainingClients func() (busy, unconfirmed bool)
-	// Tracker is optional; see the field of ha.SwitchoverConfig with that name.
-	Tracker *syncrep.QuorumTracker
-	// OnShutdown is optional. It is called before the server is stopped, which can block Step for
-	// minutes, and the returned function is called afterward. The shutdown is abandoned if the returned
-	// context, which must be derived from ctx, is canceled.
-	OnShutdown func(ctx context.Context) (_ context.Context, end func())
+	// Tracker is the node's QuorumTracker, if it has one. A switchover does not stop the server while
+	// a change of the quorum has an unknown outcome, because that change could make the handover fail.
+	// An [Instance] sets this field.
+	Tracker *QuorumTracker
+
+	Timing  Timing
+	Clock   clock.Clock      // default: the system clock
+	Wall    func() time.Time // decides when a scheduled switchover is due; default: the system clock
+	Rand    io.Reader        // for nonces; default: crypto/rand
+	Logger  *slog.Logger     // default: discard
+	Events  Events           // only Events.Switchover is called
+	Effects Effects
 }
 
 const (
@@ -71,7 +66,8 @@ const (
 // SwitchoverCoordinator performs a planned change of the primary on behalf of the leader. It
 // accepts the request in `switchover/state`, waits for the target to catch up, drains and stops the
 // server, confirms that the target has all WAL, and hands over the term in one transaction. The
-// target then takes over through its Elector.
+// target then takes over through its Elector. Requests come from an Operator of package
+// [github.com/pghad/pghad/ha/admin].
 //
 // Until the node has saved the target's term as its promised term, a failure at worst leaves the
 // server stopped. The caller restarts it in the same term, and the switchover is recorded as
@@ -91,15 +87,19 @@ const (
 //
 // A SwitchoverCoordinator is not safe for concurrent use. Call Close when the term ends.
 type SwitchoverCoordinator struct {
-	cfg    SwitchoverConfig
-	handle piece.Handle
+	cfg SwitchoverConfig
+	// onShutdown is called before the server is stopped, which can block Step for minutes, and the
+	// returned function afterward. The shutdown is abandoned if the returned context is canceled.
+	onShutdown func(ctx context.Context) (_ context.Context, end func())
+	connected  bool   // an Instance uses the coordinator
+	steps      uint64 // the number of calls of Step
 
 	mark    switchoverMark
 	since   time.Time // when the phase was first seen
 	started time.Time // when the switchover was first seen
 	work    uint64    // the last sample of the checkpoint's work
 	trouble string    // why the handover failed
-	job     *checkpointJob
+	job     *switchoverCheckpoint
 	jobs    int // checkpoints started in this phase
 	walRate walRate
 	drain   drain.Drain // starts when the target is ready
@@ -169,9 +169,8 @@ type SwitchoverOutcome struct {
 	Office *Office
 }
 
-// NewSwitchoverCoordinator validates cfg and returns a SwitchoverCoordinator.
-//
-// Deprecated: use ha.NewSwitchoverCoordinator.
+// NewSwitchoverCoordinator validates cfg and returns a SwitchoverCoordinator. The caller must close
+// it when the term ends.
 func NewSwitchoverCoordinator(cfg SwitchoverConfig) (*SwitchoverCoordinator, error) {
 	switch {
 	case cfg.Store == nil || cfg.Postgres == nil || cfg.Memory == nil:
@@ -187,12 +186,8 @@ func NewSwitchoverCoordinator(cfg SwitchoverConfig) (*SwitchoverCoordinator, err
 		return nil, fmt.Errorf("switchover: %w", err)
 	}
 	cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger = defaults.Defaults(cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger)
-	if cfg.OnShutdown == nil {
-		cfg.OnShutdown = func(ctx context.Context) (context.Context, func()) { return ctx, func() {} }
-	}
-	c := &SwitchoverCoordinator{cfg: cfg}
-	c.handle.Config = &c.cfg
-	return c, nil
+	unsupervised := func(ctx context.Context) (context.Context, func()) { return ctx, func() {} }
+	return &SwitchoverCoordinator{cfg: cfg, onShutdown: unsupervised}, nil
 }
 
 // Close abandons any drain, cancels any running CHECKPOINT and waits for it to return. A later Step
@@ -230,7 +225,7 @@ func requested(s record.Switchover) switchover.Request {
 // Step decides on and performs one action. After an error, the outcome of the action is unknown.
 // The caller should observe again and call Step again.
 func (c *SwitchoverCoordinator) Step(ctx context.Context, seen SwitchoverSeen) (SwitchoverOutcome, error) {
-	c.handle.Steps++
+	c.steps++
 	if c.Idle(seen.Records) {
 		c.drain = drain.Drain{}
 		return SwitchoverOutcome{Plan: switchover.Plan{Action: switchover.Idle}}, nil
@@ -433,20 +428,20 @@ func (c *SwitchoverCoordinator) report(ctx context.Context, phase record.Switcho
 		facts = append(facts, "why", s.Reason)
 	}
 	c.cfg.Logger.InfoContext(ctx, "switchover", facts...)
-	if c.cfg.OnPhase != nil {
-		c.cfg.OnPhase(SwitchoverInfo{ID: s.ID, Phase: string(phase), Target: s.Target, Why: s.Reason})
+	if c.cfg.Events.Switchover != nil {
+		c.cfg.Events.Switchover(SwitchoverInfo{ID: s.ID, Phase: string(phase), Target: s.Target, Why: s.Reason})
 	}
 }
 
-// checkpointJob is a CHECKPOINT that runs in the background.
-type checkpointJob struct {
+// switchoverCheckpoint is a CHECKPOINT that runs in the background.
+type switchoverCheckpoint struct {
 	cancel context.CancelFunc
 	done   chan struct{} // closed when the job ends; err and took are then valid
 	err    error
 	took   time.Duration
 }
 
-func (j *checkpointJob) running() bool {
+func (j *switchoverCheckpoint) running() bool {
 	if j == nil {
 		return false
 	}
@@ -465,7 +460,7 @@ func (c *SwitchoverCoordinator) checkpoint(ctx context.Context) {
 		return
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	job := &checkpointJob{cancel: cancel, done: make(chan struct{})}
+	job := &switchoverCheckpoint{cancel: cancel, done: make(chan struct{})}
 	c.job = job
 	c.jobs++
 	go func() {
@@ -597,7 +592,7 @@ func (c *SwitchoverCoordinator) yield(ctx context.Context, seen SwitchoverSeen, 
 	ctx, cancel = timectx.WhileAdvancing(ctx, c.cfg.Clock, max(t.ElectionTimeout, left), "the primary's shutdown", progress)
 	defer cancel()
 	err = c.cfg.Effects.Run("switchover/yield", func() error {
-		ctx, done := c.cfg.OnShutdown(ctx)
+		ctx, done := c.onShutdown(ctx)
 		defer done()
 		end, err = c.cfg.Postgres.Yield(ctx, asked.Target.String())
 		return err

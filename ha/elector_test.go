@@ -1,4 +1,4 @@
-package leadership_test
+package ha_test
 
 import (
 	"context"
@@ -14,7 +14,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/lock"
 	"github.com/pghad/pghad/dcs/memory"
-	"github.com/pghad/pghad/ha/leadership"
+	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
@@ -68,7 +68,7 @@ type bench struct {
 	t        *testing.T
 	store    dcs.Store
 	keys     record.Keys
-	electors map[string]*leadership.Elector
+	electors map[string]*ha.Elector
 	voters   map[string]*voter
 	memories map[string]*localstate.Memory
 	lockers  []*lock.Locker
@@ -81,7 +81,7 @@ func newBench(t *testing.T, recorded quorum.Config, positions map[string]pg.LSN)
 	cluster := memory.New(memory.Config{Clock: clock.New()})
 	b := &bench{
 		t: t, store: cluster.Client("records"), keys: keys,
-		electors: map[string]*leadership.Elector{}, voters: map[string]*voter{}, memories: map[string]*localstate.Memory{},
+		electors: map[string]*ha.Elector{}, voters: map[string]*voter{}, memories: map[string]*localstate.Memory{},
 	}
 	_, err = b.store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{
 		{Key: keys.Quorum(), Value: record.Encode(record.Quorum{Format: 1, Version: 12, Nonce: "q", Config: recorded})},
@@ -104,7 +104,7 @@ func newBench(t *testing.T, recorded quorum.Config, positions map[string]pg.LSN)
 		b.voters[name] = &voter{position: pg.Position{Timeline: 3, LSN: lsn}}
 		b.memories[name] = memory
 		b.lockers = append(b.lockers, locker)
-		b.electors[name], err = leadership.NewElector(leadership.ElectorConfig{
+		b.electors[name], err = ha.NewElector(ha.ElectorConfig{
 			Store: store, Locker: locker, Keys: keys, Postgres: b.voters[name], Memory: memory, Name: name,
 			Rand: rand.NewChaCha8([32]byte{name[0]}),
 		})
@@ -128,13 +128,13 @@ func (b *bench) records() record.Cluster {
 	return records
 }
 
-func (b *bench) step(name string) (leadership.Outcome, error) {
+func (b *bench) step(name string) (ha.Outcome, error) {
 	b.t.Helper()
 	return b.electors[name].Step(b.t.Context(), b.records())
 }
 
 // play steps the electors in turn until one of them is the leader.
-func (b *bench) play(names ...string) (string, *leadership.Office) {
+func (b *bench) play(names ...string) (string, *ha.Office) {
 	b.t.Helper()
 	for range 10 {
 		for _, name := range names {
@@ -259,7 +259,7 @@ func TestRolledBackDataDoesNotVote(t *testing.T) {
 		_, err := b.step("b")
 		require.NoError(t, err)
 		_, err = b.step("b")
-		require.ErrorIs(t, err, leadership.ErrRolledBack)
+		require.ErrorIs(t, err, ha.ErrRolledBack)
 		require.Empty(t, b.records().Votes)
 	})
 }
@@ -275,7 +275,7 @@ func TestManuallyPromotedDataDoesNotVote(t *testing.T) {
 		_, err := b.step("b")
 		require.NoError(t, err)
 		_, err = b.step("b")
-		require.ErrorIs(t, err, leadership.ErrUnrecordedTimeline)
+		require.ErrorIs(t, err, ha.ErrUnrecordedTimeline)
 		require.Empty(t, b.records().Votes)
 	})
 }
@@ -392,7 +392,7 @@ func TestMissingWinnerIsReplaced(t *testing.T) {
 
 func TestNewElectorValidatesConfig(t *testing.T) {
 	t.Parallel()
-	_, err := leadership.NewElector(leadership.ElectorConfig{})
+	_, err := ha.NewElector(ha.ElectorConfig{})
 	require.ErrorContains(t, err, "required")
 }
 

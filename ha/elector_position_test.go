@@ -1,4 +1,4 @@
-package leadership_test
+package ha_test
 
 import (
 	"context"
@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/leadership"
+	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/pg"
 )
@@ -45,7 +45,7 @@ func TestVoteFromFiles(t *testing.T) {
 		"the server rejects sessions": {status: pg.Status{Process: pg.ProcessRunning, Health: pg.HealthUnknown}, cause: pg.ErrRefused},
 		"the server is in recovery":   {status: pg.Status{Process: pg.ProcessStarting, Health: pg.HealthUnknown}, cause: context.DeadlineExceeded, refusal: context.DeadlineExceeded},
 		"the data is damaged":         {status: exited, cause: pg.ErrCorrupt, refusal: pg.ErrCorrupt},
-		"the data was rolled back":    {status: exited, cause: pg.ErrPortInUse, reached: 6, refusal: leadership.ErrRolledBack},
+		"the data was rolled back":    {status: exited, cause: pg.ErrPortInUse, reached: 6, refusal: ha.ErrRolledBack},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -53,7 +53,7 @@ func TestVoteFromFiles(t *testing.T) {
 			defer b.close()
 			require.NoError(t, b.memories["b"].Update(func(s *localstate.LocalState) { s.Published = pg.Position{Timeline: 3, LSN: c.reached} }))
 			var err error
-			b.electors["b"], err = leadership.NewElector(leadership.ElectorConfig{
+			b.electors["b"], err = ha.NewElector(ha.ElectorConfig{
 				Store: b.store, Locker: b.lockers[0], Keys: b.keys, Postgres: unusableVoter{b.voters["b"], c.status, c.cause}, Memory: b.memories["b"], Name: "b",
 				Priority: 100, Rand: rand.NewChaCha8([32]byte{}),
 			})

@@ -1,4 +1,4 @@
-package leadership_test
+package ha
 
 import (
 	"testing"
@@ -7,7 +7,7 @@ import (
 	"github.com/benbjohnson/clock"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/leadership"
+	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 )
 
@@ -15,11 +15,11 @@ import (
 // or for c, which does not stream.
 func TestSparesWaitOnlyForRunningMembers(t *testing.T) {
 	t.Parallel()
-	var seen leadership.SparesSeen
-	seen.Records.Quorum.Value.Config = recordedABC()
+	var seen sparesSeen
+	seen.Records.Quorum.Value.Config = quorum.Config{Mode: quorum.ModeQuorum, Primary: testMember("a"), Members: []quorum.Member{testMember("b"), testMember("c")}, K: 1}
 	seen.Records.Members = []record.Host{{Name: "b"}, {Name: "c"}}
 	seen.Records.Members[0].Value.Rejoin = "question"
-	spares := leadership.Spares{Clock: clock.NewMock(), Patience: time.Minute}
+	spares := spares{Clock: clock.NewMock(), Patience: time.Minute}
 	_, beside, _ := spares.Answer(seen)
 	require.Empty(t, beside)
 

@@ -1,4 +1,5 @@
-package leadership
+// Package peer defines the requests that nodes send to each other, without the store.
+package peer
 
 import (
 	"context"
@@ -15,10 +16,10 @@ type Peers interface {
 	AskPromise(ctx context.Context, peer Peer, ask PromiseRequest) (Promise, error)
 }
 
-// PeerProber is an optional interface of Peers that tests a connection before it is needed. An
+// Prober is an optional interface of Peers that tests a connection before it is needed. An
 // ha.Node regularly probes the other nodes, and reports failures in its log and in members/<host>.
 // See ha.NodeStatus.Warnings.
-type PeerProber interface {
+type Prober interface {
 	// ProbePeer returns nil if the named node of the given cluster (see PromiseRequest) responds
 	// and accepts this node's credentials. It does not request a promise.
 	ProbePeer(ctx context.Context, peer Peer, cluster string) error
