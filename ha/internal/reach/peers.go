@@ -97,7 +97,7 @@ func (p *Peers) probeAll(ctx context.Context) (pause time.Duration) {
 }
 
 // probe probes all peers concurrently and returns their errors in the same order.
-func (p *Peers) probe(ctx context.Context, peers []other.Peer) []error {
+func (p *Peers) probe(ctx context.Context, peers []peer.Peer) []error {
 	errs := make([]error, len(peers))
 	asked, cancel := timectx.With(ctx, p.Clock, p.Timing.Request, "probing the connections to other nodes")
 	defer cancel()
